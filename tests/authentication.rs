@@ -1,7 +1,7 @@
 //! With a secret, input that precedes the sender's proof affects only its own connection.
 
 use crate::errors::RawConnection;
-use crate::harness::{Folder, Peer, TIMEOUT, assert_contains, free_ports, henge, until};
+use crate::harness::{Folder, Peer, TIMEOUT, assert_contains, free_address, henge, until};
 use crate::stale_data_dir::copy_dir;
 use bytes::BytesMut;
 use henge::client::{Client, ClientError, Connection, Options};
@@ -168,7 +168,7 @@ async fn an_old_copy_is_stopped_whichever_side_dials() {
         assert!(copy.stop().await.success());
         copy.dir = backup;
         if copy_dials {
-            copy.address = format!("127.0.0.1:{}", free_ports(1));
+            copy.address = free_address();
         }
         let (code, log) = copy.run_until_exit().await;
         assert_eq!(code, Some(1), "{log}");

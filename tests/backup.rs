@@ -5,23 +5,15 @@ mod offline;
 mod online;
 
 use crate::harness::process::{CommandOutput, PROGRAM, command, run};
-use crate::harness::{Cluster, Folder, Peer, assert_contains};
+use crate::harness::{Cluster, assert_contains};
 use serde_json::Value;
 
 const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/backup-1/backup.henge");
 
 /// A cluster with up to three replicas.
 async fn start(name: &str, peers: usize, partitions: u16) -> Cluster {
-    let folder = Folder::new(name);
-    let peers: Vec<Peer> = (1..=peers).map(|number| Peer::new(folder.path(), &format!("peer-{number}"))).collect();
-    let mut cluster = Cluster { peers, folder };
-    for peer in &mut cluster.peers {
-        peer.start().await;
-    }
-    let (replicas, addresses) = (cluster.peers.len().min(3), cluster.addresses().join(" "));
-    sh(&cluster, &format!("henge form --partitions {partitions} --replicas {replicas} {addresses}"), 0).await;
-    cluster.linked().await;
-    cluster
+    let flags = ["--partitions", &partitions.to_string(), "--replicas", &peers.min(3).to_string()];
+    Cluster::new(name, peers).form_with(&flags).await
 }
 
 /// Runs a script in the cluster's directory and checks its exit code.

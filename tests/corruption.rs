@@ -2,10 +2,9 @@
 
 use crate::harness;
 use crate::harness::values::{bytes, document, key, put, read_all, value, write};
-use crate::harness::{Cluster, Folder, Peer, assert_contains, henge, until};
+use crate::harness::{Cluster, Folder, Frontend, Peer, assert_contains, henge, until};
 use henge::ring::partition_of;
 use std::path::PathBuf;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 const DOCUMENTS: usize = 300;
 /// Segment header length (docs/storage-format.md).
@@ -349,32 +348,18 @@ async fn corrupt_checkpoint_and_identity_files_are_repaired_under_load() {
     cluster.check_events();
 }
 
-/// Fetches a raw HTTP response from a peer.
-async fn page(http: &str, path: &str) -> Option<String> {
-    let mut stream = tokio::net::TcpStream::connect(http).await.ok()?;
-    stream.write_all(format!("GET {path} HTTP/1.0\r\nhost: {http}\r\n\r\n").as_bytes()).await.ok()?;
-    let mut page = String::new();
-    stream.read_to_string(&mut page).await.ok()?;
-    Some(page)
-}
-
 #[tokio::test]
 async fn a_corrupt_unloaded_partition_triggers_a_restart_and_recovery() {
     const KEYS: usize = 3_000;
-    let folder = Folder::new("corruption-unused");
-    let mut peers: Vec<Peer> = (1..=3).map(|number| Peer::new(folder.path(), &format!("peer-{number}"))).collect();
-    let http = format!("127.0.0.1:{}", harness::free_ports(1));
-    peers[0].arguments = ["--unload-after", "1", "--http", &http].map(String::from).into();
-    for peer in &mut peers {
-        peer.start().await;
-    }
-    let mut cluster = Cluster { peers, folder };
+    let mut cluster = Cluster::new("corruption-unused", 3);
+    cluster.peers[0].serve(&[Frontend::Http]);
+    cluster.peers[0].add_flags(&["--unload-after", "1"]);
+    let mut cluster = cluster.form_with(&["--partitions", "1"]).await;
     let addresses = cluster.addresses();
-    let form = [&["form", "--partitions", "1"], addresses.iter().map(String::as_str).collect::<Vec<_>>().as_slice()].concat();
-    assert_eq!(henge(&form).await.code, Some(0));
-    cluster.linked().await;
+    let http = cluster.peers[0].http();
+
     assert_eq!(write(&cluster.client().await, 0..KEYS, |_| {}).await.acknowledged, KEYS);
-    let is_unloaded = async || page(&http, "/metrics").await?.contains("henge_partitions_unloaded 1\n").then_some(());
+    let is_unloaded = async || http.metrics().await.contains("henge_partitions_unloaded 1\n").then_some(());
     until("the idle partition to be unloaded", is_unloaded).await;
 
     let peer = &mut cluster.peers[0];
@@ -383,8 +368,8 @@ async fn a_corrupt_unloaded_partition_triggers_a_restart_and_recovery() {
     let largest = files.iter().max_by_key(|path| std::fs::metadata(path).expect("a file").len()).expect("a checkpoint file");
     flip(largest, 20_000);
     // Read through the affected peer; the other owners supply the value.
-    let read = page(&http, &format!("/doc/{}", key(7))).await.expect("the peer responds");
-    assert_contains(&read, &["200 OK", &document(7).to_string()]);
+    let read = http.get(&format!("/doc/{}", key(7))).await;
+    assert_contains(&read.assert_status(200, "").text(), &[&document(7).to_string()]);
     until("a restart", async || (peer.status().await?.member.start > start).then_some(())).await;
     assert!(peer.is_running(), "the peer must restart in place");
     let name = largest.file_name().expect("a name").to_string_lossy().into_owned();

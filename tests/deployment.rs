@@ -10,7 +10,6 @@ mod release;
 
 use crate::harness::process::CommandOutput;
 use crate::harness::{Folder, Peer, henge};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// A running cluster of one peer in which `k` is `v`.
 async fn single_peer(folder: &Folder, configure: impl FnOnce(&mut Peer)) -> Peer {
@@ -30,12 +29,4 @@ async fn cli(peer: &Peer, arguments: &[&str]) -> CommandOutput {
 async fn assert_has_key(peer: &Peer) {
     let get = cli(peer, &["get", "k"]).await;
     assert_eq!(get.stdout, "v\n", "{get:?}");
-}
-
-async fn http_get(address: &str, host: &str, path: &str) -> Option<String> {
-    let mut stream = tokio::net::TcpStream::connect(address).await.ok()?;
-    stream.write_all(format!("GET {path} HTTP/1.0\r\nhost: {host}\r\n\r\n").as_bytes()).await.ok()?;
-    let mut response = String::new();
-    stream.read_to_string(&mut response).await.ok()?;
-    Some(response)
 }

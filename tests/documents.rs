@@ -1,26 +1,23 @@
 //! Keys, paths and JSON through the CLI, the shell and HTTP.
 
+use crate::harness::http::Endpoint;
 use crate::harness::process::{CommandOutput, PROGRAM};
-use crate::harness::{Cluster, Folder, Peer, TIMEOUT, assert_contains, free_ports};
+use crate::harness::{Cluster, Frontend, TIMEOUT, assert_contains};
 use std::fs::File;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::process::Command;
 use tokio::time::timeout;
 
 /// Three peers, the first with an HTTP listener.
 struct Store {
     cluster: Cluster,
-    http: String,
+    http: Endpoint,
 }
 
 impl Store {
     async fn start(name: &str) -> Store {
-        let folder = Folder::new(name);
-        let mut peers: Vec<Peer> = (1..=3).map(|n| Peer::new(folder.path(), &format!("peer-{n}"))).collect();
-        let http = format!("127.0.0.1:{}", free_ports(1));
-        peers[0].arguments = vec!["--http".into(), http.clone()];
-        Store { cluster: Cluster::from_peers(peers, folder).await, http }
+        let mut cluster = Cluster::new(name, 3);
+        cluster.peers[0].serve(&[Frontend::Http]);
+        Store { http: cluster.peers[0].http(), cluster: cluster.form().await }
     }
 
     /// Runs a command, split at spaces, and asserts its exit code.
@@ -47,24 +44,12 @@ impl Store {
     async fn stderr(&self, line: &str, code: i32) -> String {
         self.pipe(line, b"", code).await.stderr
     }
-
-    /// Sends `METHOD /path`, asserts the status, and returns the body.
-    async fn http(&self, request: &str, json: &str, status: u16) -> String {
-        let mut socket = TcpStream::connect(&self.http).await.unwrap();
-        let headers = format!("Host: {}\r\nConnection: close\r\nContent-Type: application/json", self.http);
-        let sent = format!("{request} HTTP/1.1\r\n{headers}\r\nContent-Length: {}\r\n\r\n{json}", json.len());
-        socket.write_all(sent.as_bytes()).await.unwrap();
-        let mut response = String::new();
-        timeout(TIMEOUT, socket.read_to_string(&mut response)).await.unwrap().unwrap();
-        assert!(response.starts_with(&format!("HTTP/1.1 {status} ")), "{request}: {response}");
-        response.split_once("\r\n\r\n").unwrap().1.to_owned()
-    }
 }
 
 #[tokio::test]
 async fn http_paths_index_into_arrays() {
     let store = Store::start("documents-http").await;
-    store.http("PUT /doc/u?w=all", r#"{"tags":["a","b"]}"#, 201).await;
+    store.http.call("PUT /doc/u?w=all", r#"{"tags":["a","b"]}"#, 201).await;
     for (request, body, status, tags) in [
         ("PUT /doc/u/tags/0", r#""z""#, 201, r#"["z","b"]"#),
         ("GET /doc/u/tags/2", "", 404, r#"["z","b"]"#),
@@ -77,21 +62,21 @@ async fn http_paths_index_into_arrays() {
         ("DELETE /doc/u/tags/0", "", 204, r#"[{"m":[1.0,2],"y":2}]"#),
         ("PATCH /doc/u/tags/0/m/1", "null", 204, r#"[{"m":[1.0],"y":2}]"#),
     ] {
-        store.http(request, body, status).await;
-        assert_eq!(store.http("GET /doc/u/tags", "", 200).await, tags, "{request}");
+        store.http.call(request, body, status).await;
+        assert_eq!(store.http.call("GET /doc/u/tags", "", 200).await, tags, "{request}");
     }
-    assert_eq!(store.http("GET /doc/u/tags/0/m/0", "", 200).await, "1.0");
+    assert_eq!(store.http.call("GET /doc/u/tags/0/m/0", "", 200).await, "1.0");
 
     // Names in the body of a merge patch are never indexes (RFC 7396).
-    store.http("PATCH /doc/u/tags", "\u{feff}{\"0\":1}", 204).await;
-    assert_eq!(store.http("GET /doc/u", "", 200).await, r#"{"tags":{"0":1}}"#);
+    store.http.call("PATCH /doc/u/tags", "\u{feff}{\"0\":1}", 204).await;
+    assert_eq!(store.http.call("GET /doc/u", "", 200).await, r#"{"tags":{"0":1}}"#);
 
     let context = store.stdout("put c [0] --print-context").await;
     for sibling in ["[1]", "[2]"] {
         store.stdout(&format!("put c {sibling} --context={context}")).await;
     }
     for (method, body, status) in [("PUT", "3", 409), ("PATCH", "3", 409), ("DELETE", "", 409), ("GET", "", 300)] {
-        store.http(&format!("{method} /doc/c/0"), body, status).await;
+        store.http.call(&format!("{method} /doc/c/0"), body, status).await;
     }
 }
 

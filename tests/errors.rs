@@ -4,8 +4,8 @@ use crate::harness;
 use crate::harness::process::{PROGRAM, command, run};
 use crate::harness::values::{found, key, read_all, value, write};
 use crate::harness::{
-    Cluster, Folder, Peer, Process, assert_contains, bytes, connect, failed, free_base_port, free_ports, get, henge, json, put,
-    read, until,
+    Cluster, Folder, Peer, Process, assert_contains, bytes, connect, failed, free_address, free_base_port, free_ports, get, henge,
+    json, put, read, until,
 };
 use bytes::{Bytes, BytesMut};
 use henge::client::{Client, Read};
@@ -132,7 +132,7 @@ async fn form_requires_reachable_peers_that_are_in_no_other_cluster() {
     let twice = henge(&["form", &c, &c]).await;
     assert_eq!(twice.code, Some(2), "{twice:?}");
     assert_contains(&twice.stderr, &["are the same peer", "list each peer once"]);
-    let closed_port = format!("127.0.0.1:{}", free_ports(1));
+    let closed_port = free_address();
     let missing = henge(&["form", &c, &closed_port]).await;
     assert_eq!(missing.code, Some(3), "{missing:?}");
     assert_contains(&missing.stderr, &[&closed_port, "no cluster was formed"]);

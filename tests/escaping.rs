@@ -2,7 +2,7 @@
 
 use crate::harness::process::{PROGRAM, command, run};
 use crate::harness::s3::S3;
-use crate::harness::{Cluster, assert_contains, henge, tools, until};
+use crate::harness::{Cluster, Frontend, assert_contains, henge, tools, until};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 
@@ -17,7 +17,12 @@ fn assert_harmless(output: &str) {
 
 /// The event that a peer logs about an S3 query that holds [`TEXT`].
 async fn logged_event(format: &str) -> String {
-    let (cluster, clients) = S3::cluster(&format!("escaping-{format}"), 1, &["--log-filter", "debug", "--log", format]).await;
+    let cluster = Cluster::new(&format!("escaping-{format}"), 1)
+        .serving(&[Frontend::S3])
+        .flags(&["--log-filter", "debug", "--log", format])
+        .form()
+        .await;
+    let clients = S3::clients(&cluster).await;
     clients[0].call(&format!("GET /files?x-amz-{}=1", utf8_percent_encode(TEXT, NON_ALPHANUMERIC)));
 
     let is_logged = |log: &String| log.contains("FORGED") && log.ends_with('\n');

@@ -5,7 +5,7 @@ mod replicas;
 use crate::harness::fixture::Driver;
 use crate::harness::process::run;
 use crate::harness::s3::{Credentials, S3};
-use crate::harness::{Folder, henge, tools, until};
+use crate::harness::{Cluster, Folder, Frontend, henge, tools, until};
 use crate::s3::contents;
 use henge::server::file_disk::FileDisk;
 use henge::storage::{StoreBounds, check};
@@ -40,7 +40,8 @@ async fn the_fixture_opens_with_its_objects_and_the_collector_keeps_them() {
 #[tokio::test]
 #[ignore = "overwrites the fixture"]
 async fn generate_fixture() {
-    let (mut cluster, clients) = S3::cluster("format6-generate", 1, &[]).await;
+    let mut cluster = Cluster::new("format6-generate", 1).serving(&[Frontend::S3]).form().await;
+    let clients = S3::clients(&cluster).await;
     contents::write(&clients[0]);
     cluster.peers[0].kill().await;
     let mut driver = Driver::open(FileDisk::open(&cluster.peers[0].dir).unwrap(), 1);

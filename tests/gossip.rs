@@ -1,15 +1,11 @@
 //! Peer discovery after address changes, and failure detection.
 
 use crate::harness::values::{read_all, write};
-use crate::harness::{Cluster, Peer, free_ports, until};
+use crate::harness::{Cluster, Peer, free_address, until};
 use henge::message::{Status, ViewState};
 use rustix::process::Signal;
 
 const DOCUMENTS: usize = 50;
-
-fn new_address() -> String {
-    format!("127.0.0.1:{}", free_ports(1))
-}
 
 #[tokio::test]
 async fn moved_peers_reconnect_through_any_peer_that_kept_its_address() {
@@ -20,7 +16,7 @@ async fn moved_peers_reconnect_through_any_peer_that_kept_its_address() {
     // Move two at once. They can find each other only through the two that stayed.
     for index in [1, 2] {
         assert!(cluster.peers[index].stop().await.success());
-        cluster.peers[index].address = new_address();
+        cluster.peers[index].address = free_address();
     }
     for index in [2, 1] {
         cluster.peers[index].start().await;
@@ -33,7 +29,7 @@ async fn moved_peers_reconnect_through_any_peer_that_kept_its_address() {
         assert!(peer.stop().await.success());
     }
     for index in [3, 1, 2] {
-        cluster.peers[index].address = new_address();
+        cluster.peers[index].address = free_address();
         cluster.peers[index].start().await;
     }
     cluster.peers[0].start().await;
@@ -45,7 +41,7 @@ async fn moved_peers_reconnect_through_any_peer_that_kept_its_address() {
     for index in [0, 1, 3] {
         assert!(cluster.peers[index].stop().await.success());
     }
-    cluster.peers[3].address = std::mem::replace(&mut cluster.peers[0].address, new_address());
+    cluster.peers[3].address = std::mem::replace(&mut cluster.peers[0].address, free_address());
     cluster.peers[1].address = bootstrap_address;
     for index in [3, 1, 0] {
         cluster.peers[index].start().await;
@@ -81,13 +77,15 @@ async fn peers_reconnect_from_persisted_addresses_after_a_full_restart() {
     // All peers move, one of them to another's bootstrap address.
     restart_moved(&mut cluster, &reversed, |peers| {
         let old = peers[0].address.clone();
-        peers.iter_mut().for_each(|peer| peer.address = new_address());
+        peers.iter_mut().for_each(|peer| peer.address = free_address());
         peers[4].address = old;
     })
     .await;
     // One peer stays at a non-bootstrap address, which the others have persisted.
-    restart_moved(&mut cluster, &reversed, |peers| [0, 1, 2, 4].into_iter().for_each(|index| peers[index].address = new_address()))
-        .await;
+    restart_moved(&mut cluster, &reversed, |peers| {
+        [0, 1, 2, 4].into_iter().for_each(|index| peers[index].address = free_address())
+    })
+    .await;
     // Two peers swap addresses while the others run.
     restart_moved(&mut cluster, &[1, 2], |peers| swap(peers, 1, 2)).await;
     read_all(&cluster.client().await, 0..DOCUMENTS).await;

@@ -1,4 +1,4 @@
-//! Tests of the HTTP frontend over raw sockets.
+//! Tests of the HTTP frontend.
 
 mod access;
 mod conditional;
@@ -7,8 +7,9 @@ mod proxy;
 mod semantics;
 mod stale_owner;
 
+use crate::harness::http::{Endpoint, JSON, Request, Response};
 use crate::harness::process::run;
-use crate::harness::{Cluster, Folder, Peer, Process, TIMEOUT, assert_contains, free_base_port, free_ports, tools, until};
+use crate::harness::{Cluster, Folder, Frontend, Process, TIMEOUT, assert_contains, free_base_port, tools, until};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::process::{Command, Stdio};
@@ -18,142 +19,10 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// A parsed HTTP response.
-#[derive(Clone, PartialEq, Eq, Debug)]
-struct Response {
-    status: u16,
-    /// Header names are lowercase.
-    headers: Vec<(String, String)>,
-    body: Vec<u8>,
-}
-
-impl Response {
-    /// Consumes the first response in `received`; `None` if it is incomplete.
-    fn take(received: &mut &[u8], is_head: bool) -> Option<Response> {
-        let end = received.windows(4).position(|window| window == b"\r\n\r\n")?;
-        let head = std::str::from_utf8(&received[..end]).expect("UTF-8 headers");
-        let mut lines = head.split("\r\n");
-        let status = lines.next()?.split(' ').nth(1)?.parse().expect("a status");
-        let headers: Vec<(String, String)> = lines
-            .map(|line| line.split_once(": ").expect("a header has a colon"))
-            .map(|(name, value)| (name.to_lowercase(), value.to_string()))
-            .collect();
-        let mut response = Response { status, headers, body: Vec::new() };
-        let has_body = !is_head && !matches!(status, 100 | 204 | 304);
-        let length = response.header("content-length").filter(|_| has_body).map_or(0, |length| length.parse().expect("a number"));
-        let body = received.get(end + 4..end + 4 + length)?;
-        response.body = body.to_vec();
-        *received = &received[end + 4 + length..];
-        Some(response)
-    }
-
-    fn header(&self, name: &str) -> Option<&str> {
-        self.headers.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
-    }
-
-    #[track_caller]
-    fn context(&self) -> &str {
-        self.header("henge-context").expect("a Henge-Context header")
-    }
-
-    #[track_caller]
-    fn etag(&self) -> &str {
-        self.header("etag").expect("an ETag header")
-    }
-
-    #[track_caller]
-    fn json(&self) -> Value {
-        serde_json::from_slice(&self.body).unwrap_or_else(|error| panic!("JSON: {error}: {self:?}"))
-    }
-
-    /// Asserts the status and, unless `kind` is empty, the problem type.
-    #[track_caller]
-    fn assert_status(&self, status: u16, kind: &str) -> &Response {
-        assert_eq!(self.status, status, "{self:?} {}", String::from_utf8_lossy(&self.body));
-        if !kind.is_empty() {
-            assert_eq!(self.header("content-type"), Some("application/problem+json"));
-            let problem = self.json();
-            assert_eq!(problem["type"], format!("urn:henge:problem:{kind}"));
-            assert_eq!(problem["status"], status);
-            for member in ["title", "detail", "next"] {
-                assert!(problem[member].as_str().is_some_and(|text| !text.is_empty()), "{member} of {problem}");
-            }
-        }
-        self
-    }
-}
-
-/// A peer's HTTP address.
-#[derive(Clone)]
-struct Endpoint(String);
-
-impl Endpoint {
-    /// Sends raw bytes and reads until the peer closes the connection.
-    async fn raw(&self, sent: &[u8]) -> Vec<u8> {
-        let mut socket = TcpStream::connect(&self.0).await.expect("the listener accepts");
-        // The peer may reject the request and close before the write finishes.
-        let _ = socket.write_all(sent).await;
-        let mut received = Vec::new();
-        let _ = timeout(TIMEOUT, socket.read_to_end(&mut received)).await.expect("the peer closes the connection");
-        received
-    }
-
-    /// Sends one request on a new connection.
-    async fn request(&self, method: &str, path: &str, headers: &[(&str, &str)], body: Option<&[u8]>) -> Response {
-        let mut sent = format!("{method} {path} HTTP/1.1\r\nConnection: close\r\n");
-        if headers.iter().all(|(name, _)| *name != "Host") {
-            sent.push_str(&format!("Host: {}\r\n", self.0));
-        }
-        for (name, value) in headers {
-            sent.push_str(&format!("{name}: {value}\r\n"));
-        }
-        if let Some(body) = body {
-            sent.push_str(&format!("Content-Length: {}\r\n", body.len()));
-        }
-        let sent = [format!("{sent}\r\n").as_bytes(), body.unwrap_or_default()].concat();
-        let received = self.raw(&sent).await;
-        let response = Response::take(&mut received.as_slice(), method == "HEAD");
-        response.unwrap_or_else(|| panic!("{method} {path} got {:?}", String::from_utf8_lossy(&received)))
-    }
-
-    async fn get(&self, path: &str) -> Response {
-        self.request("GET", path, &[], None).await
-    }
-
-    async fn put(&self, path: &str, body: &str) -> Response {
-        self.request("PUT", path, &[], Some(body.as_bytes())).await
-    }
-
-    async fn send_json(&self, method: &str, path: &str, body: &str) -> Response {
-        self.request(method, path, &[JSON], Some(body.as_bytes())).await
-    }
-}
-
-const JSON: (&str, &str) = ("Content-Type", "application/json");
-
-/// A three-peer cluster with HTTP enabled on each peer.
-async fn http_cluster(name: &str) -> (Cluster, Vec<Endpoint>) {
-    http_cluster_with(name, &[]).await
-}
-
-async fn http_cluster_with(name: &str, arguments: &[&str]) -> (Cluster, Vec<Endpoint>) {
-    let folder = Folder::new(name);
-    let mut endpoints = Vec::new();
-    let peers = (1..=3)
-        .map(|number| {
-            let mut peer = Peer::new(folder.path(), &format!("peer-{number}"));
-            endpoints.push(Endpoint(format!("127.0.0.1:{}", free_ports(1))));
-            peer.arguments = ["--http".to_string(), endpoints[number - 1].0.clone()].into();
-            peer.arguments.extend(arguments.iter().map(|argument| argument.to_string()));
-            peer
-        })
-        .collect();
-    (Cluster::from_peers(peers, folder).await, endpoints)
-}
-
 #[tokio::test]
 async fn values_are_written_read_and_removed_byte_for_byte() {
-    let (cluster, endpoints) = http_cluster("http-values").await;
+    let cluster = Cluster::new("http-values", 3).serving(&[Frontend::Http]).form().await;
+    let endpoints = cluster.endpoints();
     let [one, other] = [&endpoints[0], &endpoints[1]];
     one.get("/kv/a").await.assert_status(404, "not-found").context();
     assert_eq!(one.put("/kv/a", "hello").await.assert_status(201, "").body, b"");
@@ -183,9 +52,9 @@ async fn values_are_written_read_and_removed_byte_for_byte() {
 
     // HEAD returns the same status and headers as GET.
     for path in ["/kv/a", "/kv/doc", "/kv/missing", "/kv/", "/doc/doc/b", "/status?x", "/nowhere", "/healthz"] {
-        let without_date = |response: Response| {
-            let headers: Vec<_> = response.headers.into_iter().filter(|(name, _)| name != "date").collect();
-            (response.status, headers)
+        let without_date = |mut response: Response| {
+            response.headers.remove("date");
+            (response.status, response.headers)
         };
         let (get, head) = (one.get(path).await, one.request("HEAD", path, &[], None).await);
         assert_eq!(head.body, b"");
@@ -205,7 +74,8 @@ async fn values_are_written_read_and_removed_byte_for_byte() {
 
 #[tokio::test]
 async fn documents_are_read_and_changed_path_by_path() {
-    let (cluster, endpoints) = http_cluster("http-documents").await;
+    let cluster = Cluster::new("http-documents", 3).serving(&[Frontend::Http]).form().await;
+    let endpoints = cluster.endpoints();
     let [one, other] = [&endpoints[0], &endpoints[1]];
     one.send_json("PUT", "/doc/ada", r#"{"name":"Ada","home":{"city":"London","zip.code":1}}"#).await.assert_status(201, "");
     assert_eq!(other.get("/doc/ada/home").await.assert_status(200, "").json(), json!({"city": "London", "zip.code": 1}));
@@ -246,7 +116,8 @@ async fn documents_are_read_and_changed_path_by_path() {
 
 #[tokio::test]
 async fn concurrent_writes_are_returned_as_siblings_until_resolved() {
-    let (cluster, endpoints) = http_cluster("http-siblings").await;
+    let cluster = Cluster::new("http-siblings", 3).serving(&[Frontend::Http]).form().await;
+    let endpoints = cluster.endpoints();
     let [one, other] = [&endpoints[0], &endpoints[1]];
     let created = one.put("/kv/plain?w=all", "first").await;
     let context = created.assert_status(201, "").context().to_string();
@@ -309,13 +180,15 @@ fn type_header(content_type: &str) -> [(&str, &str); 1] {
 
 #[tokio::test]
 async fn content_types_survive_replication_restart_and_repair() {
-    let (mut cluster, endpoints) = http_cluster("http-types").await;
+    let mut cluster = Cluster::new("http-types", 3).serving(&[Frontend::Http]).form().await;
+    let endpoints = cluster.endpoints();
     let [one, other] = [&endpoints[0], &endpoints[1]];
     one.request("PUT", "/kv/cat?w=all", &type_header("image/png"), Some(PICTURE)).await.assert_status(201, "");
     for endpoint in &endpoints {
         let found = endpoint.get("/kv/cat").await;
         assert_eq!((found.assert_status(200, "").body.as_slice(), found.header("content-type")), (PICTURE, Some("image/png")));
-        assert_eq!(endpoint.request("HEAD", "/kv/cat", &[], None).await.assert_status(200, "").headers.len(), found.headers.len());
+        let head = endpoint.request("HEAD", "/kv/cat", &[], None).await;
+        assert_eq!(head.assert_status(200, "").headers.iter().count(), found.headers.iter().count());
         let part = endpoint.request("GET", "/kv/cat", &[("Range", "bytes=1-3")], None).await;
         assert_eq!((part.assert_status(206, "").body.as_slice(), part.header("content-type")), (&b"PNG"[..], Some("image/png")));
     }
@@ -401,9 +274,7 @@ async fn content_types_survive_replication_restart_and_repair() {
     .await;
     cluster.peers[0].kill().await;
     cluster.peers[1].kill().await;
-    for peer in &mut cluster.peers {
-        peer.start().await;
-    }
+    cluster.start().await;
     cluster.linked().await;
     for key in ["late", "cat"] {
         let path = format!("/kv/{key}");
@@ -425,7 +296,8 @@ async fn content_types_survive_replication_restart_and_repair() {
 
 #[tokio::test]
 async fn etags_and_ranges_follow_http_semantics() {
-    let (cluster, endpoints) = http_cluster("http-conditions").await;
+    let cluster = Cluster::new("http-conditions", 3).serving(&[Frontend::Http]).form().await;
+    let endpoints = cluster.endpoints();
     let [one, other] = [&endpoints[0], &endpoints[1]];
     one.put("/kv/digits?w=all", "0123456789").await.assert_status(201, "");
     let whole = one.get("/kv/digits").await;
@@ -464,7 +336,8 @@ async fn etags_and_ranges_follow_http_semantics() {
 
 #[tokio::test]
 async fn many_keys_are_listed_read_and_written_at_once() {
-    let (cluster, endpoints) = http_cluster("http-batches").await;
+    let cluster = Cluster::new("http-batches", 3).serving(&[Frontend::Http]).form().await;
+    let endpoints = cluster.endpoints();
     let [one, other] = [&endpoints[0], &endpoints[1]];
     let mut entries: Vec<Value> = (0..200).map(|n| json!({"key": format!("n:{n:03}"), "json": {"n": n}})).collect();
     entries.push(json!({"key": {"base64": "/w=="}, "base64": "//4="}));
@@ -520,8 +393,8 @@ async fn many_keys_are_listed_read_and_written_at_once() {
 
 #[tokio::test]
 async fn status_metrics_and_dashboard_endpoints_respond() {
-    let (cluster, endpoints) = http_cluster("http-insight").await;
-    let one = &endpoints[0];
+    let cluster = Cluster::new("http-insight", 3).serving(&[Frontend::Http]).form().await;
+    let one = cluster.peers[0].http();
     one.put("/kv/a/b", "1").await.assert_status(201, "");
     let status = one.get("/status").await.assert_status(200, "").json();
     assert_eq!((&status["name"], status["links"].as_array().map(Vec::len)), (&json!("peer-1"), Some(2)));
@@ -534,7 +407,7 @@ async fn status_metrics_and_dashboard_endpoints_respond() {
     assert_eq!((&why["key"], &why["versions"][0]["kind"]), (&json!("a/b"), &json!("bytes")));
     assert_eq!(one.get("/healthz").await.assert_status(200, "").body, b"ok\n");
     assert_eq!(one.get("/readyz").await.assert_status(200, "").body, b"ready\n");
-    let metrics = String::from_utf8(one.get("/metrics").await.assert_status(200, "").body.clone()).unwrap();
+    let metrics = one.get("/metrics").await.assert_status(200, "").text();
     let why_metric = |name: &str| {
         let is_match = |line: &&str| line.starts_with(name) && line.contains("kind=\"why\",door=\"http\"");
         metrics.lines().find(is_match).and_then(|line| line.rsplit(' ').next()?.parse::<f64>().ok())
@@ -560,8 +433,8 @@ async fn status_metrics_and_dashboard_endpoints_respond() {
 
 #[tokio::test]
 async fn malformed_requests_are_rejected_without_affecting_other_clients() {
-    let (cluster, endpoints) = http_cluster("http-refusals").await;
-    let one = &endpoints[0];
+    let cluster = Cluster::new("http-refusals", 3).serving(&[Frontend::Http]).form().await;
+    let one = cluster.peers[0].http();
     for (method, path, status, kind) in [
         ("GET", "/kv/", 400, "bad-key"),
         ("GET", "/kv/%zz", 400, "bad-key"),
@@ -596,25 +469,23 @@ async fn malformed_requests_are_rejected_without_affecting_other_clients() {
     one.request("PUT", "/kv/a", &[("Content-Range", "bytes 0-1/3")], Some(b"ab")).await.assert_status(400, "bad-header");
 
     // DNS rebinding.
-    let foreign_host = one.raw(b"GET /kv/a HTTP/1.1\r\nHost: evil.example\r\nConnection: close\r\n\r\n").await;
-    Response::take(&mut foreign_host.as_slice(), false).unwrap().assert_status(421, "misdirected");
+    one.request("GET", "/kv/a", &[("Host", "evil.example")], None).await.assert_status(421, "misdirected");
     let no_host = one.raw(b"GET /kv/a HTTP/1.1\r\nConnection: close\r\n\r\n").await;
-    Response::take(&mut no_host.as_slice(), false).unwrap().assert_status(400, "bad-header");
+    Response::take(&mut no_host.as_slice()).unwrap().assert_status(400, "bad-header");
 
     // An oversized body is rejected from its declared length, or while it is read if chunked.
-    let first = |received: &[u8]| Response::take(&mut &received[..], false).map(|response| response.status);
-    let head = |rest: &str| format!("PUT /kv/a HTTP/1.1\r\nHost: localhost\r\n{rest}\r\n\r\n");
-    let huge = one.raw(head("Content-Length: 9999999999999").as_bytes()).await;
-    Response::take(&mut huge.as_slice(), false).unwrap().assert_status(413, "too-large");
-    let document = |rest: &str| head(&format!("Content-Type: application/json\r\n{rest}")).replace("/kv/", "/doc/");
-    let sent = [document("Content-Length: 3000000").into_bytes(), vec![b'x'; 3_000_000]].concat();
-    assert_eq!(first(&one.raw(&sent).await), Some(413));
-    let chunk = [b"10000\r\n".to_vec(), vec![b'x'; 0x10000], b"\r\n".to_vec()].concat();
-    let sent = [document("Transfer-Encoding: chunked").into_bytes(), chunk.repeat(40), b"0\r\n\r\n".to_vec()].concat();
-    assert_eq!(first(&one.raw(&sent).await), Some(413));
-    let sent = head("Transfer-Encoding: chunked\r\nConnection: close") + "5\r\nhello\r\n0\r\n\r\n";
-    assert_eq!(first(&one.raw(sent.as_bytes()).await), Some(201));
+    let huge = Request::new("PUT /kv/a").header("Content-Length", "9999999999999");
+    one.send_unchanged(huge).await.assert_status(413, "too-large");
+    let document = Request::new("PUT /doc/a").headers(&[JSON]);
+    assert_eq!(one.send_unchanged(document.clone().body(vec![b'x'; 3_000_000])).await.status, 413);
+    let chunk = vec![b'x'; 0x10000];
+    assert_eq!(one.send_unchanged(document.chunked(&[&chunk[..]; 40], &[])).await.status, 413);
+    assert_eq!(one.send(Request::new("PUT /kv/a").chunked(&[b"hello"], &[])).await.status, 201);
     assert_eq!(one.get("/kv/a").await.body, b"hello");
+
+    // Malformed and oversized headers.
+    let first = |received: &[u8]| Response::take(&mut &received[..]).map(|response| response.status);
+    let head = |rest: &str| format!("PUT /kv/a HTTP/1.1\r\nHost: localhost\r\n{rest}\r\n\r\n");
     for wrong in [
         "Content-Length: -1",
         "Content-Length: x",
@@ -626,6 +497,12 @@ async fn malformed_requests_are_rejected_without_affecting_other_clients() {
     }
     let sent = head(&format!("X: {}", "x".repeat(200_000)));
     assert!(matches!(first(&one.raw(sent.as_bytes()).await), Some(431)));
+
+    // HTTP/1.0 is served, and the connection closes after one response.
+    let old = one.raw(b"PUT /kv/old HTTP/1.0\r\nHost: localhost\r\nContent-Length: 1\r\n\r\nx").await;
+    assert_eq!(first(&old), Some(201));
+    let old = one.raw(b"GET /kv/old HTTP/1.0\r\nHost: localhost\r\n\r\n").await;
+    assert_eq!(Response::take(&mut old.as_slice()).unwrap().assert_status(200, "").body, b"x");
 
     // Input that is not HTTP/1.
     let mut rng_state = 1u64;
@@ -649,11 +526,8 @@ async fn malformed_requests_are_rejected_without_affecting_other_clients() {
         let _ = timeout(TIMEOUT, socket.read_to_end(&mut received)).await.expect("the peer closes the connection");
         assert!(received.is_empty() || first(&received) == Some(400), "{}", String::from_utf8_lossy(&received));
     }
-    for odd in [
-        "CONNECT localhost:1 HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n",
-        "OPTIONS * HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n",
-    ] {
-        assert!(first(&one.raw(odd.as_bytes()).await).is_some_and(|status| status < 500), "{odd}");
+    for odd in ["CONNECT localhost:1", "OPTIONS *"] {
+        assert!(one.send(Request::new(odd)).await.status < 500, "{odd}");
     }
 
     // Abandoned and stalled partial requests do not block other clients.
@@ -674,42 +548,38 @@ async fn malformed_requests_are_rejected_without_affecting_other_clients() {
 
 #[tokio::test]
 async fn pipelining_and_expect_continue_work() {
-    let (cluster, endpoints) = http_cluster("http-pipelines").await;
-    let one = &endpoints[0];
-    let mut sent = String::new();
+    let cluster = Cluster::new("http-pipelines", 3).serving(&[Frontend::Http]).form().await;
+    let one = cluster.peers[0].http();
+    let mut sent = Vec::new();
     for n in 0..20 {
-        sent += &format!(
-            "PUT /kv/p HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2\r\n\r\n{n:02}GET /kv/p HTTP/1.1\r\nHost: localhost\r\n\r\n"
-        );
+        sent.extend(Request::new("PUT /kv/p").body(format!("{n:02}")).encode());
+        sent.extend(Request::new("GET /kv/p").encode());
     }
-    sent += "GET /kv/p HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
-    let received = one.raw(sent.as_bytes()).await;
+    sent.extend(Request::new("GET /kv/p").header("Connection", "close").encode());
+    let received = one.raw(&sent).await;
     let mut rest = received.as_slice();
-    let responses: Vec<Response> = std::iter::from_fn(|| Response::take(&mut rest, false)).collect();
+    let responses: Vec<Response> = std::iter::from_fn(|| Response::take(&mut rest)).collect();
     assert_eq!(responses.len(), 41);
     for (n, pair) in responses.chunks_exact(2).enumerate() {
         assert_eq!((pair[0].status, pair[1].body.as_slice()), (201, format!("{n:02}").as_bytes()));
     }
 
+    let announce = |line: &str, length: u64| Request::new(line).header("Content-Length", length).header("Expect", "100-continue");
     let mut socket = TcpStream::connect(&one.0).await.unwrap();
-    let head = "PUT /kv/e HTTP/1.1\r\nHost: localhost\r\nContent-Length: 5\r\nExpect: 100-continue\r\nConnection: close\r\n\r\n";
-    socket.write_all(head.as_bytes()).await.unwrap();
+    socket.write_all(&announce("PUT /kv/e", 5).header("Connection", "close").encode()).await.unwrap();
     let mut interim = [0; 25];
     timeout(TIMEOUT, socket.read_exact(&mut interim)).await.unwrap().unwrap();
     assert_eq!(&interim, b"HTTP/1.1 100 Continue\r\n\r\n");
     socket.write_all(b"hello").await.unwrap();
     let mut received = Vec::new();
     socket.read_to_end(&mut received).await.unwrap();
-    assert_eq!(Response::take(&mut received.as_slice(), false).unwrap().status, 201);
+    assert_eq!(Response::take(&mut received.as_slice()).unwrap().status, 201);
     // A rejected request gets no 100 Continue.
-    let refused = one.raw(head.replace("Content-Length: 5", "Content-Length: 5000000000000").as_bytes()).await;
-    assert!(refused.starts_with(b"HTTP/1.1 413 "));
+    assert_eq!(one.send(announce("PUT /kv/e", 5_000_000_000_000)).await.status, 413);
 
     // A response without a 100 Continue before it is the last of its connection.
     for (path, length, status) in [("/kv/e", 0, 201), ("/nowhere", 5, 404)] {
-        let head = format!("PUT {path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {length}\r\nExpect: 100-continue\r\n\r\n");
-        let received = one.raw(head.as_bytes()).await;
-        let response = Response::take(&mut received.as_slice(), false).unwrap();
+        let response = one.send_unchanged(announce(&format!("PUT {path}"), length)).await;
         assert_eq!((response.status, response.header("connection")), (status, Some("close")));
     }
     cluster.check_events();
@@ -720,8 +590,12 @@ async fn a_configured_token_is_required_except_on_public_endpoints() {
     let folder = Folder::new("http-token-file");
     let file = folder.path().join("token");
     std::fs::write(&file, "correct-horse-battery\n").unwrap();
-    let (cluster, endpoints) = http_cluster_with("http-token", &["--client-token-file", &file.display().to_string()]).await;
-    let one = &endpoints[0];
+    let cluster = Cluster::new("http-token", 3)
+        .serving(&[Frontend::Http])
+        .flags(&["--client-token-file", &file.display().to_string()])
+        .form()
+        .await;
+    let one = cluster.peers[0].http();
     let with = |token: &str| format!("Bearer {token}");
     for (method, path) in [
         ("GET", "/kv/a"),
@@ -753,7 +627,8 @@ async fn a_configured_token_is_required_except_on_public_endpoints() {
 
 #[tokio::test]
 async fn shutdown_completes_in_flight_requests() {
-    let (mut cluster, endpoints) = http_cluster("http-stop").await;
+    let mut cluster = Cluster::new("http-stop", 3).serving(&[Frontend::Http]).form().await;
+    let endpoints = cluster.endpoints();
     let endpoint = endpoints[0].clone();
     endpoint.put("/kv/s0", "x").await.assert_status(201, "");
     let (progress_tx, mut progress_rx) = tokio::sync::mpsc::unbounded_channel();
@@ -764,16 +639,15 @@ async fn shutdown_completes_in_flight_requests() {
             let mut written = 0;
             // Write until the listener closes.
             while let Ok(mut socket) = TcpStream::connect(&endpoint.0).await {
-                let sent =
-                    format!("PUT /kv/s{writer} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: 1\r\n\r\nx");
+                let sent = Request::new(&format!("PUT /kv/s{writer}")).header("Connection", "close").body("x").encode();
                 let mut received = Vec::new();
-                if socket.write_all(sent.as_bytes()).await.is_err() || socket.read_to_end(&mut received).await.is_err() {
+                if socket.write_all(&sent).await.is_err() || socket.read_to_end(&mut received).await.is_err() {
                     break;
                 }
                 if received.is_empty() {
                     break;
                 }
-                let response = Response::take(&mut received.as_slice(), false).expect("a complete response");
+                let response = Response::take(&mut received.as_slice()).expect("a complete response");
                 assert!([201, 503, 504].contains(&response.status), "{response:?}");
                 written += usize::from(response.status == 201);
                 let _ = progress_tx.send(());
@@ -793,8 +667,8 @@ async fn shutdown_completes_in_flight_requests() {
 
 #[tokio::test]
 async fn requests_and_readiness_fail_without_a_majority() {
-    let (mut cluster, endpoints) = http_cluster("http-majority").await;
-    let one = &endpoints[0];
+    let mut cluster = Cluster::new("http-majority", 3).serving(&[Frontend::Http]).form().await;
+    let one = cluster.peers[0].http();
     one.put("/kv/a?w=all", "x").await.assert_status(201, "");
     one.get("/readyz").await.assert_status(200, "");
     cluster.peers[1].kill().await;
@@ -824,7 +698,8 @@ async fn requests_and_readiness_fail_without_a_majority() {
 
 #[tokio::test]
 async fn a_large_document_that_two_clients_patch_at_once_loses_nothing() {
-    let (cluster, endpoints) = http_cluster("http-large").await;
+    let cluster = Cluster::new("http-large", 3).serving(&[Frontend::Http]).form().await;
+    let endpoints = cluster.endpoints();
     let fields: serde_json::Map<String, Value> = (0..1_000).map(|n| (format!("f{n:04}"), json!(0))).collect();
     endpoints[0].send_json("PUT", "/doc/large?w=all", &Value::from(fields).to_string()).await.assert_status(201, "");
     let mut clients = JoinSet::new();
@@ -858,7 +733,8 @@ async fn the_server_conforms_to_its_openapi_document() {
     if !tools::available("schemathesis", &["--version"]) {
         return;
     }
-    let (cluster, endpoints) = http_cluster("http-openapi").await;
+    let cluster = Cluster::new("http-openapi", 3).serving(&[Frontend::Http]).form().await;
+    let endpoints = cluster.endpoints();
     // Some generated requests have deadlines that cannot be met.
     let settings = r#"
 [checks.not_a_server_error]

@@ -66,9 +66,7 @@ async fn the_upload_of_a_file_starts_over_when_its_peer_is_killed() {
     for peer in &mut cluster.peers {
         peer.kill().await;
     }
-    for peer in &mut cluster.peers {
-        peer.start().await;
-    }
+    cluster.start().await;
     let output = put.wait_with_output().await.unwrap();
     assert!(output.status.success() && String::from_utf8_lossy(&output.stderr).contains("starting over"), "{output:?}");
     let stored = Command::from(command(PROGRAM)).args(["get", "a-file", "--peer", &peers.join(",")]).output().await.unwrap();

@@ -1,22 +1,15 @@
 //! Linking when the recorded addresses are stale or wrong, and TCP keepalive.
 
 use crate::harness::process::run;
-use crate::harness::{Cluster, Folder, Peer, TIMEOUT, connect, free_ports, read_all, tools, until, write};
+use crate::harness::{Cluster, TIMEOUT, connect, free_address, free_ports, read_all, tools, until, write};
 use henge::client::{Connection, Options};
 use henge::ring::{Change, ClusterId, Founder};
 use std::process::Command;
 use tokio::net::TcpListener;
 
-fn peers(name: &str, count: usize) -> Cluster {
-    let folder = Folder::new(name);
-    Cluster { peers: (1..=count).map(|number| Peer::new(folder.path(), &format!("peer-{number}"))).collect(), folder }
-}
-
 /// Starts the peers and forms them with the `recorded` addresses, which is the state after a corrected `--advertise`.
 async fn form_with(cluster: &mut Cluster, recorded: &[String]) {
-    for peer in &mut cluster.peers {
-        peer.start().await;
-    }
+    cluster.start().await;
     let client = connect(&cluster.addresses()).await;
     let mut founders = Vec::new();
     for (peer, address) in cluster.peers.iter().zip(recorded) {
@@ -35,7 +28,7 @@ async fn one_live_seed_reconnects_peers_that_all_moved() {
     write(&cluster.client().await, 0..20, |_| {}).await;
     for peer in &mut cluster.peers {
         assert!(peer.stop().await.success());
-        peer.address = format!("127.0.0.1:{}", free_ports(1));
+        peer.address = free_address();
     }
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let foreign = Cluster::formed("links-seeds-foreign", 1).await;
@@ -57,7 +50,7 @@ async fn one_live_seed_reconnects_peers_that_all_moved() {
 
 #[tokio::test]
 async fn searching_for_a_member_leaves_other_links_alone() {
-    let mut cluster = peers("links-alias", 3);
+    let mut cluster = Cluster::new("links-alias", 3);
     // Other spellings of the same addresses, as a host name would be.
     let aliases: Vec<String> = cluster.addresses().iter().map(|address| address.replace(':', ":0")).collect();
     cluster.peers.iter_mut().for_each(|peer| peer.arguments = vec!["--seeds".into(), aliases.join(",")]);
@@ -77,7 +70,7 @@ async fn searching_for_a_member_leaves_other_links_alone() {
 
 #[tokio::test]
 async fn peers_formed_with_wrong_addresses_link_if_one_address_was_right() {
-    let mut cluster = peers("links-wrong", 3);
+    let mut cluster = Cluster::new("links-wrong", 3);
     let recorded = ["127.0.0.1".into(), "127.0.0.1:0".into(), cluster.peers[2].address.clone()];
     form_with(&mut cluster, &recorded).await;
     cluster.linked().await;
@@ -88,7 +81,7 @@ async fn peers_formed_with_wrong_addresses_link_if_one_address_was_right() {
 #[cfg(target_os = "linux")]
 #[tokio::test]
 async fn peers_formed_without_ports_link_on_their_common_port() {
-    let mut cluster = peers("links-no-port", 2);
+    let mut cluster = Cluster::new("links-no-port", 2);
     let (hosts, port) = (["127.0.0.1", "127.0.0.2"].map(String::from), free_ports(1));
     for (peer, host) in cluster.peers.iter_mut().zip(&hosts) {
         peer.address = format!("{host}:{port}");

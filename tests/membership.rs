@@ -44,15 +44,11 @@ async fn check_documents(address: &str) {
 
 /// Starts `members` peers that hold the documents and `spares` that are in no cluster. Also returns all addresses.
 async fn start(name: &str, members: usize, spares: usize) -> (Cluster, Vec<String>) {
-    let folder = Folder::new(name);
-    let peers = (1..=members + spares).map(|number| Peer::new(folder.path(), &format!("peer-{number}"))).collect();
-    let mut cluster = Cluster { peers, folder };
-    for peer in &mut cluster.peers {
-        peer.start().await;
-    }
+    let mut cluster = Cluster::new(name, members + spares);
+    cluster.start().await;
     let at = cluster.addresses();
     run(&at[0], &format!("form --partitions 16 {}", at[..members].join(" ")), 0).await;
-    crate::harness::peer::linked(&at[..members]).await;
+    crate::harness::cluster::linked(&at[..members]).await;
     write(&connect(&at[..1]).await, 0..DOCUMENTS, |_| {}).await;
     (cluster, at)
 }
@@ -102,7 +98,7 @@ async fn peers_started_together_all_join_and_a_restart_changes_nothing() {
         peer.stop().await;
         peer.start().await;
     }
-    crate::harness::peer::linked(&peers.each_ref().map(|peer| peer.address.clone())).await;
+    crate::harness::cluster::linked(&peers.each_ref().map(|peer| peer.address.clone())).await;
     check_documents(&seed).await;
     assert_eq!(membership(&seed).await["epoch"], epoch);
 }

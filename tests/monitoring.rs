@@ -2,8 +2,9 @@
 
 mod promql;
 
+use crate::harness::http::Endpoint;
 use crate::harness::process::{command, run};
-use crate::harness::{Cluster, Folder, Peer, free_ports, henge, tools, until};
+use crate::harness::{Cluster, Folder, Frontend, henge, tools, until};
 use promql::Catalog;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -54,19 +55,13 @@ fn dashboard_queries() -> Vec<Query> {
 
 /// Scrapes a cluster that is in every state on which a series depends. A series that needs a flag or an event is set up here.
 async fn scrape_cluster() -> Catalog {
-    let folder = Folder::new("monitoring");
-    let http: Vec<String> = (0..4).map(|_| format!("127.0.0.1:{}", free_ports(1))).collect();
-    let tls = folder.path().join("tls").display().to_string();
+    let cluster = Cluster::new("monitoring", 4).serving(&[Frontend::Http]);
+    let tls = cluster.folder.path().join("tls").display().to_string();
     assert_eq!(henge(&["tls", "init", "--dir", &tls, "peer"]).await.code, Some(0));
-    let peers = http.iter().enumerate().map(|(index, http)| {
-        let mut peer = Peer::new(folder.path(), &format!("peer-{}", index + 1));
-        peer.arguments = vec!["--http".into(), http.clone(), "--tls-optional".into()];
-        peer.arguments.extend(
-            ["ca=ca.pem", "cert=peer.pem", "key=peer.key"].map(|file| format!("--tls-{}", file.replace('=', &format!("={tls}/")))),
-        );
-        peer
-    });
-    let mut cluster = Cluster::from_peers(peers.collect(), folder).await;
+    let [ca, certificate, key] = ["ca.pem", "peer.pem", "peer.key"].map(|file| format!("{tls}/{file}"));
+    let flags = ["--tls-optional", "--tls-ca", &ca, "--tls-cert", &certificate, "--tls-key", &key];
+
+    let mut cluster = cluster.flags(&flags).form().await;
     cluster.peers[3].kill().await;
     cluster.linked().await;
 
@@ -75,8 +70,8 @@ async fn scrape_cluster() -> Catalog {
     // Only some keys belong to the peer that is down, and leave a hint.
     until("a hint", async || {
         henge(&["--peer", &cluster.peers[0].address, "put", &format!("key{}", keys.next()?), "value"]).await;
-        for address in &http[..3] {
-            catalog.add_scrape(&run(command("curl").args(["-sf", &format!("http://{address}/metrics")])).await.stdout);
+        for peer in &cluster.peers[..3] {
+            catalog.add_scrape(&peer.http().metrics().await);
         }
         catalog.has("henge_hints").then_some(())
     })
@@ -86,9 +81,6 @@ async fn scrape_cluster() -> Catalog {
 
 #[tokio::test]
 async fn peers_export_every_metric_and_label_that_is_named() {
-    if !tools::available("curl", &["--version"]) {
-        return;
-    }
     let catalog = scrape_cluster().await;
     for queries in [alerts(), dashboard_queries()] {
         assert!(queries.len() > 10, "found only {} queries", queries.len());
@@ -99,8 +91,8 @@ async fn peers_export_every_metric_and_label_that_is_named() {
 }
 
 /// The counters and histogram buckets of a scrape, by name and labels.
-async fn scrape_counters(address: &str) -> BTreeMap<String, f64> {
-    let text = run(command("curl").args(["-sf", &format!("http://{address}/metrics")])).await.stdout;
+async fn scrape_counters(http: &Endpoint) -> BTreeMap<String, f64> {
+    let text = http.metrics().await;
     let samples = text.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.rsplit_once(' '));
     let is_counter =
         |series: &str| series.split('{').next().is_some_and(|name| name.ends_with("_total") || name.ends_with("_bucket"));
@@ -110,14 +102,14 @@ async fn scrape_counters(address: &str) -> BTreeMap<String, f64> {
 /// `rate()` misses the value with which a series first appears.
 #[tokio::test]
 async fn no_counter_appears_or_vanishes_with_an_event() {
-    if !tools::available("curl", &["--version"]) || !tools::available("redis-cli", &["--version"]) {
+    if !tools::available("redis-cli", &["--version"]) {
         return;
     }
-    let folder = Folder::new("monitoring-counters");
-    let (http, resp) = (format!("127.0.0.1:{}", free_ports(1)), free_ports(1).to_string());
-    let mut peers: Vec<Peer> = (1..=4).map(|number| Peer::new(folder.path(), &format!("peer-{number}"))).collect();
-    peers[0].arguments = vec![format!("--http={http}"), format!("--resp=127.0.0.1:{resp}")];
-    let mut cluster = Cluster::from_peers(peers, folder).await;
+    let mut cluster = Cluster::new("monitoring-counters", 4);
+    cluster.peers[0].serve(&[Frontend::Http, Frontend::Resp]);
+    let mut cluster = cluster.form().await;
+    let http = cluster.peers[0].http();
+
     let first = scrape_counters(&http).await;
     let failed_puts = r#"henge_requests_total{kind="put",door="resp",outcome="unavailable"}"#;
     let delivered = r#"henge_hints_paid_total{owner="peer-4"}"#;
@@ -126,7 +118,7 @@ async fn no_counter_appears_or_vanishes_with_an_event() {
     cluster.peers[3].kill().await;
     cluster.linked().await;
     for key in 0..60 {
-        run(command("curl").args(["-sf", "-X", "PUT", "-d", "v", &format!("http://{http}/kv/{key}")])).await;
+        http.put(&format!("/kv/{key}"), "v").await;
     }
     cluster.peers[3].start().await;
     until("the delivery of all hints", async || {
@@ -138,7 +130,7 @@ async fn no_counter_appears_or_vanishes_with_an_event() {
         peer.kill().await;
     }
     cluster.linked().await;
-    run(command("redis-cli").args(["-p", &resp, "SET", "k", "v"])).await;
+    run(command("redis-cli").args(["-u", &format!("redis://{}", cluster.peers[0].resp()), "SET", "k", "v"])).await;
     let last = scrape_counters(&http).await;
     assert!(last[failed_puts] > 0.0);
     assert_eq!(first.keys().collect::<Vec<_>>(), last.keys().collect::<Vec<_>>());

@@ -1,7 +1,8 @@
 //! Stored numbers keep their spelling on every path. Results are compared as text, because `serde_json::Value` would round them.
 
+use crate::harness::http::Endpoint;
 use crate::harness::process::{PROGRAM, command, run};
-use crate::harness::{Cluster, Folder, Peer, assert_contains, connect, free_ports, tools};
+use crate::harness::{Cluster, Frontend, assert_contains, connect};
 use crate::resp_client::Redis;
 use henge::Db;
 use henge::message::{Quorum, Update};
@@ -27,17 +28,14 @@ fn document(number: &str) -> String {
 /// Peers, of which the first has both frontends.
 struct Store {
     cluster: Cluster,
-    http: String,
-    resp: String,
+    http: Endpoint,
 }
 
 impl Store {
     async fn start(name: &str, count: usize) -> Store {
-        let folder = Folder::new(name);
-        let mut peers: Vec<Peer> = (1..=count).map(|number| Peer::new(folder.path(), &format!("peer-{number}"))).collect();
-        let [http, resp] = [(); 2].map(|()| format!("127.0.0.1:{}", free_ports(1)));
-        peers[0].arguments = ["--http", &http, "--resp", &resp].map(Into::into).into();
-        Store { cluster: Cluster::from_peers(peers, folder).await, http, resp }
+        let mut cluster = Cluster::new(name, count);
+        cluster.peers[0].serve(&[Frontend::Http, Frontend::Resp]);
+        Store { http: cluster.peers[0].http(), cluster: cluster.form().await }
     }
 
     async fn db(&self) -> Db {
@@ -51,19 +49,6 @@ impl Store {
         let output = run(&mut henge).await;
         assert_eq!(output.code, Some(code), "{line}: {output:?}");
         output.stdout.trim_end().to_owned()
-    }
-
-    /// Sends `METHOD /path`, asserts the status, and returns the body.
-    async fn http(&self, request: &str, json: &str, status: u16) -> String {
-        let (method, path) = request.split_once(' ').unwrap();
-        let mut curl = command("curl");
-        curl.args(["-s", "--noproxy", "*", "-w", "%{stderr}%{http_code}", "-X", method, &format!("http://{}{path}", self.http)]);
-        if !json.is_empty() {
-            curl.args(["-H", "Content-Type: application/json", "--data-binary", json]);
-        }
-        let output = run(&mut curl).await;
-        assert_eq!(output.stderr, status.to_string(), "{request}: {output:?}");
-        output.stdout
     }
 
     /// Writes `document(number)`, and then two concurrent values of its member `c`: the number and a string.
@@ -102,29 +87,28 @@ async fn the_rust_client_keeps_numbers() {
 
 #[tokio::test]
 async fn http_keeps_numbers() {
-    if !tools::available("curl", &["--version"]) {
-        return;
-    }
     let store = Store::start("numbers-http", 1).await;
     for number in NUMBERS {
         let document = document(number);
-        store.http("PUT /kv/k", &document, 201).await;
-        assert_eq!(store.http("GET /kv/k", "", 200).await, document);
+        store.http.call("PUT /kv/k", &document, 201).await;
+        assert_eq!(store.http.call("GET /kv/k", "", 200).await, document);
 
-        store.http("PUT /doc/k", &format!(r#"{{"list":[0,{{}},{number}]}}"#), 201).await;
-        store.http("PATCH /doc/k", &format!(r#"{{"n":{number}}}"#), 204).await;
-        store.http("PATCH /doc/k/list/1", &format!(r#"{{"n":{number}}}"#), 204).await;
-        store.http("DELETE /doc/k/list/2", "", 204).await;
-        store.http("PUT /doc/k/list/0", number, 201).await;
-        assert_eq!(store.http("GET /doc/k", "", 200).await, document);
-        assert_eq!(store.http("GET /doc/k/list/1/n", "", 200).await, number);
+        store.http.call("PUT /doc/k", &format!(r#"{{"list":[0,{{}},{number}]}}"#), 201).await;
+        store.http.call("PATCH /doc/k", &format!(r#"{{"n":{number}}}"#), 204).await;
+        store.http.call("PATCH /doc/k/list/1", &format!(r#"{{"n":{number}}}"#), 204).await;
+        store.http.call("DELETE /doc/k/list/2", "", 204).await;
+        store.http.call("PUT /doc/k/list/0", number, 201).await;
+        assert_eq!(store.http.call("GET /doc/k", "", 200).await, document);
+        assert_eq!(store.http.call("GET /doc/k/list/1/n", "", 200).await, number);
 
         // The console reads through `/batch/get`.
-        store.http("POST /batch/put", &format!(r#"{{"entries":[{{"key":"b","json":{document}}}]}}"#), 200).await;
-        assert_contains(&store.http("POST /batch/get", r#"{"keys":["b"]}"#, 200).await, &[&format!(r#""value":{document}"#)]);
+        store.http.call("POST /batch/put", &format!(r#"{{"entries":[{{"key":"b","json":{document}}}]}}"#), 200).await;
+        assert_contains(&store.http.call("POST /batch/get", r#"{"keys":["b"]}"#, 200).await, &[&format!(r#""value":{document}"#)]);
 
         store.put_conflict("k", number).await;
-        for body in [store.http("GET /doc/k", "", 300).await, store.http("POST /batch/get", r#"{"keys":["k"]}"#, 200).await] {
+        for body in
+            [store.http.call("GET /doc/k", "", 300).await, store.http.call("POST /batch/get", r#"{"keys":["k"]}"#, 200).await]
+        {
             assert_contains(&body, &[&format!(r#""value":{document}"#), &format!(r#""values":[{number},"other"]"#)]);
         }
     }
@@ -133,7 +117,7 @@ async fn http_keeps_numbers() {
 #[tokio::test]
 async fn resp_keeps_numbers() {
     let store = Store::start("numbers-resp", 1).await;
-    let mut redis = Redis::connect(&store.resp).await;
+    let mut redis = Redis::connect(store.cluster.peers[0].resp()).await;
     for number in NUMBERS {
         let document = document(number);
         assert_eq!(redis.call(&format!(r#"JSON.SET k $ {{"list":[0,{{"n":{number}}},0],"n":{number}}}"#)).await, "+OK");
@@ -193,9 +177,6 @@ async fn load_keeps_numbers_and_verify_tells_them_apart() {
 
 #[tokio::test]
 async fn a_counter_beyond_64_bits_is_exact() {
-    if !tools::available("curl", &["--version"]) {
-        return;
-    }
     // A coordinator refuses to leave the range, so each peer adds its part while the others are down.
     let mut store = Store::start("numbers-counter", 3).await;
     for peer in &mut store.cluster.peers {
@@ -207,9 +188,7 @@ async fn a_counter_beyond_64_bits_is_exact() {
         connect(std::slice::from_ref(&peer.address)).await.update(increment).await.unwrap();
         peer.stop().await;
     }
-    for peer in &mut store.cluster.peers {
-        peer.start().await;
-    }
+    store.cluster.start().await;
     store.cluster.linked().await;
     let db = store.db().await;
     let total = 3 * i128::from(i64::MAX);
@@ -219,7 +198,7 @@ async fn a_counter_beyond_64_bits_is_exact() {
     let value = format!(r#""value":{total}"#);
     assert_contains(&store.henge("incr k -1 -w all --json", 0).await, &[&value]);
     assert_contains(&store.henge("get k --json", 0).await, &[&value]);
-    assert_contains(&store.http("POST /batch/get", r#"{"keys":["k"]}"#, 200).await, &[&value]);
-    assert_eq!(store.http("GET /kv/k", "", 200).await, total);
-    assert_eq!(Redis::connect(&store.resp).await.call("GET k").await, total);
+    assert_contains(&store.http.call("POST /batch/get", r#"{"keys":["k"]}"#, 200).await, &[&value]);
+    assert_eq!(store.http.call("GET /kv/k", "", 200).await, total);
+    assert_eq!(Redis::connect(store.cluster.peers[0].resp()).await.call("GET k").await, total);
 }

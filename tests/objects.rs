@@ -1,7 +1,7 @@
 //! Large objects through the Rust client and the command line. The cases of a test share one cluster.
 
 use crate::harness::process::{CommandOutput, PROGRAM, command, run};
-use crate::harness::{Cluster, Folder, Peer, assert_contains, get, put, until};
+use crate::harness::{Cluster, assert_contains, get, put, until};
 use henge::limits::{OBJECT_BYTES_MAX, VALUE_BYTES_MAX};
 use henge::message::{Body, FailureKind, KeyOperation, Mutation, ObjectId, Typed};
 use henge::{Db, Error, Uploaded, ValueReader};
@@ -19,10 +19,7 @@ const LARGE: usize = (2 << 20) + 17;
 const TYPED_BYTES_MAX: usize = VALUE_BYTES_MAX - 1 - "video/mp4".len();
 
 async fn start(name: &str, arguments: &[&str]) -> (Cluster, Db) {
-    let folder = Folder::new(name);
-    let mut peers: Vec<_> = (1..=3).map(|number| Peer::new(folder.path(), &format!("peer-{number}"))).collect();
-    peers.iter_mut().for_each(|peer| peer.arguments.extend(arguments.iter().map(ToString::to_string)));
-    let cluster = Cluster::from_peers(peers, folder).await;
+    let cluster = Cluster::new(name, 3).flags(arguments).form().await;
     // Without hedging, a stream always goes to the first live owner.
     let db = henge::connect(cluster.addresses().join(",")).hedging(false).await.unwrap();
     (cluster, db)

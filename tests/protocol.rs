@@ -28,7 +28,7 @@ async fn the_python_client_matches_the_golden_files() {
 
 #[tokio::test]
 async fn the_python_client_fails_without_a_server() {
-    let address = format!("127.0.0.1:{}", harness::free_ports(1));
+    let address = harness::free_address();
     let session = run(&mut python(&[&address])).await;
     assert_eq!(session.code, Some(1), "{session:?}");
 }

@@ -24,24 +24,11 @@ mod scripts;
 mod threads;
 
 use crate::harness;
-use crate::harness::{Cluster, Folder, Peer, free_ports, json, put, tools, until};
+use crate::harness::{Cluster, Folder, Frontend, json, put, tools, until};
 use crate::resp_client::{Redis, encoded};
 use henge::message::Body;
 use std::process::Command;
 use tokio::task::JoinSet;
-
-/// A cluster with RESP enabled on every peer, and the RESP addresses.
-async fn resp_cluster(name: &str, peers: usize, arguments: &[&str]) -> (Cluster, Vec<String>) {
-    let folder = Folder::new(name);
-    let addresses: Vec<String> = (0..peers).map(|_| format!("127.0.0.1:{}", free_ports(1))).collect();
-    let peers = addresses.iter().enumerate().map(|(index, address)| {
-        let mut peer = Peer::new(folder.path(), &format!("peer-{}", index + 1));
-        peer.arguments = ["--resp", address].iter().chain(arguments).map(ToString::to_string).collect();
-        peer
-    });
-    let peers = peers.collect();
-    (Cluster::from_peers(peers, folder).await, addresses)
-}
 
 const WRONG_TYPE: &str = "-WRONGTYPE Operation against a key holding the wrong kind of value";
 
@@ -66,7 +53,8 @@ async fn last_reply(redis: &mut Redis, script: &str) -> String {
 
 #[tokio::test]
 async fn strings_keys_and_scans_work_as_in_redis() {
-    let (cluster, addresses) = resp_cluster("resp-strings", 3, &[]).await;
+    let cluster = Cluster::new("resp-strings", 3).serving(&[Frontend::Resp]).form().await;
+    let addresses = cluster.resp_addresses();
     let mut redis = Redis::connect(&addresses[0]).await;
     assert_replies(
         &mut redis,
@@ -181,8 +169,8 @@ async fn check_unsupported_commands(address: &str) {
 
 #[tokio::test]
 async fn pipelines_preserve_per_key_order_and_response_order() {
-    let (cluster, addresses) = resp_cluster("resp-order", 3, &[]).await;
-    let mut redis = Redis::connect(&addresses[2]).await;
+    let cluster = Cluster::new("resp-order", 3).serving(&[Frontend::Resp]).form().await;
+    let mut redis = Redis::connect(cluster.peers[2].resp()).await;
     let (mut commands, mut expected) = (Vec::new(), Vec::new());
     for number in 0..200 {
         // Mix one hot key, distinct keys and whole-keyspace commands.
@@ -220,7 +208,8 @@ async fn pipelines_preserve_per_key_order_and_response_order() {
 
 #[tokio::test]
 async fn counters_and_sets_lose_nothing_and_keys_expire() {
-    let (cluster, addresses) = resp_cluster("resp-counters", 3, &[]).await;
+    let cluster = Cluster::new("resp-counters", 3).serving(&[Frontend::Resp]).form().await;
+    let addresses = cluster.resp_addresses();
     let mut clients = JoinSet::new();
     for (number, address) in addresses.iter().cloned().chain(addresses.iter().cloned()).enumerate() {
         clients.spawn(async move {
@@ -309,8 +298,12 @@ async fn commands_require_authentication() {
     let folder = Folder::new("resp-token");
     let token = folder.path().join("token");
     std::fs::write(&token, "correct-horse-battery\n").expect("a file");
-    let (cluster, addresses) = resp_cluster("resp-auth", 1, &["--client-token-file", &token.display().to_string()]).await;
-    let mut redis = Redis::connect(&addresses[0]).await;
+    let cluster = Cluster::new("resp-auth", 1)
+        .serving(&[Frontend::Resp])
+        .flags(&["--client-token-file", &token.display().to_string()])
+        .form()
+        .await;
+    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
     assert_replies(
         &mut redis,
         &[
@@ -330,7 +323,7 @@ async fn commands_require_authentication() {
         ],
     )
     .await;
-    let mut other = Redis::connect(&addresses[0]).await;
+    let mut other = Redis::connect(cluster.peers[0].resp()).await;
     assert!(other.call("HELLO 3").await.starts_with("-NOAUTH HELLO must be called"));
     other.send(&encoded(&["HELLO", "3", "AUTH", "default", "correct-horse-battery", "SETNAME", "ada"])).await;
     other.resp3 = true;
@@ -339,7 +332,7 @@ async fn commands_require_authentication() {
     assert_eq!(redis.call("CLIENT LIST").await.matches(" addr=").count(), 2);
     // An unauthenticated client is limited to commands just large enough to authenticate.
     for (input, message) in [("*11\r\n", "invalid multibulk length"), ("*2\r\n$20000\r\n", "invalid bulk length")] {
-        let mut anonymous = Redis::connect(&addresses[0]).await;
+        let mut anonymous = Redis::connect(cluster.peers[0].resp()).await;
         anonymous.send(input.as_bytes()).await;
         let refused = anonymous.next().await.expect("a reason");
         assert!(refused.starts_with("-ERR Protocol error") && refused.contains(message), "{refused}");
@@ -353,8 +346,8 @@ const WRONG_PASSWORD: &str = "-WRONGPASS invalid username-password pair or user 
 
 #[tokio::test]
 async fn misbehaving_clients_do_not_affect_others() {
-    let (cluster, addresses) = resp_cluster("resp-harm", 1, &[]).await;
-    let address = &addresses[0];
+    let cluster = Cluster::new("resp-harm", 1).serving(&[Frontend::Resp]).form().await;
+    let address = cluster.peers[0].resp();
     let mut good = Redis::connect(address).await;
     // Invalid lengths, nested arrays and malformed commands.
     let deep = "*1\r\n".repeat(100_000);
@@ -398,8 +391,8 @@ async fn misbehaving_clients_do_not_affect_others() {
 
 #[tokio::test]
 async fn writes_continue_with_one_peer_down_and_fail_without_a_quorum() {
-    let (mut cluster, addresses) = resp_cluster("resp-gone", 3, &[]).await;
-    let mut redis = Redis::connect(&addresses[0]).await;
+    let mut cluster = Cluster::new("resp-gone", 3).serving(&[Frontend::Resp]).form().await;
+    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
     assert_eq!(redis.call("SET a before").await, "+OK");
     cluster.peers[2].kill().await;
     for number in 0..200 {
@@ -425,7 +418,7 @@ async fn writes_continue_with_one_peer_down_and_fail_without_a_quorum() {
         assert!(response.starts_with("-UNAVAILABLE ") || response.starts_with("-UNKNOWN "), "{response}");
     }
     // A clean shutdown closes client connections.
-    let mut stopping = Redis::connect(&addresses[0]).await;
+    let mut stopping = Redis::connect(cluster.peers[0].resp()).await;
     assert_eq!(stopping.call("PING").await, "+PONG");
     assert_eq!(cluster.peers[0].stop().await.code(), Some(0));
     assert_eq!(stopping.next().await, None);
@@ -434,7 +427,7 @@ async fn writes_continue_with_one_peer_down_and_fail_without_a_quorum() {
 
 #[tokio::test]
 async fn reads_resolve_and_count_conflicts_and_return_documents_as_json() {
-    let (cluster, addresses) = resp_cluster("resp-conflicts", 3, &[]).await;
+    let cluster = Cluster::new("resp-conflicts", 3).serving(&[Frontend::Resp]).form().await;
     let client = cluster.client().await;
     let first = client.put(put("both", Body::Bytes("first".into()))).await.expect("written");
     for value in ["left", "right"] {
@@ -444,7 +437,7 @@ async fn reads_resolve_and_count_conflicts_and_return_documents_as_json() {
     let typed = henge::message::Typed::new("text/plain", b"typed").expect("a content type");
     client.put(put("typed", Body::Typed(typed))).await.expect("written");
     client.put(put("ada", json(&serde_json::json!({ "name": "Ada" })))).await.expect("written");
-    let mut redis = Redis::connect(&addresses[1]).await;
+    let mut redis = Redis::connect(cluster.peers[1].resp()).await;
     assert_replies(
         &mut redis,
         &[
@@ -482,7 +475,8 @@ async fn redis_cli_and_redis_benchmark_work() {
     if !tools::available("redis-cli", &["--version"]) {
         return;
     }
-    let (cluster, addresses) = resp_cluster("resp-tools", 3, &[]).await;
+    let cluster = Cluster::new("resp-tools", 3).serving(&[Frontend::Resp]).form().await;
+    let addresses = cluster.resp_addresses();
     let port = addresses[0].rsplit_once(':').expect("a port").1.to_string();
     let cli = async |arguments: &[&str]| {
         let output = harness::process::run(Command::new("redis-cli").args(["-p", &port]).args(arguments)).await;
@@ -507,7 +501,8 @@ async fn a_redis_py_session_works() {
     if !tools::available("python3", &["-c", "import redis"]) {
         return;
     }
-    let (cluster, addresses) = resp_cluster("resp-python", 3, &[]).await;
+    let cluster = Cluster::new("resp-python", 3).serving(&[Frontend::Resp]).form().await;
+    let addresses = cluster.resp_addresses();
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/resp_session.py");
     let ports: Vec<&str> = addresses.iter().map(|address| address.rsplit_once(':').expect("a port").1).collect();
     let output = harness::process::run(Command::new("python3").arg(script).args(ports)).await;

@@ -1,7 +1,8 @@
 //! `henge up --zones`, the delay between zones, and what `status`, the console's data and the metrics report about zones.
 
-use crate::harness::process::{CommandOutput, command, run};
-use crate::harness::{Cluster, Folder, Peer, Process, assert_contains, free_base_port, free_ports, henge, tools, until};
+use crate::harness::http::Endpoint;
+use crate::harness::process::CommandOutput;
+use crate::harness::{Cluster, Folder, Frontend, Process, assert_contains, free_base_port, henge, until};
 use crate::resp_client::Redis;
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -71,10 +72,6 @@ async fn measured_status(address: &str) -> Vec<Value> {
     .await
 }
 
-async fn http_get(address: &str, path: &str) -> String {
-    run(command("curl").args(["-sf", "--noproxy", "*", &format!("http://{address}/{path}")])).await.stdout
-}
-
 /// Load can only lengthen a round trip, so the lower bound holds on any machine.
 #[tokio::test]
 async fn up_delays_the_links_between_zones() {
@@ -94,11 +91,9 @@ async fn up_delays_the_links_between_zones() {
         assert!(round_trips.iter().all(|other| other["ms"].as_u64().unwrap() >= least_ms), "{zone}");
     }
     assert_contains(&status(&first).await, &["Zones: the cluster survives the loss of any one zone", " ms to zone-3"]);
-    if tools::available("curl", &["--version"]) {
-        let metrics = http_get(&local.address(101), "metrics").await;
-        let gauge = metrics.lines().find_map(|line| line.strip_prefix(r#"henge_link_round_trip_seconds{member="peer-2"} "#));
-        assert!(gauge.unwrap().parse::<f64>().unwrap() >= least_ms as f64 / 1e3, "{gauge:?}");
-    }
+    let metrics = Endpoint(local.address(101)).metrics().await;
+    let gauge = metrics.lines().find_map(|line| line.strip_prefix(r#"henge_link_round_trip_seconds{member="peer-2"} "#));
+    assert!(gauge.unwrap().parse::<f64>().unwrap() >= least_ms as f64 / 1e3, "{gauge:?}");
 
     let pid = std::fs::read_to_string(local.folder.path().join("data/peer-5/LOCK")).unwrap();
     crate::harness::process::kill_grandchild(pid.trim().parse().unwrap(), up.id());
@@ -161,15 +156,14 @@ async fn a_cluster_without_zones_shows_none() {
 
 #[tokio::test]
 async fn status_and_the_console_count_the_members_that_are_down() {
-    let folder = Folder::new("zones-loss");
-    let (http, odd) = (format!("127.0.0.1:{}", free_ports(1)), format!("<b>\u{202e}{}", "x ".repeat(29)));
-    let peers = (1..).zip(["east", "west", &odd]).map(|(number, zone)| {
-        let mut peer = Peer::new(folder.path(), &format!("peer-{number}"));
-        peer.arguments = vec![format!("--zone={zone}")];
-        peer.arguments.extend((number == 1).then(|| format!("--http={http}")));
-        peer
-    });
-    let mut cluster = Cluster::from_peers(peers.collect(), folder).await;
+    let odd = format!("<b>\u{202e}{}", "x ".repeat(29));
+    let mut cluster = Cluster::new("zones-loss", 3);
+    for (peer, zone) in cluster.peers.iter_mut().zip(["east", "west", &odd]) {
+        peer.add_flags(&["--zone", zone]);
+    }
+    cluster.peers[0].serve(&[Frontend::Http]);
+    let mut cluster = cluster.form().await;
+
     let first = cluster.peers[0].address.clone();
     assert_eq!(measured_status(&first).await[2]["zone"], odd);
     cluster.peers[2].kill().await;
@@ -184,10 +178,8 @@ async fn status_and_the_console_count_the_members_that_are_down() {
     assert_eq!(lines[0]["zone_status"]["loss"], loss);
     assert_eq!((&lines[2]["zone_status"]["up"], &lines[2]["zone_status"]["survives_loss"]), (&json!(0), &json!(true)));
 
-    if tools::available("curl", &["--version"]) {
-        let overview: Value = serde_json::from_str(&http_get(&http, "overview").await).unwrap();
-        let east = &overview["zones"]["zones"][0];
-        assert_eq!((&overview["zones"]["summary"], &east["loss"]), (&json!(summary), &loss));
-        assert_eq!(east["round_trips"][0]["zone"], "west");
-    }
+    let overview = cluster.peers[0].http().get("/overview").await.ok().json();
+    let east = &overview["zones"]["zones"][0];
+    assert_eq!((&overview["zones"]["summary"], &east["loss"]), (&json!(summary), &loss));
+    assert_eq!(east["round_trips"][0]["zone"], "west");
 }

@@ -1,8 +1,8 @@
 //! Options, addresses and names.
 
-use super::{cli, http_get, single_peer};
+use super::{cli, single_peer};
 use crate::harness::process::{PROGRAM, command, run};
-use crate::harness::{Cluster, Folder, Peer, assert_contains, free_ports, henge};
+use crate::harness::{Cluster, Folder, Frontend, Peer, assert_contains, free_address, henge};
 use std::fs;
 
 #[tokio::test]
@@ -11,7 +11,7 @@ async fn config_check_agrees_with_serve() {
     for dir in ["volume/lost+found", "home/letters"] {
         fs::create_dir_all(folder.path().join(dir)).unwrap();
     }
-    let listen = format!("127.0.0.1:{}", free_ports(1));
+    let listen = free_address();
     let cases = [
         ("new/nested", "seeds = ['localhost:1', '']", 0, ""),
         ("volume", "", 0, ""),
@@ -62,17 +62,18 @@ async fn a_listen_name_is_advertised_unresolved() {
 
 #[tokio::test]
 async fn peers_with_one_name_have_distinct_series() {
-    let folder = Folder::new("deploy-names");
-    let mut peers: Vec<Peer> = ["a", "b", "c"].map(|name| Peer::new(folder.path(), name)).into();
-    peers.iter_mut().for_each(|peer| peer.dir.push("data"));
-    let http = format!("127.0.0.1:{}", free_ports(1));
-    peers[0].arguments = vec!["--http".into(), http.clone()];
-    let mut cluster = Cluster::from_peers(peers, folder).await;
+    let mut cluster = Cluster::new("deploy-names", 3);
+    for peer in &mut cluster.peers {
+        peer.dir.push("data");
+    }
+    cluster.peers[0].serve(&[Frontend::Http]);
+    let mut cluster = cluster.form().await;
+
     let name = async |peer: &Peer| format!("data-{:.8}", peer.status().await.unwrap().member.member.to_string());
     let (up, down) = (name(&cluster.peers[1]).await, name(&cluster.peers[2]).await);
     cluster.peers[2].kill().await;
     cluster.linked().await;
-    let metrics = http_get(&http, &http, "/metrics").await.unwrap();
+    let metrics = cluster.peers[0].http().metrics().await;
     assert_contains(&metrics, &[&format!("henge_link_up{{member=\"{up}\"}} 1"), &format!("henge_link_up{{member=\"{down}\"}} 0")]);
     assert!(!metrics.contains("owner=\"data\"") && !metrics.contains("member=\"data\""), "{metrics}");
     assert_contains(&cli(&cluster.peers[0], &["status"]).await.stdout, &[&format!("{down} is down")]);
@@ -84,11 +85,9 @@ async fn form_recommends_seeds_after_all_peers_have_moved() {
     let mut cluster = Cluster::formed("deploy-moved", 2).await;
     for peer in &mut cluster.peers {
         peer.stop().await;
-        peer.address = format!("127.0.0.1:{}", free_ports(1));
+        peer.address = free_address();
     }
-    for peer in &mut cluster.peers {
-        peer.start().await;
-    }
+    cluster.start().await;
     let addresses = cluster.addresses().join(",");
     let formed = henge(&["form", &addresses]).await;
     assert_contains(&formed.stderr, &[&format!("--seeds {addresses}")]);

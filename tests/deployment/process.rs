@@ -1,8 +1,9 @@
 //! Signals, closed standard streams and restarting in place.
 
-use super::{assert_has_key, cli, http_get, single_peer};
+use super::{assert_has_key, cli, single_peer};
+use crate::harness::http::Endpoint;
 use crate::harness::process::{PROGRAM, command};
-use crate::harness::{Folder, Peer, TIMEOUT, assert_contains, free_base_port, free_ports, henge, until};
+use crate::harness::{Folder, Frontend, Peer, TIMEOUT, assert_contains, free_base_port, henge, until};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
 use std::process::{Command, Stdio};
@@ -77,7 +78,7 @@ async fn serve_and_up_survive_a_closed_terminal() {
         let pid = Pid::from_raw(child.id().unwrap() as i32).unwrap();
         until("a write", async || (henge(&["--peer", &address, "put", "k", "v"]).await.code == Some(0)).then_some(())).await;
         kill_process(pid, Signal::HUP).unwrap();
-        assert_contains(&http_get(&http, "proxy", "/doc/k").await.unwrap(), &["200 OK"]);
+        Endpoint(http.clone()).request("GET", "/doc/k", &[("Host", "proxy")], None).await.assert_status(200, "");
         kill_process(pid, Signal::TERM).unwrap();
         assert_eq!(exit_code(child).await, Some(0), "{line}");
     }
@@ -86,17 +87,18 @@ async fn serve_and_up_survive_a_closed_terminal() {
 #[tokio::test]
 async fn a_restart_in_place_survives_an_upgrade_and_skips_one_shot_flags() {
     let folder = Folder::new("deploy-reexec");
-    let (program, http) = (folder.path().join("henge"), format!("127.0.0.1:{}", free_ports(1)));
+    let program = folder.path().join("henge");
     fs::hard_link(PROGRAM, &program).unwrap();
     let mut peer = Peer::new(folder.path(), "peer");
     peer.wrapper = ["sh", "-c", r#"shift; exec "$0" "$@""#, program.to_str().unwrap()].map(Into::into).into();
-    peer.arguments = ["--quarantine", "--unload-after", "1", "--http", &http].map(Into::into).into();
+    peer.serve(&[Frontend::Http]);
+    peer.add_flags(&["--quarantine", "--unload-after", "1"]);
     peer.start().await;
     assert_eq!(henge(&["form", "--partitions", "1", "--replicas", "1", &peer.address]).await.code, Some(0));
     let records = folder.path().join("records").display().to_string();
     fs::write(&records, henge(&["gen", "-n", "3000"]).await.stdout).unwrap();
     assert_eq!(cli(&peer, &["load", &records]).await.code, Some(0));
-    let is_unloaded = async || http_get(&http, &http, "/metrics").await?.contains("henge_partitions_unloaded 1\n").then_some(());
+    let is_unloaded = async || peer.http().metrics().await.contains("henge_partitions_unloaded 1\n").then_some(());
     until("an unloaded partition", is_unloaded).await;
     let start = peer.status().await.unwrap().member.start;
 

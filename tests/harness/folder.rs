@@ -63,6 +63,11 @@ pub fn free_ports(count: u16) -> u16 {
     panic!("no {count} consecutive free ports between {PORT_RANGE_START} and {PORT_RANGE_END}");
 }
 
+/// A loopback address with a free port.
+pub fn free_address() -> String {
+    format!("127.0.0.1:{}", free_ports(1))
+}
+
 /// A base port for `henge up`. Also reserves the ports of the frontends, which another test could take while a peer is down.
 pub fn free_base_port(peers: u16) -> u16 {
     free_ports(301 + peers)

@@ -4,17 +4,22 @@
 //! on their own if the test process dies.
 #![allow(dead_code, unused_imports, reason = "each test uses a part of it")]
 
+pub mod cluster;
 pub mod console;
 pub mod fixture;
 pub mod folder;
+pub mod http;
+mod http_message;
 pub mod peer;
 pub mod process;
 pub mod s3;
+mod s3_signature;
 pub mod tools;
 pub mod values;
 
-pub use folder::{Folder, free_base_port, free_ports};
-pub use peer::{Cluster, Peer};
+pub use cluster::Cluster;
+pub use folder::{Folder, free_address, free_base_port, free_ports};
+pub use peer::{Frontend, Peer};
 pub use process::{Process, henge};
 pub use values::{bytes, conflict, get, json, put, read, read_all, value, write};
 

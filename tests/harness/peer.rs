@@ -1,12 +1,34 @@
-//! Test peers and clusters.
+//! One peer and its listeners.
 
+use super::http::Endpoint;
 use super::process::Process;
-use super::{Folder, connect, free_ports, henge, until};
+use super::{free_address, until};
 use henge::client::{Client, Options};
 use henge::message::Status;
 use rustix::process::Signal;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
+
+/// A protocol with a listener of its own.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Frontend {
+    Native,
+    Http,
+    Resp,
+    S3,
+}
+
+impl Frontend {
+    fn flag(self) -> &'static str {
+        match self {
+            Frontend::Native => "--listen",
+            Frontend::Http => "--http",
+            Frontend::Resp => "--resp",
+            Frontend::S3 => "--s3",
+        }
+    }
+}
 
 /// One peer, running or not.
 pub struct Peer {
@@ -17,6 +39,8 @@ pub struct Peer {
     pub arguments: Vec<String>,
     /// Wrapper command and its arguments; empty to run the peer directly.
     pub wrapper: Vec<String>,
+    /// The addresses of all frontends but the native one.
+    listeners: BTreeMap<Frontend, String>,
     folder: PathBuf,
     process: Option<Process>,
 }
@@ -24,17 +48,59 @@ pub struct Peer {
 impl Peer {
     /// An unstarted peer with a free port and a data directory under `folder`.
     pub fn new(folder: &Path, name: &str) -> Peer {
-        let address = format!("127.0.0.1:{}", free_ports(1));
-        let (name, dir) = (name.to_string(), folder.join(name));
-        Peer { name, address, dir, arguments: Vec::new(), wrapper: Vec::new(), folder: folder.to_path_buf(), process: None }
+        Peer {
+            name: name.to_string(),
+            address: free_address(),
+            dir: folder.join(name),
+            arguments: Vec::new(),
+            wrapper: Vec::new(),
+            listeners: BTreeMap::new(),
+            folder: folder.to_path_buf(),
+            process: None,
+        }
+    }
+
+    /// Adds frontends to the native one, from the next start on. Each gets a free port, which it keeps across restarts.
+    pub fn serve(&mut self, frontends: &[Frontend]) {
+        for frontend in frontends {
+            self.listeners.insert(*frontend, free_address());
+        }
+    }
+
+    /// Appends to `arguments`.
+    pub fn add_flags(&mut self, flags: &[&str]) {
+        self.arguments.extend(flags.iter().map(ToString::to_string));
+    }
+
+    #[track_caller]
+    pub fn address_of(&self, frontend: Frontend) -> &str {
+        match frontend {
+            Frontend::Native => &self.address,
+            _ => self.listeners.get(&frontend).expect("the peer serves this frontend"),
+        }
+    }
+
+    /// A client of the HTTP frontend.
+    #[track_caller]
+    pub fn http(&self) -> Endpoint {
+        Endpoint(self.address_of(Frontend::Http).to_string())
+    }
+
+    /// The address of the Redis frontend.
+    #[track_caller]
+    pub fn resp(&self) -> &str {
+        self.address_of(Frontend::Resp)
     }
 
     /// Spawns the peer without waiting for it.
     pub fn launch(&mut self) -> &mut Process {
         let dir = self.dir.display().to_string();
-        let mut arguments: Vec<String> =
-            ["serve", "--dir", &dir, "--listen", &self.address, "--stop-at-eof"].map(Into::into).into();
+        let mut arguments: Vec<String> = ["serve", "--dir", &dir, "--stop-at-eof"].map(Into::into).into();
+        for frontend in [Frontend::Native].iter().chain(self.listeners.keys()) {
+            arguments.extend([frontend.flag(), self.address_of(*frontend)].map(String::from));
+        }
         arguments.extend(self.arguments.iter().cloned());
+
         self.process.insert(Process::start_wrapped(&self.wrapper, &self.folder, &self.name, &arguments))
     }
 
@@ -98,83 +164,4 @@ impl Peer {
         let client = Client::connect(std::slice::from_ref(&self.address), Options::default()).await.ok()?;
         client.status_at(&self.address).await.ok()
     }
-}
-
-/// A bootstrapped cluster and its directory.
-pub struct Cluster {
-    // Declared first, so that the processes exit before their directory is removed.
-    pub peers: Vec<Peer>,
-    pub folder: Folder,
-}
-
-impl Cluster {
-    /// Starts `count` peers in a directory called `name`, runs `henge form`, and waits until they are linked.
-    pub async fn formed(name: &str, count: usize) -> Cluster {
-        let folder = Folder::new(name);
-        let peers = (1..=count).map(|number| Peer::new(folder.path(), &format!("peer-{number}"))).collect();
-        Cluster::from_peers(peers, folder).await
-    }
-
-    /// Starts these peers, runs `henge form`, and waits until they are linked.
-    pub async fn from_peers(peers: Vec<Peer>, folder: Folder) -> Cluster {
-        let mut cluster = Cluster { peers, folder };
-        cluster.form().await;
-        cluster
-    }
-
-    async fn form(&mut self) {
-        for peer in &mut self.peers {
-            peer.start().await;
-        }
-        let addresses = self.addresses();
-        let mut arguments = vec!["form"];
-        arguments.extend(addresses.iter().map(String::as_str));
-        let formed = henge(&arguments).await;
-        assert_eq!(formed.code, Some(0), "{formed:?}");
-        self.linked().await;
-    }
-
-    /// Waits until every running peer is linked to exactly the other running peers.
-    pub async fn linked(&mut self) {
-        let mut running: Vec<String> =
-            self.peers.iter_mut().filter_map(|peer| peer.is_running().then(|| peer.address.clone())).collect();
-        running.sort();
-        linked(&running).await;
-    }
-
-    pub fn addresses(&self) -> Vec<String> {
-        self.peers.iter().map(|peer| peer.address.clone()).collect()
-    }
-
-    pub async fn client(&self) -> Client {
-        connect(&self.addresses()).await
-    }
-
-    /// Asserts that no peer has logged a panic.
-    pub fn check_events(&self) {
-        for peer in &self.peers {
-            let stderr = peer.stderr();
-            assert!(!stderr.contains("panicked"), "{}: {stderr}", peer.name);
-        }
-    }
-}
-
-/// Waits until each peer in `running` is linked to exactly the others.
-pub async fn linked(running: &[String]) {
-    until("links between all running peers", async || {
-        let client = Client::connect(running, Options::default()).await.ok()?;
-        for address in running {
-            let status = client.status_at(address).await.ok()?;
-            let mut up: Vec<&String> = status.links.iter().filter(|link| link.up).map(|link| &link.address).collect();
-            up.push(address);
-            up.sort();
-            let mut expected: Vec<&String> = running.iter().collect();
-            expected.sort();
-            if up != expected {
-                return None;
-            }
-        }
-        Some(())
-    })
-    .await;
 }

@@ -1,12 +1,12 @@
 //! Readiness, and the checks that precede every route: host, token and cross-site isolation.
 
-use super::{JSON, http_cluster, http_cluster_with};
-use crate::harness::{Folder, until};
+use crate::harness::http::JSON;
+use crate::harness::{Cluster, Folder, Frontend, until};
 
 #[tokio::test]
 async fn a_peer_is_ready_only_while_it_reaches_quorums() {
-    let (mut cluster, endpoints) = http_cluster("http-ready").await;
-    let endpoint = &endpoints[0];
+    let mut cluster = Cluster::new("http-ready", 3).serving(&[Frontend::Http]).form().await;
+    let endpoint = cluster.peers[0].http();
     for peer in &mut cluster.peers {
         peer.kill().await;
     }
@@ -32,7 +32,8 @@ async fn nothing_happens_without_the_token_and_an_allowed_host() {
     let file = folder.path().join("token");
     std::fs::write(&file, "correct-horse-battery").unwrap();
     let arguments = ["--client-token-file", file.to_str().unwrap(), "--http-allowed-hosts", "db.example"];
-    let (cluster, endpoints) = http_cluster_with("http-access", &arguments).await;
+    let cluster = Cluster::new("http-access", 3).serving(&[Frontend::Http]).flags(&arguments).form().await;
+    let endpoints = cluster.endpoints();
     let (endpoint, token) = (&endpoints[0], ("Authorization", "Bearer correct-horse-battery"));
     endpoint.request("PUT", "/doc/a", &[token, JSON, ("Host", "DB.example:443")], Some(b"1")).await.assert_status(201, "");
 
@@ -56,8 +57,8 @@ async fn nothing_happens_without_the_token_and_an_allowed_host() {
 
 #[tokio::test]
 async fn pages_of_other_sites_can_neither_write_nor_detect_keys() {
-    let (cluster, endpoints) = http_cluster("http-cross-site").await;
-    let endpoint = &endpoints[0];
+    let cluster = Cluster::new("http-cross-site", 3).serving(&[Frontend::Http]).form().await;
+    let endpoint = cluster.peers[0].http();
     // The content types that a browser sends without a preflight request.
     let body = br#"{"entries":[{"key":"missing","json":1}]}"#;
     endpoint.request("POST", "/batch/put", &[], Some(body)).await.assert_status(415, "unsupported-type");

@@ -1,7 +1,7 @@
 //! Conditional writes and linearizable reads.
 
-use super::{Endpoint, JSON, Response, http_cluster};
-use crate::harness::read;
+use crate::harness::http::{Endpoint, JSON, Response};
+use crate::harness::{Cluster, Frontend, read};
 use serde_json::json;
 use tokio::task::JoinSet;
 
@@ -18,7 +18,8 @@ fn fencing_token(response: &Response) -> u64 {
 
 #[tokio::test]
 async fn preconditions_make_writes_atomic() {
-    let (mut cluster, endpoints) = http_cluster("http-conditional").await;
+    let mut cluster = Cluster::new("http-conditional", 3).serving(&[Frontend::Http]).form().await;
+    let endpoints = cluster.endpoints();
     let [one, other] = [&endpoints[0], &endpoints[1]];
     for path in ["/kv/value", "/doc/whole", "/doc/nested/a.b/c"] {
         check_lifecycle(one, other, path).await;

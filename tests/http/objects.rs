@@ -1,8 +1,8 @@
 //! Large values.
 
-use super::{Endpoint, JSON, Response, http_cluster};
+use crate::harness::http::{Endpoint, JSON, Request, Response, begin};
 use crate::harness::process::run;
-use crate::harness::{Cluster, Folder, Peer, assert_contains, free_ports, put, tools, until};
+use crate::harness::{Cluster, Frontend, assert_contains, put, tools, until};
 use henge::message::{Body, Typed};
 use serde_json::json;
 use std::path::Path;
@@ -24,7 +24,8 @@ fn checksum(data: &[u8]) -> String {
 
 #[tokio::test]
 async fn large_values_share_the_routes_of_small_ones() {
-    let (cluster, endpoints) = http_cluster("http-objects").await;
+    let cluster = Cluster::new("http-objects", 3).serving(&[Frontend::Http]).form().await;
+    let endpoints = cluster.endpoints();
     let [one, other] = [&endpoints[0], &endpoints[1]];
     check_small_chunked_body_is_no_stream(one).await;
     check_headers_and_ranges(one, other).await;
@@ -43,20 +44,17 @@ async fn large_values_share_the_routes_of_small_ones() {
 
 #[tokio::test]
 async fn a_paused_reader_is_served_until_connections_run_short() {
-    const REQUEST: &[u8] = b"GET /kv/k HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
-    let folder = Folder::new("http-paused");
-    let endpoint = Endpoint(format!("127.0.0.1:{}", free_ports(1)));
-    let mut peer = Peer::new(folder.path(), "peer");
-    peer.arguments = vec!["--http".into(), endpoint.0.clone()];
+    let mut cluster = Cluster::new("http-paused", 1).serving(&[Frontend::Http]);
     // This leaves the listener 64 connections.
-    peer.wrapper = ["sh", "-c", "ulimit -n 256 && exec \"$@\"", "sh"].map(Into::into).into();
-    let _cluster = Cluster::from_peers(vec![peer], folder).await;
+    cluster.peers[0].wrapper = ["sh", "-c", "ulimit -n 256 && exec \"$@\"", "sh"].map(Into::into).into();
+    let cluster = cluster.form().await;
+    let endpoint = cluster.peers[0].http();
 
     let value = "x".repeat(1_000_000);
     endpoint.put("/kv/k", &value).await.assert_status(201, "");
     let connect = async || TcpStream::connect(&endpoint.0).await.unwrap();
     let until_metric = async |line: &str| {
-        until(line, async || String::from_utf8_lossy(&endpoint.get("/metrics").await.body).contains(line).then_some(())).await;
+        until(line, async || endpoint.metrics().await.contains(line).then_some(())).await;
     };
     let is_complete = async |mut socket: TcpStream| {
         let mut received = Vec::new();
@@ -64,10 +62,11 @@ async fn a_paused_reader_is_served_until_connections_run_short() {
     };
 
     // Overdue responses count as streams.
+    let request = Request::new("GET /kv/k").header("Connection", "close").encode();
     let mut first = connect().await;
     let mut second = connect().await;
-    first.write_all(REQUEST).await.unwrap();
-    second.write_all(REQUEST).await.unwrap();
+    first.write_all(&request).await.unwrap();
+    second.write_all(&request).await.unwrap();
     until_metric("henge_streams 2").await;
     assert!(is_complete(first).await);
 
@@ -80,12 +79,10 @@ async fn a_paused_reader_is_served_until_connections_run_short() {
 }
 
 async fn check_small_chunked_body_is_no_stream(one: &Endpoint) {
-    let (mut socket, mut status) = (TcpStream::connect(&one.0).await.unwrap(), [0; 12]);
-    let head = "PUT /kv/small HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\nExpect: 100-continue\r\n\r\n";
-    socket.write_all(head.as_bytes()).await.unwrap();
-    socket.read_exact(&mut status).await.unwrap();
-    assert_eq!(&status, b"HTTP/1.1 100");
-    assert_contains(&String::from_utf8_lossy(&one.get("/metrics").await.body), &["henge_streams 0"]);
+    let head = Request::new("PUT /kv/small").header("Transfer-Encoding", "chunked").header("Expect", "100-continue");
+    let mut socket = begin(&one.0, &head);
+    assert_eq!(Response::read_head(&mut socket).unwrap().status, 100);
+    assert_contains(&one.metrics().await, &["henge_streams 0"]);
 }
 
 async fn check_headers_and_ranges(one: &Endpoint, other: &Endpoint) {
@@ -124,27 +121,24 @@ async fn check_headers_and_ranges(one: &Endpoint, other: &Endpoint) {
 async fn check_refusals(one: &Endpoint) {
     // No body is sent, and the first response must be the final one.
     for (query, header, status, kind) in [
-        ("", "If-None-Match: *", 412, "precondition-failed"),
-        ("?w=all", "Accept: */*", 400, "bad-query"),
-        ("", "Content-Range: bytes 1-1300000/1300001", 400, "bad-header"),
-        ("", "Content-Type: video", 400, "bad-header"),
-        ("", "Henge-Checksum: md5=0", 400, "bad-header"),
-        ("", "Henge-Context: AAEC", 400, "bad-context"),
+        ("", ("If-None-Match", "*"), 412, "precondition-failed"),
+        ("?w=all", ("Accept", "*/*"), 400, "bad-query"),
+        ("", ("Content-Range", "bytes 1-1300000/1300001"), 400, "bad-header"),
+        ("", ("Content-Type", "video"), 400, "bad-header"),
+        ("", ("Henge-Checksum", "md5=0"), 400, "bad-header"),
+        ("", ("Henge-Context", "AAEC"), 400, "bad-context"),
     ] {
-        let head = format!(
-            "PUT /kv/film.mp4{query} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: {LENGTH}\r\n\
-             Expect: 100-continue\r\n{header}\r\n\r\n"
-        );
-        Response::take(&mut one.raw(head.as_bytes()).await.as_slice(), false).unwrap().assert_status(status, kind);
+        let head = Request::new(&format!("PUT /kv/film.mp4{query}")).header("Content-Length", LENGTH);
+        one.send(head.headers(&[("Expect", "100-continue"), header])).await.assert_status(status, kind);
     }
     for body in [data(1), b"small".to_vec()] {
         one.request("PUT", "/kv/film.mp4", &[("Henge-Checksum", &checksum(b""))], Some(&body))
             .await
             .assert_status(400, "bad-request");
     }
-    let head = format!("PUT /kv/film.mp4 HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n{LENGTH:x}\r\n");
-    let broken = one.raw(&[head.as_bytes(), &data(1), b"\r\nno size\r\n"].concat()).await;
-    Response::take(&mut broken.as_slice(), false).unwrap().assert_status(400, "bad-body");
+    let chunks = [format!("{LENGTH:x}\r\n").as_bytes(), &data(1), b"\r\nno size\r\n"].concat();
+    let broken = Request::new("PUT /kv/film.mp4").header("Transfer-Encoding", "chunked").body(chunks);
+    one.send_unchanged(broken).await.assert_status(400, "bad-body");
     assert!(one.get("/kv/film.mp4").await.body == data(0));
 }
 
@@ -207,28 +201,27 @@ async fn check_curl(one: &Endpoint, folder: &Path) {
 
 #[tokio::test]
 async fn a_checksum_in_a_trailer_is_verified() {
-    let (cluster, endpoints) = http_cluster("http-trailers").await;
-    let one = &endpoints[0];
-    let send = async |path: &str, header: &str, body: &[u8], trailer: &str| {
-        let head = format!(
-            "PUT {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nTransfer-Encoding: chunked\r\n{header}\r\n{:x}\r\n",
-            body.len()
-        );
-        let end = format!("\r\n0\r\nHenge-Checksum: {trailer}\r\n\r\n");
-        Response::take(&mut one.raw(&[head.as_bytes(), body, end.as_bytes()].concat()).await.as_slice(), false).unwrap()
-    };
-    let json = "Content-Type: application/json\r\n";
-    for (path, header, body) in [("/kv/small", "", b"small".to_vec()), ("/kv/large", "", data(0)), ("/doc/d", json, b"1".to_vec())]
+    let cluster = Cluster::new("http-trailers", 3).serving(&[Frontend::Http]).form().await;
+    let one = cluster.peers[0].http();
+    for (path, headers, body) in
+        [("/kv/small", &[][..], b"small".to_vec()), ("/kv/large", &[], data(0)), ("/doc/d", &[JSON], b"1".to_vec())]
     {
-        let (right, wrong) = (checksum(&body), checksum(b"other"));
-        let with_header = |sum: &str| format!("{header}Henge-Checksum: {sum}\r\n");
-        for (header, trailer) in
-            [(header, &wrong[..]), (header, "md5=0"), (&with_header(&right), &wrong), (&with_header(&wrong), &right)]
-        {
-            send(path, header, &body, trailer).await.assert_status(400, "");
+        let right = checksum(&body);
+        let wrong = checksum(b"other");
+        let with_trailer =
+            |sum: &str| Request::new(&format!("PUT {path}")).headers(headers).chunked(&[&body], &[("Henge-Checksum", sum)]);
+
+        for request in [
+            with_trailer(&wrong),
+            with_trailer("md5=0"),
+            with_trailer(&wrong).header("Henge-Checksum", &right),
+            with_trailer(&right).header("Henge-Checksum", &wrong),
+        ] {
+            one.send(request).await.assert_status(400, "");
             one.get(path).await.assert_status(404, "not-found");
         }
-        send(path, header, &body, &right).await.assert_status(201, "");
+
+        one.send(with_trailer(&right)).await.assert_status(201, "");
         assert!(one.get(path).await.body == body);
     }
     cluster.check_events();

@@ -1,7 +1,7 @@
 //! docs/deploy/nginx.conf, run by a real nginx.
 
-use super::{Endpoint, JSON, http_cluster_with};
-use crate::harness::{Folder, free_ports, tools, until};
+use crate::harness::http::{Endpoint, JSON};
+use crate::harness::{Cluster, Folder, Frontend, free_address, tools, until};
 use henge::limits::HTTP_CONTEXT_CHARS_MAX;
 use serde_json::{Value, json};
 use std::process::{Child, Command, Stdio};
@@ -21,10 +21,10 @@ impl Nginx {
     /// Starts nginx with `config` in its `http` block, replacing the recipe's addresses by those of the test.
     async fn start(name: &str, config: &str, upstreams: &[Endpoint]) -> Nginx {
         let folder = Folder::new(name);
-        let endpoint = Endpoint(format!("127.0.0.1:{}", free_ports(1)));
+        let endpoint = Endpoint(free_address());
         let mut config = config.replace("127.0.0.1:8080", &endpoint.0);
         // tests/s3/clients/ uses the server for S3.
-        config = config.replace("127.0.0.1:8081", &format!("127.0.0.1:{}", free_ports(1)));
+        config = config.replace("127.0.0.1:8081", &free_address());
         for (port, upstream) in (7501..).zip(upstreams) {
             config = config.replace(&format!("127.0.0.1:{port}"), &upstream.0);
         }
@@ -55,7 +55,12 @@ async fn the_recipe_passes_hosts_keys_large_contexts_and_large_bodies() {
     if !tools::available("nginx", &["-v"]) {
         return;
     }
-    let (mut cluster, endpoints) = http_cluster_with("http-proxy", &["--http-allowed-hosts", "henge.example.org,henge"]).await;
+    let mut cluster = Cluster::new("http-proxy", 3)
+        .serving(&[Frontend::Http])
+        .flags(&["--http-allowed-hosts", "henge.example.org,henge"])
+        .form()
+        .await;
+    let endpoints = cluster.endpoints();
     let nginx = Nginx::start("http-proxy-recipe", RECIPE, &endpoints).await;
     let (proxy, direct) = (&nginx.endpoint, &endpoints[0]);
     proxy.request("GET", "/readyz", &[("Host", "henge.example.org")], None).await.assert_status(200, "");

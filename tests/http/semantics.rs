@@ -1,15 +1,15 @@
 //! RFC 9110 sections 8, 9 and 13, and input that could be misread.
 
-use super::{Endpoint, JSON, Response, http_cluster};
-use crate::harness::{Cluster, Folder, Peer, assert_contains, free_ports, process, tools};
+use crate::harness::http::{JSON, Request};
+use crate::harness::{Cluster, Frontend, assert_contains, process, tools};
 use henge::limits::BATCH_RESPONSE_BYTES_MAX;
 use serde_json::{Value, json};
 use std::process::Command;
 
 #[tokio::test]
 async fn encoded_or_ambiguous_content_is_never_stored() {
-    let (cluster, endpoints) = http_cluster("http-content").await;
-    let endpoint = &endpoints[0];
+    let cluster = Cluster::new("http-content", 3).serving(&[Frontend::Http]).form().await;
+    let endpoint = cluster.peers[0].http();
     let body = br#"{"entries":[{"key":"a","json":1}]}"#;
     for (method, path) in [("PUT", "/kv/a"), ("PUT", "/doc/a"), ("PATCH", "/doc/a"), ("POST", "/batch/put")] {
         let encoded = endpoint
@@ -17,13 +17,8 @@ async fn encoded_or_ambiguous_content_is_never_stored() {
             .await;
         assert_eq!(encoded.assert_status(415, "unsupported-type").header("accept-encoding"), Some("identity"));
         endpoint.request(method, path, &[JSON, ("Content-Type", "text/plain")], Some(body)).await.assert_status(400, "bad-header");
-        let request = format!(
-            "{method} {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Type: application/json\r\n\
-             Transfer-Encoding: gzip, chunked\r\n\r\n1\r\n1\r\n0\r\n\r\n"
-        );
-        Response::take(&mut endpoint.raw(request.as_bytes()).await.as_slice(), false)
-            .unwrap()
-            .assert_status(501, "unsupported-transfer-coding");
+        let request = Request::new(&format!("{method} {path}")).headers(&[JSON]).chunked(&[b"1"], &[]);
+        endpoint.send(request.header("Transfer-Encoding", "gzip, chunked")).await.assert_status(501, "unsupported-transfer-coding");
     }
     endpoint.get("/kv/a").await.assert_status(404, "not-found");
     for no_coding in ["", "Identity, identity"] {
@@ -34,8 +29,8 @@ async fn encoded_or_ambiguous_content_is_never_stored() {
 
 #[tokio::test]
 async fn head_and_options_describe_the_resource() {
-    let (cluster, endpoints) = http_cluster("http-methods").await;
-    let endpoint = &endpoints[0];
+    let cluster = Cluster::new("http-methods", 3).serving(&[Frontend::Http]).form().await;
+    let endpoint = cluster.peers[0].http();
     endpoint.put("/kv/a", "hello").await.assert_status(201, "");
     for method in ["GET", "HEAD"] {
         let unchanged = endpoint.request(method, "/kv/a", &[("If-None-Match", "*")], None).await;
@@ -57,8 +52,8 @@ async fn head_and_options_describe_the_resource() {
 
 #[tokio::test]
 async fn preconditions_apply_to_every_route() {
-    let (cluster, endpoints) = http_cluster("http-preconditions").await;
-    let endpoint = &endpoints[0];
+    let cluster = Cluster::new("http-preconditions", 3).serving(&[Frontend::Http]).form().await;
+    let endpoint = cluster.peers[0].http();
     let date = ("If-Modified-Since", "Wed, 21 Oct 2015 07:28:00 GMT");
     endpoint.request("PUT", "/doc/a", &[JSON, date], Some(b"1")).await.assert_status(201, "");
     for path in ["/kv/a", "/doc/a", "/keys", "/status", "/openapi.json"] {
@@ -90,8 +85,8 @@ async fn preconditions_apply_to_every_route() {
 
 #[tokio::test]
 async fn every_json_route_ignores_a_byte_order_mark() {
-    let (cluster, endpoints) = http_cluster("http-bom").await;
-    let endpoint = &endpoints[0];
+    let cluster = Cluster::new("http-bom", 3).serving(&[Frontend::Http]).form().await;
+    let endpoint = cluster.peers[0].http();
     for (method, path, body, status, key) in [
         ("PUT", "/kv/a", r#"{"n":1}"#, 201, "a"),
         ("PUT", "/doc/b", r#"{"n":0,"n":1}"#, 201, "b"),
@@ -111,8 +106,8 @@ async fn every_json_route_ignores_a_byte_order_mark() {
 
 #[tokio::test]
 async fn malformed_paths_and_batches_change_nothing() {
-    let (cluster, endpoints) = http_cluster("http-malformed").await;
-    let endpoint = &endpoints[0];
+    let cluster = Cluster::new("http-malformed", 3).serving(&[Frontend::Http]).form().await;
+    let endpoint = cluster.peers[0].http();
     endpoint.send_json("PUT", "/doc/a", r#"{"b":1}"#).await.assert_status(201, "");
     for path in ["/doc/a/", "/doc/a//b", "/doc//a", "/doc/a/b/", "/doc/a/%", "/doc/a/%FF", "/doc/a?path=b"] {
         for method in ["PUT", "PATCH", "DELETE"] {
@@ -139,7 +134,8 @@ async fn malformed_paths_and_batches_change_nothing() {
 
 #[tokio::test]
 async fn the_batch_response_limit_counts_escapes() {
-    let (cluster, endpoints) = http_cluster("http-batch-limit").await;
+    let cluster = Cluster::new("http-batch-limit", 3).serving(&[Frontend::Http]).form().await;
+    let endpoints = cluster.endpoints();
     endpoints[0].put("/kv/zeros", &"\0".repeat(1 << 20)).await.assert_status(201, "");
     let response =
         endpoints[0].send_json("POST", "/batch/get?deadline=60000", &json!({"keys": vec!["zeros"; 4]}).to_string()).await;
@@ -153,10 +149,10 @@ async fn the_batch_response_limit_counts_escapes() {
 #[tokio::test]
 async fn a_long_context_does_not_overflow_the_headers_of_stock_clients() {
     // One peer, because a patch of this size keeps an unoptimised one busy for seconds.
-    let (folder, path) = (Folder::new("http-long-context"), "/doc/wide?deadline=60000");
-    let (mut peer, one) = (Peer::new(folder.path(), "peer"), Endpoint(format!("127.0.0.1:{}", free_ports(1))));
-    peer.arguments = vec!["--http".into(), one.0.clone()];
-    let cluster = Cluster::from_peers(vec![peer], folder).await;
+    let cluster = Cluster::new("http-long-context", 1).serving(&[Frontend::Http]).form().await;
+    let one = cluster.peers[0].http();
+    let path = "/doc/wide?deadline=60000";
+
     // Patching every second field fragments the context.
     let fields = |step| Value::from_iter((0..16_000).step_by(step).map(|n| (format!("f{n}"), json!(step)))).to_string();
     one.send_json("PUT", path, &fields(1)).await.assert_status(201, "");

@@ -1,28 +1,23 @@
 //! Every frontend, while the only reachable owner of some keys has missed their latest writes.
 
-use super::{Endpoint, JSON};
-use crate::harness::{Cluster, Folder, Peer, assert_contains, bytes, free_ports, henge, json, put, until};
+use crate::harness::http::{Endpoint, JSON};
+use crate::harness::{Cluster, Frontend, assert_contains, bytes, henge, json, put, until};
 use crate::resp_client::Redis;
 use henge::message::{Expire, Put, Quorum, Update};
 use serde_json::json;
 
 /// Makes the first owner of the keys `{k}…` stale, and stops the other two. Returns the HTTP and RESP addresses of a non-owner.
 async fn with_one_stale_owner() -> (Cluster, [usize; 3], Endpoint, String) {
-    let folder = Folder::new("stale-owner");
-    let listeners: Vec<[String; 2]> = (0..5).map(|_| [(); 2].map(|()| format!("127.0.0.1:{}", free_ports(1)))).collect();
-    let peers = listeners.iter().zip(1..).map(|([http, resp], number)| {
-        let mut peer = Peer::new(folder.path(), &format!("peer-{number}"));
-        peer.arguments = ["--http", http, "--resp", resp].map(Into::into).into();
-        peer
-    });
-    let mut cluster = Cluster::from_peers(peers.collect(), folder).await;
+    let mut cluster = Cluster::new("stale-owner", 5).serving(&[Frontend::Http, Frontend::Resp]).form().await;
     let client = cluster.client().await;
     let ring = client.ring_table().await.unwrap();
     let partition = henge::ring::partition_of(b"k", ring.owners.len() as u16);
     let position = |owner: &u16| cluster.peers.iter().position(|peer| peer.address == ring.members[usize::from(*owner)].address);
     let owners: [usize; 3] =
         ring.owners[usize::from(partition.0)].iter().filter_map(position).collect::<Vec<_>>().try_into().unwrap();
-    let [http, resp] = listeners[(0..5).find(|peer| !owners.contains(peer)).unwrap()].clone();
+    let non_owner = &cluster.peers[(0..5).find(|peer| !owners.contains(peer)).unwrap()];
+    let endpoint = non_owner.http();
+    let resp = non_owner.resp().to_string();
 
     let members = |key: &'static str, name: &'static str| Update::elements(key.into(), "", vec![name.into()], Vec::new());
     for key in ["{k}doc", "{k}hash", "{k}text"] {
@@ -45,7 +40,6 @@ async fn with_one_stale_owner() -> (Cluster, [usize; 3], Endpoint, String) {
     }
     cluster.peers[owners[0]].start().await;
     cluster.linked().await;
-    let endpoint = Endpoint(http);
     until("a stale read", async || (endpoint.get("/kv/%7Bk%7Ddoc").await.status == 200).then_some(())).await;
     (cluster, owners, endpoint, resp)
 }

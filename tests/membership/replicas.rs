@@ -57,9 +57,7 @@ async fn n_rises_and_falls_under_load_and_survives_restarts() {
     for peer in &mut cluster.peers {
         peer.kill().await;
     }
-    for peer in &mut cluster.peers {
-        peer.start().await;
-    }
+    cluster.start().await;
     cluster.linked().await;
     check_copies(&cluster, count, 2).await;
     assert_contains(&run(&at[2], "cluster set --replicas 2", 0).await.stdout, &["nothing to do"]);

@@ -1,7 +1,7 @@
 //! Atomic commands under concurrency, and those that the differential test's Redis 7.0 lacks.
 
-use super::{WRONG_TYPE, assert_replies, resp_cluster};
-use crate::harness::Cluster;
+use super::{WRONG_TYPE, assert_replies};
+use crate::harness::{Cluster, Frontend};
 use crate::resp_client::Redis;
 use henge::message::Update;
 use tokio::task::JoinSet;
@@ -12,7 +12,8 @@ const ROUNDS: usize = 10;
 #[tokio::test]
 async fn conditional_commands_are_atomic() {
     // With four peers, each key has one that must forward.
-    let (cluster, addresses) = resp_cluster("resp-atomic", 4, &[]).await;
+    let cluster = Cluster::new("resp-atomic", 4).serving(&[Frontend::Resp]).form().await;
+    let addresses = cluster.resp_addresses();
     let mut redis = Redis::connect(&addresses[0]).await;
     check_pipelined_comparisons(&mut redis).await;
     check_single_winners(&mut redis, &addresses).await;

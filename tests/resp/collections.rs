@@ -1,16 +1,16 @@
 //! Sets and hashes that are large enough to be changed through deltas and read in part.
 
-use super::{assert_replies, last_reply, resp_cluster};
+use super::{assert_replies, last_reply};
 use crate::harness::process::{PROGRAM, command, run};
-use crate::harness::until;
+use crate::harness::{Cluster, Frontend, until};
 use crate::resp_client::Redis;
 use std::collections::BTreeSet;
 use tokio::task::JoinSet;
 
 #[tokio::test]
 async fn a_large_set_keeps_its_members_type_and_expiry_through_a_kill_of_every_peer() {
-    let (mut cluster, addresses) = resp_cluster("resp-collections", 3, &[]).await;
-    let mut redis = Redis::connect(&addresses[0]).await;
+    let mut cluster = Cluster::new("resp-collections", 3).serving(&[Frontend::Resp]).form().await;
+    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
     let fill = format!("SADD s {}", Vec::from_iter((0..2_000).map(|number| format!("m{number}"))).join(" "));
     let too_long = format!("SISMEMBER s {}", "x".repeat(5_000));
     assert_replies(
@@ -29,17 +29,16 @@ async fn a_large_set_keeps_its_members_type_and_expiry_through_a_kill_of_every_p
     for peer in &mut cluster.peers {
         peer.kill().await;
     }
-    for peer in &mut cluster.peers {
-        peer.start().await;
-    }
-    let mut redis = Redis::connect(&addresses[1]).await;
+    cluster.start().await;
+    let mut redis = Redis::connect(cluster.peers[1].resp()).await;
     until("a quorum", async || (redis.call("SCARD s").await == ":2001").then_some(())).await;
     assert_replies(&mut redis, &[("SMISMEMBER s new m1999 \\*", "[:1 :0 :1]"), ("EXPIRETIME s", ":4000000000")]).await;
 }
 
 #[tokio::test]
 async fn blocks_on_members_of_a_large_hash_are_serializable_and_leave_the_others() {
-    let (cluster, addresses) = resp_cluster("resp-hash-blocks", 3, &["--sync", "never"]).await;
+    let cluster = Cluster::new("resp-hash-blocks", 3).serving(&[Frontend::Resp]).flags(&["--sync", "never"]).form().await;
+    let addresses = cluster.resp_addresses();
     let mut redis = Redis::connect(&addresses[0]).await;
     let fill = format!("HSET h {}", Vec::from_iter((0..2_000).map(|number| format!("f{number} {number}"))).join(" "));
     assert_replies(&mut redis, &[(&fill, ":2000"), ("EXPIREAT h 4000000000", ":1")]).await;
@@ -71,7 +70,8 @@ async fn blocks_on_members_of_a_large_hash_are_serializable_and_leave_the_others
 
 #[tokio::test]
 async fn online_and_offline_backups_hold_the_latest_changes_to_a_large_hash() {
-    let (mut source, addresses) = resp_cluster("resp-hash-source", 1, &[]).await;
+    let mut source = Cluster::new("resp-hash-source", 1).serving(&[Frontend::Resp]).form().await;
+    let addresses = source.resp_addresses();
     let mut redis = Redis::connect(&addresses[0]).await;
     let fill = format!("HSET h {}", Vec::from_iter((0..2_000).map(|number| format!("f{number} {number}"))).join(" "));
     let changes = [("HSET h f1 one é.x \u{10ffff}", ":1"), ("HINCRBY h f2 40", ":42"), ("HDEL h f3 f4", ":2")];
@@ -84,7 +84,8 @@ async fn online_and_offline_backups_hold_the_latest_changes_to_a_large_hash() {
     source.peers[0].kill().await;
     henge(&["backup", &offline, "--from-dir", &source.peers[0].dir.display().to_string()]).await;
 
-    let (target, addresses) = resp_cluster("resp-hash-target", 1, &[]).await;
+    let target = Cluster::new("resp-hash-target", 1).serving(&[Frontend::Resp]).form().await;
+    let addresses = target.resp_addresses();
     let mut redis = Redis::connect(&addresses[0]).await;
     for file in [online, offline] {
         henge(&["restore", &file, "--peer", &target.peers[0].address]).await;
@@ -95,7 +96,8 @@ async fn online_and_offline_backups_hold_the_latest_changes_to_a_large_hash() {
 
 #[tokio::test]
 async fn counts_types_and_pages_of_large_collections_are_right_at_owners_and_others() {
-    let (_cluster, addresses) = resp_cluster("resp-cardinality", 4, &["--sync", "never"]).await;
+    let cluster = Cluster::new("resp-cardinality", 4).serving(&[Frontend::Resp]).flags(&["--sync", "never"]).form().await;
+    let addresses = cluster.resp_addresses();
     let names = BTreeSet::from_iter((0..3_000).map(|number| format!("m{number}")));
     let pairs = Vec::from_iter(names.iter().map(|name| format!("{name} v"))).join(" ");
     let mut redis = Redis::connect(&addresses[0]).await;

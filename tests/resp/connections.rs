@@ -1,8 +1,8 @@
 //! RESP connections: foreign protocols, oversized commands, blocked pipelines and connection slots.
 
-use super::{info_number, resp_cluster};
+use super::info_number;
 use crate::harness::process::run;
-use crate::harness::{Folder, Peer, free_ports, tools, until};
+use crate::harness::{Cluster, Folder, Frontend, Peer, tools, until};
 use crate::resp_client::{Redis, encoded};
 use std::process::Command;
 use tokio::net::TcpStream;
@@ -10,26 +10,26 @@ use tokio::task::JoinSet;
 
 #[tokio::test]
 async fn an_http_request_closes_the_connection_before_its_body_runs() {
-    let (cluster, addresses) = resp_cluster("resp-http", 1, &[]).await;
+    let cluster = Cluster::new("resp-http", 1).serving(&[Frontend::Resp]).form().await;
     for (head, errors) in
         [("POST / HTTP/1.0", 0), ("PUT / HTTP/1.1\r\nHost: localhost", 1), ("GET / HTTP/1.1\r\nhost:localhost", 1)]
     {
-        let mut browser = Redis::connect(&addresses[0]).await;
+        let mut browser = Redis::connect(cluster.peers[0].resp()).await;
         browser.send(format!("{head}\r\n\r\nSET x 1\r\n").as_bytes()).await;
         for _ in 0..errors {
             assert!(browser.next().await.is_some_and(|reply| reply.starts_with("-ERR")));
         }
         assert_eq!(browser.next().await, None, "{head}");
     }
-    assert_eq!(Redis::connect(&addresses[0]).await.call("MGET x POST Host:").await, "[nil nil nil]");
+    assert_eq!(Redis::connect(cluster.peers[0].resp()).await.call("MGET x POST Host:").await, "[nil nil nil]");
     assert_eq!(cluster.peers[0].stderr().matches("sent HTTP to the RESP port").count(), 1);
 }
 
 #[tokio::test]
 async fn a_command_over_a_limit_changes_nothing_and_keeps_the_connection() {
     // The buffer budget, 8 MiB, is smaller than the largest command.
-    let (cluster, addresses) = resp_cluster("resp-oversized", 1, &["--memory", "128MiB"]).await;
-    let mut redis = Redis::connect(&addresses[0]).await;
+    let cluster = Cluster::new("resp-oversized", 1).serving(&[Frontend::Resp]).flags(&["--memory", "128MiB"]).form().await;
+    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
     assert_eq!(redis.call("SET k kept").await, "+OK");
     let (commands, largest) = ("DEL k\r\n".repeat(2_400_000), "x".repeat(1 << 20));
     for (command, error) in [
@@ -49,12 +49,12 @@ async fn a_command_over_a_limit_changes_nothing_and_keeps_the_connection() {
 
 #[tokio::test]
 async fn partial_commands_that_fill_the_budget_all_complete() {
-    let (_cluster, addresses) = resp_cluster("resp-crowded", 1, &["--memory", "128MiB"]).await;
+    let cluster = Cluster::new("resp-crowded", 1).serving(&[Frontend::Resp]).flags(&["--memory", "128MiB"]).form().await;
     let command = encoded(&["SISMEMBER", "k", &"x".repeat(1 << 20)]);
     let (resume, resumed) = tokio::sync::watch::channel(false);
     let mut clients = JoinSet::new();
     for _ in 0..12 {
-        let (mut redis, command, mut resumed) = (Redis::connect(&addresses[0]).await, command.clone(), resumed.clone());
+        let (mut redis, command, mut resumed) = (Redis::connect(cluster.peers[0].resp()).await, command.clone(), resumed.clone());
         clients.spawn(async move {
             redis.send(&command[..800_000]).await;
             resumed.changed().await.expect("the signal");
@@ -62,7 +62,7 @@ async fn partial_commands_that_fill_the_budget_all_complete() {
             redis.next().await
         });
     }
-    let mut observer = Redis::connect(&addresses[0]).await;
+    let mut observer = Redis::connect(cluster.peers[0].resp()).await;
     until("full buffers", async || (info_number(&mut observer, "used_memory_buffers").await > 8 << 20).then_some(())).await;
     resume.send_replace(true);
     assert_eq!(clients.join_all().await, vec![Some(":0".to_string()); 12]);
@@ -70,8 +70,8 @@ async fn partial_commands_that_fill_the_budget_all_complete() {
 
 #[tokio::test]
 async fn a_pipeline_past_the_budget_reports_exactly_which_commands_ran() {
-    let (cluster, addresses) = resp_cluster("resp-rejected", 1, &["--memory", "128MiB"]).await;
-    let (mut redis, mut observer) = (Redis::connect(&addresses[0]).await, Redis::connect(&addresses[0]).await);
+    let cluster = Cluster::new("resp-rejected", 1).serving(&[Frontend::Resp]).flags(&["--memory", "128MiB"]).form().await;
+    let (mut redis, mut observer) = (Redis::connect(cluster.peers[0].resp()).await, Redis::connect(cluster.peers[0].resp()).await);
     let value = "x".repeat(100_000);
     redis.send(&[encoded(&["INCR", "n"]), encoded(&["ECHO", &value])].concat().repeat(1_000)).await;
     // The budget plus the commands in flight.
@@ -92,9 +92,8 @@ async fn resp_and_http_connections_have_tcp_keepalive() {
     if !tools::available("ss", &["--version"]) {
         return;
     }
-    let http = format!("127.0.0.1:{}", free_ports(1));
-    let (_cluster, addresses) = resp_cluster("resp-keepalive", 1, &["--http", &http]).await;
-    for address in [&addresses[0], &http] {
+    let cluster = Cluster::new("resp-keepalive", 1).serving(&[Frontend::Resp, Frontend::Http]).form().await;
+    for address in [Frontend::Resp, Frontend::Http].map(|frontend| cluster.peers[0].address_of(frontend)) {
         let _idle = TcpStream::connect(address).await.expect("the listener accepts");
         until("a keepalive timer on the server's socket", async || {
             run(Command::new("ss").args(["-tno", "src", address])).await.stdout.contains("keepalive").then_some(())
@@ -105,14 +104,14 @@ async fn resp_and_http_connections_have_tcp_keepalive() {
 
 #[tokio::test]
 async fn a_client_past_the_connection_limit_gets_an_error() {
-    let (folder, address) = (Folder::new("resp-busy"), format!("127.0.0.1:{}", free_ports(1)));
+    let folder = Folder::new("resp-busy");
     let mut peer = Peer::new(folder.path(), "peer");
-    peer.arguments = vec!["--resp".into(), address.clone()];
+    peer.serve(&[Frontend::Resp]);
     peer.wrapper = ["sh", "-c", "ulimit -n 256 && exec \"$@\"", "sh"].map(Into::into).into();
     peer.start().await;
-    let mut clients = vec![Redis::connect(&address).await];
+    let mut clients = vec![Redis::connect(peer.resp()).await];
     for _ in 1..info_number(&mut clients[0], "maxclients").await {
-        clients.push(Redis::connect(&address).await);
+        clients.push(Redis::connect(peer.resp()).await);
     }
-    assert_eq!(Redis::connect(&address).await.next().await.as_deref(), Some("-ERR max number of clients reached"));
+    assert_eq!(Redis::connect(peer.resp()).await.next().await.as_deref(), Some("-ERR max number of clients reached"));
 }

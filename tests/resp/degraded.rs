@@ -38,7 +38,7 @@ async fn conditional_commands_avoid_a_frozen_owner_that_no_request_has_revealed(
     until("a first transaction", async || (redis.call(&format!("SET {tag}first v GET")).await.get(..1) != Some("-")).then_some(()))
         .await;
     peers.cluster.peers[FAILING].signal(Signal::STOP);
-    let is_noticed = async || peers.http(0, "GET /metrics", "", "").await.contains("\nhenge_members_stuck 1").then_some(());
+    let is_noticed = async || peers.http(0).metrics().await.contains("\nhenge_members_stuck 1").then_some(());
     until("the silence is noticed", is_noticed).await;
     assert_eq!(redis.call(&format!("SET {tag}lock v NX")).await, "+OK");
     assert_eq!(redis.call(&format!("HINCRBY {tag}hash field 2")).await, ":2");

@@ -2,10 +2,9 @@
 //!
 //! `HENGE_TEST_SEED` selects another random sequence.
 
-use super::resp_cluster;
 use super::samples::{self, Case, Outcome, Runner, Schedule};
 use super::scripts::generated;
-use crate::harness::{Cluster, free_ports, tools, until};
+use crate::harness::{Cluster, Frontend, free_ports, tools, until};
 use crate::resp_client::Redis;
 use rand::rngs::ChaCha8Rng;
 use rand::seq::IndexedRandom;
@@ -188,7 +187,8 @@ impl Pair {
         }
         // With four peers some keys are coordinated locally and others are forwarded.
         let arguments = [&["--sync", "never", "--resp-allow", "batch-multi,flush,scripts"], arguments].concat();
-        let (cluster, addresses) = resp_cluster(name, 4, &arguments).await;
+        let cluster = Cluster::new(name, 4).serving(&[Frontend::Resp]).flags(&arguments).form().await;
+        let addresses = cluster.resp_addresses();
         let port = free_ports(1).to_string();
         let mut command = Command::new("redis-server");
         command.args(["--bind", "127.0.0.1", "--port", &port, "--save", ""]).current_dir(cluster.folder.path());

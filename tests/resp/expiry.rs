@@ -1,14 +1,14 @@
 //! Expiry over RESP where timing matters, which the differential test avoids.
 
-use super::{assert_replies, last_reply, resp_cluster};
-use crate::harness::until;
+use super::{assert_replies, last_reply};
+use crate::harness::{Cluster, Frontend, until};
 use crate::resp_client::Redis;
 use henge::message::{PatchBody, TTL_ABSOLUTE, Update};
 
 #[tokio::test]
 async fn pipelined_expiry_is_exact_and_expired_keys_are_absent() {
-    let (cluster, addresses) = resp_cluster("resp-expiry", 4, &[]).await;
-    let mut redis = Redis::connect(&addresses[0]).await;
+    let cluster = Cluster::new("resp-expiry", 4).serving(&[Frontend::Resp]).form().await;
+    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
     let script = [
         ("SET # v EXAT 1", "+OK"),
         ("GET #", "nil"),
@@ -32,8 +32,8 @@ async fn pipelined_expiry_is_exact_and_expired_keys_are_absent() {
 
 #[tokio::test]
 async fn a_key_expires_with_the_last_of_its_members() {
-    let (cluster, addresses) = resp_cluster("resp-key-expiry", 4, &[]).await;
-    let (client, mut redis) = (cluster.client().await, Redis::connect(&addresses[0]).await);
+    let cluster = Cluster::new("resp-key-expiry", 4).serving(&[Frontend::Resp]).form().await;
+    let (client, mut redis) = (cluster.client().await, Redis::connect(cluster.peers[0].resp()).await);
     let add_brief = async |key: &str, is_set: bool| {
         let patch = match is_set {
             true => PatchBody::Elements { path: String::new(), add: vec!["brief".into()], remove: Vec::new() },

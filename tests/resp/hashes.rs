@@ -1,25 +1,21 @@
 //! What the differential test cannot compare: hashes as documents, concurrent writers, and paging.
 
-use super::{WRONG_TYPE, assert_replies, resp_cluster};
-use crate::harness::{free_ports, json, process, put, tools};
+use super::{WRONG_TYPE, assert_replies};
+use crate::harness::{Cluster, Frontend, json, put};
 use crate::resp_client::Redis;
 use henge::message::Update;
 use std::collections::BTreeSet;
-use std::process::Command;
 use tokio::task::JoinSet;
 
 #[tokio::test]
 async fn hashes_and_documents_are_the_same_values() {
-    let http = format!("127.0.0.1:{}", free_ports(1));
-    let (cluster, addresses) = resp_cluster("resp-hashes", 1, &["--http", &http]).await;
-    let (client, mut redis) = (cluster.client().await, Redis::connect(&addresses[0]).await);
+    let cluster = Cluster::new("resp-hashes", 1).serving(&[Frontend::Resp, Frontend::Http]).form().await;
+    let (client, mut redis) = (cluster.client().await, Redis::connect(cluster.peers[0].resp()).await);
     redis.send(b"HSET h name Ada \"\" \"\" a.b\\ 1 \"\\xff\\x00\" \"\\xfe\"\r\nHSTRLEN h \"\\xff\\x00\"\r\n").await;
     assert_eq!([redis.next().await.unwrap(), redis.next().await.unwrap()], [":4", ":1"]);
     let document = "{\"\":\"\",\"a.b\\\\\":\"1\",\"name\":\"Ada\",\"\u{10FFFF}ff00\":\"\u{10FFFF}fe\"}";
     assert_eq!(redis.call("GET h").await, document);
-    if tools::available("curl", &["--version"]) {
-        assert_eq!(process::run(Command::new("curl").args(["-s", &format!("http://{http}/doc/h")])).await.stdout, document);
-    }
+    assert_eq!(cluster.peers[0].http().get("/doc/h").await.text(), document);
     client.put(put("copy", json(&document.parse().unwrap()))).await.unwrap();
     assert_eq!(redis.call("HGETALL copy").await, redis.call("HGETALL h").await);
 
@@ -47,7 +43,8 @@ async fn hashes_and_documents_are_the_same_values() {
 
 #[tokio::test]
 async fn concurrent_writers_lose_no_field_and_no_increment() {
-    let (cluster, addresses) = resp_cluster("resp-hash-writers", 3, &["--sync", "never"]).await;
+    let cluster = Cluster::new("resp-hash-writers", 3).serving(&[Frontend::Resp]).flags(&["--sync", "never"]).form().await;
+    let addresses = cluster.resp_addresses();
     let mut clients = JoinSet::new();
     for (number, address) in addresses.iter().cycle().take(6).cloned().enumerate() {
         clients.spawn(async move {
@@ -68,8 +65,8 @@ async fn concurrent_writers_lose_no_field_and_no_increment() {
 
 #[tokio::test]
 async fn pages_return_each_lasting_member_once_on_any_peer() {
-    let (cluster, addresses) = resp_cluster("resp-member-scans", 2, &["--sync", "never"]).await;
-    let mut peers = [Redis::connect(&addresses[0]).await, Redis::connect(&addresses[1]).await];
+    let cluster = Cluster::new("resp-member-scans", 2).serving(&[Frontend::Resp]).flags(&["--sync", "never"]).form().await;
+    let mut peers = [Redis::connect(cluster.peers[0].resp()).await, Redis::connect(cluster.peers[1].resp()).await];
     let names: BTreeSet<String> = (0..500).map(|number| format!("m{number}")).collect();
     for (add, remove, scan, key, value) in [("HSET", "HDEL", "HSCAN", "h", " v"), ("SADD", "SREM", "SSCAN", "s", "")] {
         let members: String = names.iter().map(|name| format!(" {name}{value}")).collect();

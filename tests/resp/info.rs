@@ -1,15 +1,15 @@
 //! The INFO fields that monitoring tools read.
 
-use super::{assert_replies, info_number, resp_cluster};
+use super::{assert_replies, info_number};
 use crate::harness::process::run;
-use crate::harness::{assert_contains, tools, until};
+use crate::harness::{Cluster, Frontend, assert_contains, tools, until};
 use crate::resp_client::Redis;
 use std::process::Command;
 
 #[tokio::test]
 async fn info_reports_memory_and_expiring_keys() {
-    let (_cluster, addresses) = resp_cluster("resp-info", 1, &["--memory", "256MiB"]).await;
-    let mut redis = Redis::connect(&addresses[0]).await;
+    let cluster = Cluster::new("resp-info", 1).serving(&[Frontend::Resp]).flags(&["--memory", "256MiB"]).form().await;
+    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
     assert_replies(&mut redis, &[("SET a v", "+OK"), ("SET b v EX 1000", "+OK"), ("INCR c", ":1"), ("EXPIRE c 1000", ":1")]).await;
     assert_contains(&redis.call("INFO keyspace").await, &["db0:keys=3,expires=2,"]);
     assert_replies(&mut redis, &[("PERSIST b", ":1"), ("DEL a", ":1")]).await;

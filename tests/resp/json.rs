@@ -1,14 +1,14 @@
 //! The JSON commands, which the differential test's Redis lacks.
 
-use super::{WRONG_TYPE, assert_replies, resp_cluster};
-use crate::harness::{bytes, json, put};
+use super::{WRONG_TYPE, assert_replies};
+use crate::harness::{Cluster, Frontend, bytes, json, put};
 use crate::resp_client::Redis;
 use henge::message::Put;
 
 #[tokio::test]
 async fn json_commands_read_and_change_paths_of_documents() {
-    let (cluster, addresses) = resp_cluster("resp-json", 1, &[]).await;
-    let mut redis = Redis::connect(&addresses[0]).await;
+    let cluster = Cluster::new("resp-json", 1).serving(&[Frontend::Resp]).form().await;
+    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
     assert_replies(
         &mut redis,
         &[
@@ -102,8 +102,8 @@ async fn json_commands_read_and_change_paths_of_documents() {
 
 #[tokio::test]
 async fn setting_a_path_does_not_revive_a_deleted_document() {
-    let (cluster, addresses) = resp_cluster("resp-json-race", 3, &["--sync", "never"]).await;
-    let (mut setter, mut deleter) = (Redis::connect(&addresses[0]).await, Redis::connect(&addresses[1]).await);
+    let cluster = Cluster::new("resp-json-race", 3).serving(&[Frontend::Resp]).flags(&["--sync", "never"]).form().await;
+    let (mut setter, mut deleter) = (Redis::connect(cluster.peers[0].resp()).await, Redis::connect(cluster.peers[1].resp()).await);
     for _ in 0..100 {
         assert_eq!(setter.call(r#"JSON.SET d $ {"a":{"b":1}}"#).await, "+OK");
         let (_, deleted) = tokio::join!(setter.call("JSON.SET d $.a.c 2"), deleter.call("JSON.DEL d"));

@@ -1,14 +1,18 @@
 //! Applications on real libraries with their default settings. `.ci/install` installs the pinned versions.
 
-use super::resp_cluster;
-use crate::harness::{process, tools};
+use crate::harness::{Cluster, Frontend, process, tools};
 use std::process::Command;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
 /// Runs a script in this folder with the URLs of three peers.
 async fn run(name: &str, interpreter: &str, script: &str) {
-    let (cluster, addresses) = resp_cluster(name, 3, &["--resp-allow", "batch-multi,flush,scripts", "--sync", "never"]).await;
+    let cluster = Cluster::new(name, 3)
+        .serving(&[Frontend::Resp])
+        .flags(&["--resp-allow", "batch-multi,flush,scripts", "--sync", "never"])
+        .form()
+        .await;
+    let addresses = cluster.resp_addresses();
     let arguments = [format!("{ROOT}/tests/resp/{script}")].into_iter().chain(addresses.iter().map(|it| format!("redis://{it}")));
     let output = process::run(Command::new(interpreter).args(arguments)).await;
     assert_eq!((output.code, output.stdout.trim()), (Some(0), "ok"), "{output:?}");

@@ -1,9 +1,8 @@
 //! A cluster that shows whether it has run Redis commands unordered.
 
-use crate::harness::{Cluster, Folder, Peer, free_ports};
+use crate::harness::http::Endpoint;
+use crate::harness::{Cluster, Frontend};
 use crate::resp_client::Redis;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
 /// Runs of one round before a test concludes that commands are unordered without a stall.
@@ -14,39 +13,25 @@ pub struct Metered {
     pub cluster: Cluster,
     /// RESP addresses, in the order of the peers.
     pub addresses: Vec<String>,
-    http: Vec<String>,
 }
 
 impl Metered {
     /// The peers do not sync plain writes, since a slow disk would only make them look unresponsive.
     pub async fn start(name: &str, peers: usize, arguments: &[&str]) -> Metered {
-        let folder = Folder::new(name);
-        let [addresses, http] = [(); 2].map(|()| Vec::from_iter((0..peers).map(|_| format!("127.0.0.1:{}", free_ports(1)))));
-        let peers = (0..peers).map(|index| {
-            let mut peer = Peer::new(folder.path(), &format!("peer-{}", index + 1));
-            let common = ["--resp", &addresses[index], "--http", &http[index], "--sync", "never"];
-            peer.arguments = common.iter().chain(arguments).map(ToString::to_string).collect();
-            peer
-        });
-        let peers = peers.collect();
-        Metered { cluster: Cluster::from_peers(peers, folder).await, addresses, http }
+        let cluster = Cluster::new(name, peers).serving(&[Frontend::Resp, Frontend::Http]);
+        let cluster = cluster.flags(&["--sync", "never"]).flags(arguments).form().await;
+        Metered { addresses: cluster.resp_addresses(), cluster }
     }
 
-    /// Sends a request such as `GET /metrics` to a peer, and returns the whole response.
-    pub async fn http(&self, peer: usize, request: &str, headers: &str, body: &str) -> String {
-        let mut stream = TcpStream::connect(&self.http[peer]).await.expect("the listener accepts");
-        let request = format!("{request} HTTP/1.0\r\nhost: localhost\r\ncontent-length: {}\r\n{headers}\r\n{body}", body.len());
-        stream.write_all(request.as_bytes()).await.expect("the request is sent");
-        let mut response = String::new();
-        stream.read_to_string(&mut response).await.expect("a response");
-        response
+    pub fn http(&self, peer: usize) -> Endpoint {
+        self.cluster.peers[peer].http()
     }
 
     /// The number of commands that these peers have run unordered.
     pub async fn unordered(&self, peers: impl IntoIterator<Item = usize>) -> u64 {
         let mut total = 0;
         for peer in peers {
-            let metrics = self.http(peer, "GET /metrics", "", "").await;
+            let metrics = self.http(peer).metrics().await;
             let samples = metrics.lines().filter(|line| line.starts_with("henge_resp_unordered_commands_total"));
             total += samples
                 .map(|line| line.rsplit_once(' ').and_then(|(_, count)| count.parse::<u64>().ok()).expect(line))
@@ -58,10 +43,10 @@ impl Metered {
     /// Returns the result of the first run of `round` in which no command ran unordered. Commands are ordered only while the peers
     /// are responsive, and a busy machine can stall them. `round` gets the number of the attempt, from which to name fresh keys.
     pub async fn while_ordered<T>(&self, mut round: impl AsyncFnMut(usize) -> T) -> T {
-        let mut counts = vec![self.unordered(0..self.http.len()).await];
+        let mut counts = vec![self.unordered(0..self.addresses.len()).await];
         for attempt in 0..ATTEMPTS_MAX {
             let result = round(attempt).await;
-            counts.push(self.unordered(0..self.http.len()).await);
+            counts.push(self.unordered(0..self.addresses.len()).await);
             if counts[attempt + 1] == counts[attempt] {
                 return result;
             }

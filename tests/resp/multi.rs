@@ -1,14 +1,15 @@
 //! MULTI blocks and flushing: atomicity under concurrency, the options, limits and rights.
 
-use super::{info_number, last_reply, resp_cluster};
-use crate::harness::{assert_contains, henge, until};
+use super::{info_number, last_reply};
+use crate::harness::{Cluster, Frontend, assert_contains, henge, until};
 use crate::resp_client::Redis;
 use std::collections::BTreeSet;
 use tokio::task::JoinSet;
 
 #[tokio::test]
 async fn concurrent_blocks_at_different_peers_are_serializable() {
-    let (cluster, addresses) = resp_cluster("resp-multi", 4, &["--sync", "never"]).await;
+    let cluster = Cluster::new("resp-multi", 4).serving(&[Frontend::Resp]).flags(&["--sync", "never"]).form().await;
+    let addresses = cluster.resp_addresses();
     let mut clients = JoinSet::new();
     for address in addresses.iter().cycle().take(6) {
         let mut redis = Redis::connect(address).await;
@@ -48,8 +49,12 @@ fn non_atomic_blocks() -> [(String, &'static str); 4] {
 
 #[tokio::test]
 async fn blocks_that_cannot_be_atomic_are_refused_by_default() {
-    let (cluster, addresses) = resp_cluster("resp-multi-refused", 1, &["--resp-allow", "flush", "--memory", "128MiB"]).await;
-    let mut redis = Redis::connect(&addresses[0]).await;
+    let cluster = Cluster::new("resp-multi-refused", 1)
+        .serving(&[Frontend::Resp])
+        .flags(&["--resp-allow", "flush", "--memory", "128MiB"])
+        .form()
+        .await;
+    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
     for (block, code) in non_atomic_blocks() {
         let refused = last_reply(&mut redis, &block).await;
         assert!(refused.starts_with(code) && refused.contains("--resp-allow batch-multi"), "{refused}");
@@ -60,7 +65,7 @@ async fn blocks_that_cannot_be_atomic_are_refused_by_default() {
     }
 
     // An open block counts towards the buffer budget of 8 MiB, and is dropped when it exhausts it.
-    let (mut observer, set) = (Redis::connect(&addresses[0]).await, format!("SET a {}", "x".repeat(1_000_000)));
+    let (mut observer, set) = (Redis::connect(cluster.peers[0].resp()).await, format!("SET a {}", "x".repeat(1_000_000)));
     assert_eq!(last_reply(&mut redis, &format!("MULTI; {set}; {set}; {set}")).await, "+QUEUED");
     assert!(info_number(&mut observer, "used_memory_buffers").await > 3_000_000);
     let replies = redis.pipeline(&vec![set; 8]).await;
@@ -73,9 +78,12 @@ async fn blocks_that_cannot_be_atomic_are_refused_by_default() {
 
 #[tokio::test]
 async fn the_options_allow_batches_and_flushing_within_a_tokens_rights() {
-    let (cluster, addresses) =
-        resp_cluster("resp-multi-allowed", 1, &["--resp-allow", "batch-multi,flush", "--sync", "never"]).await;
-    let mut redis = Redis::connect(&addresses[0]).await;
+    let cluster = Cluster::new("resp-multi-allowed", 1)
+        .serving(&[Frontend::Resp])
+        .flags(&["--resp-allow", "batch-multi,flush", "--sync", "never"])
+        .form()
+        .await;
+    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
     for (block, code) in non_atomic_blocks() {
         assert!(last_reply(&mut redis, &format!("DEL a; WATCH a; {block}")).await.starts_with(code));
         assert_eq!(redis.call("EXISTS a").await, ":0");
@@ -88,7 +96,7 @@ async fn the_options_allow_batches_and_flushing_within_a_tokens_rights() {
 
     let pairs: String = (0..1_100).map(|number| format!(" k{number} v")).collect();
     assert_eq!(last_reply(&mut redis, &format!("MSET{pairs}; DBSIZE")).await, ":1101");
-    let mut limited = Redis::connect(&addresses[0]).await;
+    let mut limited = Redis::connect(cluster.peers[0].resp()).await;
     for (name, grant) in [("reader", &["--rights", "read"][..]), ("app", &["--rights", "write", "--prefix", "{a}k"])] {
         let created = henge(&[&["token", "create", name, "--peer", &cluster.peers[0].address], grant].concat()).await;
         assert_eq!(limited.call(&format!("AUTH {}", created.stdout.trim())).await, "+OK", "{created:?}");
@@ -104,8 +112,8 @@ async fn the_options_allow_batches_and_flushing_within_a_tokens_rights() {
 
 #[tokio::test]
 async fn exec_fails_if_a_read_under_watch_saw_another_state() {
-    let (cluster, addresses) = resp_cluster("resp-watch-reads", 4, &[]).await;
-    let (mut watcher, mut other) = (Redis::connect(&addresses[0]).await, Redis::connect(&addresses[1]).await);
+    let cluster = Cluster::new("resp-watch-reads", 4).serving(&[Frontend::Resp]).form().await;
+    let (mut watcher, mut other) = (Redis::connect(cluster.peers[0].resp()).await, Redis::connect(cluster.peers[1].resp()).await);
     for (create, read, seen) in [("SET k 1", "GET k", "1"), ("SET k 1", "MGET x k", "[nil 1]"), ("HSET k f 1", "HGET k f", "1")] {
         assert_eq!(watcher.call("WATCH k").await, "+OK");
         other.call(create).await;
@@ -119,8 +127,8 @@ async fn exec_fails_if_a_read_under_watch_saw_another_state() {
 
 #[tokio::test]
 async fn a_command_that_repeats_a_large_key_is_refused() {
-    let (cluster, addresses) = resp_cluster("resp-repeats", 1, &[]).await;
-    let mut redis = Redis::connect(&addresses[0]).await;
+    let cluster = Cluster::new("resp-repeats", 1).serving(&[Frontend::Resp]).form().await;
+    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
     let members: String = (0..200).map(|number| format!(" {number:04000}")).collect();
     assert_eq!(redis.call(&format!("SADD s{members}")).await, ":200");
     let keys = " s".repeat(50_000);
@@ -139,8 +147,8 @@ async fn a_command_that_repeats_a_large_key_is_refused() {
 
 #[tokio::test]
 async fn a_block_bounds_the_replies_that_describe_the_server() {
-    let (cluster, addresses) = resp_cluster("resp-block-info", 1, &[]).await;
-    let mut redis = Redis::connect(&addresses[0]).await;
+    let cluster = Cluster::new("resp-block-info", 1).serving(&[Frontend::Resp]).form().await;
+    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
     for (command, executed) in [("COMMAND DOCS", "Appends to a value."), ("INFO", "redis_version")] {
         let reply =
             last_reply(&mut redis, &format!("MULTI; {}SET k v; ECHO end; EXEC", format!("{command}; ").repeat(2_000))).await;

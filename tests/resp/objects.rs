@@ -1,23 +1,19 @@
 //! Strings that are stored as large objects.
 
-use super::{assert_replies, info_number, resp_cluster};
-use crate::harness::process::run;
-use crate::harness::{Cluster, assert_contains, free_ports, tools, until};
+use super::{assert_replies, info_number};
+use crate::harness::http::Endpoint;
+use crate::harness::{Cluster, Frontend, assert_contains, until};
 use crate::resp_client::Redis;
-use std::path::Path;
-use std::process::Command;
 
 #[tokio::test]
 async fn string_commands_work_on_large_values() {
-    let http = format!("127.0.0.1:{}", free_ports(1));
-    let (cluster, addresses) = resp_cluster("resp-objects", 1, &["--http", &http, "--object-lease", "2s"]).await;
-    let (mut redis, mut other) = (Redis::connect(&addresses[0]).await, Redis::connect(&addresses[0]).await);
+    let cluster =
+        Cluster::new("resp-objects", 1).serving(&[Frontend::Resp, Frontend::Http]).flags(&["--object-lease", "2s"]).form().await;
+    let (mut redis, mut other) = (Redis::connect(cluster.peers[0].resp()).await, Redis::connect(cluster.peers[0].resp()).await);
     check_queued_reply_outlives_its_lease(&mut redis, &mut other, &cluster).await;
     check_commands(&mut redis).await;
     check_append(&mut redis, &mut other).await;
-    if tools::available("curl", &["--version"]) {
-        check_value_above_the_limit(&mut redis, &http, cluster.folder.path()).await;
-    }
+    check_value_above_the_limit(&mut redis, &cluster.peers[0].http()).await;
     check_unread_pipeline(&mut redis, &mut other).await;
     cluster.check_events();
 }
@@ -63,10 +59,8 @@ async fn check_append(redis: &mut Redis, other: &mut Redis) {
     assert_replies(redis, &[("GETRANGE log -3 -1", "xyy"), ("EXPIRETIME log", ":4000000000")]).await;
 }
 
-async fn check_value_above_the_limit(redis: &mut Redis, http: &str, folder: &Path) {
-    std::fs::write(folder.join("huge"), "x".repeat(16 << 20) + "y").unwrap();
-    let upload = run(Command::new("curl").args(["-sSfT", "huge", &format!("http://{http}/kv/huge")]).current_dir(folder)).await;
-    assert_eq!(upload.code, Some(0), "{}", upload.stderr);
+async fn check_value_above_the_limit(redis: &mut Redis, http: &Endpoint) {
+    http.put("/kv/huge", &("x".repeat(16 << 20) + "y")).await.ok();
     for command in ["GET huge", "MGET k huge", "GETDEL huge", "GETSET huge v", "GETEX huge EX 9", "APPEND huge z"] {
         assert_contains(&redis.call(command).await, &["-ERR", "HTTP"]);
     }

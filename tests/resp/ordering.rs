@@ -3,6 +3,7 @@
 use super::last_reply;
 use super::metered::{Metered, clients, race, sorted_integers};
 use crate::harness::assert_contains;
+use crate::harness::http::Request;
 use crate::resp_client::Redis;
 
 const CLIENTS: usize = 8;
@@ -124,23 +125,24 @@ async fn concurrent_sets_leave_no_siblings_and_http_writers_keep_theirs() {
         for number in 0..REPEATS {
             let key = format!("set{attempt}-{number}");
             race(&peers.addresses, CLIENTS, &key, &["SET # @", "SET # @ EX 5000", "SET # @ KEEPTTL"], 1).await;
-            responses.push(peers.http(number % 4, &format!("GET /kv/{key}?r=all"), "", "").await);
+            responses.push(peers.http(number % 4).get(&format!("/kv/{key}?r=all")).await);
         }
         responses
     };
     for response in peers.while_ordered(round).await {
-        assert_contains(&response, &[" 200 OK"]);
+        response.assert_status(200, "");
     }
 
     let mut redis = Redis::connect(&peers.addresses[0]).await;
     assert_eq!(redis.call("SET k original").await, "+OK");
-    let read = peers.http(1, "GET /kv/k", "", "").await;
-    let context = read.lines().find(|line| line.to_lowercase().starts_with("henge-context:")).expect(&read);
-    let headers = format!("{context}\r\n");
+    let read = peers.http(1).get("/kv/k").await;
+    let request = Request::new("PUT /kv/k").header("Henge-Context", read.context());
+    let put = async |peer, value: &str| peers.http(peer).send(request.clone().body(value)).await;
     assert_eq!(redis.call("SET k from-redis").await, "+OK");
-    tokio::join!(peers.http(2, "PUT /kv/k", &headers, "from-left"), peers.http(3, "PUT /kv/k", &headers, "from-right"));
+    tokio::join!(put(2, "from-left"), put(3, "from-right"));
     // Commands that take the lock and write nothing must not resolve the conflict.
     assert_eq!(last_reply(&mut redis, "PERSIST k; SREM k m; SET k other NX").await, "nil");
-    assert_contains(&peers.http(0, "GET /kv/k", "", "").await, &[" 300 ", "from-redis", "from-left", "from-right"]);
+    let siblings = peers.http(0).get("/kv/k").await;
+    assert_contains(&siblings.assert_status(300, "").text(), &["from-redis", "from-left", "from-right"]);
     peers.cluster.check_events();
 }

@@ -2,6 +2,7 @@
 
 use super::metered::Metered;
 use super::samples::{Case, Runner, Schedule, cases, flush_cases, large_cases};
+use crate::harness::{Cluster, Frontend};
 use crate::resp_client::Redis;
 use std::collections::BTreeSet;
 
@@ -12,8 +13,8 @@ const SHOWN_MAX: usize = 20;
 
 #[tokio::test]
 async fn every_write_command_has_a_sample() {
-    let (cluster, addresses) = super::resp_cluster("resp-race-samples", 1, &[]).await;
-    let mut redis = Redis::connect(&addresses[0]).await;
+    let cluster = Cluster::new("resp-race-samples", 1).serving(&[Frontend::Resp]).form().await;
+    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
     let mut writes = BTreeSet::new();
     for name in redis.call("COMMAND LIST").await.trim_matches(['[', ']']).split(' ') {
         if redis.call(&format!("COMMAND INFO {name}")).await.contains("+write") {

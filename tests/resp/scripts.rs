@@ -4,8 +4,8 @@ pub(super) mod generated;
 mod lanes;
 
 use super::metered::Metered;
-use super::resp_cluster;
-use crate::harness::henge;
+use crate::harness::http::Request;
+use crate::harness::{Cluster, Frontend, henge};
 use crate::resp_client::{Redis, encoded};
 use std::collections::BTreeSet;
 use tokio::task::JoinSet;
@@ -14,7 +14,8 @@ const ARGUMENTS: &[&str] = &["--resp-allow", "scripts", "--sync", "never"];
 
 #[tokio::test]
 async fn racing_scripts_each_see_the_last_write() {
-    let (cluster, addresses) = resp_cluster("resp-scripts-race", 4, ARGUMENTS).await;
+    let cluster = Cluster::new("resp-scripts-race", 4).serving(&[Frontend::Resp]).flags(ARGUMENTS).form().await;
+    let addresses = cluster.resp_addresses();
     let script = "local n = (redis.call('get', KEYS[1]) or 0) + 1 redis.call('set', KEYS[1], n) \
          if ARGV[1] == 'stop' then redis.call('get', 'other') end return n";
     let mut clients = JoinSet::new();
@@ -35,8 +36,8 @@ async fn racing_scripts_each_see_the_last_write() {
 
 #[tokio::test]
 async fn a_script_beyond_a_limit_is_stopped_and_writes_nothing() {
-    let (cluster, addresses) = resp_cluster("resp-scripts-limits", 1, ARGUMENTS).await;
-    let mut redis = Redis::connect(&addresses[0]).await;
+    let cluster = Cluster::new("resp-scripts-limits", 1).serving(&[Frontend::Resp]).flags(ARGUMENTS).form().await;
+    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
     // On a busy machine, a script may reach the limits of time first.
     let is_timeout = |reply: &str| reply.contains("ran for more than") || reply.starts_with("-RETRY too many long scripts");
     for (body, reason) in [
@@ -82,8 +83,12 @@ async fn a_script_beyond_a_limit_is_stopped_and_writes_nothing() {
 
 #[tokio::test]
 async fn other_clients_are_served_while_a_script_loops() {
-    let (cluster, addresses) = resp_cluster("resp-scripts-turns", 1, &[ARGUMENTS, &["--frontend-threads", "0"]].concat()).await;
-    let (mut looping, mut other) = (Redis::connect(&addresses[0]).await, Redis::connect(&addresses[0]).await);
+    let cluster = Cluster::new("resp-scripts-turns", 1)
+        .serving(&[Frontend::Resp])
+        .flags(&[ARGUMENTS, &["--frontend-threads", "0"]].concat())
+        .form()
+        .await;
+    let (mut looping, mut other) = (Redis::connect(cluster.peers[0].resp()).await, Redis::connect(cluster.peers[0].resp()).await);
     looping.send(&encoded(&["EVAL", "while true do end", "1", "a"])).await;
     let (looping, mut served) = (tokio::spawn(async move { looping.next().await }), 0);
     while !looping.is_finished() {
@@ -96,8 +101,8 @@ async fn other_clients_are_served_while_a_script_loops() {
 
 #[tokio::test]
 async fn a_script_leaves_nothing_for_the_next() {
-    let (cluster, addresses) = resp_cluster("resp-scripts-state", 1, ARGUMENTS).await;
-    let mut redis = Redis::connect(&addresses[0]).await;
+    let cluster = Cluster::new("resp-scripts-state", 1).serving(&[Frontend::Resp]).flags(ARGUMENTS).form().await;
+    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
     let attempts = "for _, t in ipairs({_G, string, table, math, redis, cjson, bit, getmetatable('')}) do \
          pcall(function() t.x = 1 end) pcall(rawset, t, 'x', 1) pcall(table.insert, t, 1) pcall(setmetatable, t, {}) \
          pcall(function() select(2, pairs(t)).x = 1 end) pcall(function() getmetatable(t).__index.x = 1 end) end";
@@ -115,8 +120,8 @@ async fn a_script_leaves_nothing_for_the_next() {
 
 #[tokio::test]
 async fn the_commands_of_a_script_have_the_rights_of_its_token() {
-    let (cluster, addresses) = resp_cluster("resp-scripts-rights", 1, ARGUMENTS).await;
-    let mut redis = Redis::connect(&addresses[0]).await;
+    let cluster = Cluster::new("resp-scripts-rights", 1).serving(&[Frontend::Resp]).flags(ARGUMENTS).form().await;
+    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
     let eval = |call: &str, key: &str| format!("EVAL return(redis.call({call})) 1 {key}");
     for (rights, written) in [("read", "-NOPERM "), ("write", "+OK")] {
         let flags = ["token", "create", rights, "--peer", &cluster.peers[0].address, "--rights", rights, "--prefix", "a"];
@@ -139,14 +144,16 @@ async fn only_a_refused_script_counts_as_denied() {
 
     for (command, reply, denied) in [("get", "nil", 0), ("del", "-NOPERM ", 1)] {
         assert!(redis.call(&format!("EVAL return(redis.call('{command}',KEYS[1])) 1 k")).await.starts_with(reply));
-        let metrics = metered.http(0, "GET /metrics", &format!("authorization: Bearer {}\r\n", token.trim()), "").await;
+        let request = Request::new("GET /metrics").header("authorization", format!("Bearer {}", token.trim()));
+        let metrics = metered.http(0).send(request).await.text();
         assert!(metrics.contains(&format!("henge_access_denied_total{{check=\"authorization\"}} {denied}\n")), "{metrics}");
     }
 }
 
 #[tokio::test]
 async fn a_table_has_one_order_at_all_peers() {
-    let (cluster, addresses) = resp_cluster("resp-scripts-order", 3, ARGUMENTS).await;
+    let cluster = Cluster::new("resp-scripts-order", 3).serving(&[Frontend::Resp]).flags(ARGUMENTS).form().await;
+    let addresses = cluster.resp_addresses();
     let script = "local t, names = {id = 1, name = 'a', ts = 2, tokens = 3, user = 4, count = 5}, '' \
          for name in pairs(t) do names = names .. name end return redis.call('sadd', KEYS[1], cjson.encode(t), names)";
 
@@ -158,8 +165,8 @@ async fn a_table_has_one_order_at_all_peers() {
 
 #[tokio::test]
 async fn inputs_that_crash_or_hang_plain_lua_get_a_reply() {
-    let (cluster, addresses) = resp_cluster("resp-scripts-hostile", 1, ARGUMENTS).await;
-    let mut redis = Redis::connect(&addresses[0]).await;
+    let cluster = Cluster::new("resp-scripts-hostile", 1).serving(&[Frontend::Resp]).flags(ARGUMENTS).form().await;
+    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
     let parameters = Vec::from_iter((0..190).map(|index| format!("p{index}"))).join(",");
     let powers = String::from_iter((0..30).map(|exponent| format!("[2^{exponent}] = 1, ")));
 
@@ -188,8 +195,8 @@ async fn inputs_that_crash_or_hang_plain_lua_get_a_reply() {
 
 #[tokio::test]
 async fn a_command_takes_all_the_values_that_unpack_can_return() {
-    let (cluster, addresses) = resp_cluster("resp-scripts-arguments", 1, ARGUMENTS).await;
-    let mut redis = Redis::connect(&addresses[0]).await;
+    let cluster = Cluster::new("resp-scripts-arguments", 1).serving(&[Frontend::Resp]).flags(ARGUMENTS).form().await;
+    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
 
     for count in 7_975..=8_000 {
         for call in ["call", "pcall"] {
@@ -203,8 +210,8 @@ async fn a_command_takes_all_the_values_that_unpack_can_return() {
 
 #[tokio::test]
 async fn the_cache_keeps_the_order_of_a_pipeline_and_no_script_that_does_not_compile() {
-    let (cluster, addresses) = resp_cluster("resp-scripts-cache", 1, ARGUMENTS).await;
-    let mut redis = Redis::connect(&addresses[0]).await;
+    let cluster = Cluster::new("resp-scripts-cache", 1).serving(&[Frontend::Resp]).flags(ARGUMENTS).form().await;
+    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
     let valid = redis.call("EVAL return(redis.sha1hex(ARGV[1])) 0 return(1)").await;
     let invalid = redis.call("EVAL return(redis.sha1hex(ARGV[1])) 0 return(").await;
 

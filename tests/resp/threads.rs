@@ -1,9 +1,9 @@
 //! Frontend threads, and the batches in which their calls reach the core. The harness gives every peer three threads.
 
 use super::metered::Metered;
-use super::{assert_replies, info_number, resp_cluster};
+use super::{assert_replies, info_number};
 use crate::harness::process::{PROGRAM, command, run};
-use crate::harness::{Folder, assert_contains, bytes, connect, get, put, until};
+use crate::harness::{Cluster, Folder, Frontend, assert_contains, bytes, connect, get, put, until};
 use crate::resp_client::Redis;
 use std::collections::BTreeSet;
 use tokio::task::JoinSet;
@@ -34,8 +34,12 @@ fn frontend_switches(process: u64) -> Vec<u64> {
 #[tokio::test]
 async fn the_flag_sets_the_number_of_threads_and_each_serves_connections() {
     for count in [0, 1, 4] {
-        let (_cluster, addresses) = resp_cluster(&format!("threads-{count}"), 1, &["--frontend-threads", &count.to_string()]).await;
-        let mut all = connections(&addresses[0]).await;
+        let cluster = Cluster::new(&format!("threads-{count}"), 1)
+            .serving(&[Frontend::Resp])
+            .flags(&["--frontend-threads", &count.to_string()])
+            .form()
+            .await;
+        let mut all = connections(cluster.peers[0].resp()).await;
         let process = info_number(&mut all[0], "process_id").await;
         let before = frontend_switches(process);
         assert_eq!(before.len(), count);
@@ -61,8 +65,8 @@ async fn too_many_threads_are_refused_from_every_source() {
 
 #[tokio::test]
 async fn clients_statistics_and_cursors_are_those_of_the_whole_peer() {
-    let (_cluster, addresses) = resp_cluster("threads-shared", 1, &[]).await;
-    let mut all = connections(&addresses[0]).await;
+    let cluster = Cluster::new("threads-shared", 1).serving(&[Frontend::Resp]).form().await;
+    let mut all = connections(cluster.peers[0].resp()).await;
     for (number, redis) in all.iter_mut().enumerate() {
         assert_replies(redis, &[(&format!("CLIENT SETNAME c{number}"), "+OK"), (&format!("SET key{number} v"), "+OK")]).await;
     }
@@ -112,8 +116,8 @@ async fn pipelines_keep_their_order_and_a_hot_key_stays_exact_across_threads() {
 
 #[tokio::test]
 async fn each_get_of_a_pipeline_has_its_own_reply_or_error() {
-    let (_cluster, addresses) = resp_cluster("threads-gets", 1, &[]).await;
-    let mut redis = Redis::connect(&addresses[0]).await;
+    let cluster = Cluster::new("threads-gets", 1).serving(&[Frontend::Resp]).form().await;
+    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
     let large = "x".repeat(2 << 20);
     assert_eq!(redis.call_args(&["SET", "large", &large]).await, "+OK");
     assert_replies(&mut redis, &[("SET text v", "+OK"), ("SADD set a", ":1"), ("INCR counter", ":1")]).await;
@@ -126,8 +130,8 @@ async fn each_get_of_a_pipeline_has_its_own_reply_or_error() {
 /// Without a cautious start, each connection would hold 128 values.
 #[tokio::test]
 async fn clients_that_do_not_read_large_values_hold_a_bounded_number_of_them() {
-    let (_cluster, addresses) = resp_cluster("threads-unread", 1, &["--memory", "128MiB"]).await;
-    let mut all = connections(&addresses[0]).await;
+    let cluster = Cluster::new("threads-unread", 1).serving(&[Frontend::Resp]).flags(&["--memory", "128MiB"]).form().await;
+    let mut all = connections(cluster.peers[0].resp()).await;
     let (mut observer, value) = (all.remove(0), "x".repeat(1_000_000));
     assert_eq!(observer.call_args(&["SET", "k", &value]).await, "+OK");
     for redis in &mut all {
@@ -148,7 +152,7 @@ async fn many_reads_take_few_steps_of_the_core_from_every_frontend() {
     let (mut redis, client) = (Redis::connect(&metered.addresses[0]).await, connect(&metered.cluster.addresses()).await);
     client.put(put("key", bytes(b"v"))).await.unwrap();
     let steps = async || {
-        let metrics = metered.http(0, "GET /metrics", "", "").await;
+        let metrics = metered.http(0).metrics().await;
         metrics.lines().find_map(|line| line.strip_prefix("henge_step_seconds_count ")?.parse::<usize>().ok()).unwrap()
     };
     let mut counts = vec![steps().await];
@@ -157,7 +161,7 @@ async fn many_reads_take_few_steps_of_the_core_from_every_frontend() {
     assert_eq!(redis.call(&format!("MGET{}", " key".repeat(READS))).await.matches('v').count(), READS);
     counts.push(steps().await);
     let body = serde_json::json!({ "keys": vec!["key"; READS] }).to_string();
-    let response = metered.http(0, "POST /batch/get", "content-type: application/json\r\n", &body).await;
+    let response = metered.http(0).call("POST /batch/get", &body, 200).await;
     assert_eq!(response.matches(r#""status":200"#).count(), READS, "{response}");
     counts.push(steps().await);
     let read = |client: henge::client::Client| async move { client.get(get("key")).await.is_ok() };

@@ -4,7 +4,7 @@ use super::contents;
 use super::frontends::{BACKUP, run};
 use super::space::wait_for_usage;
 use crate::harness::s3::{Request, S3, completion, pattern, send};
-use crate::harness::{Cluster, assert_contains, free_ports, henge, process, tools};
+use crate::harness::{Cluster, Frontend, assert_contains, henge, process, tools};
 use crate::resp_client::Redis;
 use std::process::Command;
 
@@ -30,11 +30,11 @@ struct Setup {
 }
 
 async fn setup(name: &str) -> Setup {
-    let resp_address = format!("127.0.0.1:{}", free_ports(1));
-    let flags = ["--resp", &resp_address, "--resp-allow", "batch-multi,flush,scripts", "--object-lease", "3s"];
-    let (cluster, mut clients) = S3::cluster(name, 1, &flags).await;
+    let flags = ["--resp-allow", "batch-multi,flush,scripts", "--object-lease", "3s"];
+    let cluster = Cluster::new(name, 1).serving(&[Frontend::S3, Frontend::Http, Frontend::Resp]).flags(&flags).form().await;
+    let resp_address = cluster.peers[0].resp().to_string();
 
-    let s3 = clients.remove(0);
+    let s3 = S3::clients(&cluster).await.remove(0);
     contents::write(&s3);
     Setup { cluster, s3, redis: Redis::connect(&resp_address).await, resp_address }
 }
@@ -71,7 +71,7 @@ async fn flushdb_deletes_exactly_the_keys_outside_buckets() {
     }
 
     s3.send(completion(&upload, &[part])).ok();
-    assert_eq!(s3.call("GET /many/upload").body, "data");
+    assert_eq!(s3.call("GET /many/upload").text(), "data");
 }
 
 #[tokio::test]
@@ -135,7 +135,7 @@ async fn no_frontend_lets_a_token_change_a_bucket_without_rights_in_it() {
     );
 
     let put = Request::new("PUT /kv/.buckets/kept").header("authorization", format!("Bearer {}", token.trim())).body(PUBLIC);
-    assert_eq!(send(&peer.arguments[3], put).status, 403);
+    assert_eq!(peer.http().send(put).await.status, 403);
 
     for command in [&["put", ".buckets/kept", PUBLIC][..], &["restore", &backup], &["load", &export]] {
         let output = henge(&[&["--peer", &peer.address, "--token-file", &token_file], command].concat()).await;
@@ -161,7 +161,7 @@ async fn a_foreign_value_affects_only_its_bucket_and_loses_no_object() {
 
     redis.pipeline(&["SET text/a data", "FLUSHDB", "DEL .buckets/text"].map(String::from)).await;
     s3.call("PUT /text").ok();
-    assert_eq!(s3.call("GET /text/a").body, "data");
+    assert_eq!(s3.call("GET /text/a").text(), "data");
 
     // This time, the bucket is in the cache.
     assert_eq!(redis.call("DEL .buckets/text").await, ":1");

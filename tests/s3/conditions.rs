@@ -1,6 +1,7 @@
 //! Conditional writes that race at different peers.
 
 use crate::harness::s3::{Request, Response, S3, completion, pattern};
+use crate::harness::{Cluster, Frontend};
 
 const RACERS: usize = 12;
 
@@ -23,7 +24,8 @@ fn race(clients: &[S3], request: impl Fn(usize, &S3) -> Request + Sync) -> (usiz
 
 #[tokio::test]
 async fn a_conditional_write_of_any_kind_has_one_winner() {
-    let (cluster, clients) = S3::cluster("s3-races", 3, &[]).await;
+    let cluster = Cluster::new("s3-races", 3).serving(&[Frontend::S3]).form().await;
+    let clients = S3::clients(&cluster).await;
     clients[0].call("PUT /races").ok();
     for (name, length) in [("inline", 10), ("chunked", 70_000), ("parts", 70_000)] {
         let (path, mut condition) = (format!("/races/{name}"), ("if-none-match", "*".to_string()));
@@ -52,7 +54,8 @@ async fn a_conditional_write_of_any_kind_has_one_winner() {
 
 #[tokio::test]
 async fn a_write_that_races_with_the_deletion_of_its_bucket_is_kept_or_refused() {
-    let (_cluster, clients) = S3::cluster("s3-bucket-race", 2, &[]).await;
+    let cluster = Cluster::new("s3-bucket-race", 2).serving(&[Frontend::S3]).form().await;
+    let clients = S3::clients(&cluster).await;
     for delay_ms in [0, 20, 150, 280, 330] {
         let bucket = format!("/bucket-{delay_ms}");
         clients[0].call(&format!("PUT {bucket}")).ok();
@@ -71,7 +74,8 @@ async fn a_write_that_races_with_the_deletion_of_its_bucket_is_kept_or_refused()
 
 #[tokio::test]
 async fn a_copy_onto_itself_never_undoes_another_write() {
-    let (_cluster, clients) = S3::cluster("s3-copy-race", 2, &[]).await;
+    let cluster = Cluster::new("s3-copy-race", 2).serving(&[Frontend::S3]).form().await;
+    let clients = S3::clients(&cluster).await;
     clients[0].call("PUT /bucket").ok();
     let copy =
         Request::new("PUT /bucket/key").header("x-amz-copy-source", "bucket/key").header("x-amz-metadata-directive", "REPLACE");
@@ -85,13 +89,14 @@ async fn a_copy_onto_itself_never_undoes_another_write() {
             std::thread::sleep(std::time::Duration::from_millis(delay_ms));
             clients[1].send(Request::new("PUT /bucket/key").body("newer")).ok();
         });
-        assert!(clients[1].call("GET /bucket/key").body == "newer");
+        assert!(clients[1].call("GET /bucket/key").text() == "newer");
     }
 }
 
 #[tokio::test]
 async fn racing_deletions_do_not_report_objects_in_an_empty_bucket() {
-    let (_cluster, clients) = S3::cluster("s3-delete-race", 2, &[]).await;
+    let cluster = Cluster::new("s3-delete-race", 2).serving(&[Frontend::S3]).form().await;
+    let clients = S3::clients(&cluster).await;
     clients[0].call("PUT /bucket").ok();
     let mut outcomes = std::thread::scope(|scope| {
         [&clients[0], &clients[1]]

@@ -24,7 +24,7 @@ pub fn write(s3: &S3) {
     let [whole @ .., (_, data, _)] = objects();
     for (name, data, _) in whole {
         let request = Request::new(&format!("PUT /kept/{name}")).header("x-amz-sdk-checksum-algorithm", "CRC32").body(data);
-        s3.send(HEADERS.iter().fold(request, |request, (name, value)| request.header(name, value))).ok();
+        s3.send(request.headers(&HEADERS)).ok();
     }
     let upload = s3.begin_upload("/kept/parts", &HEADERS);
     let second = s3.upload_part(&upload, 7, &data[FIRST_PART_BYTES..]);

@@ -1,8 +1,8 @@
 //! S3 objects through the other frontends and through backups, and their values through S3.
 
 use super::contents;
-use crate::harness::s3::{Request, S3, pattern, send};
-use crate::harness::{Cluster, assert_contains, get, henge, until};
+use crate::harness::s3::{Request, S3, pattern};
+use crate::harness::{Cluster, Frontend, assert_contains, get, henge, until};
 use crate::negotiation;
 use henge::message::{Get, Manifest, Reply, Typed, Value};
 use henge::wire;
@@ -23,13 +23,14 @@ async fn run_json(cluster: &Cluster, arguments: &[&str]) -> Json {
 
 #[tokio::test]
 async fn objects_are_ordinary_values_for_http_and_the_rust_client() {
-    let (cluster, clients) = S3::cluster("s3-visible", 3, &[]).await;
+    let cluster = Cluster::new("s3-visible", 3).serving(&[Frontend::S3, Frontend::Http]).form().await;
+    let clients = S3::clients(&cluster).await;
     contents::write(&clients[0]);
     let db = henge::connect(&cluster.peers[2].address).await.unwrap();
     for (name, data, _) in contents::objects() {
-        let response = send(&cluster.peers[1].arguments[3], Request::new(&format!("GET /kv/kept/{name}"))).ok();
+        let response = cluster.peers[1].http().get(&format!("/kv/kept/{name}")).await.ok();
         assert!(response.body == data && response.headers["content-type"] == "text/csv", "{name}");
-        assert_eq!(response.headers.contains_key("henge-checksum"), name == "chunked");
+        assert_eq!(response.header("henge-checksum").is_some(), name == "chunked");
         let mut read = Vec::new();
         db.get_stream(format!("kept/{name}")).await.unwrap().unwrap().read_to_end(&mut read).await.unwrap();
         assert!(read == data, "{name}");
@@ -49,12 +50,14 @@ async fn objects_are_ordinary_values_for_http_and_the_rust_client() {
 
 #[tokio::test]
 async fn values_of_other_frontends_are_objects() {
-    let (cluster, clients) = S3::cluster("s3-foreign", 1, &[]).await;
-    let (s3, http) = (&clients[0], &cluster.peers[0].arguments[3]);
+    let cluster = Cluster::new("s3-foreign", 1).serving(&[Frontend::S3, Frontend::Http]).form().await;
+    let clients = S3::clients(&cluster).await;
+    let s3 = &clients[0];
+    let http = cluster.peers[0].http();
     s3.call("PUT /mixed").ok();
     let started = humantime::format_rfc3339_seconds(std::time::SystemTime::now()).to_string().replace('Z', ".000Z");
     let large = pattern(2 << 20, 4);
-    send(http, Request::new("PUT /kv/mixed/large").header("content-type", "image/png").body(&large[..])).ok();
+    http.send(Request::new("PUT /kv/mixed/large").header("content-type", "image/png").body(&large[..])).await.ok();
     run(&cluster, &["put", "mixed/siblings", r#"{"v":0}"#]).await;
     let context = run(&cluster, &["get", "mixed/siblings", "--print-context"]).await;
     for value in [r#"{"v":1}"#, r#"{"v":2}"#] {
@@ -75,7 +78,8 @@ async fn values_of_other_frontends_are_objects() {
 
 #[tokio::test]
 async fn a_client_of_protocol_4_sees_no_attributes_and_cannot_back_them_up() {
-    let (cluster, clients) = S3::cluster("s3-older-client", 1, &[]).await;
+    let cluster = Cluster::new("s3-older-client", 1).serving(&[Frontend::S3]).form().await;
+    let clients = S3::clients(&cluster).await;
     contents::write(&clients[0]);
     let (mut raw, _) = negotiation::client(&cluster.peers[0], 4).await;
     let mut read = async |get: Get| {
@@ -94,7 +98,8 @@ async fn a_client_of_protocol_4_sees_no_attributes_and_cannot_back_them_up() {
 
 #[tokio::test]
 async fn online_and_offline_backups_keep_objects_with_their_metadata() {
-    let (mut source, clients) = S3::cluster("s3-backup-source", 1, &[]).await;
+    let mut source = Cluster::new("s3-backup-source", 1).serving(&[Frontend::S3]).form().await;
+    let clients = S3::clients(&source).await;
     let [online, offline] = ["online", "offline"].map(|name| source.folder.path().join(name).display().to_string());
     assert_eq!(run_json(&source, &["backup", &online]).await["backup"]["format"], 1);
     std::fs::remove_file(&online).unwrap();
@@ -104,7 +109,8 @@ async fn online_and_offline_backups_keep_objects_with_their_metadata() {
     source.peers[0].stop().await;
     run(&source, &["backup", &offline, "--from-dir", &source.peers[0].dir.display().to_string()]).await;
 
-    let (target, clients) = S3::cluster("s3-backup-target", 3, &[]).await;
+    let target = Cluster::new("s3-backup-target", 3).serving(&[Frontend::S3]).form().await;
+    let clients = S3::clients(&target).await;
     assert_eq!(run_json(&target, &["restore", &offline]).await["created"], 5);
     contents::assert(&clients[1]);
     assert_eq!(clients[2].call("GET /kept").body, listing);
@@ -113,7 +119,8 @@ async fn online_and_offline_backups_keep_objects_with_their_metadata() {
 
 #[tokio::test]
 async fn the_backup_fixture_restores() {
-    let (cluster, clients) = S3::cluster("s3-backup-fixture", 1, &[]).await;
+    let cluster = Cluster::new("s3-backup-fixture", 1).serving(&[Frontend::S3]).form().await;
+    let clients = S3::clients(&cluster).await;
     run(&cluster, &["restore", BACKUP]).await;
     contents::assert(&clients[0]);
 }
@@ -121,7 +128,8 @@ async fn the_backup_fixture_restores() {
 #[tokio::test]
 #[ignore = "overwrites the fixture"]
 async fn generate_fixture() {
-    let (cluster, clients) = S3::cluster("s3-backup-generate", 1, &[]).await;
+    let cluster = Cluster::new("s3-backup-generate", 1).serving(&[Frontend::S3]).form().await;
+    let clients = S3::clients(&cluster).await;
     contents::write(&clients[0]);
     run(&cluster, &["backup", BACKUP]).await;
 }

@@ -1,29 +1,26 @@
 //! Requests that would take more than their share of a peer's memory or time.
 
 use super::frontends::run;
-use crate::harness::TIMEOUT;
-use crate::harness::s3::{Credentials, Request, S3, pattern, send};
-use std::io::{Read, Write};
+use crate::harness::http::{Response, begin};
+use crate::harness::s3::{Credentials, Request, S3, pattern};
+use crate::harness::{Cluster, Frontend};
+use std::io::Read;
 use std::net::TcpStream;
 
 fn deletion(objects: &[String]) -> Request {
     Request::new("POST /bucket?delete=").body(format!("<Delete><Object>{}</Object></Delete>", objects.join("</Object><Object>")))
 }
 
-/// Sends a request, and reads only the status of its response.
-fn read_status(s3: &S3, request: Request) -> (String, TcpStream) {
-    let mut socket = TcpStream::connect(&s3.address).unwrap();
-    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
-    socket.write_all(&request.signed(&s3.credentials).encode()).unwrap();
-
-    let mut start = [0; "HTTP/1.1 200".len()];
-    socket.read_exact(&mut start).unwrap();
-    (String::from_utf8_lossy(&start).replace("HTTP/1.1 ", ""), socket)
+/// Sends a request, and reads only the head of its response.
+fn read_status(s3: &S3, request: Request) -> (u16, TcpStream) {
+    let mut socket = begin(&s3.address, &request.signed(&s3.credentials));
+    (Response::read_head(&mut socket).unwrap().status, socket)
 }
 
 #[tokio::test]
 async fn oversized_parts_of_a_request_are_refused_and_not_repeated() {
-    let (_cluster, clients) = S3::cluster("s3-oversized", 1, &[]).await;
+    let cluster = Cluster::new("s3-oversized", 1).serving(&[Frontend::S3]).form().await;
+    let clients = S3::clients(&cluster).await;
     let s3 = &clients[0];
     s3.call("PUT /bucket").ok();
     s3.call("PUT /bucket/key").ok();
@@ -48,11 +45,12 @@ async fn oversized_parts_of_a_request_are_refused_and_not_repeated() {
 
 #[tokio::test]
 async fn only_a_writer_may_send_a_large_document() {
-    let (cluster, clients) = S3::cluster("s3-documents", 1, &[]).await;
+    let cluster = Cluster::new("s3-documents", 1).serving(&[Frontend::S3]).form().await;
+    let clients = S3::clients(&cluster).await;
     clients[0].call("PUT /bucket").ok();
     let upload = clients[0].begin_upload("/bucket/dir/key", &[]);
 
-    for (rights, expected) in [("read", "403"), ("write", "100")] {
+    for (rights, expected) in [("read", 403), ("write", 100)] {
         let created = run(&cluster, &["token", "create", rights, "--rights", rights, "--prefix", "bucket/dir/", "--s3"]).await;
         let s3 = S3::of(&cluster.peers[0], Credentials::parse(&created));
         for target in ["/bucket?delete=", &upload] {
@@ -66,11 +64,13 @@ async fn only_a_writer_may_send_a_large_document() {
 
 #[tokio::test]
 async fn responses_wait_for_memory_and_evict_paused_readers() {
-    let (cluster, clients) = S3::cluster("s3-responses", 1, &["--memory", "256MiB"]).await;
+    let cluster =
+        Cluster::new("s3-responses", 1).serving(&[Frontend::S3, Frontend::Http]).flags(&["--memory", "256MiB"]).form().await;
+    let clients = S3::clients(&cluster).await;
     let s3 = &clients[0];
     s3.call("PUT /bucket").ok();
     let data = pattern(1 << 20, 0);
-    send(&cluster.peers[0].arguments[3], Request::new("PUT /kv/bucket/foreign").body(&data[..])).ok();
+    cluster.peers[0].http().send(Request::new("PUT /kv/bucket/foreign").body(&data[..])).await.ok();
     s3.send(Request::new("PUT /bucket/streamed").body(&data[..])).ok();
 
     std::thread::scope(|scope| {
@@ -83,7 +83,7 @@ async fn responses_wait_for_memory_and_evict_paused_readers() {
     let mut paused = Vec::new();
     for _ in 0..20 {
         let (status, socket) = read_status(s3, Request::new("GET /bucket/foreign"));
-        assert_eq!(status, "200");
+        assert_eq!(status, 200);
         paused.push(socket);
 
         assert_eq!(s3.call("GET /bucket").fields("Key"), ["foreign", "streamed"]);
@@ -94,10 +94,12 @@ async fn responses_wait_for_memory_and_evict_paused_readers() {
 
 #[tokio::test]
 async fn more_listings_than_may_run_at_once_all_finish() {
-    let (cluster, clients) = S3::cluster("s3-listings", 1, &["--memory", "256MiB"]).await;
+    let cluster =
+        Cluster::new("s3-listings", 1).serving(&[Frontend::S3, Frontend::Http]).flags(&["--memory", "256MiB"]).form().await;
+    let clients = S3::clients(&cluster).await;
     clients[0].call("PUT /bucket").ok();
     for name in ["a", "b", "c"] {
-        send(&cluster.peers[0].arguments[3], Request::new(&format!("PUT /kv/bucket/{name}")).body(name)).ok();
+        cluster.peers[0].http().send(Request::new(&format!("PUT /kv/bucket/{name}")).body(name)).await.ok();
     }
 
     std::thread::scope(|scope| {
@@ -109,11 +111,13 @@ async fn more_listings_than_may_run_at_once_all_finish() {
 
 #[tokio::test]
 async fn more_copies_than_may_hold_their_source_all_finish() {
-    let (cluster, clients) = S3::cluster("s3-copy-sources", 1, &["--memory", "256MiB"]).await;
+    let cluster =
+        Cluster::new("s3-copy-sources", 1).serving(&[Frontend::S3, Frontend::Http]).flags(&["--memory", "256MiB"]).form().await;
+    let clients = S3::clients(&cluster).await;
     let s3 = &clients[0];
     s3.call("PUT /bucket").ok();
     let data = pattern(100 << 10, 0);
-    send(&cluster.peers[0].arguments[3], Request::new("PUT /kv/bucket/foreign").body(&data[..])).ok();
+    cluster.peers[0].http().send(Request::new("PUT /kv/bucket/foreign").body(&data[..])).await.ok();
 
     std::thread::scope(|scope| {
         for number in 0..80 {

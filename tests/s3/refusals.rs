@@ -1,11 +1,12 @@
 //! Requests that must fail, and change nothing.
 
 use crate::harness::s3::{Credentials, Request, S3, completion, pattern, send, sha256};
-use crate::harness::{Cluster, Folder};
+use crate::harness::{Cluster, Folder, Frontend};
 use std::time::{Duration, SystemTime};
 
 async fn bucket_with_one_object(name: &str) -> (Cluster, S3) {
-    let (cluster, mut clients) = S3::cluster(name, 1, &[]).await;
+    let cluster = Cluster::new(name, 1).serving(&[Frontend::S3]).form().await;
+    let mut clients = S3::clients(&cluster).await;
     clients[0].call("PUT /bucket").ok();
     clients[0].send(Request::new("PUT /bucket/key").body("old")).ok();
     (cluster, clients.remove(0))
@@ -25,12 +26,14 @@ async fn data_that_fails_any_check_is_not_stored() {
         let chunked = |crc32: &str| put().signed_in_chunks(&s3.credentials, length / 3, &format!("x-amz-checksum-crc32:{crc32}"));
         let tampered = |find: &[u8], offset: usize| {
             let mut request = chunked(crc32);
-            let at = request.body.windows(find.len()).position(|window| window == find).unwrap() + offset;
-            request.body[at] = if request.body[at] == b'0' { b'1' } else { b'0' };
+            let body = request.body.as_mut().unwrap();
+            let at = body.windows(find.len()).position(|window| window == find).unwrap() + offset;
+            body[at] = if body[at] == b'0' { b'1' } else { b'0' };
             request
         };
         let mut truncated = chunked(crc32);
-        truncated.body.truncate(truncated.body.len() - 250);
+        let body = truncated.body.as_mut().unwrap();
+        body.truncate(body.len() - 250);
         for (request, expected) in [
             (signed("content-md5", "AAAAAAAAAAAAAAAAAAAAAA=="), "400 BadDigest"),
             (signed("content-md5", "AAAA"), "400 InvalidDigest"),

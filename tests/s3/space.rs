@@ -1,7 +1,7 @@
 //! The space that multipart uploads take, and give back.
 
 use crate::harness::s3::{Request, S3, completion, pattern};
-use crate::harness::{Cluster, henge, until};
+use crate::harness::{Cluster, Frontend, henge, until};
 use serde_json::Value;
 
 const PART_BYTES: usize = 5 << 20;
@@ -19,7 +19,8 @@ pub(super) async fn wait_for_usage(cluster: &Cluster, expected: [u64; 2]) {
 
 #[tokio::test]
 async fn completion_copies_nothing_and_frees_the_unused_parts() {
-    let (cluster, clients) = S3::cluster("s3-parts", 1, &["--object-lease", "1s"]).await;
+    let cluster = Cluster::new("s3-parts", 1).serving(&[Frontend::S3]).flags(&["--object-lease", "1s"]).form().await;
+    let clients = S3::clients(&cluster).await;
     let s3 = &clients[0];
     s3.call("PUT /bucket").ok();
     let upload = s3.begin_upload("/bucket/key", &[]);
@@ -48,7 +49,8 @@ async fn completion_copies_nothing_and_frees_the_unused_parts() {
 
 #[tokio::test]
 async fn the_space_of_aborted_and_abandoned_uploads_comes_back() {
-    let (mut cluster, clients) = S3::cluster("s3-abandoned", 1, &["--object-lease", "1s"]).await;
+    let mut cluster = Cluster::new("s3-abandoned", 1).serving(&[Frontend::S3]).flags(&["--object-lease", "1s"]).form().await;
+    let clients = S3::clients(&cluster).await;
     let s3 = &clients[0];
     s3.call("PUT /bucket").ok();
     let [aborted, abandoned] = ["/bucket/a", "/bucket/b"].map(|path| s3.begin_upload(path, &[]));

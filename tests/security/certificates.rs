@@ -1,9 +1,10 @@
 //! Certificates: mistakes, renewal, expiry, and clients that never finish a handshake.
 
-use super::connection::{Connection, Frontend, Identity};
+use super::connection::{Connection, Identity, Message};
 use super::{Site, expire_at, fails, json_lines, succeeds};
+use crate::harness::http::Request;
 use crate::harness::process::{command, run};
-use crate::harness::{TIMEOUT, assert_contains, henge, tools, until};
+use crate::harness::{Frontend, TIMEOUT, assert_contains, henge, tools, until};
 use henge::limits::TLS_HANDSHAKE_BYTES_MAX;
 use rcgen::ExtendedKeyUsagePurpose;
 use rustix::process::Signal;
@@ -13,7 +14,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, SystemTime};
 
 fn listeners(site: &Site) -> [String; 3] {
-    [site.peers[0].address.clone(), site.frontend(0, "--http"), site.frontend(0, "--resp")]
+    [Frontend::Native, Frontend::Http, Frontend::Resp].map(|frontend| site.peers[0].address_of(frontend).to_string())
 }
 
 /// Sends SIGHUP, and returns true if the peer took the files.
@@ -86,7 +87,7 @@ async fn certificates_are_reloaded_and_their_expiry_is_reported_and_enforced() {
     let mut site = Site::formed("security-reload", 1).await;
     let admin = Identity::of(site.read("admin.token").trim());
     let mut open = Connection::open(&site, 0, Frontend::Http, &admin).unwrap();
-    open.call(b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
+    open.get("/healthz");
     std::fs::write(site.path("tls/peer.key"), "truncated").unwrap();
     assert!(!reload(&mut site).await);
     let status = succeeds(site.as_token("admin", 0, "status").await).stdout;
@@ -105,19 +106,16 @@ async fn certificates_are_reloaded_and_their_expiry_is_reported_and_enforced() {
     );
     let status = json_lines(&succeeds(site.as_token("admin", 0, "status --json").await).stdout);
     assert_eq!(status[0]["security"]["tls"]["certificate"]["not_after"], seconds);
-    let mut get = |path: &str| {
-        String::from_utf8(open.call(format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n").as_bytes()).unwrap()).unwrap()
-    };
     assert_contains(
-        &get("/metrics"),
+        &open.get("/metrics"),
         &[&format!("henge_tls_certificate_expiry_timestamp_seconds{{certificate=\"peer\"}} {seconds}")],
     );
-    assert_contains(&get("/status"), &[&format!("\"not_after\":{seconds}")]);
+    assert_contains(&open.get("/status"), &[&format!("\"not_after\":{seconds}")]);
     for frontend in [Frontend::Native, Frontend::Http, Frontend::Resp] {
         // The new certificate lacks the name `localhost`.
         let opens = |host| {
             Connection::open(&site, 0, frontend, &Identity { host, ..admin.clone() })
-                .and_then(|mut open| Ok(open.send(b"\n")?))
+                .and_then(|mut open| Ok(open.send(&Message::Encoded(b"\n".into()))?))
                 .is_ok()
         };
         assert!(opens("127.0.0.1") && !opens("localhost"));
@@ -156,7 +154,7 @@ async fn plaintext_is_refused_and_unfinished_handshakes_are_bounded() {
     let [_, http, resp] = listeners(&site);
     fails(&site.run(0, "status", &[]).await, 4, "this peer requires TLS");
     assert!(
-        response(send(&http, b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n"))
+        response(send(&http, &Request::new("GET /healthz").encode()))
             .ends_with("37\r\nConnection: close\r\n\r\nthis port requires TLS: use https://\n")
     );
     assert_contains(&response(send(&resp, b"PING\r\n")), &["-ERR this port requires TLS"]);
@@ -211,7 +209,7 @@ async fn the_rust_client_and_redis_py_use_tls_and_tokens() {
     assert!(matches!(henge::connect(&site.peers[0].address).tls("no PEM").await, Err(henge::Error::Tls(_))));
 
     if tools::available("python3", &["-c", "import redis"]) {
-        let url = format!("rediss://app:{token}@{}?ssl_ca_certs={}", site.frontend(1, "--resp"), site.path("tls/ca.pem"));
+        let url = format!("rediss://app:{token}@{}?ssl_ca_certs={}", site.peers[1].resp(), site.path("tls/ca.pem"));
         let script = "import sys, redis\nr = redis.from_url(sys.argv[1])\np = r.pipeline(transaction=False)\n\
             for i in range(100): p.set(f'a:{i}', 'x' * 50000).get(f'a:{i}')\n\
             print(p.execute() == [True, b'x' * 50000] * 100, len(r.get('a:large')), r.client_list()[0]['user'])\n\

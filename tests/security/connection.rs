@@ -1,8 +1,9 @@
 //! A blocking TLS client for all protocols. It uses rustls directly, and so can present what henge's own client would not.
 
 use super::Site;
-use crate::harness::TIMEOUT;
-use crate::harness::s3::{Credentials, Request};
+use crate::harness::http::{Request, Response};
+use crate::harness::s3::Credentials;
+use crate::harness::{Frontend, TIMEOUT};
 use crate::resp_client::encoded;
 use bytes::BytesMut;
 use henge::auth::{AccessReply, Token};
@@ -14,17 +15,27 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::time_provider::TimeProvider;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use std::fmt;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-#[derive(Clone, Copy, PartialEq, Debug)]
-pub enum Frontend {
-    Native,
-    Http,
-    Resp,
-    S3,
+/// A request to any frontend.
+pub enum Message {
+    /// Sent unchanged, such as a native frame or a Redis command.
+    Encoded(Vec<u8>),
+    /// For HTTP or S3. The connection adds its credentials.
+    Http(Request),
+}
+
+impl fmt::Display for Message {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Message::Encoded(bytes) => bytes.escape_ascii().fmt(f),
+            Message::Http(request) => request.encode().escape_ascii().fmt(f),
+        }
+    }
 }
 
 /// How a request was refused, with the explanation.
@@ -108,13 +119,7 @@ impl Connection {
             }
         };
         config.time_provider = Arc::new(identity.clone());
-        let socket = TcpStream::connect(match frontend {
-            Frontend::Native => site.peers[index].address.clone(),
-            Frontend::Http => site.frontend(index, "--http"),
-            Frontend::Resp => site.frontend(index, "--resp"),
-            Frontend::S3 => site.frontend(index, "--s3"),
-        });
-        let socket = socket.unwrap();
+        let socket = TcpStream::connect(site.peers[index].address_of(frontend)).unwrap();
         socket.set_read_timeout(Some(TIMEOUT)).and(socket.set_nodelay(true)).unwrap();
         let tls = ClientConnection::new(Arc::new(config), ServerName::try_from(identity.host).unwrap()).unwrap();
         let mut connection =
@@ -135,36 +140,46 @@ impl Connection {
         Ok(connection)
     }
 
-    /// Sends a request and returns the response: a whole frame, an HTTP body, or a RESP reply. HTTP requests get the token, and
-    /// S3 requests, which are written as `METHOD TARGET[ HEADER:VALUE]` and a body on the next line, get a signature.
+    /// Like `exchange`, for a native frame or a Redis command.
     pub fn call(&mut self, request: &[u8]) -> Result<Vec<u8>, Refusal> {
+        self.exchange(&Message::Encoded(request.to_vec()))
+    }
+
+    /// The body of an HTTP resource. Panics on a refusal.
+    pub fn get(&mut self, path: &str) -> String {
+        let request = Message::Http(Request::for_path("GET", path));
+        String::from_utf8(self.exchange(&request).unwrap()).unwrap()
+    }
+
+    /// Sends a request and returns the response: a whole frame, an HTTP body, or a RESP reply.
+    pub fn exchange(&mut self, request: &Message) -> Result<Vec<u8>, Refusal> {
         self.send(request)?;
         self.receive(request)
     }
 
-    pub fn receive(&mut self, request: &[u8]) -> Result<Vec<u8>, Refusal> {
+    pub fn receive(&mut self, request: &Message) -> Result<Vec<u8>, Refusal> {
         match self.frontend {
             Frontend::Native => self.native_response(),
-            Frontend::Http | Frontend::S3 => self.http_response(request.starts_with(b"HEAD")),
+            Frontend::Http | Frontend::S3 => self.http_response(matches!(request, Message::Http(request) if request.is_head())),
             Frontend::Resp => self.resp_response(),
         }
     }
 
-    pub fn send(&mut self, request: &[u8]) -> io::Result<()> {
-        let mut request = request.to_vec();
-        if let (Frontend::Http, Some(token)) = (self.frontend, &self.identity.token) {
-            let line_end = request.iter().position(|byte| *byte == b'\n').unwrap() + 1;
-            request.splice(line_end..line_end, format!("Authorization: Bearer {token}\r\n").bytes());
+    pub fn send(&mut self, request: &Message) -> io::Result<()> {
+        let bytes = match request {
+            Message::Encoded(bytes) => bytes,
+            Message::Http(request) => &self.with_credentials(request.clone()).encode(),
+        };
+        self.stream.get_mut().write_all(bytes)
+    }
+
+    fn with_credentials(&self, request: Request) -> Request {
+        match (self.frontend, &self.identity.token, &self.identity.s3) {
+            (Frontend::Http, Some(token), _) => request.header("Authorization", format!("Bearer {token}")),
+            // Requests are built at the start of a long test, and signatures expire.
+            (Frontend::S3, _, Some(credentials)) => Request { time: SystemTime::now(), ..request }.signed(credentials),
+            _ => request,
         }
-        if self.frontend == Frontend::S3 {
-            let (head, body) = str::from_utf8(&request).unwrap().split_once('\n').unwrap();
-            let words: Vec<&str> = head.split(' ').collect();
-            let headers = words[2..].iter().map(|header| header.split_once(':').unwrap());
-            let unsigned =
-                headers.fold(Request::new(&words[..2].join(" ")).body(body), |request, (name, value)| request.header(name, value));
-            request = self.identity.s3.iter().fold(unsigned, Request::signed).encode();
-        }
-        self.stream.get_mut().write_all(&request)
     }
 
     fn native_response(&mut self) -> Result<Vec<u8>, Refusal> {
@@ -181,20 +196,13 @@ impl Connection {
     }
 
     fn http_response(&mut self, is_head: bool) -> Result<Vec<u8>, Refusal> {
-        let mut head = String::new();
-        while !head.ends_with("\r\n\r\n") {
-            head += &self.line()?;
-        }
-        let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")).filter(|_| !is_head);
-        let body = self.read_exactly(length.map_or(0, |length| length.parse().unwrap()))?;
-        let explanation = if is_head { "token (HEAD has no body)".into() } else { String::from_utf8_lossy(&body).into_owned() };
-        match &head[9..12] {
-            "401" => Err(Refusal::Unauthenticated(explanation)),
-            "403" if self.frontend == Frontend::S3 && !explanation.contains("may not") => {
-                Err(Refusal::Unauthenticated(explanation))
-            }
-            "403" => Err(Refusal::Denied(explanation)),
-            _ => Ok(body),
+        let response = if is_head { Response::read_head(&mut self.stream)? } else { Response::read(&mut self.stream)? };
+        let explanation = if is_head { "token (HEAD has no body)".into() } else { response.lossy_text().into_owned() };
+        match response.status {
+            401 => Err(Refusal::Unauthenticated(explanation)),
+            403 if self.frontend == Frontend::S3 && !explanation.contains("may not") => Err(Refusal::Unauthenticated(explanation)),
+            403 => Err(Refusal::Denied(explanation)),
+            _ => Ok(response.body),
         }
     }
 
@@ -210,11 +218,6 @@ impl Connection {
             "-NOPERM" => Err(Refusal::Denied(text)),
             _ => Ok(reply),
         }
-    }
-
-    fn line(&mut self) -> io::Result<String> {
-        let mut line = String::new();
-        if self.stream.read_line(&mut line)? == 0 { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(line) }
     }
 
     fn read_exactly(&mut self, length: usize) -> io::Result<Vec<u8>> {

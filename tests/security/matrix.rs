@@ -1,10 +1,10 @@
 //! Crosses every operation with every kind of bad credential, and then with the least that suffices.
 
-use super::connection::{Connection, Frontend, Identity, Refusal, frame, parse};
+use super::connection::{Connection, Identity, Message, Refusal, frame, parse};
 use super::operations::{self, Need, Operation};
 use super::{Site, expire_at, succeeds};
-use crate::harness::assert_contains;
 use crate::harness::s3::Credentials;
+use crate::harness::{Frontend, assert_contains, http};
 use crate::resp_client::encoded;
 use henge::membership::{AdminReply, AdminRequest};
 use henge::message::{Reply, Request};
@@ -13,7 +13,7 @@ use henge::wire::{self, Role};
 use std::time::{Duration, SystemTime};
 
 fn attempt(site: &Site, operation: &Operation, identity: &Identity) -> Result<Vec<u8>, Refusal> {
-    let response = Connection::open(site, 1, operation.frontend, identity)?.call(&operation.request)?;
+    let response = Connection::open(site, 1, operation.frontend, identity)?.exchange(&operation.request)?;
     // A batch delete reports on each key.
     let text = String::from_utf8_lossy(&response).into_owned();
     if text.contains("<Code>AccessDenied<") { Err(Refusal::Denied(text)) } else { Ok(response) }
@@ -28,7 +28,8 @@ fn assert_refused(result: Result<Vec<u8>, Refusal>, expected: &Refusal, operatio
         (Err(Refusal::Unauthenticated(text)), Refusal::Denied(_)) => operation.frontend == Frontend::S3 && text.contains("HEAD"),
         _ => false,
     };
-    let (request, result) = (operation.request.escape_ascii(), result.map(|reply| reply.escape_ascii().to_string()));
+    let request = &operation.request;
+    let result = result.map(|reply| reply.escape_ascii().to_string());
     assert!(is_expected, "{}: expected {expected:?}, got {result:?} for {request}", operation.name);
 }
 
@@ -48,9 +49,9 @@ async fn every_operation_is_refused_with_every_bad_credential_and_allowed_with_t
     site.form(2).await;
     let admin = Identity::of(site.read("admin.token").trim());
     let table = operations::all();
-    let fetch = |frontend, request: &[u8]| Connection::open(&site, 1, frontend, &admin).unwrap().call(request).unwrap();
-    let openapi = serde_json::from_slice(&fetch(Frontend::Http, b"GET /openapi.json HTTP/1.1\r\nHost: localhost\r\n\r\n")).unwrap();
-    let commands = String::from_utf8(fetch(Frontend::Resp, &encoded(&["COMMAND", "LIST"]))).unwrap();
+    let as_admin = |frontend| Connection::open(&site, 1, frontend, &admin).unwrap();
+    let openapi = serde_json::from_str(&as_admin(Frontend::Http).get("/openapi.json")).unwrap();
+    let commands = String::from_utf8(as_admin(Frontend::Resp).call(&encoded(&["COMMAND", "LIST"])).unwrap()).unwrap();
     assert_eq!(operations::missing(&table, &openapi, &commands), [""; 0], "add these to the table");
     assert!(operations::missing(&[], &openapi, &commands).len() > 90, "the lists are incomplete");
 
@@ -70,10 +71,11 @@ async fn every_operation_is_refused_with_every_bad_credential_and_allowed_with_t
         (admin.clone(), vec![Need::AnyToken, Need::Read, Need::ReadAll, Need::Write, Need::Admin]),
     ];
     let mut s3 = Connection::open(&site, 1, Frontend::S3, &tokens[4].0).unwrap();
-    for request in ["PUT /aaa\n", "PUT /both\n", "PUT /aaa/k\n5", "PUT /both/k\n5"] {
-        assert_eq!(s3.call(request.as_bytes()), Ok(Vec::new()), "{request}");
+    for (line, body) in [("PUT /aaa", ""), ("PUT /both", ""), ("PUT /aaa/k", "5"), ("PUT /both/k", "5")] {
+        assert_eq!(s3.exchange(&Message::Http(http::Request::new(line).body(body))), Ok(Vec::new()), "{line}");
     }
-    let stolen = Connection::open(&site, 1, Frontend::S3, &tokens[0].0).unwrap().call(b"PUT /both/k x-amz-copy-source:aaa/k\n");
+    let copy = http::Request::new("PUT /both/k").header("x-amz-copy-source", "aaa/k");
+    let stolen = Connection::open(&site, 1, Frontend::S3, &tokens[0].0).unwrap().exchange(&Message::Http(copy));
     assert!(matches!(&stolen, Err(Refusal::Denied(text)) if text.contains("may not read")), "{stolen:?}");
     let revoked = site.identity("revoked", "--rights admin").await;
     succeeds(site.as_token("admin", 0, "token revoke revoked").await);
@@ -126,7 +128,7 @@ async fn every_operation_is_refused_with_every_bad_credential_and_allowed_with_t
             (_, None) => Identity { certificate: Some("tls/peer"), ..Identity::default() },
         };
         if let Err(refusal) = attempt(&site, operation, &identity) {
-            panic!("{} needs more than {:?}: {refusal:?}", operation.request.escape_ascii(), operation.need);
+            panic!("{} needs more than {:?}: {refusal:?}", operation.request, operation.need);
         }
     }
     assert_ne!(contents(&site).await, before);
@@ -149,7 +151,7 @@ async fn revocation_denies_every_operation_on_open_connections_and_then_closes_t
         operations::all().into_iter().filter(|operation| operation.need > Need::Nothing && operation.name != "hello").collect();
     let mut connections: Vec<_> = table.iter().map(|operation| open(operation.frontend)).collect();
     let mut download = open(Frontend::Http);
-    download.send(b"GET /kv/a:large HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
+    download.send(&Message::Http(http::Request::new("GET /kv/a:large"))).unwrap();
     std::io::BufRead::fill_buf(&mut download.stream).unwrap();
     let idle = [Frontend::Native, Frontend::Resp].map(open);
 

@@ -11,7 +11,7 @@ mod tokens;
 
 use crate::harness::process::CommandOutput;
 use crate::harness::s3::Credentials;
-use crate::harness::{Folder, Peer, free_ports, henge, until};
+use crate::harness::{Cluster, Folder, Frontend, Peer, henge, until};
 use connection::Identity;
 use rcgen::{CertificateParams, Issuer, KeyPair};
 use serde_json::Value;
@@ -28,18 +28,13 @@ struct Site {
 impl Site {
     /// Unstarted peers that require TLS, with all frontends.
     async fn new(name: &str, count: usize) -> Site {
-        let mut site = Site { peers: Vec::new(), folder: Folder::new(name) };
+        let Cluster { peers, folder } = Cluster::new(name, count).serving(&[Frontend::Http, Frontend::Resp, Frontend::S3]);
+        let mut site = Site { peers, folder };
         for dir in ["tls", "other-tls"] {
             succeeds(henge(&["tls", "init", "--dir", &site.path(dir), "peer"]).await);
         }
-        for number in 0..count {
-            let mut peer = Peer::new(site.folder.path(), &format!("peer-{number}"));
-            peer.arguments = ["--http", "--resp", "--s3"]
-                .iter()
-                .flat_map(|flag| [flag.to_string(), format!("127.0.0.1:{}", free_ports(1))])
-                .collect();
-            peer.arguments.extend(site.peer_flags());
-            site.peers.push(peer);
+        for index in 0..count {
+            site.peers[index].arguments = site.peer_flags();
         }
         site
     }
@@ -89,11 +84,6 @@ impl Site {
 
     fn read(&self, name: &str) -> String {
         std::fs::read_to_string(self.path(name)).unwrap()
-    }
-
-    /// The address of a peer's `--http`, `--resp` or `--s3`.
-    fn frontend(&self, index: usize, flag: &str) -> String {
-        self.peers[index].arguments.iter().skip_while(|argument| *argument != flag).nth(1).unwrap().clone()
     }
 
     fn peer_flags(&self) -> Vec<String> {

@@ -1,7 +1,9 @@
 //! Every operation of every frontend, with the rights that it needs. Data operations touch only keys that start with `a:`,
 //! or that are in the buckets `aaa` and `new`.
 
-use super::connection::{Frontend, frame, parse};
+use super::connection::{Message, frame, parse};
+use crate::harness::Frontend;
+use crate::harness::http::{self, JSON};
 use crate::harness::values::{bytes, get, put};
 use crate::resp_client::encoded;
 use bytes::Bytes;
@@ -32,7 +34,7 @@ pub struct Operation {
     /// As the frontend's own list has it.
     pub name: String,
     pub need: Need,
-    pub request: Vec<u8>,
+    pub request: Message,
 }
 
 const HTTP: &[(Need, &str, &str, &str)] = &[
@@ -156,30 +158,49 @@ pub fn all() -> Vec<Operation> {
     for (need, name, target, body) in HTTP {
         let method = name.split(' ').next().unwrap();
         // Conditional writes take another path, as does a body that is announced as large.
-        let conditions = if *need == Need::Write && method != "POST" { &["", "If-Match: *\r\n"][..] } else { &[""] };
-        for condition in conditions {
-            let headers =
-                format!("Host: localhost\r\n{condition}Content-Type: application/json\r\nContent-Length: {}\r\n", body.len());
-            let request = format!("{method} {target} HTTP/1.1\r\n{headers}\r\n{body}").into_bytes();
+        let mut requests = vec![http::Request::new(&format!("{method} {target}")).headers(&[JSON]).body(*body)];
+        if *need == Need::Write && method != "POST" {
+            requests.push(requests[0].clone().header("If-Match", "*"));
+        }
+        for request in requests.into_iter().map(Message::Http) {
             all.push(Operation { frontend: Frontend::Http, name: name.to_string(), need: *need, request });
         }
     }
-    let upload = b"PUT /kv/a:large HTTP/1.1\r\nHost: localhost\r\nExpect: 100-continue\r\nContent-Length: 9000000\r\n\r\n";
-    all.push(Operation { frontend: Frontend::Http, name: "PUT /kv/{key}".into(), need: Need::Write, request: upload.into() });
+    let upload = http::Request::new("PUT /kv/a:large").header("Expect", "100-continue").header("Content-Length", 9_000_000);
+    all.push(Operation {
+        frontend: Frontend::Http,
+        name: "PUT /kv/{key}".into(),
+        need: Need::Write,
+        request: Message::Http(upload),
+    });
     for (need, commands) in RESP {
         for words in commands.split(", ").map(|command| command.split(' ').collect::<Vec<_>>()) {
-            all.push(Operation { frontend: Frontend::Resp, name: words[0].into(), need: *need, request: encoded(&words) });
+            all.push(Operation {
+                frontend: Frontend::Resp,
+                name: words[0].into(),
+                need: *need,
+                request: Message::Encoded(encoded(&words)),
+            });
         }
     }
     for (need, name, request) in S3 {
-        let request = request.replace("UPLOAD", &"0".repeat(44)).into();
+        let request = Message::Http(s3_request(&request.replace("UPLOAD", &"0".repeat(44))));
         all.push(Operation { frontend: Frontend::S3, name: format!("S3 {name}"), need: *need, request });
     }
     all
 }
 
+/// Parses `METHOD TARGET[ HEADER:VALUE]`, with a body on the next line.
+fn s3_request(text: &str) -> http::Request {
+    let (head, body) = text.split_once('\n').unwrap();
+    let words: Vec<&str> = head.split(' ').collect();
+    let headers: Vec<_> = words[2..].iter().map(|header| header.split_once(':').unwrap()).collect();
+    http::Request::new(&words[..2].join(" ")).headers(&headers).body(body)
+}
+
 fn native() -> Vec<Operation> {
-    let operation = |need, name: String, request| Operation { frontend: Frontend::Native, name, need, request };
+    let operation =
+        |need, name: String, request| Operation { frontend: Frontend::Native, name, need, request: Message::Encoded(request) };
     let plain = |need, request: Request| {
         let request = frame(|out| wire::encode_request(1, &request, out));
         operation(need, format!("{:?}", Kind::from_number(parse(&request).kind()).unwrap()), request)

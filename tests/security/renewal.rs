@@ -1,9 +1,9 @@
 //! Replaced certificate files, and the frontends' own certificate.
 
-use super::connection::{Connection, Frontend, Identity};
+use super::connection::{Connection, Identity, Message};
 use super::{Site, expire_at, fails, json_lines, succeeds};
 use crate::harness::process::{PROGRAM, command, run};
-use crate::harness::{assert_contains, henge, until};
+use crate::harness::{Frontend, assert_contains, henge, until};
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose};
 use rustix::process::Signal;
 use std::fs;
@@ -27,7 +27,7 @@ fn swap(site: &Site, files: &[(&str, &str)]) {
 /// True if a client that trusts `ca` completes a handshake.
 fn is_trusted(site: &Site, frontend: Frontend, ca: &'static str, certificate: Option<&'static str>) -> bool {
     let identity = Identity { ca, certificate, host: "127.0.0.1", ..Identity::default() };
-    Connection::open(site, 0, frontend, &identity).is_ok_and(|mut open| open.send(b"\n").is_ok())
+    Connection::open(site, 0, frontend, &identity).is_ok_and(|mut open| open.send(&Message::Encoded(b"\n".into())).is_ok())
 }
 
 async fn logged(site: &Site, text: &str) {
@@ -58,7 +58,7 @@ async fn swapped_files_are_reloaded_without_a_signal_and_half_a_pair_changes_not
     ];
     swap(&site, &files);
     let flags = files.map(|(flag, _)| format!("--{flag}={}/{flag}", site.path("volume")));
-    site.peers[0].arguments.splice(4.., flags);
+    site.peers[0].arguments = flags.into();
     site.start(0).await;
     let (old, new) = (("tls/ca.pem", Some("tls/peer")), ("other-tls/ca.pem", Some("other-tls/peer")));
     let trusted = |site: &Site, (ca, certificate)| {
@@ -106,9 +106,8 @@ async fn the_frontends_present_their_own_certificate_and_report_its_expiry() {
     let status = json_lines(&succeeds(site.as_token("admin", 0, "status --json").await).stdout);
     assert_eq!(status[0]["security"]["frontend_certificate"]["not_after"], seconds);
     let admin = Identity { ca: "other-tls/ca.pem", host: "127.0.0.1", ..Identity::of(site.read("admin.token").trim()) };
-    let metrics =
-        Connection::open(&site, 0, Frontend::Http, &admin).unwrap().call(b"GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n");
-    assert_contains(&String::from_utf8(metrics.unwrap()).unwrap(), &[&format!("{{certificate=\"frontend\"}} {seconds}")]);
+    let metrics = Connection::open(&site, 0, Frontend::Http, &admin).unwrap().get("/metrics");
+    assert_contains(&metrics, &[&format!("{{certificate=\"frontend\"}} {seconds}")]);
 }
 
 #[tokio::test]
@@ -116,7 +115,8 @@ async fn a_frontend_certificate_needs_no_tls_between_peers_and_implies_tokens() 
     let mut site = Site::new("security-frontend-only", 1).await;
     issue_public(&site, "public", |_| {});
     let flags = frontend_flags(&site, "other-tls/public");
-    site.peers[0].arguments.splice(4.., flags.into_iter().chain(["--found".into(), "--http-advertise=db.example:1".into()]));
+    site.peers[0].arguments = flags.to_vec();
+    site.peers[0].add_flags(&["--found", "--http-advertise=db.example:1"]);
     site.start(0).await;
     assert_contains(&site.peers[0].stderr(), &["--listen listener is unprotected", "does not name its advertised address"]);
     assert!(!site.peers[0].stderr().contains("--http listener is unprotected"));
@@ -126,7 +126,7 @@ async fn a_frontend_certificate_needs_no_tls_between_peers_and_implies_tokens() 
         Connection::open(&site, 0, Frontend::Resp, &identity).unwrap().call(b"GET k\r\n")
     };
     assert!(ping(Identity::of(token.trim())).is_ok() && ping(Identity::default()).is_err());
-    let plaintext = run(command("curl").args(["-s", &site.frontend(0, "--http")])).await;
+    let plaintext = run(command("curl").args(["-s", site.peers[0].address_of(Frontend::Http)])).await;
     assert_contains(&plaintext.stdout, &["this port requires TLS"]);
 }
 

@@ -7,8 +7,7 @@ use crate::harness::{assert_contains, until};
 async fn roll(site: &mut Site, flags: &[&[String]], client: &[&[String]]) {
     for index in 0..site.peers.len() {
         assert!(site.peers[index].stop().await.success());
-        site.peers[index].arguments.truncate(4);
-        site.peers[index].arguments.extend(flags.concat());
+        site.peers[index].arguments = flags.concat();
         site.start(index).await;
         until("all links", async || {
             let status = site.run(index, "status --json", &client.concat()).await;
@@ -36,7 +35,7 @@ async fn a_plaintext_cluster_moves_to_tls_and_rotates_its_secret() {
         std::fs::write(site.path(file), format!("the-contents-of-{file}")).unwrap();
     }
     for index in 0..3 {
-        site.peers[index].arguments.splice(4.., old.clone());
+        site.peers[index].arguments = old.to_vec();
         site.start(index).await;
     }
     let addresses: Vec<_> = site.peers.iter().map(|peer| peer.address.as_str()).collect();

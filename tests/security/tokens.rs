@@ -15,7 +15,7 @@ async fn a_peer_that_was_down_learns_of_changes_and_restores_no_revoked_token() 
     site.peers[1].kill().await;
     site.token("new", "--rights read").await;
     let revoked = succeeds(site.as_token("admin", 0, "token revoke old").await);
-    assert_contains(&revoked.stderr, &["not confirmed by peer-1, peer-2"]);
+    assert_contains(&revoked.stderr, &["not confirmed by peer-2, peer-3"]);
     assert_contains(&site.peers[0].stderr(), &["token revoked token=old by=admin"]);
     site.peers[0].kill().await;
 
@@ -57,7 +57,7 @@ async fn an_admin_token_changes_the_ring_and_peers_join_or_are_replaced_by_certi
     succeeds(site.as_token("admin", 0, "cluster status --wait").await);
     site.peers[1].kill().await;
     std::fs::remove_dir_all(&site.peers[1].dir).unwrap();
-    site.peers[1].arguments.extend(["--replace".into(), "peer-1".into(), "--from".into(), contact]);
+    site.peers[1].arguments.extend(["--replace".into(), "peer-2".into(), "--from".into(), contact]);
     site.start(1).await;
     for index in [1, 2] {
         wait_for_code(&site, "app", index, 0).await;

@@ -1,7 +1,8 @@
 //! Scripts that need much time or memory, and what they leave to others.
 
 use super::ARGUMENTS;
-use crate::resp::{info_number, last_reply, resp_cluster};
+use crate::harness::{Cluster, Frontend};
+use crate::resp::{info_number, last_reply};
 use crate::resp_client::{Redis, encoded};
 use std::collections::BTreeSet;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -16,9 +17,9 @@ const REHASH: &str =
 async fn a_script_that_is_stuck_in_one_instruction_holds_up_nothing() {
     // This much memory gives the heavy lane one thread.
     let arguments = [ARGUMENTS, &["--frontend-threads", "0", "--memory", "256MiB"]].concat();
-    let (cluster, addresses) = resp_cluster("resp-scripts-stuck", 1, &arguments).await;
-    let mut redis = Redis::connect(&addresses[0]).await;
-    let mut other = Redis::connect(&addresses[0]).await;
+    let cluster = Cluster::new("resp-scripts-stuck", 1).serving(&[Frontend::Resp]).flags(&arguments).form().await;
+    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
+    let mut other = Redis::connect(cluster.peers[0].resp()).await;
 
     let reply = redis.call_args(&["EVAL", &format!("redis.call('set', KEYS[1], 7) {REHASH}"), "1", "k"]).await;
     assert!(reply.starts_with("-ERR the script or its MULTI block ran for more than"), "{reply}");
@@ -51,12 +52,13 @@ async fn many_pipelines_with_medium_results_stay_within_the_memory_limit() {
 /// Runs a pipeline of each length on a connection of its own.
 #[cfg(target_os = "linux")]
 async fn assert_within_memory(name: &str, script: &'static str, result: &[&str], pipelines: &[usize]) {
-    let (cluster, addresses) = resp_cluster(name, 1, &[ARGUMENTS, &["--memory", "256MiB"]].concat()).await;
+    let cluster =
+        Cluster::new(name, 1).serving(&[Frontend::Resp]).flags(&[ARGUMENTS, &["--memory", "256MiB"]].concat()).form().await;
     let expected = encoded(result);
 
     let mut clients = JoinSet::new();
     for &count in pipelines {
-        let mut stream = TcpStream::connect(&addresses[0]).await.unwrap();
+        let mut stream = TcpStream::connect(cluster.peers[0].resp()).await.unwrap();
         let expected = expected.clone();
         clients.spawn(async move {
             // Small replies first, after which a connection admits a whole pipeline.
@@ -74,7 +76,7 @@ async fn assert_within_memory(name: &str, script: &'static str, result: &[&str],
     }
     clients.join_all().await;
 
-    let id = info_number(&mut Redis::connect(&addresses[0]).await, "process_id").await;
+    let id = info_number(&mut Redis::connect(cluster.peers[0].resp()).await, "process_id").await;
     let status = std::fs::read_to_string(format!("/proc/{id}/status")).unwrap();
     let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB")).unwrap();
     assert!(peak.trim().parse::<u64>().unwrap() < 256 << 10, "{peak} kB");
@@ -87,11 +89,11 @@ async fn a_block_that_starts_over_in_the_heavy_lane_applies_once_and_in_order() 
     const HEAVY: &str = "EVAL return(redis.call('incr',KEYS[1])),('x'):rep(2e6) 1 n";
 
     let arguments = ["--resp-allow", "scripts,batch-multi", "--sync", "never"];
-    let (cluster, addresses) = resp_cluster("resp-scripts-heavy", 1, &arguments).await;
+    let cluster = Cluster::new("resp-scripts-heavy", 1).serving(&[Frontend::Resp]).flags(&arguments).form().await;
 
     let mut clients = JoinSet::new();
     for _ in 0..6 {
-        let mut redis = Redis::connect(&addresses[0]).await;
+        let mut redis = Redis::connect(cluster.peers[0].resp()).await;
         let commands = [LIGHT, HEAVY, "MULTI", "INCR n", HEAVY, "EXEC", "MULTI", "INCR n", "EXEC", LIGHT].map(String::from);
         clients.spawn(async move { redis.pipeline(&commands).await.join(" ") });
     }
@@ -104,7 +106,7 @@ async fn a_block_that_starts_over_in_the_heavy_lane_applies_once_and_in_order() 
     }
     assert_eq!(all, (1..=36).collect());
 
-    let mut redis = Redis::connect(&addresses[0]).await;
+    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
     assert_eq!(last_reply(&mut redis, &format!("MULTI; {HEAVY}; {HEAVY}2; {HEAVY}3; EXEC")).await, "[:37 :1 :1]");
     cluster.check_events();
 }
@@ -114,8 +116,12 @@ async fn a_batch_ends_if_its_last_script_is_the_first_to_become_heavy() {
     const LONG: &str = "for i = 1, 3e6 do end return 1";
     const LARGE: &str = "local s = ('x'):rep(1000):rep(2000) for i = 1, 3e6 do end return 2";
 
-    let (cluster, addresses) = resp_cluster("resp-scripts-overtaken", 1, &["--resp-allow", "scripts,batch-multi"]).await;
-    let mut redis = Redis::connect(&addresses[0]).await;
+    let cluster = Cluster::new("resp-scripts-overtaken", 1)
+        .serving(&[Frontend::Resp])
+        .flags(&["--resp-allow", "scripts,batch-multi"])
+        .form()
+        .await;
+    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
     for _ in 0..5 {
         redis.call("MULTI").await;
         redis.call_args(&["EVAL", LONG, "1", "a"]).await;
@@ -127,8 +133,8 @@ async fn a_batch_ends_if_its_last_script_is_the_first_to_become_heavy() {
 
 #[tokio::test]
 async fn a_block_with_a_script_compares_a_large_value() {
-    let (cluster, addresses) = resp_cluster("resp-scripts-objects", 1, ARGUMENTS).await;
-    let mut redis = Redis::connect(&addresses[0]).await;
+    let cluster = Cluster::new("resp-scripts-objects", 1).serving(&[Frontend::Resp]).flags(ARGUMENTS).form().await;
+    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
     let value = "x".repeat(1_100_000);
 
     assert_eq!(redis.call(&format!("SET k {value}a")).await, "+OK");
