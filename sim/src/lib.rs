@@ -5,7 +5,8 @@
 //! | module | contents |
 //! |---|---|
 //! | [`rng`] | seeded random streams |
-//! | `s3_signature` | the signatures of an S3 client |
+//! | `http_message` | HTTP requests and responses, shared with `tests/` |
+//! | `s3_signature` | the signatures of an S3 client, shared with `tests/` |
 //! | [`tooling`] | cargo builds and the progress bar |
 //! | [`disk`] | an in-memory disk with power cuts and I/O errors |
 //! | [`network`] | link state and network partitions |
@@ -28,6 +29,12 @@
 
 pub mod rng;
 
+#[allow(dead_code, reason = "the tests of henge use the rest")]
+#[path = "../../tests/harness/http_message.rs"]
+mod http_message;
+
+#[allow(dead_code, reason = "the tests of henge use the rest")]
+#[path = "../../tests/harness/s3_signature.rs"]
 mod s3_signature;
 
 pub mod tooling;

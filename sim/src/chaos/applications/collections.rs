@@ -160,7 +160,7 @@ impl Collection {
     }
 
     async fn explain(&self, client: &mut Client, member: &str) -> Result<Why, Failure> {
-        serde_json::from_str(&client.get(&format!("/why/{}?path={member}", self.key)).await?.body).map_err(Failure::unexpected)
+        serde_json::from_slice(&client.get(&format!("/why/{}?path={member}", self.key)).await?.body).map_err(Failure::unexpected)
     }
 
     fn observe(&self, member: &str, found: &Why, current_at: Option<Duration>) {

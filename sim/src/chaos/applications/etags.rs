@@ -1,10 +1,11 @@
 //! Optimistic updates over HTTP: a plain GET, and then a PUT or PATCH with `If-Match`.
 
 use super::client::Client;
-use super::http::{LINEARIZABLE, Response};
+use super::http::LINEARIZABLE;
 use super::outcome::Failure;
 use super::updates::{Change, History, Read, Update, Version};
 use super::{Application, Shared, Task};
+use crate::http_message::Response;
 use serde_json::{Value, json};
 
 const INITIAL: Version = Version { amount: 0, update: 0 };
@@ -66,7 +67,7 @@ fn body(version: Version) -> Value {
 }
 
 fn version(response: &Response) -> Result<Version, Failure> {
-    let body: Value = serde_json::from_str(&response.body).map_err(|_| Failure::unexpected(response))?;
+    let body: Value = serde_json::from_slice(&response.body).map_err(|_| Failure::unexpected(response))?;
     Version::parse(body["version"].as_str().ok_or_else(|| Failure::unexpected(response))?)
 }
 

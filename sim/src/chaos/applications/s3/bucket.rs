@@ -3,10 +3,9 @@
 use super::traffic::{Exchange, Traffic};
 use crate::chaos::applications::Shared;
 use crate::chaos::applications::client::{Client, Protocol};
-use crate::chaos::applications::http::{Response, parse};
 use crate::chaos::applications::outcome::Failure;
-use crate::s3_signature::{Credentials, Head};
-use std::time::SystemTime;
+use crate::http_message::{Request, Response};
+use crate::s3_signature::Credentials;
 
 const PATH: &str = "/chaos";
 
@@ -27,36 +26,34 @@ impl Bucket {
 
     /// Succeeds if it exists already.
     pub(super) async fn create(&self, client: &mut Client) -> Result<(), Failure> {
-        self.send(client, Head::new("PUT", PATH), "", &["BucketAlreadyOwnedByYou"]).await.map(drop)
+        self.send(client, Request::for_path("PUT", PATH), &["BucketAlreadyOwnedByYou"]).await.map(drop)
     }
 
     /// Returns a successful response, or one whose error code is among `answers`.
-    pub(super) async fn send(&self, client: &mut Client, head: Head, body: &str, answers: &[&str]) -> Result<Response, Failure> {
-        let head = self.credentials.sign(head, SystemTime::now());
-        let headers: String = head.headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
-        let request =
-            format!("{} {} HTTP/1.1\r\ncontent-length: {}\r\n{headers}\r\n{body}", head.method, head.target(), body.len());
+    pub(super) async fn send(&self, client: &mut Client, request: Request, answers: &[&str]) -> Result<Response, Failure> {
+        let request = request.signed(&self.credentials);
         let start = client.start();
-        let received = client.exchange(Protocol::S3, request.as_bytes(), 1, parse).await.map(|mut responses| responses.remove(0));
+        let received = client.send_http(Protocol::S3, &request).await;
         let (is_calm, is_at_member) = (client.is_calm_since(start), client.is_at_member());
         let (result, error) = match received {
             Ok(response) if response.status < 300 => (Ok(response), None),
             Ok(response) => {
                 // The peer may not have read the whole body.
                 client.disconnect();
-                let code = element(&response.body, "Code").unwrap_or_default();
+                let body = response.lossy_text();
+                let code = element(&body, "Code").unwrap_or_default();
                 if answers.contains(&code) {
                     (Ok(response), None)
                 } else {
                     let error = format!("{} {code}", response.status);
-                    (Err(failure(response.status, &response.body, is_calm && is_at_member)), Some(error))
+                    (Err(failure(response.status, &body, is_calm && is_at_member)), Some(error))
                 }
             }
             Err(failure @ Failure::NotDone(_)) => (Err(failure), Some("no connection".to_string())),
             Err(failure) => (Err(failure), Some("connection lost".to_string())),
         };
         if is_at_member {
-            let exchange = Exchange { peer: client.peer, method: head.method, time: start.time..client.now(), is_calm, error };
+            let exchange = Exchange { peer: client.peer, method: request.method, time: start.time..client.now(), is_calm, error };
             self.traffic.lock().exchanges.push(exchange);
         }
         result

@@ -4,10 +4,9 @@ use super::INITIAL;
 use super::bucket::{Bucket, element};
 use super::content::Content;
 use crate::chaos::applications::client::Client;
-use crate::chaos::applications::http::Response;
 use crate::chaos::applications::outcome::{Call, Failure};
 use crate::chaos::applications::updates::Version;
-use crate::s3_signature::Head;
+use crate::http_message::{Request, Response};
 
 const VERSION_HEADER: &str = "x-amz-meta-version";
 const ETAG_HEADER: &str = "x-amz-meta-etag";
@@ -34,8 +33,7 @@ pub(super) struct Write {
 
 /// The request that makes an object visible.
 struct Commit {
-    head: Head,
-    body: String,
+    request: Request,
     upload_id: Option<String>,
 }
 
@@ -47,7 +45,7 @@ impl Bucket {
     }
 
     pub(super) async fn get(&self, client: &mut Client, path: &str) -> Result<Option<Object>, Failure> {
-        let response = self.send(client, Head::new("GET", path), "", &["NoSuchKey"]).await;
+        let response = self.send(client, Request::for_path("GET", path), &["NoSuchKey"]).await;
         client.end_read(response.and_then(|response| (response.status != 404).then(|| verify(path, &response)).transpose()))
     }
 
@@ -62,7 +60,7 @@ impl Bucket {
         let hashing = tokio::task::spawn_blocking(move || (content.etag(), content));
         let (etag, content) = hashing.await.expect("hashing does not panic");
         let (form, start) = (content.form, client.start());
-        let Commit { head, body, upload_id } = match self.stage(client, path, version, content, &etag).await {
+        let Commit { request, upload_id } = match self.stage(client, path, version, content, &etag).await {
             Ok(commit) => commit,
             Err(failure) => {
                 // Whatever became of the parts, nothing will complete the upload.
@@ -70,20 +68,20 @@ impl Bucket {
                 return Write { call, result: Err(failure) };
             }
         };
-        let (head, refusals): (Head, &[&str]) = match condition {
-            Condition::None => (head, &[]),
-            Condition::Absent => (head.header("if-none-match", "*"), &["PreconditionFailed"]),
-            Condition::Matches(etag) => (head.header("if-match", etag), &["PreconditionFailed", "ConditionalRequestConflict"]),
+        let (request, refusals): (Request, &[&str]) = match condition {
+            Condition::None => (request, &[]),
+            Condition::Absent => (request.header("if-none-match", "*"), &["PreconditionFailed"]),
+            Condition::Matches(etag) => (request.header("if-match", etag), &["PreconditionFailed", "ConditionalRequestConflict"]),
         };
         let start = client.start();
-        let result = self.send(client, head, &body, refusals).await.and_then(|response| is_written(&response, &etag));
+        let result = self.send(client, request, refusals).await.and_then(|response| is_written(&response, &etag));
         let call = client.end_write(start, &result);
         if call.is_acknowledged() {
             *self.traffic.lock().written.entry(form).or_default() += 1;
         } else if let Some(upload_id) = upload_id {
             // As stock clients do. If the upload was completed after all, this must not harm the object.
-            let abort = Head::new("DELETE", path).parameter("uploadId", upload_id);
-            if let Err(failure) = self.send(client, abort, "", &["NoSuchUpload"]).await {
+            let abort = Request::for_path("DELETE", path).parameter("uploadId", upload_id);
+            if let Err(failure) = self.send(client, abort, &["NoSuchUpload"]).await {
                 client.recover(failure);
             }
         }
@@ -99,22 +97,24 @@ impl Bucket {
         content: Content,
         etag: &str,
     ) -> Result<Commit, Failure> {
-        let described = |method| Head::new(method, path).header(VERSION_HEADER, format!("{version:?}")).header(ETAG_HEADER, etag);
+        let described =
+            |method| Request::for_path(method, path).header(VERSION_HEADER, format!("{version:?}")).header(ETAG_HEADER, etag);
         if !content.is_multipart() {
-            return Ok(Commit { head: described("PUT"), body: content.data, upload_id: None });
+            return Ok(Commit { request: described("PUT").body(content.data), upload_id: None });
         }
-        let created = self.send(client, described("POST").parameter("uploads", ""), "", &[]).await?;
-        let upload_id = element(&created.body, "UploadId").ok_or_else(|| Failure::unexpected(&created))?;
+        let created = self.send(client, described("POST").parameter("uploads", ""), &[]).await?;
+        let document = created.lossy_text();
+        let upload_id = element(&document, "UploadId").ok_or_else(|| Failure::unexpected(&created))?;
         let mut parts = String::new();
         for (number, part) in (1..).zip(content.parts()) {
-            let head = Head::new("PUT", path).parameter("uploadId", upload_id).parameter("partNumber", number);
-            let stored = self.send(client, head, part, &[]).await?;
+            let request = Request::for_path("PUT", path).parameter("uploadId", upload_id).parameter("partNumber", number);
+            let stored = self.send(client, request.body(part), &[]).await?;
             let etag = stored.header("etag").ok_or_else(|| Failure::unexpected(&stored))?;
             parts += &format!("<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag></Part>");
         }
+        let body = format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>");
         Ok(Commit {
-            head: Head::new("POST", path).parameter("uploadId", upload_id),
-            body: format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>"),
+            request: Request::for_path("POST", path).parameter("uploadId", upload_id).body(body),
             upload_id: Some(upload_id.to_string()),
         })
     }
@@ -125,7 +125,8 @@ fn is_written(response: &Response, etag: &str) -> Result<bool, Failure> {
     if response.status != 200 {
         return Ok(false);
     }
-    let found = response.header("etag").or_else(|| element(&response.body, "ETag")).unwrap_or_default();
+    let document = response.lossy_text();
+    let found = response.header("etag").or_else(|| element(&document, "ETag")).unwrap_or_default();
     if found.replace("&quot;", "\"") == format!("\"{etag}\"") {
         Ok(true)
     } else {
@@ -136,7 +137,7 @@ fn is_written(response: &Response, etag: &str) -> Result<bool, Failure> {
 fn verify(path: &str, response: &Response) -> Result<Object, Failure> {
     let header = |name| response.header(name).ok_or_else(|| Failure::Unexpected(format!("an object without {name}")));
     let (version, etag, computed) = (Version::parse(header(VERSION_HEADER)?)?, header("etag")?, header(ETAG_HEADER)?);
-    if let Some(difference) = Content::of(path, version).compare(&response.body) {
+    if let Some(difference) = Content::of(path, version).compare(&response.lossy_text()) {
         return Err(Failure::Unexpected(format!("version {version:?} is {difference}")));
     }
     if etag != format!("\"{computed}\"") {

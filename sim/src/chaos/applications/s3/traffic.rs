@@ -18,7 +18,7 @@ pub(in crate::chaos::applications) struct Traffic {
 /// One request to a member.
 pub(super) struct Exchange {
     pub peer: usize,
-    pub method: &'static str,
+    pub method: String,
     pub time: Range<Duration>,
     pub is_calm: bool,
     /// Its status and code. A false condition is no error.
@@ -58,7 +58,7 @@ impl Traffic {
     fn describe(&self, is_included: impl Fn(&Exchange) -> bool) -> String {
         let (mut latencies, mut errors) = (Vec::new(), BTreeMap::<String, u64>::new());
         for exchange in self.exchanges.iter().filter(|exchange| is_included(exchange)) {
-            latencies.push((exchange.time.end - exchange.time.start, exchange.method));
+            latencies.push((exchange.time.end - exchange.time.start, &exchange.method));
             if let Some(error) = &exchange.error {
                 *errors.entry(format!("{} {error}", exchange.method)).or_default() += 1;
             }

@@ -3,8 +3,9 @@
 use super::super::no_fix_up;
 use super::rejected;
 use crate::fuzz::{Outcome, Probe, Target, outcome_class};
+use crate::http_message::Request;
 use crate::rng::SimRng;
-use crate::s3_signature::{Credentials, Head};
+use crate::s3_signature::Credentials;
 use henge::unstable::s3::{Error, check_request_head};
 use percent_encoding::percent_decode;
 use std::sync::LazyLock;
@@ -27,21 +28,20 @@ const DICTIONARY: &[&[u8]] = &[
 
 static SEEDS: LazyLock<Vec<Vec<u8>>> = LazyLock::new(|| {
     let credentials = Credentials { access_key: "fuzzer".into(), secret: SECRET.into() };
-    let now = UNIX_EPOCH + Duration::from_millis(NOW_MS);
-    let detailed =
-        Head::new("GET", "/bucket/größe + 100%/a").parameter(PARAMETERS[0], "text/plain; a").parameter(PARAMETERS[1], "null");
-    let sign = |head: Head| {
-        let presigned = credentials.presign(head.clone(), now, LIFETIME_SECONDS);
-        [presigned, credentials.presign_v2(head.clone(), now, LIFETIME_SECONDS), credentials.sign(head, now)]
+    let get = |path| Request { time: UNIX_EPOCH + Duration::from_millis(NOW_MS), ..Request::for_path("GET", path) };
+    let detailed = get("/bucket/größe + 100%/a").parameter(PARAMETERS[0], "text/plain; a").parameter(PARAMETERS[1], "null");
+    let sign = |head: Request| {
+        let presigned = head.clone().presigned(&credentials, LIFETIME_SECONDS);
+        [presigned, head.clone().presigned_v2(&credentials, LIFETIME_SECONDS), head.signed(&credentials)]
     };
-    let write = |head: Head| {
+    let write = |head: Request| {
         let head = head.header("user-agent", "a header that no signature covers, so that some mutations leave it valid");
         let headers: String = head.headers.iter().map(|(name, value)| format!("\n{name}:{value}")).collect();
-        (head.target() + &headers).into_bytes()
+        (head.target + &headers).into_bytes()
     };
 
-    let by_path = [Head::new("GET", "/bucket/key"), detailed.header(HEADER, "a note")].into_iter().flat_map(sign);
-    let by_host = credentials.sign(Head::new("GET", "/name").header("host", "shop.localhost"), now);
+    let by_path = [get("/bucket/key"), detailed.header(HEADER, "a note")].into_iter().flat_map(sign);
+    let by_host = get("/name").header("host", "shop.localhost").signed(&credentials);
     by_path.chain([by_host]).map(write).collect()
 });
 
