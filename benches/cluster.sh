@@ -10,8 +10,3 @@ wait_for_cluster() { # the id of `henge up`, the file with what it says
     cat "$2" >&2
     exit 3
 }
-
-# Prints the median of the numbers on standard input, one per line.
-median() {
-    sort -g | awk '{ numbers[NR] = $1 } END { print (numbers[int((NR + 1) / 2)] + numbers[int(NR / 2) + 1]) / 2 }'
-}
