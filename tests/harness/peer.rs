@@ -149,6 +149,14 @@ impl Peer {
         status
     }
 
+    #[cfg(target_os = "linux")]
+    pub fn assert_peak_memory_below(&self, bytes: u64) {
+        let id = self.process.as_ref().expect("the peer runs").id();
+        let status = std::fs::read_to_string(format!("/proc/{id}/status")).unwrap();
+        let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB")).unwrap();
+        assert!(peak.trim().parse::<u64>().unwrap() < bytes >> 10, "{peak} kB");
+    }
+
     pub fn is_running(&mut self) -> bool {
         self.process.as_mut().is_some_and(|process| process.exit_status().is_none())
     }

@@ -4,6 +4,7 @@ use super::contents;
 use crate::harness::s3::{Request, S3, pattern};
 use crate::harness::{Cluster, Frontend, assert_contains, get, henge, until};
 use crate::negotiation;
+use henge::backup::{Reader, Record};
 use henge::message::{Get, Manifest, Reply, Typed, Value};
 use henge::wire;
 use serde_json::Value as Json;
@@ -108,6 +109,11 @@ async fn online_and_offline_backups_keep_objects_with_their_metadata() {
     assert_eq!(run_json(&source, &["backup", &online]).await["backup"]["format"], 2);
     source.peers[0].stop().await;
     run(&source, &["backup", &offline, "--from-dir", &source.peers[0].dir.display().to_string()]).await;
+
+    for backup in [&online, &offline] {
+        let first = Reader::open(std::fs::File::open(backup).unwrap()).unwrap().read().unwrap();
+        assert!(matches!(&first, Record::Key { key, .. } if key == ".buckets/kept"), "{first:?}");
+    }
 
     let target = Cluster::new("s3-backup-target", 3).serving(&[Frontend::S3]).form().await;
     let clients = S3::clients(&target).await;

@@ -127,3 +127,20 @@ async fn more_copies_than_may_hold_their_source_all_finish() {
     });
     assert_eq!(s3.call("GET /bucket").fields("Size"), ["102400"; 81]);
 }
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn conditional_writes_of_a_large_value_stay_within_the_memory_limit() {
+    let cluster =
+        Cluster::new("s3-if-match", 1).serving(&[Frontend::S3, Frontend::Http]).flags(&["--memory", "512MiB"]).form().await;
+    let clients = S3::clients(&cluster).await;
+    clients[0].call("PUT /bucket").ok();
+    cluster.peers[0].http().send(Request::new("PUT /kv/bucket/foreign").body(&pattern(1 << 20, 0)[..])).await.ok();
+
+    let request = Request::new("DELETE /bucket/foreign").header("if-match", "\"00\"").signed(&clients[0].credentials);
+    let sockets = Vec::from_iter((0..400).map(|_| begin(&clients[0].address, &request)));
+    for mut socket in sockets {
+        assert_eq!(Response::read_head(&mut socket).unwrap().status, 412);
+    }
+    cluster.peers[0].assert_peak_memory_below(512 << 20);
+}

@@ -2,7 +2,7 @@
 
 use super::ARGUMENTS;
 use crate::harness::{Cluster, Frontend};
-use crate::resp::{info_number, last_reply};
+use crate::resp::last_reply;
 use crate::resp_client::{Redis, encoded};
 use std::collections::BTreeSet;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -76,10 +76,7 @@ async fn assert_within_memory(name: &str, script: &'static str, result: &[&str],
     }
     clients.join_all().await;
 
-    let id = info_number(&mut Redis::connect(cluster.peers[0].resp()).await, "process_id").await;
-    let status = std::fs::read_to_string(format!("/proc/{id}/status")).unwrap();
-    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB")).unwrap();
-    assert!(peak.trim().parse::<u64>().unwrap() < 256 << 10, "{peak} kB");
+    cluster.peers[0].assert_peak_memory_below(256 << 20);
     cluster.check_events();
 }
 
@@ -129,6 +126,20 @@ async fn a_batch_ends_if_its_last_script_is_the_first_to_become_heavy() {
         assert_eq!(redis.call("EXEC").await, "[:1 :2]");
     }
     cluster.check_events();
+}
+
+#[tokio::test]
+async fn the_scripts_of_a_batch_share_one_limit_on_their_results() {
+    const LARGE: &str = "EVAL return(('x'):rep(1000):rep(6000)) 1";
+
+    let flags = ["--resp-allow", "scripts,batch-multi", "--memory", "256MiB"];
+    let cluster = Cluster::new("resp-scripts-batch-results", 1).serving(&[Frontend::Resp]).flags(&flags).form().await;
+    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
+    for _ in 0..2 {
+        let reply = last_reply(&mut redis, &format!("MULTI; {LARGE} a; {LARGE} b; {LARGE} c; EXEC")).await;
+        assert_eq!(reply.len() / 6_000_000, 2);
+        assert!(reply.contains("send smaller blocks"));
+    }
 }
 
 #[tokio::test]
