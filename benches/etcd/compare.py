@@ -89,7 +89,7 @@ def main() -> None:
 
     results = []
     with (
-        temporary_cluster(program, ["--sync", "always"], serves_http=True) as cluster,
+        temporary_cluster(program, ["--sync", "always"], frontends=["http"]) as cluster,
         etcd_cluster(etcd, MEMBERS, cluster.directory, cluster.ports) as etcd_addresses,
     ):
         cluster.form(MEMBERS)

@@ -178,7 +178,7 @@ def main() -> None:
     results = []
     for part in arguments.parts:
         flags = ["--sync", "always", *([] if part == "scale" else ["--memory", f"{MEMORY_MIB}MiB"])]
-        with temporary_cluster(program, flags, serves_s3=True) as cluster:
+        with temporary_cluster(program, flags, frontends=["s3"]) as cluster:
             cluster.form(MEMBERS)
             results.append(PARTS[part](cluster, s3.create_bucket(cluster), arguments))
     sys.exit(0 if all(results) else 1)

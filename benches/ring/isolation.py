@@ -66,12 +66,7 @@ def longest_step_ms(before: dict[str, Counter[float]], after: dict[str, Counter[
 def form(cluster: Cluster, keys: int) -> list[int]:
     """Starts and fills the cluster, and returns its RESP ports."""
     ports = [next(cluster.ports) for _ in range(5)]
-    for port in ports:
-        cluster.flags = ["--sync", "always", "--resp", f"127.0.0.1:{port}"]
-        cluster.members += cluster.start_peers(1)
-    cluster.flags = ["--sync", "always"]
-    cluster.run("form", *(peer.address for peer in cluster.members))
-    wait_until("links between all members", cluster.is_healthy)
+    cluster.form_from([cluster.start_peer("--resp", f"127.0.0.1:{port}") for port in ports])
     client = Client(ports[0])
     for first in range(0, keys, 1000):
         client.pipeline([("SET", f"key:{number}", VALUE) for number in range(first, min(keys, first + 1000))])
@@ -80,7 +75,7 @@ def form(cluster: Cluster, keys: int) -> list[int]:
 
 def measure(program: Path, arguments: argparse.Namespace) -> dict[str, Stage]:
     stages = {}
-    with temporary_cluster(program, serves_http=True) as cluster:
+    with temporary_cluster(program, ["--sync", "always"], frontends=["http"]) as cluster:
         scene = Scene(cluster, form(cluster, arguments.keys), arguments.seconds)
         generator = [Path(__file__).with_name("redis_load.py"), arguments.rate, arguments.keys, *scene.resp_ports[:2]]
         with subprocess.Popen([sys.executable, *map(str, generator)], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as load:

@@ -13,7 +13,7 @@ import socket
 import time
 from collections.abc import Callable
 
-from peers import build, from_environment, require, temporary_cluster, wait_until
+from peers import build, from_environment, require, temporary_cluster
 
 # The largest ratio that counts as independent of the size.
 RATIO_MAX = 3
@@ -81,13 +81,9 @@ def main() -> None:
     parser.add_argument("--sync", default="always", help="the peers' sync mode")
     options = parser.parse_args()
     program = from_environment("HENGE") or build("--bin", "henge")
-    with temporary_cluster(program, ["--sync", options.sync], serves_http=True) as cluster:
-        cluster.form(3)
-        peer, resp_port = cluster.members[0], next(cluster.ports)
-        peer.stop()
-        peer.flags = [*peer.flags, "--resp", f"127.0.0.1:{resp_port}"]
-        peer.start(program)
-        wait_until("links between all members", cluster.is_healthy)
+    with temporary_cluster(program, ["--sync", options.sync], frontends=["http"]) as cluster:
+        resp_port = next(cluster.ports)
+        cluster.form_from([cluster.start_peer("--resp", f"127.0.0.1:{resp_port}"), *cluster.start_peers(2)])
         client = Client(resp_port, cluster.http_addresses[0])
         small, large = (measure(client, size, options.requests) for size in options.sizes)
     print(f"| Mean, ms | {options.sizes[0]:,} members | {options.sizes[1]:,} members | Ratio |\n|---|---|---|---|")

@@ -1,4 +1,4 @@
-"""A cluster of real processes on loopback, for the benchmark scripts. Needs Linux."""
+"""A cluster of real processes on loopback, for the benchmarks and the tests in Python. Needs Linux."""
 
 import json
 import os
@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 ROOT = Path(__file__).resolve().parents[2]
-# Long enough to catch only hangs.
+# Long enough to catch only hangs. Tests, which move little data, lower it.
 TIMEOUT_S = 1200
 # Peers must not inherit settings from the shell.
 ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith("HENGE_")}
@@ -49,7 +49,8 @@ def build(*target: str, source: Path = ROOT, profile: str = "dist") -> Path:
 
 def free_ports() -> Iterator[int]:
     """Ports below the ephemeral range, where no outgoing connection can take one while its peer restarts."""
-    for port in range(10_000 + os.getpid() % 200 * 20, 15_000):
+    # The tests in Rust, which may run at the same time, use those from 10,000 up.
+    for port in range(8_000 + os.getpid() % 50 * 30, 10_000):
         try:
             socket.create_server(("127.0.0.1", port)).close()
         except OSError:
@@ -57,26 +58,13 @@ def free_ports() -> Iterator[int]:
         yield port
 
 
-class Peer:
-    def __init__(self, directory: Path, port: int, flags: Sequence[str]) -> None:
-        self.name = directory.name
-        self.directory = directory
-        self.log = directory.with_suffix(".log")
-        self.address = f"127.0.0.1:{port}"
-        self.flags = flags
+class Server:
+    """A process with a log, which can be started again after it has ended."""
+
+    def __init__(self, log: Path) -> None:
+        self.name = log.stem
+        self.log = log
         self.process: subprocess.Popen[bytes] | None = None
-
-    def try_start(self, program: Path) -> bool:
-        """Returns True once the peer listens, or False if it exits first."""
-        command = [str(program), "serve", "--stop-at-eof", "--dir", str(self.directory), "--listen", self.address, *self.flags]
-        with self.log.open("ab") as log:
-            offset = log.tell()
-            self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=log, stderr=log, env=ENVIRONMENT)
-        wait_until(f"{self.name} to start", lambda: self.has_exited() or b" ready " in self.log.read_bytes()[offset:])
-        return not self.has_exited()
-
-    def start(self, program: Path) -> None:
-        require(self.try_start(program), f"{self.name} did not start: {self.last_log_line()}")
 
     def stop(self) -> None:
         if self.process:
@@ -93,6 +81,46 @@ class Peer:
 
     def last_log_line(self) -> str:
         return self.log.read_text().strip().rpartition("\n")[2]
+
+
+class Up(Server):
+    """A whole cluster under `henge up`, which also writes certificates and credentials. It inherits the environment."""
+
+    def __init__(self, program: Path, directory: Path, count: int, flags: Sequence[str]) -> None:
+        super().__init__(directory / "up.log")
+        # The peers must stop even if this process is killed.
+        command = ["setpriv", "--pdeathsig", "TERM", str(program), "up", "--json", "--dir", str(directory), "--peers", str(count)]
+        listing = directory / "up.jsonl"
+        with listing.open("wb") as output, self.log.open("wb") as log:
+            self.process = subprocess.Popen([*command, *flags], stdin=subprocess.DEVNULL, stdout=output, stderr=log)
+
+        wait_until("henge up to list its peers", lambda: self.has_exited() or listing.read_text().count("\n") >= count)
+        require(not self.has_exited(), f"henge up did not start: {self.log.read_text()}")
+        self.peers = [json.loads(line) for line in listing.read_text().splitlines()[:count]]
+
+
+class Peer(Server):
+    def __init__(self, directory: Path, port: int, flags: Sequence[str]) -> None:
+        super().__init__(directory.with_suffix(".log"))
+        self.directory = directory
+        self.address = f"127.0.0.1:{port}"
+        self.flags = flags
+
+    def try_start(self, program: Path) -> bool:
+        """Returns True once the peer listens, or False if it exits first."""
+        command = [str(program), "serve", "--stop-at-eof", "--dir", str(self.directory), "--listen", self.address, *self.flags]
+        with self.log.open("ab") as log:
+            offset = log.tell()
+            self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=log, stderr=log, env=ENVIRONMENT)
+        wait_until(f"{self.name} to start", lambda: self.has_exited() or b" ready " in self.log.read_bytes()[offset:])
+        return not self.has_exited()
+
+    def start(self, program: Path) -> None:
+        require(self.try_start(program), f"{self.name} did not start: {self.last_log_line()}")
+
+    def frontend(self, name: str) -> str:
+        """The address of the listener for `http`, `resp` or `s3`."""
+        return self.flags[self.flags.index(f"--{name}") + 1]
 
     def peak_memory(self) -> int:
         """The kernel's high-water mark of resident bytes; 0 after the process has exited."""
@@ -111,31 +139,36 @@ class Peer:
 
 
 class Cluster:
-    def __init__(self, program: Path, directory: Path, flags: Sequence[str], serves_http: bool, serves_s3: bool = False) -> None:
+    def __init__(self, program: Path, directory: Path, flags: Sequence[str] = (), frontends: Sequence[str] = ()) -> None:
         self.program = program
         self.directory = directory
         self.flags = flags
-        self.serves_http = serves_http
-        self.http_addresses: list[str] = []
-        self.serves_s3 = serves_s3
-        self.s3_addresses: list[str] = []
+        self.frontends = frontends
         self.ports = free_ports()
         self.started: list[Peer] = []
         self.members: list[Peer] = []
 
+    def start_peer(self, *extra_flags: str, program: Path | None = None) -> Peer:
+        """Starts a peer that stands by."""
+        flags = [*self.flags, *extra_flags]
+        for frontend in self.frontends:
+            flags += [f"--{frontend}", f"127.0.0.1:{next(self.ports)}"]
+
+        peer = Peer(self.directory / f"peer-{len(self.started) + 1}", next(self.ports), flags)
+        self.started.append(peer)
+        peer.start(program or self.program)
+        return peer
+
     def start_peers(self, count: int, program: Path | None = None) -> list[Peer]:
-        """Starts peers that stand by."""
-        for _ in range(count):
-            flags = list(self.flags)
-            if self.serves_http:
-                self.http_addresses.append(f"127.0.0.1:{next(self.ports)}")
-                flags += ["--http", self.http_addresses[-1]]
-            if self.serves_s3:
-                self.s3_addresses.append(f"127.0.0.1:{next(self.ports)}")
-                flags += ["--s3", self.s3_addresses[-1]]
-            self.started.append(Peer(self.directory / f"peer-{len(self.started) + 1}", next(self.ports), flags))
-            self.started[-1].start(program or self.program)
-        return self.started[-count:]
+        return [self.start_peer(program=program) for _ in range(count)]
+
+    @property
+    def http_addresses(self) -> list[str]:
+        return [peer.frontend("http") for peer in self.started]
+
+    @property
+    def s3_addresses(self) -> list[str]:
+        return [peer.frontend("s3") for peer in self.started]
 
     def addresses(self) -> str:
         return ",".join(peer.address for peer in self.members)
@@ -161,8 +194,11 @@ class Cluster:
         )
 
     def form(self, count: int, program: Path | None = None) -> None:
-        self.members = self.start_peers(count, program)
-        self.run("form", *(peer.address for peer in self.members), program=program)
+        self.form_from(self.start_peers(count, program), program=program)
+
+    def form_from(self, peers: Sequence[Peer], *flags: str, program: Path | None = None) -> None:
+        self.members = list(peers)
+        self.run("form", *flags, *(peer.address for peer in self.members), program=program)
         wait_until("links between all members", self.is_healthy)
 
     def join(self, joiners: list[Peer]) -> None:
@@ -175,11 +211,9 @@ class Cluster:
 
 
 @contextmanager
-def temporary_cluster(
-    program: Path, flags: Sequence[str] = (), *, serves_http: bool = False, serves_s3: bool = False
-) -> Iterator[Cluster]:
+def temporary_cluster(program: Path, flags: Sequence[str] = (), *, frontends: Sequence[str] = ()) -> Iterator[Cluster]:
     """An empty cluster under $TMPDIR. Its processes always end; its files are kept after an error."""
-    cluster = Cluster(program, Path(tempfile.mkdtemp(prefix="henge-ring-")), flags, serves_http, serves_s3)
+    cluster = Cluster(program, Path(tempfile.mkdtemp(prefix="henge-ring-")), flags, frontends)
     try:
         yield cluster
     except BaseException:

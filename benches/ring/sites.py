@@ -32,7 +32,6 @@ from peers import (
     from_environment,
     require,
     temporary_cluster,
-    wait_until,
 )
 from redis_load import VALUE, Client, Sample
 
@@ -60,10 +59,8 @@ class Sites:
         self.resp_ports = [next(cluster.ports) for _ in range(PEERS)]
         delay = ["--zone-delay", f"{delay_ms}ms"] if delay_ms else []
         for number, port in enumerate(self.resp_ports):
-            cluster.flags = ["--zone", f"zone-{number % ZONES}", "--resp", f"127.0.0.1:{port}", *delay, *flags]
-            cluster.members += cluster.start_peers(1)
-        cluster.run("form", *(peer.address for peer in cluster.members))
-        wait_until("links between all members", cluster.is_healthy)
+            cluster.start_peer("--zone", f"zone-{number % ZONES}", "--resp", f"127.0.0.1:{port}", *delay, *flags)
+        cluster.form_from(cluster.started)
         time.sleep(SETTLE_S)
 
     def latencies(self, command: str, keys: int) -> list[list[float]]:
@@ -90,7 +87,7 @@ class Sites:
 
 @contextmanager
 def sites(program: Path, delay_ms: int, *flags: str) -> Iterator[Sites]:
-    with temporary_cluster(program, serves_http=True) as cluster:
+    with temporary_cluster(program, frontends=["http"]) as cluster:
         yield Sites(cluster, delay_ms, flags)
 
 

@@ -4,16 +4,19 @@ import shutil
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
+import peers
 import pytest
-from peers import TIMEOUT_SECONDS, Peer, form
+from http_peer import TIMEOUT_SECONDS, HttpPeer, form
 from playwright.sync_api import Page, expect, sync_playwright
 from redis import Redis
 
 ASSETS = Path(__file__).parents[2] / "src/gateway/http/console/assets"
 
+peers.TIMEOUT_S = TIMEOUT_SECONDS
+
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--henge", default="target/debug/henge", help="the program under test")
+    parser.addoption("--henge", type=Path, default="target/debug/henge", help="the program under test")
     parser.addoption("--first-port", type=int, default=17400, help="the first of 30 free ports")
     parser.addoption("--assets-from-disk", action="store_true", help="test edited scripts and styles without recompiling")
 
@@ -27,11 +30,11 @@ def ports(pytestconfig: pytest.Config) -> Iterator[int]:
 @pytest.fixture(scope="session")
 def start_peer(
     pytestconfig: pytest.Config, tmp_path_factory: pytest.TempPathFactory, ports: Iterator[int]
-) -> Iterator[Callable[..., Peer]]:
-    started: list[Peer] = []
+) -> Iterator[Callable[..., HttpPeer]]:
+    started: list[HttpPeer] = []
 
-    def start(name: str, *options: str) -> Peer:
-        started.append(Peer(pytestconfig.getoption("--henge"), tmp_path_factory.mktemp("peer") / name, ports, *options))
+    def start(name: str, *options: str) -> HttpPeer:
+        started.append(HttpPeer(pytestconfig.getoption("--henge"), tmp_path_factory.mktemp("peer") / name, ports, *options))
         return started[-1]
 
     yield start
@@ -50,24 +53,26 @@ def resp_port(ports: Iterator[int]) -> int:
 
 
 @pytest.fixture(scope="session")
-def cluster(start_peer: Callable[..., Peer], tmp_path_factory: pytest.TempPathFactory, token: str, resp_port: int) -> list[Peer]:
+def cluster(
+    start_peer: Callable[..., HttpPeer], tmp_path_factory: pytest.TempPathFactory, token: str, resp_port: int
+) -> list[HttpPeer]:
     """Three peers that stay up. The last requires the token."""
     token_file = tmp_path_factory.mktemp("token") / "token"
     token_file.touch(mode=0o600)
     token_file.write_text(token)
     options = [["--resp", f"127.0.0.1:{resp_port}"], [], ["--client-token-file", str(token_file)]]
-    peers = [start_peer(f"peer-{number}", *extra) for number, extra in enumerate(options, 1)]
-    form(peers)
-    return peers
+    members = [start_peer(f"peer-{number}", *extra) for number, extra in enumerate(options, 1)]
+    form(members)
+    return members
 
 
 @pytest.fixture
-def peer(cluster: list[Peer]) -> Peer:
+def peer(cluster: list[HttpPeer]) -> HttpPeer:
     return cluster[0]
 
 
 @pytest.fixture
-def redis(cluster: list[Peer], resp_port: int) -> Redis:
+def redis(cluster: list[HttpPeer], resp_port: int) -> Redis:
     return Redis("127.0.0.1", resp_port)
 
 

@@ -4,7 +4,8 @@ import re
 import signal
 from collections.abc import Callable
 
-from peers import Peer, form, until
+from http_peer import HttpPeer, form
+from peers import wait_until
 from playwright.sync_api import Locator, Page, expect
 
 
@@ -12,11 +13,10 @@ def row(page: Page, name: str) -> Locator:
     return page.get_by_role("row").filter(has=page.get_by_role("button", name=name, exact=True))
 
 
-def test_an_outage_hints_and_a_ring_change_are_visible(page: Page, start_peer: Callable[..., Peer]) -> None:
+def test_an_outage_hints_and_a_ring_change_are_visible(page: Page, start_peer: Callable[..., HttpPeer]) -> None:
     peers = [start_peer(f"peer-{number}", "--zone", f"<i>{'abc'[number % 3]}") for number in range(1, 6)]
     first, second, _, fourth, fifth = peers
     verdict, events, ring = page.locator("#verdict"), page.locator("#events"), page.locator("#ring")
-    until(lambda: first.responds("/healthz"))
     page.goto(first.url)
     expect(verdict).to_contain_text("not in a cluster yet")
     form(peers)
@@ -41,13 +41,13 @@ def test_an_outage_hints_and_a_ring_change_are_visible(page: Page, start_peer: C
         held = [sum(debt["hints"] for debt in peer.get("/status").json()["debts"]) for peer in peers if peer is not fourth]
         return sum(held) > held[0] and ring.locator(".badge").all_text_contents() == [f"{sum(held)} hints"]
 
-    until(shows_all_hints)
+    wait_until("the badge to count all hints", shows_all_hints)
     assert ring.locator(".flow.warn").count() > 0
     hinted = next(key for key in map("key-{}".format, range(100)) if '"owed_to":["peer-4"]' in first.get(f"/why/{key}").text)
     page.goto(f"{first.url}/#keys/{hinted}")
     expect(page.locator("#replicas")).to_contain_text(re.compile("peer-4ownerno reply.*fallback for peer-4hint"))
     page.get_by_role("link", name="Cluster").click()
-    fourth.start()
+    fourth.start(fourth.program)
     expect(events).to_contain_text("No hints remain for peer-4")
     expect(ring.locator(".badge, .flow, .down")).to_have_count(0)
 
@@ -71,7 +71,7 @@ def test_an_outage_hints_and_a_ring_change_are_visible(page: Page, start_peer: C
         peer.kill()
 
 
-def test_charts_follow_the_load(page: Page, cluster: list[Peer]) -> None:
+def test_charts_follow_the_load(page: Page, cluster: list[HttpPeer]) -> None:
     page.goto(cluster[0].url)
     reads, writes, _ = (page.get_by_label("Throughput").locator("dd").nth(index) for index in range(3))
 
@@ -80,14 +80,14 @@ def test_charts_follow_the_load(page: Page, cluster: list[Peer]) -> None:
         cluster[1].put("/kv/load", "1")
         return all(figure.inner_text() not in ["0", "–"] for figure in [reads, writes])
 
-    until(shows_load)
+    wait_until("the chart to show the load", shows_load)
     expect(page.get_by_label("Latency")).to_contain_text(re.compile(r"at peer-1 only.*median[\d.]+ m?s"))
     for chart in ["Memory", "Disk"]:
         expect(page.get_by_label(chart).locator("dd").first).to_have_text(re.compile(r"[1-9][\d.]* [KMG]iB"))
         expect(page.get_by_label(chart).locator(".line").first).to_have_attribute("d", re.compile("L"))
 
 
-def test_viewers_share_a_survey(cluster: list[Peer]) -> None:
+def test_viewers_share_a_survey(cluster: list[HttpPeer]) -> None:
     def metric(pattern: str) -> int:
         return sum(map(int, re.findall(rf"^henge_{pattern} (\d+)$", cluster[1].get("/metrics").text, re.MULTILINE)))
 
@@ -100,7 +100,7 @@ def test_viewers_share_a_survey(cluster: list[Peer]) -> None:
     assert metric(status_requests) - before <= len(times) + 1
 
 
-def test_the_ring_and_the_theme_work_by_keyboard(page: Page, peer: Peer) -> None:
+def test_the_ring_and_the_theme_work_by_keyboard(page: Page, peer: HttpPeer) -> None:
     page.emulate_media(color_scheme="dark")
     page.goto(peer.url)
     caption, body = page.locator("#ring figcaption"), page.locator("body")
@@ -124,7 +124,7 @@ def test_the_ring_and_the_theme_work_by_keyboard(page: Page, peer: Peer) -> None
     expect(page.locator("html")).to_have_attribute("data-theme", "light")
 
 
-def test_fifty_peers_do_not_overlap_and_fit_a_phone(page: Page, peer: Peer) -> None:
+def test_fifty_peers_do_not_overlap_and_fit_a_phone(page: Page, peer: HttpPeer) -> None:
     overview = peer.get("/overview").json()
     overview["peers"] = [
         {**overview["peers"][0], "name": f"storage-{number + 1}", "member": str(number), "zone": f"zone-{number % 5}"}

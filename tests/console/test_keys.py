@@ -6,14 +6,14 @@ import re
 from pathlib import Path
 from urllib.parse import quote
 
-from peers import Peer
+from http_peer import HttpPeer
 from playwright.sync_api import Page, expect
 from redis import Redis
 
 LARGE = random.Random(1).randbytes(1_200_000)
 
 
-def open_key(page: Page, peer: Peer, key: str) -> None:
+def open_key(page: Page, peer: HttpPeer, key: str) -> None:
     page.goto(f"{peer.url}/#keys/{quote(key, safe='')}")
     expect(page.locator("#entry h2")).to_have_text(key)
 
@@ -48,7 +48,7 @@ def upload(page: Page, name: str, content_type: str, data: bytes) -> None:
     expect(page.locator("#entry h2")).to_have_text(name)
 
 
-def test_search_create_and_delete_by_keyboard_on_a_phone(page: Page, peer: Peer) -> None:
+def test_search_create_and_delete_by_keyboard_on_a_phone(page: Page, peer: HttpPeer) -> None:
     peer.put_all(*({"key": f"page/{number:03}", "json": {"n": {"deep": [number]}}} for number in range(130)))
     page.set_viewport_size({"width": 360, "height": 740})
     page.goto(peer.url)
@@ -86,7 +86,7 @@ def test_search_create_and_delete_by_keyboard_on_a_phone(page: Page, peer: Peer)
     assert peer.get("/kv/page/new").text == '{"a":1.50}'
 
 
-def test_an_edit_changes_only_what_was_edited(page: Page, peer: Peer) -> None:
+def test_an_edit_changes_only_what_was_edited(page: Page, peer: HttpPeer) -> None:
     numbers = '"list":[9007199254740993,1.0,1e400,-0]'
     peer.put("/doc/ada", f'{{"__proto__":{{"x":1}},"city":"London","gone":1,{numbers},"name":"Ada","spouse":"William"}}')
     peer.put("/doc/ada/session?ttl=5000", '"s"')
@@ -116,7 +116,7 @@ def test_an_edit_changes_only_what_was_edited(page: Page, peer: Peer) -> None:
     assert peer.get("/doc/ada/visits").text == "1"
 
 
-def test_bytes_keep_their_encoding_type_and_expiry(page: Page, peer: Peer, redis: Redis) -> None:
+def test_bytes_keep_their_encoding_type_and_expiry(page: Page, peer: HttpPeer, redis: Redis) -> None:
     values = {"crlf": b"\xef\xbb\xbfa\r\nb\r\n", "..": b"a\rb\n", "a/../b?c#d%": b"a\xff\x00"}
     for key, data in values.items():
         peer.put_all({"key": key, "base64": base64.b64encode(data).decode(), "content_type": "text/csv", "ttl": 5000})
@@ -135,7 +135,7 @@ def test_bytes_keep_their_encoding_type_and_expiry(page: Page, peer: Peer, redis
         expect(page.get_by_role("button", name="Edit")).to_have_count(0)
 
 
-def test_stored_text_is_never_markup(page: Page, peer: Peer, redis: Redis, faults: list[str]) -> None:
+def test_stored_text_is_never_markup(page: Page, peer: HttpPeer, redis: Redis, faults: list[str]) -> None:
     markup = "<img src=x onerror=alert(1)>"
     peer.put_all(
         {"key": f"odd{markup}", "json": {markup: markup}}, {"key": "odd\u202e\\", "text": markup, "content_type": "text/html"}
@@ -159,7 +159,7 @@ def test_stored_text_is_never_markup(page: Page, peer: Peer, redis: Redis, fault
     faults.clear()
 
 
-def test_siblings_are_resolved_with_a_click(page: Page, peer: Peer) -> None:
+def test_siblings_are_resolved_with_a_click(page: Page, peer: HttpPeer) -> None:
     def keep(text: str) -> None:
         page.get_by_role("article").filter(has_text=text).get_by_role("button", name="Keep this").click()
 
@@ -207,7 +207,7 @@ def test_siblings_are_resolved_with_a_click(page: Page, peer: Peer) -> None:
     assert response.headers["Content-Type"] == "video/mp4" and response.content == LARGE
 
 
-def test_files_come_back_unchanged(page: Page, peer: Peer) -> None:
+def test_files_come_back_unchanged(page: Page, peer: HttpPeer) -> None:
     page.goto(f"{peer.url}/#keys")
     for name, content_type, data in [("a.json", "application/json", b'{ "b":1, "a":2 }\n'), ("b.png", "image/png", LARGE)]:
         upload(page, name, content_type, data)
@@ -215,7 +215,7 @@ def test_files_come_back_unchanged(page: Page, peer: Peer) -> None:
     assert peer.get("/kv/b.png").headers["Content-Type"] == "image/png"
 
 
-def test_a_token_is_asked_for_and_stays_out_of_urls(page: Page, cluster: list[Peer], token: str) -> None:
+def test_a_token_is_asked_for_and_stays_out_of_urls(page: Page, cluster: list[HttpPeer], token: str) -> None:
     urls: list[str] = []
     page.on("request", lambda request: urls.append(request.url))
     page.goto(f"{cluster[2].url}/#keys")
@@ -236,7 +236,7 @@ def test_a_token_is_asked_for_and_stays_out_of_urls(page: Page, cluster: list[Pe
     assert not any(token in url for url in urls)
 
 
-def test_a_refusal_is_shown_and_the_rest_keeps_working(page: Page, cluster: list[Peer], peer: Peer) -> None:
+def test_a_refusal_is_shown_and_the_rest_keeps_working(page: Page, cluster: list[HttpPeer], peer: HttpPeer) -> None:
     limited = peer.henge("token", "create", "viewer", "--rights", "read", "--prefix", "app/", "--prefix", "<b>").strip()
     peer.put("/kv/app/a", "text", "text/plain")
     page.goto(f"{cluster[2].url}/#keys")

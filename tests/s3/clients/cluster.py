@@ -1,6 +1,5 @@
 """A cluster of `henge up` on loopback, and helpers for its clients."""
 
-import json
 import os
 import random
 import shlex
@@ -15,6 +14,7 @@ import pytest
 import requests
 from botocore.config import Config
 from botocore.exceptions import ClientError
+from peers import Up
 
 PEERS = 3
 DOMAIN = "objects.test"
@@ -26,21 +26,18 @@ CHUNKED_BYTES = MIB + 1234
 MULTIPART_BYTES = 8 * MIB + 1234
 
 
-class Cluster:
-    def __init__(self, program: str, directory: Path, base_port: int, scheme: str) -> None:
+class Cluster(Up):
+    def __init__(self, program: Path, directory: Path, base_port: int, scheme: str) -> None:
+        flags = ["--sync", "never", "--base-port", str(base_port), "--s3-domain", DOMAIN]
+        if scheme == "https":
+            flags.append("--tls")
+        super().__init__(program, directory, PEERS, flags)
+        assert all(peer["s3"] for peer in self.peers), self.log.read_text()
+
+        self.program = program
+        self.directory = directory
         self.base_port = base_port
-        self.program, self.directory, self.scheme = program, directory, scheme
-        # The peers must stop even if this process is killed.
-        command = ["setpriv", "--pdeathsig", "TERM", program, "up", "--json", "--peers", str(PEERS), "--sync", "never"]
-        command += ["--dir", str(directory), "--base-port", str(base_port), *(["--tls"] if scheme == "https" else [])]
-        command += ["--s3-domain", DOMAIN]
-        log = directory / "up.log"
-        with log.open("w") as stderr:
-            self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=stderr)
-        lines = [self.process.stdout.readline() for _ in range(PEERS)]
-        assert all(lines), log.read_text()
-        self.peers = [json.loads(line) for line in lines]
-        assert all(peer["s3"] for peer in self.peers), log.read_text()
+        self.scheme = scheme
         self.endpoints = [f"{scheme}://{peer['s3']}" for peer in self.peers]
         self.variables = parse_variables((directory / "s3.env").read_text())
         # A client without an endpoint would go to Amazon.
@@ -51,8 +48,7 @@ class Cluster:
 
     def stop(self) -> None:
         """Stops the peers, and fails if one has crashed."""
-        self.process.terminate()
-        self.process.communicate(timeout=TIMEOUT_SECONDS)
+        super().stop()
         for log in self.directory.glob("*.log"):
             text = log.read_text()
             assert "panicked" not in text and " exited (" not in text, text

@@ -6,18 +6,21 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import peers
 import pytest
 
 pytest.register_assert_rewrite("cluster")
 
-from cluster import CHUNKED_BYTES, PEERS, Cluster, data
+from cluster import CHUNKED_BYTES, PEERS, TIMEOUT_SECONDS, Cluster, data
 
 SCHEMES = ["http", "https"]
 BUCKET_NUMBERS = itertools.count()
 
+peers.TIMEOUT_S = TIMEOUT_SECONDS
+
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--henge", default="target/debug/henge", help="the program under test")
+    parser.addoption("--henge", type=Path, default="target/debug/henge", help="the program under test")
     parser.addoption("--first-port", type=int, default=17500, help="the first of 307 free ports")
 
 
