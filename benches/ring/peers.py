@@ -40,10 +40,10 @@ def from_environment(variable: str) -> Path | None:
     return Path(path).resolve()
 
 
-def build(*target: str, source: Path = ROOT, profile: str = "dist") -> Path:
+def build(*target: str) -> Path:
     """Builds one cargo target, and returns its executable."""
-    command = ["cargo", "build", "--profile", profile, "--locked", "--message-format", "json-render-diagnostics", *target]
-    output = subprocess.check_output(command, cwd=source, text=True)
+    command = ["cargo", "build", "--profile", "dist", "--locked", "--message-format", "json-render-diagnostics", *target]
+    output = subprocess.check_output(command, cwd=ROOT, text=True)
     return [Path(path) for line in output.splitlines() if (path := json.loads(line).get("executable"))][-1]
 
 

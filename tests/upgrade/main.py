@@ -1,0 +1,159 @@
+"""Upgrades a cluster peer by peer from a release, rolls a peer back, and grows and shrinks the ring.
+
+Native, Redis and S3 clients write throughout, and all writes are verified. HENGE names the new binary, or it is
+target/debug/henge. The old one is built from git, unless HENGE_OLD names it.
+"""
+
+import argparse
+from contextlib import nullcontext
+from pathlib import Path
+
+import peers
+from native import NativeLoad
+from peers import (
+    ROOT,
+    Cluster,
+    Peer,
+    from_environment,
+    require,
+    temporary_cluster,
+    wait_until,
+)
+from redis_stories import redis_loads
+from releases import RELEASES, Release
+from s3_stories import s3_load
+from workload import Load, Workload
+
+REPLICAS = 3
+NATIVE_CLIENTS = 4
+
+peers.TIMEOUT_S = 300
+
+
+def create_loads(cluster: Cluster, release: Release, old: Path) -> list[Load]:
+    loads = redis_loads(cluster, release)
+    if release.has_s3:
+        loads.append(s3_load(cluster, old))
+    for number in range(NATIVE_CLIENTS):
+        loads.append(NativeLoad(f"native-{number}", cluster, old))
+    return loads
+
+
+def has_delivered_hints(cluster: Cluster) -> bool:
+    statuses = cluster.statuses()
+    hints = sum(debt["hints"] for status in statuses for debt in status["debts"])
+    return len(statuses) == len(cluster.members) and hints == 0
+
+
+def restart(cluster: Cluster, workload: Workload, peer: Peer, program: Path) -> None:
+    # The peer misses every kind of write, so it returns with values that have been replaced or deleted.
+    peer.stop()
+    workload.report(f"stopped {peer.name}")
+
+    # A fallback node counts towards a sloppy quorum. Until it delivers its hint, a read at the returning owner may miss that write.
+    has_fallback_nodes = len(cluster.members) > REPLICAS
+    with workload.without_sloppy_loads() if has_fallback_nodes else nullcontext():
+        peer.start(program)
+        wait_until("links between all members", cluster.is_healthy)
+        wait_until("hints to be delivered", lambda: has_delivered_hints(cluster))
+
+
+def refused_join(cluster: Cluster, joiner: Peer, culprit: Peer) -> str:
+    """Returns the error of a join that must fail because `culprit` runs the old release."""
+    ring = cluster.run("ring")
+    result = cluster.attempt("cluster", "join", joiner.address, "--yes")
+    require(result.returncode != 0, f"{joiner.name} joined although {culprit.name} runs the old release")
+    require(culprit.name in result.stderr or culprit.address in result.stderr, f"{culprit.name} is not named in: {result.stderr}")
+    require(cluster.run("ring") == ring, "a refused join changed the ring")
+    return result.stderr.strip()
+
+
+def upgrade(cluster: Cluster, workload: Workload, old: Path, joiner: Peer, has_fixed_ring: bool) -> None:
+    first, second, third = cluster.members
+    for peer in (first, second):
+        restart(cluster, workload, peer, cluster.program)
+        workload.report(f"upgraded {peer.name}")
+
+    if has_fixed_ring:
+        workload.report(f"a join is refused: {refused_join(cluster, joiner, third)}")
+    else:
+        cluster.join([joiner])
+        workload.report(f"{joiner.name} joined the mixed cluster")
+
+    restart(cluster, workload, first, old)
+    workload.report(f"rolled back {first.name}")
+    for peer in (third, first):
+        restart(cluster, workload, peer, cluster.program)
+        workload.report(f"upgraded {peer.name}")
+
+
+def native_errors(workload: Workload) -> int:
+    return sum(len(load.errors) for load in workload.loads if isinstance(load, NativeLoad))
+
+
+def resize(cluster: Cluster, workload: Workload, joiners: list[Peer]) -> None:
+    # Stopping an old peer may leave a write with an unknown outcome. A planned ring change must not.
+    errors = native_errors(workload)
+    cluster.join([peer for peer in joiners if peer not in cluster.members])
+    workload.report(f"grew to {len(cluster.members)} peers")
+
+    # An old client needs one peer that it knows. The other two leave.
+    leavers = cluster.members[:2]
+    cluster.leave(leavers)
+    wait_until("the leavers to exit", lambda: all(peer.has_exited() for peer in leavers))
+    workload.report(f"shrank to {len(cluster.members)} peers")
+    require(native_errors(workload) == errors, "requests of old clients failed during a ring change")
+
+
+def refuse_old_binary(cluster: Cluster, old: Path) -> None:
+    founder = cluster.members[0]
+    founder.stop()
+    require(not founder.try_start(old), "the old release opened a data directory after a ring change")
+    print(f"{founder.name} can no longer roll back: {founder.last_log_line()}")
+    founder.start(cluster.program)
+    wait_until("links between all members", cluster.is_healthy)
+    [joiner] = cluster.start_peers(1, old)
+    print(f"an old peer cannot join: {refused_join(cluster, joiner, joiner)}")
+
+
+def run(cluster: Cluster, release: Release, old: Path) -> None:
+    cluster.form(REPLICAS, old)
+    joiners = cluster.start_peers(3)
+    workload = Workload(create_loads(cluster, release, old))
+
+    with workload.running():
+        workload.report(f"formed {REPLICAS} peers of the old release")
+        upgrade(cluster, workload, old, joiners[0], release.has_fixed_ring)
+        resize(cluster, workload, joiners)
+        if release.has_current_formats:
+            cluster.run("cluster", "upgrade", "--yes")
+            workload.report("required the newest protocol")
+        if not release.has_fixed_ring:
+            restart(cluster, workload, cluster.members[0], old)
+            workload.report(f"rolled back {cluster.members[0].name} after the ring changes")
+
+    if release.has_fixed_ring:
+        refuse_old_binary(cluster, old)
+    workload.verify()
+    for peer in cluster.started:
+        require("panicked" not in peer.log.read_text(), f"{peer.name} panicked; see {peer.log}")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(prog=".ci/upgrade", description=__doc__)
+    parser.add_argument("--from", dest="release", choices=RELEASES, default="0.3.0", help="the old release (default: %(default)s)")
+    release = RELEASES[parser.parse_args().release]
+
+    new = from_environment("HENGE") or ROOT / "target/debug/henge"
+    require(new.exists(), f"{new} is missing: run `cargo test --workspace --no-run`, or set HENGE")
+    old = from_environment("HENGE_OLD") or release.program()
+
+    flags = ["--resp-allow", "scripts"] if release.has_scripts else []
+    frontends = ["resp", "s3"] if release.has_s3 else ["resp"]
+    with temporary_cluster(new, flags, frontends=frontends) as cluster:
+        run(cluster, release, old)
+    print("passed: no write lost or repeated, no delete undone, and every planted fault detected")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,98 @@
+"""The releases that a cluster can be upgraded from, and their binaries."""
+
+import os
+import re
+import shutil
+import subprocess
+from dataclasses import dataclass
+from pathlib import Path
+
+from peers import ROOT, require
+
+TARGET = ROOT / "target"
+# A table of the dev profile in Cargo.toml, up to the next table.
+DEV_PROFILE = re.compile(r"^\[profile\.dev[.\]].*?(?=^\[|\Z)", re.MULTILINE | re.DOTALL)
+
+
+@dataclass(frozen=True)
+class Release:
+    # In full, because git cannot fetch an abbreviation.
+    commit: str
+    has_fixed_ring: bool = False
+    has_hashes: bool = True
+    has_transactions: bool = True
+    has_scripts: bool = True
+    has_s3: bool = True
+    # Whether it has every protocol and storage format of this tree.
+    has_current_formats: bool = False
+
+    def program(self) -> Path:
+        """Builds the release's binary, unless an earlier run has."""
+        source = TARGET / "upgrade" / self.commit
+        program = source.with_name(f"henge-{self.commit}")
+        if not program.exists():
+            fetch(self.commit)
+            extract(self.commit, source)
+            build(source).rename(program)
+            shutil.rmtree(source)
+        return program
+
+
+RELEASES = {
+    "0.1.0": Release(
+        "8fc7e31e6e8495f55dec94f32f6708fdb516da19",
+        has_fixed_ring=True,
+        has_hashes=False,
+        has_transactions=False,
+        has_scripts=False,
+        has_s3=False,
+    ),
+    "0.2.0": Release("0969e6ec434972e7b478cc95cecbd4162d5acc39", has_scripts=False, has_s3=False),
+    "0.3.0": Release("28a986527b757dd7765b2816ed3eaed742b6b024", has_current_formats=True),
+}
+
+
+def git(*arguments: str) -> subprocess.CompletedProcess[str]:
+    return subprocess.run(["git", *arguments], cwd=ROOT, capture_output=True, text=True, check=False)
+
+
+def fetch(commit: str) -> None:
+    if git("cat-file", "-e", commit).returncode == 0:
+        return
+
+    # A depth would make a complete clone shallow.
+    is_shallow = git("rev-parse", "--is-shallow-repository").stdout.strip() == "true"
+    depth = ["--depth=1"] if is_shallow else []
+    result = git("fetch", *depth, "origin", commit)
+    require(result.returncode == 0, f"cannot fetch {commit}; use a complete clone, or set HENGE_OLD: {result.stderr}")
+
+
+def extract(commit: str, source: Path) -> None:
+    source.mkdir(parents=True, exist_ok=True)
+    archive = subprocess.check_output(["git", "archive", commit], cwd=ROOT)
+    # With the commit's timestamps, cargo could take the build of another release for a build of this one.
+    subprocess.run(["tar", "--extract", "--touch"], input=archive, cwd=source, check=True)
+
+
+def build(source: Path) -> Path:
+    """Builds henge unoptimized, with the dependencies that `cargo test --workspace` has compiled for this tree."""
+    # Cargo reuses a dependency only if its profile and its features are the same.
+    manifest = source / "Cargo.toml"
+    profile = DEV_PROFILE.findall((ROOT / "Cargo.toml").read_text())
+    manifest.write_text("\n".join([DEV_PROFILE.sub("", manifest.read_text()), *profile]))
+
+    # Building an example enables the features that the dev-dependencies add.
+    (source / "examples").mkdir(exist_ok=True)
+    (source / "examples/empty.rs").write_text("//! Does nothing.\nfn main() {}\n")
+
+    # Only intermediate files go to the shared build directory, so target/debug/henge stays as it is.
+    environment = os.environ | {
+        "CARGO_BUILD_BUILD_DIR": str(TARGET),
+        "CARGO_TARGET_DIR": str(source / "target"),
+        "CARGO_INCREMENTAL": "0",
+        "RUSTC_WORKSPACE_WRAPPER": "",
+    }
+    command = ["cargo", "build", "--locked", "--workspace", "--bin", "henge", "--example", "empty"]
+    command += ["--config", "profile.dev.package.henge.opt-level=0"]
+    subprocess.run(command, cwd=source, env=environment, check=True)
+    return source / "target/debug/henge"
