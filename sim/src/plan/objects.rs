@@ -35,6 +35,8 @@ impl Plan {
         settings.stripe_chunks = rng.between(1, 4) as u32;
         settings.window = rng.between(1, 4) as usize;
         settings.lease_ms = rng.log_uniform(if self.is_fault_free() { 5_000 } else { 1_500 }, 8_000);
+        // Healing steps the clocks, which shortens a lease. Real leases are far longer than any skew.
+        settings.lease_ms += 4 * self.skew_ms_max;
         let (clients, keys, think_time) = (rng.between(2, 4), rng.between(1, 4), rng.log_uniform(100_000, 500_000));
         Plan { objects: Some(ObjectPlan { clients, keys, think_time, settings }), ..self }
     }

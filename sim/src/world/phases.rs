@@ -137,7 +137,9 @@ impl World {
         self.wait_until("no peer reports a full disk", World::has_space);
         self.await_voters();
         if self.plan.needs_correct_clocks() {
-            if self.clocks_jumped {
+            // Mere skew is within the peers' tolerance, and idling would stall uploads that must not fail.
+            let is_only_skewed = self.plan.skew_ms_max > 0 && self.plan.is_fault_free();
+            if self.clocks_jumped && !is_only_skewed {
                 // Offsets measured before the clocks were corrected are stale.
                 self.idle_until = self.time + CLOCK_PROBE_TIME;
                 self.run_to(self.idle_until);

@@ -136,7 +136,9 @@ impl Round {
             1 => self.complete(&upload).await,
             _ => self.client.abort(&upload).await,
         };
-        let age = self.client.task.query(|world| world.time).await - upload.began_at;
+
+        // Healing steps a skewed clock, which ages the upload.
+        let age = self.client.task.query(|world| world.time + 1_000 * world.plan.skew_ms_max).await - upload.began_at;
         let may_have_ended = upload.endings.get() > 0 || age / 1_000 + 1 >= self.client.task.settings.upload_lifetime_ms;
         excuse(result, Code::NoSuchUpload, may_have_ended)
     }
