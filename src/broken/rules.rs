@@ -334,6 +334,8 @@ rules! {
     SlowDiskForgotten("slow_disk_forgotten", "peer", Gate),
     /// The members of a collection are counted at the coordinator, although another replica differs.
     CountUnconfirmed("count_unconfirmed", "peer", Gate),
+    /// A collection of one member is confirmed by a replica that has further members.
+    SummaryConfirmsWhole("summary_confirms_whole", "peer", Gate),
     /// A fallback node skips a costly hint although the write needs it for W.
     NeededHintSkipped("needed_hint_skipped", "peer", Gate),
     /// A batch of reads accepts an owner's entry although another owner has a different hash.

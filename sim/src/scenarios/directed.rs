@@ -33,6 +33,11 @@ pub struct Directed {
 /// All directed runs.
 pub const DIRECTED: &[Directed] = &[
     Directed {
+        name: "a stale owner has one field",
+        run: prior_reads::count_at_an_owner_of_one_field,
+        detects: &[Rule::SummaryConfirmsWhole],
+    },
+    Directed {
         name: "only a hint's delta holds a field",
         run: prior_reads::field_only_in_a_hint_delta,
         detects: &[Rule::HintDeltasIgnored],

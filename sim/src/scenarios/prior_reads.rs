@@ -138,13 +138,24 @@ pub(crate) fn field_differs_in_a_round(seed: u64, print_trace: bool) -> Vec<Viol
 
 /// An owner that has missed a field counts the fields of a collection.
 pub(crate) fn count_at_a_stale_owner(seed: u64, print_trace: bool) -> Vec<Violation> {
+    count_three_fields(seed, print_trace, r#"{"a":1,"b":1}"#, r#"{"c":1}"#)
+}
+
+/// The same, at an owner whose whole collection is what the others have as their summary.
+pub(crate) fn count_at_an_owner_of_one_field(seed: u64, print_trace: bool) -> Vec<Violation> {
+    count_three_fields(seed, print_trace, r#"{"a":1}"#, r#"{"b":1,"c":1}"#)
+}
+
+fn count_three_fields(seed: u64, print_trace: bool, received: &'static str, missed: &'static str) -> Vec<Violation> {
     let mut plan = transactions::plan(seed, 3);
     plan.tuning.collection_bytes_min = 0;
     let mut world = start(plan, print_trace);
-    merge(&mut world, 0, r#"{"a":1,"b":1}"#, 0);
+
+    merge(&mut world, 0, received, 0);
     wait(&mut world, SECOND);
     block_applies(&mut world, |_, to, _| to == 2);
-    merge(&mut world, 0, r#"{"c":1}"#, 0);
+    merge(&mut world, 0, missed, 0);
+
     let count = world.run_task(2, async |task| Connection::new(&Frontend::new(task)).send("HLEN document".to_string()).await);
     expect(
         &mut world,

@@ -1,6 +1,7 @@
 //! Serves reads and scans from the store, for this peer and for other coordinators.
 
 use super::{Replica, Task};
+use crate::broken::mutant;
 use crate::coordinator::LocalRead;
 use crate::message::{
     Agreed, Fetch, FetchMode, Fetched, Lsn, Message, OperationId, ReplicaDiagnostics, ScanAsk, ScanItem, ScanPage,
@@ -82,6 +83,14 @@ impl Replica {
             return None;
         }
         let (cardinality, Part { mut entry, hash, position, .. }) = self.store.read_cardinality(partition, key, page)?;
+
+        // The other owners also compare this digest with that of their summary, which further members would not change.
+        let mut is_own_summary = self.store.read_part(partition, key, Some(&Selection::summary())).ok()?.omitted.leaves == 0;
+        mutant!(SummaryConfirmsWhole, is_own_summary = false);
+        if is_own_summary {
+            return None;
+        }
+
         entry.fill(self.store.clock(partition));
         Some(LocalCardinality {
             cardinality,
