@@ -5,7 +5,7 @@
 pub enum Suite {
     /// `cargo sim gate`: a directed run, a small model or one of the first seeds detects it.
     Gate,
-    /// `cargo sim night`: it takes a large model or hundreds of seeds.
+    /// `cargo sim night`: only a search of random seeds detects it, which takes seconds or minutes.
     Night,
 }
 
@@ -36,13 +36,13 @@ rules! {
     /// A new dot supersedes its actor's earlier dots, as if the context were a plain version vector.
     VvOnly("vv_only", "coordinator", Gate),
     /// A patch is applied by a coordinator that has not seen the live dots that its client saw.
-    BlindPatch("blind_patch", "coordinator", Night),
+    BlindPatch("blind_patch", "coordinator", Gate),
     /// A patch is replicated with a context filled from its coordinator's clock.
     FilledPatch("filled_patch", "coordinator", Gate),
     /// A write without a context supersedes only the coordinator's versions, ignoring those that replicas report.
     BlindDelete("blind_delete", "coordinator", Gate),
     /// An owner that has lost data counts for reads and for deletes without a context.
-    IncompleteCounts("incomplete_counts", "coordinator", Night),
+    IncompleteCounts("incomplete_counts", "coordinator", Gate),
     /// An owner that acknowledges twice counts twice.
     AckTwice("ack_twice", "coordinator", Night),
     /// A fallback node's ack counts even when its hint targets have acknowledged too.
@@ -78,7 +78,7 @@ rules! {
     /// Amounts are compacted again before the local replica has applied the previous compaction.
     FoldsUnseen("folds_unseen", "coordinator", Night),
     /// Absorbing an unacknowledged counter compaction does not supersede the dots that it superseded.
-    FoldsAlone("folds_alone", "coordinator", Night),
+    FoldsAlone("folds_alone", "coordinator", Gate),
     /// A round does not write back a key on which the replicas differed.
     ReadNotWrittenBack("read_not_written_back", "coordinator", Gate),
     /// A round does not delete the versions that it treated as expired.
@@ -103,11 +103,11 @@ rules! {
     /// After a power loss, dot counters that the previous generation may have used are marked as seen.
     SkipSeen("skip_seen", "storage", Gate),
     /// A store that lost records keeps its clock, so the lost versions appear deleted.
-    HoleClock("hole_clock", "storage", Night),
+    HoleClock("hole_clock", "storage", Gate),
     /// Entries that survive a data loss get contexts filled from the old clock.
-    HoleFill("hole_fill", "storage", Night),
+    HoleFill("hole_fill", "storage", Gate),
     /// Dropping a partition resets its dot counter.
-    DropCounter("drop_counter", "storage", Night),
+    DropCounter("drop_counter", "storage", Gate),
     /// A write is acknowledged before the WAL is synced.
     AckEarly("ack_early", "storage", Gate),
     /// A fetch response is sent before the data in it is durable.
@@ -131,9 +131,9 @@ rules! {
     /// The fast path for plain values applies a dot that has already been seen.
     PlainAgain("plain_again", "storage", Night),
     /// A store that has lost data becomes complete after pulling from only one other owner.
-    WholeAfterOne("whole_after_one", "storage", Night),
+    WholeAfterOne("whole_after_one", "storage", Gate),
     /// A hint overwrites the existing hint instead of merging with it.
-    HintOverwritten("hint_overwritten", "storage", Night),
+    HintOverwritten("hint_overwritten", "storage", Gate),
     /// The index of actors with dots in hints is not updated when a hint is dropped.
     AuthorsStay("authors_stay", "storage", Night),
     /// Replay ignores hints.
@@ -188,36 +188,36 @@ rules! {
     /// A pull merges the remote clock before every key has been compared.
     EarlyTakeover("early_takeover", "anti_entropy", Gate),
     /// A pull merges the remote clock without rechecking keys written during the pull.
-    LateTakeover("late_takeover", "anti_entropy", Night),
+    LateTakeover("late_takeover", "anti_entropy", Gate),
     /// Explicit contexts are not exchanged when the live dots are equal.
-    SkipContexts("skip_contexts", "anti_entropy", Night),
+    SkipContexts("skip_contexts", "anti_entropy", Gate),
     /// An actor's clock gaps are sealed while a fallback node still holds its dots.
-    CloseEarly("close_early", "anti_entropy", Night),
+    CloseEarly("close_early", "anti_entropy", Gate),
     /// Two partitions with the same key count are treated as equal.
     CountsAlone("counts_alone", "anti_entropy", Gate),
     /// The Merkle walk ignores keys that the remote owner lacks.
-    WalkOneWay("walk_one_way", "anti_entropy", Night),
+    WalkOneWay("walk_one_way", "anti_entropy", Gate),
     /// The last key of a list is not compared.
     WalkSkips("walk_skips", "anti_entropy", Gate),
     /// Pulled entries are applied without filling their contexts from the remote clock.
     EntriesUnfilled("entries_unfilled", "anti_entropy", Night),
     /// A clock gap is sealed although one member has not acknowledged the fence.
-    PromiseMissing("promise_missing", "anti_entropy", Night),
+    PromiseMissing("promise_missing", "anti_entropy", Gate),
 
     /// A pull stays valid after the remote store was dropped or restarted.
-    StaleTakeover("stale_takeover", "peer", Night),
+    StaleTakeover("stale_takeover", "peer", Gate),
     /// Messages from a fenced generation are still applied while its clock gaps are being sealed.
-    NoFence("no_fence", "peer", Night),
+    NoFence("no_fence", "peer", Gate),
     /// A hint is dropped when sent, before its target has stored it durably.
-    HintDropped("hint_dropped", "peer", Night),
+    HintDropped("hint_dropped", "peer", Gate),
     /// A retry goes to any owner instead of the coordinator of the first attempt.
     RetryElsewhere("retry_elsewhere", "peer", Gate),
     /// A coordinator edits an array without reading the other owners first.
-    StaleArrayEdit("stale_array_edit", "peer", Night),
+    StaleArrayEdit("stale_array_edit", "peer", Gate),
     /// A retried increment is counted again.
     IncrementAgain("increment_again", "peer", Night),
     /// A retry is acknowledged although the record written by the first attempt was lost.
-    LossesForgotten("losses_forgotten", "peer", Night),
+    LossesForgotten("losses_forgotten", "peer", Gate),
     /// A write with an absolute expiry time expires a millisecond late.
     AbsoluteExpiryLate("absolute_expiry_late", "peer", Gate),
     /// An owner confirms a digest read without checking the partition's Merkle hash.
@@ -225,25 +225,25 @@ rules! {
     /// A forwarded write is sent to a second owner although the first may have applied it.
     ForwardTwice("forward_twice", "peer", Gate),
     /// A stopping peer closes its links without waiting for forwarded requests.
-    DrainSkipped("drain_skipped", "peer", Night),
+    DrainSkipped("drain_skipped", "peer", Gate),
     /// A peer finishes a phase with requests of earlier epochs in flight.
-    OldRequestsIgnored("old_requests_ignored", "peer", Night),
+    OldRequestsIgnored("old_requests_ignored", "peer", Gate),
     /// A peer finishes a phase without its pulls.
     CopySkipped("copy_skipped", "peer", Gate),
     /// A hint for a former owner is dropped instead of being readdressed.
-    HintAbandoned("hint_abandoned", "peer", Night),
+    HintAbandoned("hint_abandoned", "peer", Gate),
     /// A former owner acknowledges a hint, stores it in its replica, and then drops that.
-    HolderTakesHints("holder_takes_hints", "peer", Night),
+    HolderTakesHints("holder_takes_hints", "peer", Gate),
     /// A leaver or future owner finishes a phase with undelivered hints.
-    LeaverKeepsHints("leaver_keeps_hints", "peer", Night),
+    LeaverKeepsHints("leaver_keeps_hints", "peer", Gate),
     /// Clock gaps are sealed during a ring change.
-    SealsDuringChange("seals_during_change", "peer", Night),
+    SealsDuringChange("seals_during_change", "peer", Gate),
     /// A non-owner does not record where it forwarded a write, and coordinates the retry once it is an owner.
-    ForwardUnrecorded("forward_unrecorded", "peer", Night),
+    ForwardUnrecorded("forward_unrecorded", "peer", Gate),
     /// Messages of an evicted member are accepted.
-    EvictedHeard("evicted_heard", "peer", Night),
+    EvictedHeard("evicted_heard", "peer", Gate),
     /// A newly gained, empty replica counts as complete.
-    GainedComplete("gained_complete", "peer", Night),
+    GainedComplete("gained_complete", "peer", Gate),
     /// A replica serves a round's read despite a higher promise.
     ReadIgnoresBallot("read_ignores_ballot", "peer", Gate),
     /// A round evaluates conditions on the proposer's replica alone.
@@ -409,28 +409,28 @@ rules! {
     ZonesIgnored("zones_ignored", "ring", Gate),
 
     /// A fetch response always reports its store as complete.
-    CompleteSent("complete_sent", "wire", Night),
+    CompleteSent("complete_sent", "wire", Gate),
     /// A member record's incarnation is lost on the wire.
     IncarnationUnsent("incarnation_unsent", "wire", Gate),
 
     /// During a ring change, writes need a quorum in one layout only.
-    SingleWrite("single_write", "membership", Night),
+    SingleWrite("single_write", "membership", Gate),
     /// Reads and writes move to the target owners in the same phase.
-    SwitchSkipped("switch_skipped", "membership", Night),
+    SwitchSkipped("switch_skipped", "membership", Gate),
     /// Former owners drop their replicas without a final pull.
-    FinalPullSkipped("final_pull_skipped", "membership", Night),
+    FinalPullSkipped("final_pull_skipped", "membership", Gate),
     /// An owner in both layouts does not pull from the other old owners.
-    RetainedOwnerIdle("retained_owner_idle", "membership", Night),
+    RetainedOwnerIdle("retained_owner_idle", "membership", Gate),
     /// A phase ends as soon as one voter has finished it.
-    BarrierSkipped("barrier_skipped", "membership", Night),
+    BarrierSkipped("barrier_skipped", "membership", Gate),
     /// A peer reports a phase finished before all participants have its configuration.
-    ReportsEarly("reports_early", "membership", Night),
+    ReportsEarly("reports_early", "membership", Gate),
     /// A Paxos acceptor accepts a ballot below its promise.
-    PromiseIgnored("promise_ignored", "membership", Night),
+    PromiseIgnored("promise_ignored", "membership", Gate),
     /// A Paxos proposer ignores values that were already accepted.
-    AcceptedIgnored("accepted_ignored", "membership", Night),
+    AcceptedIgnored("accepted_ignored", "membership", Gate),
     /// A peer that lost its disk votes at once.
-    AmnesiacVotes("amnesiac_votes", "membership", Night),
+    AmnesiacVotes("amnesiac_votes", "membership", Gate),
     /// A placement is reused for a layout with the same members and another N.
     PlacementReused("placement_reused", "membership", Gate),
     /// A rollback restores the old members, but not the old N.
