@@ -54,7 +54,9 @@ async fn partial_commands_that_fill_the_budget_all_complete() {
     let (resume, resumed) = tokio::sync::watch::channel(false);
     let mut clients = JoinSet::new();
     for _ in 0..12 {
-        let (mut redis, command, mut resumed) = (Redis::connect(cluster.peers[0].resp()).await, command.clone(), resumed.clone());
+        let mut redis = Redis::connect(cluster.peers[0].resp()).await;
+        let command = command.clone();
+        let mut resumed = resumed.clone();
         clients.spawn(async move {
             redis.send(&command[..800_000]).await;
             resumed.changed().await.expect("the signal");
@@ -71,7 +73,8 @@ async fn partial_commands_that_fill_the_budget_all_complete() {
 #[tokio::test]
 async fn a_pipeline_past_the_budget_reports_exactly_which_commands_ran() {
     let cluster = Cluster::new("resp-rejected", 1).serving(&[Frontend::Resp]).flags(&["--memory", "128MiB"]).form().await;
-    let (mut redis, mut observer) = (Redis::connect(cluster.peers[0].resp()).await, Redis::connect(cluster.peers[0].resp()).await);
+    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
+    let mut observer = Redis::connect(cluster.peers[0].resp()).await;
     let value = "x".repeat(100_000);
     redis.send(&[encoded(&["INCR", "n"]), encoded(&["ECHO", &value])].concat().repeat(1_000)).await;
     // The budget plus the commands in flight.

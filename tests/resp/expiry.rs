@@ -33,7 +33,8 @@ async fn pipelined_expiry_is_exact_and_expired_keys_are_absent() {
 #[tokio::test]
 async fn a_key_expires_with_the_last_of_its_members() {
     let cluster = Cluster::new("resp-key-expiry", 4).serving(&[Frontend::Resp]).form().await;
-    let (client, mut redis) = (cluster.client().await, Redis::connect(cluster.peers[0].resp()).await);
+    let client = cluster.client().await;
+    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
     let add_brief = async |key: &str, is_set: bool| {
         let patch = match is_set {
             true => PatchBody::Elements { path: String::new(), add: vec!["brief".into()], remove: Vec::new() },

@@ -10,7 +10,8 @@ use tokio::task::JoinSet;
 #[tokio::test]
 async fn hashes_and_documents_are_the_same_values() {
     let cluster = Cluster::new("resp-hashes", 1).serving(&[Frontend::Resp, Frontend::Http]).form().await;
-    let (client, mut redis) = (cluster.client().await, Redis::connect(cluster.peers[0].resp()).await);
+    let client = cluster.client().await;
+    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
     redis.send(b"HSET h name Ada \"\" \"\" a.b\\ 1 \"\\xff\\x00\" \"\\xfe\"\r\nHSTRLEN h \"\\xff\\x00\"\r\n").await;
     assert_eq!([redis.next().await.unwrap(), redis.next().await.unwrap()], [":4", ":1"]);
     let document = "{\"\":\"\",\"a.b\\\\\":\"1\",\"name\":\"Ada\",\"\u{10FFFF}ff00\":\"\u{10FFFF}fe\"}";

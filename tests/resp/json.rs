@@ -103,7 +103,8 @@ async fn json_commands_read_and_change_paths_of_documents() {
 #[tokio::test]
 async fn setting_a_path_does_not_revive_a_deleted_document() {
     let cluster = Cluster::new("resp-json-race", 3).serving(&[Frontend::Resp]).flags(&["--sync", "never"]).form().await;
-    let (mut setter, mut deleter) = (Redis::connect(cluster.peers[0].resp()).await, Redis::connect(cluster.peers[1].resp()).await);
+    let mut setter = Redis::connect(cluster.peers[0].resp()).await;
+    let mut deleter = Redis::connect(cluster.peers[1].resp()).await;
     for _ in 0..100 {
         assert_eq!(setter.call(r#"JSON.SET d $ {"a":{"b":1}}"#).await, "+OK");
         let (_, deleted) = tokio::join!(setter.call("JSON.SET d $.a.c 2"), deleter.call("JSON.DEL d"));
