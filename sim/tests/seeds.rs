@@ -2,6 +2,15 @@
 
 use sim::plan::EnvBug;
 use sim::runner::batch::run_seeds;
+use sim::runner::case::run;
+
+/// The gate compares two processes, which would miss state that one run leaves to the next.
+#[test]
+fn runs_in_one_process_are_deterministic() {
+    for seed in 0..10 {
+        assert_eq!(run(seed, EnvBug::None, false).hash, run(seed, EnvBug::None, false).hash, "seed {seed}");
+    }
+}
 
 #[test]
 fn injected_expiry_bugs_are_found() {
