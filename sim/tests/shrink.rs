@@ -45,26 +45,32 @@ fn a_scripted_failure_shrinks_to_exactly_its_causes() {
     }
 }
 
-#[test]
-fn a_shrunk_seed_reproduces_its_failure() {
-    let limit = Limit { runs: 40, ..LIMIT };
-    for env_bug in [EnvBug::LyingSync, EnvBug::EarlyRelease] {
-        let shrunk_cases = Vec::from_iter((0..100).filter_map(|seed| shrink(&Case::new(seed, env_bug), limit)).take(5));
-        assert_eq!(shrunk_cases.len(), 5);
+fn assert_shrunk_seeds_reproduce(env_bug: EnvBug) {
+    let shrunk_cases = Vec::from_iter((0..100).filter_map(|seed| shrink(&Case::new(seed, env_bug), LIMIT)).take(5));
+    assert_eq!(shrunk_cases.len(), 5);
 
-        for shrunk in shrunk_cases {
-            let case = Case::new(shrunk.case.seed, env_bug);
-            assert_eq!(shrunk.report.violations[0].oracle, case.run(TraceFilter::Nothing).violations[0].oracle);
-            assert!(shrunk.faults().all(|fault| !fault.description.is_empty()) && shrunk.runs <= limit.runs);
+    for shrunk in shrunk_cases {
+        let case = Case::new(shrunk.case.seed, env_bug);
+        assert_eq!(shrunk.report.violations[0].oracle, case.run(TraceFilter::Nothing).violations[0].oracle);
+        assert!(shrunk.faults().all(|fault| !fault.description.is_empty()) && shrunk.runs <= LIMIT.runs);
 
-            let again = shrunk.case.run(TraceFilter::Nothing);
-            assert_eq!((again.hash, &again.violations), (shrunk.report.hash, &shrunk.report.violations));
+        let again = shrunk.case.run(TraceFilter::Nothing);
+        assert_eq!((again.hash, &again.violations), (shrunk.report.hash, &shrunk.report.violations));
 
-            let fault_free = Case { selection: Selection::no_faults(), ..case }.run(TraceFilter::Nothing);
-            assert!(fault_free.violations.is_empty() && fault_free.stats.acked > 0, "{env_bug:?}: {:?}", fault_free.violations);
-            assert!(fault_free.schedule.iter().all(|occurrence| occurrence.name.0 == Kind::Client), "{:?}", fault_free.schedule);
-        }
+        let fault_free = Case { selection: Selection::no_faults(), ..case }.run(TraceFilter::Nothing);
+        assert!(fault_free.violations.is_empty() && fault_free.stats.acked > 0, "{env_bug:?}: {:?}", fault_free.violations);
+        assert!(fault_free.schedule.iter().all(|occurrence| occurrence.name.0 == Kind::Client), "{:?}", fault_free.schedule);
     }
+}
+
+#[test]
+fn shrinking_preserves_a_no_op_sync_failure() {
+    assert_shrunk_seeds_reproduce(EnvBug::LyingSync);
+}
+
+#[test]
+fn shrinking_preserves_an_early_release_failure() {
+    assert_shrunk_seeds_reproduce(EnvBug::EarlyRelease);
 }
 
 #[test]

@@ -7,6 +7,9 @@ use std::collections::BTreeSet;
 /// The collection oracle predicts expiry times to the millisecond, so its clients run only with exact clocks.
 const EXCLUSIVE: [[&str; 2]; 2] = [["collections", "skew"], ["collections", "clock faults"]];
 
+/// Every kind of operation must occur once in this many seeds, on average.
+const SEEDS_PER_OCCURRENCE_MAX: u64 = 50;
+
 /// The pairs of features that have been in one run.
 #[derive(Default, Debug)]
 pub struct Pairs(BTreeSet<[&'static str; 2]>);
@@ -49,9 +52,17 @@ pub fn gaps(summary: &Summary) -> Vec<String> {
         ("purged value", stats.dropped),
     ];
 
-    let absent = counts.into_iter().filter(|(_, count)| *count == 0).map(|(name, _)| format!("no seed had any {name}"));
-    let apart = summary.pairs.missing().into_iter().map(|[a, b]| format!("no seed had both {a} and {b}"));
-    absent.chain(apart).collect()
+    let count_min = summary.seeds.div_ceil(SEEDS_PER_OCCURRENCE_MAX);
+    let mut gaps = Vec::new();
+    for (name, count) in counts {
+        if count < count_min {
+            gaps.push(format!("too rare: {name} ({count} times, expected at least {count_min})"));
+        }
+    }
+    for [first, second] in summary.pairs.missing() {
+        gaps.push(format!("no seed had both {first} and {second}"));
+    }
+    gaps
 }
 
 /// Reads them from the finished plan, because one feature can remove another that the seed has drawn.
