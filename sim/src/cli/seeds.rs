@@ -96,7 +96,7 @@ pub struct RunArguments {
     seeds: Range<u64>,
     #[command(flatten)]
     forced: ForcedFeatures,
-    /// Also fails if a workload never ran, or two features never met.
+    /// Also fails if a workload ran too rarely, or two features never met.
     #[arg(long)]
     coverage: bool,
     /// Number of threads; defaults to the number of cores.
@@ -109,7 +109,7 @@ pub struct RunArguments {
     #[arg(long, conflicts_with = "seeds", requires = "seconds")]
     fresh: bool,
     /// Measures single-threaded simulator throughput at this cluster size; by default each seed picks its own size.
-    #[arg(long, conflicts_with_all = ["jobs", "seconds", "no_shrink", "json", "plant"])]
+    #[arg(long, conflicts_with_all = ["jobs", "seconds", "no_shrink", "json", "plant", "coverage"])]
     peers: Option<usize>,
     /// Does not shrink the first failing seed.
     #[arg(long)]
@@ -150,10 +150,10 @@ struct ForcedFeatures {
     /// Skews the wall clocks in every seed.
     #[arg(long)]
     skew: bool,
-    /// Loses heartbeats in every seed.
+    /// Loses heartbeats in every seed that has faults.
     #[arg(long)]
     heartbeat_loss: bool,
-    /// Links some peers at the previous protocol in every seed.
+    /// Links some peers at the previous protocol in every seed that has faults.
     #[arg(long)]
     old_links: bool,
 }

@@ -1,5 +1,4 @@
-//! The oracles that inspect peers directly: convergence (c), space used by deleted keys (f), resource bounds (h) and membership
-//! (m).
+//! The oracles that inspect peers directly: convergence, space used by deleted keys, resource bounds and membership.
 
 use super::World;
 use crate::history::crdt;
