@@ -92,14 +92,16 @@ impl Buckets {
         while self.keys[at] != 0 {
             at = self.next_bucket(at);
         }
-        (self.keys[at], self.entries[at]) = (key, entry);
+        self.keys[at] = key;
+        self.entries[at] = entry;
     }
 
     /// Removes an entry. Displaced entries shift back, so the bucket may be occupied afterwards.
     pub fn remove(&mut self, bucket: usize) -> Bytes {
         let removed = std::mem::take(&mut self.entries[bucket]);
         self.count -= 1;
-        let (mut hole, mut at) = (bucket, self.next_bucket(bucket));
+        let mut hole = bucket;
+        let mut at = self.next_bucket(bucket);
         while self.keys[at] != 0 {
             let mask = self.buckets() - 1;
             let distance = |bucket: usize| at.wrapping_sub(bucket) & mask;
@@ -125,7 +127,11 @@ impl Buckets {
     fn resize(&mut self, buckets: usize) {
         let keys = std::mem::replace(&mut self.keys, vec![0; buckets]);
         let entries = std::mem::replace(&mut self.entries, vec![Bytes::new(); buckets]);
-        keys.into_iter().zip(entries).filter(|(key, _)| *key != 0).for_each(|(key, entry)| self.put(key, entry));
+        for (key, entry) in keys.into_iter().zip(entries) {
+            if key != 0 {
+                self.put(key, entry);
+            }
+        }
     }
 
     #[inline]

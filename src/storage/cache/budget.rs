@@ -87,7 +87,8 @@ impl Budget {
     }
 
     pub fn set_bytes_max(&mut self, bytes_max: usize) {
-        (self.bytes_max, self.accounting_at) = (bytes_max, 0);
+        self.bytes_max = bytes_max;
+        self.accounting_at = 0;
     }
 
     pub fn is_accounting_due(&self, appended_bytes: u64) -> bool {
@@ -96,7 +97,8 @@ impl Budget {
 
     /// Records the result of an accounting pass and schedules the next.
     pub fn account(&mut self, pinned: usize, largest_partition: usize, appended_bytes: u64) {
-        (self.pinned, self.largest_partition) = (pinned, largest_partition);
+        self.pinned = pinned;
+        self.largest_partition = largest_partition;
         self.accounting_at = appended_bytes + (self.bytes_max / ACCOUNTING_SHARE) as u64;
     }
 

@@ -118,7 +118,9 @@ impl Collections {
         self.bytes += collection.memory_bytes(&key);
         self.dirty_bytes += collection.dirty_bytes();
         self.by_use.insert(self.ticks, (partition, key.clone()));
-        self.by_rehash.extend(collection.rehash_ms.map(|due_ms| (due_ms, (partition, key.clone()))));
+        if let Some(due_ms) = collection.rehash_ms {
+            self.by_rehash.insert((due_ms, (partition, key.clone())));
+        }
         self.by_key.entry(partition).or_default().insert(key, (self.ticks, collection));
     }
 
@@ -142,6 +144,9 @@ impl Collections {
 
     /// The next key to evict, if the cache is over its limit. The last one used stays, however large it is.
     pub fn victim(&self) -> Option<KeyId> {
-        self.by_use.values().next().filter(|_| self.bytes > self.bytes_max && self.by_use.len() > 1).cloned()
+        if self.bytes <= self.bytes_max || self.by_use.len() <= 1 {
+            return None;
+        }
+        self.by_use.values().next().cloned()
     }
 }

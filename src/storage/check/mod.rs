@@ -230,8 +230,10 @@ impl CheckReport {
                 locations.push((location, key.clone(), false));
             }
             state.keys += index.partition(partition).user_keys();
-            let hints = index.hints().in_partition(partition).map(|(key, hint)| (hint.location, key.to_vec(), true));
-            locations.extend(hints.inspect(|_| state.hints += 1));
+            for (key, hint) in index.hints().in_partition(partition) {
+                locations.push((hint.location, key.to_vec(), true));
+                state.hints += 1;
+            }
             locations.sort_unstable();
             for (location, key, is_hint) in locations {
                 match records.read(disk, location, (partition, &key), is_hint)? {

@@ -94,7 +94,8 @@ pub(super) fn check_segments<D: Disk>(disk: &D) -> Result<Vec<CheckedSegment>, D
         let is_contiguous = next_written.is_none_or(|next| (segment.info.id + 1..next.info.id).all(exists));
         let next = next_written.and_then(|later| later.first).filter(|_| is_contiguous);
         let was_contiguous = std::mem::replace(&mut was_contiguous, is_contiguous);
-        let (info, report) = (segment.info, &mut checked[segment.at]);
+        let info = segment.info;
+        let report = &mut checked[segment.at];
         let begin = match (segment.first, next) {
             (Some(first), _) => Some((HEADER_BYTES, first)),
             // The segment is unwritten or entirely torn, unless an intact record turns up further in.
@@ -155,7 +156,8 @@ fn scan_records<D: Disk>(
         match found {
             Some((to, position)) => {
                 checked.damage.push((at, to, bad));
-                (at, expected) = (to, position);
+                at = to;
+                expected = position;
             }
             None if is_followed => {
                 checked.damage.push((at, info.size, bad));

@@ -77,7 +77,9 @@ impl<D: Disk> StoppedStore<D> {
         for (partition, partial) in replay.lost {
             let (entries, hints) = partial.into_parts();
             let hints = hints.into_iter().map(|(key, hint)| (key, hint.entries.merge_into(Entry::default())));
-            entries.into_iter().chain(hints).for_each(|(key, entry)| salvaged.entry((partition, key)).or_default().merge(entry));
+            for (key, entry) in entries.into_iter().chain(hints) {
+                salvaged.entry((partition, key)).or_default().merge(entry);
+            }
         }
         let records = Records::new(recovered.segments.iter().copied().chain(cold.iter().map(|segment| segment.info)).collect());
         let changed = replay.dirty_keys.into_iter().map(|dirty| ((dirty.partition, dirty.key), dirty.packed)).collect();
@@ -141,7 +143,12 @@ impl<D: Disk> StoppedStore<D> {
             context.union_with(self.index.partition(partition).clock());
             Entry::new(replica.into_parts().0, context)
         });
-        hint.into_iter().chain(self.salvaged.get(&id).cloned()).for_each(|other| entry.merge(other));
+        if let Some(hint) = hint {
+            entry.merge(hint);
+        }
+        if let Some(salvaged) = self.salvaged.get(&id) {
+            entry.merge(salvaged.clone());
+        }
         Ok(StoredKey { entry, hash, is_corrupt })
     }
 

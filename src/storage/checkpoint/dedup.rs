@@ -104,7 +104,8 @@ impl DedupLog {
 
     /// The remaining entries with these numbers, each encoded as a record kind and body.
     pub(in crate::storage) fn encoded(&self, numbers: Range<u64>) -> impl Iterator<Item = &[u8]> {
-        let (mut first, mut pages) = (self.numbers().start, self.pages.iter().peekable());
+        let mut first = self.numbers().start;
+        let mut pages = self.pages.iter().peekable();
         while let Some(page) = pages.next_if(|page| first + page.count as u64 <= numbers.start) {
             first += page.count as u64;
         }

@@ -199,8 +199,11 @@ fn decode_header(bytes: &[u8]) -> Result<Header, BadFile> {
         return Err(BadFile::Version(version));
     }
     let mut read = || {
-        let (kind, number, salt) = (reader.u32()?, reader.u64()?, reader.u64()?);
-        let (actor, generation) = (Actor(reader.u64()?), Generation(reader.u32()?));
+        let kind = reader.u32()?;
+        let number = reader.u64()?;
+        let salt = reader.u64()?;
+        let actor = Actor(reader.u64()?);
+        let generation = Generation(reader.u32()?);
         let partition = reader.u32()?;
         let kind = match kind {
             1 => FileKind::Partition(u16::try_from(partition).ok()?),
@@ -267,7 +270,8 @@ pub(in crate::storage) fn read_blocks<D: Disk>(
             return Err(corrupt(format!("block {number} is out of sequence")));
         }
         let length = u32::from_le_bytes(bytes[4..8].try_into().expect("four bytes")) as usize;
-        let (kind, body) = (bytes[FRAME_BYTES - 1], &bytes[FRAME_BYTES..length]);
+        let kind = bytes[FRAME_BYTES - 1];
+        let body = &bytes[FRAME_BYTES..length];
         cursor = BlockCursor { at: at + count as u64, number: number + 1 };
         if kind == block::END {
             return if cursor.at == size { Ok((header, None)) } else { Err(corrupt("it has trailing data")) };

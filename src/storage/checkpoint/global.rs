@@ -138,6 +138,9 @@ pub(in crate::storage) fn decode_global_block(
 
 fn decode_range(reader: &mut Reader<'_>) -> Option<CorruptRange> {
     let segment = reader.u32()?;
-    let [from, to, first, next] = [reader.u64()?, reader.u64()?, reader.u64()?, reader.u64()?];
-    Some(CorruptRange { segment, from, to, first: Lsn(first), next: Lsn(next) }).filter(CorruptRange::is_plausible)
+    let from = reader.u64()?;
+    let to = reader.u64()?;
+    let first = Lsn(reader.u64()?);
+    let next = Lsn(reader.u64()?);
+    Some(CorruptRange { segment, from, to, first, next }).filter(CorruptRange::is_plausible)
 }

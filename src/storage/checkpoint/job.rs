@@ -87,13 +87,17 @@ fn retire<D: Disk>(disk: &D, numbers: &[u64]) -> Result<(), DiskError> {
         Err(DiskError { reason: Reason::NotFound, .. }) => Ok(()),
         done => done,
     };
-    numbers.iter().try_for_each(|number| {
+    for number in numbers {
         let path = checkpoint_path(*number);
-        // Free its space now, since an idle store may never reuse it. Reuse truncates it again and reports any error.
-        let truncate = |()| drop(disk.open(&temporary(&path), Mode::Create));
-        ignore_missing(disk.rename(&path, &temporary(&path)).map(truncate))?;
-        ignore_missing(disk.remove(&spare_path(*number)))
-    })
+        let renamed = disk.rename(&path, &temporary(&path));
+        if renamed.is_ok() {
+            // Free its space now, since an idle store may never reuse it. Reuse truncates it again and reports any error.
+            let _ = disk.open(&temporary(&path), Mode::Create);
+        }
+        ignore_missing(renamed)?;
+        ignore_missing(disk.remove(&spare_path(*number)))?;
+    }
+    Ok(())
 }
 
 fn write<D: Disk>(disk: &D, path: &str, bytes: &[u8], is_synced: bool) -> Result<(), DiskError> {

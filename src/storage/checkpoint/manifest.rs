@@ -63,13 +63,11 @@ impl Manifest {
     pub(in crate::storage) fn encode(&self) -> Bytes {
         let mut writer = Writer::new(&self.header);
         writer.rows(block::FILES, self.entries.iter(), |out, (part, entry)| {
-            put_varint(
-                out,
-                match part {
-                    Part::Global => 0,
-                    Part::Partition(partition) => u64::from(*partition) + 1,
-                },
-            );
+            let code = match part {
+                Part::Global => 0,
+                Part::Partition(partition) => u64::from(*partition) + 1,
+            };
+            put_varint(out, code);
             out.put_u64_le(entry.number);
             put_varint(out, entry.bytes);
             put_varint(out, entry.position.0);
@@ -114,7 +112,8 @@ pub(in crate::storage) struct ManifestCopies {
 
 impl ManifestCopies {
     pub(in crate::storage) fn read<D: Disk>(disk: &D) -> ManifestCopies {
-        let (mut intact, mut bad) = (Vec::new(), Vec::new());
+        let mut intact = Vec::new();
+        let mut bad = Vec::new();
         for path in MANIFEST_PATHS {
             match Manifest::read(disk, path) {
                 Ok(manifest) => intact.extend(manifest),
@@ -131,8 +130,10 @@ fn decode_row(reader: &mut Reader<'_>) -> Option<(Part, ManifestEntry)> {
         None => Part::Global,
         Some(partition) => Part::Partition(u16::try_from(partition).ok()?),
     };
-    let (number, bytes) = (reader.u64()?, reader.varint()?);
-    let (position, reflects) = (Lsn(reader.varint()?), Lsn(reader.varint()?));
+    let number = reader.u64()?;
+    let bytes = reader.varint()?;
+    let position = Lsn(reader.varint()?);
+    let reflects = Lsn(reader.varint()?);
     (position <= reflects).then_some((part, ManifestEntry { number, bytes, position, reflects }))
 }
 

@@ -83,7 +83,8 @@ impl PartitionEncoder {
 
     /// Takes another step, if one is needed. Returns the file once it is complete.
     pub fn advance(&mut self, index: &mut Index, budget: &mut usize) -> Option<Bytes> {
-        (self.put_chunks(index, budget) && self.put_expiries(index, budget)).then(|| std::mem::take(&mut self.writer).finish())
+        let is_done = self.put_chunks(index, budget) && self.put_expiries(index, budget);
+        if is_done { Some(std::mem::take(&mut self.writer).finish()) } else { None }
     }
 
     /// Returns true once all are written.
@@ -105,7 +106,9 @@ impl PartitionEncoder {
         let Some(walk) = &mut self.expiries else { return true };
         let mut rows = Vec::new();
         let is_done = walk.advance(index.partition(self.partition).trie(), budget, |key, _| {
-            rows.extend(index.expiries().unchanged(self.partition, key).map(|expiry| (key.to_vec(), expiry)));
+            if let Some(expiry) = index.expiries().unchanged(self.partition, key) {
+                rows.push((key.to_vec(), expiry));
+            }
         });
         self.writer.rows(block::EXPIRIES, rows.into_iter(), put_expiry);
         if is_done {
@@ -177,11 +180,8 @@ impl PartitionDecoder {
     pub(in crate::storage) fn decode_block(&mut self, kind: u8, body: &[u8]) -> Result<(), BadFile> {
         let mut reader = Reader::new(body);
         if kind == block::METADATA {
-            return if self.root.is_none() && self.decode_metadata(&mut reader).is_some() && reader.is_empty() {
-                Ok(())
-            } else {
-                Err(corrupt("its metadata is invalid"))
-            };
+            let is_valid = self.root.is_none() && self.decode_metadata(&mut reader).is_some() && reader.is_empty();
+            return if is_valid { Ok(()) } else { Err(corrupt("its metadata is invalid")) };
         }
         while !reader.is_empty() {
             let decoded = match kind {
@@ -202,7 +202,8 @@ impl PartitionDecoder {
 
     fn decode_metadata(&mut self, reader: &mut Reader<'_>) -> Option<()> {
         let root = reader.u32()?;
-        let (flags, partners) = (reader.u8()?, reader.slice()?);
+        let flags = reader.u8()?;
+        let partners = reader.slice()?;
         if flags > 1 || !partners.len().is_multiple_of(PARTNER_BYTES) || (flags == 0 && !partners.is_empty()) {
             return None;
         }
@@ -214,13 +215,15 @@ impl PartitionDecoder {
     }
 
     fn decode_context(&mut self, reader: &mut Reader<'_>) -> Option<()> {
-        let (key, context) = (reader.slice()?, decode_dots_exact(reader.slice()?)?);
+        let key = reader.slice()?;
+        let context = decode_dots_exact(reader.slice()?)?;
         self.state.restore_context(key, context);
         Some(())
     }
 
     fn decode_expiry(&mut self, reader: &mut Reader<'_>) -> Option<()> {
-        let (key, expiry) = (reader.slice()?, Expiry { first_ms: reader.varint()?, hidden_ms: reader.varint()? });
+        let key = reader.slice()?;
+        let expiry = Expiry { first_ms: reader.varint()?, hidden_ms: reader.varint()? };
         self.expiries.push((key.into(), expiry));
         Some(())
     }
@@ -228,7 +231,9 @@ impl PartitionDecoder {
     fn decode_hint(&mut self, reader: &mut Reader<'_>) -> Option<()> {
         let key = Bytes::copy_from_slice(reader.slice()?);
         let location = Location { segment: reader.u32()?, offset: reader.u32()?, class: reader.u8()? };
-        let (position, since_ms, bytes) = (Lsn(reader.varint()?), reader.varint()?, reader.varint()?);
+        let position = Lsn(reader.varint()?);
+        let since_ms = reader.varint()?;
+        let bytes = reader.varint()?;
         let targets: Vec<MemberId> = decode_targets(reader.slice()?)?;
         let authors = decode_authors(reader)?;
         let dots: Box<[u8]> = reader.slice()?.into();
@@ -254,15 +259,18 @@ impl PartitionDecoder {
     /// Validates the partition. Call after the last block.
     pub(in crate::storage) fn check(&mut self) -> Result<(), BadFile> {
         let root = self.root.ok_or_else(|| corrupt("its metadata is missing"))?;
-        let (authors, usage) = (&mut self.authors, &mut self.usage);
-        let (mut is_known, mut used) = (true, (0, 0));
+        let authors = &mut self.authors;
+        let usage = &mut self.usage;
+        let mut is_known = true;
+        let mut run_segment = 0;
+        let mut run_bytes = 0;
         let visit = |slot: Slot| {
             // Neighbouring slots usually point into the same segment, so update usage once per run.
-            if used.0 != slot.segment {
-                usage.add_bytes(used.0, std::mem::take(&mut used.1));
-                used.0 = slot.segment;
+            if run_segment != slot.segment {
+                usage.add_bytes(run_segment, std::mem::take(&mut run_bytes));
+                run_segment = slot.segment;
             }
-            used.1 += location_of(slot).bytes_max() as u64;
+            run_bytes += location_of(slot).bytes_max() as u64;
             if slot.flags & PLAIN != 0 {
                 match authors.get_mut(usize::from(slot.author)) {
                     Some((_, is_needed)) => *is_needed = true,
@@ -271,7 +279,7 @@ impl PartitionDecoder {
             }
         };
         self.trie.check(root, visit).map_err(|bad| corrupt(format!("its trie is invalid: {bad}")))?;
-        self.usage.add_bytes(used.0, used.1);
+        self.usage.add_bytes(run_segment, run_bytes);
         if is_known { Ok(()) } else { Err(corrupt("a slot names an author that is not listed")) }
     }
 

@@ -135,7 +135,7 @@ fn read_listed<D: Disk>(
         }
         let header = read_file(disk, &file, visit)?;
         let matches_entry =
-            (header.kind, header.number, header.position) == (kind, entry.number, entry.position) && header.actor == actor;
+            header.kind == kind && header.number == entry.number && header.position == entry.position && header.actor == actor;
         if matches_entry { Ok(()) } else { Err(corrupt("it is not the checkpoint file listed in the manifest")) }
     };
     check().map_err(|bad| (path, bad))
@@ -158,7 +158,9 @@ pub(in crate::storage) fn remove_obsolete<D: Disk>(
         }
         Some(_) => {}
         None => {
-            MANIFEST_PATHS.iter().try_for_each(|path| remove(disk, path))?;
+            for path in MANIFEST_PATHS {
+                remove(disk, path)?;
+            }
             disk.sync_dir(CHECKPOINT_DIR)?;
         }
     }

@@ -45,9 +45,17 @@ pub(in crate::storage) fn parts_of(record: &Record<'_>, each: &mut impl FnMut(us
         | Record::Hint { partition, .. }
         | Record::HintPaid { partition, .. }
         | Record::Standing { partition, .. } => each(part_of(*partition)),
-        Record::Moved { moves, .. } => moves.iter().for_each(|moved| each(part_of(moved.partition.0))),
+        Record::Moved { moves, .. } => {
+            for moved in moves.iter() {
+                each(part_of(moved.partition.0));
+            }
+        }
         Record::Membership { .. } | Record::Fence { .. } | Record::Member(_) | Record::Healed { .. } => each(0),
-        Record::Batch(batch) => batch.iter().for_each(|record| parts_of(&record, each)),
+        Record::Batch(batch) => {
+            for record in batch.iter() {
+                parts_of(&record, each);
+            }
+        }
         Record::Mark { .. } | Record::Seal { .. } => {}
     }
 }
@@ -201,12 +209,14 @@ impl Checkpoints {
         parts_of(record, &mut |part| self.mark_dirty(part, position));
         match record {
             // The writes that these dedup entries refer to may have been dropped with the partition.
-            Record::Batch(batch) => batch.iter().for_each(|record| {
-                if let Record::PartitionDropped { partition, .. } = record {
-                    self.dedup.remove_partition(PartitionId(partition));
-                    self.unfinished.take_if(|file| file.part == usize::from(partition) + 1);
+            Record::Batch(batch) => {
+                for record in batch.iter() {
+                    if let Record::PartitionDropped { partition, .. } = record {
+                        self.dedup.remove_partition(PartitionId(partition));
+                        self.unfinished.take_if(|file| file.part == usize::from(partition) + 1);
+                    }
                 }
-            }),
+            }
             // Only a full replay can skip a repaired range, so checkpoint past it as soon as possible.
             Record::Healed { .. } => self.expedite(),
             _ => {}
@@ -368,7 +378,10 @@ impl Checkpoints {
     pub fn take_manifest(&mut self, log: &Log, writer: (Actor, Generation), parts: usize) -> Option<StoreManifest> {
         let Stage::Waiting { mut until } = self.stage else { return None };
         mutant!(ManifestAhead, until = Lsn(0));
-        (until <= log.progress().durable).then(|| self.make_manifest(log, writer, parts))
+        if until > log.progress().durable {
+            return None;
+        }
+        Some(self.make_manifest(log, writer, parts))
     }
 
     pub fn batch_start(&self) -> Lsn {
@@ -387,8 +400,15 @@ impl Checkpoints {
         let header = self.header(partition.map_or(FileKind::Global, FileKind::Partition), writer, position);
         let (encoder, spare) = match partition {
             None => {
-                let (membership, ring_state, registers) = (index.membership(), index.ring_state(), index.registers());
-                let view = GlobalState { membership, ring_state, registers, fences, members, repaired, dedup: &self.dedup };
+                let view = GlobalState {
+                    membership: index.membership(),
+                    ring_state: index.ring_state(),
+                    registers: index.registers(),
+                    fences,
+                    members,
+                    repaired,
+                    dedup: &self.dedup,
+                };
                 (Encoder::Global(GlobalEncoder::new(&header, &view, budget)), Some(encode_spare(&header, &view)))
             }
             Some(partition) => (Encoder::Partition(PartitionEncoder::new(&header, index, PartitionId(partition), budget)), None),
@@ -447,7 +467,8 @@ impl Checkpoints {
             Ok(()) => self.stage = Stage::Encoding { bytes, files },
             Err(error) if error.reason == Reason::Full => {
                 self.pending.remove(&part);
-                (self.stage, self.backlog) = (Stage::Idle, 0);
+                self.stage = Stage::Idle;
+                self.backlog = 0;
             }
             Err(error) => return Err(error),
         }

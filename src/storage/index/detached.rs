@@ -24,7 +24,8 @@ impl Index {
     pub fn clear(&mut self, partition: PartitionId) {
         let state = &mut self.partitions[usize::from(partition.0)];
         self.usage.subtract(state.unloaded_usage());
-        let (trie, dropped) = (state.clear(), Some(self.expiries.detach(partition)));
+        let trie = state.clear();
+        let dropped = Some(self.expiries.detach(partition));
         match self.detached.iter_mut().find(|keys| keys.is_unloading(partition)) {
             Some(keys) => keys.dropped = dropped,
             None => self.detached.push_back(Detached { partition, trie, walk: KeyWalk::default(), dropped }),

@@ -125,7 +125,8 @@ impl Expiries {
             state.internal += usize::from(is_internal_key(key));
             self.checks.insert((expiry.first_ms, partition, key.clone()));
         } else if expiry.first_ms < *check_ms {
-            self.checks.remove(&(std::mem::replace(check_ms, expiry.first_ms), partition, key.clone()));
+            self.checks.remove(&(*check_ms, partition, key.clone()));
+            *check_ms = expiry.first_ms;
             self.checks.insert((expiry.first_ms, partition, key.clone()));
         }
     }
@@ -200,7 +201,8 @@ impl Expiries {
 
     pub fn move_check(&mut self, partition: PartitionId, key: &[u8], to_ms: u64) {
         if let Some((key, (_, check_ms))) = self.partitions[usize::from(partition.0)].keys.get_mut(key) {
-            self.checks.remove(&(std::mem::replace(check_ms, to_ms), partition, key.clone()));
+            self.checks.remove(&(*check_ms, partition, key.clone()));
+            *check_ms = to_ms;
             self.checks.insert((to_ms, partition, key.clone()));
         }
     }
@@ -208,8 +210,9 @@ impl Expiries {
     /// The checks of all keys in order, each with its key's first expiry.
     pub fn checks(&self) -> impl Iterator<Item = (&ExpiryCheck, u64)> {
         self.checks.iter().filter_map(|check| {
-            let (expiry, check_ms) = self.partitions[usize::from(check.1.0)].keys.get(&check.2)?;
-            (check.0 == *check_ms).then_some((check, expiry.first_ms))
+            let (due_ms, partition, key) = check;
+            let (expiry, check_ms) = self.partitions[usize::from(partition.0)].keys.get(key)?;
+            (due_ms == check_ms).then_some((check, expiry.first_ms))
         })
     }
 

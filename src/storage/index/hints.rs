@@ -137,7 +137,8 @@ impl Hint {
         let mut authors: Vec<(Actor, Generation)> = entry.dots().map(|dot| (dot.actor, dot.generation())).collect();
         authors.sort_unstable();
         authors.dedup();
-        let (bytes, mut dots) = (bytes_of(key, packed, targets.len()), Vec::new());
+        let bytes = bytes_of(key, packed, targets.len());
+        let mut dots = Vec::new();
         encode_dot_set(&entry.dots().collect(), &mut dots);
         encode_dot_set(entry.context(), &mut dots);
         let location = Location { segment: 0, offset: 0, class: 0 };
@@ -184,7 +185,9 @@ impl Hints {
     pub fn set(&mut self, hint_key: &HintKey, hint: Hint, dots: impl Iterator<Item = Dot>) -> Option<Location> {
         mutant!(StandInClock, {
             let mutant_clock = self.mutant_clocks.entry(hint_key.0).or_default();
-            dots.for_each(|dot| mutant_clock.insert(dot));
+            for dot in dots {
+                mutant_clock.insert(dot);
+            }
         });
         let old = self.remove(hint_key);
         self.bytes += hint.bytes;
@@ -221,8 +224,12 @@ impl Hints {
 
     /// Removes all hints.
     pub fn clear(&mut self) {
-        (self.hints, self.queues, self.authors, self.usage) = Default::default();
-        (self.bytes, self.memory_bytes) = Default::default();
+        self.hints.clear();
+        self.queues.clear();
+        self.authors.clear();
+        self.usage = Usage::default();
+        self.bytes = 0;
+        self.memory_bytes = 0;
     }
 
     /// Marks a hint as delivered to `member`, and removes it if no target remains. Returns false if `member` is not a target or the
@@ -331,11 +338,14 @@ impl Hints {
     /// Removes the hints of all matching partitions.
     pub fn clear_partitions(&mut self, is_match: impl Fn(PartitionId) -> bool) {
         let keys: Vec<HintKey> = self.hints.keys().filter(|hint_key| is_match(hint_key.0)).cloned().collect();
-        keys.iter().for_each(|hint_key| drop(self.remove(hint_key)));
+        for hint_key in &keys {
+            self.remove(hint_key);
+        }
     }
 
     pub fn set_bounds(&mut self, bytes_max: u64, count_max: usize) {
-        (self.bytes_max, self.count_max) = (bytes_max, count_max);
+        self.bytes_max = bytes_max;
+        self.count_max = count_max;
     }
 
     /// Limits the memory for new hints. Those that are stored stay.

@@ -178,7 +178,8 @@ impl Partition {
     pub(super) fn load(&mut self, trie: Trie) -> bool {
         let is_same = self.unloaded.is_some() && self.summary() == trie.summary(&[]);
         if is_same {
-            (self.unloaded, self.unloaded_usage) = (None, Usage::default());
+            self.unloaded = None;
+            self.unloaded_usage = Usage::default();
             self.replace_trie(trie);
         }
         is_same
@@ -271,7 +272,8 @@ impl Partition {
 
     /// Removes the clock's dots from all contexts and drops those that become empty.
     pub fn strip_contexts(&mut self) {
-        let (clock, mut bytes) = (&self.clock, 0);
+        let clock = &self.clock;
+        let mut bytes = 0;
         self.contexts.retain(|key, context| {
             context.trim(clock);
             bytes += context_bytes(key, context);

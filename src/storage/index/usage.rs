@@ -49,7 +49,9 @@ impl Usage {
 
     /// Subtracts all counts of `part`, which must be included in these.
     pub fn subtract(&mut self, part: &Usage) {
-        part.segments.iter().for_each(|(segment, bytes)| self.remove_bytes(*segment, *bytes));
+        for (segment, bytes) in &part.segments {
+            self.remove_bytes(*segment, *bytes);
+        }
     }
 
     #[inline(always)]
@@ -65,7 +67,9 @@ impl Usage {
 
     /// Adds all counts from `other`.
     pub fn absorb(&mut self, other: Usage) {
-        other.segments.into_iter().for_each(|(segment, bytes)| self.add_bytes(segment, bytes));
+        for (segment, bytes) in other.segments {
+            self.add_bytes(segment, bytes);
+        }
     }
 
     /// Live bytes in a segment.

@@ -24,7 +24,10 @@ pub(in crate::storage) fn quarantine<D: Disk>(disk: &D, generation: Generation, 
     }
     disk.sync_dir(&dir)?;
     let parent_dirs: BTreeSet<String> = paths.iter().map(|path| parent_dir(path)).collect();
-    parent_dirs.iter().try_for_each(|parent| disk.sync_dir(parent))
+    for parent in &parent_dirs {
+        disk.sync_dir(parent)?;
+    }
+    Ok(())
 }
 
 pub(in crate::storage) fn exists<D: Disk>(disk: &D, path: &str) -> Result<bool, DiskError> {

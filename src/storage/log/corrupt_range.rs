@@ -171,7 +171,8 @@ pub(in crate::storage) fn scan_segment<D: Disk>(disk: &D, job: &ScanSegment) -> 
             Some(from) => match intact_record_at(&mut window, segment, cursor.at, (cursor.expected, end))? {
                 Some(next) => {
                     findings.gaps.extend(range(from, cursor.at, next));
-                    (cursor.expected, cursor.bad_from) = (next, None);
+                    cursor.expected = next;
+                    cursor.bad_from = None;
                 }
                 None => cursor.at += UNIT as u64,
             },

@@ -79,7 +79,10 @@ pub(in crate::storage) fn stamp(bytes: &mut [u8], salt: u64, offset: u64, positi
 #[inline(always)]
 pub(in crate::storage) fn stamp_last(bytes: &mut [u8], begin: usize, salt: u64, offset: u64, position: Lsn) {
     // Temporarily overwrite the preceding bytes with the seed so that one CRC call suffices; two cost a third more.
-    let Some(from) = (begin + CRC_BYTES).checked_sub(SEED_BYTES) else { return stamp(&mut bytes[begin..], salt, offset, position) };
+    let Some(from) = (begin + CRC_BYTES).checked_sub(SEED_BYTES) else {
+        stamp(&mut bytes[begin..], salt, offset, position);
+        return;
+    };
     bytes[begin + 8..begin + 16].copy_from_slice(&position.0.to_le_bytes());
     let before: [u8; SEED_BYTES - CRC_BYTES] = bytes[from..begin].try_into().expect("the slice has the exact length");
     bytes[from..begin + CRC_BYTES].copy_from_slice(&seed(salt, offset));

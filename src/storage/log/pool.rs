@@ -89,8 +89,8 @@ impl SegmentPool {
     /// The segments before `id`, in order, each with the last LSN it may contain. Segment `id` must have a first LSN.
     pub fn before(&self, id: u32) -> impl Iterator<Item = (SegmentInfo, Lsn)> {
         self.segments.range(..id).map(|(id, segment)| {
-            let next = self.firsts.range(id + 1..).next().expect("a later segment has been started");
-            (*segment, Lsn(next.1.0 - 1))
+            let (_, next_first) = self.firsts.range(id + 1..).next().expect("a later segment has been started");
+            (*segment, Lsn(next_first.0 - 1))
         })
     }
 

@@ -26,6 +26,11 @@ pub(in crate::storage) fn read_record<'w, D: Disk>(
     if bytes.len() < size {
         return Ok(Err(BadFrame::Length(size as u32)));
     }
-    let checked = frame::verify(bytes, info.salt, at);
-    Ok(checked.and(if position == expected.0 { Ok(bytes) } else { Err(BadFrame::Position(position)) }))
+    if let Err(bad) = frame::verify(bytes, info.salt, at) {
+        return Ok(Err(bad));
+    }
+    if position != expected.0 {
+        return Ok(Err(BadFrame::Position(position)));
+    }
+    Ok(Ok(bytes))
 }

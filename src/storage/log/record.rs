@@ -477,10 +477,14 @@ fn put_entry(
     gone: &[u8],
     dedup_entry: Option<DedupRecord<'_>>,
 ) {
-    out.put_u8(if dedup_entry.is_some() { FLAG_RETRY } else { 0 } | if gone.is_empty() { 0 } else { FLAG_GONE });
+    let retry_flag = if dedup_entry.is_some() { FLAG_RETRY } else { 0 };
+    let gone_flag = if gone.is_empty() { 0 } else { FLAG_GONE };
+    out.put_u8(retry_flag | gone_flag);
     put_varint(out, partition.into());
     put_varint(out, epoch.into());
-    dedup_entry.iter().for_each(|dedup_entry| dedup_entry.put(out));
+    if let Some(dedup_entry) = &dedup_entry {
+        dedup_entry.put(out);
+    }
     if !gone.is_empty() {
         put_slice(out, gone);
     }
@@ -526,20 +530,28 @@ fn decode_proof<'a>(kind: u8, reader: &mut Reader<'a>) -> Result<Option<Record<'
 }
 
 fn decode_fence<'a>(reader: &mut Reader<'a>) -> Option<Record<'a>> {
-    let (actor, member, below) = (Actor(reader.u64()?), MemberId(reader.u128()?), Generation(reader.u32()?));
+    let actor = Actor(reader.u64()?);
+    let member = MemberId(reader.u128()?);
+    let below = Generation(reader.u32()?);
     reader.is_empty().then_some(Record::Fence { actor, member, below })
 }
 
 fn decode_repair_marker<'a>(reader: &mut Reader<'a>) -> Option<Record<'a>> {
-    let (segment, from, to) = (reader.u32()?, reader.u64()?, reader.u64()?);
-    let (first, next) = (Lsn(reader.u64()?), Lsn(reader.u64()?));
-    let (hints, digest, _salt) = (reader.u64()?, reader.u64()?, reader.u64()?);
+    let segment = reader.u32()?;
+    let from = reader.u64()?;
+    let to = reader.u64()?;
+    let first = Lsn(reader.u64()?);
+    let next = Lsn(reader.u64()?);
+    let hints = reader.u64()?;
+    let digest = reader.u64()?;
+    let _salt = reader.u64()?;
     let range = CorruptRange { segment, from, to, first, next };
     reader.is_empty().then_some(Record::Healed { gap: range, hints, digest })
 }
 
 fn decode_moved<'a>(reader: &mut Reader<'a>) -> Option<Record<'a>> {
-    let (from, to) = (reader.u32()?, reader.u32()?);
+    let from = reader.u32()?;
+    let to = reader.u32()?;
     Some(Record::Moved { from, to, moves: Moves::new(reader.rest())? })
 }
 
@@ -548,12 +560,10 @@ fn decode_completeness<'a>(reader: &mut Reader<'a>) -> Result<Option<Record<'a>>
     if flags & !FLAG_INCOMPLETE != 0 {
         return Err(Malformed::Unknown { kind: kind::COMPLETENESS, flags: flags & !FLAG_INCOMPLETE });
     }
-    Ok((|| {
-        let (partition, epoch) = reader.partition_and_epoch()?;
-        let partners = reader.rest();
-        let is_valid = partners.len().is_multiple_of(PARTNER_BYTES);
-        is_valid.then_some(Record::Standing { partition, epoch, incomplete: flags & FLAG_INCOMPLETE != 0, compared: partners })
-    })())
+    let Some((partition, epoch)) = reader.partition_and_epoch() else { return Ok(None) };
+    let partners = reader.rest();
+    let is_valid = partners.len().is_multiple_of(PARTNER_BYTES);
+    Ok(is_valid.then_some(Record::Standing { partition, epoch, incomplete: flags & FLAG_INCOMPLETE != 0, compared: partners }))
 }
 
 fn decode_entry<'a>(kind: u8, reader: &mut Reader<'a>) -> Result<Option<Record<'a>>, Malformed> {

@@ -86,10 +86,8 @@ impl TailCache {
         if rest.capacity() > self.buffer_bytes() / REST_SHARE {
             return rest;
         }
-        match std::mem::take(&mut self.spare) {
-            none if none.capacity() == 0 => BytesMut::with_capacity(self.buffer_bytes()),
-            spare => spare,
-        }
+        let spare = std::mem::take(&mut self.spare);
+        if spare.capacity() == 0 { BytesMut::with_capacity(self.buffer_bytes()) } else { spare }
     }
 
     /// Freezes a finished batch and keeps the rest of its buffer for the next one.

@@ -132,7 +132,8 @@ pub(in crate::storage) struct Resume {
 
 impl Log {
     pub(in crate::storage) fn resume(resume: Resume) -> Log {
-        let (generation, last) = (resume.generation, resume.last);
+        let generation = resume.generation;
+        let last = resume.last;
         let (pool, current) = SegmentPool::resume(resume);
         Log {
             generation,
@@ -504,10 +505,14 @@ impl Log {
     }
 
     fn begin_chunk(&mut self) {
-        let (segment, offset) = (self.current, self.offset);
-        let bytes = self.tail.buffer();
-        let (first, last) = (Lsn(self.last.0 + 1), self.last);
-        self.pending.push_back(Chunk { segment, offset, bytes, first, last, sealed: None });
+        self.pending.push_back(Chunk {
+            segment: self.current,
+            offset: self.offset,
+            bytes: self.tail.buffer(),
+            first: Lsn(self.last.0 + 1),
+            last: self.last,
+            sealed: None,
+        });
     }
 
     /// Appends a mark or a seal to the last chunk. There is always room for a seal.

@@ -99,7 +99,8 @@ impl Default for Scrub {
 
 impl Scrub {
     pub(in crate::storage) fn set_pause_ms_max(&mut self, pause_ms: u64) {
-        (self.pause_ms_max, self.due_ms) = (pause_ms, None);
+        self.pause_ms_max = pause_ms;
+        self.due_ms = None;
     }
 
     /// When the next slice is due, in monotonic milliseconds.

@@ -54,7 +54,9 @@ impl DiskSpace {
         if !is_due || self.is_measuring || !log.is_running() {
             return false;
         }
-        (self.is_due, self.is_measuring, self.next_ms) = (false, true, monotonic_ms + MEASURE_MS);
+        self.is_due = false;
+        self.is_measuring = true;
+        self.next_ms = monotonic_ms + MEASURE_MS;
         true
     }
 

@@ -67,7 +67,9 @@ impl Default for Unloader {
 
 impl Unloader {
     pub fn set_bounds(&mut self, after_ms: u64, bytes_min: usize) {
-        (self.after_ms, self.bytes_min, self.next_ms) = (after_ms, bytes_min, None);
+        self.after_ms = after_ms;
+        self.bytes_min = bytes_min;
+        self.next_ms = None;
     }
 
     /// True if any load is pending or in flight.
@@ -91,9 +93,10 @@ impl Unloader {
             return Ok(done.partition);
         }
         let trie = done.result?.take_trie(index);
-        match index.load(done.partition, trie) {
-            true => Ok(done.partition),
-            false => Err("its checkpoint file does not match the unloaded index".to_string()),
+        if index.load(done.partition, trie) {
+            Ok(done.partition)
+        } else {
+            Err("its checkpoint file does not match the unloaded index".to_string())
         }
     }
 

@@ -127,13 +127,17 @@ impl IdentityState {
         }
         let cluster = self.cluster.take_if(|(lsn, _)| *lsn <= durable).map(|(_, cluster)| cluster).or(self.current.cluster);
         let next = Identity { cluster, segment: self.segment.take().unwrap_or(self.current.segment), ..self.current };
-        self.in_flight = (std::mem::take(&mut self.needs_rewrite) || next != self.current).then_some(next);
+        let needs_rewrite = std::mem::take(&mut self.needs_rewrite);
+        if needs_rewrite || next != self.current {
+            self.in_flight = Some(next);
+        }
         self.in_flight
     }
 
     /// Completes an update.
     pub fn on_stored(&mut self, identity: Identity) {
-        (self.current, self.in_flight) = (identity, None);
+        self.current = identity;
+        self.in_flight = None;
     }
 }
 
@@ -253,7 +257,9 @@ pub(in crate::storage) fn encode(identity: &Identity) -> Vec<u8> {
     slot.extend_from_slice(&identity.segment.to_le_bytes());
     slot.extend_from_slice(&identity.cluster.map_or(0, |cluster| cluster.0).to_le_bytes());
     slot.extend_from_slice(&identity.first_segment.to_le_bytes());
-    identity.past.iter().for_each(|generation| slot.extend_from_slice(&generation.0.to_le_bytes()));
+    for generation in &identity.past {
+        slot.extend_from_slice(&generation.0.to_le_bytes());
+    }
     slot.resize(ENCODED_BYTES - 4, 0);
     slot.extend_from_slice(&crc32c::crc32c(&slot).to_le_bytes());
     slot.resize(SLOT_BYTES, 0);

@@ -62,7 +62,8 @@ pub(in crate::storage) fn with_logged_member(record: &MemberRecord, visit: impl 
         |ended: &RetiredActor| ended.actor.0.to_le_bytes().into_iter().chain(ended.last.0.to_le_bytes()).collect::<Vec<u8>>();
     let ended: Vec<u8> = record.ended.iter().flat_map(ended).collect();
     let MemberRecord { member, actor, start: generation, nonce, incarnation, .. } = *record;
-    let (name, address) = (record.name.as_bytes(), record.address.as_bytes());
+    let name = record.name.as_bytes();
+    let address = record.address.as_bytes();
     visit(LoggedMember { member, actor, start: generation, nonce, incarnation, name, address, ended: &ended });
 }
 

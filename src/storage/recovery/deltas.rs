@@ -61,7 +61,9 @@ impl Deltas {
     pub fn apply_to(mut self, mut entry: Entry) -> Entry {
         self.gone.sort_unstable();
         let mut superseded = DotSet::new();
-        self.gone.into_iter().for_each(|interval| superseded.insert_interval(interval));
+        for interval in self.gone {
+            superseded.insert_interval(interval);
+        }
         superseded.union_with(&self.context);
         entry.merge(Entry::new(self.added.into_values().collect::<Vec<_>>(), superseded));
         entry

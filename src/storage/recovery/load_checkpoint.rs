@@ -168,10 +168,16 @@ impl LoadedCheckpoint {
             .collect();
         // Load in parallel: the producer reads the first file of each pair and the consumer the second.
         disk.pipe(
-            |send| entries.chunks(2).for_each(|pair| send((read(pair[0]), pair.get(1).copied()))),
+            |send| {
+                for pair in entries.chunks(2) {
+                    send((read(pair[0]), pair.get(1).copied()));
+                }
+            },
             |(first, second)| {
                 put(first);
-                second.into_iter().for_each(|second| put(read(second)));
+                if let Some(second) = second {
+                    put(read(second));
+                }
             },
         );
         if let Some(rejected) = rejected {

@@ -78,7 +78,8 @@ pub(in crate::storage) fn rebuild<D: Disk>(
     for ((partition, key), hint) in salvaged.hints.iter().filter(|(_, hint)| !hint.targets.is_empty()) {
         let Some((since_ms, packed)) = read_hint(disk, (*partition, key), hint.location)? else { continue };
         let Ok(entry) = unpack(&packed) else { continue };
-        let (entry, targets) = (pack(&hint.deltas.merge_into(entry)), encode_targets(&hint.targets));
+        let entry = pack(&hint.deltas.merge_into(entry));
+        let targets = encode_targets(&hint.targets);
         log.append(&Record::Hint { partition: *partition, epoch: 0, since_ms, owed: &targets, key, entry: &entry })?;
     }
     mutant!(
@@ -164,7 +165,8 @@ pub fn replace_in<D: Disk>(
     let mut log = NewLog::begin(disk, options, &mut rng, (first, last))?;
     log.append_metadata(formed, &RingState::new(config.clone(), None), &BTreeMap::new(), &Members::default())?;
     let segment = log.finish()?;
-    let (actor, cluster) = (Actor(rng.next_u64()), Some(*cluster));
+    let actor = Actor(rng.next_u64());
+    let cluster = Some(*cluster);
     store_identity(disk, Identity { start: last, cluster, segment, first_segment: first, ..Identity::new(member, actor) })?;
     Ok(())
 }
@@ -267,7 +269,9 @@ impl<'a, D: Disk> NewLog<'a, D> {
             };
             match execute(self.disk, &mut self.files, job) {
                 DiskDone::Prepared(done) => self.log.on_prepared(done)?,
-                DiskDone::Written(done) => drop(self.log.on_write_done(done)?),
+                DiskDone::Written(done) => {
+                    self.log.on_write_done(done)?;
+                }
                 _ => unreachable!("no other job was submitted"),
             }
         }

@@ -57,7 +57,11 @@ pub(in crate::storage) fn replay_log<D: Disk>(disk: &D, identity: &Identity) -> 
     if let Some(index) = index.as_mut().filter(|_| invalid.is_none()) {
         *dirty_keys = apply_pending(disk, index, &replayed.recovered.segments, std::mem::take(deltas))?;
     }
-    *invalid = invalid.take().or_else(|| validate_ring_state(index.as_ref()?, identity).err());
+    if invalid.is_none()
+        && let Some(index) = index.as_ref()
+    {
+        *invalid = validate_ring_state(index, identity).err();
+    }
     Ok(replayed)
 }
 
@@ -83,7 +87,8 @@ fn load_and_replay<D: Disk>(disk: &D, identity: &Identity) -> Result<Replayed, R
     let mut is_checkpoint_corrupt = !corruption.files.is_empty();
     let mut partial_checkpoint = None;
     if let Some(loaded) = checkpoint.loaded {
-        (corruption.files, is_checkpoint_corrupt) = (loaded.corruption.files.clone(), true);
+        corruption.files = loaded.corruption.files.clone();
+        is_checkpoint_corrupt = true;
         if loaded.corruption.partitions.is_empty() {
             match replay_after(disk, bounds, *loaded) {
                 Ok(Some(replayed)) => return Ok(replayed),
@@ -212,7 +217,9 @@ impl Replay {
                 return;
             }
             self.prefetch(&batch);
-            batch.iter().for_each(|(location, position, record)| self.visit(*location, *position, record));
+            for (location, position, record) in &batch {
+                self.visit(*location, *position, record);
+            }
         }
     }
 
@@ -395,12 +402,12 @@ impl Replay {
             Record::Healed { gap: range, hints, digest: expected } => {
                 let index = self.index.as_mut().ok_or("it comes before the membership list")?;
                 let reflects = &self.reflects;
-                match (*hints, reflects.is_empty()) {
-                    (0, true) => index.hints_mut().clear(),
-                    (0, false) => {
-                        index.hints_mut().clear_partitions(|partition| lacks(reflects, usize::from(partition.0) + 1, position))
+                if *hints == 0 {
+                    if reflects.is_empty() {
+                        index.hints_mut().clear();
+                    } else {
+                        index.hints_mut().clear_partitions(|partition| lacks(reflects, usize::from(partition.0) + 1, position));
                     }
-                    _ => {}
                 }
                 // A checkpoint may be newer than this record, which makes the digest meaningless. Only a full replay may skip the
                 // range.
@@ -410,13 +417,13 @@ impl Replay {
             }
             Record::Moved { from, to, moves } => {
                 mutant!(MovedUnreplayed, return Ok(()));
-                moves.iter().try_for_each(|moved| {
+                for moved in moves.iter() {
                     if lacks(&self.reflects, usize::from(moved.partition.0) + 1, position) {
                         let to = Location { segment: *to, offset: moved.to, class: moved.class };
                         self.index(moved.partition)?.relocate(moved.partition, moved.key, (*from, moved.from), to);
                     }
-                    Ok(())
-                })
+                }
+                Ok(())
             }
             Record::Batch(batch) => self.on_batch(location, position, batch),
             Record::Mark { .. } | Record::Seal { .. } => Ok(()),
@@ -424,7 +431,10 @@ impl Replay {
     }
 
     fn on_batch(&mut self, location: Location, position: Lsn, batch: &Batch<'_>) -> Result<(), String> {
-        batch.iter().try_for_each(|record| self.try_record(location, position, &record))
+        for record in batch.iter() {
+            self.try_record(location, position, &record)?;
+        }
+        Ok(())
     }
 
     fn on_entry(

@@ -90,7 +90,9 @@ impl Salvaged {
         // Compaction drops the records of deltas that a checkpoint holds.
         for ((partition, key), hint) in salvage_hints(disk, salvaged.hints.keys().map(|(partition, _)| *partition).collect()) {
             if let Some(pending) = salvaged.hints.get_mut(&(partition.0, key.to_vec())) {
-                hint.deltas.iter().for_each(|packed| drop(pending.deltas.push(packed)));
+                for packed in hint.deltas.iter() {
+                    pending.deltas.push(packed);
+                }
             }
         }
         Ok(salvaged)
@@ -103,7 +105,9 @@ impl Salvaged {
                 self.offer_ring_state(position, change)
             }
             Record::Membership { index: FIRST_REGISTER_INDEX..=LAST_REGISTER_INDEX, .. } => {}
-            Record::Membership { index, change } => drop(self.changes.entry(*index).or_insert_with(|| change.to_vec())),
+            Record::Membership { index, change } => {
+                self.changes.entry(*index).or_insert_with(|| change.to_vec());
+            }
             Record::Fence { actor, member, below } => {
                 let (_, known) = self.fences.entry(*actor).or_insert((*member, *below));
                 *known = (*known).max(*below);
@@ -142,7 +146,8 @@ impl Salvaged {
                     self.apply(&record, (info, at), position);
                 }
                 Err(unknown @ Malformed::Unknown { .. }) => {
-                    let (file, found) = (segment_path(info.id), unknown.to_string());
+                    let file = segment_path(info.id);
+                    let found = unknown.to_string();
                     return Err(RecoveryError::Newer { file, offset: at, found });
                 }
                 Err(Malformed::Body { .. }) => {}
@@ -158,7 +163,9 @@ impl Salvaged {
                 self.offer_ring_state(position, change)
             }
             Record::Membership { index: FIRST_REGISTER_INDEX..=LAST_REGISTER_INDEX, .. } => {}
-            Record::Membership { index, change } => drop(self.changes.insert(*index, change.to_vec())),
+            Record::Membership { index, change } => {
+                self.changes.insert(*index, change.to_vec());
+            }
             Record::Entry { partition, key, entry, gone, .. } => {
                 mutant!(HoleClock, self.remember_clock(*partition, entry, gone));
                 mutant!(HoleFill, self.remember_clock(*partition, entry, gone));
@@ -182,10 +189,12 @@ impl Salvaged {
                 }
             }
             Record::Hint { partition, epoch, owed: targets, key, entry, .. } => {
-                let (hint_key, targets) = ((*partition, key.to_vec()), decode_targets(targets).unwrap_or_default());
+                let hint_key = (*partition, key.to_vec());
+                let targets = decode_targets(targets).unwrap_or_default();
                 if let Some(hint) = self.hints.get_mut(&hint_key).filter(|_| *epoch == HINT_DELTA_EPOCH) {
                     hint.deltas.push(entry);
-                    (hint.position, hint.targets) = (position, targets);
+                    hint.position = position;
+                    hint.targets = targets;
                 } else {
                     self.hints.insert(hint_key, SalvagedHint { location, deltas: HintDeltas::default(), position, targets });
                 }
@@ -200,9 +209,15 @@ impl Salvaged {
                 self.deltas.retain(|(record_partition, _), _| record_partition != partition);
                 self.hints.retain(|(record_partition, _), _| record_partition != partition);
             }
-            Record::Fence { actor, member, below } => drop(self.fences.insert(*actor, (*member, *below))),
+            Record::Fence { actor, member, below } => {
+                self.fences.insert(*actor, (*member, *below));
+            }
             Record::Member(logged) => self.members.replay_or_warn(logged),
-            Record::Batch(batch) => batch.iter().for_each(|record| self.apply(&record, location, position)),
+            Record::Batch(batch) => {
+                for record in batch.iter() {
+                    self.apply(&record, location, position);
+                }
+            }
             Record::Clock { partition, clock, .. } => {
                 mutant!(HoleClock, self.remember_clock(*partition, &[], clock));
                 mutant!(HoleFill, self.remember_clock(*partition, &[], clock));
@@ -277,7 +292,11 @@ pub(in crate::storage) fn hint_of<'a>(record: &Record<'a>, (partition, key): (u1
         {
             *found = Some((*since_ms, entry));
         }
-        Record::Batch(batch) => batch.iter().for_each(|record| hint_of(&record, (partition, key), found)),
+        Record::Batch(batch) => {
+            for record in batch.iter() {
+                hint_of(&record, (partition, key), found);
+            }
+        }
         _ => {}
     }
 }
@@ -290,7 +309,11 @@ pub(in crate::storage) fn entry_of<'a>(record: &Record<'a>, (partition, key): (u
         {
             *found = entry
         }
-        Record::Batch(batch) => batch.iter().for_each(|record| entry_of(&record, (partition, key), found)),
+        Record::Batch(batch) => {
+            for record in batch.iter() {
+                entry_of(&record, (partition, key), found);
+            }
+        }
         _ => {}
     }
 }

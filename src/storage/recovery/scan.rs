@@ -170,7 +170,8 @@ fn first_to_replay(segments: &[SegmentHead], reflected: Lsn) -> usize {
 
 /// Reads the header and the first record of every segment, in order.
 fn find_segments<D: Disk>(disk: &D) -> Result<(Vec<SegmentHead>, Vec<String>), RecoveryError> {
-    let (mut ids, mut foreign_files) = (Vec::new(), Vec::new());
+    let mut ids = Vec::new();
+    let mut foreign_files = Vec::new();
     for name in disk.list(LOG_DIR)? {
         match parse_file_name(&name) {
             Some(id) => ids.push(id),

@@ -120,7 +120,8 @@ impl Store {
             self.keep_collection(partition, key.clone(), collection);
             if let Some((versions, omitted)) = selected {
                 let entry = Entry::new(versions, self.index.context(partition, &key));
-                let (hash, position) = (self.index.leaf_hash(&key, &entry), self.key_barrier(partition, &key));
+                let hash = self.index.leaf_hash(&key, &entry);
+                let position = self.key_barrier(partition, &key);
                 return Ok(Part { entry, omitted, hash, position });
             }
         }
@@ -137,7 +138,8 @@ impl Store {
         page: PageRequest,
     ) -> Option<(Cardinality, Part)> {
         let (key, mut collection) = self.take_collection(partition, key).ok()??;
-        let (counted, hash) = (collection.versions.cardinality(page), collection.hash_sum);
+        let counted = collection.versions.cardinality(page);
+        let hash = collection.hash_sum;
         self.keep_collection(partition, key.clone(), collection);
         let (cardinality, versions) = counted?;
         let entry = Entry::new(versions, self.index.context(partition, &key));
@@ -155,7 +157,8 @@ impl Store {
     /// One step's worth of a collection that is in use, from a path on.
     pub(crate) fn read_slice(&mut self, partition: PartitionId, key: &[u8], from: &Path) -> Option<Slice> {
         let (key, collection) = self.collections.remove(partition, key)?;
-        let ((mut versions, next), digest) = (collection.versions.slice(from, self.steps.keys), collection.hash_sum);
+        let (mut versions, next) = collection.versions.slice(from, self.steps.keys);
+        let digest = collection.hash_sum;
         if let Err(at) = versions.binary_search_by(|version| version.path.cmp(&EXTENSION_PATH)) {
             versions.splice(at..at, collection.versions.extensions());
         }
@@ -221,13 +224,15 @@ impl Store {
         let before = Entry::new(collection.versions.with_dots(&seen), self.index.context(partition, key));
         let mut after = before.clone();
         let mut gone: Vec<Dot> = after.apply(patch, self.index.partition_mut(partition).clock_mut());
-        let (removed, added) = (difference(&before, &after), difference(&after, &before));
+        let removed = difference(&before, &after);
+        let added = difference(&after, &before);
         gone.extend(removed.iter().map(|version| version.dot));
         // Repacking copies the versions out of the receive buffer, which they would otherwise keep alive.
         let packed = pack(&Entry::new(added, after.into_parts().1));
         let entry = unpack(&Bytes::copy_from_slice(&packed)).expect("a locally packed entry is valid");
         collection.versions.change(&removed, entry.versions());
-        let (plus, minus) = (self.hash_sum(key, entry.versions()), self.hash_sum(key, &removed));
+        let plus = self.hash_sum(key, entry.versions());
+        let minus = self.hash_sum(key, &removed);
         collection.hash_sum = collection.hash_sum.wrapping_add(plus).wrapping_sub(minus);
         Delta { entry, packed, gone: gone.into_iter().collect() }
     }
@@ -254,14 +259,17 @@ impl Store {
         mutant!(DeltaKeepsRemoved, encoded_gone.clear());
         let superseded = dedup_entry.map(|dedup_entry| encode_dots(&dedup_entry.covered)).unwrap_or_default();
         let retry = dedup_entry.map(|dedup_entry| dedup_entry.record(&superseded));
-        retry.iter().for_each(|retry| self.checkpoints.push_dedup(partition, retry));
+        if let Some(retry) = &retry {
+            self.checkpoints.push_dedup(partition, retry);
+        }
         let record = Record::Delta { partition: partition.0, key: &key, entry: packed, gone: &encoded_gone, retry };
         let (position, _) = self.append(&record);
         self.work.deltas += 1;
         self.index.partition_mut(partition).set_context(&key, entry.context().clone());
         mutant!(DeltaUnhashed, collection.hash_sum = self.state_hash(partition, &key));
         self.index.update_in_place(partition, &key, collection.hash_sum, expiry_of(&collection));
-        (collection.last_delta, collection.rehash_ms) = (position, Some(monotonic_ms + COLLECTION_REHASH_MS));
+        collection.last_delta = position;
+        collection.rehash_ms = Some(monotonic_ms + COLLECTION_REHASH_MS);
         collection.rehashed = None;
         self.keep_collection(partition, key, collection);
         position
@@ -280,7 +288,9 @@ impl Store {
         let (mut hasher, from) =
             collection.rehashed.take().unwrap_or_else(|| (LeafHasher::new(&key, self.index.hash_key()), Path::ROOT));
         let (versions, next) = collection.versions.slice(&from, self.steps.keys);
-        versions.iter().for_each(|version| hasher.add(version));
+        for version in &versions {
+            hasher.add(version);
+        }
         collection.rehash_ms = next.is_some().then(|| monotonic_ms + 1);
         match next {
             Some(path) => collection.rehashed = Some((hasher, path)),
@@ -313,7 +323,10 @@ impl Store {
     /// The same within a budget of versions, for those that have not changed after `since`.
     pub(super) fn write_back_idle(&mut self, is_match: impl Fn(PartitionId) -> bool, since: Lsn, budget: &mut usize) {
         for (partition, key) in self.collections.dirty_keys(is_match) {
-            if let Some(collection) = self.collections.get(partition, &key).filter(|it| it.last_delta <= since && *budget > 0) {
+            if let Some(collection) = self.collections.get(partition, &key)
+                && collection.last_delta <= since
+                && *budget > 0
+            {
                 *budget = budget.saturating_sub(collection.versions.totals().size().leaves);
                 self.write_back_key(partition, &key);
             }
@@ -322,7 +335,10 @@ impl Store {
 
     /// Writes back a key if it is dirty, and returns the LSN of that record.
     pub(super) fn write_back_key(&mut self, partition: PartitionId, key: &Bytes) -> Option<Lsn> {
-        self.collections.get(partition, key).filter(|collection| collection.is_dirty() && self.log.is_running())?;
+        if !self.collections.get(partition, key)?.is_dirty() || !self.log.is_running() {
+            return None;
+        }
+
         let taken = self.collections.remove(partition, key)?;
         Some(self.log_whole(partition, taken, self.index.context(partition, key), &DotSet::new(), None))
     }
@@ -355,7 +371,9 @@ impl Store {
 
     /// Evicts collections until the cache is within its limit.
     pub(super) fn shrink_collections(&mut self) {
-        while let Some((partition, key)) = self.collections.victim().filter(|_| self.log.is_running()) {
+        while let Some((partition, key)) = self.collections.victim()
+            && self.log.is_running()
+        {
             self.write_back_key(partition, &key);
             self.collections.remove(partition, &key);
         }

@@ -3,7 +3,7 @@
 use super::{Store, StoreError};
 use crate::broken::mutant;
 use crate::ring::PartitionId;
-use crate::vclock::{DotSet, Entry, Version};
+use crate::vclock::{DotSet, Entry, LiveDots, Version};
 use bytes::Bytes;
 
 /// The latest expiry times that may be reclaimed, in Unix milliseconds.
@@ -108,9 +108,8 @@ impl Store {
             return Ok(None);
         }
         // A counter's TTL can outlive its amounts.
-        Ok(self
-            .collection_dots(partition, key)?
-            .filter(|live| live.last_expiry_ms <= cutoffs.ms(live.has_counters))
-            .map(|live| live.dots.into_iter().collect()))
+        let is_reclaimable = |live: &LiveDots| live.last_expiry_ms <= cutoffs.ms(live.has_counters);
+        let live = self.collection_dots(partition, key)?;
+        Ok(live.filter(is_reclaimable).map(|live| live.dots.into_iter().collect()))
     }
 }

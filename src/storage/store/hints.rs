@@ -118,7 +118,8 @@ impl Store {
         targets: &[MemberId],
         wall_ms: u64,
     ) -> Result<ApplyOutcome, StoreError> {
-        let (hints, hint_key) = (self.index.hints(), (partition, Bytes::copy_from_slice(key)));
+        let hints = self.index.hints();
+        let hint_key = (partition, Bytes::copy_from_slice(key));
         let has_room = |hint: &&Hint| {
             let bytes = hint.bytes + incoming.len() as u64;
             let is_within_limits = bytes <= RECORD_BYTES_MAX as u64 / 4 && !hints.would_overflow(Some(hint.bytes), bytes);
@@ -243,7 +244,9 @@ impl Store {
         let hint_key = (partition, Bytes::copy_from_slice(key));
         let hint = self.index.hints().get(&hint_key).filter(|hint| hint.location == lost.location)?;
         let entry = &hint.deltas.merge_into(entry.clone());
-        let (targets, since_ms, packed) = (hint.targets.clone(), hint.since_ms, pack(entry));
+        let targets = hint.targets.clone();
+        let since_ms = hint.since_ms;
+        let packed = pack(entry);
         if packed.len() > RECORD_BYTES_MAX / 2 {
             return None;
         }
@@ -270,7 +273,8 @@ impl Store {
     }
 
     fn write_hint_delta(&mut self, hint_key: &HintKey, entry: &[u8], targets: &[MemberId], since_ms: u64) -> Lsn {
-        let ((partition, key), encoded) = (hint_key, encode_targets(targets));
+        let (partition, key) = hint_key;
+        let encoded = encode_targets(targets);
         let record = Record::Hint { partition: partition.0, epoch: HINT_DELTA_EPOCH, since_ms, owed: &encoded, key, entry };
         let (position, _) = self.append(&record);
         self.index.hints_mut().add_delta(hint_key, entry, targets, position);

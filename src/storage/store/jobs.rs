@@ -72,15 +72,16 @@ impl Store {
         let quiet_from = self.compaction.quiet_from(&self.log, &self.checkpoints, &self.flush);
         // While partitions are loading, the load's completion wakes compaction instead.
         let compaction = self.compaction.next_wake(quiet_from).filter(|_| self.log.is_running() && !self.unloader.is_loading());
-        let rest = self
-            .space
-            .next_measurement(&self.log)
-            .into_iter()
-            .chain(compaction)
-            .chain(self.steps.resume_ms.filter(|_| self.log.is_running()))
-            .chain(self.compaction.next_cleanup(quiet_from).filter(|_| self.log.is_running()))
-            .chain(self.scrub.next_wake(&self.log, &self.repair));
-        self.log.next_try().into_iter().chain(self.flush.next_write(&self.log)).chain(rest).min()
+        let deadlines = [
+            self.log.next_try(),
+            self.flush.next_write(&self.log),
+            self.space.next_measurement(&self.log),
+            compaction,
+            self.steps.resume_ms.filter(|_| self.log.is_running()),
+            self.compaction.next_cleanup(quiet_from).filter(|_| self.log.is_running()),
+            self.scrub.next_wake(&self.log, &self.repair),
+        ];
+        deadlines.into_iter().flatten().min()
     }
 
     /// Signals that the [`Store::next_wake`] deadline may have passed.
@@ -108,12 +109,13 @@ impl Store {
         if let Some(load) = self.unloader.take_load(&self.checkpoints, self.identity.current()) {
             return Some(DiskJob::Load(load));
         }
-        let scan_segment = self.take_repair_scan().map(DiskJob::Survey);
-        let job = scan_segment.or_else(|| self.take_prepare(monotonic_ms, wall_ms)).or_else(|| self.take_step(monotonic_ms));
-        let job = job
+        self.take_repair_scan()
+            .map(DiskJob::Survey)
+            .or_else(|| self.take_prepare(monotonic_ms, wall_ms))
+            .or_else(|| self.take_step(monotonic_ms))
             .or_else(|| self.take_compaction_job(monotonic_ms))
-            .or_else(|| self.space.take_measurement(&self.log, monotonic_ms).then_some(DiskJob::MeasureRoom));
-        job.or_else(|| self.take_scrub(monotonic_ms))
+            .or_else(|| self.space.take_measurement(&self.log, monotonic_ms).then_some(DiskJob::MeasureRoom))
+            .or_else(|| self.take_scrub(monotonic_ms))
     }
 
     /// The job that reads a record that is not in memory.

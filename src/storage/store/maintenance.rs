@@ -98,7 +98,9 @@ impl Store {
         let (cx, compaction, _) = self.maintenance();
         let Some(Scanned { piece, hints }) = compaction.on_gathered(&cx, done) else { return false };
         if self.log.is_running() {
-            hints.into_iter().for_each(|(partition, key, location)| self.move_hint(partition, &key, location, &piece));
+            for (partition, key, location) in hints {
+                self.move_hint(partition, &key, location, &piece);
+            }
         }
         self.advance_compaction()
     }

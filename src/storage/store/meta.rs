@@ -76,7 +76,8 @@ impl Store {
     }
 
     pub(super) fn append_completeness(&mut self, partition: PartitionId, completeness: &ReplicaCompleteness) -> Lsn {
-        let (partners, incomplete) = (completeness.encoded(), *completeness != ReplicaCompleteness::Complete);
+        let partners = completeness.encoded();
+        let incomplete = *completeness != ReplicaCompleteness::Complete;
         let record = Record::Standing { partition: partition.0, epoch: 0, incomplete, compared: &partners };
         let (position, _) = self.append(&record);
         self.want_sync(position);
@@ -111,7 +112,8 @@ impl Store {
     /// Implements the mutant `skip_seen`: marks all of this store's dots from earlier generations as seen. This is wrong because
     /// other owners may hold writes that it lost.
     pub(super) fn skip_seen(&mut self) {
-        let (actor, generation) = (self.actor(), self.generation());
+        let actor = self.actor();
+        let generation = self.generation();
         for partition in self.index.partitions_mut() {
             partition.clock_mut().insert_interval(Interval { actor, first: 1, last: generation.base() });
         }

@@ -255,7 +255,9 @@ impl Store {
 
     /// Skips dots until at most `left` remain in each partition.
     pub(crate) fn skip_dots(&mut self, left: u32) {
-        self.index.partitions_mut().iter_mut().for_each(|partition| partition.skip_dots(left));
+        for partition in self.index.partitions_mut() {
+            partition.skip_dots(left);
+        }
     }
 
     /// Issues a run of dots for a write of this store and returns the first. Requires [`Store::can_issue_dots`].
@@ -296,7 +298,8 @@ impl Store {
     ) -> Option<ApplyOutcome> {
         let current = self.plain_state(partition, key, lookup)?;
         let clock = self.clock(partition);
-        let (mut is_known, mut is_superseded) = (true, current.dot.is_none());
+        let mut is_known = true;
+        let mut is_superseded = current.dot.is_none();
         mutant!(PlainOverwrites, is_superseded = true);
         let plain = plain_with_context(incoming, |interval| {
             is_known &= clock.contains_interval(&interval);
@@ -380,7 +383,9 @@ impl Store {
         mutant!(AddContext, claimed = Some(incoming.context().clone()));
         let clock = self.index.partition_mut(partition).clock_mut();
         let gone: DotSet = entry.apply(incoming, clock).into_iter().collect();
-        claimed.into_iter().for_each(|claimed| clock.union_with(&claimed));
+        if let Some(claimed) = claimed {
+            clock.union_with(&claimed);
+        }
         let unchanged =
             !replaces_all && gone.is_empty() && entry.versions() == before.versions() && entry.context() == before.context();
         let position =
@@ -403,7 +408,10 @@ impl Store {
     /// the returned versions are meaningful.
     #[cold]
     pub(crate) fn probe(&mut self, partition: PartitionId, key: &[u8], incoming: &Bytes) -> Option<ApplyOutcome> {
-        unpack(incoming).ok().filter(Entry::is_empty)?;
+        if !unpack(incoming).ok()?.is_empty() {
+            return None;
+        }
+
         let (entry, position) = self.read_only_dots(partition, key).ok()?;
         Some(ApplyOutcome { position, held: key_state(entry), newest: Timestamp::default() })
     }
@@ -416,7 +424,10 @@ impl Store {
         let old = self.index.update(partition, key, entry, location);
         self.collections.remove(partition, key);
         self.evict(old);
-        if let Some(old) = old.filter(|_| entry.versions().is_empty() && is_chunk_key(key)) {
+        if let Some(old) = old
+            && entry.versions().is_empty()
+            && is_chunk_key(key)
+        {
             self.compaction.note_chunk_deleted(&self.index, old.bytes_max() as u64);
         }
         if entry.versions().is_empty() && self.flush.mode() == SyncMode::Always {
@@ -498,7 +509,9 @@ impl Store {
 
     /// Removes from all explicit contexts the dots that the partition clocks now contain.
     pub fn strip_contexts(&mut self) {
-        self.index.partitions_mut().iter_mut().for_each(Partition::strip_contexts);
+        for partition in self.index.partitions_mut() {
+            partition.strip_contexts();
+        }
     }
 }
 

@@ -167,7 +167,9 @@ impl Store {
         store.strip_contexts();
         mutant!(
             NoStart,
-            store.index.partitions_mut().iter_mut().for_each(|partition| partition.resume_counter(identity.actor, identity.start))
+            for partition in store.index.partitions_mut() {
+                partition.resume_counter(identity.actor, identity.start);
+            }
         );
         if corruption.global {
             store.checkpoints.rewrite(0, Lsn(store.appended().0 + 1));
@@ -183,19 +185,15 @@ impl Store {
             store.compaction.note_dropped(&store.index, garbage);
         }
         store.on_space_changed(false);
-        let (records, cut_bytes) = (opened.recovered.records, opened.recovered.cut_bytes);
-        let was_clean = opened.stopped_cleanly;
-        Ok((
-            store,
-            RecoverySummary {
-                records,
-                cut_bytes,
-                was_clean,
-                has_images: has_checkpoint,
-                is_checkpoint_hurt: is_checkpoint_corrupt,
-                lost_partitions,
-            },
-        ))
+        let summary = RecoverySummary {
+            records: opened.recovered.records,
+            cut_bytes: opened.recovered.cut_bytes,
+            was_clean: opened.stopped_cleanly,
+            has_images: has_checkpoint,
+            is_checkpoint_hurt: is_checkpoint_corrupt,
+            lost_partitions,
+        };
+        Ok((store, summary))
     }
 
     /// Restores the dedup records that have not expired.

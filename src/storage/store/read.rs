@@ -56,7 +56,9 @@ impl Store {
         for Lookup { trie, key, .. } in &keys {
             trie.prefetch();
             // A request that has waited for a round trip has left the cache too.
-            key.last().into_iter().for_each(prefetch);
+            if let Some(last) = key.last() {
+                prefetch(last);
+            }
         }
         // Fill in place; `collect` would cost an extra move.
         let mut descents: SmallVec<[Descent<'a>; INPUTS_PER_BATCH_MAX]> = SmallVec::new();
@@ -74,10 +76,13 @@ impl Store {
             }
         }
         for (location, is_read) in &locations {
-            match is_read {
-                true => self.in_memory(*location).into_iter().for_each(prefetch_bytes),
+            if *is_read {
+                if let Some(bytes) = self.in_memory(*location) {
+                    prefetch_bytes(bytes);
+                }
+            } else if let Some(first) = self.cache.peek(*location).and_then(<[u8]>::first) {
                 // A write will touch the cached entry to evict it.
-                false => self.cache.peek(*location).and_then(<[u8]>::first).into_iter().for_each(prefetch),
+                prefetch(first);
             }
         }
         hints
@@ -97,7 +102,11 @@ impl Store {
     /// responding. `None` for any other key or an uncached record; fall back to [`Store::read`].
     pub fn read_plain(&mut self, partition: PartitionId, key: &[u8], lookup: LookupHint) -> Option<(PlainHeader, Bytes, Lsn)> {
         let (slot, _) = self.slot_at(partition, key, lookup)?;
-        let location = location_of(Some(slot).filter(|slot| slot.flags & PLAIN != 0)?);
+        if slot.flags & PLAIN == 0 {
+            return None;
+        }
+
+        let location = location_of(slot);
         let mut value = self.packed_at(location).ok()?;
         let plain = plain(&value)?;
         value.advance(plain.value.start);
@@ -241,7 +250,7 @@ impl Store {
         while wants_more(&listed)
             && let Some(mut head) = heads.peek_mut()
         {
-            let at = head.0.1;
+            let Reverse((_, at, _)) = *head;
             let Reverse((key, _, hash)) = match next(at) {
                 Some(following) => std::mem::replace(&mut *head, following),
                 None => PeekMut::pop(head),

@@ -50,7 +50,8 @@ impl Store {
     /// Schedules a scan of a corrupt record's segment for when its replacement at `position` is durable.
     pub(super) fn schedule_repair_scan(&mut self, lost: Location, position: Lsn) {
         if is_cold(lost.segment) {
-            return self.compaction.suspect(lost.segment);
+            self.compaction.suspect(lost.segment);
+            return;
         }
         // A known corrupt range needs no second scan.
         if !self.repair.is_corrupt(lost) {
@@ -110,7 +111,8 @@ impl Store {
         self.append_hint_deltas();
         self.append_metadata();
         for range in closed {
-            let (hints, digest) = (self.index.hints().len() as u64, self.digest());
+            let hints = self.index.hints().len() as u64;
+            let digest = self.digest();
             let (position, _) = self.append(&Record::Healed { gap: range, hints, digest });
             self.want_sync(position);
             self.repair.mark_repaired(range, position);
@@ -141,7 +143,8 @@ impl Store {
         }
         for partition in (0..self.index.partitions().len()).map(|index| PartitionId(index as u16)) {
             let state = self.index.partition(partition);
-            let (clock, completeness) = (encode_dots(state.clock()), state.completeness().clone());
+            let clock = encode_dots(state.clock());
+            let completeness = state.completeness().clone();
             if !clock.is_empty() {
                 self.append(&Record::Clock { partition: partition.0, epoch: 0, clock: &clock });
             }

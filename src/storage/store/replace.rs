@@ -79,9 +79,17 @@ impl Store {
         let mut is_superseded = self.is_superseded(partition, key, &context)?;
         mutant!(ReplacementDropsUnseen, is_superseded = self.is_collection(partition, key));
         let Some(replaces) = self.index.location(partition, key).filter(|_| is_superseded) else { return Ok(None) };
-        let (hasher, (dots, newest, indexer, hash_sum, needs_merge)) =
-            (LeafHasher::new(key, self.index.hash_key()), Default::default());
-        Ok(Some(Box::new(Replacement { unpacker, context, replaces, dots, newest, indexer, hasher, hash_sum, needs_merge })))
+        Ok(Some(Box::new(Replacement {
+            unpacker,
+            context,
+            replaces,
+            dots: DotSet::default(),
+            newest: Timestamp::default(),
+            indexer: Indexer::default(),
+            hasher: LeafHasher::new(key, self.index.hash_key()),
+            hash_sum: 0,
+            needs_merge: false,
+        })))
     }
 
     /// Takes a step, and returns true after the last.
@@ -111,7 +119,8 @@ impl Store {
         dedup_entry: Option<&DedupEntry>,
     ) -> Option<ApplyOutcome> {
         let Replacement { unpacker, context, replaces, dots, newest, indexer, hasher, hash_sum, needs_merge } = replacement;
-        let (mut explicit, size) = (self.index.context(partition, key), indexer.totals().size());
+        let mut explicit = self.index.context(partition, key);
+        let size = indexer.totals().size();
         let mut new = dots.clone();
         new.subtract(self.clock(partition));
         new.subtract(&explicit);

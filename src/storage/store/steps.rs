@@ -95,7 +95,8 @@ impl Store {
     /// Starts over the search for keys with corrupt records, and returns them if one step finds all. All partitions must be loaded.
     pub(super) fn search_corrupt_keys(&mut self) -> Vec<(PartitionId, Bytes)> {
         self.steps.search = Some(KeySearch::default());
-        self.advance_search(&mut if self.steps.searches_in_steps { self.steps.keys } else { usize::MAX })
+        let mut budget = if self.steps.searches_in_steps { self.steps.keys } else { usize::MAX };
+        self.advance_search(&mut budget)
     }
 
     pub(crate) fn search_in_steps(&mut self) {
@@ -116,7 +117,9 @@ impl Store {
         };
         self.repair.set_keys(keys.clone());
         // A dirty collection is repaired from memory.
-        keys.iter().for_each(|(partition, key)| _ = self.write_back_key(*partition, key));
+        for (partition, key) in &keys {
+            self.write_back_key(*partition, key);
+        }
         keys
     }
 }

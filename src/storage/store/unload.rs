@@ -53,7 +53,8 @@ impl Store {
         if self.checkpoints.is_clean(index + 1) {
             self.index.unload(PartitionId(index as u16));
             self.is_idle = false;
-            return self.index.release_detached(&mut { self.steps.keys }, |location| drop(self.cache.remove(location)));
+            self.index.release_detached(&mut { self.steps.keys }, |location| drop(self.cache.remove(location)));
+            return;
         }
         // The checkpoint this needs costs I/O, so force it only once writes have stopped, or within a quiet store's maintenance
         // budget.

@@ -102,11 +102,11 @@ impl Trie {
         if !listed.is_sorted_by(|a, b| a.0 < b.0) {
             return violation("children are not in order");
         }
-        if (0..=255).any(|byte| {
-            let listed = listed.iter().find(|child| child.0 == byte).map_or(Handle::NULL, |child| child.1);
-            node::child(kind, bytes, byte) != listed
-        }) {
-            return violation("a child is not found by its byte");
+        for byte in 0..=255 {
+            let expected = listed.iter().find(|(edge, _)| *edge == byte).map_or(Handle::NULL, |(_, child)| *child);
+            if node::child(kind, bytes, byte) != expected {
+                return violation("a child is not found by its byte");
+            }
         }
         Ok(())
     }

@@ -99,8 +99,10 @@ impl TrieDecoder {
         } else {
             let kind = Kind::from_code(code).ok_or(BadTrie("unknown chunk kind"))?;
             let mut number = || Some(u16::from_le_bytes(reader.take(2)?.try_into().ok()?));
-            let [slots, live, high_water, free_head] = [number(), number(), number(), number()].map(|number| number.ok_or(SHORT));
-            let (slots, live, high_water, free_head) = (slots?, live?, high_water?, free_head?);
+            let slots = number().ok_or(SHORT)?;
+            let live = number().ok_or(SHORT)?;
+            let high_water = number().ok_or(SHORT)?;
+            let free_head = number().ok_or(SHORT)?;
             if usize::from(slots) > kind.slots() || high_water > slots || live > high_water || live == 0 {
                 return Err(BadTrie("the slots of a chunk are miscounted"));
             }
@@ -140,7 +142,12 @@ impl TrieDecoder {
     ) -> Result<(), BadTrie> {
         let Some(kind) = self.slabs.kind(chunk) else { return Ok(()) };
         let used = self.used[chunk];
-        (0..kind.slots()).filter(|slot| has(&used, *slot)).try_for_each(|slot| visit(self, Handle::new(kind, chunk, slot)))
+        for slot in 0..kind.slots() {
+            if has(&used, slot) {
+                visit(self, Handle::new(kind, chunk, slot))?;
+            }
+        }
+        Ok(())
     }
 
     /// Verifies that every allocated slot is referenced exactly once and that counts and Merkle hashes are correct. Passes each
@@ -186,7 +193,8 @@ impl TrieDecoder {
 
     /// Marks the handle's target as referenced. Fails if it is unallocated or already referenced.
     fn reach(&mut self, handle: Handle) -> Result<(), BadTrie> {
-        let (chunk, slot) = (handle.chunk(), handle.slot());
+        let chunk = handle.chunk();
+        let slot = handle.slot();
         let is_used = self.used.get(chunk).is_some_and(|used| has(used, slot));
         if handle.is_null() || !is_used || self.slabs.kind(chunk) != Some(handle.kind()) {
             return Err(BadTrie("dangling handle"));
@@ -210,7 +218,9 @@ impl TrieDecoder {
         let terminal = node::terminal(bytes);
         let children: Vec<Handle> = node::each_child(kind, bytes).map(|(_, child)| child).collect();
         // Validate the handles before dereferencing them, then touch all children so that their cache misses overlap.
-        children.iter().try_for_each(|child| self.reach(*child))?;
+        for child in &children {
+            self.reach(*child)?;
+        }
         black_box(children.iter().fold(0, |touched, child| touched ^ self.slabs.get(*child)[0]));
         let mut total = Summary::default();
         if !terminal.is_null() {

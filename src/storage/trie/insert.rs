@@ -20,7 +20,9 @@ impl Trie {
                 (1, slot.hash)
             }
         };
-        path.iter().for_each(|(node, _)| self.slabs.node_adjust(*node, count, hash));
+        for (node, _) in &path {
+            self.slabs.node_adjust(*node, count, hash);
+        }
         self.retain_scratch(path, label);
         replaced
     }
@@ -32,7 +34,9 @@ impl Trie {
         let delta = slot.hash.wrapping_sub(old.hash);
         // Relocating a record does not change its hash.
         if delta != 0 {
-            leaf_ref.ancestors[..usize::from(leaf_ref.depth)].iter().for_each(|node| self.slabs.node_adjust(*node, 0, delta));
+            for node in &leaf_ref.ancestors[..usize::from(leaf_ref.depth)] {
+                self.slabs.node_adjust(*node, 0, delta);
+            }
         }
         old
     }

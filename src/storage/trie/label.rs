@@ -108,7 +108,8 @@ impl Slabs {
             if !equal(part, &slot[4..4 + part.len()]) {
                 return None;
             }
-            (begin, piece) = (after, Handle::from_bits(u32_at(slot, 0)));
+            begin = after;
+            piece = Handle::from_bits(u32_at(slot, 0));
         }
         Some(rest)
     }

@@ -68,7 +68,8 @@ impl Trie {
     #[must_use]
     pub fn common(&self, prefix: &Nibbles) -> Option<Nibbles> {
         let branches = self.branches(prefix);
-        let (first, last) = (branches.first()?, branches.last()?);
+        let first = branches.first()?;
+        let last = branches.last()?;
         Some(Nibbles::common(&self.end(prefix, first, false), &self.end(prefix, last, true)))
     }
 

@@ -262,7 +262,8 @@ impl Descent<'_> {
         match self.rest.first() {
             // This kind spans many cache lines. Assume an empty label, the usual case, and fetch only the header and child.
             Some(byte) if self.handle.kind() == Kind::NODE256 => {
-                [0, node::child_offset_256(*byte)].into_iter().for_each(|at| prefetch(&node[at]))
+                prefetch(&node[0]);
+                prefetch(&node[node::child_offset_256(*byte)]);
             }
             _ => prefetch_bytes(node),
         }
@@ -294,10 +295,12 @@ impl Descent<'_> {
             return false;
         };
         let Some((byte, below)) = rest.split_first() else {
-            (self.handle, self.rest) = (node::terminal(node), rest);
+            self.handle = node::terminal(node);
+            self.rest = rest;
             return false;
         };
-        (self.handle, self.rest) = (node::child(self.handle.kind(), node, *byte), below);
+        self.handle = node::child(self.handle.kind(), node, *byte);
+        self.rest = below;
         self.is_unvisited = !self.handle.is_null();
         self.is_unvisited
     }
@@ -322,15 +325,25 @@ pub const LOOKUP_BATCH: usize = 32;
 /// Runs the lookups to completion with group prefetching: all nodes of a level are prefetched before any is read, so their cache
 /// misses overlap (Chen et al., "Improving Hash Join Performance through Prefetching", 2004).
 pub fn descend_interleaved(descents: &mut [Descent<'_>]) {
-    descents.iter().for_each(Descent::prefetch_chunk_entry);
-    descents.iter().for_each(Descent::prefetch_node);
-    descents.iter().for_each(Descent::prefetch_label);
-    let advance = |any_active, descent: &mut Descent<'_>| {
-        let is_active = descent.step();
+    for descent in &*descents {
         descent.prefetch_chunk_entry();
-        any_active | is_active
-    };
-    while descents.iter_mut().fold(false, advance) {
+    }
+    for descent in &*descents {
+        descent.prefetch_node();
+    }
+    for descent in &*descents {
+        descent.prefetch_label();
+    }
+    loop {
+        let mut any_active = false;
+        for descent in &mut *descents {
+            any_active |= descent.step();
+            descent.prefetch_chunk_entry();
+        }
+        if !any_active {
+            return;
+        }
+
         for descent in &*descents {
             descent.prefetch_node();
         }

@@ -92,7 +92,12 @@ impl Nibbles {
 
 impl fmt::Debug for Nibbles {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.bytes.iter().try_for_each(|byte| write!(f, "{byte:02x}"))?;
-        self.odd_nibble.iter().try_for_each(|odd_nibble| write!(f, "{odd_nibble:x}"))
+        for byte in &self.bytes {
+            write!(f, "{byte:02x}")?;
+        }
+        if let Some(odd_nibble) = self.odd_nibble {
+            write!(f, "{odd_nibble:x}")?;
+        }
+        Ok(())
     }
 }

@@ -57,7 +57,8 @@ pub(super) fn child(kind: Kind, node: &[u8], byte: u8) -> Handle {
 pub(super) fn child_from(kind: Kind, node: &[u8], from: u8) -> Option<(u8, Handle)> {
     match kind {
         Kind::NODE4 | Kind::NODE16 => {
-            let (children, handles) = (children(kind, node), list_handles(kind));
+            let children = children(kind, node);
+            let handles = list_handles(kind);
             let index = node[BODY..BODY + children].iter().position(|byte| *byte >= from)?;
             Some((node[BODY + index], Handle::from_bits(u32_at(node, handles + 4 * index))))
         }
@@ -138,18 +139,22 @@ fn children(kind: Kind, node: &[u8]) -> usize {
 /// True if the node's kind, child count, ordering and ranks are consistent.
 pub(super) fn is_valid(kind: Kind, node: &[u8]) -> bool {
     let count = children(kind, node);
-    let fits = count > 0 && kind_for(count) == kind;
-    fits && match kind {
+    if count == 0 || kind_for(count) != kind {
+        return false;
+    }
+
+    match kind {
         Kind::NODE4 | Kind::NODE16 => node[BODY..BODY + count].is_sorted_by(|a, b| a < b),
         Kind::NODE256 => (0..256).filter(|byte| u32_at(node, BODY + 4 * byte) != 0).count() == count,
         _ => {
             let mut before = 0;
-            let ranked = (0..4).all(|word| {
-                let is_consistent = usize::from(node[MAP_RANKS + word]) == before;
+            for word in 0..4 {
+                if usize::from(node[MAP_RANKS + word]) != before {
+                    return false;
+                }
                 before += map_word(node, word).count_ones() as usize;
-                is_consistent
-            });
-            ranked && before == count
+            }
+            before == count
         }
     }
 }
@@ -182,9 +187,12 @@ fn add(kind: Kind, node: &mut [u8], byte: u8, child: Handle) {
             insert_handle(node, list_handles(kind), index, count, child);
         }
         Kind::MAP32 | Kind::MAP64 | Kind::MAP128 => {
-            let (word, rank) = (usize::from(byte >> 6), map_rank(node, byte));
+            let word = usize::from(byte >> 6);
+            let rank = map_rank(node, byte);
             put_u64(node, BODY + 8 * word, map_word(node, word) | 1 << (byte & 63));
-            node[MAP_RANKS..MAP_RANKS + 4][word + 1..].iter_mut().for_each(|rank| *rank += 1);
+            for rank in &mut node[MAP_RANKS..MAP_RANKS + 4][word + 1..] {
+                *rank += 1;
+            }
             insert_handle(node, MAP_HANDLES, rank, count, child);
         }
         _ => put_u32(node, BODY + 4 * usize::from(byte), child.bits()),
@@ -212,7 +220,9 @@ fn remove(kind: Kind, node: &mut [u8], byte: u8) {
         Kind::MAP32 | Kind::MAP64 | Kind::MAP128 => {
             let word = usize::from(byte >> 6);
             put_u64(node, BODY + 8 * word, map_word(node, word) & !(1 << (byte & 63)));
-            node[MAP_RANKS..MAP_RANKS + 4][word + 1..].iter_mut().for_each(|rank| *rank -= 1);
+            for rank in &mut node[MAP_RANKS..MAP_RANKS + 4][word + 1..] {
+                *rank -= 1;
+            }
             node.copy_within(at + 4..MAP_HANDLES + 4 * count, at);
         }
         _ => put_u32(node, at, 0),
@@ -299,7 +309,9 @@ impl Slabs {
         let slot = self.get_mut(resized);
         slot[..BODY].copy_from_slice(&old[..BODY]);
         slot[CHILDREN] = 0;
-        each_child(node.kind(), old).for_each(|(byte, child)| add(kind, slot, byte, child));
+        for (byte, child) in each_child(node.kind(), old) {
+            add(kind, slot, byte, child);
+        }
         resized
     }
 

@@ -8,20 +8,23 @@ impl Trie {
     pub fn remove(&mut self, key: &[u8]) -> Option<Slot> {
         let mut path = std::mem::take(&mut self.path);
         let mut label = std::mem::take(&mut self.label);
-        let removed = self.find_path(key, &mut path).map(|leaf| {
-            let slot = self.slabs.leaf_slot(leaf);
-            self.version = self.version.wrapping_add(1);
-            let terminal = path.last().is_some_and(|(node, _)| self.slabs.node_terminal(*node) == leaf);
-            self.slabs.leaf_free(leaf);
-            path.iter().for_each(|(node, _)| self.slabs.node_adjust(*node, -1, slot.hash.wrapping_neg()));
-            match path.pop() {
-                Some((node, byte)) => self.remove_entry(node, (!terminal).then_some(byte), &path, &mut label),
-                None => self.root = Handle::NULL,
-            }
-            slot
-        });
+        let Some(leaf) = self.find_path(key, &mut path) else {
+            self.retain_scratch(path, label);
+            return None;
+        };
+        let slot = self.slabs.leaf_slot(leaf);
+        self.version = self.version.wrapping_add(1);
+        let terminal = path.last().is_some_and(|(node, _)| self.slabs.node_terminal(*node) == leaf);
+        self.slabs.leaf_free(leaf);
+        for (node, _) in &path {
+            self.slabs.node_adjust(*node, -1, slot.hash.wrapping_neg());
+        }
+        match path.pop() {
+            Some((node, byte)) => self.remove_entry(node, (!terminal).then_some(byte), &path, &mut label),
+            None => self.root = Handle::NULL,
+        }
         self.retain_scratch(path, label);
-        removed
+        Some(slot)
     }
 
     /// Finds the key's leaf and records its ancestors in `path`.
@@ -54,7 +57,10 @@ impl Trie {
         let has_terminal = !self.slabs.node_terminal(node).is_null();
         let entries = self.slabs.node_children(node) + usize::from(has_terminal);
         if entries > 2 {
-            let Some(byte) = byte else { return self.slabs.node_set_terminal(node, Handle::NULL) };
+            let Some(byte) = byte else {
+                self.slabs.node_set_terminal(node, Handle::NULL);
+                return;
+            };
             let shrunk = self.slabs.node_remove(node, byte);
             if shrunk != node {
                 self.relink(path, shrunk);

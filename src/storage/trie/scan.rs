@@ -55,7 +55,8 @@ impl Scan<'_> {
     pub fn next_key(&mut self) -> Option<(&[u8], Slot)> {
         while self.leaf.is_null() {
             let frame = self.stack.last_mut()?;
-            let (kind, bytes) = (frame.node.kind(), self.trie.slabs.get(frame.node));
+            let kind = frame.node.kind();
+            let bytes = self.trie.slabs.get(frame.node);
             self.key.truncate(usize::from(frame.key_bytes));
             if frame.next == 0 {
                 frame.next = 1;
@@ -117,7 +118,10 @@ impl Scan<'_> {
                 return;
             }
             slabs.label_append(handle, 0, &mut self.key);
-            let Some(byte) = rest.get(common) else { return self.push(handle, 1) };
+            let Some(byte) = rest.get(common) else {
+                self.push(handle, 1);
+                return;
+            };
             self.push(handle, u16::from(*byte) + 2);
             self.key.push(*byte);
             handle = node::child(handle.kind(), slabs.get(handle), *byte);
@@ -132,7 +136,8 @@ impl Scan<'_> {
 
 /// Prefetches the next children starting at byte `from`, so that their cache misses overlap. Returns the first byte not prefetched.
 fn prefetch_children(slabs: &Slabs, node: Handle, from: u8) -> u16 {
-    let (kind, bytes) = (node.kind(), slabs.get(node));
+    let kind = node.kind();
+    let bytes = slabs.get(node);
     let mut next = Some(from);
     for _ in 0..PREFETCH_CHILDREN {
         let Some((byte, child)) = next.and_then(|from| node::child_from(kind, bytes, from)) else { break };

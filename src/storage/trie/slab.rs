@@ -135,7 +135,8 @@ impl Slabs {
 
     /// Frees a slot, which must be unreferenced.
     pub(super) fn free(&mut self, handle: Handle) {
-        let (kind, chunk) = (handle.kind(), handle.chunk());
+        let kind = handle.kind();
+        let chunk = handle.chunk();
         let was_full = self.metadata[chunk].live as usize == self.chunks[chunk].len() / kind.bytes();
         let free_head = self.metadata[chunk].free_head;
         self.get_mut(handle)[..2].copy_from_slice(&free_head.to_le_bytes());
@@ -215,7 +216,8 @@ impl Slabs {
 
     /// A chunk's serialized fields: kind, slot capacity, `[live, high_water, free_head]` and bytes.
     pub(super) fn chunk(&self, chunk: usize) -> Option<(Kind, u16, [u16; 3], &[u8])> {
-        let (bytes, meta) = (self.chunks.get(chunk)?, self.metadata.get(chunk)?);
+        let bytes = self.chunks.get(chunk)?;
+        let meta = self.metadata.get(chunk)?;
         let slots = (bytes.len() / meta.kind.bytes().max(1)) as u16;
         (!bytes.is_empty()).then_some((meta.kind, slots, [meta.live, meta.high_water, meta.free_head], bytes))
     }
@@ -223,7 +225,8 @@ impl Slabs {
     /// Appends a chunk from a checkpoint; the counts must be consistent. Returns false for a second undersized chunk of one kind.
     pub(super) fn put_chunk(&mut self, kind: Kind, slots: u16, [live, high_water, free_head]: [u16; 3], used: &[u8]) -> bool {
         let is_growable = usize::from(slots) < kind.slots();
-        let (pool, chunk) = (&mut self.pools[kind.index()], self.chunks.len());
+        let pool = &mut self.pools[kind.index()];
+        let chunk = self.chunks.len();
         if is_growable && pool.growable != NONE {
             return false;
         }

@@ -89,12 +89,15 @@ impl Compaction {
                 self.close_target();
                 let first = cx.log.rotate();
                 cx.flush.want_sync(first);
-                (self.cleanup.stage, self.cleanup.dropped_bytes, self.evaluation) = (Stage::Running(first), 0, None);
+                self.cleanup.stage = Stage::Running(first);
+                self.cleanup.dropped_bytes = 0;
+                self.evaluation = None;
             }
             // Without a dirty part, no new manifest would be written.
             Stage::Running(first) if cx.checkpoints.reflected() < first => cx.checkpoints.rewrite(0, Lsn(cx.log.last().0 + 1)),
             Stage::Running(first) if self.has_caught_up(first) && !cx.checkpoints.is_due() => {
-                (self.cleanup.stage, self.evaluation) = (Stage::Idle, None);
+                self.cleanup.stage = Stage::Idle;
+                self.evaluation = None;
             }
             _ => {}
         }

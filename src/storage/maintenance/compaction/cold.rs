@@ -65,7 +65,9 @@ pub(in crate::storage) fn for_each_record<D: Disk>(
     segment: &ColdSegment,
     mut visit: impl FnMut(u64, Lsn, &Record<'_>, usize),
 ) -> Result<bool, DiskError> {
-    let (mut files, mut from, mut is_corrupt) = (OpenFiles::default(), Some(FIRST_RECORD_OFFSET), false);
+    let mut files = OpenFiles::default();
+    let mut from = Some(FIRST_RECORD_OFFSET);
+    let mut is_corrupt = false;
     while let Some(begin) = from.filter(|begin| *begin < segment.end) {
         let piece = gather(disk, &mut files, &segment.piece_from(begin))?;
         for (at, size) in &piece.records {

@@ -145,7 +145,8 @@ fn read_more<D: Disk>(
     bytes: &mut BytesMut,
     more: usize,
 ) -> Result<usize, DiskError> {
-    let (before, left) = (bytes.len(), job.to - job.from - bytes.len() as u64);
+    let before = bytes.len();
+    let left = job.to - job.from - bytes.len() as u64;
     bytes.resize(before + left.min(more as u64) as usize, 0);
     let found = disk.read_at(file, job.from + before as u64, &mut bytes[before..])?;
     bytes.truncate(before + found);
@@ -231,7 +232,9 @@ fn create_cold_segment<D: Disk>(disk: &D, segment: SegmentInfo) -> Result<(), Di
 
 /// Removes segments, truncating them so that the space is freed even if they are still open elsewhere.
 pub(in crate::storage) fn drop_segments<D: Disk>(disk: &D, files: &mut OpenFiles<D>, job: &DropSegments) -> Result<(), DiskError> {
-    job.segments.iter().for_each(|id| files.forget(*id));
+    for id in &job.segments {
+        files.forget(*id);
+    }
     if let Some(generation) = job.aside {
         return quarantine(disk, generation, &job.segments.iter().map(|id| segment_path(*id)).collect::<Vec<_>>());
     }
@@ -244,10 +247,11 @@ pub(in crate::storage) fn drop_segments<D: Disk>(disk: &D, files: &mut OpenFiles
     // The rename must be durable before truncation: startup rejects a segment without a header.
     disk.sync_dir(LOG_DIR)?;
     disk.sync_dir(COLD_DIR)?;
-    job.segments.iter().try_for_each(|id| {
+    for id in &job.segments {
         drop(disk.open(&temporary_path(*id), Mode::Create)?);
-        disk.remove(&temporary_path(*id))
-    })
+        disk.remove(&temporary_path(*id))?;
+    }
+    Ok(())
 }
 
 /// Offset of a segment's first record.

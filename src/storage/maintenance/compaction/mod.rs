@@ -187,7 +187,8 @@ impl Compaction {
     }
 
     pub fn set_bounds(&mut self, bytes_min: u64, piece_bytes: usize) {
-        (self.bytes_min, self.piece_bytes) = (bytes_min, piece_bytes);
+        self.bytes_min = bytes_min;
+        self.piece_bytes = piece_bytes;
     }
 
     /// True if enough is buffered to justify a copy and its sync before the scan ends.
@@ -339,9 +340,10 @@ impl Compaction {
             self.suspect.remove(&id);
             self.corrupt_segments.remove(&id);
             cx.repair.forget(id);
-            let is_kept = match is_cold(id) {
-                true => self.cold.remove(&id).is_none(),
-                false => cx.log.release_segment(id, !is_corrupt && !cx.is_full()),
+            let is_kept = if is_cold(id) {
+                self.cold.remove(&id).is_none()
+            } else {
+                cx.log.release_segment(id, !is_corrupt && !cx.is_full())
             };
             if !is_kept {
                 job.segments.push(id);
@@ -365,12 +367,15 @@ impl Compaction {
             Ok(piece) => piece,
             Err(error) => {
                 tracing::warn!(%error, "cannot read a whole segment for compaction; leaving its live records in place");
-                (self.victim, self.live_records) = (None, LiveRecords::default());
+                self.victim = None;
+                self.live_records = LiveRecords::default();
                 self.corrupt_segments.insert(done.segment);
                 return None;
             }
         };
-        let (mut keys, mut origins, mut hints) = (Vec::new(), Vec::new(), Vec::new());
+        let mut keys = Vec::new();
+        let mut origins = Vec::new();
+        let mut hints = Vec::new();
         for (at, size) in &piece.records {
             let bytes = &piece.bytes[*at as usize..][..*size as usize];
             let location = Location::new(done.segment, piece.from + u64::from(*at), bytes.len());
@@ -388,8 +393,11 @@ impl Compaction {
         self.next = self.next_due(cx, piece.bytes.len() as u64);
         // Most records are dead, so look up only their locations.
         for (keys, origins) in keys.chunks(LOOKUP_BATCH).zip(origins.chunks(LOOKUP_BATCH)) {
-            let live = cx.index.locations(keys).into_iter().zip(origins).filter(|(live, (location, _))| *live == Some(*location));
-            live.for_each(|(_, (location, bytes))| self.live_records.push(*location, bytes));
+            for (live, (location, bytes)) in cx.index.locations(keys).into_iter().zip(origins) {
+                if live == Some(*location) {
+                    self.live_records.push(*location, bytes);
+                }
+            }
         }
         if let Some(victim) = &mut self.victim {
             victim.at = piece.next.filter(|next| *next < victim.to);
@@ -407,7 +415,9 @@ impl Compaction {
             Ok(copied) => copied,
             Err(error) if error.reason == Reason::Full => {
                 self.close_target();
-                (self.victim, self.evaluation, self.is_full) = (None, None, true);
+                self.victim = None;
+                self.evaluation = None;
+                self.is_full = true;
                 return Ok(None);
             }
             Err(error) => return Err(error),
@@ -425,7 +435,9 @@ impl Compaction {
             if number % LOOKUP_BATCH == 0 {
                 // Prefetch the cache and index entries about to be updated.
                 let batch = number..keys.len().min(number + LOOKUP_BATCH);
-                origins[batch.clone()].iter().for_each(|origin| cx.cache.prefetch(*origin));
+                for origin in &origins[batch.clone()] {
+                    cx.cache.prefetch(*origin);
+                }
                 cx.index.locations(&keys[batch]);
             }
             if cx.index.relocate(*partition, key, (from.segment, from.offset), to) {
@@ -458,7 +470,8 @@ impl Compaction {
             return false;
         }
         let id = victim.info.id;
-        (self.victim, self.evaluation) = (None, None);
+        self.victim = None;
+        self.evaluation = None;
         // The bytes that remain may be those of a dropped partition.
         if cx.index.has_detached() && cx.index.bytes_of(id) > 0 {
             return false;

@@ -58,10 +58,12 @@ impl Compaction {
         } else {
             COMPACTION_GARBAGE_DIVISOR
         };
-        let floor = match is_quiet {
-            true if self.cleanup.is_running() => self.cleanup_bytes_min(),
-            true => self.bytes_min,
-            false => self.bytes_min.saturating_mul(UNDER_LOAD_FACTOR),
+        let floor = if !is_quiet {
+            self.bytes_min.saturating_mul(UNDER_LOAD_FACTOR)
+        } else if self.cleanup.is_running() {
+            self.cleanup_bytes_min()
+        } else {
+            self.bytes_min
         };
         (cx.index.live_bytes() / share).max(floor)
     }
@@ -95,10 +97,11 @@ impl Compaction {
     /// If garbage exceeds the threshold, marks empty segments for dropping and picks the victim with the best cost-benefit score,
     /// unless one is in progress. A small store keeps all its segments, so it can recover without a checkpoint.
     pub(super) fn evaluate_segments(&mut self, cx: &mut Cx<'_>, monotonic_ms: u64) {
-        let (appended, reflected, is_quiet) =
-            (cx.log.appended_bytes(), cx.checkpoints.reflected(), self.is_quiet(cx, monotonic_ms));
+        let appended = cx.log.appended_bytes();
+        let reflected = cx.checkpoints.reflected();
+        let is_quiet = self.is_quiet(cx, monotonic_ms);
         let is_current = |evaluation: Evaluation| {
-            let is_unchanged = (evaluation.reflected, evaluation.is_quiet) == (reflected, is_quiet);
+            let is_unchanged = evaluation.reflected == reflected && evaluation.is_quiet == is_quiet;
             is_unchanged && appended - evaluation.appended < self.bytes_min / EVALUATIONS_PER_THRESHOLD
         };
         if self.evaluation.is_some_and(is_current) && !cx.is_full() {
@@ -110,12 +113,15 @@ impl Compaction {
         let cold = self.cold.values().filter(|segment| Some(segment.info.id) != self.target);
         let cold =
             cold.map(|cold| Victim { info: cold.info, at: Some(job::FIRST_RECORD_OFFSET), to: cold.end, last: cx.log.last() });
-        let (mut empty, mut best) = (Vec::new(), None);
-        let (garbage, allowed) = (self.garbage(cx.log, cx.index), self.garbage_threshold(cx, is_quiet));
+        let mut empty = Vec::new();
+        let mut best = None;
+        let garbage = self.garbage(cx.log, cx.index);
+        let allowed = self.garbage_threshold(cx, is_quiet);
         // Garbage that can be reclaimed now.
         let mut reclaimable = 0;
         for victim in in_log.chain(cold) {
-            let (id, size) = (victim.info.id, victim.to - job::FIRST_RECORD_OFFSET);
+            let id = victim.info.id;
+            let size = victim.to - job::FIRST_RECORD_OFFSET;
             let used = cx.index.bytes_of(id);
             if used == 0 {
                 empty.push(id);
@@ -124,10 +130,12 @@ impl Compaction {
             reclaimable += size.saturating_sub(used);
             let share = used as f64 / size as f64;
             let age = f64::from(current.saturating_sub(segment::number(id)) + 1);
-            let score = match self.suspect.contains(&id) {
-                true => f64::INFINITY,
-                false if cx.is_full() => 1.0 / used as f64,
-                false => (1.0 - share) * age / (1.0 + share),
+            let score = if self.suspect.contains(&id) {
+                f64::INFINITY
+            } else if cx.is_full() {
+                1.0 / used as f64
+            } else {
+                (1.0 - share) * age / (1.0 + share)
             };
             let is_candidate = score.is_infinite() || share <= FULL_SHARE;
             if is_candidate && !self.corrupt_segments.contains(&id) && best.is_none_or(|(known, _)| score > known) {
@@ -137,7 +145,9 @@ impl Compaction {
         let is_worth_it = |(score, _): &(f64, Victim)| *score == f64::INFINITY || reclaimable > allowed || cx.is_full();
         let best = best.filter(is_worth_it);
         if garbage > allowed || cx.is_full() || self.cleanup.drops_empty_segments() {
-            empty.into_iter().for_each(|id| self.note_empty(cx, id));
+            for id in empty {
+                self.note_empty(cx, id);
+            }
         }
         // Garbage cannot be reclaimed until the checkpoint passes its segment. Under write load that happens anyway; an idle store
         // must force a round, at the cost of extra writes. Force only one at a time: moved records dirty their partitions again, so
@@ -151,9 +161,10 @@ impl Compaction {
         }
         let exceeds_threshold = garbage > self.garbage_threshold(cx, true);
         self.evaluation = Some(Evaluation { appended, reflected, is_quiet, exceeds_threshold });
-        self.rate = match is_quiet || cx.is_full() {
-            true => Rate::Full,
-            false => Rate::for_excess(reclaimable.saturating_sub(allowed) / (allowed / 100).max(1)),
+        self.rate = if is_quiet || cx.is_full() {
+            Rate::Full
+        } else {
+            Rate::for_excess(reclaimable.saturating_sub(allowed) / (allowed / 100).max(1))
         };
         if self.victim.is_none_or(|victim| self.empty.contains_key(&victim.info.id)) {
             self.victim = best.map(|(_, victim)| victim);
