@@ -611,7 +611,7 @@ impl Store {
         let mut packed = Vec::new();
         let plain = pack_plain((dot, time), kind, value, self.clock(partition), &mut packed);
         let entry = Bytes::from(packed);
-        let lsn = self.write_plain(partition, current, (&entry, &plain), dedup_entry.as_deref());
+        let lsn = self.write_plain(partition, current.0, current.1, &entry, &plain, dedup_entry.as_deref());
         (dot, entry, lsn)
     }
 }

@@ -142,7 +142,7 @@ fn records(examples: &mut BTreeMap<&'static str, Vec<u8>>) {
     let range = CorruptRange { segment: 6, from: 5_000, to: 5_128, first: Lsn(30), next: Lsn(32) };
     let (old, new) = (Location { segment: 6, offset: 512, class: 1 }, Location { segment: 9, offset: 2_048, class: 1 });
     let mut moves = BytesMut::new();
-    Moves::push(&mut moves, (PartitionId(PARTITION), b"user7"), old, new);
+    Moves::push(&mut moves, PartitionId(PARTITION), b"user7", old, new);
     let state = RingState::new(RingConfig::initial(&change()), Some(ADA));
     let ring_state = state.encode();
     let change = rmp_serde::to_vec(&change()).expect("a membership change always serializes");

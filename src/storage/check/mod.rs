@@ -190,7 +190,7 @@ impl CheckReport {
             state.incomplete = self.count_incomplete(index);
             self.note_unsettled(index);
             let segments = recovered.segments.iter().copied().chain(cold.iter().map(|segment| segment.info));
-            self.read_records(disk, (index, segments.collect()), &mut state)?;
+            self.read_records(disk, index, segments.collect(), &mut state)?;
         }
         self.holds = Some(state);
         Ok(())
@@ -217,7 +217,8 @@ impl CheckReport {
     fn read_records<D: Disk>(
         &mut self,
         disk: &D,
-        (index, segments): (&Index, Vec<SegmentInfo>),
+        index: &Index,
+        segments: Vec<SegmentInfo>,
         state: &mut RecoveredState,
     ) -> Result<(), DiskError> {
         let mut records = Records::new(segments);
@@ -236,7 +237,7 @@ impl CheckReport {
             }
             locations.sort_unstable();
             for (location, key, is_hint) in locations {
-                match records.read(disk, location, (partition, &key), is_hint)? {
+                match records.read(disk, location, partition, &key, is_hint)? {
                     Ok((bytes, _)) => state.bytes += if is_hint { 0 } else { bytes as u64 },
                     Err(reason) => {
                         let problem = if is_hint { "the hint for key" } else { "the record of key" };

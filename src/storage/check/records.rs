@@ -32,7 +32,8 @@ impl<F> Records<F> {
         &mut self,
         disk: &impl Disk<File = F>,
         location: Location,
-        (partition, key): (PartitionId, &[u8]),
+        partition: PartitionId,
+        key: &[u8],
         is_hint: bool,
     ) -> Result<Result<(usize, Bytes), &'static str>, DiskError> {
         let Ok(at) = self.segments.binary_search_by_key(&location.segment, |segment| segment.id) else {
@@ -58,11 +59,11 @@ impl<F> Records<F> {
         let Ok((_, record)) = Record::read(&bytes[..size]) else { return Ok(Err("it cannot be decoded")) };
         let packed = if is_hint {
             let mut found = None;
-            hint_of(&record, (partition.0, key), &mut found);
+            hint_of(&record, partition.0, key, &mut found);
             found.map(|(_, packed)| packed)
         } else {
             let mut packed: &[u8] = &[];
-            entry_of(&record, (partition.0, key), &mut packed);
+            entry_of(&record, partition.0, key, &mut packed);
             Some(packed).filter(|packed| !packed.is_empty())
         };
         Ok(packed.map(|packed| (size, bytes.slice_ref(packed))).ok_or("it belongs to a different key"))

@@ -99,7 +99,7 @@ pub(super) fn check_segments<D: Disk>(disk: &D) -> Result<Vec<CheckedSegment>, D
         let begin = match (segment.first, next) {
             (Some(first), _) => Some((HEADER_BYTES, first)),
             // The segment is unwritten or entirely torn, unless an intact record turns up further in.
-            (None, Some(next)) if was_contiguous => find_record(disk, info, (Lsn(expected.0 - 1), next))?,
+            (None, Some(next)) if was_contiguous => find_record(disk, info, Lsn(expected.0 - 1), next)?,
             (None, _) => None,
         };
         let Some((at, first)) = begin else { continue };
@@ -109,23 +109,25 @@ pub(super) fn check_segments<D: Disk>(disk: &D) -> Result<Vec<CheckedSegment>, D
         // Records missing from the end may belong to a following segment whose start is corrupt.
         let is_followed =
             is_contiguous && readable.get(index + 1).is_some_and(|next| next.at == segment.at + 1 && next.first.is_some());
-        expected = scan_records(disk, info, (at, first), (next, is_followed), report)?;
+        expected = scan_records(disk, info, at, first, next, is_followed, report)?;
     }
     Ok(checked)
 }
 
-/// Returns the offset and LSN of the first intact record with an LSN strictly inside `between`.
-fn find_record<D: Disk>(disk: &D, info: SegmentInfo, between: (Lsn, Lsn)) -> Result<Option<(u64, Lsn)>, DiskError> {
+/// Returns the offset and LSN of the first intact record with an LSN strictly between `after` and `limit`.
+fn find_record<D: Disk>(disk: &D, info: SegmentInfo, after: Lsn, limit: Lsn) -> Result<Option<(u64, Lsn)>, DiskError> {
     let file = disk.open(&segment_path(info.id), Mode::Read)?;
-    next_intact_record(&mut Window::new(disk, &file, info.size), info, HEADER_BYTES, between)
+    next_intact_record(&mut Window::new(disk, &file, info.size), info, HEADER_BYTES, after, limit)
 }
 
 /// Scans from offset `at` up to `next`, the following segment's first LSN. Returns the next expected LSN.
 fn scan_records<D: Disk>(
     disk: &D,
     info: SegmentInfo,
-    (mut at, first): (u64, Lsn),
-    (next, is_followed): (Option<Lsn>, bool),
+    mut at: u64,
+    first: Lsn,
+    next: Option<Lsn>,
+    is_followed: bool,
     checked: &mut CheckedSegment,
 ) -> Result<Lsn, DiskError> {
     let file = disk.open(&segment_path(info.id), Mode::Read)?;
@@ -152,7 +154,7 @@ fn scan_records<D: Disk>(
             None if search(&mut window, info, at, expected)?.proof.is_some() => Lsn(u64::MAX),
             _ => break,
         };
-        let found = next_intact_record(&mut window, info, at + UNIT as u64, (expected, limit))?;
+        let found = next_intact_record(&mut window, info, at + UNIT as u64, expected, limit)?;
         match found {
             Some((to, position)) => {
                 checked.damage.push((at, to, bad));
@@ -174,7 +176,8 @@ fn next_intact_record<D: Disk>(
     window: &mut Window<'_, D>,
     info: SegmentInfo,
     from: u64,
-    (expected, limit): (Lsn, Lsn),
+    expected: Lsn,
+    limit: Lsn,
 ) -> Result<Option<(u64, Lsn)>, DiskError> {
     for at in (from..info.size).step_by(UNIT) {
         let head = window.get(at, FRAME_BYTES)?;

@@ -132,9 +132,9 @@ impl<D: Disk> StoppedStore<D> {
         let hash = self.index.partition(partition).trie().get(key).map_or(0, |slot| slot.hash);
         let replica = match self.changed.get(&id) {
             Some(packed) => unpack(packed).ok(),
-            None => self.read_entry(self.index.location(partition, key), &id, false)?,
+            None => self.read_entry(self.index.location(partition, key), partition, key, false)?,
         };
-        let hint = self.read_entry(self.index.hints().get(&id).map(|hint| hint.location), &id, true)?;
+        let hint = self.read_entry(self.index.hints().get(&id).map(|hint| hint.location), partition, key, true)?;
         let is_corrupt = replica.is_none() || hint.is_none();
         let hint = self.index.hints().get(&id).map(|indexed| indexed.deltas.merge_into(hint.unwrap_or_default()));
         // Without its versions, the replica's clock would delete them from the other copies.
@@ -156,11 +156,12 @@ impl<D: Disk> StoppedStore<D> {
     fn read_entry(
         &mut self,
         location: Option<Location>,
-        (partition, key): &(PartitionId, Bytes),
+        partition: PartitionId,
+        key: &[u8],
         is_hint: bool,
     ) -> Result<Option<Entry>, DiskError> {
         let Some(location) = location else { return Ok(Some(Entry::default())) };
-        let record = self.records.read(&self.disk, location, (*partition, key), is_hint)?;
+        let record = self.records.read(&self.disk, location, partition, key, is_hint)?;
         Ok(record.ok().and_then(|(_, packed)| unpack(&packed).ok()))
     }
 }

@@ -222,7 +222,7 @@ pub(in crate::storage) fn read_file<D: Disk>(
     file: &D::File,
     visit: impl FnMut(&Header, u8, &[u8]) -> Result<(), BadFile>,
 ) -> Result<Header, BadFile> {
-    read_blocks(disk, file, (BlockCursor::FIRST, u64::MAX), visit).map(|(header, _)| header)
+    read_blocks(disk, file, BlockCursor::FIRST, u64::MAX, visit).map(|(header, _)| header)
 }
 
 /// A block's file offset and sequence number.
@@ -246,7 +246,8 @@ impl BlockCursor {
 pub(in crate::storage) fn read_blocks<D: Disk>(
     disk: &D,
     file: &D::File,
-    (mut cursor, bytes_max): (BlockCursor, u64),
+    mut cursor: BlockCursor,
+    bytes_max: u64,
     mut visit: impl FnMut(&Header, u8, &[u8]) -> Result<(), BadFile>,
 ) -> Result<(Header, Option<BlockCursor>), BadFile> {
     let size = disk.size(file)?;

@@ -116,7 +116,8 @@ fn put_repaired(writer: &mut Writer, repaired: &BTreeSet<CorruptRange>) {
 
 /// Decodes a block, passing records to `visit` and adding repaired ranges to `repaired`.
 pub(in crate::storage) fn decode_global_block(
-    (kind, body): (u8, &[u8]),
+    kind: u8,
+    body: &[u8],
     repaired: &mut BTreeSet<CorruptRange>,
     mut visit: impl FnMut(&Record<'_>) -> Result<(), String>,
 ) -> Result<(), BadFile> {

@@ -51,11 +51,11 @@ const CHUNK_BYTES: usize = 1 << 20;
 pub(in crate::storage) fn store_checkpoint_file<D: Disk>(disk: &D, job: &StoreCheckpointFile) -> Result<(), DiskError> {
     if let Some(spare) = &job.spare {
         let path = spare_path(job.number);
-        store(disk, (&temporary(&path), &path), spare, true)?;
+        store(disk, &temporary(&path), &path, spare, true)?;
     }
     let written = temporary(&checkpoint_path(job.over.unwrap_or(job.number)));
-    mutant!(ImageUnsynced, return store(disk, (&written, &checkpoint_path(job.number)), &job.bytes, false));
-    store(disk, (&written, &checkpoint_path(job.number)), &job.bytes, true)
+    mutant!(ImageUnsynced, return store(disk, &written, &checkpoint_path(job.number), &job.bytes, false));
+    store(disk, &written, &checkpoint_path(job.number), &job.bytes, true)
 }
 
 /// Writes both copies of the manifest in sequence, then sets obsolete files aside. At every point, one copy is intact and all the
@@ -65,14 +65,14 @@ pub(in crate::storage) fn store_manifest<D: Disk>(disk: &D, job: &StoreManifest)
     // Make the new files' directory entries durable before listing them.
     disk.sync_dir(CHECKPOINT_DIR)?;
     for path in MANIFEST_PATHS {
-        store(disk, (&temporary(path), path), &job.bytes, true)?;
+        store(disk, &temporary(path), path, &job.bytes, true)?;
         disk.sync_dir(CHECKPOINT_DIR)?;
     }
     retire(disk, &job.needless)
 }
 
 /// Writes to the temporary path `written`, then renames it to `path`.
-fn store<D: Disk>(disk: &D, (written, path): (&str, &str), bytes: &[u8], is_synced: bool) -> Result<(), DiskError> {
+fn store<D: Disk>(disk: &D, written: &str, path: &str, bytes: &[u8], is_synced: bool) -> Result<(), DiskError> {
     write(disk, written, bytes, is_synced)?;
     disk.rename(written, path)
 }

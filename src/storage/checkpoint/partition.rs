@@ -66,7 +66,9 @@ impl PartitionEncoder {
             put_slice(out, &encode_dots(context));
         });
         if has_few_expiries {
-            encoder.writer.rows(block::EXPIRIES, index.expiries().in_partition(partition), put_expiry);
+            encoder
+                .writer
+                .rows(block::EXPIRIES, index.expiries().in_partition(partition), |out, (key, expiry)| put_expiry(out, key, expiry));
         } else {
             index.expiries_mut().begin_snapshot(partition);
             encoder.expiries = Some(KeyWalk::default());
@@ -110,16 +112,17 @@ impl PartitionEncoder {
                 rows.push((key.to_vec(), expiry));
             }
         });
-        self.writer.rows(block::EXPIRIES, rows.into_iter(), put_expiry);
+        self.writer.rows(block::EXPIRIES, rows.into_iter(), |out, (key, expiry)| put_expiry(out, &key, expiry));
         if is_done {
-            self.writer.rows(block::EXPIRIES, index.expiries_mut().end_snapshot(), put_expiry);
+            self.writer
+                .rows(block::EXPIRIES, index.expiries_mut().end_snapshot(), |out, (key, expiry)| put_expiry(out, &key, expiry));
         }
         is_done
     }
 }
 
-fn put_expiry(out: &mut BytesMut, (key, expiry): (impl AsRef<[u8]>, Expiry)) {
-    put_slice(out, key.as_ref());
+fn put_expiry(out: &mut BytesMut, key: &[u8], expiry: Expiry) {
+    put_slice(out, key);
     put_varint(out, expiry.first_ms);
     put_varint(out, expiry.hidden_ms);
 }

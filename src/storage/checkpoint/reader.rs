@@ -33,7 +33,7 @@ pub(in crate::storage) fn verify_files<D: Disk>(disk: &D, actor: Actor) -> Resul
         return Ok(files.into_iter().filter(|(.., bad)| bad.is_some()).collect());
     };
     for (part, entry) in manifest.entries.iter().filter(|(_, entry)| entry.number > 0) {
-        let primary = (checkpoint_path(entry.number), read_part(disk, actor, (*part, *entry), |_, _, _| Ok(())));
+        let primary = (checkpoint_path(entry.number), read_part(disk, actor, *part, *entry, |_, _, _| Ok(())));
         let spare = || (spare_path(entry.number), read_spare(disk, actor, *entry, |_, _, _| Ok(())));
         for (path, read) in iter::once(primary).chain((*part == Part::Global).then(spare)) {
             let bad = match read {
@@ -51,13 +51,13 @@ pub(in crate::storage) fn salvage_global<D: Disk>(disk: &D, mut visit: impl FnMu
     let Some(manifest) = ManifestCopies::read(disk).manifest else { return };
     let global = manifest.entries.get(&Part::Global).copied().unwrap_or_default();
     let mut visit_block = |_: &Header, kind: u8, body: &[u8]| {
-        decode_global_block((kind, body), &mut BTreeSet::new(), |record| {
+        decode_global_block(kind, body, &mut BTreeSet::new(), |record| {
             visit(global.position, record);
             Ok(())
         })
     };
     // Falling back to the spare may repeat records; the duplicates are identical.
-    let read = read_part(disk, manifest.header.actor, (Part::Global, global), &mut visit_block);
+    let read = read_part(disk, manifest.header.actor, Part::Global, global, &mut visit_block);
     if read.is_err()
         && let Err((path, bad)) = read_spare(disk, manifest.header.actor, global, visit_block)
     {
@@ -70,7 +70,7 @@ pub(in crate::storage) fn salvage_hints<D: Disk>(disk: &D, partitions: BTreeSet<
     let Some(manifest) = ManifestCopies::read(disk).manifest else { return Vec::new() };
     let read = |partition: u16| {
         let entry = manifest.entries.get(&Part::Partition(partition))?;
-        read_partition(disk, manifest.header.actor, (PartitionId(partition), *entry)).ok()
+        read_partition(disk, manifest.header.actor, PartitionId(partition), *entry).ok()
     };
     partitions.into_iter().filter_map(read).flat_map(PartitionDecoder::into_hints).collect()
 }
@@ -87,11 +87,12 @@ pub(in crate::storage) fn retry_once<T>(mut read: impl FnMut() -> Result<T, (Str
 pub(in crate::storage) fn read_partition<D: Disk>(
     disk: &D,
     actor: Actor,
-    (partition, entry): (PartitionId, ManifestEntry),
+    partition: PartitionId,
+    entry: ManifestEntry,
 ) -> Result<PartitionDecoder, (String, BadFile)> {
     retry_once(|| {
         let mut decoder = PartitionDecoder::new(partition);
-        read_part(disk, actor, (Part::Partition(partition.0), entry), |_, kind, body| decoder.decode_block(kind, body))?;
+        read_part(disk, actor, Part::Partition(partition.0), entry, |_, kind, body| decoder.decode_block(kind, body))?;
         decoder.check().map_err(|bad| (checkpoint_path(entry.number), bad))?;
         Ok(decoder)
     })
@@ -100,14 +101,15 @@ pub(in crate::storage) fn read_partition<D: Disk>(
 pub(in crate::storage) fn read_part<D: Disk>(
     disk: &D,
     actor: Actor,
-    (part, entry): (Part, ManifestEntry),
+    part: Part,
+    entry: ManifestEntry,
     visit: impl FnMut(&Header, u8, &[u8]) -> Result<(), BadFile>,
 ) -> Result<(), (String, BadFile)> {
     let kind = match part {
         Part::Global => FileKind::Global,
         Part::Partition(partition) => FileKind::Partition(partition),
     };
-    read_listed(disk, checkpoint_path(entry.number), (actor, kind, entry, Some(entry.bytes)), visit)
+    read_listed(disk, checkpoint_path(entry.number), actor, kind, entry, Some(entry.bytes), visit)
 }
 
 /// Reads the spare copy of the store-wide tables.
@@ -117,13 +119,16 @@ pub(in crate::storage) fn read_spare<D: Disk>(
     global: ManifestEntry,
     visit: impl FnMut(&Header, u8, &[u8]) -> Result<(), BadFile>,
 ) -> Result<(), (String, BadFile)> {
-    read_listed(disk, spare_path(global.number), (actor, FileKind::Global, global, None), visit)
+    read_listed(disk, spare_path(global.number), actor, FileKind::Global, global, None, visit)
 }
 
 fn read_listed<D: Disk>(
     disk: &D,
     path: String,
-    (actor, kind, entry, size): (Actor, FileKind, ManifestEntry, Option<u64>),
+    actor: Actor,
+    kind: FileKind,
+    entry: ManifestEntry,
+    size: Option<u64>,
     visit: impl FnMut(&Header, u8, &[u8]) -> Result<(), BadFile>,
 ) -> Result<(), (String, BadFile)> {
     let check = || -> Result<(), BadFile> {

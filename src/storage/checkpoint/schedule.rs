@@ -178,7 +178,7 @@ pub(in crate::storage) struct Checkpoints {
 
 impl Checkpoints {
     /// Creates the state after recovery, which loaded `files` and replayed `read_bytes` of WAL.
-    pub fn new(files: Vec<ManifestEntry>, dirty: DirtyParts, (next, read_bytes, seed): (u64, u64, u64)) -> Checkpoints {
+    pub fn new(files: Vec<ManifestEntry>, dirty: DirtyParts, next: u64, read_bytes: u64, seed: u64) -> Checkpoints {
         Checkpoints {
             file_bytes: files.iter().map(|entry| entry.bytes).sum(),
             reflected: (files.iter().map(|entry| entry.reflects).min().unwrap_or_default(), Lsn(0)),
@@ -326,10 +326,11 @@ impl Checkpoints {
         replaced.chain(self.superseded.iter().copied()).collect()
     }
 
-    fn header(&mut self, kind: FileKind, store: (Actor, Generation), position: Lsn) -> Header {
+    fn header(&mut self, kind: FileKind, writer: (Actor, Generation), position: Lsn) -> Header {
+        let (actor, generation) = writer;
         let number = self.next;
         self.next += 1;
-        Header { kind, number, salt: self.rng.next_u64(), actor: store.0, generation: store.1, position }
+        Header { kind, number, salt: self.rng.next_u64(), actor, generation, position }
     }
 
     /// Sets the minimum number of WAL bytes per checkpoint round.

@@ -242,7 +242,9 @@ impl Index {
         &mut self,
         partition: PartitionId,
         key: &Bytes,
-        (hash, context, expiry): (u64, DotSet, Option<Expiry>),
+        hash: u64,
+        context: DotSet,
+        expiry: Option<Expiry>,
         location: Location,
     ) -> Option<Location> {
         self.retain(partition, location);
@@ -283,7 +285,8 @@ impl Index {
     pub fn update_plain(
         &mut self,
         partition: PartitionId,
-        (key, leaf): (&[u8], Option<&LeafRef>),
+        key: &[u8],
+        leaf: Option<&LeafRef>,
         plain: &PlainHeader,
         value: &[u8],
         location: Location,
@@ -333,10 +336,11 @@ impl Index {
     pub fn replay_hint(
         &mut self,
         hint_key: hints::HintKey,
-        (since_ms, targets, packed): (u64, &[u8], &[u8]),
-        (location, position): (Location, Lsn),
-        is_delta: bool,
+        logged: LoggedHint<'_>,
+        location: Location,
+        position: Lsn,
     ) -> Result<(), String> {
+        let LoggedHint { since_ms, targets, packed, is_delta } = logged;
         mutant!(HintUnreplayed, return Ok(()));
         let targets = decode_targets(targets).ok_or("its hint targets are not sorted")?;
         let entry = unpack(&Bytes::copy_from_slice(packed)).map_err(|error| error.to_string())?;
@@ -352,6 +356,17 @@ impl Index {
     pub fn replay_hint_delivered(&mut self, hint_key: &hints::HintKey, member: u128, position: Lsn) {
         self.hints.mark_delivered(hint_key, MemberId(member), position);
     }
+}
+
+/// The fields of a hint record, apart from its key.
+pub(super) struct LoggedHint<'a> {
+    /// Creation time in Unix milliseconds.
+    pub since_ms: u64,
+    /// The encoded targets.
+    pub targets: &'a [u8],
+    pub packed: &'a [u8],
+    /// True if the entry is merged with the key's earlier hint instead of replacing it.
+    pub is_delta: bool,
 }
 
 /// Author aliases are exhausted, so the dot cannot be stored in a slot.

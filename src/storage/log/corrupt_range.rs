@@ -123,7 +123,7 @@ pub(in crate::storage) fn scan_segment<D: Disk>(disk: &D, job: &ScanSegment) -> 
                     let (end, _) = end_of(disk, job, Lsn(0))?;
                     let at = HEADER_BYTES + MARK_BYTES as u64;
                     let mut window = Window::new(disk, &file, segment.size);
-                    let Some(second) = intact_record_at(&mut window, segment, at, (Lsn(1), end))? else { return Ok(findings) };
+                    let Some(second) = intact_record_at(&mut window, segment, at, Lsn(1), end)? else { return Ok(findings) };
                     findings.is_open = true;
                     SegmentScanCursor { first: Lsn(second.0 - 1), at, expected: second, bad_from: None }
                 }
@@ -168,7 +168,7 @@ pub(in crate::storage) fn scan_segment<D: Disk>(disk: &D, job: &ScanSegment) -> 
                 }
                 break;
             }
-            Some(from) => match intact_record_at(&mut window, segment, cursor.at, (cursor.expected, end))? {
+            Some(from) => match intact_record_at(&mut window, segment, cursor.at, cursor.expected, end)? {
                 Some(next) => {
                     findings.gaps.extend(range(from, cursor.at, next));
                     cursor.expected = next;
@@ -199,7 +199,8 @@ fn intact_record_at<D: Disk>(
     window: &mut Window<'_, D>,
     segment: SegmentInfo,
     at: u64,
-    (expected, end): (Lsn, Lsn),
+    expected: Lsn,
+    end: Lsn,
 ) -> Result<Option<Lsn>, DiskError> {
     let head = window.get(at, FRAME_BYTES)?;
     if head.len() < FRAME_BYTES {

@@ -32,7 +32,7 @@ pub(in crate::storage) fn padded(length: usize) -> usize {
 /// Appends a record without its CRC and LSN, which depend on its final location. Returns its padded size.
 pub(in crate::storage) fn encode_unstamped(out: &mut BytesMut, record: &Record<'_>, salt: u64) -> usize {
     if let Record::Entry { partition, epoch, key, entry, gone: [], retry: None } = *record {
-        return put_entry(out, (partition, epoch), key, [entry, &[]]);
+        return put_entry(out, partition, epoch, key, [entry, &[]]);
     }
     let begin = out.len();
     out.extend_from_slice(&[0; FRAME_BYTES - 1]);
@@ -45,10 +45,10 @@ pub(in crate::storage) fn encode_unstamped(out: &mut BytesMut, record: &Record<'
 
 /// Fast path of `encode_unstamped` for a [`Record::Entry`] without `gone` or `retry`. The two slices of `entry` are concatenated.
 #[inline(always)]
-pub(in crate::storage) fn put_entry(out: &mut BytesMut, partition_epoch: (u16, u32), key: &[u8], entry: [&[u8]; 2]) -> usize {
+pub(in crate::storage) fn put_entry(out: &mut BytesMut, partition: u16, epoch: u32, key: &[u8], entry: [&[u8]; 2]) -> usize {
     let mut head = StackBuffer::default();
     head.skip(FRAME_BYTES - 1);
-    encode_entry_head(&mut head, 0, partition_epoch);
+    encode_entry_head(&mut head, 0, partition, epoch);
     head.push_varint(key.len() as u64);
     let length = head.bytes().len() + key.len() + entry[0].len() + entry[1].len();
     head.set(4, length_field(length));

@@ -32,7 +32,7 @@ pub struct Move<'a> {
 
 impl<'a> Moves<'a> {
     /// Appends one move to `out`. The list has no header.
-    pub(in crate::storage) fn push(out: &mut BytesMut, (partition, key): (PartitionId, &[u8]), from: Location, to: Location) {
+    pub(in crate::storage) fn push(out: &mut BytesMut, partition: PartitionId, key: &[u8], from: Location, to: Location) {
         put_varint(out, partition.0.into());
         put_slice(out, key);
         out.put_u32_le(from.offset);

@@ -356,9 +356,9 @@ impl<'a> Record<'a> {
         out.put_u8(self.kind());
         match *self {
             Record::Entry { partition, epoch, key, entry, gone, retry } => {
-                put_entry(out, (partition, epoch), (key, entry), gone, retry)
+                put_entry(out, partition, epoch, key, entry, gone, retry)
             }
-            Record::Delta { partition, key, entry, gone, retry } => put_entry(out, (partition, 0), (key, entry), gone, retry),
+            Record::Delta { partition, key, entry, gone, retry } => put_entry(out, partition, 0, key, entry, gone, retry),
             Record::Batch(batch) => out.put_slice(batch.bytes),
             Record::Clock { partition, epoch, clock } => {
                 put_varint(out, partition.into());
@@ -472,8 +472,10 @@ impl<'a> Record<'a> {
 /// Encodes the body of an entry or delta record.
 fn put_entry(
     out: &mut BytesMut,
-    (partition, epoch): (u16, u32),
-    (key, entry): (&[u8], &[u8]),
+    partition: u16,
+    epoch: u32,
+    key: &[u8],
+    entry: &[u8],
     gone: &[u8],
     dedup_entry: Option<DedupRecord<'_>>,
 ) {
@@ -494,7 +496,7 @@ fn put_entry(
 
 /// Encodes the start of an entry record: its kind and the fields before the optional ones.
 #[inline(always)]
-pub(in crate::storage) fn encode_entry_head(head: &mut StackBuffer, flags: u8, (partition, epoch): (u16, u32)) {
+pub(in crate::storage) fn encode_entry_head(head: &mut StackBuffer, flags: u8, partition: u16, epoch: u32) {
     head.push(kind::ENTRY);
     head.push(flags);
     head.push_varint(partition.into());

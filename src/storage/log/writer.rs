@@ -165,7 +165,7 @@ impl Log {
     /// Fast path of `append` for a [`Record::Entry`] without `gone` or `retry`. The two slices of `entry` are concatenated.
     #[inline]
     pub(in crate::storage) fn append_entry(&mut self, partition: u16, key: &[u8], entry: [&[u8]; 2]) -> Result<Appended, TooLarge> {
-        self.append_by(|chunk, _| frame::put_entry(chunk, (partition, 0), key, entry))
+        self.append_by(|chunk, _| frame::put_entry(chunk, partition, 0, key, entry))
     }
 
     /// Appends the record encoded by `put`, which returns its size.

@@ -272,7 +272,7 @@ pub(in crate::storage) fn scrub_file<D: Disk>(disk: &D, files: &mut OpenFiles<D>
             ScrubFile::Checkpoint(path, from) => {
                 let file = disk.open(path, Mode::Read)?;
                 bytes = disk.size(&file)?.saturating_sub(from.byte()).min(SCRUB_STEP_BYTES);
-                read_blocks(disk, &file, (*from, SCRUB_STEP_BYTES), |_, _, _| Ok(())).map(|(_, next)| next)
+                read_blocks(disk, &file, *from, SCRUB_STEP_BYTES, |_, _, _| Ok(())).map(|(_, next)| next)
             }
             ScrubFile::Cold(segment, from) => {
                 let mut next = Some(*from);

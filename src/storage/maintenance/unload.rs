@@ -142,7 +142,7 @@ impl Unloader {
 
 /// Reads a partition's keys from its checkpoint file.
 pub(in crate::storage) fn load<D: Disk>(disk: &D, job: &LoadPartition) -> PartitionLoaded {
-    let read = read_partition(disk, job.actor, (job.partition, job.entry));
+    let read = read_partition(disk, job.actor, job.partition, job.entry);
     let result = read.map(Box::new).map_err(|(path, bad)| format!("{path} cannot be used: {bad}"));
     PartitionLoaded { partition: job.partition, result }
 }

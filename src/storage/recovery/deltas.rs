@@ -87,7 +87,7 @@ pub(super) fn apply_pending<D: Disk>(
     for (partition, keys) in pending {
         for (key, deltas) in keys {
             let location = index.location(partition, &key).ok_or_else(|| lost_base(&key, "the log".into(), "it is missing"))?;
-            let base = read_base(disk, &mut files, &segments, (&key, location))?;
+            let base = read_base(disk, &mut files, &segments, &key, location)?;
             let delta_bytes = deltas.bytes;
             // The index has the current context.
             let (versions, _) = deltas.apply_to(Entry::new(base.into_parts().0, DotSet::new())).into_parts();
@@ -103,7 +103,8 @@ fn read_base<D: Disk>(
     disk: &D,
     files: &mut OpenFiles<D>,
     segments: &[SegmentInfo],
-    (key, location): (&[u8], Location),
+    key: &[u8],
+    location: Location,
 ) -> Result<Entry, RecoveryError> {
     let lost = |reason: &str| lost_base(key, format!("{} at byte {}", segment_path(location.segment), location.byte()), reason);
     let segment = *segments.iter().find(|segment| segment.id == location.segment).ok_or_else(|| lost("the file is missing"))?;

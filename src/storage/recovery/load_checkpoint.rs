@@ -115,11 +115,10 @@ impl LoadedCheckpoint {
         if manifest.min_reflected() == Lsn(0) || global.number == 0 {
             return Ok(None);
         }
-        let take = |replay: &mut Replay, header: &Header, kind: u8, body: &[u8]| apply_global_block(replay, header, (kind, body));
         let primary = retry_once(|| {
             let mut replay = Replay::default();
-            read_part(disk, manifest.header.actor, (Part::Global, global), |header, kind, body| {
-                take(&mut replay, header, kind, body)
+            read_part(disk, manifest.header.actor, Part::Global, global, |header, kind, body| {
+                apply_global_block(&mut replay, header, kind, body)
             })?;
             Ok(replay)
         });
@@ -128,7 +127,9 @@ impl LoadedCheckpoint {
             Err((path, bad @ (BadFile::Corrupt(_) | BadFile::Disk(_)))) => {
                 tracing::warn!("{path} cannot be used ({bad}): rebuilding it from redundant data");
                 let mut replay = Replay::default();
-                read_spare(disk, manifest.header.actor, global, |header, kind, body| take(&mut replay, header, kind, body))?;
+                read_spare(disk, manifest.header.actor, global, |header, kind, body| {
+                    apply_global_block(&mut replay, header, kind, body)
+                })?;
                 corruption.global = true;
                 corruption.files.push(path);
                 replay
@@ -144,16 +145,16 @@ impl LoadedCheckpoint {
         replay.reflects = manifest.entries.values().map(|entry| entry.reflects).collect();
         let actor = manifest.header.actor;
         let read = |(partition, entry): (PartitionId, ManifestEntry)| {
-            (partition, entry.number, read_partition(disk, actor, (partition, entry)))
+            (partition, entry.number, read_partition(disk, actor, partition, entry))
         };
         let mut rejected = None;
         let mut put = |(partition, number, read): (PartitionId, u64, Result<PartitionDecoder, (String, BadFile)>)| {
             let index = replay.index.as_mut().expect("there are partitions");
             match read.and_then(|decoder| decoder.finish(index).map_err(|bad| (checkpoint_path(number), bad))) {
                 Ok(()) => {}
-                Err((path, bad @ BadFile::Corrupt(_))) => mark_lost(&mut replay, &mut corruption, (partition, path, bad)),
+                Err((path, bad @ BadFile::Corrupt(_))) => mark_lost(&mut replay, &mut corruption, partition, path, bad),
                 Err((path, BadFile::Disk(error))) if is_corruption(&error) => {
-                    mark_lost(&mut replay, &mut corruption, (partition, path, error.into()));
+                    mark_lost(&mut replay, &mut corruption, partition, path, error.into());
                 }
                 Err(other) => rejected = rejected.take().or(Some(other)),
             }
@@ -188,16 +189,16 @@ impl LoadedCheckpoint {
 }
 
 /// Records that a partition's checkpoint file is unreadable.
-fn mark_lost(replay: &mut Replay, corruption: &mut CheckpointCorruption, (partition, path, bad): (PartitionId, String, BadFile)) {
+fn mark_lost(replay: &mut Replay, corruption: &mut CheckpointCorruption, partition: PartitionId, path: String, bad: BadFile) {
     tracing::warn!(partition = partition.0, "checkpoint file {path} cannot be used ({bad})");
     replay.mark_lost(partition);
     corruption.partitions.push(partition);
     corruption.files.push(path);
 }
 
-fn apply_global_block(replay: &mut Replay, header: &Header, block: (u8, &[u8])) -> Result<(), BadFile> {
+fn apply_global_block(replay: &mut Replay, header: &Header, kind: u8, body: &[u8]) -> Result<(), BadFile> {
     let mut repaired = BTreeSet::new();
-    decode_global_block(block, &mut repaired, |record| match record {
+    decode_global_block(kind, body, &mut repaired, |record| match record {
         Record::Membership { .. } | Record::Fence { .. } | Record::Member(_) => {
             replay.apply_from_checkpoint(header.position, record)
         }

@@ -26,8 +26,8 @@ use crate::storage::meta::identity::{Identity, load_identity, store_identity};
 use crate::storage::meta::members::{Members, with_logged_member};
 use crate::vclock::{Actor, Entry, Generation, pack, unpack};
 use bytes::BytesMut;
-use rand::Rng;
 use rand::rngs::ChaCha8Rng;
+use rand::{Rng, SeedableRng};
 use std::collections::BTreeMap;
 
 /// Marker file recording that peers rejected this data directory as a stale copy, and why.
@@ -65,18 +65,18 @@ pub(in crate::storage) fn rebuild<D: Disk>(
     }
     salvaged.fences.insert(identity.actor, (identity.member, Generation(u32::MAX)));
     let first = newest_segment(disk)?.max(identity.segment) + 1;
-    let mut log = NewLog::begin(disk, options, rng, (first, identity.start))?;
+    let mut log = NewLog::begin(disk, options, rng, first, identity.start)?;
     log.append_metadata(&formed, &ring_state, &salvaged.fences, &salvaged.members)?;
     let mut deltas = std::mem::take(&mut salvaged.deltas);
-    for (key_id @ (partition, key), (segment, at, _)) in &salvaged.entries {
-        let entry = salvaged.read(disk, (*partition, key), (*segment, *at))?.unwrap_or_default();
-        log.append_entry(key_id, &deltas.remove(key_id).unwrap_or_default().apply_to(entry))?;
+    for (key_id @ (partition, key), latest) in &salvaged.entries {
+        let entry = salvaged.read(disk, *partition, key, latest.location)?.unwrap_or_default();
+        log.append_entry(*partition, key, &deltas.remove(key_id).unwrap_or_default().apply_to(entry))?;
     }
-    for (key_id, deltas) in deltas {
-        log.append_entry(&key_id, &deltas.apply_to(Entry::default()))?;
+    for ((partition, key), deltas) in deltas {
+        log.append_entry(partition, &key, &deltas.apply_to(Entry::default()))?;
     }
     for ((partition, key), hint) in salvaged.hints.iter().filter(|(_, hint)| !hint.targets.is_empty()) {
-        let Some((since_ms, packed)) = read_hint(disk, (*partition, key), hint.location)? else { continue };
+        let Some((since_ms, packed)) = read_hint(disk, *partition, key, hint.location)? else { continue };
         let Ok(entry) = unpack(&packed) else { continue };
         let entry = pack(&hint.deltas.merge_into(entry));
         let targets = encode_targets(&hint.targets);
@@ -158,11 +158,10 @@ pub fn replace_in<D: Disk>(
         let is_same = identity.member == member && identity.cluster == Some(*cluster);
         return if is_same { Ok(()) } else { Err(OpenError::Occupied(identity.member, member)) };
     }
-    use rand::SeedableRng;
     // Use a different random stream from the one that opening the log derives from this seed.
     let mut rng = ChaCha8Rng::seed_from_u64(!options.seed);
     let first = newest_segment(disk)? + 1;
-    let mut log = NewLog::begin(disk, options, &mut rng, (first, last))?;
+    let mut log = NewLog::begin(disk, options, &mut rng, first, last)?;
     log.append_metadata(formed, &RingState::new(config.clone(), None), &BTreeMap::new(), &Members::default())?;
     let segment = log.finish()?;
     let actor = Actor(rng.next_u64());
@@ -200,7 +199,8 @@ impl<'a, D: Disk> NewLog<'a, D> {
         disk: &'a D,
         options: &OpenOptions,
         rng: &mut ChaCha8Rng,
-        (id, generation): (u32, Generation),
+        id: u32,
+        generation: Generation,
     ) -> Result<NewLog<'a, D>, DiskError> {
         let segment = SegmentInfo { id, salt: rng.next_u64(), size: options.segment_bytes_min };
         prepare_segment(disk, &PrepareSegment { segment, wall_ms: options.wall_ms, of: None, leaves: 0, with_zeros: true })?;
@@ -245,11 +245,11 @@ impl<'a, D: Disk> NewLog<'a, D> {
         Ok(self.append(&Record::Batch(batch))?)
     }
 
-    fn append_entry(&mut self, (partition, key): &(u16, Vec<u8>), entry: &Entry) -> Result<(), DiskError> {
+    fn append_entry(&mut self, partition: u16, key: &[u8], entry: &Entry) -> Result<(), DiskError> {
         if entry.is_empty() {
             return Ok(());
         }
-        self.append(&Record::Entry { partition: *partition, epoch: 0, key, entry: &pack(entry), gone: &[], retry: None })
+        self.append(&Record::Entry { partition, epoch: 0, key, entry: &pack(entry), gone: &[], retry: None })
     }
 
     fn append(&mut self, record: &Record<'_>) -> Result<(), DiskError> {

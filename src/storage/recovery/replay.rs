@@ -16,7 +16,7 @@ use crate::ring::{self, PartitionId};
 use crate::storage::checkpoint::Manifest;
 use crate::storage::checkpoint::schedule::{DirtyParts, parts_of};
 use crate::storage::codec::decode_change;
-use crate::storage::index::Index;
+use crate::storage::index::{Index, LoggedHint};
 use crate::storage::io::disk::Disk;
 use crate::storage::log::corrupt_range::CorruptRange;
 use crate::storage::log::error::RecoveryError;
@@ -359,12 +359,8 @@ impl Replay {
             }
             Record::Hint { partition, epoch, since_ms, owed: targets, key, entry } => {
                 let hint_key = (PartitionId(*partition), Bytes::copy_from_slice(key));
-                self.index(hint_key.0)?.replay_hint(
-                    hint_key,
-                    (*since_ms, targets, entry),
-                    (location, position),
-                    *epoch == HINT_DELTA_EPOCH,
-                )
+                let logged = LoggedHint { since_ms: *since_ms, targets, packed: entry, is_delta: *epoch == HINT_DELTA_EPOCH };
+                self.index(hint_key.0)?.replay_hint(hint_key, logged, location, position)
             }
             Record::HintPaid { partition, member, position, key, .. } => {
                 let hint_key = (PartitionId(*partition), Bytes::copy_from_slice(key));
@@ -451,7 +447,7 @@ impl Replay {
         }
         let index = self.index(partition)?;
         if let Some(plain) = plain(packed)
-            && index.update_plain(partition, (key, None), &plain, &packed[plain.value.clone()], location).is_ok()
+            && index.update_plain(partition, key, None, &plain, &packed[plain.value.clone()], location).is_ok()
         {
             index.partition_mut(partition).clock_mut().insert(plain.dot);
         } else {

@@ -28,10 +28,22 @@ use crate::vclock::{Actor, DotSet, Entry, Generation, unpack};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
+/// The segment and byte offset of a readable record.
+#[derive(Clone, Copy)]
+pub(in crate::storage) struct RecordOffset {
+    info: SegmentInfo,
+    at: u64,
+}
+
+/// A key's latest readable `Entry` record.
+pub(in crate::storage) struct SalvagedEntry {
+    pub location: RecordOffset,
+    position: Lsn,
+}
+
 /// A hint's latest readable record, and the readable deltas after it.
 pub(in crate::storage) struct SalvagedHint {
-    /// The record's segment and offset.
-    pub location: (SegmentInfo, u64),
+    pub location: RecordOffset,
     pub deltas: HintDeltas,
     /// The LSN of the last of them.
     position: Lsn,
@@ -46,8 +58,8 @@ pub(in crate::storage) struct Salvaged {
     pub changes: BTreeMap<u32, Vec<u8>>,
     /// The newest readable ring state, and the LSN at which it was current.
     pub ring_state: Option<(RingState, Lsn)>,
-    /// The segment, offset and LSN of each key's latest readable record.
-    pub entries: BTreeMap<(u16, Vec<u8>), (SegmentInfo, u64, Lsn)>,
+    /// Each key's latest readable record.
+    pub entries: BTreeMap<(u16, Vec<u8>), SalvagedEntry>,
     /// The readable deltas after that record, if there is one.
     pub deltas: BTreeMap<(u16, Vec<u8>), Deltas>,
     /// Each key's latest readable hint.
@@ -73,7 +85,7 @@ impl Salvaged {
             let info = segment.info;
             cold::for_each_record(disk, &segment, |at, position, record, _| {
                 salvaged.records += 1;
-                salvaged.apply(record, (info, at), position);
+                salvaged.apply(record, RecordOffset { info, at }, position);
             })?;
         }
         let segments = readable_segments(disk)?;
@@ -84,7 +96,7 @@ impl Salvaged {
             let first_lsn = last.max(first.unwrap_or(Lsn(1))).max(Lsn(1));
             let next = segments[at + 1..].iter().find_map(|(_, first)| first.filter(|first| *first > first_lsn));
             let limit = next.unwrap_or(Lsn(u64::MAX));
-            last = salvaged.scan(disk, *info, (last, limit))?;
+            last = salvaged.scan(disk, *info, last, limit)?;
         }
         salvage_global(disk, |position, record| salvaged.apply_from_checkpoint(position, record));
         // Compaction drops the records of deltas that a checkpoint holds.
@@ -125,7 +137,7 @@ impl Salvaged {
 
     /// Tries every aligned offset in a segment for records with an LSN between `last` and `limit`, exclusive. Returns the last LSN
     /// found.
-    fn scan<D: Disk>(&mut self, disk: &D, info: SegmentInfo, (mut last, limit): (Lsn, Lsn)) -> Result<Lsn, RecoveryError> {
+    fn scan<D: Disk>(&mut self, disk: &D, info: SegmentInfo, mut last: Lsn, limit: Lsn) -> Result<Lsn, RecoveryError> {
         let file = disk.open(&segment_path(info.id), Mode::Read)?;
         let mut window = Window::new(disk, &file, info.size);
         let mut at = HEADER_BYTES;
@@ -143,7 +155,7 @@ impl Salvaged {
                 Ok((position, record)) => {
                     last = position;
                     self.records += 1;
-                    self.apply(&record, (info, at), position);
+                    self.apply(&record, RecordOffset { info, at }, position);
                 }
                 Err(unknown @ Malformed::Unknown { .. }) => {
                     let file = segment_path(info.id);
@@ -157,7 +169,7 @@ impl Salvaged {
         Ok(last)
     }
 
-    fn apply(&mut self, record: &Record<'_>, location: (SegmentInfo, u64), position: Lsn) {
+    fn apply(&mut self, record: &Record<'_>, location: RecordOffset, position: Lsn) {
         match record {
             Record::Membership { index: RING_STATE_INDEX | UPGRADED_RING_STATE_INDEX, change } => {
                 self.offer_ring_state(position, change)
@@ -171,19 +183,19 @@ impl Salvaged {
                 mutant!(HoleFill, self.remember_clock(*partition, entry, gone));
                 let key = (*partition, key.to_vec());
                 // Compacted records keep their LSNs, so records are not visited in LSN order.
-                if self.entries.get(&key).is_some_and(|(.., known)| *known > position) {
+                if self.entries.get(&key).is_some_and(|known| known.position > position) {
                     return;
                 }
                 self.deltas.remove(&key);
                 if entry.is_empty() {
                     self.entries.remove(&key);
                 } else {
-                    self.entries.insert(key, (location.0, location.1, position));
+                    self.entries.insert(key, SalvagedEntry { location, position });
                 }
             }
             Record::Delta { partition, key, entry, gone, .. } => {
                 let key = (*partition, key.to_vec());
-                if self.entries.get(&key).is_none_or(|(.., known)| *known < position) {
+                if self.entries.get(&key).is_none_or(|known| known.position < position) {
                     // An undecodable delta is as good as an unreadable one.
                     let _ = self.deltas.entry(key).or_default().push(entry, gone);
                 }
@@ -205,7 +217,7 @@ impl Salvaged {
                 }
             }
             Record::PartitionDropped { partition, .. } => {
-                self.entries.retain(|(record_partition, _), (.., known)| record_partition != partition || *known > position);
+                self.entries.retain(|(record_partition, _), known| record_partition != partition || known.position > position);
                 self.deltas.retain(|(record_partition, _), _| record_partition != partition);
                 self.hints.retain(|(record_partition, _), _| record_partition != partition);
             }
@@ -241,13 +253,14 @@ impl Salvaged {
     pub(in crate::storage) fn read<D: Disk>(
         &self,
         disk: &D,
-        (partition, key): (u16, &[u8]),
-        (info, at): (SegmentInfo, u64),
+        partition: u16,
+        key: &[u8],
+        location: RecordOffset,
     ) -> Result<Option<Entry>, DiskError> {
-        let bytes = reread(disk, (info, at))?;
+        let bytes = reread(disk, location)?;
         let Ok((_, record)) = Record::read(&bytes) else { return Ok(None) };
         let mut packed: &[u8] = &[];
-        entry_of(&record, (partition, key), &mut packed);
+        entry_of(&record, partition, key, &mut packed);
         let Ok(mut entry) = unpack(&Bytes::copy_from_slice(packed)) else { return Ok(None) };
         mutant!(
             HoleFill,
@@ -262,19 +275,21 @@ impl Salvaged {
 /// Rereads a salvaged hint's creation time and packed entry. `None` if it cannot be decoded.
 pub(in crate::storage) fn read_hint<D: Disk>(
     disk: &D,
-    (partition, key): (u16, &[u8]),
-    location: (SegmentInfo, u64),
+    partition: u16,
+    key: &[u8],
+    location: RecordOffset,
 ) -> Result<Option<(u64, Bytes)>, DiskError> {
     let bytes = reread(disk, location)?;
     let mut found = None;
     if let Ok((_, record)) = Record::read(&bytes) {
-        hint_of(&record, (partition, key), &mut found);
+        hint_of(&record, partition, key, &mut found);
     }
     Ok(found.map(|(since_ms, packed)| (since_ms, Bytes::copy_from_slice(packed))))
 }
 
 /// A record's bytes; empty if they no longer verify.
-fn reread<D: Disk>(disk: &D, (info, at): (SegmentInfo, u64)) -> Result<Vec<u8>, DiskError> {
+fn reread<D: Disk>(disk: &D, location: RecordOffset) -> Result<Vec<u8>, DiskError> {
+    let RecordOffset { info, at } = location;
     let file = disk.open(&segment_path(info.id), Mode::Read)?;
     let mut head = [0; FRAME_BYTES];
     disk.read_at(&file, at, &mut head)?;
@@ -285,7 +300,7 @@ fn reread<D: Disk>(disk: &D, (info, at): (SegmentInfo, u64)) -> Result<Vec<u8>, 
     Ok(if is_valid { bytes } else { Vec::new() })
 }
 
-pub(in crate::storage) fn hint_of<'a>(record: &Record<'a>, (partition, key): (u16, &[u8]), found: &mut Option<(u64, &'a [u8])>) {
+pub(in crate::storage) fn hint_of<'a>(record: &Record<'a>, partition: u16, key: &[u8], found: &mut Option<(u64, &'a [u8])>) {
     match record {
         Record::Hint { partition: record_partition, key: record_key, entry, since_ms, .. }
             if *record_partition == partition && *record_key == key =>
@@ -294,7 +309,7 @@ pub(in crate::storage) fn hint_of<'a>(record: &Record<'a>, (partition, key): (u1
         }
         Record::Batch(batch) => {
             for record in batch.iter() {
-                hint_of(&record, (partition, key), found);
+                hint_of(&record, partition, key, found);
             }
         }
         _ => {}
@@ -302,7 +317,7 @@ pub(in crate::storage) fn hint_of<'a>(record: &Record<'a>, (partition, key): (u1
 }
 
 /// The packed entry of a key in a record; the last one, if a batch holds several.
-pub(in crate::storage) fn entry_of<'a>(record: &Record<'a>, (partition, key): (u16, &[u8]), found: &mut &'a [u8]) {
+pub(in crate::storage) fn entry_of<'a>(record: &Record<'a>, partition: u16, key: &[u8], found: &mut &'a [u8]) {
     match record {
         Record::Entry { partition: record_partition, key: record_key, entry, .. }
             if *record_partition == partition && *record_key == key =>
@@ -311,7 +326,7 @@ pub(in crate::storage) fn entry_of<'a>(record: &Record<'a>, (partition, key): (u
         }
         Record::Batch(batch) => {
             for record in batch.iter() {
-                entry_of(&record, (partition, key), found);
+                entry_of(&record, partition, key, found);
             }
         }
         _ => {}

@@ -211,7 +211,7 @@ impl Store {
             self.keep_collection(partition, key.clone(), collection);
             self.key_barrier(partition, &key)
         } else {
-            self.log_delta(partition, (key, collection), &delta, dedup_entry, monotonic_ms)
+            self.log_delta(partition, key, collection, &delta, dedup_entry, monotonic_ms)
         };
         Ok(ApplyOutcome { position, held, newest })
     }
@@ -241,18 +241,20 @@ impl Store {
     fn log_delta(
         &mut self,
         partition: PartitionId,
-        (key, mut collection): (Bytes, Box<Collection>),
-        Delta { entry, packed, gone }: &Delta,
+        key: Bytes,
+        mut collection: Box<Collection>,
+        delta: &Delta,
         dedup_entry: Option<&DedupEntry>,
         monotonic_ms: u64,
     ) -> Lsn {
+        let Delta { entry, packed, gone } = delta;
         let mut encoded_gone = encode_dots(gone);
         collection.delta_bytes += key.len() + packed.len() + encoded_gone.len() + VERSION_BYTES;
         if collection.delta_bytes > collection.versions.base_bytes().max(DELTA_BYTES_MIN)
             || collection.versions.totals().size().leaves < 2
             || !self.has_space_to_write_back(collection.dirty_bytes())
         {
-            let position = self.log_whole(partition, (key, collection), entry.context().clone(), gone, dedup_entry);
+            let position = self.log_whole(partition, key, collection, entry.context().clone(), gone, dedup_entry);
             self.resize_caches();
             return position;
         }
@@ -339,15 +341,16 @@ impl Store {
             return None;
         }
 
-        let taken = self.collections.remove(partition, key)?;
-        Some(self.log_whole(partition, taken, self.index.context(partition, key), &DotSet::new(), None))
+        let (cached_key, collection) = self.collections.remove(partition, key)?;
+        Some(self.log_whole(partition, cached_key, collection, self.index.context(partition, key), &DotSet::new(), None))
     }
 
     /// Logs a collection as one `Entry` record, and caches it again if it still is one. The cache may then be over its limit.
     fn log_whole(
         &mut self,
         partition: PartitionId,
-        (key, mut collection): (Bytes, Box<Collection>),
+        key: Bytes,
+        mut collection: Box<Collection>,
         context: DotSet,
         gone: &DotSet,
         dedup_entry: Option<&DedupEntry>,
@@ -361,7 +364,7 @@ impl Store {
         let mut hasher = LeafHasher::new(&key, self.index.hash_key());
         let packed = collection.versions.rebase(&context, &mut hasher);
         let (position, location) = self.append_entry(partition, &key, &packed, gone, dedup_entry);
-        let old = self.index.update_collection(partition, &key, (hasher.finish(), context, expiry_of(&collection)), location);
+        let old = self.index.update_collection(partition, &key, hasher.finish(), context, expiry_of(&collection), location);
         self.evict(old);
         if location.bytes_max() >= self.collections.record_bytes_min {
             self.collections.insert(partition, key, Collection::clean(collection.versions, collection.hash_sum));

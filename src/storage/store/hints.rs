@@ -338,7 +338,8 @@ impl Store {
         if hint.deltas.is_empty() { self.unsynced.position_of(hint.location) } else { hint.position }
     }
 
-    fn entry_of(&mut self, Hint { location, deltas, .. }: &Hint) -> Result<Entry, StoreError> {
+    fn entry_of(&mut self, hint: &Hint) -> Result<Entry, StoreError> {
+        let Hint { location, deltas, .. } = hint;
         let entry = unpack(&self.packed_at(*location)?).map_err(|error| {
             StoreError::Unreadable(format!("the hint at {location:?} has a valid checksum but cannot be decoded: {error}"))
         })?;

@@ -154,7 +154,9 @@ impl Store {
         sync: SyncMode,
         log: Log,
         cache_bytes: usize,
-        (index, checkpoints, compaction): (Index, Checkpoints, Compaction),
+        index: Index,
+        checkpoints: Checkpoints,
+        compaction: Compaction,
     ) -> Store {
         let mut store = Store {
             identity: IdentityState::new(identity),
@@ -310,7 +312,7 @@ impl Store {
         if !(is_new && is_known && is_superseded && self.index.can_alias(plain.dot)) {
             return None;
         }
-        let position = self.write_plain(partition, (key, &current), (incoming, &plain), dedup_entry);
+        let position = self.write_plain(partition, key, &current, incoming, &plain, dedup_entry);
         Some(ApplyOutcome { position, held: KeyState::Plain(plain.dot), newest: plain.time })
     }
 
@@ -318,8 +320,10 @@ impl Store {
     pub(super) fn write_plain(
         &mut self,
         partition: PartitionId,
-        (key, current): (&Bytes, &PlainKeyState),
-        (packed, plain): (&Bytes, &PlainHeader),
+        key: &Bytes,
+        current: &PlainKeyState,
+        packed: &Bytes,
+        plain: &PlainHeader,
         dedup_entry: Option<&DedupEntry>,
     ) -> Lsn {
         let bare = without_context(packed, plain);
@@ -330,7 +334,7 @@ impl Store {
         let value = &packed[plain.value.clone()];
         let old = self
             .index
-            .update_plain(partition, (key, current.leaf.as_ref()), plain, value, location)
+            .update_plain(partition, key, current.leaf.as_ref(), plain, value, location)
             .expect("the author has an alias");
         self.index.partition_mut(partition).clock_mut().insert(plain.dot);
         if !self.watches.is_empty() {

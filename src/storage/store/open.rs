@@ -142,9 +142,9 @@ impl Store {
         let entries = manifest.map(|manifest| corruption.usable_entries(manifest)).unwrap_or_default();
         // Use a different random stream from the one that opening the log derives from this seed.
         let seed = options.log.seed.rotate_left(32) ^ u64::from_le_bytes(*b"HENGECHK");
-        let checkpoints = Checkpoints::new(entries, replay.dirty, (next, opened.recovered.bytes, seed));
+        let checkpoints = Checkpoints::new(entries, replay.dirty, next, opened.recovered.bytes, seed);
         let compaction = Compaction::new(cold_segments(disk, &index).map_err(OpenError::from)?, !seed);
-        let mut store = Store::new(identity, options.sync, opened.log, options.cache_bytes, (index, checkpoints, compaction));
+        let mut store = Store::new(identity, options.sync, opened.log, options.cache_bytes, index, checkpoints, compaction);
         replay.dedup.retain(|(partition, _)| !replay.lost.contains_key(partition));
         store.restore_dedup(replay.dedup, options.log.wall_ms);
         store.fences = replay.fences;

@@ -144,7 +144,7 @@ impl Store {
         let (position, location) = self.append_entry(partition, key, &packed, &DotSet::new(), dedup_entry);
         let collection = Collection::clean(indexer.finish(packed).expect("the entry is in the general form"), hash_sum);
         let key = Bytes::copy_from_slice(key);
-        let old = self.index.update_collection(partition, &key, (hasher.finish(), explicit, expiry_of(&collection)), location);
+        let old = self.index.update_collection(partition, &key, hasher.finish(), explicit, expiry_of(&collection), location);
         self.collections.remove(partition, &key);
         self.evict(old);
         self.keep_collection(partition, key, collection);

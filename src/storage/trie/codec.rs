@@ -9,7 +9,7 @@
 //! and two handles to one slot could make a traversal loop forever.
 
 use super::handle::{CHUNKS_MAX, Handle, Kind};
-use super::slab::{Slabs, u32_at};
+use super::slab::{ChunkHeader, Slabs, u32_at};
 use super::{Slot, Summary, Trie, label, leaf, node};
 use crate::limits::KEY_BYTES_MAX;
 use crate::storage::io::varint::Reader;
@@ -48,7 +48,12 @@ impl Trie {
 impl Slabs {
     /// Serializes one chunk.
     pub(super) fn encode_chunk(&self, chunk: usize, out: &mut BytesMut) {
-        let Some((kind, slots, [live, high_water, free_head], bytes)) = self.chunk(chunk) else { return out.put_u8(0) };
+        let Some((header, bytes)) = self.chunk(chunk) else {
+            out.put_u8(0);
+            return;
+        };
+
+        let ChunkHeader { kind, slots, live, high_water, free_head } = header;
         out.put_u8(kind.code());
         for number in [slots, live, high_water, free_head] {
             out.put_u16_le(number);
@@ -110,8 +115,9 @@ impl TrieDecoder {
             for slot in 0..usize::from(high_water) {
                 mark(&mut used, slot);
             }
-            self.check_free_list(&mut used, (kind, usize::from(high_water - live), free_head), bytes)?;
-            if !self.slabs.put_chunk(kind, slots, [live, high_water, free_head], bytes) {
+            let header = ChunkHeader { kind, slots, live, high_water, free_head };
+            self.check_free_list(&mut used, header, bytes)?;
+            if !self.slabs.put_chunk(header, bytes) {
                 return Err(BadTrie("two chunks of a kind are small"));
             }
         }
@@ -121,9 +127,9 @@ impl TrieDecoder {
     }
 
     /// Validates the chunk's free list and clears its slots in `used`.
-    fn check_free_list(&self, used: &mut Slots, (kind, count, first): (Kind, usize, u16), bytes: &[u8]) -> Result<(), BadTrie> {
-        let mut free_head = first;
-        for _ in 0..count {
+    fn check_free_list(&self, used: &mut Slots, header: ChunkHeader, bytes: &[u8]) -> Result<(), BadTrie> {
+        let ChunkHeader { kind, live, high_water, mut free_head, .. } = header;
+        for _ in 0..high_water - live {
             let slot = usize::from(free_head).wrapping_sub(1);
             if slot > 255 || !has(used, slot) {
                 return Err(BadTrie("a chunk's free list is invalid"));

@@ -54,6 +54,17 @@ struct ChunkMeta {
     kind: Kind,
 }
 
+/// The fields that precede a chunk's slots in a checkpoint. See [`ChunkMeta`] for the counts.
+#[derive(Clone, Copy)]
+pub(super) struct ChunkHeader {
+    pub kind: Kind,
+    /// The chunk's capacity.
+    pub slots: u16,
+    pub live: u16,
+    pub high_water: u16,
+    pub free_head: u16,
+}
+
 /// The chunks of one kind.
 #[derive(Clone, Copy)]
 struct Pool {
@@ -214,16 +225,17 @@ impl Slabs {
         self.chunks.get(chunk).filter(|bytes| !bytes.is_empty()).map(|_| self.metadata[chunk].kind)
     }
 
-    /// A chunk's serialized fields: kind, slot capacity, `[live, high_water, free_head]` and bytes.
-    pub(super) fn chunk(&self, chunk: usize) -> Option<(Kind, u16, [u16; 3], &[u8])> {
-        let bytes = self.chunks.get(chunk)?;
-        let meta = self.metadata.get(chunk)?;
-        let slots = (bytes.len() / meta.kind.bytes().max(1)) as u16;
-        (!bytes.is_empty()).then_some((meta.kind, slots, [meta.live, meta.high_water, meta.free_head], bytes))
+    /// A chunk's header and bytes; `None` if the entry is vacant or out of range.
+    pub(super) fn chunk(&self, chunk: usize) -> Option<(ChunkHeader, &[u8])> {
+        let bytes: &[u8] = self.chunks.get(chunk)?;
+        let ChunkMeta { kind, live, high_water, free_head, .. } = *self.metadata.get(chunk)?;
+        let slots = (bytes.len() / kind.bytes().max(1)) as u16;
+        (!bytes.is_empty()).then_some((ChunkHeader { kind, slots, live, high_water, free_head }, bytes))
     }
 
     /// Appends a chunk from a checkpoint; the counts must be consistent. Returns false for a second undersized chunk of one kind.
-    pub(super) fn put_chunk(&mut self, kind: Kind, slots: u16, [live, high_water, free_head]: [u16; 3], used: &[u8]) -> bool {
+    pub(super) fn put_chunk(&mut self, header: ChunkHeader, used: &[u8]) -> bool {
+        let ChunkHeader { kind, slots, live, high_water, free_head } = header;
         let is_growable = usize::from(slots) < kind.slots();
         let pool = &mut self.pools[kind.index()];
         let chunk = self.chunks.len();

@@ -430,7 +430,7 @@ impl Compaction {
         self.copied_bytes += copied.end - cold.end;
         cold.end = copied.end;
         let mut moves = BytesMut::new();
-        let keys: Vec<(PartitionId, &[u8])> = records.iter().map(|record| key_of(&source, *record)).collect();
+        let keys: Vec<(PartitionId, &[u8])> = records.iter().map(|(at, size)| key_of(&source, *at, *size)).collect();
         for (number, ((from, (partition, key)), to)) in origins.iter().zip(&keys).zip(copied.locations).enumerate() {
             if number % LOOKUP_BATCH == 0 {
                 // Prefetch the cache and index entries about to be updated.
@@ -441,7 +441,7 @@ impl Compaction {
                 cx.index.locations(&keys[batch]);
             }
             if cx.index.relocate(*partition, key, (from.segment, from.offset), to) {
-                Moves::push(&mut moves, (*partition, key), *from, to);
+                Moves::push(&mut moves, *partition, key, *from, to);
                 cx.cache.rename(*from, to);
             }
         }
@@ -503,7 +503,7 @@ impl Compaction {
 }
 
 /// The key of a record that has been copied.
-fn key_of(source: &Bytes, (at, size): (u32, u32)) -> (PartitionId, &[u8]) {
+fn key_of(source: &Bytes, at: u32, size: u32) -> (PartitionId, &[u8]) {
     match Record::read(&source[at as usize..][..size as usize]) {
         Ok((_, Record::Entry { partition, key, .. })) => (PartitionId(partition), key),
         _ => unreachable!("only entries are copied"),
