@@ -15,6 +15,7 @@ pub(in crate::storage) fn shared_copy(bytes: &[u8]) -> Bytes {
         shared.truncate(bytes.len());
         shared
     }
+
     // With the refcount, each size fills a number of 64-byte cache lines that matches an allocator size class. Eight bytes are left
     // spare because the allocator may add up to seven for alignment.
     match (bytes.len() + 2 * size_of::<usize>()).div_ceil(64) {

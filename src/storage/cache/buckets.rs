@@ -44,6 +44,7 @@ impl Buckets {
         if self.count == 0 {
             return None;
         }
+
         let mut at = self.home(key);
         // Terminates because at least one bucket is always empty.
         while self.keys[at] != 0 {
@@ -83,6 +84,7 @@ impl Buckets {
         if 4 * (self.count + 1) > 3 * self.buckets() {
             self.resize((2 * self.buckets()).max(BUCKETS_MIN));
         }
+
         self.put(key, entry);
         self.count += 1;
     }
@@ -100,11 +102,13 @@ impl Buckets {
     pub fn remove(&mut self, bucket: usize) -> Bytes {
         let removed = std::mem::take(&mut self.entries[bucket]);
         self.count -= 1;
+
         let mut hole = bucket;
         let mut at = self.next_bucket(bucket);
         while self.keys[at] != 0 {
             let mask = self.buckets() - 1;
             let distance = |bucket: usize| at.wrapping_sub(bucket) & mask;
+            // An entry may fill the hole only if its probe sequence passes through it. Otherwise lookups would miss the entry.
             if distance(self.home(self.keys[at] & !REFERENCED)) >= distance(hole) {
                 self.keys[hole] = self.keys[at];
                 self.entries.swap(hole, at);
@@ -112,6 +116,7 @@ impl Buckets {
             }
             at = self.next_bucket(at);
         }
+
         self.keys[hole] = 0;
         removed
     }

@@ -139,7 +139,7 @@ const PENDING_SHARE: usize = 8;
 const REPAIR_SHARE: usize = 16;
 /// Hints take at most 1/n of the budget.
 const HINT_SHARE: usize = 8;
-/// They leave 1/n of the budget for new keys.
+/// Hints leave 1/n of the budget for new keys.
 const HINT_MARGIN_SHARE: usize = 16;
 /// Accounting reruns at the latest when the log has grown by 1/n of the budget; a key takes about as much memory as its record.
 const ACCOUNTING_SHARE: usize = 512;

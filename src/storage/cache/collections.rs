@@ -1,7 +1,7 @@
 //! The write-back cache of collections: large entries that are in use.
 //!
 //! A change to one is logged as a `Delta` record, which makes it *dirty*: its trie slot still points to the last `Entry` record, and
-//! only this cache has its current state. `store::collections` says when it is written back.
+//! only this cache has its current state. See `store::collections` for when it is written back.
 
 use crate::limits::COLLECTION_BYTES_MIN;
 use crate::message::Lsn;
@@ -53,7 +53,7 @@ type KeyId = (PartitionId, Bytes);
 /// The cached collections, in least recently used order.
 #[derive(Debug)]
 pub(in crate::storage) struct Collections {
-    /// Each with the tick of its last use.
+    /// The collections, each with the tick of its last use.
     by_key: BTreeMap<PartitionId, BTreeMap<Bytes, (u64, Box<Collection>)>>,
     by_use: BTreeMap<u64, KeyId>,
     ticks: u64,
@@ -103,6 +103,7 @@ impl Collections {
         if keys.is_empty() {
             self.by_key.remove(&partition);
         }
+
         self.by_use.remove(&tick);
         if let Some(due_ms) = collection.rehash_ms {
             self.by_rehash.remove(&(due_ms, (partition, key.clone())));
@@ -117,6 +118,7 @@ impl Collections {
         self.ticks += 1;
         self.bytes += collection.memory_bytes(&key);
         self.dirty_bytes += collection.dirty_bytes();
+
         self.by_use.insert(self.ticks, (partition, key.clone()));
         if let Some(due_ms) = collection.rehash_ms {
             self.by_rehash.insert((due_ms, (partition, key.clone())));

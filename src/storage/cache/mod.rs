@@ -63,6 +63,7 @@ impl Cache {
         let Some(bucket) = shard.find(key) else {
             return self.chunk.as_ref().filter(|(held, _)| *held == location).map(|(_, entry)| entry.clone());
         };
+
         shard.mark(bucket);
         shard.get(bucket).map(|(_, entry)| entry.clone())
     }
@@ -96,11 +97,13 @@ impl Cache {
 
     fn insert_shared(&mut self, location: Location, entry: Bytes) {
         self.remove(location);
+
         let key = key_of(location);
         self.bytes += entry.len() + OVERHEAD_BYTES;
         self.count += 1;
         self.newest = key;
         self.shards[shard_of(key)].insert(key, entry);
+
         self.shrink();
     }
 
@@ -116,6 +119,7 @@ impl Cache {
                 self.hand = ((at + 1) % SHARDS, 0);
                 continue;
             }
+
             match shard.get(bucket).map(|(key, _)| key) {
                 Some(key) if key != self.newest && !shard.unmark(bucket) => {
                     // The hand stays, since another entry may shift into this bucket.
@@ -138,6 +142,7 @@ impl Cache {
                     self.count -= 1;
                 }
             }
+
             if shard.buckets() > 4 * shard.len() {
                 shard.shrink();
             }

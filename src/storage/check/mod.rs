@@ -103,11 +103,13 @@ pub fn check<D: Disk>(disk: &D) -> Result<CheckReport, CheckError> {
     let identity = load_identity(disk)?.ok_or(CheckError::NoStore)?;
     let disk = &ReadOnlyDisk { disk, first_segment: identity.first_segment };
     let mut report = CheckReport::new(identity);
+
     for (slot, is_intact) in slots(disk)? {
         if is_intact == Some(false) {
             report.notes.push(format!("{slot} is torn or corrupt. The other slot is used, and the next startup rewrites this one"));
         }
     }
+
     match disk.open(REFUSED_FILE, Mode::Read) {
         Err(error) if error.reason == Reason::NotFound => {}
         Err(error) => return Err(error.into()),
@@ -117,6 +119,7 @@ pub fn check<D: Disk>(disk: &D) -> Result<CheckReport, CheckError> {
             false,
         ),
     }
+
     report.segments = segments::check_segments(disk)?;
     let cold = find(disk).map_err(|error| match error {
         RecoveryError::Disk(error) => CheckError::Disk(error),
@@ -128,12 +131,14 @@ pub fn check<D: Disk>(disk: &D) -> Result<CheckReport, CheckError> {
             report.add_finding(&segment.file, format!("bytes {from} to {to} are corrupt: {reason}"), false);
         }
     }
+
     report.images = verify_files(disk, identity.actor)?;
     for (file, _, bad) in report.images.clone() {
         if let Some(bad) = bad {
             report.add_finding(&file, format!("{bad}; startup ignores and rebuilds it"), false);
         }
     }
+
     match replay_log(disk, &identity) {
         Err(RecoveryError::Disk(error)) => return Err(error.into()),
         Err(newer @ RecoveryError::Newer { .. }) => return Err(CheckError::Newer(newer)),
@@ -177,6 +182,7 @@ impl CheckReport {
             );
             self.add_finding("checkpoint", problem, false);
         }
+
         let mut state = RecoveredState {
             replayed: recovered.records,
             has_images: manifest.is_some(),
@@ -192,6 +198,7 @@ impl CheckReport {
             let segments = recovered.segments.iter().copied().chain(cold.iter().map(|segment| segment.info));
             self.read_records(disk, index, segments.collect(), &mut state)?;
         }
+
         self.holds = Some(state);
         Ok(())
     }
@@ -230,11 +237,13 @@ impl CheckReport {
                 let location = Location { segment: slot.segment, offset: slot.offset, class: slot.class };
                 locations.push((location, key.clone(), false));
             }
+
             state.keys += index.partition(partition).user_keys();
             for (key, hint) in index.hints().in_partition(partition) {
                 locations.push((hint.location, key.to_vec(), true));
                 state.hints += 1;
             }
+
             locations.sort_unstable();
             for (location, key, is_hint) in locations {
                 match records.read(disk, location, partition, &key, is_hint)? {

@@ -39,6 +39,7 @@ impl<F> Records<F> {
         let Ok(at) = self.segments.binary_search_by_key(&location.segment, |segment| segment.id) else {
             return Ok(Err("there is no such segment"));
         };
+
         if self.files.len() == FILES_OPEN_MAX && !self.files.contains_key(&location.segment) {
             self.files.pop_first();
         }
@@ -46,9 +47,11 @@ impl<F> Records<F> {
             Entry::Occupied(file) => file.into_mut(),
             Entry::Vacant(vacant) => vacant.insert(disk.open(&segment_path(location.segment), Mode::Read)?),
         };
+
         let mut bytes = vec![0; location.bytes_max()];
         let count = disk.read_at(file, location.byte(), &mut bytes)?;
         let bytes = Bytes::from(bytes).slice(..count);
+
         if count < frame::FRAME_BYTES {
             return Ok(Err("it is past the end of the file"));
         }
@@ -56,6 +59,7 @@ impl<F> Records<F> {
         if frame::verify(&bytes[..size], self.segments[at].salt, location.byte()).is_err() {
             return Ok(Err("checksum mismatch"));
         }
+
         let Ok((_, record)) = Record::read(&bytes[..size]) else { return Ok(Err("it cannot be decoded")) };
         let packed = if is_hint {
             let mut found = None;

@@ -56,6 +56,7 @@ pub(super) fn check_segments<D: Disk>(disk: &D) -> Result<Vec<CheckedSegment>, D
     ids.sort_unstable();
     // Cold and WAL segments share one number sequence.
     let cold: Vec<u32> = cold_segments(disk)?.into_iter().map(number).collect();
+
     let mut checked = Vec::new();
     let mut readable = Vec::new();
     for (at, id) in ids.into_iter().enumerate() {
@@ -64,6 +65,7 @@ pub(super) fn check_segments<D: Disk>(disk: &D) -> Result<Vec<CheckedSegment>, D
         let mut head = vec![0; HEADER_BYTES as usize + MARK_BYTES];
         let count = disk.read_at(&file, 0, &mut head)?;
         head.truncate(count);
+
         let mut corrupt_ranges = Vec::new();
         match decode_header(&head, id) {
             Ok(info) if info.size == bytes => {
@@ -76,6 +78,7 @@ pub(super) fn check_segments<D: Disk>(disk: &D) -> Result<Vec<CheckedSegment>, D
             Ok(info) => corrupt_ranges.push((0, bytes, format!("it has {bytes} bytes, but its header specifies {}", info.size))),
             Err(bad) => corrupt_ranges.push((0, bytes, bad.to_string())),
         }
+
         checked.push(CheckedSegment {
             file: segment_path(id),
             bytes,
@@ -84,6 +87,7 @@ pub(super) fn check_segments<D: Disk>(disk: &D) -> Result<Vec<CheckedSegment>, D
             ..CheckedSegment::default()
         });
     }
+
     let mut expected = Lsn(1);
     let mut was_contiguous = true;
     for (index, segment) in readable.iter().enumerate() {
@@ -94,6 +98,7 @@ pub(super) fn check_segments<D: Disk>(disk: &D) -> Result<Vec<CheckedSegment>, D
         let is_contiguous = next_written.is_none_or(|next| (segment.info.id + 1..next.info.id).all(exists));
         let next = next_written.and_then(|later| later.first).filter(|_| is_contiguous);
         let was_contiguous = std::mem::replace(&mut was_contiguous, is_contiguous);
+
         let info = segment.info;
         let report = &mut checked[segment.at];
         let begin = match (segment.first, next) {
@@ -106,6 +111,7 @@ pub(super) fn check_segments<D: Disk>(disk: &D) -> Result<Vec<CheckedSegment>, D
         if at > HEADER_BYTES {
             report.damage.push((HEADER_BYTES, at, "its first record is corrupt".to_string()));
         }
+
         // Records missing from the end may belong to a following segment whose start is corrupt.
         let is_followed =
             is_contiguous && readable.get(index + 1).is_some_and(|next| next.at == segment.at + 1 && next.first.is_some());
@@ -132,6 +138,7 @@ fn scan_records<D: Disk>(
 ) -> Result<Lsn, DiskError> {
     let file = disk.open(&segment_path(info.id), Mode::Read)?;
     let mut window = Window::new(disk, &file, info.size);
+
     let mut expected = first;
     while next != Some(expected) && at < info.size {
         let bad = match read_record(&mut window, info, at, expected)? {
@@ -148,6 +155,7 @@ fn scan_records<D: Disk>(
             },
             Err(bad) => bad.to_string(),
         };
+
         let limit = match next {
             Some(next) if expected < next => next,
             // A bad record at the WAL's tail may be a torn write, unless a later mark proves that it was durable.
@@ -184,6 +192,7 @@ fn next_intact_record<D: Disk>(
         if head.len() < FRAME_BYTES {
             break;
         }
+
         let position = Lsn(u64::from_le_bytes(head[8..16].try_into().expect("eight bytes")));
         let is_likely = position > expected && position < limit;
         if is_likely && read_record(window, info, at, position)?.is_ok() {

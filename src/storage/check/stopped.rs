@@ -69,10 +69,12 @@ impl<D: Disk> StoppedStore<D> {
         if let Some(reason) = replay.invalid {
             return Err(StoppedStoreError::Corrupt(reason));
         }
+
         let index = replay.index.unwrap_or_default();
         let formed @ &Change::Formed { cluster, .. } = index.membership().first().ok_or(StoppedStoreError::NotFormed)?;
         let config = index.ring_state().map_or_else(|| RingConfig::initial(formed), |state| state.config().clone());
         let topology = Topology::new(formed, config, None).map_err(|error| StoppedStoreError::Corrupt(error.to_string()))?;
+
         let mut salvaged: BTreeMap<(PartitionId, Bytes), Entry> = BTreeMap::new();
         for (partition, partial) in replay.lost {
             let (entries, hints) = partial.into_parts();
@@ -81,6 +83,7 @@ impl<D: Disk> StoppedStore<D> {
                 salvaged.entry((partition, key)).or_default().merge(entry);
             }
         }
+
         let records = Records::new(recovered.segments.iter().copied().chain(cold.iter().map(|segment| segment.info)).collect());
         let changed = replay.dirty_keys.into_iter().map(|dirty| ((dirty.partition, dirty.key), dirty.packed)).collect();
         Ok(StoppedStore { disk, member: identity.member, cluster, topology, index, records, changed, salvaged })
@@ -91,7 +94,7 @@ impl<D: Disk> StoppedStore<D> {
         self.member
     }
 
-    /// Its cluster.
+    /// The cluster that the directory belongs to.
     pub fn cluster(&self) -> ClusterId {
         self.cluster
     }
@@ -134,9 +137,11 @@ impl<D: Disk> StoppedStore<D> {
             Some(packed) => unpack(packed).ok(),
             None => self.read_entry(self.index.location(partition, key), partition, key, false)?,
         };
+
         let hint = self.read_entry(self.index.hints().get(&id).map(|hint| hint.location), partition, key, true)?;
         let is_corrupt = replica.is_none() || hint.is_none();
         let hint = self.index.hints().get(&id).map(|indexed| indexed.deltas.merge_into(hint.unwrap_or_default()));
+
         // Without its versions, the replica's clock would delete them from the other copies.
         let mut entry = replica.map_or_else(Entry::default, |replica| {
             let mut context: DotSet = self.index.context(partition, key);
@@ -149,6 +154,7 @@ impl<D: Disk> StoppedStore<D> {
         if let Some(salvaged) = self.salvaged.get(&id) {
             entry.merge(salvaged.clone());
         }
+
         Ok(StoredKey { entry, hash, is_corrupt })
     }
 

@@ -60,6 +60,7 @@ impl Page {
         self.buffer.put_u16_le(partition.0);
         self.buffer.put_u32_le(0);
         put(&mut self.buffer);
+
         let length = (self.buffer.len() - at - HEAD_BYTES) as u32;
         self.buffer[at + size_of::<u16>()..at + HEAD_BYTES].copy_from_slice(&length.to_le_bytes());
         self.count += 1;
@@ -72,6 +73,7 @@ impl DedupLog {
         if self.pages.back().is_none_or(Page::is_full) {
             self.pages.push_back(Page::new(dedup_entry.wall_ms));
         }
+
         let record = Record::Entry { partition: partition.0, epoch: 0, key: &[], entry: &[], gone: &[], retry: Some(*dedup_entry) };
         if let Some(page) = self.pages.back_mut() {
             page.push(partition, |out| record.put(out, 0));
@@ -79,6 +81,7 @@ impl DedupLog {
         }
         self.count += 1;
         self.appended += 1;
+
         let is_evictable = |page: &Page, count: usize| {
             count - page.count >= DEDUP_ENTRIES_MAX || page.wall_ms.saturating_add(DEDUP_TTL_MS) < dedup_entry.wall_ms
         };
@@ -109,6 +112,7 @@ impl DedupLog {
         while let Some(page) = pages.next_if(|page| first + page.count as u64 <= numbers.start) {
             first += page.count as u64;
         }
+
         let rows = (first..numbers.end).zip(pages.flat_map(Page::rows)).skip_while(move |(number, _)| *number < numbers.start);
         rows.filter(|(number, (partition, _))| self.removed_at.get(partition).is_none_or(|at| number >= at))
             .map(|(_, (_, row))| row)

@@ -136,10 +136,12 @@ impl Writer {
         self.bytes.put_bytes(0, FRAME_BYTES - 1);
         self.bytes.put_u8(kind);
         fill(&mut self.bytes);
+
         let length = self.bytes.len() - begin;
         assert!(length <= crate::limits::RECORD_BYTES_MAX, "a block must stay below the record size limit");
         self.bytes.put_bytes(0, frame::padded(length) - length);
         self.bytes[begin + 4..begin + 8].copy_from_slice(&(length as u32).to_le_bytes());
+
         self.blocks += 1;
         frame::stamp(&mut self.bytes[begin..], self.salt, begin as u64, Lsn(self.blocks));
     }
@@ -172,6 +174,7 @@ fn encode_header(header: &Header, version: u32) -> [u8; HEADER_BYTES] {
         FileKind::Global => (2, 0),
         FileKind::Manifest => (3, 0),
     };
+
     let mut out = Vec::with_capacity(HEADER_BYTES);
     out.put_slice(&MAGIC);
     out.put_u32_le(version);
@@ -193,11 +196,13 @@ fn decode_header(bytes: &[u8]) -> Result<Header, BadFile> {
     if bytes[..8] != MAGIC || *crc != crc32c::crc32c(bytes).to_le_bytes() {
         return Err(no_header());
     }
+
     let mut reader = Reader::new(&bytes[8..]);
     let version = reader.u32().ok_or_else(no_header)?;
     if ![VERSION, VERSION_RING_STATE, VERSION_REGISTERS, VERSION_HINT_DELTAS, VERSION_ATTRIBUTES].contains(&version) {
         return Err(BadFile::Version(version));
     }
+
     let mut read = || {
         let kind = reader.u32()?;
         let number = reader.u64()?;
@@ -253,6 +258,7 @@ pub(in crate::storage) fn read_blocks<D: Disk>(
     let size = disk.size(file)?;
     let mut window = Window::new(disk, file, size);
     let header = decode_header(Window::new(disk, file, size.min(HEADER_BYTES as u64)).get(0, HEADER_BYTES)?)?;
+
     let limit = cursor.at.saturating_add(bytes_max);
     while cursor.at < limit {
         let BlockCursor { at, number } = cursor;
@@ -260,6 +266,7 @@ pub(in crate::storage) fn read_blocks<D: Disk>(
         if head.len() < FRAME_BYTES {
             return Err(corrupt("it is truncated"));
         }
+
         let bad = |bad: frame::BadFrame| corrupt(format!("{bad} at byte {at}"));
         let count = frame::size(head, size - at).map_err(bad)?;
         let bytes = window.get(at, count)?;
@@ -270,6 +277,7 @@ pub(in crate::storage) fn read_blocks<D: Disk>(
         if bytes[8..16] != u64::to_le_bytes(number) {
             return Err(corrupt(format!("block {number} is out of sequence")));
         }
+
         let length = u32::from_le_bytes(bytes[4..8].try_into().expect("four bytes")) as usize;
         let kind = bytes[FRAME_BYTES - 1];
         let body = &bytes[FRAME_BYTES..length];

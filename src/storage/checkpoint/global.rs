@@ -96,6 +96,7 @@ fn encode_tables(header: &Header, global: &GlobalState<'_>) -> Writer {
     writer.rows(block::RECORDS, global.registers.iter(), |out, (partition, register)| {
         Batch::push(out, &Record::register(partition, &register.encode()));
     });
+
     writer.rows(block::RECORDS, global.fences.iter(), |out, (actor, fence)| {
         Batch::push(out, &Record::Fence { actor: *actor, member: fence.member, below: fence.below });
     });

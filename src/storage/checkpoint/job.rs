@@ -53,6 +53,7 @@ pub(in crate::storage) fn store_checkpoint_file<D: Disk>(disk: &D, job: &StoreCh
         let path = spare_path(job.number);
         store(disk, &temporary(&path), &path, spare, true)?;
     }
+
     let written = temporary(&checkpoint_path(job.over.unwrap_or(job.number)));
     mutant!(ImageUnsynced, return store(disk, &written, &checkpoint_path(job.number), &job.bytes, false));
     store(disk, &written, &checkpoint_path(job.number), &job.bytes, true)
@@ -62,12 +63,15 @@ pub(in crate::storage) fn store_checkpoint_file<D: Disk>(disk: &D, job: &StoreCh
 /// files it lists exist.
 pub(in crate::storage) fn store_manifest<D: Disk>(disk: &D, job: &StoreManifest) -> Result<(), DiskError> {
     mutant!(ImagesRemovedEarly, retire(disk, &job.needless)?);
+
     // Make the new files' directory entries durable before listing them.
     disk.sync_dir(CHECKPOINT_DIR)?;
     for path in MANIFEST_PATHS {
         store(disk, &temporary(path), path, &job.bytes, true)?;
         disk.sync_dir(CHECKPOINT_DIR)?;
     }
+
+    // Retire files last: until both copies are durable, startup may use a manifest that lists them.
     retire(disk, &job.needless)
 }
 
@@ -87,6 +91,7 @@ fn retire<D: Disk>(disk: &D, numbers: &[u64]) -> Result<(), DiskError> {
         Err(DiskError { reason: Reason::NotFound, .. }) => Ok(()),
         done => done,
     };
+
     for number in numbers {
         let path = checkpoint_path(*number);
         let renamed = disk.rename(&path, &temporary(&path));
@@ -111,6 +116,7 @@ fn write<D: Disk>(disk: &D, path: &str, bytes: &[u8], is_synced: bool) -> Result
         }
         Ok(())
     };
+
     let written = write_all();
     if written.is_err() {
         // Free the space in case the disk is full, and report the original error.

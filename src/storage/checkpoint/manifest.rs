@@ -43,7 +43,7 @@ pub(in crate::storage) struct ManifestEntry {
 /// A decoded manifest.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(in crate::storage) struct Manifest {
-    /// Its header.
+    /// The header of the manifest file.
     pub header: Header,
     /// The entry for each part.
     pub entries: BTreeMap<Part, ManifestEntry>,
@@ -82,6 +82,7 @@ impl Manifest {
             Err(error) if error.reason == Reason::NotFound => return Ok(None),
             opened => opened?,
         };
+
         let mut entries = BTreeMap::new();
         let header = read_file(disk, &file, |_, kind, body| {
             let mut reader = Reader::new(body);
@@ -92,6 +93,7 @@ impl Manifest {
             }
             Ok(())
         })?;
+
         if header.kind != FileKind::Manifest {
             return Err(corrupt("it is not a manifest"));
         }
@@ -120,6 +122,7 @@ impl ManifestCopies {
                 Err(reason) => bad.push((path.to_string(), reason)),
             }
         }
+
         let are_same = matches!(&intact[..], [one, other] if one == other);
         ManifestCopies { manifest: intact.into_iter().max_by_key(|manifest| manifest.header.number), bad, are_same }
     }

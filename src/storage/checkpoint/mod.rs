@@ -28,7 +28,7 @@
 //!
 //! # Contract with compaction
 //!
-//! The durable manifest's minimum reflected LSN ([`Manifest::from`](manifest::Manifest::from)) never decreases, so a segment below
+//! The durable manifest's minimum reflected LSN ([`Manifest::min_reflected`]) never decreases, so a segment below
 //! it can be dropped once the index no longer references it. A checkpoint file may still point into that segment; replay then
 //! replaces the stale location. A repair record is useless without a full replay, so no WAL segment is dropped until the checkpoint
 //! has passed every such record.

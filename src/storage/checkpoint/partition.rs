@@ -50,6 +50,7 @@ impl PartitionEncoder {
         let has_deltas = index.hints().in_partition(partition).any(|(_, hint)| !hint.deltas.is_empty());
         let writer = Writer::with_version(header, if has_deltas { VERSION_HINT_DELTAS } else { VERSION });
         let mut encoder = PartitionEncoder { partition, writer, expiries: None };
+
         let state = index.partition(partition);
         encoder.writer.reserve(state.trie_bytes() + index.expiries().bytes_of(partition) / 2);
         encoder.writer.block(block::METADATA, |out| {
@@ -59,12 +60,14 @@ impl PartitionEncoder {
             put_slice(out, &encode_dots(state.clock()));
             put_authors(out, index.authors());
         });
+
         index.partition_mut(partition).trie_mut().begin_snapshot();
         encoder.put_chunks(index, budget);
         encoder.writer.rows(block::CONTEXTS, index.partition(partition).contexts().iter(), |out, (key, context)| {
             put_slice(out, key);
             put_slice(out, &encode_dots(context));
         });
+
         if has_few_expiries {
             encoder
                 .writer
@@ -73,6 +76,7 @@ impl PartitionEncoder {
             index.expiries_mut().begin_snapshot(partition);
             encoder.expiries = Some(KeyWalk::default());
         }
+
         encoder.writer.rows(block::HINTS, index.hints().in_partition(partition), |out, (key, hint)| put_hint(out, key, hint));
         let hints = index.hints().in_partition(partition).enumerate();
         let deltas = hints.flat_map(|(row, (_, hint))| hint.deltas.iter().map(move |packed| (row, packed)));
@@ -80,6 +84,7 @@ impl PartitionEncoder {
             put_varint(out, row as u64);
             put_slice(out, packed);
         });
+
         encoder
     }
 
@@ -89,7 +94,7 @@ impl PartitionEncoder {
         if is_done { Some(std::mem::take(&mut self.writer).finish()) } else { None }
     }
 
-    /// Returns true once all are written.
+    /// Returns true once all chunks are written.
     fn put_chunks(&mut self, index: &mut Index, budget: &mut usize) -> bool {
         let trie = index.partition_mut(self.partition).trie_mut();
         while trie.has_snapshot() && *budget > 0 {
@@ -103,9 +108,10 @@ impl PartitionEncoder {
         !trie.has_snapshot()
     }
 
-    /// Returns true once all are written. A key that changes after its turn is written twice, with the same times.
+    /// Returns true once all expiries are written. A key that changes after its turn is written twice, with the same times.
     fn put_expiries(&mut self, index: &mut Index, budget: &mut usize) -> bool {
         let Some(walk) = &mut self.expiries else { return true };
+
         let mut rows = Vec::new();
         let is_done = walk.advance(index.partition(self.partition).trie(), budget, |key, _| {
             if let Some(expiry) = index.expiries().unchanged(self.partition, key) {
@@ -113,6 +119,7 @@ impl PartitionEncoder {
             }
         });
         self.writer.rows(block::EXPIRIES, rows.into_iter(), |out, (key, expiry)| put_expiry(out, &key, expiry));
+
         if is_done {
             self.writer
                 .rows(block::EXPIRIES, index.expiries_mut().end_snapshot(), |out, (key, expiry)| put_expiry(out, &key, expiry));
@@ -186,6 +193,7 @@ impl PartitionDecoder {
             let is_valid = self.root.is_none() && self.decode_metadata(&mut reader).is_some() && reader.is_empty();
             return if is_valid { Ok(()) } else { Err(corrupt("its metadata is invalid")) };
         }
+
         while !reader.is_empty() {
             let decoded = match kind {
                 block::CHUNKS => {
@@ -210,6 +218,7 @@ impl PartitionDecoder {
         if flags > 1 || !partners.len().is_multiple_of(PARTNER_BYTES) || (flags == 0 && !partners.is_empty()) {
             return None;
         }
+
         self.state.set_completeness(ReplicaCompleteness::decode(flags == 1, partners));
         *self.state.clock_mut() = decode_dots_exact(reader.slice()?)?;
         self.authors = decode_authors(reader)?.into_iter().map(|author| (author, false)).collect();
@@ -240,11 +249,13 @@ impl PartitionDecoder {
         let targets: Vec<MemberId> = decode_targets(reader.slice()?)?;
         let authors = decode_authors(reader)?;
         let dots: Box<[u8]> = reader.slice()?.into();
+
         let mut encoded = &*dots;
         let is_valid = decode_dot_set(&mut encoded).is_ok() && decode_dot_set(&mut encoded).is_ok() && encoded.is_empty();
         if !is_valid || !authors.is_sorted_by(|a, b| a < b) {
             return None;
         }
+
         let hint = Hint { location, position, since_ms, bytes, targets, authors, dots, deltas: HintDeltas::default() };
         self.hints.push(((self.partition, key), hint));
         Some(())
@@ -262,6 +273,7 @@ impl PartitionDecoder {
     /// Validates the partition. Call after the last block.
     pub(in crate::storage) fn check(&mut self) -> Result<(), BadFile> {
         let root = self.root.ok_or_else(|| corrupt("its metadata is missing"))?;
+
         let authors = &mut self.authors;
         let usage = &mut self.usage;
         let mut is_known = true;
@@ -274,6 +286,7 @@ impl PartitionDecoder {
                 run_segment = slot.segment;
             }
             run_bytes += location_of(slot).bytes_max() as u64;
+
             if slot.flags & PLAIN != 0 {
                 match authors.get_mut(usize::from(slot.author)) {
                     Some((_, is_needed)) => *is_needed = true,
@@ -281,6 +294,7 @@ impl PartitionDecoder {
                 }
             }
         };
+
         self.trie.check(root, visit).map_err(|bad| corrupt(format!("its trie is invalid: {bad}")))?;
         self.usage.add_bytes(run_segment, run_bytes);
         if is_known { Ok(()) } else { Err(corrupt("a slot names an author that is not listed")) }
@@ -290,6 +304,7 @@ impl PartitionDecoder {
     pub(in crate::storage) fn take_trie(&mut self, index: &mut Index) -> Trie {
         let mut alias = |(author, is_needed): &(Author, bool)| is_needed.then(|| index.alias_of(*author)).flatten();
         let aliases: Vec<Option<u16>> = self.authors.iter().map(&mut alias).collect();
+
         let is_same = |(at, (_, is_needed)): (usize, &(Author, bool))| !is_needed || aliases[at].map(usize::from) == Some(at);
         if !self.authors.iter().enumerate().all(is_same) {
             self.trie.change_slots(|slot| match aliases.get(usize::from(slot.author)) {
@@ -299,6 +314,7 @@ impl PartitionDecoder {
                 _ => Slot { author: 0, count: 0, flags: slot.flags & !PLAIN, ..slot },
             });
         }
+
         std::mem::replace(&mut self.trie, TrieDecoder::new()).finish()
     }
 
@@ -308,6 +324,7 @@ impl PartitionDecoder {
         if let Some((key, _)) = self.expiries.iter().find(|(key, _)| trie.get(key).is_none()) {
             return Err(corrupt(format!("expiry for nonexistent key {:?}", Bytes::copy_from_slice(key))));
         }
+
         self.state.replace_trie(trie);
         index.put_partition(self.partition, self.state, self.usage);
         for (key, expiry) in self.expiries {

@@ -28,10 +28,12 @@ pub(in crate::storage) fn verify_files<D: Disk>(disk: &D, actor: Actor) -> Resul
             (bad, opened) => files.push((path.to_string(), disk.size(&opened?)?, bad.map(|bad| bad.to_string()))),
         }
     }
+
     let Some(manifest) = copies.manifest.filter(|manifest| manifest.header.actor == actor) else {
         // The next startup removes the files of an abandoned WAL.
         return Ok(files.into_iter().filter(|(.., bad)| bad.is_some()).collect());
     };
+
     for (part, entry) in manifest.entries.iter().filter(|(_, entry)| entry.number > 0) {
         let primary = (checkpoint_path(entry.number), read_part(disk, actor, *part, *entry, |_, _, _| Ok(())));
         let spare = || (spare_path(entry.number), read_spare(disk, actor, *entry, |_, _, _| Ok(())));
@@ -56,6 +58,7 @@ pub(in crate::storage) fn salvage_global<D: Disk>(disk: &D, mut visit: impl FnMu
             Ok(())
         })
     };
+
     // Falling back to the spare may repeat records; the duplicates are identical.
     let read = read_part(disk, manifest.header.actor, Part::Global, global, &mut visit_block);
     if read.is_err()
@@ -138,6 +141,7 @@ fn read_listed<D: Disk>(
         {
             return Err(corrupt("its size does not match the manifest"));
         }
+
         let header = read_file(disk, &file, visit)?;
         let matches_entry =
             header.kind == kind && header.number == entry.number && header.position == entry.position && header.actor == actor;
@@ -156,6 +160,7 @@ pub(in crate::storage) fn remove_obsolete<D: Disk>(
     let listed: BTreeSet<u64> =
         manifest.into_iter().flat_map(|manifest| manifest.entries.values().map(|entry| entry.number)).collect();
     let mut newest = manifest.map_or(0, |manifest| manifest.header.number);
+
     match manifest {
         // Neither copy may list a file that is about to be removed.
         Some(manifest) if !are_copies_same => {
@@ -169,6 +174,7 @@ pub(in crate::storage) fn remove_obsolete<D: Disk>(
             disk.sync_dir(CHECKPOINT_DIR)?;
         }
     }
+
     for name in disk.list(CHECKPOINT_DIR)? {
         // Skip manifests and foreign files.
         let Some(number) = parse_checkpoint_name(&name) else { continue };

@@ -207,6 +207,7 @@ impl Checkpoints {
     /// Tracks a record appended to the WAL.
     pub fn note(&mut self, record: &Record<'_>, position: Lsn) {
         parts_of(record, &mut |part| self.mark_dirty(part, position));
+
         match record {
             // The writes that these dedup entries refer to may have been dropped with the partition.
             Record::Batch(batch) => {
@@ -243,6 +244,7 @@ impl Checkpoints {
             self.last.resize(part + 1, Lsn(0));
         }
         self.last[part] = position;
+
         if let Some(pending) = self.pending.get_mut(&part) {
             pending.dirty_from.get_or_insert(position);
         }
@@ -353,19 +355,23 @@ impl Checkpoints {
             let appended = log.appended_bytes();
             self.backlog = (self.backlog + (appended - self.counted)).min(self.round_bytes);
             self.counted = appended;
+
             let step = self.step_bytes(parts);
             if self.backlog < step {
                 return None;
             }
+
             self.backlog -= step;
             self.batch_start = log.last();
             self.stage = Stage::Encoding { bytes: CHECKPOINT_BATCH_BYTES, files: CHECKPOINT_BATCH_FILES };
         }
+
         if let Stage::Encoding { bytes, files } = self.stage {
             match self.next_part(parts, flush.is_bulk_load()).filter(|_| bytes > 0 && files > 0) {
                 Some(part) => return Some(part),
                 None if self.pending.is_empty() => self.stage = Stage::Idle,
                 None => {
+                    // Recovery takes the manifest as proof of durability, so the WAL must be synced first.
                     let until = log.last();
                     flush.want_sync(until);
                     self.stage = Stage::Waiting { until };
@@ -399,6 +405,7 @@ impl Checkpoints {
         let Snapshot { writer, position, index, fences, members, repaired } = snapshot;
         let partition = part.checked_sub(1).map(|partition| partition as u16);
         let header = self.header(partition.map_or(FileKind::Global, FileKind::Partition), writer, position);
+
         let (encoder, spare) = match partition {
             None => {
                 let view = GlobalState {
@@ -414,6 +421,7 @@ impl Checkpoints {
             }
             Some(partition) => (Encoder::Partition(PartitionEncoder::new(&header, index, PartitionId(partition), budget)), None),
         };
+
         self.unfinished = Some(UnfinishedFile { part, header, encoder, spare });
         self.continue_file(index, budget)
     }
@@ -424,14 +432,18 @@ impl Checkpoints {
             Encoder::Global(encoder) => encoder.advance(&self.dedup, budget),
             Encoder::Partition(encoder) => encoder.advance(index, budget),
         }?;
+
         let UnfinishedFile { part, header: Header { number, position, .. }, spare, .. } = self.unfinished.take()?;
         let Stage::Encoding { bytes, files } = self.stage else { unreachable!("a file is encoded as part of a batch") };
+
         let size = contents.len() as u64;
         self.cursor = (part + 1) % (index.partitions().len() + 1);
         self.written_bytes += size;
         self.overshoot = size.saturating_sub(bytes);
         self.stage = Stage::Storing { part, bytes: bytes.saturating_sub(size), files: files - 1 };
+
         let entry = ManifestEntry { number, bytes: size, position, reflects: position };
+        // The part may have changed between the steps of encoding. The file holds only the state at `position`.
         let mut dirty_from = (self.last(part) > position).then_some(Lsn(position.0 + 1));
         mutant!(CheckpointStepsClean, dirty_from = None);
         if let Some(old) = self.pending.insert(part, PendingFile { entry, dirty_from }) {
@@ -444,6 +456,7 @@ impl Checkpoints {
         let mut durable = log.progress().durable;
         mutant!(ManifestAhead, durable = log.last());
         let header = self.header(FileKind::Manifest, writer, durable);
+
         let files = (0..parts).map(|part| {
             let (entry, dirty_from) = match self.pending.get(&part) {
                 Some(pending) => (pending.entry, pending.dirty_from),
@@ -455,6 +468,7 @@ impl Checkpoints {
             (name, ManifestEntry { reflects, ..entry })
         });
         let manifest = Manifest { header, entries: files.collect() };
+
         let obsolete = self.obsolete_files();
         self.stage = Stage::WritingManifest;
         self.reflected.1 = manifest.min_reflected();
@@ -487,19 +501,23 @@ impl Checkpoints {
             }
             Err(error) => return Err(error),
         }
+
         let reusable = self.obsolete_files();
         self.reusable.extend(reusable);
         self.superseded.clear();
         self.reflected.0 = self.reflected.1;
+
         for (part, pending) in std::mem::take(&mut self.pending) {
             if part >= self.entries.len() {
                 self.entries.resize(part + 1, ManifestEntry::default());
             }
             let old = std::mem::replace(&mut self.entries[part], pending.entry);
             self.file_bytes = self.file_bytes - old.bytes + pending.entry.bytes;
+            // Records appended since the snapshot are not in the file, so they keep the part dirty.
             self.dirty.set(part, pending.dirty_from);
             mutant!(LagForgotten, self.dirty.set(part, None));
         }
+
         self.update_round(index);
         Ok(())
     }

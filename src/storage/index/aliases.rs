@@ -26,6 +26,7 @@ impl AuthorAliases {
         {
             return Some(alias);
         }
+
         let alias = match self.aliases.get(&author) {
             Some(alias) => *alias,
             None => {

@@ -24,12 +24,15 @@ impl Index {
     pub fn clear(&mut self, partition: PartitionId) {
         let state = &mut self.partitions[usize::from(partition.0)];
         self.usage.subtract(state.unloaded_usage());
+
         let trie = state.clear();
         let dropped = Some(self.expiries.detach(partition));
         match self.detached.iter_mut().find(|keys| keys.is_unloading(partition)) {
+            // An unfinished unload holds the keys. Those that it has visited were subtracted above; its walk releases the rest.
             Some(keys) => keys.dropped = dropped,
             None => self.detached.push_back(Detached { partition, trie, walk: KeyWalk::default(), dropped }),
         }
+
         if self.hints.in_partition(partition).next().is_some() {
             self.hints.clear_partitions(|other| other == partition);
         }
@@ -66,6 +69,7 @@ impl Index {
                         })
                 }
             };
+
             if !is_done {
                 return;
             }

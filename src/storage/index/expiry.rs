@@ -25,9 +25,11 @@ impl Expiry {
         if entry.has_only_extensions() {
             return Some(Expiry { first_ms: 1, hidden_ms: 1 });
         }
+
         let expiries = entry.expiries();
         let expiring = entry.versions().iter().filter(|version| version.expiry_ms != 0);
         let first_ms = expiring.map(|version| expiries.of(version)).filter(|expiry_ms| *expiry_ms != 0).min()?;
+
         // A counter TTL version (`Kind::Term`) alone does not keep the key visible.
         let times = || entry.versions().iter().filter(|version| version.kind != Kind::Term).map(|version| expiries.of(version));
         let hidden_ms = if times().any(|expiry_ms| expiry_ms == 0) { 0 } else { times().max().unwrap_or(1) };
@@ -104,6 +106,7 @@ impl Expiries {
         if self.snapshot.is_some() {
             self.preserve(partition, key);
         }
+
         match expiry {
             Some(expiry) => self.insert(partition, key, expiry),
             // The first test avoids a cache miss while no key expires.
@@ -120,6 +123,7 @@ impl Expiries {
             (expiry, expiry.first_ms)
         });
         *stored = expiry;
+
         if is_new {
             self.key_bytes += key.len();
             state.internal += usize::from(is_internal_key(key));
@@ -157,10 +161,12 @@ impl Expiries {
     pub(super) fn release(&mut self, partition: PartitionId, detached: &mut DetachedExpiries, budget: &mut usize) -> bool {
         // A removal from the ordered checks takes as long as visiting this many keys of a trie.
         const COST: usize = 4;
+
         while *budget > 0 {
             let Some((key, (_, check_ms))) = detached.next() else { return true };
             *budget = budget.saturating_sub(COST);
             self.key_bytes -= key.len();
+
             // The key may have returned, with the same check.
             if self.partitions[usize::from(partition.0)].keys.get(&key).is_none_or(|(_, new_ms)| *new_ms != check_ms) {
                 self.checks.remove(&(check_ms, partition, key));

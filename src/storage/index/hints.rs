@@ -101,6 +101,7 @@ fn merge_all(entries: &[Bytes]) -> Entry {
     if let [packed] = entries {
         return unpack(packed).expect("a delta was decoded when it was added");
     }
+
     let (first, second) = entries.split_at(entries.len() / 2);
     let mut merged = merge_all(first);
     merged.merge(merge_all(second));
@@ -137,10 +138,12 @@ impl Hint {
         let mut authors: Vec<(Actor, Generation)> = entry.dots().map(|dot| (dot.actor, dot.generation())).collect();
         authors.sort_unstable();
         authors.dedup();
+
         let bytes = bytes_of(key, packed, targets.len());
         let mut dots = Vec::new();
         encode_dot_set(&entry.dots().collect(), &mut dots);
         encode_dot_set(entry.context(), &mut dots);
+
         let location = Location { segment: 0, offset: 0, class: 0 };
         Hint { location, position: Lsn(0), since_ms, bytes, targets, authors, dots: dots.into(), deltas: HintDeltas::default() }
     }
@@ -189,10 +192,12 @@ impl Hints {
                 mutant_clock.insert(dot);
             }
         });
+
         let old = self.remove(hint_key);
         self.bytes += hint.bytes;
         self.usage.add(hint.location);
         self.memory_bytes += hint_key.1.len() + hint.dots.len() + hint.deltas.bytes();
+
         for author in &hint.authors {
             *self.authors.entry(*author).or_default().entry(hint_key.0).or_default() += 1;
         }
@@ -201,6 +206,7 @@ impl Hints {
             queue.by_position.insert((hint.position, hint_key.clone()));
             queue.bytes += hint.bytes;
         }
+
         self.hints.insert(hint_key.clone(), hint);
         old.map(|old| old.location)
     }
@@ -208,11 +214,13 @@ impl Hints {
     /// Adds a valid packed entry to the key's hint, which gets these targets and this LSN. Returns false if there is no hint.
     pub fn add_delta(&mut self, hint_key: &HintKey, packed: &[u8], targets: &[MemberId], position: Lsn) -> bool {
         let Some(mut hint) = self.remove(hint_key) else { return false };
+
         let entry = hint.deltas.push(packed).expect("the caller has decoded the entry");
         hint.authors.extend(entry.dots().map(|dot| (dot.actor, dot.generation())));
         hint.authors.sort_unstable();
         hint.authors.dedup();
         hint.bytes += (packed.len() + DELTA_OVERHEAD_BYTES) as u64;
+
         self.set(hint_key, Hint { position, targets: targets.to_vec(), ..hint }, entry.dots());
         true
     }
@@ -240,6 +248,7 @@ impl Hints {
         if hint.targets.len() == 1 {
             return (true, self.remove(hint_key).map(|hint| hint.location));
         }
+
         hint.targets.remove(at);
         let bytes = hint.bytes;
         self.dequeue(member, (position, hint_key.clone()), bytes);
@@ -251,6 +260,7 @@ impl Hints {
         self.bytes -= hint.bytes;
         self.usage.remove(hint.location);
         self.memory_bytes -= hint_key.1.len() + hint.dots.len() + hint.deltas.bytes();
+
         for author in &hint.authors {
             mutant!(AuthorsStay, break);
             if let MapEntry::Occupied(mut partitions) = self.authors.entry(*author) {
@@ -265,6 +275,7 @@ impl Hints {
                 }
             }
         }
+
         for member in &hint.targets {
             self.dequeue(*member, (hint.position, hint_key.clone()), hint.bytes);
         }

@@ -169,11 +169,13 @@ impl Index {
     pub fn relocate(&mut self, partition: PartitionId, key: &[u8], from: (u32, u32), to: Location) -> bool {
         let trie = self.partitions[usize::from(partition.0)].trie_mut();
         let Some((slot, leaf)) = trie.look_up(key).filter(|(slot, _)| (slot.segment, slot.offset) == from) else { return false };
+
         let moved = Slot { segment: to.segment, offset: to.offset, class: to.class, ..slot };
         match leaf {
             Some(leaf) => Some(trie.replace(&leaf, moved)),
             None => trie.insert(key, moved),
         };
+
         self.retain(partition, to);
         self.release(partition, Some(slot));
         true
@@ -232,6 +234,7 @@ impl Index {
             self.retain(partition, location);
             self.partition_mut(partition).trie_mut().insert(key, slot)
         };
+
         self.partition_mut(partition).set_context(key, entry.context().clone());
         self.expiries.set(partition, key, Expiry::from_entry(entry));
         self.release(partition, old)
@@ -293,6 +296,7 @@ impl Index {
     ) -> Result<Option<Location>, AliasesExhausted> {
         let author = self.authors.alias(plain.dot).ok_or(AliasesExhausted)?;
         let hash = plain_leaf_hash(key, plain.dot, plain.kind, plain.expiry_ms, value, &self.hash_key);
+
         let state = self.partition_mut(partition);
         state.remove_context(key);
         let slot = slot(location, hash, author, plain.dot, PLAIN);
@@ -300,6 +304,7 @@ impl Index {
             Some(leaf) => Some(state.trie_mut().replace(leaf, slot)),
             None => state.trie_mut().insert(key, slot),
         };
+
         self.retain(partition, location);
         let old = self.release(partition, old);
         mutant!(ExpiryUnindexed, return Ok(old));
@@ -344,6 +349,7 @@ impl Index {
         mutant!(HintUnreplayed, return Ok(()));
         let targets = decode_targets(targets).ok_or("its hint targets are not sorted")?;
         let entry = unpack(&Bytes::copy_from_slice(packed)).map_err(|error| error.to_string())?;
+
         // A delta lacks its hint if that was in a repaired range. A later record then replaces both.
         if !(is_delta && self.hints.add_delta(&hint_key, packed, &targets, position)) {
             let hint = Hint::new(&hint_key.1, &entry, packed, targets, since_ms);

@@ -38,7 +38,7 @@ pub(in crate::storage) struct Partition {
     issued_before: u32,
 }
 
-/// What is remembered of a trie while it is unloaded.
+/// The metadata that stays in memory while a trie is unloaded.
 #[derive(Clone, Copy, Debug)]
 struct UnloadedTrie {
     summary: Summary,
@@ -205,6 +205,7 @@ impl Partition {
             }
         );
         assert!(count <= self.dots_left(), "the coordinator checks that enough dots are left");
+
         let first = self.issued + 1;
         self.issued += count;
         Dot { actor, counter: generation.base() | u64::from(first) }
@@ -236,6 +237,7 @@ impl Partition {
     pub(super) fn clear(&mut self) -> Trie {
         let mut issued = self.issued;
         mutant!(DropCounter, issued = 0);
+
         let mut trie = Trie::new();
         trie.supersede(&self.trie);
         std::mem::replace(self, Partition { trie, issued, issued_before: issued, ..Partition::default() }).trie

@@ -34,6 +34,7 @@ impl Usage {
         if bytes == 0 {
             return;
         }
+
         self.bytes += bytes;
         match self.search(segment) {
             Ok(at) => self.segments[at].1 += bytes,

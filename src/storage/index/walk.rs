@@ -53,9 +53,11 @@ impl KeySearch {
             if !self.walk.advance(state.trie(), budget, visit) {
                 return None;
             }
+
             self.partition += 1;
             self.walk = KeyWalk::default();
         }
+
         let hints = index.hints().iter().filter(|(_, hint)| is_match(hint.location));
         Some(hints.map(|(hint_key, _)| hint_key.clone()).chain(self.found.drain(..)).collect())
     }

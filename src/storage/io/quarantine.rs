@@ -12,9 +12,11 @@ pub(in crate::storage) fn quarantine<D: Disk>(disk: &D, generation: Generation, 
     if paths.is_empty() {
         return Ok(());
     }
+
     let dir = format!("{QUARANTINE_DIR}/{}", generation.0);
     disk.make_dir(&dir)?;
     disk.sync_dir(QUARANTINE_DIR)?;
+
     let parent_dir = |path: &str| path.rsplit_once('/').map_or(String::new(), |(parent, _)| parent.to_string());
     for path in paths {
         let name = path.rsplit('/').next().unwrap_or(path);
@@ -22,6 +24,7 @@ pub(in crate::storage) fn quarantine<D: Disk>(disk: &D, generation: Generation, 
             disk.rename(path, &format!("{dir}/{name}"))?;
         }
     }
+
     disk.sync_dir(&dir)?;
     let parent_dirs: BTreeSet<String> = paths.iter().map(|path| parent_dir(path)).collect();
     for parent in &parent_dirs {

@@ -26,6 +26,7 @@ impl<'a, D: Disk> Window<'a, D> {
         if at >= end {
             return Ok(&[]);
         }
+
         if at < self.begin || end > self.begin + self.bytes.len() as u64 {
             let wanted = (end - at).max(REFILL_BYTES).min(self.size - at);
             self.bytes.resize(wanted as usize, 0);
@@ -33,6 +34,7 @@ impl<'a, D: Disk> Window<'a, D> {
             let found = self.disk.read_at(self.file, at, &mut self.bytes)?;
             self.bytes.truncate(found);
         }
+
         let from = (at - self.begin) as usize;
         let to = ((end - self.begin) as usize).min(self.bytes.len());
         Ok(&self.bytes[from..to])

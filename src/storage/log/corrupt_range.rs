@@ -109,12 +109,14 @@ pub(in crate::storage) fn scan_segment<D: Disk>(disk: &D, job: &ScanSegment) -> 
     let segment = job.segment;
     let mut findings = SegmentFindings::default();
     let file = disk.open(&segment_path(segment.id), Mode::Read)?;
+
     let mut cursor = match job.from {
         Some(from) => from,
         None => {
             let mut head = vec![0; HEADER_BYTES as usize];
             let count = disk.read_at(&file, 0, &mut head)?;
             findings.is_header_worn = header_copies(&head[..count]) < 2;
+
             match first_position(disk, segment)? {
                 Some(first) => SegmentScanCursor { first, at: HEADER_BYTES, expected: first, bad_from: None },
                 None => {
@@ -130,6 +132,7 @@ pub(in crate::storage) fn scan_segment<D: Disk>(disk: &D, job: &ScanSegment) -> 
             }
         }
     };
+
     let (end, next_segment) = end_of(disk, job, cursor.first)?;
     let limit = cursor.at.saturating_add(job.bytes_max);
     let mut window = Window::new(disk, &file, segment.size);
@@ -138,6 +141,7 @@ pub(in crate::storage) fn scan_segment<D: Disk>(disk: &D, job: &ScanSegment) -> 
             findings.next = Some(cursor);
             return Ok(findings);
         }
+
         let first = cursor.expected;
         let range =
             |from, to, next| Some(CorruptRange { segment: segment.id, from, to, first, next }).filter(CorruptRange::is_plausible);
@@ -157,6 +161,7 @@ pub(in crate::storage) fn scan_segment<D: Disk>(disk: &D, job: &ScanSegment) -> 
                     if !is_end_known && search(&mut window, segment, cursor.at, cursor.expected)?.proof.is_none() {
                         break;
                     }
+
                     cursor.bad_from = Some(cursor.at);
                     cursor.at += UNIT as u64;
                 }
@@ -206,6 +211,7 @@ fn intact_record_at<D: Disk>(
     if head.len() < FRAME_BYTES {
         return Ok(None);
     }
+
     let position = Lsn(u64::from_le_bytes(head[8..16].try_into().expect("eight bytes")));
     let is_likely = position > expected && position < end;
     Ok((is_likely && read_record(window, segment, at, position)?.is_ok()).then_some(position))
@@ -219,6 +225,7 @@ fn first_position<D: Disk>(disk: &D, segment: SegmentInfo) -> Result<Option<Lsn>
         Err(error) if error.reason == Reason::NotFound => return Ok(None),
         opened => opened?,
     };
+
     let mut head = [0; MARK_BYTES];
     let count = disk.read_at(&file, HEADER_BYTES, &mut head)?;
     Ok(frame::read_proof(&head[..count], segment.salt, HEADER_BYTES).map(|(position, _)| position))

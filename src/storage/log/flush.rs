@@ -88,11 +88,13 @@ impl FlushPolicy {
         if !sync && self.is_lazy(log) && monotonic_ms < self.written_ms + LAZY_BATCH_MS {
             return None;
         }
+
         let idle = self.has_idle_marks && monotonic_ms >= self.written_ms + IDLE_MARK_MS;
         let write = match log.take_write(sync) {
             None if idle => log.take_idle_mark(),
             write => write,
         }?;
+
         self.written_ms = monotonic_ms;
         self.bulk_surplus = match write.bytes.len() {
             bytes @ BULK_BATCH_BYTES.. => (self.bulk_surplus + bytes).min(BULK_SURPLUS_BYTES_MAX),
@@ -119,6 +121,7 @@ impl FlushPolicy {
         if log.is_writing() || is_blocked {
             return None;
         }
+
         let progress = log.progress();
         let batch = (log.pending_bytes() > 0).then_some(self.written_ms + LAZY_BATCH_MS);
         let sync = match self.mode {

@@ -34,9 +34,11 @@ pub(in crate::storage) fn encode_unstamped(out: &mut BytesMut, record: &Record<'
     if let Record::Entry { partition, epoch, key, entry, gone: [], retry: None } = *record {
         return put_entry(out, partition, epoch, key, [entry, &[]]);
     }
+
     let begin = out.len();
     out.extend_from_slice(&[0; FRAME_BYTES - 1]);
     record.put(out, salt);
+
     let length = out.len() - begin;
     out.resize(begin + padded(length), 0);
     out[begin + 4..begin + 8].copy_from_slice(&length_field(length));
@@ -52,6 +54,7 @@ pub(in crate::storage) fn put_entry(out: &mut BytesMut, partition: u16, epoch: u
     head.push_varint(key.len() as u64);
     let length = head.bytes().len() + key.len() + entry[0].len() + entry[1].len();
     head.set(4, length_field(length));
+
     let begin = out.len();
     out.resize(begin + padded(length), 0);
     let mut rest = &mut out[begin..];
@@ -83,10 +86,12 @@ pub(in crate::storage) fn stamp_last(bytes: &mut [u8], begin: usize, salt: u64, 
         stamp(&mut bytes[begin..], salt, offset, position);
         return;
     };
+
     bytes[begin + 8..begin + 16].copy_from_slice(&position.0.to_le_bytes());
     let before: [u8; SEED_BYTES - CRC_BYTES] = bytes[from..begin].try_into().expect("the slice has the exact length");
     bytes[from..begin + CRC_BYTES].copy_from_slice(&seed(salt, offset));
     let crc = crc32c::crc32c(&bytes[from..]);
+
     bytes[from..begin].copy_from_slice(&before);
     bytes[begin..begin + CRC_BYTES].copy_from_slice(&crc.to_le_bytes());
 }
@@ -150,6 +155,7 @@ pub(in crate::storage) fn read_proof(bytes: &[u8], salt: u64, offset: u64) -> Op
     if !likely || verify(bytes, salt, offset).is_err() {
         return None;
     }
+
     match Record::read(bytes).ok()? {
         (position, Record::Mark { durable, .. } | Record::Seal { durable, .. }) => Some((position, durable)),
         _ => None,

@@ -125,6 +125,7 @@ impl<D: Disk> OpenFiles<D> {
             }
             self.files.insert(segment, (self.uses, file));
         }
+
         let (used, file) = self.files.get_mut(&segment).expect("the file was just inserted");
         *used = self.uses;
         Ok(file)
@@ -158,6 +159,8 @@ pub(in crate::storage) fn prepare_segment<D: Disk>(disk: &D, prepare: &PrepareSe
         let _ = disk.remove(&temporary);
     }
     written?;
+
+    // The file is synced before it is renamed, so a bad header in the log directory is never a torn write.
     disk.rename(&temporary, &segment_path(id))?;
     mutant!(DirUnsynced, return Ok(()));
     disk.sync_dir(LOG_DIR)
@@ -168,6 +171,7 @@ fn reuse<D: Disk>(disk: &D, old: &str, path: &str, prepare: &PrepareSegment) -> 
     disk.rename(old, path)?;
     disk.sync_dir(LOG_DIR)?;
     disk.sync_dir(TMP_DIR)?;
+
     let file = disk.open(path, Mode::Write)?;
     disk.write_at(&file, 0, &encode_header(prepare.segment, prepare.wall_ms, true))?;
     disk.sync(&file)
@@ -179,6 +183,7 @@ fn create_segment<D: Disk>(disk: &D, path: &str, prepare: &PrepareSegment) -> Re
         let message = "the remaining space is reserved for deletes and compaction".to_string();
         return Err(DiskError { call: Call::Write, path: path.to_string(), reason: Reason::Full, message });
     }
+
     let file = disk.open(path, Mode::Create)?;
     disk.write_at(&file, 0, &encode_header(prepare.segment, prepare.wall_ms, false))?;
     if prepare.with_zeros || !disk.set_aside(&file, size)? {
@@ -218,12 +223,14 @@ pub(in crate::storage) fn read_record<D: Disk>(
         Reason::NotFound if error.call == Call::Open => corrupt("the file is missing".into()),
         _ => ReadError::Disk(error),
     };
+
     let available = read.segment.size.saturating_sub(offset);
     let count = usize::try_from(available).unwrap_or(usize::MAX).min(read.location.bytes_max());
     let file = files.get(disk, read.segment.id).map_err(missing)?;
     let mut bytes = BytesMut::zeroed(count);
     let found = read_at(disk, file, offset, &mut bytes)?;
     bytes.truncate(found);
+
     if bytes.len() < FRAME_BYTES {
         return Err(corrupt("unexpected end of file".into()));
     }

@@ -20,7 +20,7 @@ pub struct Moves<'a> {
 pub struct Move<'a> {
     /// The partition of its key.
     pub partition: PartitionId,
-    /// Its key.
+    /// The record's key.
     pub key: &'a [u8],
     /// Offset in the old segment, in units of 8 bytes.
     pub from: u32,

@@ -72,6 +72,7 @@ impl SegmentPool {
             bytes_max: resume.segment_bytes_max,
             rng: ChaCha8Rng::seed_from_u64(resume.seed),
         };
+
         let current = pool.activate_next(Lsn(resume.last.0 + 1), 0);
         (pool, current)
     }
@@ -166,6 +167,7 @@ impl SegmentPool {
         let (id, size) = self.next;
         let needed = (HEADER_BYTES + (2 * MARK_BYTES + bytes) as u64).next_power_of_two();
         let segment = SegmentInfo { id, salt: self.rng.next_u64(), size: size.max(needed) };
+
         self.next = (id + 1, (segment.size * 2).min(self.bytes_max));
         self.segments.insert(id, segment);
         self.upcoming.push_back(segment);
@@ -177,12 +179,15 @@ impl SegmentPool {
         if self.preparing.is_some() || self.full_until.is_some_and(|until| monotonic_ms < until) {
             return None;
         }
+
         if is_half_full && self.upcoming.is_empty() {
             self.plan(0);
         }
+
         self.issued_ms = monotonic_ms;
         self.preparing = self.to_prepare.pop_front();
         let segment = self.preparing?;
+
         let spare = self.spare.iter().position(|spare| spare.size == segment.size);
         let recycled = spare.map(|at| self.spare.swap_remove(at).id);
         Some(PrepareSegment { segment, wall_ms, of: recycled, leaves: 0, with_zeros: true })
@@ -192,6 +197,7 @@ impl SegmentPool {
     pub fn on_prepared(&mut self, done: SegmentPrepared) -> Result<(), DiskError> {
         let segment = self.preparing.take().expect("a segment is being prepared");
         assert!(done.id == segment.id && segment.id > self.ready, "segments are prepared one by one, in order");
+
         match done.result {
             Ok(()) => {
                 self.ready = segment.id;
@@ -223,6 +229,7 @@ impl SegmentPool {
         let segment = self.segments.remove(&id).expect("the segment exists");
         self.firsts.remove(&id);
         self.contiguous_from = self.contiguous_from.max(id);
+
         let is_kept = may_recycle && segment.size == self.bytes_max && self.spare.len() < SPARE_MAX;
         if is_kept {
             self.spare.push(segment);

@@ -17,15 +17,18 @@ pub(in crate::storage) fn read_record<'w, D: Disk>(
     if head.len() < FRAME_BYTES {
         return Ok(Err(BadFrame::Length(0)));
     }
+
     let position = u64::from_le_bytes(head[8..16].try_into().expect("eight bytes"));
     let size = match frame::size(head, info.size - at) {
         Ok(size) => size,
         Err(bad) => return Ok(Err(bad)),
     };
+
     let bytes = window.get(at, size)?;
     if bytes.len() < size {
         return Ok(Err(BadFrame::Length(size as u32)));
     }
+
     if let Err(bad) = frame::verify(bytes, info.salt, at) {
         return Ok(Err(bad));
     }

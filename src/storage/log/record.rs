@@ -464,6 +464,7 @@ impl<'a> Record<'a> {
             let body = reader.take((length as usize).checked_sub(FRAME_BYTES)?)?;
             Some((position, kind, body))
         })();
+
         let (position, kind, body) = frame.ok_or(Malformed::Body { kind: 0 })?;
         Ok((position, Record::decode(kind, body)?))
     }
@@ -484,12 +485,14 @@ fn put_entry(
     out.put_u8(retry_flag | gone_flag);
     put_varint(out, partition.into());
     put_varint(out, epoch.into());
+
     if let Some(dedup_entry) = &dedup_entry {
         dedup_entry.put(out);
     }
     if !gone.is_empty() {
         put_slice(out, gone);
     }
+
     put_slice(out, key);
     out.put_slice(entry);
 }
@@ -521,10 +524,12 @@ fn decode_proof<'a>(kind: u8, reader: &mut Reader<'a>) -> Result<Option<Record<'
         reader.is_empty().then_some((flags, number, durable))
     })();
     let Some((flags, number, durable)) = read else { return Ok(None) };
+
     let known = if kind == kind::MARK { FLAG_CLEAN } else { 0 };
     if flags & !known != 0 {
         return Err(Malformed::Unknown { kind, flags: flags & !known });
     }
+
     Ok(Some(match kind {
         kind::MARK => Record::Mark { durable, start: Generation(number), clean: flags & FLAG_CLEAN != 0 },
         _ => Record::Seal { durable, next: number },
@@ -547,6 +552,7 @@ fn decode_repair_marker<'a>(reader: &mut Reader<'a>) -> Option<Record<'a>> {
     let hints = reader.u64()?;
     let digest = reader.u64()?;
     let _salt = reader.u64()?;
+
     let range = CorruptRange { segment, from, to, first, next };
     reader.is_empty().then_some(Record::Healed { gap: range, hints, digest })
 }
@@ -562,6 +568,7 @@ fn decode_completeness<'a>(reader: &mut Reader<'a>) -> Result<Option<Record<'a>>
     if flags & !FLAG_INCOMPLETE != 0 {
         return Err(Malformed::Unknown { kind: kind::COMPLETENESS, flags: flags & !FLAG_INCOMPLETE });
     }
+
     let Some((partition, epoch)) = reader.partition_and_epoch() else { return Ok(None) };
     let partners = reader.rest();
     let is_valid = partners.len().is_multiple_of(PARTNER_BYTES);
@@ -574,6 +581,7 @@ fn decode_entry<'a>(kind: u8, reader: &mut Reader<'a>) -> Result<Option<Record<'
     if unknown != 0 {
         return Err(Malformed::Unknown { kind, flags: unknown });
     }
+
     Ok((|| {
         let (partition, epoch) = reader.partition_and_epoch()?;
         let dedup_entry = if flags & FLAG_RETRY != 0 { Some(DedupRecord::decode(reader)?) } else { None };

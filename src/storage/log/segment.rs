@@ -128,6 +128,7 @@ pub(in crate::storage) fn encode_header(segment: SegmentInfo, wall_ms: u64, is_r
     copy[48..56].copy_from_slice(&wall_ms.to_le_bytes());
     let crc = crc32c::crc32c(&copy[..60]);
     copy[60..].copy_from_slice(&crc.to_le_bytes());
+
     let mut header = vec![0; HEADER_BYTES as usize];
     header[..COPY_BYTES].copy_from_slice(&copy);
     header[COPY_AT..COPY_AT + COPY_BYTES].copy_from_slice(&copy);
@@ -176,6 +177,7 @@ fn decode_copy(copy: &[u8]) -> Option<HeaderCopy> {
     if copy[..8] != MAGIC || crc32c::crc32c(&copy[..60]) != crc {
         return None;
     }
+
     let mut reader = Reader::new(&copy[8..]);
     let version = reader.u32()?;
     let _stream = reader.u32()?;

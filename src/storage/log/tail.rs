@@ -65,6 +65,7 @@ impl TailCache {
             && let Some(batch) = self.batches.pop_front()
         {
             self.bytes -= batch.bytes.len() + size_of::<Batch>();
+
             // Evicting the last batch in a buffer reclaims the whole buffer.
             if let Ok(mut buffer) = batch.bytes.try_into_mut() {
                 buffer.clear();
@@ -86,6 +87,7 @@ impl TailCache {
         if rest.capacity() > self.buffer_bytes() / REST_SHARE {
             return rest;
         }
+
         let spare = std::mem::take(&mut self.spare);
         if spare.capacity() == 0 { BytesMut::with_capacity(self.buffer_bytes()) } else { spare }
     }

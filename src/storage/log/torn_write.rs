@@ -32,6 +32,7 @@ pub(in crate::storage) fn search<D: Disk>(
         if piece.is_empty() {
             break;
         }
+
         if let Some(last) = piece.iter().rposition(|byte| *byte != 0) {
             evidence.end = at + last as u64 + 1;
             for begin in (0..PIECE_BYTES.min(piece.len())).step_by(UNIT) {

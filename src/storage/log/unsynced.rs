@@ -43,6 +43,7 @@ impl Unsynced {
         if self.records.front().is_none_or(|oldest| sort_key(location) < oldest.0) {
             return Lsn(0);
         }
+
         match self.records.binary_search_by_key(&sort_key(location), |record| record.0) {
             Ok(at) => self.records[at].1,
             Err(_) => Lsn(0),

@@ -48,8 +48,8 @@ pub struct Log {
     tail: TailCache,
 }
 
-#[derive(Debug)]
 /// A batch under construction. It starts with a mark, or consists of a single seal.
+#[derive(Debug)]
 struct Chunk {
     segment: SegmentInfo,
     offset: u64,
@@ -60,8 +60,8 @@ struct Chunk {
     sealed: Option<u32>,
 }
 
-#[derive(Debug)]
 /// A batch being written.
+#[derive(Debug)]
 struct InFlight {
     segment: u32,
     offset: u64,
@@ -172,9 +172,12 @@ impl Log {
     #[inline]
     fn append_by(&mut self, put: impl FnOnce(&mut BytesMut, u64) -> usize) -> Result<Appended, TooLarge> {
         assert!(self.stop == Stop::Running, "nothing is appended after a stop");
+
         let chunk = self.open_chunk();
         let begin = chunk.bytes.len();
         let bytes = put(&mut chunk.bytes, chunk.segment.salt);
+
+        // Always leave room for the segment's seal.
         if bytes <= RECORD_BYTES_MAX && (bytes + MARK_BYTES) as u64 <= self.remaining() {
             return Ok(self.stamp(begin, bytes));
         }
@@ -189,10 +192,12 @@ impl Log {
             chunk.bytes.truncate(begin);
             return Err(TooLarge { bytes });
         }
+
         let moved = chunk.bytes.split_off(begin);
         while self.remaining() < (2 * MARK_BYTES + bytes) as u64 {
             self.seal(bytes);
         }
+
         let chunk = self.open_chunk();
         let begin = chunk.bytes.len();
         chunk.bytes.unsplit(moved);
@@ -205,6 +210,7 @@ impl Log {
         if self.in_flight.is_some() || self.failed {
             return None;
         }
+
         let sync = sync || self.stop != Stop::Running;
         if self.pending.is_empty() {
             if self.stop == Stop::Requested && self.durable == self.last {
@@ -214,6 +220,7 @@ impl Log {
                 self.open_chunk();
             }
         }
+
         if self.waits_for_segment() {
             return None;
         }
@@ -242,6 +249,7 @@ impl Log {
     pub fn on_write_done(&mut self, done: LogDone) -> Result<Progress, DiskError> {
         let flight = self.in_flight.take().expect("a batch is in flight");
         assert!(flight.last == done.last && flight.sync == done.sync, "the completed batch must be the one in flight");
+
         let mut result = done.result;
         mutant!(FailureIgnored, result = Ok(()));
         if let Err(error) = result {
@@ -249,6 +257,7 @@ impl Log {
             self.in_flight = Some(flight);
             return Err(error);
         }
+
         self.written = flight.last;
         if flight.sync {
             self.durable = flight.last;
@@ -501,6 +510,7 @@ impl Log {
             self.seal(0);
         }
         self.begin_chunk();
+        // A placeholder: `send` rewrites the mark once the durable LSN is known.
         self.append_control(&Record::Mark { durable: Lsn(0), start: self.generation, clean: false });
     }
 
@@ -530,6 +540,7 @@ impl Log {
         let position = Lsn(self.last.0 + 1);
         frame::stamp_last(&mut chunk.bytes, begin, chunk.segment.salt, self.offset, position);
         chunk.last = position;
+
         let location = Location::new(chunk.segment.id, self.offset, bytes);
         self.offset += bytes as u64;
         self.last = position;
@@ -548,19 +559,23 @@ impl Log {
         if self.pending.back().is_none_or(|chunk| chunk.sealed.is_some()) {
             self.begin_chunk();
         }
+
         // The seal consumes an LSN too.
         let next = self.pool.activate_next(Lsn(self.last.0 + 2), bytes);
         self.append_control(&Record::Seal { durable: self.durable, next: next.id });
         self.pending.back_mut().expect("the chunk contains the seal").sealed = Some(next.id);
+
         self.current = next;
         self.offset = HEADER_BYTES;
     }
 
     /// Puts a chunk in flight, filling in its leading mark now that the durable LSN is known.
     fn send(&mut self, mut chunk: Chunk, sync: bool) -> LogWrite {
+        // A seal is synced in every mode: recovery takes a segment's first record as proof that all earlier ones were durable.
         let sync = sync || chunk.sealed.is_some();
         let clean = self.stop == Stop::Marked && self.pending.is_empty() && chunk.sealed.is_none();
         let alone = chunk.first == chunk.last;
+
         if !(chunk.sealed.is_some() && alone) {
             let mark = Record::Mark { durable: self.durable, start: self.generation, clean };
             let mut bytes = BytesMut::with_capacity(MARK_BYTES);
@@ -568,10 +583,12 @@ impl Log {
             frame::stamp(&mut bytes, chunk.segment.salt, chunk.offset, chunk.first);
             chunk.bytes[..MARK_BYTES].copy_from_slice(&bytes);
         }
+
         if alone {
             // No ack depends on a lone mark or seal, so it needs no further mark.
             self.marked = chunk.last;
         }
+
         self.pending_bytes -= chunk.bytes.len();
         let Chunk { segment: SegmentInfo { id: segment, .. }, offset, last, .. } = chunk;
         let bytes = self.tail.complete(chunk.bytes);

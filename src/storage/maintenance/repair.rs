@@ -90,6 +90,7 @@ impl Repair {
     pub fn on_scanned(&mut self, log: &Log, done: SegmentScanned) -> bool {
         self.is_scanning = false;
         let (.., mut ranges) = self.current_scan.take().unwrap_or((0, SegmentScanCursor::default(), Vec::new()));
+
         match done.result {
             // The segment has since been dropped, along with its records.
             _ if log.scan_job(done.segment).is_none() => return false,
@@ -105,13 +106,14 @@ impl Repair {
                 return false;
             }
         };
+
         self.open.retain(|range| range.segment != done.segment);
         self.open.extend(ranges.into_iter().filter(|range| !self.repaired.contains(range)));
         self.keys.clear();
         self.has_open_ranges()
     }
 
-    /// Records the result of that search.
+    /// Records the keys that a search of the index has found in corrupt ranges.
     pub fn set_keys(&mut self, keys: Vec<(PartitionId, Bytes)>) {
         self.keys = keys;
     }
@@ -127,6 +129,7 @@ impl Repair {
             self.current_scan = None;
             return None;
         };
+
         self.is_scanning = true;
         Some(ScanSegment { from: Some(*from), ..job })
     }
@@ -164,6 +167,7 @@ impl Repair {
         let key_locations = keys.iter().filter_map(|(partition, key)| index.location(*partition, key));
         let hint_locations = index.hints().iter().map(|(_, hint)| hint.location);
         let live: Vec<Location> = key_locations.chain(hint_locations).chain(self.unrepairable.iter().copied()).collect();
+
         let is_closed = |range: &&CorruptRange| !live.iter().any(|location| range.contains(*location));
         let closed: Vec<CorruptRange> = self.open.iter().filter(is_closed).copied().collect();
         self.keys = keys;

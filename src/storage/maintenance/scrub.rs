@@ -116,12 +116,14 @@ impl Scrub {
         if self.due_ms.is_some_and(|due_ms| monotonic_ms < due_ms) {
             return None;
         }
+
         let bytes = (cx.log.disk_bytes() + compaction.bytes() + cx.checkpoints.bytes()).max(1);
         let pause_ms = (SCRUB_ROUND_MS.saturating_mul(SCRUB_STEP_BYTES) / bytes).clamp(1, self.pause_ms_max);
         let due_ms = *self.due_ms.get_or_insert(monotonic_ms + pause_ms);
         if monotonic_ms < due_ms {
             return None;
         }
+
         self.due_ms = Some(monotonic_ms + pause_ms);
         let job = self.next_slice(cx, compaction)?;
         self.is_in_flight = true;
@@ -140,6 +142,7 @@ impl Scrub {
             }
             self.next = Cursor::Cold(0, 0);
         }
+
         if let Cursor::Cold(id, from) = self.next {
             if let Some(segment) = compaction.full_from(id) {
                 let from = if segment.info.id == id { from } else { HEADER_BYTES };
@@ -148,6 +151,7 @@ impl Scrub {
             }
             self.next = Cursor::File(String::new(), None);
         }
+
         if let Cursor::File(name, from) = &self.next {
             let files = cx.checkpoints.files();
             let job = match from {
@@ -163,6 +167,7 @@ impl Scrub {
             }
             self.next = Cursor::Identity;
         }
+
         (cx.identity.current().sequence >= self.due_sequence).then_some(Slice::File(ScrubFile::Identity))
     }
 
@@ -171,6 +176,7 @@ impl Scrub {
         self.is_in_flight = false;
         let Cursor::Segment(id, from) = self.next else { return };
         let Some(job) = cx.log.scan_job(done.segment) else { return };
+
         let file = segment_path(done.segment);
         let findings = match done.result {
             Ok(findings) => findings,
@@ -181,12 +187,14 @@ impl Scrub {
                 return;
             }
         };
+
         let end = findings.next.map_or(job.segment.size, |next| next.byte());
         self.metrics.bytes += end.saturating_sub(from.map_or(0, |from| from.byte()));
         self.next = match findings.next {
             Some(next) => Cursor::Segment(id, Some(next)),
             None => Cursor::Segment(id + 1, None),
         };
+
         if findings.is_header_worn {
             tracing::warn!("one of the two copies of the header of {file} is corrupt: using the other copy");
         }
@@ -194,6 +202,7 @@ impl Scrub {
             tracing::warn!("{file} is corrupt to an unknown extent: checkpointing all data that startup would need from it");
             cx.checkpoints.expedite();
         }
+
         let new = findings.gaps.iter().filter(|range| !cx.repair.contains_range(range)).count() as u64;
         self.metrics.damaged += new + u64::from(findings.is_open) + u64::from(findings.is_header_worn);
         if new > 0 {
@@ -228,11 +237,13 @@ impl Scrub {
                     self.next = Cursor::File(name, Some(BlockCursor::FIRST));
                     return;
                 };
+
                 if let Err(bad) = &done.result {
                     tracing::warn!("{name} is corrupt ({bad}): rebuilding it");
                     self.metrics.damaged += 1;
                     cx.checkpoints.rewrite(part, Lsn(cx.log.last().0 + 1));
                 }
+
                 self.metrics.bytes += done.bytes;
                 self.next = Cursor::File(name, done.result.ok().flatten());
             }
@@ -292,6 +303,7 @@ pub(in crate::storage) fn scrub_file<D: Disk>(disk: &D, files: &mut OpenFiles<D>
             },
         }
     };
+
     let result = verify().map_err(|bad| bad.to_string());
     FileScrubbed { bytes, result }
 }

@@ -54,6 +54,7 @@ impl DiskSpace {
         if !is_due || self.is_measuring || !log.is_running() {
             return false;
         }
+
         self.is_due = false;
         self.is_measuring = true;
         self.next_ms = monotonic_ms + MEASURE_MS;

@@ -89,9 +89,10 @@ impl Unloader {
     pub fn on_loaded(&mut self, index: &mut Index, done: PartitionLoaded) -> Result<PartitionId, String> {
         self.pending.remove(&done.partition);
         if index.partition(done.partition).is_loaded() {
-            // It was dropped during the load, and its file may already be gone.
+            // The partition was dropped during the load, and its file may already be gone.
             return Ok(done.partition);
         }
+
         let trie = done.result?.take_trie(index);
         if index.load(done.partition, trie) {
             Ok(done.partition)
@@ -122,14 +123,17 @@ impl Unloader {
         if partitions.is_empty() || self.next_ms.is_some_and(|next_ms| monotonic_ms < next_ms) {
             return None;
         }
+
         let is_first = self.next_ms.is_none();
         let wait_ms = self.after_ms / if is_first { 1 } else { partitions.len() as u64 };
         self.next_ms = Some(monotonic_ms + wait_ms.max(1));
         if is_first || !may_unload() {
             return None;
         }
+
         let index = self.next % partitions.len();
         self.next = index + 1;
+
         let partition = &mut partitions[index];
         let was_used = partition.take_used() || self.pending.contains_key(&PartitionId(index as u16));
         // Anti-entropy needs the keys to exchange explicit contexts.

@@ -72,11 +72,13 @@ impl ReplicaCompleteness {
     /// Evaluates completeness. Pulls from members outside `sources` do not count.
     pub(in crate::storage) fn evaluate(&self, sources: PullSources<'_>) -> CompletenessProgress {
         let ReplicaCompleteness::Incomplete { compared: partners } = self else { return CompletenessProgress::Whole };
+
         let counts = |partner: &MemberId| {
             mutant!(FormerOwnerCounts, return sources.all().any(|source| source == *partner));
             sources.current.contains(partner)
         };
         let complete = partners.iter().filter(|(partner, is_complete)| **is_complete && counts(partner)).count();
+
         if complete >= needed(sources.owners.max(1)) {
             CompletenessProgress::Restored
         } else if sources.all().all(|source| partners.contains_key(&source)) {
@@ -109,6 +111,7 @@ impl ReplicaCompleteness {
         if !incomplete {
             return ReplicaCompleteness::Complete;
         }
+
         let one = |bytes: &[u8]| {
             let (member, complete) = bytes.split_at(PARTNER_BYTES - 1);
             (MemberId(u128::from_le_bytes(member.try_into().expect("sixteen bytes"))), complete[0] != 0)

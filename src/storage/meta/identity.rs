@@ -125,8 +125,10 @@ impl IdentityState {
         if self.in_flight.is_some() {
             return None;
         }
+
         let cluster = self.cluster.take_if(|(lsn, _)| *lsn <= durable).map(|(_, cluster)| cluster).or(self.current.cluster);
         let next = Identity { cluster, segment: self.segment.take().unwrap_or(self.current.segment), ..self.current };
+
         let needs_rewrite = std::mem::take(&mut self.needs_rewrite);
         if needs_rewrite || next != self.current {
             self.in_flight = Some(next);
@@ -183,6 +185,7 @@ pub fn load_identity<D: Disk>(disk: &D) -> Result<Option<Identity>, IdentityErro
             opened => opened?,
         };
         present += 1;
+
         let mut bytes = [0; ENCODED_BYTES];
         let count = disk.read_at(&file, 0, &mut bytes)?;
         match decode(&bytes[..count]) {
@@ -191,6 +194,7 @@ pub fn load_identity<D: Disk>(disk: &D) -> Result<Option<Identity>, IdentityErro
             _ => {}
         }
     }
+
     match found {
         // Not a torn write: the second slot is created only after the first is durable.
         None if present == 2 => Err(IdentityError::Damaged),
@@ -226,12 +230,14 @@ fn store_slot<D: Disk>(disk: &D, identity: Identity) -> Result<Identity, DiskErr
         Err(error) if error.reason == Reason::NotFound => (disk.open(slot, Mode::Create)?, true),
         opened => (opened?, false),
     };
+
     disk.write_at(&file, 0, &encode(&identity))?;
     let mut must_sync = true;
     mutant!(IdentityUnsynced, must_sync = false);
     if must_sync {
         disk.sync(&file)?;
     }
+
     if fresh {
         disk.sync_dir("")?;
     }
@@ -260,6 +266,7 @@ pub(in crate::storage) fn encode(identity: &Identity) -> Vec<u8> {
     for generation in &identity.past {
         slot.extend_from_slice(&generation.0.to_le_bytes());
     }
+
     slot.resize(ENCODED_BYTES - 4, 0);
     slot.extend_from_slice(&crc32c::crc32c(&slot).to_le_bytes());
     slot.resize(SLOT_BYTES, 0);
@@ -272,11 +279,13 @@ pub(in crate::storage) fn decode(bytes: &[u8]) -> Option<Result<Identity, u32>> 
     if encoded[..8] != MAGIC || *crc != crc32c::crc32c(encoded).to_le_bytes() {
         return None;
     }
+
     let mut reader = Reader::new(&encoded[8..]);
     let version = reader.u32()?;
     if version != VERSION {
         return Some(Err(version));
     }
+
     let flags = reader.u32()?;
     let sequence = reader.u64()?;
     let member = MemberId(reader.u128()?);
@@ -286,6 +295,7 @@ pub(in crate::storage) fn decode(bytes: &[u8]) -> Option<Result<Identity, u32>> 
     let cluster = ClusterId(reader.u128()?);
     let cluster = (flags & FLAG_CLUSTER != 0).then_some(cluster);
     let first_segment = reader.u32()?;
+
     let mut past = [Generation(0); PAST_GENERATIONS];
     for generation in &mut past {
         *generation = Generation(reader.u32()?);

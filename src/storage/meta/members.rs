@@ -51,6 +51,7 @@ impl Members {
         {
             return false;
         }
+
         self.records.insert(record.member, record.clone());
         true
     }
@@ -61,6 +62,7 @@ pub(in crate::storage) fn with_logged_member(record: &MemberRecord, visit: impl 
     let ended =
         |ended: &RetiredActor| ended.actor.0.to_le_bytes().into_iter().chain(ended.last.0.to_le_bytes()).collect::<Vec<u8>>();
     let ended: Vec<u8> = record.ended.iter().flat_map(ended).collect();
+
     let MemberRecord { member, actor, start: generation, nonce, incarnation, .. } = *record;
     let name = record.name.as_bytes();
     let address = record.address.as_bytes();
@@ -79,10 +81,12 @@ pub(in crate::storage) fn decode(logged: &LoggedMember<'_>) -> Result<MemberReco
         let actor = Actor(u64::from_le_bytes(actor.try_into().expect("eight bytes")));
         RetiredActor { actor, last: Generation(u32::from_le_bytes(last.try_into().expect("four bytes"))) }
     };
+
     let ended: Vec<RetiredActor> = logged.ended.chunks_exact(ENDED_BYTES).map(decode_ended).collect();
     if ended.len() > ENDED_ACTORS_MAX {
         return Err(format!("it has {} retired actors, and at most {ENDED_ACTORS_MAX} are allowed", ended.len()));
     }
+
     let LoggedMember { member, actor, start: generation, nonce, incarnation, .. } = *logged;
     let name = text("name", logged.name, MEMBER_NAME_BYTES_MAX)?;
     let address = text("address", logged.address, MEMBER_ADDRESS_BYTES_MAX)?;

@@ -47,11 +47,13 @@ impl Deltas {
         let entry = unpack(&Bytes::copy_from_slice(packed)).map_err(|error| error.to_string())?;
         self.bytes += packed.len() + gone.len();
         let gone = decode_dots(gone).map_err(|error| error.to_string())?;
+
         for interval in gone.runs().flat_map(|(_, run)| run) {
             let dot = |counter| Dot { actor: interval.actor, counter };
             self.added.extract_if(dot(interval.first)..=dot(interval.last), |_, _| true).for_each(drop);
             self.gone.push(*interval);
         }
+
         self.added.extend(entry.versions().iter().map(|version| (version.dot, version.clone())));
         self.context = entry.context().clone();
         Ok((entry, gone))
@@ -65,6 +67,7 @@ impl Deltas {
             superseded.insert_interval(interval);
         }
         superseded.union_with(&self.context);
+
         entry.merge(Entry::new(self.added.into_values().collect::<Vec<_>>(), superseded));
         entry
     }
@@ -81,17 +84,21 @@ pub(super) fn apply_pending<D: Disk>(
     if pending.values().all(BTreeMap::is_empty) {
         return Ok(dirty);
     }
+
     let cold_segments = cold::find(disk)?.into_iter().map(|segment| segment.info);
     let segments: Vec<SegmentInfo> = log_segments.iter().copied().chain(cold_segments).collect();
     let mut files = OpenFiles::default();
+
     for (partition, keys) in pending {
         for (key, deltas) in keys {
             let location = index.location(partition, &key).ok_or_else(|| lost_base(&key, "the log".into(), "it is missing"))?;
             let base = read_base(disk, &mut files, &segments, &key, location)?;
             let delta_bytes = deltas.bytes;
+
             // The index has the current context.
             let (versions, _) = deltas.apply_to(Entry::new(base.into_parts().0, DotSet::new())).into_parts();
             let entry = Entry::new(versions, DotSet::new());
+
             index.update_in_place(partition, &key, index.leaf_hash(&key, &entry), Expiry::from_entry(&entry));
             dirty.push(DirtyKey { partition, key, packed: Bytes::copy_from_slice(&pack(&entry)), delta_bytes });
         }
@@ -113,6 +120,7 @@ fn read_base<D: Disk>(
         Err(ReadError::Disk(error)) => return Err(error.into()),
         Err(ReadError::Damaged { found, .. }) => return Err(lost(&found)),
     };
+
     match Record::read(&bytes) {
         Ok((_, Record::Entry { key: found, entry, .. })) if found == key => {
             unpack(&bytes.slice_ref(entry)).map_err(|error| lost(&error.to_string()))

@@ -68,10 +68,12 @@ pub(in crate::storage) fn load<D: Disk>(disk: &D, identity: &Identity) -> Result
         report(&path, bad, "using the other copy of the manifest if it is intact")?;
         rejected.push(path);
     }
+
     // A manifest with a different actor belongs to an abandoned WAL.
     let Some(manifest) = copies.manifest.filter(|manifest| manifest.header.actor == identity.actor) else {
         return Ok(LoadOutcome { rejected, ..LoadOutcome::default() });
     };
+
     let proven = manifest.proven();
     let corruption =
         CheckpointCorruption { manifest: !copies.are_same, files: rejected.clone(), ..CheckpointCorruption::default() };
@@ -115,6 +117,7 @@ impl LoadedCheckpoint {
         if manifest.min_reflected() == Lsn(0) || global.number == 0 {
             return Ok(None);
         }
+
         let primary = retry_once(|| {
             let mut replay = Replay::default();
             read_part(disk, manifest.header.actor, Part::Global, global, |header, kind, body| {
@@ -136,6 +139,7 @@ impl LoadedCheckpoint {
             }
             Err(newer) => return Err(newer),
         };
+
         let partitions = replay.index.as_ref().map_or(0, |index| index.partitions().len());
         if manifest.entries.len() != partitions + 1
             || (0..partitions).any(|at| !manifest.entries.contains_key(&Part::Partition(at as u16)))
@@ -143,6 +147,7 @@ impl LoadedCheckpoint {
             return Err((MANIFEST_PATHS[0].to_string(), corrupt("its partitions do not match the cluster's")));
         }
         replay.reflects = manifest.entries.values().map(|entry| entry.reflects).collect();
+
         let actor = manifest.header.actor;
         let read = |(partition, entry): (PartitionId, ManifestEntry)| {
             (partition, entry.number, read_partition(disk, actor, partition, entry))
@@ -159,6 +164,7 @@ impl LoadedCheckpoint {
                 Err(other) => rejected = rejected.take().or(Some(other)),
             }
         };
+
         let entries: Vec<(PartitionId, ManifestEntry)> = manifest
             .entries
             .iter()
@@ -181,6 +187,7 @@ impl LoadedCheckpoint {
                 }
             },
         );
+
         if let Some(rejected) = rejected {
             return Err(rejected);
         }
@@ -207,6 +214,7 @@ fn apply_global_block(replay: &mut Replay, header: &Header, kind: u8, body: &[u8
         }
         _ => Err("it contains a record of an unexpected kind".to_string()),
     })?;
+
     replay.repaired.extend(repaired);
     Ok(())
 }

@@ -125,13 +125,17 @@ pub(in crate::storage) fn begin<D: Disk>(disk: &D, options: &OpenOptions) -> Res
     for dir in [LOG_DIR, COLD_DIR, CHECKPOINT_DIR, TMP_DIR, QUARANTINE_DIR] {
         disk.make_dir(dir)?;
     }
+
     // A crash before a directory sync can leave a segment or identity slot visible but not durable.
     disk.sync_dir("")?;
     disk.sync_dir(LOG_DIR)?;
+
     let (previous, identity) = advance_generation(disk, options, &mut rng)?;
     for name in disk.list(TMP_DIR)? {
         disk.remove(&format!("{TMP_DIR}/{name}"))?;
     }
+
+    // The first call finishes a rebuild that crashed after its commit point. The second follows a rebuild in this startup.
     quarantine_old_segments(disk, &identity, false)?;
     let identity = if options.quarantine { rebuild(disk, identity, options, &mut rng)? } else { identity };
     quarantine_old_segments(disk, &identity, options.quarantine)?;
@@ -147,9 +151,11 @@ pub(in crate::storage) fn complete<D: Disk>(
 ) -> Result<Opened, OpenError> {
     let Startup { identity, previous, mut rng } = startup;
     let (segments, ready) = writable_segments(disk, &recovered, options, &mut rng)?;
+
     // Record this segment in the identity, so that recovery can detect its loss.
     let segment = ready.first().map_or(identity.segment, |segment| segment.id);
     let identity = store_identity(disk, Identity { segment, ..identity })?;
+
     let log = Log::resume(Resume {
         generation: identity.start,
         segments,
@@ -179,6 +185,7 @@ fn advance_generation<D: Disk>(
             None => new_identity(rng),
         },
     };
+
     let mut generation = next_generation(identity.start, options.wall_ms);
     mutant!(
         NoStart,
@@ -187,6 +194,7 @@ fn advance_generation<D: Disk>(
         }
     );
     let generation = generation.ok_or(OpenError::Starts)?;
+
     let identity = if exists(disk, REFUSED_FILE)? { identity.begin_after_refusal(generation) } else { identity.begin(generation) };
     let identity = store_identity(disk, identity)?;
     Ok((loaded.map(|identity| identity.start), identity))
@@ -215,12 +223,14 @@ fn writable_segments<D: Disk>(
     if !recovered.unused.is_empty() {
         return Ok((segments, recovered.unused.clone()));
     }
+
     let id = newest_segment(disk)? + 1;
     let segment = SegmentInfo { id, salt: rng.next_u64(), size: options.segment_bytes_min };
     match prepare_segment(disk, &PrepareSegment { segment, wall_ms: options.wall_ms, of: None, leaves: 0, with_zeros: true }) {
         Err(error) if error.reason == Reason::Full && !segments.is_empty() => return Ok((segments, Vec::new())),
         prepared => prepared?,
     }
+
     segments.push(segment);
     Ok((segments, vec![segment]))
 }

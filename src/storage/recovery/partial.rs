@@ -40,7 +40,7 @@ pub(in crate::storage) struct RecoveredHint {
     position: Lsn,
     pub since_ms: u64,
     pub targets: Vec<MemberId>,
-    /// Those of its last whole record, if that remains, and of the deltas after it.
+    /// The entries of the hint's last whole record, if that remains, and of the deltas after it.
     pub entries: HintDeltas,
 }
 
@@ -78,11 +78,13 @@ impl PartialPartition {
             packed => unpack(&Bytes::copy_from_slice(packed)).map_err(|error| error.to_string())?,
         };
         let before = self.take_entry(key);
+
         // Dots that were live before this record and are absent from it have been superseded.
         let mut context: DotSet = before.dots().collect();
         context.union_with(before.context());
         context.union_with(&decode_dots(gone).map_err(|error| error.to_string())?);
         context.union_with(entry.context());
+
         let (versions, _) = entry.into_parts();
         self.entries.insert(Bytes::copy_from_slice(key), Entry::new(versions, context));
         Ok(())

@@ -55,6 +55,7 @@ pub(in crate::storage) fn rebuild<D: Disk>(
             Err(_) => {}
         }
     }
+
     let mut salvaged = Salvaged::find(disk)?;
     let (formed, ring_state) = salvaged_membership(&salvaged, identity.member)?;
     if refused {
@@ -64,9 +65,11 @@ pub(in crate::storage) fn rebuild<D: Disk>(
         salvaged.clocks.clear();
     }
     salvaged.fences.insert(identity.actor, (identity.member, Generation(u32::MAX)));
+
     let first = newest_segment(disk)?.max(identity.segment) + 1;
     let mut log = NewLog::begin(disk, options, rng, first, identity.start)?;
     log.append_metadata(&formed, &ring_state, &salvaged.fences, &salvaged.members)?;
+
     let mut deltas = std::mem::take(&mut salvaged.deltas);
     for (key_id @ (partition, key), latest) in &salvaged.entries {
         let entry = salvaged.read(disk, *partition, key, latest.location)?.unwrap_or_default();
@@ -75,6 +78,7 @@ pub(in crate::storage) fn rebuild<D: Disk>(
     for ((partition, key), deltas) in deltas {
         log.append_entry(partition, &key, &deltas.apply_to(Entry::default()))?;
     }
+
     for ((partition, key), hint) in salvaged.hints.iter().filter(|(_, hint)| !hint.targets.is_empty()) {
         let Some((since_ms, packed)) = read_hint(disk, *partition, key, hint.location)? else { continue };
         let Ok(entry) = unpack(&packed) else { continue };
@@ -88,6 +92,7 @@ pub(in crate::storage) fn rebuild<D: Disk>(
             log.append(&Record::Clock { partition: *partition, epoch: 0, clock: &encode_dots(clock) })?;
         }
     );
+
     let segment = log.finish()?;
     let actor = Actor(rng.next_u64());
     tracing::warn!(
@@ -97,6 +102,8 @@ pub(in crate::storage) fn rebuild<D: Disk>(
         "rebuilt the log from its readable records and moved the old one to quarantine/; all partitions are incomplete until \
          repaired from the other owners"
     );
+
+    // The commit point: until this update is durable, the identity still names the old log and actor.
     Ok(store_identity(disk, Identity { actor, segment, first_segment: first, ..identity })?)
 }
 
@@ -105,9 +112,11 @@ fn salvaged_membership(salvaged: &Salvaged, member: MemberId) -> Result<(Change,
     if salvaged.changes.is_empty() {
         return Err(OpenError::MembersLost(member));
     }
+
     let changes: Result<Vec<Change>, _> = salvaged.changes.values().map(|change| decode_change(change)).collect();
     let changes = changes.map_err(OpenError::Members)?;
     let formed = ring::validate_changes(&changes).map_err(|error| OpenError::Members(error.to_string()))?;
+
     let initial = RingConfig::initial(formed);
     match &salvaged.ring_state {
         Some((state, _)) => Ok((formed.clone(), state.clone())),
@@ -150,20 +159,24 @@ pub fn replace_in<D: Disk>(
     if !config.is_participant(member) {
         return Err(OpenError::NoMember(member, "it is not in the list of members".to_string()));
     }
+
     for dir in [LOG_DIR, COLD_DIR, TMP_DIR, QUARANTINE_DIR] {
         disk.make_dir(dir)?;
     }
     disk.sync_dir("")?;
+
     if let Some(identity) = load_identity(disk)? {
         let is_same = identity.member == member && identity.cluster == Some(*cluster);
         return if is_same { Ok(()) } else { Err(OpenError::Occupied(identity.member, member)) };
     }
+
     // Use a different random stream from the one that opening the log derives from this seed.
     let mut rng = ChaCha8Rng::seed_from_u64(!options.seed);
     let first = newest_segment(disk)? + 1;
     let mut log = NewLog::begin(disk, options, &mut rng, first, last)?;
     log.append_metadata(formed, &RingState::new(config.clone(), None), &BTreeMap::new(), &Members::default())?;
     let segment = log.finish()?;
+
     let actor = Actor(rng.next_u64());
     let cluster = Some(*cluster);
     store_identity(disk, Identity { start: last, cluster, segment, first_segment: first, ..Identity::new(member, actor) })?;
@@ -204,6 +217,7 @@ impl<'a, D: Disk> NewLog<'a, D> {
     ) -> Result<NewLog<'a, D>, DiskError> {
         let segment = SegmentInfo { id, salt: rng.next_u64(), size: options.segment_bytes_min };
         prepare_segment(disk, &PrepareSegment { segment, wall_ms: options.wall_ms, of: None, leaves: 0, with_zeros: true })?;
+
         let log = Log::resume(Resume {
             generation,
             segments: vec![segment],
@@ -236,11 +250,13 @@ impl<'a, D: Disk> NewLog<'a, D> {
         for record in members.iter() {
             with_logged_member(record, |logged| Batch::push(&mut batch, &Record::Member(logged)));
         }
+
         let partners = ReplicaCompleteness::lost().encoded();
         for partition in 0..*partitions {
             let record = Record::Standing { partition, epoch: 0, incomplete: true, compared: &partners };
             Batch::push(&mut batch, &record);
         }
+
         let batch = Batch::new(&batch).expect("the record was encoded by push");
         Ok(self.append(&Record::Batch(batch))?)
     }
@@ -267,6 +283,7 @@ impl<'a, D: Disk> NewLog<'a, D> {
                     None => return self.check_full(),
                 },
             };
+
             match execute(self.disk, &mut self.files, job) {
                 DiskDone::Prepared(done) => self.log.on_prepared(done)?,
                 DiskDone::Written(done) => {

@@ -36,6 +36,7 @@ pub(in crate::storage) fn find_markers<D: Disk>(disk: &D, segments: &[SegmentInf
             if piece.is_empty() {
                 break;
             }
+
             if piece.iter().any(|byte| *byte != 0) {
                 for begin in (0..PIECE_BYTES.min(piece.len())).step_by(UNIT) {
                     if let Some(range) = read_marker(&piece[begin..], segment.salt, at + begin as u64) {
@@ -63,6 +64,7 @@ fn read_marker(bytes: &[u8], salt: u64, offset: u64) -> Option<CorruptRange> {
     if !likely {
         return None;
     }
+
     let bytes = bytes.get(..padded)?;
     frame::verify(bytes, salt, offset).ok()?;
     match Record::read(bytes).ok()? {
@@ -78,12 +80,14 @@ pub(in crate::storage) fn digest(index: &Index, fences: &Fences) -> u64 {
     let mut hasher = SipHasher13::new_with_key(index.hash_key());
     let mut buffer = Vec::new();
     hasher.write_usize_le(index.membership().len());
+
     for partition in index.partitions() {
         let Summary { count, sum } = partition.summary();
         hasher.write(&count.to_le_bytes());
         hasher.write(&sum.to_le_bytes());
         encode_dot_set(partition.clock(), &mut buffer);
         hasher.put(&mut buffer);
+
         for (key, context) in partition.contexts() {
             let mut context = context.clone();
             context.subtract(partition.clock());
@@ -94,10 +98,12 @@ pub(in crate::storage) fn digest(index: &Index, fences: &Fences) -> u64 {
                 hasher.put(&mut buffer);
             }
         }
+
         hasher.write(&[0xff, u8::from(partition.is_complete())]);
         buffer.extend(partition.completeness().encoded());
         hasher.put(&mut buffer);
     }
+
     for ((partition, key), hint) in index.hints().iter() {
         hasher.write(&partition.0.to_le_bytes());
         hasher.write_usize_le(key.len());
@@ -107,6 +113,7 @@ pub(in crate::storage) fn digest(index: &Index, fences: &Fences) -> u64 {
         buffer.extend(encode_targets(&hint.targets));
         hasher.put(&mut buffer);
     }
+
     for (actor, fence) in fences.iter() {
         hasher.write(&actor.0.to_le_bytes());
         hasher.write(&fence.below.0.to_le_bytes());
@@ -118,6 +125,7 @@ pub(in crate::storage) fn digest(index: &Index, fences: &Fences) -> u64 {
         hasher.write(&partition.0.to_le_bytes());
         hasher.put(&mut register.encode());
     }
+
     hasher.finish()
 }
 

@@ -57,6 +57,7 @@ pub(in crate::storage) fn replay_log<D: Disk>(disk: &D, identity: &Identity) -> 
     if let Some(index) = index.as_mut().filter(|_| invalid.is_none()) {
         *dirty_keys = apply_pending(disk, index, &replayed.recovered.segments, std::mem::take(deltas))?;
     }
+
     if invalid.is_none()
         && let Some(index) = index.as_ref()
     {
@@ -71,6 +72,7 @@ fn validate_ring_state(index: &Index, identity: &Identity) -> Result<(), String>
     let Some((formed, state)) = index.membership().first().zip(index.ring_state()) else { return Ok(()) };
     let agent = Agent::new(identity.member, identity.actor, state.clone());
     let accepted = agent.status_of(identity.member).and_then(|status| status.votes.value().cloned());
+
     Topology::new(formed, state.config().clone(), None)
         .and_then(|current| accepted.map_or(Ok(()), |next| Topology::new(formed, next, Some(&current)).map(drop)))
         .map_err(|error| format!("the stored ring state is invalid: {error}"))
@@ -85,6 +87,7 @@ fn load_and_replay<D: Disk>(disk: &D, identity: &Identity) -> Result<Replayed, R
     let bounds = ScanBounds { newest_segment: identity.segment, proven: checkpoint.proven, ..ScanBounds::default() };
     let mut corruption = CheckpointCorruption { files: checkpoint.rejected, ..CheckpointCorruption::default() };
     let mut is_checkpoint_corrupt = !corruption.files.is_empty();
+
     let mut partial_checkpoint = None;
     if let Some(loaded) = checkpoint.loaded {
         corruption.files = loaded.corruption.files.clone();
@@ -100,6 +103,7 @@ fn load_and_replay<D: Disk>(disk: &D, identity: &Identity) -> Result<Replayed, R
             partial_checkpoint = Some(loaded);
         }
     }
+
     let mut replay = Replay::default();
     match (replay_into(disk, bounds, &mut replay), partial_checkpoint) {
         (Ok(recovered), _) => Ok(Replayed { replay, recovered, manifest: None, corruption, is_checkpoint_corrupt }),
@@ -112,6 +116,7 @@ fn load_and_replay<D: Disk>(disk: &D, identity: &Identity) -> Result<Replayed, R
 fn replay_after<D: Disk>(disk: &D, bounds: ScanBounds, loaded: LoadedCheckpoint) -> Result<Option<Replayed>, RecoveryError> {
     let LoadedCheckpoint { mut replay, manifest, corruption } = loaded;
     let recovered = replay_into(disk, ScanBounds { reflected: manifest.min_reflected(), ..bounds }, &mut replay)?;
+
     let exists = |id: u32| recovered.segments.binary_search_by_key(&id, |segment| segment.id).is_ok();
     let fits = replay.segments().all(exists) && replay.invalid.is_none();
     let is_checkpoint_corrupt = !corruption.files.is_empty();
@@ -216,6 +221,7 @@ impl Replay {
             if batch.is_empty() {
                 return;
             }
+
             self.prefetch(&batch);
             for (location, position, record) in &batch {
                 self.visit(*location, *position, record);
@@ -239,10 +245,12 @@ impl Replay {
         if self.invalid.is_some() {
             return;
         }
+
         if let Err(reason) = self.try_record(location, position, record) {
             self.invalid = Some(format!("record {} at {location:?} is invalid: {reason}", position.0));
         }
-        // After applying it: a drop ends partial recovery, and the partition then needs a new checkpoint file.
+
+        // Mark parts dirty after applying the record: a drop ends partial recovery, and the partition then needs a new file.
         parts_of(record, &mut |part| {
             let is_lost = part.checked_sub(1).is_some_and(|partition| self.lost.contains_key(&PartitionId(partition as u16)));
             if lacks(&self.reflects, part, position) && !is_lost {
@@ -318,6 +326,7 @@ impl Replay {
         if self.is_reflected(position, record) {
             return Ok(());
         }
+
         match record {
             Record::Membership { index: RING_STATE_INDEX | UPGRADED_RING_STATE_INDEX, change } => {
                 let state = RingState::decode(change).ok_or("its ring state cannot be decoded")?;
@@ -405,6 +414,7 @@ impl Replay {
                         index.hints_mut().clear_partitions(|partition| lacks(reflects, usize::from(partition.0) + 1, position));
                     }
                 }
+
                 // A checkpoint may be newer than this record, which makes the digest meaningless. Only a full replay may skip the
                 // range.
                 self.digest_matches = reflects.is_empty() && digest(index, &self.fences) == *expected;
@@ -445,6 +455,7 @@ impl Replay {
         if let Some(keys) = self.deltas.get_mut(&partition) {
             keys.remove(key);
         }
+
         let index = self.index(partition)?;
         if let Some(plain) = plain(packed)
             && index.update_plain(partition, key, None, &plain, &packed[plain.value.clone()], location).is_ok()
@@ -466,6 +477,7 @@ impl Replay {
             );
             index.update(partition, &Bytes::copy_from_slice(key), &entry, location);
         }
+
         mutant!(GoneUnreplayed, return Ok(()));
         index.partition_mut(partition).clock_mut().union_with(&gone);
         Ok(())
@@ -476,6 +488,7 @@ impl Replay {
         mutant!(DeltaUnreplayed, return Ok(()));
         let key = Bytes::copy_from_slice(key);
         let (entry, gone) = self.deltas.entry(partition).or_default().entry(key.clone()).or_default().push(packed, gone)?;
+
         let state = self.index(partition)?.partition_mut(partition);
         state.clock_mut().extend(entry.dots());
         state.clock_mut().union_with(&gone);

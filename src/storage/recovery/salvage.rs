@@ -45,7 +45,7 @@ pub(in crate::storage) struct SalvagedEntry {
 pub(in crate::storage) struct SalvagedHint {
     pub location: RecordOffset,
     pub deltas: HintDeltas,
-    /// The LSN of the last of them.
+    /// The LSN of the last delta, or of the record if there is none.
     position: Lsn,
     /// The remaining targets.
     pub targets: Vec<MemberId>,
@@ -88,6 +88,7 @@ impl Salvaged {
                 salvaged.apply(record, RecordOffset { info, at }, position);
             })?;
         }
+
         let segments = readable_segments(disk)?;
         let mut last = Lsn(0);
         for (at, (info, first)) in segments.iter().enumerate() {
@@ -98,6 +99,7 @@ impl Salvaged {
             let limit = next.unwrap_or(Lsn(u64::MAX));
             last = salvaged.scan(disk, *info, last, limit)?;
         }
+
         salvage_global(disk, |position, record| salvaged.apply_from_checkpoint(position, record));
         // Compaction drops the records of deltas that a checkpoint holds.
         for ((partition, key), hint) in salvage_hints(disk, salvaged.hints.keys().map(|(partition, _)| *partition).collect()) {
@@ -151,6 +153,7 @@ impl Salvaged {
                 at += frame::UNIT as u64;
                 continue;
             }
+
             match Record::read(bytes) {
                 Ok((position, record)) => {
                     last = position;
@@ -186,6 +189,7 @@ impl Salvaged {
                 if self.entries.get(&key).is_some_and(|known| known.position > position) {
                     return;
                 }
+
                 self.deltas.remove(&key);
                 if entry.is_empty() {
                     self.entries.remove(&key);
@@ -259,6 +263,7 @@ impl Salvaged {
     ) -> Result<Option<Entry>, DiskError> {
         let bytes = reread(disk, location)?;
         let Ok((_, record)) = Record::read(&bytes) else { return Ok(None) };
+
         let mut packed: &[u8] = &[];
         entry_of(&record, partition, key, &mut packed);
         let Ok(mut entry) = unpack(&Bytes::copy_from_slice(packed)) else { return Ok(None) };
@@ -294,6 +299,7 @@ fn reread<D: Disk>(disk: &D, location: RecordOffset) -> Result<Vec<u8>, DiskErro
     let mut head = [0; FRAME_BYTES];
     disk.read_at(&file, at, &mut head)?;
     let Ok(size) = frame::size(&head, info.size - at) else { return Ok(Vec::new()) };
+
     let mut bytes = vec![0; size];
     let found = disk.read_at(&file, at, &mut bytes)?;
     let is_valid = found == size && frame::verify(&bytes, info.salt, at).is_ok();
@@ -348,6 +354,7 @@ const POSITIONS_AHEAD_MAX: u64 = 1 << 32;
 fn readable_segments<D: Disk>(disk: &D) -> Result<Vec<(SegmentInfo, Option<Lsn>)>, RecoveryError> {
     let mut ids: Vec<u32> = disk.list(LOG_DIR)?.iter().filter_map(|name| parse_file_name(name)).collect();
     ids.sort_unstable();
+
     let mut segments = Vec::new();
     for id in ids {
         let path = segment_path(id);
@@ -355,6 +362,7 @@ fn readable_segments<D: Disk>(disk: &D) -> Result<Vec<(SegmentInfo, Option<Lsn>)
         let mut head = vec![0; HEADER_BYTES as usize + MARK_BYTES];
         let count = disk.read_at(&file, 0, &mut head)?;
         head.truncate(count);
+
         match decode_header(&head, id) {
             Ok(info) => {
                 let size = disk.size(&file)?.min(info.size);

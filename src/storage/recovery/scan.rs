@@ -80,10 +80,12 @@ pub(in crate::storage) fn read_log<D: Disk>(
     let found = Recovered { strangers: foreign_files, ..Recovered::default() };
     let mut scanner = Scanner { disk, visit, found, tail: None, markers: None, skipped: Vec::new(), repaired: BTreeSet::new() };
     scanner.found.segments = segments.iter().map(|found| found.info).collect();
+
     if newest_known > 0 && scanner.is_missing(newest_known) {
         let named_by = "it was part of the log at the previous startup".into();
         return Err(RecoveryError::Missing { file: segment_path(newest_known), named_by });
     }
+
     scanner.found.firsts = segments.iter().filter_map(|found| Some((found.info.id, found.first?))).collect();
     let segments = &segments[first_to_replay(&segments, known.reflected)..];
     if known.reflected > Lsn(0)
@@ -96,6 +98,7 @@ pub(in crate::storage) fn read_log<D: Disk>(
         }
         scanner.found.last = Lsn(first.0.saturating_sub(1));
     }
+
     let blank = segments.iter().take_while(|segment| segment.first.is_none()).count();
     if segments.len() > blank {
         scanner.check_never_durable(&segments[..blank])?;
@@ -107,6 +110,7 @@ pub(in crate::storage) fn read_log<D: Disk>(
         let next = later.get(blank).map(|next| (next.info.id, next.first.expect("the segment is not empty")));
         scanner.segment(segment.info, first, next, &later[..blank])?;
     }
+
     scanner.found.cut_bytes = scanner.classify_tail(segments)?;
     scanner.check_not_truncated(known.proven)?;
     let Scanner { found, tail, skipped, repaired, .. } = scanner;
@@ -140,6 +144,7 @@ impl ScannedLog {
         if let Some((_, corruption)) = self.skipped.iter().find(|(range, _)| !matches_digest || !self.repaired.contains(range)) {
             return Err(RecoveryError::Rot(Box::new(corruption.clone())));
         }
+
         self.found.gaps = self.skipped.iter().map(|(range, _)| *range).collect();
         mutant!(TailUnsynced, self.tail = None);
         if let Some(tail) = self.tail {
@@ -164,6 +169,7 @@ fn first_to_replay(segments: &[SegmentHead], reflected: Lsn) -> usize {
     if reflected == Lsn(0) {
         return 0;
     }
+
     let ahead = segments.iter().position(|segment| first_lsn(segment).is_some_and(|first| first.0 - 1 > reflected.0));
     segments[..ahead.unwrap_or(segments.len())].iter().rposition(|segment| first_lsn(segment).is_some()).unwrap_or(0)
 }
@@ -178,6 +184,7 @@ fn find_segments<D: Disk>(disk: &D) -> Result<(Vec<SegmentHead>, Vec<String>), R
             None => foreign_files.push(name),
         }
     }
+
     ids.sort_unstable();
     let segments = ids.into_iter().map(|id| find_segment(disk, id)).collect::<Result<_, _>>()?;
     Ok((segments, foreign_files))
@@ -190,6 +197,7 @@ fn find_segment<D: Disk>(disk: &D, id: u32) -> Result<SegmentHead, RecoveryError
     let mut head = vec![0; HEADER_BYTES as usize + MARK_BYTES];
     let count = disk.read_at(&file, 0, &mut head)?;
     head.truncate(count);
+
     let info = decode_header(&head, id).map_err(|bad| match bad {
         BadHeader::Version(_) => RecoveryError::Newer { file: path.clone(), offset: 0, found: bad.to_string() },
         BadHeader::Corrupt | BadHeader::Misplaced(_) => RecoveryError::Header { file: path.clone(), found: bad.to_string() },
@@ -198,6 +206,7 @@ fn find_segment<D: Disk>(disk: &D, id: u32) -> Result<SegmentHead, RecoveryError
         let found = format!("it has {size} bytes, but its header specifies {}", info.size);
         return Err(RecoveryError::Header { file: path, found });
     }
+
     let first = head.get(HEADER_BYTES as usize..).and_then(|bytes| frame::read_proof(bytes, info.salt, HEADER_BYTES));
     Ok(SegmentHead { info, first: first.map(|(position, _)| position), is_reused: is_reused(&head) })
 }
@@ -271,6 +280,7 @@ impl<D: Disk> Scanner<'_, D> {
             let proof = format!("{} begins with record {}", segment_path(info.id), first.0);
             return Err(self.corruption(id, HEADER_BYTES, found, proof));
         }
+
         let path = segment_path(info.id);
         let file = self.disk.open(&path, Mode::Read)?;
         let mut window = Window::new(self.disk, &file, info.size);
@@ -292,6 +302,7 @@ impl<D: Disk> Scanner<'_, D> {
                 }
             }
         };
+
         if let Some((id, first)) = next
             && first > self.expected()
         {
@@ -305,6 +316,7 @@ impl<D: Disk> Scanner<'_, D> {
             }
             return Err(self.corruption(info.id, at, bad.to_string(), proof));
         }
+
         self.tail = Some(Tail { info, end: at, bad, unproven: marks.unproven() });
         Ok(())
     }
@@ -315,6 +327,7 @@ impl<D: Disk> Scanner<'_, D> {
             Malformed::Unknown { .. } => RecoveryError::Newer { file: file(), offset: at, found: bad.to_string() },
             Malformed::Body { .. } => RecoveryError::Malformed { file: file(), offset: at, found: bad },
         })?;
+
         self.found.clean = None;
         match record {
             Record::Mark { durable, start: generation, clean } => {
@@ -337,6 +350,7 @@ impl<D: Disk> Scanner<'_, D> {
                 self.found.records += 1;
             }
         }
+
         self.found.last = position;
         self.found.bytes += bytes.len() as u64;
         Ok(())
@@ -356,12 +370,14 @@ impl<D: Disk> Scanner<'_, D> {
             (None, Some(mark)) => format!("the mark at byte {mark} shows that it was durable"),
             (None, None) => return Ok(None),
         };
+
         if self.markers.is_none() {
             let from = self.found.segments.partition_point(|segment| segment.id < info.id);
             self.markers = Some(find_markers(self.disk, &self.found.segments[from..], at)?);
         }
         let known = self.markers.as_ref().and_then(|markers| markers.get(&(info.id, at, position)));
         let Some(range) = known.copied().filter(|range| range.to <= info.size) else { return Ok(None) };
+
         let RecoveryError::Rot(corruption) = self.corruption(info.id, at, bad.to_string(), proof) else { return Ok(None) };
         self.skipped.push((range, *corruption));
         self.found.last = Lsn(range.next.0 - 1);
@@ -382,6 +398,7 @@ impl<D: Disk> Scanner<'_, D> {
             let is_reused = segments.iter().any(|segment| segment.info.id == info.id && segment.is_reused);
             torn += if is_reused { 0 } else { evidence.end - end };
         }
+
         let last = self.tail.as_ref().map_or(0, |tail| tail.info.id);
         let after = segments.partition_point(|segment| segment.info.id <= last);
         for (info, written) in self.check_never_durable(&segments[after..])? {
@@ -398,6 +415,7 @@ impl<D: Disk> Scanner<'_, D> {
         if self.found.last >= proven {
             return Ok(());
         }
+
         let (segment, offset) = self.tail.as_ref().map_or((1, HEADER_BYTES), |tail| (tail.info.id, tail.end));
         let found = self.tail.as_ref().map_or("nothing".to_string(), |tail| tail.bad.to_string());
         let proof = format!("the checkpoint was made when the log was durable up to record {}", proven.0);

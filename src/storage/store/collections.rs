@@ -35,7 +35,7 @@ const DELTA_BYTES_MIN: usize = 1 << 10;
 /// A patch that removes more than this many versions, and most of the collection, rewrites it instead. Removing a version in place
 /// decodes its whole block.
 const PATCH_REMOVALS_MIN: usize = 64;
-/// What a version is assumed to take in a record besides its path and value.
+/// The assumed size of a version in a record, apart from its path and value.
 pub(super) const VERSION_BYTES: usize = 64;
 
 /// Selected versions of a key.
@@ -56,7 +56,7 @@ pub struct Part {
 #[derive(Debug)]
 pub(crate) struct Slice {
     pub entry: Entry,
-    /// The first path after them.
+    /// The first path after the slice, if any.
     pub next: Option<Path>,
     /// See [`Store::collection_digest`].
     pub digest: u64,
@@ -125,6 +125,7 @@ impl Store {
                 return Ok(Part { entry, omitted, hash, position });
             }
         }
+
         let (entry, position, hash) = self.read_with_hash(partition, key)?;
         Ok(Part { entry, omitted: Size::default(), hash, position })
     }
@@ -141,6 +142,7 @@ impl Store {
         let counted = collection.versions.cardinality(page);
         let hash = collection.hash_sum;
         self.keep_collection(partition, key.clone(), collection);
+
         let (cardinality, versions) = counted?;
         let entry = Entry::new(versions, self.index.context(partition, &key));
         Some((cardinality, Part { entry, omitted: Size::default(), hash, position: self.key_barrier(partition, &key) }))
@@ -162,6 +164,7 @@ impl Store {
         if let Err(at) = versions.binary_search_by(|version| version.path.cmp(&EXTENSION_PATH)) {
             versions.splice(at..at, collection.versions.extensions());
         }
+
         let entry = Entry::from_sorted(versions, self.index.context(partition, &key));
         self.keep_collection(partition, key, collection);
         Some(Slice { entry, next, digest })
@@ -189,6 +192,7 @@ impl Store {
             _ => None,
         };
         let Some((key, mut collection)) = taken else { return self.apply(partition, key, incoming, dedup_entry) };
+
         let size = collection.versions.totals().size();
         let fits = |patch: &Entry| {
             let more = Size::of(patch.versions());
@@ -196,15 +200,18 @@ impl Store {
         };
         let is_small = |patch: &Entry| collection.versions.count_dots(patch.context()) <= (size.leaves / 2).max(PATCH_REMOVALS_MIN);
         let Some(patch) = patch.filter(fits).filter(is_small) else {
-            // The general path words the errors.
+            // The general path reports any error.
             self.keep_collection(partition, key.clone(), collection);
             return self.apply(partition, &key, incoming, dedup_entry);
         };
+
         let newest = patch.versions().iter().map(|version| version.time).max().unwrap_or_default();
         let delta = self.merge_patch(partition, &key, &mut collection, patch);
+
         let context = delta.entry.context().clone();
         let held = collection.versions.select(reported).map(|(versions, _)| Entry::new(versions, context.clone()));
         let held = key_state(held.unwrap_or_else(|| collection.versions.to_entry(context.clone())));
+
         let is_unchanged =
             delta.entry.versions().is_empty() && delta.gone.is_empty() && context == self.index.context(partition, &key);
         let position = if is_unchanged && dedup_entry.is_none() {
@@ -221,15 +228,18 @@ impl Store {
         self.note_arrival(partition, key, &patch);
         let mut seen: DotSet = patch.dots().collect();
         seen.union_with(patch.context());
+
         let before = Entry::new(collection.versions.with_dots(&seen), self.index.context(partition, key));
         let mut after = before.clone();
         let mut gone: Vec<Dot> = after.apply(patch, self.index.partition_mut(partition).clock_mut());
         let removed = difference(&before, &after);
         let added = difference(&after, &before);
         gone.extend(removed.iter().map(|version| version.dot));
+
         // Repacking copies the versions out of the receive buffer, which they would otherwise keep alive.
         let packed = pack(&Entry::new(added, after.into_parts().1));
         let entry = unpack(&Bytes::copy_from_slice(&packed)).expect("a locally packed entry is valid");
+
         collection.versions.change(&removed, entry.versions());
         let plus = self.hash_sum(key, entry.versions());
         let minus = self.hash_sum(key, &removed);
@@ -258,6 +268,7 @@ impl Store {
             self.resize_caches();
             return position;
         }
+
         mutant!(DeltaKeepsRemoved, encoded_gone.clear());
         let superseded = dedup_entry.map(|dedup_entry| encode_dots(&dedup_entry.covered)).unwrap_or_default();
         let retry = dedup_entry.map(|dedup_entry| dedup_entry.record(&superseded));
@@ -267,11 +278,14 @@ impl Store {
         let record = Record::Delta { partition: partition.0, key: &key, entry: packed, gone: &encoded_gone, retry };
         let (position, _) = self.append(&record);
         self.work.deltas += 1;
+
         self.index.partition_mut(partition).set_context(&key, entry.context().clone());
         mutant!(DeltaUnhashed, collection.hash_sum = self.state_hash(partition, &key));
         self.index.update_in_place(partition, &key, collection.hash_sum, expiry_of(&collection));
+
         collection.last_delta = position;
         collection.rehash_ms = Some(monotonic_ms + COLLECTION_REHASH_MS);
+        // An unfinished rehash covers the old versions, so it must start again.
         collection.rehashed = None;
         self.keep_collection(partition, key, collection);
         position
@@ -287,17 +301,20 @@ impl Store {
     pub fn rehash_idle_collection(&mut self, monotonic_ms: u64) -> Option<PartitionId> {
         let (_, (partition, key)) = self.collections.next_rehash().filter(|(due_ms, _)| *due_ms <= monotonic_ms)?.clone();
         let (key, mut collection) = self.collections.remove(partition, &key)?;
+
         let (mut hasher, from) =
             collection.rehashed.take().unwrap_or_else(|| (LeafHasher::new(&key, self.index.hash_key()), Path::ROOT));
         let (versions, next) = collection.versions.slice(&from, self.steps.keys);
         for version in &versions {
             hasher.add(version);
         }
+
         collection.rehash_ms = next.is_some().then(|| monotonic_ms + 1);
         match next {
             Some(path) => collection.rehashed = Some((hasher, path)),
             None => self.index.update_in_place(partition, &key, hasher.finish(), expiry_of(&collection)),
         }
+
         let is_done = collection.rehash_ms.is_none();
         self.keep_collection(partition, key, collection);
         is_done.then_some(partition)
@@ -322,7 +339,7 @@ impl Store {
         }
     }
 
-    /// The same within a budget of versions, for those that have not changed after `since`.
+    /// Like `write_back`, within a budget of versions, for the collections that have not changed after `since`.
     pub(super) fn write_back_idle(&mut self, is_match: impl Fn(PartitionId) -> bool, since: Lsn, budget: &mut usize) {
         for (partition, key) in self.collections.dirty_keys(is_match) {
             if let Some(collection) = self.collections.get(partition, &key)
@@ -360,10 +377,12 @@ impl Store {
         if versions < 2 {
             return self.put(partition, &key, &collection.versions.to_entry(context), gone, dedup_entry);
         }
+
         self.note_cost(&key, versions);
         let mut hasher = LeafHasher::new(&key, self.index.hash_key());
         let packed = collection.versions.rebase(&context, &mut hasher);
         let (position, location) = self.append_entry(partition, &key, &packed, gone, dedup_entry);
+
         let old = self.index.update_collection(partition, &key, hasher.finish(), context, expiry_of(&collection), location);
         self.evict(old);
         if location.bytes_max() >= self.collections.record_bytes_min {
@@ -387,9 +406,11 @@ impl Store {
         if let Some(cached) = self.collections.remove(partition, key) {
             return Ok(Some(cached));
         }
+
         let Some(location) = self.index.location(partition, key).filter(|_| self.is_collection(partition, key)) else {
             return Ok(None);
         };
+
         let packed = self.packed_at(location)?;
         let Ok(entry) = unpack(&packed) else { return Ok(None) };
         self.count_decoded(key, entry.versions().len() as u64);

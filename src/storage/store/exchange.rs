@@ -68,6 +68,7 @@ impl Store {
         if dots.is_subset_of(state.clock()) {
             return true;
         }
+
         let Some(context) = state.contexts().get(key) else { return false };
         let mut rest = dots.clone();
         rest.subtract(state.clock());
@@ -91,6 +92,7 @@ impl Store {
             let state = self.index.partition_mut(partition);
             state.clock_mut().union_with(clock);
             state.strip_contexts();
+
             let encoded = encode_dots(state.clock());
             let (position, _) = self.append(&Record::Clock { partition: partition.0, epoch: 0, clock: &encoded });
             self.index.partition_mut(partition).set_clock_lsn(position);

@@ -80,9 +80,11 @@ impl Store {
             self.put(partition, key, &self.read_context(partition, key), &gone, None);
             return Ok(());
         }
+
         // A plain version's dot is in its slot, so it needs no disk read.
         let (entry, _) = self.read_dots(partition, key)?;
         let is_plain = matches!(self.index.locate_with_dot(partition, key), Some((_, Some(_))));
+
         let expiries = entry.expiries();
         let mut marked: DotSet = entry.marked_dots().collect();
         mutant!(InheritedExpiryReclaimed, marked = DotSet::new());
@@ -96,6 +98,7 @@ impl Store {
         if gone.is_empty() {
             return Ok(());
         }
+
         let (mut kept, context) = entry.into_parts();
         kept.retain(|version| !gone.contains(version.dot));
         self.put(partition, key, &Entry::new(kept, context), &gone, None);
@@ -107,6 +110,7 @@ impl Store {
         if self.index.expiries().get(partition, key).is_none_or(|expiry| !(1..=cutoffs.values_ms).contains(&expiry.hidden_ms)) {
             return Ok(None);
         }
+
         // A counter's TTL can outlive its amounts.
         let is_reclaimable = |live: &LiveDots| live.last_expiry_ms <= cutoffs.ms(live.has_counters);
         let live = self.collection_dots(partition, key)?;

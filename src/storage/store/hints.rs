@@ -26,7 +26,7 @@ const REWRITE_FACTOR_MAX: usize = 4;
 pub struct PendingHint {
     /// The partition of its key.
     pub partition: PartitionId,
-    /// Its key.
+    /// The hinted key.
     pub key: Bytes,
     /// The LSN of its record. An update gives the hint a new LSN, above all others.
     pub position: Lsn,
@@ -75,6 +75,7 @@ impl Store {
         let malformed = |error: PackError| StoreError::Unreadable(format!("cannot decode the incoming entry: {error}"));
         let received = unpack(incoming).map_err(malformed)?;
         let newest = received.versions().iter().map(|version| version.time).max().unwrap_or_default();
+
         // Copy the key to avoid pinning a large buffer.
         let hint_key = (partition, Bytes::copy_from_slice(key));
         let before = self.index.hints().get(&hint_key).cloned();
@@ -86,6 +87,7 @@ impl Store {
                 let mut merged = stored.clone();
                 mutant!(HintOverwritten, merged = Entry::default());
                 merged.merge(received);
+
                 let is_new = merged.versions() != stored.versions() || merged.context() != stored.context();
                 if !is_new && targets.iter().all(|member| hint.targets.contains(member)) {
                     return Ok(ApplyOutcome { position: self.hint_barrier(hint), held: KeyState::Absent, newest });
@@ -94,6 +96,7 @@ impl Store {
                 (merged, packed)
             }
         };
+
         let members = union(before.as_ref().map_or(&[], |hint| &hint.targets), targets);
         if packed.len() > RECORD_BYTES_MAX / 2 {
             let message = "the merged hint exceeds the log record size limit: resolve the key's siblings";
@@ -103,6 +106,7 @@ impl Store {
         if self.index.hints().would_overflow(before.as_ref().map(|hint| hint.bytes), bytes) {
             return Err(StoreError::HintsFull);
         }
+
         let since_ms = before.as_ref().map_or(wall_ms, |hint| hint.since_ms);
         let position = self.write_hint(&hint_key, &entry, packed, members, since_ms);
         Ok(ApplyOutcome { position, held: KeyState::Absent, newest })
@@ -125,10 +129,12 @@ impl Store {
             let is_within_limits = bytes <= RECORD_BYTES_MAX as u64 / 4 && !hints.would_overflow(Some(hint.bytes), bytes);
             is_within_limits && hints.has_memory_for_delta() && 2 * hint.deltas.bytes() as u64 <= hint.bytes
         };
+
         let hint = hints.get(&hint_key).filter(has_room).filter(|_| self.is_hint_costly(partition, key, incoming));
         let Some((hint, Ok(entry))) = hint.map(|hint| (hint, unpack(incoming))) else {
             return self.store_hint(partition, key, incoming, targets, wall_ms);
         };
+
         let position = self.write_hint_delta(&hint_key, incoming, &union(&hint.targets, targets), hint.since_ms);
         let newest = entry.versions().iter().map(|version| version.time).max().unwrap_or_default();
         Ok(ApplyOutcome { position, held: KeyState::Absent, newest })
@@ -189,6 +195,7 @@ impl Store {
         if let Some(location) = obsolete {
             self.cache.remove(location);
         }
+
         if is_delivered {
             let (appended, _) =
                 self.append(&Record::HintPaid { partition: partition.0, epoch: 0, member: member.0, position, key });
@@ -213,12 +220,14 @@ impl Store {
         let Some(hint) = self.index.hints().get(&hint_key).filter(|hint| hint.targets.contains(&old)).cloned() else {
             return Ok(());
         };
+
         if new.iter().all(|member| hint.targets.contains(member)) {
             if !new.contains(&old) {
                 self.mark_hint_delivered(partition, key, old, hint.position);
             }
             return Ok(());
         }
+
         let targets = union(&Vec::from_iter(hint.targets.iter().copied().filter(|member| *member != old)), new);
         let entry = self.entry_of(&hint)?;
         let position = self.write_hint(&hint_key, &entry, pack(&entry), targets, hint.since_ms);
@@ -243,6 +252,7 @@ impl Store {
     pub fn repair_hint(&mut self, partition: PartitionId, key: &Bytes, lost: &LostHint, entry: &Entry) -> Option<Lsn> {
         let hint_key = (partition, Bytes::copy_from_slice(key));
         let hint = self.index.hints().get(&hint_key).filter(|hint| hint.location == lost.location)?;
+
         let entry = &hint.deltas.merge_into(entry.clone());
         let targets = hint.targets.clone();
         let since_ms = hint.since_ms;
@@ -250,6 +260,7 @@ impl Store {
         if packed.len() > RECORD_BYTES_MAX / 2 {
             return None;
         }
+
         let position = self.write_hint(&hint_key, entry, packed, targets, since_ms);
         self.schedule_repair_scan(lost.location, position);
         Some(position)
@@ -288,6 +299,7 @@ impl Store {
         let targets = encode_targets(&hint.targets);
         let (position, location) =
             self.append(&Record::Hint { partition: partition.0, epoch: 0, since_ms, owed: &targets, key, entry: &packed });
+
         let old = self.index.hints_mut().set(hint_key, Hint { location, position, ..hint }, entry.dots());
         self.evict(old);
         position
@@ -347,7 +359,7 @@ impl Store {
     }
 }
 
-/// Sorted.
+/// The members of both lists, sorted and deduplicated.
 fn union(some: &[MemberId], others: &[MemberId]) -> Vec<MemberId> {
     let mut members = [some, others].concat();
     members.sort_unstable();

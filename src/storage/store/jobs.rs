@@ -72,6 +72,7 @@ impl Store {
         let quiet_from = self.compaction.quiet_from(&self.log, &self.checkpoints, &self.flush);
         // While partitions are loading, the load's completion wakes compaction instead.
         let compaction = self.compaction.next_wake(quiet_from).filter(|_| self.log.is_running() && !self.unloader.is_loading());
+
         let deadlines = [
             self.log.next_try(),
             self.flush.next_write(&self.log),
@@ -96,6 +97,7 @@ impl Store {
         if self.is_idle {
             return None;
         }
+
         let job = self.find_background_job(monotonic_ms, wall_ms);
         self.is_idle = job.is_none();
         job
@@ -103,12 +105,14 @@ impl Store {
 
     fn find_background_job(&mut self, monotonic_ms: u64, wall_ms: u64) -> Option<DiskJob> {
         self.advance_cleanup(monotonic_ms);
+
         if let Some(identity) = self.identity.take_due(self.log.progress().durable) {
             return Some(DiskJob::StoreIdentity(identity));
         }
         if let Some(load) = self.unloader.take_load(&self.checkpoints, self.identity.current()) {
             return Some(DiskJob::Load(load));
         }
+
         self.take_repair_scan()
             .map(DiskJob::Survey)
             .or_else(|| self.take_prepare(monotonic_ms, wall_ms))
@@ -137,6 +141,7 @@ impl Store {
         let failed = |context: &str, error: &dyn std::fmt::Display| DiskEvent::Failed {
             reason: format!("{context}: {error}. The peer is stopping because the on-disk state is unknown; restart it to recover"),
         };
+
         match done {
             DiskDone::Written(done) => match self.log.on_write_done(done) {
                 Ok(_) => {
@@ -166,6 +171,7 @@ impl Store {
                 Ok(partition) => DiskEvent::Loaded { partition },
                 Err(error) => DiskEvent::Lost { reason: format!("the keys of a partition could not be loaded: {error}") },
             },
+            // Scrub and repair scans share a job type, but never run at the same time.
             DiskDone::Surveyed(done) if self.scrub.is_in_flight() => {
                 let (mut cx, _, scrub) = self.maintenance();
                 scrub.on_segment_scrubbed(&mut cx, done);
@@ -196,7 +202,7 @@ impl Store {
                 self.on_space_measured(free);
                 DiskEvent::Progress
             }
-            // The waiting operation retries and finds the new location.
+            // Compaction dropped the segment during the read. The waiting operation retries and finds the new location.
             DiskDone::Read(read) if read.result.is_err() && self.is_dropped(read.location) => {
                 DiskEvent::Record { ticket: read.ticket, result: Ok(()) }
             }

@@ -31,6 +31,7 @@ impl Store {
         if self.checkpoints.is_encoding() {
             return self.checkpoints.continue_file(&mut self.index, budget).map(DiskJob::StoreImage);
         }
+
         let writer = (self.actor(), self.generation());
         let Some(part) = self.checkpoints.next_file(&self.log, &mut self.flush, parts) else {
             return self.checkpoints.take_manifest(&self.log, writer, parts).map(DiskJob::StoreManifest);
@@ -39,15 +40,18 @@ impl Store {
         if part > 0 && !self.ensure_loaded(PartitionId(part as u16 - 1)) {
             return None;
         }
+
+        // The checkpoint points only to `Entry` records, and replay skips the deltas before it, so write collections back first.
         let mut written_back = part;
         mutant!(CheckpointDropsDeltas, written_back = 0);
         let is_in_part = |partition: PartitionId| usize::from(partition.0) + 1 == written_back;
-        // Those that keep changing have to be written back in the step that takes the snapshot.
+        // Collections that keep changing have to be written back in the step that takes the snapshot.
         self.write_back_idle(is_in_part, self.checkpoints.batch_start(), budget);
         if *budget == 0 {
             return None;
         }
         self.write_back(is_in_part);
+
         let snapshot = Snapshot {
             writer,
             position: self.log.last(),
@@ -149,6 +153,7 @@ impl Store {
     fn move_hint(&mut self, partition: PartitionId, key: &Bytes, location: Location, piece: &Piece) {
         let hint_key = (partition, Bytes::copy_from_slice(key));
         let Some(hint) = self.index.hints().get(&hint_key).filter(|hint| hint.location == location).cloned() else { return };
+
         let at = (location.byte() - piece.from) as usize;
         if let Ok((_, Record::Hint { entry, .. })) = Record::read(&piece.bytes[at..]) {
             self.rewrite_hint(&hint_key, Bytes::copy_from_slice(entry), hint);

@@ -64,10 +64,12 @@ impl Store {
         if let Some((partner, is_complete)) = partner.filter(|(partner, _)| sources.all().any(|source| source == *partner)) {
             completeness.note(partner, is_complete);
         }
+
         let progress = completeness.evaluate(sources);
         if matches!(progress, CompletenessProgress::Restored | CompletenessProgress::Doubtful) {
             completeness = ReplicaCompleteness::Complete;
         }
+
         if completeness == *self.completeness(partition) {
             return (Lsn(0), progress);
         }
@@ -93,6 +95,7 @@ impl Store {
         Batch::push(&mut batch, &Record::PartitionDropped { partition: partition.0, epoch: 0 });
         Batch::push(&mut batch, &Record::Standing { partition: partition.0, epoch: 0, incomplete: true, compared: &partners });
         let (position, _) = self.append(&Record::Batch(Batch::new(&batch).expect("freshly encoded data is valid")));
+
         let dropped_bytes = self.index.partition(partition).record_bytes();
         self.index.clear(partition);
         self.release_detached(&mut { self.steps.keys });
@@ -100,6 +103,7 @@ impl Store {
         self.compaction.note_dropped(&self.index, dropped_bytes);
         self.index.partition_mut(partition).set_completeness(ReplicaCompleteness::lost());
         self.unsynced.forget_removed(partition);
+
         self.want_sync(position);
         position
     }
@@ -135,6 +139,7 @@ impl Store {
         if let Some(position) = self.fences.raised_at(actor, below) {
             return position;
         }
+
         let member = self.fences.resolve_member(actor, member);
         let (position, _) = self.append(&Record::Fence { actor, member, below });
         self.want_sync(position);

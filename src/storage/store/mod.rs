@@ -182,6 +182,7 @@ impl Store {
             steps: Steps::default(),
             is_idle: false,
         };
+
         store.resize_caches();
         store.checkpoints.update_round(&store.index);
         store
@@ -300,6 +301,7 @@ impl Store {
     ) -> Option<ApplyOutcome> {
         let current = self.plain_state(partition, key, lookup)?;
         let clock = self.clock(partition);
+
         let mut is_known = true;
         let mut is_superseded = current.dot.is_none();
         mutant!(PlainOverwrites, is_superseded = true);
@@ -307,11 +309,14 @@ impl Store {
             is_known &= clock.contains_interval(&interval);
             is_superseded |= current.dot.is_some_and(|dot| interval.contains(dot));
         })?;
+
+        // A dot that is in the clock may have been deleted since. Writing it again would revive it.
         let mut is_new = !clock.contains(plain.dot);
         mutant!(PlainAgain, is_new = true);
         if !(is_new && is_known && is_superseded && self.index.can_alias(plain.dot)) {
             return None;
         }
+
         let position = self.write_plain(partition, key, &current, incoming, &plain, dedup_entry);
         Some(ApplyOutcome { position, held: KeyState::Plain(plain.dot), newest: plain.time })
     }
@@ -331,12 +336,14 @@ impl Store {
             None => self.append_plain(partition, key, bare),
             dedup_entry => self.append_entry(partition, key, &bare.pieces().concat(), &DotSet::new(), dedup_entry),
         };
+
         let value = &packed[plain.value.clone()];
         let old = self
             .index
             .update_plain(partition, key, current.leaf.as_ref(), plain, value, location)
             .expect("the author has an alias");
         self.index.partition_mut(partition).clock_mut().insert(plain.dot);
+
         if !self.watches.is_empty() {
             self.watches.note_arrival(partition, key, &[plain.dot]);
         }
@@ -352,6 +359,7 @@ impl Store {
         if !state.contexts().is_empty() && state.contexts().contains_key(key) {
             return None;
         }
+
         let Some((slot, leaf)) = self.slot_at(partition, key, lookup) else { return Some(PlainKeyState { dot: None, leaf: None }) };
         // After data loss, a surviving dot may be missing from the clock. A context equal to the clock would then not supersede it.
         let dot = self.index.dot_of(slot).filter(|dot| state.clock().contains(*dot))?;
@@ -369,11 +377,13 @@ impl Store {
         let malformed = |error: PackError| StoreError::Unreadable(format!("cannot decode the incoming entry: {error}"));
         let incoming = unpack(incoming).map_err(malformed)?;
         let newest = incoming.versions().iter().map(|version| version.time).max().unwrap_or_default();
+
         let deletes_plain = incoming.versions().is_empty()
             && matches!(self.index.locate_with_dot(partition, key), Some((_, Some(dot))) if incoming.context().contains(dot));
         let replaces_all = deletes_plain || self.replaces_collection(partition, key, &incoming)?;
         let (before, position) =
             if replaces_all { (self.read_context(partition, key), Lsn(0)) } else { self.read(partition, key)? };
+
         let bytes = |entry: &Entry| {
             entry.versions().iter().map(|version| version.value.len() + version.path.as_bytes().len() + 64).sum::<usize>()
         };
@@ -381,6 +391,8 @@ impl Store {
             let message = "the merged entry exceeds the log record size limit: resolve the key's siblings";
             return Err(StoreError::Unreadable(message.to_string()));
         }
+
+        // Report arrivals before the merge, which adds the incoming dots to the clock.
         self.note_arrival(partition, key, &incoming);
         let mut entry = before.clone();
         let mut claimed = None;
@@ -390,6 +402,7 @@ impl Store {
         if let Some(claimed) = claimed {
             clock.union_with(&claimed);
         }
+
         let unchanged =
             !replaces_all && gone.is_empty() && entry.versions() == before.versions() && entry.context() == before.context();
         let position =
@@ -397,7 +410,7 @@ impl Store {
         Ok(ApplyOutcome { position, held: key_state(entry), newest })
     }
 
-    /// Tells running pulls about an entry that is about to be merged.
+    /// Reports an entry that is about to be merged to the running pulls.
     fn note_arrival(&mut self, partition: PartitionId, key: &Bytes, incoming: &Entry) {
         if !self.watches.is_empty() {
             // Report only new dots; a known dot was reported on first arrival or is superseded. Otherwise two pulls could exchange
@@ -425,15 +438,18 @@ impl Store {
         self.note_cost(key, entry.versions().len());
         let packed = if entry.is_empty() { Bytes::new() } else { pack(entry) };
         let (position, location) = self.append_entry(partition, key, &packed, gone, dedup_entry);
+
         let old = self.index.update(partition, key, entry, location);
         self.collections.remove(partition, key);
         self.evict(old);
+
         if let Some(old) = old
             && entry.versions().is_empty()
             && is_chunk_key(key)
         {
             self.compaction.note_chunk_deleted(&self.index, old.bytes_max() as u64);
         }
+        // A deleted key has no slot that leads to its record, but a read must still wait until the delete is durable.
         if entry.versions().is_empty() && self.flush.mode() == SyncMode::Always {
             self.unsynced.note_removal(partition, key, position);
         }

@@ -133,9 +133,11 @@ impl Store {
         if opened.identity.cluster.is_some() && replay.index.is_none() {
             return Err(StoreOpenError::ForeignLog(opened.identity.member));
         }
+
         let identity = opened.identity;
         quarantine(disk, identity.start, &corruption.files).map_err(OpenError::from)?;
         let next = remove_obsolete(disk, manifest.as_ref(), !corruption.manifest).map_err(OpenError::from)?;
+
         let index = replay.index.unwrap_or_default();
         opened.log.note_replayed_after(manifest.as_ref().map_or(Lsn(0), Manifest::min_reflected));
         let has_checkpoint = manifest.is_some();
@@ -145,6 +147,8 @@ impl Store {
         let checkpoints = Checkpoints::new(entries, replay.dirty, next, opened.recovered.bytes, seed);
         let compaction = Compaction::new(cold_segments(disk, &index).map_err(OpenError::from)?, !seed);
         let mut store = Store::new(identity, options.sync, opened.log, options.cache_bytes, index, checkpoints, compaction);
+
+        // The writes to a lost partition may be gone, so their retries must get an unknown outcome.
         replay.dedup.retain(|(partition, _)| !replay.lost.contains_key(partition));
         store.restore_dedup(replay.dedup, options.log.wall_ms);
         store.fences = replay.fences;
@@ -152,12 +156,14 @@ impl Store {
         for DirtyKey { partition, key, packed, delta_bytes } in replay.dirty_keys {
             store.restore_collection(partition, key, packed, delta_bytes);
         }
+
         let last_marker_lsn = if opened.recovered.gaps.is_empty() { Lsn(0) } else { opened.recovered.last };
         store.repair = Repair::new(replay.repaired, last_marker_lsn);
         if !opened.recovered.gaps.is_empty() {
             let ranges = opened.recovered.gaps.len();
             tracing::warn!(gaps = ranges, "skipped corrupt log regions whose live records were already rewritten");
         }
+
         mutant!(
             SkipSeen,
             if !opened.stopped_cleanly {
@@ -171,6 +177,7 @@ impl Store {
                 partition.resume_counter(identity.actor, identity.start);
             }
         );
+
         if corruption.global {
             store.checkpoints.rewrite(0, Lsn(store.appended().0 + 1));
         }
@@ -179,12 +186,14 @@ impl Store {
             store.checkpoints.rewrite(usize::from(partition.0) + 1, Lsn(store.appended().0 + 1));
             store.restore_partial(partition, partial);
         }
+
         let garbage = store.garbage();
         if store.ring_state().is_some_and(|state| state.config().epoch > 0) && garbage > store.index.live_bytes() {
             // The restart may have interrupted the cleanup after a ring change.
             store.compaction.note_dropped(&store.index, garbage);
         }
         store.on_space_changed(false);
+
         let summary = RecoverySummary {
             records: opened.recovered.records,
             cut_bytes: opened.recovered.cut_bytes,
@@ -233,6 +242,7 @@ impl Store {
             "rebuilding a partition with a corrupt checkpoint file from the remaining log; it is incomplete until repaired from \
              the other owners"
         );
+
         self.reset_partition(partition);
         for (key, entry) in entries {
             if let Err(error) = self.apply(partition, &key, &pack(&entry), None) {

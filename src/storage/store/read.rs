@@ -53,6 +53,7 @@ impl Store {
         };
         let mut keys: SmallVec<[Lookup<'a>; INPUTS_PER_BATCH_MAX]> = SmallVec::new();
         keys.extend(requests.map(|key| key.map_or(empty, to_lookup)));
+
         for Lookup { trie, key, .. } in &keys {
             trie.prefetch();
             // A request that has waited for a round trip has left the cache too.
@@ -60,10 +61,12 @@ impl Store {
                 prefetch(last);
             }
         }
+
         // Fill in place; `collect` would cost an extra move.
         let mut descents: SmallVec<[Descent<'a>; INPUTS_PER_BATCH_MAX]> = SmallVec::new();
         descents.extend(keys.iter().map(|Lookup { trie, key, .. }| trie.begin_descent(key)));
         descend_interleaved(&mut descents);
+
         let mut locations: SmallVec<[(Location, bool); INPUTS_PER_BATCH_MAX]> = SmallVec::new();
         let mut hints = Vec::with_capacity(descents.len());
         for (descent, Lookup { partition, is_read, .. }) in descents.iter().zip(&keys) {
@@ -75,6 +78,7 @@ impl Store {
                 locations.push((location, *is_read));
             }
         }
+
         for (location, is_read) in &locations {
             if *is_read {
                 if let Some(bytes) = self.in_memory(*location) {
@@ -147,11 +151,14 @@ impl Store {
             let (entry, position) = self.absent(partition, key);
             return Ok((entry, position, 0));
         };
+
+        // Check the collections first: the record of a dirty one lacks its deltas.
         if let Some(collection) = self.collections.get(partition, key) {
             let entry = collection.versions.to_entry(self.index.context(partition, key));
             self.count_decoded(key, collection.versions.take_decoded());
             return Ok((entry, self.key_barrier(partition, key), slot.hash));
         }
+
         let location = location_of(slot);
         let packed = self.packed_at(location)?;
         let undecodable = |error: PackError| {
@@ -235,6 +242,7 @@ impl Store {
         let partitions: Vec<PartitionId> = partitions.collect();
         let states: Vec<_> = partitions.iter().map(|partition| self.index.partition(*partition)).collect();
         let mut scans: Vec<_> = states.iter().map(|state| state.trie().scan(prefix, after)).collect();
+
         // A min-heap of each partition's next key.
         let mut next = |at: usize| {
             let (mut key, mut slot) = scans[at].next()?;
@@ -246,6 +254,7 @@ impl Store {
             Some(Reverse((key, at, slot.hash)))
         };
         let mut heads: BinaryHeap<_> = (0..states.len()).filter_map(&mut next).collect();
+
         let mut listed = Vec::new();
         while wants_more(&listed)
             && let Some(mut head) = heads.peek_mut()
@@ -289,6 +298,7 @@ impl Store {
         if let Some(packed) = self.cache.get(location) {
             return Ok(packed);
         }
+
         let Some(bytes) = self.log.peek(location) else {
             return Err(StoreError::Cold(location));
         };

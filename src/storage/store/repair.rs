@@ -41,6 +41,7 @@ impl Store {
             self.schedule_repair_scan(lost.location, position);
             return None;
         }
+
         let entry = Entry::new(versions, self.index.context(partition, key));
         let position = self.put(partition, key, &entry, &DotSet::new(), None);
         self.schedule_repair_scan(lost.location, position);
@@ -53,6 +54,7 @@ impl Store {
             self.compaction.suspect(lost.segment);
             return;
         }
+
         // A known corrupt range needs no second scan.
         if !self.repair.is_corrupt(lost) {
             self.repair.schedule_scan(lost.segment, position);
@@ -74,10 +76,12 @@ impl Store {
         if let Some(job) = self.repair.resume_scan(&self.log) {
             return Some(job);
         }
+
         let job = self.log.scan_job(self.repair.next_due(self.durable())?)?;
         if !self.ensure_all_loaded() {
             return None;
         }
+
         self.repair.begin_scan(job.segment.id);
         Some(job)
     }
@@ -101,15 +105,18 @@ impl Store {
         if !self.repair.has_open_ranges() || self.steps.is_searching() || !self.log.is_running() {
             return false;
         }
+
         let keys: Vec<(PartitionId, Bytes)> =
             self.repair.keys().iter().filter(|key| self.is_in_corrupt_range(key)).cloned().collect();
         let closed = self.repair.rewritten_ranges(&self.index, keys);
         if closed.is_empty() {
             return false;
         }
+
         self.write_back(|_| true);
         self.append_hint_deltas();
         self.append_metadata();
+
         for range in closed {
             let hints = self.index.hints().len() as u64;
             let digest = self.digest();
@@ -136,11 +143,13 @@ impl Store {
         if let Some(state) = self.ring_state().cloned() {
             self.append(&Record::ring_state(&state, &state.encode()));
         }
+
         let registers: Vec<PartitionId> = self.index.registers().iter().map(|(partition, _)| partition).collect();
         for partition in registers {
             let encoded = self.register(partition).encode();
             self.append(&Record::register(partition, &encoded));
         }
+
         for partition in (0..self.index.partitions().len()).map(|index| PartitionId(index as u16)) {
             let state = self.index.partition(partition);
             let clock = encode_dots(state.clock());
@@ -150,10 +159,12 @@ impl Store {
             }
             self.append_completeness(partition, &completeness);
         }
+
         let fences: Vec<_> = self.fences().collect();
         for (actor, fence) in fences {
             self.append(&Record::Fence { actor, member: fence.member, below: fence.below });
         }
+
         let members: Vec<_> = self.members().cloned().collect();
         for member in &members {
             with_logged_member(member, |logged| {

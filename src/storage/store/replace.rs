@@ -25,12 +25,12 @@ pub(crate) struct Replacement {
     indexer: Indexer,
     hasher: LeafHasher,
     hash_sum: u64,
-    /// True if it is malformed or has a known dot, as a read repair does.
+    /// True if the entry is malformed or has a known dot, as a read repair does.
     needs_merge: bool,
 }
 
 impl Replacement {
-    /// True if it was begun for this very buffer.
+    /// True if the replacement was begun for this buffer, compared by address.
     pub fn is_of(&self, incoming: &Bytes) -> bool {
         std::ptr::eq(&self.unpacker.packed()[..], &incoming[..])
     }
@@ -79,6 +79,7 @@ impl Store {
         let mut is_superseded = self.is_superseded(partition, key, &context)?;
         mutant!(ReplacementDropsUnseen, is_superseded = self.is_collection(partition, key));
         let Some(replaces) = self.index.location(partition, key).filter(|_| is_superseded) else { return Ok(None) };
+
         Ok(Some(Box::new(Replacement {
             unpacker,
             context,
@@ -99,6 +100,7 @@ impl Store {
             replacement.needs_merge = true;
             return true;
         };
+
         for version in &versions {
             replacement.hasher.add(version);
             replacement.newest = replacement.newest.max(version.time);
@@ -121,9 +123,12 @@ impl Store {
         let Replacement { unpacker, context, replaces, dots, newest, indexer, hasher, hash_sum, needs_merge } = replacement;
         let mut explicit = self.index.context(partition, key);
         let size = indexer.totals().size();
+
+        // The store may have changed between the steps. Check again that all dots are new and all old versions are superseded.
         let mut new = dots.clone();
         new.subtract(self.clock(partition));
         new.subtract(&explicit);
+
         // Only a cached collection can differ from its record.
         let mut is_superseded = match self.collections.get(partition, key) {
             Some(_) => self.is_superseded(partition, key, &context).ok()?,
@@ -133,6 +138,7 @@ impl Store {
         if needs_merge || new != dots || !is_superseded || size.bytes + size.leaves * VERSION_BYTES > RECORD_BYTES_MAX / 2 {
             return None;
         }
+
         if !self.watches.is_empty() {
             self.watches.note_arrival(partition, key, &Vec::from_iter(dots.dots()));
         }
@@ -140,8 +146,10 @@ impl Store {
         clock.union_with(&dots);
         explicit.union_with(&context);
         strip_context(&mut explicit, clock, || dots);
+
         let packed = unpacker.with_context(&explicit);
         let (position, location) = self.append_entry(partition, key, &packed, &DotSet::new(), dedup_entry);
+
         let collection = Collection::clean(indexer.finish(packed).expect("the entry is in the general form"), hash_sum);
         let key = Bytes::copy_from_slice(key);
         let old = self.index.update_collection(partition, &key, hasher.finish(), explicit, expiry_of(&collection), location);

@@ -26,6 +26,7 @@ impl Store {
         let Change::Formed { partitions, founders, .. } = formed;
         let is_founder = founders.iter().any(|founder| founder.member == self.member());
         let incomplete = if is_founder { 0 } else { *partitions };
+
         let mut batch = BytesMut::new();
         Batch::push(&mut batch, &Record::Membership { index: 0, change: &encode_change(formed) });
         Batch::push(&mut batch, &Record::ring_state(state, &state.encode()));
@@ -33,6 +34,7 @@ impl Store {
             Batch::push(&mut batch, &Record::Standing { partition, epoch: 0, incomplete: true, compared: &[] });
         }
         let position = self.form(formed, &Record::Batch(Batch::new(&batch).expect("freshly encoded data is valid")));
+
         self.index.set_ring_state(state.clone());
         for partition in 0..incomplete {
             self.index.partition_mut(PartitionId(partition)).set_completeness(ReplicaCompleteness::lost());
@@ -45,7 +47,9 @@ impl Store {
         assert!(self.index.membership().is_empty(), "a peer is formed once");
         let (position, _) = self.append(record);
         self.want_sync(position);
+
         let Change::Formed { cluster, .. } = formed;
+        // The identity must wait for the record: startup rejects a cluster ID that the log does not contain.
         self.identity.schedule_cluster(*cluster, position);
         self.index.apply_membership(formed.clone());
         position

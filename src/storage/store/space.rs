@@ -45,6 +45,7 @@ impl Store {
         let prepare = self.log.take_prepare(monotonic_ms, wall_ms)?;
         // Zero-filling only pays off when syncs are frequent and small.
         let with_zeros = self.flush.mode() == SyncMode::Always && !self.flush.is_bulk_load();
+
         // After startup on a full disk the first segment may use the reserve: neither deletes nor compaction can proceed without
         // it.
         let is_first = self.log.first_lsn(prepare.segment.id).is_some_and(|first| first.0 == self.durable().0 + 1);

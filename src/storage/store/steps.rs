@@ -15,7 +15,7 @@ pub(super) struct Steps {
     pub keys: usize,
     /// When unfinished work continues, in monotonic milliseconds.
     pub resume_ms: Option<u64>,
-    /// True if the store's owner calls [`Store::take_corrupt_keys`]. Any other expects a search to end at once.
+    /// True if the store's owner calls [`Store::take_corrupt_keys`]. Otherwise a search must finish in one step.
     searches_in_steps: bool,
     /// The running search for keys with corrupt records.
     search: Option<KeySearch>,
@@ -52,12 +52,14 @@ impl Store {
         if self.steps.resume_ms.is_some_and(|resume_ms| monotonic_ms < resume_ms) {
             return None;
         }
+
         let mut budget = self.steps.keys;
         self.release_detached(&mut budget);
         let corrupt_keys = self.advance_search(&mut budget);
         let has_found_keys = !corrupt_keys.is_empty();
         self.steps.corrupt_keys.extend(corrupt_keys);
         let job = self.take_checkpoint_job(&mut budget);
+
         let has_more = (budget == 0 && job.is_none()) || has_found_keys;
         self.steps.resume_ms = (has_more && self.log.is_running()).then_some(monotonic_ms + 1);
         job
@@ -115,6 +117,7 @@ impl Store {
             self.steps.search = Some(search);
             return Vec::new();
         };
+
         self.repair.set_keys(keys.clone());
         // A dirty collection is repaired from memory.
         for (partition, key) in &keys {

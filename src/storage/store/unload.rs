@@ -50,12 +50,14 @@ impl Store {
     pub fn unload_unused(&mut self, monotonic_ms: u64, may_unload: bool) {
         let may_unload = || may_unload && self.compaction.is_idle() && self.repair.is_idle() && !self.steps.is_searching();
         let Some(index) = self.unloader.next_idle(self.index.partitions_mut(), monotonic_ms, may_unload) else { return };
+
         if self.checkpoints.is_clean(index + 1) {
             self.index.unload(PartitionId(index as u16));
             self.is_idle = false;
             self.index.release_detached(&mut { self.steps.keys }, |location| drop(self.cache.remove(location)));
             return;
         }
+
         // The checkpoint this needs costs I/O, so force it only once writes have stopped, or within a quiet store's maintenance
         // budget.
         let has_ended = monotonic_ms >= self.flush.active_ms() + self.unloader.after_ms();

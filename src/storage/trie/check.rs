@@ -34,6 +34,7 @@ impl Trie {
         let mut key = Vec::new();
         let mut stack: Vec<Visit> = Vec::new();
         let mut entering = (!self.root.is_null()).then_some(self.root);
+
         loop {
             if let Some(handle) = entering.take() {
                 self.check_one(handle, &key, &mut reached)?;
@@ -45,6 +46,7 @@ impl Trie {
                     parent.found = parent.found.combine(found);
                 }
             }
+
             let Some(visit) = stack.last_mut() else { break };
             key.truncate(visit.key_bytes);
             let bytes = self.slabs.get(visit.node);
@@ -55,6 +57,7 @@ impl Trie {
                 entering = Some(child);
                 continue;
             }
+
             let found = visit.found;
             if found != self.slabs.node_summary(visit.node) {
                 return Err(InvariantViolation { prefix: key, what: "the count or Merkle hash does not match the subtree" });
@@ -64,6 +67,7 @@ impl Trie {
                 parent.found = parent.found.combine(found);
             }
         }
+
         if reached != self.slabs.live() {
             return Err(InvariantViolation { prefix: Vec::new(), what: "allocated slots are unreachable" });
         }
@@ -76,6 +80,7 @@ impl Trie {
         let kind = handle.kind();
         reached[kind.index()] += 1;
         reached[Kind::OVERFLOW.index()] += self.slabs.label_pieces(handle);
+
         if kind.is_leaf() {
             let fits = kind == leaf::kind_for(self.slabs.label_length(handle));
             return if fits { Ok(()) } else { violation("a leaf's kind does not match its label") };
@@ -83,6 +88,7 @@ impl Trie {
         if !kind.is_inner() {
             return violation("dangling node handle");
         }
+
         let terminal = self.slabs.node_terminal(handle);
         if !terminal.is_null() {
             reached[terminal.kind().index()] += 1;
@@ -90,6 +96,7 @@ impl Trie {
                 return violation("the leaf of a key that ends at a node has a label");
             }
         }
+
         let bytes = self.slabs.get(handle);
         let listed: Vec<(u8, Handle)> = node::each_child(kind, bytes).collect();
         let entries = listed.len() + usize::from(!terminal.is_null());
@@ -102,6 +109,7 @@ impl Trie {
         if !listed.is_sorted_by(|a, b| a.0 < b.0) {
             return violation("children are not in order");
         }
+
         for byte in 0..=255 {
             let expected = listed.iter().find(|(edge, _)| *edge == byte).map_or(Handle::NULL, |(_, child)| *child);
             if node::child(kind, bytes, byte) != expected {

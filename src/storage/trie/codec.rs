@@ -37,7 +37,7 @@ impl Trie {
         self.slabs.has_snapshot()
     }
 
-    /// Serializes the next of them, and returns its size.
+    /// Serializes the snapshot's next chunk, and returns its size.
     pub(in crate::storage) fn put_snapshot_chunk(&mut self, out: &mut BytesMut) -> usize {
         let begin = out.len();
         self.slabs.put_snapshot_chunk(out);
@@ -97,6 +97,7 @@ impl TrieDecoder {
         if self.used.len() == CHUNKS_MAX {
             return Err(BadTrie("it has too many chunks"));
         }
+
         let mut used = [0; 4];
         let code = reader.u8().ok_or(SHORT)?;
         if code == 0 {
@@ -111,6 +112,7 @@ impl TrieDecoder {
             if usize::from(slots) > kind.slots() || high_water > slots || live > high_water || live == 0 {
                 return Err(BadTrie("the slots of a chunk are miscounted"));
             }
+
             let bytes = reader.take(usize::from(high_water) * kind.bytes()).ok_or(SHORT)?;
             for slot in 0..usize::from(high_water) {
                 mark(&mut used, slot);
@@ -121,6 +123,7 @@ impl TrieDecoder {
                 return Err(BadTrie("two chunks of a kind are small"));
             }
         }
+
         self.used.push(used);
         self.reached.push([0; 4]);
         Ok(())
@@ -134,6 +137,7 @@ impl TrieDecoder {
             if slot > 255 || !has(used, slot) {
                 return Err(BadTrie("a chunk's free list is invalid"));
             }
+
             used[slot / 64] &= !(1 << (slot % 64));
             let at = slot * kind.bytes();
             free_head = u16::from_le_bytes([bytes[at], bytes[at + 1]]);
@@ -166,6 +170,7 @@ impl TrieDecoder {
                 return Err(BadTrie("the root is an overflow slot"));
             }
         }
+
         for chunk in 0..self.used.len() {
             self.each_used(chunk, |decoder, handle| {
                 if handle.kind().is_leaf() {
@@ -174,6 +179,7 @@ impl TrieDecoder {
                 decoder.check_slot(handle)
             })?;
         }
+
         if self.used == self.reached { Ok(()) } else { Err(BadTrie("allocated slots are unreachable")) }
     }
 
@@ -213,14 +219,17 @@ impl TrieDecoder {
         if kind == Kind::OVERFLOW {
             return Ok(());
         }
+
         let label_bytes = self.check_label(handle)?;
         if kind.is_leaf() {
             return if leaf::kind_for(label_bytes) == kind { Ok(()) } else { Err(BadTrie("a leaf is of the wrong kind")) };
         }
+
         let bytes = self.slabs.get(handle);
         if !node::is_valid(kind, bytes) {
             return Err(BadTrie("a node is inconsistent"));
         }
+
         let terminal = node::terminal(bytes);
         let children: Vec<Handle> = node::each_child(kind, bytes).map(|(_, child)| child).collect();
         // Validate the handles before dereferencing them, then touch all children so that their cache misses overlap.
@@ -228,6 +237,7 @@ impl TrieDecoder {
             self.reach(*child)?;
         }
         black_box(children.iter().fold(0, |touched, child| touched ^ self.slabs.get(*child)[0]));
+
         let mut total = Summary::default();
         if !terminal.is_null() {
             self.reach(terminal)?;
@@ -238,12 +248,14 @@ impl TrieDecoder {
         } else if children.len() < 2 {
             return Err(BadTrie("a node has fewer than two entries"));
         }
+
         for child in children {
             if child.kind() == Kind::OVERFLOW {
                 return Err(BadTrie("a node points to an overflow slot"));
             }
             total = total.combine(self.slabs.summary(child));
         }
+
         let is_consistent = total == self.slabs.node_summary(handle);
         if is_consistent { Ok(()) } else { Err(BadTrie("the count or Merkle hash does not match the subtree")) }
     }
@@ -256,10 +268,12 @@ impl TrieDecoder {
             let length = usize::from(slot[at]);
             return if length <= fits { Ok(length) } else { Err(BadTrie("a label overflows its slot")) };
         }
+
         let length = usize::from(u16::from_le_bytes([slot[at + 1], slot[at + 2]]));
         if !(fits + 1..=KEY_BYTES_MAX).contains(&length) {
             return Err(BadTrie("a long label has an invalid length"));
         }
+
         let mut piece = Handle::from_bits(u32_at(slot, at + 3));
         for _ in 0..length.div_ceil(label::OVERFLOW_LABEL_BYTES) {
             self.reach(piece)?;

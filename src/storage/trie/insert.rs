@@ -10,9 +10,11 @@ impl Trie {
     /// Panics if the key is longer than `limits::KEY_BYTES_MAX`; callers must validate external input.
     pub fn insert(&mut self, key: &[u8], slot: Slot) -> Option<Slot> {
         assert!(key.len() <= KEY_BYTES_MAX, "a key of {} bytes reached the trie; at most {KEY_BYTES_MAX} are allowed", key.len());
+
         let mut path = std::mem::take(&mut self.path);
         let mut label = std::mem::take(&mut self.label);
         let replaced = self.insert_below(key, slot, &mut path, &mut label);
+
         let (count, hash) = match replaced {
             Some(old) => (0, slot.hash.wrapping_sub(old.hash)),
             None => {
@@ -23,6 +25,7 @@ impl Trie {
         for (node, _) in &path {
             self.slabs.node_adjust(*node, count, hash);
         }
+
         self.retain_scratch(path, label);
         replaced
     }
@@ -49,6 +52,7 @@ impl Trie {
             self.root = self.slabs.leaf_new(rest, slot);
             return None;
         }
+
         loop {
             let kind = handle.kind();
             let bytes = self.slabs.get(handle);
@@ -60,10 +64,12 @@ impl Trie {
                 self.split(handle, rest, slot, path, label);
                 return None;
             }
+
             let Some(below) = below else {
                 self.split(handle, rest, slot, path, label);
                 return None;
             };
+
             let Some((byte, below)) = below.split_first() else {
                 path.push((handle, 0));
                 let terminal = node::terminal(bytes);
@@ -74,6 +80,7 @@ impl Trie {
                 self.slabs.node_set_terminal(handle, terminal);
                 return None;
             };
+
             let child = node::child(kind, bytes, *byte);
             if child.is_null() {
                 let leaf = self.slabs.leaf_new(below, slot);
@@ -84,6 +91,7 @@ impl Trie {
                 path.push((grown, *byte));
                 return None;
             }
+
             path.push((handle, *byte));
             handle = child;
             rest = below;
@@ -97,6 +105,7 @@ impl Trie {
         let common = self.slabs.label_common(handle, rest);
         let summary = self.slabs.summary(handle).combine(Summary { count: 1, sum: slot.hash });
         let mut node = self.slabs.node_new(&label[..common], summary);
+
         match label[common..].split_first() {
             Some((byte, below)) => {
                 let moved = self.set_label(handle, below);
@@ -107,6 +116,7 @@ impl Trie {
                 self.slabs.node_set_terminal(node, moved);
             }
         }
+
         match rest[common..].split_first() {
             Some((byte, below)) => {
                 let leaf = self.slabs.leaf_new(below, slot);
@@ -117,6 +127,7 @@ impl Trie {
                 self.slabs.node_set_terminal(node, leaf);
             }
         }
+
         self.relink(path, node);
     }
 

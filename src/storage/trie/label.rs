@@ -101,6 +101,7 @@ impl Slabs {
     fn label_strip_long<'key>(&self, slot: &[u8], at: usize, key: &'key [u8]) -> Option<&'key [u8]> {
         let length = usize::from(u16::from_le_bytes([slot[at + 1], slot[at + 2]]));
         let (mut begin, rest) = key.split_at_checked(length)?;
+
         let mut piece = Handle::from_bits(u32_at(slot, at + 3));
         while !begin.is_empty() {
             let (part, after) = begin.split_at(begin.len().min(OVERFLOW_LABEL_BYTES));
@@ -129,6 +130,7 @@ impl Slabs {
             slot[at + 1..at + 1 + label.len()].copy_from_slice(label);
             return;
         }
+
         let length = u16::try_from(label.len()).expect("keys are shorter than 64 KiB");
         let mut next = Handle::NULL;
         for part in label.chunks(OVERFLOW_LABEL_BYTES).rev() {
@@ -138,6 +140,7 @@ impl Slabs {
             slot[4..4 + part.len()].copy_from_slice(part);
             next = piece;
         }
+
         let slot = self.get_mut(handle);
         slot[at] = LONG;
         slot[at + 1..at + 3].copy_from_slice(&length.to_le_bytes());
@@ -150,6 +153,7 @@ impl Slabs {
         let slot = self.get_mut(handle);
         let mut piece = if slot[at] == LONG { Handle::from_bits(u32_at(slot, at + 3)) } else { Handle::NULL };
         slot[at] = 0;
+
         while !piece.is_null() {
             let next = Handle::from_bits(u32_at(self.get(piece), 0));
             self.free(piece);
@@ -215,6 +219,7 @@ impl<'trie> Iterator for Parts<'trie> {
         if self.left == 0 {
             return None;
         }
+
         let slot = self.slabs.get(self.piece);
         let bytes = self.left.min(OVERFLOW_LABEL_BYTES);
         self.left -= bytes;

@@ -79,6 +79,7 @@ impl Slabs {
             self.label_replace(leaf, label);
             return leaf;
         }
+
         let slot = self.leaf_slot(leaf);
         self.leaf_free(leaf);
         self.leaf_new(label, slot)

@@ -51,6 +51,7 @@ impl Trie {
         if count > count_max as u64 {
             return None;
         }
+
         let mut keys = Vec::with_capacity(count as usize);
         let (bytes, odd_nibble) = prefix.parts();
         let subtrees: Vec<Vec<u8>> = match odd_nibble {
@@ -79,6 +80,7 @@ impl Trie {
         key.extend(branch.byte);
         let mut handle = branch.subtree;
         self.slabs.label_append(handle, branch.consumed, &mut key);
+
         while handle.kind().is_inner() {
             let bytes = self.slabs.get(handle);
             if !last && !node::terminal(bytes).is_null() {
@@ -97,6 +99,7 @@ impl Trie {
     fn branches(&self, prefix: &Nibbles) -> Vec<Branch> {
         let (bytes, odd_nibble) = prefix.parts();
         let Some((subtree, consumed)) = self.locate(bytes) else { return Vec::new() };
+
         let mut branches = Vec::new();
         if consumed < self.slabs.label_length(subtree) {
             branches.push(Branch { byte: Some(self.slabs.label_byte(subtree, consumed)), subtree, consumed: consumed + 1 });
@@ -114,6 +117,7 @@ impl Trie {
                 consumed: 0,
             }));
         }
+
         branches.retain(|branch| odd_nibble.is_none_or(|odd_nibble| branch.byte.is_some_and(|byte| byte >> 4 == odd_nibble)));
         branches
     }

@@ -206,6 +206,7 @@ impl Trie {
             if common < self.slabs.label_length(handle) || handle.kind().is_leaf() {
                 return None;
             }
+
             handle = node::child(handle.kind(), self.slabs.get(handle), rest[common]);
             rest = &rest[common + 1..];
         }
@@ -258,6 +259,7 @@ impl Descent<'_> {
         if !self.is_unvisited {
             return;
         }
+
         let node = self.trie.slabs.get(self.handle);
         match self.rest.first() {
             // This kind spans many cache lines. Assume an empty label, the usual case, and fetch only the header and child.
@@ -284,10 +286,12 @@ impl Descent<'_> {
         if !self.handle.kind().is_inner() {
             return false;
         }
+
         if let Some(ancestors) = self.ancestors.get_mut(usize::from(self.depth)) {
             *ancestors = self.handle;
         }
         self.depth = self.depth.saturating_add(1);
+
         let slabs = &self.trie.slabs;
         let node = slabs.get(self.handle);
         let Some(rest) = slabs.label_strip(node, node::LABEL, self.rest) else {
@@ -299,6 +303,7 @@ impl Descent<'_> {
             self.rest = rest;
             return false;
         };
+
         self.handle = node::child(self.handle.kind(), node, *byte);
         self.rest = below;
         self.is_unvisited = !self.handle.is_null();
@@ -311,6 +316,7 @@ impl Descent<'_> {
         if self.handle.is_null() {
             return None;
         }
+
         let slabs = &self.trie.slabs;
         let leaf = slabs.get(self.handle);
         let slot = slabs.label_strip(leaf, leaf::LABEL, self.rest)?.is_empty().then(|| leaf::read(leaf))?;
@@ -334,6 +340,7 @@ pub fn descend_interleaved(descents: &mut [Descent<'_>]) {
     for descent in &*descents {
         descent.prefetch_label();
     }
+
     loop {
         let mut any_active = false;
         for descent in &mut *descents {

@@ -301,10 +301,12 @@ impl Slabs {
         if node.kind() == kind {
             return node;
         }
+
         let mut old = [0; Kind::NODE256.bytes()];
         let old = &mut old[..node.kind().bytes()];
         old.copy_from_slice(self.get(node));
         self.free(node);
+
         let resized = self.allocate(kind);
         let slot = self.get_mut(resized);
         slot[..BODY].copy_from_slice(&old[..BODY]);

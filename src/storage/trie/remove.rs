@@ -12,10 +12,12 @@ impl Trie {
             self.retain_scratch(path, label);
             return None;
         };
+
         let slot = self.slabs.leaf_slot(leaf);
         self.version = self.version.wrapping_add(1);
         let terminal = path.last().is_some_and(|(node, _)| self.slabs.node_terminal(*node) == leaf);
         self.slabs.leaf_free(leaf);
+
         for (node, _) in &path {
             self.slabs.node_adjust(*node, -1, slot.hash.wrapping_neg());
         }
@@ -23,6 +25,7 @@ impl Trie {
             Some((node, byte)) => self.remove_entry(node, (!terminal).then_some(byte), &path, &mut label),
             None => self.root = Handle::NULL,
         }
+
         self.retain_scratch(path, label);
         Some(slot)
     }
@@ -36,11 +39,13 @@ impl Trie {
             if handle.is_null() {
                 return None;
             }
+
             let bytes = self.slabs.get(handle);
             rest = self.slabs.label_strip(bytes, label::offset(kind), rest)?;
             if kind.is_leaf() {
                 return rest.is_empty().then_some(handle);
             }
+
             let Some((byte, below)) = rest.split_first() else {
                 path.push((handle, 0));
                 let terminal = node::terminal(bytes);
@@ -67,12 +72,14 @@ impl Trie {
             }
             return;
         }
+
         label.clear();
         self.slabs.label_append(node, 0, label);
         let left =
             if byte.is_some() && has_terminal { self.slabs.node_terminal(node) } else { self.other_child(node, byte, label) };
         self.slabs.label_append(left, 0, label);
         let left = self.set_label(left, label);
+
         self.slabs.node_free(node);
         self.relink(path, left);
     }

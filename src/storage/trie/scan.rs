@@ -40,6 +40,7 @@ impl Trie {
     pub fn scan(&self, prefix: &[u8], after: Option<&[u8]>) -> Scan<'_> {
         let mut scan = Scan { trie: self, key: Vec::new(), stack: Vec::new(), leaf: Handle::NULL };
         let Some((subtree, consumed)) = self.locate(prefix) else { return scan };
+
         scan.key.extend_from_slice(&prefix[..prefix.len() - consumed]);
         match after {
             Some(after) if after.starts_with(prefix) => scan.seek(subtree, after),
@@ -63,6 +64,7 @@ impl Scan<'_> {
                 self.leaf = node::terminal(bytes);
                 continue;
             }
+
             match u8::try_from(frame.next - 1).ok().and_then(|from| node::child_from(kind, bytes, from)) {
                 Some((byte, child)) => {
                     frame.next = u16::from(byte) + 2;
@@ -77,6 +79,7 @@ impl Scan<'_> {
                 }
             }
         }
+
         let leaf = std::mem::replace(&mut self.leaf, Handle::NULL);
         Some((&self.key, self.trie.slabs.leaf_slot(leaf)))
     }
@@ -117,6 +120,7 @@ impl Scan<'_> {
             if handle.kind().is_leaf() {
                 return;
             }
+
             slabs.label_append(handle, 0, &mut self.key);
             let Some(byte) = rest.get(common) else {
                 self.push(handle, 1);

@@ -123,10 +123,12 @@ impl Slabs {
         if self.pools[kind.index()].non_full == NONE {
             self.grow(kind);
         }
+
         let chunk = self.pools[kind.index()].non_full as usize;
         self.before_change(chunk);
         let slots = self.chunks[chunk].len() / kind.bytes();
         let meta = &mut self.metadata[chunk];
+
         let slot = if meta.free_head != 0 { meta.free_head - 1 } else { meta.high_water };
         let handle = Handle::new(kind, chunk, slot as usize);
         if meta.free_head != 0 {
@@ -137,6 +139,7 @@ impl Slabs {
         } else {
             meta.high_water += 1;
         }
+
         meta.live += 1;
         if meta.live as usize == slots {
             self.unlink(kind, chunk);
@@ -149,12 +152,15 @@ impl Slabs {
         let kind = handle.kind();
         let chunk = handle.chunk();
         let was_full = self.metadata[chunk].live as usize == self.chunks[chunk].len() / kind.bytes();
+
         let free_head = self.metadata[chunk].free_head;
+        // `get_mut` preserves the chunk for a running snapshot, so it must come before any change to the metadata.
         self.get_mut(handle)[..2].copy_from_slice(&free_head.to_le_bytes());
         let meta = &mut self.metadata[chunk];
         meta.free_head = handle.slot() as u16 + 1;
         meta.live -= 1;
         let empty = meta.live == 0;
+
         if was_full {
             self.link(kind, chunk);
         }
@@ -196,6 +202,7 @@ impl Slabs {
             Some(former) => out.extend_from_slice(&former),
             None => self.encode_chunk(chunk, out),
         }
+
         snapshot.remaining.start += 1;
         self.snapshot = Some(snapshot).filter(|snapshot| !snapshot.remaining.is_empty());
     }
@@ -242,14 +249,17 @@ impl Slabs {
         if is_growable && pool.growable != NONE {
             return false;
         }
+
         pool.chunks += 1;
         if is_growable {
             pool.growable = chunk as u32;
         }
+
         let size = usize::from(slots) * kind.bytes();
         let mut bytes = Vec::with_capacity(size);
         bytes.extend_from_slice(used);
         bytes.resize(size, 0);
+
         self.chunk_bytes += size;
         self.chunks.push(bytes.into_boxed_slice());
         self.metadata.push(ChunkMeta { previous: NONE, next: NONE, live, high_water, free_head, kind });
@@ -287,15 +297,18 @@ impl Slabs {
             grown.reserve_exact(bytes - grown.len());
             grown.resize(bytes, 0);
             self.chunks[chunk] = grown.into_boxed_slice();
+
             if bytes == full {
                 self.pools[kind.index()].growable = NONE;
             }
             self.link(kind, chunk);
             return;
         }
+
         let first = pool.chunks == 0;
         let slots = if first { (FIRST_CHUNK_BYTES / kind.bytes()).max(1) } else { kind.slots() };
         let chunk = self.insert_chunk(vec![0; slots * kind.bytes()].into_boxed_slice(), kind);
+
         let pool = &mut self.pools[kind.index()];
         pool.chunks += 1;
         if slots < kind.slots() {
@@ -309,6 +322,7 @@ impl Slabs {
         let meta = ChunkMeta { previous: NONE, next: NONE, live: 0, high_water: 0, free_head: 0, kind };
         self.occupied += 1;
         self.chunk_bytes += bytes.len();
+
         if self.vacant != NONE {
             let chunk = self.vacant as usize;
             self.before_change(chunk);
@@ -317,6 +331,7 @@ impl Slabs {
             self.chunks[chunk] = bytes;
             return chunk;
         }
+
         assert!(self.chunks.len() < CHUNKS_MAX, "a partition's trie has reached 8 GiB; the cluster needs more partitions");
         self.chunks.push(bytes);
         self.metadata.push(meta);
@@ -331,6 +346,7 @@ impl Slabs {
         if pool.growable == chunk as u32 {
             pool.growable = NONE;
         }
+
         self.chunk_bytes -= std::mem::take(&mut self.chunks[chunk]).len();
         self.metadata[chunk].next = self.vacant;
         self.vacant = chunk as u32;

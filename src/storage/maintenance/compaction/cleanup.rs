@@ -79,10 +79,12 @@ impl Compaction {
             return false;
         }
         self.cleanup.next_ms = monotonic_ms + STEP_MS;
+
         // A full disk is compacted anyway, and may have no space for another segment.
         if cx.is_full() || !cx.log.is_running() {
             return false;
         }
+
         match self.cleanup.stage {
             // Records count as activity only once they are written.
             Stage::Due if self.is_idle() && cx.log.pending_bytes() == 0 => {
@@ -101,6 +103,7 @@ impl Compaction {
             }
             _ => {}
         }
+
         self.cleanup.stage == Stage::Idle
     }
 }

@@ -44,6 +44,7 @@ pub(in crate::storage) fn find<D: Disk>(disk: &D) -> Result<Vec<ColdSegment>, Re
         let end = disk.size(&file)?.max(FIRST_RECORD_OFFSET);
         let mut head = vec![0; HEADER_BYTES as usize];
         let count = disk.read_at(&file, 0, &mut head)?;
+
         let info = match decode_header(&head[..count], id) {
             Ok(info) => info,
             Err(bad @ BadHeader::Version(_)) => {
@@ -77,6 +78,7 @@ pub(in crate::storage) fn for_each_record<D: Disk>(
                 Err(_) => is_corrupt = true,
             }
         }
+
         is_corrupt |= piece.is_damaged;
         from = piece.next;
     }

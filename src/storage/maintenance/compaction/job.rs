@@ -93,10 +93,12 @@ pub(in crate::storage) fn gather<D: Disk>(disk: &D, files: &mut OpenFiles<D>, jo
         Err(error) if error.reason == Reason::NotFound => return Ok(Piece { is_damaged: true, ..piece }),
         file => file?,
     };
+
     let mut bytes = BytesMut::with_capacity((job.to - job.from).min((READS_MAX * job.bytes) as u64) as usize);
     read_more(disk, file, job, &mut bytes, job.bytes)?;
     // Read ahead: data written minutes ago has often left the page cache.
     disk.begin_read(file, job.from + bytes.len() as u64, PIECES_AHEAD * job.bytes);
+
     let mut at = 0;
     while job.from + (at as u64) < job.to {
         match probe(&bytes[at..], job, job.from + at as u64) {
@@ -133,6 +135,7 @@ pub(in crate::storage) fn gather<D: Disk>(disk: &D, files: &mut OpenFiles<D>, jo
             }
         }
     }
+
     piece.bytes = bytes.freeze();
     Ok(piece)
 }
@@ -201,22 +204,26 @@ fn copy_into<D: Disk>(disk: &D, files: &mut OpenFiles<D>, job: &CopyRecords) -> 
     if job.is_new {
         create_cold_segment(disk, job.target)?;
     }
+
     let mut out = BytesMut::with_capacity(job.records.iter().map(|(_, size)| *size as usize).sum());
     let mut locations = Vec::with_capacity(job.records.len());
     for (from, size) in &job.records {
         let record = &job.source[*from as usize..][..*size as usize];
         let (position, record) = Record::read(record).expect("the record was read earlier");
         let Record::Entry { partition, epoch, key, entry, .. } = record else { unreachable!("only entries are copied") };
+
         let begin = out.len();
         let size = frame::encode_unstamped(&mut out, &Record::Entry { partition, epoch, key, entry, gone: &[], retry: None }, salt);
         let offset = job.at + begin as u64;
         frame::stamp(&mut out[begin..], salt, offset, position);
         locations.push(Location::new(id, offset, size));
     }
+
     let file = files.get(disk, id)?;
     disk.write_at(file, job.at, &out)?;
     let copied = Copied { locations, end: job.at + out.len() as u64 };
     mutant!(CopyUnsynced, return Ok(copied));
+    // The copies must be durable before a `Moved` record points to them.
     disk.sync(file)?;
     Ok(copied)
 }
@@ -226,6 +233,7 @@ fn create_cold_segment<D: Disk>(disk: &D, segment: SegmentInfo) -> Result<(), Di
     let file = disk.open(&temporary, Mode::Create)?;
     disk.write_at(&file, 0, &encode_header(segment, 0, false))?;
     disk.sync(&file)?;
+
     disk.rename(&temporary, &segment_path(segment.id))?;
     disk.sync_dir(COLD_DIR)
 }
@@ -238,15 +246,18 @@ pub(in crate::storage) fn drop_segments<D: Disk>(disk: &D, files: &mut OpenFiles
     if let Some(generation) = job.aside {
         return quarantine(disk, generation, &job.segments.iter().map(|id| segment_path(*id)).collect::<Vec<_>>());
     }
+
     for id in &job.segments {
         match disk.rename(&segment_path(*id), &temporary_path(*id)) {
             Err(error) if error.reason == Reason::NotFound => {}
             renamed => renamed?,
         }
     }
+
     // The rename must be durable before truncation: startup rejects a segment without a header.
     disk.sync_dir(LOG_DIR)?;
     disk.sync_dir(COLD_DIR)?;
+
     for id in &job.segments {
         drop(disk.open(&temporary_path(*id), Mode::Create)?);
         disk.remove(&temporary_path(*id))?;

@@ -265,6 +265,7 @@ impl Compaction {
         if let Some(open) = self.target.and_then(|id| self.cold.get(&id)).filter(|segment| has_space(segment)) {
             return (open.info, open.end, false);
         }
+
         let (number, size) = fresh();
         let info =
             SegmentInfo { id: segment::cold(number), salt: self.rng.next_u64(), size: size.max(job::FIRST_RECORD_OFFSET + bytes) };
@@ -290,6 +291,7 @@ impl Compaction {
         if self.stage != Stage::Idle || !cx.log.is_running() || cx.index.partitions().is_empty() {
             return None;
         }
+
         if std::mem::take(&mut self.is_full) {
             self.next = Due::at(monotonic_ms + FULL_RETRY_MS);
         }
@@ -297,10 +299,12 @@ impl Compaction {
         if is_due {
             self.evaluate_segments(cx, monotonic_ms);
         }
+
         if let Some(job) = self.drop_empty(cx) {
             self.stage = Stage::Dropping;
             return Some(Job::Drop(job));
         }
+
         if is_due && self.victim.is_none() && cx.is_full() {
             self.next = Due::at(monotonic_ms + FULL_RETRY_MS);
         }
@@ -322,9 +326,12 @@ impl Compaction {
         if !cx.log.has_durable_record() {
             return None;
         }
+
+        // A crash must not lose the record that removed the last reference, or replay would point into a dropped segment.
         let mut durable = cx.log.progress().durable;
         mutant!(FreedEarly, durable = cx.log.last());
         let ready: Vec<u32> = self.empty.iter().filter(|(_, last)| **last <= durable).map(|(id, _)| *id).collect();
+
         let mut job = DropSegments { segments: Vec::new(), aside: None };
         for id in ready {
             if cx.identity.names_segment(id) {
@@ -332,14 +339,18 @@ impl Compaction {
                 cx.identity.schedule_segment(cx.log.newest_ready());
                 continue;
             }
+
+            // One job either deletes or quarantines its segments. Those of the other kind wait for the next job.
             let is_corrupt = self.corrupt_segments.contains(&id);
             if is_corrupt != job.aside.is_some() && !job.segments.is_empty() {
                 continue;
             }
+
             self.empty.remove(&id);
             self.suspect.remove(&id);
             self.corrupt_segments.remove(&id);
             cx.repair.forget(id);
+
             let is_kept = if is_cold(id) {
                 self.cold.remove(&id).is_none()
             } else {
@@ -350,6 +361,7 @@ impl Compaction {
                 job.aside = is_corrupt.then_some(cx.identity.current().start);
             }
         }
+
         if job.aside.is_none() && self.cleanup.is_running() && self.was_quiet() {
             job.segments.extend(cx.log.take_spare_segments());
         }
@@ -363,6 +375,7 @@ impl Compaction {
             // The victim was abandoned during the scan because a copy ran out of space.
             return None;
         }
+
         let piece = match done.result {
             Ok(piece) => piece,
             Err(error) => {
@@ -373,6 +386,7 @@ impl Compaction {
                 return None;
             }
         };
+
         let mut keys = Vec::new();
         let mut origins = Vec::new();
         let mut hints = Vec::new();
@@ -390,7 +404,9 @@ impl Compaction {
                 _ => {}
             }
         }
+
         self.next = self.next_due(cx, piece.bytes.len() as u64);
+
         // Most records are dead, so look up only their locations.
         for (keys, origins) in keys.chunks(LOOKUP_BATCH).zip(origins.chunks(LOOKUP_BATCH)) {
             for (live, (location, bytes)) in cx.index.locations(keys).into_iter().zip(origins) {
@@ -399,6 +415,7 @@ impl Compaction {
                 }
             }
         }
+
         if let Some(victim) = &mut self.victim {
             victim.at = piece.next.filter(|next| *next < victim.to);
         }
@@ -425,10 +442,12 @@ impl Compaction {
         if !cx.log.is_running() {
             return Ok(None);
         }
+
         let target = self.target.expect("the record was copied to the target segment");
         let cold = self.cold.get_mut(&target).expect("the target segment exists");
         self.copied_bytes += copied.end - cold.end;
         cold.end = copied.end;
+
         let mut moves = BytesMut::new();
         let keys: Vec<(PartitionId, &[u8])> = records.iter().map(|(at, size)| key_of(&source, *at, *size)).collect();
         for (number, ((from, (partition, key)), to)) in origins.iter().zip(&keys).zip(copied.locations).enumerate() {
@@ -440,11 +459,14 @@ impl Compaction {
                 }
                 cx.index.locations(&keys[batch]);
             }
+
+            // A key that was overwritten during the copy keeps its newer record.
             if cx.index.relocate(*partition, key, (from.segment, from.offset), to) {
                 Moves::push(&mut moves, *partition, key, *from, to);
                 cx.cache.rename(*from, to);
             }
         }
+
         mutant!(MovedUntold, moves.clear());
         Ok(Some(Relocated { from: origins.first().map_or(0, |origin| origin.segment), to: target, moves }))
     }
@@ -452,6 +474,7 @@ impl Compaction {
     /// Advances the victim: keeps scanning, starts a copy, or finishes. Returns true if live records are left behind as corrupt.
     pub fn advance(&mut self, cx: &mut Cx<'_>) -> bool {
         let Some(victim) = self.victim.filter(|_| self.copying.is_none()) else { return false };
+
         let bytes = self.live_records.source.len() as u64;
         let is_full = cx.is_full();
         if (self.has_enough() && !is_full) || (victim.at.is_none() && bytes > 0) {
@@ -466,9 +489,11 @@ impl Compaction {
             self.copying = Some(Copying { origins, source, records, job: Some(job) });
             return false;
         }
+
         if victim.at.is_some() {
             return false;
         }
+
         let id = victim.info.id;
         self.victim = None;
         self.evaluation = None;
@@ -476,11 +501,13 @@ impl Compaction {
         if cx.index.has_detached() && cx.index.bytes_of(id) > 0 {
             return false;
         }
+
         self.suspect.remove(&id);
         if cx.index.bytes_of(id) == 0 {
             self.note_empty(cx, id);
             return false;
         }
+
         self.corrupt_segments.insert(id);
         tracing::warn!(segment = id, "corrupt records; repairing them from the other owners");
         true

@@ -107,12 +107,14 @@ impl Compaction {
         if self.evaluation.is_some_and(is_current) && !cx.is_full() {
             return;
         }
+
         let current = cx.log.current_segment();
         let in_log = cx.log.full_segments().filter(|(_, last)| cx.is_reflected(*last));
         let in_log = in_log.map(|(info, last)| Victim { info, at: Some(job::FIRST_RECORD_OFFSET), to: info.size, last });
         let cold = self.cold.values().filter(|segment| Some(segment.info.id) != self.target);
         let cold =
             cold.map(|cold| Victim { info: cold.info, at: Some(job::FIRST_RECORD_OFFSET), to: cold.end, last: cx.log.last() });
+
         let mut empty = Vec::new();
         let mut best = None;
         let garbage = self.garbage(cx.log, cx.index);
@@ -127,6 +129,7 @@ impl Compaction {
                 empty.push(id);
                 continue;
             }
+
             reclaimable += size.saturating_sub(used);
             let share = used as f64 / size as f64;
             let age = f64::from(current.saturating_sub(segment::number(id)) + 1);
@@ -137,11 +140,13 @@ impl Compaction {
             } else {
                 (1.0 - share) * age / (1.0 + share)
             };
+
             let is_candidate = score.is_infinite() || share <= FULL_SHARE;
             if is_candidate && !self.corrupt_segments.contains(&id) && best.is_none_or(|(known, _)| score > known) {
                 best = Some((score, victim));
             }
         }
+
         let is_worth_it = |(score, _): &(f64, Victim)| *score == f64::INFINITY || reclaimable > allowed || cx.is_full();
         let best = best.filter(is_worth_it);
         if garbage > allowed || cx.is_full() || self.cleanup.drops_empty_segments() {
@@ -149,6 +154,7 @@ impl Compaction {
                 self.note_empty(cx, id);
             }
         }
+
         // Garbage cannot be reclaimed until the checkpoint passes its segment. Under write load that happens anyway; an idle store
         // must force a round, at the cost of extra writes. Force only one at a time: moved records dirty their partitions again, so
         // the rounds would never end.
@@ -159,6 +165,7 @@ impl Compaction {
         if needs_checkpoint || cx.is_full() {
             cx.checkpoints.expedite();
         }
+
         let exceeds_threshold = garbage > self.garbage_threshold(cx, true);
         self.evaluation = Some(Evaluation { appended, reflected, is_quiet, exceeds_threshold });
         self.rate = if is_quiet || cx.is_full() {
@@ -166,6 +173,7 @@ impl Compaction {
         } else {
             Rate::for_excess(reclaimable.saturating_sub(allowed) / (allowed / 100).max(1))
         };
+
         if self.victim.is_none_or(|victim| self.empty.contains_key(&victim.info.id)) {
             self.victim = best.map(|(_, victim)| victim);
             self.live_records = LiveRecords::default();
