@@ -36,19 +36,19 @@ pub trait RedisBackend: Backend + Clone + 'static {
     fn write_all(&self, writes: Vec<ValueWrite>) -> impl Future<Output = Vec<BriefReply>>;
 
     /// The peer's hybrid clock at the last response or later, in Unix milliseconds. Locks carry it from each holder to the next.
-    /// `None` while the peer knows that its clock is wrong.
+    /// `None` while the peer has evidence that its clock is wrong.
     fn hybrid_ms(&self) -> Option<u64>;
 
     /// An id that no other lock request of this process has.
     fn next_lock_id(&self) -> LockId;
 
-    /// Waits for a lock, or until a fault makes that pointless.
+    /// Waits for a lock. After a fault it may return without the lock.
     fn lock(&self, lock: LockRequest) -> impl Future<Output = ()>;
 
     /// Like [`RedisBackend::lock`], for the keys of a transaction. Returns its reply if the peer has also run it.
     fn lock_for(&self, lock: LockRequest, transaction: &Transaction) -> impl Future<Output = Option<TransactionReply>>;
 
-    /// Like [`Backend::call`], under the lock of the request's key: one that the caller has, or else this one.
+    /// Like [`Backend::call`], under the lock of the request's key. `lock` requests it, and is `None` if the caller already has.
     fn call_locked(&self, lock: Option<LockRequest>, request: Request) -> impl Future<Output = Reply>;
 
     /// Like [`RedisBackend::call_locked`], for a caller that needs no receipt.
@@ -57,7 +57,7 @@ pub trait RedisBackend: Backend + Clone + 'static {
         async move { BriefReply::take(&mut reply.await) }
     }
 
-    /// Releases a lock under which this many commands have run. It may not have been granted, or even requested.
+    /// Releases a lock under which this many commands have run. The lock may not have been granted, or even requested.
     fn unlock(&self, id: LockId, commands: u32);
 
     /// Stores the data of the object `prefix`, if there is one, followed by `data`.

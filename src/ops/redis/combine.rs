@@ -1,8 +1,8 @@
 //! Combines the commands of one listener that wait for the same locks.
 //!
 //! A lock is held for at least one sync, which would limit a hot key to a few thousand commands a second. So the first command to
-//! wait leads a group, and later ones of its kind join that until the locks are granted. The leader then runs them all as one write.
-//! They are all in progress at that time, so any order among them is valid.
+//! wait leads a group, which later commands of its kind join until the locks are granted. The leader then runs them all as one
+//! write. They are all in progress at that time, so any order among them is valid.
 
 use super::backend::RedisBackend;
 use super::database::Database;
@@ -23,7 +23,7 @@ pub(super) trait Job: Clone {
     /// True if the two can be in one group.
     fn combines_with(&self, other: &Self) -> bool;
 
-    /// The share of [`RESP_COMBINED_BYTES_MAX`] that it takes.
+    /// The job's share of [`RESP_COMBINED_BYTES_MAX`].
     fn bytes(&self) -> usize;
 
     /// Runs at least one job as one write, and returns a reply for each.
@@ -35,7 +35,7 @@ pub(super) struct Groups<J>(RefCell<BTreeMap<u64, Rc<Group<J>>>>);
 
 struct Group<J> {
     keys: SmallVec<[Bytes; 1]>,
-    /// The leader's is first.
+    /// The leader's job is first.
     jobs: RefCell<Vec<J>>,
     bytes: Cell<usize>,
     /// The replies to the jobs; none if each is to run alone.
@@ -44,7 +44,7 @@ struct Group<J> {
     is_done: Cell<bool>,
 }
 
-/// Ends a group when dropped, also if the leader's command is.
+/// Ends a group when dropped, so that the followers wake even if the leader's command is cancelled.
 struct Leader<'a, J> {
     groups: &'a Groups<J>,
     hash: u64,
@@ -54,7 +54,7 @@ struct Leader<'a, J> {
 /// The reply to a job.
 pub(super) struct Combined {
     pub result: CommandResult,
-    /// True if it had the locks to itself.
+    /// True if the job led a group that no other job joined.
     pub was_alone: bool,
 }
 
@@ -83,6 +83,7 @@ impl<J: Job> Groups<J> {
                 group.reply(0).await
             }
         };
+
         let result = match reply {
             Some(error @ Response::Error(_)) => Err(error),
             Some(reply) => Ok(reply),
@@ -94,10 +95,12 @@ impl<J: Job> Groups<J> {
     /// Adds a job to an open group, and returns its index there.
     fn join(&self, hash: u64, keys: &[Bytes], job: &J) -> Option<(Rc<Group<J>>, usize)> {
         let group = self.0.borrow().get(&hash).cloned()?;
-        let (mut jobs, bytes) = (group.jobs.borrow_mut(), group.bytes.get() + job.bytes());
+        let mut jobs = group.jobs.borrow_mut();
+        let bytes = group.bytes.get() + job.bytes();
         if group.keys[..] != *keys || !jobs[0].combines_with(job) || bytes > RESP_COMBINED_BYTES_MAX {
             return None;
         }
+
         group.bytes.set(bytes);
         jobs.push(job.clone());
         Some((group.clone(), jobs.len() - 1))
@@ -110,8 +113,14 @@ async fn run_alone<J: Job>(db: &Database<impl RedisBackend>, keys: &[Bytes], job
 
 impl<J: Job> Group<J> {
     fn new(keys: &[Bytes], job: J) -> Group<J> {
-        let (replies, followers, is_done) = Default::default();
-        Group { keys: keys.into(), bytes: Cell::new(job.bytes()), jobs: RefCell::new(vec![job]), replies, followers, is_done }
+        Group {
+            keys: keys.into(),
+            bytes: Cell::new(job.bytes()),
+            jobs: RefCell::new(vec![job]),
+            replies: RefCell::default(),
+            followers: RefCell::default(),
+            is_done: Cell::new(false),
+        }
     }
 
     async fn reply(&self, index: usize) -> Option<Response> {
@@ -120,6 +129,7 @@ impl<J: Job> Group<J> {
             if self.is_done.get() {
                 return Poll::Ready(self.replies.borrow_mut().get_mut(index).map(|reply| std::mem::replace(reply, Response::Null)));
             }
+
             let mut followers = self.followers.borrow_mut();
             let slot = *slot.get_or_insert_with(|| {
                 followers.push(context.waker().clone());
@@ -138,17 +148,21 @@ impl<J: Job> Leader<'_, J> {
         let Group { keys, jobs, replies, .. } = &*self.group;
         let mut locked = db.lock(keys.iter().cloned(), LockMode::Exclusive).await;
         self.close();
+
         let mut jobs = jobs.take();
         if jobs.len() == 1 {
             return Some(run_alone(&locked, keys, jobs.remove(0)).await);
         }
+
         locked.count_commands(jobs.len());
+        // The followers get these replies if the leader is dropped during the write.
         replies.replace(vec![Response::error("UNKNOWN the command was interrupted, and may or may not apply"); jobs.len()]);
         let mut all = match J::run_all(&locked, keys, &jobs).await {
             Ok(all) => all,
             Err(error) if is_common(&error) => vec![error; jobs.len()],
             Err(_) => Vec::new(),
         };
+
         mutant!(CombinedRepliesEqual, all = all.iter().map(|_| all[0].clone()).collect());
         replies.replace(all);
         None
@@ -156,7 +170,7 @@ impl<J: Job> Leader<'_, J> {
 }
 
 impl<J> Leader<'_, J> {
-    /// A full group may have been replaced already.
+    /// Stops accepting members. If the group was full, a newer group may have replaced it, which must stay open.
     fn close(&self) {
         let mut groups = self.groups.0.borrow_mut();
         if groups.get(&self.hash).is_some_and(|open| Rc::ptr_eq(open, &self.group)) {
@@ -169,12 +183,14 @@ impl<J> Drop for Leader<'_, J> {
     fn drop(&mut self) {
         self.close();
         self.group.is_done.set(true);
-        self.group.followers.take().into_iter().for_each(Waker::wake);
+        for follower in self.group.followers.take() {
+            follower.wake();
+        }
     }
 }
 
-/// True for an error of a combined write that each of its commands would have had. Any other means that nothing was written, and may
-/// be due to one command, their total size or the leader's rights.
+/// True for an error of a combined write that each of its commands would have had. Any other error means that nothing was written,
+/// and may be due to one command, their total size or the leader's rights.
 fn is_common(error: &Response) -> bool {
     let codes = ["UNKNOWN ", "UNAVAILABLE ", "RETRY ", "WRONGTYPE "];
     matches!(error, Response::Error(text) if codes.iter().any(|code| text.starts_with(code)))

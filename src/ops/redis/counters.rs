@@ -42,12 +42,13 @@ pub(super) async fn decrby(db: &Database<impl RedisBackend>, args: &[Bytes]) -> 
 
 /// The write of an [`Update::Add`]. Returns the number before it.
 pub(super) async fn add_to_key(db: &Database<impl RedisBackend>, key: &Bytes, amount: i64) -> Result<i128, Response> {
-    // Neither the value nor the other path may enlarge the future, of which thousands are in flight.
+    // Drop the value before the write and box the string path, to keep the future small: thousands are in flight.
     let counter = match db.get(key).await? {
         Some(Found { value: Some(value), .. }) if is_hash(&value) => return Err(wrong_type()),
         Some(Found { value: Some(Value::Bytes(_) | Value::Typed(_) | Value::Json(_)), .. }) => None,
         found => Some(Counter::of_key(db, found)?),
     };
+
     match counter {
         Some(counter) => counter.add(db, key, "", amount).await,
         None => Box::pin(add_to_string(db, key, amount)).await,
@@ -58,13 +59,15 @@ async fn add_to_string(db: &Database<impl RedisBackend>, key: &Bytes, amount: i6
     let mut may_be_local = matches!(db.mode, Mode::Unordered);
     mutant!(IncrementMissesLocalString, may_be_local = false);
     if may_be_local {
-        // The transaction reads any majority. A majority read from here first repairs those that lack this site's string.
+        // The transaction reads any majority. A majority read from here first repairs the replicas that lack this site's string.
         db.unordered(Quorums::default()).get(key).await?;
     }
+
     // If the string is gone by now, other clients may be incrementing a counter. A new string would conflict with it.
     let conditions = vec![Condition::Present, Condition::NotACounter, Condition::NotASet];
     let operation = KeyOperation { conditions, ..KeyOperation::new(key.clone()) };
     let outcome = db.apply(operation.then(Mutation::Add(amount)).returning_value()).await?;
+
     match outcome.failed {
         None => Ok(i128::from(outcome.number.ok_or_else(unexpected_reply)?) - i128::from(amount)),
         Some(_) => Counter::of_key(db, outcome.previous)?.add(db, key, "", amount).await,
@@ -90,7 +93,7 @@ impl Counter {
 
     /// Like [`Counter::of`], for the read of a whole key.
     fn of_key(db: &Database<impl RedisBackend>, found: Option<Found>) -> Result<Counter, Response> {
-        // A read under the lock is that of a majority. A smaller one may have missed an extension of the TTL.
+        // A read under the lock reaches a majority. A smaller quorum may have missed an extension of the TTL.
         if found.is_none() && db.is_exclusive() {
             return Ok(Counter { sum: 0, read: Some(CounterRead::Missing) });
         }
@@ -111,7 +114,7 @@ impl Counter {
     }
 }
 
-/// The reply with a counter's new value. One that is on its way back into range does not fit a RESP integer yet.
+/// The reply with a counter's new value. A sum that is still outside the range of a RESP integer is sent as a bulk string.
 pub(super) fn reply(sum: i128) -> Response {
     i64::try_from(sum).map_or_else(|_| Response::Bulk(sum.to_string().into()), Response::Integer)
 }

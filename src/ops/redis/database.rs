@@ -40,9 +40,9 @@ pub(crate) struct Database<B> {
 pub(super) enum Mode {
     /// To the backend.
     Direct,
-    /// The same, but reads of the keys that EXEC could write are ordered with these watches.
+    /// Like `Direct`, but reads of the keys that EXEC could write are ordered with these watches.
     Watching(Rc<Watches>),
-    /// To the backend, under the locks of their keys. The first one takes the request for those along, if that is still here.
+    /// To the backend, under the locks of their keys. The cell holds the lock request until the first read or write sends it.
     Locked(Cell<Option<LockRequest>>),
     /// To the backend, for a write that takes no lock.
     Unordered,
@@ -60,10 +60,12 @@ impl<B: RedisBackend> Backend for Database<B> {
             Unlocked(A),
             Locked(B),
         }
+
         let started = match &self.mode {
             Mode::Locked(unsent) => Started::Locked(self.backend.call_locked(unsent.take(), request)),
             _ => Started::Unlocked(self.backend.call(request)),
         };
+
         async move {
             match started {
                 Started::Unlocked(reply) => reply.await,
@@ -74,9 +76,10 @@ impl<B: RedisBackend> Backend for Database<B> {
 
     /// A transaction that writes shares the locks of its keys with other transactions, unless the command has them already.
     async fn transact(&self, transaction: Transaction) -> TransactionReply {
-        // One with too many operations is refused.
+        // A transaction with too many operations is refused, so it needs no lock.
         let mut needs_lock = !transaction.is_read_only() && transaction.operations.len() <= TRANSACTION_OPERATIONS_MAX;
         mutant!(TransactionUnlocked, needs_lock = false);
+
         let _guard = match &self.mode {
             Mode::Staged(stage) => return stage.transact(transaction),
             Mode::Direct | Mode::Watching(_) | Mode::Unordered if needs_lock => {
@@ -89,6 +92,7 @@ impl<B: RedisBackend> Backend for Database<B> {
             }
             _ => None,
         };
+
         self.await_lock().await;
         self.backend.transact(transaction).await
     }
@@ -114,7 +118,7 @@ impl<B: RedisBackend> Database<B> {
         }
     }
 
-    /// True if every command on the key must be a conditional operation. On a copy, the commit is that.
+    /// True if every command on the key must be a conditional operation. False on a copy, whose commit is conditional already.
     #[inline]
     pub(super) fn is_linearizable(&self, key: &[u8]) -> bool {
         self.shared.policy.linearizable.iter().any(|prefix| key.starts_with(prefix)) && !matches!(self.mode, Mode::Staged(_))
@@ -141,7 +145,7 @@ impl<B: RedisBackend> Database<B> {
         mutant!(ScriptTimeLocal, return Some(self.wall_ms()));
         let hybrid_ms = self.backend.hybrid_ms()?;
 
-        // Without a lock there may have been no recent response.
+        // Without a lock there may have been no recent response to advance the hybrid clock.
         Some(if self.is_exclusive() { hybrid_ms } else { hybrid_ms.max(self.wall_ms()) })
     }
 
@@ -158,9 +162,11 @@ impl<B: RedisBackend> Database<B> {
 
     async fn read_watched(&self, watches: &Watches, key: &Bytes, part: Part) -> Result<Option<Found>, Failure> {
         mutant!(WatchedReadSloppy, return self.peek(key, part).await);
+
         let tag = watches.contains(key).then(|| multi::operation(key, &whole_sample()));
         let operations = [multi::operation(key, &part).returning_value()].into_iter().chain(tag);
         let mut results = self.backend.transact(Transaction::new(operations)).await?.results.into_iter();
+
         let read = results.next().ok_or_else(unexpected_reply)?;
         if let Some(whole) = results.next() {
             watches.on_read(key, whole.previous_etag);
@@ -170,18 +176,18 @@ impl<B: RedisBackend> Database<B> {
 
     /// A read whose value the client does not see. It is not ordered with watches, and counts no siblings.
     pub(super) async fn peek(&self, key: &Bytes, part: Part) -> Result<Option<Found>, Failure> {
-        match &self.mode {
-            Mode::Staged(stage) => stage.read(key, &part),
-            _ => {
-                let mut consistency = if self.is_linearizable(key) { Consistency::Linearizable } else { Consistency::Sloppy };
-                mutant!(LinearizableReadPlain, consistency = Consistency::Sloppy);
-                let mut read = Read { part, consistency, ..read_of(key) };
-                if consistency != Consistency::Linearizable {
-                    read.set_quorum(self.quorums.r);
-                }
-                Ok(read.send(self).await?.into_found())
-            }
+        if let Mode::Staged(stage) = &self.mode {
+            return stage.read(key, &part);
         }
+
+        let mut consistency = if self.is_linearizable(key) { Consistency::Linearizable } else { Consistency::Sloppy };
+        mutant!(LinearizableReadPlain, consistency = Consistency::Sloppy);
+
+        let mut read = Read { part, consistency, ..read_of(key) };
+        if consistency != Consistency::Linearizable {
+            read.set_quorum(self.quorums.r);
+        }
+        Ok(read.send(self).await?.into_found())
     }
 
     /// Like [`Database::peek`] for a summary. Under a lock it asks for a context, which counters and large collections lack.
@@ -190,6 +196,7 @@ impl<B: RedisBackend> Database<B> {
         if !matches!(self.mode, Mode::Locked(_)) || self.quorums.w != Quorum::Default {
             return self.peek(key, Part::SUMMARY).await;
         }
+
         let mut read = Read { part: Part::SUMMARY, wants_context: true, ..read_of(key) };
         read.set_quorum(self.quorums.r);
         Ok(read.send(self).await?.into_found())
@@ -259,7 +266,10 @@ impl<B: RedisBackend> Database<B> {
     pub(super) async fn current_sample(&self, key: &Bytes, members: &BTreeSet<Bytes>) -> Result<Option<Found>, Response> {
         let found = self.sample(key, members).await?;
         mutant!(StaleSampleTrusted, return Ok(found));
-        found.iter().try_for_each(Found::require_owners)?;
+
+        if let Some(found) = &found {
+            found.require_owners()?;
+        }
         Ok(found)
     }
 
@@ -270,12 +280,14 @@ impl<B: RedisBackend> Database<B> {
             Sent(F),
             Staged(Box<Result<Written, Failure>>),
         }
-        let write =
-            Write { key: key.clone(), change, options: WriteOptions { expiry, w: self.quorums.w, ..WriteOptions::default() } };
+
+        let options = WriteOptions { expiry, w: self.quorums.w, ..WriteOptions::default() };
+        let write = Write { key: key.clone(), change, options };
         let started = match &self.mode {
             Mode::Staged(stage) => Started::Staged(Box::new(stage.write(write))),
             _ => Started::Sent(self.call(write.into_request())),
         };
+
         async move {
             match started {
                 Started::Sent(reply) => Written::of(reply.await),
@@ -316,6 +328,7 @@ impl<B: RedisBackend> Database<B> {
     /// Like [`Database::write`], for an expiry that may be an absolute time.
     pub(super) async fn write_until(&self, key: &Bytes, change: Change, expiry: Expiry) -> Result<(), Failure> {
         let Expiry::At(at_ms) = expiry else { return self.write(key, change, expiry).await.map(drop) };
+
         match self.write(key, change.clone(), expiry).await.map(drop) {
             // The coordinator predates absolute times, or the time exceeds the limit. Nothing was written, so retry with the
             // nearest relative TTL.
@@ -326,10 +339,11 @@ impl<B: RedisBackend> Database<B> {
         }
     }
 
-    /// Like [`Database::write_until`], for the expiry that the key had in a sample. Without the lock, that may be outdated.
+    /// Like [`Database::write_until`], for the expiry that the key had in a sample. Without the lock, the sample may be outdated.
     pub(super) async fn write_keeping(&self, key: &Bytes, change: Change, expiry: Expiry) -> Result<(), Failure> {
         let mut may_be_outdated = matches!((&self.mode, expiry), (Mode::Unordered, Expiry::At(_)));
         mutant!(InheritedExpiryUnmarked, may_be_outdated = false);
+
         if may_be_outdated {
             let options = WriteOptions { expiry, w: self.quorums.w, ..WriteOptions::default() };
             let request = Write { key: key.clone(), change: change.clone(), options }.into_inheriting_request();
@@ -339,6 +353,7 @@ impl<B: RedisBackend> Database<B> {
                 result => return result.map(drop),
             }
         }
+
         self.write_until(key, change, expiry).await
     }
 
@@ -353,6 +368,7 @@ impl<B: RedisBackend> Database<B> {
     pub(super) fn interpret(&self, conditions: &[Condition], mut outcome: TransactionOutcome) -> Result<Outcome, Failure> {
         let result = outcome.results.pop().ok_or_else(unexpected_reply)?;
         let failed = outcome.failed_condition.map(|index| conditions.get(index as usize).cloned().ok_or_else(unexpected_reply));
+
         self.record_hidden(result.previous.as_ref());
         Ok(Outcome { failed: failed.transpose()?, previous: result.previous, number: result.number })
     }
@@ -377,7 +393,8 @@ pub(super) fn sample_of<'a>(members: impl IntoIterator<Item = &'a Bytes, IntoIte
     if members.clone().map(|member| member.len() + 1).sum::<usize>() > SAMPLE_BYTES_MAX {
         return whole_sample();
     }
-    // A name that makes no path is in no value.
+
+    // A name that is not a valid path cannot be a member of any value.
     Part::Sample(members.filter_map(|member| Path::ROOT.push(&element_name(member)).ok()).collect())
 }
 

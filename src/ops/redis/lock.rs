@@ -32,7 +32,8 @@ impl<B: RedisBackend> Database<B> {
     /// A request for locks, which the caller must send, and its guard.
     #[inline]
     pub(super) fn lock_request(&self, keys: SmallVec<[Bytes; 1]>, mode: LockMode) -> (LockRequest, LockGuard<B>) {
-        let (id, commands) = (self.backend.next_lock_id(), u32::from(!keys.iter().all(|key| self.is_linearizable(key))));
+        let id = self.backend.next_lock_id();
+        let commands = u32::from(!keys.iter().all(|key| self.is_linearizable(key)));
         (LockRequest { id, mode, keys }, LockGuard { backend: self.backend.clone(), id, commands })
     }
 
@@ -40,18 +41,23 @@ impl<B: RedisBackend> Database<B> {
     /// a majority.
     pub(super) fn lock_lazily(&self, keys: SmallVec<[Bytes; 1]>, mode: LockMode) -> Locked<B> {
         let (request, guard) = self.lock_request(keys, mode);
+
         // The read must see the last holder's write.
         let mut quorums = Quorums { r: Quorum::Default, ..self.quorums };
         mutant!(LockedReadOfOne, quorums = self.quorums);
-        Locked { db: Database { quorums, ..self.in_mode(Mode::Locked(Cell::new(Some(request)))) }, guard }
+
+        let mode = Mode::Locked(Cell::new(Some(request)));
+        Locked { db: Database { quorums, ..self.in_mode(mode) }, guard }
     }
 
     /// Waits for the locks of keys that share a partition.
     pub(super) async fn lock(&self, keys: impl IntoIterator<Item = Bytes>, mode: LockMode) -> Locked<B> {
         let mut locked = self.lock_lazily(keys.into_iter().collect(), mode);
         if self.quorums.w != Quorum::Default && Box::pin(self.writes_to_minority()).await {
+            // The next holder's majority read must see this holder's write.
             locked.db.quorums.w = Quorum::Default;
         }
+
         locked.await_lock().await;
         locked
     }
@@ -61,7 +67,7 @@ impl<B: RedisBackend> Database<B> {
         if self.is_exclusive() { None } else { Some(self.lock([key.clone()], LockMode::Exclusive).await) }
     }
 
-    /// Waits for the locks that no request has asked for yet.
+    /// Sends the lock request and waits for the locks, unless a read or write has already sent it.
     pub(super) async fn await_lock(&self) {
         if let Mode::Locked(unsent) = &self.mode
             && let Some(request) = unsent.take()
@@ -94,8 +100,8 @@ impl<B: RedisBackend> Drop for LockGuard<B> {
     }
 }
 
-/// The attempts of a command that writes only if a key is as it has assumed or read. Later ones hold the key's exclusive lock, so
-/// that they can lose only to other frontends.
+/// The attempts of a command that writes only if a key is in the state that it assumed or read. Later attempts hold the key's
+/// exclusive lock, so that they can lose only to other frontends.
 pub(super) struct Swaps<'a, B: RedisBackend> {
     db: &'a Database<B>,
     key: &'a Bytes,
@@ -106,7 +112,7 @@ pub(super) struct Swaps<'a, B: RedisBackend> {
 }
 
 impl<'a, B: RedisBackend> Swaps<'a, B> {
-    /// For a command that assumes the key's shape. Those that race to create it need three attempts: it is missing, and then not.
+    /// For a command that assumes the key's shape. A command that loses a race to create the key needs three attempts.
     pub(super) fn optimistic(db: &'a Database<B>, key: &'a Bytes) -> Swaps<'a, B> {
         Swaps { db, key, locked: None, started: 0, optimistic: 3 }
     }
@@ -128,9 +134,11 @@ impl<'a, B: RedisBackend> Swaps<'a, B> {
                 format!("RETRY other clients changed the value {RESP_SWAP_ATTEMPTS_MAX} times meanwhile; nothing was written");
             return Err(Response::error(message));
         }
+
         if self.started >= self.optimistic && self.locked.is_none() {
             self.locked = self.db.lock_unless_held(self.key).await;
         }
+
         self.started += 1;
         Ok(self.locked.as_deref().unwrap_or(self.db))
     }

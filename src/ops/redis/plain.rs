@@ -28,9 +28,9 @@ pub enum Plain {
 
 /// Commands of one kind, none of which must wait for another.
 pub enum Run {
-    /// Their keys.
+    /// The keys to read.
     Gets(Vec<Bytes>),
-    /// They have distinct keys.
+    /// The writes, which have distinct keys.
     Sets(Vec<ValueWrite>),
 }
 
@@ -41,7 +41,7 @@ pub trait Runner {
 }
 
 impl Plain {
-    /// Moves a command out of its arguments if it is plain. Requires: it has the right number of them.
+    /// Moves a command out of its arguments if it is plain. Requires: its arity has been checked.
     #[inline]
     pub(super) fn take(db: &Database<impl RedisBackend>, name: &str, args: &mut Args) -> Option<Plain> {
         let (value, expiry) = match name {
@@ -54,11 +54,13 @@ impl Plain {
             "psetex" => (Some(3), parse_expiry(b"PX", &args[2], name).ok()?),
             _ => return None,
         };
+
         let is_batched = if value.is_some() { db.batches_write(&args[1]) } else { db.batches_read(&args[1]) };
         // A reserved key would fail its whole run.
         if !is_batched || is_internal_key(&args[1]) {
             return None;
         }
+
         let Some(value) = value else { return Some(Plain::Get(take(&mut args[1]))) };
         let ttl_ms = match expiry {
             _ if args[value].len() > VALUE_BYTES_MAX => return None,
@@ -69,7 +71,7 @@ impl Plain {
         Some(Plain::Set(ValueWrite { key: take(&mut args[1]), value: take(&mut args[value]), ttl_ms }))
     }
 
-    /// The key that it reads or writes.
+    /// The key that the command reads or writes.
     #[inline]
     pub fn key(&self) -> &Bytes {
         let (Plain::Get(key) | Plain::Set(ValueWrite { key, .. })) = self;
@@ -92,6 +94,7 @@ impl Run {
             all.reserve(RUN_CAPACITY.saturating_sub(all.len()));
             all.push(item);
         }
+
         match (self, command) {
             (Run::Gets(keys), Plain::Get(key)) => push(keys, key),
             (Run::Sets(writes), Plain::Set(write)) => push(writes, write),
@@ -110,6 +113,7 @@ impl<B: RedisBackend> Runner for Database<B> {
                     BriefReply::Other(reply) => text_reply(self.finish_get(*reply)?),
                     BriefReply::Missing | BriefReply::Written => Ok(Response::Null),
                 };
+
                 let replies = self.backend.read_all(keys).await.into_iter();
                 Ok(Response::Array(replies.map(|reply| respond(reply).unwrap_or_else(|error| error)).collect()))
             }),

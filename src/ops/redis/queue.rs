@@ -62,7 +62,7 @@ impl KeyAccess {
         matches!(self, KeyAccess::Keys { writes: true, .. } | KeyAccess::All { writes: true })
     }
 
-    /// True if a read may have to wait for it.
+    /// True if a read may have to wait for this command.
     fn may_block(&self) -> bool {
         matches!(self, KeyAccess::Keys { writes: true, .. } | KeyAccess::All { .. })
     }
@@ -126,19 +126,17 @@ pub struct Queue<T> {
 
 impl<T> Default for Queue<T> {
     fn default() -> Queue<T> {
-        let (slots, commands, weight, waiting, writers, with_objects, bytes, is_abandoned, is_polling_oldest) = Default::default();
-        let response_bytes_estimate = VALUE_BYTES_MAX;
         Queue {
-            slots,
-            commands,
-            weight,
-            waiting,
-            writers,
-            with_objects,
-            bytes,
-            response_bytes_estimate,
-            is_abandoned,
-            is_polling_oldest,
+            slots: VecDeque::new(),
+            commands: 0,
+            weight: 0,
+            waiting: 0,
+            writers: 0,
+            with_objects: 0,
+            bytes: 0,
+            response_bytes_estimate: VALUE_BYTES_MAX,
+            is_abandoned: false,
+            is_polling_oldest: Rc::default(),
         }
     }
 }
@@ -190,12 +188,15 @@ impl<T: Clone> Queue<T> {
         self.push_slot(Slot { access, state, tag, bytes, is_run: false });
     }
 
-    /// Like [`Queue::push`], for a plain command. If it joins a run, it gets the `runner` and `tag` of that.
+    /// Like [`Queue::push`], for a plain command. A command that joins a run gets the run's `runner` and `tag`.
     #[inline]
     pub fn push_plain(&mut self, mut command: Plain, runner: Rc<dyn Runner>, tag: T, bytes: usize) {
-        let (hash, writes) = (XxHash3_64::oneshot(command.key()), matches!(command, Plain::Set(_)));
+        let hash = XxHash3_64::oneshot(command.key());
+        let writes = matches!(command, Plain::Set(_));
         let access = KeyAccess::Keys { hashes: smallvec![hash], writes };
+        // Count a write before the check, which would otherwise skip the reads that it must wait for.
         self.writers += usize::from(writes);
+
         let is_blocked = self.is_blocked(&access);
         if !is_blocked
             && let Some(Slot { state: State::Gathering(run, _), access: KeyAccess::Keys { hashes, .. }, bytes: run_bytes, .. }) =
@@ -206,13 +207,17 @@ impl<T: Clone> Queue<T> {
                 hashes.reserve((KEYS_MAX / 2).saturating_sub(hashes.len()));
                 hashes.push(hash);
                 *run_bytes += bytes;
+
                 // A run counts as one writer.
                 self.writers -= usize::from(writes);
-                (self.commands, self.weight, self.bytes) = (self.commands + 1, self.weight + 1, self.bytes + bytes);
+                self.commands += 1;
+                self.weight += 1;
+                self.bytes += bytes;
                 return;
             };
             command = other_kind;
         }
+
         let run = Run::of(command);
         let state = if is_blocked { State::Waiting(runner.start(run)) } else { State::Gathering(run, runner) };
         self.push_slot(Slot { access, state, tag, bytes, is_run: true });
@@ -236,7 +241,9 @@ impl<T: Clone> Queue<T> {
     #[inline]
     pub fn take(&mut self) -> Option<(Response, T)> {
         let Some(Slot { state: State::Done(responses), access, tag, bytes, .. }) = self.slots.front_mut() else { return None };
-        let (response, tag) = (responses.pop()?, tag.clone());
+        let response = responses.pop()?;
+        let tag = tag.clone();
+
         let freed = if responses.is_empty() { *bytes } else { response.bytes() };
         *bytes -= freed;
         if responses.is_empty() {
@@ -244,13 +251,14 @@ impl<T: Clone> Queue<T> {
             self.writers -= usize::from(access.may_block());
             self.slots.pop_front();
         }
+
         self.commands -= 1;
         self.bytes -= freed;
         self.with_objects -= usize::from(self.with_objects > 0 && response.has_object());
         Some((response, tag))
     }
 
-    /// Drops all responses, and all commands except running writes. Those may hold locks, and run the commands of other clients.
+    /// Drops all responses, and all commands except running writes, which may hold locks and run the commands of other clients.
     pub(crate) fn abandon(&mut self) {
         let mut kept = Queue { is_abandoned: true, ..Queue::default() };
         let is_running = |slot: &Slot<T>| matches!(slot.state, State::Running(_) | State::Gathering(..));
@@ -264,10 +272,12 @@ impl<T: Clone> Queue<T> {
     /// Polls the running commands. Ready when the oldest has completed or, after [`Queue::abandon`], when none is left.
     pub fn poll(&mut self, context: &mut Context<'_>) -> Poll<()> {
         while self.poll_each(context) && self.start_unblocked() {}
+
         if self.is_abandoned {
             self.abandon();
             return if self.is_empty() { Poll::Ready(()) } else { Poll::Pending };
         }
+
         match self.slots.front() {
             Some(Slot { state: State::Done(_), .. }) => Poll::Ready(()),
             _ => Poll::Pending,
@@ -279,23 +289,29 @@ impl<T: Clone> Queue<T> {
         let mut completed = false;
         for (index, slot) in self.slots.iter_mut().enumerate() {
             if let State::Gathering(run, runner) = &mut slot.state {
-                slot.state = State::Running(runner.clone().start(std::mem::replace(run, Run::Gets(Vec::new()))));
+                let run = std::mem::replace(run, Run::Gets(Vec::new()));
+                slot.state = State::Running(runner.clone().start(run));
             }
+
             let State::Running(future) = &mut slot.state else { continue };
             self.is_polling_oldest.set(index == 0);
             let Poll::Ready(Ok(response) | Err(response)) = future.as_mut().poll(context) else { continue };
+
             let mut responses: SmallVec<[Response; 1]> = match response {
                 Response::Array(responses) if slot.is_run => SmallVec::from_vec(responses),
                 response => smallvec![response],
             };
             responses.reverse();
+
             self.bytes -= std::mem::take(&mut slot.bytes);
             for response in responses.iter().rev() {
                 let bytes = response.bytes();
                 self.response_bytes_estimate = bytes.max(self.response_bytes_estimate - self.response_bytes_estimate / 8);
-                (self.bytes, slot.bytes) = (self.bytes + bytes, slot.bytes + bytes);
+                self.bytes += bytes;
+                slot.bytes += bytes;
                 self.with_objects += usize::from(response.has_object());
             }
+
             slot.state = State::Done(responses);
             completed = true;
         }
@@ -307,12 +323,14 @@ impl<T: Clone> Queue<T> {
         if self.waiting == 0 {
             return false;
         }
+
         let before = self.waiting;
         for index in 0..self.slots.len() {
             let slot = &self.slots[index];
             if !matches!(slot.state, State::Waiting(_)) || self.slots.range(..index).any(|earlier| earlier.blocks(&slot.access)) {
                 continue;
             }
+
             let slot = &mut self.slots[index];
             // `Done` is only a placeholder while the future is moved out.
             if let State::Waiting(future) = std::mem::replace(&mut slot.state, State::Done(SmallVec::new())) {

@@ -79,14 +79,25 @@ impl Default for Updates {
     }
 }
 
-/// Frees a slot of [`Updates::recent`] when dropped, unless another update has taken it or found it hot.
-struct Running<'a>(&'a Cell<Recent>, u16);
+/// Frees a slot of [`Updates::recent`] when dropped, unless another update has taken the slot or marked it hot.
+struct Running<'a> {
+    slot: &'a Cell<Recent>,
+    tag: u16,
+}
+
+/// A SET that leaves its run because its key is hot.
+struct HotPut {
+    /// The command's position in the run.
+    index: usize,
+    key: Bytes,
+    update: Update,
+}
 
 impl Drop for Running<'_> {
     #[inline]
     fn drop(&mut self) {
-        if self.0.get() == Recent::Running(self.1) {
-            self.0.set(Recent::Free);
+        if self.slot.get() == Recent::Running(self.tag) {
+            self.slot.set(Recent::Free);
         }
     }
 }
@@ -105,14 +116,15 @@ impl Updates {
         if [Recent::Running(tag), Recent::Hot(tag)].contains(&slot.get()) || self.groups.contains(hash) {
             return None;
         }
+
         slot.set(Recent::Running(tag));
-        Some(Running(slot, tag))
+        Some(Running { slot, tag })
     }
 }
 
 impl<B: RedisBackend> Database<B> {
-    /// Runs an update in the order of the key's writes, and returns the command's reply. Requires: if the key is linearizable, it is
-    /// one that reads first.
+    /// Runs an update in the order of the key's writes, and returns the command's reply. Requires: if the key is linearizable, the
+    /// update is of a kind that reads before it writes.
     pub(super) async fn update(&self, key: &Bytes, update: Update) -> CommandResult {
         let mut is_unlocked = matches!(self.mode, Mode::Staged(_));
         mutant!(SetUnlocked, is_unlocked |= matches!(update, Update::Put(..)));
@@ -120,14 +132,17 @@ impl<B: RedisBackend> Database<B> {
         if is_unlocked {
             return Ok(update.reply(&mut Box::pin(update.run(self, key)).await?));
         }
+
         let mut may_skip_lock = self.quorums.w != Quorum::Default && !self.is_linearizable(key);
         mutant!(MinorityWriteLocked, may_skip_lock = false);
         if may_skip_lock && Box::pin(self.writes_to_minority()).await {
             return Box::pin(self.update_unordered(key, update)).await;
         }
+
         let Some(_running) = self.shared.updates.start_alone(key, &update).filter(|_| !self.is_linearizable(key)) else {
             return Box::pin(self.update_in_group(key, update)).await;
         };
+
         let locked = self.lock_lazily(SmallVec::from_buf([key.clone()]), LockMode::Exclusive);
         Ok(update.reply(&mut update.run(&locked, key).await?))
     }
@@ -136,13 +151,17 @@ impl<B: RedisBackend> Database<B> {
         // A change of expiry rewrites every version. From a stale replica, that would restore removed ones.
         let mut needs_majority = matches!(update, Update::Expire { .. } | Update::Persist);
         mutant!(MinorityChangesExpiry, needs_majority = false);
+
         let db = self.unordered(if needs_majority { Quorums::default() } else { self.shared.policy.quorums });
         Ok(update.reply(&mut update.run(&db, key).await?))
     }
 
     async fn update_in_group(&self, key: &Bytes, update: Update) -> CommandResult {
-        let (updates, hash) = (&self.shared.updates, update.hash(key));
+        let updates = &self.shared.updates;
+        let hash = update.hash(key);
         let (slot, tag) = updates.slot(hash);
+
+        // Mark the key first, so that commands that arrive during the write join the next group.
         slot.set(Recent::Hot(tag));
         let combined = updates.groups.run(self, hash, std::slice::from_ref(key), update).await;
         if combined.was_alone && slot.get() == Recent::Hot(tag) {
@@ -154,33 +173,40 @@ impl<B: RedisBackend> Database<B> {
     /// Runs up to `RESP_CONCURRENT_KEYS` plain SETs of distinct keys, and returns their replies. Those that need no group share one
     /// call. Requires: [`Database::batches_write`] holds for each key.
     pub(super) async fn put_all(&self, mut writes: Vec<ValueWrite>) -> Vec<Response> {
-        let (mut running, mut hot) = (Vec::with_capacity(writes.len()), Vec::new());
+        let mut running = Vec::with_capacity(writes.len());
+        let mut hot = Vec::new();
         writes.retain(|ValueWrite { key, value, ttl_ms }| {
             let expiry = if *ttl_ms == 0 { Expiry::Never } else { Expiry::After(*ttl_ms) };
             let mut alone = self.shared.updates.start_alone(key, &Update::Put(Bytes::new(), expiry));
             mutant!(SetUnlocked, alone = None);
-            if alone.is_none() {
-                hot.push((running.len(), key.clone(), Update::Put(value.clone(), expiry)));
+
+            let is_batched = alone.is_some();
+            if !is_batched {
+                hot.push(HotPut { index: running.len(), key: key.clone(), update: Update::Put(value.clone(), expiry) });
             }
             running.push(alone);
-            running.last().is_some_and(Option::is_some)
+            is_batched
         });
+
+        // The batch starts here, so it runs concurrently with the writes of the hot keys.
         let batch = (!writes.is_empty()).then(|| self.backend.write_all(writes));
         let mut responses = vec![Response::OK; running.len()];
         if !hot.is_empty() {
-            let updates = hot.iter().map(|(_, key, update)| self.update(key, update.clone()));
+            let updates = hot.iter().map(|put| self.update(&put.key, put.update.clone()));
             for_each_concurrent(RESP_CONCURRENT_KEYS, updates, |nth, (Ok(response) | Err(response))| {
-                responses[hot[nth].0] = response;
+                responses[hot[nth].index] = response;
                 true
             })
             .await;
         }
+
         if let Some(batch) = batch {
             let batched = responses.iter_mut().zip(&running).filter(|(_, running)| running.is_some());
             for ((response, _), reply) in batched.zip(batch.await) {
                 *response = written(reply).map_or_else(Response::from, |()| Response::OK);
             }
         }
+
         responses
     }
 }
@@ -202,13 +228,17 @@ impl Job for Update {
     }
 
     async fn run_all(db: &Database<impl RedisBackend>, keys: &[Bytes], jobs: &[Update]) -> Result<Vec<Response>, Response> {
-        let (key, merged) = (&keys[0], jobs[1..].iter().try_fold(jobs[0].clone(), Update::then).ok_or_else(counters::overflow)?);
+        let key = &keys[0];
+        let merged = jobs[1..].iter().try_fold(jobs[0].clone(), Update::then).ok_or_else(counters::overflow)?;
+
         let mut is_conditional = db.is_linearizable(key);
         mutant!(LinearizableWritePlain, is_conditional = false);
-        let mut effect = match is_conditional {
-            true => multi::run_on_copy(db, key, merged.sample(), async |copy| merged.run(copy, key).await).await?,
-            false => merged.run(db, key).await?,
+        let mut effect = if is_conditional {
+            multi::run_on_copy(db, key, merged.sample(), async |copy| merged.run(copy, key).await).await?
+        } else {
+            merged.run(db, key).await?
         };
+
         Ok(jobs.iter().map(|job| job.reply(&mut effect)).collect())
     }
 }
@@ -254,7 +284,7 @@ impl Update {
         Some(self)
     }
 
-    /// Each kind has a box of its own size. An increment's future is small enough without.
+    /// Boxes each kind's future separately, so that none takes the size of the largest. An increment's future needs no box.
     async fn run(&self, db: &Database<impl RedisBackend>, key: &Bytes) -> Result<Effect, Response> {
         Ok(match self {
             Update::Put(value, expiry) => Box::pin(strings::store(db, key, value, *expiry)).await.map(|()| Effect::Stored)?,
@@ -269,7 +299,7 @@ impl Update {
         })
     }
 
-    /// The part of the key on which its result depends.
+    /// The part of the key on which the update's result depends.
     fn sample(&self) -> Part {
         match self {
             Update::AddMembers(names) | Update::RemoveMembers(names) | Update::RemoveFields(names) => sample_of(names),
