@@ -41,9 +41,10 @@ async fn exchange(db: &Database<impl RedisBackend>, mut operation: KeyOperation)
 pub(super) async fn set(db: &Database<impl RedisBackend>, key: &Bytes, value: &Bytes, options: SetOptions) -> CommandResult {
     let SetOptions { condition, returns_previous, expiry } = options;
     let reads_value = returns_previous || matches!(condition, Some(Condition::Equals(_) | Condition::Differs(_)));
-    let mut operation =
-        if reads_value { on_string(key) } else { KeyOperation::new(key.clone()) }.then(put(value, clamp(expiry, db.wall_ms())));
+    let mut operation = if reads_value { on_string(key) } else { KeyOperation::new(key.clone()) };
+    operation = operation.then(put(value, clamp(expiry, db.wall_ms())));
     operation.conditions.extend(condition);
+
     if returns_previous {
         return exchange(db, operation).await;
     }
@@ -63,6 +64,7 @@ pub(super) async fn msetnx(db: &Database<impl RedisBackend>, args: &[Bytes]) -> 
     if pairs.keys().any(|key| routing_key(key) != tag) {
         return Err(Response::error("CROSSSLOT Keys in request don't hash to the same slot"));
     }
+
     if let Some((key, value)) = pairs.iter().find(|(_, value)| value.len() > VALUE_BYTES_MAX) {
         if pairs.len() > 1 {
             return Err(Response::error(format!(
@@ -71,6 +73,7 @@ pub(super) async fn msetnx(db: &Database<impl RedisBackend>, args: &[Bytes]) -> 
         }
         return Ok(execute(db, create(key, value)).await?.flag());
     }
+
     let transaction = Transaction::new(pairs.into_iter().map(|(key, value)| create(key, value)));
     let outcome = db.transact(transaction).await?;
     Ok(Response::Integer(outcome.succeeded().into()))
@@ -134,6 +137,7 @@ async fn compare_and_delete(db: &Database<impl RedisBackend>, key: &Bytes, optio
         _ => lookup,
     };
     let is_unknown = operation.mutation.is_none();
+
     let outcome = execute(db, operation).await?;
     match outcome.failed {
         Some(Condition::NotASet) => Err(Response::error("ERR Key should be of string type if conditions are specified")),

@@ -44,7 +44,7 @@ pub(super) enum Keys {
     All,
     /// Alternating keys and values.
     Pairs,
-    /// As many as the second argument says, after that.
+    /// The second argument is the number of keys that follow it.
     Counted,
 }
 
@@ -99,6 +99,7 @@ impl<B: RedisBackend> Command<B> {
         // The names are the same for every backend.
         static PREFIXES: OnceLock<Vec<u64>> = OnceLock::new();
         let prefixes = PREFIXES.get_or_init(|| Self::ALL.iter().map(|command| prefix(command.name.as_bytes())).collect());
+
         let wanted = prefix(name);
         let first = prefixes.partition_point(|prefix| *prefix < wanted);
         let candidates = prefixes[first..].iter().take_while(|prefix| **prefix == wanted).count();
@@ -174,7 +175,8 @@ impl<B: RedisBackend> Command<B> {
         }
     }
 
-    /// Checks all keys before the command starts, so that none is half applied. Its requests are checked again, a scan's only then.
+    /// Checks all keys before the command starts, so that it is never half applied. The backend checks each request again, which is
+    /// the only check of a scan's range.
     pub(super) fn authorize(&self, db: &Database<B>, args: &Args) -> Result<(), Failure> {
         let backend = &db.backend;
         match self.handler {
@@ -185,7 +187,7 @@ impl<B: RedisBackend> Command<B> {
                 backend.authorize(Action::Status)?;
                 self.keys(args).try_for_each(|key| backend.authorize(Action::Read(key)))
             }
-            // Only a token for all keys covers the empty one.
+            // Only a token for all keys covers the empty key.
             Handler::Flush(_) if db.shared.policy.allowed.contains(&Feature::Flush) => {
                 backend.authorize(Action::Write(b"")).map_err(|denied| Failure {
                     message: format!("{}; a flush needs write rights on all keys", denied.message),
@@ -214,7 +216,8 @@ impl<B: RedisBackend> Command<B> {
             Keys::All | Keys::Pairs => &args[1..],
             Keys::Counted => script::declared_keys(args).unwrap_or_default(),
         };
-        keys.iter().step_by(if matches!(self.keys, Keys::Pairs) { 2 } else { 1 }).map(|key| &key[..])
+        let step = if matches!(self.keys, Keys::Pairs) { 2 } else { 1 };
+        keys.iter().step_by(step).map(|key| &key[..])
     }
 }
 

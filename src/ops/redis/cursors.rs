@@ -40,9 +40,11 @@ impl Cursors {
         if let Some((_, Some(oldest))) = previous {
             self.positions.pop(&oldest);
         }
+
         // Cursor 0 is reserved for starting a scan.
         let cursor = self.last % CURSOR_MAX + 1;
         self.last = cursor;
+
         // Copy the key, so that it does not keep a large page buffer alive.
         let after = Bytes::copy_from_slice(&after);
         self.positions.put(cursor, ScanPosition { after, previous: previous.map(|(from, _)| from) });

@@ -17,7 +17,7 @@ use crate::message::Quorum;
 use bytes::Bytes;
 use std::rc::Rc;
 
-/// A client, as the frontend that serves it knows it.
+/// The frontend's side of a client connection.
 pub trait Connection {
     /// Its access to the cluster.
     type Backend: RedisBackend;
@@ -42,7 +42,7 @@ pub trait Connection {
 pub struct Session<B: RedisBackend> {
     pub(super) db: Rc<Database<B>>,
     pub(crate) multi: Multi<B>,
-    /// Pipelines tend to repeat it, which saves a search of the table.
+    /// Pipelines tend to repeat a command, so this saves searches of the table.
     last_command: Option<&'static Command<B>>,
 }
 
@@ -116,15 +116,18 @@ impl<B: RedisBackend> Session<B> {
 /// Dispatches a command. `args` must not be empty.
 pub fn dispatch<C: Connection>(connection: &mut C, mut args: Args) -> Step {
     let found = connection.session().find(&args[0]);
-    match admit(connection, found, &args) {
-        Ok(command) if connection.session().multi.is_open() && command.is_queued() => {
-            Step::Response(multi::enqueue(connection, command, &args))
-        }
-        Ok(command) => match connection.session().take_plain(command, &mut args) {
-            Some(plain) => Step::Plain(plain, connection.session().db.clone()),
-            None => start(connection, command, args),
-        },
-        Err(error) => Step::Response(connection.session().multi.refuse(found.map_or("", |command| command.name), error)),
+    let command = match admit(connection, found, &args) {
+        Ok(command) => command,
+        Err(error) => return Step::Response(connection.session().multi.refuse(found.map_or("", |command| command.name), error)),
+    };
+
+    if connection.session().multi.is_open() && command.is_queued() {
+        return Step::Response(multi::enqueue(connection, command, &args));
+    }
+
+    match connection.session().take_plain(command, &mut args) {
+        Some(plain) => Step::Plain(plain, connection.session().db.clone()),
+        None => start(connection, command, args),
     }
 }
 
@@ -137,21 +140,25 @@ fn admit<C: Connection>(
     if !connection.is_authenticated() && found.is_none_or(Command::needs_authentication) {
         return Err(Response::error("NOAUTH Authentication required."));
     }
+
     let command = found.ok_or_else(|| unknown(args))?;
     connection.record_command(command.name);
     if !command.accepts_count(args.len()) {
         return Err(wrong_arity(command.name));
     }
-    check(&connection.session().db, command, args).map(|()| command)
+
+    check(&connection.session().db, command, args)?;
+    Ok(command)
 }
 
 /// The checks of a command that has the right number of arguments, whether a client or a script sends it.
 #[inline]
 pub(super) fn check<B: RedisBackend>(db: &Database<B>, command: &Command<B>, args: &Args) -> Result<(), Response> {
-    // Other arguments, such as patterns, are processed without yielding.
+    // Only string values may be larger. Other arguments, such as patterns, are processed without yielding.
     if args.iter().any(|arg| arg.len() > VALUE_BYTES_MAX) && command.group() != "string" {
         return Err(Response::error(format!("ERR an argument of '{}' must be at most {VALUE_BYTES_MAX} bytes", command.name)));
     }
+
     command.authorize(db, args)?;
     match command.handler {
         Handler::Unsupported(reason) => Err(Response::error(reason)),
@@ -167,12 +174,14 @@ pub(super) fn start<C: Connection>(connection: &mut C, command: &Command<C::Back
         Handler::Local(local) => connection.run(local, args),
         Handler::Transaction(control) => multi::control(connection, control, &args).unwrap_or_else(Step::Response),
         Handler::Scan(run) | Handler::Flush(run) | Handler::Read(run) | Handler::Write(run) => {
-            let (Session { db, multi, .. }, access) = (connection.session(), command.access(&args));
+            let Session { db, multi, .. } = connection.session();
+            let access = command.access(&args);
             let db = multi.attach_watches(db);
             Step::Async(multi::wrap_linearizable(&db, command, &args).unwrap_or_else(|| run(db, args)), access)
         }
         Handler::Script(run) => {
-            let (Session { db, multi, .. }, access) = (connection.session(), command.access(&args));
+            let Session { db, multi, .. } = connection.session();
+            let access = command.access(&args);
             Step::Async(run(multi.attach_watches(db), args), access)
         }
         Handler::Unsupported(reason) => Step::Response(Response::error(reason)),
@@ -182,6 +191,7 @@ pub(super) fn start<C: Connection>(connection: &mut C, command: &Command<C::Back
 fn unknown(args: &Args) -> Response {
     /// Maximum bytes echoed per argument.
     const ECHO_BYTES_MAX: usize = 64;
+
     let escape = |arg: &Bytes| arg[..arg.len().min(ECHO_BYTES_MAX)].escape_ascii().to_string();
     let mut arguments = String::new();
     for arg in args[1..].iter().take(3) {

@@ -21,10 +21,13 @@ pub(super) fn parse_expiry(unit: &[u8], time: &[u8], command: &str) -> Result<Ex
     let factor = if unit.starts_with(b"P") { 1 } else { 1_000 };
     let ms =
         time.and_then(|time| time.checked_mul(factor)).filter(|ms| i64::try_from(*ms).is_ok()).ok_or_else(|| invalid(command))?;
-    match unit.ends_with(b"AT") {
-        true => Ok(Expiry::At(ms)),
-        false if ms <= TTL_MS_MAX => Ok(Expiry::After(ms)),
-        false => Err(invalid(command)),
+
+    if unit.ends_with(b"AT") {
+        Ok(Expiry::At(ms))
+    } else if ms <= TTL_MS_MAX {
+        Ok(Expiry::After(ms))
+    } else {
+        Err(invalid(command))
     }
 }
 
@@ -40,8 +43,8 @@ fn invalid(command: &str) -> Response {
     Response::error(format!("ERR invalid expire time in '{command}' command"))
 }
 
-/// The expiry that a write to this sample keeps. A stale replica may have an expiry that has since been extended or cleared, and the
-/// write would then be lost.
+/// The expiry that a write to this sample keeps. A stale replica may have an expiry that has since been extended or cleared, and
+/// the write would then be lost.
 pub(super) fn kept_expiry(sample: Option<&Found>) -> Result<Expiry, Response> {
     let Some(found) = sample.filter(|found| found.expiry_ms != 0) else { return Ok(Expiry::Never) };
     mutant!(KeptExpiryStale, return Ok(Expiry::At(found.expiry_ms)));
@@ -85,25 +88,31 @@ async fn set(
     let base_ms = if from_now { i64::try_from(db.wall_ms()).unwrap_or(i64::MAX) } else { 0 };
     let at =
         parse_integer(&args[2])?.checked_mul(factor).and_then(|time| time.checked_add(base_ms)).ok_or_else(|| invalid(command))?;
+
     // The proposer's clock ends the TTLs of blocks and scripts, so it must start them too.
     let mut starts_at_commit = db.is_staged() && from_now;
     mutant!(BlockTtlByLocalClock, starts_at_commit = false);
     if options != ExpireOptions::default() || db.is_linearizable(&args[1]) || starts_at_commit {
-        let expiry = match from_now {
-            _ if at <= base_ms => Expiry::At(1),
-            true => Expiry::After(at.abs_diff(base_ms)),
-            false => Expiry::At(at.unsigned_abs()),
+        let expiry = if at <= base_ms {
+            Expiry::At(1)
+        } else if from_now {
+            Expiry::After(at.abs_diff(base_ms))
+        } else {
+            Expiry::At(at.unsigned_abs())
         };
         let operation = KeyOperation { conditions: options.conditions(expiry), ..KeyOperation::new(args[1].clone()) };
         return Ok(db.apply(operation.then(Mutation::Expire(expiry))).await?.flag());
     }
+
     // Checked here, since only the last of several combined times reaches the peer.
     if at > 0 && at.unsigned_abs() > db.wall_ms().saturating_add(TTL_MS_MAX) {
         return Err(Failure::from(PrepareError::TtlTooLong).into());
     }
-    // A non-positive time has passed on every peer's clock, so delete the key, as Redis does.
+
     let is_past = !from_now && at.unsigned_abs() <= db.wall_ms();
-    db.update(&args[1], if at <= base_ms { Update::Delete } else { Update::Expire { at_ms: at.unsigned_abs(), is_past } }).await
+    // A non-positive time has passed on every peer's clock, so delete the key, as Redis does.
+    let update = if at <= base_ms { Update::Delete } else { Update::Expire { at_ms: at.unsigned_abs(), is_past } };
+    db.update(&args[1], update).await
 }
 
 /// The options of the EXPIRE commands.
@@ -127,6 +136,7 @@ impl ExpireOptions {
                 _ => return Err(Response::error(format!("ERR Unsupported option {}", option.escape_ascii()))),
             }
         }
+
         if options.nx && (options.xx || options.gt || options.lt) {
             return Err(Response::error("ERR NX and XX, GT or LT options at the same time are not compatible"));
         }
@@ -172,13 +182,15 @@ pub(super) async fn clear_expiry(db: &Database<impl RedisBackend>, key: &Bytes) 
 async fn may_expire_in_part(db: &Database<impl RedisBackend>, key: &Bytes, sample: &Found) -> Result<bool, Response> {
     mutant!(PersistSkipsMembers, return Ok(false));
     if matches!(db.mode, Mode::Staged(_)) {
-        // The copy that a MULTI block runs on does not show that.
+        // The copy that a MULTI block runs on does not show the expiries of members.
         return Ok(sample.value.as_ref().is_some_and(|value| ValueType::of(value) != ValueType::String));
     }
+
     // A sample omits members only if they all have the same expiry.
     if sample.dots.len() <= 1 {
         return Ok(false);
     }
+
     // A stale replica may lack a member's expiry.
     let Some(whole) = db.get(key).await? else { return Ok(false) };
     whole.require_owners()?;
@@ -207,7 +219,7 @@ pub(super) async fn pexpiretime(db: &Database<impl RedisBackend>, args: &[Bytes]
     report_expiry(db, args, |expiry_ms, _| expiry_ms).await
 }
 
-/// Fails if a remaining time would be wrong. Not in a block, whose other commands would run although the error says that none did.
+/// Fails if the peer's clock is wrong. A block is exempt: its other commands would run, although the error means that none did.
 fn check_clock(db: &Database<impl RedisBackend>) -> Result<(), Response> {
     if db.backend.hybrid_ms().is_some() || db.is_staged() { Ok(()) } else { Err(Response::error(WRONG_CLOCK)) }
 }

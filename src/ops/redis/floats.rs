@@ -1,6 +1,6 @@
 //! INCRBYFLOAT and HINCRBYFLOAT. A sum of floats depends on its order, so each is a block that rewrites the digits.
 //!
-//! Redis adds in x86's extended precision and prints 17 decimals, which is why 0.1 and 0.2 give 0.3 there. So does this.
+//! Like Redis, these commands add in x86's extended precision and print 17 decimals, so 0.1 and 0.2 give 0.3.
 
 use super::backend::RedisBackend;
 use super::database::Database;
@@ -23,8 +23,10 @@ pub(super) async fn incrbyfloat(db: &Database<impl RedisBackend>, args: &[Bytes]
     if found.as_ref().and_then(|found| found.value.as_ref()).is_some_and(hashes::is_hash) {
         return Err(wrong_type());
     }
+
     let before = parse_reply(text_reply(found)?).ok_or_else(not_a_float)?;
     let sum = add(before, parse(&args[2]).ok_or_else(not_a_float)?)?;
+
     strings::store(db, &args[1], &sum, Expiry::Keep).await?;
     Text::Inline(sum).reply()
 }
@@ -35,8 +37,10 @@ pub(super) async fn hincrbyfloat(db: &Database<impl RedisBackend>, args: &[Bytes
     if amount.is_infinite() {
         return Err(Response::error("ERR value is NaN or Infinity"));
     }
+
     let before = parse_reply(hashes::hget(db, &args[..3]).await?);
     let sum = add(before.ok_or_else(|| Response::error("ERR hash value is not a float"))?, amount)?;
+
     hashes::write_fields(db, &args[1], &[(args[2].clone(), sum.clone())].into()).await?;
     Ok(Response::Bulk(sum))
 }
@@ -56,7 +60,8 @@ fn parse_reply(reply: Response) -> Option<Extended> {
 
 fn parse(digits: &[u8]) -> Option<Extended> {
     let text = std::str::from_utf8(digits).ok().filter(|text| text.len() < TEXT_BYTES_MAX)?;
-    // The standard library checks the syntax, of which the other parser accepts more.
+
+    // The standard library checks the syntax, because the parser of `Extended` is more lenient.
     let rough: f64 = text.parse().ok().filter(|rough: &f64| !rough.is_nan())?;
     if !text.contains(|char: char| char.is_ascii_digit()) {
         return Some(if rough < 0.0 { -Extended::INFINITY } else { Extended::INFINITY });
@@ -64,13 +69,17 @@ fn parse(digits: &[u8]) -> Option<Extended> {
     if text.split_once(['e', 'E']).is_some_and(|(_, exponent)| exponent.parse::<i16>().is_err()) {
         return None;
     }
+
     let parsed = Extended::from_str_r(text, Round::NearestTiesToEven).ok()?;
     (!parsed.status.intersects(Status::OVERFLOW | Status::UNDERFLOW)).then_some(parsed.value)
 }
 
 fn add(before: Extended, amount: Extended) -> Result<Bytes, Response> {
-    let sum = Some((before + amount).value).filter(|sum| sum.is_finite());
-    sum.map(|sum| format(sum).into()).ok_or_else(|| Response::error("ERR increment would produce NaN or Infinity"))
+    let sum = (before + amount).value;
+    if !sum.is_finite() {
+        return Err(Response::error("ERR increment would produce NaN or Infinity"));
+    }
+    Ok(format(sum).into())
 }
 
 /// Like C's `%.17Lf`, without trailing zeros.
@@ -79,6 +88,7 @@ fn format(number: Extended) -> String {
     // The number is its 64-bit significand times two to this power.
     let exponent = ((bits >> 64) & 0x7fff) as i64 - 16_383 - 63;
     let scaled = BigUint::from(u128::from(bits as u64) * 10_u128.pow(DECIMALS as u32));
+
     let rounded = match exponent.unsigned_abs() {
         shift if exponent >= 0 => scaled << shift,
         shift => {
@@ -87,6 +97,7 @@ fn format(number: Extended) -> String {
             (scaled >> shift) + u8::from(rounds_up)
         }
     };
+
     let digits = format!("{rounded:0>width$}", width = DECIMALS + 1);
     let (whole, fraction) = digits.split_at(digits.len() - DECIMALS);
     let sign = if number.is_negative() && rounded.bits() > 0 { "-" } else { "" };

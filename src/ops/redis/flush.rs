@@ -96,7 +96,10 @@ async fn existing_buckets<'a>(backend: &impl Backend, keys: &'a [Bytes]) -> Resu
     let mut failed = None;
     for_each_concurrent(RESP_CONCURRENT_KEYS, reads, |_, (name, exists)| {
         match exists {
-            Ok(exists) => buckets.extend(exists.then_some(name)),
+            Ok(true) => {
+                buckets.insert(name);
+            }
+            Ok(false) => {}
             Err(failure) => {
                 let message = format!("cannot tell whether the keys under {name}/ are S3 objects: {}", failure.message);
                 failed = Some(Failure { message, ..failure });

@@ -43,24 +43,37 @@ impl Pattern {
         if text.len() > RESP_PATTERN_BYTES_MAX {
             return Err(PatternTooLong);
         }
+
         let prefix = text.iter().copied().take_while(|byte| !b"*?[\\".contains(byte)).take(KEY_BYTES_MAX).collect();
         let words = text.len() / 64 + 1;
         let mut pattern = Pattern { prefix, elements: 0, loops: vec![0; words], steps: vec![0; 256 * words] };
+
         while let Some(first) = text.split_off_first() {
-            let (word, bit) = (pattern.elements / 64, 1 << (pattern.elements % 64));
+            let word = pattern.elements / 64;
+            let bit = 1 << (pattern.elements % 64);
             let mut accept = |byte: u8| pattern.steps[usize::from(byte) * words + word] |= bit;
+
             match first {
                 b'*' => {
                     pattern.loops[word] |= bit;
                     continue;
                 }
-                b'?' => (0..=u8::MAX).for_each(accept),
-                b'[' => take_class(&mut text).for_each(accept),
+                b'?' => {
+                    for byte in 0..=u8::MAX {
+                        accept(byte);
+                    }
+                }
+                b'[' => {
+                    for byte in take_class(&mut text) {
+                        accept(byte);
+                    }
+                }
                 b'\\' => accept(*text.split_off_first().unwrap_or(first)),
                 literal => accept(*literal),
             }
             pattern.elements += 1;
         }
+
         Ok(pattern)
     }
 
@@ -69,6 +82,7 @@ impl Pattern {
         if text.len() < self.elements {
             return false;
         }
+
         let mut states: SmallVec<[u64; 2]> = smallvec![0; self.words()];
         states[0] = 1;
         for byte in text {
@@ -76,12 +90,14 @@ impl Pattern {
             let mut carry = 0;
             for ((state, steps), loops) in states.iter_mut().zip(steps).zip(&self.loops) {
                 let advancing = *state & steps;
-                (*state, carry) = (advancing << 1 | carry | *state & loops, advancing >> 63);
+                *state = advancing << 1 | carry | *state & loops;
+                carry = advancing >> 63;
             }
             if states.iter().all(|state| *state == 0) {
                 return false;
             }
         }
+
         states[self.elements / 64] >> (self.elements % 64) & 1 == 1
     }
 
@@ -92,12 +108,14 @@ impl Pattern {
 
     /// The items whose names match. Lets other clients run in between.
     pub(super) async fn filter<T>(&self, runtime: &impl Runtime, items: Vec<T>, name: fn(&T) -> &Bytes) -> Vec<T> {
-        let (mut matching, mut steps) = (Vec::new(), 0);
+        let mut matching = Vec::new();
+        let mut steps = 0;
         for item in items {
             steps += name(&item).len() * self.words();
             if self.matches(name(&item)) {
                 matching.push(item);
             }
+
             if steps >= STEPS_PER_YIELD {
                 steps = 0;
                 runtime.yield_now().await;
@@ -115,6 +133,7 @@ impl Pattern {
 fn take_class(text: &mut &[u8]) -> impl Iterator<Item = u8> + use<> {
     let is_negated = text.first() == Some(&b'^');
     *text = &text[usize::from(is_negated)..];
+
     let mut is_listed = [false; 256];
     loop {
         let (range, rest): (RangeInclusive<u8>, _) = match *text {
@@ -130,6 +149,7 @@ fn take_class(text: &mut &[u8]) -> impl Iterator<Item = u8> + use<> {
         is_listed[usize::from(*range.start())..=usize::from(*range.end())].fill(true);
         *text = rest;
     }
+
     (0..=u8::MAX).filter(move |byte| is_listed[usize::from(*byte)] != is_negated)
 }
 

@@ -30,6 +30,7 @@ impl Hash {
     fn of(found: Option<Found>) -> Result<Hash, Response> {
         let Some(found) = found else { return Ok(Hash::default()) };
         let members = found.value.as_ref().and_then(members).ok_or_else(wrong_type)?;
+
         let decode = |json: &RawValue| match serde_json::from_str::<String>(json.get()) {
             Ok(text) => element_member(&text),
             Err(_) => Bytes::copy_from_slice(json.get().as_bytes()),
@@ -86,12 +87,17 @@ pub(super) async fn hmset(db: &Database<impl RedisBackend>, args: &[Bytes]) -> C
 }
 
 async fn set_fields(db: &Database<impl RedisBackend>, args: &[Bytes], command: &str) -> CommandResult {
-    let (key, pairs) = (&args[1], &args[2..]);
+    let key = &args[1];
+    let pairs = &args[2..];
     if !pairs.len().is_multiple_of(2) {
         return Err(wrong_arity(command));
     }
-    pairs.iter().step_by(2).try_for_each(|name| field_path(name).map(drop))?;
-    db.update(key, Update::SetFields(pairs.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect())).await
+    for name in pairs.iter().step_by(2) {
+        field_path(name)?;
+    }
+
+    let fields = pairs.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect();
+    db.update(key, Update::SetFields(fields)).await
 }
 
 /// Returns the names of the new fields.
@@ -101,7 +107,9 @@ pub(super) async fn write_fields(
     fields: &BTreeMap<Bytes, Bytes>,
 ) -> Result<BTreeSet<Bytes>, Response> {
     let found = db.sample(key, fields.keys()).await?;
-    let (expiry, hash) = (kept_expiry(found.as_ref())?, Hash::of(found)?);
+    let expiry = kept_expiry(found.as_ref())?;
+    let hash = Hash::of(found)?;
+
     let patch: serde_json::Value = fields.iter().map(|(name, value)| (element_name(name), to_json(value))).collect();
     db.write_keeping(key, Change::Merge(patch.to_string().into()), expiry).await?;
     Ok(fields.keys().filter(|name| !hash.fields.contains_key(*name)).cloned().collect())
@@ -109,10 +117,13 @@ pub(super) async fn write_fields(
 
 /// `HSETNX key field value`.
 pub(super) async fn hsetnx(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    let (key, path) = (&args[1], field_path(&args[2])?);
+    let key = &args[1];
+    let path = field_path(&args[2])?;
     let set = Mutation::Set(path.clone(), to_json(&args[3]).to_string().into(), Expiry::Keep);
     let create = KeyOperation::new(key.clone()).at(path).when(Condition::Absent).then(set);
-    let (mut shape, mut swaps) = (Shape::Object, Swaps::optimistic(db, key));
+
+    let mut shape = Shape::Object;
+    let mut swaps = Swaps::optimistic(db, key);
     loop {
         match shape.transact(swaps.next().await?, key, vec![create.clone()]).await? {
             Attempt::Applied(_) => return Ok(Response::Integer(1)),
@@ -125,16 +136,24 @@ pub(super) async fn hsetnx(db: &Database<impl RedisBackend>, args: &[Bytes]) -> 
 
 /// `HINCRBY key field amount`.
 pub(super) async fn hincrby(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    let (key, amount, path) = (&args[1], parse_integer(&args[3])?, field_path(&args[2])?);
+    let key = &args[1];
+    let amount = parse_integer(&args[3])?;
+    let path = field_path(&args[2])?;
+
     let mut add = KeyOperation::new(key.clone()).at(path.clone()).then(Mutation::AddToField(path.clone(), amount));
     // Another frontend may have made the field a counter. A string would conflict with its further increments.
-    add.conditions.extend((!db.is_linearizable(key)).then_some(Condition::NotACounter));
-    let (mut shape, mut swaps) = (Shape::Object, Swaps::optimistic(db, key));
+    if !db.is_linearizable(key) {
+        add.conditions.push(Condition::NotACounter);
+    }
+
+    let mut shape = Shape::Object;
+    let mut swaps = Swaps::optimistic(db, key);
     loop {
         let db = swaps.next().await?;
         match shape.transact(db, key, vec![add.clone()]).await? {
             Attempt::Applied(sum) => return Ok(Response::Integer(sum.ok_or_else(unexpected_reply)?)),
             Attempt::Unmet(_) if db.is_exclusive() => return add_to_counter_field(db, key, &path, amount).await,
+            // The field is a counter, whose read and increment are separate requests and need the exclusive lock.
             Attempt::Unmet(_) => swaps.stop_sharing(),
             Attempt::OtherShape(Shape::Leaf) => return Err(wrong_type()),
             Attempt::OtherShape(actual) => shape = actual,
@@ -226,7 +245,8 @@ pub(super) async fn hvals(db: &Database<impl RedisBackend>, args: &[Bytes]) -> C
 /// `HLEN key`.
 pub(super) async fn hlen(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
     let found = db.cardinality(&args[1], PageRequest::default()).await?;
-    let (cardinality, hash) = (found.as_ref().and_then(Found::cardinality), Hash::of(found)?);
+    let cardinality = found.as_ref().and_then(Found::cardinality);
+    let hash = Hash::of(found)?;
     Ok(Response::count(cardinality.map_or(hash.fields.len(), |cardinality| cardinality.members as usize)))
 }
 

@@ -39,17 +39,22 @@ pub(super) async fn get(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Com
             b"INDENT" | b"NEWLINE" | b"SPACE" | b"FORMAT" => {
                 return Err(Response::error("ERR JSON.GET has no formatting options: format the reply in the client"));
             }
-            _ => drop(paths.insert(String::from_utf8_lossy(arg), parse_path(arg)?)),
+            _ => {
+                paths.insert(String::from_utf8_lossy(arg), parse_path(arg)?);
+            }
         }
     }
     if paths.is_empty() {
         paths.insert(".".into(), parse_path(b".")?);
     }
+
     if Shape::of(db.sample(&args[1], &[]).await?.as_ref())? == Shape::Missing {
         return Ok(Response::Null);
     }
+
     let is_legacy = paths.values().all(|path| path.is_legacy);
-    let (mut members, mut bytes) = (Vec::new(), 0);
+    let mut members = Vec::new();
+    let mut bytes = 0;
     for (text, JsonPath { path, .. }) in &paths {
         let json = match read(db, &args[1], path).await? {
             json if !is_legacy => format!("[{}]", json.unwrap_or_default()),
@@ -60,26 +65,32 @@ pub(super) async fn get(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Com
         if paths.len() == 1 {
             return Ok(Response::Bulk(json.into()));
         }
+
         bytes += json.len();
         if bytes > RESP_RESPONSE_BYTES_MAX {
             return Err(response_too_large("ask for fewer paths at a time"));
         }
         members.push(format!("{}:{json}", serde_json::Value::from(&text[..])));
     }
+
     Ok(Response::Bulk(format!("{{{}}}", members.join(",")).into()))
 }
 
 /// `JSON.SET key path json [NX | XX]`. The key keeps its expiry.
 pub(super) async fn set(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    let (key, path, json) = (&args[1], parse_path(&args[2])?.path, args[3].clone());
+    let key = &args[1];
+    let path = parse_path(&args[2])?.path;
+    let json = args[3].clone();
     let (may_create, may_replace) = match &args[4..] {
         [] => (true, true),
         [option] if option.eq_ignore_ascii_case(b"NX") => (true, false),
         [option] if option.eq_ignore_ascii_case(b"XX") => (false, true),
         _ => return Err(syntax_error()),
     };
+
     // Invalid JSON is an error even if nothing would be written.
     leaves_from_json(&json, &path).map_err(|error| Response::error(format!("ERR {error}")))?;
+
     let is_element = JsonPath::ends_with_index(&args[2]);
     SetCommand { key, path, is_element, json, may_create, may_replace }.run(db).await
 }
@@ -96,7 +107,8 @@ struct SetCommand<'a> {
 
 impl SetCommand<'_> {
     async fn run(&self, db: &Database<impl RedisBackend>) -> CommandResult {
-        let (mut shape, mut swaps) = (Shape::Object, Swaps::optimistic(db, self.key));
+        let mut shape = Shape::Object;
+        let mut swaps = Swaps::optimistic(db, self.key);
         loop {
             let attempt = match (shape, self.path.parent()) {
                 (Shape::Missing, _) if !self.may_create => return Ok(Response::Null),
@@ -125,22 +137,27 @@ impl SetCommand<'_> {
         if has_parent && self.may_create && !self.is_element {
             return transact(vec![set]).await;
         }
-        // This is tried first because the parent may be far larger than the path.
+
+        // Try to replace an existing value first: testing the parent reads it, and it may be far larger.
         let mut replace = set.clone();
         replace.conditions.insert(0, Condition::Present);
         let attempt = transact(vec![replace]).await?;
         if !self.may_create || !matches!(attempt, Attempt::Unmet(_)) {
             return Ok(attempt);
         }
+
         if self.is_element {
             let exists = KeyOperation::new(self.key.clone()).at(self.path.to_text()).when(Condition::Present);
-            return match if self.may_replace { attempt } else { transact(vec![exists]).await? } {
+            let presence = if self.may_replace { attempt } else { transact(vec![exists]).await? };
+            return match presence {
                 Attempt::Applied(_) => Ok(Attempt::Unmet(0)),
                 Attempt::Unmet(_) => Err(Response::error("ERR array index out of range")),
                 other_shape => Ok(other_shape),
             };
         }
-        transact(vec![KeyOperation::new(self.key.clone()).at(parent.to_text()).when(Condition::HasType(ValueType::Map)), set]).await
+
+        let parent_is_object = KeyOperation::new(self.key.clone()).at(parent.to_text()).when(Condition::HasType(ValueType::Map));
+        transact(vec![parent_is_object, set]).await
     }
 
     fn write(&self, mutation: Mutation) -> KeyOperation {
@@ -156,7 +173,10 @@ pub(super) async fn del(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Com
         [key, path] => (key, parse_path(path)?.path),
         _ => return Err(wrong_arity("json.del")),
     };
-    let (mut shape, mut rest, mut swaps) = (Shape::Object, Rest::OnlyMembers, Swaps::optimistic(db, key));
+
+    let mut shape = Shape::Object;
+    let mut rest = Rest::OnlyMembers;
+    let mut swaps = Swaps::optimistic(db, key);
     loop {
         match shape.transact(swaps.next().await?, key, deletion(key, &path, shape, rest)).await? {
             Attempt::Applied(_) => return Ok(Response::Integer(1)),
@@ -183,6 +203,7 @@ fn deletion(key: &Bytes, path: &Path, shape: Shape, rest: Rest) -> Vec<KeyOperat
     if path.depth() != 1 {
         return vec![delete];
     }
+
     let empty = Bytes::from_static(if shape == Shape::Object { b"{}" } else { b"[]" });
     let check = match rest {
         Rest::OnlyMembers if shape == Shape::Object => Part::SUMMARY.of(key).when(Condition::Matches(vec![ETag::of(&[], false)])),

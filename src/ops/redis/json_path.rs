@@ -30,6 +30,7 @@ impl JsonPath {
     pub fn parse(text: &[u8]) -> Result<JsonPath, JsonPathError> {
         let text = std::str::from_utf8(text).map_err(|_| JsonPathError::Unsupported)?;
         let (mut rest, is_legacy) = text.strip_prefix('$').map_or((text, true), |rest| (rest, false));
+
         let mut path = Path::ROOT;
         while !rest.is_empty() && text != "." {
             let step = match rest.strip_prefix('.').unwrap_or(rest).strip_prefix('[') {
@@ -37,8 +38,10 @@ impl JsonPath {
                 None => rest.strip_prefix('.').or((rest == text).then_some(rest)).and_then(bare),
             };
             let (name, tail) = step.ok_or(JsonPathError::Unsupported)?;
-            (path, rest) = (path.push(&name)?, tail);
+            path = path.push(&name)?;
+            rest = tail;
         }
+
         Ok(JsonPath { path, is_legacy })
     }
 

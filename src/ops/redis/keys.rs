@@ -26,13 +26,19 @@ pub(super) fn check_key(key: &[u8]) -> Result<(), Response> {
 
 /// `DEL key …` and `UNLINK key …`: returns the number of keys that existed.
 pub(super) async fn del(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    args[1..].iter().try_for_each(|key| check_key(key))?;
+    for key in &args[1..] {
+        check_key(key)?;
+    }
+
     let keys: BTreeSet<&Bytes> = args[1..].iter().collect();
-    let (mut removed, mut failures) = (0, Failures::default());
+    let mut removed = 0;
+    let mut failures = Failures::default();
     for_each_concurrent(RESP_CONCURRENT_KEYS, keys.into_iter().map(|key| remove(db, key)), |_, done| {
-        failures.record(done.map(|existed| removed += usize::from(existed)))
+        removed += usize::from(matches!(done, Ok(true)));
+        failures.record(done.map(drop))
     })
     .await;
+
     failures.outcome(Response::count(removed))
 }
 
@@ -49,7 +55,8 @@ pub(super) async fn delete(db: &Database<impl RedisBackend>, key: &Bytes) -> Res
     // Read first, because the receipt also lists expired versions that are not yet reclaimed.
     let was_missing = match db.peek_before_delete(key).await {
         Ok(Some(found)) if has_all_versions(&found) => {
-            return Ok(!db.delete_seen(key, found.context).await?.into_receipt()?.covered.is_empty());
+            let receipt = db.delete_seen(key, found.context).await?.into_receipt()?;
+            return Ok(!receipt.covered.is_empty());
         }
         // A key can be too large for a majority read, and must then be deleted all the same.
         Err(failure) if failure.kind == FailureKind::Unavailable => {
@@ -58,7 +65,9 @@ pub(super) async fn delete(db: &Database<impl RedisBackend>, key: &Bytes) -> Res
         }
         read => matches!(read, Ok(None)),
     };
-    Ok(!db.write(key, Change::DELETE_KEY, Expiry::Never).await?.into_receipt()?.covered.is_empty() && !was_missing)
+
+    let receipt = db.write(key, Change::DELETE_KEY, Expiry::Never).await?.into_receipt()?;
+    Ok(!receipt.covered.is_empty() && !was_missing)
 }
 
 /// True if a delete can take the versions from this read, and save the round trip in which it would collect them. A key with a
@@ -71,7 +80,8 @@ fn has_all_versions(found: &Found) -> bool {
 
 /// `EXISTS key …` and `TOUCH key …`: counts the existing keys, including duplicates.
 pub(super) async fn exists(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    let (mut existing, mut failure) = (0, None);
+    let mut existing = 0;
+    let mut failure = None;
     for_each_concurrent(RESP_CONCURRENT_KEYS, args[1..].iter().map(|key| db.sample(key, &[])), |_, found| {
         match found {
             Ok(found) => existing += usize::from(found.is_some()),
@@ -80,6 +90,7 @@ pub(super) async fn exists(db: &Database<impl RedisBackend>, args: &[Bytes]) -> 
         failure.is_none()
     })
     .await;
+
     failure.map_or(Ok(Response::count(existing)), Err)
 }
 
@@ -92,6 +103,7 @@ pub(super) async fn kind(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Co
 pub(super) async fn type_name(db: &Database<impl RedisBackend>, key: &Bytes) -> Result<&'static str, Response> {
     let found = db.cardinality(key, PageRequest::default()).await?;
     let may_be_hash = found.as_ref().and_then(Found::cardinality).is_none_or(|cardinality| cardinality.has_only_strings);
+
     Ok(match found.map(|found| found.value) {
         None => "none",
         Some(Some(Value::Set(_))) => "set",

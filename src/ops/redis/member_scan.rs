@@ -42,27 +42,32 @@ pub(super) async fn scan(
     args: &[Bytes],
     members_of: fn(Option<Found>) -> Result<Vec<Member>, Response>,
 ) -> CommandResult {
-    let (cursor, options) = (parse_cursor(&args[2])?, Options::parse(&args[3..]));
+    let cursor = parse_cursor(&args[2])?;
+    let options = Options::parse(&args[3..]);
     let count = options.as_ref().map_or(0, |options| u32::try_from(options.count).unwrap_or(u32::MAX));
+
     let found = db.cardinality(&args[1], PageRequest { from: cursor, members: count }).await?;
     let cardinality = found.as_ref().and_then(Found::cardinality);
     let members = members_of(found)?;
+
     // Redis ignores the options if the key is missing.
     let Some((_, first_value)) = members.first() else { return Ok(reply(u64::MAX, Vec::new())) };
     let Options { pattern, count, omits_values } = options?;
     if omits_values && first_value.is_none() {
         return Err(syntax_error());
     }
+
     let last = cardinality.map_or_else(|| page_end(&members, cursor, count), |cardinality| cardinality.page_end);
     let mut page: Vec<Member> = members.into_iter().filter(|(name, _)| (cursor..=last).contains(&member_position(name))).collect();
     if let Some(pattern) = pattern {
         page = pattern.filter(db.runtime(), page, |(name, _)| name).await;
     }
+
     let items = page.into_iter().flat_map(|(name, value)| [Some(name), value.filter(|_| !omits_values)]).flatten();
     Ok(reply(last, items.map(Response::Bulk).collect()))
 }
 
-/// The last position of a page of a value that had to be read whole. That may happen for every page, so they are few.
+/// The last position of a page of a value that had to be read whole. Every page may need such a read, so their number is capped.
 fn page_end(members: &[Member], cursor: u64, count: usize) -> u64 {
     let count = count.max(members.len().div_ceil(RESP_MEMBER_PAGES_MAX));
     let mut ahead: Vec<u64> = members.iter().map(|(name, _)| member_position(name)).filter(|at| *at >= cursor).collect();

@@ -3,7 +3,7 @@
 //! `dispatch` runs a command for a `Connection`, and a `Queue` orders a connection's commands by their keys. The handlers
 //! reach the keys only through a `Database`, so the same ones run directly, under a WATCH and inside a MULTI block.
 //! Every write holds a `lock` on its key: a plain one through `update`, a transaction through `Database::transact`. Only a
-//! listener with small `quorums` writes without.
+//! listener with small `quorums` writes without locks.
 
 mod atomic;
 mod backend;

@@ -44,10 +44,12 @@ async fn compare_and_write(
         if read.failed.is_some() {
             return Ok(read);
         }
+
         let current = read.previous.clone().map(Text::of).transpose()?.unwrap_or_default();
         if equals(db, current, operand).await? != matches!(comparison, Condition::Equals(_)) {
             return Ok(Outcome { failed: Some(comparison.clone()), ..read });
         }
+
         let swap = KeyOperation { wants_value: false, ..operation.clone() }.when(unchanged(read.previous.as_ref()));
         if write(db, swap).await?.failed.is_none() {
             return Ok(read);
@@ -83,6 +85,7 @@ pub(super) async fn append(db: &Database<impl RedisBackend>, key: &Bytes, suffix
             expiry: Expiry::Keep,
             context: Bytes::new(),
         };
+
         let prefix = found.map(Text::of).transpose()?.unwrap_or_default();
         let length = prefix.len() + suffix.len() as u64;
         if length > TEXT_BYTES_MAX {
@@ -91,6 +94,7 @@ pub(super) async fn append(db: &Database<impl RedisBackend>, key: &Bytes, suffix
                  HTTP or with `henge put -f FILE`"
             )));
         }
+
         let outcome = match prefix {
             Text::Inline(bytes) => upload(db, publication, None, [bytes, suffix.clone()].concat().into()).await?,
             Text::Object(manifest) => upload(db, publication, Some(*manifest), suffix.clone()).await?,
@@ -113,7 +117,8 @@ fn unchanged(found: Option<&Found>) -> Condition {
 async fn write(db: &Database<impl RedisBackend>, operation: KeyOperation) -> Result<Outcome, Failure> {
     match &operation.mutation {
         Some(Mutation::Put(Body::Bytes(value), expiry)) if value.len() > VALUE_BYTES_MAX => {
-            let (value, expiry) = (value.clone(), *expiry);
+            let value = value.clone();
+            let expiry = *expiry;
             let publication = Publication { operation, content_type: String::new(), expiry, context: Bytes::new() };
             Box::pin(upload(db, publication, None, value)).await
         }
@@ -131,8 +136,10 @@ async fn upload(
     if let Mode::Staged(stage) = &db.mode {
         return Err(stage.refuse(format!("it writes a value above {VALUE_BYTES_MAX} bytes")));
     }
+
     let locked = db.lock_unless_held(&publication.operation.key).await;
     let db = locked.as_deref().unwrap_or(db);
+
     publication.operation.last_writer_wins = true;
     let Publication { operation, content_type, expiry, .. } = publication.clone();
     match db.backend.upload(publication, prefix, data).await? {

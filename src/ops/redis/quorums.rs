@@ -32,9 +32,10 @@ impl ReplicaCount {
             if now < since + Duration::from_millis(RESP_REPLICAS_CACHE_MS) {
                 return Some(count);
             }
-            // Other commands use the old count meanwhile.
+            // Renew the time first, so that other commands use the old count instead of repeating the lookup.
             self.0.set(Some((count, now)));
         }
+
         if let Reply::Ring(ring) = backend.call(Request::Ring).await {
             self.0.set(ring.owners.first().map(|owners| (owners.len(), now)));
         }

@@ -25,6 +25,7 @@ async fn move_value(db: &Database<impl RedisBackend>, from: &Bytes, to: &Bytes, 
     let found = db.get(from).await?;
     let expiry = kept_expiry(found.as_ref())?;
     let value = found.and_then(|found| found.value).ok_or_else(|| Response::error("ERR no such key"))?;
+
     let is_taken = db.get(to).await?.is_some();
     if from == to || (is_taken && !may_replace) {
         return Ok(false);
@@ -34,16 +35,19 @@ async fn move_value(db: &Database<impl RedisBackend>, from: &Bytes, to: &Bytes, 
             "ERR a string above {VALUE_BYTES_MAX} bytes, or an S3 object in chunks, cannot be renamed: SET it again"
         )));
     }
+
     let delete = |key: &Bytes| KeyOperation::new(key.clone()).then(Mutation::Delete(String::new()));
     let write = match value {
         Value::Bytes(bytes) | Value::Counter(bytes) => Mutation::Put(Body::Bytes(bytes), expiry),
         Value::Typed(typed) => Mutation::Put(Body::Typed(typed), expiry),
         Value::Json(json) => Mutation::Put(Body::Json(json), expiry),
         Value::Set(members) => {
+            // Unlike a put, adding members would keep those that the target already has.
             db.apply(delete(to)).await?;
             Mutation::Elements(String::new(), members.iter().collect(), Vec::new(), expiry)
         }
     };
+
     db.apply(KeyOperation::new(to.clone()).then(write)).await?;
     db.apply(delete(from)).await?;
     Ok(true)

@@ -85,16 +85,17 @@ impl Response {
     pub(crate) fn bytes(&self) -> usize {
         /// Framing overhead per element.
         const FRAME: usize = 16;
-        FRAME
-            + match self {
-                Response::Simple(_) | Response::Integer(_) | Response::Null | Response::NullArray => 0,
-                Response::Error(text) => text.len(),
-                Response::Bulk(bytes) => bytes.len(),
-                Response::Object(manifest, _) => size_of::<Manifest>() + manifest.content_type.len(),
-                Response::Text(text) | Response::Status(text) => text.len(),
-                Response::Array(items) | Response::Set(items) => items.iter().map(Response::bytes).sum(),
-                Response::Map(pairs) => pairs.iter().map(|(name, value)| name.bytes() + value.bytes()).sum(),
-            }
+
+        let payload: usize = match self {
+            Response::Simple(_) | Response::Integer(_) | Response::Null | Response::NullArray => 0,
+            Response::Error(text) => text.len(),
+            Response::Bulk(bytes) => bytes.len(),
+            Response::Object(manifest, _) => size_of::<Manifest>() + manifest.content_type.len(),
+            Response::Text(text) | Response::Status(text) => text.len(),
+            Response::Array(items) | Response::Set(items) => items.iter().map(Response::bytes).sum(),
+            Response::Map(pairs) => pairs.iter().map(|(name, value)| name.bytes() + value.bytes()).sum(),
+        };
+        FRAME + payload
     }
 }
 
@@ -113,6 +114,7 @@ impl From<Failure> for Response {
             FailureKind::Storage => "MISCONF",
             FailureKind::OutOfMemory => "OOM",
         };
+
         let retry_hint = match failure.retry_after_ms {
             0 => String::new(),
             after => format!(" (retry in {after} ms)"),

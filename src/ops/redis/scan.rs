@@ -35,6 +35,7 @@ impl ScanOptions {
                 _ => return Err(syntax_error()),
             }
         }
+
         if options.is_empty() { Ok(scan) } else { Err(syntax_error()) }
     }
 
@@ -78,6 +79,7 @@ pub(super) async fn scan(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Co
             )
         })?,
     };
+
     let page = fetch_page(db, &scan.scan_after(after)).await?;
     let next = if let Some(next) = page.next {
         db.shared.global.cursors().advance(cursor, next.after)
@@ -85,17 +87,20 @@ pub(super) async fn scan(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Co
         db.shared.global.cursors().finish(cursor);
         0
     };
+
     let mut keys = scan.filter(db.runtime(), page.keys).await;
     if let Some(kind) = &scan.kind {
         keys = filter_by_type(db, keys, kind).await?;
     }
+
     let keys = keys.into_iter().map(Response::Bulk).collect();
     Ok(Response::Array(vec![Response::Bulk(next.to_string().into()), Response::Array(keys)]))
 }
 
 /// Filters keys by value type.
 async fn filter_by_type(db: &Database<impl RedisBackend>, keys: Vec<Bytes>, kind: &[u8]) -> Result<Vec<Bytes>, Response> {
-    let (mut selected, mut failure) = (vec![false; keys.len()], None);
+    let mut selected = vec![false; keys.len()];
+    let mut failure = None;
     for_each_concurrent(RESP_CONCURRENT_KEYS, keys.iter().map(|key| type_name(db, key)), |number, found| {
         match found {
             Ok(found) => selected[number] = found.as_bytes() == kind,
@@ -104,6 +109,7 @@ async fn filter_by_type(db: &Database<impl RedisBackend>, keys: Vec<Bytes>, kind
         failure.is_none()
     })
     .await;
+
     let mut selected = selected.into_iter();
     match failure {
         Some(error) => Err(error),
@@ -114,7 +120,10 @@ async fn filter_by_type(db: &Database<impl RedisBackend>, keys: Vec<Bytes>, kind
 /// `KEYS pattern`.
 pub(super) async fn keys(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
     let scan = ScanOptions { pattern: Some(Pattern::new(&args[1])?), count: SCAN_PAGE_KEYS_MAX, kind: None };
-    let (mut keys, mut bytes, mut rest) = (Vec::new(), 0, Some(scan.scan_after(Bytes::new())));
+    let mut keys = Vec::new();
+    let mut bytes = 0;
+    let mut rest = Some(scan.scan_after(Bytes::new()));
+
     while let Some(position) = rest {
         let page = fetch_page(db, &position).await?;
         for key in scan.filter(db.runtime(), page.keys).await {
@@ -127,18 +136,21 @@ pub(super) async fn keys(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Co
         }
         rest = page.next;
     }
+
     Ok(Response::Array(keys))
 }
 
 /// `DBSIZE`: counts up to `RESP_COUNTED_KEYS_MAX` keys, and beyond that estimates from this peer's key count.
 pub(super) async fn dbsize(db: &Database<impl RedisBackend>, _: &[Bytes]) -> CommandResult {
-    let (mut count, mut scan) = (0, Scan::of(Bytes::new()));
+    let mut count = 0;
+    let mut scan = Scan::of(Bytes::new());
     while count <= RESP_COUNTED_KEYS_MAX {
         let page = fetch_page(db, &scan).await?;
         count += page.keys.len();
         let Some(next) = page.next else { return Ok(Response::count(count)) };
         scan = next;
     }
+
     let status = match db.backend.call(Request::Status).await {
         Reply::Status(status) => status.member,
         other => return Err(unexpected(other).into()),

@@ -44,7 +44,9 @@ pub(super) async fn sadd(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Co
 /// Returns the new members. Existing ones are rewritten, so that they survive a concurrent remove.
 pub(super) async fn add_members(db: &Database<impl RedisBackend>, key: &Bytes, added: &Members) -> Result<Members, Response> {
     let found = db.sample(key, added).await?;
-    let (expiry, existing) = (kept_expiry(found.as_ref())?, as_set(found)?);
+    let expiry = kept_expiry(found.as_ref())?;
+    let existing = as_set(found)?;
+
     db.write_keeping(key, change(added, &Members::new()), expiry).await?;
     Ok(added - &existing)
 }
@@ -86,7 +88,8 @@ fn is_member(members: &Members, member: &Bytes) -> Response {
 /// `SCARD key`.
 pub(super) async fn scard(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
     let found = db.cardinality(&args[1], PageRequest::default()).await?;
-    let (cardinality, set) = (found.as_ref().and_then(Found::cardinality), as_set(found)?);
+    let cardinality = found.as_ref().and_then(Found::cardinality);
+    let set = as_set(found)?;
     Ok(Response::count(cardinality.map_or(set.len(), |cardinality| cardinality.members as usize)))
 }
 

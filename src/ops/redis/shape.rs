@@ -52,9 +52,11 @@ impl Shape {
             Shape::Object => vec![Condition::HasType(ValueType::Map)],
             Shape::Leaf => vec![Condition::HasType(ValueType::String), Condition::NotACounter],
         };
+
         // A condition on the root would read all of a large document.
         let sample = Part::SUMMARY.of(key).returning_value();
         let guard = KeyOperation { conditions, last_writer_wins: true, ..sample };
+
         let outcome = db.transact(Transaction::new([guard].into_iter().chain(operations))).await?;
         match &outcome.results[..] {
             [.., last] if outcome.succeeded() => Ok(Attempt::Applied(last.number)),

@@ -53,8 +53,14 @@ impl Shared {
     }
 
     pub(crate) fn for_thread(policy: Policy, global: Arc<Global>) -> Shared {
-        let (replicas, updates, blocks, interpreter) = Default::default();
-        Shared { policy, replicas, updates, blocks, interpreter, global }
+        Shared {
+            policy,
+            replicas: ReplicaCount::default(),
+            updates: Updates::default(),
+            blocks: Groups::default(),
+            interpreter: Cell::new(None),
+            global,
+        }
     }
 }
 

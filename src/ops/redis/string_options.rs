@@ -17,7 +17,10 @@ pub(super) struct SetOptions {
 
 impl SetOptions {
     pub(super) fn parse(mut args: &[Bytes]) -> Result<SetOptions, Response> {
-        let (mut condition, mut expiry, mut returns_previous) = (Exclusive(None), Exclusive(None), false);
+        let mut condition = Exclusive(None);
+        let mut expiry = Exclusive(None);
+        let mut returns_previous = false;
+
         while let Some(option) = args.split_off_first() {
             let mut argument = || args.split_off_first().ok_or_else(syntax_error);
             match &option.to_ascii_uppercase()[..] {
@@ -32,7 +35,9 @@ impl SetOptions {
                 _ => return Err(syntax_error()),
             }
         }
-        Ok(SetOptions { condition: condition.chosen(), returns_previous, expiry: expiry.chosen().unwrap_or(Ok(Expiry::Never))? })
+
+        let expiry = expiry.chosen().unwrap_or(Ok(Expiry::Never))?;
+        Ok(SetOptions { condition: condition.chosen(), returns_previous, expiry })
     }
 }
 

@@ -27,13 +27,15 @@ pub(super) async fn get(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Com
     text_reply(db.get(&args[1]).await?)
 }
 
-/// `MGET key …`. Non-string values are returned as null, as in Redis. It owns its arguments, so that they can be passed on as they
-/// are.
+/// `MGET key …`. Non-string values are returned as null, as in Redis. Owns its arguments, to pass them on without a copy.
 pub(super) async fn mget(db: Rc<Database<impl RedisBackend>>, mut keys: Vec<Bytes>) -> CommandResult {
     keys.remove(0);
     let mut values = Values { texts: Vec::with_capacity(keys.len()), bytes: 0 };
+
     if keys.len() <= RESP_CONCURRENT_KEYS && keys.iter().all(|key| db.batches_read(key)) {
-        db.backend.read_all(keys).await.into_iter().try_for_each(|reply| values.push_reply(&db, reply))?;
+        for reply in db.backend.read_all(keys).await {
+            values.push_reply(&db, reply)?;
+        }
     } else {
         // Boxed, so that the future of the usual case stays small.
         Box::pin(values.read_in_parts(&db, &keys)).await?;
@@ -53,8 +55,10 @@ impl Values {
         for keys in keys.chunks(RESP_CONCURRENT_KEYS) {
             let plain = Vec::from_iter(keys.iter().filter(|key| db.reads_plainly(key)).cloned());
             let mut replies = read_plain_keys(db, plain).await.into_iter();
+
             for key in keys {
-                match db.reads_plainly(key).then(|| replies.next()).flatten() {
+                let reply = if db.reads_plainly(key) { replies.next() } else { None };
+                match reply {
                     Some(reply) => self.push_reply(db, reply)?,
                     None => self.push_found(db.get(key).await?)?,
                 }
@@ -92,6 +96,7 @@ async fn read_plain_keys(db: &Database<impl RedisBackend>, keys: Vec<Bytes>) -> 
     if keys.first().is_some_and(|key| db.batches_read(key)) {
         return db.backend.read_all(keys).await;
     }
+
     let mut replies = vec![BriefReply::Missing; keys.len()];
     for_each_concurrent(RESP_CONCURRENT_KEYS, keys.iter().map(|key| db.peek(key, Part::Whole)), |index, read| {
         replies[index] = match read {
@@ -155,16 +160,20 @@ pub(super) async fn mset(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Co
         |(key, value): &(&Bytes, &Bytes)| db.batches_write(key) && !is_internal_key(key) && value.len() <= limits::VALUE_BYTES_MAX;
     let (plain, others): (Vec<_>, Vec<_>) = distinct_pairs(&args[1..], "mset")?.into_iter().partition(is_plain);
     let mut failures = Failures::default();
+
     let write = |&(key, value): &(&Bytes, &Bytes)| ValueWrite { key: key.clone(), value: value.clone(), ttl_ms: 0 };
     let calls = plain.chunks(RESP_CONCURRENT_KEYS / MSET_CALLS).map(|pairs| db.put_all(pairs.iter().map(write).collect()));
     for_each_concurrent(MSET_CALLS, calls, |_, responses| {
-        responses
-            .into_iter()
-            .all(|response| failures.record(if let Response::Error(_) = response { Err(response) } else { Ok(()) }))
+        for response in responses {
+            failures.record(if let Response::Error(_) = response { Err(response) } else { Ok(()) });
+        }
+        true
     })
     .await;
+
     let others = others.into_iter().map(|(key, value)| put(db, key, value, Expiry::Never));
     for_each_concurrent(RESP_CONCURRENT_KEYS, others, |_, done| failures.record(done)).await;
+
     failures.outcome(Response::OK)
 }
 
@@ -173,7 +182,10 @@ pub(super) fn distinct_pairs<'a>(pairs: &'a [Bytes], command: &str) -> Result<BT
     if !pairs.len().is_multiple_of(2) {
         return Err(wrong_arity(command));
     }
-    pairs.iter().step_by(2).try_for_each(|key| check_key(key))?;
+    for key in pairs.iter().step_by(2) {
+        check_key(key)?;
+    }
+
     Ok(pairs.chunks_exact(2).map(|pair| (&pair[0], &pair[1])).collect())
 }
 
@@ -242,7 +254,9 @@ pub(super) async fn strlen(db: &Database<impl RedisBackend>, args: &[Bytes]) -> 
 
 /// `GETRANGE key start end`, and `SUBSTR`, its old name.
 pub(super) async fn getrange(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    let (start, end) = (parse_integer(&args[2])?, parse_integer(&args[3])?);
+    let start = parse_integer(&args[2])?;
+    let end = parse_integer(&args[3])?;
+
     let text = get_text(db, &args[1]).await?.unwrap_or_default();
     let wanted = range(text.len(), start, end);
     text.reply_with(wanted)
@@ -253,12 +267,15 @@ fn range(length: u64, start: i64, end: i64) -> Range<u64> {
     if start < 0 && start > end {
         return 0..0;
     }
+
     let length = i64::try_from(length).unwrap_or(i64::MAX);
     let absolute = |at: i64| if at < 0 { at.saturating_add(length).max(0) } else { at };
-    let (start, end) = (absolute(start), absolute(end).min(length - 1));
+    let start = absolute(start);
+    let end = absolute(end).min(length - 1);
     if start > end {
         return 0..0;
     }
+
     // Both offsets are now in bounds.
     start as u64..end as u64 + 1
 }

@@ -30,6 +30,7 @@ impl Text {
         if let Some(manifest) = found.value.as_ref().and_then(Manifest::of) {
             return Ok(Text::Object(Box::new(manifest)));
         }
+
         match found.value {
             Some(Value::Bytes(bytes) | Value::Json(bytes) | Value::Counter(bytes)) => Ok(Text::Inline(bytes)),
             Some(Value::Typed(typed)) => Ok(Text::Inline(typed.bytes())),

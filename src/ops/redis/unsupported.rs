@@ -6,7 +6,7 @@ pub(super) const DIGEST: &str = "ERR digests are not supported: compare the valu
 pub(super) const MSETEX: &str = "ERR MSETEX is not supported: use MSET, MSETNX, or one SET with an expiry for each key";
 /// SETRANGE.
 pub(super) const SETRANGE: &str = "ERR SETRANGE is not supported: use APPEND, or GET the value and write it back with SET IFEQ";
-/// EVAL and its kin, unless they are allowed.
+/// The script commands, unless they are allowed.
 pub(super) const SCRIPT: &str = "ERR scripts are disabled: start the peer with --resp-allow scripts";
 /// Scans and flushes in a script.
 pub(super) const SCAN_IN_SCRIPT: &str = "ERR a script can access only the keys that it declares: run KEYS or SCAN outside of it";
@@ -26,8 +26,8 @@ pub(super) const HASH: &str = "ERR not supported for hashes: use HGET, HSET, HDE
 /// The other commands of RedisJSON.
 pub(super) const JSON: &str = "ERR not supported for documents: use JSON.GET, JSON.SET and JSON.DEL, with WATCH if needed";
 /// Sorted sets and geospatial indexes.
-pub(super) const SORTED: &str = "ERR sorted sets are not supported: use a set (SADD) and sort what SMEMBERS returns, or keys that are named in the order \
-                                 you want (SCAN returns keys in order)";
+pub(super) const SORTED: &str = "ERR sorted sets are not supported: use a set (SADD) and sort what SMEMBERS returns, or keys that \
+    are named in the order you want (SCAN returns keys in order)";
 /// Unsupported set operations.
 pub(super) const SET: &str = "ERR not supported for sets: use SMEMBERS, SADD and SREM, and combine sets in the client";
 /// Pub/sub.

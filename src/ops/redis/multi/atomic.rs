@@ -6,8 +6,8 @@
 //! The holder of a key's lock has usually received the last holder's write. It first tries with the value at one replica, which
 //! saves the first transaction.
 //!
-//! Commands whose writes depend only on the types of their keys require only those, so other writers rarely make them start over.
-//! Their commit returns the values that it found, and they run on those again to get their replies.
+//! If the commands' writes depend only on the types of their keys, the commit checks only the types, so other writers rarely make
+//! it start over. It returns the values that it found, and the commands run again on those values to compute their replies.
 
 use super::Stage;
 use super::block::Watched;
@@ -90,7 +90,8 @@ pub(in crate::ops::redis) async fn run_on_copy<B: RedisBackend, T>(
     sample: Part,
     command: impl AsyncFn(&Database<B>) -> Result<T, Response>,
 ) -> Result<T, Response> {
-    let (keys, watched) = (std::slice::from_ref(key), &Watched::new());
+    let keys = std::slice::from_ref(key);
+    let watched = &Watched::new();
     let plan = Plan { keys, sample, watched, may_guard_types: false, attempts_max: RESP_EXEC_ATTEMPTS_MAX };
     match run(db, plan, async |copy: &Rc<Database<B>>, _: &Stage| command(copy).await).await {
         Err(NotRun::TooLarge(reason)) => Err(Failure::new(FailureKind::TooLarge, reason).into()),
@@ -109,6 +110,7 @@ pub(super) async fn run<B: RedisBackend, T>(
         [key] if db.is_exclusive() && sample == whole_sample() && watched.is_empty() => read_one_replica(db, key).await,
         _ => None,
     };
+
     while unconfirmed.is_some() || attempts.next(db.runtime()).await {
         let mut is_confirmed = unconfirmed.is_none();
         mutant!(UnconfirmedSnapshot, is_confirmed = true);
@@ -116,18 +118,21 @@ pub(super) async fn run<B: RedisBackend, T>(
             Some(snapshot) => snapshot,
             None => read(db, keys, &sample).await?,
         };
+
         let mut is_tripped = watched.iter().any(|(key, tag)| snapshot[*key].previous_etag != *tag);
         mutant!(WatchIgnored, is_tripped = false);
         if is_tripped {
             return Err(NotRun::Tripped);
         }
+
         let Staged { output, writes, has_error } = match stage(db, &snapshot, &program).await {
             Ok(staged) if !staged.writes.is_empty() => staged,
             result if is_confirmed => return result.map(|staged| staged.output),
-            // No commit would show that the snapshot is current.
+            // Without a write, no commit confirms that the snapshot is current, so read it again in a transaction.
             _ => continue,
         };
-        // A command that failed on this value might write another.
+
+        // A command that failed on this value might succeed on another of the same type, so the value must be guarded.
         let guards_types = may_guard_types && !has_error;
         match commit(db, &snapshot, &sample, writes, guards_types).await {
             Ok(Some(found)) if found.iter().all(|(key, now)| now.previous_etag == snapshot[key].previous_etag) => {
@@ -146,6 +151,7 @@ pub(super) async fn run<B: RedisBackend, T>(
             Err(failure) => return Err(failure.into()),
         }
     }
+
     Err(NotRun::Contended)
 }
 
@@ -153,11 +159,15 @@ async fn read(db: &Database<impl RedisBackend>, keys: &[Bytes], sample: &Part) -
     if keys.is_empty() {
         return Ok(Snapshot::new());
     }
+
     let operations = keys.iter().map(|key| operation(key, sample).returning_value());
     let outcome = db.transact(Transaction::new(operations)).await?;
     if let Mode::Watching(watches) = &db.mode {
-        keys.iter().zip(&outcome.results).for_each(|(key, result)| watches.on_read(key, result.previous_etag));
+        for (key, result) in keys.iter().zip(&outcome.results) {
+            watches.on_read(key, result.previous_etag);
+        }
     }
+
     Ok(keys.iter().cloned().zip(outcome.results).collect())
 }
 
@@ -176,6 +186,7 @@ async fn stage<B: RedisBackend, T>(
     let values = snapshot.iter().map(|(key, result)| (key.clone(), result.previous.clone())).collect();
     let stage = Stage::new(values, db.wall_ms(), db.script_time_ms()).map_err(|failure| NotRun::TooLarge(failure.message))?;
     let stage = Rc::new(stage);
+
     let output = program(&Rc::new(db.in_mode(Mode::Staged(stage.clone()))), &stage).await;
     match stage.refusal() {
         Some(reason) => Err(NotRun::TooLarge(reason.clone())),
@@ -194,14 +205,18 @@ async fn commit(
     // An operation on the root would read the whole key.
     let mut operations: Vec<KeyOperation> =
         writes.into_iter().map(|(key, mutation)| operation(&key, &Part::SUMMARY).then(mutation)).collect();
+
     let mut guarded = Vec::new();
     for (key, read) in snapshot {
         let first = operations.iter().position(|operation| operation.key == *key).unwrap_or_else(|| {
             operations.push(operation(key, sample));
             operations.len() - 1
         });
+
         let guard = &mut operations[first];
-        (guard.wants_value, guard.path) = (guards_types, sample.to_wire());
+        guard.wants_value = guards_types;
+        guard.path = sample.to_wire();
+
         let has_type = read.previous.as_ref().and_then(|found| found.value.as_ref()).map(ValueType::of).map(Condition::HasType);
         // The tag of a sample does not cover the type.
         guard.conditions = match read.previous_etag {
@@ -212,6 +227,7 @@ async fn commit(
         mutant!(ExecUnguarded, guard.conditions.clear());
         guarded.push((key, first));
     }
+
     let mut outcome = db.transact(Transaction::new(operations)).await?;
     let succeeded = outcome.succeeded();
     let found = guarded.into_iter().map(|(key, first)| (key.clone(), std::mem::take(&mut outcome.results[first])));

@@ -10,7 +10,10 @@ use std::future::poll_fn;
 use std::rc::Rc;
 
 pub(super) async fn run<B: RedisBackend>(db: &Rc<Database<B>>, items: Vec<Item<B>>) -> Response {
-    let (mut items, mut queue, mut replies) = (items.into_iter(), Queue::default(), Replies::default());
+    let mut items = items.into_iter();
+    let mut queue = Queue::default();
+    let mut replies = Replies::default();
+
     loop {
         while (queue.is_empty() || (queue.weight() < RESP_IN_FLIGHT_MAX && queue.projected_bytes() < RESP_IN_FLIGHT_BYTES_MAX))
             && let Some(item) = items.next()
@@ -19,13 +22,16 @@ pub(super) async fn run<B: RedisBackend>(db: &Rc<Database<B>>, items: Vec<Item<B
                 Item::Done(response) => queue.push_response(response, ()),
                 Item::Pending(command, run, args) => {
                     let access = command.access(&args);
-                    queue.push(wrap_linearizable(db, command, &args).unwrap_or_else(|| run(db.clone(), args)), access, (), 0);
+                    let future = wrap_linearizable(db, command, &args).unwrap_or_else(|| run(db.clone(), args));
+                    queue.push(future, access, (), 0);
                 }
             }
         }
+
         if queue.is_empty() {
             return Response::Array(replies.items);
         }
+
         poll_fn(|context| queue.poll(context)).await;
         while let Some((response, ())) = queue.take() {
             replies.push(response);

@@ -1,7 +1,7 @@
 //! Runs the commands of a block as one conditional write.
 //!
-//! A block without WATCH holds the locks of its keys from its read to its commit, so other Redis commands cannot make it start over.
-//! Blocks that wait for the same keys run on one copy, and share a commit.
+//! A block without WATCH holds the locks of its keys from its read to its commit, so other Redis commands cannot make it start
+//! over. Blocks that wait for the same keys run on one copy, and share a commit.
 
 use super::atomic::{self, NotRun, Plan};
 use super::job::Progress;
@@ -32,7 +32,7 @@ pub(in crate::ops::redis) struct Block {
     pub(super) commands: Arc<[Args]>,
     /// The script of a block that is one command.
     pub(super) script: Option<Arc<Script>>,
-    /// The rights of its scripts, if it has any. Those of its group's leader may differ.
+    /// The rights of the block's scripts, if it has any. The leader of its group may have other rights.
     pub(super) authorizer: Option<Authorizer>,
     pub(super) lane: Lane,
     pub(super) progress: Rc<RefCell<Progress>>,
@@ -61,12 +61,12 @@ impl Block {
             return result;
         }
 
-        // It had no part in the commit, whatever became of that.
+        // The block was left out of the light lane's commit, so it is safe to run again whether or not that commit succeeded.
         Box::pin(Block { lane: Lane::Heavy, ..self }.run_heavy(db, keys, watched)).await
     }
 
     async fn run_heavy<B: RedisBackend>(self, db: &Database<B>, keys: &[Bytes], watched: &Watched<'_>) -> CommandResult {
-        // A block without scripts gets here if it shared a job with some.
+        // A block without scripts gets here if it shared a failed job with blocks that have scripts.
         let Some(host) = db.script_host.as_ref().filter(|_| self.has_scripts()) else {
             return self.run_in_lane(db, keys, watched).await;
         };
@@ -83,8 +83,9 @@ impl Block {
             .any(|(command, args)| matches!(command.handler, Handler::Write(_)) || command.is_writing_script(db, args));
         let mut is_optimistic = !writes || !watched.is_empty();
         mutant!(BlockUnlocked, is_optimistic = true);
+
         // Blocks that have only some of their keys in common cannot be combined. Without exclusive locks, they still share rounds.
-        if is_optimistic || (keys.len() > 1 && self.commands::<B>().all(depends_only_on_types)) {
+        if is_optimistic || (keys.len() > 1 && self.depends_only_on_types::<B>()) {
             let attempts = if is_optimistic { RESP_EXEC_ATTEMPTS_MAX } else { 1 };
             match commit_all(db, keys, std::slice::from_ref(&self), watched, attempts).await {
                 Err(NotRun::Contended) if !is_optimistic => {}
@@ -92,6 +93,7 @@ impl Block {
                 result => return Ok(result?.swap_remove(0)),
             }
         }
+
         let hash = keys.iter().fold(0, |hash, key| XxHash3_64::oneshot_with_seed(hash, key));
         db.shared.blocks.run(db, hash, keys, self).await.result
     }
@@ -100,12 +102,17 @@ impl Block {
         self.commands.iter().map(|args| (Command::find(&args[0]).expect("a block has only known commands"), args))
     }
 
-    /// Runs the commands' usual handlers on a copy of their keys. Requires: it has no scripts.
+    fn depends_only_on_types<B: RedisBackend>(&self) -> bool {
+        self.commands::<B>().all(|(command, args)| depends_only_on_types(command, args))
+    }
+
+    /// Runs the commands' usual handlers on a copy of their keys. Requires: the block has no scripts.
     async fn stage<B: RedisBackend>(&self, copy: &Rc<Database<B>>, stage: &Stage) -> Response {
         let mut replies = Replies::default();
         for (command, args) in self.commands::<B>().take_while(|_| stage.refusal().is_none()) {
             let (Handler::Read(run) | Handler::Write(run)) = command.handler else { unreachable!("{} has no keys", command.name) };
-            // Staged commands never wait, so nothing else would share the thread.
+
+            // Staged commands never wait, so without a yield they would starve the thread's other tasks.
             if stage.begin_command(command.keys(args)) {
                 copy.runtime().yield_now().await;
             }
@@ -144,9 +151,10 @@ async fn commit_all<B: RedisBackend>(
     watched: &Watched<'_>,
     attempts_max: u32,
 ) -> Result<Vec<Response>, NotRun> {
-    let commands = || blocks.iter().flat_map(Block::commands::<B>);
-    let sample = (keys.len() == 1 && watched.is_empty()).then(|| named_members(commands())).flatten().unwrap_or_else(whole_sample);
-    let may_guard_types = watched.is_empty() && commands().all(depends_only_on_types);
+    let members = if keys.len() == 1 && watched.is_empty() { named_members::<B>(blocks) } else { None };
+    let sample = members.unwrap_or_else(whole_sample);
+    let may_guard_types = watched.is_empty() && blocks.iter().all(Block::depends_only_on_types::<B>);
+
     let program = async |copy: &Rc<Database<B>>, stage: &Stage| {
         if blocks.iter().any(Block::has_scripts) {
             return Box::pin(offload::stage_all(copy, stage, blocks)).await;
@@ -158,11 +166,12 @@ async fn commit_all<B: RedisBackend>(
         }
         replies
     };
+
     atomic::run(db, Plan { keys, sample, watched, may_guard_types, attempts_max }, program).await
 }
 
 /// True if, unless the command fails, its writes and the types that they leave are the same for all values of one type.
-fn depends_only_on_types((command, args): (&Command<impl RedisBackend>, &Args)) -> bool {
+fn depends_only_on_types(command: &Command<impl RedisBackend>, args: &Args) -> bool {
     let reads_value =
         |option: &Bytes| ["GET", "IFEQ", "IFNE", "KEEPTTL"].iter().any(|name| option.eq_ignore_ascii_case(name.as_bytes()));
     mutant!(
@@ -182,15 +191,17 @@ fn depends_only_on_types((command, args): (&Command<impl RedisBackend>, &Args)) 
 
 /// The sample on which the replies and writes of a block depend, if there is one, so that its cost does not depend on the other
 /// members. Commands of two types also depend on whether the first removes the last member.
-fn named_members<'a, B: RedisBackend>(commands: impl Iterator<Item = (&'static Command<B>, &'a Args)>) -> Option<Part> {
-    let (mut members, mut group) = (Vec::new(), None);
-    for (command, args) in commands {
+fn named_members<B: RedisBackend>(blocks: &[Block]) -> Option<Part> {
+    let mut members = Vec::new();
+    let mut group = None;
+    for (command, args) in blocks.iter().flat_map(Block::commands::<B>) {
         match command.name {
             "hset" | "hmset" => members.extend(args[2..].iter().step_by(2).cloned()),
             "hsetnx" | "hincrby" | "hincrbyfloat" | "hget" | "hexists" | "hstrlen" => members.push(args[2].clone()),
             "hmget" | "hdel" | "sadd" | "srem" | "sismember" | "smismember" => members.extend_from_slice(&args[2..]),
             _ => return None,
         }
+
         if *group.get_or_insert(command.group()) != command.group() {
             return None;
         }

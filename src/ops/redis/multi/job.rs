@@ -1,5 +1,5 @@
-//! Runs blocks with scripts on a copy of their keys. A job holds all that this needs, so it can run on any thread, and all blocks
-//! of a commit cost one trip there, however many commands they call.
+//! Runs blocks with scripts on a copy of their keys. A job is self-contained, so it can run on any thread, and all blocks of a
+//! commit cost one trip to that thread, however many commands they call.
 
 use super::Replies;
 use super::stage::{Effects, Origin, Stage};
@@ -24,7 +24,7 @@ pub(crate) struct Job {
     pub(super) objects: Objects,
     /// The limit on the results of each block's scripts together, in bytes.
     pub(super) result_bytes_max: usize,
-    /// The memory that is left for the results of all blocks, in bytes. Small ones need none.
+    /// The memory that is left for the results of all blocks, in bytes. Small results are accepted even if none is left.
     pub(crate) room_bytes: usize,
 }
 

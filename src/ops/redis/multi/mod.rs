@@ -74,7 +74,7 @@ enum State<B: 'static> {
 
 /// A command of a block that EXEC has started.
 enum Item<B: 'static> {
-    /// It concerns the connection or the server, and has run.
+    /// The reply of a command that concerns the connection or the server, and has already run.
     Done(Response),
     Pending(&'static Command<B>, Run<B>, Args),
 }
@@ -110,7 +110,8 @@ impl<B: RedisBackend> Multi<B> {
     /// Makes the open block fail, if there is one.
     pub(crate) fn abort(&mut self) {
         if self.is_open() {
-            (self.block, self.block_bytes) = (State::Aborted, 0);
+            self.block = State::Aborted;
+            self.block_bytes = 0;
         }
     }
 
@@ -129,7 +130,10 @@ impl<B: RedisBackend> Multi<B> {
     /// Records a command that was dropped from a pipeline. The rest of its block must not run, neither in it nor outside.
     pub(crate) fn skip(&mut self, name: &[u8]) {
         match Command::<B>::find(name).map_or("", |command| command.name) {
-            "multi" => (self.block, self.block_bytes) = (State::Aborted, 0),
+            "multi" => {
+                self.block = State::Aborted;
+                self.block_bytes = 0;
+            }
             "exec" | "discard" => *self = Multi::default(),
             "watch" if !self.is_open() => self.lacks_watch = true,
             _ => self.abort(),
@@ -138,30 +142,37 @@ impl<B: RedisBackend> Multi<B> {
 
     /// Checks that the state may grow by `bytes`.
     fn admit(&self, has_spare_budget: bool, bytes: usize) -> Result<(), Response> {
-        match self.bytes() + bytes {
-            total if total > RESP_BLOCK_BYTES_MAX => {
-                Err(Response::error(format!("ERR a MULTI block must be at most {RESP_BLOCK_BYTES_MAX} bytes: send smaller ones")))
-            }
-            total if total > PARTIAL_FRAME_BYTES_EXEMPT && !has_spare_budget => Err(Response::error(
-                "RETRY the transaction exceeds this peer's client buffers: send smaller ones or raise --memory",
-            )),
-            _ => Ok(()),
+        let total = self.bytes() + bytes;
+        if total > RESP_BLOCK_BYTES_MAX {
+            return Err(Response::error(format!(
+                "ERR a MULTI block must be at most {RESP_BLOCK_BYTES_MAX} bytes: send smaller ones"
+            )));
         }
+        if total > PARTIAL_FRAME_BYTES_EXEMPT && !has_spare_budget {
+            return Err(Response::error(
+                "RETRY the transaction exceeds this peer's client buffers: send smaller ones or raise --memory",
+            ));
+        }
+        Ok(())
     }
 
-    /// Returns those of the keys that were not watched yet.
+    /// Returns the watches of the keys that were not watched yet.
     fn add_watches(&mut self, has_spare_budget: bool, keys: &[Bytes]) -> Result<Watches, Response> {
-        keys.iter().try_for_each(|key| check_key(key))?;
+        for key in keys {
+            check_key(key)?;
+        }
         if !share_tag(keys.iter().chain(self.watches.0.keys().next())) {
             return Err(Response::error(
                 "CROSSSLOT Keys in request don't hash to the same slot: watched keys must share a {hash tag}",
             ));
         }
+
         let new = keys.iter().filter(|key| !self.watches.0.contains_key(*key));
         let new: BTreeMap<_, _> = new.map(|key| (Bytes::copy_from_slice(key), Rc::default())).collect();
         if self.watches.0.len() + new.len() > RESP_WATCHED_KEYS_MAX {
             return Err(Response::error(format!("ERR at most {RESP_WATCHED_KEYS_MAX} keys can be watched")));
         }
+
         let bytes = memory(new.keys());
         self.admit(has_spare_budget, bytes)?;
         self.watch_bytes += bytes;
@@ -182,14 +193,17 @@ fn share_tag<'a>(keys: impl Iterator<Item = &'a Bytes>) -> bool {
 
 /// Adds an admitted command to the open block.
 pub(super) fn enqueue<C: Connection>(connection: &mut C, command: &'static Command<C::Backend>, args: &Args) -> Response {
-    let (bytes, has_spare_budget) = (memory(args.iter()), connection.has_spare_budget());
+    let bytes = memory(args.iter());
+    let has_spare_budget = connection.has_spare_budget();
     let multi = &mut connection.session().multi;
+
     if !command.needs_authentication() {
         return multi.refuse(command.name, Response::error("ERR Command not allowed inside a transaction"));
     }
     if let Err(error) = multi.admit(has_spare_budget, bytes) {
         return multi.refuse(command.name, error);
     }
+
     if let State::Open(commands) = &mut multi.block {
         // A slice would keep its whole input buffer alive.
         commands.push((command, args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect()));
@@ -218,16 +232,27 @@ pub(super) fn control(connection: &mut impl Connection, command: Control, args: 
 fn watch(connection: &mut impl Connection, keys: &[Bytes]) -> Result<Step, Response> {
     let has_spare_budget = connection.has_spare_budget();
     let session = connection.session();
-    let Watches(new) = session.multi.add_watches(has_spare_budget, keys).inspect_err(|_| session.multi.lacks_watch = true)?;
+    let new = match session.multi.add_watches(has_spare_budget, keys) {
+        Ok(Watches(new)) => new,
+        Err(error) => {
+            session.multi.lacks_watch = true;
+            return Err(error);
+        }
+    };
     if new.is_empty() {
         return Ok(Step::Response(Response::OK));
     }
-    // A barrier: a pipelined read of any key with this hash tag could otherwise overtake it, and return an older value.
-    let (db, mut access) = (session.db.clone(), KeyAccess::All { writes: false });
+
+    // WATCH is a barrier: a pipelined read of any key with this hash tag could otherwise overtake it, and return an older value.
+    let mut access = KeyAccess::All { writes: false };
     mutant!(WatchOvertaken, access = KeyAccess::keys(new.keys().map(|key| &key[..]), true));
+
+    let db = session.db.clone();
     let read = async move {
         let outcome = db.transact(Transaction::new(new.keys().map(|key| operation(key, &whole_sample())))).await?;
-        new.values().zip(outcome.results).for_each(|(watch, result)| watch.set(Watch::Seen(result.previous_etag)));
+        for (watch, result) in new.values().zip(outcome.results) {
+            watch.set(Watch::Seen(result.previous_etag));
+        }
         Ok(Response::OK)
     };
     Ok(Step::Async(Box::pin(read), access))
@@ -236,14 +261,17 @@ fn watch(connection: &mut impl Connection, keys: &[Bytes]) -> Result<Step, Respo
 /// `EXEC`.
 fn exec(connection: &mut impl Connection) -> Result<Step, Response> {
     let session = connection.session();
-    let (db, bytes) = (session.db.clone(), session.multi.bytes());
+    let db = session.db.clone();
+    let bytes = session.multi.bytes();
     let Multi { block, watches, lacks_watch, .. } = std::mem::take(&mut session.multi);
+
     let State::Open(commands) = block else {
         return Err(Response::error("EXECABORT Transaction discarded because of previous errors."));
     };
     if lacks_watch {
         return Err(failed_watch());
     }
+
     let named = commands.iter().flat_map(|(command, args)| command.keys(args));
     let keys: BTreeSet<Bytes> = named.map(Bytes::copy_from_slice).chain(watches.0.keys().cloned()).collect();
     let scans = commands.iter().any(|(command, _)| matches!(command.handler, Handler::Scan(_) | Handler::Flush(_)));
@@ -254,6 +282,7 @@ fn exec(connection: &mut impl Connection) -> Result<Step, Response> {
              {BATCH_ADVICE}"
         )));
     }
+
     let access = if scans { KeyAccess::All { writes: true } } else { KeyAccess::keys(keys.iter().map(|key| &key[..]), true) };
     let mut info_bytes = 0;
     let items = commands.into_iter().map(|(command, args)| start(connection, command, args, &mut info_bytes)).collect();
@@ -288,18 +317,22 @@ fn start<C: Connection>(
     {
         return Started::Item(Item::Pending(command, run, args));
     }
+
     let is_info = matches!(command.handler, Handler::Local(Local::Client | Local::Command | Local::Config | Local::Info));
     if is_info && *info_bytes > RESP_BLOCK_INFO_BYTES_MAX {
         return Started::Item(Item::Done(Response::error(
             "ERR not executed: too many CLIENT, COMMAND, CONFIG and INFO commands in the block",
         )));
     }
+
     let (bytes, started) = match dispatch::start(connection, command, args) {
         Step::Response(response) | Step::Close(response) => (response.bytes(), Started::Item(Item::Done(response))),
         Step::Async(future, _) | Step::Block(future, ..) => (INFO_BYTES, Started::Local(future)),
         Step::Plain(..) => unreachable!("a command on keys is pending"),
     };
-    *info_bytes += if is_info { bytes } else { 0 };
+    if is_info {
+        *info_bytes += bytes;
+    }
     started
 }
 
@@ -317,6 +350,7 @@ async fn run<B: RedisBackend>(
             Started::Local(future) => Item::Done(future.await.unwrap_or_else(|error| error)),
         });
     }
+
     if let Some(keys) = group {
         let mut tags = Watched::new();
         for (key, watch) in &watches.0 {
@@ -326,6 +360,7 @@ async fn run<B: RedisBackend>(
                 Watch::Seen(tag) => tags.insert(key, tag),
             };
         }
+
         let pending = items.iter().filter_map(|item| if let Item::Pending(.., args) = item { Some(args.clone()) } else { None });
         match Block::new(&db, pending.collect(), None).run(&db, &Vec::from_iter(keys), &tags).await {
             Ok(Response::Array(replies)) => {
@@ -341,6 +376,7 @@ async fn run<B: RedisBackend>(
             result => return result,
         }
     }
+
     Ok(batch::run(&db, items).await)
 }
 
@@ -350,12 +386,15 @@ pub(super) fn wrap_linearizable<B: RedisBackend>(db: &Rc<Database<B>>, command: 
     if !command.keys(args).any(|key| db.is_linearizable(key)) {
         return None;
     }
+
     let keys: BTreeSet<Bytes> = command.keys(args).map(Bytes::copy_from_slice).collect();
     let is_compound = keys.len() > 1 && command.name != "msetnx" || command.name == "json.get";
     if !is_compound || !share_tag(keys.iter()) {
         return None;
     }
-    let (db, args) = (db.clone(), args.clone());
+
+    let db = db.clone();
+    let args = args.clone();
     Some(Box::pin(async move { run_as_block(&db, args).await }))
 }
 
@@ -364,7 +403,7 @@ pub(super) async fn run_as_block<B: RedisBackend>(db: &Database<B>, args: Args) 
     run_single(db, args, None).await
 }
 
-/// Like [`run_as_block`], for a command whose script has been looked up. The cache may evict that meanwhile.
+/// Like [`run_as_block`], for a command whose script has been looked up. The block keeps the script, which the cache may evict.
 pub(super) async fn run_script<B: RedisBackend>(db: &Database<B>, args: Args, script: Arc<Script>) -> CommandResult {
     run_single(db, args, Some(script)).await
 }
@@ -373,6 +412,7 @@ async fn run_single<B: RedisBackend>(db: &Database<B>, args: Args, script: Optio
     let command = Command::<B>::find(&args[0]).expect("the command has been admitted");
     let keys = Vec::from_iter(BTreeSet::from_iter(command.keys(&args).map(Bytes::copy_from_slice)));
     require_one_tag(&keys)?;
+
     match Block::new(db, [args].into(), script).run(db, &keys, &Watched::new()).await {
         Ok(Response::Array(mut replies)) => Ok(replies.swap_remove(0)),
         Err(Response::Error(error)) if error.starts_with(TOO_LARGE) => {

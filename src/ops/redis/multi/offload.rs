@@ -16,7 +16,7 @@ use std::rc::Rc;
 pub(super) async fn stage_all(db: &Database<impl RedisBackend>, stage: &Stage, blocks: &[Block]) -> Vec<Response> {
     let mut objects = Objects::new();
     loop {
-        // Blocks that have all failed need no thread, of which none may be free.
+        // If every block has failed, do not wait for a script thread: none may be free.
         let failures = blocks.iter().map(|block| block.progress.borrow().failure.clone().map(Response::from));
         if let Some(errors) = failures.collect() {
             return errors;

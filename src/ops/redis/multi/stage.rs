@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 /// Reading a member costs about as much as copying this many bytes.
 const MEMBER_BYTES: usize = 64;
-/// The same for running a command.
+/// Running a command costs about as much as copying this many bytes.
 const COMMAND_BYTES: usize = 1 << 10;
 /// The work after which other tasks get a turn. Each turn extends the hold on the locks.
 const TURN_BYTES: usize = 64 << 10;
@@ -67,11 +67,21 @@ impl Stage {
     pub(super) fn new(values: Arc<[(Bytes, Option<Found>)]>, wall_ms: u64, script_time_ms: Option<u64>) -> Result<Stage, Failure> {
         let copy = RefCell::new(copy_of(&values, wall_ms)?);
         let wall_ms = copy.borrow().wall_ms();
-        let (writes, refusal, read_bytes, turn_bytes, has_error) = Default::default();
-        Ok(Stage { values, copy, writes, refusal, read_bytes, turn_bytes, has_error, wall_ms, script_time_ms })
+
+        Ok(Stage {
+            values,
+            copy,
+            writes: RefCell::default(),
+            refusal: OnceCell::new(),
+            read_bytes: Cell::new(0),
+            turn_bytes: Cell::new(0),
+            has_error: Cell::new(false),
+            wall_ms,
+            script_time_ms,
+        })
     }
 
-    /// Frees the copy, of which many could wait for a thread. Requires: no command runs on this stage, before or after.
+    /// Frees the copy, since many stages may be waiting for a thread. Requires: no command runs on this stage, before or after.
     pub(super) fn hand_over(&self) -> Origin {
         self.copy.replace(copy_of(&[], self.wall_ms).expect("no values exceed no limit"));
         Origin { values: self.values.clone(), wall_ms: self.wall_ms, script_time_ms: self.script_time_ms }
@@ -97,12 +107,13 @@ impl Stage {
         Savepoint(self.writes.borrow().len())
     }
 
-    /// Undoes the writes since a savepoint. That is rare, so it repeats the earlier ones on a new copy.
+    /// Undoes the writes since a savepoint, by replaying the earlier writes on a new copy. Rollbacks are too rare for an undo log.
     pub(in crate::ops::redis) fn roll_back(&self, Savepoint(count): Savepoint) {
         let mut writes = self.writes.borrow_mut();
         if writes.len() == count {
             return;
         }
+
         writes.truncate(count);
         let repeated = copy_of(&self.values, self.wall_ms).and_then(|mut copy| {
             for (key, mutation) in writes.iter().cloned() {
@@ -110,9 +121,12 @@ impl Stage {
             }
             Ok(copy)
         });
+
         match repeated {
             Ok(copy) => *self.copy.borrow_mut() = copy,
-            Err(failure) => drop(self.refuse(failure.message)),
+            Err(failure) => {
+                self.refuse(failure.message);
+            }
         }
     }
 
@@ -120,8 +134,9 @@ impl Stage {
     pub(in crate::ops::redis) fn begin_command<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) -> bool {
         let is_due = self.turn_bytes.get() + self.read_bytes.take() >= TURN_BYTES;
         let earlier = if is_due { 0 } else { self.turn_bytes.get() };
-        self.turn_bytes
-            .set(earlier + COMMAND_BYTES + keys.take(TRANSACTION_OPERATIONS_MAX).map(|key| self.cost(key)).sum::<usize>());
+
+        let key_bytes: usize = keys.take(TRANSACTION_OPERATIONS_MAX).map(|key| self.cost(key)).sum();
+        self.turn_bytes.set(earlier + COMMAND_BYTES + key_bytes);
         is_due
     }
 
@@ -140,13 +155,15 @@ impl Stage {
         self.has_error.get()
     }
 
-    /// The mutations to commit. Consecutive increments are one, since each would be logged and replicated.
+    /// The mutations to commit. Consecutive increments are merged, since each would be logged and replicated.
     pub(super) fn take_writes(&self) -> Vec<(Bytes, Mutation)> {
         let mut writes = self.writes.take();
         writes.dedup_by(|next, last| match (&next.1, &mut last.1) {
             // With one sign, the sum overflows a value only if a step does.
             (Mutation::Add(amount), Mutation::Add(sum)) if next.0 == last.0 && amount.signum() == sum.signum() => {
-                sum.checked_add(*amount).map(|total| *sum = total).is_some()
+                let Some(total) = sum.checked_add(*amount) else { return false };
+                *sum = total;
+                true
             }
             _ => false,
         });
@@ -162,17 +179,20 @@ impl Stage {
         Failure::new(FailureKind::Unavailable, self.refusal.get_or_init(|| reason).clone())
     }
 
-    /// Reads the copy, of which a sample omits nothing.
+    /// Reads the copy. A sample returns the copy's whole value.
     pub(in crate::ops::redis) fn read(&self, key: &Bytes, part: &Part) -> Result<Option<Found>, Failure> {
         let path = match part {
             Part::Path(path) => Path::parse(path).map_err(|error| Failure::new(FailureKind::BadRequest, error.to_string()))?,
             Part::Whole | Part::Sample(_) | Part::Cardinality(_) => Path::ROOT,
         };
+
         if self.read_bytes.get() > RESP_STAGED_READ_BYTES_MAX {
             return Err(self.refuse(format!("one command reads more than {RESP_STAGED_READ_BYTES_MAX} bytes of values")));
         }
+
         self.read_bytes.set(self.read_bytes.get() + self.cost(key));
-        Ok(Lookup::of(self.copy.borrow().read(key, &path).ok_or_else(unexpected_reply)?)?.into_found())
+        let reply = self.copy.borrow().read(key, &path).ok_or_else(unexpected_reply)?;
+        Ok(Lookup::of(reply)?.into_found())
     }
 
     /// Applies an unconditional write to the copy.
@@ -184,6 +204,7 @@ impl Stage {
             // Every command that updates a value keeps its expiry.
             update => operation.then(update.into_mutation(Expiry::Keep)),
         };
+
         let receipt = self.transact(Transaction::new([operation]))?.results.pop().and_then(|result| result.receipt);
         Ok(receipt.map_or(Written::Missing, Written::Plain))
     }
@@ -196,18 +217,20 @@ impl Stage {
                 self.pin_expiry(operation);
             }
         }
+
         let outcome = self.copy.borrow_mut().run(&transaction)?;
         if outcome.succeeded() {
             writes.extend(transaction.operations.into_iter().filter_map(|operation| Some((operation.key, operation.mutation?))));
         }
+
         if writes.len() > TRANSACTION_OPERATIONS_MAX {
             return Err(self.refuse(format!("it has more than {TRANSACTION_OPERATIONS_MAX} writes")));
         }
         Ok(outcome)
     }
 
-    /// Replaces "keep" with the expiry that the block sees. Once the block has removed the longest-lived member, the real key expires
-    /// with the next one, but its copy does not.
+    /// Replaces "keep" with the expiry that the block sees. Once the block has removed the longest-lived member, the real key
+    /// expires with the next one, but its copy does not.
     fn pin_expiry(&self, operation: &mut KeyOperation) {
         use Mutation::{Elements, Merge, Put, Set};
         if let Some(Put(_, expiry) | Set(.., expiry) | Merge(_, expiry) | Elements(.., expiry)) = &mut operation.mutation

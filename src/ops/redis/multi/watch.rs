@@ -1,8 +1,8 @@
 //! The keys that a connection watches.
 //!
 //! EXEC compares each key's tag with the one that WATCH saw. That protects the client only if its reads in between returned that
-//! same state, which a plain read need not. So they run as transactions too. Each also checks the tag, because that returns to its
-//! old value if a key or member is created and deleted again.
+//! same state, which a plain read need not. So those reads run as transactions too. Each also checks the tag, because a tag returns
+//! to its old value if a key or member is created and deleted again.
 
 use crate::broken::mutant;
 use crate::message::ETag;
@@ -42,7 +42,10 @@ impl Watches {
     /// Records the tag that a key had when it was read.
     pub(in crate::ops::redis) fn on_read(&self, key: &[u8], tag: Option<ETag>) {
         mutant!(WatchMissesCreation, return);
-        if let Some(watch) = self.0.get(key).filter(|watch| matches!(watch.get(), Watch::Seen(seen) if seen != tag)) {
+        if let Some(watch) = self.0.get(key)
+            && let Watch::Seen(seen) = watch.get()
+            && seen != tag
+        {
             watch.set(Watch::Tripped);
         }
     }
