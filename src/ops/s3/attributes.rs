@@ -1,4 +1,4 @@
-//! What S3 stores with an object, beside its bytes. `docs/storage-format.md` has the encoding.
+//! The metadata that S3 stores with an object. `docs/storage-format.md` has the encoding.
 
 use super::{Checksum, Code, Digests, Error};
 use crate::limits::s3::{METADATA_BYTES_MAX, STORED_HEADERS_BYTES_MAX};
@@ -41,7 +41,7 @@ impl Attributes {
         Attributes { write_id, etag: EntityTag::of_md5(digests.md5), modified_ms, headers, checksum: digests.checksum }
     }
 
-    /// `None` also beyond the limits, so that the attributes of a copy fit a value again.
+    /// `None` if the attributes are malformed or exceed the limits, so that those of a copy always fit a value.
     pub fn decode(encoded: &[u8]) -> Option<Attributes> {
         let attributes: Attributes = rmp_serde::from_slice(encoded).ok()?;
         let headers = Headers::new(attributes.headers.0).ok()?;
@@ -104,6 +104,7 @@ impl Headers {
                 format!("{METADATA_BYTES_MAX} bytes of user metadata, and {STORED_HEADERS_BYTES_MAX} with its other headers");
             return Err(Code::MetadataTooLarge.because(format!("an object may have {limits}")));
         }
+
         Ok(Headers(headers))
     }
 
@@ -119,7 +120,7 @@ impl Headers {
         self.0.iter().map(|(name, value)| (name.as_str(), value)).filter(|(name, _)| Headers::is_stored(name))
     }
 
-    /// The type that other frontends see. S3 accepts any text as a type, and they do not.
+    /// The content type for other frontends, which unlike S3 do not accept arbitrary text as a type.
     pub(super) fn content_type(&self) -> &str {
         let is_valid =
             |text: &&str| Typed::new(text, &[]).is_ok_and(|typed| check_unreserved(b"", Some(&Body::Typed(typed))).is_ok());

@@ -1,4 +1,4 @@
-//! What the S3 operations need from whatever runs them, and their retries.
+//! The backend of the S3 operations, and their retries.
 
 use super::{Algorithm, Code, Digests, Error};
 use crate::auth::Action;
@@ -40,7 +40,7 @@ pub trait Payload<B: S3Backend> {
     fn write_to(self, writer: &mut ChunkWriter<B::Objects>) -> impl Future<Output = Result<Digests, Error>>;
 }
 
-/// The simulator makes these small.
+/// Size thresholds in bytes, which the simulator lowers.
 #[derive(Clone, Copy, Debug)]
 pub struct Sizes {
     /// A larger object is stored in chunks.

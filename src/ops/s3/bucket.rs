@@ -1,10 +1,12 @@
 //! Buckets. Each is the key `.buckets/NAME`, which requests read through a short-lived cache.
 //!
-//! A bucket and its objects are in different partitions, so no transaction can delete it on the condition that it is empty. Instead:
+//! A bucket and its objects are in different partitions, so no transaction can delete it on the condition that it is empty.
+//! Instead:
 //!
-//! * A deletion marks the bucket, waits until every cache has expired, checks that it is empty, and deletes it if the mark is intact.
-//! * A write looks at the bucket *after* its commit. If that shows no mark, any deletion will find the object. If it shows one, the
-//!   write removes it. If the bucket is gone, the write is undone.
+//! * A deletion marks the bucket, waits until every cache has expired, checks that it is empty, and deletes it if the mark is
+//!   intact.
+//! * A write reads the bucket *after* its commit. If the bucket has no mark, any deletion will find the object. If it has a mark,
+//!   the write removes the mark. If the bucket is gone, the write is undone.
 
 use super::backend::{retry_read, retry_write};
 use super::list::Walk;
@@ -32,7 +34,7 @@ const UPDATE_ATTEMPTS: u32 = 20;
 #[derive(Default, Debug)]
 pub struct Buckets {
     sizes: Sizes,
-    /// Each with the time at which its read began.
+    /// Configurations by bucket name, each with the time at which its read began.
     cache: RefCell<BTreeMap<String, (Duration, Rc<Configuration>)>>,
 }
 
@@ -62,6 +64,7 @@ impl Buckets {
                 "3 to 63 lowercase letters, digits, dots and hyphens, with a letter or digit at each end and around each dot";
             return Err(Code::InvalidBucketName.because(format!("a bucket's name has {rule}, and is not an IP address")));
         }
+
         let exists = || Code::BucketAlreadyOwnedByYou.because(format!("the bucket {name} exists already"));
         let root = format!("{name}/");
 
@@ -72,11 +75,14 @@ impl Buckets {
             return Err(exists());
         }
         backend.authorize(Action::Write(root.as_bytes()))?;
-        let (created_ms, creation_id) = (backend.runtime().wall_ms(), backend.object_layer().random() as u32);
+
+        let created_ms = backend.runtime().wall_ms();
+        let creation_id = backend.object_layer().random() as u32;
         let new = Configuration { created_ms, creation_id, is_public, ..Configuration::default() };
         match swap(backend, name, Condition::Absent, Some(&new)).await {
             Ok(Verdict::Applied { .. }) => Ok(()),
             Ok(Verdict::ConditionFailed { .. }) => Err(exists()),
+            // The outcome is unknown. The creation id shows whether the stored bucket is this request's.
             Err(error) if error.code == Code::InternalError => match read(backend, name, Consistency::Linearizable).await {
                 Ok(Some((stored, _))) if stored == new => Ok(()),
                 _ => Err(error),
@@ -93,11 +99,12 @@ impl Buckets {
                 return Ok(None);
             }
             match self.cached(backend, &name).await {
-                // What another frontend has written over one bucket must not hide the others.
+                // A configuration that another frontend has overwritten must not hide the other buckets.
                 Err(error) if error == not_a_configuration(&name) => Ok(None),
                 read => Ok(read?.map(|configuration| configuration.created_ms)),
             }
         };
+
         Walk { root: BUCKETS_ROOT.as_bytes(), suffix_bytes: 0, query }.run(&backend.unrestricted(), describe).await
     }
 
@@ -107,9 +114,12 @@ impl Buckets {
         if let Some((_, configuration)) = self.cache.borrow().get(name).filter(|(read_at, _)| is_fresh(*read_at)) {
             return Ok(Some(configuration.clone()));
         }
+
         // Unlike a transaction, a quorum read does not wait for an impaired owner.
         let Some((configuration, _)) = read(backend, name, Consistency::Strict).await? else { return Ok(None) };
-        let (configuration, mut cache) = (Rc::new(configuration), self.cache.borrow_mut());
+
+        let configuration = Rc::new(configuration);
+        let mut cache = self.cache.borrow_mut();
         cache.retain(|_, (read_at, _)| is_fresh(*read_at));
         cache.insert(name.to_string(), (now, configuration.clone()));
         Ok(Some(configuration))
@@ -151,10 +161,13 @@ impl<B: S3Backend> Bucket<B> {
     pub async fn delete(&self) -> Result<(), Error> {
         self.backend.authorize(Action::Write(&self.key(b"")))?;
         self.check_empty().await?;
+
         let marked = self.update(|configuration| configuration.is_deleting = true).await?;
         let mut wait = CACHE_WAIT;
         mutant!(BucketDeletedEarly, wait = Duration::ZERO);
         self.backend.runtime().sleep(wait).await;
+
+        // Every cache shows the mark by now, so a write that this check misses will remove the mark or be undone.
         self.check_empty().await?;
         if let Verdict::ConditionFailed { .. } = swap(&self.backend, &self.name, unchanged(marked), None).await? {
             let (stored, _) =
@@ -166,6 +179,7 @@ impl<B: S3Backend> Bucket<B> {
             }
             return Err(Code::BucketNotEmpty.because(format!("the bucket {} was written to during its deletion", self.name)));
         }
+
         self.abort_uploads().await;
         self.backend.runtime().sleep(wait).await;
         Ok(())
@@ -184,6 +198,7 @@ impl<B: S3Backend> Bucket<B> {
     pub(super) fn writable_key(&self, name: &[u8]) -> Result<Bytes, Error> {
         let key = self.key(name);
         self.backend.authorize(Action::Write(&key))?;
+
         if name.len() > NAME_BYTES_MAX {
             return Err(too_long(name));
         }
@@ -191,10 +206,11 @@ impl<B: S3Backend> Bucket<B> {
         Ok(key)
     }
 
-    /// Makes sure that no deletion overlooks the writes that have been committed so far. Fails if it is too late for that.
+    /// Makes sure that no deletion overlooks the writes that have been committed so far. Fails if the bucket is already deleted.
     pub(super) async fn confirm(&self) -> Result<(), Error> {
         mutant!(BucketUnconfirmed, return Ok(()));
         let is_deleting = self.buckets.cached(&self.backend, &self.name).await?.map(|configuration| configuration.is_deleting);
+
         // A quorum can miss a bucket whose creation is still being applied. The update decides that with a linearizable read.
         if is_deleting != Some(false) {
             self.buckets.cache.borrow_mut().remove(&self.name);
@@ -207,25 +223,28 @@ impl<B: S3Backend> Bucket<B> {
         let query = ListQuery { limit: 1, ..ListQuery::default() };
         let listing =
             Walk { root: &self.key(b""), suffix_bytes: 0, query: &query }.run(&self.backend, async |_| Ok(Some(()))).await?;
-        listing.entries.first().map_or(Ok(()), |(name, ())| {
-            Err(Code::BucketNotEmpty.because(format!("the bucket {} still has {:?}", self.name, String::from_utf8_lossy(name))))
-        })
+
+        let Some((name, ())) = listing.entries.first() else { return Ok(()) };
+        Err(Code::BucketNotEmpty.because(format!("the bucket {} still has {:?}", self.name, String::from_utf8_lossy(name))))
     }
 
     /// Applies a change that is safe to repeat. Returns the version that it wrote, if any.
     async fn update(&self, change: impl Fn(&mut Configuration)) -> Result<Option<ETag>, Error> {
         let mut attempts = Attempts::new(UPDATE_ATTEMPTS, Backoff::ProportionalUpTo(CACHE_TIME));
+        // An unknown outcome takes precedence over later failures, which would imply that nothing was written.
         let mut unknown = None;
         while attempts.next(self.backend.runtime()).await {
             let stored = read(&self.backend, &self.name, Consistency::Linearizable).await;
             let stored = stored.map_err(|error| unknown.take().unwrap_or(error))?;
             let (stored, version) = stored.ok_or_else(|| no_such_bucket(&self.name))?;
+
             let mut changed = stored.clone();
             change(&mut changed);
             // A deletion needs a mark of its own.
             if changed == stored && !changed.is_deleting {
                 return Ok(None);
             }
+
             match swap(&self.backend, &self.name, unchanged(Some(version)), Some(&changed)).await {
                 Ok(Verdict::Applied { etag, .. }) => return Ok(etag),
                 Ok(Verdict::ConditionFailed { .. }) => {}
@@ -233,6 +252,7 @@ impl<B: S3Backend> Bucket<B> {
                 Err(error) => return Err(unknown.unwrap_or(error)),
             }
         }
+
         Err(unknown.unwrap_or_else(|| Code::SlowDown.because("other requests keep changing the bucket; try again")))
     }
 }
@@ -269,10 +289,12 @@ async fn read(backend: &impl S3Backend, name: &str, consistency: Consistency) ->
     if !is_bucket_name(name) {
         return Ok(None);
     }
+
     let backend = backend.unrestricted();
     let key = format!("{BUCKETS_ROOT}{name}");
     let read = Read { consistency, last_writer_wins: true, ..Read::of(key.into()) };
     let Some(Found { value, dots, .. }) = retry_read(&backend, || read.send(&backend)).await?.into_found() else { return Ok(None) };
+
     let json = match value {
         Some(Value::Typed(typed)) => typed.bytes(),
         Some(Value::Json(json) | Value::Bytes(json)) => json,
@@ -289,6 +311,7 @@ async fn swap(backend: &impl S3Backend, name: &str, condition: Condition, new: O
         // With attributes, the first bucket upgrades the cluster. Otherwise the first object would, perhaps after a long upload.
         Change::Put(Body::Typed(Typed::new("application/json", &json).expect("the type is valid").with_attributes(b"bucket")))
     });
+
     let options = WriteOptions { guard: Guard::of([condition]), ..WriteOptions::default() };
     let backend = backend.unrestricted();
     let write = Write { key: format!("{BUCKETS_ROOT}{name}").into(), change, options };

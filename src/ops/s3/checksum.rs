@@ -23,10 +23,10 @@ pub enum Algorithm {
     Sha256,
 }
 
-/// What the checksum of a multipart object covers.
+/// The input to the checksum of a multipart object.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum ChecksumKind {
-    /// Its bytes.
+    /// The object's bytes.
     FullObject,
     /// The checksums of its parts.
     Composite,
@@ -133,8 +133,10 @@ impl Hasher {
 impl Checksum {
     /// Parses base64, followed by `-PARTS` for a composite checksum.
     pub fn parse(algorithm: Algorithm, text: &str) -> Option<Checksum> {
-        let (encoded, parts) =
-            text.split_once('-').map_or(Some((text, 0)), |(encoded, parts)| Some((encoded, parts.parse().ok()?)))?;
+        let (encoded, parts) = match text.split_once('-') {
+            Some((encoded, parts)) => (encoded, parts.parse().ok()?),
+            None => (text, 0),
+        };
         Some(Checksum { algorithm, digest: STANDARD.decode(encoded).ok()?.into(), parts }).filter(Checksum::is_valid)
     }
 
@@ -153,7 +155,9 @@ impl Checksum {
         kind: ChecksumKind,
         parts: &[(Checksum, u64)],
     ) -> Checksum {
-        if let (ChecksumKind::FullObject, Some(crc)) = (kind, algorithm.crc()) {
+        if kind == ChecksumKind::FullObject
+            && let Some(crc) = algorithm.crc()
+        {
             let number = |checksum: &Checksum| checksum.digest.iter().fold(0, |number, byte| number << 8 | u64::from(*byte));
             let mut combined = 0;
             for (index, (part, length)) in parts.iter().enumerate() {
@@ -166,7 +170,9 @@ impl Checksum {
         }
 
         let mut hasher = algorithm.hasher();
-        parts.iter().for_each(|(part, _)| hasher.update(&part.digest));
+        for (part, _) in parts {
+            hasher.update(&part.digest);
+        }
         Checksum { parts: parts.len() as u16, ..hasher.finish(algorithm) }
     }
 

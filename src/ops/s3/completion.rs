@@ -43,6 +43,7 @@ impl Completion {
         if !self.parts.is_sorted_by(|a, b| a.number < b.number) {
             return Err(Code::InvalidPartOrder.because("the parts must be listed in ascending order, each once"));
         }
+
         let select = |claim: &PartClaim| {
             let is_claimed = |Digests { md5, checksum }: &Digests| {
                 EntityTag::of_md5(*md5).is(&claim.etag) && claim.checksums.iter().all(|claimed| checksum.as_ref() == Some(claimed))
@@ -52,11 +53,12 @@ impl Completion {
             })
         };
         let parts: Vec<_> = self.parts.iter().map(select).collect::<Result<_, _>>()?;
-        match parts[..parts.len() - 1].iter().position(|(_, part)| part.length < bytes_min) {
-            Some(index) => Err(Code::EntityTooSmall
-                .because(format!("part {} is not the last, and so must have {bytes_min} bytes", self.parts[index].number))),
-            None => Ok(parts),
+
+        if let Some(index) = parts[..parts.len() - 1].iter().position(|(_, part)| part.length < bytes_min) {
+            let number = self.parts[index].number;
+            return Err(Code::EntityTooSmall.because(format!("part {number} is not the last, and so must have {bytes_min} bytes")));
         }
+        Ok(parts)
     }
 
     /// The object's checksum, if the upload began with one or the client claims one.
@@ -68,12 +70,12 @@ impl Completion {
     ) -> Result<Option<Checksum>, Error> {
         let claimed = self.checksum.as_ref();
         let implied = claimed.and_then(|claimed| {
-            Some((
-                claimed.algorithm,
-                claimed.algorithm.kind(self.checksum_kind.or(Some(claimed.kind()))).or(claimed.algorithm.kind(None))?,
-            ))
+            let chosen = self.checksum_kind.unwrap_or(claimed.kind());
+            let kind = claimed.algorithm.kind(Some(chosen)).or(claimed.algorithm.kind(None))?;
+            Some((claimed.algorithm, kind))
         });
         let Some((algorithm, kind)) = initiated.or(implied) else { return Ok(None) };
+
         let with_algorithm = |(_, part): &&'_ (Extent, Part)| {
             part.digests.checksum.clone().filter(|checksum| checksum.algorithm == algorithm).map(|checksum| (checksum, part.length))
         };
@@ -84,6 +86,7 @@ impl Completion {
             .filter(|_| self.checksum_kind.is_none_or(|chosen| chosen == kind));
         let checksums =
             checksums.ok_or_else(|| Code::InvalidRequest.because("the upload or its parts have another type of checksum"))?;
+
         let actual = Checksum::of_parts(runtime, algorithm, kind, &checksums).await;
         // Clients may omit the number of parts.
         if claimed.is_some_and(|claimed| *claimed != actual && *claimed != Checksum { parts: 0, ..actual.clone() }) {
@@ -94,7 +97,10 @@ impl Completion {
 }
 
 pub(super) fn etag_of(md5s: impl ExactSizeIterator<Item = u128>) -> EntityTag {
-    let (parts, mut digester) = (md5s.len() as u16, Digester::default());
-    md5s.for_each(|md5| digester.update(&md5.to_be_bytes()));
+    let parts = md5s.len() as u16;
+    let mut digester = Digester::default();
+    for md5 in md5s {
+        digester.update(&md5.to_be_bytes());
+    }
     EntityTag { digest: digester.finish().md5, parts }
 }

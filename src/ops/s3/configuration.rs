@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 pub struct Configuration {
     /// Unix milliseconds.
     pub created_ms: u64,
-    /// Identifies the request that created the bucket, so that it can recognize it after a lost reply.
+    /// Identifies the request that created the bucket, so that the request can recognize its bucket after a lost reply.
     pub(super) creation_id: u32,
     /// A deletion has begun. Any write of an object cancels it.
     pub(super) is_deleting: bool,
@@ -20,7 +20,7 @@ pub struct Configuration {
 /// A bucket policy, which can only allow anyone to read.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Policy {
-    /// As it was written.
+    /// The policy document, as the client wrote it.
     pub text: String,
     /// The prefixes of the names that anyone may read.
     pub readable: Vec<String>,

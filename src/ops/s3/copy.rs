@@ -29,18 +29,18 @@ pub struct CopyOptions {
 }
 
 impl<B: S3Backend> CopySource<B> {
-    /// Its current version, if that meets the preconditions.
+    /// Reads the source's current version. Fails unless it meets the preconditions.
     pub async fn read(&self) -> Result<Object, Error> {
         let object = self.bucket.get(&self.name).await?;
-        let checked = self.preconditions.check(&object.attributes);
-        checked
-            .map(|()| object)
-            .map_err(|_| Code::PreconditionFailed.because("a condition on the source of the copy does not hold"))
+        if self.preconditions.check(&object.attributes).is_err() {
+            return Err(Code::PreconditionFailed.because("a condition on the source of the copy does not hold"));
+        }
+        Ok(object)
     }
 }
 
 impl<B: S3Backend> Bucket<B> {
-    /// Copies an object. `data` reads all of one, and computes a checksum of the given algorithm.
+    /// Copies an object. `data` reads a whole object, and computes a checksum of the given algorithm.
     pub async fn copy<P: Payload<B>>(
         &self,
         name: &[u8],
@@ -52,6 +52,7 @@ impl<B: S3Backend> Bucket<B> {
         if is_in_place && options.headers.is_none() && options.algorithm.is_none() {
             return Err(Code::InvalidRequest.because("a copy of an object onto itself must replace its metadata"));
         }
+
         let mut attempts = Attempts::new(IN_PLACE_ATTEMPTS, Backoff::ProportionalUpTo(PAUSE_MAX));
         while attempts.next(self.backend.runtime()).await {
             let object = source.read().await?;
@@ -61,6 +62,7 @@ impl<B: S3Backend> Bucket<B> {
             if !is_in_place {
                 return self.put(name, headers, &options.expected, data(object, algorithm)).await;
             }
+
             options.expected.check(&object)?;
             let copied = if object.is_foreign || algorithm != kept {
                 self.put(name, headers, &Expected::Version(object.version), data(object, algorithm)).await
@@ -71,14 +73,18 @@ impl<B: S3Backend> Bucket<B> {
                 return copied;
             }
         }
+
         Err(conflict())
     }
 
     /// Gives an object other headers without moving its data, unless it has changed since it was read from this key.
     pub async fn replace_headers(&self, name: &[u8], object: &Object, headers: Headers) -> Result<Attributes, Error> {
-        let (key, objects) = (self.writable_key(name)?, self.backend.object_layer());
-        let (write_id, modified_ms) = (objects.random(), self.backend.runtime().wall_ms());
+        let key = self.writable_key(name)?;
+        let objects = self.backend.object_layer();
+        let write_id = objects.random();
+        let modified_ms = self.backend.runtime().wall_ms();
         let attributes = Attributes { write_id, modified_ms, headers, ..object.attributes.clone() };
+
         let value = match &object.content {
             Content::Inline(bytes) => attributes.with_data(bytes),
             Content::Chunked(manifest) => {
@@ -86,6 +92,7 @@ impl<B: S3Backend> Bucket<B> {
                 Manifest { content_type, attributes: attributes.encode(), ..manifest.clone() }.to_typed()
             }
         };
+
         // While this version exists, the collector cannot have retired its chunks.
         let unchanged = KeyOperation::new(key.clone()).when(Condition::Matches(vec![object.version]));
         let transaction = Transaction::new([unchanged.then(Mutation::Put(Body::Typed(value), Expiry::Never))]);

@@ -1,7 +1,7 @@
 //! Listings with delimiters, on top of scans.
 //!
-//! A scan that ends inside a common prefix continues behind it. A page thus takes at most one scan per entry, however many keys each
-//! prefix has. Folding at the replicas would save round trips, but a stale key there could hide or invent a prefix.
+//! A scan that ends inside a common prefix continues behind it. A page thus takes at most one scan per entry, however many keys
+//! each prefix has. Folding at the replicas would save round trips, but a stale key there could hide or invent a prefix.
 
 use super::backend::retry_read;
 use super::{Bucket, EntityTag, Error, S3Backend, UploadId};
@@ -61,6 +61,7 @@ struct Entry {
 impl<B: S3Backend> Bucket<B> {
     pub async fn list(&self, query: &ListQuery) -> Result<Listing<Summary>, Error> {
         self.backend.authorize(Action::Scan(&self.key(&query.prefix)))?;
+
         let describe = async |name: &Bytes| {
             let key = self.key(name);
             let Some(object) = self.read_undated(&key, Consistency::Strict).await? else { return Ok(None) };
@@ -74,6 +75,7 @@ impl<B: S3Backend> Bucket<B> {
             }
             Ok(Some(summary))
         };
+
         Walk { root: &self.key(b""), suffix_bytes: 0, query }.run(&self.backend, describe).await
     }
 }
@@ -88,7 +90,9 @@ impl Walk<'_> {
         let (entries, is_truncated) = self.entries(backend).await?;
         let next = entries.last().filter(|_| is_truncated).map(|last| last.name.clone());
         let (prefixes, names): (Vec<Entry>, Vec<Entry>) = entries.into_iter().partition(|entry| entry.is_prefix);
-        let (mut descriptions, mut failed) = (Vec::from_iter(names.iter().map(|_| None)), None);
+
+        let mut descriptions = Vec::from_iter(names.iter().map(|_| None));
+        let mut failed = None;
         let on_result = |index: usize, result| {
             match result {
                 Ok(description) => descriptions[index] = description,
@@ -97,9 +101,13 @@ impl Walk<'_> {
             failed.is_none()
         };
         for_each_concurrent(KEYS_IN_FLIGHT_MAX, names.iter().map(|entry| describe(&entry.name)), on_result).await;
+        if let Some(error) = failed {
+            return Err(error);
+        }
+
         let entries = names.into_iter().zip(descriptions).filter_map(|(entry, description)| Some((entry.name, description?)));
         let prefixes = prefixes.into_iter().map(|entry| entry.name).collect();
-        failed.map_or_else(|| Ok(Listing { entries: entries.collect(), prefixes, next }), Err)
+        Ok(Listing { entries: entries.collect(), prefixes, next })
     }
 
     /// The entries of a page, and whether more may follow.
@@ -109,14 +117,18 @@ impl Walk<'_> {
         if *limit == 0 || scan.prefix.len() > KEY_BYTES_MAX {
             return Ok((Vec::new(), false));
         }
+
         let deadline = backend.runtime().monotonic() + Duration::from_millis(PAGE_MS_MAX);
-        let (start, mut entries) = (self.entry_of(after.clone()), Vec::<Entry>::new());
+        let start = self.entry_of(after.clone());
+        let mut entries = Vec::<Entry>::new();
         let mut page_keys = if delimiter.is_empty() { SCAN_PAGE_KEYS_MAX } else { PROBE_KEYS };
         scan.after = self.cursor_behind(&start);
+
         loop {
             // One more than the limit shows whether the page is the last.
             scan.page_keys = page_keys.min(limit + 1 - entries.len()) as u32;
             let page = retry_read(backend, || async { Ok(scan.page(backend).await?) }).await?;
+
             let before = entries.len();
             for key in &page.keys {
                 let name = key.slice(self.root.len()..);
@@ -130,6 +142,7 @@ impl Walk<'_> {
                     entries.push(entry);
                 }
             }
+
             if entries.len() > *limit {
                 entries.truncate(*limit);
                 return Ok((entries, true));
@@ -138,6 +151,7 @@ impl Walk<'_> {
             if !entries.is_empty() && backend.runtime().monotonic() >= deadline {
                 return Ok((entries, true));
             }
+
             scan.after = next.after.max(self.cursor_behind(entries.last().unwrap_or(&start)));
             let is_productive = 2 * (entries.len() - before) >= page.keys.len();
             page_keys = if is_productive { 2 * page_keys } else { page_keys / 2 }.clamp(PROBE_KEYS, SCAN_PAGE_KEYS_MAX);

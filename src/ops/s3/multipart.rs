@@ -34,7 +34,7 @@ pub struct UploadId {
     object: ObjectId,
 }
 
-/// What an upload began with.
+/// The options with which an upload was created.
 #[derive(Serialize, Deserialize)]
 struct Initiation {
     headers: Headers,
@@ -64,7 +64,8 @@ impl UploadId {
     /// Separates the name and the id in an entry of [`Bucket::list_uploads`]. `None` for a common prefix.
     pub fn split(entry: &Bytes) -> Option<(Bytes, UploadId)> {
         let name = entry.slice(..entry.len().checked_sub(SUFFIX_BYTES)?);
-        Some((name.clone(), UploadId::parse(str::from_utf8(entry[name.len()..].strip_prefix(b"\0")?).ok()?).ok()?))
+        let id = str::from_utf8(entry[name.len()..].strip_prefix(b"\0")?).ok()?;
+        Some((name, UploadId::parse(id).ok()?))
     }
 
     /// The `after` of a listing that continues behind this upload or, without an id, behind all uploads of this name.
@@ -99,10 +100,13 @@ impl<B: S3Backend> Bucket<B> {
         headers: Headers,
         checksum: Option<(Algorithm, ChecksumKind)>,
     ) -> Result<UploadId, Error> {
-        let (key, objects) = (self.writable_key(name)?, self.backend.object_layer());
+        let key = self.writable_key(name)?;
+        let objects = self.backend.object_layer();
         let expiry = Expiry::After(objects.settings().upload_lifetime_ms);
+
         let initiation = rmp_serde::to_vec(&Initiation { headers, checksum }).expect("headers are plain data");
         let object = Assembly::begin(objects, key, &initiation).await?.id();
+
         let id = UploadId { initiated_ms: self.backend.runtime().wall_ms(), object };
         self.write_listed(name, id, Change::Put(Body::Bytes(Bytes::new())), expiry).await?;
         Ok(id)
@@ -110,15 +114,18 @@ impl<B: S3Backend> Bucket<B> {
 
     /// Stores a part, in place of any earlier one of its number.
     pub async fn upload_part(&self, name: &[u8], id: UploadId, number: u16, mut data: impl Payload<B>) -> Result<Part, Error> {
-        let (assembly, length) = (self.assembly(name, id)?, data.length());
+        let assembly = self.assembly(name, id)?;
+        let length = data.length();
         if !(1..=OBJECT_PARTS_MAX).contains(&number) {
             return Err(Code::InvalidArgument.because(format!("a part's number is from 1 to {OBJECT_PARTS_MAX}")));
         }
         check_length(length)?;
+
         let (mut writer, initiation) = assembly.begin_part(length).await?.ok_or_else(no_such_upload)?;
         if let Some((algorithm, _)) = Initiation::decode(&initiation)?.checksum {
             data.require(algorithm)?;
         }
+
         let digests = data.write_to(&mut writer).await?;
         let part = Part { length, digests, modified_ms: self.backend.runtime().wall_ms() };
         if assembly.end_part(number, writer, &part).await? { Ok(part) } else { Err(no_such_upload()) }
@@ -132,18 +139,21 @@ impl<B: S3Backend> Bucket<B> {
 
     /// Joins parts into the object. It can be repeated while that object exists. After a false condition, the upload remains.
     pub async fn complete_upload(&self, name: &[u8], id: UploadId, completion: &Completion) -> Result<Attributes, Error> {
-        let (key, write_id) = (self.key(name), id.object.bits());
+        let key = self.key(name);
+        let write_id = id.object.bits();
         let completed = match self.assemble(&key, &self.assembly(name, id)?, completion).await {
-            // An earlier request may have completed it, even while this one ran.
+            // An earlier request may have completed the upload, even while this one ran.
             Err(error) if error.code != Code::InternalError => {
                 let object = self.written_by(&key, write_id).await?;
                 object.map(|object| object.attributes).ok_or(error)
             }
             completed => completed,
         };
+
         let attributes = self.settle(&key, write_id, completed).await?;
         self.unlist(name, id).await;
-        // That request may have listed other parts.
+
+        // If an earlier request completed the upload, it may have listed other parts.
         if completion.etag() == Some(attributes.etag) { Ok(attributes) } else { Err(no_such_upload()) }
     }
 
@@ -152,6 +162,7 @@ impl<B: S3Backend> Bucket<B> {
         if !retry_write(&self.backend, || assembly.abort()).await? {
             return Err(no_such_upload());
         }
+
         self.unlist(name, id).await;
         Ok(())
     }
@@ -159,17 +170,19 @@ impl<B: S3Backend> Bucket<B> {
     /// Lists the uploads in progress. Names and markers are those of [`UploadId::split`] and [`UploadId::marker`].
     pub async fn list_uploads(&self, query: &ListQuery) -> Result<Listing<()>, Error> {
         self.backend.authorize(Action::Scan(&self.key(&query.prefix)))?;
+
         let describe = async |entry: &Bytes| {
             let Some((name, id)) = UploadId::split(entry).filter(|(name, _)| name.starts_with(&query.prefix)) else {
                 return Ok(None);
             };
             Ok(Assembly::of(self.backend.object_layer(), self.key(&name), id.object).exists().await?.then_some(()))
         };
+
         let root = [UPLOADS_ROOT.as_bytes(), &self.key(b"")].concat();
         Walk { root: &root, suffix_bytes: SUFFIX_BYTES, query }.run(&self.backend.unrestricted(), describe).await
     }
 
-    /// An upload that this misses still expires.
+    /// Aborts the bucket's uploads, ignoring failures: an upload that is missed still expires.
     pub(super) async fn abort_uploads(&self) {
         let mut query = ListQuery { limit: PAGE_ENTRIES_MAX, ..ListQuery::default() };
         while let Ok(Listing { entries, next, .. }) = self.list_uploads(&query).await {
@@ -189,6 +202,7 @@ impl<B: S3Backend> Bucket<B> {
         let Table { layout, parts } = assembly.read().await?.ok_or_else(no_such_upload)?;
         let Initiation { headers, checksum } = Initiation::decode(&layout.attributes)?;
         let parts = completion.select(&parts, self.sizes().part_bytes_min)?;
+
         let mut manifest = Manifest { content_type: headers.content_type().to_string(), ..layout };
         let extents = parts.iter().filter(|(_, part)| part.length > 0).scan(0, |end, (extent, part)| {
             *end += part.length;
@@ -208,6 +222,7 @@ impl<B: S3Backend> Bucket<B> {
             headers,
             checksum,
         };
+
         let value = self.value_of(manifest, &attributes).await?;
         let complete = async |guard: KeyOperation| {
             retry_write(&self.backend, || assembly.complete(guard.clone(), value.clone())).await?.ok_or_else(no_such_upload)
@@ -220,7 +235,9 @@ impl<B: S3Backend> Bucket<B> {
         if manifest.length > self.sizes().inline_bytes_max {
             return Ok(Manifest { attributes: attributes.encode(), ..manifest }.to_typed());
         }
-        let (mut download, mut data) = (Download::new(self.backend.object_layer(), manifest, 0..u64::MAX), Vec::new());
+
+        let mut download = Download::new(self.backend.object_layer(), manifest, 0..u64::MAX);
+        let mut data = Vec::new();
         while let Some(piece) = download.next(0).await? {
             data.extend_from_slice(&piece);
         }
@@ -236,7 +253,7 @@ impl<B: S3Backend> Bucket<B> {
         let key = [UPLOADS_ROOT.as_bytes(), &self.key(&UploadId::marker(name, Some(id)))].concat().into();
         let write = Write { key, change, options: WriteOptions { expiry, strict: true, ..WriteOptions::default() } };
         let backend = self.backend.unrestricted();
-        // It is as safe to repeat as a read.
+        // The write is idempotent, so it can be retried like a read.
         retry_read(&backend, || write.clone().send(&backend)).await.map(drop)
     }
 }

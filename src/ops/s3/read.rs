@@ -56,11 +56,13 @@ impl Object {
 
     /// The bytes of a part, by its position from 1. An object that was not uploaded in parts has one.
     pub fn part(&self, position: u16) -> Option<Range<u64>> {
-        let (index, end) = (usize::from(position.checked_sub(1)?), self.length());
+        let index = usize::from(position.checked_sub(1)?);
+        let end = self.length();
         let range = match &self.content {
             Content::Inline(_) => (index == 0).then_some(0..end),
             Content::Chunked(manifest) => manifest.extent_ranges().nth(index),
         };
+
         // An empty last part has no extent.
         range.or((position == self.attributes.etag.parts).then_some(end..end))
     }
@@ -69,7 +71,9 @@ impl Object {
 impl Preconditions {
     /// As in RFC 9110, section 13.2.2, a condition on the ETag overrides the corresponding one on the time.
     pub fn check(&self, attributes: &Attributes) -> Result<(), Unmet> {
-        let (etag, modified) = (attributes.etag, attributes.modified_ms / 1_000);
+        let etag = attributes.etag;
+        let modified = attributes.modified_ms / 1_000;
+
         let is_expected = match (&self.if_match, self.if_unmodified_since) {
             (Some(tags), _) => etag.is_in(tags),
             (None, time) => time.is_none_or(|time| modified <= time),
@@ -79,11 +83,14 @@ impl Preconditions {
             (Some(tags), _) => etag.is_in(&tags.replace("W/", "")),
             (None, time) => time.is_some_and(|time| modified <= time),
         };
-        match (is_expected, is_known) {
-            (false, _) => Err(Unmet::Modified),
-            (true, true) => Err(Unmet::NotModified),
-            (true, false) => Ok(()),
+
+        if !is_expected {
+            return Err(Unmet::Modified);
         }
+        if is_known {
+            return Err(Unmet::NotModified);
+        }
+        Ok(())
     }
 }
 
@@ -117,12 +124,15 @@ impl<B: S3Backend> Bucket<B> {
     pub(super) async fn read_undated(&self, key: &Bytes, consistency: Consistency) -> Result<Option<Object>, Error> {
         let read = Read { consistency, last_writer_wins: true, ..Read::of(key.clone()) };
         let Some(found) = retry_read(&self.backend, || read.send(&self.backend)).await?.into_found() else { return Ok(None) };
-        let (version, Some(value)) = (ETag::of(&found.dots, true), found.value) else { return Ok(None) };
+        let version = ETag::of(&found.dots, true);
+        let Some(value) = found.value else { return Ok(None) };
+
         let stored = attributes_of(&value);
         let (content, content_type) = content_of(value);
         if let Some(attributes) = stored {
             return Ok(Some(Object { content, attributes, version, is_foreign: false }));
         }
+
         // Clients take a tag of 32 digits for the MD5 of the data, unless it has a number of parts.
         let etag = EntityTag { digest: version.bits(), parts: 1 };
         let headers = Headers::of_type(&content_type);
@@ -162,6 +172,7 @@ fn content_of(value: Value) -> (Content, String) {
         let content_type = if manifest.content_type.is_empty() { OPAQUE.to_string() } else { manifest.content_type.clone() };
         return (Content::Chunked(manifest), content_type);
     }
+
     match value {
         Value::Typed(typed) => (Content::Inline(typed.bytes()), typed.content_type().to_string()),
         Value::Bytes(bytes) => (Content::Inline(bytes), OPAQUE.to_string()),

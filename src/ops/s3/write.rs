@@ -53,8 +53,10 @@ impl<B: S3Backend> Bucket<B> {
         expected: &Expected,
         data: impl Payload<B>,
     ) -> Result<Attributes, Error> {
-        let (key, write_id) = (self.writable_key(name)?, self.backend.object_layer().random());
+        let key = self.writable_key(name)?;
+        let write_id = self.backend.object_layer().random();
         check_length(data.length())?;
+
         let written = if data.length() <= self.sizes().inline_bytes_max {
             let (bytes, digests) = data.read_all().await?;
             let attributes = Attributes::new(write_id, self.backend.runtime().wall_ms(), headers, digests);
@@ -63,6 +65,7 @@ impl<B: S3Backend> Bucket<B> {
         } else {
             Box::pin(self.upload(&key, write_id, headers, expected, data)).await
         };
+
         self.settle(&key, write_id, written).await
     }
 
@@ -73,7 +76,7 @@ impl<B: S3Backend> Bucket<B> {
         self.commit(&key, expected, async |guard| self.transact(guard.then(Mutation::Delete(String::new()))).await).await
     }
 
-    /// Runs `write` with an operation that tests the condition, until that held. `write` returns whether it did.
+    /// Runs `write` with an operation that tests the condition, until the test passes. `write` returns whether it passed.
     pub(super) async fn commit(
         &self,
         key: &Bytes,
@@ -107,6 +110,8 @@ impl<B: S3Backend> Bucket<B> {
             }
             written => written?,
         };
+
+        // Check the bucket after the commit: a deletion could run between an earlier check and the write.
         let Err(error) = self.confirm().await else { return Ok(attributes) };
         if error.code == Code::NoSuchBucket && self.undo(key, write_id).await.is_ok() {
             return Err(error);
@@ -134,8 +139,10 @@ impl<B: S3Backend> Bucket<B> {
         expected: &Expected,
         data: impl Payload<B>,
     ) -> Result<Attributes, Error> {
-        let (operation, content_type) = (self.guard(key, expected).await?, headers.content_type().to_string());
+        let operation = self.guard(key, expected).await?;
+        let content_type = headers.content_type().to_string();
         let publication = Publication { operation, content_type, expiry: Expiry::Never, context: Bytes::new() };
+
         if let Ok(mut upload) =
             retry_write(&self.backend, || Upload::begin(self.backend.object_layer(), publication.clone())).await?
         {
@@ -146,10 +153,13 @@ impl<B: S3Backend> Bucket<B> {
                 return Ok(attributes);
             }
         }
+
         if *expected == Expected::Absent {
             return Err(exists());
         }
-        self.guard(key, expected).await.and(Err(conflict()))
+        // Read again, to report a changed ETag as a failed precondition rather than a conflict.
+        self.guard(key, expected).await?;
+        Err(conflict())
     }
 
     /// The operation that tests a condition. Fails if the ETag is already different.
