@@ -3,7 +3,7 @@
 use super::Runtime;
 use std::time::Duration;
 
-/// The ceiling of the random pause after a lost attempt. It doubles with each.
+/// The ceiling of the random pause after a lost attempt. It doubles with each attempt.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Backoff {
     /// From 1 ms up to this limit.
@@ -32,10 +32,13 @@ impl Attempts {
         if self.started == self.max {
             return false;
         }
+
         if let Some(ceiling) = self.ceiling(runtime.monotonic()) {
             runtime.sleep(ceiling.mul_f64(runtime.random_fraction())).await;
         }
-        (self.started, self.last_start) = (self.started + 1, runtime.monotonic());
+
+        self.started += 1;
+        self.last_start = runtime.monotonic();
         true
     }
 

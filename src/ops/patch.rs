@@ -18,7 +18,7 @@ pub struct Patch {
     pub options: WriteOptions,
 }
 
-/// Why a patch failed. Nothing was written, unless a failure says so.
+/// Why a patch failed. Nothing was written, unless the [`Failure`] leaves the outcome unknown.
 #[derive(Debug, thiserror::Error)]
 pub enum PatchError {
     #[error(transparent)]
@@ -35,14 +35,18 @@ impl Patch {
     pub async fn send(mut self, backend: &impl Backend) -> Result<Verdict, PatchError> {
         let whole = wrap(&self.path, self.json.clone())?;
         let preconditions = self.options.guard.conditions.len();
-        let change = match preconditions {
-            _ if self.path.is_root() => None,
-            0 => self.resolve_plain(backend).await?,
-            _ => self.resolve_conditional(backend).await?,
+        let change = if self.path.is_root() {
+            None
+        } else if preconditions == 0 {
+            self.resolve_plain(backend).await?
+        } else {
+            self.resolve_conditional(backend).await?
         };
+
         self.options.guard.scope = Scope::Path(self.path.to_text());
         let write = Write { key: self.key, change: change.unwrap_or(Change::Merge(whole)), options: self.options };
         match write.send(backend).await?.into_verdict()? {
+            // Conditions beyond the client's were added by `resolve_conditional`.
             Verdict::ConditionFailed { index, .. } if index >= preconditions => Err(PatchError::Contended),
             verdict => Ok(verdict),
         }
@@ -54,6 +58,7 @@ impl Patch {
         let WriteOptions { ref context, strict, deadline_ms, .. } = self.options;
         let read = Read { session: context.clone(), wants_context: context.is_empty(), deadline_ms, ..Read::of(self.key.clone()) };
         let consistency = if strict || may_index(&self.path) { Consistency::Strict } else { Consistency::Sloppy };
+
         // A sample shows every array on the way to the target, at the cost of the target alone.
         let sample = Read { part: Part::Sample(vec![self.path.clone()]), consistency: Consistency::Strict, ..read.clone() };
         let r = match sample.send(backend).await {
@@ -67,8 +72,10 @@ impl Patch {
             }
             Err(failure) => return Err(failure.into()),
         };
+
         let lookup = Read { r, consistency, ..read }.send(backend).await?;
         let change = if let Lookup::Found(found) = &lookup { patch_element(found, &self.path, &self.json)? } else { None };
+
         // With this context, an array that a stale owner did not show survives the merge patch as a sibling.
         if self.options.context.is_empty() && (change.is_some() || r != Quorum::Default) {
             self.options.context = lookup.context().clone();
@@ -83,13 +90,16 @@ impl Patch {
         if conditions.contains(&Condition::Absent) {
             return Ok(Some(merge(&self.path, b"", &self.json)));
         }
+
         let must_exist = conditions.iter().any(|condition| matches!(condition, Condition::Present | Condition::Matches(_)));
         if must_exist && !may_index(&self.path) {
             return Ok(None);
         }
+
         let operations = vec![Part::Whole.of(&self.key).returning_value(), Part::Path(self.path.to_text()).of(&self.key)];
         let outcome = backend.transact(Transaction { operations, deadline_ms: self.options.deadline_ms }).await?;
         let [document, element] = &outcome.results[..] else { return Err(unexpected_reply().into()) };
+
         conditions.push(element.previous_etag.map_or(Condition::Absent, |etag| Condition::Matches(vec![etag])));
         match (&document.previous, element.previous_etag) {
             (Some(found), Some(_)) => patch_element(found, &self.path, &self.json),
@@ -120,15 +130,18 @@ fn patch_element(found: &Found, path: &Path, patch: &[u8]) -> Result<Option<Chan
         Value::Json(json) => at.contains(path) && array::enters_array(json, &path.segments_below(at)),
         _ => false,
     };
+
     for conflict in &found.conflicts {
         if Path::parse(&conflict.path).is_ok_and(|at| conflict.values.iter().any(|value| enters_array(&at, value))) {
             return Err(PatchError::ArrayHasSiblings(path.clone()));
         }
     }
+
     let Some(Value::Json(document)) = found.value.as_ref().filter(|value| enters_array(&Path::ROOT, value)) else {
         return Ok(None);
     };
-    Ok(Some(merge(path, array::select(document, &path.segments_below(&Path::ROOT)).unwrap_or_default(), patch)))
+    let current = array::select(document, &path.segments_below(&Path::ROOT)).unwrap_or_default();
+    Ok(Some(merge(path, current, patch)))
 }
 
 /// The change that replaces `current`, which is empty if missing, by its patched value.
@@ -144,8 +157,10 @@ fn wrap(path: &Path, patch: Bytes) -> Result<Bytes, PatchError> {
     if path.is_root() {
         return Ok(patch);
     }
+
     // Validate first: wrapping could turn a malformed fragment into valid JSON.
     leaves_from_json(&patch, path).map_err(PatchError::Invalid)?;
+
     let mut wrapped = Vec::with_capacity(patch.len() + 2 * path.as_bytes().len());
     for name in path.segments() {
         wrapped.push(b'{');

@@ -87,6 +87,7 @@ impl Read {
                 Consistency::Linearizable => Box::pin(self.transact(part, backend)).await,
                 _ => Lookup::of(backend.call(self.with_part(part).into_request()).await),
             };
+
             match result {
                 // The coordinator predates this kind of read.
                 Err(failure)
@@ -95,7 +96,8 @@ impl Read {
                     part = &Part::Whole
                 }
                 Ok(Lookup::Found(found)) if self.consistency == Consistency::Strict => {
-                    return found.require_owners().map(|()| Lookup::Found(found));
+                    found.require_owners()?;
+                    return Ok(Lookup::Found(found));
                 }
                 result => return result,
             }
@@ -121,7 +123,9 @@ impl Read {
         if let Ok(lookup) = strict.send(backend).await {
             return Ok((lookup, false));
         }
-        Ok((Read { r: Quorum::Exactly(1), wants_context: true, ..self }.send(backend).await?, true))
+
+        let stale = Read { r: Quorum::Exactly(1), wants_context: true, ..self };
+        Ok((stale.send(backend).await?, true))
     }
 
     /// The plain request for this read.
@@ -139,8 +143,10 @@ impl Read {
         if self.r != Quorum::Default || !self.session.is_empty() {
             return Err(invalid("a linearizable read takes no quorum or session"));
         }
+
         let operation = KeyOperation { last_writer_wins: self.last_writer_wins, ..part.of(&self.key).returning_value() };
         let mut outcome = backend.transact(Transaction { operations: vec![operation], deadline_ms: self.deadline_ms }).await?;
+
         let found = outcome.results.pop().ok_or_else(unexpected_reply)?.previous;
         Ok(found.map_or(Lookup::Missing(Missing { context: Bytes::new(), answered: 0 }), Lookup::Found))
     }
@@ -177,7 +183,7 @@ impl Lookup {
         }
     }
 
-    /// For a caller that would take a manifest for the value.
+    /// Fails on a large object, for a caller that would mistake its manifest for the value.
     pub(crate) fn without_objects(self) -> Result<Lookup, Failure> {
         if let Lookup::Found(found) = &self {
             check_no_object(found)?;
@@ -207,6 +213,7 @@ pub(crate) async fn explain(backend: &impl Backend, key: Bytes, path: String, de
 /// Fails if the value or one of its siblings is a large object.
 pub(crate) fn check_no_object(found: &Found) -> Result<(), Failure> {
     let Some(Manifest { length, .. }) = found.manifests().next() else { return Ok(()) };
+
     let (subject, method) = if found.conflicts.is_empty() { ("the value", "") } else { ("a sibling", ".siblings()") };
     let message =
         format!("{subject} is a large object of {length} bytes; read it with `Db::get_stream(key){method}` or `henge get`");

@@ -1,5 +1,5 @@
-//! Replaces a key by a counter or a set. Those can only be added to, so the key is deleted first. That is not atomic, but it may be
-//! repeated after any failure.
+//! Replaces a key by a counter or a set. Both types can only be added to, so the key is deleted first. The replacement is not
+//! atomic, but may be repeated after any failure.
 
 use super::{Backend, Change, Write, WriteOptions};
 use crate::limits::{PATH_BYTES_MAX, VALUE_BYTES_MAX};

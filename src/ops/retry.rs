@@ -35,6 +35,7 @@ impl Retry {
         if !is_transient(&failure) || failing >= self.limit {
             return Err(failure);
         }
+
         runtime.sleep(self.pause).await;
         self.pause = (2 * self.pause).min(PAUSE_MAX);
         Ok(failing)

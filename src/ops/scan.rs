@@ -46,7 +46,8 @@ impl Scan {
         match backend.call(Request::List(List { prefix, after, limit, r, deadline_ms })).await {
             Reply::Listed(listed) if listed.more && listed.resume_after <= self.after => Err(ScanError::Stalled),
             Reply::Listed(listed) => {
-                Ok(Page { keys: listed.keys, next: listed.more.then(|| Scan { after: listed.resume_after, ..self.clone() }) })
+                let next = listed.more.then(|| Scan { after: listed.resume_after, ..self.clone() });
+                Ok(Page { keys: listed.keys, next })
             }
             other => Err(ScanError::Failed(unexpected(other))),
         }

@@ -23,6 +23,7 @@ pub(crate) async fn read(backend: &impl Backend, key: Bytes, r: Quorum, bytes_ma
     if let Ok(Lookup::Found(found)) = &lookup {
         found.require_owners()?;
     }
+
     let has_clients = matches!(&lookup, Ok(Lookup::Found(found)) if found.reports_clients());
     let read = match lookup {
         Ok(Lookup::Missing(_)) => Ok(SnapshotRead::Missing),
@@ -49,6 +50,7 @@ pub(crate) async fn restore(
 ) -> Result<Vec<Restored>, Failure> {
     let operation = |(key, packed): &(Bytes, Bytes)| KeyOperation::new(key.clone()).then(Mutation::Restore(packed.clone(), mode));
     let outcome = backend.transact(Transaction { deadline_ms, ..Transaction::new(keys.iter().map(operation)) }).await?;
+
     let results: Option<Vec<Restored>> = outcome.results.iter().map(|result| Restored::from_number(result.number?)).collect();
     results.filter(|_| outcome.succeeded()).ok_or_else(invalid_response)
 }
@@ -73,6 +75,7 @@ pub(crate) async fn find_digest(
 ) -> Result<(Option<usize>, Option<ETag>), Failure> {
     let operation = digests.iter().copied().map(Condition::DigestDiffers).fold(KeyOperation::new(key), KeyOperation::when);
     let outcome = backend.transact(Transaction::new([operation])).await?;
+
     let index = outcome.failed_condition.map(|index| index as usize).filter(|index| *index < digests.len());
     Ok((index, outcome.results.first().ok_or_else(invalid_response)?.previous_etag))
 }

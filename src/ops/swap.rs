@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// The default number of attempts.
 pub(crate) const SWAP_ATTEMPTS: u32 = 100;
-/// The longest pause between them.
+/// The longest pause between attempts.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Replaces a value by a function of it, unless another client writes in between.
@@ -29,29 +29,33 @@ impl Swap {
         Swap { key, expiry: Expiry::Keep, last_writer_wins: false, attempts_max: SWAP_ATTEMPTS, deadline_ms: 0 }
     }
 
-    /// Calls `change` with the current value, and writes the body that it returns; bytes keep the old content type. Returns the last
-    /// attempt's verdict and other result of `change`, or `None` if that has declined to write.
+    /// Calls `change` with the current value, and writes the body that it returns; bytes keep the old content type. Returns the
+    /// last attempt's verdict with the other result of `change`, or `None` if `change` declined to write.
     pub async fn run<T, E: From<Failure>, F: Future<Output = Result<Option<(T, Body)>, E>>>(
         &self,
         backend: &impl Backend,
         mut change: impl FnMut(Option<Found>) -> F,
     ) -> Result<Option<(T, Verdict)>, E> {
-        let (mut attempts, mut last) = (Attempts::new(self.attempts_max, Backoff::ProportionalUpTo(PAUSE_MAX)), None);
+        let mut attempts = Attempts::new(self.attempts_max, Backoff::ProportionalUpTo(PAUSE_MAX));
+        let mut last = None;
         while !matches!(last, Some((_, Verdict::Applied { .. }))) && attempts.next(backend.runtime()).await {
             let found = self.read(backend).await?;
             let unchanged =
                 found.as_ref().map_or(Condition::Absent, |found| Condition::Matches(vec![ETag::of(&found.dots, false)]));
             let old = found.as_ref().and_then(|found| found.value.clone());
+
             let Some((result, body)) = change(found).await? else { return Ok(None) };
             let body = match (old, body) {
                 (Some(Value::Typed(old)), Body::Bytes(bytes)) => Body::Typed(old.with_bytes(&bytes)),
                 (_, body) => body,
             };
-            let (expiry, deadline_ms) = (self.expiry, self.deadline_ms);
+
+            let Swap { expiry, deadline_ms, .. } = *self;
             let options = WriteOptions { expiry, deadline_ms, guard: Guard::of([unchanged]), ..WriteOptions::default() };
             let write = Write { key: self.key.clone(), change: Change::Put(body), options };
             last = Some((result, write.send(backend).await?.into_verdict()?));
         }
+
         Ok(last)
     }
 
@@ -59,11 +63,16 @@ impl Swap {
     async fn read(&self, backend: &impl Backend) -> Result<Option<Found>, Failure> {
         let Swap { last_writer_wins, deadline_ms, .. } = *self;
         let read = Read { consistency: Consistency::Linearizable, last_writer_wins, deadline_ms, ..Read::of(self.key.clone()) };
+
         match read.send(backend).await?.into_found() {
             Some(Found { value: Some(Value::Counter(_) | Value::Set(_)), .. }) => {
                 Err(invalid("the key holds a counter or a set, which compare-and-swap would replace with a plain value"))
             }
-            found => found.iter().try_for_each(check_no_object).map(|()| found),
+            Some(found) => {
+                check_no_object(&found)?;
+                Ok(Some(found))
+            }
+            None => Ok(None),
         }
     }
 }

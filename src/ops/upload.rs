@@ -34,9 +34,12 @@ pub(crate) async fn object_meets_quorum(backend: &impl Backend, w: Quorum) -> Re
     if matches!(w, Quorum::Default | Quorum::Exactly(1)) {
         return Ok(true);
     }
+
     let replicas = match backend.call(Request::Ring).await {
         Reply::Ring(ring) => ring.replicas,
         other => return Err(unexpected(other)),
     };
-    Ok(if let Quorum::Exactly(count) = w { count } else { replicas } <= replicas / 2 + 1)
+    let required = if let Quorum::Exactly(count) = w { count } else { replicas };
+    let majority = replicas / 2 + 1;
+    Ok(required <= majority)
 }

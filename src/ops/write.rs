@@ -94,7 +94,7 @@ pub enum Written {
     Transacted(TransactionOutcome),
 }
 
-/// The outcome of a write, whichever way it took. Tags are those at the guard's path; a plain write reports none.
+/// The outcome of a plain or guarded write. Tags are those at the guard's path; a plain write reports none.
 #[derive(Debug)]
 pub enum Verdict {
     Applied {
@@ -148,6 +148,7 @@ impl Write {
         if self.is_plain() {
             return Written::of(backend.call(self.into_request()).await);
         }
+
         // Boxed, so that it does not enlarge the future of every plain write.
         Ok(Written::Transacted(Box::pin(backend.transact(self.into_transaction()?)).await?))
     }
@@ -167,6 +168,7 @@ impl Write {
     pub(crate) fn into_request(self) -> Request {
         debug_assert!(self.is_plain());
         let Write { key, change, options: WriteOptions { expiry, context, w, strict, deadline_ms, wants_context, .. } } = self;
+
         // The protocol has one number for an expiry: 0 is never, and the top bit marks an absolute time.
         let ttl_ms = match expiry {
             Expiry::Never | Expiry::Keep => 0,
@@ -174,6 +176,7 @@ impl Write {
             // A time that would reach into the flags is still refused as too distant.
             Expiry::At(ms) => ms.min(TTL_INHERITED - 1) | TTL_ABSOLUTE,
         };
+
         // A client that can retry adds its own token.
         let retry = None;
         let patch = match change {
@@ -204,7 +207,9 @@ impl Write {
     /// Like [`Write::into_request`], for an increment without a TTL that may be based on a read.
     pub(super) fn into_increment_request(self, read: Option<CounterRead>) -> Request {
         let mut request = self.into_request();
-        if let (Request::Update(update), Some(read)) = (&mut request, read) {
+        if let Request::Update(update) = &mut request
+            && let Some(read) = read
+        {
             update.ttl_ms = read.encode();
         }
         request
@@ -219,15 +224,18 @@ impl Write {
             Change::Put(body) if !context.is_empty() => Mutation::PutWithContext(body, expiry, context),
             change => change.into_mutation(expiry),
         };
+
         let tests_change = guard.scope == Scope::Key && guard.conditions == [Condition::Absent];
         let guard = guard.into_operation(key.clone());
         let operations = match &mutation {
             Mutation::Set(path, ..) | Mutation::Delete(path) if tests_change && !path.is_empty() => {
+                // The first and last operations report the tags of the whole key, while the guard tests only the path.
                 let whole = KeyOperation::new(key);
                 vec![whole.clone(), guard.at(path), whole.then(mutation)]
             }
             _ => vec![guard.then(mutation)],
         };
+
         Ok(Transaction { operations, deadline_ms })
     }
 }
@@ -263,12 +271,12 @@ impl Written {
     /// The receipt of a write that has no guard, and is not a [`Change::Expire`].
     #[inline]
     pub(crate) fn into_receipt(self) -> Result<Receipt, Failure> {
-        match self {
+        let receipt = match self {
             Written::Plain(receipt) => Some(receipt),
             Written::Missing => None,
             Written::Transacted(mut outcome) => outcome.results.pop().and_then(|result| result.receipt),
-        }
-        .ok_or_else(unexpected_reply)
+        };
+        receipt.ok_or_else(unexpected_reply)
     }
 
     pub(crate) fn into_verdict(self) -> Result<Verdict, Failure> {
@@ -287,6 +295,7 @@ impl Verdict {
         let TransactionOutcome { mut results, failed_condition, fencing_token } = outcome;
         let previous_etag = results.first().and_then(|guard| guard.previous_etag);
         let last = results.pop().ok_or_else(unexpected_reply)?;
+
         Ok(match failed_condition {
             Some(index) => Verdict::ConditionFailed { index: index as usize, current: previous_etag },
             None => Verdict::Applied { receipt: last.receipt.map(Box::new), previous_etag, etag: last.etag, fencing_token },
