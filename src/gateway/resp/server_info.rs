@@ -178,7 +178,7 @@ fn find_supported(name: &Bytes) -> Option<&'static Command> {
 /// Describes a command in Redis 7 format, without categories, tips or key specifications.
 fn command_info(command: &'static Command) -> Response {
     let (first, last, step) = command.key_positions();
-    let flags = command.flags().iter().map(|flag| Response::Simple(flag)).collect();
+    let flags = command.info_flags().iter().map(|flag| Response::Simple(flag)).collect();
     let none = || Response::Array(Vec::new());
     Response::Array(vec![
         Response::bulk(command.name),
@@ -195,6 +195,6 @@ fn command_info(command: &'static Command) -> Response {
 }
 
 fn command_docs(command: &'static Command) -> (Response, Response) {
-    let pairs = [("summary", command.summary), ("since", "1.0.0"), ("group", command.group())];
+    let pairs = [("summary", command.summary), ("since", "1.0.0"), ("group", command.group_name())];
     (Response::bulk(command.name), Response::Map(pairs.map(|(name, text)| (Response::bulk(name), Response::bulk(text))).into()))
 }

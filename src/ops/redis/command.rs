@@ -4,6 +4,7 @@ use super::backend::RedisBackend;
 use super::database::Database;
 use super::feature::Feature;
 use super::multi::Control;
+use super::property::{Flag, Group, Members, PlainForm, TypeGuard};
 use super::queue::{CommandFuture, KeyAccess};
 use super::script;
 use crate::auth::Action;
@@ -31,6 +32,13 @@ pub(crate) struct Command<B> {
     pub(super) keys: Keys,
     /// The handler.
     pub(super) handler: Handler<B>,
+    pub(super) group: Group,
+    pub(super) flags: &'static [Flag],
+    /// `None` if the command is never part of a run.
+    pub(super) plain: Option<PlainForm>,
+    /// `None` if the command may depend on its whole key.
+    pub(super) members: Option<Members>,
+    pub(super) type_guard: TypeGuard,
 }
 
 /// The arguments of a command that are keys.
@@ -106,12 +114,21 @@ impl<B: RedisBackend> Command<B> {
         Self::ALL[first..first + candidates].iter().find(|command| command.name.as_bytes().eq_ignore_ascii_case(name))
     }
 
+    /// Looks up a command that has been admitted, and so is in the table.
+    pub(super) fn of(args: &[Bytes]) -> &'static Command<B> {
+        Self::find(&args[0]).expect("the command has been admitted")
+    }
+
     pub(crate) fn supported() -> impl Iterator<Item = &'static Command<B>> {
         Self::ALL.iter().filter(|command| command.is_supported())
     }
 
+    pub(super) fn has(&self, flag: Flag) -> bool {
+        self.flags.contains(&flag)
+    }
+
     pub(super) fn needs_authentication(&self) -> bool {
-        !matches!(self.handler, Handler::Local(Local::Auth | Local::Hello | Local::Quit | Local::Reset))
+        !self.has(Flag::NoAuth)
     }
 
     pub(crate) fn is_supported(&self) -> bool {
@@ -125,15 +142,30 @@ impl<B: RedisBackend> Command<B> {
         if self.arity >= 0 { count == self.arity } else { count >= -self.arity }
     }
 
+    /// True if an argument may be larger than an ordinary value. [`Group::Other`] is refused whatever its arguments are.
+    pub(super) fn accepts_large_arguments(&self) -> bool {
+        matches!(self.group, Group::Strings | Group::Other)
+    }
+
+    /// The command's role in a MULTI block, if it controls one.
+    pub(super) fn control(&self) -> Option<Control> {
+        if let Handler::Transaction(control) = self.handler { Some(control) } else { None }
+    }
+
+    /// True for the forms of EVAL. SCRIPT, which declares no keys, only manages scripts.
+    pub(super) fn runs_script(&self) -> bool {
+        matches!(self.handler, Handler::Script(_)) && matches!(self.keys, Keys::Counted)
+    }
+
     /// True for a script that is not read-only, and has keys that the user may write.
     pub(super) fn is_writing_script(&self, db: &Database<B>, args: &Args) -> bool {
         let may_write = |key| db.backend.may_write(key);
-        ["eval", "evalsha"].contains(&self.name) && self.keys(args).any(may_write)
+        self.runs_script() && !self.has(Flag::ReadOnlyScript) && self.keys(args).any(may_write)
     }
 
     /// False if it runs at once, also after MULTI.
     pub(super) fn is_queued(&self) -> bool {
-        !["multi", "exec", "discard", "watch", "reset", "quit"].contains(&self.name)
+        !self.has(Flag::NotQueued)
     }
 
     /// Key positions as `(first, last, step)`. A negative `last` counts from the end.
@@ -147,32 +179,20 @@ impl<B: RedisBackend> Command<B> {
     }
 
     /// The flags reported by `COMMAND INFO`.
-    pub(crate) fn flags(&self) -> &'static [&'static str] {
+    pub(crate) fn info_flags(&self) -> &'static [&'static str] {
         match self.handler {
             Handler::Write(_) | Handler::Flush(_) => &["write"],
             Handler::Read(_) | Handler::Scan(_) => &["readonly"],
-            Handler::Script(_) if self.name == "script" => &["noscript"],
-            Handler::Script(_) => &["noscript", "movablekeys"],
+            Handler::Script(_) if self.runs_script() => &["noscript", "movablekeys"],
+            Handler::Script(_) => &["noscript"],
             _ if !self.needs_authentication() => &["fast", "no_auth"],
             _ => &["fast"],
         }
     }
 
     /// The group reported by `COMMAND DOCS`.
-    pub(crate) fn group(&self) -> &'static str {
-        match self.handler {
-            _ if !self.needs_authentication() => "connection",
-            Handler::Local(_) | Handler::Flush(_) => "server",
-            Handler::Scan(_) => "generic",
-            Handler::Script(_) => "scripting",
-            Handler::Transaction(_) => "transactions",
-            _ if self.name.starts_with("json.") => "json",
-            _ if self.name.starts_with('h') => "hash",
-            _ if ["sadd", "srem", "smembers", "sismember", "smismember", "scard", "sscan"].contains(&self.name) => "set",
-            _ if ["del", "unlink", "exists", "touch", "type", "persist", "rename", "renamenx"].contains(&self.name) => "generic",
-            _ if self.name.contains("expire") || self.name.ends_with("ttl") => "generic",
-            _ => "string",
-        }
+    pub(crate) fn group_name(&self) -> &'static str {
+        self.group.name()
     }
 
     /// Checks all keys before the command starts, so that it is never half applied. The backend checks each request again, which is
@@ -203,7 +223,7 @@ impl<B: RedisBackend> Command<B> {
             Handler::Scan(_) => KeyAccess::All { writes: false },
             Handler::Flush(_) => KeyAccess::All { writes: true },
             Handler::Read(_) => KeyAccess::keys(self.keys(args), false),
-            Handler::Script(_) => KeyAccess::keys(self.keys(args), !self.name.ends_with("_ro")),
+            Handler::Script(_) => KeyAccess::keys(self.keys(args), !self.has(Flag::ReadOnlyScript)),
             Handler::Write(_) => KeyAccess::keys(self.keys(args), true),
             _ => KeyAccess::Nothing,
         }

@@ -102,7 +102,7 @@ impl<B: RedisBackend> Session<B> {
 
     #[inline]
     fn take_plain(&self, command: &Command<B>, args: &mut Args) -> Option<Plain> {
-        if self.multi.has_watches() { None } else { Plain::take(&self.db, command.name, args) }
+        if self.multi.has_watches() { None } else { Plain::take(&self.db, command, args) }
     }
 
     #[inline]
@@ -118,7 +118,7 @@ pub fn dispatch<C: Connection>(connection: &mut C, mut args: Args) -> Step {
     let found = connection.session().find(&args[0]);
     let command = match admit(connection, found, &args) {
         Ok(command) => command,
-        Err(error) => return Step::Response(connection.session().multi.refuse(found.map_or("", |command| command.name), error)),
+        Err(error) => return Step::Response(connection.session().multi.refuse(found, error)),
     };
 
     if connection.session().multi.is_open() && command.is_queued() {
@@ -155,7 +155,7 @@ fn admit<C: Connection>(
 #[inline]
 pub(super) fn check<B: RedisBackend>(db: &Database<B>, command: &Command<B>, args: &Args) -> Result<(), Response> {
     // Only string values may be larger. Other arguments, such as patterns, are processed without yielding.
-    if args.iter().any(|arg| arg.len() > VALUE_BYTES_MAX) && command.group() != "string" {
+    if args.iter().any(|arg| arg.len() > VALUE_BYTES_MAX) && !command.accepts_large_arguments() {
         return Err(Response::error(format!("ERR an argument of '{}' must be at most {VALUE_BYTES_MAX} bytes", command.name)));
     }
 

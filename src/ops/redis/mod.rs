@@ -27,6 +27,7 @@ mod member_scan;
 mod multi;
 mod objects;
 mod plain;
+mod property;
 mod queue;
 mod quorums;
 mod rename;

@@ -1,9 +1,10 @@
 //! GET and SET in their plain forms. Consecutive ones of a connection form a *run*, which is one call to the backend.
 
 use super::backend::RedisBackend;
-use super::command::Args;
+use super::command::{Args, Command};
 use super::database::Database;
 use super::expiry::parse_expiry;
+use super::property::PlainForm;
 use super::queue::CommandFuture;
 use super::response::Response;
 use super::string_options::SetOptions;
@@ -43,16 +44,15 @@ pub trait Runner {
 impl Plain {
     /// Moves a command out of its arguments if it is plain. Requires: its arity has been checked.
     #[inline]
-    pub(super) fn take(db: &Database<impl RedisBackend>, name: &str, args: &mut Args) -> Option<Plain> {
-        let (value, expiry) = match name {
-            "get" => (None, Expiry::Never),
-            "set" => match SetOptions::parse(&args[3..]).ok()? {
+    pub(super) fn take<B: RedisBackend>(db: &Database<B>, command: &Command<B>, args: &mut Args) -> Option<Plain> {
+        let (value, expiry) = match command.plain? {
+            PlainForm::Get => (None, Expiry::Never),
+            PlainForm::Set => match SetOptions::parse(&args[3..]).ok()? {
                 SetOptions { condition: None, returns_previous: false, expiry } => (Some(2), expiry),
                 _ => return None,
             },
-            "setex" => (Some(3), parse_expiry(b"EX", &args[2], name).ok()?),
-            "psetex" => (Some(3), parse_expiry(b"PX", &args[2], name).ok()?),
-            _ => return None,
+            PlainForm::SetSeconds => (Some(3), parse_expiry(b"EX", &args[2], command.name).ok()?),
+            PlainForm::SetMilliseconds => (Some(3), parse_expiry(b"PX", &args[2], command.name).ok()?),
         };
 
         let is_batched = if value.is_some() { db.batches_write(&args[1]) } else { db.batches_read(&args[1]) };

@@ -1,10 +1,16 @@
 //! The table of all commands.
+//!
+//! A row has a command's name, group, arity, keys, handler and summary, followed by the columns that differ from their defaults.
+//! Other modules read these columns instead of comparing names.
 
 use super::backend::RedisBackend;
 use super::command::Handler::{self, Flush, Read, Scan, Script, Transaction, Write};
 use super::command::Keys::{self, All, Counted, First, Pairs};
 use super::command::{Command, Local};
 use super::multi::{self, Control};
+use super::property::Flag::{self, Introspection, NoAuth, NotQueued, OneTransaction, ReadOnlyScript, ScriptByDigest, SeveralReads};
+use super::property::Group::{self, Connection, Generic, Hashes, Json, Scripting, Server, Sets, Strings, Transactions};
+use super::property::{Members, PlainForm, TypeGuard};
 use super::{atomic, counters, expiry, floats, flush, hashes, json, keys, rename, scan, script, sets, strings, unsupported};
 
 /// Turns a handler into a function that returns a future which owns the arguments.
@@ -23,25 +29,61 @@ macro_rules! run_staged {
     };
 }
 
-const fn command<B>(name: &'static str, arity: i64, keys: Keys, handler: Handler<B>, summary: &'static str) -> Command<B> {
-    Command { name, arity, keys, handler, summary }
+const fn command<B>(
+    name: &'static str,
+    group: Group,
+    arity: i64,
+    keys: Keys,
+    handler: Handler<B>,
+    summary: &'static str,
+) -> Command<B> {
+    // Guarding values is always safe, so a command that may write has to opt in to guarding only types.
+    let type_guard = if matches!(handler, Handler::Write(_) | Handler::Script(_)) { TypeGuard::Never } else { TypeGuard::Always };
+    Command { name, group, arity, keys, handler, summary, flags: &[], plain: None, members: None, type_guard }
 }
 
-const fn local<B>(name: &'static str, arity: i64, local: Local, summary: &'static str) -> Command<B> {
-    command(name, arity, Keys::None, Handler::Local(local), summary)
+const fn local<B>(name: &'static str, group: Group, arity: i64, local: Local, summary: &'static str) -> Command<B> {
+    command(name, group, arity, Keys::None, Handler::Local(local), summary)
 }
 
 const fn refuse<B>(name: &'static str, reason: &'static str) -> Command<B> {
-    command(name, -1, Keys::None, Handler::Unsupported(reason), "not supported")
+    refuse_in(name, Group::Other, reason)
+}
+
+const fn refuse_in<B>(name: &'static str, group: Group, reason: &'static str) -> Command<B> {
+    command(name, group, -1, Keys::None, Handler::Unsupported(reason), "not supported")
+}
+
+/// The optional columns of a row.
+impl<B> Command<B> {
+    const fn flags(mut self, flags: &'static [Flag]) -> Command<B> {
+        self.flags = flags;
+        self
+    }
+
+    const fn plain(mut self, form: PlainForm) -> Command<B> {
+        self.plain = Some(form);
+        self
+    }
+
+    const fn members(mut self, members: Members) -> Command<B> {
+        self.members = Some(members);
+        self
+    }
+
+    const fn type_guard(mut self, type_guard: TypeGuard) -> Command<B> {
+        self.type_guard = type_guard;
+        self
+    }
 }
 
 impl<B: RedisBackend> Command<B> {
     /// Sorted by name for binary search.
     pub(super) const ALL: &'static [Command<B>] = &[
         refuse("acl", unsupported::SERVER),
-        command("append", 3, First, Write(run!(atomic::append)), "Appends to a value."),
+        command("append", Strings, 3, First, Write(run!(atomic::append)), "Appends to a value."),
         refuse("asking", unsupported::CLUSTER),
-        local("auth", -2, Local::Auth, "Authenticates with a token."),
+        local("auth", Connection, -2, Local::Auth, "Authenticates with a token.").flags(&[NoAuth]),
         refuse("bgrewriteaof", unsupported::SERVER),
         refuse("bgsave", unsupported::SERVER),
         refuse("bitcount", unsupported::BITS),
@@ -57,36 +99,53 @@ impl<B: RedisBackend> Command<B> {
         refuse("bzmpop", unsupported::SORTED),
         refuse("bzpopmax", unsupported::SORTED),
         refuse("bzpopmin", unsupported::SORTED),
-        local("client", -2, Local::Client, "Inspects and configures client connections."),
+        local("client", Server, -2, Local::Client, "Inspects and configures client connections.").flags(&[Introspection]),
         refuse("cluster", unsupported::CLUSTER),
-        local("command", -1, Local::Command, "Describes the supported commands."),
-        local("config", -2, Local::Config, "Returns the equivalents of some Redis options (CONFIG GET only)."),
+        local("command", Server, -1, Local::Command, "Describes the supported commands.").flags(&[Introspection]),
+        local("config", Server, -2, Local::Config, "Returns the equivalents of some Redis options (CONFIG GET only).")
+            .flags(&[Introspection]),
         refuse("copy", unsupported::COPY),
-        command("dbsize", 1, Keys::None, Scan(run!(scan::dbsize)), "Returns the number of keys."),
+        command("dbsize", Generic, 1, Keys::None, Scan(run!(scan::dbsize)), "Returns the number of keys."),
         refuse("debug", unsupported::SERVER),
-        command("decr", 2, First, Write(run!(counters::decr)), "Decrements a number by one."),
-        command("decrby", 3, First, Write(run!(counters::decrby)), "Decrements a number by an amount."),
-        command("del", -2, All, Write(run!(keys::del)), "Deletes keys, not atomically."),
-        command("delex", -2, First, Write(run!(atomic::delex)), "Deletes a key atomically; supports IFEQ and IFNE."),
-        command("delifeq", 3, First, Write(run!(atomic::delifeq)), "Deletes a key if it has the given value."),
+        command("decr", Strings, 2, First, Write(run!(counters::decr)), "Decrements a number by one.")
+            .type_guard(TypeGuard::Always),
+        command("decrby", Strings, 3, First, Write(run!(counters::decrby)), "Decrements a number by an amount.")
+            .type_guard(TypeGuard::Always),
+        command("del", Generic, -2, All, Write(run!(keys::del)), "Deletes keys, not atomically.").type_guard(TypeGuard::Always),
+        command("delex", Strings, -2, First, Write(run!(atomic::delex)), "Deletes a key atomically; supports IFEQ and IFNE."),
+        command("delifeq", Strings, 3, First, Write(run!(atomic::delifeq)), "Deletes a key if it has the given value."),
         refuse("digest", unsupported::DIGEST),
-        command("discard", 1, Keys::None, Transaction(Control::Discard), "Drops a block."),
+        command("discard", Transactions, 1, Keys::None, Transaction(Control::Discard), "Drops a block.").flags(&[NotQueued]),
         refuse("dump", unsupported::DUMP),
-        local("echo", 2, Local::Echo, "Returns its argument."),
-        command("eval", -3, Counted, Script(script::eval), "Runs a Lua script atomically."),
-        command("eval_ro", -3, Counted, Script(script::eval), "Runs a Lua script that only reads."),
-        command("evalsha", -3, Counted, Script(script::eval), "Runs a cached script atomically."),
-        command("evalsha_ro", -3, Counted, Script(script::eval), "Runs a cached script that only reads."),
-        command("exec", 1, Keys::None, Transaction(Control::Exec), "Runs a block, atomically within one hash tag."),
-        command("exists", -2, All, Read(run!(keys::exists)), "Counts how many of the given keys exist."),
-        command("expire", -3, First, Write(run!(expiry::expire)), "Sets a key's TTL in seconds."),
-        command("expireat", -3, First, Write(run!(expiry::expireat)), "Sets a key's expiry as a Unix time in seconds."),
-        command("expiretime", 2, First, Read(run!(expiry::expiretime)), "Returns a key's expiry as a Unix time in seconds."),
+        local("echo", Server, 2, Local::Echo, "Returns its argument."),
+        command("eval", Scripting, -3, Counted, Script(script::eval), "Runs a Lua script atomically."),
+        command("eval_ro", Scripting, -3, Counted, Script(script::eval), "Runs a Lua script that only reads.")
+            .flags(&[ReadOnlyScript]),
+        command("evalsha", Scripting, -3, Counted, Script(script::eval), "Runs a cached script atomically.")
+            .flags(&[ScriptByDigest]),
+        command("evalsha_ro", Scripting, -3, Counted, Script(script::eval), "Runs a cached script that only reads.")
+            .flags(&[ReadOnlyScript, ScriptByDigest]),
+        command("exec", Transactions, 1, Keys::None, Transaction(Control::Exec), "Runs a block, atomically within one hash tag.")
+            .flags(&[NotQueued]),
+        command("exists", Generic, -2, All, Read(run!(keys::exists)), "Counts how many of the given keys exist."),
+        command("expire", Generic, -3, First, Write(run!(expiry::expire)), "Sets a key's TTL in seconds.")
+            .type_guard(TypeGuard::WithoutOptions),
+        command("expireat", Generic, -3, First, Write(run!(expiry::expireat)), "Sets a key's expiry as a Unix time in seconds.")
+            .type_guard(TypeGuard::WithoutOptions),
+        command(
+            "expiretime",
+            Generic,
+            2,
+            First,
+            Read(run!(expiry::expiretime)),
+            "Returns a key's expiry as a Unix time in seconds.",
+        ),
         refuse("failover", unsupported::SERVER),
         refuse("fcall", unsupported::FUNCTION),
         refuse("fcall_ro", unsupported::FUNCTION),
         command(
             "flushall",
+            Server,
             -1,
             Keys::None,
             Flush(run!(flush::flushall)),
@@ -94,6 +153,7 @@ impl<B: RedisBackend> Command<B> {
         ),
         command(
             "flushdb",
+            Server,
             -1,
             Keys::None,
             Flush(run!(flush::flushdb)),
@@ -108,67 +168,80 @@ impl<B: RedisBackend> Command<B> {
         refuse("georadiusbymember", unsupported::SORTED),
         refuse("geosearch", unsupported::SORTED),
         refuse("geosearchstore", unsupported::SORTED),
-        command("get", 2, First, Read(run!(strings::get)), "Returns the value of a key."),
+        command("get", Strings, 2, First, Read(run!(strings::get)), "Returns the value of a key.").plain(PlainForm::Get),
         refuse("getbit", unsupported::BITS),
-        command("getdel", 2, First, Write(run!(atomic::getdel)), "Deletes a key and returns its value."),
-        command("getex", -2, First, Write(run!(atomic::getex)), "Returns a value and optionally changes its expiry."),
-        command("getrange", 4, First, Read(run!(strings::getrange)), "Returns a byte range of a value."),
-        command("getset", 3, First, Write(run!(atomic::getset)), "Sets a value and returns the previous one."),
-        command("hdel", -3, First, Write(run!(hashes::hdel)), "Deletes fields of a hash."),
-        local("hello", -1, Local::Hello, "Selects the protocol, authenticates and names the client."),
-        command("hexists", 3, First, Read(run!(hashes::hexists)), "Tests whether a hash has a field."),
-        refuse("hexpire", unsupported::FIELD_EXPIRY),
-        refuse("hexpireat", unsupported::FIELD_EXPIRY),
-        refuse("hexpiretime", unsupported::FIELD_EXPIRY),
-        command("hget", 3, First, Read(run!(hashes::hget)), "Returns the value of a field."),
-        command("hgetall", 2, First, Read(run!(hashes::hgetall)), "Returns the fields and values of a hash."),
-        refuse("hgetdel", unsupported::HASH),
-        refuse("hgetex", unsupported::HASH),
-        command("hincrby", 4, First, Write(run!(hashes::hincrby)), "Increments a field atomically."),
-        command("hincrbyfloat", 4, First, Write(run_staged!(floats::hincrbyfloat)), "Adds a float to a field atomically."),
-        command("hkeys", 2, First, Read(run!(hashes::hkeys)), "Returns the fields of a hash."),
-        command("hlen", 2, First, Read(run!(hashes::hlen)), "Returns the number of fields in a hash."),
-        command("hmget", -3, First, Read(run!(hashes::hmget)), "Returns the values of several fields."),
-        command("hmset", -4, First, Write(run!(hashes::hmset)), "Sets fields of a hash."),
-        refuse("hpersist", unsupported::FIELD_EXPIRY),
-        refuse("hpexpire", unsupported::FIELD_EXPIRY),
-        refuse("hpexpireat", unsupported::FIELD_EXPIRY),
-        refuse("hpexpiretime", unsupported::FIELD_EXPIRY),
-        refuse("hpttl", unsupported::FIELD_EXPIRY),
-        refuse("hrandfield", unsupported::RANDOM_FIELD),
-        command("hscan", -3, First, Read(run!(hashes::hscan)), "Iterates over the fields and values of a hash."),
-        command("hset", -4, First, Write(run!(hashes::hset)), "Sets fields of a hash, and counts the new ones."),
-        refuse("hsetex", unsupported::HASH),
-        command("hsetnx", 4, First, Write(run!(hashes::hsetnx)), "Sets a field if it does not exist."),
-        command("hstrlen", 3, First, Read(run!(hashes::hstrlen)), "Returns the length of a field's value in bytes."),
-        refuse("httl", unsupported::FIELD_EXPIRY),
-        command("hvals", 2, First, Read(run!(hashes::hvals)), "Returns the values of a hash."),
-        command("incr", 2, First, Write(run!(counters::incr)), "Increments a number by one."),
-        command("incrby", 3, First, Write(run!(counters::incrby)), "Increments a number by an amount."),
-        command("incrbyfloat", 3, First, Write(run_staged!(floats::incrbyfloat)), "Adds a float to a number atomically."),
-        local("info", -1, Local::Info, "Returns this peer's status and statistics."),
-        refuse("json.arrappend", unsupported::JSON),
-        refuse("json.arrindex", unsupported::JSON),
-        refuse("json.arrinsert", unsupported::JSON),
-        refuse("json.arrlen", unsupported::JSON),
-        refuse("json.arrpop", unsupported::JSON),
-        refuse("json.arrtrim", unsupported::JSON),
-        refuse("json.clear", unsupported::JSON),
-        command("json.del", -2, First, Write(run!(json::del)), "Deletes a document, or a path of it."),
-        refuse("json.forget", unsupported::JSON),
-        command("json.get", -2, First, Read(run!(json::get)), "Returns a document, or paths of it."),
-        refuse("json.merge", unsupported::JSON),
-        refuse("json.mget", unsupported::JSON),
-        refuse("json.mset", unsupported::JSON),
-        refuse("json.numincrby", unsupported::JSON),
-        refuse("json.objkeys", unsupported::JSON),
-        refuse("json.objlen", unsupported::JSON),
-        command("json.set", -4, First, Write(run!(json::set)), "Sets a document, or a path of it."),
-        refuse("json.strappend", unsupported::JSON),
-        refuse("json.strlen", unsupported::JSON),
-        refuse("json.toggle", unsupported::JSON),
-        refuse("json.type", unsupported::JSON),
-        command("keys", 2, Keys::None, Scan(run!(scan::keys)), "Returns all keys that match a pattern."),
+        command("getdel", Strings, 2, First, Write(run!(atomic::getdel)), "Deletes a key and returns its value."),
+        command("getex", Strings, -2, First, Write(run!(atomic::getex)), "Returns a value and optionally changes its expiry."),
+        command("getrange", Strings, 4, First, Read(run!(strings::getrange)), "Returns a byte range of a value."),
+        command("getset", Strings, 3, First, Write(run!(atomic::getset)), "Sets a value and returns the previous one."),
+        command("hdel", Hashes, -3, First, Write(run!(hashes::hdel)), "Deletes fields of a hash.").members(Members::All),
+        local("hello", Connection, -1, Local::Hello, "Selects the protocol, authenticates and names the client.").flags(&[NoAuth]),
+        command("hexists", Hashes, 3, First, Read(run!(hashes::hexists)), "Tests whether a hash has a field.")
+            .members(Members::First),
+        refuse_in("hexpire", Hashes, unsupported::FIELD_EXPIRY),
+        refuse_in("hexpireat", Hashes, unsupported::FIELD_EXPIRY),
+        refuse_in("hexpiretime", Hashes, unsupported::FIELD_EXPIRY),
+        command("hget", Hashes, 3, First, Read(run!(hashes::hget)), "Returns the value of a field.").members(Members::First),
+        command("hgetall", Hashes, 2, First, Read(run!(hashes::hgetall)), "Returns the fields and values of a hash."),
+        refuse_in("hgetdel", Hashes, unsupported::HASH),
+        refuse_in("hgetex", Hashes, unsupported::HASH),
+        command("hincrby", Hashes, 4, First, Write(run!(hashes::hincrby)), "Increments a field atomically.")
+            .members(Members::First)
+            .type_guard(TypeGuard::Always),
+        command("hincrbyfloat", Hashes, 4, First, Write(run_staged!(floats::hincrbyfloat)), "Adds a float to a field atomically.")
+            .members(Members::First),
+        command("hkeys", Hashes, 2, First, Read(run!(hashes::hkeys)), "Returns the fields of a hash."),
+        command("hlen", Hashes, 2, First, Read(run!(hashes::hlen)), "Returns the number of fields in a hash."),
+        command("hmget", Hashes, -3, First, Read(run!(hashes::hmget)), "Returns the values of several fields.")
+            .members(Members::All),
+        command("hmset", Hashes, -4, First, Write(run!(hashes::hmset)), "Sets fields of a hash.")
+            .members(Members::Pairs)
+            .type_guard(TypeGuard::Always),
+        refuse_in("hpersist", Hashes, unsupported::FIELD_EXPIRY),
+        refuse_in("hpexpire", Hashes, unsupported::FIELD_EXPIRY),
+        refuse_in("hpexpireat", Hashes, unsupported::FIELD_EXPIRY),
+        refuse_in("hpexpiretime", Hashes, unsupported::FIELD_EXPIRY),
+        refuse_in("hpttl", Hashes, unsupported::FIELD_EXPIRY),
+        refuse_in("hrandfield", Hashes, unsupported::RANDOM_FIELD),
+        command("hscan", Hashes, -3, First, Read(run!(hashes::hscan)), "Iterates over the fields and values of a hash."),
+        command("hset", Hashes, -4, First, Write(run!(hashes::hset)), "Sets fields of a hash, and counts the new ones.")
+            .members(Members::Pairs)
+            .type_guard(TypeGuard::Always),
+        refuse_in("hsetex", Hashes, unsupported::HASH),
+        command("hsetnx", Hashes, 4, First, Write(run!(hashes::hsetnx)), "Sets a field if it does not exist.")
+            .members(Members::First),
+        command("hstrlen", Hashes, 3, First, Read(run!(hashes::hstrlen)), "Returns the length of a field's value in bytes.")
+            .members(Members::First),
+        refuse_in("httl", Hashes, unsupported::FIELD_EXPIRY),
+        command("hvals", Hashes, 2, First, Read(run!(hashes::hvals)), "Returns the values of a hash."),
+        command("incr", Strings, 2, First, Write(run!(counters::incr)), "Increments a number by one.")
+            .type_guard(TypeGuard::Always),
+        command("incrby", Strings, 3, First, Write(run!(counters::incrby)), "Increments a number by an amount.")
+            .type_guard(TypeGuard::Always),
+        command("incrbyfloat", Strings, 3, First, Write(run_staged!(floats::incrbyfloat)), "Adds a float to a number atomically."),
+        local("info", Server, -1, Local::Info, "Returns this peer's status and statistics.").flags(&[Introspection]),
+        refuse_in("json.arrappend", Json, unsupported::JSON),
+        refuse_in("json.arrindex", Json, unsupported::JSON),
+        refuse_in("json.arrinsert", Json, unsupported::JSON),
+        refuse_in("json.arrlen", Json, unsupported::JSON),
+        refuse_in("json.arrpop", Json, unsupported::JSON),
+        refuse_in("json.arrtrim", Json, unsupported::JSON),
+        refuse_in("json.clear", Json, unsupported::JSON),
+        command("json.del", Json, -2, First, Write(run!(json::del)), "Deletes a document, or a path of it."),
+        refuse_in("json.forget", Json, unsupported::JSON),
+        command("json.get", Json, -2, First, Read(run!(json::get)), "Returns a document, or paths of it.").flags(&[SeveralReads]),
+        refuse_in("json.merge", Json, unsupported::JSON),
+        refuse_in("json.mget", Json, unsupported::JSON),
+        refuse_in("json.mset", Json, unsupported::JSON),
+        refuse_in("json.numincrby", Json, unsupported::JSON),
+        refuse_in("json.objkeys", Json, unsupported::JSON),
+        refuse_in("json.objlen", Json, unsupported::JSON),
+        command("json.set", Json, -4, First, Write(run!(json::set)), "Sets a document, or a path of it."),
+        refuse_in("json.strappend", Json, unsupported::JSON),
+        refuse_in("json.strlen", Json, unsupported::JSON),
+        refuse_in("json.toggle", Json, unsupported::JSON),
+        refuse_in("json.type", Json, unsupported::JSON),
+        command("keys", Generic, 2, Keys::None, Scan(run!(scan::keys)), "Returns all keys that match a pattern."),
         refuse("lastsave", unsupported::SERVER),
         refuse("latency", unsupported::SERVER),
         refuse("lcs", unsupported::BITS),
@@ -188,6 +261,7 @@ impl<B: RedisBackend> Command<B> {
         refuse("memory", unsupported::SERVER),
         command(
             "mget",
+            Strings,
             -2,
             All,
             Read(|db, args| Box::pin(strings::mget(db, args.into_vec()))),
@@ -197,88 +271,133 @@ impl<B: RedisBackend> Command<B> {
         refuse("module", unsupported::SERVER),
         refuse("monitor", unsupported::MONITOR),
         refuse("move", unsupported::COPY),
-        command("mset", -3, Pairs, Write(run!(strings::mset)), "Sets several keys, not atomically."),
+        command("mset", Strings, -3, Pairs, Write(run!(strings::mset)), "Sets several keys, not atomically.")
+            .type_guard(TypeGuard::Always),
         refuse("msetex", unsupported::MSETEX),
-        command("msetnx", -3, Pairs, Write(run!(atomic::msetnx)), "Sets keys that share a hash tag, if none of them exists."),
-        command("multi", 1, Keys::None, Transaction(Control::Multi), "Starts a block of commands."),
+        command(
+            "msetnx",
+            Strings,
+            -3,
+            Pairs,
+            Write(run!(atomic::msetnx)),
+            "Sets keys that share a hash tag, if none of them exists.",
+        )
+        .flags(&[OneTransaction]),
+        command("multi", Transactions, 1, Keys::None, Transaction(Control::Multi), "Starts a block of commands.")
+            .flags(&[NotQueued]),
         refuse("object", unsupported::SERVER),
-        command("persist", 2, First, Write(run!(expiry::persist)), "Removes a key's expiry."),
-        command("pexpire", -3, First, Write(run!(expiry::pexpire)), "Sets a key's TTL in milliseconds."),
-        command("pexpireat", -3, First, Write(run!(expiry::pexpireat)), "Sets a key's expiry as a Unix time in milliseconds."),
-        command("pexpiretime", 2, First, Read(run!(expiry::pexpiretime)), "Returns a key's expiry as a Unix time in milliseconds."),
+        command("persist", Generic, 2, First, Write(run!(expiry::persist)), "Removes a key's expiry."),
+        command("pexpire", Generic, -3, First, Write(run!(expiry::pexpire)), "Sets a key's TTL in milliseconds.")
+            .type_guard(TypeGuard::WithoutOptions),
+        command(
+            "pexpireat",
+            Generic,
+            -3,
+            First,
+            Write(run!(expiry::pexpireat)),
+            "Sets a key's expiry as a Unix time in milliseconds.",
+        )
+        .type_guard(TypeGuard::WithoutOptions),
+        command(
+            "pexpiretime",
+            Generic,
+            2,
+            First,
+            Read(run!(expiry::pexpiretime)),
+            "Returns a key's expiry as a Unix time in milliseconds.",
+        ),
         refuse("pfadd", unsupported::KIND),
         refuse("pfcount", unsupported::KIND),
         refuse("pfmerge", unsupported::KIND),
-        local("ping", -1, Local::Ping, "Tests the connection."),
-        command("psetex", 4, First, Write(run!(strings::psetex)), "Sets a value with a TTL in milliseconds."),
+        local("ping", Server, -1, Local::Ping, "Tests the connection."),
+        command("psetex", Strings, 4, First, Write(run!(strings::psetex)), "Sets a value with a TTL in milliseconds.")
+            .plain(PlainForm::SetMilliseconds)
+            .type_guard(TypeGuard::Always),
         refuse("psubscribe", unsupported::CHANNEL),
         refuse("psync", unsupported::SERVER),
-        command("pttl", 2, First, Read(run!(expiry::pttl)), "Returns a key's remaining TTL in milliseconds."),
+        command("pttl", Generic, 2, First, Read(run!(expiry::pttl)), "Returns a key's remaining TTL in milliseconds."),
         refuse("publish", unsupported::CHANNEL),
         refuse("pubsub", unsupported::CHANNEL),
         refuse("punsubscribe", unsupported::CHANNEL),
-        local("quit", -1, Local::Quit, "Closes the connection."),
+        local("quit", Connection, -1, Local::Quit, "Closes the connection.").flags(&[NoAuth, NotQueued]),
         refuse("randomkey", unsupported::RANDOM),
-        local("readonly", 1, Local::Readonly, "Makes the connection's reads ask one replica."),
-        local("readwrite", 1, Local::Readwrite, "Restores the listener's read quorum."),
-        command("rename", 3, All, Write(run_staged!(rename::rename)), "Renames a key within its hash tag."),
-        command("renamenx", 3, All, Write(run_staged!(rename::renamenx)), "Renames a key, unless the new name exists."),
+        local("readonly", Server, 1, Local::Readonly, "Makes the connection's reads ask one replica."),
+        local("readwrite", Server, 1, Local::Readwrite, "Restores the listener's read quorum."),
+        command("rename", Generic, 3, All, Write(run_staged!(rename::rename)), "Renames a key within its hash tag."),
+        command("renamenx", Generic, 3, All, Write(run_staged!(rename::renamenx)), "Renames a key, unless the new name exists."),
         refuse("replicaof", unsupported::SERVER),
-        local("reset", 1, Local::Reset, "Resets the connection state."),
+        local("reset", Connection, 1, Local::Reset, "Resets the connection state.").flags(&[NoAuth, NotQueued]),
         refuse("restore", unsupported::DUMP),
         refuse("rpop", unsupported::LIST),
         refuse("rpoplpush", unsupported::LIST),
         refuse("rpush", unsupported::LIST),
         refuse("rpushx", unsupported::LIST),
-        command("sadd", -3, First, Write(run!(sets::sadd)), "Adds members to a set."),
+        command("sadd", Sets, -3, First, Write(run!(sets::sadd)), "Adds members to a set.")
+            .members(Members::All)
+            .type_guard(TypeGuard::Always),
         refuse("save", unsupported::SERVER),
-        command("scan", -2, Keys::None, Scan(run!(scan::scan)), "Iterates over keys in order."),
-        command("scard", 2, First, Read(run!(sets::scard)), "Returns the size of a set."),
-        command("script", -2, Keys::None, Script(script::manage), "Loads, tests or forgets this peer's cached scripts."),
+        command("scan", Generic, -2, Keys::None, Scan(run!(scan::scan)), "Iterates over keys in order."),
+        command("scard", Sets, 2, First, Read(run!(sets::scard)), "Returns the size of a set."),
+        command("script", Scripting, -2, Keys::None, Script(script::manage), "Loads, tests or forgets this peer's cached scripts."),
         refuse("sdiff", unsupported::SET),
         refuse("sdiffstore", unsupported::SET),
-        local("select", 2, Local::Select, "Selects database 0, the only one."),
-        command("set", -3, First, Write(run!(strings::set)), "Sets a value, with an optional condition and expiry."),
+        local("select", Server, 2, Local::Select, "Selects database 0, the only one."),
+        command("set", Strings, -3, First, Write(run!(strings::set)), "Sets a value, with an optional condition and expiry.")
+            .plain(PlainForm::Set)
+            .type_guard(TypeGuard::UnlessSetReads),
         refuse("setbit", unsupported::BITS),
-        command("setex", 4, First, Write(run!(strings::setex)), "Sets a value with a TTL in seconds."),
-        command("setnx", 3, First, Write(run!(atomic::setnx)), "Sets a value if the key does not exist."),
+        command("setex", Strings, 4, First, Write(run!(strings::setex)), "Sets a value with a TTL in seconds.")
+            .plain(PlainForm::SetSeconds)
+            .type_guard(TypeGuard::Always),
+        command("setnx", Strings, 3, First, Write(run!(atomic::setnx)), "Sets a value if the key does not exist.")
+            .type_guard(TypeGuard::Always),
         refuse("setrange", unsupported::SETRANGE),
         refuse("shutdown", unsupported::SERVER),
         refuse("sinter", unsupported::SET),
         refuse("sintercard", unsupported::SET),
         refuse("sinterstore", unsupported::SET),
-        command("sismember", 3, First, Read(run!(sets::sismember)), "Tests whether a set contains a member."),
+        command("sismember", Sets, 3, First, Read(run!(sets::sismember)), "Tests whether a set contains a member.")
+            .members(Members::All),
         refuse("slaveof", unsupported::SERVER),
         refuse("slowlog", unsupported::SERVER),
-        command("smembers", 2, First, Read(run!(sets::smembers)), "Returns the members of a set."),
-        command("smismember", -3, First, Read(run!(sets::smismember)), "Tests whether a set contains each of several members."),
+        command("smembers", Sets, 2, First, Read(run!(sets::smembers)), "Returns the members of a set."),
+        command(
+            "smismember",
+            Sets,
+            -3,
+            First,
+            Read(run!(sets::smismember)),
+            "Tests whether a set contains each of several members.",
+        )
+        .members(Members::All),
         refuse("smove", unsupported::SET),
         refuse("sort", unsupported::LIST),
         refuse("sort_ro", unsupported::LIST),
         refuse("spop", unsupported::SET),
         refuse("spublish", unsupported::CHANNEL),
         refuse("srandmember", unsupported::SET),
-        command("srem", -3, First, Write(run!(sets::srem)), "Removes members from a set."),
-        command("sscan", -3, First, Read(run!(sets::sscan)), "Iterates over the members of a set."),
+        command("srem", Sets, -3, First, Write(run!(sets::srem)), "Removes members from a set.").members(Members::All),
+        command("sscan", Sets, -3, First, Read(run!(sets::sscan)), "Iterates over the members of a set."),
         refuse("ssubscribe", unsupported::CHANNEL),
-        command("strlen", 2, First, Read(run!(strings::strlen)), "Returns the length of a value in bytes."),
+        command("strlen", Strings, 2, First, Read(run!(strings::strlen)), "Returns the length of a value in bytes."),
         refuse("subscribe", unsupported::CHANNEL),
-        command("substr", 4, First, Read(run!(strings::getrange)), "Alias of GETRANGE."),
+        command("substr", Strings, 4, First, Read(run!(strings::getrange)), "Alias of GETRANGE."),
         refuse("sunion", unsupported::SET),
         refuse("sunionstore", unsupported::SET),
         refuse("sunsubscribe", unsupported::CHANNEL),
         refuse("swapdb", unsupported::DATABASE),
         refuse("sync", unsupported::SERVER),
-        local("time", 1, Local::Time, "Returns this peer's wall-clock time."),
-        command("touch", -2, All, Read(run!(keys::exists)), "Counts how many of the given keys exist."),
-        command("ttl", 2, First, Read(run!(expiry::ttl)), "Returns a key's remaining TTL in seconds."),
-        command("type", 2, First, Read(run!(keys::kind)), "Returns the type of a key's value."),
-        command("unlink", -2, All, Write(run!(keys::del)), "Deletes keys, not atomically."),
+        local("time", Server, 1, Local::Time, "Returns this peer's wall-clock time."),
+        command("touch", Generic, -2, All, Read(run!(keys::exists)), "Counts how many of the given keys exist."),
+        command("ttl", Generic, 2, First, Read(run!(expiry::ttl)), "Returns a key's remaining TTL in seconds."),
+        command("type", Generic, 2, First, Read(run!(keys::kind)), "Returns the type of a key's value."),
+        command("unlink", Generic, -2, All, Write(run!(keys::del)), "Deletes keys, not atomically.").type_guard(TypeGuard::Always),
         refuse("unsubscribe", unsupported::CHANNEL),
-        command("unwatch", 1, Keys::None, Transaction(Control::Unwatch), "Forgets the watched keys."),
+        command("unwatch", Transactions, 1, Keys::None, Transaction(Control::Unwatch), "Forgets the watched keys."),
         refuse("wait", unsupported::WAIT),
         refuse("waitaof", unsupported::WAIT),
-        command("watch", -2, All, Transaction(Control::Watch), "Makes the next EXEC depend on keys being unchanged."),
+        command("watch", Transactions, -2, All, Transaction(Control::Watch), "Makes the next EXEC depend on keys being unchanged.")
+            .flags(&[NotQueued]),
         refuse("xack", unsupported::LIST),
         refuse("xadd", unsupported::LIST),
         refuse("xautoclaim", unsupported::LIST),

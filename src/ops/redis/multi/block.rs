@@ -13,6 +13,7 @@ use crate::ops::redis::backend::{Authorizer, RedisBackend};
 use crate::ops::redis::combine::Job;
 use crate::ops::redis::command::{Args, Command, Handler};
 use crate::ops::redis::database::{Database, sample_of, whole_sample};
+use crate::ops::redis::property::{Members, TypeGuard};
 use crate::ops::redis::response::{CommandResult, Response};
 use crate::ops::redis::script::{Abort, Lane, Script};
 use crate::ops::{Backend, Part, Runtime};
@@ -36,6 +37,8 @@ pub(in crate::ops::redis) struct Block {
     pub(super) authorizer: Option<Authorizer>,
     pub(super) lane: Lane,
     pub(super) progress: Rc<RefCell<Progress>>,
+    /// The block's share of [`RESP_COMBINED_BYTES_MAX`].
+    bytes: usize,
 }
 
 /// The tag that each watched key must have.
@@ -43,11 +46,16 @@ pub(super) type Watched<'a> = BTreeMap<&'a Bytes, Option<ETag>>;
 
 impl Block {
     pub(super) fn new<B: RedisBackend>(db: &Database<B>, commands: Arc<[Args]>, script: Option<Arc<Script>>) -> Block {
-        let mut block = Block { commands, script, authorizer: None, lane: Lane::Light, progress: Rc::default() };
-        if block.commands::<B>().any(|(command, _)| matches!(command.handler, Handler::Script(_))) {
-            block.authorizer = Some(db.backend.authorizer());
+        let mut has_scripts = false;
+        let mut bytes = 0;
+        for args in commands.iter() {
+            let command = Command::<B>::of(args);
+            has_scripts |= matches!(command.handler, Handler::Script(_));
+            bytes += command_bytes(command, args);
         }
-        block
+
+        let authorizer = has_scripts.then(|| db.backend.authorizer());
+        Block { commands, script, authorizer, lane: Lane::Light, progress: Rc::default(), bytes }
     }
 
     fn has_scripts(&self) -> bool {
@@ -99,7 +107,7 @@ impl Block {
     }
 
     fn commands<B: RedisBackend>(&self) -> impl Iterator<Item = (&'static Command<B>, &Args)> {
-        self.commands.iter().map(|args| (Command::find(&args[0]).expect("a block has only known commands"), args))
+        self.commands.iter().map(|args| (Command::of(args), args))
     }
 
     fn depends_only_on_types<B: RedisBackend>(&self) -> bool {
@@ -129,13 +137,7 @@ impl Job for Block {
     }
 
     fn bytes(&self) -> usize {
-        let bytes = |args: &[Bytes]| args.iter().map(Bytes::len).sum::<usize>();
-        // The text of a script is not written, and most make a few writes.
-        let is_script = |args: &Args| args[0].get(..4).is_some_and(|start| start.eq_ignore_ascii_case(b"eval"));
-        self.commands
-            .iter()
-            .map(|args| if is_script(args) { 2 * COMMAND_BYTES + bytes(&args[2..]) } else { COMMAND_BYTES + bytes(args) })
-            .sum()
+        self.bytes
     }
 
     async fn run_all(db: &Database<impl RedisBackend>, keys: &[Bytes], jobs: &[Block]) -> Result<Vec<Response>, Response> {
@@ -170,6 +172,13 @@ async fn commit_all<B: RedisBackend>(
     atomic::run(db, Plan { keys, sample, watched, may_guard_types, attempts_max }, program).await
 }
 
+/// A command's share of [`RESP_COMBINED_BYTES_MAX`].
+fn command_bytes(command: &Command<impl RedisBackend>, args: &[Bytes]) -> usize {
+    let bytes = |args: &[Bytes]| args.iter().map(Bytes::len).sum::<usize>();
+    // The text of a script is not written, and most scripts make a few writes.
+    if command.runs_script() { 2 * COMMAND_BYTES + bytes(&args[2..]) } else { COMMAND_BYTES + bytes(args) }
+}
+
 /// True if, unless the command fails, its writes and the types that they leave are the same for all values of one type.
 fn depends_only_on_types(command: &Command<impl RedisBackend>, args: &Args) -> bool {
     let reads_value =
@@ -180,12 +189,12 @@ fn depends_only_on_types(command: &Command<impl RedisBackend>, args: &Args) -> b
             return true;
         }
     );
-    match command.name {
-        "set" => !args[3..].iter().any(reads_value),
-        "expire" | "pexpire" | "expireat" | "pexpireat" => args.len() == 3,
-        "setex" | "psetex" | "setnx" | "mset" | "del" | "unlink" | "incr" | "incrby" | "decr" | "decrby" => true,
-        "sadd" | "hset" | "hmset" | "hincrby" => true,
-        _ => !matches!(command.handler, Handler::Write(_) | Handler::Script(_)),
+
+    match command.type_guard {
+        TypeGuard::Never => false,
+        TypeGuard::Always => true,
+        TypeGuard::WithoutOptions => args.len() as u64 == command.arity.unsigned_abs(),
+        TypeGuard::UnlessSetReads => !args[3..].iter().any(reads_value),
     }
 }
 
@@ -195,14 +204,13 @@ fn named_members<B: RedisBackend>(blocks: &[Block]) -> Option<Part> {
     let mut members = Vec::new();
     let mut group = None;
     for (command, args) in blocks.iter().flat_map(Block::commands::<B>) {
-        match command.name {
-            "hset" | "hmset" => members.extend(args[2..].iter().step_by(2).cloned()),
-            "hsetnx" | "hincrby" | "hincrbyfloat" | "hget" | "hexists" | "hstrlen" => members.push(args[2].clone()),
-            "hmget" | "hdel" | "sadd" | "srem" | "sismember" | "smismember" => members.extend_from_slice(&args[2..]),
-            _ => return None,
+        match command.members? {
+            Members::Pairs => members.extend(args[2..].iter().step_by(2).cloned()),
+            Members::First => members.push(args[2].clone()),
+            Members::All => members.extend_from_slice(&args[2..]),
         }
 
-        if *group.get_or_insert(command.group()) != command.group() {
+        if *group.get_or_insert(command.group) != command.group {
             return None;
         }
     }

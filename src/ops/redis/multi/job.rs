@@ -128,7 +128,7 @@ impl Job {
             }
             meter.check()?;
 
-            let command = Command::<Detached>::find(&args[0]).expect("a block has only known commands");
+            let command = Command::<Detached>::of(args);
             if let Handler::Read(run) | Handler::Write(run) = command.handler {
                 stage.begin_command(command.keys(args));
                 replies.push(Detached::complete(run(db.clone(), args.clone())).unwrap_or_else(|error| error));
@@ -138,7 +138,7 @@ impl Job {
             let savepoint = stage.savepoint();
             let result = match exhausted.get(&index) {
                 Some(abort) => Err(abort.clone()),
-                None => script::run_staged(db, stage, &meter, program.script.clone(), args),
+                None => script::run_staged(db, stage, &meter, program.script.clone(), command, args),
             };
             let abort = match result {
                 Ok(reply) if result_bytes + reply.bytes() <= result_bytes_max => {

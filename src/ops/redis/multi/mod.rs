@@ -12,11 +12,12 @@ mod stage;
 mod watch;
 
 use super::backend::RedisBackend;
-use super::command::{Args, Command, Handler, Local, Run};
+use super::command::{Args, Command, Handler, Run};
 use super::database::{Database, Mode, whole_sample};
 use super::dispatch::{self, Connection, Step};
 use super::feature::Feature;
 use super::keys::check_key;
+use super::property::Flag;
 use super::queue::{CommandFuture, KeyAccess};
 use super::response::{CommandResult, Response};
 use super::script::Script;
@@ -115,11 +116,13 @@ impl<B: RedisBackend> Multi<B> {
         }
     }
 
-    /// Records that a command failed its checks, and returns the reply.
-    pub(super) fn refuse(&mut self, command: &str, error: Response) -> Response {
+    /// Records that a command failed its checks, and returns the reply. `command` is `None` if it is unknown.
+    pub(super) fn refuse(&mut self, command: Option<&Command<B>>, error: Response) -> Response {
         self.abort();
+
+        let is_exec = matches!(command.and_then(Command::control), Some(Control::Exec));
         match error {
-            Response::Error(reason) if command == "exec" && !reason.starts_with("NO") => {
+            Response::Error(reason) if is_exec && !reason.starts_with("NO") => {
                 *self = Multi::default();
                 Response::error(format!("EXECABORT Transaction discarded because of: {}", reason.trim_start_matches("ERR ")))
             }
@@ -129,13 +132,13 @@ impl<B: RedisBackend> Multi<B> {
 
     /// Records a command that was dropped from a pipeline. The rest of its block must not run, neither in it nor outside.
     pub(crate) fn skip(&mut self, name: &[u8]) {
-        match Command::<B>::find(name).map_or("", |command| command.name) {
-            "multi" => {
+        match Command::<B>::find(name).and_then(Command::control) {
+            Some(Control::Multi) => {
                 self.block = State::Aborted;
                 self.block_bytes = 0;
             }
-            "exec" | "discard" => *self = Multi::default(),
-            "watch" if !self.is_open() => self.lacks_watch = true,
+            Some(Control::Exec | Control::Discard) => *self = Multi::default(),
+            Some(Control::Watch) if !self.is_open() => self.lacks_watch = true,
             _ => self.abort(),
         }
     }
@@ -198,10 +201,10 @@ pub(super) fn enqueue<C: Connection>(connection: &mut C, command: &'static Comma
     let multi = &mut connection.session().multi;
 
     if !command.needs_authentication() {
-        return multi.refuse(command.name, Response::error("ERR Command not allowed inside a transaction"));
+        return multi.refuse(Some(command), Response::error("ERR Command not allowed inside a transaction"));
     }
     if let Err(error) = multi.admit(has_spare_budget, bytes) {
-        return multi.refuse(command.name, error);
+        return multi.refuse(Some(command), error);
     }
 
     if let State::Open(commands) = &mut multi.block {
@@ -318,7 +321,7 @@ fn start<C: Connection>(
         return Started::Item(Item::Pending(command, run, args));
     }
 
-    let is_info = matches!(command.handler, Handler::Local(Local::Client | Local::Command | Local::Config | Local::Info));
+    let is_info = command.has(Flag::Introspection);
     if is_info && *info_bytes > RESP_BLOCK_INFO_BYTES_MAX {
         return Started::Item(Item::Done(Response::error(
             "ERR not executed: too many CLIENT, COMMAND, CONFIG and INFO commands in the block",
@@ -388,7 +391,7 @@ pub(super) fn wrap_linearizable<B: RedisBackend>(db: &Rc<Database<B>>, command: 
     }
 
     let keys: BTreeSet<Bytes> = command.keys(args).map(Bytes::copy_from_slice).collect();
-    let is_compound = keys.len() > 1 && command.name != "msetnx" || command.name == "json.get";
+    let is_compound = (keys.len() > 1 && !command.has(Flag::OneTransaction)) || command.has(Flag::SeveralReads);
     if !is_compound || !share_tag(keys.iter()) {
         return None;
     }
@@ -409,7 +412,7 @@ pub(super) async fn run_script<B: RedisBackend>(db: &Database<B>, args: Args, sc
 }
 
 async fn run_single<B: RedisBackend>(db: &Database<B>, args: Args, script: Option<Arc<Script>>) -> CommandResult {
-    let command = Command::<B>::find(&args[0]).expect("the command has been admitted");
+    let command = Command::<B>::of(&args);
     let keys = Vec::from_iter(BTreeSet::from_iter(command.keys(&args).map(Bytes::copy_from_slice)));
     require_one_tag(&keys)?;
 

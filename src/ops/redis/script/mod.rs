@@ -30,10 +30,11 @@ pub(super) use meter::Meter;
 pub(super) use vm::Vm;
 
 use super::backend::RedisBackend;
-use super::command::Args;
+use super::command::{Args, Command};
 use super::database::Database;
 use super::keys::check_key;
 use super::multi::{self, Stage};
+use super::property::Flag;
 use super::queue::CommandFuture;
 use super::response::{CommandResult, Response};
 use super::strings::parse_integer;
@@ -56,7 +57,7 @@ pub(super) fn declared_keys(args: &[Bytes]) -> Result<&[Bytes], Response> {
 
 /// `EVAL`, `EVALSHA` and their `_RO` forms. The script is cached or looked up at once, and so in the order of a pipeline.
 pub(super) fn eval<B: RedisBackend>(db: Rc<Database<B>>, mut args: Args) -> CommandFuture {
-    let found = find(&db, &args);
+    let found = find(&db, Command::<B>::of(&args), &args);
     Box::pin(async move {
         let script = found?;
         if !script.may_write {
@@ -68,10 +69,11 @@ pub(super) fn eval<B: RedisBackend>(db: Rc<Database<B>>, mut args: Args) -> Comm
 
 /// `SCRIPT LOAD`, `EXISTS`, `FLUSH` and `KILL`. They take effect at once, like the lookup of [`eval`].
 pub(super) fn manage<B: RedisBackend>(db: Rc<Database<B>>, args: Args) -> CommandFuture {
-    if !is_load(&args) {
+    let command = Command::<B>::of(&args);
+    if !is_load(command, &args) {
         return Box::pin(std::future::ready(manage_now(&db, &args)));
     }
-    let found = find(&db, &args);
+    let found = find(&db, command, &args);
     Box::pin(async move { multi::run_script(&db, args, found?).await })
 }
 
@@ -81,12 +83,13 @@ pub(super) fn run_staged(
     stage: &Rc<Stage>,
     meter: &Meter,
     found: Option<Arc<Script>>,
+    command: &Command<Detached>,
     args: &[Bytes],
 ) -> Result<Response, Abort> {
-    if args[0].eq_ignore_ascii_case(b"script") && !is_load(args) {
+    if !command.runs_script() && !is_load(command, args) {
         return Ok(manage_now(db, args).unwrap_or_else(|error| error));
     }
-    let script = match found.map_or_else(|| find(db, args), Ok) {
+    let script = match found.map_or_else(|| find(db, command, args), Ok) {
         Ok(script) => script,
         Err(error) => return Ok(error),
     };
@@ -97,14 +100,14 @@ pub(super) fn run_staged(
             db.shared.global.scripts().remove(&script);
             error
         }
-        Ok(_) if is_load(args) => Response::Bulk(script.sha1.clone().into()),
+        Ok(_) if is_load(command, args) => Response::Bulk(script.sha1.clone().into()),
         Ok(function) => {
             let keys = declared_keys(args).unwrap_or_default();
             let invocation = Invocation {
                 db: db.clone(),
                 stage: stage.clone(),
                 keys: keys.into(),
-                is_read_only: is_read_only_form(&args[0]) || !script.may_write,
+                is_read_only: command.has(Flag::ReadOnlyScript) || !script.may_write,
                 script,
                 meter: meter.clone(),
                 random: Random::from_fraction(db.runtime().random_fraction()),
@@ -118,12 +121,9 @@ pub(super) fn run_staged(
     Ok(reply)
 }
 
-fn is_load(args: &[Bytes]) -> bool {
-    matches!(args, [name, action, _] if name.eq_ignore_ascii_case(b"script") && action.eq_ignore_ascii_case(b"load"))
-}
-
-fn is_read_only_form(name: &[u8]) -> bool {
-    name.contains(&b'_')
+/// True for `SCRIPT LOAD`. Requires: the command runs or manages scripts.
+fn is_load(command: &Command<impl RedisBackend>, args: &[Bytes]) -> bool {
+    !command.runs_script() && matches!(args, [_, action, _] if action.eq_ignore_ascii_case(b"load"))
 }
 
 fn check_keys(args: &[Bytes]) -> Result<(), Response> {
@@ -135,13 +135,13 @@ fn check_keys(args: &[Bytes]) -> Result<(), Response> {
     multi::require_one_tag(keys)
 }
 
-fn find(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Result<Arc<Script>, Response> {
-    if is_load(args) {
+fn find<B: RedisBackend>(db: &Database<B>, command: &Command<B>, args: &[Bytes]) -> Result<Arc<Script>, Response> {
+    if is_load(command, args) {
         return load(db, &args[2]);
     }
 
     check_keys(args)?;
-    if args[0].len() < "evalsha".len() || args[0].eq_ignore_ascii_case(b"eval_ro") {
+    if !command.has(Flag::ScriptByDigest) {
         return load(db, &args[1]);
     }
     db.shared.global.scripts().get(&args[1]).ok_or_else(|| Response::error("NOSCRIPT No matching script. Please use EVAL."))
