@@ -109,6 +109,7 @@ impl Requests {
         let write = &WriteRequest::from_request(request).expect("the request is a write");
         let partition = self.admit_key(cx.cluster, replica, write.key, lookup)?;
         check_expiry_clock(cx, request)?;
+
         // A change of expiry reads a majority, whatever its W.
         let needed = if matches!(request, Request::Expire(_)) { Quorum::Default } else { write.w };
         let purpose = Purpose::of(cx.cluster, partition, needed, true);
@@ -116,6 +117,7 @@ impl Requests {
             self.forward(cx, replica, to, target, request.clone());
             return Ok(());
         }
+
         let counts = cx.stats.counts_mut();
         let (count, intent) = match request {
             Request::Put(put) => (&mut counts.puts, Intent::put(&put.body)),
@@ -125,6 +127,7 @@ impl Requests {
         };
         *count += 1;
         let intent = intent.map_err(|error| rejection(error.into()))?;
+
         let w = write_quorum(cx.cluster.route(partition), write.w)?;
         let needs_owners = write.context.is_empty() && intent.removes();
         let concern = WriteConcern { w, strict: write.strict, needs_owners };
@@ -134,21 +137,25 @@ impl Requests {
             let concern = WriteConcern { w: write.w.capped_size(owners.len()), ..concern };
             check_write_quorum(cx, partition, owners, concern)?;
         }
+
         let is_expiry = matches!(intent, Intent::Expire { .. });
         if !cx.cluster.is_holder(partition) && (write.context.is_empty() || is_expiry) && intent.needs_view() {
             let message = "no owner of the key is reachable, and changing an expiry, or a path without a context, requires the \
                  current value: try again when an owner is up, or write the whole key";
             return Err(Rejection(FailureKind::Unavailable, message.to_string(), RETRY_AFTER_MS));
         }
+
         let signed = optional_context(cx.cluster, write.key, write.context)?;
         let id = write.retry.map(|retry| WriteId { session: retry.session, number: retry.number, digest: write.digest(request) });
         let first_attempt = match write.retry.zip(id) {
             Some((retry, id)) => self.dedup_lookup(cx, replica, retry, id.digest)?,
             None => None,
         };
+        // A retry issues no new dots, and its first attempt may already have taken effect.
         if first_attempt.is_none() {
             check_memory(cx.cluster, replica, partition, write, &intent)?;
         }
+
         let expiry_ms = resolve_expiry(cx, write.expiry)?;
         let caller = Caller {
             resumed: None,
@@ -172,6 +179,7 @@ impl Requests {
             expiry_rewrite: None,
             first_attempt,
         };
+
         self.start_write(cx, replica, caller, pending, lookup);
         Ok(())
     }
@@ -193,11 +201,13 @@ impl Requests {
             self.forward(cx, replica, to, target, Request::Get(get.clone()));
             return Ok(());
         }
+
         cx.stats.counts_mut().gets += 1;
         let params = read_params(cx, to, get, partition, deadline(cx.now, get.deadline_ms))?;
         if matches!(params.mode, ReadMode::Snapshot { .. }) {
             cx.stats.count_backup_read();
         }
+
         self.read(cx, replica, params, lookup);
         Ok(())
     }
@@ -212,6 +222,7 @@ impl Requests {
         if cx.cluster.has_wrong_clock() && replica.store().next_expiry_check().is_some() {
             check_clock(cx, "tell which keys have expired")?;
         }
+
         if list.limit == 0 || list.limit as usize > SCAN_PAGE_KEYS_MAX {
             let message = format!("the page size must be 1 to {SCAN_PAGE_KEYS_MAX} keys, got {}", list.limit);
             return Err(Rejection(FailureKind::BadRequest, message, 0));
@@ -220,6 +231,7 @@ impl Requests {
             let message = format!("a scan's prefix and start key must each be at most {KEY_BYTES_MAX} bytes");
             return Err(Rejection(FailureKind::TooLarge, message, 0));
         }
+
         // Keys with the same `{group}` hash tag share a partition, so a prefix with a complete tag scans only that partition.
         let partitions = match routing_key(&list.prefix) {
             whole if whole.len() == list.prefix.len() => 0..placement.partitions(),
@@ -230,12 +242,14 @@ impl Requests {
             let owners = cx.cluster.owners_of(PartitionId(partition)).iter().copied();
             (partition, owners.filter(|owner| cx.cluster.is_live(*owner)).collect::<Vec<_>>())
         });
+
         let bounds = (list.prefix.clone(), list.after.clone(), list.limit as usize);
         let mut scan = Scan::new(bounds, live_owners, r, cx.cluster.me()).map_err(|(partition, live)| {
             too_few_replicas(cx.cluster, live, r, "owner", cx.cluster.owners_of(PartitionId(partition)))
         })?;
         scan.set_distances(cx.cluster.distance_ranks());
         scan.avoid(avoided_by_scans(cx.cluster));
+
         let id = cx.next_operation_id();
         scan.send(id, cx.outgoing.messages());
         let operation = Operation {
@@ -262,6 +276,7 @@ pub(super) fn read_params(
     check_read_quorum(cx, partition, r)?;
     let (mode, path) = ReadMode::decode(get).map_err(|error| Rejection(FailureKind::BadRequest, error.to_string(), 0))?;
     let must_see = optional_context(cx.cluster, &get.key, &get.session)?.filter(|signed| !signed.live.is_empty());
+
     Ok(ReadParams {
         id: cx.next_operation_id(),
         to,
@@ -291,13 +306,16 @@ fn check_memory(
     if !store.is_short_of_memory() || intent.only_removes() {
         return Ok(());
     }
+
     let is_new_key = !matches!(intent, Intent::Expire { .. }) && !store.may_contain(partition, write.key);
     if !is_new_key && (!write.expiry.is_set() || store.expires(partition, write.key)) {
         return Ok(());
     }
-    let advice = match store.has_oversized_partition() {
-        true => "one partition has reached its size limit; remove keys, or spread them over more {hash tags}",
-        false => "start it with a larger --memory, or remove keys (expired keys are freed after a minute)",
+
+    let advice = if store.has_oversized_partition() {
+        "one partition has reached its size limit; remove keys, or spread them over more {hash tags}"
+    } else {
+        "start it with a larger --memory, or remove keys (expired keys are freed after a minute)"
     };
     let message = format!(
         "{} has no memory left for {}: {advice}. Reads, deletes and updates of existing keys still work",
@@ -317,6 +335,7 @@ fn resolve_expiry(cx: &Cx<'_>, expiry: WriteExpiry) -> Result<u64, Rejection> {
         WriteExpiry::At(time_ms) | WriteExpiry::Inherited(time_ms) => time_ms,
         WriteExpiry::Clear => 0,
     };
+
     // A skewed coordinator could expire values early on every replica, and cannot tell which values have already expired and must
     // not get a new expiry.
     check_clock(cx, "set an expiry")?;
@@ -341,7 +360,8 @@ fn check_clock(cx: &Cx<'_>, action: &str) -> Result<(), Rejection> {
 
 /// Rejects a read if fewer than R replicas are reachable. Fallback nodes count towards R when a value is found.
 fn check_read_quorum(cx: &Cx<'_>, partition: PartitionId, r: usize) -> Result<(), Rejection> {
-    let (cluster, owners) = (cx.cluster, cx.cluster.owners_of(partition));
+    let cluster = cx.cluster;
+    let owners = cx.cluster.owners_of(partition);
     let live = cluster.count_live(owners);
     if live >= r {
         return Ok(());
@@ -360,6 +380,7 @@ fn check_first_links(cx: &Cx<'_>, owners: &[MemberId], needed: usize) -> Result<
     if cx.stats.uptime_ms(cx.now) >= STARTUP_LINKS_MS || expected.count() < needed {
         return Ok(());
     }
+
     let message = format!(
         "{} has just started and is still connecting to the key's owners: nothing was done; try again, or try another peer",
         cx.cluster.config().name
@@ -370,17 +391,20 @@ fn check_first_links(cx: &Cx<'_>, owners: &[MemberId], needed: usize) -> Result<
 /// Rejects a write if fewer than W eligible replicas are reachable.
 #[inline]
 fn check_write_quorum(cx: &Cx<'_>, partition: PartitionId, owners: &[MemberId], concern: WriteConcern) -> Result<(), Rejection> {
-    let (cluster, WriteConcern { w, strict, needs_owners }) = (cx.cluster, concern);
+    let cluster = cx.cluster;
+    let WriteConcern { w, strict, needs_owners } = concern;
     let live = cluster.count_live(owners);
     if live >= w {
         return Ok(());
     }
+
     let preference_list = cluster.preference_list(partition);
     // A fallback node counts once, even if it holds hints for several owners.
     let eligible = live + preference_list.stand_ins.len().min(owners.len() - live);
     if eligible >= w && !strict && !needs_owners {
         return check_first_links(cx, owners, w);
     }
+
     if needs_owners && eligible >= w && !strict {
         let down = preference_list.down.iter().map(|owner| cluster.name_of(*owner)).collect::<Vec<_>>().join(", ");
         let message = format!(

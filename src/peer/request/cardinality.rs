@@ -27,6 +27,7 @@ impl Requests {
     ) {
         let mut is_confirmed = read.is_unanimous() && merged.stood_in == 0;
         mutant!(CountUnconfirmed, is_confirmed = true);
+
         match &mut params.mode {
             _ if is_confirmed && let ReplyTo::Write(write) = params.to => {
                 self.resume_write(cx, replica, params.partition, params.key, write);

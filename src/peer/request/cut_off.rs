@@ -25,7 +25,7 @@ impl CutOffOwners {
         self.0.get(&owner).is_some_and(|until_ms| now_ms < *until_ms)
     }
 
-    /// Moves them to the front, since only they and fallback nodes may hold the writes that they have acknowledged.
+    /// Moves cut-off owners to the front, since only they and fallback nodes may hold the writes that they have acknowledged.
     #[inline]
     pub fn sort_first(&self, owners: &mut RankedOwners, now_ms: u64) {
         if !self.0.is_empty() {
@@ -64,20 +64,29 @@ impl Requests {
             Reply::Failed(failure) => failure.kind == FailureKind::Unavailable,
             _ => false,
         };
-        let Some(operation) = self.operations.get(&id).filter(|_| lacked_owners) else { return false };
+        if !lacked_owners {
+            return false;
+        }
+
+        let Some(operation) = self.operations.get(&id) else { return false };
         let Machine::Forward(forwarding) = &operation.machine else { return false };
         let Some(Request::Get(get)) = forwarding.request() else { return false };
+
         let partition = cx.cluster.partition_of(&get.key);
         let owners = cx.cluster.owners_of(partition);
         let may_coordinate = cx.cluster.is_confirmed() && !cx.cluster.is_departing() && cx.now.monotonic_ms < operation.deadline_ms;
         if !may_coordinate || cx.cluster.count_live(owners) < get.r.capped_size(owners.len()) {
             return false;
         }
-        let (mut get, to, deadline_ms) = (get.clone(), operation.to, operation.deadline_ms);
+
+        let mut get = get.clone();
+        let to = operation.to;
+        let deadline_ms = operation.deadline_ms;
         self.operations.remove(&id);
         if matches!(reply, Reply::Found(_)) {
             self.cut_off.insert(owner, cx.now.monotonic_ms);
         }
+
         match super::admit::read_params(cx, to, &mut get, partition, deadline_ms) {
             Ok(params) => self.read(cx, replica, params, LookupHint::default()),
             Err(rejection) => send_reply(cx, to, rejection.into(), Lsn(0)),

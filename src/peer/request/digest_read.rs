@@ -121,6 +121,7 @@ impl Requests {
                 return;
             }
         }
+
         self.begin_read(cx, replica, params);
     }
 
@@ -130,12 +131,14 @@ impl Requests {
     fn round_for(&mut self, cx: &mut Cx<'_>, replica: &Replica, params: &ReadParams) -> Option<(usize, u64)> {
         let partition = params.partition;
         let hash = self.idle_partition_hash(cx, replica, partition)?;
+
         let owners = cx.cluster.owners_of(partition);
         let is_compatible =
             |round: &Round| round.waits_for.len() == params.r - 1 && round.waits_for.iter().all(|other| owners.contains(other));
         if let Some(index) = self.digest_reads.unsent.iter().position(is_compatible) {
             return Some((index, hash));
         }
+
         let waits_for = self.digest_targets(cx, params)?;
         let reads = std::mem::take(&mut self.digest_reads.spare);
         self.digest_reads.unsent.push(Round { waits_for, sent_ms: 0, due_ms: 0, reads });
@@ -152,12 +155,14 @@ impl Requests {
     /// Refreshes and returns a partition's cached hash. Requires: the partition exists.
     #[inline]
     fn cached_hash(&mut self, cx: &Cx<'_>, replica: &Replica, partition: PartitionId) -> CachedHash {
-        let (store, now_ms) = (replica.store(), cx.now.monotonic_ms);
+        let store = replica.store();
+        let now_ms = cx.now.monotonic_ms;
         let changed_at = store.changed_at(partition);
         let hashes = &mut self.digest_reads.hashes;
         if hashes.is_empty() {
             hashes.resize(cx.cluster.partition_count(), CachedHash { changed_at: Lsn(u64::MAX), hash: 0, since_ms: now_ms });
         }
+
         let cached = &mut hashes[usize::from(partition.0)];
         if cached.changed_at != changed_at {
             let hash = store.summary(partition).1;
@@ -188,6 +193,7 @@ impl Requests {
         let mut owners = cx.classify_owners(params.partition);
         probe_slow_owners(cx, &params.key, &owners);
         self.order_for_read(cx.cluster, &mut owners);
+
         let quick =
             owners.iter().filter(|(owner, responsiveness)| *owner != cx.cluster.me() && *responsiveness == Responsiveness::Quick);
         let others: Others = quick.map(|(owner, _)| *owner).take(params.r - 1).collect();
@@ -200,6 +206,7 @@ impl Requests {
             let hashes = round.reads.iter().map(|read| (read.params.partition, read.hash)).collect();
             let confirm = Message::Confirm(Confirm { operation: round.id(), sums: hashes });
             cx.outgoing.messages().send_to_all(round.waits_for.iter().copied().collect(), confirm);
+
             round.sent_ms = cx.now.monotonic_ms;
             round.due_ms = cx.latency.plan_shared_hedge(&round.waits_for, cx.now.monotonic_ms);
             self.digest_reads.sent.push_back(round);
@@ -217,6 +224,7 @@ impl Requests {
                 others.push(slot);
             }
         }
+
         let confirmed = Confirmed { operation: confirm.operation, others };
         replica.respond(cx, from, Message::Confirmed(confirmed), Lsn(0));
     }
@@ -236,6 +244,7 @@ impl Requests {
         let index = self.digest_reads.sent.iter().position(|round| round.id() == confirmed.operation);
         let took_ms = index.map(|index| cx.now.monotonic_ms.saturating_sub(self.digest_reads.sent[index].sent_ms));
         cx.latency.on_read_response(from, confirmed.operation, took_ms, cx.now.monotonic_ms);
+
         let Some(index) = index else { return };
         let round = &mut self.digest_reads.sent[index];
         round.waits_for.retain(|other| *other != from);
@@ -244,6 +253,7 @@ impl Requests {
                 read.is_confirmed = false;
             }
         }
+
         if round.waits_for.is_empty() {
             self.end_round(cx, replica, index);
         }
@@ -256,6 +266,7 @@ impl Requests {
             cx.latency.record_wait(*other, cx.now.monotonic_ms.saturating_sub(round.sent_ms));
         }
         self.digest_reads.reads -= round.reads.len();
+
         let has_all = round.waits_for.is_empty();
         let store = replica.store();
         let lookup = store.prefetch(round.reads.iter().map(|read| Some((read.params.partition, &read.params.key[..], true))));
@@ -267,6 +278,7 @@ impl Requests {
                 self.read_without_digest(cx, replica, params);
             }
         }
+
         if round.reads.capacity() <= READS_KEPT_MAX {
             self.digest_reads.spare = round.reads;
         }
@@ -306,7 +318,10 @@ impl Requests {
         let waited_ms = cx.now.monotonic_ms.saturating_sub(sent_ms);
         let is_lost = waited_ms >= WAIT_MS_MAX || (waited_ms >= CHECK_MS && self.resend_budget.take_all(reads));
         let is_late = waits_for.iter().any(|other| cx.latency.is_late(*other, cx.now.monotonic_ms));
-        (!(is_lost || is_late || cx.latency.may_hedge())).then_some(cx.now.monotonic_ms + HEDGE_RETRY_MS)
+        if is_lost || is_late || cx.latency.may_hedge() {
+            return None;
+        }
+        Some(cx.now.monotonic_ms + HEDGE_RETRY_MS)
     }
 
     /// Turns all waiting reads into quorum reads, which fixes their owners.
@@ -332,6 +347,7 @@ pub(super) fn reply_from_local(cx: &mut Cx<'_>, replica: &mut Replica, params: &
     if !replica.counts_as_complete(params.partition) {
         return false;
     }
+
     let answered = params.r as u8;
     if params.path.is_root()
         && !params.wants_context
@@ -342,10 +358,12 @@ pub(super) fn reply_from_local(cx: &mut Cx<'_>, replica: &mut Replica, params: &
         send_reply(cx, params.to, reply, Lsn(0));
         return true;
     }
+
     if let Some(cardinality) = params.count_locally(cx.cluster, replica) {
         reply_with_cardinality(cx, params, cardinality, answered);
         return true;
     }
+
     let selection = params.selection(cx.cluster, replica);
     let Some(local) = replica.read_local(cx.cluster, params.partition, &params.key, selection.as_deref()) else { return false };
     let merged = Merged { entry: local.entry, answered, agreed: answered, stood_in: 0, behind: Vec::new() };

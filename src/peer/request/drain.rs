@@ -14,6 +14,7 @@ use crate::peer::env::Cx;
 use crate::ring::MemberId;
 use crate::vclock::Generation;
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 
 /// The operation id of a drain notice and of its acknowledgement.
 pub(in crate::peer) const DRAIN_NOTICE: OperationId = OperationId(0);
@@ -78,16 +79,17 @@ impl Requests {
             round = Round::default();
         }
         round.had_work |= self.in_flight() + transactions > 0;
+
         // A notice may have been lost with its link.
         round.acknowledged.retain(|member, _| cx.cluster.links().contains_key(member));
         for member in cx.cluster.links().keys() {
-            round.acknowledged.entry(*member).or_insert_with(|| {
-                cx.outgoing
-                    .messages()
-                    .send(*member, Message::Forward(Box::new(Forward { operation: DRAIN_NOTICE, request: Request::Ring })));
-                false
-            });
+            if let Entry::Vacant(entry) = round.acknowledged.entry(*member) {
+                let notice = Forward { operation: DRAIN_NOTICE, request: Request::Ring };
+                cx.outgoing.messages().send(*member, Message::Forward(Box::new(notice)));
+                entry.insert(false);
+            }
         }
+
         self.drain.round = Some(round);
         cx.send_queued();
     }
@@ -102,9 +104,7 @@ impl Requests {
 
     /// True if another member has announced that it is stopping, and has not restarted since.
     pub(super) fn is_draining(&self, cluster: &Cluster, member: MemberId) -> bool {
-        self.drain
-            .others
-            .get(&member)
-            .is_some_and(|generation| cluster.links().get(&member).is_some_and(|link| link.generation == *generation))
+        let Some(generation) = self.drain.others.get(&member) else { return false };
+        cluster.links().get(&member).is_some_and(|link| link.generation == *generation)
     }
 }

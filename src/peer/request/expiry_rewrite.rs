@@ -42,12 +42,10 @@ pub(super) fn rewrite_in_steps(
     if !is_plain || (1..=cx.now.wall_ms).contains(&pending.expiry_ms) || !matches!(pending.intent, Intent::Expire { .. }) {
         return Ok(None);
     }
+
     let current = replica.store().collection_digest(partition, &pending.key);
-    let (drafted, from) = match pending
-        .expiry_rewrite
-        .as_mut()
-        .map(|expiry_rewrite| (expiry_rewrite.digest, std::mem::take(&mut expiry_rewrite.stage)))
-    {
+    let progress = pending.expiry_rewrite.as_mut().map(|rewrite| (rewrite.digest, std::mem::take(&mut rewrite.stage)));
+    let (drafted, from) = match progress {
         None if !replica.store_mut().exceeds_one_step(partition, &pending.key)? => return Ok(None),
         None => return pending.continue_with(0, Stage::Queued),
         Some((_, Stage::Queued)) => (None, Path::ROOT),
@@ -56,8 +54,10 @@ pub(super) fn rewrite_in_steps(
             let is_done = planner.advance(replica.store().step_budget());
             return if is_done { Ok(Some(planner)) } else { pending.continue_with(digest, Stage::Encoding(planner)) };
         }
+        // The collection has changed or left the cache since the first step, or an earlier step gave up.
         Some(_) => return Ok(None),
     };
+
     let Some(Slice { entry, next, digest }) = replica.store_mut().read_slice(partition, &pending.key, &from) else {
         return Ok(None);
     };
@@ -67,6 +67,7 @@ pub(super) fn rewrite_in_steps(
     {
         return Ok(None);
     }
+
     let draft = match (drafted, pending.intent.draft(as_view(cx, replica, &entry, partition), None)) {
         (None, Ok(first)) => Box::new(first),
         (Some(mut draft), Ok(more)) => {
@@ -75,6 +76,7 @@ pub(super) fn rewrite_in_steps(
         }
         _ => return Ok(None),
     };
+
     match next {
         Some(from) => pending.continue_with(digest, Stage::Drafting(draft, from)),
         None => match draft.into_planner(cx.clock.issue(cx.now.wall_ms), pending.expiry_ms) {

@@ -42,6 +42,19 @@ impl Purpose {
     }
 }
 
+/// The sort key of [`Requests::best_owner`]. Fields compare in order, and the lowest rank wins.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct OwnerRank {
+    is_unresponsive: bool,
+    is_draining: bool,
+    /// For a minority quorum: whether the owner is stuck, and then its distance.
+    nearest: Option<(bool, Option<Distance>)>,
+    is_impaired: bool,
+    is_slow: bool,
+    is_cut_off: bool,
+    distance: Option<Distance>,
+}
+
 /// A forwarded request.
 #[derive(Debug)]
 pub(in crate::peer) struct Forwarding {
@@ -90,23 +103,28 @@ impl Requests {
     ) -> Option<MemberId> {
         let has_faults = !cx.cluster.are_all_healthy();
         let rank = |(owner, responsiveness): &(MemberId, Responsiveness)| {
-            // Peers disagree about who is slow or near. They must agree on a lock server, and on a proposer, lest those preempt
-            // each other.
+            // Peers disagree about which owner is slow or near. They must agree on the lock server, and also on the proposer,
+            // because competing proposers preempt each other.
             let is_any_owner = matches!(purpose, Purpose::Read | Purpose::Write | Purpose::Minority);
             let is_slow = is_any_owner && *responsiveness == Responsiveness::Slow;
             let distance = is_any_owner.then(|| cx.cluster.distance(*owner));
+
             let mut is_cut_off = matches!(purpose, Purpose::Write | Purpose::Minority | Purpose::Locked)
                 && self.cut_off.contains(*owner, cx.now.monotonic_ms);
             mutant!(CutOffOwnerWrites, is_cut_off = false);
             let mut is_unresponsive = has_faults && !cx.cluster.is_responsive(*owner);
             let mut is_impaired = has_faults && cx.cluster.is_impaired(*owner, partition);
             mutant!(ImpairedOwnerChosen, (is_unresponsive, is_impaired) = (false, false));
-            // A near owner that has lost the majority can still serve it. That may also be the first sign that this whole site is
-            // cut off, and a write to a far owner would then wait for its deadline.
+
+            // A near owner that has lost the majority can still serve a minority quorum. Its loss may also be the first sign that
+            // this whole site is cut off, and a write to a far owner would then wait for its deadline.
             let mut nearest = (purpose == Purpose::Minority).then(|| (is_impaired && cx.cluster.is_stuck(*owner), distance));
             mutant!(MinorityAvoidsCutOffOwner, nearest = None);
-            (is_unresponsive, self.is_draining(cx.cluster, *owner), nearest, is_impaired, is_slow, is_cut_off, distance)
+
+            let is_draining = self.is_draining(cx.cluster, *owner);
+            OwnerRank { is_unresponsive, is_draining, nearest, is_impaired, is_slow, is_cut_off, distance }
         };
+
         let is_candidate = |(owner, responsiveness): &(MemberId, _)| *responsiveness != Responsiveness::Down && is_eligible(*owner);
         cx.classify_owners(partition).into_iter().filter(is_candidate).min_by_key(rank).map(|(owner, _)| owner)
     }
@@ -132,6 +150,7 @@ impl Requests {
         write: Option<&WriteRequest<'_>>,
     ) -> Result<Option<MemberId>, Rejection> {
         let Some(target) = self.choose_coordinator(cx, replica, to, partition, purpose, write)? else { return Ok(None) };
+
         let first = write.and_then(|write| self.first_coordinator(cx.cluster, replica, &write.retry?));
         if first.is_some_and(|first| first.member == cx.cluster.me()) {
             // This peer was rebuilt or is no longer an owner, and any other coordinator would apply the write again.
@@ -154,9 +173,12 @@ impl Requests {
         purpose: Purpose,
         write: Option<&WriteRequest<'_>>,
     ) -> Result<Option<MemberId>, Rejection> {
-        let (retry, strict) = write.map_or((None, false), |write| (write.retry, write.strict));
+        let retry = write.and_then(|write| write.retry);
+        let strict = write.is_some_and(|write| write.strict);
         let is_write = write.is_some();
         let was_forwarded = matches!(to, ReplyTo::Peer(..));
+
+        // Only the coordinator of the first attempt can deduplicate a retry.
         let mut first = retry.and_then(|retry| self.first_coordinator(cx.cluster, replica, &retry));
         mutant!(RetryElsewhere, first = None);
         if let Some(first) = first
@@ -180,16 +202,19 @@ impl Requests {
             );
             return Err(Rejection(FailureKind::Unknown, message, 0));
         }
+
         if !cx.cluster.is_confirmed() {
-            // Its quorums may be those of an outdated ring.
+            // This peer's quorums may be those of an outdated ring.
             let other = self.best_owner(cx, partition, purpose, |owner| owner != cx.cluster.me()).filter(|_| !was_forwarded);
             return other.map(Some).ok_or_else(|| unconfirmed(cx.cluster));
         }
+
         if retry.is_some_and(|retry| self.dedup.get(retry.session, retry.number).is_some()) {
             // This peer has already started the write, as an owner or a fallback node, and no other coordinator could deduplicate
             // it. This also applies to a first attempt that arrives after its retry.
             return Ok(None);
         }
+
         // The forwarding peer may be on the other side of the switch from one layout to the next.
         if cx.cluster.is_owner(partition) || (was_forwarded && cx.cluster.is_writer(partition)) {
             let was_tried = retry.is_some_and(|retry| retry.first.is_some());
@@ -199,11 +224,12 @@ impl Requests {
                     return Ok(Some(other));
                 }
             }
-            return match write.is_none_or(|write| replica.has_disk_space(!write.is_delete)) {
-                true => Ok(None),
-                false => self.other_coordinator(cx, partition, was_forwarded || was_tried),
-            };
+            if write.is_none_or(|write| replica.has_disk_space(!write.is_delete)) {
+                return Ok(None);
+            }
+            return self.other_coordinator(cx, partition, was_forwarded || was_tried);
         }
+
         let live = self.best_owner(cx, partition, purpose, |_| true);
         if is_write && !strict && live.is_none() {
             return fallback_coordinator(cx.cluster, replica, partition, retry, was_forwarded);
@@ -253,6 +279,7 @@ impl Requests {
             Request::Expire(expire) => (&expire.key, &mut expire.retry),
             _ => return None,
         };
+
         let mut retry = retry.as_mut();
         mutant!(ForwardUnrecorded, retry = retry.filter(|_| cx.cluster.is_owner(cx.cluster.partition_of(key))));
         let retry = retry?;
@@ -283,19 +310,23 @@ impl Requests {
         let id = cx.next_operation_id();
         let write_id = self.track_forwarded_write(cx, replica, target, &mut request);
         let deadline_ms = deadline(cx.now, deadline_of(&request));
+
         // A retry belongs to the coordinator of its first attempt, and an owner forwards only as a last resort.
         let is_pinned = WriteRequest::from_request(&request).is_some_and(|write| {
             write.retry.is_some_and(|retry| retry.first.is_some()) || cx.cluster.is_owner(cx.cluster.partition_of(write.key))
         });
         let kept = (!is_pinned).then(|| Box::new(request.clone()));
+
         if let Request::Get(get) = &request {
             let owners = cx.classify_owners(cx.cluster.partition_of(&get.key));
             probe_slow_owners(cx, &get.key, &owners);
         }
+
         let forwarding = Forwarding { targets: vec![(target, Some(cx.now.monotonic_ms))], request: kept, write_id };
         let is_read = !forwarding.is_write();
         self.begin(cx.now, id, Operation { to, deadline_ms, machine: Machine::Forward(forwarding), wants_context: false });
         cx.outgoing.messages().send(target, Message::Forward(Box::new(Forward { operation: id, request })));
+
         // Whether there is another owner is checked only if the timer fires.
         if is_read && cx.latency.credit_read() {
             cx.latency.set_timer(cx.latency.forward_hedge_at(target, cx.now.monotonic_ms), id);
@@ -308,6 +339,7 @@ impl Requests {
             return false;
         };
         let Some(another) = self.another_owner(cx, forwarding) else { return false };
+
         let Some(Operation { machine: Machine::Forward(forwarding), deadline_ms, .. }) = self.operations.get_mut(&id) else {
             return false;
         };
@@ -315,11 +347,14 @@ impl Requests {
         if let Some(timeout_ms) = write_timeout(&mut request) {
             *timeout_ms = deadline_ms.saturating_sub(cx.now.monotonic_ms).max(1) as u32;
         }
-        if let (Some((session, number)), Some(link)) = (forwarding.write_id, cx.cluster.links().get(&another))
+
+        if let Some((session, number)) = forwarding.write_id
+            && let Some(link) = cx.cluster.links().get(&another)
             && !self.dedup.redirect_forward(session, number, Attempt { member: another, start: link.generation })
         {
             return false;
         }
+
         forwarding.targets.push((another, Some(cx.now.monotonic_ms)));
         cx.outgoing.messages().send(another, Message::Forward(Box::new(Forward { operation: id, request })));
         true
@@ -338,8 +373,10 @@ impl Requests {
         let id = forwarded.operation;
         cx.latency.on_forwarded(from);
         if id == DRAIN_NOTICE {
-            return self.drain.on_acknowledged(from);
+            self.drain.on_acknowledged(from);
+            return;
         }
+
         let Some(Machine::Forward(forwarding)) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) else {
             return;
         };
@@ -348,6 +385,7 @@ impl Requests {
         if !forwarding.is_write() {
             cx.latency.record_forward(from, cx.now.monotonic_ms.saturating_sub(since), true);
         }
+
         // An owner that has just restarted may be linked to this peer before it reaches a quorum.
         let has_failed = |kind| matches!(&forwarded.reply, Reply::Failed(failure) if failure.kind == kind);
         let mut lacks_space = forwarding.is_write() && (has_failed(FailureKind::Storage) || has_failed(FailureKind::OutOfMemory));
@@ -357,25 +395,29 @@ impl Requests {
         if is_last && is_unavailable && has_time && self.forward_to_next(cx, id) {
             return;
         }
+
         self.check_forwarded_write(cx, from, &forwarded.reply);
-        if (is_last || !matches!(forwarded.reply, Reply::Failed(_)))
-            && !self.take_over_read(cx, replica, id, from, &forwarded.reply)
-            && let Some(operation) = self.operations.remove(&id)
-        {
-            if let Machine::Forward(forwarding) = &operation.machine {
-                let late = forwarding.waits_for();
-                late.for_each(|(member, since)| {
-                    cx.latency.record_forward(member, cx.now.monotonic_ms.saturating_sub(since), false)
-                });
-                if let (Some((session, number)), Reply::Failed(failure)) = (forwarding.write_id, &forwarded.reply)
-                    && failure.kind != FailureKind::Unknown
-                {
-                    // Nothing was written, so the next attempt counts as a first attempt at any coordinator.
-                    self.dedup.cancel_forward(session, number);
-                }
-            }
-            send_reply(cx, operation.to, forwarded.reply, Lsn(0));
+        if !is_last && matches!(forwarded.reply, Reply::Failed(_)) {
+            return;
         }
+        if self.take_over_read(cx, replica, id, from, &forwarded.reply) {
+            return;
+        }
+
+        let Some(operation) = self.operations.remove(&id) else { return };
+        if let Machine::Forward(forwarding) = &operation.machine {
+            for (member, since) in forwarding.waits_for() {
+                cx.latency.record_forward(member, cx.now.monotonic_ms.saturating_sub(since), false);
+            }
+            if let Some((session, number)) = forwarding.write_id
+                && let Reply::Failed(failure) = &forwarded.reply
+                && failure.kind != FailureKind::Unknown
+            {
+                // Nothing was written, so the next attempt counts as a first attempt at any coordinator.
+                self.dedup.cancel_forward(session, number);
+            }
+        }
+        send_reply(cx, operation.to, forwarded.reply, Lsn(0));
     }
 
     /// Handles a target becoming unreachable. A read moves to another owner; a write ends with an unknown outcome.
@@ -386,10 +428,12 @@ impl Requests {
         if forwarding.is_write() && cx.cluster.may_run_forwards(member) {
             return;
         }
+
         let is_waiting = forwarding.take(member).is_none() || forwarding.waits_for().next().is_some();
         if is_waiting {
             return;
         }
+
         // The member may have applied a write before it went down.
         let mut may_repeat = !forwarding.is_write();
         mutant!(ForwardTwice, may_repeat = true);

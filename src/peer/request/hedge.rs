@@ -62,6 +62,7 @@ impl Requests {
             if self.hedge_due(cx, id).is_none() {
                 continue;
             }
+
             // An unresponsive member stalls more reads than the budget allows for, so those hedges bypass it.
             let is_overdue = self.waits_for_overdue(cx, id);
             if cx.latency.take_hedge(is_overdue) {
@@ -95,9 +96,10 @@ impl Requests {
 pub(super) fn read_targets(cx: &Cx<'_>, partition: PartitionId, owners: &[MemberId], has_session: bool) -> ReadTargets {
     let owners = cx.latency.classify_owners(cx.cluster, owners, cx.now.monotonic_ms);
     let is_owner_down = owners.iter().any(|(_, responsiveness)| *responsiveness == Responsiveness::Down);
-    let fallbacks = match is_owner_down || has_session {
-        true => cx.cluster.live_fallbacks(partition).take(READ_FALLBACKS_MAX).collect(),
-        false => Vec::new(),
+    let fallbacks = if is_owner_down || has_session {
+        cx.cluster.live_fallbacks(partition).take(READ_FALLBACKS_MAX).collect()
+    } else {
+        Vec::new()
     };
     ReadTargets { owners, stand_ins: fallbacks }
 }

@@ -24,12 +24,12 @@ pub(in crate::peer) struct Locked {
     pub digest: Option<(MemberId, u64)>,
 }
 
-/// An owner that coordinates for a holder that is none.
+/// An owner that coordinates for a lock holder that does not own the key.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::peer) enum Coordinator {
     /// The lock server.
     Server(MemberId),
-    /// A nearer one (see `lock::delegation`).
+    /// An owner that is nearer than the lock server (see `lock::delegation`).
     Delegate(MemberId),
 }
 
@@ -51,10 +51,7 @@ impl Requests {
     #[inline]
     pub fn admit_locked(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, to: ReplyTo, request: &mut Request, locked: Locked) {
         let admitted = match (locked.coordinator, &mut *request) {
-            (Some(coordinator), _) => self
-                .admit_key(cx.cluster, replica, key_of(request).unwrap_or_default(), locked.lookup)
-                .and_then(|_| check_expiry_clock(cx, request))
-                .map(|()| self.forward_locked(cx, replica, to, coordinator, request.clone(), locked.digest)),
+            (Some(coordinator), _) => self.forward_locked(cx, replica, to, coordinator, request, locked),
             (None, Request::Get(get)) if cx.cluster.is_owner(locked.partition) && cx.cluster.is_fit_to_coordinate() => {
                 self.read_locked(cx, replica, to, get, locked)
             }
@@ -73,9 +70,12 @@ impl Requests {
         replica: &Replica,
         to: ReplyTo,
         coordinator: Coordinator,
-        request: Request,
-        digest: Option<(MemberId, u64)>,
-    ) {
+        request: &Request,
+        Locked { lookup, digest, .. }: Locked,
+    ) -> Result<(), Rejection> {
+        self.admit_key(cx.cluster, replica, key_of(request).unwrap_or_default(), lookup)?;
+        check_expiry_clock(cx, request)?;
+
         let (Coordinator::Server(owner) | Coordinator::Delegate(owner)) = coordinator;
         if matches!(coordinator, Coordinator::Delegate(_)) {
             let delegations = vec![Delegation { operation: cx.upcoming_operation(), digest }];
@@ -83,7 +83,9 @@ impl Requests {
             mutant!(DelegationWithoutClock, message.time = Default::default());
             cx.send_lock_message(owner, message);
         }
-        self.forward(cx, replica, to, owner, request);
+
+        self.forward(cx, replica, to, owner, request.clone());
+        Ok(())
     }
 
     /// Restarts the timeout of a write that was forwarded to this owner, and waits there for its lock.
@@ -108,6 +110,7 @@ impl Requests {
         let partition = self.admit_key(cx.cluster, replica, &get.key, lookup)?;
         cx.stats.counts_mut().gets += 1;
         let params = ReadParams { precedes_write: true, ..read_params(cx, to, get, partition, deadline(cx.now, get.deadline_ms))? };
+
         let is_confirmed = digest.is_some_and(|(server, digest)| {
             let is_other_owner = server != cx.cluster.me() && cx.cluster.owners_of(partition).contains(&server);
             let is_quorum = params.r == 2 && params.must_see.is_none() && is_other_owner;

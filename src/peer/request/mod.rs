@@ -89,6 +89,7 @@ impl Requests {
         for entry in persisted {
             dedup.insert(now.monotonic_ms, entry.session, entry.number, recorded_write(&entry, 0));
         }
+
         Requests {
             operations: OperationTable::new(),
             checks: VecDeque::new(),
@@ -118,13 +119,18 @@ impl Requests {
     #[inline]
     pub fn prefetch<'a>(&self, operations: impl Iterator<Item = &'a OperationId> + Clone) {
         let operations = operations.filter_map(|operation| self.operations.get(operation));
-        operations.clone().for_each(|operation| prefetch(&operation.deadline_ms));
-        operations.for_each(|operation| match &operation.machine {
-            // A digest match completes the read, which then returns the local value.
-            Machine::Read { read, .. } => read.local_value().into_iter().for_each(prefetch_bytes),
-            Machine::Write { write, .. } => write.prefetch(),
-            _ => {}
-        });
+        for operation in operations.clone() {
+            prefetch(&operation.deadline_ms);
+        }
+
+        for operation in operations {
+            match &operation.machine {
+                // A digest match completes the read, which then returns the local value.
+                Machine::Read { read, .. } if let Some(value) = read.local_value() => prefetch_bytes(value),
+                Machine::Write { write, .. } => write.prefetch(),
+                _ => {}
+            }
+        }
     }
 
     /// The next operation check or digest read timeout (monotonic milliseconds).

@@ -207,8 +207,10 @@ impl Requests {
         let Some(operation) = self.operations.get(&id) else { return };
         let is_quorum_impossible = matches!(&operation.machine, Machine::Write { write, .. } if write.is_quorum_impossible());
         if cx.now.monotonic_ms >= operation.deadline_ms || is_quorum_impossible {
-            return self.end_without_quorum(cx, replica, id);
+            self.end_without_quorum(cx, replica, id);
+            return;
         }
+
         match &operation.machine {
             Machine::PendingWrite(pending) if pending.waits_for_first_attempt() => self.reply_to_retried_delete(cx, replica, id),
             // These have no replica requests to resend.
@@ -217,6 +219,7 @@ impl Requests {
             _ if self.resend_budget.take() => self.resend(cx, id),
             _ => {}
         }
+
         let Some(operation) = self.operations.get(&id) else { return };
         self.schedule_check(cx.now, id, operation.deadline_ms);
         // Reachability may have changed without any response arriving: a link came up, or a member was marked dead.
@@ -242,13 +245,16 @@ impl Requests {
     /// none.
     pub fn on_new_link(&mut self, cx: &mut Cx<'_>) {
         let ids: Vec<OperationId> = self.operations.iter().map(|(id, _)| id).collect();
-        ids.into_iter().for_each(|id| self.resend(cx, id));
+        for id in ids {
+            self.resend(cx, id);
+        }
     }
 
     /// Updates all operations after a member has become unreachable.
     pub fn on_link_lost(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, member: MemberId) {
         self.abandon_value_reads(cx, replica, |target| target == member);
         self.fail_over_digest_reads(cx, replica, member);
+
         let ids: Vec<OperationId> = self.operations.iter().map(|(id, _)| id).collect();
         for id in ids {
             let Some(operation) = self.operations.get(&id) else { continue };
@@ -277,20 +283,26 @@ impl Requests {
         if let Machine::Read { read, options } = &mut operation.machine {
             read.set_wall_time(cx.now.wall_ms);
             if let Some(merged) = read.partial_result() {
-                return self.finish_read(cx, replica, id, &merged);
+                self.finish_read(cx, replica, id, &merged);
+                return;
             }
+
             // Fallback nodes and incomplete owners may still make up a quorum for the whole value.
             if cx.now.monotonic_ms < operation.deadline_ms
                 && let Some(params) = options.partial.take()
             {
                 self.operations.remove(&id);
-                return self.read_whole(cx, replica, *params);
+                self.read_whole(cx, replica, *params);
+                return;
             }
         }
+
         let Some(operation) = self.operations.get(&id) else { return };
         if matches!(operation.machine, Machine::Why { .. }) {
-            return self.finish_why(cx, replica, id);
+            self.finish_why(cx, replica, id);
+            return;
         }
+
         let (kind, message) = match &operation.machine {
             Machine::Why { .. } => unreachable!("a `why` request is finished above"),
             Machine::PendingWrite(pending) if pending.first_attempt.is_some() => (
@@ -324,7 +336,9 @@ impl Requests {
                 (FailureKind::Unavailable, format!("{name}, an owner of the key, did not answer in time: try again"))
             }
         };
-        self.fail(cx, replica, id, kind, message, if kind == FailureKind::Unknown { 0 } else { RETRY_AFTER_MS });
+
+        let retry_after_ms = if kind == FailureKind::Unknown { 0 } else { RETRY_AFTER_MS };
+        self.fail(cx, replica, id, kind, message, retry_after_ms);
     }
 
     /// Ends an operation with a failure.
@@ -341,6 +355,7 @@ impl Requests {
         if let Machine::Write { write, .. } = &operation.machine {
             self.probes.remove(&(write.key().clone(), id));
         }
+
         let failure = Reply::Failed(Failure { kind, message, retry_after_ms });
         match operation.to {
             // A failed internal read also fails its parent scan or write.
@@ -362,7 +377,9 @@ impl Requests {
         if !overdue.is_empty() {
             tracing::warn!(operations = overdue.len(), "process pause detected; timing out in-flight operations");
         }
-        overdue.into_iter().for_each(|id| self.end_without_quorum(cx, replica, id));
+        for id in overdue {
+            self.end_without_quorum(cx, replica, id);
+        }
     }
 
     /// Schedules the next check of an operation or a forwarded transaction, at its deadline at the latest.
@@ -401,6 +418,7 @@ pub(in crate::peer) fn send_uncounted(cx: &mut Cx<'_>, to: ReplyTo, mut reply: R
                 let clock = cx.clock_message();
                 cx.send_lock_message(member, clock);
             }
+
             let message = Message::Forwarded(Box::new(Forwarded { operation, reply }));
             cx.outbox.push(Effect::send(member, message, after));
         }

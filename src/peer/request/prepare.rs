@@ -9,7 +9,7 @@ use super::expiry_rewrite::rewrite_in_steps;
 use super::operation::{Caller, Machine, PendingWrite, ReadParams, ReplyTo, send_reply};
 use super::read_mode::ReadMode;
 use super::retry::plan_retry;
-use super::write::paces_uploads;
+use super::write::{WriteRound, paces_uploads};
 use crate::broken::mutant;
 use crate::coordinator::{Draft, DraftError, Intent, Plan, Planner, PrepareError, ReadFilter, View, Write, WriteConcern};
 use crate::limits::{OBJECT_LINGER_MS, RETRY_AFTER_MS};
@@ -46,11 +46,11 @@ struct Prepared {
 enum NotPrepared {
     /// This subtree of the local replica must first be updated from this many owners.
     ReadFirst(Path, usize),
-    /// It is a retried delete, which reports the result of its first attempt.
+    /// The write is a retried delete, which reports the result of its first attempt.
     WaitsForFirstAttempt,
-    /// It changes the expiry of a large object. A plain write could revive a deleted manifest whose chunks are being collected.
+    /// The write changes a large object's expiry. A plain write could revive a deleted manifest whose chunks are being collected.
     NeedsTransaction,
-    /// It ends with this reply.
+    /// The write ends with this reply.
     Reply(Box<Reply>),
 }
 
@@ -63,7 +63,8 @@ impl From<Rejection> for NotPrepared {
 impl PendingWrite {
     #[inline(always)]
     fn read_state(&self, cx: &Cx<'_>, store: &mut Store, lookup: LookupHint) -> Result<LocalState, StoreError> {
-        let (partition, key) = (self.partition, &self.key);
+        let partition = self.partition;
+        let key = &self.key;
         let is_holder = cx.cluster.is_holder(partition);
         let is_plain = is_holder && self.signed.is_none() && self.first_attempt.is_none() && self.intent.plain_leaf().is_some();
         if is_plain
@@ -72,6 +73,7 @@ impl PendingWrite {
         {
             return Ok(LocalState::Plain(current.dot));
         }
+
         if is_holder
             && self.first_attempt.is_none()
             && store.is_collection(partition, key)
@@ -82,14 +84,18 @@ impl PendingWrite {
                 return Ok(LocalState::Entry(Box::new((part.entry, part.omitted))));
             }
         }
-        let (entry, _) = match is_holder {
-            // A patch needs the document's paths, and a retry replicates the values.
-            true if self.first_attempt.is_some() || self.intent.needs_values() => store.read(partition, key)?,
-            // Without a context it supersedes every version, whatever its path and size.
-            true if self.signed.is_none() => store.read_only_dots(partition, key)?,
-            true => store.read_dots(partition, key)?,
+
+        let (entry, _) = if !is_holder {
             // A fallback node has only its hint for the key.
-            false => store.read_hint(partition, key)?.unwrap_or_default(),
+            store.read_hint(partition, key)?.unwrap_or_default()
+        } else if self.first_attempt.is_some() || self.intent.needs_values() {
+            // A patch needs the document's paths, and a retry replicates the values.
+            store.read(partition, key)?
+        } else if self.signed.is_none() {
+            // A write without a context supersedes every version, whatever its path and size.
+            store.read_only_dots(partition, key)?
+        } else {
+            store.read_dots(partition, key)?
         };
         Ok(LocalState::Entry(Box::new((entry, Size::default()))))
     }
@@ -109,13 +115,17 @@ impl Requests {
         let partition = pending.partition;
         if matches!(pending.intent, Intent::Expire { .. }) && pending.first_attempt.is_none() {
             // An expiry applies to every acknowledged write, so it reads a majority.
-            return self.read_first(cx, replica, caller, pending, (Path::ROOT, cx.cluster.owners_of(partition).len() / 2 + 1));
+            let majority = cx.cluster.owners_of(partition).len() / 2 + 1;
+            self.read_first(cx, replica, caller, pending, Path::ROOT, majority);
+            return;
         }
+
         let ready = replica.check_ready(partition, &pending.key);
         match ready.and_then(|()| Ok(pending.read_state(cx, replica.store_mut(), lookup)?)) {
-            Ok(state) => self.continue_write(cx, replica, caller, pending, (state, lookup)),
+            Ok(state) => self.continue_write(cx, replica, caller, pending, state, lookup),
             Err(blocked) => {
-                let (key, id) = (pending.key.clone(), self.suspend(cx, caller, pending));
+                let key = pending.key.clone();
+                let id = self.suspend(cx, caller, pending);
                 if let Err(reason) = replica.defer(cx, partition, Task::Prepare(key, id), blocked) {
                     self.fail(cx, replica, id, FailureKind::Storage, reason, 0);
                 }
@@ -145,18 +155,23 @@ impl Requests {
         let Some(operation) = self.operations.get_mut(&id) else { return Ok(()) };
         let caller = operation.caller(id);
         let Machine::PendingWrite(pending) = &mut operation.machine else { return Ok(()) };
-        if let (None, Some(write)) = (&pending.first_attempt, pending.id) {
+
+        if pending.first_attempt.is_none()
+            && let Some(write) = pending.id
+        {
             // Another attempt may have been prepared in the meantime.
             let first = self.dedup.get(write.session, write.number);
             pending.first_attempt = first.filter(|first| first.digest == write.digest).cloned().map(Box::new);
         }
+
         let lookup = LookupHint::default();
         let state = match rewrite_in_steps(cx, replica, pending)? {
             Some(planner) => LocalState::Encoded(planner),
             None => pending.read_state(cx, replica.store_mut(), lookup)?,
         };
+
         if let Some(Machine::PendingWrite(pending)) = self.operations.remove(&id).map(|operation| operation.machine) {
-            self.continue_write(cx, replica, caller, *pending, (state, lookup));
+            self.continue_write(cx, replica, caller, *pending, state, lookup);
         }
         Ok(())
     }
@@ -168,24 +183,32 @@ impl Requests {
         replica: &mut Replica,
         caller: Caller,
         pending: PendingWrite,
-        (state, lookup): (LocalState, LookupHint),
+        state: LocalState,
+        lookup: LookupHint,
     ) {
         let prepared = match state {
             LocalState::Plain(current) => prepare_plain(cx, replica, &pending, current, caller.wants_context),
-            LocalState::Entry(part) => self.prepare_general(cx, replica, &pending, &part),
+            LocalState::Entry(part) => {
+                let (entry, omitted) = &*part;
+                self.prepare_general(cx, replica, &pending, entry, *omitted)
+            }
             LocalState::Encoded(planner) => prepare_encoded(cx, replica, &pending, *planner),
         };
+
         match prepared {
             Ok(Prepared { plan, first_dot }) => {
                 let mut dedup_entry =
                     pending.id.zip(first_dot).map(|(id, first)| self.record_attempt(cx.now, id, &plan, first, caller.deadline_ms));
                 let is_blind_delete = pending.signed.is_none() && plan.dots.is_empty();
                 let delete_id = dedup_entry.as_ref().filter(|_| is_blind_delete).map(|entry| (entry.session, entry.number));
+
                 // The ring may have changed since the write was admitted.
                 let route = cx.cluster.route(pending.partition);
                 let w = |owners: &[_]| pending.quorum.capped_size(owners.len());
                 let mut write = Write::new(plan, route.owners(), WriteConcern { w: w(route.owners()), ..pending.concern });
-                route.joint_owners().into_iter().for_each(|owners| write.require_joint_quorum(owners, w(owners)));
+                if let Some(owners) = route.joint_owners() {
+                    write.require_joint_quorum(owners, w(owners));
+                }
                 if is_blind_delete && matches!(pending.intent, Intent::Whole(_)) {
                     write.probe_first();
                 } else if is_internal_key(&pending.key) {
@@ -194,21 +217,17 @@ impl Requests {
                         cx.now.monotonic_ms + OBJECT_LINGER_MS,
                     );
                 }
+
                 let id = caller.resumed.unwrap_or_else(|| cx.next_operation_id());
                 if write.has_probe() {
+                    // The dedup entry is logged with the round that takes effect, which follows the probe.
                     self.probes.insert((pending.key, id), dedup_entry.take());
                 }
                 let operation = caller.operation(Machine::Write { write, delete_id });
-                self.replicate(
-                    cx,
-                    replica,
-                    (id, caller.resumed.is_some()),
-                    operation,
-                    (pending.partition, lookup),
-                    dedup_entry.as_ref(),
-                );
+                let round = WriteRound { id, is_resumed: caller.resumed.is_some(), partition: pending.partition, lookup };
+                self.replicate(cx, replica, round, operation, dedup_entry.as_ref());
             }
-            Err(NotPrepared::ReadFirst(path, r)) => self.read_first(cx, replica, caller, pending, (path, r)),
+            Err(NotPrepared::ReadFirst(path, r)) => self.read_first(cx, replica, caller, pending, path, r),
             Err(NotPrepared::WaitsForFirstAttempt) => {
                 let id = self.suspend(cx, caller, pending);
                 self.reply_to_retried_delete(cx, replica, id);
@@ -223,27 +242,32 @@ impl Requests {
         cx: &mut Cx<'_>,
         replica: &mut Replica,
         pending: &PendingWrite,
-        part @ (entry, _): &(Entry, Size),
+        entry: &Entry,
+        omitted: Size,
     ) -> Result<Prepared, NotPrepared> {
         if pending.waits_for_first_attempt() {
             return Err(NotPrepared::WaitsForFirstAttempt);
         }
+
         let is_increment = matches!(pending.intent, Intent::Increment { .. });
         let mut is_repeated = pending.repeated_delete().is_some();
         mutant!(IncrementAgain, is_repeated |= is_increment);
-        if let Some(first_attempt) = pending.first_attempt.as_ref().filter(|_| !is_repeated) {
+        if !is_repeated && let Some(first_attempt) = &pending.first_attempt {
             return Ok(Prepared { plan: plan_retry(cx, replica, pending, entry, first_attempt)?, first_dot: None });
         }
-        let mut draft = self.draft(cx, replica, pending, part, is_repeated)?;
+
+        let mut draft = self.draft(cx, replica, pending, entry, omitted, is_repeated)?;
         draft.extend_context(&expired::deleted_by(cx, replica.store(), pending, entry));
         if pending.inherits_expiry {
             draft = draft.with_markers();
         }
+
         let first = issue_dots(cx.cluster, replica, pending.partition, draft.dots())?;
         if is_increment && !draft.superseded().is_empty() {
             draft.extend_context(&self.counter_compaction.superseded_by(&pending.key, draft.superseded()));
             self.counter_compaction.begin(&pending.key, first, draft.context().clone());
         }
+
         let plan = draft.plan(pending.key.clone(), first, cx.clock.issue(cx.now.wall_ms), pending.expiry_ms);
         Ok(Prepared { plan, first_dot: Some(first) })
     }
@@ -254,7 +278,8 @@ impl Requests {
         cx: &Cx<'_>,
         replica: &Replica,
         pending: &PendingWrite,
-        (entry, omitted): &(Entry, Size),
+        entry: &Entry,
+        omitted: Size,
         is_repeated: bool,
     ) -> Result<Draft, NotPrepared> {
         let PendingWrite { partition, key, intent, .. } = pending;
@@ -268,6 +293,7 @@ impl Requests {
                 return Err(NotPrepared::ReadFirst(extent, live_majority(cx.cluster, *partition)));
             }
         }
+
         let compaction_bound =
             if matches!(intent, Intent::Increment { .. }) { self.compaction_bound(cx.cluster, replica, key, entry) } else { None };
         let view = View { folds: compaction_bound, ..as_view(cx, replica, entry, *partition) };
@@ -277,12 +303,15 @@ impl Requests {
             Some(CounterRead::Missing) => View { folds: None, ..view },
             None => view,
         };
-        let drafted = match is_repeated {
+
+        let signed = pending.signed.as_deref();
+        let drafted = if is_repeated {
             // The first attempt has taken effect, so its retry must not be rejected or turn into an array edit.
-            true => intent.draft(view, pending.signed.as_deref()).map_err(PrepareError::from),
-            false => intent.prepare(view, pending.signed.as_deref(), pending.expiry_ms != 0),
+            intent.draft(view, signed).map_err(PrepareError::from)
+        } else {
+            intent.prepare(view, signed, pending.expiry_ms != 0)
         };
-        let drafted = drafted.and_then(|draft| Ok(draft.with_omitted(view, pending.signed.as_deref(), *omitted)?));
+        let drafted = drafted.and_then(|draft| Ok(draft.with_omitted(view, signed, omitted)?));
         let mut draft = drafted.map_err(|error| match error {
             // The read also waits for the versions that the client saw.
             PrepareError::Draft(DraftError::Behind) if may_read => NotPrepared::ReadFirst(Path::ROOT, 1),
@@ -291,16 +320,21 @@ impl Requests {
             _ if may_read => NotPrepared::ReadFirst(Path::ROOT, live_majority(cx.cluster, *partition)),
             _ => rejection(error).into(),
         })?;
-        pending.repeated_delete().into_iter().for_each(|superseded| draft.supersede(superseded));
+        if let Some(superseded) = pending.repeated_delete() {
+            draft.supersede(superseded);
+        }
+
         if matches!(intent, Intent::Expire { .. }) {
             if !(ReadFilter { path: Path::ROOT, wall_ms: cx.now.wall_ms }).any_visible(entry) {
                 return Err(NotPrepared::Reply(Box::new(missing(cx.cluster, replica, pending, entry))));
             }
+
             let mut has_object = entry.versions().iter().any(|version| Manifest::of_version(version).is_some());
             mutant!(ExpireRevives, has_object = false);
             if has_object {
                 return Err(NotPrepared::NeedsTransaction);
             }
+
             if (1..=cx.now.wall_ms).contains(&pending.expiry_ms) {
                 // A counter's TTL hides only amounts written before it ends, so a time in the past must remove them.
                 let amounts = entry.versions().iter().filter(|version| version.kind == Kind::Amount);
@@ -319,32 +353,31 @@ impl Requests {
         if !cluster.is_holder(partition) || is_being_deleted {
             return None;
         }
+
         let store = replica.store();
         if let Some(placement) = cluster.placement() {
             self.counter_compaction.sweep(|key, dot| store.clock(placement.partition(key)).contains(dot));
         }
+
         let clock = store.clock(partition);
         let may_compact = self.counter_compaction.may_compact(key, |dot| clock.contains(dot) || entry.has_seen(dot));
         may_compact.then(|| store.last_dot_before_reset(partition))
     }
 
     /// Suspends a write until a subtree of the local replica has been updated from `r` owners.
-    fn read_first(
-        &mut self,
-        cx: &mut Cx<'_>,
-        replica: &mut Replica,
-        caller: Caller,
-        pending: PendingWrite,
-        (path, r): (Path, usize),
-    ) {
-        let (partition, key) = (pending.partition, pending.key.clone());
+    fn read_first(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, caller: Caller, pending: PendingWrite, path: Path, r: usize) {
+        let partition = pending.partition;
+        let key = pending.key.clone();
         let must_see = pending.signed.as_ref().map(|signed| signed.live.clone()).filter(|live| !live.is_empty());
+
         // An expiry change gives every version that it reads a new dot, which would restore those that a stale replica has kept.
         let is_expiry = matches!(pending.intent, Intent::Expire { .. });
         let mut is_strict = is_expiry;
         mutant!(ExpireSloppy, is_strict = false);
+
+        let write = self.suspend(cx, caller, PendingWrite { caught_up: Some(Box::new(path.clone())), ..pending });
         let params = ReadParams {
-            to: ReplyTo::Write(self.suspend(cx, caller, PendingWrite { caught_up: Some(Box::new(path.clone())), ..pending })),
+            to: ReplyTo::Write(write),
             id: cx.next_operation_id(),
             deadline_ms: caller.deadline_ms,
             partition,
@@ -407,7 +440,8 @@ pub(super) fn clock_for<'a>(cluster: &Cluster, replica: &'a Replica, partition: 
 
 /// The local state against which a write is prepared.
 pub(super) fn as_view<'a>(cx: &Cx<'_>, replica: &'a Replica, entry: &'a Entry, partition: PartitionId) -> View<'a> {
-    let (clock, time) = (clock_for(cx.cluster, replica, partition), cx.clock.next(cx.now.wall_ms));
+    let clock = clock_for(cx.cluster, replica, partition);
+    let time = cx.clock.next(cx.now.wall_ms);
     View { entry, clock, folds: None, wall_ms: cx.now.wall_ms, time }
 }
 

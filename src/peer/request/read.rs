@@ -25,6 +25,7 @@ impl Requests {
         let cardinality = params.count_locally(cx.cluster, replica).map(Box::new);
         let is_blocked = cardinality.is_none() && matches!(params.mode, ReadMode::Cardinality { .. });
         let Some(params) = (if is_blocked { self.wait_for_collection(cx, replica, params) } else { Some(params) }) else { return };
+
         let selection =
             if cardinality.is_some() { Some(Arc::new(Selection::summary())) } else { params.selection(cx.cluster, replica) };
         self.read_selection(cx, replica, params, selection, cardinality);
@@ -49,29 +50,36 @@ impl Requests {
         if partial.is_none() && matches!(to, ReplyTo::Write(_) | ReplyTo::Repair) {
             path = Path::ROOT;
         }
+
         let mut targets = read_targets(cx, partition, cx.cluster.owners_of(partition), must_see.is_some());
         probe_slow_owners(cx, &key, &targets.owners);
         self.order_for_read(cx.cluster, &mut targets.owners);
         self.cut_off.sort_first(&mut targets.owners, cx.now.monotonic_ms);
+
         let local = match &cardinality {
             Some(cardinality) => Some(cardinality.sample.clone()),
             None => replica.read_local(cx.cluster, partition, &key, selection.as_deref()),
         };
         let filter = ReadFilter { path: path.clone(), wall_ms: cx.now.wall_ms };
         let mut read = Read::new((key, filter), targets, (r, must_see.map(|seen| *seen).unwrap_or_default()), cx.cluster.me());
-        selection.into_iter().for_each(|selection| read.select(selection));
+        if let Some(selection) = selection {
+            read.select(selection);
+        }
         if params.is_strict {
             read.require_owners();
         }
         let outcome = read.begin(id, cx.now.monotonic_ms, local, cx.outgoing.messages());
+
         let options =
             ReplyOptions { path, last_writer_wins, mode: params.mode, precedes_write: params.precedes_write, partial, cardinality };
         let machine = Machine::Read { read, options };
         self.begin(cx.now, id, Operation { to, deadline_ms, machine, wants_context });
+
         if let Outcome::Done(merged) = outcome {
-            return self.finish_read(cx, replica, id, &merged);
+            self.finish_read(cx, replica, id, &merged);
+        } else {
+            self.plan_hedge(cx, id);
         }
-        self.plan_hedge(cx, id);
     }
 
     /// Handles a replica's read response.
@@ -85,6 +93,7 @@ impl Requests {
             }
             return;
         }
+
         let Machine::Read { read, .. } = &mut operation.machine else { return };
         read.set_wall_time(cx.now.wall_ms);
         let outcome = read.on_fetched(id, cx.now.monotonic_ms, (from, fetched), cx.outgoing.messages());
@@ -108,6 +117,7 @@ impl Requests {
         if from == cx.cluster.me() {
             return;
         }
+
         let took_ms = match self.operations.get(&id).map(|operation| &operation.machine) {
             Some(Machine::Read { read, .. }) => read.took_ms(from, cx.now.monotonic_ms),
             _ => None,
@@ -126,11 +136,14 @@ impl Requests {
         let Some(mut operation) = self.operations.remove(&id) else { return };
         let Machine::Read { read, options } = &mut operation.machine else { return };
         record_unanswered(cx, read);
+
         if let Some(cardinality) = options.cardinality.take()
             && let Some(params) = options.partial.take()
         {
-            return self.finish_cardinality(cx, replica, *params, *cardinality, read, merged);
+            self.finish_cardinality(cx, replica, *params, *cardinality, read, merged);
+            return;
         }
+
         let mut partial = options.partial.as_deref();
         mutant!(PartRepairs, partial = partial.filter(|params| matches!(params.mode, ReadMode::Sample(_))));
         match partial {
@@ -141,7 +154,8 @@ impl Requests {
             Some(params) => {
                 let is_stale_writer = matches!(params.to, ReplyTo::Write(_)) && !read.is_current(cx.cluster.me(), merged);
                 if is_stale_writer || !read.is_representative(merged) {
-                    return self.read_whole(cx, replica, params.clone());
+                    self.read_whole(cx, replica, params.clone());
+                    return;
                 }
                 cx.stats.record_read(0, merged.stood_in > 0);
                 // Repairing only the part could split a write of several leaves.
@@ -151,12 +165,14 @@ impl Requests {
                 }
             }
         }
+
         // A write of this peer needs the merged context too, which is not compared.
         let is_stale = || matches!(operation.to, ReplyTo::Write(_)) || !read.is_current(cx.cluster.me(), merged);
         if options.precedes_write && partial.is_none() && is_stale() {
             let apply = Apply::new(OperationId(0), read.key().clone(), pack(&merged.entry));
             replica.apply_all(cx, cx.cluster.me(), (&[apply], &[]));
         }
+
         match operation.to {
             ReplyTo::Repair => {}
             ReplyTo::Write(write) if let Some(params) = partial => {
@@ -202,9 +218,10 @@ impl Requests {
         let Some(Machine::Scan(scan)) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) else {
             return;
         };
-        match scan.fail_over(|owner| owner == cx.cluster.me() || cx.cluster.gossip().is_reachable(owner)) {
-            true => self.advance_scan(cx, replica, id, Outcome::Again),
-            false => self.end_without_quorum(cx, replica, id),
+        if scan.fail_over(|owner| owner == cx.cluster.me() || cx.cluster.gossip().is_reachable(owner)) {
+            self.advance_scan(cx, replica, id, Outcome::Again);
+        } else {
+            self.end_without_quorum(cx, replica, id);
         }
     }
 
@@ -276,10 +293,12 @@ impl Requests {
         let Some(Machine::Read { read, .. }) = self.operations.get(&id).map(|operation| &operation.machine) else {
             return;
         };
+
         // The read keeps the owners that it began with, which may be those of either layout.
         let partition = cx.cluster.partition_of(read.key());
         let owners: Vec<MemberId> = cx.cluster.route(partition).all().collect();
         let targets = read_targets(cx, partition, &owners, read.has_session());
+
         let Some(operation) = self.operations.get_mut(&id) else { return };
         let Machine::Read { read, .. } = &mut operation.machine else { return };
         read.set_wall_time(cx.now.wall_ms);

@@ -33,16 +33,14 @@ impl Requests {
         digest: u64,
     ) -> Result<Option<Box<RecordedWrite>>, Rejection> {
         let first_attempt = self.dedup.get(retry.session, retry.number);
-        match first_attempt {
-            Some(first) if first.digest != digest => {
-                let message = format!(
-                    "write number {} of this session was already used for a different request: give each write a unique number",
-                    retry.number
-                );
-                return Err(Rejection(FailureKind::BadRequest, message, 0));
-            }
-            _ => {}
+        if first_attempt.is_some_and(|first| first.digest != digest) {
+            let message = format!(
+                "write number {} of this session was already used for a different request: give each write a unique number",
+                retry.number
+            );
+            return Err(Rejection(FailureKind::BadRequest, message, 0));
         }
+
         let generation = replica.store().generation();
         if first_attempt.is_none() && retry.first.is_some_and(|first| first.member == cx.cluster.me() && first.start != generation)
         {
@@ -52,6 +50,7 @@ impl Requests {
             );
             return Err(Rejection(FailureKind::Unknown, message, 0));
         }
+
         let is_retry_here = retry.first.is_some_and(|first| first.member == cx.cluster.me());
         if first_attempt.is_none() && is_retry_here && self.dedup.may_have_evicted(cx.now.monotonic_ms, retry.session, retry.number)
         {
@@ -68,7 +67,8 @@ impl Requests {
     /// Adds a first attempt, whose dots start at `first`, to the dedup table. Returns the entry to log with the write.
     pub(super) fn record_attempt(&mut self, now: Now, id: WriteId, plan: &Plan, first: Dot, deadline_ms: u64) -> DedupEntry {
         let WriteId { session, number, digest } = id;
-        let (count, superseded) = (plan.dots.len() as u32, plan.covered.iter().copied().collect());
+        let count = plan.dots.len() as u32;
+        let superseded = plan.covered.iter().copied().collect();
         let entry = DedupEntry { session, number, digest, wall_ms: now.wall_ms, first, count, covered: superseded };
         // Use the monotonic clock, so that a wall clock jump cannot evict a write that may still be retried.
         self.dedup.insert(now.monotonic_ms, session, number, recorded_write(&entry, deadline_ms));
@@ -109,13 +109,15 @@ pub(super) fn plan_retry(
     entry: &Entry,
     first_attempt: &RecordedWrite,
 ) -> Result<Plan, Rejection> {
-    let (partition, key) = (pending.partition, pending.key.clone());
+    let partition = pending.partition;
+    let key = pending.key.clone();
     if !cx.cluster.is_holder(partition) && !still_holds(entry, first_attempt, pending.signed.as_deref()) {
         let message =
             "this peer accepted the write as a fallback node and has since delivered it to the owners: read the key to check"
                 .to_string();
         return Err(Rejection(FailureKind::Unknown, message, 0));
     }
+
     let key_id = (partition, key);
     let live: DotSet = entry.dots().collect();
     let is_lost = |dot: Dot| !live.contains(dot) && replica.losses().may_have_lost(&key_id, dot);
@@ -130,6 +132,7 @@ pub(super) fn plan_retry(
         );
         return Err(Rejection(FailureKind::Unknown, message, 0));
     }
+
     let (_, key) = key_id;
     let clock = clock_for(cx.cluster, replica, partition);
     let is_unseen = |dot: Dot| !live.contains(dot) && !entry.context().contains(dot) && !clock.contains(dot);
@@ -142,29 +145,35 @@ pub(super) fn plan_retry(
         );
         return Err(Rejection(FailureKind::Unknown, message, 0));
     }
+
     // Replicas must not report versions newer than the first attempt for superseding: they may have been acknowledged since.
     let written = entry.versions().iter().find(|version| version.dot == first_attempt.first);
     let before = written.map(|version| version.time);
     let is_array_edit = written.zip(pending.intent.target()).is_some_and(|(version, path)| version.is_array_above(path));
-    let scope = match pending.signed.is_none() && !is_array_edit {
-        true => pending.intent.draft(as_view(cx, replica, entry, partition), None).ok().and_then(Draft::scope),
-        false => None,
+    let scope = if pending.signed.is_none() && !is_array_edit {
+        pending.intent.draft(as_view(cx, replica, entry, partition), None).ok().and_then(Draft::scope)
+    } else {
+        None
     };
     let naming = scope.zip(before).map_or(DotReport::Nothing, |(scope, before)| {
         DotReport::Of(Arc::new(DotFilter { scope, dots: first_attempt.dots(), before }))
     });
+
     let mut entry = entry.clone();
     entry.fill(clock);
+
     // Return the context that the first attempt would have, including the client's own (a retry carries the same one). An
     // increment does not require this replica to have the versions the client has seen, so the session must keep requiring
     // them.
-    let (mut context, mut remaining) = (first_attempt.covered.clone(), DotSet::new());
+    let mut context = first_attempt.covered.clone();
+    let mut remaining = DotSet::new();
     if let Some(signed) = &pending.signed {
         context.union_with(&signed.context);
         context.union_with(&signed.live);
         remaining = signed.live.clone();
         remaining.subtract(&first_attempt.covered);
     }
+
     Ok(Plan {
         key,
         entry: pack(&entry),
@@ -184,6 +193,7 @@ fn still_holds(entry: &Entry, first_attempt: &RecordedWrite, signed: Option<&Sig
         needed.union_with(&signed.context);
         needed.union_with(&signed.live);
     }
+
     needed.subtract(entry.context());
     needed.subtract(&entry.dots().collect());
     needed.is_empty()

@@ -63,11 +63,14 @@ impl<T> OperationTable<T> {
             // Ids can arrive out of order: a read is inserted late if it first waited for a partition digest.
             self.first = self.first.max(id.0);
         }
+
         let slot = match self.free.pop() {
             Some(slot) => {
                 self.slots[slot as usize] = Some(operation);
                 // Operations begin in batches, and their slots were freed a round trip ago.
-                self.free.last().into_iter().for_each(|next| prefetch(&self.slots[*next as usize]));
+                if let Some(next) = self.free.last() {
+                    prefetch(&self.slots[*next as usize]);
+                }
                 slot
             }
             None => {
@@ -75,6 +78,7 @@ impl<T> OperationTable<T> {
                 self.slots.len() as Slot - 1
             }
         };
+
         let Some(offset) = self.offset(id) else {
             self.overflow.insert(id, slot);
             return;
@@ -85,11 +89,13 @@ impl<T> OperationTable<T> {
             self.overflow.extend(window.filter_map(|(id, slot)| Some((OperationId(id), slot?))));
             self.first = id.0;
         }
+
         let offset = (id.0 - self.first) as usize;
         while self.window.len() <= offset {
             self.window.push_back(None);
         }
         self.window[offset] = Some(slot);
+
         while self.window.len() > WINDOW_MAX {
             if let Some(slot) = self.window.pop_front().flatten() {
                 self.overflow.insert(OperationId(self.first), slot);
@@ -130,7 +136,8 @@ impl<T> OperationTable<T> {
     fn free_slot(&mut self, slot: Slot) {
         self.free.push(slot);
         if self.free.len() == self.slots.len() && self.slots.len() > SLOTS_KEPT_MAX {
-            (self.slots, self.free) = (Vec::new(), Vec::new());
+            self.slots = Vec::new();
+            self.free = Vec::new();
         }
     }
 

@@ -43,7 +43,7 @@ pub(super) struct ValueReads {
 #[derive(Default, Debug)]
 struct Round {
     id: OperationId,
-    /// `None` once it has ended.
+    /// A read is `None` once it has ended.
     reads: Vec<Option<Read>>,
     /// The owners that have yet to answer.
     targets: Vec<Target>,
@@ -142,6 +142,7 @@ impl Requests {
         {
             return None;
         }
+
         let targets = &self.value_reads.unsent.targets;
         let position = |targets: &[Target], owner: MemberId| targets.iter().position(|target| target.member == owner);
         if cx.cluster.is_one_site() {
@@ -150,11 +151,14 @@ impl Requests {
                 return Some(chosen);
             }
         }
+
         let mut ranked = cx.classify_owners(partition);
         probe_slow_owners(cx, key, &ranked);
         self.order_for_read(cx.cluster, &mut ranked);
         ranked.sort_by_key(|(owner, _)| (cx.cluster.distance(*owner), position(targets, *owner).is_none()));
-        let (targets, mut chosen) = (&mut self.value_reads.unsent.targets, SmallVec::new());
+
+        let targets = &mut self.value_reads.unsent.targets;
+        let mut chosen = SmallVec::new();
         for (member, responsiveness) in ranked {
             let is_usable = responsiveness == Responsiveness::Quick && cx.cluster.protocol_of(member) >= Some(PROTOCOL_VALUES);
             if is_usable && member != cx.cluster.me() {
@@ -187,6 +191,7 @@ impl Requests {
         } else {
             Source::LocalByKey
         };
+
         let round = &mut self.value_reads.unsent;
         for (nth, index) in targets.iter().enumerate() {
             let target = &mut round.targets[*index];
@@ -197,6 +202,7 @@ impl Requests {
                 Source::LocalByKey | Source::Remote => ValueQuery::Digest(key.clone()),
             });
         }
+
         round.reads.push(Some(Read { to, key, partition, source, missing_answers: targets.len() as u8, agreed: None }));
         self.value_reads.count += 1;
         self.resend_budget.deposit();
@@ -212,11 +218,13 @@ impl Requests {
         if self.value_reads.unsent.targets.is_empty() {
             return;
         }
+
         let mut round = Round { id: cx.next_operation_id(), ..std::mem::take(&mut self.value_reads.unsent) };
         for Target { member, queries, .. } in &mut round.targets {
             cx.latency.on_read_sent(*member, cx.now.monotonic_ms);
             send(cx, *member, ValueMessage::Queries(round.id, std::mem::take(queries)));
         }
+
         round.sent_ms = cx.now.monotonic_ms;
         round.due_ms = cx.latency.plan_shared_hedge(&round.members(), cx.now.monotonic_ms);
         self.value_reads.sent.push_back(round);
@@ -239,7 +247,9 @@ impl Requests {
             let partition = cx.cluster.partition_to_serve(key).ok().filter(|partition| cx.cluster.is_owner(*partition));
             Some(partition.map(|partition| (partition, &key[..], matches!(query, ValueQuery::Entry(_)))))
         }));
-        let (mut lookups, mut room) = (lookups.into_iter(), VALUE_ANSWER_BYTES_MAX);
+
+        let mut lookups = lookups.into_iter();
+        let mut room = VALUE_ANSWER_BYTES_MAX;
         let answer = |query: &ValueQuery| {
             let (hash, entry) = match query {
                 ValueQuery::Partition(partition) => (self.durable_partition_hash(cx, replica, *partition)?, Bytes::new()),
@@ -271,23 +281,29 @@ impl Requests {
         let position = rounds.iter().position(|round| round.id == id);
         let took_ms = position.map(|position| cx.now.monotonic_ms.saturating_sub(rounds[position].sent_ms));
         cx.latency.on_read_response(from, id, took_ms, cx.now.monotonic_ms);
+
         let Some(position) = position else { return };
         let round = &mut rounds[position];
         let Some(target) = round.targets.iter().position(|target| target.member == from) else { return };
         let target = round.targets.swap_remove(target);
-        let (mut agreed, mut failed) = (Vec::with_capacity(target.reads.len()), Vec::new());
+
+        let mut agreed = Vec::with_capacity(target.reads.len());
+        let mut failed = Vec::new();
+        // A missing answer counts as a failed one, so that no read is left waiting.
         for (index, answer) in target.reads.into_iter().zip(answers.into_iter().chain(std::iter::repeat(None))) {
             let slot = &mut round.reads[index as usize];
-            match slot.as_mut().map(|read| (read.accept(answer), read.missing_answers)) {
-                Some((false, _)) => failed.extend(slot.take()),
-                Some((true, 0)) => agreed.extend(slot.take()),
-                _ => {}
+            let Some(read) = slot.as_mut() else { continue };
+            if !read.accept(answer) {
+                failed.extend(slot.take());
+            } else if read.missing_answers == 0 {
+                agreed.extend(slot.take());
             }
         }
         if round.targets.is_empty() {
             rounds.remove(position);
         }
         self.value_reads.count -= agreed.len() + failed.len();
+
         let local = agreed.iter().filter(|read| read.source != Source::Remote);
         let mut lookups = replica.store().prefetch(local.map(|read| Some((read.partition, &read.key[..], true)))).into_iter();
         for read in agreed {
@@ -297,10 +313,13 @@ impl Requests {
             };
             failed.extend(unserved);
         }
-        failed.into_iter().for_each(|read| self.fall_back(cx, replica, read));
+
+        for read in failed {
+            self.fall_back(cx, replica, read);
+        }
     }
 
-    /// Serves a read from the local replica. Returns it if that differs from the others.
+    /// Serves a read from the local replica. Returns the read if the local hash differs from that of the other owners.
     #[inline]
     fn finish_local(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, read: Read, lookup: LookupHint) -> Option<Read> {
         let own = match read.source {
@@ -312,6 +331,7 @@ impl Requests {
         if !is_equal {
             return Some(read);
         }
+
         cx.stats.counts_mut().gets += 1;
         if let Some((header, value)) = replica.read_local_plain(cx.cluster, read.partition, &read.key, lookup)
             && header.is_bytes_at(cx.now.wall_ms)
@@ -319,6 +339,7 @@ impl Requests {
             cx.outgoing.groups.reply(read.to, BriefReply::Bytes(value), Lsn(0), cx.outbox);
             return None;
         }
+
         let to = ReplyTo::Part(read.to);
         match read_params(cx, to, &mut value_read(read.key), read.partition, deadline(cx.now, 0)) {
             Ok(params) => self.finish_confirmed(cx, replica, params, lookup),
@@ -356,7 +377,9 @@ impl Requests {
     pub fn wake_value_reads(&mut self, cx: &mut Cx<'_>, replica: &mut Replica) {
         while let Some(position) = self.value_reads.sent.iter().position(|round| round.due_ms <= cx.now.monotonic_ms) {
             let round = &self.value_reads.sent[position];
-            let (members, sent_ms, reads) = (round.members(), round.sent_ms, round.reads.iter().flatten().count());
+            let members = round.members();
+            let sent_ms = round.sent_ms;
+            let reads = round.reads.iter().flatten().count();
             match self.next_round_check(cx, &members, sent_ms, reads) {
                 Some(due_ms) => self.value_reads.sent[position].due_ms = due_ms,
                 None => self.abandon_round(cx, replica, position),
@@ -380,7 +403,7 @@ impl Round {
     }
 }
 
-/// Serves a read from the entry that an owner has sent. Returns it if that cannot be decoded.
+/// Serves a read from the entry that an owner has sent. Returns the read if the entry cannot be decoded.
 #[inline]
 fn finish_remote(cx: &mut Cx<'_>, mut read: Read) -> Option<Read> {
     let Some(ValueAnswer { hash, mut entry }) = read.agreed.take() else { return Some(read) };
@@ -397,6 +420,7 @@ fn finish_remote(cx: &mut Cx<'_>, mut read: Read) -> Option<Read> {
             BriefReply::take(&mut found_or_missing(&merged, &read.key, &Path::ROOT, cx.now.wall_ms, true, None))
         }
     };
+
     cx.stats.counts_mut().gets += 1;
     cx.outgoing.groups.reply(read.to, reply, Lsn(0), cx.outbox);
     None

@@ -55,18 +55,21 @@ impl WaitingReads {
     }
 
     fn remove(&mut self, id: OperationId) -> Option<Waiting> {
-        self.by_id.remove(&id).inspect(|read| _ = self.by_due.remove(&(read.due_ms, id)))
+        let read = self.by_id.remove(&id)?;
+        self.by_due.remove(&(read.due_ms, id));
+        Some(read)
     }
 }
 
 impl Requests {
-    /// Loads the record of a confirmed read. Returns the read if that is not what it lacks.
+    /// Loads the record of a confirmed read. Returns the read if loading would not help.
     pub(super) fn wait_for_record(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, params: ReadParams) -> Option<ReadParams> {
-        // A chunk takes longer than the wait.
+        // Loading a chunk takes longer than `CONFIRMED_WAIT_MS_MAX`.
         let digest = replica.digest(cx.cluster, params.partition, &params.key).filter(|_| !is_internal_key(&params.key));
         let Some(cold) = digest.and_then(|_| replica.store_mut().check_in_memory(params.partition, &params.key).err()) else {
             return Some(params);
         };
+
         let read = Waiting { params, digest, due_ms: cx.now.monotonic_ms + CONFIRMED_WAIT_MS_MAX };
         self.waiting_reads.add(cx, replica, read, cold.into())
     }
@@ -74,14 +77,18 @@ impl Requests {
     /// Queues a count that cannot run now. Returns it if waiting would not help.
     #[cold]
     pub(super) fn wait_for_collection(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, params: ReadParams) -> Option<ReadParams> {
-        let (partition, key, now_ms) = (params.partition, &params.key, cx.now.monotonic_ms);
+        let partition = params.partition;
+        let key = &params.key;
+        let now_ms = cx.now.monotonic_ms;
         let may_be_collection =
             |replica: &mut Replica| !replica.store_mut().ensure_loaded(partition) || replica.store().is_collection(partition, key);
         if !cx.cluster.is_owner(partition) || now_ms >= params.deadline_ms || !may_be_collection(replica) {
             return Some(params);
         }
+
         let ready = replica.check_ready(partition, key).and_then(|()| Ok(replica.store_mut().check_in_memory(partition, key)?));
         let Err(blocked) = ready else { return Some(params) };
+
         // Steps do not depend on the disk.
         let due_ms = if replica.is_stepping(partition, key) { params.deadline_ms } else { now_ms + COUNT_WAIT_MS_MAX };
         self.waiting_reads.add(cx, replica, Waiting { params, digest: None, due_ms }, blocked)
@@ -90,6 +97,7 @@ impl Requests {
     /// Called when it is the read's turn for its key.
     pub fn resume_read(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId) {
         let Some(Waiting { params, digest, .. }) = self.waiting_reads.remove(id) else { return };
+        // A write may have changed the key while its record was being loaded.
         let is_confirmed = digest.is_some() && replica.digest(cx.cluster, params.partition, &params.key) == digest;
         if !(is_confirmed && reply_from_local(cx, replica, &params, LookupHint::default())) {
             self.begin_read(cx, replica, params);
@@ -104,7 +112,7 @@ impl Requests {
         }
     }
 
-    /// The same for all that are due by `by_ms`.
+    /// Calls [`Requests::stop_waiting`] for every read that is due by `by_ms`.
     pub(super) fn end_waiting_reads(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, by_ms: u64) {
         while let Some((_, id)) = self.waiting_reads.by_due.first().copied().filter(|(due_ms, _)| *due_ms <= by_ms) {
             self.stop_waiting(cx, replica, id);

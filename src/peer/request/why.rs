@@ -21,16 +21,19 @@ impl Requests {
             return Err(bad(format!("a key must be 1 to {KEY_BYTES_MAX} bytes, got {}", why.key.len())));
         }
         let path = Path::parse(&why.path).map_err(|error| bad(error.to_string()))?;
+
         let partition = placement.partition(&why.key);
         let member = |index: &crate::ring::MemberIndex| placement.member(*index).member;
         let owners: Vec<MemberId> = placement.owners(partition).iter().map(member).collect();
         let others = placement.fallbacks(partition).iter().map(member).filter(|member| cx.cluster.is_live(*member));
         let count = owners.len();
         let members: Vec<MemberId> = owners.iter().copied().chain(others).collect();
+
         let filter = ReadFilter { path, wall_ms: cx.now.wall_ms };
         let query = WhyQuery::new((why.key.clone(), filter), (members, count), |member| cx.cluster.is_live(member));
         let id = cx.next_operation_id();
         query.send(id, cx.outgoing.messages());
+
         let is_done = query.is_done();
         let machine = Machine::Why { query, path: why.path.clone() };
         self.begin(cx.now, id, Operation { to, deadline_ms: deadline(cx.now, why.deadline_ms), machine, wants_context: false });
@@ -55,6 +58,7 @@ impl Requests {
         let Some(operation) = self.operations.remove(&id) else { return };
         let Machine::Why { query, path } = operation.machine else { return };
         let report = query.report(|actor| member_of_actor(cx.cluster, replica, actor));
+
         let (owners, others) = query.members();
         let members = owners.iter().map(|owner| (owner, true)).chain(others.iter().map(|other| (other, false)));
         let describe = |((member, is_owner), held): ((&MemberId, bool), _)| {
@@ -70,6 +74,7 @@ impl Requests {
                 held,
             }
         };
+
         let key = query.key();
         let explained = Explained {
             key: key.clone(),

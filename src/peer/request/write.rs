@@ -11,6 +11,17 @@ use crate::peer::replica::{Method, Replica};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{DedupEntry, LookupHint};
 
+/// One round of a write's replication.
+#[derive(Clone, Copy)]
+pub(super) struct WriteRound {
+    pub id: OperationId,
+    /// True if the write was suspended under this id, and so already has a scheduled check.
+    pub is_resumed: bool,
+    pub partition: PartitionId,
+    /// The prefetched lookup of the key.
+    pub lookup: LookupHint,
+}
+
 impl Requests {
     /// Starts a round of a write: queues it for the other replicas and applies it locally, together with its dedup entry.
     #[inline(always)]
@@ -18,19 +29,22 @@ impl Requests {
         &mut self,
         cx: &mut Cx<'_>,
         replica: &mut Replica,
-        (id, is_resumed): (OperationId, bool),
+        round: WriteRound,
         mut operation: Operation,
-        (partition, lookup): (PartitionId, LookupHint),
         dedup_entry: Option<&DedupEntry>,
     ) {
+        let WriteRound { id, is_resumed, partition, lookup } = round;
         let Machine::Write { write, .. } = &mut operation.machine else { return };
         let me = cx.cluster.me();
         let preference_list = cx.cluster.preference_list(partition);
         if !preference_list.down.is_empty() {
             write.relax_hints(|owner| !cx.cluster.is_stuck(owner));
         }
+
         let local = write.start((me, cx.cluster.is_holder(partition)), id, &preference_list, cx.outgoing.messages());
+        // Register first: the local ack below may complete the write at once.
         self.register(cx.now, id, is_resumed, operation);
+
         let Some(apply) = local else { return };
         mutant!(FoldsUnseen, return replica.send_loopback(cx, Message::Apply(apply), Lsn(0)));
         match replica.apply_in_order(cx, me, (partition, lookup), &apply, dedup_entry, Method::Any) {
@@ -82,8 +96,8 @@ impl Requests {
                 let Machine::Write { write, .. } = &operation.machine else { return };
                 let partition = cx.cluster.partition_of(write.key());
                 let dedup_entry = self.probes.remove(&(write.key().clone(), id)).flatten();
-                let next = self.renumber(cx, id);
-                self.replicate(cx, replica, (next, false), operation, (partition, LookupHint::default()), dedup_entry.as_ref());
+                let round = WriteRound { id: self.renumber(cx, id), is_resumed: false, partition, lookup: LookupHint::default() };
+                self.replicate(cx, replica, round, operation, dedup_entry.as_ref());
             }
             Outcome::Done(written) => self.finish_write(cx, replica, id, written),
         }
@@ -104,12 +118,14 @@ impl Requests {
         let Some(operation) = self.operations.get(&id) else { return };
         let Machine::Write { write, delete_id } = &operation.machine else { return };
         self.counter_compaction.acknowledge(write.key(), &written.dots);
+
         let coordinator = Attempt { member: cx.cluster.me(), start: replica.store().generation() };
         let signing_keys = operation.wants_context.then(|| cx.cluster.signing_keys());
         let receipt = receipt(written, coordinator, write.key(), signing_keys);
         if let Some((session, number)) = *delete_id {
             self.dedup.acknowledge(session, number, Acknowledged { demand: write.concern(), receipt: receipt.clone() });
         }
+
         let to = operation.to;
         self.operations.end(&id);
         send_reply(cx, to, Reply::Written(receipt), Lsn(0));

@@ -30,9 +30,9 @@ pub(in crate::peer) enum WriteExpiry {
     After(u64),
     /// At this time, in Unix milliseconds.
     At(u64),
-    /// The same, unless the key turns out to live longer.
+    /// Like `At`, unless the key turns out to live longer.
     Inherited(u64),
-    /// An increment takes that of the counter that its client has read.
+    /// For an increment, the expiry of the counter that its client has read.
     AsRead(CounterRead),
     /// The key's current expiry is removed.
     Clear,
@@ -78,11 +78,20 @@ impl WriteRequest<'_> {
             | Request::Remove(Remove { key, context, w, deadline_ms, retry, strict, .. })
             | Request::Update(Update { key, context, w, deadline_ms, retry, strict, .. })
             | Request::Expire(Expire { key, context, w, deadline_ms, retry, strict, .. }) => {
-                let (w, deadline_ms, retry, strict) = (*w, *deadline_ms, *retry, *strict);
                 let expiry = WriteExpiry::decode(request);
                 let is_delete = matches!(request, Request::Remove(_));
                 let wants_context = if let Request::Put(put) = request { put.wants_context } else { true };
-                Some(WriteRequest { key, context, w, deadline_ms, retry, strict, expiry, is_delete, wants_context })
+                Some(WriteRequest {
+                    key,
+                    context,
+                    w: *w,
+                    deadline_ms: *deadline_ms,
+                    retry: *retry,
+                    strict: *strict,
+                    expiry,
+                    is_delete,
+                    wants_context,
+                })
             }
             _ => None,
         }
@@ -99,6 +108,7 @@ impl WriteRequest<'_> {
             Request::Update(Update { patch: PatchBody::Elements { .. }, .. }) => 6,
             _ => 3,
         };
+
         let mut hasher = twox_hash::XxHash3_64::with_seed(kind);
         for part in [self.key, self.context] {
             hasher.write_u64(part.len() as u64);
@@ -109,6 +119,7 @@ impl WriteRequest<'_> {
             Request::Put(Put { ttl_ms, .. }) | Request::Update(Update { ttl_ms, .. }) => hasher.write_u64(*ttl_ms),
             _ => hasher.write_u64(0),
         }
+
         match request {
             Request::Put(Put { body: Body::Bytes(bytes) | Body::Json(bytes), .. }) => hasher.write(bytes),
             Request::Put(Put { body: Body::Typed(typed), .. }) => hasher.write(typed.as_packed()),
@@ -126,10 +137,10 @@ impl WriteRequest<'_> {
                 hasher.write(path.as_bytes());
                 for members in [add, remove] {
                     hasher.write_u64(members.len() as u64);
-                    members.iter().for_each(|member| {
+                    for member in members {
                         hasher.write_u64(member.len() as u64);
                         hasher.write(member);
-                    });
+                    }
                 }
             }
             Request::Expire(expire) => hasher.write_u64(expire.expiry_ms),
