@@ -311,7 +311,7 @@ impl Requests {
         }
     }
 
-    /// When to check an overdue round again. `None` if its reads should fall back, because the hedging budget allows it or a queried
+    /// When to check an overdue round again. `None` if its reads should fall back: the hedging budget allows it or a queried
     /// owner is unresponsive. Treating a request as lost is budgeted too: when everything is late, few requests are actually lost,
     /// and quorum reads would multiply the load on a busy cluster.
     pub(super) fn next_round_check(&mut self, cx: &mut Cx<'_>, waits_for: &[MemberId], sent_ms: u64, reads: usize) -> Option<u64> {

@@ -1,8 +1,8 @@
 //! Request forwarding, used when this peer does not own the key, its disk is full or its clock is wrong.
 //!
-//! A request goes to the nearest owner that is reachable, and neither impaired nor slow. A read that takes longer than usual is hedged
-//! to another owner (see `hedge`), and the first successful response wins. A write goes to one owner only: coordinators do not share
-//! their dedup tables, so two would apply it twice. The next owner is tried only after a failure without effect.
+//! A request goes to the nearest owner that is reachable, and neither impaired nor slow. A read that takes longer than usual is
+//! hedged to another owner (see `hedge`), and the first successful response wins. A write goes to one owner only: coordinators do
+//! not share their dedup tables, so two would apply it twice. The next owner is tried only after a failure without effect.
 
 use super::Requests;
 use super::admit::{Rejection, deadline, deadline_of, too_few_replicas, unconfirmed};
@@ -15,6 +15,7 @@ use crate::coordinator::Responsiveness;
 use crate::limits::RETRY_AFTER_MS;
 use crate::message::{Attempt, Failure, FailureKind, Forward, Forwarded, Lsn, Message, OperationId, Quorum, Reply, Request, Retry};
 use crate::peer::cluster::Cluster;
+use crate::peer::cluster::distance::Distance;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
 use crate::ring::{MemberId, PartitionId};
