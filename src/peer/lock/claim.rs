@@ -24,18 +24,18 @@ pub(super) struct Claim {
     pub partition: PartitionId,
     /// Sorted by id, and asked one after the other, so that two claims cannot wait for each other.
     pub servers: SmallVec<[MemberId; 2]>,
-    /// The future first owner, before the switch of a ring change. Until then every peer also asks the current one, so the claim can
-    /// do without it, as it must if a cancel evicts it.
+    /// The future first owner, before the switch of a ring change. Until then every peer also asks the current one, so the claim
+    /// can continue without this server, which is necessary if a cancelled change evicts it.
     pub future_server: Option<MemberId>,
     /// The number of servers that have been asked.
     pub asked: usize,
-    /// The number of grants that it still awaits from the last of them.
+    /// The number of grants still awaited from the last server that was asked.
     pub missing_grants: usize,
-    /// That server, and its digest of the key.
+    /// The last server that was asked, and its digest of the key.
     pub digest: Option<(MemberId, u64)>,
-    /// The ping of the batch in which it began.
+    /// The ping of the batch in which the claim began.
     pub cohort: u64,
-    /// When it began, or its queue last moved.
+    /// The tick at which the claim began, or its queue last moved.
     pub since_tick: u64,
     /// False once a fault may have let another peer write at the same time.
     pub is_ordered: bool,
@@ -75,20 +75,24 @@ impl Claim {
         names.sort_unstable();
         names.dedup();
         mutant!(LockFirstKeyOnly, names.truncate(1));
+
         let partition = keys.first().map_or(PartitionId(0), |key| cluster.partition_of(key));
-        let (mut servers, mut future_server, mut is_ordered) = (SmallVec::new(), None, true);
+        let mut servers = SmallVec::new();
+        let mut future_server = None;
+        let mut is_ordered = true;
         for owners in layouts(cluster, partition).into_iter().flatten().filter(|_| !names.is_empty()) {
             let server = server_among(cluster, owners);
             if !servers.is_empty() && cluster.phase() < Some(Phase::Switch) {
                 future_server = server.filter(|server| !servers.contains(server));
             } else {
                 // Peers notice a failure at different times, so they may not agree on another server.
-                is_ordered &=
-                    server == owners.first().copied() && (owners.is_empty() || 2 * cluster.count_live(owners) > owners.len());
+                let has_majority = || owners.is_empty() || 2 * cluster.count_live(owners) > owners.len();
+                is_ordered &= server == owners.first().copied() && has_majority();
             }
             servers.extend(server.filter(|server| !servers.contains(server)));
         }
         servers.sort_unstable();
+
         Claim {
             names,
             mode,
@@ -106,13 +110,13 @@ impl Claim {
         }
     }
 
-    /// The server whose grants it waits for.
+    /// The server whose grants the claim waits for.
     #[inline]
     pub fn pending_server(&self) -> Option<MemberId> {
         (self.missing_grants > 0).then(|| self.servers[self.asked - 1])
     }
 
-    /// Its only server, if that is the first owner and in another site, and the ring is stable.
+    /// The claim's only server, if that is the first owner and in another site, and the ring is stable.
     #[inline]
     pub fn distant_server(&self, cluster: &Cluster) -> Option<MemberId> {
         let [server] = self.servers[..] else { return None };
@@ -125,6 +129,7 @@ impl Claim {
         let PendingCall::Locked(_, call) = &self.waiting.as_ref()?.0 else { return None };
         let LockedCall::AcquireAndRun(_, Request::Get(get)) = &**call else { return None };
         let [server] = self.servers[..] else { return None };
+
         let may_delegate = cluster.distance(server).takes_longer_than(cluster.distance(cluster.me()));
         let is_pair = server != cluster.me() && (cluster.is_owner(self.partition) || may_delegate);
         (is_pair && cluster.owners_of(self.partition).len() <= 3 && get.key.len() <= KEY_BYTES_MAX).then(|| get.key.clone())

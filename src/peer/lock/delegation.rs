@@ -1,4 +1,4 @@
-//! Locked requests of a holder that is no owner of the key, and so must forward them.
+//! Locked requests of a holder that does not own the key, and so must forward them.
 //!
 //! They usually go to the lock server, whose clock is ahead of all earlier holders. If that is in a distant site, the holder
 //! *delegates* to a nearer owner instead, which then acts as the holder would. It gets the holder's clock and the grant's digest
@@ -22,7 +22,8 @@ pub(in crate::peer) struct Delegations(BTreeMap<(MemberId, OperationId), Delegat
 impl Delegations {
     pub(super) fn insert(&mut self, cx: &mut Cx<'_>, holder: MemberId, delegation: Delegation) {
         cx.outgoing.delegating_holders.insert(holder);
-        // Only those whose requests were dropped can pile up. A request without one is merely slower.
+
+        // Only delegations whose requests were dropped can pile up. A request without its delegation is merely slower.
         if self.0.len() == REQUESTS_IN_FLIGHT_MAX {
             self.0.clear();
         }
@@ -39,17 +40,19 @@ impl Delegations {
     }
 }
 
-/// The owner to which a locked request must be forwarded, if this peer is none.
+/// The owner to which a locked request must be forwarded, if this peer is not an owner.
 #[inline]
 pub(super) fn choose_coordinator(cx: &Cx<'_>, requests: &Requests, partition: PartitionId) -> Option<Coordinator> {
     if cx.cluster.is_owner(partition) {
         return None;
     }
+
     let server = server_among(cx.cluster, cx.cluster.owners_of(partition))?;
     let is_nearer = |owner: &MemberId| {
         cx.cluster.distance(server).takes_longer_than(cx.cluster.distance(*owner))
             && cx.cluster.protocol_of(*owner) >= Some(PROTOCOL_LOCKS)
     };
+
     let best = |purpose| requests.best_owner(cx, partition, purpose, |_| true);
     let nearest = if cx.cluster.is_one_site() { None } else { best(Purpose::Write) };
     match nearest.filter(is_nearer) {

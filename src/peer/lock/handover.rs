@@ -1,4 +1,4 @@
-//! A SET at a peer that is no owner, and whose lock server is distant.
+//! A SET at a peer that does not own the key, and whose lock server is distant.
 //!
 //! Only an owner can make an offer (see `offer`), so the peer *hands over* the SET to a nearer owner, which takes the lock itself.
 //! A queue may take longer than a forwarded write may, so that owner extends the sender's timeout while the SET waits.
@@ -27,7 +27,7 @@ const MARGIN_MS: u64 = REQUEST_DEADLINE_MS / 4;
 /// The SETs that other peers have handed over.
 #[derive(Default, Debug)]
 pub(super) struct Handovers {
-    /// Those that have yet to arrive.
+    /// Announced SETs that have yet to arrive.
     announced: BTreeSet<(MemberId, OperationId)>,
     waiting: BTreeMap<LockId, Waiting>,
 }
@@ -36,13 +36,13 @@ pub(super) struct Handovers {
 struct Waiting {
     sender: MemberId,
     operation: OperationId,
-    /// From then on it could replace what its client has written after a timeout (monotonic milliseconds).
+    /// The SET must start before this time, or it could replace its client's writes after a timeout (monotonic milliseconds).
     due_ms: u64,
 }
 
 impl Handovers {
     pub fn announce(&mut self, sender: MemberId, operation: OperationId) {
-        // Only those whose requests were dropped can pile up.
+        // Only announcements whose requests were dropped can pile up.
         if self.announced.len() == REQUESTS_IN_FLIGHT_MAX {
             self.announced.clear();
         }
@@ -59,7 +59,9 @@ impl Handovers {
     /// A sender gives up its forwarded writes when the link closes.
     pub fn forget(&mut self, sender: MemberId) {
         self.announced.retain(|(other, _)| *other != sender);
-        self.waiting.values_mut().filter(|waiting| waiting.sender == sender).for_each(|waiting| waiting.due_ms = 0);
+        for waiting in self.waiting.values_mut().filter(|waiting| waiting.sender == sender) {
+            waiting.due_ms = 0;
+        }
     }
 }
 
@@ -78,6 +80,8 @@ impl Locks {
         if cx.cluster.distance(owner).is_other_site() {
             return false;
         }
+
+        // The announcement names the next operation id, and must precede the forwarded request on the link.
         self.unsent.message_to(owner).handovers.push(cx.upcoming_operation());
         self.unsent.flush_to(cx, owner);
         requests.forward(cx, replica, to, owner, write.clone().into_request());
@@ -90,14 +94,18 @@ impl Locks {
         self.handovers.announced.remove(&(sender, operation))
     }
 
-    /// Takes the lock for such a request. Returns false if it is no SET.
+    /// Takes the lock for a request that was handed over. Returns false if the request is not a SET.
     pub fn on_handover(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, requests: &Requests, to: ReplyTo, put: &Put) -> bool {
-        let (ReplyTo::Peer(sender, operation), Body::Bytes(value)) = (to, &put.body) else { return false };
-        let (id, due_ms) = (self.claims.next_own_id(), deadline(cx.now, put.deadline_ms).saturating_sub(MARGIN_MS));
+        let ReplyTo::Peer(sender, operation) = to else { return false };
+        let Body::Bytes(value) = &put.body else { return false };
+
+        let id = self.claims.next_own_id();
+        let due_ms = deadline(cx.now, put.deadline_ms).saturating_sub(MARGIN_MS);
         self.handovers.waiting.insert(id, Waiting { sender, operation, due_ms });
         cx.outgoing.handover_locks.insert((sender, operation), id);
         // The sender's next SET may go to another owner, without a lock.
         cx.outgoing.delegating_holders.insert(sender);
+
         let keys = std::slice::from_ref(&put.key);
         let claim = Claim::new(cx.cluster, keys, LockMode::Exclusive, self.unsent.current_ping(), self.ticks);
         let write = ValueWrite { key: put.key.clone(), value: value.clone(), ttl_ms: put.ttl_ms };

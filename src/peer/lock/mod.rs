@@ -42,7 +42,7 @@ use server::{Granted, LockServer};
 use std::collections::{BTreeMap, BTreeSet};
 use unsent::Unsent;
 
-/// Waiters are told this often that their queue moves, so that they do not take a long one for a stalled one.
+/// Waiters are notified this often that their queue is moving, so that a long queue is not mistaken for a stalled one.
 const PROGRESS_TICKS: u64 = 1_000 / LOCK_TICK_MS;
 
 /// This peer's part in locks, as their server and as their holder.
@@ -51,7 +51,7 @@ pub(super) struct Locks {
     server: LockServer,
     unsent: Unsent,
     pub delegations: Delegations,
-    /// Each member's last transaction whose precondition was false. It directly follows that on the link.
+    /// Each member's last transaction whose precondition was false. A transaction directly follows its precondition on the link.
     unlocked_transactions: BTreeMap<MemberId, OperationId>,
     handovers: Handovers,
     claims: Claims,
@@ -126,10 +126,13 @@ impl Locks {
                 let partition = lookup.partition.unwrap_or_else(|| cx.cluster.partition_of(key_of(request).unwrap_or_default()));
                 let coordinator = choose_coordinator(cx, requests, partition);
                 let locked = Locked { partition, lookup, coordinator, digest: None };
-                return requests.admit_locked(cx, replica, ReplyTo::Client(from), request, locked);
+                requests.admit_locked(cx, replica, ReplyTo::Client(from), request, locked);
+                return;
             }
         };
-        let (id, claim) = (request.id, Claim::new(cx.cluster, &request.keys, request.mode, self.unsent.current_ping(), self.ticks));
+
+        let id = request.id;
+        let claim = Claim::new(cx.cluster, &request.keys, request.mode, self.unsent.current_ping(), self.ticks);
         // The driver has logged the call under this id.
         let waiting = Some((PendingCall::Locked(from, call), cx.next_operation_id()));
         self.add_claim(cx.cluster, id, Claim { waiting, ..claim });
@@ -147,6 +150,7 @@ impl Locks {
     ) {
         let parts = cx.outgoing.groups.open(from, writes.len(), Some(first_lock), cx.outbox);
         let logged_as = cx.next_operation_id();
+
         for ((to, write), id) in parts.map(ReplyTo::Part).zip(writes).zip(first_lock.0..) {
             let keys = std::slice::from_ref(&write.key);
             let claim = Claim::new(cx.cluster, keys, LockMode::Exclusive, self.unsent.current_ping(), self.ticks);
@@ -154,6 +158,7 @@ impl Locks {
             if is_distant && self.hand_over(cx, replica, requests, to, &write) {
                 continue;
             }
+
             self.add_claim(cx.cluster, LockId(id), Claim { waiting: Some((PendingCall::Write(to, write), logged_as)), ..claim });
             if is_distant {
                 self.offer(cx, replica, requests, LockId(id));
@@ -177,10 +182,14 @@ impl Locks {
             if claim.asked > 1 && claim.servers[0] != cluster.me() {
                 self.unsent.message_to(claim.servers[0]);
             }
-            (claim.missing_grants, claim.digest) = (0, digest);
-            return self.granted.push((id, claim.cohort));
+            claim.missing_grants = 0;
+            claim.digest = digest;
+            self.granted.push((id, claim.cohort));
+            return;
         };
-        (claim.asked, claim.missing_grants) = (claim.asked + 1, claim.names.len());
+
+        claim.asked += 1;
+        claim.missing_grants = claim.names.len();
         for name in &claim.names {
             let acquire = Acquire { id, name: *name, mode: claim.mode, digest_of: claim.digest_key(cluster) };
             if server == cluster.me() {
@@ -196,6 +205,7 @@ impl Locks {
         let Some(claim) = self.claims.get_mut(&OperationId(id.0)).filter(|claim| claim.pending_server() == Some(from)) else {
             return;
         };
+
         claim.is_ordered &= !is_forced || claim.future_server == Some(from);
         claim.missing_grants -= 1;
         if claim.missing_grants == 0 {
@@ -223,6 +233,7 @@ impl Locks {
                 }
             }
         }
+
         let cancelled = || Reply::Failed(Failure::new(FailureKind::Unavailable, "the command was cancelled; nothing was done"));
         match claim.waiting {
             Some((PendingCall::Locked(to, call), _)) => {
@@ -244,7 +255,10 @@ impl Locks {
     /// Fails the calls that still wait. After a very long pause, a write that ran now would replace those of the meantime.
     pub fn cancel_waiting(&mut self, cx: &mut Cx<'_>) {
         let waiting = self.claims.iter().filter(|(_, claim)| claim.waiting.is_some());
-        Vec::from_iter(waiting.map(|(id, _)| LockId(id.0))).into_iter().for_each(|id| self.unlock(cx, id, 0));
+        let ids: Vec<LockId> = waiting.map(|(id, _)| LockId(id.0)).collect();
+        for id in ids {
+            self.unlock(cx, id, 0);
+        }
     }
 
     pub fn on_message(
@@ -258,20 +272,43 @@ impl Locks {
         mutant!(LockWithoutClock, message.time = Default::default());
         if !cx.clock.observe(message.time, cx.now.wall_ms, CLOCK_AHEAD_MS_MAX) {
             // A write from here may get an older timestamp than those of earlier holders.
-            message.grants.iter_mut().for_each(|grant| grant.is_forced = true);
+            for grant in &mut message.grants {
+                grant.is_forced = true;
+            }
         }
+
         if message.ping != 0 {
             self.unsent.message_to(from).pong = message.ping;
         }
         self.cohorts.on_pong(from, message.pong);
-        message.acquires.drain(..).for_each(|acquire| self.server.acquire(from, acquire));
-        message.releases.drain(..).for_each(|(id, name)| self.server.release(from, id, name));
-        message.preconditions.drain(..).for_each(|precondition| self.on_precondition(from, precondition));
-        message.offers.drain(..).for_each(|offer| self.on_offer(cx, replica, from, offer));
-        message.handovers.drain(..).for_each(|operation| self.handovers.announce(from, operation));
-        message.extensions.drain(..).for_each(|operation| requests.extend_forward(cx, from, operation));
-        message.advanced.drain(..).for_each(|id| self.on_advanced(id));
-        message.delegations.drain(..).for_each(|delegation| self.delegations.insert(cx, from, delegation));
+
+        // Acquires and releases come first: preconditions and offers depend on which locks the sender then holds.
+        for acquire in message.acquires {
+            self.server.acquire(from, acquire);
+        }
+        for (id, name) in message.releases {
+            self.server.release(from, id, name);
+        }
+        for precondition in message.preconditions {
+            self.on_precondition(from, precondition);
+        }
+        for offer in message.offers {
+            self.on_offer(cx, replica, from, offer);
+        }
+
+        for operation in message.handovers {
+            self.handovers.announce(from, operation);
+        }
+        for operation in message.extensions {
+            requests.extend_forward(cx, from, operation);
+        }
+        for id in message.advanced {
+            self.on_advanced(id);
+        }
+        for delegation in message.delegations {
+            self.delegations.insert(cx, from, delegation);
+        }
+
         for grant in message.grants {
             self.on_grant(cx.cluster, from, grant);
             if grant.digest.is_some() {
@@ -288,15 +325,21 @@ impl Locks {
         self.handovers.forget(member);
         self.unlocked_transactions.remove(&member);
         self.cohorts.on_pong(member, u64::MAX);
+
         let affected = self.claims.iter().filter(|(_, claim)| claim.servers.contains(&member));
-        Vec::from_iter(affected.map(|(id, _)| id)).into_iter().for_each(|id| self.lose_server(cluster, id, member));
+        let ids: Vec<OperationId> = affected.map(|(id, _)| id).collect();
+        for id in ids {
+            self.lose_server(cluster, id, member);
+        }
         self.send_clock(cluster, member);
     }
 
     fn lose_server(&mut self, cluster: &Cluster, id: OperationId, server: MemberId) {
         let Some(claim) = self.claims.get_mut(&id).filter(|claim| claim.future_server == Some(server)) else {
-            return self.give_up(cluster, id);
+            self.give_up(cluster, id);
+            return;
         };
+
         let was_awaited = claim.pending_server() == Some(server);
         claim.asked -= usize::from(claim.servers[..claim.asked].contains(&server));
         claim.servers.retain(|other| *other != server);
@@ -326,6 +369,7 @@ impl Locks {
         if self.next_tick_ms.take_if(|due_ms| *due_ms <= cx.now.monotonic_ms).is_none() {
             return;
         }
+
         self.ticks += 1;
         if self.ticks.is_multiple_of(PROGRESS_TICKS) {
             self.extend_handovers(cx);
@@ -338,8 +382,11 @@ impl Locks {
 
     /// Ends the waits that a fault has made pointless. `elapsed` is the number of ticks since the last check.
     pub fn check_waits(&mut self, cx: &mut Cx<'_>, elapsed: u64) {
-        let (cluster, mut overdue, mut leaked) = (cx.cluster, Vec::new(), Vec::new());
+        let cluster = cx.cluster;
         self.server.tick(elapsed, |member| !is_responsive(cluster, member));
+
+        let mut overdue = Vec::new();
+        let mut leaked = Vec::new();
         for (id, claim) in self.claims.iter() {
             let ticks = self.ticks - claim.since_tick;
             // With an owner down or stalled, the holder may be waiting for its deadline.
@@ -349,11 +396,17 @@ impl Locks {
             match claim.pending_server() {
                 Some(server) if is_responsive(cluster, server) && !is_overdue() => {}
                 Some(_) => overdue.push(id),
-                None => leaked.extend((ticks > LOCK_LEAK_MS / LOCK_TICK_MS).then_some(LockId(id.0))),
+                None if ticks > LOCK_LEAK_MS / LOCK_TICK_MS => leaked.push(LockId(id.0)),
+                None => {}
             }
         }
-        overdue.into_iter().for_each(|id| self.give_up(cluster, id));
-        leaked.into_iter().for_each(|id| self.unlock(cx, id, 0));
+
+        for id in overdue {
+            self.give_up(cluster, id);
+        }
+        for id in leaked {
+            self.unlock(cx, id, 0);
+        }
     }
 
     /// Delivers the grants of this batch, sends its messages, and continues the calls that have their locks.
@@ -362,21 +415,31 @@ impl Locks {
         while let Some(id) = cx.outgoing.groups.ended_locks.pop_durable(replica.store().durable()) {
             self.unlock(cx, id, 1);
         }
-        self.cancelled_offers.drain(..).for_each(|offered| offered.abandon(cx, replica));
+        for offered in self.cancelled_offers.drain(..) {
+            offered.abandon(cx, replica);
+        }
+
         while !self.server.granted.is_empty() {
             self.deliver_grants(cx.cluster, replica);
         }
+
+        // Open the cohort before the flush, which sends its pings and advances the ping number.
         if std::mem::take(&mut self.new_claims) > 1 {
             self.cohorts.open(self.unsent.current_ping(), self.unsent.ping_servers(), cx.now.monotonic_ms);
         }
         self.unsent.flush(cx);
-        self.granted.drain(..).for_each(|(id, cohort)| self.cohorts.push(cohort, id));
+
+        for (id, cohort) in self.granted.drain(..) {
+            self.cohorts.push(cohort, id);
+        }
         self.cohorts.close(cx.now.monotonic_ms);
         if !self.cohorts.ready.is_empty() {
             self.run_ready(cx, replica, requests);
         }
+
         if self.next_tick_ms.is_none() && self.len() > 0 {
-            (self.next_tick_ms, self.is_used) = (Some(cx.now.monotonic_ms + LOCK_TICK_MS), true);
+            self.next_tick_ms = Some(cx.now.monotonic_ms + LOCK_TICK_MS);
+            self.is_used = true;
         }
     }
 
@@ -386,6 +449,7 @@ impl Locks {
             let keys = all.iter().filter_map(|granted| granted.digest_of.as_deref());
             replica.store().prefetch(keys.map(|key| Some((cluster.partition_to_serve(key).ok()?, key, false))));
         }
+
         for Granted { member, id, digest_of, is_forced } in all.drain(..) {
             let digest = digest_of.and_then(|key| replica.digest(cluster, cluster.partition_to_serve(&key).ok()?, &key));
             if member == cluster.me() {
@@ -394,6 +458,8 @@ impl Locks {
                 self.unsent.message_to(member).grants.push(Grant { id, digest, is_forced });
             }
         }
+
+        // Reuse the buffer, unless the loop has produced new grants.
         if self.server.granted.is_empty() {
             self.server.granted = all;
         }
@@ -404,29 +470,34 @@ impl Locks {
         if self.cohorts.ready.len() > 1 && cx.cluster.topology().is_some() {
             let claims = self.cohorts.ready.iter().map(|id| self.claims.get(&OperationId(id.0)));
             // The calls have left the CPU cache during their round trip.
-            claims.clone().flatten().flat_map(|claim| &claim.waiting).for_each(|(pending, _)| match pending {
-                PendingCall::Locked(_, call) => prefetch(&**call),
-                PendingCall::Write(_, write) => prefetch_bytes(&write.value),
-            });
+            for (pending, _) in claims.clone().flatten().flat_map(|claim| &claim.waiting) {
+                match pending {
+                    PendingCall::Locked(_, call) => prefetch(&**call),
+                    PendingCall::Write(_, write) => prefetch_bytes(&write.value),
+                }
+            }
             lookups = replica.store().prefetch(claims.map(|claim| {
                 let (key, is_read) = claim?.waiting.as_ref()?.0.key()?;
                 Some((claim?.partition, key, is_read))
             }));
         }
+
         let lookups = lookups.into_iter().chain(std::iter::repeat(LookupHint::default()));
         for (id, lookup) in self.cohorts.ready.drain(..).zip(lookups) {
-            // It may have been released meanwhile, or have continued already.
+            // The claim may have been released meanwhile, or its call may have continued already.
             let Some(&mut Claim { ref mut waiting, ref mut offered, partition, digest, is_ordered, .. }) =
                 self.claims.get_mut(&OperationId(id.0))
             else {
                 continue;
             };
             let Some((pending, logged_as)) = waiting.take() else { continue };
+
             let name = |operation: OperationId| format!("{:?}-{:x}", cx.cluster.me(), operation.0);
             let mut locked = Locked { partition, lookup, coordinator: choose_coordinator(cx, requests, partition), digest };
             if pending.key().is_some() {
                 tracing::debug!(request = %name(logged_as), goes_on_as = %name(cx.upcoming_operation()), "locked");
             }
+
             match pending {
                 PendingCall::Write(to, write) => {
                     let is_late = self.handovers.end_wait(id).is_some_and(|due_ms| due_ms <= cx.now.monotonic_ms);
@@ -439,10 +510,13 @@ impl Locks {
                             requests.commit_offered(cx, replica, to, *offered);
                             continue;
                         }
+
                         offered.abandon(cx, replica);
                         cx.outgoing.rewriting_locks.insert(id);
+                        // Abandoning the offer writes the key, which outdates the prefetched lookup.
                         locked.lookup = LookupHint::default();
                     }
+
                     if is_late {
                         send_uncounted(cx, to, Reply::Failed(arrived_late(cx.cluster, FailureKind::Unknown)), Lsn(0));
                     } else {
@@ -461,7 +535,9 @@ impl Locks {
 
     /// Called before a new configuration takes effect. Claims keep their servers, and hold up the next phase.
     pub fn end_epoch(&mut self, cluster: &Cluster) {
-        cluster.links().keys().for_each(|member| self.send_clock(cluster, *member));
+        for member in cluster.links().keys() {
+            self.send_clock(cluster, *member);
+        }
         self.earlier_epochs = self.claims.iter().map(|(id, _)| id).collect();
     }
 

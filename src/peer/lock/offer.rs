@@ -20,10 +20,10 @@ impl Locks {
     /// Offers the write of a new claim, if it qualifies.
     pub(super) fn offer(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, requests: &Requests, id: LockId) {
         let Some(claim) = self.claims.get_mut(&OperationId(id.0)) else { return };
-        let (Some(server), Some((PendingCall::Write(_, write), _))) = (claim.distant_server(cx.cluster), &claim.waiting) else {
-            return;
-        };
+        let Some(server) = claim.distant_server(cx.cluster) else { return };
+        let Some((PendingCall::Write(_, write), _)) = &claim.waiting else { return };
         let Some(offered) = requests.prepare_offered(cx, replica, write) else { return };
+
         let offers = &mut self.unsent.message_to(server).offers;
         offers.push(offered.to_offer(id));
         claim.offered = Some(Box::new(offered));
@@ -39,6 +39,7 @@ impl Locks {
         mutant!(OfferDigestUnread, is_same_state = true);
         let mut is_accepted = is_same_state && self.server.take_grant(from, offer.id);
         mutant!(OfferUnlocked, is_accepted = is_same_state);
+
         if is_accepted {
             self.unsent.message_to(from).grants.push(Grant { id: offer.id, digest: Some(offer.digest), is_forced: false });
             replica.apply_all(cx, from, (&[offer.into_apply()], &[]));
@@ -50,13 +51,12 @@ impl Locks {
     pub(super) fn commit_offer(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, requests: &mut Requests, id: LockId) {
         let Some(claim) = self.claims.get_mut(&OperationId(id.0)) else { return };
         let is_stored = claim.digest.is_some();
-        if let Some((PendingCall::Write(to, _), _)) = claim.waiting
-            && let Some(offered) =
-                claim.offered.take_if(|offered| is_stored && cx.cluster.phase().is_none() && offered.is_current(cx, replica))
-        {
-            claim.waiting = None;
-            self.handovers.end_wait(id);
-            requests.commit_offered(cx, replica, to, *offered);
-        }
+        let Some((PendingCall::Write(to, _), _)) = claim.waiting else { return };
+        let may_commit = is_stored && cx.cluster.phase().is_none();
+        let Some(offered) = claim.offered.take_if(|offered| may_commit && offered.is_current(cx, replica)) else { return };
+
+        claim.waiting = None;
+        self.handovers.end_wait(id);
+        requests.commit_offered(cx, replica, to, *offered);
     }
 }

@@ -21,12 +21,15 @@ impl Locks {
         Some((server, transaction))
     }
 
-    /// Sends such a claim's acquires at once, and returns its call. The transaction must be forwarded as the next operation.
+    /// Sends the acquires of a distant transaction's claim at once, and returns its call. The transaction must be forwarded as the
+    /// next operation.
     pub fn announce_transaction(&mut self, cx: &mut Cx<'_>, id: LockId) -> Option<(Origin, LockRequest, Transaction)> {
         let claim = self.claims.get_mut(&OperationId(id.0))?;
-        let (server, operation) = (claim.pending_server()?, cx.upcoming_operation());
+        let server = claim.pending_server()?;
+        let operation = cx.upcoming_operation();
         let (PendingCall::Locked(from, call), _) = claim.waiting.take()? else { return None };
         let LockedCall::AcquireFor(request, transaction) = *call else { return None };
+
         self.unsent.message_to(server).preconditions.extend(claim.names.iter().map(|&name| Precondition { id, name, operation }));
         self.unsent.flush_to(cx, server);
         Some((from, request, transaction))

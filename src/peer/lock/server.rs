@@ -27,7 +27,7 @@ struct Queue {
     name: LockName,
     /// The number of leading entries that hold the lock.
     holders: usize,
-    /// True if a holder has released it since the waiters were last told.
+    /// True if a holder has released the lock since the waiters were last notified.
     has_moved: bool,
     entries: SmallVec<[Entry; 1]>,
 }
@@ -67,23 +67,27 @@ impl Queue {
     #[inline]
     fn advance(&mut self, is_forced: bool, granted: &mut Vec<Granted>) {
         while let Some(next) = self.entries.get(self.holders) {
-            let mut may_share = (self.entries[0].mode, next.mode) == (LockMode::Shared, LockMode::Shared);
+            let mut may_share = self.entries[0].mode == LockMode::Shared && next.mode == LockMode::Shared;
             mutant!(LockSharedWithPlain, may_share = next.mode == LockMode::Shared);
             if self.holders > 0 && !may_share {
                 return;
             }
+
             granted.push(self.entries[self.holders].grant(is_forced));
             self.holders += 1;
         }
     }
 
-    /// Drops entries that were not released. A dropped waiter is told to continue, in case it is alive.
+    /// Drops entries that were not released. A dropped waiter gets a forced grant, in case it is alive.
     fn evict(&mut self, is_evicted: impl Fn(&Entry) -> bool, granted: &mut Vec<Granted>) {
         let holders = self.holders;
         self.holders -= self.entries[..holders].iter().filter(|entry| is_evicted(entry)).count();
         granted.extend(self.entries[holders..].iter_mut().filter(|entry| is_evicted(entry)).map(|entry| entry.grant(true)));
         self.entries.retain(|entry| !is_evicted(entry));
-        self.advance(self.holders < holders, granted);
+
+        // An evicted holder may still be writing, so its successors' grants do not guarantee order.
+        let is_forced = self.holders < holders;
+        self.advance(is_forced, granted);
     }
 }
 
@@ -111,7 +115,9 @@ impl LockServer {
     /// Removes a request's grant from those to deliver. Returns false if it has none, or a forced one.
     pub fn take_grant(&mut self, member: MemberId, id: LockId) -> bool {
         let index = self.granted.iter().rposition(|granted| (granted.member, granted.id) == (member, id) && !granted.is_forced);
-        index.map(|index| self.granted.remove(index)).is_some()
+        let Some(index) = index else { return false };
+        self.granted.remove(index);
+        true
     }
 
     /// Ends a hold or a wait, if it has not been evicted.
@@ -120,12 +126,15 @@ impl LockServer {
         let Ok(mut slot) = self.queues.find_entry(name.0, |queue| queue.name == name) else { return };
         let queue = slot.get_mut();
         let Some(index) = queue.position(member, id) else { return };
+
         if queue.entries.len() == 1 {
             slot.remove();
         } else {
             queue.entries.remove(index);
-            queue.has_moved |= index < queue.holders;
-            queue.holders -= usize::from(index < queue.holders);
+            if index < queue.holders {
+                queue.has_moved = true;
+                queue.holders -= 1;
+            }
             queue.advance(false, &mut self.granted);
         }
     }
@@ -154,15 +163,21 @@ impl LockServer {
         // A request for several names cannot run before it has them all.
         let waiters = self.queues.iter().flat_map(|queue| &queue.entries[queue.holders..]);
         let waiting = BTreeSet::from_iter(waiters.map(|waiter| (waiter.member, waiter.id)));
+
         self.queues.retain(|queue| {
             for holder in &mut queue.entries[..queue.holders] {
-                holder.held_ticks += elapsed * u64::from(!waiting.contains(&(holder.member, holder.id)));
+                if !waiting.contains(&(holder.member, holder.id)) {
+                    holder.held_ticks += elapsed;
+                }
             }
+
             let is_contended = queue.holders < queue.entries.len();
-            let ticks_max = if is_contended { LOCK_HOLD_MS_MAX } else { LOCK_LEAK_MS } / LOCK_TICK_MS;
+            let held_ms_max = if is_contended { LOCK_HOLD_MS_MAX } else { LOCK_LEAK_MS };
+            let ticks_max = held_ms_max / LOCK_TICK_MS;
             queue.evict(|entry| entry.held_ticks > ticks_max || (is_contended && is_silent(entry.member)), &mut self.granted);
             !queue.entries.is_empty()
         });
+
         if self.queues.is_empty() && self.queues.capacity() > CAPACITY_KEPT {
             self.queues = HashTable::new();
         }

@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 
 #[derive(Default, Debug)]
 pub(super) struct Unsent {
-    /// They go to few members.
+    /// Searched linearly, because a batch sends to few members.
     messages: Vec<(MemberId, LockMessage)>,
     /// The number of earlier batches that have sent a message.
     batches: u64,
@@ -32,7 +32,8 @@ impl Unsent {
 
     /// Pings the servers from which this batch requests locks, and returns them.
     pub fn ping_servers(&mut self) -> SmallVec<[MemberId; 2]> {
-        let (ping, mut servers) = (self.current_ping(), SmallVec::new());
+        let ping = self.current_ping();
+        let mut servers = SmallVec::new();
         for (to, message) in self.messages.iter_mut().filter(|(_, message)| !message.acquires.is_empty()) {
             message.ping = ping;
             servers.push(*to);
