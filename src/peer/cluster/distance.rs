@@ -16,7 +16,7 @@ pub(in crate::peer) struct Distance {
 }
 
 impl Distance {
-    /// True if it is in another zone that is not nearby.
+    /// True if the member is in another zone that is not nearby.
     #[inline]
     pub fn is_other_site(self) -> bool {
         self.is_other_zone && self.magnitude > 0
@@ -53,7 +53,8 @@ impl RoundTrip {
         if self.samples == ROUND_TRIP_SAMPLES {
             *self = RoundTrip { earlier: self.current, ..RoundTrip::UNMEASURED };
         }
-        (self.current, self.samples) = (self.current.min(ms), self.samples + 1);
+        self.current = self.current.min(ms);
+        self.samples += 1;
     }
 
     fn ms(self) -> u64 {
@@ -72,7 +73,7 @@ impl Cluster {
         window_factor(self.round_trip_ms(member).unwrap_or(0))
     }
 
-    /// The same for requests, which may involve any member.
+    /// The largest [`window_factor`], for requests, which may involve any member.
     pub fn widest_window_factor(&self) -> usize {
         self.distances.farther.keys().map(|member| self.window_factor(*member)).max().unwrap_or(1)
     }
@@ -110,7 +111,7 @@ impl Cluster {
         }
     }
 
-    /// The next link may take another path.
+    /// Discards a member's samples, since its next link may take another path.
     pub fn forget_round_trip(&mut self, member: MemberId) {
         self.distances.round_trips.remove(&member);
         self.update_distances();

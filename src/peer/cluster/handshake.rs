@@ -39,6 +39,7 @@ impl KnownGeneration {
         if actor != self.actor {
             return None;
         }
+
         let newest = self.generation;
         if generation < newest {
             Some(format!(
@@ -74,6 +75,7 @@ impl Cluster {
         if let Err(reason) = self.check_membership(store, other) {
             return HandshakeVerdict::Refused(reason);
         }
+
         let record = self.gossip.record(other.member);
         let recorded =
             record.map(|record| KnownGeneration { actor: record.actor, generation: record.start, nonce: Some(record.nonce) });
@@ -85,11 +87,12 @@ impl Cluster {
                 other.member, other.actor, last.0
             )
         });
+
         let copy_evidence = retired.or_else(|| known.filter_map(|known| known.copy_evidence(other)).next());
         match copy_evidence.or_else(|| Cluster::stale_copy_reason(store, other)) {
             None => HandshakeVerdict::Welcome,
             Some(reason) => {
-                let (remote, me) = (format!("{} at {}", other.name, other.address), self.identity(store));
+                let remote = format!("{} at {}", other.name, other.address);
                 HandshakeVerdict::Copy(format!("{remote} was rejected by {} at {}: {reason}", me.name, me.address))
             }
         }

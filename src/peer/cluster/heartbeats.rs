@@ -21,7 +21,8 @@ pub(in crate::peer) struct Heartbeats {
     received_ms: BTreeMap<MemberId, u64>,
     /// The time in each member's last heartbeat, and when that arrived.
     stamps: BTreeMap<MemberId, (u64, u64)>,
-    /// For each such member, a time on this peer's clock before which its next message was not sent. The echo of a heartbeat is one.
+    /// For each member that sends heartbeats, a lower bound on when its next message was sent, by this peer's clock. The echo in
+    /// a heartbeat provides the bound.
     sent_after_ms: BTreeMap<MemberId, u64>,
     silent: BTreeSet<MemberId>,
     /// The members whose last round trip was too long.
@@ -30,11 +31,11 @@ pub(in crate::peer) struct Heartbeats {
     faults: BTreeMap<MemberId, Faults>,
     /// Since when the log has waited for its next write to end.
     writing_since_ms: Option<u64>,
-    /// Until then the disk counts as stalled, because its last write was slow.
+    /// The disk counts as stalled until this time, because its last write was slow.
     slow_until_ms: u64,
     send_ms: u64,
     wake_ms: u64,
-    /// This peer has missed a heartbeat. Until then, that explains long round trips, and reports of its silence.
+    /// After this peer has missed a heartbeat, long round trips and reports of its silence are ignored until this time.
     excused_until_ms: u64,
 }
 
@@ -68,6 +69,7 @@ impl Heartbeats {
 
     pub fn on_link_down(&mut self, member: MemberId, now_ms: u64) {
         self.discount_pause(now_ms);
+
         self.received_ms.remove(&member);
         self.stamps.remove(&member);
         self.sent_after_ms.remove(&member);
@@ -75,10 +77,12 @@ impl Heartbeats {
         self.late.remove(&member);
         // Without a link that has heartbeats, nothing would update this peer's own entry.
         self.faults.retain(|other, _| *other != member && !self.received_ms.is_empty());
-        (self.send_ms, self.wake_ms) = (now_ms, now_ms);
+
+        self.send_ms = now_ms;
+        self.wake_ms = now_ms;
     }
 
-    /// How much longer than on a healthy link a message that arrives now may have been under way, as it is when this peer was paused
+    /// How much longer than on a healthy link a message that arrives now may have been in transit, because this peer was paused
     /// or the link has stalled. 0 if the sender predates heartbeats.
     #[inline]
     pub fn delay_ms(&self, from: MemberId, now_ms: u64) -> u64 {
@@ -129,7 +133,7 @@ impl Heartbeats {
         self.faults.get(&member).is_some_and(|faults| faults.unreachable.contains(&me))
     }
 
-    /// Returns true if they differ from the member's last.
+    /// Records a member's faults. Returns true if they differ from its last report.
     fn record(&mut self, member: MemberId, faults: &Faults) -> bool {
         if *faults == Faults::default() {
             self.faults.remove(&member).is_some()
@@ -184,8 +188,8 @@ impl Cluster {
         self.is_stuck(member) || self.heartbeats.faults.get(&member).is_some_and(is_cut_off)
     }
 
-    /// True if a write that was forwarded to a member must wait for its deadline, although the member counts as down. It may only be
-    /// paused, and until then it would run the write after those that the client sends next.
+    /// True if a write that was forwarded to a member must wait for its deadline, although the member counts as down. The member
+    /// may only be paused, and until the deadline it would run the write after those that the client sends next.
     pub fn may_run_forwards(&self, member: MemberId) -> bool {
         mutant!(ForwardAbandonedEarly, return false);
         self.heartbeats.sent_after_ms.contains_key(&member)
@@ -197,15 +201,21 @@ impl Cluster {
         if let Some(ms) = round_trip_ms {
             self.record_round_trip(from, ms);
         }
+
         let state = &mut self.heartbeats;
         state.stamps.insert(from, (time_ms, now_ms));
-        state.sent_after_ms.entry(from).and_modify(|after_ms| *after_ms = echo_ms.unwrap_or(0).max(*after_ms).min(now_ms));
+        if let Some(after_ms) = state.sent_after_ms.get_mut(&from) {
+            *after_ms = echo_ms.unwrap_or(0).max(*after_ms).min(now_ms);
+        }
+
         let mut is_late = round_trip_ms.is_some_and(|ms| ms >= SILENCE_MS);
         mutant!(LateMemberTrusted, is_late = false);
         if now_ms < state.excused_until_ms {
+            // This peer's own pause explains both symptoms, so they do not count against the sender.
             faults.unreachable.retain(|member| *member != self.me);
             is_late &= state.late.contains(&from);
         }
+
         let has_changed = if is_late { state.late.insert(from) } else { state.late.remove(&from) };
         if has_changed {
             tracing::info!(member = %from, is_late, "the round trip to a member has crossed the limit");
@@ -219,6 +229,7 @@ impl Cluster {
         if state.next_wake().is_none_or(|wake_ms| now_ms < wake_ms) {
             return false;
         }
+
         state.discount_pause(now_ms);
         let is_overdue = |since_ms: u64| now_ms >= since_ms + SILENCE_MS;
         for (member, _) in state.received_ms.iter().filter(|(_, received_ms)| is_overdue(**received_ms)) {
@@ -226,18 +237,23 @@ impl Cluster {
                 tracing::info!(%member, "a member is silent; requests prefer other owners");
             }
         }
+
         // On a full disk, the log may stop at any record.
         let is_stalled = is_disk_full || now_ms < state.slow_until_ms || state.writing_since_ms.is_some_and(is_overdue);
         // Others avoid a stalled member as a coordinator, which is also what a wrong clock calls for.
         let is_stalled = is_stalled || self.has_wrong_clock;
+
         // Two members that are dead to each other must not each wait for the other's report to change.
         let members = self.members.iter().map(|known| known.member).filter(|member| !self.heartbeats.is_prompt(*member));
         let unreachable = members.filter(|member| !self.is_live(*member) || self.heartbeats.is_silent_or_late(*member)).collect();
-        let (state, faults) = (&mut self.heartbeats, Faults { is_stalled, unreachable });
+
+        let state = &mut self.heartbeats;
+        let faults = Faults { is_stalled, unreachable };
         let has_news = state.record(self.me, &faults);
         if has_news || now_ms >= state.send_ms {
             state.send(&faults, now_ms, outbox);
         }
+
         let deadlines = state.received_ms.values().chain(&state.writing_since_ms).map(|since_ms| since_ms + SILENCE_MS);
         state.wake_ms = deadlines.filter(|due_ms| *due_ms > now_ms).fold(state.send_ms, u64::min);
         has_news

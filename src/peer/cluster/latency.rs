@@ -115,7 +115,8 @@ impl LatencyTracker {
     /// Records a response to a forwarded request.
     pub fn on_forwarded(&mut self, member: MemberId) {
         let member = self.members.entry(member).or_default();
-        (member.read_pending_since, member.write_pending_since) = (None, None);
+        member.read_pending_since = None;
+        member.write_pending_since = None;
     }
 
     /// Records the latency of a forwarded read. Without a response, `took_ms` is a lower bound.
@@ -140,7 +141,7 @@ impl LatencyTracker {
         }
     }
 
-    /// No response can beat the round trip, whatever the samples so far and the usual bounds say.
+    /// The hedge time of a request. It always allows for the round trip, regardless of the latency samples.
     fn hedge_at(&self, member: MemberId, sent_ms: u64, samples: fn(&Member) -> &Latency) -> u64 {
         let delay_ms = |known: &Member| samples(known).hedge_ms().max(known.round_trip_ms * 5 / 4);
         sent_ms + self.members.get(&member).map_or_else(|| Latency::default().hedge_ms(), delay_ms)
@@ -153,6 +154,7 @@ impl LatencyTracker {
         if !self.is_enabled {
             return late_ms;
         }
+
         self.budget.deposit();
         let due_ms = |member: &MemberId| self.read_hedge_at(*member, now_ms);
         // A round ends only with the answer of its farthest member.
@@ -195,8 +197,10 @@ impl LatencyTracker {
     pub fn classify_owners(&self, cluster: &Cluster, owners: &[MemberId], now_ms: u64) -> RankedOwners {
         let known = |owner: &MemberId| if self.is_enabled { self.members.get(owner) } else { None };
         let mut ranked = RankedOwners::with_capacity(owners.len());
-        let (mut fastest, mut slowest) = (u64::MAX, 0);
+        let mut fastest = u64::MAX;
+        let mut slowest = 0;
         let has_faults = !cluster.are_all_healthy();
+
         for owner in owners {
             let known = known(owner);
             let responsiveness = match known {
@@ -206,17 +210,19 @@ impl LatencyTracker {
                 _ => Responsiveness::Quick,
             };
             if let Some(ms) = known.and_then(|known| known.latency.p95_ms()) {
-                (fastest, slowest) = (fastest.min(ms), slowest.max(ms));
+                fastest = fastest.min(ms);
+                slowest = slowest.max(ms);
             }
             ranked.push((*owner, responsiveness));
         }
+
         let slow_ms = |fastest: u64| fastest.saturating_mul(SLOW_FACTOR).max(SLOW_MS_MIN);
         // Usually every owner is within the threshold, and this pass is skipped.
         if slowest > slow_ms(fastest) {
             let p95_ms = |owner: &MemberId| known(owner)?.latency.p95_ms();
             for (owner, responsiveness) in ranked.iter_mut().filter(|(_, responsiveness)| *responsiveness == Responsiveness::Quick)
             {
-                // A nearer owner is no standard for a farther one.
+                // Compare only with owners that are at least as far away: nearer ones are expected to be faster.
                 let others = owners.iter().filter(|other| cluster.distance(**other) >= cluster.distance(*owner));
                 if p95_ms(owner).zip(others.filter_map(p95_ms).min()).is_some_and(|(ms, fastest)| ms > slow_ms(fastest)) {
                     *responsiveness = Responsiveness::Slow;

@@ -30,6 +30,7 @@ impl Liveness {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         // `Requests` uses stream 0 of the same seed.
         rng.set_stream(1);
+
         let record = MemberRecord {
             member: store.member(),
             actor: store.actor(),
@@ -42,6 +43,7 @@ impl Liveness {
             incomplete: 0,
         };
         let swim = Swim::new(record, GossipConfig::default(), rng.next_u64());
+
         let local = store.members().find(|record| record.member == store.member());
         let former_address = local.map(|record| record.address.clone()).filter(|address| *address != config.address);
         Liveness { swim, reachable: BTreeSet::new(), former_address }
@@ -88,6 +90,7 @@ fn retired_actors(store: &Store) -> Vec<RetiredActor> {
             retired.push(RetiredActor { actor, last: store.newest_generation_of(actor).unwrap_or(Generation(0)) });
         }
     }
+
     retired.retain(|known| known.actor != store.actor());
     retired.sort_unstable();
     retired
@@ -161,6 +164,7 @@ impl Cluster {
     pub(super) fn update_gossip_members(&mut self, now: Now, store: &Store) {
         let members: BTreeSet<MemberId> = self.members().iter().map(|known| known.member).collect();
         let known: BTreeSet<MemberId> = self.gossip.view().members().chain([self.me]).collect();
+
         self.gossip.swim.retain_members(|member| members.contains(&member));
         self.gossip.swim.set_members(clock_reading(now), members);
         for record in store.members().filter(|record| !known.contains(&record.member)) {
@@ -169,7 +173,8 @@ impl Cluster {
     }
 
     pub fn gossip_status(&self, now: Now) -> GossipStatus {
-        let (swim, now) = (&self.gossip.swim, clock_reading(now));
+        let swim = &self.gossip.swim;
+        let now = clock_reading(now);
         let view = |member: MemberId| {
             let (state, rank) = swim.view().state(member).unwrap_or((MemberState::Alive, Rank::default()));
             MemberView {
@@ -186,6 +191,7 @@ impl Cluster {
                 wall_offset_ms: swim.wall_offset_ms(member, now),
             }
         };
+
         GossipStatus {
             incarnation: swim.own_record().incarnation,
             local_health: swim.local_health(),
@@ -207,6 +213,7 @@ impl Cluster {
         for (to, message) in out.sends {
             outbox.push(Effect::send(to, Message::Gossip(Box::new(message)), Lsn(0)));
         }
+
         // This peer's own address is persisted along with the first record learned from others.
         if !out.learnt.is_empty() {
             store.store_member(self.gossip.swim.own_record());
@@ -219,7 +226,7 @@ impl Cluster {
         out.events
     }
 
-    /// True if the member has had no link since this peer started, and gossip has no doubt about it.
+    /// True if the member has had no link since this peer started, and gossip marks it neither suspect nor dead.
     pub fn expects_first_link(&self, member: MemberId) -> bool {
         let is_alive = self.gossip.view().state(member).is_none_or(|(state, _)| state == MemberState::Alive);
         member != self.me && !self.generations.contains_key(&member) && is_alive

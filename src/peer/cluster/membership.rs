@@ -87,10 +87,12 @@ impl Cluster {
             }
             _ => {}
         }
+
         if other.member == me.member {
             let message = "is an old or second copy of its data directory; run only one process per member";
             return Err(format!("{} has the member id of {}: one of them {message}", describe(other), describe(&me)));
         }
+
         if !self.members().iter().any(|known| known.member == other.member) {
             let holder = self.members().iter().find(|known| self.address_of(known.member) == Some(&other.address));
             let holder = holder.map(|holder| format!("; its address belongs to {} (member {:?})", holder.name, holder.member));
@@ -117,6 +119,7 @@ impl Cluster {
                 other.name, other.address, other.previous.0
             ));
         }
+
         let seen = store.newest_generation_of(other.actor)?;
         (seen > other.start || other.lacks(seen)).then(|| {
             format!(
@@ -153,18 +156,19 @@ impl Cluster {
 
     /// The protocol version of this peer, or of a member's link.
     pub fn protocol_of(&self, member: MemberId) -> Option<u16> {
-        match member == self.me {
-            true => Some(crate::membership::PROTOCOL),
-            false => self.links.contains_key(&member).then(|| self.last_protocol(member).unwrap_or(1)),
+        if member == self.me {
+            return Some(crate::membership::PROTOCOL);
         }
+        self.links.contains_key(&member).then(|| self.last_protocol(member).unwrap_or(1))
     }
 
     /// False if the member is linked with a newer generation, or is no longer a member.
     pub fn is_current(&self, from: MemberId, generation: Generation) -> bool {
         mutant!(EvictedHeard, return self.links.get(&from).is_none_or(|known| generation >= known.generation));
-        self.links
-            .get(&from)
-            .map_or_else(|| self.topology.is_none() || self.is_member(from), |known| generation >= known.generation)
+        match self.links.get(&from) {
+            Some(link) => generation >= link.generation,
+            None => self.topology.is_none() || self.is_member(from),
+        }
     }
 
     /// True if this generation of a member is linked. Vote recovery relies on ignoring a store that has been replaced.

@@ -132,6 +132,7 @@ impl Cluster {
         self.is_departing = is_removed || (config.is_leaving(self.me) && config.phase() == Some(Phase::Drain));
         self.roles = topology.routes().iter().map(|route| Role::of(route, self.me)).collect();
         self.topology = Some(topology);
+
         self.update_distances();
         self.update_gossip_members(now, store);
     }

@@ -20,11 +20,14 @@ pub(super) enum Role {
 
 impl Role {
     pub fn of(route: &Route, me: MemberId) -> Role {
-        match route.is_holder(me) {
-            true if route.owners().contains(&me) => Role::Owner,
-            true if route.writers().any(|writer| writer == me) => Role::Writer,
-            true => Role::Holder,
-            false => Role::None,
+        if !route.is_holder(me) {
+            Role::None
+        } else if route.owners().contains(&me) {
+            Role::Owner
+        } else if route.writers().any(|writer| writer == me) {
+            Role::Writer
+        } else {
+            Role::Holder
         }
     }
 }
@@ -110,6 +113,7 @@ impl Cluster {
         if self.are_all_live() {
             return PreferenceList::default();
         }
+
         let down: Vec<MemberId> = self.route(partition).all().filter(|owner| !self.is_live(*owner)).collect();
         let fallbacks = if down.is_empty() { Vec::new() } else { self.live_fallbacks(partition).collect() };
         PreferenceList { down, stand_ins: fallbacks }
