@@ -18,7 +18,8 @@ impl Peer {
             Request::Ring => {
                 // Every client asks when it connects, `henge form` included, so having no ring yet is not counted as a failure.
                 let reply = self.ring_table().map_or_else(|| not_formed(&self.env.cluster).into(), Reply::Ring);
-                return send_uncounted(&mut self.env.cx(now, outbox), to, reply, Lsn(0));
+                send_uncounted(&mut self.env.cx(now, outbox), to, reply, Lsn(0));
+                return;
             }
             _ => unreachable!("data requests are admitted separately"),
         };
@@ -41,6 +42,7 @@ impl Peer {
                 placement.cluster()
             ));
         }
+
         if !placement.members().iter().any(|known| known.member == self.env.cluster.me()) {
             return Err(format!(
                 "{} (member {:?}) is not a founding member of cluster {:?}",
@@ -49,6 +51,7 @@ impl Peer {
                 placement.cluster()
             ));
         }
+
         let lsn = self.replica.store_mut().append_membership(&change);
         self.start_ring(now, lsn, outbox);
         self.ring.announce_members();

@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 /// Several times the chunks that the other members keep in flight. The response to an older request is not bulk, which is harmless.
 const CHUNK_READS_MAX: usize = 256;
 
-/// The requests for chunks that have not been answered yet. A response has no key to tell by.
+/// The requests for chunks that have not been answered yet. They are tracked because a response does not carry its key.
 #[derive(Default, Debug)]
 pub(super) struct ChunkReads(VecDeque<(MemberId, OperationId)>);
 

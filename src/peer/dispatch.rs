@@ -28,8 +28,10 @@ impl Peer {
             if matches!(call, Call::Transaction(_)) {
                 self.transactions.count_refusal();
             }
-            return outbox.push(Effect::Respond { to: from, response: call.fail(failure), after: Lsn(0) });
+            outbox.push(Effect::Respond { to: from, response: call.fail(failure), after: Lsn(0) });
+            return;
         }
+
         match call {
             Call::Request(request) => self.on_request(now, ReplyTo::Client(from), request, lookup, outbox),
             Call::Admin(request) => self.on_ring_request(now, from, std::mem::replace(request, AdminRequest::Inspect), outbox),
@@ -101,6 +103,7 @@ impl Peer {
             PeerMessage::Values(message) => return self.requests.on_value_message(cx, &mut self.replica, from, message),
             PeerMessage::Heartbeat(heartbeat) => return self.on_heartbeat(now, from, *heartbeat, outbox),
         };
+
         match message {
             Message::Apply(_) | Message::ApplyAll(_) => self.replica.apply_all(cx, from, (message.applies(), &[])),
             Message::Fetch(fetch) => {
@@ -160,20 +163,26 @@ impl Peer {
             self.chunk_reads.on_request(from, forward.operation, &get.key);
         }
         self.requests.on_forward(&mut self.env.cx(now, outbox), from, forward.operation);
+
         let to = ReplyTo::Peer(from, forward.operation);
+        // Take both announcements before any early return, so that a late request leaves neither behind.
         let is_handover = self.locks.take_handover(from, forward.operation);
         let delegation = self.locks.delegations.take(from, forward.operation);
+
         let cx = &mut self.env.cx(now, outbox);
         if !deduct_delay(cx, from, &mut forward.request) {
             // Another attempt of the same write may have been applied.
-            return send_reply(cx, to, Reply::Failed(arrived_late(cx.cluster, FailureKind::Unknown)), Lsn(0));
+            send_reply(cx, to, Reply::Failed(arrived_late(cx.cluster, FailureKind::Unknown)), Lsn(0));
+            return;
         }
+
         if is_handover
             && let Request::Put(put) = &forward.request
             && self.locks.on_handover(cx, &mut self.replica, &self.requests, to, put)
         {
             return;
         }
+
         match delegation.zip(key_of(&forward.request)) {
             Some((delegation, key)) => {
                 let partition = self.env.cluster.partition_of(key);
@@ -221,20 +230,33 @@ impl Peer {
     /// Takes a step of a long task, if one is due.
     pub(super) fn take_step(&mut self, now: Now, outbox: &mut Vec<Effect>) {
         let Some((partition, mut tasks)) = self.replica.take_step(now) else { return };
-        tasks.pop_front().into_iter().for_each(|task| self.resume_task(now, partition, task, outbox));
+        if let Some(task) = tasks.pop_front() {
+            self.resume_task(now, partition, task, outbox);
+        }
         self.replica.end_step();
-        tasks.into_iter().for_each(|task| self.resume_task(now, partition, task, outbox));
+
+        for task in tasks {
+            self.resume_task(now, partition, task, outbox);
+        }
     }
 
     /// Resumes a key's tasks after a disk read.
     pub(super) fn on_record(&mut self, now: Now, ticket: u64, record: Result<(), ReadFailure>, outbox: &mut Vec<Effect>) {
         let Some(((partition, key), tasks)) = self.replica.release_read(ticket) else { return };
         match record {
-            Ok(()) => tasks.into_iter().for_each(|task| self.resume_task(now, partition, task, outbox)),
+            Ok(()) => {
+                for task in tasks {
+                    self.resume_task(now, partition, task, outbox);
+                }
+            }
             Err(read_error) if read_error.is_damaged => {
                 self.repair_record(now, (partition, key), tasks, &read_error.reason, outbox)
             }
-            Err(read_error) => tasks.into_iter().for_each(|task| self.reject_task(now, task, &read_error.reason, outbox)),
+            Err(read_error) => {
+                for task in tasks {
+                    self.reject_task(now, task, &read_error.reason, outbox);
+                }
+            }
         }
     }
 
@@ -259,7 +281,10 @@ impl Peer {
     /// Sends the batch's queued messages, and handles those addressed to this peer, until none is left. Coordinators only queue
     /// their messages, so that the writes of a batch are replicated together.
     pub(super) fn flush_messages(&mut self, now: Now, outbox: &mut Vec<Effect>) {
-        let (me, generation, durable) = (self.env.cluster.me(), self.replica.store().generation(), self.durable_lsn());
+        let me = self.env.cluster.me();
+        let generation = self.replica.store().generation();
+        let durable = self.durable_lsn();
+
         loop {
             self.env.outgoing.release(&self.env.cluster, durable, outbox);
             self.env.cx(now, outbox).send_queued();
@@ -297,7 +322,11 @@ impl Peer {
         match self.repair.records.start_or_join(&mut self.env.cx(now, outbox), &mut self.replica, key_id, tasks, reason) {
             Ok(true) => self.wake_record_repairs(now, outbox),
             Ok(false) => {}
-            Err(tasks) => tasks.into_iter().for_each(|task| self.reject_task(now, task, reason, outbox)),
+            Err(tasks) => {
+                for task in tasks {
+                    self.reject_task(now, task, reason, outbox);
+                }
+            }
         }
     }
 

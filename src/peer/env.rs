@@ -88,7 +88,7 @@ impl Cx<'_> {
         LockMessage { time: self.clock.next(self.now.wall_ms), ..LockMessage::default() }
     }
 
-    /// Sends it at once, ahead of the queued messages.
+    /// Sends a lock message at once, ahead of the queued messages.
     #[inline]
     pub fn send_lock_message(&mut self, to: MemberId, message: LockMessage) {
         self.outbox.push(Effect::Send { to: smallvec![to], message: PeerMessage::Lock(Box::new(message)), after: Lsn(0) });

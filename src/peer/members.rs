@@ -86,28 +86,36 @@ impl Peer {
         if self.topology().is_some() && !self.env.cluster.is_member(member) {
             return;
         }
+
         self.env.cluster.add_link(member, link);
         let protocol = self.env.cluster.protocol_of(member).unwrap_or_default();
         self.env.cluster.heartbeats.on_link_up(member, protocol, now.monotonic_ms);
+
         self.locks.on_link_change(&self.env.cluster, member);
         if let Some(agent) = self.ring.agent_mut(now) {
             agent.on_link_up(member, link.actor, protocol);
         }
         self.gossip_link_up(now, member, link, outbox);
+
         self.requests.on_new_link(&mut self.env.cx(now, outbox));
         self.transactions.on_member_up(&self.env.cx(now, outbox));
     }
 
     pub(super) fn on_link_down(&mut self, now: Now, member: MemberId, outbox: &mut Vec<Effect>) {
-        if self.env.cluster.remove_link(member) {
-            self.env.cluster.heartbeats.on_link_down(member, now.monotonic_ms);
-            self.env.cluster.forget_round_trip(member);
-            self.env.outgoing.delegating_holders.remove(&member);
-            self.env.latency.on_link_down(member);
-            self.locks.on_link_change(&self.env.cluster, member);
-            self.ring.agent_mut(now).into_iter().for_each(|agent| agent.on_link_down(member));
-            self.gossip_link_down(now, member, outbox);
+        if !self.env.cluster.remove_link(member) {
+            return;
         }
+
+        self.env.cluster.heartbeats.on_link_down(member, now.monotonic_ms);
+        self.env.cluster.forget_round_trip(member);
+        self.env.outgoing.delegating_holders.remove(&member);
+        self.env.latency.on_link_down(member);
+
+        self.locks.on_link_change(&self.env.cluster, member);
+        if let Some(agent) = self.ring.agent_mut(now) {
+            agent.on_link_down(member);
+        }
+        self.gossip_link_down(now, member, outbox);
     }
 
     /// Called when a member becomes reachable.

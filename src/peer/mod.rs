@@ -8,8 +8,9 @@
 //! it. Replication and read requests are sent immediately.
 //!
 //! Each folder owns the state of one subsystem and imports only folders earlier in this list: `cluster`, `outgoing`, `replica`,
-//! `repair`, `request`, `lock`, `transaction`, `ring`. Their handlers borrow the shared services through a `Cx` (see `env`). `Peer` only
-//! routes: `dispatch` routes calls, messages and resumed tasks, `members` link and gossip events, and `reconfigure` ring changes.
+//! `repair`, `request`, `lock`, `transaction`, `ring`. Their handlers borrow the shared services through a `Cx` (see `env`).
+//! `Peer` only routes: `dispatch` routes calls, messages and resumed tasks, `members` link and gossip events, and `reconfigure`
+//! ring changes.
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
@@ -113,20 +114,19 @@ impl Peer {
     pub fn new(mut store: Store, config: PeerConfig, seed: u64, now: Now) -> Peer {
         let env = Env::new(&store, config, seed, now);
         let requests = Requests::new(store.take_dedup_entries(), seed, now);
-        let (replica, repair, ring) = (Replica::new(store, now), Repair::new(now), RingControl::new(seed));
-        let (transactions, chunk_reads, untaken) = Default::default();
         let mut peer = Peer {
             env,
-            replica,
-            repair,
+            replica: Replica::new(store, now),
+            repair: Repair::new(now),
             requests,
             locks: Locks::new(),
-            transactions,
-            ring,
-            chunk_reads,
+            transactions: Transactions::default(),
+            ring: RingControl::new(seed),
+            chunk_reads: ChunkReads::default(),
             state: State::Running,
-            untaken,
+            untaken: compat::Untaken::default(),
         };
+
         // Without links and requests, this has no effects.
         peer.start_ring(now, Lsn(0), &mut Vec::new());
         peer
@@ -141,6 +141,7 @@ impl Peer {
     /// Like those two methods, it may change in any release.
     #[doc(hidden)]
     pub fn handle_event(&mut self, now: Now, event: &mut Event, hints: &mut LookupHints, outbox: &mut Vec<Effect>) {
+        // Take the event's hints even if it is discarded, so that later events get their own.
         let lookup = hints.take(event.parts());
         if self.state != State::Stopping && self.detect_pause(now, outbox) {
             self.state = State::DiscardingBatch;
@@ -148,6 +149,7 @@ impl Peer {
         if let Event::Message { from, .. } = event {
             self.env.cluster.heartbeats.on_message(*from, now.monotonic_ms);
         }
+
         let is_running = self.state == State::Running;
         // Calls and replicated writes are large and frequent, so they are borrowed instead of moved.
         match event {
@@ -184,7 +186,9 @@ impl Peer {
             Event::Wake => self.on_wake(now, outbox),
             Event::Unlock(locks) => {
                 let cx = &mut self.env.cx(now, outbox);
-                locks.into_iter().for_each(|(id, commands)| self.locks.unlock(cx, id, commands));
+                for (id, commands) in locks {
+                    self.locks.unlock(cx, id, commands);
+                }
             }
             Event::Call { .. } => unreachable!("calls are handled in place"),
         }
@@ -207,11 +211,13 @@ impl Peer {
         if self.ring.take_durable_config(self.replica.store().durable()) {
             self.release_joint_writes(now, outbox);
         }
+
         self.advance_requests(now, outbox);
         // A write that has just ended may have had a lock for which another waits.
         while self.env.outgoing.groups.ended_locks.has_durable(self.durable_lsn()) {
             self.advance_requests(now, outbox);
         }
+
         let cx = &mut self.env.cx(now, outbox);
         let anti_entropy = &mut self.repair.anti_entropy;
         self.replica.reclaim_expired(cx, |cluster, store, partition| anti_entropy.caught_up_ms(now, cluster, store, partition));
@@ -221,12 +227,14 @@ impl Peer {
         if self.replica.store().is_memory_accounting_due() {
             self.replica.account_memory(self.requests.dedup_table().bytes());
         }
+
         self.repair.hints.deliver_hints(cx, &mut self.replica);
         self.repair.anti_entropy.settle_pulls(cx, &mut self.replica);
         self.repair.anti_entropy.drive_pulls(cx, &mut self.replica, self.requests.in_flight() + self.transactions.in_flight());
         while let Some(job) = self.replica.store_mut().take_background_job(now.monotonic_ms, now.wall_ms) {
             cx.outbox.push(Effect::Disk(job));
         }
+
         self.requests.drop_idle_hedges(cx);
         cx.outgoing.flush_acks(cx.outbox);
         self.requests.drive_drain(cx, self.transactions.in_flight() + cx.outgoing.handover_locks.len());
@@ -239,6 +247,7 @@ impl Peer {
         self.requests.send_value_queries(&mut self.env.cx(now, outbox));
         self.requests.send_digest_requests(&mut self.env.cx(now, outbox));
         self.flush_messages(now, outbox);
+
         while self.transactions.is_due(now) || self.requests.has_diverted() {
             self.measure_clock(now, outbox);
             self.transactions.reroute(&mut self.env.cx(now, outbox), &self.replica, &mut self.requests);
@@ -268,6 +277,7 @@ impl Peer {
         if self.state == State::Stopping {
             return store.next_wake();
         }
+
         let timers = [
             self.requests.next_wake(),
             self.locks.next_wake(),
@@ -369,6 +379,7 @@ impl Peer {
         {
             outbox.push(Effect::Halt { reason });
         }
+
         // The tail of the WAL may still need a new segment.
         while let Some(job) = self.replica.store_mut().take_background_job(now.monotonic_ms, now.wall_ms) {
             outbox.push(Effect::Disk(job));
@@ -384,21 +395,25 @@ impl Peer {
         if let Some(keys) = self.replica.store_mut().take_corrupt_keys() {
             self.repair_keys(now, keys, outbox);
         }
+
         self.take_step(now, outbox);
         self.wake_gossip(now, outbox);
         self.check_clock(now);
         self.wake_heartbeats(now, outbox);
+
         let cx = &mut self.env.cx(now, outbox);
         while let Some(id) = self.requests.pop_due_check(now) {
             if !self.transactions.check(cx, &mut self.requests, id) {
                 self.requests.check(cx, &mut self.replica, id);
             }
         }
+
         self.repair.anti_entropy.wake_pulls(cx, &mut self.replica);
         self.locks.on_wake(cx);
         self.requests.hedge(cx);
         self.requests.wake_value_reads(cx, &mut self.replica);
         self.requests.wake_digest_reads(cx, &mut self.replica);
+
         self.repair.anti_entropy.wake_gap_sealing(cx, &mut self.replica);
         self.wake_record_repairs(now, outbox);
         self.env.sequences.restart_if_low_on_dots(&self.env.cluster, self.replica.store(), outbox);
@@ -408,6 +423,7 @@ impl Peer {
         if matches!(done, DiskDone::Written(_)) {
             self.env.cluster.heartbeats.on_log_written(now.monotonic_ms);
         }
+
         match self.replica.store_mut().on_disk(done) {
             DiskEvent::Progress => {}
             DiskEvent::Record { ticket, result } => self.on_record(now, ticket, result, outbox),

@@ -1,5 +1,5 @@
-//! The peer's support for large objects (`crate::object`): it lists internal keys for the collector, keeps clients from them, and keeps
-//! older releases from values that they would misread.
+//! The peer's support for large objects (`crate::object`): it lists internal keys for the collector, keeps clients from them, and
+//! keeps older releases from values that they would misread.
 
 use super::cluster::Cluster;
 use super::{Call, Now, Origin, Peer};
@@ -41,8 +41,8 @@ impl Peer {
         store.ensure_loaded(partition).then(|| store.list_internal(partition, after, SCAN_PAGE_KEYS_MAX))
     }
 
-    /// Refuses to write attributes while an older release may still run a member. Its collector would not recognize their manifests,
-    /// and would delete the objects. The first such write starts the upgrade that rules this out.
+    /// Refuses to write attributes while an older release may still run a member. Its collector would not recognize their
+    /// manifests, and would delete the objects. The first such write starts the upgrade that rules this out.
     #[inline]
     pub(super) fn check_attributes(&mut self, now: Now, call: &Call) -> Result<(), Failure> {
         mutant!(AttributesUngated, return Ok(()));
@@ -53,6 +53,7 @@ impl Peer {
         if self.topology().is_none_or(|topology| topology.config().allows_attributes()) || !uses_attributes() {
             return Ok(());
         }
+
         let state = self.start_upgrade(now, PROTOCOL_ATTRIBUTES).err().unwrap_or_else(|| "its upgrade is in progress".into());
         let message = format!("nothing was written: S3 objects need a cluster of protocol {PROTOCOL_ATTRIBUTES}, and {state}");
         Err(Failure::new(FailureKind::Unavailable, message))

@@ -16,6 +16,7 @@ impl Peer {
         let late_ms = if is_long_gap { self.next_wake().map_or(0, |due| now.monotonic_ms.saturating_sub(due)) } else { 0 };
         self.env.now = now;
         self.env.clock.tick(now.monotonic_ms);
+
         if is_long_gap {
             self.env.latency.forget();
         }
@@ -24,6 +25,7 @@ impl Peer {
             // The backlog has old heartbeats. An echo of those would make the writes that this peer forwards next look late.
             self.wake_heartbeats(now, outbox);
         }
+
         let is_stale = late_ms > STALE_MS;
         if is_stale {
             tracing::warn!(ms = late_ms, "long process pause detected; reopening all connections");

@@ -31,6 +31,7 @@ impl Peer {
     #[doc(hidden)]
     pub fn prefetch_batch<'a>(&'a self, events: impl Iterator<Item = &'a Event> + Clone) -> LookupHints {
         let Some(placement) = self.env.cluster.placement() else { return LookupHints::default() };
+
         let operation_ids = events.clone().flat_map(|event| match data_message(event) {
             Some(Message::Applied(Applied { operations, .. })) => operations.as_slice(),
             Some(Message::Fetched(Fetched { operation, .. }) | Message::Agreed(Agreed { operation, .. })) => {
@@ -40,6 +41,7 @@ impl Peer {
             _ => &[],
         });
         self.requests.prefetch(operation_ids);
+
         // The keys, and whether their values are read.
         let keys = events.flat_map(|event| {
             let applies = data_message(event).map_or(&[][..], Message::applies);
@@ -60,7 +62,7 @@ impl Peer {
             Event::Message { message: PeerMessage::Data(Message::Forward(forward)), .. } => {
                 return self.key_of_request(&forward.request, placement);
             }
-            // A call that has yet to get its lock is prefetched then.
+            // A call that has yet to get its lock is prefetched after the grant.
             Event::Call { call: Call::Locked(call), .. } => match &**call {
                 LockedCall::Run(Request::Update(Update { key, .. })) => (key, true),
                 LockedCall::Run(Request::Put(Put { key, .. }) | Request::Remove(Remove { key, .. })) => (key, false),
@@ -77,6 +79,7 @@ impl Peer {
         let (Request::Put(Put { key, .. }) | Request::Update(Update { key, .. }) | Request::Get(Get { key, .. })) = request else {
             return None;
         };
+
         let partition = placement.partition(key);
         // Reads that wait for a partition digest are looked up later, when their responses are built.
         let is_later = match request {

@@ -23,7 +23,9 @@ impl Peer {
             AdminRequest::Inspect => self.ring.reply(from, AdminReply::Report(Box::new(self.ring_report()))),
             AdminRequest::RoundTrips => self.ring.reply(from, AdminReply::RoundTrips(self.round_trips())),
             AdminRequest::Exchange(offered) => {
-                if let (Ok(()), Some(snapshot)) = (ready, offered) {
+                if ready.is_ok()
+                    && let Some(snapshot) = offered
+                {
                     self.on_snapshot(now, snapshot, outbox);
                 }
                 self.ring.reply(from, AdminReply::Snapshot(self.ring_snapshot()));
@@ -31,9 +33,10 @@ impl Peer {
             AdminRequest::Propose(proposal) => {
                 match ready.and(self.replica.store().membership().first().ok_or("belongs to no cluster yet")) {
                     Ok(formed) => self.ring.on_proposal(now, &self.env.cluster, formed, from, &proposal),
-                    Err(reason) => self
-                        .ring
-                        .reply(from, AdminReply::Refused(format!("{} {reason}: use another peer", self.env.cluster.config().name))),
+                    Err(reason) => {
+                        let message = format!("{} {reason}: use another peer", self.env.cluster.config().name);
+                        self.ring.reply(from, AdminReply::Refused(message));
+                    }
                 }
             }
         }
@@ -95,8 +98,10 @@ impl Peer {
         let me = self.env.cluster.me();
         if self.formed() == Some(&formed) && self.is_valid(&config) {
             self.ring.agent_mut(now).expect("a member has an agent").adopt(config);
-            return self.poll_ring(now, outbox);
+            self.poll_ring(now, outbox);
+            return;
         }
+
         let is_invited = config.phase() == Some(Phase::Announce) && config.is_joining(me) && config.is_participant(me);
         let is_valid = || {
             crate::ring::Placement::from_changes(std::slice::from_ref(&formed)).is_ok()
@@ -121,6 +126,7 @@ impl Peer {
     #[cold]
     pub(super) fn poll_ring(&mut self, now: Now, outbox: &mut Vec<Effect>) {
         self.follow_agent(now, outbox);
+
         let cx = &mut self.env.cx(now, outbox);
         let (done, total) = self.repair.anti_entropy.transfer_progress();
         let progress = Progress { done, total, has_clients: cx.stats.has_clients(now) };
@@ -130,6 +136,7 @@ impl Peer {
             && !has_old_requests
             && self.repair.is_phase_finished(cx.cluster, &self.replica)
             && self.transactions.is_phase_finished(cx.cluster, self.replica.store());
+
         if let Some(agent) = self.ring.agent_mut(now).filter(|_| self.replica.store().accepts_deletes()) {
             agent.set_progress(progress);
             if is_finished {
@@ -137,50 +144,62 @@ impl Peer {
             }
             self.ring.propose_if_due(now, cx.cluster);
         }
+
         // A sole voter decides at once.
         self.follow_agent(now, outbox);
         self.repair.anti_entropy.yield_to_clients(self.ring.agent().is_some_and(|agent| agent.has_clients()));
+
         self.ring.persist(now, self.replica.store_mut(), self.repair.anti_entropy.has_replicas_to_drop());
         // The drop must follow its configuration in the WAL.
         self.repair.anti_entropy.drop_former_replicas(now, &self.env.cluster, &mut self.replica);
     }
 
-    /// After a rollback, lets the writes in flight stop waiting for the joiners. The configuration must be durable, because a restart
-    /// could otherwise undo a sole voter's decision.
+    /// After a rollback, lets the writes in flight stop waiting for the joiners. The configuration must be durable, because a
+    /// restart could otherwise undo a sole voter's decision.
     #[cold]
     pub(super) fn release_joint_writes(&mut self, now: Now, outbox: &mut Vec<Effect>) {
-        if self
-            .topology()
-            .map(Topology::config)
-            .is_some_and(|config| config.is_rollback() && config.phase() >= Some(Phase::Release))
-        {
+        let Some(config) = self.topology().map(Topology::config) else { return };
+        if config.is_rollback() && config.phase() >= Some(Phase::Release) {
             self.requests.on_rollback(&mut self.env.cx(now, outbox), &mut self.replica);
         }
     }
 
     /// Brings the other subsystems up to date with the agent.
     fn follow_agent(&mut self, now: Now, outbox: &mut Vec<Effect>) {
-        let (Some(agent), Some(formed)) = (self.ring.agent(), self.formed()) else { return };
-        let (config, is_current, is_finished) = (agent.config(), agent.is_current(), agent.is_finished());
+        let Some(agent) = self.ring.agent() else { return };
+        let Some(formed) = self.formed() else { return };
+
+        let config = agent.config();
+        let is_current = agent.is_current();
+        let is_finished = agent.is_finished();
         let is_settled = is_current && config.phase().is_none() && (config.epoch == 0 || agent.is_known_to_all());
+
         if self.topology().is_none_or(|topology| topology.config().epoch != config.epoch) {
             let topology = Topology::new(formed, config.clone(), self.topology()).expect("it was validated before it was adopted");
             self.install(now, topology, is_finished, outbox);
         }
+
         self.env.cluster.set_confirmed(is_current);
         self.repair.anti_entropy.set_ring_settled(now, is_settled);
     }
 
     fn install(&mut self, now: Now, topology: Topology, is_finished: bool, outbox: &mut Vec<Effect>) {
-        let (me, config) = (self.env.cluster.me(), topology.config());
+        let me = self.env.cluster.me();
+        let config = topology.config();
         if config.epoch > 0 {
             tracing::info!(epoch = config.epoch, phase = config.phase().map_or("stable", Phase::name), "ring configuration");
         }
+
         self.requests.end_epoch(&mut self.env.cx(now, outbox), &mut self.replica);
         self.locks.end_epoch(&self.env.cluster);
+
+        // `set_topology` requires the links to former members to be down.
         let is_gone = |member: &MemberId| !config.is_participant(*member) || !config.is_participant(me);
         let gone: Vec<MemberId> = self.env.cluster.links().keys().copied().filter(is_gone).collect();
-        gone.into_iter().for_each(|member| self.on_link_down(now, member, outbox));
+        for member in gone {
+            self.on_link_down(now, member, outbox);
+        }
+
         // These records precede the configuration in the WAL, so an empty replica never appears complete.
         for (partition, route) in self.env.cluster.partitions().zip(topology.routes()) {
             if route.is_holder(me) && !self.env.cluster.is_holder(partition) {
@@ -188,6 +207,7 @@ impl Peer {
                 self.replica.store_mut().mark_incomplete(partition);
             }
         }
+
         self.env.cluster.set_topology(now, topology, self.replica.store());
         self.repair.hints.forget_former_members(&self.env.cluster);
         self.repair.anti_entropy.on_new_epoch(&mut self.env.cx(now, outbox), &mut self.replica, is_finished);

@@ -62,15 +62,18 @@ impl Stats {
     pub fn has_clients(&mut self, now: Now) -> bool {
         const SAMPLE_MS: u64 = 250;
         const REQUESTS_PER_SECOND_MIN: u64 = 20;
+
         let RequestCounts { puts, removes, updates, gets, .. } = self.counts;
-        let (requests, elapsed_ms) = (
-            puts + removes + updates + gets + self.transactions - self.backup_reads,
-            now.monotonic_ms.saturating_sub(self.sample.0),
-        );
-        if elapsed_ms >= SAMPLE_MS {
-            self.sample = (now.monotonic_ms, requests, requests - self.sample.1 >= elapsed_ms * REQUESTS_PER_SECOND_MIN / 1_000);
+        let requests = puts + removes + updates + gets + self.transactions - self.backup_reads;
+        let (sampled_ms, sampled_requests, had_clients) = self.sample;
+        let elapsed_ms = now.monotonic_ms.saturating_sub(sampled_ms);
+        if elapsed_ms < SAMPLE_MS {
+            return had_clients;
         }
-        self.sample.2
+
+        let has_clients = requests - sampled_requests >= elapsed_ms * REQUESTS_PER_SECOND_MIN / 1_000;
+        self.sample = (now.monotonic_ms, requests, has_clients);
+        has_clients
     }
 
     /// Counts the read repairs of a finished quorum read, and whether it used fallback nodes.

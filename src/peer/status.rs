@@ -44,9 +44,12 @@ impl Peer {
     /// Builds the status report.
     pub fn status(&self, now: Now) -> Status {
         let store = self.replica.store();
-        let (incomplete, memory, scrubbed) = (incomplete(&self.env.cluster, &self.replica), store.memory(), store.scrub_metrics());
+        let incomplete = incomplete(&self.env.cluster, &self.replica);
+        let memory = store.memory();
+        let scrubbed = store.scrub_metrics();
         let owned = self.env.cluster.owned_count();
         let (shared, in_sync) = self.repair.anti_entropy.scheduler().in_sync();
+
         let member = MemberStatus {
             member: self.env.cluster.me(),
             name: self.env.cluster.config().name.clone(),
@@ -82,6 +85,7 @@ impl Peer {
             scrubbed_bytes: scrubbed.bytes,
             scrub_damage: scrubbed.damaged,
         };
+
         let others = self.env.cluster.members().iter().filter(|known| known.member != self.env.cluster.me());
         let link = |known: &MemberInfo| LinkStatus {
             member: known.member,
@@ -89,6 +93,7 @@ impl Peer {
             address: self.env.cluster.address_of(known.member).unwrap_or(&known.address).to_string(),
             up: self.env.cluster.links().contains_key(&known.member),
         };
+
         Status {
             member,
             links: others.map(link).collect(),
@@ -157,19 +162,18 @@ impl Peer {
             zone: self.env.cluster.config().zone.clone(),
             weight: self.env.cluster.config().weight,
         };
-        let starts = self
-            .env
-            .cluster
-            .members()
-            .iter()
-            .filter_map(|known| Some((known.member, self.env.cluster.newest_generation(known.member)?)))
-            .collect();
+
+        let cluster = &self.env.cluster;
+        let generation = |known: &MemberInfo| Some((known.member, cluster.newest_generation(known.member)?));
+        let starts = cluster.members().iter().filter_map(generation).collect();
         Description { founder: me, changes: self.replica.store().membership().to_vec(), starts }
     }
 
     /// This peer's view of the membership, and its own capacity.
     pub fn ring_report(&self) -> RingReport {
-        let (cluster, store) = (&self.env.cluster, self.replica.store());
+        let cluster = &self.env.cluster;
+        let store = self.replica.store();
+
         // No member can finish while another lacks the configuration, so only the latter count as awaited then.
         let can_finish = self.ring.agent().is_some_and(Agent::is_known_to_all);
         let report = |member: &MemberInfo| {
@@ -182,10 +186,12 @@ impl Peer {
                 progress: status.map(|status| status.progress).unwrap_or_default(),
             }
         };
+
         let mut ring = self.ring_snapshot();
         if let Some(Snapshot { formed: Change::Formed { secret, .. }, .. }) = &mut ring {
             *secret = [0; 16];
         }
+
         RingReport {
             me: self.description().founder,
             ring,
