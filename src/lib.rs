@@ -128,5 +128,5 @@ pub use client::db::{
 pub use message::{ETag, Quorum};
 
 #[cfg(doctest)]
-#[doc = include_str!("../docs/client.md")]
+#[doc = include_str!("../docs/use/client.md")]
 mod client_guide {}

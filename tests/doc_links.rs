@@ -46,12 +46,25 @@ fn broken_references(file: &Path, page: &str) -> Vec<String> {
     broken
 }
 
+/// The Markdown files in `dir`, and in those of its subdirectories that belong to the manual.
+fn pages_in(dir: &Path) -> Vec<PathBuf> {
+    let manual = Path::new(ROOT).join("docs");
+    let mut pages = Vec::new();
+    for entry in std::fs::read_dir(dir).unwrap() {
+        let path = entry.unwrap().path();
+        if path.is_dir() && path.starts_with(&manual) {
+            pages.extend(pages_in(&path));
+        } else if path.extension().is_some_and(|extension| extension == "md") {
+            pages.push(path);
+        }
+    }
+    pages
+}
+
 #[test]
 fn every_reference_resolves() {
-    let entries = ["", "docs", "docs/guide"].into_iter().flat_map(|dir| std::fs::read_dir(Path::new(ROOT).join(dir)).unwrap());
-    let files = entries.map(|entry| entry.unwrap().path());
-    let pages: Vec<PathBuf> = files.filter(|file| file.extension().is_some_and(|extension| extension == "md")).collect();
-    assert!(pages.len() > 20, "found only {} pages", pages.len());
+    let pages = pages_in(Path::new(ROOT));
+    assert!(pages.len() > 35, "found only {} pages", pages.len());
     let mut broken = Vec::new();
     for file in &pages {
         let references = broken_references(file, &std::fs::read_to_string(file).unwrap());

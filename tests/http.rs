@@ -769,7 +769,7 @@ expected-statuses = ["400", "401", "404", "405", "409", "411", "412", "413", "41
     cluster.check_events();
 }
 
-const PAGE: &str = include_str!("../docs/http.md");
+const PAGE: &str = include_str!("../docs/use/http.md");
 
 /// The commands in all `console` blocks, each with its expected output.
 fn steps() -> Vec<(String, String)> {

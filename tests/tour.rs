@@ -1,11 +1,11 @@
-//! Runs the tours of the README and of docs/security.md, and checks the output of every command.
+//! Runs the tours of the README and of docs/operate/security.md, and checks the output of every command.
 
 use crate::harness::console::{self, Step};
 use crate::harness::{Folder, Process, free_base_port, tools, until};
 use std::collections::BTreeSet;
 
 const README: &str = include_str!("../README.md");
-const SECURITY: &str = include_str!("../docs/security.md");
+const SECURITY: &str = include_str!("../docs/operate/security.md");
 
 /// False if the command needs an external tool that is not installed.
 fn has_required_tool(step: &Step) -> bool {

@@ -1,4 +1,4 @@
-"""The comparisons of docs/performance.md. Each function is a subcommand, and its parameters are the options.
+"""The comparisons of docs/reference/performance.md. Each function is a subcommand, and its parameters are the options.
 
 The published figures depend on these flags and on the order of the runs: measure again after changing either.
 """

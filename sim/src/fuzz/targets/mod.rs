@@ -65,7 +65,8 @@ fn no_structure(_: &mut Vec<u8>, _: &[u8], _: &mut SimRng) {}
 
 /// The hex examples in docs/storage-format.md whose names start with `prefix`.
 fn examples(prefix: &str) -> Vec<Vec<u8>> {
-    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/storage-format.md")).expect("the page exists");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/storage-format.md");
+    let page = std::fs::read_to_string(path).expect("the page exists");
     let example = |block: &str| {
         let (name, rest) = block.split_once('\n')?;
         let (block, _) = rest.split_once("```")?;
