@@ -12,7 +12,7 @@ groups:
           summary: "Over 1% of the requests to {{ $labels.job }} fail"
           description: >-
             Run `henge status`, and start the peers that are down. If all are up, look up the failing outcome under Troubleshooting
-            in docs/operate/operations.md.
+            in docs/operate/recover.md.
 
       - alert: HengeClusterDown
         expr: max by (job) (up{job=~"henge.*"}) == 0
@@ -78,7 +78,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} may have lost data, or is out of memory"
           description: >-
-            Run `henge status` for the alarm's text, and see Recovery in docs/operate/operations.md. Do not replace another peer meanwhile.
+            Run `henge status` for the alarm's text, and see docs/operate/recover.md. Do not replace another peer meanwhile.
             An alarm about lost data stays until the peer restarts.
 
       - alert: HengeCorruptionFound
@@ -137,7 +137,7 @@ groups:
           summary: "The ring change in {{ $labels.job }} makes no progress, and waits for {{ $labels.member }}"
           description: >-
             Run `henge cluster status`. Start or remove that member, or cancel the change; see A stalled change in
-            docs/operate/operations.md.
+            docs/operate/resize.md.
 
   - name: henge-capacity
     rules:

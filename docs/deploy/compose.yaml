@@ -25,7 +25,7 @@ x-environment: &environment
   HENGE_HTTP: 0.0.0.0:7501
   HENGE_RESP: 0.0.0.0:7601
   HENGE_S3: 0.0.0.0:7701
-  # Unencrypted, so the ports are published on loopback only. Set up TLS (docs/operate/security.md) before you publish them elsewhere.
+  # Unencrypted, so the ports are on loopback only. Set up TLS (docs/operate/security.md) before publishing them elsewhere.
   HENGE_INSECURE: "true"
   # Other containers, the host's other users and web pages can all reach these ports.
   HENGE_REQUIRE_TOKEN: "true"
