@@ -1,6 +1,6 @@
 //! Access control without I/O: tokens, the rights that they grant, and the table of them that every peer holds.
 //!
-//! docs/security.md has the threat model. `server::access` applies these rules to connections.
+//! docs/operate/security.md has the threat model. `server::access` applies these rules to connections.
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 

@@ -1,4 +1,4 @@
-//! Reads the input of `load` as a stream of records, in bounded memory. `docs/import-export.md` defines the formats.
+//! Reads the input of `load` as a stream of records, in bounded memory. `docs/use/import-export.md` defines the formats.
 //!
 //! ```text
 //! bytes ─ text: decode ─┬─ json: lines or json_stream ─┬─ Record

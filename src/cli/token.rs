@@ -228,7 +228,9 @@ async fn warn_of_open_listeners(admin: &Admin) {
         && !report.open_listeners.is_empty()
     {
         let flags = report.open_listeners.join(", --");
-        output::eprint_line(format!("warning: this peer also serves clients without a token, on --{flags}; see docs/security.md"));
+        output::eprint_line(format!(
+            "warning: this peer also serves clients without a token, on --{flags}; see docs/operate/security.md"
+        ));
     }
 }
 

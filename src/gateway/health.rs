@@ -40,7 +40,7 @@ impl Health {
                 }),
                 Ok(status) => {
                     let alarms = status.member.alarms.iter().map(|alarm| format!("{name}: ALARM: {alarm}"));
-                    health.alarms.extend(advise(alarms, "read this peer's log, and see Troubleshooting in docs/operations.md"));
+                    health.alarms.extend(advise(alarms, "read this peer's log, and see docs/operate/recover.md"));
                     health.repairs.extend(advise(repair_progress(name, status), "keep the other owners up until the repair ends"));
                     health.warnings.extend(peer_warnings(name, status));
                 }
@@ -62,7 +62,7 @@ impl Health {
             };
             format!("{name}: its {which} {}; replace the file", expiry_text(validity, now))
         });
-        self.warnings.extend(advise(texts, "see Certificates in docs/security.md"));
+        self.warnings.extend(advise(texts, "see Certificates in docs/operate/security.md"));
     }
 
     /// `ok`, `degraded` or `alarm`.

@@ -1,7 +1,7 @@
 //! The HTTP, Redis (RESP) and S3 frontends.
 //!
 //! A frontend only translates between its protocol and the `message` requests that native clients use, which it submits through
-//! [`LocalClient::call`](crate::server::LocalClient::call). All protocols therefore have the same guarantees (docs/consistency.md).
+//! [`LocalClient::call`](crate::server::LocalClient::call). All protocols thus have the same guarantees (docs/use/guarantees.md).
 //! Each connection runs in its own task; `accept` limits their number, and each frontend limits their memory.
 
 mod accept;

@@ -167,7 +167,7 @@ pub enum ServeError {
     /// A frontend without TLS or without tokens would listen on a non-loopback address without `--insecure`.
     #[error(
         "the --{door} listener at {listen} would be reachable from other machines without encryption or without tokens; set up both \
-         (docs/security.md), listen on 127.0.0.1 behind a TLS proxy, or pass --insecure"
+         (docs/operate/security.md), listen on 127.0.0.1 behind a TLS proxy, or pass --insecure"
     )]
     PlainDoor {
         /// The frontend's name.

@@ -14,7 +14,7 @@ const HEADING: &str = "The latest start of this peer was refused.\n";
 pub(super) const BACKUP_WARNING: &str = "WARNING: --quarantine sets ALL data of this peer aside and refills it from the others. Use it on \
     one peer at a time, and only while the others hold current data. If you are restoring backups that were copied peer by peer, do not \
     use it: keys would be lost. Merge the copies with `henge backup FILE --from-dir DIR...`, and restore that file into a new \
-    cluster (see docs/backup.md)";
+    cluster (see docs/operate/backup.md)";
 
 /// Writes the marker.
 pub(super) fn record(disk: &FileDisk, reason: &str) -> Result<(), DiskError> {

@@ -1,5 +1,5 @@
-//! Framing and encoding of the native protocol, specified in docs/protocol.md. The version is negotiated first, and lengths are
-//! checked before allocating.
+//! Framing and encoding of the native protocol, specified in docs/reference/protocol.md. The version is negotiated first, and
+//! lengths are checked before allocating.
 //!
 //! A connection starts with a [`Hello`] in each direction, followed by any credentials. A client then sends
 //! requests and receives responses in any order, matched by ID; peers exchange messages. Decoded keys, contexts, values and entries

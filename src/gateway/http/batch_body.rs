@@ -133,7 +133,7 @@ fn parse_object<'a, T: Deserialize<'a>>(json: &'a [u8]) -> Result<T, Problem> {
         Some(b'{') => serde_json::from_slice(json).map_err(|error| bad_body(&error.to_string())),
         _ => Err(bad_body("expected a JSON object")),
     };
-    parsed.map_err(|problem| problem.next("see docs/http.md or /openapi.json for the batch format"))
+    parsed.map_err(|problem| problem.next("see docs/use/http.md or /openapi.json for the batch format"))
 }
 
 fn bad_body(detail: &str) -> Problem {

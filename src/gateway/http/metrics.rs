@@ -1,4 +1,4 @@
-//! `/metrics`: this peer's metrics in OpenMetrics text format, documented in docs/operations.md.
+//! `/metrics`: this peer's metrics in OpenMetrics text format, documented in docs/reference/metrics.md.
 
 use super::problem::{Kind, Problem};
 use super::query::Query;

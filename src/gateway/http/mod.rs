@@ -1,4 +1,4 @@
-//! The HTTP frontend. The API is documented in docs/http.md and `openapi.json`.
+//! The HTTP frontend. The API is documented in docs/use/http.md and `openapi.json`.
 //!
 //! `connection` handles timeouts, header limits and shutdown; `routes` handles routing and authentication. The handlers share
 //! modules for keys and paths, query strings, contexts, preconditions, bodies and errors.

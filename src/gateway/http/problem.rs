@@ -60,7 +60,7 @@ impl Kind {
                 "Invalid document path",
                 "write /doc/KEY/NAME/NAME with each name in UTF-8, and a slash in a name or in the key as %2F",
             ),
-            BadQuery => (StatusCode::BAD_REQUEST, "bad-query", "Invalid query string", "see docs/http.md or /openapi.json"),
+            BadQuery => (StatusCode::BAD_REQUEST, "bad-query", "Invalid query string", "see docs/use/http.md or /openapi.json"),
             BadContext => (
                 StatusCode::BAD_REQUEST,
                 "bad-context",

@@ -1,4 +1,4 @@
-//! The Redis frontend (RESP 2 and 3). docs/redis.md lists the supported commands and how they differ from Redis.
+//! The Redis frontend (RESP 2 and 3). docs/use/redis.md lists the supported commands and how they differ from Redis.
 //!
 //! [`framing`] parses commands, `crate::ops::redis` runs them, and `encoding` encodes their responses. The commands that concern the
 //! connection or the server are in `session` and `server_info`.

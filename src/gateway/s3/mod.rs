@@ -1,4 +1,4 @@
-//! The S3 frontend. The API is documented in docs/s3.md, and its semantics are those of `ops::s3`.
+//! The S3 frontend. The API is documented in docs/use/s3.md, and its semantics are those of `ops::s3`.
 //!
 //! A handler takes the parameters and headers that it understands out of the `Request`, and calls `Request::finish` before it acts.
 //! Whatever is left and could change the result then gets an error, so nothing is ignored by omission.

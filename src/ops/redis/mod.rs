@@ -1,4 +1,4 @@
-//! The Redis commands, from their arguments to their responses. `docs/redis.md` lists them, and how they differ from Redis.
+//! The Redis commands, from their arguments to their responses. `docs/use/redis.md` lists them, and how they differ from Redis.
 //!
 //! `dispatch` runs a command for a `Connection`, and a `Queue` orders a connection's commands by their keys. The handlers
 //! reach the keys only through a `Database`, so the same ones run directly, under a WATCH and inside a MULTI block.

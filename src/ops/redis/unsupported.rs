@@ -49,7 +49,7 @@ pub(super) const WAIT: &str =
     "ERR WAIT is not supported: each write has been acknowledged by --resp-w replicas, by default a majority, before its reply";
 /// Server administration.
 pub(super) const SERVER: &str =
-    "ERR not supported: every peer keeps its own log at all times. See `henge status` and docs/operations.md for how to run one";
+    "ERR not supported: every peer keeps its own log at all times. See `henge status` and docs/operate/deploy.md on how to run one";
 /// The protocol of Redis Cluster.
 pub(super) const CLUSTER: &str =
     "ERR This instance has cluster support disabled: connect to any peer as to a single Redis, it finds the keys";

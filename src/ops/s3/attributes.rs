@@ -1,4 +1,4 @@
-//! The metadata that S3 stores with an object. `docs/storage-format.md` has the encoding.
+//! The metadata that S3 stores with an object. `docs/reference/storage-format.md` has the encoding.
 
 use super::{Checksum, Code, Digests, Error};
 use crate::limits::s3::{METADATA_BYTES_MAX, STORED_HEADERS_BYTES_MAX};

@@ -1,4 +1,4 @@
-//! Buckets and objects with the semantics of S3. See `docs/s3.md`.
+//! Buckets and objects with the semantics of S3. See `docs/use/s3.md`.
 //!
 //! An object is the key `BUCKET/NAME`, whose value has [`Attributes`]. Every write is a transaction and every read of one object is
 //! linearizable, because a key is linearizable only if all of its writes are conditional.

@@ -64,7 +64,7 @@ impl AntiEntropy {
                     "acknowledged writes may be missing",
                     format!(
                         "acknowledged writes may be missing in {count} of this peer's partitions: it lost data, and too few \
-                         intact replicas remained to restore it; see docs/operations.md"
+                         intact replicas remained to restore it; see docs/operate/recover.md"
                     ),
                 );
             }

@@ -165,7 +165,7 @@ impl Access {
             (false, true) => "accepts unencrypted connections",
             (false, false) => "accepts unencrypted connections and serves clients without credentials",
         };
-        tracing::warn!(%address, "the --{flag} listener is unprotected: it {lacks}; see docs/security.md");
+        tracing::warn!(%address, "the --{flag} listener is unprotected: it {lacks}; see docs/operate/security.md");
         lock(&self.open_listeners).extend((!is_authenticated).then(|| flag.to_string()));
     }
 

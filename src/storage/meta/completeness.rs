@@ -1,7 +1,7 @@
 //! Per-partition completeness.
 //!
 //! A replica that has lost an unknown set of data is *incomplete*. It does not count towards reads, deletes without a context, or
-//! another replica's completeness. Anti-entropy exchanges make it complete again (see `docs/consistency.md`).
+//! another replica's completeness. Anti-entropy exchanges make it complete again (see `docs/operate/recover.md`).
 
 use crate::broken::mutant;
 use crate::ring::MemberId;

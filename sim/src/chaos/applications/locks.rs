@@ -1,4 +1,4 @@
-//! Leases, as docs/consistency.md describes them: acquired with SET NX PX, renewed with IFEQ, and released with DELEX IFEQ.
+//! Leases, as docs/use/guarantees.md describes them: acquired with SET NX PX, renewed with IFEQ, and released with DELEX IFEQ.
 //! Half are renewed and released by scripts instead, as lock libraries do.
 
 use super::client::Client;

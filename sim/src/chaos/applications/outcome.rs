@@ -1,4 +1,4 @@
-//! Classifies the outcome of a write by its reply, following the error tables of docs/redis.md and docs/http.md.
+//! Classifies the outcome of a write by its reply, following the error tables of docs/use/redis.md and docs/use/http.md.
 
 use crate::chaos::cluster::name;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! Redis oracle: Redis commands keep the promises of `docs/redis.md`.
+//! Redis oracle: Redis commands keep the promises of `docs/use/guarantees.md`.
 
 pub mod additions;
 pub mod atomic;

@@ -1,4 +1,4 @@
-//! The web console (docs/console.md): static files at `/` and `/console/`, and the survey at `/overview` that it polls.
+//! The web console (docs/operate/console.md): static files at `/` and `/console/`, and the survey at `/overview` that it polls.
 //!
 //! The files in `assets/` are plain ES modules and CSS, served as they are.
 

@@ -1,4 +1,4 @@
-//! Lua scripts: EVAL, EVALSHA and SCRIPT. `docs/scripts.md` has their guarantees and limits.
+//! Lua scripts: EVAL, EVALSHA and SCRIPT. `docs/use/scripts.md` has their guarantees and limits.
 //!
 //! A script is a block whose commands are found as it runs. It runs on a copy of its keys, where `redis.call` reaches the usual
 //! handlers and never waits. Its writes are then committed as one conditional write, with those of the scripts that waited with it.

@@ -1,4 +1,4 @@
-//! The commands on one key. As `docs/redis.md` says, string commands treat a hash as its JSON text.
+//! The commands on one key. As `docs/use/redis.md` says, string commands treat a hash as its JSON text.
 
 use crate::oracle::redis::OK;
 use crate::plan::EPOCH_MS;
