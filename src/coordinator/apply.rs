@@ -1,11 +1,11 @@
-//! Builds and reads the released types of replication in the terms of hinted handoff, whose field names predate them.
+//! Constructors and accessors for the replication messages, whose released field names predate the terms of hinted handoff.
 
 use crate::message::{Apply, DotReport, OperationId, StoodIn};
 use crate::ring::MemberId;
 use bytes::Bytes;
 
 impl Apply {
-    /// Has an owner apply a packed entry, and acknowledge it as its sync mode prescribes.
+    /// A request that an owner apply a packed entry, and acknowledge it as its sync mode prescribes.
     #[inline]
     pub(crate) fn new(operation: OperationId, key: Bytes, entry: Bytes) -> Apply {
         Apply { operation, key, entry, naming: DotReport::Nothing, owed: Vec::new(), relief: false }
@@ -24,7 +24,7 @@ impl Apply {
 
     /// A hint. If it is optional, the recipient may ignore it, and anti-entropy then repairs the targets.
     pub(crate) fn hint(operation: OperationId, key: Bytes, entry: Bytes, targets: &[MemberId], is_optional: bool) -> Apply {
-        // A fallback node reports no dots whatever it is asked, so earlier releases store both forms.
+        // A fallback node never reports dots, so `naming` can carry the flag. Earlier releases store both forms.
         let naming = if is_optional { DotReport::Rest } else { DotReport::Nothing };
         Apply { naming, owed: targets.to_vec(), ..Apply::new(operation, key, entry) }
     }

@@ -46,11 +46,13 @@ impl CounterCompaction {
     pub fn may_compact(&mut self, key: &[u8], has_seen: impl Fn(Dot) -> bool) -> bool {
         if let Some((_, compactions)) = self.keys.get_mut(key) {
             compactions.unapplied.retain(|dot| !has_seen(*dot));
+            // The local replica still holds the amounts of an unapplied fold. A second fold would count them twice.
             if !compactions.unapplied.is_empty() {
                 mutant!(FoldsUnseen, return true);
                 return false;
             }
         }
+
         if self.count >= COUNTER_COMPACTIONS_MAX {
             self.evict_applied();
         }
@@ -78,12 +80,12 @@ impl CounterCompaction {
     /// The dots superseded by any unacknowledged folds among `compacted`.
     pub fn superseded_by(&self, key: &[u8], compacted: &[Dot]) -> DotSet {
         mutant!(FoldsAlone, return DotSet::new());
+
         let mut superseded = DotSet::new();
         if let Some(compactions) = self.keys.get(key) {
-            compacted
-                .iter()
-                .filter_map(|dot| compactions.unacked.get(dot))
-                .for_each(|superseded_dots| superseded.union_with(superseded_dots));
+            for superseded_dots in compacted.iter().filter_map(|dot| compactions.unacked.get(dot)) {
+                superseded.union_with(superseded_dots);
+            }
         }
         superseded
     }
@@ -99,6 +101,7 @@ impl CounterCompaction {
     /// Records that a write was acknowledged. If it is a fold, neither it nor the folds it absorbed remain open.
     pub fn acknowledge(&mut self, key: &[u8], dots: &[Dot]) {
         let Some((_, compactions)) = self.keys.get_mut(key) else { return };
+
         let before = compactions.unacked.len();
         for dot in dots {
             if let Some(superseded_dots) = compactions.unacked.remove(dot) {
@@ -106,6 +109,7 @@ impl CounterCompaction {
             }
         }
         self.count -= before - compactions.unacked.len();
+
         if compactions.unacked.is_empty() && compactions.unapplied.is_empty() {
             self.keys.remove(key);
         }

@@ -93,7 +93,7 @@ impl DedupTable {
     pub(crate) fn may_have_evicted(&self, monotonic_ms: u64, session: u64, number: u64) -> bool {
         match self.sessions.get(&session) {
             // Eviction is oldest first, and an older write of the session is still here.
-            Some(writes) if writes.front().is_some_and(|oldest| oldest.0 < number) => false,
+            Some(writes) if writes.front().is_some_and(|(oldest, _)| *oldest < number) => false,
             Some(writes) if writes.len() >= DEDUP_SESSION_ENTRIES_MAX => true,
             _ => self.evicted_ms.is_some_and(|began_ms| monotonic_ms <= began_ms + REQUEST_DEADLINE_MS_MAX),
         }
@@ -106,13 +106,17 @@ impl DedupTable {
             Ok(index) => writes[index].1 = write,
             Err(index) => {
                 // Evict before inserting, or the deque would double its capacity.
-                let is_full = writes.len() >= DEDUP_SESSION_ENTRIES_MAX && writes.pop_front().is_some();
+                let is_full = writes.len() >= DEDUP_SESSION_ENTRIES_MAX;
+                if is_full {
+                    writes.pop_front();
+                }
                 writes.insert(index.saturating_sub(usize::from(is_full)), (number, write));
             }
         }
+
         self.order.push_back((monotonic_ms, session, number));
         while self.order.len() > DEDUP_ENTRIES_MAX
-            || self.order.front().is_some_and(|first| first.0.saturating_add(DEDUP_TTL_MS) < monotonic_ms)
+            || self.order.front().is_some_and(|(began_ms, ..)| began_ms.saturating_add(DEDUP_TTL_MS) < monotonic_ms)
         {
             self.evict_oldest();
         }
@@ -131,8 +135,9 @@ impl DedupTable {
     pub fn record_forward(&mut self, monotonic_ms: u64, retry: &Retry, to: Attempt) {
         self.forwarded.insert((retry.session, retry.number), (to, false));
         self.forward_order.push_back((monotonic_ms, retry.session, retry.number));
+
         while self.forward_order.len() > DEDUP_ENTRIES_MAX
-            || self.forward_order.front().is_some_and(|first| first.0.saturating_add(DEDUP_TTL_MS) < monotonic_ms)
+            || self.forward_order.front().is_some_and(|(began_ms, ..)| began_ms.saturating_add(DEDUP_TTL_MS) < monotonic_ms)
         {
             let Some((began_ms, session, number)) = self.forward_order.pop_front() else { break };
             self.evicted_ms = self.evicted_ms.max(Some(began_ms));
@@ -142,6 +147,7 @@ impl DedupTable {
 
     /// Removes a forwarded write that the other owner rejected without applying it.
     pub fn cancel_forward(&mut self, session: u64, number: u64) {
+        // A pinned entry stays, because the retry may still take effect at that owner.
         if matches!(self.forwarded.get(&(session, number)), Some((_, false))) {
             self.forwarded.remove(&(session, number));
         }
@@ -149,7 +155,9 @@ impl DedupTable {
 
     /// Records that a retry has followed a forwarded write. The retry may take effect there even if the first attempt is rejected.
     pub(crate) fn pin_forward(&mut self, session: u64, number: u64) {
-        self.forwarded.entry((session, number)).and_modify(|(_, is_pinned)| *is_pinned = true);
+        if let Some((_, is_pinned)) = self.forwarded.get_mut(&(session, number)) {
+            *is_pinned = true;
+        }
     }
 
     /// Moves a rejected write to another owner. Returns false if that is no longer safe.
@@ -168,6 +176,7 @@ impl DedupTable {
     fn evict_oldest(&mut self) {
         let Some((began_ms, session, number)) = self.order.pop_front() else { return };
         self.evicted_ms = self.evicted_ms.max(Some(began_ms));
+
         let Some(writes) = self.sessions.get_mut(&session) else { return };
         if let Ok(index) = index_of(writes, number) {
             writes.remove(index);

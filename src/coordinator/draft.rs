@@ -210,6 +210,7 @@ impl Intent {
             // The value does not grow, so the size checks are skipped.
             Intent::Expire { never } => return draft_expiry(*never, view, signed),
         };
+
         draft.check(view, !matches!(self, Intent::Whole(_)), Size::default())?;
         Ok(draft)
     }
@@ -230,6 +231,7 @@ fn draft_whole(leaves: &[Leaf], view: View<'_>, signed: Option<&SignedContext>) 
             context.extend(view.entry.dots());
         }
     }
+
     Draft {
         leaves: leaves.into(),
         times: Vec::new(),
@@ -243,23 +245,37 @@ fn draft_whole(leaves: &[Leaf], view: View<'_>, signed: Option<&SignedContext>) 
 }
 
 fn draft_patch(changes: &[DocumentEdit], view: View<'_>, signed: Option<&SignedContext>) -> Result<Draft, DraftError> {
+    // The patch could not supersede a version that the client read but this replica has not received.
     let mut freshness = check_seen(view, signed);
     mutant!(BlindPatch, freshness = Ok(()));
     freshness?;
+
     let edit = prepare_edit(view.entry, changes);
     let allowed = |dot: &Dot| signed.is_none_or(|signed| signed.context.contains(*dot) || signed.live.contains(*dot));
     let superseded: Dots = edit.covers.into_iter().filter(allowed).collect();
+
+    // The context has only the replaced dots. The partition clock would also supersede the leaves that the patch keeps.
     let mut context: DotSet = superseded.iter().copied().collect();
     mutant!(FilledPatch, context.union_with(view.clock));
-    let scope = Scope { set: edit.paths.into(), removed: edit.removed, objects: edit.objects };
+
     let mut receipt = context.clone();
     if let Some(signed) = signed {
         receipt.union_with(&signed.context);
         receipt.union_with(&signed.live);
     }
     let remaining = signed.map(|signed| surviving_dots(view.entry, signed, &context)).unwrap_or_default();
-    let (leaves, scope) = (edit.leaves.into(), signed.is_none().then_some(scope));
-    Ok(Draft { leaves, times: Vec::new(), context, superseded, scope, receipt, remaining, expiry_ms: None })
+
+    let scope = Scope { set: edit.paths.into(), removed: edit.removed, objects: edit.objects };
+    Ok(Draft {
+        leaves: edit.leaves.into(),
+        times: Vec::new(),
+        context,
+        superseded,
+        scope: signed.is_none().then_some(scope),
+        receipt,
+        remaining,
+        expiry_ms: None,
+    })
 }
 
 /// This replica must have seen every dot that the client saw live.
@@ -336,7 +352,7 @@ impl Draft {
         if omitted.leaves > 0 {
             self.check(view, true, omitted)?;
             if let Some(signed) = signed {
-                // The view cannot tell which of the client's other dots are still live. Repeating a dead one is harmless.
+                // The view does not show which of the client's other dots are still live. Repeating a dead one is harmless.
                 self.remaining = signed.live.clone();
                 self.remaining.subtract(&self.context);
             }
@@ -364,6 +380,7 @@ impl Draft {
             let expiry_ms = if leaf.kind == Kind::Amount { 0 } else { self.expiry_ms.unwrap_or(expiry_ms) };
             leaf.into_version(*dot, times.next().flatten().unwrap_or(time), expiry_ms)
         });
+
         let mut context = self.context;
         mutant!(
             VvOnly,
@@ -372,6 +389,7 @@ impl Draft {
             }
         );
         let entry = pack(&Entry::new(versions.collect::<Versions>(), context));
+
         let shown = Some(Box::new(ReceiptContext { context: self.receipt, left: self.remaining }));
         let before = if dots.is_empty() { Timestamp(u64::MAX) } else { time };
         let naming = match self.scope {
@@ -379,6 +397,7 @@ impl Draft {
             Some(scope) if scope.is_whole() && !dots.is_empty() => DotReport::Rest,
             Some(scope) => DotReport::Of(Arc::new(DotFilter { scope, dots: dots.clone(), before })),
         };
+
         Plan { key, entry, naming, dots, covered: self.superseded, shown }
     }
 }

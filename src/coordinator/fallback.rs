@@ -43,10 +43,12 @@ impl Fallbacks {
         if preference_list.down.is_empty() && self.chosen.is_empty() {
             return;
         }
+
         self.chosen.retain(|chosen| {
             let is_needed = chosen.targets.iter().any(|owner| preference_list.down.contains(owner));
             chosen.acked || (is_needed && preference_list.stand_ins.contains(&chosen.member))
         });
+
         for owner in preference_list.down.iter().copied().filter(|owner| !has_acked(*owner)) {
             if !self.chosen.iter().any(|chosen| chosen.targets.contains(&owner)) {
                 self.choose_for(owner, preference_list);
@@ -77,6 +79,7 @@ impl Fallbacks {
             if !is_due {
                 return None;
             }
+
             let sent = sent.entry(chosen.member).or_default();
             if !sent.contains(&chosen.targets) {
                 sent.push(chosen.targets.clone());
@@ -106,6 +109,7 @@ impl Fallbacks {
     /// acknowledged does not count: it is dropped after delivery, leaving one copy instead of two.
     pub fn additional_acks(&self, has_acked: impl Fn(MemberId) -> bool) -> usize {
         mutant!(StandInBeside, return self.chosen.iter().filter(|chosen| chosen.acked).count());
+
         let is_needed = |hint_targets: &[MemberId]| !hint_targets.iter().all(|owner| has_acked(*owner));
         let confirmed = |chosen: &Fallback| self.sent_targets(chosen).iter().all(|hint_targets| is_needed(hint_targets));
         self.chosen.iter().filter(|chosen| chosen.acked && confirmed(chosen)).count()
@@ -131,7 +135,8 @@ impl Fallbacks {
     pub fn clear(&mut self) {
         self.sent.clear();
         for chosen in &mut self.chosen {
-            (chosen.acked, chosen.is_sent) = (false, false);
+            chosen.acked = false;
+            chosen.is_sent = false;
         }
     }
 }

@@ -64,20 +64,26 @@ impl Effects {
     pub fn send_entry(&mut self, to: Recipients, apply: Apply) {
         let can_batch = |apply: &Apply| apply.is_batchable() && apply.entry.len() <= BATCHED_ENTRY_BYTES_MAX;
         let lookback = if can_batch(&apply) { LOOKBACK_MAX } else { 0 };
+
         for (earlier_to, earlier) in self.sends.iter_mut().rev().take(lookback) {
             match earlier {
-                Message::ApplyAll(all) if *earlier_to == to && all.len() < BATCH_ENTRIES_MAX => return all.push(apply),
+                Message::ApplyAll(all) if *earlier_to == to && all.len() < BATCH_ENTRIES_MAX => {
+                    all.push(apply);
+                    return;
+                }
                 Message::Apply(first) if *earlier_to == to && can_batch(first) => {
                     let mut all = Vec::with_capacity(BATCH_ENTRIES_MAX / 4);
                     all.extend([first.clone(), apply]);
                     *earlier = Message::ApplyAll(all);
                     return;
                 }
+                // Joining an earlier batch could reorder the messages about this key.
                 Message::ApplyAll(all) if *earlier_to == to || all.iter().any(|earlier| earlier.key == apply.key) => break,
                 Message::Apply(Apply { key, .. }) | Message::Fetch(Fetch { key, .. }) if *key == apply.key => break,
                 _ => {}
             }
         }
+
         self.send_to_all(to, Message::Apply(apply));
     }
 

@@ -82,10 +82,14 @@ impl Intent {
             if is_in_array(path) {
                 return Err(PrepareError::CrdtInArray(path.clone()));
             }
+
             let amounts = unexpired(view).filter(|version| version.kind == Kind::Amount && version.path == *path);
             let sum = amounts.map(|version| i128::from(version.amount())).sum();
-            counter_add(sum, *amount).ok_or(PrepareError::Overflow { sum, amount: *amount })?;
+            if counter_add(sum, *amount).is_none() {
+                return Err(PrepareError::Overflow { sum, amount: *amount });
+            }
         }
+
         match self.changes() {
             [DocumentEdit::Set { path, .. }] if has_ttl && is_in_array(path) => Err(PrepareError::TtlInArray(path.clone())),
             [DocumentEdit::Set { path, leaves }] if is_in_array(path) => {
@@ -109,18 +113,23 @@ impl Intent {
 /// Sets or removes a path inside an array.
 fn edit_array(path: &Path, value: Option<&[u8]>, view: View<'_>, signed: Option<&SignedContext>) -> Result<Draft, PrepareError> {
     check_seen(view, signed)?;
+
     let is_known = |dot: Dot| signed.is_none_or(|signed| signed.context.contains(dot) || signed.live.contains(dot));
     let known = || unexpired(view).filter(|version| is_known(version.dot));
     let base = known().find(|version| version.is_array_above(path)).ok_or_else(|| PrepareError::ArrayChanged(path.clone()))?;
+
     // Equal siblings are one value, as they are to a reader.
     let is_copy = |version: &Version| (&version.path, version.kind, &version.value) == (&base.path, base.kind, &base.value);
     if known().any(|version| base.path.contains(&version.path) && version.kind != Kind::Term && !is_copy(version)) {
         return Err(PrepareError::ArrayConflict(path.clone()));
     }
+
     let edited = array::edit(&base.value, &path.segments_below(&base.path), value)
         .map_err(|error| PrepareError::BadIndex(path.clone(), error))?
         .expect("the path is below the array, so the array remains");
     let rewrite = Intent::Changes(set(base.path.clone(), &edited).map_err(DraftError::from)?);
+
+    // Supersede only the array that was edited. A concurrent version may hold an edit of another element.
     let copies: DotSet = known().filter(|version| is_copy(version)).map(|version| version.dot).collect();
     let read = SignedContext { live: DotSet::new(), context: copies };
     Ok(rewrite.draft(view, Some(&read))?.inheriting_expiry(view.entry).with_client_context(view.entry, signed))

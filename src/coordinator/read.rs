@@ -201,11 +201,13 @@ impl Read {
     ) -> Read {
         let ReadTargets { mut owners, stand_ins: fallbacks } = targets;
         owners.sort_by_key(|(owner, responsiveness)| (*responsiveness == Responsiveness::Down, *owner != me, *responsiveness));
+
         let mut replicas = Vec::with_capacity(owners.len() + fallbacks.len());
         for (member, responsiveness) in owners {
             replicas.push(Replica { member, is_owner: true, responsiveness, request: None, response: None });
         }
         replicas.extend(fallbacks.into_iter().map(fallback));
+
         mutant!(ReadOneLess, needed = needed.max(2) - 1);
         Read { key, filter, needed, replicas, must_see, hash: 0, selection: None, is_strict: false }
     }
@@ -220,10 +222,11 @@ impl Read {
         self.is_strict = true;
     }
 
-    /// False for a sample whose witness may not stand for the omitted versions. Only one that every response has is known to be
-    /// live.
+    /// False for a sample whose witness may not represent the omitted versions. A witness is known to be live only if every
+    /// response contains it.
     pub(crate) fn is_representative(&self, merged: &Merged) -> bool {
         let Some(selection) = self.selection.as_deref().filter(|selection| selection.is_sample()) else { return true };
+
         let witnesses = |entry: &Entry| -> Vec<Dot> {
             entry.versions().iter().filter(|version| !selection.covers(&version.path)).map(|version| version.dot).collect()
         };
@@ -246,6 +249,7 @@ impl Read {
     #[inline]
     fn restrict(&self, entry: Entry) -> Box<Entry> {
         let Some(selection) = self.selection.as_deref().filter(|selection| !selection.is_sample()) else { return Box::new(entry) };
+
         let (versions, mut context) = entry.into_parts();
         let (covered, others): (Vec<Version>, Vec<Version>) =
             versions.into_iter().partition(|version| selection.covers(&version.path));
@@ -283,13 +287,19 @@ impl Read {
     /// Starts the read with the local entry, if available, and queries enough other replicas for the quorum.
     pub fn begin(&mut self, id: OperationId, now_ms: u64, local: Option<LocalRead>, effects: &mut Effects) -> Outcome<Merged> {
         // A coordinator that is an owner is sorted first.
-        if let Some(LocalRead { entry, hash, complete }) = local.filter(|_| !self.replicas.is_empty()) {
+        if let Some(LocalRead { entry, hash, complete }) = local
+            && !self.replicas.is_empty()
+        {
+            // A digest match carries no context, so it cannot satisfy a session that is ahead of the local entry.
             let satisfies_session = self.must_see.is_empty() || is_seen(&self.must_see, &entry);
             self.hash = if satisfies_session { hash } else { 0 };
-            let (entry, replica) = (self.restrict(entry), &mut self.replicas[0]);
+
+            let entry = self.restrict(entry);
+            let replica = &mut self.replicas[0];
             replica.request = Some((now_ms, FetchMode::Full));
             replica.response = Some(Response { entry: Some(entry), mode: FetchMode::Full, complete });
         }
+
         self.advance(id, now_ms, effects)
     }
 
@@ -300,6 +310,7 @@ impl Read {
                 self.fetch(replica.member, id, (mode, self.hash), effects);
             }
         }
+
         self.query_next_owner(id, now_ms, effects);
         self.fetch_values(id, self.missing_values(&self.merge()), effects);
     }
@@ -313,17 +324,19 @@ impl Read {
         effects: &mut Effects,
     ) -> Outcome<Merged> {
         for replica in &mut self.replicas {
-            let known =
-                targets.owners.iter().find(|(member, _)| *member == replica.member).map(|(_, responsiveness)| *responsiveness);
-            let fallback_state =
-                || if targets.stand_ins.contains(&replica.member) { Responsiveness::Quick } else { Responsiveness::Down };
-            replica.responsiveness = known.unwrap_or_else(fallback_state);
+            replica.responsiveness = match targets.owners.iter().find(|(member, _)| *member == replica.member) {
+                Some((_, responsiveness)) => *responsiveness,
+                None if targets.stand_ins.contains(&replica.member) => Responsiveness::Quick,
+                None => Responsiveness::Down,
+            };
         }
+
         for member in &targets.stand_ins {
             if !self.replicas.iter().any(|replica| replica.member == *member) {
                 self.replicas.push(fallback(*member));
             }
         }
+
         self.advance(id, now_ms, effects)
     }
 
@@ -360,7 +373,9 @@ impl Read {
         effects: &mut Effects,
     ) -> Outcome<Merged> {
         // An empty response means that the owner holds the key but cannot read it. An undecodable one is treated the same.
-        let entry = (!fetched.entry.is_empty()).then(|| unpack(&fetched.entry).ok()).flatten().map(|entry| self.restrict(entry));
+        let entry = if fetched.entry.is_empty() { None } else { unpack(&fetched.entry).ok() };
+        let entry = entry.map(|entry| self.restrict(entry));
+
         let Some(replica) = self.replicas.iter_mut().find(|replica| replica.member == from && replica.request.is_some()) else {
             return Outcome::Pending;
         };
@@ -370,6 +385,8 @@ impl Read {
             }
             return self.advance(id, now_ms, effects);
         };
+
+        // A fallback node or an owner that has lost data cannot prove that a key is absent.
         let mut complete = replica.is_owner && fetched.complete;
         mutant!(IncompleteCounts, complete = replica.is_owner);
         mutant!(StandInAbsence, complete = !replica.is_owner || fetched.complete);
@@ -379,6 +396,7 @@ impl Read {
             Some(old) if old.mode == FetchMode::Full && response.mode == FetchMode::Dots => return Outcome::Pending,
             slot => *slot = Some(response),
         }
+
         if self.hash != 0 && self.differ() {
             self.query_contexts(id, now_ms, effects);
         }
@@ -388,12 +406,14 @@ impl Read {
     /// Handles a digest match.
     pub fn on_digest_match(&mut self, now_ms: u64, (from, agreed): (MemberId, Agreed), effects: &mut Effects) -> Outcome<Merged> {
         // Only owners get digest reads. Ignore the match if more has been requested since.
-        let awaits_digest =
-            |replica: &&mut Replica| matches!(replica.request, Some((_, FetchMode::Dots))) && replica.response.is_none();
-        let replica = self.replicas.iter_mut().find(|replica| replica.member == from);
-        if let Some(replica) = replica.filter(awaits_digest).filter(|_| self.hash != 0) {
+        if let Some(replica) = self.replicas.iter_mut().find(|replica| replica.member == from)
+            && matches!(replica.request, Some((_, FetchMode::Dots)))
+            && replica.response.is_none()
+            && self.hash != 0
+        {
             replica.response = Some(Response { entry: None, mode: FetchMode::Dots, complete: agreed.complete });
         }
+
         self.advance(agreed.operation, now_ms, effects)
     }
 
@@ -407,6 +427,7 @@ impl Read {
     /// still holds.
     fn query_contexts(&mut self, id: OperationId, now_ms: u64, effects: &mut Effects) {
         self.hash = 0;
+
         let has_entry = |replica: &Replica| replica.response.as_ref().is_some_and(|response| response.entry.is_some());
         for index in 0..self.replicas.len() {
             let replica = &mut self.replicas[index];
@@ -440,11 +461,13 @@ impl Read {
     pub fn is_exhausted(&self) -> bool {
         let has_candidates =
             self.replicas.iter().any(Replica::is_outstanding) || self.next_owner().or_else(|| self.next_fallback()).is_some();
+
         let (complete, others) = self.counts();
         // A missing value is worth waiting for only if the quorum is met and a holder is reachable.
         let holders = || self.holders(self.missing_values(&self.merge()));
         let waits_for_value =
             complete + others >= self.needed && holders().iter().any(|holder| holder.responsiveness != Responsiveness::Down);
+
         !has_candidates && !waits_for_value
     }
 
@@ -453,20 +476,24 @@ impl Read {
         if complete < self.needed {
             self.query_quorum(id, now_ms, effects);
         }
+
         // Fallback nodes and incomplete owners do not fill the quorum while an owner may still respond.
         let waits = complete < self.needed && (complete + others < self.needed || self.waits_for().next().is_some());
         if waits {
             return Outcome::Pending;
         }
+
         let merged = self.merge();
         let missing = self.missing_values(&merged);
         if !missing.is_empty() {
             self.fetch_values(id, missing, effects);
             return Outcome::Pending;
         }
+
         if self.verdict(&merged) != Verdict::Unreachable && self.session_is_seen(&merged) {
             return Outcome::Done(self.finish(merged));
         }
+
         if self.replicas.iter().any(Replica::is_outstanding) {
             return Outcome::Pending;
         }
@@ -481,20 +508,18 @@ impl Read {
         let (complete, others) = self.counts();
         let mut outstanding_owners = self.waits_for().count();
         let mut outstanding = self.replicas.iter().filter(|replica| replica.is_outstanding()).count();
+
         loop {
             let next = if complete + outstanding_owners < self.needed { self.next_owner() } else { None };
             let next = match next {
                 None if complete + others + outstanding < self.needed => self.next_fallback(),
                 next => next,
             };
-            match next {
-                Some(index) => {
-                    outstanding_owners += usize::from(self.replicas[index].is_owner);
-                    outstanding += 1;
-                    self.query(index, id, now_ms, effects);
-                }
-                None => return,
-            }
+            let Some(index) = next else { return };
+
+            outstanding_owners += usize::from(self.replicas[index].is_owner);
+            outstanding += 1;
+            self.query(index, id, now_ms, effects);
         }
     }
 
@@ -509,8 +534,11 @@ impl Read {
             |replica: &&Replica| replica.is_owner && (replica.responsiveness != Responsiveness::Down || replica.response.is_some());
         let up = self.replicas.iter().filter(is_up).count();
         let wanted = up < self.needed || self.counts().0 < self.needed || self.is_behind_session();
-        let next = || self.replicas.iter().position(|replica| !replica.is_owner && replica.can_query());
-        wanted.then(next).flatten()
+        if !wanted {
+            return None;
+        }
+
+        self.replicas.iter().position(|replica| !replica.is_owner && replica.can_query())
     }
 
     fn query(&mut self, index: usize, id: OperationId, now_ms: u64, effects: &mut Effects) {
@@ -521,6 +549,7 @@ impl Read {
             (None, Some((since, mode))) => mode == FetchMode::Full && replica.is_outstanding() && since == now_ms,
             (None, None) => false,
         });
+
         let replica = &mut self.replicas[index];
         let mode = if has_full && replica.is_owner { FetchMode::Dots } else { FetchMode::Full };
         replica.request = Some((now_ms, mode));
@@ -529,16 +558,21 @@ impl Read {
 
     /// Response counts: (complete owners, others).
     fn counts(&self) -> (usize, usize) {
-        let (mut complete, mut others) = (0, 0);
+        let mut complete = 0;
+        let mut others = 0;
         for response in self.replicas.iter().filter_map(|replica| replica.response.as_ref()) {
-            *(if response.complete { &mut complete } else { &mut others }) += 1;
+            if response.complete {
+                complete += 1;
+            } else {
+                others += 1;
+            }
         }
         (complete, others)
     }
 
     fn verdict(&self, merged: &Entry) -> Verdict {
         match self.counts() {
-            // A part cannot show that the value is plain.
+            // A partial read cannot show that the value is plain.
             (0, _) if self.selection.is_some() => Verdict::Unreachable,
             (complete, _) if self.is_strict => self.filter.verdict(merged, (complete, 0), self.needed),
             counts => self.filter.verdict(merged, counts, self.needed),
@@ -558,7 +592,9 @@ impl Read {
     fn merge(&self) -> Entry {
         let mut entries = self.responses().filter_map(|(_, response)| response.entry.as_deref());
         let mut merged = entries.next().cloned().unwrap_or_default();
-        entries.for_each(|entry| merged.merge_with(entry));
+        for entry in entries {
+            merged.merge_with(entry);
+        }
         merged
     }
 
@@ -571,9 +607,11 @@ impl Read {
                 return Vec::new();
             }
         );
+
         if full().any(|response| same_dots(self.entry_of(response), merged)) {
             return Vec::new();
         }
+
         let with_values: DotSet = full().flat_map(|response| self.entry_of(response).dots()).collect();
         merged.dots().filter(|dot| !with_values.contains(*dot)).collect()
     }
@@ -583,11 +621,14 @@ impl Read {
         if missing.is_empty() {
             return Vec::new();
         }
+
         let mut candidates: Vec<_> = self.responses().filter(|(_, response)| response.mode == FetchMode::Dots).collect();
         candidates.sort_by_key(|(replica, _)| replica.responsiveness);
+
         let mut holders = Vec::new();
         for (replica, response) in candidates {
-            let (held, count): (DotSet, _) = (self.entry_of(response).dots().collect(), missing.len());
+            let held: DotSet = self.entry_of(response).dots().collect();
+            let count = missing.len();
             missing.retain(|dot| !held.contains(*dot));
             if missing.len() < count {
                 holders.push(replica);
@@ -597,12 +638,12 @@ impl Read {
     }
 
     fn fetch_values(&self, id: OperationId, missing: Vec<Dot>, effects: &mut Effects) {
+        let wants_values = |fetch: &Fetch| fetch.operation == id && fetch.mode == FetchMode::Full;
+        let is_value_fetch = |message: &Message| matches!(message, Message::Fetch(fetch) if wants_values(fetch));
+
         for holder in self.holders(missing) {
-            let wants_values = |fetch: &Fetch| fetch.operation == id && fetch.mode == FetchMode::Full;
-            let is_requested =
-                effects.sends.iter().any(|(to, message)| {
-                    to.contains(&holder.member) && matches!(message, Message::Fetch(fetch) if wants_values(fetch))
-                }) || effects.partial_fetches.iter().any(|(to, partial)| *to == holder.member && wants_values(&partial.fetch));
+            let is_requested = effects.sends.iter().any(|(to, message)| to.contains(&holder.member) && is_value_fetch(message))
+                || effects.partial_fetches.iter().any(|(to, partial)| *to == holder.member && wants_values(&partial.fetch));
             if !is_requested {
                 self.fetch(holder.member, id, (FetchMode::Full, 0), effects);
             }
@@ -629,6 +670,7 @@ impl Read {
         let counts = |response: &Response| response.complete || fallbacks_used > 0;
         let agrees = |response: &Response| same_dots(self.entry_of(response), &merged);
         let behind = self.responses().filter(|(replica, response)| replica.is_owner && !agrees(response));
+
         Merged {
             answered: (complete + fallbacks_used) as u8,
             agreed: self.responses().filter(|(_, response)| counts(response) && agrees(response)).count() as u8,
@@ -658,6 +700,7 @@ pub fn repair(key: &Bytes, merged: &Merged, operation: OperationId, effects: &mu
     if merged.behind.is_empty() {
         return;
     }
+
     let mut entry = pack(&merged.entry);
     mutant!(RepairBare, entry = pack_without_values(&merged.entry));
     mutant!(
@@ -668,6 +711,7 @@ pub fn repair(key: &Bytes, merged: &Merged, operation: OperationId, effects: &mu
             entry = pack(&Entry::new(vec![newest.clone()], context));
         }
     );
+
     let apply = Apply::new(operation, key.clone(), entry);
     effects.send_to_all(merged.behind.iter().copied().collect(), Message::Apply(apply));
 }

@@ -26,7 +26,7 @@ pub fn found_or_missing(
 
 /// The response to a read of a [sample](crate::vclock::Selection::sample_path). Pass signing keys only for a whole entry.
 pub(crate) fn sample_reply(merged: &Merged, key: &[u8], wall_ms: u64, lww: bool, signing_keys: Option<SigningKeys>) -> Reply {
-    // DEL uses the context. That of a counter is outdated by the next increment, which compacts the amounts under a new dot.
+    // DEL uses the context. A counter's context is outdated by the next increment, which compacts the amounts under a new dot.
     let signing_keys = signing_keys.filter(|_| !without_markers(merged.entry.versions()).any(|version| version.kind.is_counter()));
     render_reply(
         (&merged.entry, [merged.answered, merged.agreed, merged.stood_in]),
@@ -60,12 +60,14 @@ pub(super) fn render_reply(
         Target::Sample(signing_keys) => (&Path::ROOT, signing_keys, ExpiryOf::WholeValue),
     };
     let rendered = render_with(entry, path, wall_ms, lww, expiry);
+
     let context = signing_keys.map(|signing_keys| {
         let live: DotSet = rendered.iter().flat_map(|rendered| rendered.dots.iter().copied()).collect();
         let context = if path.is_root() { filled(entry) } else { live.clone() };
         SignedContext { live, context }.sign(&signing_keys, key)
     });
     let context = context.unwrap_or_default();
+
     match rendered {
         None => Reply::Missing(Missing { context, answered }),
         Some(rendered) => Reply::Found(Found {
@@ -84,13 +86,24 @@ pub(super) fn render_reply(
 
 /// The response to a [snapshot read](crate::message::Get::snapshot).
 pub(crate) fn snapshot_reply(merged: &Merged, wall_ms: u64, bytes_max: u32) -> Reply {
-    let (snapshot, &Merged { answered, agreed, stood_in, .. }) = (KeySnapshot::of(&merged.entry, wall_ms), merged);
+    let snapshot = KeySnapshot::of(&merged.entry, wall_ms);
+    let &Merged { answered, agreed, stood_in, .. } = merged;
     if snapshot.is_empty() {
         return Reply::Missing(Missing { context: Bytes::new(), answered });
     }
+
     let value = Some(snapshot.encode()).filter(|packed| packed.len() <= bytes_max as usize).map(Value::Bytes);
-    let (conflicts, context, dots) = (Vec::new(), Bytes::new(), Dots::new());
-    Reply::Found(Found { value, conflicts, hidden: 0, context, answered, agreed, dots, stood_in, expiry_ms: 0 })
+    Reply::Found(Found {
+        value,
+        conflicts: Vec::new(),
+        hidden: 0,
+        context: Bytes::new(),
+        answered,
+        agreed,
+        dots: Dots::new(),
+        stood_in,
+        expiry_ms: 0,
+    })
 }
 
 /// Fast path of [`found_or_missing`] for the common case: a whole-key read of one plain version, with no context requested. Returns
@@ -99,6 +112,7 @@ pub fn plain_found(plain: &PlainHeader, value: Bytes, answered: u8, wall_ms: u64
     if !plain.is_bytes_at(wall_ms) {
         return None;
     }
+
     Some(Reply::Found(Found {
         value: Some(Value::Bytes(value)),
         conflicts: Vec::new(),
@@ -122,6 +136,7 @@ pub fn receipt(written: Written, coordinator: Attempt, key: &[u8], signing_keys:
         context.union_with(&live);
         SignedContext { live, context }.sign(&signing_keys, key)
     });
+
     Receipt { coordinator, acks, dots, covered: superseded, context: context.unwrap_or_default(), stood_in: fallbacks_used }
 }
 

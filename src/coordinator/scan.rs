@@ -71,6 +71,7 @@ impl Scan {
             visibility: BTreeMap::new(),
             resume_after: None,
         };
+
         scan.assign()?;
         Ok(scan)
     }
@@ -84,6 +85,7 @@ impl Scan {
             if owners.len() < self.needed {
                 return Err((*partition, owners.len()));
             }
+
             // Among equally near members, prefer those that are already being queried, to save messages.
             owners.sort_by_key(|owner| {
                 (self.avoided.contains(owner), *owner != self.me, self.distances.get(owner), !assignments.contains_key(owner))
@@ -92,6 +94,7 @@ impl Scan {
                 assignments.entry(owner).or_default().push(*partition);
             }
         }
+
         self.assignments = assignments;
         Ok(())
     }
@@ -129,10 +132,12 @@ impl Scan {
         if !page.complete {
             return self.exclude(from, &page.incomplete);
         }
+
         self.pages.insert(from, page);
         if self.pages.len() < self.assignments.len() {
             return Outcome::Pending;
         }
+
         self.compare(partition_of, wall_ms);
         let divergent: Vec<Bytes> = self.visibility.iter().filter(|(_, live)| live.is_none()).map(|(key, _)| key.clone()).collect();
         if divergent.is_empty() { Outcome::Done(self.page()) } else { Outcome::Done(ScanStep::Read(divergent)) }
@@ -145,11 +150,13 @@ impl Scan {
         let assignments = self.assignments.get(&member).map_or(&[][..], Vec::as_slice);
         let lost = incomplete.iter().filter(|partition| assignments.binary_search(partition).is_ok());
         self.excluded.extend(lost.map(|partition| (member, *partition)));
+
         // With no replacement available, wait: the member may be complete by the next resend.
         if self.excluded.len() == before || self.assign().is_err() {
             self.excluded.retain(|(excluded, _)| *excluded != member);
             return Outcome::Pending;
         }
+
         self.pages.clear();
         Outcome::Again
     }
@@ -157,7 +164,10 @@ impl Scan {
     /// Reassigns the partitions of a member that went down. The caller then sends the scan again under a new id. Returns false if
     /// too few owners are left.
     pub(crate) fn fail_over(&mut self, is_live: impl Fn(MemberId) -> bool) -> bool {
-        self.partitions.iter_mut().for_each(|(_, owners)| owners.retain(|owner| is_live(*owner)));
+        for (_, owners) in &mut self.partitions {
+            owners.retain(|owner| is_live(*owner));
+        }
+
         let is_assigned = self.assign().is_ok();
         if is_assigned {
             self.pages.clear();
@@ -180,6 +190,7 @@ impl Scan {
         if !self.avoided.iter().any(|member| self.waits_for(*member)) {
             return false;
         }
+
         let before = self.assignments.clone();
         let has_changed = self.assign().is_ok() && self.assignments != before;
         if has_changed {
@@ -205,11 +216,13 @@ impl Scan {
         // The listings are comparable only up to the earliest end of a truncated page.
         let cutoff = self.pages.values().filter(|page| page.more).filter_map(|page| page.items.last()).map(|item| &item.key).min();
         let within = |key: &Bytes| cutoff.is_none_or(|cutoff| key <= cutoff);
+
         let mut listed: BTreeMap<&Bytes, Vec<(u64, u64)>> = BTreeMap::new();
         let in_range = |item: &&ScanItem| within(&item.key) && item.key > self.after && item.key.starts_with(&self.prefix);
         for item in self.pages.values().flat_map(|page| &page.items).filter(in_range) {
             listed.entry(&item.key).or_default().push((item.hash, item.hidden_ms));
         }
+
         let mut listed = listed.into_iter();
         let mut visibility = BTreeMap::new();
         let mut visible = 0;
@@ -222,9 +235,11 @@ impl Scan {
             let owners = self.assignments.values().filter(|partitions| partitions.binary_search(&partition).is_ok()).count();
             let agree = states.len() == owners && states.iter().all(|state| *state == states[0]);
             let is_visible = states.iter().any(|(_, hidden_ms)| *hidden_ms == 0 || *hidden_ms > wall_ms);
+
             visible += usize::from(is_visible);
             visibility.insert(key.clone(), agree.then_some(is_visible));
         }
+
         let more = cutoff.is_some() || listed.next().is_some();
         self.resume_after = more.then(|| visibility.keys().next_back().cloned().unwrap_or_default());
         self.visibility = visibility;
@@ -238,6 +253,7 @@ impl Scan {
             keys.truncate(self.limit);
             self.resume_after = keys.last().cloned();
         }
+
         ScanStep::Page { keys, resume_after: self.resume_after.take() }
     }
 }

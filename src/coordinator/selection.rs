@@ -9,7 +9,8 @@ impl Intent {
     /// Selects what [`Intent::prepare`] needs. `None` if that is the whole entry.
     pub(crate) fn selection(&self) -> Option<Selection> {
         let mut selection = Selection::default();
-        self.select(&mut selection).map(|()| selection)
+        self.select(&mut selection)?;
+        Some(selection)
     }
 
     fn select(&self, selection: &mut Selection) -> Option<()> {
@@ -20,9 +21,12 @@ impl Intent {
                 if let [DocumentEdit::Set { path, .. }] = &changes[..] {
                     selection.add_sets_above(path);
                 }
-                changes.iter().for_each(|change| select_edit(change, selection));
+                for change in changes {
+                    select_edit(change, selection);
+                }
             }
         }
+
         (!selection.is_whole()).then_some(())
     }
 }
@@ -33,24 +37,29 @@ fn select_edit(change: &DocumentEdit, selection: &mut Selection) {
         DocumentEdit::Object { path } => selection.add_object(path),
         DocumentEdit::Remove { path } => {
             selection.add_subtree(path);
-            path.parent().iter().for_each(|parent| selection.add_object(parent));
+            if let Some(parent) = path.parent() {
+                selection.add_object(&parent);
+            }
         }
     }
 }
 
-/// Adds what the evaluation of an operation needs. `None` if that is the whole entry, or if the operation is invalid.
+/// Selects the versions needed to evaluate an operation. `None` if it needs the whole entry or is invalid.
 pub(crate) fn select_operation(operation: &KeyOperation, selection: &mut Selection) -> Option<()> {
     // A digest covers the whole key.
     if operation.uses_snapshots() {
         return None;
     }
+
     match Selection::parse_sample(&operation.path) {
         None => selection.add_subtree(&Path::parse(&operation.path).ok().filter(|path| !path.is_root())?),
         Some(_) if operation.conditions.iter().any(|test| matches!(test, Condition::Equals(_) | Condition::Differs(_))) => {
             return None;
         }
         Some(sample) => {
-            sample.ok()?.subtrees().for_each(|path| selection.add_subtree(path));
+            for path in sample.ok()?.subtrees() {
+                selection.add_subtree(path);
+            }
             let mut needs_witness = true;
             mutant!(SampleUnwitnessed, needs_witness = false);
             if needs_witness {
@@ -58,6 +67,7 @@ pub(crate) fn select_operation(operation: &KeyOperation, selection: &mut Selecti
             }
         }
     }
+
     let (intent, expiry) = match &operation.mutation {
         None => return (!selection.is_whole()).then_some(()),
         Some(Mutation::Delete(path)) => (Intent::remove(path), Expiry::Never),
@@ -71,6 +81,7 @@ pub(crate) fn select_operation(operation: &KeyOperation, selection: &mut Selecti
         Some(Mutation::AddToField(path, _)) => (Intent::remove(path), Expiry::Keep),
         Some(_) => return None,
     };
+
     if expiry == Expiry::Keep {
         selection.add_sample();
     }
@@ -80,7 +91,11 @@ pub(crate) fn select_operation(operation: &KeyOperation, selection: &mut Selecti
 /// Selects every version that a write of this scope creates or replaces.
 pub(crate) fn select_scope(scope: &Scope) -> Selection {
     let mut selection = Selection::default();
-    scope.set.iter().chain(&scope.removed).for_each(|path| selection.add_subtree(path));
-    scope.objects.iter().for_each(|path| selection.add_object(path));
+    for path in scope.set.iter().chain(&scope.removed) {
+        selection.add_subtree(path);
+    }
+    for path in &scope.objects {
+        selection.add_object(path);
+    }
     selection
 }

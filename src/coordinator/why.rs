@@ -88,19 +88,20 @@ impl WhyQuery {
     /// Sends or resends the request to members that have not responded.
     pub fn send(&self, id: OperationId, effects: &mut Effects) {
         for member in &self.pending {
-            effects
-                .send(*member, Message::Fetch(Fetch { operation: id, key: self.key.clone(), mode: FetchMode::Explain, hash: 0 }));
+            let fetch = Fetch { operation: id, key: self.key.clone(), mode: FetchMode::Explain, hash: 0 };
+            effects.send(*member, Message::Fetch(fetch));
         }
     }
 
     /// Handles a member's response.
     pub fn on_fetched(&mut self, from: MemberId, fetched: &Fetched) -> Outcome<()> {
-        let entry = (!fetched.entry.is_empty()).then(|| unpack(&fetched.entry).ok()).flatten();
+        let entry = if fetched.entry.is_empty() { None } else { unpack(&fetched.entry).ok() };
         let is_owner = self.members[..self.owners].contains(&from);
         if self.pending.contains(&from) {
             let diagnostics = fetched.holding.as_deref().cloned().unwrap_or_default();
             self.responses.insert(from, Response { entry, complete: fetched.complete && is_owner, diagnostics });
         }
+
         self.stop_waiting_for(from)
     }
 
@@ -116,14 +117,17 @@ impl WhyQuery {
         let is_needed = |version: &Version| self.filter.selects(version) || version.is_extension();
         let mut shown: Vec<&VersionPresence<'_>> = presence.iter().filter(|presence| is_needed(presence.version)).collect();
         let state = live_state(&shown);
+
         // Markers show only in the expiries of their values.
         let all = state_of(shown.iter().map(|presence| presence.version));
         let data: DotSet = without_markers(all.versions()).map(|version| version.dot).collect();
         shown.retain(|presence| data.contains(presence.version.dot));
+
         let statuses = statuses(&shown, &state, self.filter.wall_ms);
         let listed = shown.iter().zip(statuses);
         let versions: Vec<Judged> =
             listed.map(|(presence, (status, concurrent))| self.describe(presence, &state, (status, concurrent), &author)).collect();
+
         WhyReport {
             held: self.members.iter().map(|member| self.responses.get(member).map(replica_state)).collect(),
             more: (shown.len() - versions.len()) as u32,
@@ -153,13 +157,13 @@ impl WhyQuery {
                 slot.or_insert(VersionPresence { version, live: 0, superseded: 0 }).live |= 1 << bit;
             }
         }
+
         let mut presence: Vec<VersionPresence<'_>> = presence.into_values().collect();
         for (bit, (_, _, entry)) in responders.iter().enumerate() {
-            for candidate in presence
-                .iter_mut()
-                .filter(|candidate| candidate.live & (1 << bit) == 0 && entry.context().contains(candidate.version.dot))
-            {
-                candidate.superseded |= 1 << bit;
+            for candidate in &mut presence {
+                if candidate.live & (1 << bit) == 0 && entry.context().contains(candidate.version.dot) {
+                    candidate.superseded |= 1 << bit;
+                }
             }
         }
         presence
@@ -177,6 +181,7 @@ impl WhyQuery {
             let members = responders.iter().enumerate().filter(move |(bit, _)| mask & (1 << bit) != 0);
             members.map(|(_, (member, ..))| *member).collect::<Vec<_>>()
         };
+
         let version = presence.version;
         Judged {
             dot: version.dot,
@@ -198,8 +203,9 @@ impl WhyQuery {
         let responders = self.responders();
         let owners: Vec<usize> =
             (0..responders.len()).filter(|bit| self.members[..self.owners].contains(&responders[*bit].0)).collect();
-        let mut masks: Vec<u64> = (0..1_u64 << owners.len()).filter(|mask| mask.count_ones() as usize == r).collect();
+
         // The masks index the owners that responded, which come first in `responders`.
+        let mut masks: Vec<u64> = (0..1_u64 << owners.len()).filter(|mask| mask.count_ones() as usize == r).collect();
         let mut empty_members = Vec::new();
         if owners.len() < r {
             let all = (0..responders.len()).take(r).fold(0, |mask, bit| mask | 1 << bit);
@@ -211,23 +217,28 @@ impl WhyQuery {
             empty_members.extend(self.members[self.owners..].iter().filter(holds_nothing).take(missing).copied());
             masks = vec![all];
         }
+
         let all_mask = (0..responders.len()).fold(0_u64, |mask, bit| mask | 1 << bit);
         let all = self.live_among(all_mask, presence);
+
         let choice = |mask: u64| {
             let chosen =
                 || responders.iter().enumerate().filter(move |(bit, _)| mask & (1 << bit) != 0).map(|(_, responder)| responder);
             let complete = chosen().filter(|(_, response, _)| response.complete).count();
             let others = chosen().count() - complete + empty_members.len();
+
             let live = self.live_among(mask, presence);
             let is_visible = !live.is_empty();
             // Whether the value is plain depends on the whole key, regardless of the path.
             let whole: Vec<&VersionPresence<'_>> = presence.iter().filter(|presence| presence.is_live_among(mask)).collect();
             let is_plain = matches!(whole.as_slice(), [only] if is_plain_version(only.version));
+
             let verdict = verdict((is_visible, is_plain), (complete, others), r);
             let same = verdict != Verdict::Unreachable && live.iter().map(dot_of).eq(all.iter().map(dot_of));
             let members = chosen().map(|(member, ..)| *member).chain(empty_members.iter().copied()).collect();
             Choice { members, says: verdict.into(), same }
         };
+
         masks.into_iter().map(choice).collect()
     }
 
@@ -277,6 +288,7 @@ fn statuses(versions: &[&VersionPresence<'_>], state: &Entry, wall_ms: u64) -> V
     let expiries = state.expiries();
     let is_live = |presence: &VersionPresence<'_>| presence.superseded == 0 && !expiries.has_expired(presence.version, wall_ms);
     let live: Vec<&Version> = versions.iter().filter(|presence| is_live(presence)).map(|presence| presence.version).collect();
+
     // A leaf conflicts with the leaves below it. Conflicts are grouped under the path of their topmost leaf.
     let mut leaves: BTreeMap<&Path, ()> = BTreeMap::new();
     leaves.extend(
@@ -286,6 +298,7 @@ fn statuses(versions: &[&VersionPresence<'_>], state: &Entry, wall_ms: u64) -> V
         let above = path.ancestors().filter(|above| leaves.contains_key(above)).min_by_key(|above| above.as_bytes().len());
         above.unwrap_or_else(|| path.clone())
     };
+
     let mut newest_in_group: BTreeMap<Path, &Version> = BTreeMap::new();
     for version in live.iter().copied() {
         let newest = newest_in_group.entry(group_of(&version.path)).or_insert(version);
@@ -293,6 +306,7 @@ fn statuses(versions: &[&VersionPresence<'_>], state: &Entry, wall_ms: u64) -> V
             *newest = version;
         }
     }
+
     let status = |presence: &&VersionPresence<'_>| {
         let version = presence.version;
         let group = group_of(&version.path);
@@ -302,7 +316,8 @@ fn statuses(versions: &[&VersionPresence<'_>], state: &Entry, wall_ms: u64) -> V
         if !is_live(presence) {
             return (Fate::Expired, Vec::new());
         }
-        // These conflict only with values at or above them, so the members below need not be searched.
+
+        // Empty maps and TTLs conflict only with values at or above them, so the members below need not be searched.
         let is_marker = matches!(version.kind, Kind::EmptyMap | Kind::Term);
         let nearby = overlapping(&live, &version.path).take_while(|other| !is_marker || other.path <= version.path);
         let others: Vec<Dot> =
@@ -310,15 +325,17 @@ fn statuses(versions: &[&VersionPresence<'_>], state: &Entry, wall_ms: u64) -> V
         if others.is_empty() {
             return (Fate::Shown, others);
         }
+
         let newest = newest_in_group[&group];
         // An object wins as a whole if it contains the newest leaf.
         let wins = newest.dot == version.dot || (newest.path != group && version.path != group);
         (if wins { Fate::SiblingNewest } else { Fate::SiblingOlder }, others)
     };
+
     versions.iter().take(WHY_VERSIONS_MAX).map(status).collect()
 }
 
-/// Those of the versions, which are sorted by path, that are above, at or below `path`.
+/// The versions above, at or below `path`. `versions` must be sorted by path.
 fn overlapping<'a>(versions: &'a [&'a Version], path: &'a Path) -> impl Iterator<Item = &'a Version> {
     let from = |path: &Path| versions[versions.partition_point(|version| version.path < *path)..].iter().copied();
     let above = path.ancestors().flat_map(move |ancestor| from(&ancestor).take_while(move |version| version.path == ancestor));
@@ -345,12 +362,13 @@ fn conflicts_with(a: &Version, b: &Version) -> bool {
     if a.dot == b.dot || a.kind == Kind::Term || b.kind == Kind::Term {
         return false;
     }
-    match a.path == b.path {
-        true => {
-            let is_mergeable = |kind: Kind| matches!(kind, Kind::Amount | Kind::Element | Kind::EmptyMap);
-            (a.kind, &a.value) != (b.kind, &b.value) && !(a.kind == b.kind && is_mergeable(a.kind))
-        }
-        false => a.path.contains(&b.path) && a.kind != Kind::EmptyMap || b.path.contains(&a.path) && b.kind != Kind::EmptyMap,
+
+    if a.path == b.path {
+        let is_mergeable = |kind: Kind| matches!(kind, Kind::Amount | Kind::Element | Kind::EmptyMap);
+        (a.kind, &a.value) != (b.kind, &b.value) && !(a.kind == b.kind && is_mergeable(a.kind))
+    } else {
+        let is_value_above = |upper: &Version, lower: &Version| upper.path.contains(&lower.path) && upper.kind != Kind::EmptyMap;
+        is_value_above(a, b) || is_value_above(b, a)
     }
 }
 

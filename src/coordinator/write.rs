@@ -119,8 +119,8 @@ pub struct Written {
 impl Write {
     /// Creates a write to these owners or their fallback nodes.
     pub fn new(plan: Plan, owners: &[MemberId], concern: WriteConcern) -> Write {
-        let (tally, acks) = (Tally::new(owners, concern.w), Acks::new());
-        Write { plan, concern, tally, complete: 0, acks, is_second_round: false, slow_path: None }
+        let tally = Tally::new(owners, concern.w);
+        Write { plan, concern, tally, complete: 0, acks: Acks::new(), is_second_round: false, slow_path: None }
     }
 
     /// Also requires `w` acks from the owners of a second layout. Call this before sending.
@@ -142,27 +142,30 @@ impl Write {
         self.outcome()
     }
 
-    /// Lets fallback nodes ignore the next round if enough owners are healthy. A resend asks them again, and that they must accept.
+    /// Makes the hints of the next round optional if enough owners are healthy to reach W. A resend makes them mandatory.
     #[cold]
     pub(crate) fn relax_hints(&mut self, is_healthy: impl Fn(MemberId) -> bool) {
         let has_quorum = |owners: &[MemberId], w| owners.iter().filter(|owner| is_healthy(**owner)).count() >= w;
         let has_quorums = has_quorum(self.tally.group(), self.concern.w)
             && self.joint().into_iter().flatten().all(|(owners, w)| has_quorum(owners, *w));
-        // A bulky write is not resent.
+
+        // A bulky write is not resent, so its hints must be mandatory from the start.
         let are_optional = has_quorums && !self.is_bulky();
         self.slow_path.get_or_insert_default().are_hints_optional = are_optional;
     }
 
     fn require_hints(&mut self) {
-        self.slow_path.iter_mut().for_each(|slow_path| slow_path.are_hints_optional = false);
+        if let Some(slow_path) = &mut self.slow_path {
+            slow_path.are_hints_optional = false;
+        }
     }
 
     /// Turns the first round of a key delete into a probe. Call this before sending.
     pub(crate) fn probe_first(&mut self) {
         mutant!(DeleteBeforeProbe, return);
         if !self.plan.covered.is_empty() {
-            self.slow_path.get_or_insert_default().withheld =
-                Some(std::mem::replace(&mut self.plan.entry, pack(&Entry::default())));
+            let entry = std::mem::replace(&mut self.plan.entry, pack(&Entry::default()));
+            self.slow_path.get_or_insert_default().withheld = Some(entry);
         }
     }
 
@@ -171,7 +174,8 @@ impl Write {
     #[cold]
     pub(crate) fn linger_for(&mut self, replicas: Recipients, until_ms: u64) {
         let slow_path = self.slow_path.get_or_insert_default();
-        (slow_path.stragglers, slow_path.linger_until_ms) = (replicas, until_ms);
+        slow_path.stragglers = replicas;
+        slow_path.linger_until_ms = until_ms;
     }
 
     /// Stops waiting for the stragglers that are down or overdue.
@@ -228,10 +232,14 @@ impl Write {
         effects: &mut Effects,
     ) -> Option<Apply> {
         self.send_to_others(me, id, effects);
+
         let mut local = (is_holder && !self.tally.has_answered(me)).then(|| self.apply(id));
-        self.assign_fallbacks(id, preference_list, false, |member, apply| match member == me {
-            true => local = Some(apply),
-            false => effects.send(member, Message::Apply(apply)),
+        self.assign_fallbacks(id, preference_list, false, |member, apply| {
+            if member == me {
+                local = Some(apply);
+            } else {
+                effects.send(member, Message::Apply(apply));
+            }
         });
         local
     }
@@ -246,7 +254,9 @@ impl Write {
     /// Sends the entry to the owners that have not acknowledged it, except `me`.
     pub fn send_to_others(&self, me: MemberId, id: OperationId, effects: &mut Effects) {
         let mut others = Recipients::new();
-        self.tally.missing().filter(|owner| *owner != me).for_each(|owner| others.push(owner));
+        for owner in self.tally.missing().filter(|owner| *owner != me) {
+            others.push(owner);
+        }
         self.send_to_owners(others, id, effects);
     }
 
@@ -273,12 +283,12 @@ impl Write {
         only_new: bool,
         mut send: impl FnMut(MemberId, Apply),
     ) {
-        if self.concern.strict
-            || (preference_list.down.is_empty() && self.slow_path.is_none())
-            || (self.has_probe() && !self.is_second_round)
-        {
+        let is_fast_path = preference_list.down.is_empty() && self.slow_path.is_none();
+        let is_probing = self.has_probe() && !self.is_second_round;
+        if self.concern.strict || is_fast_path || is_probing {
             return;
         }
+
         let mut slow_path = self.slow_path.take().unwrap_or_default();
         slow_path.fallbacks.assign(preference_list, |owner| self.tally.has_answered(owner) || !self.tally.group().contains(&owner));
         for (member, hint_targets) in slow_path.fallbacks.due(only_new) {
@@ -305,13 +315,16 @@ impl Write {
             if (is_owner || slow_path.fallbacks.on_rejected(from)) && !slow_path.rejections.contains(reason) {
                 slow_path.rejections.push(reason.clone());
             }
+
             slow_path.stragglers.retain(|member| *member != from);
             return self.outcome();
         }
+
         if let Some(slow_path) = &mut self.slow_path {
             slow_path.rejected_by.retain(|member| *member != from);
             slow_path.stragglers.retain(|member| *member != from);
         }
+
         if !self.count(from, applied.sync, applied.complete) {
             return Outcome::Pending;
         }
@@ -323,7 +336,9 @@ impl Write {
 
     fn record_reported(&mut self, dots: &[Dot]) {
         mutant!(BlindDelete, return);
+
         let mut reported: DotSet = dots.iter().copied().collect();
+        // The second round must not supersede the write's own versions.
         reported.subtract(&self.plan.dots.iter().copied().collect());
         if !reported.is_empty() {
             self.slow_path.get_or_insert_default().reported.union_with(&reported);
@@ -335,11 +350,12 @@ impl Write {
         if !self.is_met() || self.slow_path.as_ref().is_some_and(|slow_path| !slow_path.stragglers.is_empty()) {
             return Outcome::Pending;
         }
-        if self.is_second_round
-            || self.slow_path.as_ref().is_none_or(|slow_path| slow_path.reported.is_empty() && slow_path.withheld.is_none())
-        {
+
+        let needs_second_round = |slow_path: &SlowPath| !slow_path.reported.is_empty() || slow_path.withheld.is_some();
+        if self.is_second_round || !self.slow_path.as_deref().is_some_and(needs_second_round) {
             return Outcome::Done(self.finish());
         }
+
         self.start_second_round();
         Outcome::Again
     }
@@ -351,6 +367,7 @@ impl Write {
         } else if !self.slow_path.as_mut().is_some_and(|slow_path| slow_path.fallbacks.count(from)) {
             return false;
         }
+
         self.acks.push(Ack { member: from, sync });
         true
     }
@@ -366,6 +383,7 @@ impl Write {
     #[inline]
     fn weakest_quorum(&self) -> (usize, usize) {
         let Some(slow_path) = &self.slow_path else { return (self.tally.answers(), self.concern.w) };
+
         // Count the copies that remain after hint delivery: a fallback node and its hint target are one.
         let copies = |owners: &[MemberId]| {
             let hinted = slow_path.fallbacks.additional_acks(|owner| self.tally.has_answered(owner) || !owners.contains(&owner));
@@ -373,6 +391,7 @@ impl Write {
             let hinted = if self.concern.needs_owners && slow_path.joint.is_some() { 0 } else { hinted };
             owners.iter().filter(|owner| self.tally.has_answered(**owner)).count() + hinted
         };
+
         let joint = slow_path.joint.iter().flatten().map(|(owners, w)| (copies(owners), *w));
         joint.max_by_key(|(acks, w)| w.saturating_sub(*acks)).unwrap_or_else(|| (copies(self.tally.group()), self.concern.w))
     }
@@ -394,7 +413,9 @@ impl Write {
 
     fn start_second_round(&mut self) {
         let slow_path = self.slow_path.get_or_insert_default();
-        let (reported, entry) = (slow_path.reported.clone(), slow_path.withheld.clone().unwrap_or_else(|| self.plan.entry.clone()));
+        let reported = slow_path.reported.clone();
+        let entry = slow_path.withheld.clone().unwrap_or_else(|| self.plan.entry.clone());
+
         // Include the write's versions. Otherwise a replica that missed the first round would lose the old value without getting
         // the new one.
         let (mut versions, mut context) = unpack(&entry).expect("a locally packed entry is valid").into_parts();
@@ -402,11 +423,14 @@ impl Write {
         versions.retain(|version| !reported.contains(version.dot));
         mutant!(CoverAlone, versions.clear());
         context.union_with(&reported);
+
         self.plan.entry = pack(&Entry::new(versions, context));
         self.plan.naming = DotReport::Nothing;
         if let Some(shown) = &mut self.plan.shown {
             shown.context.union_with(&reported);
         }
+
+        // The acks of the first round do not cover the new context, so the quorum starts over.
         self.is_second_round = true;
         mutant!(CoverHalf, return);
         self.tally.clear();
@@ -424,6 +448,7 @@ impl Write {
             slow_path.reported.subtract(&superseded.iter().copied().collect());
             superseded.extend(slow_path.reported.dots());
         }
+
         let fallbacks_used = |slow_path: &SlowPath| slow_path.fallbacks.acked_fallbacks(|owner| self.tally.has_answered(owner));
         Written {
             stood_in: self.slow_path.as_deref().map(fallbacks_used).unwrap_or_default(),

@@ -22,6 +22,7 @@ impl Rewrite {
         let mut has_copy =
             at_path.any(|(leaf, time)| (*time, leaf.kind, &leaf.value) == (Some(value.time), value.kind, &value.value));
         mutant!(ExpiryMultipliesCopies, has_copy = false);
+
         if !has_copy {
             self.leaves.push(Leaf { path: value.path.clone(), kind: value.kind, value: value.value.clone() });
             self.times.push(Some(value.time));
@@ -45,10 +46,12 @@ impl Rewrite {
 }
 
 /// Rewrites all live values. Counters get a TTL version (`Kind::Term`) instead, because other actors' amounts must keep their dots.
-/// An extension stands for the members that this replica lacks (see `vclock::inherited`).
+/// An extension extends the inherited expiries of members that this replica lacks (see `vclock::inherited`).
 pub(super) fn draft_expiry(never: bool, view: View<'_>, signed: Option<&SignedContext>) -> Result<Draft, DraftError> {
     check_seen(view, signed)?;
-    let (expiries, mut rewrite) = (view.entry.expiries(), Rewrite::default());
+
+    let expiries = view.entry.expiries();
+    let mut rewrite = Rewrite::default();
     let is_live = |version: &&Version| !expiries.has_expired(version, view.wall_ms);
     for version in view.entry.versions().iter().filter(is_live) {
         match version.kind {
@@ -70,6 +73,8 @@ pub(super) fn draft_expiry(never: bool, view: View<'_>, signed: Option<&SignedCo
         }
     }
     let mut draft = rewrite.into_draft().with_client_context(view.entry, signed);
+
+    // Keep the start of the earlier extensions, so that the new one applies to the same inherited expiries.
     let mut start = extensions(view.entry.versions()).filter(is_live).map(|extension| extension.time).min();
     mutant!(ExtensionRestarts, start = None);
     let mut members = view.entry.versions().iter().filter(|version| version.kind != Kind::Term && !version.path.is_root());
@@ -99,6 +104,7 @@ impl Draft {
         if !is_extension(&self.leaves[at]) {
             return None;
         }
+
         self.leaves.remove(at);
         self.times.remove(at)
     }
@@ -106,11 +112,13 @@ impl Draft {
     /// Joins the expiry drafts of consecutive parts of an entry, for a write without a context. Each part has the extensions.
     pub(crate) fn append(&mut self, mut next: Draft) {
         let extension = self.take_extension().or(next.take_extension());
+
         self.leaves.append(&mut next.leaves);
         self.times.append(&mut next.times);
         self.superseded.extend(next.superseded.into_iter().filter(|dot| !self.context.contains(*dot)));
         self.context.union_with(&next.context);
         self.receipt.union_with(&next.receipt);
+
         if let Some(start) = extension {
             self.add_extension(start);
         }

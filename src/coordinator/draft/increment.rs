@@ -99,7 +99,7 @@ impl<'a> View<'a> {
         View { wall_ms, time, ..self }
     }
 
-    /// The timestamps of the TTL versions that it takes to expire amounts with these timestamps. Any one covers those in the past.
+    /// The timestamps of the TTL versions needed to expire amounts with these timestamps. Any TTL covers past amounts.
     pub(super) fn ttl_times(self, amounts: impl Iterator<Item = Timestamp>) -> BTreeSet<Timestamp> {
         let mut times: BTreeSet<Timestamp> = amounts.filter(|time| time.wall_ms() > self.wall_ms).collect();
         if times.is_empty() {

@@ -1,13 +1,14 @@
 //! The size and sibling limits of a key. They apply only to client writes, never to repair.
 //!
-//! Concurrent writes can merge into a key beyond them. So they refuse only what makes it larger, and it can still be shrunk.
+//! Concurrent writes can merge into a key that exceeds the limits. Only writes that enlarge such a key are rejected, so it can
+//! still be shrunk.
 
 use super::{Draft, DraftError, Intent, View};
 use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENT_LEAVES_MAX, KEY_STATE_BYTES_MAX, SIBLINGS_MAX};
 use crate::vclock::{DocumentEdit, Leaf, Path, Size, Version, without_markers};
 
 impl Intent {
-    /// The most that the write adds to a key.
+    /// An upper bound on the size that the write adds to a key.
     pub(crate) fn size_max(&self) -> Size {
         let empty_leaf = |path: &Path| Size { leaves: 1, bytes: path.as_bytes().len() };
         let size_of_edit = |edit: &DocumentEdit| match edit {

@@ -10,7 +10,7 @@ use std::iter::Zip;
 /// A draft whose leaves are being encoded.
 #[derive(Debug)]
 pub(crate) struct Planner {
-    /// Without its leaves.
+    /// The draft, whose leaves and timestamps have moved to `rest`.
     draft: Draft,
     rest: Zip<smallvec::IntoIter<[Leaf; 1]>, std::vec::IntoIter<Option<Timestamp>>>,
     dots: u32,
@@ -22,7 +22,11 @@ pub(crate) struct Planner {
 impl Draft {
     /// Begins [`Draft::plan`] for an expiry draft. `None` if it has fewer than two leaves.
     pub(crate) fn into_planner(mut self, time: Timestamp, expiry_ms: u64) -> Option<Planner> {
-        let dots = Some(self.dots()).filter(|dots| *dots > 1)?;
+        let dots = self.dots();
+        if dots < 2 {
+            return None;
+        }
+
         let packer = Packer::new(self.times.iter().map(|kept| kept.unwrap_or(time)).min()?);
         let rest = std::mem::take(&mut self.leaves).into_iter().zip(std::mem::take(&mut self.times));
         Some(Planner { draft: self, rest, dots, packer, time, expiry_ms })

@@ -15,7 +15,7 @@ pub(super) struct Current {
     rendered: Option<Rendered>,
     /// The large objects among all versions of the key, including those that `rendered` hides.
     objects: Vec<ObjectId>,
-    /// The tags without and with last-writer-wins. A document's take long to compute.
+    /// The ETags without and with last-writer-wins. Cached, because they are expensive for a document.
     etags: [OnceCell<ETag>; 2],
     digest: OnceCell<u128>,
     wall_ms: u64,
@@ -26,7 +26,7 @@ pub(super) struct Resolved {
     pub intent: Intent,
     /// Unix milliseconds; 0 for never.
     pub expiry_ms: u64,
-    /// True if the client chose that time.
+    /// True if the client chose the expiry time.
     pub has_ttl: bool,
     /// See [`KeyResult::number`](crate::message::KeyResult::number).
     pub number: Option<i64>,
@@ -37,6 +37,7 @@ impl Current {
         let mut objects: Vec<ObjectId> =
             entry.versions().iter().filter_map(Manifest::of_version).map(|manifest| manifest.id).collect();
         mutant!(SiblingObjectIgnored, objects.truncate(1));
+
         let render = |lww| render_with(entry, path, wall_ms, lww, ExpiryOf::WholeValue);
         // An element that only an older sibling array has still exists, and has a tag.
         Current {
@@ -57,9 +58,9 @@ impl Current {
     }
 
     pub fn etag(&self, last_writer_wins: bool) -> Option<ETag> {
-        self.rendered
-            .as_ref()
-            .map(|rendered| *self.etags[usize::from(last_writer_wins)].get_or_init(|| ETag::of(&rendered.dots, last_writer_wins)))
+        let rendered = self.rendered.as_ref()?;
+        let cached = &self.etags[usize::from(last_writer_wins)];
+        Some(*cached.get_or_init(|| ETag::of(&rendered.dots, last_writer_wins)))
     }
 
     /// Requires: this is a value of `entry`.
@@ -67,6 +68,7 @@ impl Current {
         let has_tag = |tags: &[ETag]| [false, true].into_iter().filter_map(|lww| self.etag(lww)).any(|tag| tags.contains(&tag));
         let end = |expiry| Some(self.expiry_ms(expiry)).filter(|expiry_ms| *expiry_ms != 0).unwrap_or(u64::MAX);
         let exists = self.rendered.is_some();
+
         match condition {
             Condition::Absent => !exists,
             Condition::Present => exists,
@@ -125,17 +127,20 @@ impl Current {
                 let before = self.integer().ok_or_else(|| bad_request("value is not an integer or out of range"))?;
                 let sum = add(before, *amount)?;
                 number = Some(sum);
+
                 let digits = Bytes::from(sum.to_string());
                 let body =
                     if matches!(self.value(), Some(Value::Json(_))) { Body::Json(digits) } else { self.with_content_type(digits) };
                 (Intent::put(&body), Expiry::Keep)
             }
         };
+
         let expiry_ms = self.expiry_ms(expiry);
         let has_ttl = !matches!(expiry, Expiry::Never | Expiry::Keep);
         if has_ttl && expiry_ms > self.wall_ms.saturating_add(TTL_MS_MAX) {
             return Err(PrepareError::TtlTooLong.into());
         }
+
         Ok(Resolved { intent: intent.map_err(PrepareError::from)?, expiry_ms, has_ttl, number })
     }
 
@@ -157,8 +162,10 @@ impl Current {
 
     /// The value as an integer in its canonical spelling, or 0 if it is absent.
     fn integer(&self) -> Option<i64> {
-        let digits = if self.rendered.is_some() { self.bytes()? } else { return Some(0) };
-        parse_integer(&digits)
+        if self.rendered.is_none() {
+            return Some(0);
+        }
+        parse_integer(&self.bytes()?)
     }
 
     /// The sum of a field of this document and `amount`, and its JSON text.
@@ -166,12 +173,17 @@ impl Current {
         if self.value().is_some_and(|value| ValueType::of(value) != ValueType::Map) {
             return Err(bad_request("cannot add to a field: the value is not a JSON object"));
         }
+
         let path = Path::parse(path).map_err(|error| bad_request(&error.to_string()))?;
         let field = Current::at(entry, &path, self.wall_ms);
         let json = if field.rendered.is_some() { field.bytes().unwrap_or_default() } else { Bytes::from_static(b"\"0\"") };
+
         let quoted = json.strip_prefix(b"\"").and_then(|rest| rest.strip_suffix(b"\""));
-        let sum = add(parse_integer(quoted.unwrap_or(&json)).ok_or_else(|| bad_request("hash value is not an integer"))?, amount)?;
-        Ok((sum, if quoted.is_some() { format!("\"{sum}\"") } else { sum.to_string() }.into()))
+        let before = parse_integer(quoted.unwrap_or(&json)).ok_or_else(|| bad_request("hash value is not an integer"))?;
+        let sum = add(before, amount)?;
+
+        let text = if quoted.is_some() { format!("\"{sum}\"") } else { sum.to_string() };
+        Ok((sum, text.into()))
     }
 
     fn with_content_type(&self, bytes: Bytes) -> Body {

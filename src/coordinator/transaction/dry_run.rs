@@ -32,6 +32,7 @@ impl DryRun {
                 // The value was live when it was read, by another clock.
                 run.wall_ms = run.wall_ms.min(expiry_ms - 1);
             }
+
             let leaves = found.and_then(|found| found.value.as_ref()).map_or(Ok(Vec::new()), leaves).map_err(PrepareError::from)?;
             let versions: Vec<_> =
                 leaves.into_iter().map(|leaf| leaf.into_version(run.take_dots(1), Timestamp(0), expiry_ms)).collect();
@@ -66,8 +67,10 @@ impl DryRun {
             coordinator: Attempt { member: MemberId(0), start: Generation(0) },
             answered: 0,
         };
+
         let mut evaluator = Evaluator::new(environment, std::mem::take(&mut self.keys), 0);
         let reply = evaluator.run(transaction);
+
         self.dots += u64::from(evaluator.changes.dots);
         self.keys = evaluator.keys;
         reply

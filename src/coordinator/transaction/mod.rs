@@ -83,6 +83,7 @@ impl Changes {
     /// delete is on a majority: some may never have had the version.
     fn write_back_deletes(&mut self, entries: &BTreeMap<&Bytes, Entry>) -> Result<(), Failure> {
         mutant!(ReadNotWrittenBack, return Ok(()));
+
         for (key, entry) in entries {
             if !self.deltas.is_empty() && self.deltas.iter().all(|delta| delta.key != **key) {
                 let mut superseded = entry.context().clone();
@@ -94,7 +95,12 @@ impl Changes {
     }
 
     fn reserve(&mut self, bytes: usize) -> Result<(), Failure> {
-        self.bytes = Some(self.bytes + bytes).filter(|total| *total <= ROUND_BYTES_MAX).ok_or_else(too_large)?;
+        let total = self.bytes + bytes;
+        if total > ROUND_BYTES_MAX {
+            return Err(too_large());
+        }
+
+        self.bytes = total;
         Ok(())
     }
 }
@@ -112,7 +118,7 @@ impl<'a> Evaluator<'a> {
             && transaction.operations.iter().all(|operation| self.keys.contains_key(&operation.key))
     }
 
-    /// Evaluates a transaction. Its reply, also a failure, holds only if the deltas are chosen. Its receipts list no acks yet.
+    /// Evaluates a transaction. Its reply, even a failure, holds only if the deltas are chosen. Its receipts list no acks yet.
     pub fn run(&mut self, transaction: &Transaction) -> TransactionReply {
         let mut entries = BTreeMap::new();
         for KeyOperation { key, .. } in &transaction.operations {
@@ -120,8 +126,11 @@ impl<'a> Evaluator<'a> {
                 entries.insert(key, self.stabilize(key)?);
             }
         }
+
+        // Operations work on copies, so that an error or a false condition discards the writes of the whole transaction.
         let mut changes = Changes { deltas: Vec::new(), ..self.changes };
-        let (mut results, searched_before) = (Vec::new(), self.searched_bytes);
+        let mut results = Vec::new();
+        let searched_before = self.searched_bytes;
         for operation in &transaction.operations {
             if self.searched_bytes - searched_before > ROUND_SEARCH_BYTES_MAX {
                 let message = format!(
@@ -130,11 +139,14 @@ impl<'a> Evaluator<'a> {
                 );
                 return Err(Failure::new(FailureKind::TooLarge, message));
             }
+
             let entry = entries.get_mut(&operation.key).expect("inserted above");
             let evaluated = self.run_operation(operation, entry, &mut changes);
+            // A transaction that fails still counts towards the size of the round.
             self.changes.bytes = changes.bytes;
             let (result, failed_condition) = evaluated?;
             results.push(result);
+
             if failed_condition.is_some() {
                 let undo = |result: KeyResult| KeyResult { etag: result.previous_etag, receipt: None, number: None, ..result };
                 return Ok(TransactionOutcome {
@@ -144,15 +156,18 @@ impl<'a> Evaluator<'a> {
                 });
             }
         }
+
         if !transaction.is_bulk_restore() {
             changes.write_back_deletes(&entries)?;
         }
         let fencing_token = if changes.deltas.is_empty() { 0 } else { self.next_fencing_token() };
+
         for (key, entry) in entries {
             self.keys.get_mut(key).expect("the key was stabilized").entry = entry;
         }
         self.changes.deltas.append(&mut changes.deltas);
-        (self.changes.dots, self.changes.bytes) = (changes.dots, changes.bytes);
+        self.changes.dots = changes.dots;
+        self.changes.bytes = changes.bytes;
         Ok(TransactionOutcome { results, failed_condition: None, fencing_token })
     }
 
@@ -163,16 +178,23 @@ impl<'a> Evaluator<'a> {
 
     /// Returns a key's entry, and makes sure that no later round sees an older one, whatever its quorum and its clock.
     fn stabilize(&mut self, key: &Bytes) -> Result<Entry, Failure> {
-        let (merged, wall_ms) = (self.keys.get_mut(key).ok_or_else(too_large)?, self.env.wall_ms);
+        let merged = self.keys.get_mut(key).ok_or_else(too_large)?;
+        let wall_ms = self.env.wall_ms;
         let mut entry = merged.entry.clone();
-        entry.versions().iter().for_each(|version| _ = self.env.clock.observe(version.time, wall_ms, CLOCK_AHEAD_MS_MAX));
+        for version in entry.versions() {
+            self.env.clock.observe(version.time, wall_ms, CLOCK_AHEAD_MS_MAX);
+        }
+
+        // Delete the expired versions, or a later proposer with a slower clock would treat them as live.
         let mut expired = entry.expired_dots(wall_ms);
         mutant!(ExpiredKept, expired = DotSet::new());
         mutant!(ReadNotWrittenBack, merged.is_divergent = false);
         if merged.is_divergent || !expired.is_empty() {
             entry.supersede(&expired);
-            self.changes.push(key, if merged.is_divergent { pack(&entry) } else { pack(&Entry::new(Vec::new(), expired)) })?;
-            (merged.entry, merged.is_divergent) = (entry.clone(), false);
+            let delta = if merged.is_divergent { pack(&entry) } else { pack(&Entry::new(Vec::new(), expired)) };
+            self.changes.push(key, delta)?;
+            merged.entry = entry.clone();
+            merged.is_divergent = false;
         }
         Ok(entry)
     }
@@ -184,7 +206,8 @@ impl<'a> Evaluator<'a> {
         entry: &mut Entry,
         changes: &mut Changes,
     ) -> Result<(KeyResult, Option<u32>), Failure> {
-        let (wall_ms, lww) = (self.env.wall_ms, operation.last_writer_wins);
+        let wall_ms = self.env.wall_ms;
+        let lww = operation.last_writer_wins;
         let (path, sample) =
             Selection::parse_path(&operation.path).map_err(|error| Failure::new(FailureKind::BadRequest, error.to_string()))?;
         let current_of = |entry: &Entry| match &sample {
@@ -192,6 +215,7 @@ impl<'a> Evaluator<'a> {
             None => Current::at(entry, &path, wall_ms),
         };
         let target = if sample.is_some() { Target::Sample(None) } else { Target::Path(&path, Some(self.env.signing_keys)) };
+
         // Each operation renders the whole key, so its versions count against the round like a result.
         changes.reserve(entry.versions().len() * DOT_BYTES)?;
         let searched = |version: &Version| match version.kind {
@@ -199,9 +223,11 @@ impl<'a> Evaluator<'a> {
             _ => version.path.as_bytes().len(),
         };
         self.searched_bytes += entry.versions().iter().map(searched).sum::<usize>();
+
         let current = current_of(entry);
         let etag = current.etag(lww);
         let mut result = KeyResult { previous_etag: etag, etag, ..KeyResult::default() };
+
         let replicas = [self.env.answered, self.env.answered, 0];
         if operation.wants_value
             && let Reply::Found(found) = render_reply((entry, replicas), &operation.key, target, wall_ms, lww)
@@ -210,15 +236,22 @@ impl<'a> Evaluator<'a> {
             changes.reserve(entry.versions().iter().map(bytes).sum::<usize>() + found.context.len())?;
             result.previous = Some(found);
         }
-        let failed = operation.conditions.iter().position(|condition| !current.satisfies(entry, condition));
-        if let (None, Some(Mutation::Restore(packed, mode))) = (failed, &operation.mutation) {
-            (result.etag, result.number) = (None, Some(self.restore((&operation.key, entry), (packed, *mode), changes)? as i64));
-        } else if let (None, Some(mutation)) = (failed, &operation.mutation) {
+
+        if let Some(failed) = operation.conditions.iter().position(|condition| !current.satisfies(entry, condition)) {
+            return Ok((result, Some(failed as u32)));
+        }
+
+        if let Some(Mutation::Restore(packed, mode)) = &operation.mutation {
+            let restored = self.restore((&operation.key, entry), (packed, *mode), changes)?;
+            result.etag = None;
+            result.number = Some(restored as i64);
+        } else if let Some(mutation) = &operation.mutation {
             let whole = if path.is_root() { current } else { Current::at(entry, &Path::ROOT, wall_ms) };
             self.mutate((&operation.key, entry), (&whole, mutation), changes, &mut result)?;
             result.etag = current_of(entry).etag(lww);
         }
-        Ok((result, failed.map(|index| index as u32)))
+
+        Ok((result, None))
     }
 
     fn mutate(
@@ -230,13 +263,16 @@ impl<'a> Evaluator<'a> {
     ) -> Result<(), Failure> {
         let Resolved { intent, expiry_ms, has_ttl, number } = current.resolve(entry, mutation)?;
         let Environment { wall_ms, first_dot, coordinator, signing_keys, .. } = self.env;
+
         let context = if let Mutation::PutWithContext(_, _, context) = mutation { Some(context) } else { None };
         let signed = context.map(|context| SignedContext::verify(context, &signing_keys, key)).transpose();
         let signed = signed.map_err(|error| Failure::new(FailureKind::BadContext, error.to_string()))?;
+
         let time = self.env.clock.issue(wall_ms);
         let view = View { entry, clock: &DotSet::new(), folds: None, wall_ms, time };
         let draft = intent.prepare(view, signed.as_ref(), has_ttl)?;
         let draft = draft.with_omitted(view, signed.as_ref(), self.keys[key].omitted).map_err(PrepareError::from)?;
+
         let first = Dot { counter: first_dot.counter + u64::from(changes.dots), ..first_dot };
         changes.dots += draft.dots();
         let plan = draft.plan(key.clone(), first, time, expiry_ms);
@@ -244,11 +280,13 @@ impl<'a> Evaluator<'a> {
             entry.merge(unpack(&plan.entry).expect("a locally packed entry is valid"));
             changes.push(key, plan.entry)?;
         }
+
         let written =
             Written { acks: Acks::new(), stood_in: Vec::new(), dots: plan.dots, covered: plan.covered, shown: plan.shown };
         let receipt = receipt(written, coordinator, key, Some(signing_keys));
         changes.reserve((receipt.dots.len() + receipt.covered.len()) * DOT_BYTES + receipt.context.len())?;
-        (result.receipt, result.number) = (Some(receipt), number);
+        result.receipt = Some(receipt);
+        result.number = number;
         Ok(())
     }
 
@@ -261,6 +299,7 @@ impl<'a> Evaluator<'a> {
         let Environment { wall_ms, first_dot, .. } = self.env;
         let first_dot = Dot { counter: first_dot.counter + u64::from(changes.dots), ..first_dot };
         let (restored, delta) = restore(entry, packed, mode, Stamp { first_dot, time: self.env.clock.issue(wall_ms), wall_ms })?;
+
         if let Some(delta) = delta {
             changes.dots += delta.versions().len() as u32;
             changes.push(key, pack(&delta))?;

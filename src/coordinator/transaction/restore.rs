@@ -27,11 +27,13 @@ pub(super) fn restore(
     if snapshot.versions().iter().any(|version| version.expiry_ms > stamp.wall_ms.saturating_add(TTL_MS_MAX)) {
         return Err(PrepareError::TtlTooLong.into());
     }
-    // The cost of what follows depends on these limits.
+    // Check the limits first, because they bound the cost of the remaining steps.
     check_limits(snapshot.entry(), packed.len())?;
+
     let may_have_expired = snapshot.versions().iter().any(|version| version.expiry_ms != 0 || version.kind == Kind::Term);
     let snapshot = if may_have_expired { KeySnapshot::of(snapshot.entry(), stamp.wall_ms) } else { snapshot };
     let held = KeySnapshot::of(entry, stamp.wall_ms);
+
     let restored = match mode {
         _ if snapshot.is_empty() => return Ok((Restored::Expired, None)),
         _ if held.is_empty() => Restored::Created,
@@ -39,7 +41,9 @@ pub(super) fn restore(
         RestoreMode::Keep => return Ok((Restored::Conflict, None)),
         RestoreMode::Replace | RestoreMode::Add => Restored::Replaced,
     };
-    let delta = Entry::new(reissue(&snapshot, stamp), if mode == RestoreMode::Add { DotSet::new() } else { seen(entry) });
+
+    let context = if mode == RestoreMode::Add { DotSet::new() } else { seen(entry) };
+    let delta = Entry::new(reissue(&snapshot, stamp), context);
     if mode == RestoreMode::Add {
         let mut merged = entry.clone();
         merged.merge_with(&delta);
@@ -66,7 +70,8 @@ fn reissue(snapshot: &KeySnapshot, Stamp { first_dot, time, .. }: Stamp) -> Vec<
     let mut versions = snapshot.versions().to_vec();
     versions.sort_unstable_by_key(|version| ((version.time >= time).then_some(version.time), version.dot));
     for (version, counter) in versions.iter_mut().zip(first_dot.counter..) {
-        (version.dot, version.time) = (Dot { counter, ..first_dot }, version.time.min(time));
+        version.dot = Dot { counter, ..first_dot };
+        version.time = version.time.min(time);
     }
     versions
 }
@@ -76,12 +81,14 @@ fn check_limits(entry: &Entry, bytes: usize) -> Result<(), Failure> {
     let path_bytes = versions.iter().map(|version| version.path.as_bytes().len()).sum();
     let siblings = |at_path: &[Version]| at_path.iter().filter(|version| version.kind != Kind::Amount).count();
     let siblings = versions.chunk_by(|a, b| a.path == b.path).map(siblings).max().unwrap_or(0);
+
     let limits = [
         (bytes, RESTORED_BYTES_MAX, "bytes"),
         (path_bytes, RESTORED_PATH_BYTES_MAX, "bytes of paths"),
         (versions.len(), RESTORED_VERSIONS_MAX, "versions"),
         (siblings, RESTORED_SIBLINGS_MAX, "siblings"),
     ];
+
     let Some((count, limit, unit)) = limits.into_iter().find(|(count, limit, _)| count > limit) else { return Ok(()) };
     Err(Failure::new(FailureKind::TooLarge, format!("the restored key would have {count} {unit}, over the limit of {limit}")))
 }
