@@ -26,9 +26,9 @@ impl Version {
 
     /// For a counter TTL: true if it applies to an amount with this timestamp.
     ///
-    /// Timestamps follow the fastest clock of the cluster, and an expiry only one peer's. So an existing amount can be dated after
-    /// the expiry, and the TTL then names it by having the same timestamp. It must not apply to all times in between, at which other
-    /// peers may yet write.
+    /// Timestamps follow the fastest clock of the cluster, but an expiry comes from one peer's clock. An existing amount can thus
+    /// be dated after the expiry, and the TTL then identifies it by having the same timestamp. The TTL must not apply to the times
+    /// in between, at which other peers may yet write.
     pub(crate) fn expires_amount_at(&self, time: Timestamp) -> bool {
         let is_before_expiry = time.wall_ms() < self.expiry_ms;
         mutant!(TtlMissesAmounts, return is_before_expiry);

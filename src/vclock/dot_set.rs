@@ -122,17 +122,21 @@ impl DotSet {
     /// Adds an interval. Panics if `first > last`.
     pub fn insert_interval(&mut self, new: Interval) {
         assert!(new.first <= new.last, "an interval must not end before it starts");
+
         // Coalesce the `count` intervals starting at `from`, which overlap or adjoin the new one.
         let is_before = |old: &Interval| old.actor < new.actor || (old.actor == new.actor && has_gap_between(old, &new));
         let from = self.intervals.partition_point(is_before);
         let coalesces = |old: &&Interval| old.actor == new.actor && !has_gap_between(&new, old);
         let count = self.intervals[from..].iter().take_while(coalesces).count();
         if count == 0 {
-            return self.intervals.insert(from, new);
+            self.intervals.insert(from, new);
+            return;
         }
+
         let last = self.intervals[from + count - 1].last.max(new.last);
         let merged = &mut self.intervals[from];
-        (merged.first, merged.last) = (merged.first.min(new.first), last);
+        merged.first = merged.first.min(new.first);
+        merged.last = last;
         if count > 1 {
             self.intervals.drain(from + 1..from + count);
         }
@@ -150,7 +154,9 @@ impl DotSet {
             self.clone_from(other);
         } else if other.intervals.len() <= INSERT_IN_PLACE_MAX {
             // Insert a few intervals in place rather than re-sort a long clock.
-            other.intervals.iter().for_each(|interval| self.insert_interval(*interval));
+            for interval in &other.intervals {
+                self.insert_interval(*interval);
+            }
         } else {
             self.intervals.extend_from_slice(&other.intervals);
             coalesce(&mut self.intervals);
@@ -162,8 +168,11 @@ impl DotSet {
         if self.is_empty() || other.is_empty() {
             return;
         }
+
         let mut remainder = SmallVec::new();
-        self.intervals.iter().for_each(|interval| subtract_from(*interval, &other.intervals, &mut remainder));
+        for interval in &self.intervals {
+            subtract_from(*interval, &other.intervals, &mut remainder);
+        }
         self.intervals = remainder;
     }
 
@@ -178,6 +187,7 @@ impl DotSet {
                 Some(seen) => interval.first = seen.last + 1,
                 None => {}
             }
+
             if let Some(seen) = containing(interval.last) {
                 interval.last = seen.first - 1;
             }
@@ -222,8 +232,11 @@ impl Extend<Dot> for DotSet {
     fn extend<I: IntoIterator<Item = Dot>>(&mut self, dots: I) {
         // Each insertion may shift all intervals, and a collection has tens of thousands of dots in no order.
         const ONE_BY_ONE_MAX: usize = 256;
+
         let mut dots = dots.into_iter().fuse();
-        dots.by_ref().take(ONE_BY_ONE_MAX).for_each(|dot| self.insert(dot));
+        for dot in dots.by_ref().take(ONE_BY_ONE_MAX) {
+            self.insert(dot);
+        }
         if let Some(next) = dots.next() {
             self.union_with(&std::iter::once(next).chain(dots).collect());
         }
@@ -242,6 +255,7 @@ fn coalesce(intervals: &mut SmallVec<[Interval; 3]>) {
     if intervals.len() < 2 {
         return;
     }
+
     // The stable sort merges two sorted runs in one pass.
     intervals.sort();
     intervals.dedup_by(|next, previous| {

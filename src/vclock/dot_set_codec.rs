@@ -24,6 +24,7 @@ pub fn encode_dot_set(set: &DotSet, out: &mut Vec<u8>) {
 pub(super) fn encode_dot_set_with(set: &DotSet, mut sink: impl FnMut(&[u8])) {
     let mut chunk = Chunk { bytes: [0; CHUNK_BYTES], used: 0 };
     chunk.push_varint(set.runs().count() as u64);
+
     for (actor, intervals) in set.runs() {
         chunk.reserve(size_of::<Actor>() + VARINT_BYTES_MAX, &mut sink);
         chunk.push(actor.0.to_be_bytes(), size_of::<Actor>());
@@ -34,6 +35,7 @@ pub(super) fn encode_dot_set_with(set: &DotSet, mut sink: impl FnMut(&[u8])) {
             chunk.push_varint(length);
         });
     }
+
     sink(&chunk.bytes[..chunk.used]);
 }
 
@@ -65,8 +67,10 @@ impl Chunk {
     #[inline(always)]
     fn push_varint(&mut self, number: u64) {
         if number < 0x80 {
-            return self.push([number as u8], 1);
+            self.push([number as u8], 1);
+            return;
         }
+
         let (varint, used) = encode(number);
         self.push(varint, used);
     }
@@ -100,9 +104,11 @@ pub(super) fn each_interval(bytes: &mut &[u8], mut visit: impl FnMut(Interval)) 
             return Err(PackError::Order);
         }
         previous = Some(actor);
+
         let mut last: Option<u64> = None;
         for _ in 0..intervals {
-            let (gap, length) = (take(bytes)?, take(bytes)?);
+            let gap = take(bytes)?;
+            let length = take(bytes)?;
             let base = last.map_or(Some(0), |last| last.checked_add(2)).ok_or(PackError::Number)?;
             let first = base.checked_add(gap).ok_or(PackError::Number)?;
             let interval = Interval { actor, first, last: first.checked_add(length).ok_or(PackError::Number)? };

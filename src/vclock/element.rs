@@ -15,7 +15,9 @@ pub fn element_name(member: &[u8]) -> String {
         _ => {
             let mut name = String::with_capacity(ESCAPE.len_utf8() + 2 * member.len());
             name.push(ESCAPE);
-            member.iter().for_each(|byte| write!(name, "{byte:02x}").expect("writing to a String cannot fail"));
+            for byte in member {
+                write!(name, "{byte:02x}").expect("writing to a String cannot fail");
+            }
             name
         }
     }

@@ -108,7 +108,7 @@ impl Entry {
         effective_expiry(&self.versions, version)
     }
 
-    /// Like [`Entry::expiry_of`], for a loop over the versions: that searches a counter's amounts for its TTLs each time.
+    /// Precomputes the effective expiries. Use this in loops: [`Entry::expiry_of`] searches for a counter's TTLs on every call.
     pub(crate) fn expiries(&self) -> Expiries {
         Expiries::new(&self.versions)
     }
@@ -141,12 +141,14 @@ impl Entry {
         mutant!(MergeKeeps, self.versions.extend(other.versions.iter().cloned()));
         // The versions just dropped are not in `other`, so dropping them first does not affect this step.
         drop_superseded(&mut other.versions, &self.context, &self.versions);
+
         if self.versions.is_empty() {
             self.versions = other.versions;
         } else if !other.versions.is_empty() {
             self.versions.append(&mut other.versions);
             normalize(&mut self.versions);
         }
+
         mutant!(ContextUnmerged, return);
         self.context.union_with(&other.context);
     }
@@ -155,13 +157,16 @@ impl Entry {
     pub fn merge_with(&mut self, other: &Entry) {
         let is_same = |(ours, theirs): (&Version, &Version)| ours.dot == theirs.dot && ours.path == theirs.path;
         if self.versions.len() != other.versions.len() || !self.versions.iter().zip(&other.versions).all(is_same) {
-            return self.merge(other.clone());
+            self.merge(other.clone());
+            return;
         }
+
         for (ours, theirs) in self.versions.iter_mut().zip(&other.versions) {
             if ours.sort_key() < theirs.sort_key() {
                 *ours = theirs.clone();
             }
         }
+
         mutant!(ContextUnmerged, return);
         self.context.union_with(&other.context);
     }
@@ -185,11 +190,15 @@ impl Entry {
     pub fn apply(&mut self, mut incoming: Entry, clock: &mut DotSet) -> Vec<Dot> {
         let mut new: Vec<Dot> = incoming.dots().filter(|dot| !clock.contains(*dot)).collect();
         drop_superseded(&mut incoming.versions, clock, &self.versions);
-        // No context here can supersede a new dot.
+
+        // Only the local explicit context can have superseded a dot that is new to the clock.
         let is_all_live = self.context.is_empty();
         self.merge(incoming);
+
+        // Only live dots enter the clock. The incoming context may cover writes to other keys that this replica has not received.
         clock.extend(new.iter().copied());
         strip_context(&mut self.context, clock, || self.versions.iter().map(|version| version.dot).collect());
+
         if is_all_live {
             return Vec::new();
         }
@@ -208,6 +217,7 @@ impl Entry {
             }
             keep
         });
+
         self.context.union_with(context);
         superseded
     }
@@ -244,6 +254,7 @@ impl Expiries {
                 extended.extend([(value.dot, expiry_ms), (marker.dot, expiry_ms)]);
             }
         }
+
         Expiries {
             counter_ttls: without_markers(versions).filter(|version| version.kind == Kind::Term).cloned().collect(),
             extended,
@@ -322,9 +333,10 @@ impl DotLookup<'_> {
     }
 
     fn contains(&self, dot: Dot) -> bool {
-        match self.sorted.is_empty() {
-            true => self.versions.iter().any(|version| version.dot == dot),
-            false => self.sorted.binary_search(&dot).is_ok(),
+        if self.sorted.is_empty() {
+            self.versions.iter().any(|version| version.dot == dot)
+        } else {
+            self.sorted.binary_search(&dot).is_ok()
         }
     }
 }
@@ -344,18 +356,25 @@ fn normalize(versions: &mut Versions) {
     if versions.len() < 2 {
         return;
     }
+
     // The stable sort merges two sorted runs in one pass.
     versions.sort_by(|a, b| a.sort_key().cmp(&b.sort_key()));
+
     let mut dots: Vec<(Dot, usize)> = versions.iter().enumerate().map(|(at, version)| (version.dot, at)).collect();
     dots.sort_unstable();
     let duplicates: Vec<usize> = dots.windows(2).filter(|pair| pair[0].0 == pair[1].0).map(|pair| pair[0].1).collect();
-    if !duplicates.is_empty() {
-        let mut at = 0;
-        let mut is_duplicate = vec![false; versions.len()];
-        duplicates.into_iter().for_each(|at| is_duplicate[at] = true);
-        versions.retain(|_| {
-            at += 1;
-            !is_duplicate[at - 1]
-        });
+    if duplicates.is_empty() {
+        return;
     }
+
+    let mut is_duplicate = vec![false; versions.len()];
+    for at in duplicates {
+        is_duplicate[at] = true;
+    }
+
+    let mut at = 0;
+    versions.retain(|_| {
+        at += 1;
+        !is_duplicate[at - 1]
+    });
 }

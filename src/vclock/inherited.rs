@@ -3,8 +3,8 @@
 //! Two kinds of *marker* let such a value follow that change without being written again. Both are a [`Kind::Term`], which earlier
 //! releases take for the TTL of an empty counter.
 //!
-//! * The value's own has the next dot, and the same path, timestamp and expiry. Whatever copies or supersedes the value does so with
-//!   its marker.
+//! * A value's own marker has the next dot, and the same path, timestamp and expiry. It is always copied or superseded together
+//!   with the value.
 //! * An *extension* records that a set or document lives from its timestamp until its expiry. Each change of an existing expiry
 //!   writes one at [`EXTENSION_PATH`], and keeps the timestamp of the last. An inherited expiry within that span is outdated. One
 //!   from before it belongs to an earlier life of the key.
@@ -49,8 +49,9 @@ pub(crate) fn extensions(versions: &[Version]) -> impl Iterator<Item = &Version>
     versions[from..].iter().take_while(|version| version.path == EXTENSION_PATH).filter(|version| version.kind == Kind::Term)
 }
 
-/// What an inherited expiry becomes under extensions, each given as its start and its expiry. Times are Unix milliseconds.
+/// Applies extensions, each given as its start and its expiry, to an inherited expiry. Times are Unix milliseconds.
 pub(super) fn extend(inherited_ms: u64, spans: impl Iterator<Item = (u64, u64)>) -> u64 {
+    // An expiry from before the extension's start belongs to an earlier life of the key.
     let applies = |start_ms: u64| {
         mutant!(NewKeyExtendsOld, return true);
         start_ms < inherited_ms

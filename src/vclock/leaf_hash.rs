@@ -17,8 +17,11 @@ pub fn leaf_hash(key: &[u8], entry: &Entry, hash_key: &[u8; 16]) -> u64 {
     if entry.versions().is_empty() {
         return 0;
     }
+
     let mut hasher = LeafHasher::new(key, hash_key);
-    entry.versions().iter().for_each(|version| hasher.add(version));
+    for version in entry.versions() {
+        hasher.add(version);
+    }
     hasher.finish()
 }
 
@@ -64,6 +67,7 @@ pub fn plain_leaf_hash(key: &[u8], dot: Dot, kind: Kind, expiry_ms: u64, value: 
         hasher.write(&fixed);
         return hasher.finish();
     }
+
     // Most keys are short enough to hash in one call.
     buffer[..8].copy_from_slice(&(key.len() as u64).to_le_bytes());
     buffer[8..8 + key.len()].copy_from_slice(key);

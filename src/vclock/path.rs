@@ -99,9 +99,13 @@ impl Path {
         if text.is_empty() {
             return Ok(Path::ROOT);
         }
-        let (mut encoded, mut name, mut segment_start) = (Vec::with_capacity(text.len() + 1), String::new(), 1);
+
+        let mut encoded = Vec::with_capacity(text.len() + 1);
+        let mut name = String::new();
+        let mut segment_start = 1;
         let mut empty_name = None;
         let mut rest = (1..).zip(text.chars()).peekable();
+
         loop {
             let next = rest.next();
             match next {
@@ -118,6 +122,7 @@ impl Path {
                     if name.is_empty() && empty_name.take().is_none() {
                         return Err(PathError::EmptySegment { position: segment_start });
                     }
+
                     push_segment(&mut encoded, &name);
                     name.clear();
                     match dot_or_end {
@@ -132,7 +137,9 @@ impl Path {
     /// Builds a path from unescaped names, outermost first.
     pub fn from_segments<S: AsRef<str>>(segments: impl IntoIterator<Item = S>) -> Result<Path, PathError> {
         let mut encoded = Vec::new();
-        segments.into_iter().for_each(|segment| push_segment(&mut encoded, segment.as_ref()));
+        for segment in segments {
+            push_segment(&mut encoded, segment.as_ref());
+        }
         Path::from_encoded(encoded.into())
     }
 
@@ -225,6 +232,7 @@ impl From<Path> for Bytes {
 impl fmt::Display for Path {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         use fmt::Write;
+
         for (index, segment) in self.segments().enumerate() {
             if index > 0 {
                 f.write_char('.')?;
@@ -266,7 +274,9 @@ pub(super) fn segment_name(escaped: &[u8]) -> Cow<'_, str> {
     if !escaped.contains(&ESCAPE) {
         return String::from_utf8_lossy(escaped);
     }
-    let (mut name, mut bytes) = (Vec::with_capacity(escaped.len()), escaped.iter());
+
+    let mut name = Vec::with_capacity(escaped.len());
+    let mut bytes = escaped.iter();
     while let Some(byte) = bytes.next() {
         name.push(match byte {
             &ESCAPE => bytes.next().map_or(ESCAPE, |escaped| escaped.saturating_sub(1)),
@@ -281,11 +291,14 @@ pub(super) fn check_encoded(encoded: &[u8]) -> Result<(), PathError> {
     if encoded.len() > PATH_BYTES_MAX {
         return Err(PathError::TooLong);
     }
+
     // Most paths are one name of printable ASCII.
     if encoded.split_last().is_some_and(|(last, name)| *last == END && name.iter().all(|byte| (2..0x80).contains(byte))) {
         return Ok(());
     }
-    let (mut depth, mut escaping) = (0, false);
+
+    let mut depth = 0;
+    let mut escaping = false;
     for byte in encoded {
         match (escaping, byte) {
             (true, 1 | 2) => escaping = false,
@@ -295,6 +308,7 @@ pub(super) fn check_encoded(encoded: &[u8]) -> Result<(), PathError> {
             (false, _) => {}
         }
     }
+
     if depth > DOCUMENT_DEPTH_MAX {
         return Err(PathError::TooDeep);
     }

@@ -4,10 +4,10 @@ use super::{EXTENSION_PATH, Path, PathError};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// Starts the path of a sample. It is no valid path, so a peer that predates samples rejects the read.
+/// Starts the path of a sample. It is not a valid path, so a peer that predates samples rejects the read.
 const SAMPLE_PREFIX: &str = r"\*";
 
-/// Selects versions by path. Whoever applies a selection may return more, up to the whole entry.
+/// Selects versions by path. The result may include more versions, up to the whole entry.
 ///
 /// The *covered* versions depend on their paths alone, so those of different replicas can be merged. A *witness* is the first other
 /// value below a path, and proves that the path is not empty.
@@ -72,17 +72,17 @@ impl Selection {
         self.subtrees.insert(path.clone());
     }
 
-    /// Adds what shows whether there is an object at a path.
+    /// Adds the versions that show whether there is an object at a path.
     pub fn add_object(&mut self, path: &Path) {
         self.objects.insert(path.clone());
     }
 
-    /// Adds what shows whether a path leads into a set.
+    /// Adds the versions that show whether a path leads into a set.
     pub fn add_sets_above(&mut self, path: &Path) {
         self.sets.extend(path.ancestors());
     }
 
-    /// Adds what shows the type and expiry of the whole value.
+    /// Adds the versions that show the type and expiry of the whole value.
     pub fn add_sample(&mut self) {
         self.add_object(&Path::ROOT);
         self.is_sample = true;

@@ -79,8 +79,10 @@ impl SignedContext {
         for set in [&self.context, &self.live] {
             encode_dot_set_with(set, |chunk| mac_input.extend_from_slice(chunk));
         }
+
         let mac = mac(&mac_input, &keys.newest.secret);
         let body = &mac_input[body_start..];
+
         // With exact capacity, the conversion to `Bytes` does not allocate.
         let mut out = Vec::with_capacity(HEADER_BYTES + body.len() + MAC_BYTES);
         out.extend_from_slice(&header);
@@ -94,16 +96,19 @@ impl SignedContext {
         if signed.len() > CONTEXT_BYTES_MAX {
             return Err(ContextError::TooLarge);
         }
+
         let (rest, mac_bytes) = signed.split_last_chunk::<MAC_BYTES>().ok_or(ContextError::Damaged)?;
         let (&[version, number], mut body) = rest.split_first_chunk::<HEADER_BYTES>().ok_or(ContextError::Damaged)?;
         if version != VERSION {
             return Err(ContextError::Damaged);
         }
+
         let accepted = [Some(keys.newest), keys.previous].into_iter().flatten().find(|key| key.number == number);
         let secret = accepted.ok_or(ContextError::UnknownKey { number })?.secret;
         let mut mac_input = mac_prefix([version, number], key);
         mac_input.extend_from_slice(body);
         let is_authentic = constant_time_eq(&mac(&mac_input, &secret), mac_bytes);
+
         // Decode even after a MAC mismatch, to distinguish a truncated context from one signed for something else.
         let parts = decode_body(&mut body);
         match (parts, is_authentic) {
@@ -118,7 +123,10 @@ impl SignedContext {
         let mut text = String::with_capacity(signed.len().div_ceil(3) * 4);
         for group in signed.chunks(3) {
             let bits = group.iter().fold(0u32, |bits, byte| bits << 8 | u32::from(*byte)) << (8 * (3 - group.len()));
-            (0..=group.len()).for_each(|digit| text.push(char::from(BASE64URL_ALPHABET[(bits >> (18 - 6 * digit)) as usize & 63])));
+            for digit in 0..=group.len() {
+                let sextet = (bits >> (18 - 6 * digit)) as usize & 63;
+                text.push(char::from(BASE64URL_ALPHABET[sextet]));
+            }
         }
         text
     }
@@ -133,6 +141,7 @@ impl SignedContext {
                 bits = bits << 6 | value as u32;
             }
             bits <<= 6 * (4 - group.len());
+
             let (bytes, unused) = bits.to_be_bytes()[1..]
                 .split_at_checked(group.len() - 1)
                 .map(|(a, b)| (a.to_vec(), b.to_vec()))
@@ -155,7 +164,8 @@ impl fmt::Debug for SigningKey {
 const BASE64URL_ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
 fn decode_body(body: &mut &[u8]) -> Result<SignedContext, PackError> {
-    let (context, live) = (decode_dot_set(body)?, decode_dot_set(body)?);
+    let context = decode_dot_set(body)?;
+    let live = decode_dot_set(body)?;
     if body.is_empty() { Ok(SignedContext { live, context }) } else { Err(PackError::Trailing) }
 }
 

@@ -39,14 +39,14 @@ impl Add for Size {
     }
 }
 
-/// Counts of the values below the root. Counter TTLs are no values.
+/// Counts of the values below the root. Counter TTLs do not count as values.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct MemberCounts {
     /// Children of the root with a value at their own path.
     pub flat: usize,
-    /// Those of them whose newest value there is a string.
+    /// Flat members whose newest value is a string.
     pub strings: usize,
-    /// Values further down.
+    /// Values below the children of the root.
     pub nested_versions: usize,
 }
 
@@ -54,7 +54,7 @@ pub(super) struct MemberCounts {
 #[derive(Default, Debug)]
 pub(crate) struct Totals {
     size: Size,
-    /// The same without the markers of inherited expiries.
+    /// The size without the markers of inherited expiries.
     data_size: Size,
     members: MemberCounts,
     /// Versions at the root, other than empty objects.
@@ -78,7 +78,9 @@ type Multiset<T> = BTreeMap<T, usize>;
 impl Totals {
     pub fn of(entry: &Entry) -> Totals {
         let mut totals = Totals::default();
-        entry.versions().chunk_by(|a, b| a.path == b.path).for_each(|versions| totals.add(versions));
+        for versions in entry.versions().chunk_by(|a, b| a.path == b.path) {
+            totals.add(versions);
+        }
         totals
     }
 
@@ -100,6 +102,7 @@ impl Totals {
         for [value, _] in marked_values(versions) {
             count_in(&mut self.inherited, expiries.of(value), step);
         }
+
         let values = || versions.iter().filter(|version| version.kind != Kind::Term);
         match values().max_by_key(|version| (version.time, version.dot)).map(|newest| (newest, newest.path.depth())) {
             None | Some((_, 0)) => {}
@@ -111,6 +114,7 @@ impl Totals {
             }
             Some(_) => self.members.nested_versions = step(self.members.nested_versions, values().count()),
         }
+
         let mut marked = marked_values(versions).flatten().peekable();
         for version in versions {
             self.root_values = step(self.root_values, usize::from(version.path.is_root() && version.kind != Kind::EmptyMap));
@@ -119,11 +123,14 @@ impl Totals {
             } else if version.kind.is_counter() {
                 self.counter_versions = step(self.counter_versions, 1);
             }
+
             if version.kind == Kind::Element
                 && let Some(set) = version.path.parent()
             {
                 count_in(&mut self.sets, set, step);
             }
+
+            // Inherited expiries were counted above.
             if marked.next_if(|marked| marked.dot == version.dot).is_some() {
                 continue;
             }
@@ -188,6 +195,7 @@ impl Totals {
         if self.data_size.leaves == 0 && !self.extensions.is_empty() {
             return Some((1, 1));
         }
+
         let first_ms = self.expiries.keys().take(1).copied().chain(self.extended()).filter(|expiry_ms| *expiry_ms != 0).min()?;
         Some((first_ms, self.outer_lifetimes().max_by_key(|expiry_ms| end_ms(*expiry_ms)).unwrap_or(1)))
     }
@@ -201,8 +209,14 @@ impl Totals {
 fn count_in<T: Ord>(multiset: &mut Multiset<T>, item: T, step: fn(usize, usize) -> usize) {
     use std::collections::btree_map::Entry::{Occupied, Vacant};
     match multiset.entry(item) {
-        Vacant(vacant) => drop(vacant.insert(step(0, 1))),
-        Occupied(occupied) if step(*occupied.get(), 1) == 0 => drop(occupied.remove()),
-        Occupied(mut occupied) => drop(occupied.insert(step(*occupied.get(), 1))),
+        Vacant(vacant) => {
+            vacant.insert(step(0, 1));
+        }
+        Occupied(occupied) if step(*occupied.get(), 1) == 0 => {
+            occupied.remove();
+        }
+        Occupied(mut occupied) => {
+            occupied.insert(step(*occupied.get(), 1));
+        }
     }
 }

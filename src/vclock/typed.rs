@@ -38,6 +38,7 @@ impl Typed {
     pub fn new(content_type: &str, bytes: &[u8]) -> Result<Typed, TypedError> {
         check(content_type.as_bytes())?;
         check_single_line(content_type)?;
+
         // With exact capacity, the conversion to `Bytes` does not allocate.
         let mut packed = Vec::with_capacity(1 + content_type.len() + bytes.len());
         packed.push(content_type.len() as u8);
@@ -49,18 +50,20 @@ impl Typed {
     /// The same value with these attributes, which the core stores but never interprets. Empty means none.
     ///
     /// # Panics
-    /// If they have 64 KiB or more.
+    /// If the attributes are 64 KiB or more.
     pub(crate) fn with_attributes(&self, attributes: &[u8]) -> Typed {
         let content_type = self.content_type().as_bytes();
-        let (first, data) = (content_type.len() as u8, self.bytes());
+        let first = content_type.len() as u8;
+        let data = self.bytes();
         if attributes.is_empty() {
             return Typed([&[first], content_type, &data].concat().into());
         }
+
         let length = u16::try_from(attributes.len()).expect("the size of attributes is limited").to_be_bytes();
         Typed([&[first | HAS_ATTRIBUTES], content_type, &length, attributes, &data].concat().into())
     }
 
-    /// Empty if it has none.
+    /// The attributes; empty if the value has none.
     pub(crate) fn attributes(&self) -> Bytes {
         if self.has_attributes() { self.0.slice(self.type_end() + size_of::<u16>()..self.data_offset()) } else { Bytes::new() }
     }
@@ -88,6 +91,7 @@ impl Typed {
             length => rest.split_at_checked(length).ok_or(TypedError::Truncated)?,
         };
         check(content_type)?;
+
         let has_whole_attributes = || {
             rest.split_first_chunk().is_some_and(|(length, rest)| (1..=rest.len()).contains(&u16::from_be_bytes(*length).into()))
         };
@@ -97,9 +101,12 @@ impl Typed {
         Ok(Typed(packed))
     }
 
-    /// The typed value that a stored version is, if any.
+    /// The value of a stored version, if it is a valid typed value.
     pub(crate) fn of_version(version: &Version) -> Option<Typed> {
-        (version.kind == Kind::Typed).then(|| Typed::from_packed(version.value.clone()).ok())?
+        if version.kind != Kind::Typed {
+            return None;
+        }
+        Typed::from_packed(version.value.clone()).ok()
     }
 
     /// The packed form.
@@ -150,10 +157,12 @@ fn check(content_type: &[u8]) -> Result<(), TypedError> {
     if content_type.is_empty() || content_type.len() > CONTENT_TYPE_BYTES_MAX {
         return Err(TypedError::Length(content_type.len()));
     }
+
     let (essence, parameters) = match content_type.iter().position(|byte| *byte == b';') {
         Some(at) => (content_type[..at].trim_ascii_end(), &content_type[at..]),
         None => (content_type, &[][..]),
     };
+
     let mut names = essence.split(|byte| *byte == b'/');
     let has_valid_essence = names.clone().count() == 2 && names.all(is_token);
     let is_printable = parameters.iter().all(|byte| matches!(byte, b' '..=b'~')) && parameters.last() != Some(&b' ');

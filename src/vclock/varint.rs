@@ -6,8 +6,10 @@ use super::PackError;
 #[inline]
 pub(super) fn put(out: &mut Vec<u8>, value: u64) {
     if value < 0x80 {
-        return out.push(value as u8);
+        out.push(value as u8);
+        return;
     }
+
     let (encoded, bytes) = encode(value);
     out.extend_from_slice(&encoded[..bytes]);
 }
@@ -16,12 +18,14 @@ pub(super) fn put(out: &mut Vec<u8>, value: u64) {
 #[inline]
 pub(super) fn encode(value: u64) -> ([u8; 10], usize) {
     let bytes = encoded_len(value);
+
     // Halve the low 56 bits three times, leaving seven in each byte.
     let mut low = value & 0x0fff_ffff | (value & 0x00ff_ffff_f000_0000) << 4;
     low = low & 0x0000_3fff_0000_3fff | (low & 0x0fff_c000_0fff_c000) << 2;
     low = low & 0x007f_007f_007f_007f | (low & 0x3f80_3f80_3f80_3f80) << 1;
     // Set the continuation bits.
     low |= CONTINUATION_BITS.checked_shr(64 - 8 * (bytes as u32 - 1).min(8)).unwrap_or(0);
+
     let mut encoded = [0; 10];
     encoded[..8].copy_from_slice(&low.to_le_bytes());
     encoded[8] = (value >> 56) as u8 & 0x7f | if bytes > 9 { 0x80 } else { 0 };
@@ -62,6 +66,7 @@ fn take_long(bytes: &mut &[u8]) -> Result<u64, PackError> {
             &padded
         }
     };
+
     let (value, used) = decode(encoded).ok_or(PackError::Number)?;
     *bytes = bytes.get(used..).ok_or(PackError::Truncated)?;
     Ok(value)
@@ -77,6 +82,7 @@ fn decode(encoded: &[u8; 10]) -> Option<(u64, usize)> {
         let kept = low & u64::MAX >> (64 - 8 * bytes);
         return (bytes == 1 || kept >> (8 * bytes - 8) != 0).then_some((pack_septets(kept), bytes as usize));
     }
+
     let value = pack_septets(low) | u64::from(encoded[8] & 0x7f) << 56;
     match (encoded[8], encoded[9]) {
         (1..0x80, _) => Some((value, 9)),

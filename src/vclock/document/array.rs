@@ -91,7 +91,8 @@ impl Version {
 /// The value at a relative path of a normalized JSON text.
 pub(crate) fn select<'a>(json: &'a [u8], segments: &[Cow<'_, str>]) -> Option<&'a [u8]> {
     let rest = segments.iter().try_fold(json, |json, segment| seek_child(json, segment))?;
-    Some(&rest[..rest.len() - split_value::<IgnoredAny>(rest)?.1.len()])
+    let (_, after) = split_value::<IgnoredAny>(rest)?;
+    Some(&rest[..rest.len() - after.len()])
 }
 
 /// True if a relative path leads into an array of a normalized JSON text, with a valid index or not.
@@ -132,6 +133,7 @@ fn split_value<T: DeserializeOwned>(text: &[u8]) -> Option<(T, &[u8])> {
 /// is removed. Objects behave as they do outside arrays: a set creates missing ones, and removing a missing member changes nothing.
 pub(crate) fn edit(json: &[u8], segments: &[Cow<'_, str>], value: Option<&[u8]>) -> Result<Option<Vec<u8>>, BadIndex> {
     let Some((segment, rest)) = segments.split_first() else { return Ok(value.map(<[u8]>::to_vec)) };
+
     Ok(Some(match Node::parse(json) {
         Node::Array(elements) => {
             let at = index(segment, elements.len())?;
@@ -144,7 +146,9 @@ pub(crate) fn edit(json: &[u8], segments: &[Cow<'_, str>], value: Option<&[u8]>)
         node => {
             let mut members = node.into_members();
             let old = members.remove(segment.as_ref()).unwrap_or_default();
-            members.extend(edit(&old, rest, value)?.map(|new| (segment.to_string(), new.into())));
+            if let Some(new) = edit(&old, rest, value)? {
+                members.insert(segment.to_string(), new.into());
+            }
             object_text(members)
         }
     }))
@@ -156,10 +160,13 @@ pub(crate) fn edit(json: &[u8], segments: &[Cow<'_, str>], value: Option<&[u8]>)
 pub(crate) fn merge(json: &[u8], patch: &[u8]) -> Option<Vec<u8>> {
     let patch = strip_bom(patch).trim_ascii();
     let Node::Object(changes) = Node::parse(patch) else { return (patch != b"null").then(|| patch.to_vec()) };
+
     let mut members = Node::parse(json).into_members();
     for (name, change) in changes {
         let old = members.remove(&name).unwrap_or_default();
-        members.extend(merge(&old, text(change)).map(|new| (name, new.into())));
+        if let Some(new) = merge(&old, text(change)) {
+            members.insert(name, new.into());
+        }
     }
     Some(object_text(members))
 }

@@ -52,11 +52,13 @@ fn parse_with<T>(
     if text.len() > DOCUMENT_BYTES_MAX {
         return Err(DocumentError::TooLarge { bytes: text.len() });
     }
+
     let mut parser = Parser { text, offset: 0, texts: Vec::with_capacity(text.len()), depth };
     if let Err(error) = std::str::from_utf8(text) {
         parser.offset = error.valid_up_to();
         return Err(parser.syntax_error("bytes that are not UTF-8"));
     }
+
     let root = root(&mut parser)?;
     match parser.peek() {
         None => Ok((root, parser.texts.into())),
@@ -115,6 +117,7 @@ impl Parser<'_> {
             members.push((name, value..parser.texts.len() - start));
             Ok(())
         })?;
+
         let values = self.texts.split_off(start);
         self.texts.push(b'{');
         for (index, (name, value)) in sort_and_dedup(members).into_iter().enumerate() {
@@ -132,6 +135,7 @@ impl Parser<'_> {
     fn array_text(&mut self) -> Result<(), DocumentError> {
         self.open()?;
         self.texts.push(b'[');
+
         if self.peek() != Some(b']') {
             loop {
                 self.text()?;
@@ -143,6 +147,7 @@ impl Parser<'_> {
                 self.offset += 1;
             }
         }
+
         self.texts.push(b']');
         self.close();
         Ok(())
@@ -151,6 +156,7 @@ impl Parser<'_> {
     /// Parses an object. `member` is called with each name and must consume the value.
     fn members(&mut self, mut member: impl FnMut(&mut Self, String) -> Result<(), DocumentError>) -> Result<(), DocumentError> {
         self.open()?;
+
         if self.peek() != Some(b'}') {
             loop {
                 if self.peek() != Some(b'"') {
@@ -162,6 +168,7 @@ impl Parser<'_> {
                     return Err(self.syntax_error("expected `:` after a member name"));
                 }
                 self.offset += 1;
+
                 member(self, name)?;
                 match self.peek() {
                     Some(b',') => self.offset += 1,
@@ -170,6 +177,7 @@ impl Parser<'_> {
                 }
             }
         }
+
         self.close();
         Ok(())
     }
@@ -179,6 +187,7 @@ impl Parser<'_> {
             let (line, column) = self.line_and_column();
             return Err(DocumentError::TooDeep { line, column });
         }
+
         self.depth += 1;
         self.offset += 1;
         Ok(())
@@ -222,6 +231,7 @@ impl Parser<'_> {
             Some(b'0') => self.offset += 1,
             _ => self.digits()?,
         }
+
         if self.skip(|byte| byte == b'.', 1) == 1 {
             self.digits()?;
         }
@@ -229,9 +239,11 @@ impl Parser<'_> {
             self.skip(|byte| matches!(byte, b'+' | b'-'), 1);
             self.digits()?;
         }
+
         if self.byte().is_some_and(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'+' | b'-' | b'_')) {
             return Err(self.syntax_error("invalid number"));
         }
+
         self.texts.extend(&self.text[start..self.offset]);
         Ok(())
     }
@@ -247,6 +259,7 @@ impl Parser<'_> {
     fn string_token(&mut self) -> Result<Range<usize>, DocumentError> {
         let start = self.offset;
         self.offset += 1;
+
         loop {
             self.skip(|byte| !matches!(byte, b'"' | b'\\' | 0..0x20), usize::MAX);
             match self.byte() {
@@ -259,6 +272,7 @@ impl Parser<'_> {
                 }
             }
         }
+
         self.offset += 1;
         Ok(start..self.offset)
     }
@@ -268,6 +282,7 @@ impl Parser<'_> {
         if !inner.contains(&b'\\') {
             return Ok(String::from_utf8_lossy(inner).into_owned());
         }
+
         serde_json::from_slice(&self.text[token.clone()]).map_err(|error| {
             // A string has no line breaks, so serde_json's column is a byte offset into it.
             self.offset = (token.start + error.column()).saturating_sub(1).clamp(token.start, token.end);

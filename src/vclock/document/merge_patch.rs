@@ -69,7 +69,8 @@ pub fn remove(path: Path) -> Vec<DocumentEdit> {
 /// Removes members from the set at `set`, then adds others.
 pub fn elements(set: &Path, add: &[Bytes], remove: &[Bytes]) -> Result<Vec<DocumentEdit>, PathError> {
     // Each edit walks the subtree of its member, so repeats are dropped.
-    let (mut removed, mut added) = (BTreeSet::new(), BTreeSet::new());
+    let mut removed = BTreeSet::new();
+    let mut added = BTreeSet::new();
     let discards = remove
         .iter()
         .filter(|member| removed.insert(*member))
@@ -88,8 +89,10 @@ pub fn merge_patch(text: &[u8]) -> Result<Vec<DocumentEdit>, DocumentError> {
     let Json::Object(_) = &parsed.root else {
         return set(Path::ROOT, text);
     };
+
     let mut steps = Steps { builder: LeafBuilder::new(&Path::ROOT), items: Vec::new() };
     steps.add(&parsed.root, &parsed.texts)?;
+
     let paths = Bytes::from(steps.builder.paths);
     let change = |(path_range, step)| {
         let path = Path::from_checked(paths.slice(path_range));
@@ -124,10 +127,12 @@ impl Steps {
             Json::Scalar(value) => Step::Set(Kind::Scalar, value.clone()),
             Json::Array(value) => Step::Set(Kind::Array, value.clone()),
         };
+
         if self.items.len() == DOCUMENT_LEAVES_MAX {
             return Err(DocumentError::TooManyLeaves);
         }
         self.items.push((self.builder.store_path()?, step));
+
         let Json::Object(members) = json else { return Ok(()) };
         for (name, member) in members {
             let parent_len = self.builder.enter(name)?;
@@ -159,18 +164,14 @@ pub fn prepare_edit(view: &Entry, changes: &[DocumentEdit]) -> PreparedEdit {
         }
     }
     editor.write_empty_maps();
+
     let paths_of = |select: fn(&DocumentEdit) -> Option<&Path>| {
         let paths: BTreeSet<&Path> = changes.iter().filter_map(select).collect();
         paths.into_iter().cloned().collect()
     };
+    let superseded = editor.versions.iter().zip(&editor.superseded).filter(|(_, superseded)| **superseded);
     PreparedEdit {
-        covers: editor
-            .versions
-            .iter()
-            .zip(&editor.superseded)
-            .filter(|(_, superseded)| **superseded)
-            .map(|(version, _)| version.dot)
-            .collect(),
+        covers: superseded.map(|(version, _)| version.dot).collect(),
         leaves: editor.writes.into_values().collect(),
         paths: paths_of(|change| if let DocumentEdit::Set { path, .. } = change { Some(path) } else { None }),
         removed: paths_of(|change| match change {
@@ -199,7 +200,9 @@ impl<'a> Editor<'a> {
 
     fn set(&mut self, path: &Path, leaves: &[Leaf]) {
         self.clear(path);
-        path.ancestors().for_each(|ancestor| self.clear_leaf(&ancestor, |_| true));
+        for ancestor in path.ancestors() {
+            self.clear_leaf(&ancestor, |_| true);
+        }
         self.writes.extend(leaves.iter().map(|leaf| (leaf.path.clone(), leaf.clone())));
     }
 
@@ -218,7 +221,9 @@ impl<'a> Editor<'a> {
     fn object(&mut self, path: &Path) {
         let is_not_map = |kind| kind != Kind::EmptyMap;
         self.clear_leaf(path, is_not_map);
-        path.ancestors().for_each(|ancestor| self.clear_leaf(&ancestor, is_not_map));
+        for ancestor in path.ancestors() {
+            self.clear_leaf(&ancestor, is_not_map);
+        }
         self.objects.insert(path.clone());
     }
 
@@ -232,6 +237,7 @@ impl<'a> Editor<'a> {
             }
             found |= !std::mem::replace(&mut self.superseded[index], true);
         }
+
         let writes: Vec<Path> =
             self.writes.range(path..).map(|write| write.0).take_while(|at| path.contains(at)).cloned().collect();
         let objects: Vec<Path> = self.objects.range(path..).take_while(|at| path.contains(at)).cloned().collect();
@@ -241,6 +247,7 @@ impl<'a> Editor<'a> {
         for at in &objects {
             self.objects.remove(at);
         }
+
         found | !writes.is_empty() | !objects.is_empty()
     }
 
@@ -253,6 +260,7 @@ impl<'a> Editor<'a> {
             }
             self.superseded[index] |= should_clear(version.kind);
         }
+
         if self.writes.get(path).is_some_and(|leaf| should_clear(leaf.kind)) {
             self.writes.remove(path);
         }
@@ -263,7 +271,9 @@ impl<'a> Editor<'a> {
     fn write_empty_maps(&mut self) {
         for path in std::mem::take(&mut self.objects).into_iter().rev() {
             if !self.is_object(&path) {
-                path.ancestors().for_each(|ancestor| self.clear_leaf(&ancestor, |kind| kind == Kind::EmptyMap));
+                for ancestor in path.ancestors() {
+                    self.clear_leaf(&ancestor, |kind| kind == Kind::EmptyMap);
+                }
                 let leaf = Leaf { path: path.clone(), kind: Kind::EmptyMap, value: Bytes::new() };
                 self.writes.insert(path, leaf);
             }
@@ -278,6 +288,7 @@ impl<'a> Editor<'a> {
             .take_while(|(version, _)| path.contains(&version.path));
         let implies_object = |at: &Path, kind: Kind| at != path || kind == Kind::EmptyMap;
         let mut written = self.writes.range(path..).take_while(|(at, _)| path.contains(at));
+
         existing.any(|(version, superseded)| !superseded && !version.is_extension() && implies_object(&version.path, version.kind))
             || written.any(|(at, leaf)| implies_object(at, leaf.kind))
     }

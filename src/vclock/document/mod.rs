@@ -136,12 +136,14 @@ impl LeafBuilder {
             Json::Array(text) => self.add_leaf(Kind::Array, text.clone()),
             Json::Object(members) if members.is_empty() => self.add_leaf(Kind::EmptyMap, 0..0),
             // The parser's depth limit bounds this recursion.
-            Json::Object(members) => members.iter().try_for_each(|(name, member)| {
-                let parent_len = self.enter(name)?;
-                self.add(member)?;
-                self.leave(parent_len);
+            Json::Object(members) => {
+                for (name, member) in members {
+                    let parent_len = self.enter(name)?;
+                    self.add(member)?;
+                    self.leave(parent_len);
+                }
                 Ok(())
-            }),
+            }
         }
     }
 

@@ -83,6 +83,7 @@ pub(crate) fn render_with(entry: &Entry, at: &Path, now_ms: u64, last_writer_win
     let versions = entry.versions();
     let expiries = entry.expiries();
     let is_live = |version: &Version| !expiries.has_expired(version, now_ms);
+
     if let [version] = versions
         && matches!(version.kind, Kind::Bytes | Kind::Typed)
         && version.path.is_root()
@@ -90,24 +91,29 @@ pub(crate) fn render_with(entry: &Entry, at: &Path, now_ms: u64, last_writer_win
     {
         // Fast path for a plain value.
         let value = Some(bytes_value(version));
-        let (conflicts, dots, expiry_ms) = (Vec::new(), smallvec![version.dot], version.expiry_ms);
-        return is_live(version).then_some(Rendered { value, conflicts, hidden: 0, dots, expiry_ms });
+        let dots = smallvec![version.dot];
+        let rendered = Rendered { value, conflicts: Vec::new(), hidden: 0, dots, expiry_ms: version.expiry_ms };
+        return is_live(version).then_some(rendered);
     }
+
     let from = versions.partition_point(|version| version.path < *at);
     let below = versions[from..].iter().take_while(|version| at.contains(&version.path));
     let arrays: Vec<&Version> = versions[..from].iter().filter(|version| version.is_array_above(at) && is_live(version)).collect();
     let elements = array_elements(&arrays, at, last_writer_wins);
     let mut visible: Vec<&Version> = elements.iter().chain(below.filter(|version| is_live(version))).collect();
-    // The context of a path is these dots alone, so it needs the markers. That of the root has them anyway.
+
+    // The context of a path read is these dots alone, so they must include the markers. A root read's context has them anyway.
     let dots = if at.is_root() {
         without_markers(versions).filter(|version| is_live(version)).map(|version| version.dot).collect()
     } else {
         visible.iter().map(|version| version.dot).collect()
     };
+
     visible.retain(|version| version.kind != Kind::Term);
     if visible.is_empty() {
         return None;
     }
+
     let mut renderer = Renderer { expiries, expiry, ..Renderer::default() };
     let value = renderer.value_at(&visible, at.as_bytes().len(), last_writer_wins);
     Some(Rendered { value, conflicts: renderer.conflicts, hidden: renderer.hidden, dots, expiry_ms: renderer.expiry_ms })
@@ -172,6 +178,7 @@ fn candidates<'a>(versions: &[&'a Version], depth: usize) -> Vec<Candidate<'a>> 
             Kind::Amount => Shape::Counter,
             Kind::Bytes | Kind::Scalar | Kind::Array | Kind::Element | Kind::Term | Kind::Typed => Shape::Leaf,
         };
+
         let same = |old: &&mut Candidate<'_>| {
             let first = old.versions[0];
             old.shape == shape && (shape != Shape::Leaf || (first.kind, &first.value) == (version.kind, &version.value))
@@ -181,6 +188,7 @@ fn candidates<'a>(versions: &[&'a Version], depth: usize) -> Vec<Candidate<'a>> 
             None => candidates.push(Candidate { shape, versions: vec![version] }),
         }
     }
+
     if candidates.len() > 1 {
         candidates.sort_by_key(Candidate::first_dot);
     }
@@ -204,10 +212,12 @@ impl Renderer {
             self.expiry_ms = leaf.expiry_ms;
             return Some(Value::Json(leaf.value.clone()));
         }
+
         let Some(candidate) = self.resolve(candidates(versions, depth), depth, last_writer_wins) else {
             self.expiry_ms = self.expiry_of(versions, self.expiry);
             return None;
         };
+
         // Equal siblings are one value, which remains visible until the last of them expires.
         let expiry = if candidate.shape == Shape::Leaf { ExpiryOf::WholeValue } else { self.expiry };
         self.expiry_ms = self.expiry_of(&candidate.versions, expiry);
@@ -231,6 +241,7 @@ impl Renderer {
         if candidates.len() <= 1 {
             return candidates.pop();
         }
+
         if last_writer_wins {
             let newest = (0..candidates.len()).max_by_key(|index| candidates[*index].newest())?;
             let chosen = candidates.swap_remove(newest);
@@ -238,6 +249,7 @@ impl Renderer {
             self.hidden = self.hidden.saturating_add(u32::try_from(hidden).unwrap_or(u32::MAX));
             return Some(chosen);
         }
+
         let path = Path::from_checked(Bytes::copy_from_slice(&candidates[0].versions[0].path.as_bytes()[..depth]));
         let at = self.conflicts.len();
         self.conflicts.push(Conflict { path: path.to_text(), values: Vec::new() });

@@ -56,13 +56,15 @@ impl Positions {
 
     pub fn change(&mut self, removed: &[Version], added: &[Version]) {
         let row = |version: &Version| Some((position_of(version.path.as_bytes())?, version.dot));
-        removed.iter().filter_map(row).for_each(|row| _ = self.added.remove(&row));
+        for row in removed.iter().filter_map(row) {
+            self.added.remove(&row);
+        }
         self.added.extend(added.iter().filter_map(row));
     }
 }
 
 impl IndexedEntry {
-    /// The cardinality, and a sample that has the members of the page. `None` if they take the whole entry to find.
+    /// The cardinality, and a sample that has the members of the page. `None` if finding them needs the whole entry.
     pub fn cardinality(&mut self, page: PageRequest) -> Option<(Cardinality, Vec<Version>)> {
         let (mut versions, _) = self.select(&Selection::summary())?;
         let counts = self.totals.members();
@@ -71,6 +73,7 @@ impl IndexedEntry {
         if counts.strings == members && counts.nested_versions > 0 {
             return None;
         }
+
         let page_end = if page.members == 0 { u64::MAX } else { self.add_page(page, &mut versions) };
         Some((Cardinality { members: members as u32, has_only_strings: counts.strings == members, page_end }, versions))
     }
@@ -81,26 +84,33 @@ impl IndexedEntry {
         let base = positions.base[positions.base.partition_point(|(position, _)| *position < page.from)..].iter();
         let base = base.filter(|(_, leaf)| self.is_live(*leaf as usize));
         let added = positions.added.range((page.from, Dot::LOWEST)..);
-        // One more than the page shows whether it is the last.
+
+        // One extra member shows whether this page is the last.
         let wanted = page.members as usize + 1;
         let mut ahead: BTreeSet<u64> = distinct(base.clone().map(|row| row.0)).take(wanted).collect();
         ahead.extend(distinct(added.clone().map(|row| row.0)).take(wanted));
         let end = ahead.iter().nth(wanted - 1).map_or(u64::MAX, |next| next - 1);
+
         let dots: DotSet = added.take_while(|row| row.0 <= end).map(|row| row.1).collect();
         versions.extend(self.with_dots(&dots));
         versions.extend(self.decode_leaves(base.take_while(|row| row.0 <= end).map(|row| row.1 as usize).collect()));
+
         self.positions = Some(positions);
         end
     }
 
     fn index_positions(&self) -> Positions {
-        let (mut base, mut leaf) = (Vec::with_capacity(self.base_dots.len()), 0);
+        let mut base = Vec::with_capacity(self.base_dots.len());
+        let mut leaf = 0;
         let visit = |version: VersionRef<'_>| {
-            base.extend(position_of(version.path).map(|position| (position, leaf)));
+            if let Some(position) = position_of(version.path) {
+                base.push((position, leaf));
+            }
             leaf += 1;
         };
         self.blocks().for_each_leaf(visit).expect(VALID);
         base.sort_unstable_by_key(|(position, _)| *position);
+
         let added = self.added.keys().filter_map(|(path, dot)| Some((position_of(path.as_bytes())?, *dot)));
         Positions { base, added: added.collect() }
     }
@@ -110,6 +120,7 @@ impl IndexedEntry {
         if self.totals.members().nested_versions == 0 {
             return 0;
         }
+
         let members: BTreeSet<Path> = paths.iter().filter_map(|path| path.first_segment()).collect();
         let first_value = |member: &Path| self.below(member).find(|version| version.kind != Kind::Term);
         members.iter().filter(|member| first_value(member).is_some_and(|version| version.path != **member)).count()

@@ -23,7 +23,10 @@ impl Indexer {
     pub fn add(&mut self, versions: &[Version]) {
         let first_leaf = self.dots.len() as u32;
         self.dots.extend(versions.iter().map(|version| version.dot).zip(first_leaf..));
-        versions.chunk_by(|a, b| a.path == b.path).for_each(|versions| self.totals.add(versions));
+        for versions in versions.chunk_by(|a, b| a.path == b.path) {
+            self.totals.add(versions);
+        }
+
         for Version { path, kind, .. } in versions {
             self.path_bytes += path.as_bytes().len();
             self.has_nested_set |= *kind == Kind::Element && path.depth() > 1;
@@ -41,6 +44,7 @@ impl Indexer {
     /// `packed` is the encoding of the added versions. `None` if that is not in the general form.
     pub fn finish(mut self, packed: Bytes) -> Option<IndexedEntry> {
         Blocks::new(&packed).ok()?;
+
         self.dots.sort_unstable();
         self.dots.shrink_to_fit();
         Some(IndexedEntry {

@@ -84,7 +84,7 @@ impl IndexedEntry {
         Entry::from_sorted(versions, context)
     }
 
-    /// Decodes no version.
+    /// The dots of the live versions, found without decoding any.
     pub fn live_dots(&self) -> LiveDots {
         let in_base = self.base_dots.iter().filter(|(_, leaf)| self.is_live(*leaf as usize)).map(|(dot, _)| dot);
         LiveDots {
@@ -94,13 +94,16 @@ impl IndexedEntry {
         }
     }
 
-    /// The selected versions, sorted, and the size of the others. `None` if the selection needs all, or costs more than all.
+    /// The selected versions, sorted, and the size of the others. `None` if the selection needs the whole entry, or costs more
+    /// than decoding it.
     pub fn select(&self, selection: &Selection) -> Option<(Vec<Version>, Size)> {
         if (selection.is_sample && !self.totals.is_uniform()) || selection.sets.iter().any(|path| self.totals.has_set(path)) {
             return None;
         }
+
         let decoded_max = self.decoded.load(Ordering::Relaxed) + 2 * self.totals.size().leaves as u64 + DECODED_SLACK;
         let check_cost = || (self.decoded.load(Ordering::Relaxed) <= decoded_max).then_some(());
+
         let parents: BTreeSet<Path> = selection.subtrees.iter().chain(&selection.objects).filter_map(Path::parent).collect();
         let above = parents.iter().flat_map(Path::ancestors).chain(parents.iter().cloned());
         let mut versions = self.extensions();
@@ -109,29 +112,38 @@ impl IndexedEntry {
             check_cost()?;
             versions.extend(self.at(&path));
         }
-        // An edit inside an array depends on all that conflicts with the array.
+
+        // An edit inside an array depends on every version that conflicts with the array.
         let mut selection = selection.clone();
-        versions.iter().filter(|version| version.kind == Kind::Array).for_each(|array| selection.add_subtree(&array.path));
+        for array in versions.iter().filter(|version| version.kind == Kind::Array) {
+            selection.add_subtree(&array.path);
+        }
         if selection.is_whole() {
             return None;
         }
+
         let mut previous: Option<&Path> = None;
         for path in &selection.subtrees {
+            // The paths are sorted, so a nested subtree follows the one that already includes it.
             if previous.is_none_or(|previous| !previous.contains(path)) {
                 check_cost()?;
                 versions.extend(self.below(path));
                 previous = Some(path);
             }
         }
+
         for path in &selection.objects {
             check_cost()?;
             let witness = self.below(path).find(|version| version.kind != Kind::Term && !selection.covers(&version.path));
             let witness = witness.or_else(|| self.below(path).find(|version| !selection.covers(&version.path)));
             versions.extend(witness.iter().flat_map(|witness| self.at(&witness.path)));
         }
+
         versions.sort_by(|a, b| (&a.path, a.dot).cmp(&(&b.path, b.dot)));
         versions.dedup_by_key(|version| version.dot);
-        let (all, selected) = (self.totals.data_size(), Size::of(without_markers(&versions)));
+
+        let all = self.totals.data_size();
+        let selected = Size::of(without_markers(&versions));
         Some((versions, Size { leaves: all.leaves - selected.leaves, bytes: all.bytes - selected.bytes }))
     }
 
@@ -142,7 +154,7 @@ impl IndexedEntry {
         versions
     }
 
-    /// Decodes each of their blocks once.
+    /// The versions of these leaves of the base. Decodes each block once.
     fn decode_leaves(&self, mut leaves: Vec<usize>) -> Vec<Version> {
         let mut versions = Vec::with_capacity(leaves.len());
         leaves.sort_unstable();
@@ -175,9 +187,16 @@ impl IndexedEntry {
     pub fn change(&mut self, removed: &[Version], added: &[Version]) {
         let paths: BTreeSet<&Path> = removed.iter().chain(added).map(|version| &version.path).collect();
         self.nested_members -= self.count_nested(&paths);
-        self.positions.iter_mut().for_each(|positions| positions.change(removed, added));
+        if let Some(positions) = &mut self.positions {
+            positions.change(removed, added);
+        }
+
+        // The totals count whole paths, so each affected path is subtracted here and added again after the change.
         let mut at_paths: Vec<Version> = paths.iter().flat_map(|path| self.at(path)).collect();
-        at_paths.chunk_by(|a, b| a.path == b.path).for_each(|versions| self.totals.subtract(versions));
+        for versions in at_paths.chunk_by(|a, b| a.path == b.path) {
+            self.totals.subtract(versions);
+        }
+
         for Version { dot, .. } in removed {
             if let Some(path) = self.added_paths.remove(dot) {
                 self.added.remove(&(path, *dot));
@@ -190,15 +209,18 @@ impl IndexedEntry {
             self.added_paths.insert(version.dot, version.path.clone());
             self.added.insert((version.path.clone(), version.dot), version.clone());
         }
+
         let removed: BTreeSet<Dot> = removed.iter().map(|version| version.dot).collect();
         at_paths.retain(|version| !removed.contains(&version.dot));
         at_paths.extend_from_slice(added);
         at_paths.sort_by(|a, b| (&a.path, a.dot).cmp(&(&b.path, b.dot)));
-        at_paths.chunk_by(|a, b| a.path == b.path).for_each(|versions| self.totals.add(versions));
+        for versions in at_paths.chunk_by(|a, b| a.path == b.path) {
+            self.totals.add(versions);
+        }
         self.nested_members += self.count_nested(&paths);
     }
 
-    /// The versions that any part needs for its inherited expiries.
+    /// The extensions, which every part of the entry needs to compute its inherited expiries.
     pub fn extensions(&self) -> Vec<Version> {
         if self.totals.has_extensions() { self.at(&EXTENSION_PATH) } else { Vec::new() }
     }
@@ -225,18 +247,25 @@ impl IndexedEntry {
 
     /// The versions that sort at or after `path`, in (path, dot) order. The wanted paths must be consecutive from there.
     fn starting_at<'a>(&'a self, path: &'a Path, is_wanted: impl Fn(&[u8]) -> bool + Copy) -> impl Iterator<Item = Version> {
-        let (blocks, mut has_ended) = (self.blocks(), false);
+        let blocks = self.blocks();
+        let mut has_ended = false;
         let first = blocks.find(path).expect(VALID);
         let live_versions = move |block: usize| {
-            let run = (!has_ended).then(|| self.decode(&blocks, block, path.as_bytes(), is_wanted))?;
+            if has_ended {
+                return None;
+            }
+
+            let run = self.decode(&blocks, block, path.as_bytes(), is_wanted);
             has_ended = run.is_last;
             let numbered = (block * BLOCK_LEAVES + run.skipped..).zip(run.versions);
             Some(numbered.filter_map(|(leaf, version)| self.is_live(leaf).then_some(version)))
         };
         let mut base =
             (first..self.live.len()).filter(|block| self.live[*block] != 0).map_while(live_versions).flatten().peekable();
+
         let added = self.added.range((path.clone(), Dot::LOWEST)..).map(|(_, version)| version);
         let mut added = added.take_while(move |version| is_wanted(version.path.as_bytes())).peekable();
+
         std::iter::from_fn(move || {
             let is_first = |new: &&Version| base.peek().is_none_or(|old| (&new.path, new.dot) < (&old.path, old.dot));
             added.next_if(is_first).cloned().or_else(|| base.next())

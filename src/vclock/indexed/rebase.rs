@@ -9,31 +9,44 @@ impl IndexedEntry {
     /// Returns the new base: the encoding of all versions, two or more, with this explicit context. Adds them to `hasher`.
     pub fn rebase(&mut self, context: &DotSet, hasher: &mut LeafHasher) -> Bytes {
         let count = self.totals.size().leaves;
-        let capacity =
-            self.base.len() + self.added.values().map(|it| 16 + it.path.as_bytes().len() + it.value.len()).sum::<usize>();
+        let added_bytes: usize = self.added.values().map(|version| 16 + version.path.as_bytes().len() + version.value.len()).sum();
+        let capacity = self.base.len() + added_bytes;
         let dots = first_of_each_author(self.live_dots().dots);
         let mut encoder = Encoder::new(count, context, dots.into_iter(), self.min_time_ms(), capacity);
-        let (mut renumbered, mut added_dots) = (vec![None; self.base_dots.len()], Vec::with_capacity(self.added.len()));
-        let (mut leaf, mut previous) = (0, Vec::new());
+
+        let mut renumbered = vec![None; self.base_dots.len()];
+        let mut added_dots = Vec::with_capacity(self.added.len());
+        let mut leaf = 0;
+        let mut previous = Vec::new();
         self.for_each_live(|old_leaf, version| {
             encoder.add(&previous, version);
             hasher.add_ref(version);
             previous.clear();
             previous.extend(version.path);
+
             match old_leaf {
                 Some(old_leaf) => renumbered[old_leaf] = Some(leaf),
                 None => added_dots.push((version.dot, leaf)),
             }
             leaf += 1;
         });
-        self.base_dots.retain_mut(|(_, leaf)| renumbered[*leaf as usize].map(|new| *leaf = new).is_some());
+
+        self.base_dots.retain_mut(|(_, leaf)| {
+            let Some(new) = renumbered[*leaf as usize] else { return false };
+            *leaf = new;
+            true
+        });
         self.base_dots.append(&mut added_dots);
         // A stable sort makes use of the sorted part.
         self.base_dots.sort();
         self.base_dots.shrink_to_fit();
+
         // The copy has no spare capacity, which the cache would not count.
-        (self.base, self.live) = (Bytes::copy_from_slice(&encoder.finish()), vec![u16::MAX; count.div_ceil(BLOCK_LEAVES)]);
-        (self.added, self.added_paths, self.positions) = Default::default();
+        self.base = Bytes::copy_from_slice(&encoder.finish());
+        self.live = vec![u16::MAX; count.div_ceil(BLOCK_LEAVES)];
+        self.added.clear();
+        self.added_paths.clear();
+        self.positions = None;
         self.base.clone()
     }
 
@@ -50,7 +63,8 @@ impl IndexedEntry {
 
     /// Visits all versions in (path, dot) order, those of the base with the number of their leaf.
     fn for_each_live(&self, mut visit: impl FnMut(Option<usize>, VersionRef<'_>)) {
-        let (mut added, mut leaf) = (self.added.values().map(VersionRef::from).peekable(), 0);
+        let mut added = self.added.values().map(VersionRef::from).peekable();
+        let mut leaf = 0;
         let visit_leaf = |old: VersionRef<'_>| {
             if self.is_live(leaf) {
                 while let Some(new) = added.next_if(|new| (new.path, new.dot) < (old.path, old.dot)) {
@@ -61,7 +75,10 @@ impl IndexedEntry {
             leaf += 1;
         };
         self.blocks().for_each_leaf(visit_leaf).expect(VALID);
-        added.for_each(|new| visit(None, new));
+
+        for new in added {
+            visit(None, new);
+        }
     }
 }
 

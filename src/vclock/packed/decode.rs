@@ -63,6 +63,7 @@ fn header(packed: &[u8]) -> Result<Header<'_>, PackError> {
     if tag != LEAVES {
         return Err(PackError::Form(tag));
     }
+
     let count = take_count(&mut rest, LEAF_BYTES_MIN)?;
     let context = decode_dot_set(&mut rest)?;
     let after_context = rest;
@@ -70,6 +71,7 @@ fn header(packed: &[u8]) -> Result<Header<'_>, PackError> {
     if count == 0 {
         return Ok(Header { count, context, after_context, rows, min_time_ms: 0, table: &[], body: rest });
     }
+
     let min_time_ms = take(&mut rest)?;
     let table = take_bytes(&mut rest, 4 * (count.div_ceil(BLOCK_LEAVES) - 1))?;
     Ok(Header { count, context, after_context, rows, min_time_ms, table: table.as_chunks().0, body: rest })
@@ -83,11 +85,12 @@ fn take_rows(rest: &mut &[u8]) -> Result<Vec<AuthorRow>, PackError> {
         if generations == 0 || rows.last().is_some_and(|previous| previous.actor >= actor) {
             return Err(PackError::Order);
         }
+
         let mut previous: Option<u64> = None;
         for _ in 0..generations {
             let base = previous.map_or(0, |previous| previous + 1);
-            let generation =
-                u32::try_from(take(rest)?.checked_add(base).ok_or(PackError::Number)?).map_err(|_| PackError::Number)?;
+            let generation = take(rest)?.checked_add(base).ok_or(PackError::Number)?;
+            let generation = u32::try_from(generation).map_err(|_| PackError::Number)?;
             let min_sequence = u32::try_from(take(rest)?).map_err(|_| PackError::Number)?;
             rows.push(AuthorRow { actor, generation: Generation(generation), min_sequence });
             previous = Some(u64::from(generation));
@@ -126,10 +129,15 @@ impl<'a> Header<'a> {
 
     fn block_before(&self, path: &[u8]) -> Result<usize, PackError> {
         // Find the first block that starts at or after `path`. The previous block may also contain that path.
-        let (mut low, mut high) = (0, self.blocks());
+        let mut low = 0;
+        let mut high = self.blocks();
         while low < high {
             let middle = low + (high - low) / 2;
-            if self.first_path(middle)? < path { low = middle + 1 } else { high = middle }
+            if self.first_path(middle)? < path {
+                low = middle + 1;
+            } else {
+                high = middle;
+            }
         }
         Ok(low.saturating_sub(1))
     }
@@ -155,6 +163,7 @@ impl Cursor<'_, '_> {
         if self.index >= self.header.count {
             return Ok(None);
         }
+
         let order = if self.index.is_multiple_of(BLOCK_LEAVES) { self.next_full_path()? } else { self.next_path()? };
         self.index += 1;
         Ok(Some((self.next_leaf()?, order)))
@@ -163,6 +172,7 @@ impl Cursor<'_, '_> {
     fn next_full_path(&mut self) -> Result<Ordering, PackError> {
         let length = take_count(&mut self.rest, 1)?;
         let path = take_bytes(&mut self.rest, length)?;
+
         let order = path.cmp(self.path.as_slice());
         if order != Ordering::Equal {
             check_encoded(path)?;
@@ -176,6 +186,7 @@ impl Cursor<'_, '_> {
         let shared = usize::try_from(take(&mut self.rest)?).map_err(|_| PackError::Number)?;
         let length = take_count(&mut self.rest, 1)?;
         let suffix = take_bytes(&mut self.rest, length)?;
+
         let order = match (suffix.first(), self.path.get(shared)) {
             _ if shared > self.path.len() => return Err(PackError::Number),
             (None, None) => return Ok(Ordering::Equal),
@@ -183,6 +194,7 @@ impl Cursor<'_, '_> {
             (Some(byte), Some(old)) if byte == old => return Err(PackError::Spelling),
             (first, old) => first.cmp(&old),
         };
+
         self.path.truncate(shared);
         self.path.extend(suffix);
         check_encoded(&self.path)?;
@@ -193,6 +205,7 @@ impl Cursor<'_, '_> {
         let rest = &mut self.rest;
         let [flags] = take_array(rest)?;
         let kind = kind_of(flags & KIND)?;
+
         let mut row = usize::from(flags >> ROW_SHIFT);
         if row == ROW_FOLLOWS {
             row = usize::try_from(take(rest)?).ok().and_then(|more| more.checked_add(row)).ok_or(PackError::Number)?;
@@ -200,15 +213,18 @@ impl Cursor<'_, '_> {
         let author = self.header.rows.get(row).ok_or(PackError::Number)?;
         let offset = u32::try_from(take(rest)?).map_err(|_| PackError::Number)?;
         let n = author.min_sequence.checked_add(offset).ok_or(PackError::Number)?;
+
         let wall_ms = take(rest)?.checked_add(self.header.min_time_ms).filter(|ms| ms >> 48 == 0).ok_or(PackError::Number)?;
         let logical = if flags & LOGICAL == 0 { 0 } else { take_nonzero(rest)? };
         if logical > 0xffff {
             return Err(PackError::Number);
         }
         let expiry_ms = if flags & EXPIRY == 0 { 0 } else { take_nonzero(rest)? };
+
         let length = take_count(rest, 1)?;
         let start = self.header.body.len() - rest.len();
         take_bytes(rest, length)?;
+
         let dot = Dot { actor: author.actor, counter: author.generation.base() | u64::from(n) };
         let time = Timestamp(wall_ms << 16 | logical);
         Ok(Leaf { dot, row, n, kind, time, expiry_ms, value: start..start + length })
@@ -260,6 +276,7 @@ impl<'a> Collector<'a> {
         if self.paths.len() > PATHS_BYTES_MAX {
             return Err(PackError::TooLarge);
         }
+
         self.path_ranges.push(path_range);
         let Leaf { dot, kind, time, expiry_ms, value, .. } = leaf;
         let value = self.packed.slice(self.body + value.start..self.body + value.end);
@@ -284,7 +301,7 @@ pub(in crate::vclock) struct Blocks<'a> {
 
 /// Consecutive versions of one block.
 pub(in crate::vclock) struct Run {
-    /// The number of leaves before them.
+    /// The number of leaves in the block before the first of `versions`.
     pub skipped: usize,
     pub versions: Vec<Version>,
     /// True if the next leaf was not wanted.
@@ -318,8 +335,11 @@ impl<'a> Blocks<'a> {
 
     /// The versions of a block, which must exist, from the path `from` on, up to the first that is not wanted.
     pub fn decode_run(&self, block: usize, from: &[u8], is_wanted: impl Fn(&[u8]) -> bool) -> Result<Run, PackError> {
-        let (mut cursor, mut collector) = (self.header.cursor(block)?, Collector::new(self.packed, &self.header, 0));
-        let (mut skipped, mut is_last) = (0, false);
+        let mut cursor = self.header.cursor(block)?;
+        let mut collector = Collector::new(self.packed, &self.header, 0);
+        let mut skipped = 0;
+        let mut is_last = false;
+
         while skipped + collector.versions.len() < BLOCK_LEAVES
             && let Some((leaf, order)) = cursor.next()?
         {
@@ -333,6 +353,7 @@ impl<'a> Blocks<'a> {
                 break;
             }
         }
+
         Ok(Run { skipped, versions: collector.into_versions(), is_last })
     }
 }
@@ -341,12 +362,15 @@ impl<'a> Blocks<'a> {
 pub(super) fn select_general(packed: &Bytes, path: &Path) -> Result<Entry, PackError> {
     let header = header(packed)?;
     let mut collector = Collector::new(packed, &header, 0);
+
     for ancestor in path.ancestors() {
         let target = ancestor.as_bytes();
         collect_run(&header, target, |path| path == target, &mut collector)?;
     }
+
     let target = path.as_bytes();
     collect_run(&header, target, |path| path.starts_with(target), &mut collector)?;
+
     Ok(Entry::new(collector.into_versions(), header.context))
 }
 
@@ -360,13 +384,11 @@ fn collect_run(
     let mut cursor = header.seek(from)?;
     let mut first = true;
     while let Some((leaf, order)) = cursor.next()? {
-        match (is_selected(&cursor.path), cursor.path.as_slice() < from) {
-            (true, _) => {
-                collector.push(&cursor.path, order == Ordering::Equal && !first, leaf)?;
-                first = false;
-            }
-            (false, true) => {}
-            (false, false) => break,
+        if is_selected(&cursor.path) {
+            collector.push(&cursor.path, order == Ordering::Equal && !first, leaf)?;
+            first = false;
+        } else if cursor.path.as_slice() >= from {
+            break;
         }
     }
     Ok(())

@@ -19,6 +19,7 @@ pub(super) fn pack_general(entry: &Entry, omit_values: bool) -> Bytes {
     let values: usize = if omit_values { 0 } else { versions.iter().map(|version| version.value.len()).sum() };
     let min_time_ms = versions.iter().map(|version| version.time.wall_ms()).min().unwrap_or(0);
     let mut encoder = Encoder::new(versions.len(), entry.context(), entry.dots(), min_time_ms, values + 32 * versions.len());
+
     let mut previous: &[u8] = &[];
     for version in versions.iter().map(VersionRef::from) {
         encoder.add(previous, if omit_values { VersionRef { value: &[], ..version } } else { version });
@@ -42,12 +43,14 @@ impl Encoder {
     /// `dots` must include the lowest of each author. `capacity` estimates the size of the leaves.
     #[inline]
     pub fn new(count: usize, context: &DotSet, dots: impl Iterator<Item = Dot>, min_time_ms: u64, capacity: usize) -> Encoder {
-        let (mut out, rows) = (Vec::with_capacity(64 + capacity), rows(dots));
+        let mut out = Vec::with_capacity(64 + capacity);
+        let rows = rows(dots);
         put_prefix(count, context, &mut out);
         put_rows(&rows, &mut out);
         if count > 0 {
             put(&mut out, min_time_ms);
         }
+
         let table = out.len();
         out.resize(table + 4 * count.div_ceil(BLOCK_LEAVES).saturating_sub(1), 0);
         Encoder { body: out.len(), out, rows, min_time_ms, table, added: 0 }
@@ -60,6 +63,7 @@ impl Encoder {
             let offset = block_offset(self.out.len() - self.body);
             self.out[self.table + 4 * (self.added / BLOCK_LEAVES - 1)..][..4].copy_from_slice(&offset);
         }
+
         put_path(self.added, previous, version.path, &mut self.out);
         put_version(version, &self.rows, self.min_time_ms, &mut self.out);
         self.added += 1;
@@ -91,11 +95,14 @@ impl Packer {
         if self.count > 0 && self.count.is_multiple_of(BLOCK_LEAVES) {
             self.table.extend(block_offset(self.body.len()));
         }
+
         put_path(self.count, self.previous.as_bytes(), leaf.path.as_bytes(), &mut self.body);
         // A sequence number is encoded as its distance from the first.
         let version = leaf.into_version(Dot { actor: Actor(0), counter: self.count as u64 }, time, expiry_ms);
         put_version((&version).into(), &[((Actor(0), 0), 0)], self.min_time_ms, &mut self.body);
-        (self.count, self.previous) = (self.count + 1, version.path);
+
+        self.count += 1;
+        self.previous = version.path;
     }
 
     pub fn finish(self, first: Dot, context: &DotSet) -> Bytes {
@@ -126,6 +133,7 @@ fn put_path(index: usize, previous: &[u8], path: &[u8], out: &mut Vec<u8>) {
         put(out, shared as u64);
         suffix = &path[shared..];
     }
+
     put(out, suffix.len() as u64);
     out.extend(suffix);
 }
@@ -142,9 +150,11 @@ fn rows(dots: impl Iterator<Item = Dot>) -> Vec<Row> {
 fn put_rows(rows: &[Row], out: &mut Vec<u8>) {
     let by_actor = || rows.chunk_by(|a, b| a.0.0 == b.0.0);
     put(out, by_actor().count() as u64);
+
     for generations in by_actor() {
         out.extend(generations[0].0.0.0.to_be_bytes());
         put(out, generations.len() as u64);
+
         let mut previous = None;
         for ((_, generation), min_sequence) in generations {
             put(out, u64::from(previous.map_or(*generation, |previous| generation - previous - 1)));
@@ -158,6 +168,7 @@ fn put_rows(rows: &[Row], out: &mut Vec<u8>) {
 fn put_version(version: VersionRef<'_>, rows: &[Row], min_time_ms: u64, out: &mut Vec<u8>) {
     let (author, n) = split(version.dot);
     let row = rows.binary_search_by_key(&author, |row| row.0).expect("the table has every author");
+
     let logical = version.time.0 & 0xffff;
     let expiry_flag = if version.expiry_ms == 0 { 0 } else { EXPIRY };
     let logical_flag = if logical == 0 { 0 } else { LOGICAL };
@@ -165,6 +176,7 @@ fn put_version(version: VersionRef<'_>, rows: &[Row], min_time_ms: u64, out: &mu
     if row >= ROW_FOLLOWS {
         put(out, (row - ROW_FOLLOWS) as u64);
     }
+
     put(out, u64::from(n - rows[row].1));
     put(out, version.time.wall_ms() - min_time_ms);
     if logical != 0 {
@@ -173,6 +185,7 @@ fn put_version(version: VersionRef<'_>, rows: &[Row], min_time_ms: u64, out: &mu
     if version.expiry_ms != 0 {
         put(out, version.expiry_ms);
     }
+
     put(out, version.value.len() as u64);
     out.extend(version.value);
 }

@@ -151,17 +151,17 @@ pub fn select(packed: &Bytes, path: &Path) -> Result<Entry, PackError> {
     }
 }
 
-/// The versions of an entry, reduced to what it takes to remove them all.
+/// A summary of an entry's live versions that suffices to remove them all.
 #[derive(Debug)]
 pub(crate) struct LiveDots {
-    /// In no useful order.
+    /// The dots, in no particular order.
     pub dots: Vec<Dot>,
-    /// The latest of their own expiry times, in Unix milliseconds; 0 if none has one.
+    /// The latest of the versions' own expiry times, in Unix milliseconds; 0 if none has one.
     pub last_expiry_ms: u64,
     pub has_counters: bool,
 }
 
-/// Reads them from an entry in the general form, without decoding its versions.
+/// Reads the live dots of an entry in the general form, without decoding its versions.
 pub(crate) fn live_dots(packed: &Bytes) -> Result<LiveDots, PackError> {
     let mut live = LiveDots { dots: Vec::new(), last_expiry_ms: 0, has_counters: false };
     Blocks::new(packed)?.for_each_leaf(|VersionRef { dot, path, kind, expiry_ms, .. }| {

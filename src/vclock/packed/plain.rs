@@ -44,6 +44,7 @@ pub fn plain(packed: &[u8]) -> Option<PlainHeader> {
     if tag & FORM != PLAIN {
         return None;
     }
+
     let kind = kind_of(tag & KIND).ok()?;
     let (expiry_ms, header) = match tag & EXPIRY {
         0 => (0, HEADER_BYTES),
@@ -61,6 +62,7 @@ pub fn plain_with_context(packed: &[u8], mut visit: impl FnMut(Interval)) -> Opt
     if tag & FORM != PLAIN_CONTEXT {
         return plain(packed);
     }
+
     let kind = kind_of(tag & KIND).ok()?;
     let (expiry_ms, header) = match tag & EXPIRY {
         0 => (0, HEADER_BYTES),
@@ -68,6 +70,7 @@ pub fn plain_with_context(packed: &[u8], mut visit: impl FnMut(Interval)) -> Opt
     };
     let dot = Dot { actor: Actor(read_u64(packed, 1)?), counter: read_u64(packed, 9)? };
     let time = Timestamp(read_u64(packed, 17)?);
+
     let mut rest = packed.get(header..)?;
     let length = take_count(&mut rest, 1).ok()?;
     let value = packed.len() - rest.len() + length..packed.len();
@@ -77,6 +80,7 @@ pub fn plain_with_context(packed: &[u8], mut visit: impl FnMut(Interval)) -> Opt
         visit(interval);
     })
     .ok()?;
+
     // The context must be non-empty and match its declared length.
     (rest.len() == value.len() && !is_empty).then_some(PlainHeader { dot, kind, time, expiry_ms, value })
 }
@@ -129,15 +133,18 @@ fn encode((dot, time): (Dot, Timestamp), (kind, expiry_ms): (Kind, u64), value: 
     if !context.is_empty() {
         encode_dot_set_with(context, |chunk| encoded_context.extend_from_slice(chunk));
     }
+
     let form = if context.is_empty() { PLAIN } else { PLAIN_CONTEXT };
     let mut has_expiry = expiry_ms != 0;
     mutant!(ExpiryUnpacked, has_expiry &= context.is_empty());
     let (expiry, header_bytes) = if has_expiry { (EXPIRY, HEADER_EXPIRY_BYTES) } else { (0, HEADER_BYTES) };
+
     let mut header = [0; HEADER_EXPIRY_BYTES];
     header[0] = form | expiry | kind as u8;
     for (at, word) in [(1, dot.actor.0), (9, dot.counter), (17, time.0), (HEADER_BYTES, expiry_ms)] {
         header[at..at + 8].copy_from_slice(&word.to_be_bytes());
     }
+
     // With exact capacity, the conversion to `Bytes` does not allocate.
     let context_bytes =
         if encoded_context.is_empty() { 0 } else { encoded_len(encoded_context.len() as u64) + encoded_context.len() };
@@ -162,6 +169,7 @@ pub(super) fn unpack_root_version(packed: &Bytes) -> Result<Entry, PackError> {
     if tag & EXPIRY != 0 && expiry_ms == 0 {
         return Err(PackError::Spelling);
     }
+
     let mut rest = &packed[header..];
     let mut context = DotSet::new();
     if tag & FORM == PLAIN_CONTEXT {
@@ -175,6 +183,7 @@ pub(super) fn unpack_root_version(packed: &Bytes) -> Result<Entry, PackError> {
             return Err(PackError::Spelling);
         }
     }
+
     let value = packed.slice(packed.len() - rest.len()..);
     Ok(Entry::new([Version { dot, path: Path::ROOT, kind, value, time, expiry_ms }], context))
 }

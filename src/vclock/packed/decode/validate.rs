@@ -30,33 +30,41 @@ struct Validator {
 
 impl Validator {
     fn new(header: &Header<'_>) -> Validator {
-        let (min_sequence, dots) = (vec![None; header.rows.len()], Vec::with_capacity(header.count));
+        let min_sequence = vec![None; header.rows.len()];
+        let dots = Vec::with_capacity(header.count);
         Validator { offset: 0, last: (Vec::new(), None), min_time_ms: u64::MAX, min_sequence, dots, path_bytes: 0 }
     }
 
     /// The next versions, up to `count`. With the last of them, the whole entry is checked.
     fn decode(&mut self, packed: &Bytes, header: &Header<'_>, count: usize) -> Result<Vec<Version>, PackError> {
-        let (index, (path, mut previous)) = (self.dots.len(), std::mem::take(&mut self.last));
+        let index = self.dots.len();
+        let (path, mut previous) = std::mem::take(&mut self.last);
         let end = header.count.min(index + count);
         let mut cursor = Cursor { header, rest: &header.body[self.offset..], index, path };
         let mut collector = Collector::new(packed, header, end - index);
+
         while cursor.index < end {
             if cursor.index.is_multiple_of(BLOCK_LEAVES) && cursor.offset() != header.block_offset(cursor.index / BLOCK_LEAVES)? {
                 return Err(PackError::Spelling);
             }
+
             let Some((leaf, order)) = cursor.next()? else { break };
             // The first leaf is compared with the root path and may equal it.
             if order.then(Some(leaf.dot).cmp(&previous)) != Ordering::Greater {
                 return Err(PackError::Order);
             }
+
             previous = Some(leaf.dot);
             self.min_time_ms = self.min_time_ms.min(leaf.time.wall_ms());
             self.min_sequence[leaf.row] = Some(self.min_sequence[leaf.row].map_or(leaf.n, |n| n.min(leaf.n)));
             self.dots.push((leaf.row as u64) << 32 | u64::from(leaf.n));
             collector.push(&cursor.path, order == Ordering::Equal, leaf)?;
         }
+
         self.path_bytes += collector.paths.len();
-        (self.offset, self.last) = (cursor.offset(), (cursor.path, previous));
+        self.offset = cursor.offset();
+        self.last = (cursor.path, previous);
+
         if self.path_bytes > PATHS_BYTES_MAX {
             return Err(PackError::TooLarge);
         }
@@ -70,10 +78,12 @@ impl Validator {
         if self.offset != header.body.len() {
             return Err(PackError::Trailing);
         }
+
         self.dots.sort_unstable();
         if self.dots.windows(2).any(|pair| pair[0] == pair[1]) {
             return Err(PackError::Duplicate);
         }
+
         let is_plain = header.count == 1 && self.path_bytes == 0;
         let rows_are_minimal = header.rows.iter().zip(&self.min_sequence).all(|(row, lowest)| *lowest == Some(row.min_sequence));
         if is_plain || !rows_are_minimal || (header.count > 0 && self.min_time_ms != header.min_time_ms) {
@@ -94,11 +104,19 @@ pub(crate) struct Unpacker {
 }
 
 impl Unpacker {
-    /// Returns it with the entry's context. `None` unless the entry has more than `versions` versions.
+    /// Returns an unpacker and the entry's context. `None` unless the entry has more than `versions` versions.
     pub fn if_larger(packed: &Bytes, versions: usize) -> Option<(Unpacker, DotSet)> {
-        // A header is decoded only if that is worth it.
-        let header = (packed.len() > versions * LEAF_BYTES_MIN).then(|| header(packed).ok())??;
-        let validator = (header.count > versions).then(|| Validator::new(&header))?;
+        // An entry this short cannot have enough versions, so its header need not be decoded.
+        if packed.len() <= versions * LEAF_BYTES_MIN {
+            return None;
+        }
+
+        let header = header(packed).ok()?;
+        if header.count <= versions {
+            return None;
+        }
+
+        let validator = Validator::new(&header);
         Some((Unpacker { packed: packed.clone(), validator, held_back: Vec::new(), is_done: false }, header.context))
     }
 
@@ -115,8 +133,11 @@ impl Unpacker {
         let header = header(&self.packed)?;
         let mut versions = self.validator.decode(&self.packed, &header, count)?;
         versions.splice(..0, self.held_back.drain(..));
+
         self.is_done = self.validator.dots.len() == header.count;
-        if let Some(last) = versions.last().filter(|_| !self.is_done) {
+        if !self.is_done
+            && let Some(last) = versions.last()
+        {
             self.held_back = versions.split_off(versions.partition_point(|version| version.path < last.path));
         }
         Ok(versions)
@@ -124,7 +145,8 @@ impl Unpacker {
 
     /// The encoding of the same versions with another context.
     pub fn with_context(&self, context: &DotSet) -> Bytes {
-        let (header, mut out) = (header(&self.packed).expect("the header was decoded before"), Vec::new());
+        let header = header(&self.packed).expect("the header was decoded before");
+        let mut out = Vec::new();
         put_prefix(header.count, context, &mut out);
         [&out, header.after_context].concat().into()
     }
