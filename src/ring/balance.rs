@@ -28,8 +28,11 @@ impl Placement {
     pub fn balance(&self) -> Balance {
         let mut loads = vec![0u64; self.members().len()];
         for partition in self.partition_ids() {
-            self.owners(partition).iter().for_each(|owner| loads[owner.as_usize()] += 1);
+            for owner in self.owners(partition) {
+                loads[owner.as_usize()] += 1;
+            }
         }
+
         let load_ratio = |load: u64, share: u64| if share == 0 { 1.0 } else { (load * SLOT) as f64 / share as f64 };
         let shares = self.shares();
         let max_over_mean = loads.iter().zip(shares).map(|(&load, &share)| load_ratio(load, share)).fold(0.0, f64::max);
@@ -43,6 +46,7 @@ impl Placement {
         let enough = |partitions: u16| slots(partitions) >= SLOTS_PER_MEMBER_ADVISED * members;
         let advised = (0..=limits::PARTITIONS_MAX.ilog2()).map(|bits| 1 << bits).find(|&partitions| enough(partitions));
         let advised = advised.unwrap_or(limits::PARTITIONS_MAX);
+
         Balance {
             max_over_mean,
             best,

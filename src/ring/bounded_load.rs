@@ -49,6 +49,7 @@ pub(super) fn assign(ids: &[MemberId], walks: &[MemberIndex], quotas: &ZoneQuota
         order: by_hash(partitions),
         offsets: ids.iter().map(|id| (XxHash3_64::oneshot(&id.0.to_le_bytes()) % partitions as u64) as usize).collect(),
     };
+
     assignment.assign_natural_owners();
     assignment.shed_excess_load();
     assignment.owned
@@ -79,6 +80,7 @@ impl Assignment<'_> {
         let index = partition * self.members() + member;
         assert_ne!(self.owned[index], owns);
         self.owned[index] = owns;
+
         let zone = self.quotas.zone_of[member];
         if owns {
             self.loads[member] += 1;
@@ -97,7 +99,9 @@ impl Assignment<'_> {
     /// True if the zone constraints still hold after moving a partition from `source` to `target`.
     fn can_transfer(&self, partition: usize, source: usize, target: usize) -> bool {
         mutant!(ZonesIgnored, return !self.owns(target, partition));
-        let (from, to) = (self.quotas.zone_of[source], self.quotas.zone_of[target]);
+
+        let from = self.quotas.zone_of[source];
+        let to = self.quotas.zone_of[target];
         let row = &self.zone_counts[partition * self.quotas.min_owners.len()..][..self.quotas.min_owners.len()];
         !self.owns(target, partition)
             && (from == to
@@ -149,6 +153,7 @@ impl Assignment<'_> {
                     if target == member || reached[target].is_some() || !self.can_transfer(partition, source, target) {
                         continue;
                     }
+
                     reached[target] = Some((source, partition));
                     if self.loads[target] < self.bounds[target] {
                         return chain_to(target, &reached);

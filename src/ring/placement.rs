@@ -91,13 +91,16 @@ impl Placement {
     /// # Errors
     /// [`PlacementError`]: the list may come from a disk or another peer, so all of it is checked.
     pub fn from_changes(changes: &[Change]) -> Result<Placement, PlacementError> {
-        let Change::Formed { cluster, secret, partitions, replicas, founders, .. } = validate_changes(changes)?;
-        let (cluster, secret, partitions, replicas) = (*cluster, *secret, *partitions, *replicas);
+        let &Change::Formed { cluster, secret, partitions, replicas, ref founders, .. } = validate_changes(changes)?;
+
+        // Sorted, so that the placement does not depend on the order in which the founders are listed.
         let mut members = founders.clone();
         members.sort_unstable_by_key(|member| member.member);
+
         let quotas = ZoneQuotas::new(&members, usize::from(replicas));
         let shares = share::fair_shares(&members, &quotas, partitions);
         let bounds = share::bounds(&members, &shares, &quotas, partitions);
+
         let ids: Vec<MemberId> = members.iter().map(|member| member.member).collect();
         let weighted: Vec<(MemberId, u16)> = members.iter().map(|member| (member.member, member.weight)).collect();
         let mut preference_lists = virtual_nodes::walks(&weighted, partitions);
@@ -106,6 +109,7 @@ impl Placement {
             // A stable sort moves the owners to the front and keeps both groups in ring order.
             row.sort_by_key(|member| !owned[member.as_usize()]);
         }
+
         Ok(Placement { cluster, secret, partitions, replicas, members, owners: quotas.owners, preference_lists, shares })
     }
 
@@ -220,6 +224,7 @@ impl fmt::Debug for Placement {
 pub fn validate_changes(changes: &[Change]) -> Result<&Change, PlacementError> {
     let (first, later) = changes.split_first().ok_or(PlacementError::NotFormed)?;
     let Change::Formed { partitions, replicas, placement_rule, founders, .. } = first;
+
     if *placement_rule != PLACEMENT_RULE {
         return Err(PlacementError::UnknownRule(*placement_rule));
     }
@@ -230,6 +235,7 @@ pub fn validate_changes(changes: &[Change]) -> Result<&Change, PlacementError> {
         return Err(PlacementError::Replicas(*replicas));
     }
     check_members(founders)?;
+
     match later.first() {
         Some(Change::Formed { .. }) => Err(PlacementError::FormedAgain { at: 1 }),
         None => Ok(first),
@@ -240,9 +246,13 @@ fn check_members(members: &[Founder]) -> Result<(), PlacementError> {
     if !(1..=limits::MEMBERS_MAX).contains(&members.len()) {
         return Err(PlacementError::Members(members.len()));
     }
-    let (mut ids, mut addresses, mut weights) = (BTreeSet::new(), BTreeSet::new(), 0);
+
+    let mut ids = BTreeSet::new();
+    let mut addresses = BTreeSet::new();
+    let mut weights = 0;
     for Founder { member, name, address, zone, weight } in members {
-        let (member, weight) = (*member, *weight);
+        let member = *member;
+        let weight = *weight;
         if !ids.insert(member) {
             return Err(PlacementError::MemberTwice(member));
         }
@@ -250,6 +260,7 @@ fn check_members(members: &[Founder]) -> Result<(), PlacementError> {
             return Err(PlacementError::Weight { member, weight });
         }
         weights += u32::from(weight);
+
         check_text("name", member, name, 1, limits::MEMBER_NAME_BYTES_MAX)?;
         check_text("address", member, address, 1, limits::MEMBER_ADDRESS_BYTES_MAX)?;
         // The zone may be empty. All members without a zone share one.
@@ -258,6 +269,7 @@ fn check_members(members: &[Founder]) -> Result<(), PlacementError> {
             return Err(PlacementError::AddressTwice(address.clone()));
         }
     }
+
     if weights > limits::TOTAL_WEIGHT_MAX {
         return Err(PlacementError::Weights(weights));
     }

@@ -27,10 +27,15 @@ impl ZoneQuotas {
     /// Requires: there is a member, `replicas` is at least 1.
     pub fn new(members: &[Founder], replicas: usize) -> ZoneQuotas {
         let mut numbers: BTreeMap<&str, usize> = members.iter().map(|member| (member.zone.as_str(), 0)).collect();
-        numbers.values_mut().enumerate().for_each(|(number, zone)| *zone = number);
+        for (number, zone) in numbers.values_mut().enumerate() {
+            *zone = number;
+        }
         let zone_of: Vec<usize> = members.iter().map(|member| numbers[member.zone.as_str()]).collect();
+
         let mut sizes = vec![0; numbers.len()];
-        zone_of.iter().for_each(|&zone| sizes[zone] += 1);
+        for &zone in &zone_of {
+            sizes[zone] += 1;
+        }
 
         let owners = replicas.min(members.len());
         let quotas_at = |level: usize| sizes.iter().map(|&size| size.min(level)).collect::<Vec<usize>>();
@@ -59,11 +64,14 @@ pub(super) fn fair_shares(members: &[Founder], quotas: &ZoneQuotas, partitions: 
     let level = max_level(full_share, |level| {
         (0..zones.len()).map(|zone| zone_share(level, zone)).sum::<u64>() <= quotas.owners as u64 * full_share
     });
+
     let mut shares = vec![0; members.len()];
     for (zone, zone_members) in zones.iter().enumerate() {
         let share = zone_share(level, zone);
         let level = max_level(full_share, |level| zone_demand(level, zone) <= share);
-        zone_members.iter().for_each(|&member| shares[member] = member_share(level, member));
+        for &member in zone_members {
+            shares[member] = member_share(level, member);
+        }
     }
     shares
 }
@@ -71,7 +79,8 @@ pub(super) fn fair_shares(members: &[Founder], quotas: &ZoneQuotas, partitions: 
 /// Binary search for the highest water level that `fits`. At level `full_share` × `SLOT` even a member of weight 1 owns every
 /// partition.
 fn max_level(full_share: u64, fits: impl Fn(u64) -> bool) -> u64 {
-    let (mut low, mut high) = (0, full_share * SLOT);
+    let mut low = 0;
+    let mut high = full_share * SLOT;
     while low < high {
         let middle = low + (high - low).div_ceil(2);
         if fits(middle) {

@@ -90,7 +90,10 @@ pub(super) fn walks(members: &[(MemberId, u16)], partitions: u16) -> Vec<MemberI
     // Most-recently-visited order on a backward walk equals first-visited order on a forward walk. One lap initializes that order,
     // and a second reads it at each partition.
     let mut order = MoveToFrontList::new(members.len());
-    walk.iter().rev().for_each(|&(_, member)| order.touch(member));
+    for &(_, member) in walk.iter().rev() {
+        order.touch(member);
+    }
+
     let mut candidates = vec![MemberIndex(0); usize::from(partitions) * members.len()];
     let mut remaining = walk.iter().rev().peekable();
     for partition in (0..partitions).rev() {
@@ -114,8 +117,10 @@ fn ring(members: &[(MemberId, u16)]) -> Ring<VirtualNode, Xxh3> {
             (node.position(), node)
         }));
     }
+
     // On a position collision the crate keeps the later node, so ties need a deterministic order too.
     nodes.sort_unstable_by_key(|&(position, node)| (position, node.id, node.index));
+
     let mut ring = RingBuilder::new(Xxh3).vnodes(1).build();
     for (_, node) in nodes {
         ring.insert(node);
@@ -145,9 +150,12 @@ impl MoveToFrontList {
     }
 
     fn touch(&mut self, member: MemberIndex) {
-        let (index, end) = (member.0, self.end());
-        let (before, after) = (self.previous[usize::from(index)], self.next[usize::from(index)]);
+        let index = member.0;
+        let end = self.end();
+        let before = self.previous[usize::from(index)];
+        let after = self.next[usize::from(index)];
         self.link(before, after);
+
         let first = self.next[usize::from(end)];
         self.link(end, index);
         self.link(index, first);
