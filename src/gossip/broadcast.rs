@@ -42,10 +42,12 @@ impl BroadcastQueue {
 
     /// Queues an update and drops those it makes obsolete.
     pub(super) fn push(&mut self, update: MemberUpdate) {
-        let (member, rank) = (update.member(), rank(&update));
+        let member = update.member();
+        let rank = rank(&update);
         let is_record = matches!(update, MemberUpdate::Record(_));
         self.remove_obsolete(member, |old| !is_relevant(old, rank, is_record));
         self.remove(subject(&update));
+
         self.last_sequence += 1;
         self.insert(Broadcast { update, transmits: 0, sequence: self.last_sequence });
     }
@@ -54,7 +56,9 @@ impl BroadcastQueue {
     pub(super) fn retract_suspicions_by(&mut self, accuser: MemberId) {
         let raised: Vec<Subject> =
             self.broadcasts.keys().filter(|(_, topic)| *topic == Topic::SuspectedBy(accuser)).copied().collect();
-        raised.into_iter().for_each(|subject| drop(self.remove(subject)));
+        for subject in raised {
+            self.remove(subject);
+        }
     }
 
     /// Takes up to `bytes_max` of updates for one message, least transmitted first. An update is dropped after `transmit_limit`
@@ -72,12 +76,13 @@ impl BroadcastQueue {
                 chosen.push(*subject);
             }
         }
+
         let broadcasts: Vec<Broadcast> = chosen.into_iter().filter_map(|subject| self.remove(subject)).collect();
-        let update = broadcasts.iter().map(|broadcast| broadcast.update.clone()).collect();
+        let updates = broadcasts.iter().map(|broadcast| broadcast.update.clone()).collect();
         for broadcast in broadcasts.into_iter().filter(|broadcast| broadcast.transmits + 1 < transmit_limit) {
             self.insert(Broadcast { transmits: broadcast.transmits + 1, ..broadcast });
         }
-        update
+        updates
     }
 
     fn insert(&mut self, broadcast: Broadcast) {
@@ -100,7 +105,9 @@ impl BroadcastQueue {
             .filter(|(_, broadcast)| is_obsolete(&broadcast.update))
             .map(|(subject, _)| *subject)
             .collect();
-        old.into_iter().for_each(|subject| drop(self.remove(subject)));
+        for subject in old {
+            self.remove(subject);
+        }
     }
 }
 

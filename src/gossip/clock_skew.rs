@@ -45,6 +45,7 @@ impl ClockSkew {
             .map(|(_, other)| other.saturating_sub(local_offset(now)))
             .collect();
         offsets.sort_unstable();
+
         let upper = *offsets.get(offsets.len() / 2)?;
         let lower = offsets[(offsets.len() - 1) / 2];
         Some(if lower.unsigned_abs() <= upper.unsigned_abs() { lower } else { upper })
@@ -53,12 +54,15 @@ impl ClockSkew {
     /// A warning if the local wall clock is too far from the median.
     pub(super) fn warning(&self, now: ClockReading, include: impl Fn(MemberId) -> bool) -> Option<String> {
         let median = self.median(now, include)?;
-        (median.unsigned_abs() > CLOCK_AHEAD_MS_MAX).then(|| {
-            let (seconds, direction) = (median.unsigned_abs() / 1_000, if median > 0 { "behind" } else { "ahead of" });
-            format!(
-                "the clock of this machine is {seconds} s {direction} those of the other peers; correct it, preferably with NTP"
-            )
-        })
+        if median.unsigned_abs() <= CLOCK_AHEAD_MS_MAX {
+            return None;
+        }
+
+        let seconds = median.unsigned_abs() / 1_000;
+        let direction = if median > 0 { "behind" } else { "ahead of" };
+        Some(format!(
+            "the clock of this machine is {seconds} s {direction} those of the other peers; correct it, preferably with NTP"
+        ))
     }
 }
 

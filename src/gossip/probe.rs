@@ -87,7 +87,10 @@ impl Prober {
             current.direct_deadline_ms = current.direct_deadline_ms.map(|deadline_ms| deadline_ms + by_ms);
             self.period_ms = self.period_ms.map(|period_ms| period_ms + by_ms);
         }
-        self.relays.values_mut().for_each(|relay| relay.nack_ms += by_ms);
+
+        for relay in self.relays.values_mut() {
+            relay.nack_ms += by_ms;
+        }
     }
 
     /// Discards all in-flight probes, whose results are meaningless after a long pause.
@@ -113,33 +116,38 @@ impl Swim {
         }
     }
 
-    /// Probes a member out of turn, unless a clock has been measured or such a probe is under way. A lost one is no suspicion.
+    /// Probes a member out of turn to measure clock skew, unless a measurement exists or is under way. Losing this probe raises
+    /// no suspicion.
     pub(crate) fn measure_clock(&mut self, now: ClockReading, out: &mut GossipOutput) {
         let is_under_way = self.prober.clock_probe.is_some_and(|(_, sent_ms)| now.monotonic_ms < sent_ms + self.config.timeout_ms);
         if is_under_way || !self.clock_skew.is_empty() {
             return;
         }
+
         // A repeated probe goes to another member, since the last one may be frozen.
         let previous = self.prober.clock_target;
-        if let Some(target) = self.linked.iter().find(|member| Some(**member) > previous).or(self.linked.first()).copied() {
-            self.prober.clock_target = Some(target);
-            let sequence = self.prober.next_sequence();
-            self.prober.clock_probe = Some((sequence, now.monotonic_ms));
-            out.sends.push((target, Gossip::Probe(self.probe(now, target, sequence))));
-        }
+        let next = self.linked.iter().find(|member| Some(**member) > previous);
+        let Some(&target) = next.or(self.linked.first()) else { return };
+
+        self.prober.clock_target = Some(target);
+        let sequence = self.prober.next_sequence();
+        self.prober.clock_probe = Some((sequence, now.monotonic_ms));
+        out.sends.push((target, Gossip::Probe(self.probe(now, target, sequence))));
     }
 
     /// Runs the probe timers that are due.
     pub(super) fn run_probe_timers(&mut self, now: ClockReading, out: &mut GossipOutput) {
         let now_ms = now.monotonic_ms;
-        while let Some((sequence, _)) = self.prober.relays.iter().find(|(_, relay)| relay.nack_ms <= now_ms) {
-            let relay = self.prober.relays.remove(&{ *sequence }).expect("the preceding lookup succeeded");
+        while let Some((&sequence, _)) = self.prober.relays.iter().find(|(_, relay)| relay.nack_ms <= now_ms) {
+            let relay = self.prober.relays.remove(&sequence).expect("the preceding lookup succeeded");
             self.send(relay.requester, Gossip::ProbeMissed { number: relay.sequence }, out);
         }
+
         let is_due = |deadline_ms: Option<u64>| deadline_ms.is_some_and(|deadline_ms| deadline_ms <= now_ms);
         if self.prober.current.as_ref().is_some_and(|current| !current.is_acked && is_due(current.direct_deadline_ms)) {
             self.probe_indirectly(out);
         }
+
         if is_due(self.prober.period_ms) {
             self.end_probe(now, out);
             self.begin_probe(now, out);
@@ -148,10 +156,12 @@ impl Swim {
 
     fn begin_probe(&mut self, now: ClockReading, out: &mut GossipOutput) {
         self.prober.period_ms = Some(now.monotonic_ms + self.health.scale(self.config.period_ms));
+
         // Skip dead members without a link. Only other peers could reach them, and those would broadcast a recovery anyway.
         let is_eligible =
             |member| self.linked.contains(&member) || self.view.state(member).is_some_and(|(state, _)| state != MemberState::Dead);
         let Some(target) = self.prober.probe_order.next(self.view.members(), is_eligible, &mut self.rng) else { return };
+
         let sequence = self.prober.next_sequence();
         let was_sent = self.linked.contains(&target);
         self.prober.current = Some(ActiveProbe {
@@ -164,6 +174,7 @@ impl Swim {
             nacks: 0,
             is_acked: false,
         });
+
         if was_sent {
             let probe = self.probe(now, target, sequence);
             out.sends.push((target, Gossip::Probe(probe)));
@@ -179,24 +190,29 @@ impl Swim {
     /// Requests indirect probes after a timeout or link failure, since only the direct route may be broken.
     fn probe_indirectly(&mut self, out: &mut GossipOutput) {
         let Some(ActiveProbe { target, sequence, .. }) = self.prober.current else { return };
+
         let helpers = self.sample_linked(self.config.helpers, |swim, member| member != target && !swim.is_dead(member));
         for helper in &helpers {
             let news = self.updates_for(*helper);
             out.sends.push((*helper, Gossip::ProbeFor { number: sequence, target, news }));
         }
+
         if let Some(current) = &mut self.prober.current {
-            (current.direct_deadline_ms, current.indirect_probes) = (None, helpers.len());
+            current.direct_deadline_ms = None;
+            current.indirect_probes = helpers.len();
         }
     }
 
     /// Ends a period. Without an ack the target is suspected, and local health may worsen.
     fn end_probe(&mut self, now: ClockReading, out: &mut GossipOutput) {
         let Some(current) = self.prober.current.take().filter(|current| !current.is_acked) else { return };
+
         match current.indirect_probes {
             // A missing link is no evidence about local health.
             0 => self.health.worsen(usize::from(current.was_sent)),
             indirect_probes => self.health.worsen(indirect_probes - current.nacks),
         }
+
         if let Some((state, rank)) = self.view.state(current.target)
             && state != MemberState::Dead
         {
@@ -222,6 +238,7 @@ impl Swim {
     pub(super) fn on_ack(&mut self, now: ClockReading, from: MemberId, sequence: u64, wall_ms: u64, out: &mut GossipOutput) {
         if let Some(current) = self.prober.current.as_mut().filter(|current| current.sequence == sequence && !current.is_acked) {
             current.is_acked = true;
+            // A relayed ack carries the wall clock of the relaying peer, not of the target.
             if from == current.target {
                 self.clock_skew.record(from, now, current.sent_ms, wall_ms);
             }
@@ -231,7 +248,8 @@ impl Swim {
         } else if let Some(relay) = self.prober.relays.get(&sequence)
             && relay.target == from
         {
-            let (requester, sequence) = (relay.requester, relay.sequence);
+            let requester = relay.requester;
+            let sequence = relay.sequence;
             self.prober.relays.retain(|_, relay| (relay.requester, relay.sequence) != (requester, sequence));
             self.acknowledge(now, requester, sequence, out);
         }
@@ -246,14 +264,18 @@ impl Swim {
         out: &mut GossipOutput,
     ) {
         if target == self.me.member {
-            return self.acknowledge(now, requester, requester_sequence, out);
+            self.acknowledge(now, requester, requester_sequence, out);
+            return;
         }
         if !self.linked.contains(&target) || self.prober.relays.len() >= MEMBERS_MAX {
-            return self.send(requester, Gossip::ProbeMissed { number: requester_sequence }, out);
+            self.send(requester, Gossip::ProbeMissed { number: requester_sequence }, out);
+            return;
         }
+
         let sequence = self.prober.next_sequence();
         let nack_ms = now.monotonic_ms + nack_timeout_ms(&self.config);
         self.prober.relays.insert(sequence, Relay { requester, sequence: requester_sequence, target, nack_ms });
+
         let probe = self.probe(now, target, sequence);
         self.send(target, Gossip::Probe(probe), out);
     }

@@ -26,6 +26,7 @@ impl ProbeOrder {
                     return Some(member);
                 }
             }
+
             self.order = members.clone().collect();
             shuffle(&mut self.order, rng);
             self.next = 0;

@@ -14,7 +14,7 @@ use crate::ring::MemberId;
 use crate::vclock::{Actor, Generation};
 use rand::SeedableRng;
 use rand::rngs::ChaCha8Rng;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A reading of the monotonic and wall clocks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -93,6 +93,7 @@ impl Swim {
         for member in members.into_iter().filter(|member| *member != self.me.member) {
             self.view.insert(member, now.monotonic_ms);
         }
+
         self.begin_probing(now);
         self.wake_ms = self.earliest_timer();
     }
@@ -116,12 +117,15 @@ impl Swim {
         out: &mut GossipOutput,
     ) {
         self.detect_pause(now);
+
         self.linked.insert(member);
         let change = self.view.on_handshake(member, actor, generation, now.monotonic_ms);
         emit_transition(member, change, out);
+
         let mut news = vec![MemberUpdate::Record(Box::new(self.me.clone()))];
         news.extend(self.accusation(member));
         out.sends.push((member, Gossip::Tell { news }));
+
         self.run_timers(now, out);
     }
 
@@ -136,6 +140,7 @@ impl Swim {
     /// Handles a gossip message.
     pub fn on_message(&mut self, now: ClockReading, from: MemberId, message: Gossip, out: &mut GossipOutput) {
         self.detect_pause(now);
+
         match message {
             Gossip::Probe(probe) => {
                 self.merge_updates(now, from, probe.news, true, out);
@@ -159,6 +164,7 @@ impl Swim {
                 self.send_records(from, &wanted, out);
             }
         }
+
         self.run_timers(now, out);
     }
 
@@ -256,9 +262,12 @@ impl Swim {
     ) {
         let member = news.member();
         if member == self.me.member {
-            return self.on_update_about_self(from, news, out);
+            self.on_update_about_self(from, news, out);
+            return;
         }
+
         let now_ms = now.monotonic_ms;
+        // Look up the old record first, because the merge may replace it.
         let ended = match &news {
             MemberUpdate::Record(record) => self.unretired_record(record),
             _ => None,
@@ -268,14 +277,19 @@ impl Swim {
             MemberUpdate::Dead { rank, .. } => self.view.merge_claim(member, MemberState::Dead, *rank, now_ms),
             MemberUpdate::Suspect { rank, from: accuser, .. } => self.merge_suspicion(member, *rank, *accuser, now_ms),
         };
+
         emit_transition(member, change, out);
         if change.is_some() && matches!(news, MemberUpdate::Record(_)) {
             out.learnt.push(member);
         }
-        if let Some(known) = ended.filter(|_| change.is_some() || from == member) {
+
+        if let Some(known) = ended
+            && (change.is_some() || from == member)
+        {
             // The member's store was replaced. Send it the old record, so that it can broadcast that the old actor has ended.
             out.sends.push((member, Gossip::Tell { news: vec![MemberUpdate::Record(Box::new(known))] }));
         }
+
         if change.is_some() && rebroadcast {
             self.broadcasts.push(news);
         }
@@ -293,6 +307,7 @@ impl Swim {
         let others = self.view.len().saturating_sub(1);
         let change = self.view.merge_claim(member, MemberState::Suspect, rank, now_ms);
         let is_known = self.view.state(member) == Some((MemberState::Suspect, rank));
+
         let suspicion = self.view.suspicion_mut(member)?;
         match suspicion {
             _ if change.is_some() => {
@@ -315,6 +330,7 @@ impl Swim {
                     self.health.worsen(1);
                     self.announce(rank.incarnation);
                 }
+
                 if rank < self.me.rank() && self.linked.contains(&from) {
                     // Refute directly to the sender. The others get the broadcast.
                     out.sends.push((from, Gossip::Tell { news: vec![MemberUpdate::Record(Box::new(self.me.clone()))] }));
@@ -328,6 +344,7 @@ impl Swim {
         if *record == self.me {
             return;
         }
+
         let me = format!("{} at {} (member {:?}, generation {})", self.me.name, self.me.address, self.me.member, self.me.start.0);
         let other = format!("{} at {} (generation {})", record.name, record.address, record.start.0);
         if record.retired_at(self.me.actor).is_some() {
@@ -338,6 +355,7 @@ impl Swim {
             )));
             return;
         }
+
         if record.actor == self.me.actor {
             let is_newer = record.start > self.me.start;
             let is_duplicate = record.start == self.me.start && record.nonce != self.me.nonce && record.supersedes(&self.me);
@@ -349,11 +367,13 @@ impl Swim {
                 return;
             }
         }
+
         let mut ended = record.ended.clone();
         if record.actor != self.me.actor {
             // This is how a member that lost its disk discovers its previous actor.
             ended.push(RetiredActor { actor: record.actor, last: record.start });
         }
+
         let has_changed = self.merge_ended_actors(&ended);
         if has_changed {
             out.learnt.push(self.me.member);
@@ -373,12 +393,14 @@ impl Swim {
                 None => {}
             }
         }
+
         self.me.ended.sort_unstable();
         self.me.ended != before
     }
 
     /// Broadcasts this member's record with an incarnation higher than `above`.
     fn announce(&mut self, above: u32) {
+        // At equal rank a suspicion or death wins, so only a higher incarnation refutes it.
         self.me.incarnation = above.saturating_add(1);
         mutant!(Unrefuted, self.me.incarnation = above);
         self.broadcasts.push(MemberUpdate::Record(Box::new(self.me.clone())));
@@ -412,6 +434,7 @@ impl Swim {
         if self.broadcasts.is_empty() || now.monotonic_ms < self.broadcast_ms {
             return;
         }
+
         self.broadcast_ms = now.monotonic_ms + self.config.news_ms;
         for member in self.sample_linked(self.config.news_fanout, |_, _| true) {
             let news = self.updates_for(member);
@@ -441,13 +464,17 @@ impl Swim {
                 self.merge_update(now, from, MemberUpdate::Dead { member: *member, rank }, false, out);
             }
         }
-        let remote_summaries: std::collections::BTreeMap<MemberId, &MemberSummary> =
+
+        let remote_summaries: BTreeMap<MemberId, &MemberSummary> =
             summaries.iter().map(|summary| (summary.member, summary)).collect();
         let me = MemberSummary { member: self.me.member, record: self.me.rank(), dead: None };
-        let (mut news, mut wanted) = (Vec::new(), Vec::new());
+
+        let mut news = Vec::new();
+        let mut wanted = Vec::new();
         for local in self.view.summaries().chain([me]) {
             let remote = remote_summaries.get(&local.member).map_or(Rank::default(), |remote| remote.record);
             let remote_dead = remote_summaries.get(&local.member).and_then(|remote| remote.dead);
+
             if remote > local.record {
                 wanted.push(local.member);
             }
@@ -460,12 +487,14 @@ impl Swim {
                 news.push(MemberUpdate::Dead { member: local.member, rank });
             }
         }
+
         // The next comparison carries the updates that do not fit.
         let mut bytes = 0;
         news.retain(|update| {
             bytes += update.bytes();
             bytes <= CATCH_UP_BYTES_MAX
         });
+
         if !(news.is_empty() && wanted.is_empty()) && self.linked.contains(&from) {
             out.sends.push((from, Gossip::CatchUp { news, wanted }));
         }
@@ -478,6 +507,7 @@ impl Swim {
             bytes <= CATCH_UP_BYTES_MAX
         };
         let news: Vec<MemberUpdate> = wanted.iter().filter_map(|member| self.record_of(*member)).take_while(fits).collect();
+
         if !news.is_empty() && self.linked.contains(&to) {
             out.sends.push((to, Gossip::CatchUp { news, wanted: Vec::new() }));
         }
@@ -497,6 +527,7 @@ impl Swim {
         if !self.config.local_health || late_ms <= super::config::JITTER_MS_MAX {
             return;
         }
+
         let suspected: Vec<MemberId> = self.view.suspicions().map(|(member, _)| member).collect();
         if late_ms <= self.config.pause_ms() {
             self.prober.delay(late_ms);
@@ -505,8 +536,11 @@ impl Swim {
             }
             return;
         }
+
         self.prober.reset(now.monotonic_ms);
-        suspected.into_iter().for_each(|member| self.view.drop_suspicion(member, now.monotonic_ms));
+        for member in suspected {
+            self.view.drop_suspicion(member, now.monotonic_ms);
+        }
         self.broadcasts.retract_suspicions_by(self.me.member);
         self.health.worsen(1);
     }
@@ -514,6 +548,7 @@ impl Swim {
     /// Runs the timers that are due.
     fn run_timers(&mut self, now: ClockReading, out: &mut GossipOutput) {
         self.run_probe_timers(now, out);
+
         let now_ms = now.monotonic_ms;
         let expired: Vec<(MemberId, Rank)> = self
             .view
@@ -524,6 +559,7 @@ impl Swim {
         for (member, rank) in expired {
             self.merge_update(now, self.me.member, MemberUpdate::Dead { member, rank }, true, out);
         }
+
         self.send_broadcasts(now, out);
         self.wake_ms = self.earliest_timer();
     }

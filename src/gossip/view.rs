@@ -44,7 +44,10 @@ impl MemberEntry {
         if before != state {
             self.since_ms = now_ms;
         }
-        (self.state, self.rank, self.suspicion) = (state, rank, None);
+        self.state = state;
+        self.rank = rank;
+        self.suspicion = None;
+
         match (before, state) {
             (MemberState::Dead, MemberState::Dead) => Transition::Same,
             (MemberState::Dead, _) => {
@@ -101,16 +104,17 @@ impl View {
         if !is_newer {
             return None;
         }
+
         self.digest = self.digest.wrapping_sub(contribution(record.member, entry));
         entry.record = Some(record.clone());
+
         // A suspicion or death remains if it applies to this record or a later one.
-        let change = match record.rank() > entry.rank {
-            true => entry.set(MemberState::Alive, record.rank(), now_ms),
-            false => Transition::Same,
-        };
+        let is_refutation = record.rank() > entry.rank;
+        let change = if is_refutation { entry.set(MemberState::Alive, record.rank(), now_ms) } else { Transition::Same };
         if entry.state != MemberState::Suspect {
             self.suspected.remove(&record.member);
         }
+
         self.digest = self.digest.wrapping_add(contribution(record.member, entry));
         Some(change)
     }
@@ -121,13 +125,15 @@ impl View {
         if (rank, state) <= (entry.rank, entry.state) {
             return None;
         }
+
         self.digest = self.digest.wrapping_sub(contribution(member, entry));
         let change = entry.set(state, rank, now_ms);
         if state == MemberState::Suspect {
-            self.suspected.insert(member)
+            self.suspected.insert(member);
         } else {
-            self.suspected.remove(&member)
-        };
+            self.suspected.remove(&member);
+        }
+
         self.digest = self.digest.wrapping_add(contribution(member, entry));
         Some(change)
     }
@@ -146,6 +152,7 @@ impl View {
         if entry.record.as_ref().is_some_and(|record| record.actor != actor) {
             return None;
         }
+
         let rank = Rank { actors: entry.rank.actors, start: generation, incarnation: 0 };
         self.merge_claim(member, MemberState::Alive, rank, now_ms)
     }
@@ -223,6 +230,7 @@ fn hash(member: MemberId, record: Option<&MemberRecord>, dead: Option<Rank>) -> 
     let mut bytes = [0_u8; 16 + 8 + 2 * 11];
     bytes[..16].copy_from_slice(&member.0.to_be_bytes());
     bytes[16..24].copy_from_slice(&record.map_or(0, |record| record.nonce).to_be_bytes());
+
     for (rank, at) in [(record.map(MemberRecord::rank), 24), (dead, 35)] {
         let Some(rank) = rank else { continue };
         bytes[at] = 1;
@@ -230,5 +238,6 @@ fn hash(member: MemberId, record: Option<&MemberRecord>, dead: Option<Rank>) -> 
         bytes[at + 3..at + 7].copy_from_slice(&rank.start.0.to_be_bytes());
         bytes[at + 7..at + 11].copy_from_slice(&rank.incarnation.to_be_bytes());
     }
+
     twox_hash::XxHash3_64::oneshot(&bytes)
 }
