@@ -67,6 +67,7 @@ impl Handoff {
             backoff_ms: HINT_BACKOFF_MS_MIN,
             needs_wake: false,
         });
+
         target.needs_wake = now_ms < target.backoff_until_ms;
         let has_capacity =
             target.in_flight < target.window && (target.in_flight == 0 || target.bytes_in_flight < HINT_BYTES_IN_FLIGHT_MAX);
@@ -99,6 +100,7 @@ impl Handoff {
         target.cursor = target.cursor.max(hint.position);
         target.in_flight += 1;
         target.bytes_in_flight += hint.bytes;
+
         let PendingHint { partition, key, position, bytes } = hint;
         self.deliveries.insert(id, Delivery { member, partition, key, position, bytes, sent_ms: now_ms });
     }
@@ -112,6 +114,7 @@ impl Handoff {
     pub fn on_delivered(&mut self, id: OperationId, from: MemberId) -> Option<Delivery> {
         let delivery = self.take(id, Some(from))?;
         let target = self.targets.get_mut(&delivery.member)?;
+
         target.window = (target.window + 1).min(target.window_max);
         target.backoff_ms = HINT_BACKOFF_MS_MIN;
         *self.delivered.entry(delivery.member).or_default() += 1;
@@ -120,11 +123,11 @@ impl Handoff {
 
     /// Backs off after a hint was rejected or unreadable. Returns false if `id` is not in flight to `from`.
     pub fn on_refused(&mut self, now_ms: u64, id: OperationId, from: MemberId) -> bool {
-        let delivery = self.take(id, Some(from));
-        if let Some(target) = delivery.as_ref().and_then(|delivery| self.targets.get_mut(&delivery.member)) {
+        let Some(delivery) = self.take(id, Some(from)) else { return false };
+        if let Some(target) = self.targets.get_mut(&delivery.member) {
             target.back_off(now_ms);
         }
-        delivery.is_some()
+        true
     }
 
     /// Cancels a delivery whose hint has been updated or deleted.
@@ -142,19 +145,25 @@ impl Handoff {
     /// Drops all state of former members.
     pub(crate) fn retain_members(&mut self, is_member: impl Fn(MemberId) -> bool) {
         let former: Vec<MemberId> = self.targets.keys().copied().filter(|member| !is_member(*member)).collect();
-        former.into_iter().for_each(|member| self.forget(member));
+        for member in former {
+            self.forget(member);
+        }
         self.delivered.retain(|member, _| is_member(*member));
     }
 
     /// Times out overdue deliveries and ends elapsed backoffs.
     pub fn on_wake(&mut self, now_ms: u64) {
         // Pending hints are sent in this step. If there are none, the elapsed backoff must not cause another wake-up.
-        self.targets.values_mut().for_each(|target| target.needs_wake &= now_ms < target.backoff_until_ms);
+        for target in self.targets.values_mut() {
+            target.needs_wake &= now_ms < target.backoff_until_ms;
+        }
+
         // Operation ids are sequential, so the first entry is the oldest.
         while let Some((id, delivery)) = self.deliveries.first_key_value()
             && delivery.sent_ms + HINT_TIMEOUT_MS <= now_ms
         {
-            let (id, member) = (*id, delivery.member);
+            let id = *id;
+            let member = delivery.member;
             self.on_refused(now_ms, id, member);
         }
     }
@@ -176,6 +185,7 @@ impl Handoff {
         if from.is_some_and(|from| self.deliveries.get(&id).is_some_and(|delivery| delivery.member != from)) {
             return None;
         }
+
         let delivery = self.deliveries.remove(&id)?;
         if let Some(target) = self.targets.get_mut(&delivery.member) {
             target.in_flight -= 1;

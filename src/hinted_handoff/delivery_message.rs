@@ -14,6 +14,8 @@ pub(crate) fn delivery_message(
 ) -> Result<Option<Apply>, StoreError> {
     let hint = store.hint_to_deliver(delivery.partition, &delivery.key)?;
     let Some((entry, _)) = hint.filter(|(_, lsn)| *lsn == delivery.position) else { return Ok(None) };
+
     let entry = wall_ms.and_then(|wall_ms| without_expired(&entry, wall_ms)).unwrap_or(entry);
+    // `relief` makes the target sync before it acknowledges, because the ack lets this peer delete the hint.
     Ok(Some(Apply { operation, key: delivery.key.clone(), entry, naming: DotReport::Nothing, owed: Vec::new(), relief: true }))
 }

@@ -12,12 +12,14 @@ use bytes::Bytes;
 pub fn without_expired(packed: &Bytes, wall_ms: u64) -> Option<Bytes> {
     let is_expired = |expiry_ms: u64| expiry_ms != 0 && expiry_ms.saturating_add(EXPIRY_GRACE_MS) <= wall_ms;
     let entry = unpack(packed).ok()?;
+
     let marked: DotSet = entry.marked_dots().collect();
     let values = entry.versions().iter().filter(|version| !version.kind.is_counter() && !marked.contains(version.dot));
     let expired: Vec<Dot> = values.filter(|version| is_expired(version.expiry_ms)).map(|version| version.dot).collect();
     if expired.is_empty() {
         return None;
     }
+
     let expired: DotSet = expired.into_iter().collect();
     let (mut versions, mut context) = entry.into_parts();
     versions.retain(|version| !expired.contains(version.dot));
