@@ -155,7 +155,7 @@ impl ReadFilter {
     pub fn verdict(&self, merged: &Entry, (complete, others): (usize, usize), needed: usize) -> Verdict {
         let is_visible = self.any_visible(merged);
         let is_plain = matches!(merged.versions(), [only] if is_plain_version(only));
-        verdict((is_visible, is_plain), (complete, others), needed)
+        verdict(is_visible, is_plain, complete, others, needed)
     }
 
     /// True if any version of the entry is part of the result.
@@ -176,7 +176,7 @@ impl ReadFilter {
 }
 
 /// The rule behind [`ReadFilter::verdict`].
-pub(super) fn verdict((is_visible, is_plain): (bool, bool), (complete, others): (usize, usize), needed: usize) -> Verdict {
+pub(super) fn verdict(is_visible: bool, is_plain: bool, complete: usize, others: usize, needed: usize) -> Verdict {
     match (complete >= needed, is_visible) {
         (true, true) => Verdict::Found,
         (true, false) => Verdict::Missing,
@@ -259,7 +259,7 @@ impl Read {
 
     /// Requests the key from a replica. `hash` is the digest of the local entry.
     #[inline]
-    fn fetch(&self, member: MemberId, id: OperationId, (mode, hash): (FetchMode, u64), effects: &mut Effects) {
+    fn fetch(&self, member: MemberId, id: OperationId, mode: FetchMode, hash: u64, effects: &mut Effects) {
         let fetch = Fetch { operation: id, key: self.key.clone(), mode, hash: if mode == FetchMode::Dots { hash } else { 0 } };
         match self.selection.clone() {
             None => effects.send(member, Message::Fetch(fetch)),
@@ -307,7 +307,7 @@ impl Read {
     pub fn resend(&mut self, id: OperationId, now_ms: u64, effects: &mut Effects) {
         for replica in self.replicas.iter().filter(|replica| replica.response.is_none()) {
             if let Some((_, mode)) = replica.request {
-                self.fetch(replica.member, id, (mode, self.hash), effects);
+                self.fetch(replica.member, id, mode, self.hash, effects);
             }
         }
 
@@ -434,7 +434,7 @@ impl Read {
             if !has_entry(replica) && matches!(replica.request, Some((_, FetchMode::Dots))) {
                 replica.response = None;
                 replica.request = Some((now_ms, FetchMode::Dots));
-                self.fetch(self.replicas[index].member, id, (FetchMode::Dots, 0), effects);
+                self.fetch(self.replicas[index].member, id, FetchMode::Dots, 0, effects);
             }
         }
     }
@@ -553,7 +553,7 @@ impl Read {
         let replica = &mut self.replicas[index];
         let mode = if has_full && replica.is_owner { FetchMode::Dots } else { FetchMode::Full };
         replica.request = Some((now_ms, mode));
-        self.fetch(self.replicas[index].member, id, (mode, self.hash), effects);
+        self.fetch(self.replicas[index].member, id, mode, self.hash, effects);
     }
 
     /// Response counts: (complete owners, others).
@@ -645,7 +645,7 @@ impl Read {
             let is_requested = effects.sends.iter().any(|(to, message)| to.contains(&holder.member) && is_value_fetch(message))
                 || effects.partial_fetches.iter().any(|(to, partial)| *to == holder.member && wants_values(&partial.fetch));
             if !is_requested {
-                self.fetch(holder.member, id, (FetchMode::Full, 0), effects);
+                self.fetch(holder.member, id, FetchMode::Full, 0, effects);
             }
         }
     }

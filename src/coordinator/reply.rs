@@ -20,21 +20,14 @@ pub fn found_or_missing(
     lww: bool,
     signing_keys: Option<SigningKeys>,
 ) -> Reply {
-    let replicas = [merged.answered, merged.agreed, merged.stood_in];
-    render_reply((&merged.entry, replicas), key, Target::Path(path, signing_keys), wall_ms, lww)
+    render_reply(&merged.entry, ReplicaCounts::of(merged), key, Target::Path(path, signing_keys), wall_ms, lww)
 }
 
 /// The response to a read of a [sample](crate::vclock::Selection::sample_path). Pass signing keys only for a whole entry.
 pub(crate) fn sample_reply(merged: &Merged, key: &[u8], wall_ms: u64, lww: bool, signing_keys: Option<SigningKeys>) -> Reply {
     // DEL uses the context. A counter's context is outdated by the next increment, which compacts the amounts under a new dot.
     let signing_keys = signing_keys.filter(|_| !without_markers(merged.entry.versions()).any(|version| version.kind.is_counter()));
-    render_reply(
-        (&merged.entry, [merged.answered, merged.agreed, merged.stood_in]),
-        key,
-        Target::Sample(signing_keys),
-        wall_ms,
-        lww,
-    )
+    render_reply(&merged.entry, ReplicaCounts::of(merged), key, Target::Sample(signing_keys), wall_ms, lww)
 }
 
 /// The subject of a read.
@@ -46,10 +39,25 @@ pub(super) enum Target<'a> {
     Sample(Option<SigningKeys>),
 }
 
-/// Like [`found_or_missing`], for an entry and the replica counts of [`Found`].
+/// The replica counts that a [`Found`] reports.
+#[derive(Clone, Copy, Default)]
+pub(super) struct ReplicaCounts {
+    pub answered: u8,
+    pub agreed: u8,
+    pub stood_in: u8,
+}
+
+impl ReplicaCounts {
+    fn of(merged: &Merged) -> ReplicaCounts {
+        ReplicaCounts { answered: merged.answered, agreed: merged.agreed, stood_in: merged.stood_in }
+    }
+}
+
+/// Like [`found_or_missing`], for an entry and its replica counts.
 #[inline]
 pub(super) fn render_reply(
-    (entry, [answered, agreed, stood_in]): (&Entry, [u8; 3]),
+    entry: &Entry,
+    replicas: ReplicaCounts,
     key: &[u8],
     target: Target<'_>,
     wall_ms: u64,
@@ -68,6 +76,7 @@ pub(super) fn render_reply(
     });
     let context = context.unwrap_or_default();
 
+    let ReplicaCounts { answered, agreed, stood_in } = replicas;
     match rendered {
         None => Reply::Missing(Missing { context, answered }),
         Some(rendered) => Reply::Found(Found {

@@ -47,6 +47,16 @@ pub enum ScanStep {
     },
 }
 
+/// The order in which a partition's owners are chosen: lowest first, comparing the fields in order.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct OwnerRank {
+    is_avoided: bool,
+    is_remote: bool,
+    distance: Option<u16>,
+    /// Among equally near members, those that are already being queried come first, to save messages.
+    is_unassigned: bool,
+}
+
 impl Scan {
     /// Creates a scan of these partitions, each with its live owners in preference order. If one has fewer than `needed` owners,
     /// the error is that partition and its owner count.
@@ -86,9 +96,11 @@ impl Scan {
                 return Err((*partition, owners.len()));
             }
 
-            // Among equally near members, prefer those that are already being queried, to save messages.
-            owners.sort_by_key(|owner| {
-                (self.avoided.contains(owner), *owner != self.me, self.distances.get(owner), !assignments.contains_key(owner))
+            owners.sort_by_key(|owner| OwnerRank {
+                is_avoided: self.avoided.contains(owner),
+                is_remote: *owner != self.me,
+                distance: self.distances.get(owner).copied(),
+                is_unassigned: !assignments.contains_key(owner),
             });
             for owner in owners.into_iter().take(self.needed) {
                 assignments.entry(owner).or_default().push(*partition);

@@ -45,6 +45,14 @@ pub struct WhyReport {
     pub quorums: Vec<Would>,
 }
 
+/// A member whose response has a readable entry.
+struct Responder<'a> {
+    member: MemberId,
+    entry: &'a Entry,
+    /// True for an owner that has lost no data.
+    complete: bool,
+}
+
 /// A version, with bitmasks of the replicas on which it is live and superseded.
 struct VersionPresence<'a> {
     version: &'a Version,
@@ -126,7 +134,7 @@ impl WhyQuery {
         let statuses = statuses(&shown, &state, self.filter.wall_ms);
         let listed = shown.iter().zip(statuses);
         let versions: Vec<Judged> =
-            listed.map(|(presence, (status, concurrent))| self.describe(presence, &state, (status, concurrent), &author)).collect();
+            listed.map(|(presence, (status, concurrent))| self.describe(presence, &state, status, concurrent, &author)).collect();
 
         WhyReport {
             held: self.members.iter().map(|member| self.responses.get(member).map(replica_state)).collect(),
@@ -138,11 +146,11 @@ impl WhyQuery {
 
     /// Members with a readable response, in order, omitting non-owners that hold nothing. The index is the member's bit in the
     /// masks.
-    fn responders(&self) -> Vec<(MemberId, &Response, &Entry)> {
+    fn responders(&self) -> Vec<Responder<'_>> {
         let contribution = |(index, member): (usize, &MemberId)| {
             let response = self.responses.get(member)?;
             let entry = response.entry.as_ref()?;
-            (index < self.owners || !entry.is_empty()).then_some((*member, response, entry))
+            (index < self.owners || !entry.is_empty()).then_some(Responder { member: *member, entry, complete: response.complete })
         };
         self.members.iter().enumerate().filter_map(contribution).take(u64::BITS as usize).collect()
     }
@@ -151,7 +159,7 @@ impl WhyQuery {
     fn version_presence(&self) -> Vec<VersionPresence<'_>> {
         let responders = self.responders();
         let mut presence: BTreeMap<(&Path, Dot), VersionPresence<'_>> = BTreeMap::new();
-        for (bit, (_, _, entry)) in responders.iter().enumerate() {
+        for (bit, Responder { entry, .. }) in responders.iter().enumerate() {
             for version in entry.versions() {
                 let slot = presence.entry((&version.path, version.dot));
                 slot.or_insert(VersionPresence { version, live: 0, superseded: 0 }).live |= 1 << bit;
@@ -159,7 +167,7 @@ impl WhyQuery {
         }
 
         let mut presence: Vec<VersionPresence<'_>> = presence.into_values().collect();
-        for (bit, (_, _, entry)) in responders.iter().enumerate() {
+        for (bit, Responder { entry, .. }) in responders.iter().enumerate() {
             for candidate in &mut presence {
                 if candidate.live & (1 << bit) == 0 && entry.context().contains(candidate.version.dot) {
                     candidate.superseded |= 1 << bit;
@@ -173,13 +181,14 @@ impl WhyQuery {
         &self,
         presence: &VersionPresence<'_>,
         state: &Entry,
-        (status, concurrent): (Fate, Vec<Dot>),
+        status: Fate,
+        concurrent: Vec<Dot>,
         author: impl Fn(Actor) -> Option<MemberId>,
     ) -> Judged {
         let responders = self.responders();
         let members_in = |mask: u64| {
             let members = responders.iter().enumerate().filter(move |(bit, _)| mask & (1 << bit) != 0);
-            members.map(|(_, (member, ..))| *member).collect::<Vec<_>>()
+            members.map(|(_, responder)| responder.member).collect::<Vec<_>>()
         };
 
         let version = presence.version;
@@ -202,7 +211,7 @@ impl WhyQuery {
     fn choices(&self, r: usize, presence: &[VersionPresence<'_>]) -> Vec<Choice> {
         let responders = self.responders();
         let owners: Vec<usize> =
-            (0..responders.len()).filter(|bit| self.members[..self.owners].contains(&responders[*bit].0)).collect();
+            (0..responders.len()).filter(|bit| self.members[..self.owners].contains(&responders[*bit].member)).collect();
 
         // The masks index the owners that responded, which come first in `responders`.
         let mut masks: Vec<u64> = (0..1_u64 << owners.len()).filter(|mask| mask.count_ones() as usize == r).collect();
@@ -211,7 +220,7 @@ impl WhyQuery {
             let all = (0..responders.len()).take(r).fold(0, |mask, bit| mask | 1 << bit);
             // A fallback node without a hint also counts as a response.
             let holds_nothing = |member: &&MemberId| {
-                self.responses.contains_key(*member) && !responders.iter().any(|responder| responder.0 == **member)
+                self.responses.contains_key(*member) && !responders.iter().any(|responder| responder.member == **member)
             };
             let missing = r.saturating_sub(responders.len());
             empty_members.extend(self.members[self.owners..].iter().filter(holds_nothing).take(missing).copied());
@@ -224,7 +233,7 @@ impl WhyQuery {
         let choice = |mask: u64| {
             let chosen =
                 || responders.iter().enumerate().filter(move |(bit, _)| mask & (1 << bit) != 0).map(|(_, responder)| responder);
-            let complete = chosen().filter(|(_, response, _)| response.complete).count();
+            let complete = chosen().filter(|responder| responder.complete).count();
             let others = chosen().count() - complete + empty_members.len();
 
             let live = self.live_among(mask, presence);
@@ -233,9 +242,9 @@ impl WhyQuery {
             let whole: Vec<&VersionPresence<'_>> = presence.iter().filter(|presence| presence.is_live_among(mask)).collect();
             let is_plain = matches!(whole.as_slice(), [only] if is_plain_version(only.version));
 
-            let verdict = verdict((is_visible, is_plain), (complete, others), r);
+            let verdict = verdict(is_visible, is_plain, complete, others, r);
             let same = verdict != Verdict::Unreachable && live.iter().map(dot_of).eq(all.iter().map(dot_of));
-            let members = chosen().map(|(member, ..)| *member).chain(empty_members.iter().copied()).collect();
+            let members = chosen().map(|responder| responder.member).chain(empty_members.iter().copied()).collect();
             Choice { members, says: verdict.into(), same }
         };
 

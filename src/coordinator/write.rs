@@ -226,7 +226,8 @@ impl Write {
     #[inline(always)]
     pub(crate) fn start(
         &mut self,
-        (me, is_holder): (MemberId, bool),
+        me: MemberId,
+        is_holder: bool,
         id: OperationId,
         preference_list: &PreferenceList,
         effects: &mut Effects,

@@ -3,7 +3,7 @@
 use super::{Environment, Evaluator, MergedKey};
 use crate::coordinator::PrepareError;
 use crate::coordinator::draft::DraftError;
-use crate::coordinator::reply::{Target, render_reply};
+use crate::coordinator::reply::{ReplicaCounts, Target, render_reply};
 use crate::message::{Attempt, Failure, Found, Reply, Transaction, TransactionReply};
 use crate::ring::MemberId;
 use crate::vclock::{
@@ -49,7 +49,8 @@ impl DryRun {
 
     /// The reply to a last-writer-wins read. `None` for a key that was not copied.
     pub fn read(&self, key: &Bytes, path: &Path) -> Option<Reply> {
-        Some(render_reply((&self.keys.get(key)?.entry, [0; 3]), key, Target::Path(path, None), self.wall_ms, true))
+        let entry = &self.keys.get(key)?.entry;
+        Some(render_reply(entry, ReplicaCounts::default(), key, Target::Path(path, None), self.wall_ms, true))
     }
 
     /// The size of a key's copy, on which the cost of reading it depends.

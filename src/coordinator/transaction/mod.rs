@@ -4,7 +4,7 @@ mod condition;
 mod dry_run;
 mod restore;
 
-use super::reply::{Target, render_reply};
+use super::reply::{ReplicaCounts, Target, render_reply};
 use super::{PrepareError, View, Written, receipt};
 use crate::broken::mutant;
 use crate::consensus::Delta;
@@ -228,9 +228,9 @@ impl<'a> Evaluator<'a> {
         let etag = current.etag(lww);
         let mut result = KeyResult { previous_etag: etag, etag, ..KeyResult::default() };
 
-        let replicas = [self.env.answered, self.env.answered, 0];
+        let replicas = ReplicaCounts { answered: self.env.answered, agreed: self.env.answered, stood_in: 0 };
         if operation.wants_value
-            && let Reply::Found(found) = render_reply((entry, replicas), &operation.key, target, wall_ms, lww)
+            && let Reply::Found(found) = render_reply(entry, replicas, &operation.key, target, wall_ms, lww)
         {
             let bytes = |version: &Version| version.path.as_bytes().len() + version.value.len() + DOT_BYTES;
             changes.reserve(entry.versions().iter().map(bytes).sum::<usize>() + found.context.len())?;
@@ -242,12 +242,12 @@ impl<'a> Evaluator<'a> {
         }
 
         if let Some(Mutation::Restore(packed, mode)) = &operation.mutation {
-            let restored = self.restore((&operation.key, entry), (packed, *mode), changes)?;
+            let restored = self.restore(&operation.key, entry, packed, *mode, changes)?;
             result.etag = None;
             result.number = Some(restored as i64);
         } else if let Some(mutation) = &operation.mutation {
             let whole = if path.is_root() { current } else { Current::at(entry, &Path::ROOT, wall_ms) };
-            self.mutate((&operation.key, entry), (&whole, mutation), changes, &mut result)?;
+            self.mutate(&operation.key, entry, &whole, mutation, changes, &mut result)?;
             result.etag = current_of(entry).etag(lww);
         }
 
@@ -256,8 +256,10 @@ impl<'a> Evaluator<'a> {
 
     fn mutate(
         &mut self,
-        (key, entry): (&Bytes, &mut Entry),
-        (current, mutation): (&Current, &Mutation),
+        key: &Bytes,
+        entry: &mut Entry,
+        current: &Current,
+        mutation: &Mutation,
         changes: &mut Changes,
         result: &mut KeyResult,
     ) -> Result<(), Failure> {
@@ -292,8 +294,10 @@ impl<'a> Evaluator<'a> {
 
     fn restore(
         &mut self,
-        (key, entry): (&Bytes, &mut Entry),
-        (packed, mode): (&Bytes, RestoreMode),
+        key: &Bytes,
+        entry: &mut Entry,
+        packed: &Bytes,
+        mode: RestoreMode,
         changes: &mut Changes,
     ) -> Result<Restored, Failure> {
         let Environment { wall_ms, first_dot, .. } = self.env;

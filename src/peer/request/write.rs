@@ -41,7 +41,7 @@ impl Requests {
             write.relax_hints(|owner| !cx.cluster.is_stuck(owner));
         }
 
-        let local = write.start((me, cx.cluster.is_holder(partition)), id, &preference_list, cx.outgoing.messages());
+        let local = write.start(me, cx.cluster.is_holder(partition), id, &preference_list, cx.outgoing.messages());
         // Register first: the local ack below may complete the write at once.
         self.register(cx.now, id, is_resumed, operation);
 
