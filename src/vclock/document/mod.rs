@@ -122,7 +122,16 @@ struct LeafBuilder {
     /// The current path.
     path: Vec<u8>,
     paths: Vec<u8>,
-    leaves: Vec<(Range<usize>, Kind, Range<usize>)>,
+    leaves: Vec<PendingLeaf>,
+}
+
+/// A leaf whose path and value are still ranges of the shared buffers.
+struct PendingLeaf {
+    /// Range within `LeafBuilder::paths`.
+    path: Range<usize>,
+    kind: Kind,
+    /// Range within `Parsed::texts`.
+    value: Range<usize>,
 }
 
 impl LeafBuilder {
@@ -167,7 +176,7 @@ impl LeafBuilder {
         if self.leaves.len() == DOCUMENT_LEAVES_MAX {
             return Err(DocumentError::TooManyLeaves);
         }
-        self.leaves.push((path_range, kind, value));
+        self.leaves.push(PendingLeaf { path: path_range, kind, value });
         Ok(())
     }
 
@@ -183,8 +192,11 @@ impl LeafBuilder {
 
     fn into_leaves(self, parsed: &Parsed) -> Vec<Leaf> {
         let paths = Bytes::from(self.paths);
-        let leaf =
-            |(path, kind, value)| Leaf { path: Path::from_checked(paths.slice(path)), kind, value: parsed.texts.slice(value) };
+        let leaf = |PendingLeaf { path, kind, value }| Leaf {
+            path: Path::from_checked(paths.slice(path)),
+            kind,
+            value: parsed.texts.slice(value),
+        };
         self.leaves.into_iter().map(leaf).collect()
     }
 }

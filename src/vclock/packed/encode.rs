@@ -6,13 +6,24 @@ use crate::vclock::{Actor, Dot, DotSet, Entry, Leaf, Path, Timestamp, encode_dot
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// Splits a dot into its author (actor, generation) and sequence number.
-fn split(dot: Dot) -> ((Actor, u32), u32) {
-    ((dot.actor, dot.generation().0), dot.counter as u32)
+/// The issuer of a dot. The author table is sorted by these fields, in order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Author {
+    actor: Actor,
+    generation: u32,
 }
 
-/// An author, and the lowest sequence number of its dots.
-type Row = ((Actor, u32), u32);
+/// A row of the author table.
+struct Row {
+    author: Author,
+    /// The lowest sequence number of the author's dots.
+    min_sequence: u32,
+}
+
+/// Splits a dot into its author and sequence number.
+fn split(dot: Dot) -> (Author, u32) {
+    (Author { actor: dot.actor, generation: dot.generation().0 }, dot.counter as u32)
+}
 
 pub(super) fn pack_general(entry: &Entry, omit_values: bool) -> Bytes {
     let versions = entry.versions();
@@ -99,16 +110,19 @@ impl Packer {
         put_path(self.count, self.previous.as_bytes(), leaf.path.as_bytes(), &mut self.body);
         // A sequence number is encoded as its distance from the first.
         let version = leaf.into_version(Dot { actor: Actor(0), counter: self.count as u64 }, time, expiry_ms);
-        put_version((&version).into(), &[((Actor(0), 0), 0)], self.min_time_ms, &mut self.body);
+        let row = Row { author: Author { actor: Actor(0), generation: 0 }, min_sequence: 0 };
+        put_version((&version).into(), &[row], self.min_time_ms, &mut self.body);
 
         self.count += 1;
         self.previous = version.path;
     }
 
     pub fn finish(self, first: Dot, context: &DotSet) -> Bytes {
+        let (author, min_sequence) = split(first);
+
         let mut out = Vec::new();
         put_prefix(self.count, context, &mut out);
-        put_rows(&[split(first)], &mut out);
+        put_rows(&[Row { author, min_sequence }], &mut out);
         put(&mut out, self.min_time_ms);
         [out, self.table, self.body].concat().into()
     }
@@ -140,23 +154,23 @@ fn put_path(index: usize, previous: &[u8], path: &[u8], out: &mut Vec<u8>) {
 
 /// The sorted author table, with each author's lowest sequence number.
 fn rows(dots: impl Iterator<Item = Dot>) -> Vec<Row> {
-    let mut rows: BTreeMap<(Actor, u32), u32> = BTreeMap::new();
+    let mut rows: BTreeMap<Author, u32> = BTreeMap::new();
     for (author, n) in dots.map(split) {
         rows.entry(author).and_modify(|min_sequence| *min_sequence = n.min(*min_sequence)).or_insert(n);
     }
-    rows.into_iter().collect()
+    rows.into_iter().map(|(author, min_sequence)| Row { author, min_sequence }).collect()
 }
 
 fn put_rows(rows: &[Row], out: &mut Vec<u8>) {
-    let by_actor = || rows.chunk_by(|a, b| a.0.0 == b.0.0);
+    let by_actor = || rows.chunk_by(|a, b| a.author.actor == b.author.actor);
     put(out, by_actor().count() as u64);
 
     for generations in by_actor() {
-        out.extend(generations[0].0.0.0.to_be_bytes());
+        out.extend(generations[0].author.actor.0.to_be_bytes());
         put(out, generations.len() as u64);
 
         let mut previous = None;
-        for ((_, generation), min_sequence) in generations {
+        for Row { author: Author { generation, .. }, min_sequence } in generations {
             put(out, u64::from(previous.map_or(*generation, |previous| generation - previous - 1)));
             put(out, u64::from(*min_sequence));
             previous = Some(*generation);
@@ -167,7 +181,7 @@ fn put_rows(rows: &[Row], out: &mut Vec<u8>) {
 #[inline]
 fn put_version(version: VersionRef<'_>, rows: &[Row], min_time_ms: u64, out: &mut Vec<u8>) {
     let (author, n) = split(version.dot);
-    let row = rows.binary_search_by_key(&author, |row| row.0).expect("the table has every author");
+    let row = rows.binary_search_by_key(&author, |row| row.author).expect("the table has every author");
 
     let logical = version.time.0 & 0xffff;
     let expiry_flag = if version.expiry_ms == 0 { 0 } else { EXPIRY };
@@ -177,7 +191,7 @@ fn put_version(version: VersionRef<'_>, rows: &[Row], min_time_ms: u64, out: &mu
         put(out, (row - ROW_FOLLOWS) as u64);
     }
 
-    put(out, u64::from(n - rows[row].1));
+    put(out, u64::from(n - rows[row].min_sequence));
     put(out, version.time.wall_ms() - min_time_ms);
     if logical != 0 {
         put(out, logical);

@@ -115,7 +115,7 @@ pub fn without_context<'a>(packed: &'a [u8], plain: &PlainHeader) -> WithoutCont
 /// Overwrites `out` with an entry of one non-expiring version at the root path, and returns its header.
 pub fn pack_plain((dot, time): (Dot, Timestamp), kind: Kind, value: &[u8], context: &DotSet, out: &mut Vec<u8>) -> PlainHeader {
     out.clear();
-    encode((dot, time), (kind, 0), value, context, out);
+    encode(dot, time, kind, 0, value, context, out);
     PlainHeader { dot, kind, time, expiry_ms: 0, value: out.len() - value.len()..out.len() }
 }
 
@@ -123,11 +123,11 @@ pub fn pack_plain((dot, time): (Dot, Timestamp), kind: Kind, value: &[u8], conte
 pub(super) fn pack_root_version(version: &Version, context: &DotSet, omit_values: bool) -> Bytes {
     let value: &[u8] = if omit_values { &[] } else { &version.value };
     let mut out = Vec::new();
-    encode((version.dot, version.time), (version.kind, version.expiry_ms), value, context, &mut out);
+    encode(version.dot, version.time, version.kind, version.expiry_ms, value, context, &mut out);
     out.into()
 }
 
-fn encode((dot, time): (Dot, Timestamp), (kind, expiry_ms): (Kind, u64), value: &[u8], context: &DotSet, out: &mut Vec<u8>) {
+fn encode(dot: Dot, time: Timestamp, kind: Kind, expiry_ms: u64, value: &[u8], context: &DotSet, out: &mut Vec<u8>) {
     // Sized for the usual case of one interval for each of a few owners.
     let mut encoded_context: SmallVec<[u8; 128]> = SmallVec::new();
     if !context.is_empty() {
