@@ -33,6 +33,13 @@ struct Assignment<'a> {
     offsets: Vec<usize>,
 }
 
+/// The move of one partition between two members, which are given by index.
+struct Transfer {
+    partition: usize,
+    source: usize,
+    target: usize,
+}
+
 /// Returns the ownership matrix, flat, with one row per partition and one column per member.
 ///
 /// `walks` comes from `virtual_nodes::walks`; `bounds` holds the maximum partition count by member index. A bound may be exceeded
@@ -133,16 +140,16 @@ impl Assignment<'_> {
             while self.loads[member] > self.bounds[member] {
                 let Some(chain) = self.chain_from(member, &mut steps) else { break };
                 // Last transfer first, so that each member frees a slot before it receives a partition.
-                for (source, partition, target) in chain {
+                for Transfer { partition, source, target } in chain {
                     self.transfer(partition, source, target);
                 }
             }
         }
     }
 
-    /// The shortest chain of transfers (source, partition, target) from `member` to a member with spare capacity, last transfer
-    /// first. Usually it has length one.
-    fn chain_from(&self, member: usize, steps: &mut u64) -> Option<Vec<(usize, usize, usize)>> {
+    /// The shortest chain of transfers from `member` to a member with spare capacity, last transfer first. Usually it has length
+    /// one.
+    fn chain_from(&self, member: usize, steps: &mut u64) -> Option<Vec<Transfer>> {
         let mut reached: Vec<Option<(usize, usize)>> = vec![None; self.members()];
         let mut queue = VecDeque::from([member]);
         while let Some(source) = queue.pop_front() {
@@ -168,14 +175,14 @@ impl Assignment<'_> {
 
 /// Traces the chain back to the start of the search. Returns `None` if a partition appears twice, which zones can cause, because
 /// the zone constraints were checked for each transfer in isolation.
-fn chain_to(end: usize, reached: &[Option<(usize, usize)>]) -> Option<Vec<(usize, usize, usize)>> {
-    let mut chain: Vec<(usize, usize, usize)> = Vec::new();
+fn chain_to(end: usize, reached: &[Option<(usize, usize)>]) -> Option<Vec<Transfer>> {
+    let mut chain: Vec<Transfer> = Vec::new();
     let mut target = end;
     while let Some((source, partition)) = reached[target] {
-        if chain.iter().any(|transfer| transfer.1 == partition) {
+        if chain.iter().any(|transfer| transfer.partition == partition) {
             return None;
         }
-        chain.push((source, partition, target));
+        chain.push(Transfer { partition, source, target });
         target = source;
     }
     Some(chain)
