@@ -259,7 +259,8 @@ impl Swim {
     pub(super) fn on_ping_req(
         &mut self,
         now: ClockReading,
-        (requester, requester_sequence): (MemberId, u64),
+        requester: MemberId,
+        requester_sequence: u64,
         target: MemberId,
         out: &mut GossipOutput,
     ) {

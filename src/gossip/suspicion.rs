@@ -19,7 +19,7 @@ const REDUCTION_PERMILLE: [&[u64]; 4] = [&[1_000], &[0, 1_000], &[0, 631, 1_000]
 
 impl Suspicion {
     /// The caller limits `confirmations_needed` to the number of members that could confirm.
-    pub(super) fn new(now_ms: u64, from: MemberId, (min_ms, max_ms): (u64, u64), confirmations_needed: usize) -> Suspicion {
+    pub(super) fn new(now_ms: u64, from: MemberId, min_ms: u64, max_ms: u64, confirmations_needed: usize) -> Suspicion {
         let confirmations_needed = confirmations_needed.min(REDUCTION_PERMILLE.len() - 1);
         Suspicion { started_ms: now_ms, min_ms, max_ms, confirmations_needed, accusers: BTreeSet::from([from]) }
     }
@@ -49,7 +49,7 @@ mod tests {
     #[test]
     fn confirmations_shorten_the_timeout_to_its_minimum() {
         let accuser = |id| MemberId(id);
-        let mut suspicion = Suspicion::new(1_000, accuser(1), (3_000, 18_000), 3);
+        let mut suspicion = Suspicion::new(1_000, accuser(1), 3_000, 18_000, 3);
         assert_eq!(suspicion.expires_ms(), 19_000);
         assert!(!suspicion.confirm(accuser(1)), "a duplicate confirmation is ignored");
         let mut times = Vec::new();
@@ -65,6 +65,6 @@ mod tests {
 
     #[test]
     fn timeout_is_minimal_when_no_member_can_confirm() {
-        assert_eq!(Suspicion::new(0, MemberId(1), (3_000, 18_000), 0).expires_ms(), 3_000);
+        assert_eq!(Suspicion::new(0, MemberId(1), 3_000, 18_000, 0).expires_ms(), 3_000);
     }
 }

@@ -153,7 +153,7 @@ impl Swim {
             }
             Gossip::ProbeFor { number, target, news } => {
                 self.merge_updates(now, from, news, true, out);
-                self.on_ping_req(now, (from, number), target, out);
+                self.on_ping_req(now, from, number, target, out);
             }
             Gossip::ProbeMissed { number } => self.prober.on_nack(number),
             Gossip::Tell { news } => self.merge_updates(now, from, news, true, out),
@@ -311,8 +311,8 @@ impl Swim {
         let suspicion = self.view.suspicion_mut(member)?;
         match suspicion {
             _ if change.is_some() => {
-                let timeouts = self.config.suspicion_ms(others + 2);
-                *suspicion = Some(Suspicion::new(now_ms, accuser, timeouts, self.config.confirmations.min(others)));
+                let (min_ms, max_ms) = self.config.suspicion_ms(others + 2);
+                *suspicion = Some(Suspicion::new(now_ms, accuser, min_ms, max_ms, self.config.confirmations.min(others)));
                 change
             }
             Some(suspicion) if is_known => suspicion.confirm(accuser).then_some(Transition::Same),
