@@ -22,7 +22,8 @@ pub(super) fn vote(
     cx: &mut Cx<'_>,
     replica: &mut Replica,
     from: MemberId,
-    (id, ballot): (PartitionId, Ballot),
+    id: PartitionId,
+    ballot: Ballot,
     batch: Option<Batch>,
 ) -> bool {
     let cluster = cx.cluster;
@@ -35,15 +36,19 @@ pub(super) fn vote(
     {
         return false;
     }
-    let (partition, is_voter) = (id.0, is_voter(replica.store(), id));
+
+    let partition = id.0;
+    let is_voter = is_voter(replica.store(), id);
     let vote = replica.store_mut().update_register(id, |register| match batch {
         None => {
             register.prepare(ballot).map(|()| ConsensusMessage::Promise { partition, votes: register.votes().clone(), is_voter })
         }
         Some(batch) => register.accept(ballot, batch).map(|()| ConsensusMessage::Accepted { partition, ballot, is_voter }),
     });
+
     let is_granted = vote.is_ok();
-    respond(cx, replica.store_mut(), id, from, vote.unwrap_or_else(|promised| ConsensusMessage::Rejected { partition, promised }));
+    let response = vote.unwrap_or_else(|promised| ConsensusMessage::Rejected { partition, promised });
+    respond(cx, replica.store_mut(), id, from, response);
     is_granted
 }
 
@@ -82,17 +87,21 @@ impl ReadServer {
         request: ReadRequest,
         selections: Vec<Option<Selection>>,
     ) {
-        let (partition, store) = (PartitionId(request.partition), replica.store());
+        let partition = PartitionId(request.partition);
+        let store = replica.store();
         if !cx.cluster.is_holder(partition) || self.waiting.contains_key(&(from, request.id)) {
             return;
         }
+
         let lacks_memory = store.is_out_of_memory() && request.keys.iter().any(|(key, _)| !store.may_contain(partition, key));
         let was_voter = is_voter(store, partition);
         let read = ServedRead { from, request, selections, was_voter, states: Vec::new(), omitted: Vec::new(), bytes: 0 };
         if read.request.adds_data && (store.is_full() || lacks_memory) {
             let reason = format!("{} is out of {}", cx.cluster.config().name, if lacks_memory { "memory" } else { "disk space" });
-            return read.finish(cx, replica, Err(reason));
+            read.finish(cx, replica, Err(reason));
+            return;
         }
+
         self.advance(cx, replica, read);
     }
 
@@ -106,11 +115,18 @@ impl ReadServer {
     }
 
     fn advance(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, mut read: ServedRead) {
-        let Err(blocked) = read.read_keys(replica) else { return read.finish(cx, replica, Ok(())) };
+        let Err(blocked) = read.read_keys(replica) else {
+            read.finish(cx, replica, Ok(()));
+            return;
+        };
+
         let id = (read.from, read.request.id);
-        let task = Task::ReadForRound(read.request.keys[read.states.len()].0.clone(), id);
+        let (next_key, _) = &read.request.keys[read.states.len()];
+        let task = Task::ReadForRound(next_key.clone(), id);
         match replica.defer(cx, PartitionId(read.request.partition), task, blocked) {
-            Ok(()) => drop(self.waiting.insert(id, read)),
+            Ok(()) => {
+                self.waiting.insert(id, read);
+            }
             Err(reason) => read.finish(cx, replica, Err(reason)),
         }
     }
@@ -124,15 +140,20 @@ impl ServedRead {
             let store = replica.store_mut();
             let selection = self.selections.get(self.states.len()).and_then(Option::as_ref);
             let part = selection.map(|selection| store.read_part(partition, key, Some(selection))).transpose()?;
-            let (hash, omitted) =
-                part.as_ref().map_or((store.state_hash(partition, key), Size::default()), |part| (part.hash, part.omitted));
+            let (hash, omitted) = match &part {
+                Some(part) => (part.hash, part.omitted),
+                None => (store.state_hash(partition, key), Size::default()),
+            };
+
             let mut entry = match part {
+                // The proposer already has these versions.
                 _ if *known == Some(hash) => store.read_context(partition, key),
                 Some(part) => part.entry,
                 None => store.read(partition, key)?.0,
             };
             entry.fill(store.clock(partition));
             let entry = pack(&entry);
+
             self.bytes += entry.len();
             if self.bytes > ROUND_BYTES_MAX {
                 break;
@@ -151,8 +172,10 @@ impl ServedRead {
             // The proposer has moved on, and would take the promise of its own next ballot for a preemption.
             return;
         }
+
         let mut higher = store.register(PartitionId(partition)).promised().filter(|promised| *promised > ballot);
         mutant!(ReadIgnoresBallot, higher = None);
+        // A replica that became a voter during the read may have read some keys before it had recovered them.
         let is_voter = self.was_voter && is_voter(store, PartitionId(partition));
         let response = ReadResponse { partition, id, is_voter, states: result.map(|()| self.states) };
         let response = match higher {

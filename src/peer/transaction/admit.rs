@@ -15,11 +15,13 @@ use crate::storage::LookupHint;
 /// Checks the limits, and that this peer is serving. Returns the transaction's partition.
 pub(super) fn validate(
     cluster: &Cluster,
-    (replica, requests): (&Replica, &Requests),
+    replica: &Replica,
+    requests: &Requests,
     in_flight: &InFlight,
     transaction: &Transaction,
 ) -> Result<PartitionId, Failure> {
-    let (count, bytes) = (transaction.operations.len(), transaction.bytes());
+    let count = transaction.operations.len();
+    let bytes = transaction.bytes();
     let Some((first, others)) = transaction.operations.split_first() else {
         return Err(Failure::new(FailureKind::BadRequest, "a transaction needs at least one operation"));
     };
@@ -30,6 +32,7 @@ pub(super) fn validate(
             format!("the transaction has {count} operations and {bytes} bytes; {limits}"),
         ));
     }
+
     let partition = requests.admit_key(cluster, replica, &first.key, LookupHint::default())?;
     let is_bulk_restore = transaction.is_bulk_restore();
     for other in others {
@@ -43,6 +46,7 @@ pub(super) fn validate(
             ));
         }
     }
+
     if in_flight.is_overloaded() {
         let message = format!("{} has too many transactions in flight: try again shortly", cluster.config().name);
         return Err(Failure::new(FailureKind::Overloaded, message));
@@ -57,9 +61,11 @@ pub(super) fn check_proposer(
     partition: PartitionId,
     transaction: &Transaction,
 ) -> Result<(), Failure> {
-    let (cluster, store) = (cx.cluster, replica.store());
+    let cluster = cx.cluster;
+    let store = replica.store();
     let refuse = |kind, reason: &str| Err(Failure::new(kind, format!("{} {reason}; nothing was written", cluster.config().name)));
     let is_new_key = |operation: &KeyOperation| operation.adds_data() && !store.may_contain(partition, &operation.key);
+
     if !cluster.is_confirmed() {
         Err(unconfirmed(cluster).into())
     } else if !cluster.is_writer(partition) {

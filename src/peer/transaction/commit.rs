@@ -16,29 +16,34 @@ pub(super) struct Commit {
 
 impl Commit {
     pub fn new(cx: &mut Cx<'_>, batch: &Batch) -> Commit {
-        Commit { deltas: batch.deltas().iter().map(|_| (cx.next_operation_id(), Votes::default())).collect(), acks: Acks::new() }
+        let deltas = batch.deltas().iter().map(|_| (cx.next_operation_id(), Votes::default())).collect();
+        Commit { deltas, acks: Acks::new() }
     }
 
     pub fn first_id(&self) -> Option<OperationId> {
-        self.deltas.first().map(|delta| delta.0)
+        self.deltas.first().map(|(id, _)| *id)
     }
 
     /// Sends each delta to the replicas that have not acknowledged it.
     pub fn send(&self, cx: &mut Cx<'_>, route: &Route, batch: &Batch) {
         for ((id, votes), delta) in self.deltas.iter().zip(batch.deltas()) {
             let apply = Apply::synced(*id, delta.key.clone(), delta.entry.clone());
-            cx.outgoing
-                .messages()
-                .send_to_all(route.writers().filter(|writer| !votes.contains(*writer)).collect(), Message::Apply(apply));
+            let missing = route.writers().filter(|writer| !votes.contains(*writer));
+            cx.outgoing.messages().send_to_all(missing.collect(), Message::Apply(apply));
         }
     }
 
     /// Returns false if the id is not one of this commit's.
     pub fn on_applied(&mut self, from: MemberId, id: OperationId, applied: &Applied) -> bool {
         let Ok(index) = self.deltas.binary_search_by_key(&id, |delta| delta.0) else { return false };
-        if applied.refused.is_none() && !self.deltas[index].1.contains(from) {
-            self.deltas[index].1.insert(from, true);
-            self.acks.extend((index + 1 == self.deltas.len()).then_some(Ack { member: from, sync: applied.sync }));
+        let is_last = index + 1 == self.deltas.len();
+        let (_, votes) = &mut self.deltas[index];
+
+        if applied.refused.is_none() && !votes.contains(from) {
+            votes.insert(from, true);
+            if is_last {
+                self.acks.push(Ack { member: from, sync: applied.sync });
+            }
         }
         true
     }

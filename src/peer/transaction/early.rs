@@ -1,6 +1,6 @@
 //! Forwards a transaction right behind the request for its locks, if their server is distant and is also the proposer.
 //!
-//! The server declines it if a lock is taken. The request keeps its place in the queue, so that costs no time.
+//! The server declines the transaction if a lock is taken. The lock request keeps its place in the queue, so no time is lost.
 
 use super::Transactions;
 use super::admit::validate;
@@ -18,12 +18,13 @@ impl Transactions {
     /// Forwards the transaction of a new claim, if it qualifies.
     pub fn forward_early(&mut self, cx: &mut Cx<'_>, replica: &Replica, requests: &mut Requests, locks: &mut Locks, id: LockId) {
         let Some((server, transaction)) = locks.distant_transaction(cx.cluster, id) else { return };
-        let Ok(partition) = validate(cx.cluster, (replica, requests), &self.in_flight, transaction) else { return };
+        let Ok(partition) = validate(cx.cluster, replica, requests, &self.in_flight, transaction) else { return };
         let proposer = requests.best_owner(cx, partition, Purpose::Transaction, |owner| can_take_part(cx.cluster, owner));
         // Attributes have yet to pass `Peer::check_attributes`.
         if proposer != Some(server) || transaction.uses_attributes() {
             return;
         }
+
         let Some((from, request, transaction)) = locks.announce_transaction(cx, id) else { return };
         let deadline_ms = deadline(cx.now, transaction.deadline_ms);
         let mut call = self.in_flight.open_call(Caller::Client(from), transaction, deadline_ms);
@@ -41,7 +42,11 @@ impl Transactions {
         mut call: PendingCall,
         failure: Failure,
     ) {
-        let Some(request) = call.early_lock.take() else { return self.route(cx, replica, requests, call, Some(failure)) };
+        let Some(request) = call.early_lock.take() else {
+            self.route(cx, replica, requests, call, Some(failure));
+            return;
+        };
+
         if let Caller::Client(to) = self.in_flight.close_call(call) {
             locks.resume_waiting(cx, to, *request);
         }

@@ -49,7 +49,7 @@ pub(super) struct InFlight {
     pub stats: TransactionStats,
 }
 
-/// True if a member is live and understands transactions.
+/// True if a member is live and supports transactions.
 pub(super) fn can_take_part(cluster: &Cluster, member: MemberId) -> bool {
     cluster.is_live(member) && cluster.protocol_of(member) >= Some(PROTOCOL_TRANSACTIONS)
 }
@@ -70,10 +70,11 @@ impl InFlight {
     }
 
     pub fn reply(&mut self, cx: &mut Cx<'_>, call: PendingCall, reply: TransactionReply) {
-        // It is counted only now, since a declined one is sent again.
+        // A transaction that was forwarded early is counted only now, because it is submitted again if it is declined.
         if call.early_lock.is_some() {
             cx.stats.count_transaction();
         }
+
         match self.close_call(call) {
             Caller::Client(to) => {
                 self.stats.count(&reply);
@@ -86,9 +87,12 @@ impl InFlight {
 
     /// Returns a call that has had no effect to the peer that received it, which will try another owner.
     pub fn decline(&mut self, cx: &mut Cx<'_>, call: PendingCall, failure: Failure) {
-        let Caller::Peer(to, id) = call.caller else { return self.declined.push((call, failure)) };
-        self.close_call(call);
-        cx.send_consensus([to], ConsensusMessage::Declined { id, failure });
+        if let Caller::Peer(to, id) = call.caller {
+            self.close_call(call);
+            cx.send_consensus([to], ConsensusMessage::Declined { id, failure });
+        } else {
+            self.declined.push((call, failure));
+        }
     }
 
     #[inline]
@@ -102,14 +106,12 @@ impl InFlight {
 
     /// Ends a call that cannot be completed.
     pub fn give_up(&mut self, cx: &mut Cx<'_>, call: PendingCall, may_take_effect: bool, reason: &str) {
-        match may_take_effect {
-            true => {
-                let message = format!("{reason}. The write may or may not take effect: check with a linearizable read");
-                self.reply(cx, call, Err(Failure::new(FailureKind::Unknown, message)));
-            }
-            false => {
-                self.decline(cx, call, Failure::new(FailureKind::Unavailable, format!("{reason}; nothing was written, try again")))
-            }
+        if may_take_effect {
+            let message = format!("{reason}. The write may or may not take effect: check with a linearizable read");
+            self.reply(cx, call, Err(Failure::new(FailureKind::Unknown, message)));
+        } else {
+            let message = format!("{reason}; nothing was written, try again");
+            self.decline(cx, call, Failure::new(FailureKind::Unavailable, message));
         }
     }
 

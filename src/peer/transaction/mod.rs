@@ -69,6 +69,7 @@ impl Transactions {
         cx.stats.count_transaction();
         // The driver logs the request under this id.
         cx.next_operation_id();
+
         let deadline_ms = deadline(cx.now, transaction.deadline_ms);
         let call = self.in_flight.open_call(Caller::Client(from), transaction, deadline_ms);
         self.start(cx, replica, requests, call);
@@ -84,6 +85,7 @@ impl Transactions {
         for (call, failure) in self.in_flight.take_declined() {
             self.route(cx, replica, requests, call, Some(failure));
         }
+
         for (caller, transaction) in requests.take_diverted() {
             let call = self.in_flight.open_call(Caller::Request(caller.to), transaction, caller.deadline_ms);
             self.start(cx, replica, requests, call);
@@ -91,7 +93,7 @@ impl Transactions {
     }
 
     fn start(&mut self, cx: &mut Cx<'_>, replica: &Replica, requests: &mut Requests, call: PendingCall) {
-        match validate(cx.cluster, (replica, requests), &self.in_flight, &call.transaction) {
+        match validate(cx.cluster, replica, requests, &self.in_flight, &call.transaction) {
             Ok(_) => self.route(cx, replica, requests, call, None),
             Err(failure) => self.in_flight.reply(cx, call, Err(failure)),
         }
@@ -110,30 +112,35 @@ impl Transactions {
         match message {
             ConsensusMessage::Forward { id, transaction } if self.router.is_new(from, (generation, id)) => {
                 requests.postpone_drain();
+
                 // Once the sender has given up, its client may write again, and this write must not follow that one.
                 let delay_ms =
                     if transaction.is_read_only() { 0 } else { cx.cluster.heartbeats.delay_ms(from, cx.now.monotonic_ms) };
                 let deadline_ms = deadline(cx.now, transaction.deadline_ms) - delay_ms;
                 let call = self.in_flight.open_call(Caller::Peer(from, id), transaction, deadline_ms);
+
                 if deadline_ms <= cx.now.monotonic_ms {
-                    return self.in_flight.decline(cx, call, arrived_late(cx.cluster, FailureKind::Unavailable));
+                    self.in_flight.decline(cx, call, arrived_late(cx.cluster, FailureKind::Unavailable));
+                    return;
                 }
                 if locks.lacks_lock(from, id) {
-                    return self.in_flight.decline(cx, call, Failure::new(FailureKind::Unavailable, "a key is locked"));
+                    self.in_flight.decline(cx, call, Failure::new(FailureKind::Unavailable, "a key is locked"));
+                    return;
                 }
-                let partition = validate(cx.cluster, (replica, requests), &self.in_flight, &call.transaction);
-                match partition.and_then(|partition| check_proposer(cx, replica, partition, &call.transaction).map(|()| partition))
-                {
+
+                let admitted = validate(cx.cluster, replica, requests, &self.in_flight, &call.transaction)
+                    .and_then(|partition| check_proposer(cx, replica, partition, &call.transaction).map(|()| partition));
+                match admitted {
                     Ok(partition) => self.schedule.get_or_create(partition, replica.store()).push(call),
                     Err(failure) => self.in_flight.decline(cx, call, failure),
                 }
             }
             ConsensusMessage::Forwarded { id, reply } => {
-                if let Some(call) = self.router.take(id) {
-                    if reply.as_ref().is_ok_and(|outcome| !outcome.answers(&call.transaction)) {
-                        let may_take_effect = !call.transaction.is_read_only();
-                        return self.in_flight.give_up(cx, call, may_take_effect, "an owner of the key sent a malformed response");
-                    }
+                let Some(call) = self.router.take(id) else { return };
+                if reply.as_ref().is_ok_and(|outcome| !outcome.answers(&call.transaction)) {
+                    let may_take_effect = !call.transaction.is_read_only();
+                    self.in_flight.give_up(cx, call, may_take_effect, "an owner of the key sent a malformed response");
+                } else {
                     self.in_flight.reply(cx, call, reply);
                 }
             }
@@ -148,12 +155,15 @@ impl Transactions {
 
     /// Handles a message between the holders of a partition.
     fn on_replica_message(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, from: MemberId, message: ConsensusMessage) {
-        let (cluster, in_flight) = (cx.cluster, &mut self.in_flight);
+        let cluster = cx.cluster;
         self.sweep.arm(cx);
+
         match message {
-            ConsensusMessage::Prepare { partition, ballot } => _ = vote(cx, replica, from, (PartitionId(partition), ballot), None),
+            ConsensusMessage::Prepare { partition, ballot } => {
+                vote(cx, replica, from, PartitionId(partition), ballot, None);
+            }
             ConsensusMessage::Accept { partition, ballot, batch } => {
-                _ = vote(cx, replica, from, (PartitionId(partition), ballot), Some(batch))
+                vote(cx, replica, from, PartitionId(partition), ballot, Some(batch));
             }
             ConsensusMessage::Settle { partition, ballot } => {
                 if cluster.is_holder(PartitionId(partition)) && replica.store().accepts_deletes() {
@@ -168,26 +178,26 @@ impl Transactions {
             | ConsensusMessage::ReadResult(ReadResponse { partition, .. })
             | ConsensusMessage::ReadPartsResult(ReadResponse { partition, .. }, _) => {
                 if let Some(rounds) = self.schedule.get(PartitionId(partition)) {
-                    rounds.on_response(cx, in_flight, from, message);
+                    rounds.on_response(cx, &mut self.in_flight, from, message);
                 }
             }
             ConsensusMessage::Survey { partition, id, epoch } => {
-                if cluster.is_holder(PartitionId(partition))
-                    && cluster.topology().is_some_and(|topology| topology.config().epoch == epoch)
-                {
-                    self.schedule.get(PartitionId(partition)).into_iter().for_each(Rounds::restart_commit);
-                    let votes = replica.store().register(PartitionId(partition)).votes().clone();
-                    respond(
-                        cx,
-                        replica.store_mut(),
-                        PartitionId(partition),
-                        from,
-                        ConsensusMessage::SurveyResult { partition, id, votes },
-                    );
+                let is_same_epoch = cluster.topology().is_some_and(|topology| topology.config().epoch == epoch);
+                if !cluster.is_holder(PartitionId(partition)) || !is_same_epoch {
+                    return;
                 }
+
+                // The sender may be recovering, and so may have lost the deltas that it has acknowledged.
+                if let Some(rounds) = self.schedule.get(PartitionId(partition)) {
+                    rounds.restart_commit();
+                }
+
+                let votes = replica.store().register(PartitionId(partition)).votes().clone();
+                let result = ConsensusMessage::SurveyResult { partition, id, votes };
+                respond(cx, replica.store_mut(), PartitionId(partition), from, result);
             }
             ConsensusMessage::SurveyResult { partition, id, votes } => {
-                self.recovery.on_survey_result(cx, from, (PartitionId(partition), id), &votes)
+                self.recovery.on_survey_result(cx, from, PartitionId(partition), id, &votes);
             }
             ConsensusMessage::Forward { .. } | ConsensusMessage::Forwarded { .. } | ConsensusMessage::Declined { .. } => {}
         }
@@ -225,15 +235,13 @@ impl Transactions {
     /// Fails over the reads that were forwarded to a member. A write may already have been proposed there.
     pub fn on_member_down(&mut self, cx: &mut Cx<'_>, replica: &Replica, requests: &mut Requests, member: MemberId) {
         self.schedule.for_each(Rounds::resend);
+
         for call in self.router.take_sent_to(cx.cluster, member) {
-            match call.transaction.is_read_only() {
-                true => self.route(cx, replica, requests, call, None),
-                false => self.in_flight.give_up(
-                    cx,
-                    call,
-                    true,
-                    &format!("{} received the request and went down", cx.cluster.name_of(member)),
-                ),
+            if call.transaction.is_read_only() {
+                self.route(cx, replica, requests, call, None);
+            } else {
+                let reason = format!("{} received the request and went down", cx.cluster.name_of(member));
+                self.in_flight.give_up(cx, call, true, &reason);
             }
         }
     }
@@ -258,12 +266,15 @@ impl Transactions {
         // A former owner can learn the fate of its last batch only while it holds the partition.
         let mut is_proposing = cluster.phase() == Some(Phase::Drain) && self.schedule.with_calls().any(|id| !cluster.is_owner(id));
         mutant!(FormerProposerIgnored, is_proposing = false);
+
         self.recovery.is_phase_finished(cluster, store) && !is_proposing && !(cluster.is_departing() && self.in_flight() > 0)
     }
 
     /// Called when the local copy of a held partition is dropped.
     pub fn on_dropped(&mut self, now: Now, partition: PartitionId) {
-        self.schedule.get(partition).into_iter().for_each(Rounds::reset);
+        if let Some(rounds) = self.schedule.get(partition) {
+            rounds.reset();
+        }
         self.recovery.on_dropped(now.monotonic_ms, partition);
     }
 
@@ -295,6 +306,7 @@ impl Transactions {
         if self.sweep.next_wake().is_some_and(|due_ms| due_ms <= now_ms) {
             self.sweep.run(cx, replica.store_mut(), &mut self.schedule);
         }
+
         for partition in self.schedule.poll(cx, replica, &mut self.in_flight) {
             if self.recovery.on_barrier(partition) {
                 anti_entropy.resume_sealing(cx, replica, partition);

@@ -11,9 +11,9 @@ use std::collections::VecDeque;
 #[derive(Default, Debug)]
 pub(super) struct CallQueue {
     waiting: VecDeque<PendingCall>,
-    /// They arrived before the current read began.
+    /// The calls that the current read serves. All arrived before it began.
     reading: Vec<PendingCall>,
-    /// Their replies hold if the proposed batch is chosen.
+    /// The calls of the proposed batch, with the replies to send if it is chosen.
     evaluated: Vec<(PendingCall, TransactionReply)>,
     /// No call has an earlier deadline.
     earliest_deadline_ms: u64,
@@ -48,12 +48,12 @@ impl CallQueue {
     /// Ends the calls whose read has failed. If some need space, the others get another try without them.
     pub fn fail_read(&mut self, cx: &mut Cx<'_>, in_flight: &mut InFlight, reason: &str) {
         let adds_data = self.reading.iter().any(|call| call.transaction.adds_data());
-        self.reading
-            .extract_if(.., |call| call.transaction.adds_data() == adds_data)
-            .for_each(|call| in_flight.give_up(cx, call, false, reason));
+        for call in self.reading.extract_if(.., |call| call.transaction.adds_data() == adds_data) {
+            in_flight.give_up(cx, call, false, reason);
+        }
     }
 
-    /// Evaluates the first call that was read for, and as many more as fit.
+    /// Evaluates the first call of the finished read, and as many more as fit in the batch.
     pub fn evaluate(&mut self, evaluator: &mut Evaluator<'_>) {
         let mut calls = std::mem::take(&mut self.reading).into_iter().peekable();
         while let Some(call) = calls.next_if(|call| self.evaluated.is_empty() || evaluator.has_room_for(&call.transaction)) {
@@ -66,8 +66,13 @@ impl CallQueue {
     /// Sends the replies of the evaluated calls.
     pub fn confirm(&mut self, cx: &mut Cx<'_>, in_flight: &mut InFlight, acks: &Acks) {
         for (call, mut reply) in std::mem::take(&mut self.evaluated) {
-            let results = reply.iter_mut().filter(|outcome| outcome.fencing_token != 0).flat_map(|outcome| &mut outcome.results);
-            results.filter_map(|result| result.receipt.as_mut()).for_each(|receipt| receipt.acks.clone_from(acks));
+            if let Ok(outcome) = &mut reply
+                && outcome.fencing_token != 0
+            {
+                for receipt in outcome.results.iter_mut().filter_map(|result| result.receipt.as_mut()) {
+                    receipt.acks.clone_from(acks);
+                }
+            }
             in_flight.reply(cx, call, reply);
         }
     }
@@ -79,9 +84,9 @@ impl CallQueue {
 
     /// Ends the calls that wrote to a batch whose fate is unknown, and retries the others.
     pub fn abandon_batch(&mut self, cx: &mut Cx<'_>, in_flight: &mut InFlight, reason: &str) {
-        self.evaluated
-            .extract_if(.., |(_, reply)| has_written(reply))
-            .for_each(|(call, _)| in_flight.give_up(cx, call, true, reason));
+        for (call, _) in self.evaluated.extract_if(.., |(_, reply)| has_written(reply)) {
+            in_flight.give_up(cx, call, true, reason);
+        }
         self.retry();
     }
 
@@ -95,15 +100,18 @@ impl CallQueue {
         if self.next_deadline().is_none_or(|deadline_ms| deadline_ms > now_ms) {
             return;
         }
+
+        // An evaluated write has been proposed, so it may still take effect.
         for (call, reply) in self.evaluated.extract_if(.., |(call, _)| call.deadline_ms <= now_ms) {
             in_flight.give_up(cx, call, has_written(&reply), reason);
         }
+
         let (overdue, waiting): (VecDeque<PendingCall>, _) = self.waiting.drain(..).partition(|call| call.deadline_ms <= now_ms);
-        self.reading
-            .extract_if(.., |call| call.deadline_ms <= now_ms)
-            .chain(overdue)
-            .for_each(|call| in_flight.give_up(cx, call, false, reason));
+        for call in self.reading.extract_if(.., |call| call.deadline_ms <= now_ms).chain(overdue) {
+            in_flight.give_up(cx, call, false, reason);
+        }
         self.waiting = waiting;
+
         let calls = self.waiting.iter().chain(&self.reading).chain(self.evaluated.iter().map(|(call, _)| call));
         self.earliest_deadline_ms = calls.map(|call| call.deadline_ms).min().unwrap_or(0);
     }

@@ -23,7 +23,7 @@ pub(super) struct QuorumRead {
     /// The part needed of each key. Empty if all are read whole.
     selections: Vec<Option<Selection>>,
     /// The keys that fitted into every response, in request order, each with its live dots at the local replica. `None`
-    /// until that has responded.
+    /// until the local replica has responded.
     merged: Option<Vec<(MergedKey, DotSet)>>,
     votes: Votes,
     refusals: BTreeMap<MemberId, String>,
@@ -34,11 +34,13 @@ impl QuorumRead {
         let mut distinct = BTreeSet::new();
         let keys = calls.iter().flat_map(|call| &call.transaction.operations).map(|operation| &operation.key);
         let keys: Vec<_> = keys.filter(|key| distinct.insert(*key)).map(|key| (key.clone(), None)).collect();
+
         let mut selections: Vec<_> =
             keys.iter().map(|(key, _)| store.is_collection(partition, key).then(|| selection_of(key, calls)).flatten()).collect();
         if selections.iter().all(Option::is_none) {
             selections.clear();
         }
+
         let adds_data = calls.iter().any(|call| call.transaction.adds_data());
         let request = ReadRequest { partition: partition.0, id, ballot, keys, adds_data };
         QuorumRead { request, selections, merged: None, votes: Votes::default(), refusals: BTreeMap::new() }
@@ -48,28 +50,37 @@ impl QuorumRead {
     pub fn send(&self, cx: &mut Cx<'_>) {
         let cluster = cx.cluster;
         let to: Recipients = if self.merged.is_none() { smallvec![cluster.me()] } else { self.outstanding(cluster).collect() };
+
         // An older peer returns whole keys, which then count as different.
         let is_older = |member: &MemberId| cluster.protocol_of(*member) < Some(PROTOCOL_PARTIAL_READS);
-        let request = match self.selections.is_empty() || to.iter().any(is_older) {
-            true => ConsensusMessage::Read(self.request.clone()),
-            false => ConsensusMessage::ReadParts(self.request.clone(), self.selections.clone()),
+        let request = if self.selections.is_empty() || to.iter().any(is_older) {
+            ConsensusMessage::Read(self.request.clone())
+        } else {
+            ConsensusMessage::ReadParts(self.request.clone(), self.selections.clone())
         };
         cx.send_consensus(to, request);
     }
 
     pub fn on_response(&mut self, cx: &mut Cx<'_>, from: MemberId, response: ReadResponse, omitted: &[Size]) {
-        if response.id != self.request.id || self.votes.contains(from) || self.merged.is_none() != (from == cx.cluster.me()) {
+        // The local replica responds first, because the request to the others carries its hashes.
+        let is_in_turn = self.merged.is_none() == (from == cx.cluster.me());
+        if response.id != self.request.id || self.votes.contains(from) || !is_in_turn {
             return;
         }
+
         let decoded = response.states.and_then(|states| {
             let entries = states.into_iter().map(|state| unpack(&state.entry).map(|entry| (state.hash, entry)));
             entries.collect::<Result<Vec<(u64, Entry)>, _>>().map_err(|error| error.to_string())
         });
         let states = match decoded {
             Ok(states) => states,
-            Err(reason) => return drop(self.refusals.insert(from, reason)),
+            Err(reason) => {
+                self.refusals.insert(from, reason);
+                return;
+            }
         };
         self.votes.insert(from, response.is_voter);
+
         let Some(merged) = &mut self.merged else {
             self.request.keys.truncate(states.len());
             let mut omitted = omitted.iter().copied();
@@ -79,12 +90,15 @@ impl QuorumRead {
                 (MergedKey { entry, is_divergent: false, omitted: omitted.next().unwrap_or_default() }, live)
             });
             self.merged = Some(local.collect());
-            return self.send(cx);
+            self.send(cx);
+            return;
         };
+
         mutant!(RoundReadsLocally, return);
         merged.truncate(states.len());
         for (((key, live), (_, known)), (hash, entry)) in merged.iter_mut().zip(&self.request.keys).zip(states) {
             if *known == Some(hash) {
+                // The replica has the local versions and sent only its context, which must not supersede them.
                 let (_, mut superseded) = entry.into_parts();
                 superseded.subtract(live);
                 key.entry.supersede(&superseded);
@@ -107,6 +121,7 @@ impl QuorumRead {
             let expiries = entry.expiries();
             *is_divergent || entry.versions().iter().any(|version| expiries.has_expired(version, cx.now.wall_ms))
         };
+
         let mut keys = self.merged.iter().flatten().zip(&self.selections);
         let restarts = keys.any(|((merged, _), selection)| selection.is_some() && needs_whole(merged));
         if restarts {
@@ -122,6 +137,7 @@ impl QuorumRead {
         let mut keys = self.merged.iter().flatten().zip(&self.request.keys).filter(|(_, (key, _))| !is_record_key(key));
         let restarts =
             !self.request.adds_data && keys.any(|((merged, _), _)| merged.is_divergent && !merged.entry.versions().is_empty());
+
         if restarts {
             self.request.adds_data = true;
             self.restart(cx);
@@ -130,9 +146,15 @@ impl QuorumRead {
     }
 
     fn restart(&mut self, cx: &mut Cx<'_>) {
-        self.request.keys.iter_mut().for_each(|(_, known)| *known = None);
+        for (_, known) in &mut self.request.keys {
+            *known = None;
+        }
+
+        // With a new id, late responses to the previous request are ignored.
         self.request.id = cx.next_operation_id();
-        (self.merged, self.votes, self.refusals) = (None, Votes::default(), BTreeMap::new());
+        self.merged = None;
+        self.votes = Votes::default();
+        self.refusals = BTreeMap::new();
     }
 
     /// The reason if no further response can complete the read.
@@ -142,7 +164,9 @@ impl QuorumRead {
     }
 
     pub fn into_keys(self) -> BTreeMap<Bytes, MergedKey> {
-        self.request.keys.into_iter().map(|(key, _)| key).zip(self.merged.into_iter().flatten().map(|(merged, _)| merged)).collect()
+        let keys = self.request.keys.into_iter().map(|(key, _)| key);
+        let merged = self.merged.into_iter().flatten().map(|(merged, _)| merged);
+        keys.zip(merged).collect()
     }
 
     fn outstanding(&self, cluster: &Cluster) -> impl Iterator<Item = MemberId> {
@@ -158,7 +182,10 @@ fn selection_of(key: &Bytes, calls: &[PendingCall]) -> Option<Selection> {
     let mut selection = Selection::default();
     let transactions = calls.iter().map(|call| &call.transaction.operations);
     for operation in transactions.filter(|operations| operations.iter().any(|operation| operation.key == *key)).flatten() {
-        select_operation(Some(operation).filter(|operation| operation.key == *key)?, &mut selection)?;
+        if operation.key != *key {
+            return None;
+        }
+        select_operation(operation, &mut selection)?;
     }
     Some(selection)
 }

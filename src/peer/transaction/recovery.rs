@@ -86,22 +86,27 @@ impl Recovery {
 
     /// Returns true if gap sealing was waiting for this barrier.
     pub fn on_barrier(&mut self, partition: PartitionId) -> bool {
-        self.sealing.get(&partition) == Some(&Sealing::Barrier) && self.sealing.remove(&partition).is_some()
+        let was_waiting = self.sealing.get(&partition) == Some(&Sealing::Barrier);
+        if was_waiting {
+            self.sealing.remove(&partition);
+        }
+        was_waiting
     }
 
     pub fn on_survey_result(
         &mut self,
         cx: &Cx<'_>,
         from: MemberId,
-        (partition, id): (PartitionId, OperationId),
+        partition: PartitionId,
+        id: OperationId,
         votes: &Acceptor<Batch>,
     ) {
-        if let Some(survey) = self.surveys.get_mut(&partition).filter(|survey| survey.id == id) {
-            survey.missing.retain(|member| *member != from);
-            survey.votes.merge(votes);
-            if self.surveys.values().rev().all(|survey| survey.missing.is_empty()) {
-                self.poll_ms = Some(cx.now.monotonic_ms);
-            }
+        let Some(survey) = self.surveys.get_mut(&partition).filter(|survey| survey.id == id) else { return };
+        survey.missing.retain(|member| *member != from);
+        survey.votes.merge(votes);
+
+        if self.surveys.values().rev().all(|survey| survey.missing.is_empty()) {
+            self.poll_ms = Some(cx.now.monotonic_ms);
         }
     }
 
@@ -114,6 +119,7 @@ impl Recovery {
     pub fn poll(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, anti_entropy: &mut AntiEntropy, schedule: &mut Schedule) {
         let cluster = cx.cluster;
         let mut is_busy = false;
+
         for partition in cluster.partitions().filter(|partition| cluster.is_holder(*partition) && cluster.is_member(cluster.me())) {
             let store = replica.store_mut();
             let is_sealing = self.sealing.get(&partition) == Some(&Sealing::Survey);
@@ -122,26 +128,35 @@ impl Recovery {
             if !cluster.is_confirmed() || !store.accepts_deletes() {
                 continue;
             }
+
             if self.pulls.get(&partition).is_some_and(|pulls| anti_entropy.have_pulls_finished(partition, pulls)) {
                 self.pulls.remove(&partition);
                 store.update_register(partition, |register| register.set_recovering(false));
             }
+
             let is_recovering =
                 store.is_complete(partition) && store.register(partition).is_recovering() && !self.pulls.contains_key(&partition);
             let needs_survey = is_sealing || is_copying || is_recovering;
-            let Some(mut votes) = needs_survey.then(|| self.survey(cx, partition)).flatten() else { continue };
+            if !needs_survey {
+                continue;
+            }
+            let Some(mut votes) = self.survey(cx, partition) else { continue };
+
             let mut is_used = votes.promised().or(store.register(partition).promised()).is_some();
             mutant!(RegisterUncopied, votes = Acceptor::NEW);
             if self.to_copy.remove(&partition) || is_recovering {
                 store.update_register(partition, |register| register.adopt(&votes));
             }
             if is_recovering && is_used {
+                // The replica becomes a voter only once it has the writes that were committed before the survey.
                 self.pulls.insert(partition, anti_entropy.pull_from_owners(cluster, partition));
             } else if is_recovering {
                 store.update_register(partition, |register| register.set_recovering(false));
             }
+
             mutant!(SealsOverBatch, is_used = false);
             if is_sealing && is_used {
+                // A chosen dot may exist only in registers, so its batch must be committed before gaps are sealed.
                 self.sealing.insert(partition, Sealing::Barrier);
                 schedule.get_or_create(partition, store).request_barrier();
             } else if is_sealing {
@@ -149,6 +164,7 @@ impl Recovery {
                 anti_entropy.resume_sealing(cx, replica, partition);
             }
         }
+
         if !self.pulls.is_empty() {
             anti_entropy.begin_pulls(cx);
         }
@@ -157,12 +173,14 @@ impl Recovery {
 
     /// Starts or continues a survey. Returns the merged votes once it is complete.
     fn survey(&mut self, cx: &mut Cx<'_>, partition: PartitionId) -> Option<Acceptor<Batch>> {
-        let (cluster, route) = (cx.cluster, cx.cluster.route(partition));
+        let cluster = cx.cluster;
+        let route = cluster.route(partition);
         let others =
             || route.all().filter(|member| *member != cluster.me() && route.is_holder(*member) && cluster.is_member(*member));
         if !others().all(|member| cluster.is_live(member)) {
             return None;
         }
+
         // An older release has never voted: it cannot open a directory that holds a register.
         let missing = others().filter(|member| can_take_part(cluster, *member)).collect();
         let survey = self.surveys.entry(partition).or_insert_with(|| Survey {
@@ -174,10 +192,11 @@ impl Recovery {
         if survey.missing.is_empty() {
             return self.surveys.remove(&partition).map(|survey| survey.votes);
         }
+
         if cx.now.monotonic_ms >= survey.send_ms {
             survey.send_ms = cx.now.monotonic_ms + RESEND_MS;
-            let request =
-                ConsensusMessage::Survey { partition: partition.0, id: survey.id, epoch: cluster.topology()?.config().epoch };
+            let epoch = cluster.topology()?.config().epoch;
+            let request = ConsensusMessage::Survey { partition: partition.0, id: survey.id, epoch };
             cx.send_consensus(survey.missing.iter().copied(), request);
         }
         None

@@ -1,4 +1,4 @@
-//! Runs the rounds of one partition, one at a time. Inputs only record; [`Rounds::poll`] acts on them at the end of a batch.
+//! Runs the rounds of one partition, one at a time. Inputs are only recorded; [`Rounds::poll`] acts on them at the end of a batch.
 
 use super::acceptor::vote;
 use super::admit::{describe_missing, has_quorum};
@@ -41,6 +41,17 @@ enum Barrier {
     Passed,
 }
 
+/// The retransmission timer of a stage's request.
+#[derive(Clone, Copy, Debug)]
+struct SentRequest {
+    stage: Stage,
+    ballot: Ballot,
+    /// When to repeat the request (monotonic milliseconds).
+    due_ms: u64,
+    /// The time from the last transmission to `due_ms`.
+    interval_ms: u64,
+}
+
 #[derive(Debug)]
 pub(super) struct Rounds {
     partition: PartitionId,
@@ -51,10 +62,9 @@ pub(super) struct Rounds {
     commit: Option<Commit>,
     /// The original ballot and the new dots of this peer's last batch, until its fate is known.
     undecided: Option<(Ballot, DotSet)>,
-    /// The last committed ballot, and when to tell the replicas.
+    /// The last committed ballot, and when to send its `Settle` to the replicas.
     unsettled: Option<(Ballot, u64)>,
-    /// The request last sent, when to repeat it, and the interval before that.
-    sent: Option<((Stage, Ballot), u64, u64)>,
+    sent: Option<SentRequest>,
     backoff_ms: u64,
     paused_until_ms: u64,
 }
@@ -109,7 +119,8 @@ impl Rounds {
     /// Abandons the current round and the promises held. The calls stay.
     pub fn reset(&mut self) {
         self.proposer.reset();
-        (self.read, self.commit) = (None, None);
+        self.read = None;
+        self.commit = None;
     }
 
     /// Repeats the current request at the next poll.
@@ -154,23 +165,25 @@ impl Rounds {
     /// Does all that can be done now. Returns when to poll again without an input.
     pub fn poll(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, in_flight: &mut InFlight) -> Option<u64> {
         self.calls.give_up_until(cx, in_flight, cx.now.monotonic_ms, "the key's owners did not agree in time");
+
         let wake_ms = loop {
             if let Break(wake_ms) = self.step(cx, replica, in_flight) {
                 break wake_ms;
             }
         };
+
         if let Some((ballot, _)) = self.unsettled.take_if(|(_, due_ms)| *due_ms <= cx.now.monotonic_ms) {
-            cx.send_consensus(
-                cx.cluster.route(self.partition).all(),
-                ConsensusMessage::Settle { partition: self.partition.0, ballot },
-            );
+            let settle = ConsensusMessage::Settle { partition: self.partition.0, ballot };
+            cx.send_consensus(cx.cluster.route(self.partition).all(), settle);
         }
+
         [wake_ms, self.calls.next_deadline(), self.unsettled.map(|(_, due_ms)| due_ms)].into_iter().flatten().min()
     }
 
     fn step(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, in_flight: &mut InFlight) -> Flow {
         let has_work =
             self.has_calls() || self.undecided.is_some() || matches!(self.barrier, Barrier::Requested | Barrier::Reading);
+
         match self.proposer.stage() {
             // The responses so far would be outdated by the next call.
             Stage::Preparing if !has_work => {
@@ -209,19 +222,27 @@ impl Rounds {
         } else {
             return true;
         }
+
         self.reset();
         false
     }
 
     fn request_votes(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, in_flight: &mut InFlight) -> Flow {
         self.wait_to_send(cx)?;
-        let (cluster, me, ballot, votes) = (cx.cluster, cx.cluster.me(), self.proposer.ballot(), self.proposer.votes());
+
+        let cluster = cx.cluster;
+        let me = cluster.me();
+        let ballot = self.proposer.ballot();
+        let votes = self.proposer.votes();
         let route = cluster.route(self.partition);
+
+        // The stage is still open, so if every reachable replica has responded, too few of them are voters.
         if votes.contains(me) && route.writers().all(|member| votes.contains(member) || !can_take_part(cluster, member)) {
             self.calls.give_up(cx, in_flight, TOO_FEW_VOTERS);
         }
+
         let batch = (self.proposer.stage() == Stage::Accepting).then(|| self.proposer.batch().clone());
-        if !vote(cx, replica, me, (self.partition, ballot), batch.clone()) {
+        if !vote(cx, replica, me, self.partition, ballot, batch.clone()) {
             if replica.store().is_full() || replica.store().is_out_of_memory() {
                 self.calls.give_up(cx, in_flight, &format!("{} is out of space", cluster.config().name));
             }
@@ -229,26 +250,31 @@ impl Rounds {
             self.back_off(cx);
             return Continue(());
         }
+
         let partition = self.partition.0;
-        let request = batch.map_or(ConsensusMessage::Prepare { partition, ballot }, |batch| ConsensusMessage::Accept {
-            partition,
-            ballot,
-            batch,
-        });
+        let request = match batch {
+            Some(batch) => ConsensusMessage::Accept { partition, ballot, batch },
+            None => ConsensusMessage::Prepare { partition, ballot },
+        };
         cx.send_consensus(route.writers().filter(|member| *member != me && !votes.has_voter(*member)), request);
         Continue(())
     }
 
     fn drive_commit(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, in_flight: &mut InFlight) -> Flow {
         let route = cx.cluster.route(self.partition);
-        let Some(acks) = self.commit.get_or_insert_with(|| Commit::new(cx, self.proposer.batch())).result(route) else {
+        let commit = self.commit.get_or_insert_with(|| Commit::new(cx, self.proposer.batch()));
+        let Some(acks) = commit.result(route) else {
             self.wait_to_send(cx)?;
-            self.commit.iter().for_each(|commit| commit.send(cx, route, self.proposer.batch()));
+            if let Some(commit) = &self.commit {
+                commit.send(cx, route, self.proposer.batch());
+            }
             return Continue(());
         };
+
         let bytes: usize = self.proposer.batch().deltas().iter().map(|delta| delta.key.len() + delta.entry.len()).sum();
         let delay_ms = if bytes <= LAZY_SETTLE_BYTES_MAX { CHECK_MS } else { 0 };
         self.unsettled = (bytes > 0).then_some((self.proposer.ballot(), cx.now.monotonic_ms + delay_ms));
+
         self.decide(cx, replica, in_flight, &acks);
         self.commit = None;
         self.proposer.on_committed();
@@ -264,6 +290,8 @@ impl Rounds {
                 return self.calls.retry();
             }
         );
+
+        // A preempted batch may still have been chosen. Evaluating its calls again would then apply them twice.
         match self.proposer.batch().includes(ballot) {
             Some(true) => {
                 self.backoff_ms = 0;
@@ -283,12 +311,16 @@ impl Rounds {
 
     fn drive_read(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, in_flight: &mut InFlight) -> Flow {
         if self.read.is_none() {
-            let (id, calls) = (cx.next_operation_id(), self.calls.begin_read());
+            let id = cx.next_operation_id();
+            let calls = self.calls.begin_read();
             self.read = Some(QuorumRead::new(id, self.partition, self.proposer.ballot(), calls, replica.store()));
             self.advance_barrier(Barrier::Requested, Barrier::Reading);
             self.resend();
         }
-        if self.read.as_mut().is_some_and(|read| read.restart_for_whole_keys(cx) || read.restart_for_write_back(cx)) {
+
+        let has_restarted =
+            self.read.as_mut().is_some_and(|read| read.restart_for_whole_keys(cx) || read.restart_for_write_back(cx));
+        if has_restarted {
             self.resend();
         } else if let Some(read) = self.read.take_if(|read| read.is_done(cx.cluster)) {
             self.advance_barrier(Barrier::Reading, Barrier::Passed);
@@ -301,13 +333,16 @@ impl Rounds {
             }
         } else {
             self.wait_to_send(cx)?;
-            self.read.iter().for_each(|read| read.send(cx));
+            if let Some(read) = &self.read {
+                read.send(cx);
+            }
         }
         Continue(())
     }
 
     /// Evaluates the calls, and proposes their writes. Without any, the read has already shown that their results are current.
     fn evaluate(&mut self, cx: &mut Cx<'_>, store: &mut Store, in_flight: &mut InFlight, read: QuorumRead) {
+        // Issuing no dots returns the next one. The number needed is known only after the evaluation.
         let first_dot = store.issue_dots(self.partition, 0);
         let env = Environment {
             wall_ms: cx.now.wall_ms,
@@ -320,6 +355,7 @@ impl Rounds {
         let mut evaluator = Evaluator::new(env, read.into_keys(), self.proposer.batch().fencing_token());
         self.calls.evaluate(&mut evaluator);
         let (Changes { deltas, dots, .. }, fencing_token) = evaluator.finish();
+
         if deltas.is_empty() {
             self.backoff_ms = 0;
             self.calls.confirm(cx, in_flight, &Acks::new());
@@ -343,13 +379,15 @@ impl Rounds {
 
     /// Continues if the current stage's request is to be sent now.
     fn wait_to_send(&mut self, cx: &Cx<'_>) -> Flow {
-        let request = (self.proposer.stage(), self.proposer.ballot());
-        let interval_ms = match self.sent.filter(|sent| sent.0 == request) {
-            Some((_, due_ms, _)) if cx.now.monotonic_ms < due_ms => return Break(Some(due_ms)),
-            Some((_, _, interval_ms)) => (2 * interval_ms).min(RESEND_MS_MAX),
+        let stage = self.proposer.stage();
+        let ballot = self.proposer.ballot();
+        let interval_ms = match self.sent.filter(|sent| sent.stage == stage && sent.ballot == ballot) {
+            Some(sent) if cx.now.monotonic_ms < sent.due_ms => return Break(Some(sent.due_ms)),
+            Some(sent) => (2 * sent.interval_ms).min(RESEND_MS_MAX),
             None => CHECK_MS,
         };
-        self.sent = Some((request, cx.now.monotonic_ms + interval_ms, interval_ms));
+
+        self.sent = Some(SentRequest { stage, ballot, due_ms: cx.now.monotonic_ms + interval_ms, interval_ms });
         Continue(())
     }
 
@@ -359,6 +397,7 @@ impl Rounds {
         let mut step_ms = if cx.cluster.is_owner(self.partition) { self.backoff_ms } else { BACKOFF_MS_MIN };
         mutant!(FormerProposerStarved, step_ms = self.backoff_ms);
         self.backoff_ms = (self.backoff_ms + step_ms).clamp(BACKOFF_MS_MIN, BACKOFF_MS_MAX);
+
         let jitter = twox_hash::XxHash3_64::oneshot_with_seed(self.proposer.ballot().actor.0, &cx.now.monotonic_ms.to_le_bytes());
         self.paused_until_ms = cx.now.monotonic_ms + 1 + jitter % self.backoff_ms;
     }

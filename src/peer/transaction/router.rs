@@ -31,8 +31,10 @@ impl Router {
         mut call: PendingCall,
         mut refusal: Option<Failure>,
     ) -> Option<PendingCall> {
-        let (cluster, partition) = (cx.cluster, call.partition(cx.cluster));
+        let cluster = cx.cluster;
+        let partition = call.partition(cluster);
         let left_ms = call.deadline_ms.saturating_sub(cx.now.monotonic_ms);
+
         while left_ms > 0
             && let Some(owner) = requests.best_owner(cx, partition, Purpose::Transaction, |owner| {
                 can_take_part(cluster, owner) && !call.tried.contains(&owner)
@@ -40,11 +42,12 @@ impl Router {
         {
             call.tried.push(owner);
             if call.transaction.uses_snapshots() && cluster.protocol_of(owner) < Some(PROTOCOL_SNAPSHOTS) {
-                // It would close the link on a message that it cannot decode.
+                // The owner would close the link on a message that it cannot decode.
                 let message = format!("{} needs an upgrade to restore backups; nothing was written", cluster.name_of(owner));
-                refusal = refusal.or(Some(Failure::new(FailureKind::Unavailable, message)));
+                refusal.get_or_insert(Failure::new(FailureKind::Unavailable, message));
                 continue;
             }
+
             if owner != cluster.me() {
                 if cluster.protocol_of(owner) < Some(PROTOCOL_COLLECTION_TRANSACTIONS) && call.transaction.uses_collections() {
                     let name = cluster.name_of(owner);
@@ -52,6 +55,7 @@ impl Router {
                     refusal.get_or_insert(Failure::new(FailureKind::Unavailable, message));
                     continue;
                 }
+
                 // The proposer times out first, because it can tell whether the transaction may still take effect.
                 let transaction = Transaction { deadline_ms: (left_ms - left_ms / 8) as u32, ..call.transaction.clone() };
                 let id = cx.next_operation_id();
@@ -60,11 +64,13 @@ impl Router {
                 self.forwarded.insert(id, call);
                 return None;
             }
+
             match check_proposer(cx, replica, partition, &call.transaction) {
                 Ok(()) => return Some(call),
                 Err(failure) => refusal = Some(failure),
             }
         }
+
         in_flight.reply(cx, call, Err(refusal.unwrap_or_else(|| no_quorum(cluster, partition))));
         None
     }
@@ -80,7 +86,7 @@ impl Router {
         self.forwarded.extract_if(.., |_, call| call.tried.last() == Some(&member) && may_end(call)).map(|(_, call)| call).collect()
     }
 
-    /// Removes the forwarded reads whose proposer is impaired, if an owner that is not has yet to be tried.
+    /// Removes the forwarded reads whose proposer is impaired, if an unimpaired owner has yet to be tried.
     pub fn take_stuck_reads(&mut self, cluster: &Cluster) -> Vec<PendingCall> {
         let is_stuck = |call: &PendingCall| {
             let partition = call.partition(cluster);
@@ -88,6 +94,7 @@ impl Router {
             let is_better = |owner: &MemberId| !call.tried.contains(owner) && can_take_part(cluster, *owner) && !is_impaired(owner);
             call.tried.last().is_some_and(is_impaired) && cluster.owners_of(partition).iter().any(is_better)
         };
+
         self.forwarded.extract_if(.., |_, call| call.transaction.is_read_only() && is_stuck(call)).map(|(_, call)| call).collect()
     }
 
@@ -95,11 +102,12 @@ impl Router {
     #[inline]
     pub fn check(&mut self, cx: &mut Cx<'_>, requests: &mut Requests, in_flight: &mut InFlight, id: OperationId) -> bool {
         let Some(deadline_ms) = self.forwarded.get(&id).map(|call| call.deadline_ms) else { return false };
+
         if cx.now.monotonic_ms < deadline_ms {
             requests.schedule_check(cx.now, id, deadline_ms);
         } else if let Some(call) = self.take(id) {
-            let reason =
-                format!("{}, an owner of the key, did not respond in time", cx.cluster.name_of(call.tried[call.tried.len() - 1]));
+            let owner = call.tried[call.tried.len() - 1];
+            let reason = format!("{}, an owner of the key, did not respond in time", cx.cluster.name_of(owner));
             let may_take_effect = !call.transaction.is_read_only();
             in_flight.give_up(cx, call, may_take_effect, &reason);
         }
@@ -109,7 +117,9 @@ impl Router {
     /// Records a transaction forwarded to this peer. Returns false if it may be a duplicate; links deliver in order.
     pub fn is_new(&mut self, from: MemberId, id: (Generation, OperationId)) -> bool {
         let is_new = self.received.get(&from).is_none_or(|last| *last < id);
-        self.received.extend(is_new.then_some((from, id)));
+        if is_new {
+            self.received.insert(from, id);
+        }
         is_new
     }
 

@@ -28,7 +28,7 @@ struct Slot {
 }
 
 impl Schedule {
-    /// A partition's rounds, for an input.
+    /// A partition's rounds. Marks them for the next poll, because the caller passes them an input.
     pub fn get(&mut self, partition: PartitionId) -> Option<&mut Rounds> {
         let slot = self.slots.get_mut(&partition)?;
         self.dirty.insert(partition);
@@ -43,7 +43,9 @@ impl Schedule {
 
     pub fn for_each(&mut self, input: fn(&mut Rounds)) {
         self.dirty.extend(self.slots.keys());
-        self.slots.values_mut().for_each(|slot| input(&mut slot.rounds));
+        for slot in self.slots.values_mut() {
+            input(&mut slot.rounds);
+        }
     }
 
     /// The partitions with unanswered transactions.
@@ -57,8 +59,9 @@ impl Schedule {
         if self.commits.is_empty() {
             return false;
         }
-        let partition = self.commits.range(..=id).next_back().map(|(_, partition)| *partition);
-        partition.and_then(|partition| self.get(partition)).is_some_and(|rounds| rounds.on_applied(from, id, applied))
+
+        let Some((_, &partition)) = self.commits.range(..=id).next_back() else { return false };
+        self.get(partition).is_some_and(|rounds| rounds.on_applied(from, id, applied))
     }
 
     #[inline]
@@ -68,31 +71,47 @@ impl Schedule {
 
     #[inline]
     pub fn next_wake(&self) -> Option<u64> {
-        self.timers.first().map(|timer| timer.0)
+        self.timers.first().map(|(due_ms, _)| *due_ms)
     }
 
     /// Polls the partitions that are due, and returns those whose barrier has passed.
     pub fn poll(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, in_flight: &mut InFlight) -> Vec<PartitionId> {
         let now_ms = cx.now.monotonic_ms;
-        self.dirty.extend(self.timers.iter().take_while(|timer| timer.0 <= now_ms).map(|timer| timer.1));
+        let due = self.timers.iter().take_while(|(due_ms, _)| *due_ms <= now_ms);
+        self.dirty.extend(due.map(|(_, partition)| *partition));
+
         let mut passed = Vec::new();
         while let Some(partition) = self.dirty.pop_first() {
             let slot = self.slots.get_mut(&partition).expect("slots are never removed");
             let wake_ms = slot.rounds.poll(cx, replica, in_flight);
-            // An early poll is harmless, so a pending timer is only ever moved forward.
-            let timer_ms = slot.timer_ms.filter(|timer_ms| *timer_ms > now_ms).into_iter().chain(wake_ms).min();
+
+            // An early poll is harmless, so a pending timer is never postponed.
+            let pending_ms = slot.timer_ms.filter(|timer_ms| *timer_ms > now_ms);
+            let timer_ms = pending_ms.into_iter().chain(wake_ms).min();
             if timer_ms != slot.timer_ms {
-                std::mem::replace(&mut slot.timer_ms, timer_ms)
-                    .into_iter()
-                    .for_each(|old| _ = self.timers.remove(&(old, partition)));
-                self.timers.extend(timer_ms.map(|timer_ms| (timer_ms, partition)));
+                if let Some(old) = slot.timer_ms {
+                    self.timers.remove(&(old, partition));
+                }
+                if let Some(new) = timer_ms {
+                    self.timers.insert((new, partition));
+                }
+                slot.timer_ms = timer_ms;
             }
+
             let commit_id = slot.rounds.commit_id();
             if commit_id != slot.commit_id {
-                std::mem::replace(&mut slot.commit_id, commit_id).into_iter().for_each(|old| _ = self.commits.remove(&old));
-                self.commits.extend(commit_id.map(|id| (id, partition)));
+                if let Some(old) = slot.commit_id {
+                    self.commits.remove(&old);
+                }
+                if let Some(new) = commit_id {
+                    self.commits.insert(new, partition);
+                }
+                slot.commit_id = commit_id;
             }
-            passed.extend(slot.rounds.take_barrier().then_some(partition));
+
+            if slot.rounds.take_barrier() {
+                passed.push(partition);
+            }
         }
         passed
     }

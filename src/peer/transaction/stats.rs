@@ -16,13 +16,13 @@ pub struct TransactionStats {
     pub failed: u64,
     /// Paxos prepare phases that this peer began.
     pub prepares: u64,
-    /// Batches that it proposed.
+    /// Batches that this peer proposed.
     pub batches: u64,
-    /// Its rounds that a higher ballot ended.
+    /// Rounds of this peer that a higher ballot ended.
     pub preemptions: u64,
-    /// Its batches whose fate it never learned. Each may leave a hole in a partition clock until this peer restarts.
+    /// Batches whose outcome this peer never learned. Each may leave a hole in a partition clock until this peer restarts.
     pub undecided: u64,
-    /// Owned partitions in which it is not a voter.
+    /// Owned partitions in which this peer is not a voter.
     pub recovering_partitions: u64,
     /// Partitions whose register holds writes.
     pub unsettled_partitions: u64,
@@ -30,11 +30,11 @@ pub struct TransactionStats {
 
 impl TransactionStats {
     pub(super) fn count(&mut self, reply: &TransactionReply) {
-        *match reply {
-            Ok(outcome) if outcome.succeeded() => &mut self.succeeded,
-            Ok(_) => &mut self.condition_failed,
-            Err(failure) if failure.kind == FailureKind::Unknown => &mut self.unknown,
-            Err(_) => &mut self.failed,
-        } += 1;
+        match reply {
+            Ok(outcome) if outcome.succeeded() => self.succeeded += 1,
+            Ok(_) => self.condition_failed += 1,
+            Err(failure) if failure.kind == FailureKind::Unknown => self.unknown += 1,
+            Err(_) => self.failed += 1,
+        }
     }
 }

@@ -32,14 +32,17 @@ impl Sweep {
         let unsettled = cx.cluster.partitions().filter(|partition| !store.register(*partition).unsettled().is_empty());
         let unsettled: BTreeSet<_> =
             unsettled.map(|partition| (partition, store.register(partition).votes().accepted_ballot())).collect();
+
         if cx.cluster.is_confirmed() && store.accepts_deletes() {
             for (partition, _) in unsettled.intersection(&self.unsettled) {
-                match cx.cluster.is_holder(*partition) {
-                    true => schedule.get_or_create(*partition, store).recommit(),
-                    false => store.update_register(*partition, Register::retire),
+                if cx.cluster.is_holder(*partition) {
+                    schedule.get_or_create(*partition, store).recommit();
+                } else {
+                    store.update_register(*partition, Register::retire);
                 }
             }
         }
+
         self.due_ms = (!unsettled.is_empty()).then_some(cx.now.monotonic_ms + INTERVAL_MS);
         self.unsettled = unsettled;
     }
