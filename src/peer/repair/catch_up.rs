@@ -23,8 +23,10 @@ impl AntiEntropy {
                 self.pulled_ms(now, partition, *owner)
             }
         };
+
         let mut times: SmallVec<[u64; 7]> = cluster.owners_of(partition).iter().map(pulled_ms).collect();
         times.sort_unstable();
+        // A majority cannot fit below this index, so it includes an owner that was pulled from at this time or later.
         times.get(times.len() / 2).copied().unwrap_or(0)
     }
 
@@ -36,6 +38,7 @@ impl AntiEntropy {
         if !(cx.cluster.is_owner(partition) || cx.cluster.is_writer(partition) && has_copy) {
             return;
         }
+
         let needed_ms = cx.now.wall_ms.saturating_sub(EXPIRY_GRACE_MS - COUNTER_TTL_SETTLE_MS);
         for owner in cx.cluster.other_owners(partition).filter(|owner| cx.cluster.is_live(*owner)) {
             let is_due = self
@@ -47,6 +50,7 @@ impl AntiEntropy {
                 self.scheduler.request(partition, owner);
             }
         }
+
         self.begin_pulls(cx);
     }
 

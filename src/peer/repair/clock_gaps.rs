@@ -34,6 +34,7 @@ impl AntiEntropy {
         if self.gap_sealing.is_due(cx.now.monotonic_ms) {
             self.find_gaps(cx, replica);
         }
+
         self.gap_sealing.send_fence_requests(cx.now.monotonic_ms, cx.outgoing.messages());
         cx.send_queued();
         self.seal_pulled_gaps(cx, replica);
@@ -45,38 +46,37 @@ impl AntiEntropy {
         if members.is_empty() || !self.is_ring_settled || !members.iter().all(|member| cx.cluster.is_live(*member)) {
             return;
         }
+
         let reported = reported_ended_actors(cx.cluster, replica);
         let ended = self.ended_actors(cx.cluster, replica);
         let mut candidates = BTreeSet::new();
         let mut open: BTreeMap<ClockGap, BTreeSet<PartitionId>> = BTreeMap::new();
         let mut deferred_rank = None;
+
         for partition in cx.cluster.partitions() {
-            let Some(rank) = cx
-                .cluster
-                .owners_of(partition)
-                .iter()
-                .filter(|owner| cx.cluster.is_live(**owner))
-                .position(|owner| *owner == cx.cluster.me())
-            else {
-                continue;
-            };
+            let mut live_owners = cx.cluster.owners_of(partition).iter().filter(|owner| cx.cluster.is_live(**owner));
+            let Some(rank) = live_owners.position(|owner| *owner == cx.cluster.me()) else { continue };
             if !replica.store().is_complete(partition) {
                 continue;
             }
+
             let gaps = open_gaps(cx.cluster, replica, partition, &ended);
             let orphans = orphan_candidates(cx.cluster, replica, partition, &reported);
             if gaps.is_empty() && orphans.is_empty() {
                 continue;
             }
+
             if !self.gap_sealing.may_seal(cx.now.monotonic_ms, rank) {
                 deferred_rank = deferred_rank.max(Some(rank));
                 continue;
             }
+
             candidates.extend(orphans);
             for gap in gaps {
                 open.entry(gap).or_default().insert(partition);
             }
         }
+
         if let Some(rank) = deferred_rank {
             self.gap_sealing.schedule_check_for_rank(rank);
         }
@@ -84,6 +84,7 @@ impl AntiEntropy {
             let operation = cx.next_operation_id();
             self.gap_sealing.begin(cx.now.monotonic_ms, operation, open, &members);
         }
+
         let others: BTreeSet<MemberId> = members.into_iter().filter(|member| *member != cx.cluster.me()).collect();
         for (to, actor) in self.orphans.track(&candidates, &others) {
             cx.outgoing.messages().send(to, Message::ActorAsk(ActorAsk { actor }));
@@ -108,7 +109,9 @@ impl AntiEntropy {
     /// Records a member's fence. Once all members have fenced, returns the partitions, which then wait for `resume_sealing`.
     pub fn on_fence_promise(&mut self, cx: &Cx<'_>, from: MemberId, promise: &FencePromise) -> Vec<PartitionId> {
         let partitions = self.gap_sealing.on_fence_ack(cx.now.monotonic_ms, from, promise);
-        partitions.iter().for_each(|partition| self.gap_sealing.wait_for(*partition, vec![NEVER_PULLED]));
+        for partition in &partitions {
+            self.gap_sealing.wait_for(*partition, vec![NEVER_PULLED]);
+        }
         partitions
     }
 
@@ -124,6 +127,7 @@ impl AntiEntropy {
         let scheduler = &self.scheduler;
         let sealed =
             self.gap_sealing.take_sealed(cx.now.monotonic_ms, &|partition, partner| scheduler.finished(partition, partner));
+
         for (partition, dots) in sealed {
             if cx.cluster.owners_of(partition).contains(&cx.cluster.me()) && replica.store().is_complete(partition) {
                 replica.store_mut().merge_clock(partition, &dots);
@@ -136,6 +140,7 @@ impl AntiEntropy {
         if !cluster.members().iter().all(|member| cluster.is_live(member.member)) {
             return 0;
         }
+
         let ended = self.ended_actors(cluster, replica);
         let owned = cluster.partitions().filter(|partition| cluster.is_owner(*partition));
         owned.map(|partition| open_gaps(cluster, replica, partition, &ended).len() as u32).sum()
@@ -192,6 +197,7 @@ fn gap_of(cluster: &Cluster, replica: &Replica, actor: Actor, ended: &BTreeMap<A
     if actor == store.actor() {
         return Some(ClockGap { actor, member: cluster.me(), below: store.generation() });
     }
+
     match cluster.links().iter().find(|(_, link)| link.actor == actor) {
         Some((member, link)) => Some(ClockGap { actor, member: *member, below: link.generation }),
         None => ended.get(&actor).map(|member| ClockGap { actor, member: *member, below: ENDED }),
@@ -212,6 +218,7 @@ pub(in crate::peer) fn on_fence_request(cx: &mut Cx<'_>, replica: &mut Replica, 
     if cx.cluster.placement().is_none() || is_own_generation || is_active || is_waiting || is_log_full {
         return;
     }
+
     let lsn = replica.store_mut().raise_fence(actor, member, below);
     let mut hinted = hinted_partitions(replica, actor, below);
     if cx.cluster.protocol_of(from) < Some(PROTOCOL_TRANSACTIONS) {
@@ -220,6 +227,7 @@ pub(in crate::peer) fn on_fence_request(cx: &mut Cx<'_>, replica: &mut Replica, 
         hinted.sort_unstable();
         hinted.dedup();
     }
+
     let promise = Message::FencePromise(FencePromise { operation, actor, below, hinted });
     replica.respond(cx, from, promise, lsn);
 }

@@ -44,14 +44,18 @@ impl AntiEntropy {
         if !cx.cluster.is_writer(partition) || !cx.cluster.is_member(cx.cluster.me()) {
             return;
         }
-        let (cluster, route) = (cx.cluster, cx.cluster.route(partition));
+
+        let cluster = cx.cluster;
+        let route = cluster.route(partition);
         let is_former = |owner: &MemberId| !route.owners().contains(owner) && *owner != cluster.me() && cluster.is_member(*owner);
         let current: Vec<MemberId> = cluster.other_owners(partition).collect();
         let former: Vec<MemberId> = route.old().iter().copied().filter(is_former).collect();
+
         if !replica.store().is_complete(partition) {
-            // This precedes completeness in the WAL: restoring the data does not restore the votes.
+            // Logged before the partition becomes complete, because restoring its data does not restore its Paxos votes.
             replica.store_mut().update_register(partition, |register| register.set_recovering(true));
         }
+
         let sources = PullSources { owners: route.owners().len(), current: &current, former: &former };
         let (_, progress) = replica.store_mut().record_pull(partition, partner, sources);
         match progress {
@@ -83,12 +87,13 @@ impl AntiEntropy {
 pub(in crate::peer) fn incomplete(cluster: &Cluster, replica: &Replica) -> Incomplete {
     let store = replica.store();
     let missing = cluster.partitions().filter(|partition| !store.is_complete(*partition) && cluster.is_owner(*partition));
-    missing.fold(Incomplete::default(), |total, partition| {
+
+    let mut total = Incomplete::default();
+    for partition in missing {
         let (compared, needed) = store.completeness(partition).exchange_progress(cluster.owners_of(partition).len());
-        Incomplete {
-            partitions: total.partitions + 1,
-            compared: total.compared + compared.min(needed) as u32,
-            needed: total.needed + needed as u32,
-        }
-    })
+        total.partitions += 1;
+        total.compared += compared.min(needed) as u32;
+        total.needed += needed as u32;
+    }
+    total
 }

@@ -47,6 +47,7 @@ impl RecordRepairs {
         if self.by_key.len() >= REPAIRS_MAX {
             return None;
         }
+
         // A task already waiting for the record will detect the corruption itself.
         std::iter::from_fn(|| self.queue.pop_front())
             .find(|key_id| replica.store().is_in_corrupt_range(key_id) && !replica.is_held(key_id))
@@ -131,19 +132,20 @@ impl RecordRepairs {
         tasks: VecDeque<Task>,
         reason: &str,
     ) -> Result<bool, VecDeque<Task>> {
-        let Some(lost) = corrupt_record(cx.cluster, replica, &key_id) else {
+        let Some(lost) = corrupt_record(cx.cluster, replica, key_id.0, &key_id.1) else {
             return Err(tasks);
         };
-        let known = self.by_key.get(&key_id);
-        if known.is_some_and(|repair| {
-            repair.lost.location() == lost.location() && cx.now.monotonic_ms >= repair.started_ms + TASKS_WAIT_MS
-        }) {
+
+        let running = self.by_key.get(&key_id).filter(|repair| repair.lost.location() == lost.location());
+        if running.is_some_and(|repair| cx.now.monotonic_ms >= repair.started_ms + TASKS_WAIT_MS) {
             return Err(tasks);
         }
+
         replica.hold(key_id.clone(), REPAIR_TICKET, tasks);
-        if known.is_some_and(|repair| repair.lost.location() == lost.location()) {
+        if running.is_some() {
             return Ok(false);
         }
+
         tracing::warn!(%reason, "corrupt record; repairing it from the other owners");
         self.remove_repair(&key_id);
         let operation = cx.next_operation_id();
@@ -161,21 +163,25 @@ impl RecordRepairs {
 
     /// Queries all members for the repairs that are due. Returns the keys whose tasks have timed out.
     pub fn send_queries(&mut self, cx: &mut Cx<'_>) -> Vec<(PartitionId, Bytes)> {
-        let due = |repair: &&mut RecordRepair| cx.now.monotonic_ms >= repair.resend_ms;
         let mut timed_out = Vec::new();
         for (key_id, repair) in &mut self.by_key {
-            let Some(repair) = Some(repair).filter(due) else { continue };
+            if cx.now.monotonic_ms < repair.resend_ms {
+                continue;
+            }
             repair.resend_ms = cx.now.monotonic_ms + RESEND_MS;
+
             let fetch = Fetch { operation: repair.operation, key: key_id.1.clone(), mode: FetchMode::Full, hash: 0 };
             // Non-owners may hold a hint for the key.
             let others = cx.cluster.members().iter().map(|member| member.member);
             for member in others.filter(|member| *member != cx.cluster.me()) {
                 cx.outgoing.messages().send(member, Message::Fetch(fetch.clone()));
             }
+
             if cx.now.monotonic_ms >= repair.started_ms + TASKS_WAIT_MS {
                 timed_out.push(key_id.clone());
             }
         }
+
         cx.send_queued();
         timed_out
     }
@@ -187,28 +193,32 @@ impl RecordRepairs {
             Corrupt::Record(lost) => lost,
             Corrupt::Hint(lost) => return self.try_finish_hint_repair(cx, replica, key_id, &lost),
         };
-        let Some(Rebuild { versions, merged, unaccounted }) = plan_rebuild(cx, replica, key_id, repair, &lost) else {
+        let Some(Rebuild { versions, merged, unaccounted }) = plan_rebuild(cx, replica, key_id.0, &key_id.1, repair, &lost) else {
             return false;
         };
+
+        let (partition, key) = key_id;
         let given_up = !unaccounted.is_empty();
         self.remove_repair(key_id);
-        let store = replica.store_mut();
-        if store.repair_record(key_id.0, &key_id.1, &lost, versions).is_some() {
-            tracing::info!(partition = key_id.0.0, given_up, "repaired a corrupt record");
-            // Any additional versions from the other replicas go through the normal merge.
-            if let Err(error) = replica.store_mut().apply(key_id.0, &key_id.1, &pack(&merged), None) {
-                tracing::warn!(?error, "cannot apply repair data for a corrupt record; anti-entropy will repair the key");
-            }
-            if given_up {
-                replica.store_mut().mark_unrepairable(lost.location);
-                replica.record_loss(key_id, &unaccounted);
-                let key = String::from_utf8_lossy(&key_id.1).into_owned();
-                cx.stats.alarm(format!(
-                    "the record of the key {key:?} in partition {} was corrupt, and no other peer has all of its versions: \
-                     acknowledged writes of that key may be missing",
-                    key_id.0.0
-                ));
-            }
+        if replica.store_mut().repair_record(*partition, key, &lost, versions).is_none() {
+            return true;
+        }
+        tracing::info!(partition = partition.0, given_up, "repaired a corrupt record");
+
+        // Any additional versions from the other replicas go through the normal merge.
+        if let Err(error) = replica.store_mut().apply(*partition, key, &pack(&merged), None) {
+            tracing::warn!(?error, "cannot apply repair data for a corrupt record; anti-entropy will repair the key");
+        }
+
+        if given_up {
+            replica.store_mut().mark_unrepairable(lost.location);
+            replica.record_loss(key_id, &unaccounted);
+            let key = String::from_utf8_lossy(key).into_owned();
+            cx.stats.alarm(format!(
+                "the record of the key {key:?} in partition {} was corrupt, and no other peer has all of its versions: \
+                 acknowledged writes of that key may be missing",
+                partition.0
+            ));
         }
         true
     }
@@ -223,6 +233,7 @@ impl RecordRepairs {
     ) -> bool {
         let Some(repair) = self.by_key.get(key_id) else { return false };
         let current = replica.store().lost_hint(key_id.0, &key_id.1);
+
         // No repair is needed if the hint has since been delivered from memory or replaced.
         if current.is_some_and(|current| current.location == lost.location) {
             let Some((entry, given_up)) = plan_hint_rebuild(cx, key_id.0, repair, lost) else { return false };
@@ -240,6 +251,7 @@ impl RecordRepairs {
                 }
             }
         }
+
         self.remove_repair(key_id);
         true
     }
@@ -252,11 +264,12 @@ impl RecordRepairs {
 }
 
 /// The in-memory metadata of a key's record.
-fn corrupt_record(cluster: &Cluster, replica: &Replica, (partition, key): &(PartitionId, Bytes)) -> Option<Corrupt> {
+fn corrupt_record(cluster: &Cluster, replica: &Replica, partition: PartitionId, key: &Bytes) -> Option<Corrupt> {
     let store = replica.store();
-    match cluster.is_holder(*partition) {
-        true => store.lost_record(*partition, key).map(Corrupt::Record),
-        false => store.lost_hint(*partition, key).map(Corrupt::Hint),
+    if cluster.is_holder(partition) {
+        store.lost_record(partition, key).map(Corrupt::Record)
+    } else {
+        store.lost_hint(partition, key).map(Corrupt::Hint)
     }
 }
 
@@ -264,27 +277,32 @@ fn corrupt_record(cluster: &Cluster, replica: &Replica, (partition, key): &(Part
 fn plan_rebuild(
     cx: &Cx<'_>,
     replica: &Replica,
-    (partition, key): &(PartitionId, Bytes),
+    partition: PartitionId,
+    key: &Bytes,
     repair: &RecordRepair,
     lost: &LostRecord,
 ) -> Option<Rebuild> {
     let restored = |versions, merged| Some(Rebuild { versions, merged, unaccounted: DotSet::new() });
     let merged = repair.merged();
+
     for (member, response) in &repair.responses {
         if replica.store().is_lost_state(key, lost, response.versions()) {
             return restored(response.versions().to_vec(), merged);
         }
+
         let Some(dot) = lost.dot else { continue };
         let same: Vec<Version> = response.versions().iter().filter(|version| version.dot == dot).cloned().collect();
         if replica.store().is_lost_state(key, lost, &same) {
             return restored(same, merged);
         }
+
         // The version has been superseded, and this replica was merely stale.
         let is_superseded = !response.is_live(dot) && response.context().contains(dot);
-        if is_superseded && cx.cluster.owners_of(*partition).contains(member) {
+        if is_superseded && cx.cluster.owners_of(partition).contains(member) {
             return restored(Vec::new(), merged);
         }
     }
+
     // A dot that is live elsewhere and is in the local clock may have been live here too.
     let versions: Vec<Version> = merged.versions().iter().filter(|version| lost.clock.contains(version.dot)).cloned().collect();
     let seen = dots_seen_by(&merged);
@@ -292,12 +310,14 @@ fn plan_rebuild(
     let mut unaccounted = lost.clock.clone();
     unaccounted.subtract(&seen);
     let is_accounted_for = unaccounted.is_empty();
+
     // Further responses can add nothing if these versions match the lost state exactly, or if every lost version has been
     // superseded, deleted or expired.
     if replica.store().is_lost_state(key, lost, &versions) || (is_accounted_for && versions.is_empty()) {
         return restored(versions, merged);
     }
-    if !have_all_answered(cx, *partition, repair) {
+
+    if !have_all_answered(cx, partition, repair) {
         return None;
     }
     // All owners have responded, so no owner has superseded a version that survived the merge.
@@ -316,8 +336,10 @@ fn plan_hint_rebuild(cx: &Cx<'_>, partition: PartitionId, repair: &RecordRepair,
     if given_up && !(repair.is_past_grace_period(cx.now) && have_all_answered(cx, partition, repair)) {
         return None;
     }
+
     let (mut versions, _) = merged.into_parts();
     versions.retain(|version| lost.live.contains(version.dot));
+
     let mut superseded = lost.live.clone();
     superseded.subtract(&versions.iter().map(|version| version.dot).collect());
     let mut context = lost.context.clone();
@@ -336,10 +358,11 @@ fn have_all_answered(cx: &Cx<'_>, partition: PartitionId, repair: &RecordRepair)
 impl RecordRepair {
     /// The merge of all responses.
     fn merged(&self) -> Entry {
-        self.responses.values().fold(Entry::default(), |mut merged, response| {
+        let mut merged = Entry::default();
+        for response in self.responses.values() {
             merged.merge(response.clone());
-            merged
-        })
+        }
+        merged
     }
 
     /// True once messages that were in flight when the repair started can be assumed to have arrived.

@@ -46,10 +46,13 @@ impl AntiEntropy {
             ExchangeMessage::FetchEntries(fetch) => fetch.partition,
             _ => return,
         });
+
         if !cx.cluster.is_holder(partition) || !cx.cluster.route(partition).is_holder(from) {
             let reason = format!("{} and the requesting peer do not both own partition {}", cx.cluster.config().name, partition.0);
-            return respond_to_exchange(cx, replica, from, ExchangeMessage::Declined(Declined { pull, reason }));
+            respond_to_exchange(cx, replica, from, ExchangeMessage::Declined(Declined { pull, reason }));
+            return;
         }
+
         let complete = cx.cluster.is_writer(partition) && replica.store().is_complete(partition);
         let response = match request {
             ExchangeMessage::Compare(compare) => {
@@ -63,12 +66,14 @@ impl AntiEntropy {
                         self.serve(cx, replica, partition, key, response, slot);
                     }
                     // Completes a request that has no keys.
-                    return self.finish_entries(cx, replica, response);
+                    self.finish_entries(cx, replica, response);
+                    return;
                 }
                 Err(reason) => ExchangeMessage::Declined(Declined { pull, reason }),
             },
             _ => return,
         };
+
         respond_to_exchange(cx, replica, from, response);
     }
 
@@ -122,6 +127,7 @@ impl AntiEntropy {
         let id = response.pull();
         let Some(pull) = self.pulls.accept_response(cx.now.monotonic_ms, from, generation, &response) else { return };
         let partition = pull.partition();
+
         match pull.on_response(response, replica.store_mut()) {
             Ok(items) => {
                 for item in items {
@@ -160,17 +166,14 @@ impl AntiEntropy {
         item: &PulledItem,
     ) -> Result<(), StoreError> {
         let key = item.key();
-        if let Err(reason) = cx.cluster.serves(key).and_then(|actual| match actual == partition {
-            true => Ok(()),
-            false => {
-                Err(format!("received a key of partition {} in an anti-entropy exchange for partition {}", actual.0, partition.0))
-            }
-        }) {
+        if let Err(reason) = check_pulled_key(cx.cluster, partition, key) {
             self.reject_pulled(pull, reason);
             return Ok(());
         }
+
         let store = replica.store_mut();
         let packed = match item {
+            // The key has changed since it was compared, so the context alone may no longer be enough.
             PulledItem::Context { hash, .. } if store.state_hash(partition, key) != *hash => {
                 if let Some(pull) = self.pulls.get_mut(pull) {
                     pull.on_changed(key.clone());
@@ -181,10 +184,12 @@ impl AntiEntropy {
             PulledItem::Context { context, .. } => pack(&Entry::new(Vec::new(), context.clone())),
             PulledItem::Entry { packed, .. } => packed.clone(),
         };
+
         if let Err(reason) = replica.check_space(cx.cluster, partition, key, &packed) {
             self.reject_pulled(pull, reason);
             return Ok(());
         }
+
         let outcome = replica.store_mut().apply(partition, key, &packed, None)?;
         cx.clock.observe(outcome.newest, cx.now.wall_ms, CLOCK_AHEAD_MS_MAX);
         if let Some(in_flight) = self.pulls.get_mut(pull) {
@@ -205,6 +210,7 @@ impl AntiEntropy {
     /// Advances the ready pulls round-robin, within the concurrency and rate limits.
     pub fn drive_pulls(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, client_requests: usize) {
         self.pulls.set_client_load(client_requests, cx.stats.has_clients(cx.now));
+
         let mut outstanding = self.pulls.bytes_in_flight();
         while let Some((id, next)) = self.pulls.poll(cx.now.monotonic_ms, replica.store_mut(), &mut outstanding) {
             match next {
@@ -248,14 +254,13 @@ impl AntiEntropy {
         let free_slots = self.pulls.free_slots();
         let live: BTreeSet<MemberId> = cx.cluster.links().keys().copied().filter(|member| cx.cluster.is_live(*member)).collect();
         let started = self.scheduler.begin(cx.now.monotonic_ms, free_slots, |member| live.contains(&member));
+
         for (partition, partner, known_digest) in started {
             let Some(generation) = cx.cluster.links().get(&partner).map(|link| link.generation) else { continue };
             let id = cx.next_operation_id();
-            self.scheduler.record_start(
-                partition,
-                partner,
-                PullStart { monotonic_ms: cx.now.monotonic_ms, wall_ms: cx.now.wall_ms },
-            );
+            let start = PullStart { monotonic_ms: cx.now.monotonic_ms, wall_ms: cx.now.wall_ms };
+            self.scheduler.record_start(partition, partner, start);
+
             let pull = Pull::new(id, partition, partner, generation, known_digest);
             self.pulls.insert(id, pull.with_window_factor(cx.cluster.window_factor(partner)));
         }
@@ -273,6 +278,7 @@ impl AntiEntropy {
                 PullAction::Wait | PullAction::Finish => {}
             }
         }
+
         if self.scheduler.next_wake().is_some_and(|due_ms| due_ms <= cx.now.monotonic_ms) {
             self.begin_pulls(cx);
         }
@@ -287,6 +293,7 @@ impl AntiEntropy {
             self.on_pull_finished(cx, replica, pull.partition, pull.partner, pull.partner_is_complete);
             has_advanced |= self.transfer.advance(&mut self.scheduler, pull.partition);
         }
+
         if has_advanced {
             self.begin_pulls(cx);
         }
@@ -297,6 +304,7 @@ impl AntiEntropy {
         let generation = cx.cluster.links().get(&member).map(|link| link.generation);
         let stale = |pull: &&Pull| pull.partner() == member && Some(pull.generation()) != generation;
         self.pulls.abandon_all(cx.now.monotonic_ms, replica.store_mut(), &mut self.scheduler, stale, "the remote peer restarted");
+
         self.scheduler.request_all_from(member);
         self.begin_pulls(cx);
     }
@@ -344,9 +352,19 @@ impl AntiEntropy {
         if replica.store_mut().ensure_some_loaded(partition.into_iter()) {
             return Some(message);
         }
+
         self.deferred.push((from, generation, message));
         None
     }
+}
+
+/// Checks that this peer serves a pulled key, and that the key belongs to the partition being pulled.
+fn check_pulled_key(cluster: &Cluster, partition: PartitionId, key: &Bytes) -> Result<(), String> {
+    let actual = cluster.serves(key)?;
+    if actual != partition {
+        return Err(format!("received a key of partition {} in an anti-entropy exchange for partition {}", actual.0, partition.0));
+    }
+    Ok(())
 }
 
 /// Sends a response behind the same durability barrier as an ack, since the requester relies on its contents.

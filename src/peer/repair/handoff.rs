@@ -8,7 +8,7 @@ use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::{Replica, Task};
 use crate::ring::{MemberId, PartitionId};
-use crate::storage::{Store, StoreError};
+use crate::storage::{HintBacklog, Store, StoreError};
 use bytes::Bytes;
 
 /// Readdressing does not fill the send window, so it needs its own bound.
@@ -45,8 +45,10 @@ impl HintSender {
         if store.hints() == 0 || !store.accepts_deletes() {
             return;
         }
+
         let targets: Vec<MemberId> = store.hint_targets().collect();
         for member in targets {
+            // The hints for a former member are not sent to it, but readdressed.
             if cx.cluster.is_live(member) || !cx.cluster.is_member(member) {
                 self.deliver_hints_to(cx, replica, member);
             } else {
@@ -65,8 +67,10 @@ impl HintSender {
                 }
                 return;
             };
+
             let id = cx.next_operation_id();
-            let (partition, key) = (hint.partition, hint.key.clone());
+            let partition = hint.partition;
+            let key = hint.key.clone();
             self.handoff.send(cx.now.monotonic_ms, id, member, hint);
             self.deliver_hint(cx, replica, partition, key, id);
         }
@@ -88,6 +92,7 @@ impl HintSender {
         if !keeps_hints(cx.cluster, delivery.partition, delivery.member) {
             return self.readdress(cx, replica, id, &delivery);
         }
+
         // Drop expired versions only if the wall clock is trusted.
         let wall_ms = cx.cluster.is_clock_trusted(cx.now).then_some(cx.now.wall_ms);
         match delivery_message(replica.store_mut(), id, &delivery, wall_ms)? {
@@ -103,13 +108,15 @@ impl HintSender {
 
     /// Replaces a target that has been evicted, or no longer gets writes, with all members that do.
     fn readdress(&mut self, cx: &Cx<'_>, replica: &mut Replica, id: OperationId, delivery: &Delivery) -> Result<(), StoreError> {
-        let (cluster, partition) = (cx.cluster, delivery.partition);
+        let cluster = cx.cluster;
+        let partition = delivery.partition;
         let mut targets: Vec<MemberId> = cluster.member_writers(partition).collect();
         // With every owner evicted, the hint waits for new ones, which may include this peer.
         if !cluster.is_confirmed() || targets.is_empty() {
             self.handoff.cancel(id);
             return Ok(());
         }
+
         mutant!(HintAbandoned, targets.clear());
         replica.store_mut().readdress_hint(partition, &delivery.key, delivery.member, &targets)?;
         self.handoff.cancel(id);
@@ -130,7 +137,9 @@ impl HintSender {
         applied: &Applied,
     ) -> bool {
         let Some(delivery) = self.handoff.delivery(id) else { return false };
+
         match &applied.refused {
+            // The ring has changed since the hint was sent, and the target may drop its replica. Keep the hint to readdress it.
             None if !keeps_hints(cx.cluster, delivery.partition, from) => self.handoff.cancel(id),
             None => self.on_hint_delivered(replica, from, id),
             Some(reason) => {
@@ -158,7 +167,7 @@ impl HintSender {
 
     /// The pending hints per target, for the status report.
     pub fn pending_hints(&self, now: Now, cluster: &Cluster, replica: &Replica) -> Vec<DebtStatus> {
-        let status = |backlog: crate::storage::HintBacklog| {
+        let status = |backlog: HintBacklog| {
             let member = cluster.members().iter().find(|known| known.member == backlog.member);
             let (delivered, in_flight) = self.handoff.progress(backlog.member);
             DebtStatus {
@@ -171,6 +180,7 @@ impl HintSender {
                 in_flight,
             }
         };
+
         replica.store().hint_backlogs().map(status).collect()
     }
 }

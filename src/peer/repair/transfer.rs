@@ -25,6 +25,7 @@ impl Repair {
         };
         let mut has_stranded_hints = cluster.partitions().any(is_stranded);
         mutant!(LeaverKeepsHints, has_stranded_hints = false);
+
         done == total && !has_stranded_hints && !self.anti_entropy.has_replicas_to_drop()
     }
 }
@@ -32,8 +33,10 @@ impl Repair {
 impl AntiEntropy {
     /// Reschedules everything for a new configuration. `is_finished` means that its pulls were completed before a restart.
     pub fn on_new_epoch(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, is_finished: bool) {
-        let (cluster, now_ms) = (cx.cluster, cx.now.monotonic_ms);
+        let cluster = cx.cluster;
+        let now_ms = cx.now.monotonic_ms;
         let Some(topology) = cluster.topology() else { return };
+
         let owned = cluster.partitions().filter(|partition| cluster.is_owner(*partition));
         let pairs: BTreeSet<(PartitionId, MemberId)> =
             owned.flat_map(|partition| cluster.other_owners(partition).map(move |other| (partition, other))).collect();
@@ -41,25 +44,34 @@ impl AntiEntropy {
         self.pulls.abandon_all(now_ms, replica.store_mut(), &mut self.scheduler, is_obsolete, "the ring has changed");
         self.scheduler.set_pairs(now_ms, pairs.iter().copied());
         self.scheduler.retain_totals(|member| cluster.is_member(member));
+
         for (partition, other) in pairs.into_iter().filter(|(partition, _)| !replica.store().is_complete(*partition)) {
             self.scheduler.request(partition, other);
         }
-        (self.transfer, self.orphans) = (Transfer::default(), OrphanDetector::default());
-        for partition in cluster.partitions().filter(|_| !is_finished) {
-            mutant!(CopySkipped, break);
-            let sources = cluster.route(partition).sources(cluster.me(), &topology.config().evicted);
-            // The data comes from the first source, and only differences from the others.
-            self.transfer.require(&mut self.scheduler, partition, cluster.nearest_first(sources).into());
+
+        self.transfer = Transfer::default();
+        self.orphans = OrphanDetector::default();
+        if !is_finished {
+            for partition in cluster.partitions() {
+                mutant!(CopySkipped, break);
+                let sources = cluster.route(partition).sources(cluster.me(), &topology.config().evicted);
+                // The data comes from the first source, and only differences from the others.
+                self.transfer.require(&mut self.scheduler, partition, cluster.nearest_first(sources).into());
+            }
         }
+
         for partition in cluster.partitions() {
             // A replica has nothing more to wait for if its remaining sources have been evicted, or it never had any.
             if cluster.is_owner(partition) || (cluster.is_holder(partition) && cluster.phase() == Some(Phase::Copy)) {
                 self.record_exchange(cx, replica, partition, None);
             }
         }
+
         self.to_drop = cluster.partitions().filter(|id| !cluster.is_holder(*id) && replica.store().has_replica(*id)).collect();
         self.begin_pulls(cx);
+
         mutant!(SealsDuringChange, return);
+        // Sealing during a ring change could delete a dot that only a former owner holds.
         self.gap_sealing.cancel();
     }
 
@@ -92,17 +104,20 @@ impl AntiEntropy {
         if !cluster.is_confirmed() || !cluster.is_member(cluster.me()) || !replica.store().accepts_deletes() {
             return;
         }
+
         for _ in 0..self.to_drop.len() {
             if now.monotonic_ms < self.next_drop_ms {
                 return;
             }
+
             let Some(partition) = self.to_drop.pop_front() else { return };
             // A queued task may be serving a pull, which would take the missing keys for deleted.
             let is_in_use = replica.has_waiting_in(partition) || replica.store().has_hints_in(partition);
             if is_in_use {
                 self.to_drop.push_back(partition);
             } else {
-                self.next_drop_ms = now.monotonic_ms + replica.store().summary(partition).0 * DROP_PAUSE_US_PER_KEY / 1_000;
+                let (keys, _) = replica.store().summary(partition);
+                self.next_drop_ms = now.monotonic_ms + keys * DROP_PAUSE_US_PER_KEY / 1_000;
                 self.drop_partition(now, replica, partition);
                 self.doubtful.remove(&partition);
             }
