@@ -17,7 +17,7 @@ use smallvec::smallvec;
 
 /// A skewed clock affects every write, so the warning about it is rate-limited.
 const CLOCK_WARNING_INTERVAL_MS: u64 = 60_000;
-/// That of the first release that reads storage format 5.
+/// The protocol version of the first release that reads storage format 5.
 const PROTOCOL_HINT_DELTAS: u16 = 5;
 
 /// The acknowledgement of an applied write.
@@ -30,9 +30,10 @@ pub(in crate::peer) struct WriteAck {
 /// How a write may be applied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::peer) enum Method {
-    /// As a replacement in steps, if it is one.
+    /// In steps if the write is a large replacement, and otherwise by a merge.
     Any,
-    /// That has failed. Another attempt would let the key's record leave the cache again before the merge, perhaps forever.
+    /// By a merge in one step, after a stepwise replacement has failed. Another attempt in steps would let the key's record leave
+    /// the cache again before the merge, perhaps forever.
     Merge,
 }
 
@@ -56,6 +57,7 @@ impl Replica {
         if cluster.topology().is_none() || !(1..=KEY_BYTES_MAX).contains(&apply.key.len()) {
             cluster.partition_to_serve(&apply.key)?;
         }
+
         // This peer's own writes were checked for space on admission.
         if from == cluster.me() { Ok(()) } else { self.check_space(cluster, partition, &apply.key, &apply.entry) }
     }
@@ -73,26 +75,24 @@ impl Replica {
         mut method: Method,
     ) -> Option<WriteAck> {
         // Checked again when a queued write resumes, because the ring may have changed.
-        if (!cx.cluster.is_holder(partition) || !apply.hint_targets().is_empty())
-            && !self.accepts_hint(cx.cluster, partition, apply.hint_targets())
-        {
-            self.reject_write(
-                cx,
-                from,
-                apply.operation,
-                format!("{} does not own partition {}", cx.cluster.config().name, partition.0),
-            );
+        let is_holder = cx.cluster.is_holder(partition);
+        let is_hint = !is_holder || !apply.hint_targets().is_empty();
+        if is_hint && !self.accepts_hint(cx.cluster, partition, apply.hint_targets()) {
+            let reason = format!("{} does not own partition {}", cx.cluster.config().name, partition.0);
+            self.reject_write(cx, from, apply.operation, reason);
             return None;
         }
         if apply.is_optional_hint() && self.store.is_hint_costly(partition, &apply.key, &apply.entry) {
             return None;
         }
+
         let applied = match self.check_ready(partition, &apply.key) {
-            Ok(()) => self.try_apply(cx, from, (partition, lookup), apply, dedup_entry, &mut method),
+            Ok(()) if is_holder => self.apply_as_holder(cx, partition, lookup, apply, dedup_entry, &mut method),
+            Ok(()) => self.apply_as_hint(cx, partition, apply).map_err(Blocked::Store),
             Err(blocked) => Err(blocked),
         };
         match applied {
-            Ok(ack) => Some(ack),
+            Ok(outcome) => Some(self.finish_apply(cx, from, partition, is_holder, apply, &outcome)),
             Err(blocked) => {
                 let task = Task::Apply(from, apply.clone(), dedup_entry.cloned().map(Box::new), method);
                 if let Err(reason) = self.defer(cx, partition, task, blocked) {
@@ -109,6 +109,7 @@ impl Replica {
         let mut is_fallback = cluster.is_fallback(partition);
         mutant!(HolderTakesHints, is_fallback |= cluster.is_holder(partition));
         let awaits_drop = !cluster.is_holder(partition) && self.store.has_replica(partition);
+
         is_fallback
             && !awaits_drop
             && !targets.is_empty()
@@ -130,44 +131,61 @@ impl Replica {
         Ok(())
     }
 
-    /// Stores an entry as an owner, or as a hint, and advances the hybrid clock past it.
+    /// Stores an entry in this peer's replica of the partition.
     #[inline(always)]
-    fn try_apply(
+    fn apply_as_holder(
         &mut self,
-        cx: &mut Cx<'_>,
-        from: MemberId,
-        (partition, lookup): (PartitionId, LookupHint),
+        cx: &Cx<'_>,
+        partition: PartitionId,
+        lookup: LookupHint,
         apply: &Apply,
         dedup_entry: Option<&DedupEntry>,
         method: &mut Method,
-    ) -> Result<WriteAck, Blocked> {
-        let (store, is_holder) = (&mut self.store, cx.cluster.is_holder(partition));
-        let outcome = match is_holder {
-            true => match store.apply_plain(partition, (&apply.key, lookup), &apply.entry, dedup_entry) {
-                Some(outcome) => outcome,
-                None => match self.replace_in_steps(partition, apply, dedup_entry, method)? {
-                    Some(outcome) => outcome,
-                    None => apply_general(cx, (&mut self.store, self.started_ms), partition, apply, dedup_entry)?,
-                },
-            },
-            false if may_log_hint_deltas(cx.cluster) => {
-                store.patch_hint(partition, &apply.key, &apply.entry, apply.hint_targets(), cx.now.wall_ms)?
-            }
-            false => store.store_hint(partition, &apply.key, &apply.entry, apply.hint_targets(), cx.now.wall_ms)?,
-        };
-        if !cx.clock.observe(outcome.newest, cx.now.wall_ms, CLOCK_AHEAD_MS_MAX) && cx.now.monotonic_ms >= self.next_warning_ms {
+    ) -> Result<ApplyOutcome, Blocked> {
+        if let Some(outcome) = self.store.apply_plain(partition, (&apply.key, lookup), &apply.entry, dedup_entry) {
+            return Ok(outcome);
+        }
+        if let Some(outcome) = self.replace_in_steps(partition, apply, dedup_entry, method)? {
+            return Ok(outcome);
+        }
+        Ok(apply_general(cx, &mut self.store, self.started_ms, partition, apply, dedup_entry)?)
+    }
+
+    /// Stores an entry as a hint for its targets.
+    fn apply_as_hint(&mut self, cx: &Cx<'_>, partition: PartitionId, apply: &Apply) -> Result<ApplyOutcome, StoreError> {
+        if may_log_hint_deltas(cx.cluster) {
+            self.store.patch_hint(partition, &apply.key, &apply.entry, apply.hint_targets(), cx.now.wall_ms)
+        } else {
+            self.store.store_hint(partition, &apply.key, &apply.entry, apply.hint_targets(), cx.now.wall_ms)
+        }
+    }
+
+    /// Advances the hybrid clock past a stored entry, and returns the write's ack.
+    #[inline(always)]
+    fn finish_apply(
+        &mut self,
+        cx: &mut Cx<'_>,
+        from: MemberId,
+        partition: PartitionId,
+        is_holder: bool,
+        apply: &Apply,
+        outcome: &ApplyOutcome,
+    ) -> WriteAck {
+        let is_in_future = !cx.clock.observe(outcome.newest, cx.now.wall_ms, CLOCK_AHEAD_MS_MAX);
+        if is_in_future && cx.now.monotonic_ms >= self.next_warning_ms {
             self.next_warning_ms = cx.now.monotonic_ms + CLOCK_WARNING_INTERVAL_MS;
             let ahead_ms = outcome.newest.wall_ms() - cx.now.wall_ms;
             tracing::warn!(?from, ahead_ms, "a write has a timestamp in the future; check the clocks");
         }
+
         let applied = Applied {
             operations: smallvec![apply.operation],
             sync: self.store().sync_mode(),
-            uncovered: dots_to_report(apply, &outcome),
+            uncovered: dots_to_report(apply, outcome),
             refused: None,
             complete: is_holder && self.counts_as_complete(partition),
         };
-        Ok(WriteAck { applied, after: self.ack_barrier(apply, &outcome) })
+        WriteAck { applied, after: self.ack_barrier(apply, outcome) }
     }
 
     /// Applies a large entry that replaces a collection. `None` for any other.
@@ -182,11 +200,15 @@ impl Replica {
             *method = Method::Merge;
             return Ok(self.store.finish_replacement(partition, key, *ready, dedup_entry));
         }
-        // The other reports are empty if only the written versions remain.
+
+        // A replacement leaves only the written versions, so every report but `DotReport::Of` is known to be empty.
         if *method == Method::Merge || matches!(naming, DotReport::Of(_)) || self.steps.is_full() {
             return Ok(None);
         }
-        self.store.begin_replacement(partition, key, entry)?.map_or(Ok(None), |begun| Err(Blocked::Unfinished(Some(begun))))
+        match self.store.begin_replacement(partition, key, entry)? {
+            Some(replacement) => Err(Blocked::Unfinished(Some(replacement))),
+            None => Ok(None),
+        }
     }
 
     /// Queues the ack of a write. A read repair, which belongs to no operation, gets none.
@@ -196,19 +218,28 @@ impl Replica {
             return;
         }
         if to == cx.cluster.me() {
-            return self.send_loopback(cx, Message::Applied(applied), after);
+            self.send_loopback(cx, Message::Applied(applied), after);
+            return;
         }
+
         let can_coalesce = applied.uncovered.is_empty() && !apply.needs_sync() && !is_internal_key(&apply.key);
         cx.outgoing.queue_ack(to, applied, after, can_coalesce);
     }
 
     /// Queues the rejection of a write, with a human-readable reason.
     pub fn reject_write(&mut self, cx: &mut Cx<'_>, to: MemberId, operation: OperationId, reason: String) {
-        let (operations, sync) = (smallvec![operation], self.store().sync_mode());
-        let applied = Applied { operations, sync, uncovered: Dots::new(), refused: Some(reason), complete: false };
-        match to == cx.cluster.me() {
-            true => self.send_loopback(cx, Message::Applied(applied), Lsn(0)),
-            false => cx.outgoing.queue_ack(to, applied, Lsn(0), false),
+        let applied = Applied {
+            operations: smallvec![operation],
+            sync: self.store().sync_mode(),
+            uncovered: Dots::new(),
+            refused: Some(reason),
+            complete: false,
+        };
+
+        if to == cx.cluster.me() {
+            self.send_loopback(cx, Message::Applied(applied), Lsn(0));
+        } else {
+            cx.outgoing.queue_ack(to, applied, Lsn(0), false);
         }
     }
 }
@@ -216,7 +247,8 @@ impl Replica {
 /// Applies an entry that is more than one plain value replacing another.
 fn apply_general(
     cx: &Cx<'_>,
-    (store, started_ms): (&mut Store, u64),
+    store: &mut Store,
+    started_ms: u64,
     partition: PartitionId,
     Apply { key, entry, naming, .. }: &Apply,
     dedup_entry: Option<&DedupEntry>,
@@ -229,14 +261,17 @@ fn apply_general(
     {
         return Ok(outcome);
     }
+
     let reported = match naming {
         DotReport::Nothing if store.is_collection(partition, key) => Some(Selection::default()),
         DotReport::Of(filter) if store.is_collection(partition, key) => Some(select_scope(&filter.scope)),
         _ => None,
     };
+
     // Older releases cannot replay a delta, so none is logged while an upgrade may still be rolled back.
-    let is_upgraded = |protocol: Option<u16>| {
-        protocol.map_or(monotonic_ms >= started_ms + PROTOCOL_UNKNOWN_MS, |protocol| protocol >= PROTOCOL_PARTIAL_READS)
+    let is_upgraded = |protocol: Option<u16>| match protocol {
+        Some(protocol) => protocol >= PROTOCOL_PARTIAL_READS,
+        None => monotonic_ms >= started_ms + PROTOCOL_UNKNOWN_MS,
     };
     match reported.filter(|_| cx.cluster.last_protocols().all(is_upgraded)) {
         Some(reported) => store.apply_patch(partition, (key, &reported), entry, dedup_entry, monotonic_ms),
@@ -256,8 +291,10 @@ fn dots_to_report(apply: &Apply, outcome: &ApplyOutcome) -> Dots {
     let KeyState::Entry(entry) = &outcome.held else { return Dots::new() };
     match &apply.naming {
         DotReport::Nothing => Dots::new(),
-        DotReport::Rest => unpack(&apply.entry)
-            .map_or_else(|_| Dots::new(), |written| superseded_dots(&DotFilter::for_whole_value(&written), entry)),
+        DotReport::Rest => match unpack(&apply.entry) {
+            Ok(written) => superseded_dots(&DotFilter::for_whole_value(&written), entry),
+            Err(_) => Dots::new(),
+        },
         DotReport::Of(filter) => superseded_dots(filter, entry),
     }
 }
@@ -272,11 +309,13 @@ fn superseded_dots(filter: &DotFilter, entry: &Entry) -> Dots {
     if !filter.dots.iter().all(|dot| live.contains(*dot)) {
         return Dots::new();
     }
+
     let written: DotSet = filter.dots.iter().copied().collect();
     let is_before = |version: &Version| match filter.dots.first() {
         Some(first) => (version.time, version.dot) < (filter.before, *first),
         None => version.time < filter.before,
     };
+
     let superseded = entry
         .versions()
         .iter()
@@ -292,8 +331,10 @@ fn replaces(scope: &Scope, path: &Path, kind: Kind) -> bool {
         let index = paths.partition_point(|other| other < path);
         paths.get(index).is_some_and(|other| path.contains(other))
     };
+
     // A coordinator that sets a path inside an array has not seen that array, which must survive as a sibling.
-    (if kind == Kind::Array { contains(&scope.set, path) } else { lies_above_one_of(&scope.set) })
+    let is_overwritten = if kind == Kind::Array { contains(&scope.set, path) } else { lies_above_one_of(&scope.set) };
+    is_overwritten
         || contains(&scope.removed, path)
         || path.ancestors().any(|above| contains(&scope.set, &above) || contains(&scope.removed, &above))
         || (kind != Kind::EmptyMap && lies_above_one_of(&scope.objects))
