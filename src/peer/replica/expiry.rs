@@ -8,8 +8,8 @@
 //! delete them everywhere. They wait until it has caught up with the other owners (see `repair::catch_up`). So do values with an
 //! inherited expiry.
 //!
-//! A sweep walks the expiry index and reclaims one batch per batch of inputs. Its batches are the larger ones, so its rate rises
-//! with the load and writes cannot outrun it.
+//! A sweep walks the expiry index and reclaims one batch of keys per batch of inputs. A batch of keys is the larger of the two, so
+//! the sweep speeds up with the load and writes cannot outrun it.
 
 use super::{Replica, Task};
 use crate::broken::mutant;
@@ -63,8 +63,10 @@ impl Replica {
         if !cx.cluster.is_clock_trusted(cx.now) {
             return;
         }
+
         let mut cutoff_ms = cx.now.wall_ms.saturating_sub(EXPIRY_GRACE_MS);
         mutant!(ExpiredEarly, cutoff_ms = cx.now.wall_ms);
+
         self.expiry.reading.retain(|key_id| self.waiting.contains_key(key_id));
         for _ in self.expiry.reading.len()..EXPIRED_PER_BATCH {
             let store = self.store();
@@ -73,17 +75,22 @@ impl Replica {
                 return;
             };
             cursor = next.clone();
+
             let key_id = (cursor.1, cursor.2.clone());
             if self.expiry.reading.contains(&key_id) || self.store.postpone_expiry_check(key_id.0, &key_id.1, cutoff_ms) {
                 continue;
             }
+
+            // A counter is reclaimed only once this replica cannot have missed a change of its TTL.
             let mut settled_ms = caught_up_ms(cx.cluster, &self.store, key_id.0).saturating_sub(COUNTER_TTL_SETTLE_MS);
             mutant!(StaleCounterReclaimed, settled_ms = cutoff_ms);
-            self.expire(cx, key_id.0, key_id.1.clone(), Cutoffs { values_ms: cutoff_ms, extensible_ms: cutoff_ms.min(settled_ms) });
+            let cutoffs = Cutoffs { values_ms: cutoff_ms, extensible_ms: cutoff_ms.min(settled_ms) };
+            self.expire(cx, key_id.0, key_id.1.clone(), cutoffs);
             if self.is_held(&key_id) {
                 self.expiry.reading.push(key_id);
             }
         }
+
         self.expiry.cursor = Some(cursor);
     }
 
@@ -94,6 +101,7 @@ impl Replica {
             // A finished disk read is an input, so it continues the sweep.
             return (reading.len() < EXPIRED_PER_BATCH).then_some(now.monotonic_ms + 1);
         }
+
         let due_ms = self.store().next_expiry_check()?.saturating_add(EXPIRY_GRACE_MS);
         let wait_ms = due_ms.saturating_sub(last_sweep.wall_ms).clamp(SWEEP_INTERVAL_MS_MIN, SWEEP_INTERVAL_MS_MAX);
         Some(last_sweep.monotonic_ms.saturating_add(wait_ms))

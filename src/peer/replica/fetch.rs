@@ -48,6 +48,7 @@ impl Replica {
         if !self.can_read_locally(cluster, partition, key) {
             return None;
         }
+
         let (plain, value, lsn) = self.store.read_plain(partition, key, lookup)?;
         (self.read_barrier(lsn) <= self.store().durable()).then_some((plain, value))
     }
@@ -63,10 +64,12 @@ impl Replica {
         if !self.can_read_locally(cluster, partition, key) {
             return None;
         }
+
         let Part { mut entry, hash, position, .. } = self.store.read_part(partition, key, selection).ok()?;
         if self.read_barrier(position) > self.store().durable() {
             return None;
         }
+
         entry.fill(self.store.clock(partition));
         Some(LocalRead { entry, hash, complete: self.counts_as_complete(partition) })
     }
@@ -110,6 +113,7 @@ impl Replica {
         if !self.can_read_locally(cluster, partition, key) || !self.counts_as_complete(partition) {
             return None;
         }
+
         let (hash, lsn) = self.store.key_digest(partition, key, lookup);
         (self.read_barrier(lsn) <= self.store().durable()).then_some(hash)
     }
@@ -119,13 +123,16 @@ impl Replica {
         if !self.can_scan(from, request) {
             return;
         }
+
         let store = self.store();
         let (items, more) = store.scan_page(request, cx.now.wall_ms);
         let item = |ListedKey { key, hash, hidden_ms }: ListedKey| ScanItem { key: key.into(), hash, hidden_ms };
         let items = items.into_iter().map(item).collect();
+
         let is_complete = |partition| cx.cluster.is_writer(partition) && self.counts_as_complete(partition);
         let incomplete: Vec<u16> =
             request.partitions.iter().copied().filter(|partition| !is_complete(PartitionId(*partition))).collect();
+
         let page = ScanPage { operation: request.operation, items, more, complete: incomplete.is_empty(), incomplete };
         let after = store.ack_barrier(store.appended());
         self.respond(cx, from, Message::ScanPage(page), after);
@@ -140,7 +147,7 @@ impl Replica {
         fetch: Fetch,
         selection: Option<Arc<Selection>>,
     ) {
-        let (operation, mode) = (fetch.operation, fetch.mode);
+        let Fetch { operation, mode, .. } = fetch;
         let ready = self.check_ready(partition, &fetch.key);
         if let Err(blocked) = ready.and_then(|()| Ok(self.try_fetch(cx, partition, from, &fetch, selection.as_deref())?))
             && self.defer(cx, partition, Task::Fetch(from, fetch, selection), blocked).is_err()
@@ -163,19 +170,22 @@ impl Replica {
             Some(_) if is_holder => Some(self.store.read_part(partition, &fetch.key, selection)?),
             _ => None,
         };
+
         let digest_match = match &part {
             // Equal collections have equal parts.
             Some(part) => {
                 let is_equal = part.hash == fetch.hash || self.store.collection_digest(partition, &fetch.key) == Some(fetch.hash);
                 (fetch.hash != 0 && is_equal).then_some(part.position)
             }
-            None => is_holder.then(|| self.store.match_digest(partition, &fetch.key, fetch.hash)).flatten(),
+            None if is_holder => self.store.match_digest(partition, &fetch.key, fetch.hash),
+            None => None,
         };
         if let Some(lsn) = digest_match {
             let agreed = Agreed { operation: fetch.operation, complete };
             self.respond(cx, from, Message::Agreed(agreed), self.read_barrier(lsn));
             return Ok(());
         }
+
         let (mut entry, lsn) = match fetch.mode {
             _ if let Some(part) = part => (part.entry, part.position),
             // A fallback node serves its hint with the explicit context only, because it keeps no trace of delivered hints.
@@ -190,6 +200,7 @@ impl Replica {
         if is_holder {
             entry.fill(self.store.clock(partition));
         }
+
         let after = self.read_barrier(lsn);
         let entry = match fetch.mode {
             FetchMode::Full | FetchMode::Explain => pack(&entry),

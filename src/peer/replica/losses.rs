@@ -31,14 +31,16 @@ impl Losses {
 
     /// True if a dot of a key may have been lost here. Requires: it is not live.
     pub fn may_have_lost(&self, key_id: &(PartitionId, Bytes), dot: Dot) -> bool {
-        let lost = self.by_key.get(key_id).into_iter().chain(self.by_partition.get(&key_id.0));
-        lost.into_iter().any(|lost| lost.contains(dot))
+        let mut lost = self.by_key.get(key_id).into_iter().chain(self.by_partition.get(&key_id.0));
+        lost.any(|dots| dots.contains(dot))
     }
 }
 
 fn dots_by(actor: Actor, dots: &DotSet) -> DotSet {
     let mut own = DotSet::new();
-    dots.intervals(actor).iter().for_each(|interval| own.insert_interval(*interval));
+    for interval in dots.intervals(actor) {
+        own.insert_interval(*interval);
+    }
     own
 }
 

@@ -28,6 +28,7 @@ impl Replica {
     /// Runs the maintenance that is due. `is_repairing` is true while a corrupt record awaits repair.
     pub fn on_wake(&mut self, now: Now, dedup_bytes: usize, is_repairing: bool) {
         self.store.on_wake();
+
         if now.monotonic_ms >= self.maintenance.stripped_ms + STRIP_MS {
             self.maintenance.stripped_ms = now.monotonic_ms;
             self.store.strip_contexts();
@@ -35,6 +36,7 @@ impl Replica {
             self.store.log_repaired_ranges();
             self.account_memory(dedup_bytes);
         }
+
         let is_idle = !self.has_waiting() && !is_repairing;
         self.store.unload_unused(now.monotonic_ms, is_idle);
         self.expiry.on_wake(now);

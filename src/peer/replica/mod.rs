@@ -78,7 +78,7 @@ pub(super) enum Task {
 pub(super) enum Blocked {
     /// Earlier tasks for the key are queued, or the partition's index is being loaded.
     NotReady,
-    /// The task needs more steps: to prepare this replacement, or else of its own.
+    /// The task needs more steps: those that prepare this replacement or, with `None`, steps that the task takes itself.
     Unfinished(Option<Box<Replacement>>),
     Store(StoreError),
 }
@@ -138,7 +138,8 @@ impl Replica {
 
     /// Queues `tasks` and blocks later tasks for the key behind them.
     pub fn hold(&mut self, key_id: (PartitionId, Bytes), ticket: u64, tasks: VecDeque<Task>) {
-        self.waiting.entry(key_id).or_insert_with(|| (ticket, VecDeque::new())).1.extend(tasks);
+        let (_, queue) = self.waiting.entry(key_id).or_insert_with(|| (ticket, VecDeque::new()));
+        queue.extend(tasks);
     }
 
     /// The key of the disk read with this ticket.
@@ -196,8 +197,8 @@ impl Replica {
     }
 
     /// The LSN that an ack waits for. A sender that asks for a sync will drop its copy, so it relies on all state behind the ack,
-    /// including clocks merged by anti-entropy. The whole WAL must then be synced. So must a chunk, which a synced manifest
-    /// will name.
+    /// including clocks merged by anti-entropy. The whole WAL must then be synced. A chunk is also synced, because a synced
+    /// manifest will refer to it.
     fn ack_barrier(&mut self, apply: &Apply, outcome: &ApplyOutcome) -> Lsn {
         let store = &mut self.store;
         let mut is_chunk = is_internal_key(&apply.key);
@@ -205,6 +206,7 @@ impl Replica {
         if !apply.needs_sync() && !is_chunk {
             return store.ack_barrier(outcome.position);
         }
+
         store.want_sync(store.appended());
         store.appended()
     }
@@ -224,7 +226,9 @@ impl Replica {
     /// Queues a task until the record at `location` is in memory. Returns the disk read that loads it.
     fn wait_for_record(&mut self, partition: PartitionId, task: Task, location: Location) -> DiskJob {
         self.last_ticket += 1;
-        let (ticket, key) = (self.last_ticket, task.key().clone());
+        let ticket = self.last_ticket;
+        let key = task.key().clone();
+
         self.tickets.insert(ticket, (partition, key.clone()));
         self.waiting.insert((partition, key), (ticket, VecDeque::from([task])));
         DiskJob::Read(self.store.read_job(ticket, location))
@@ -258,9 +262,10 @@ impl Replica {
 
     /// Responds to a coordinator, possibly this peer, once the WAL is durable up to `after`.
     pub fn respond(&self, cx: &mut Cx<'_>, to: MemberId, message: Message, after: Lsn) {
-        match to == cx.cluster.me() {
-            true => self.send_loopback(cx, message, after),
-            false => cx.outbox.push(Effect::send(to, message, after)),
+        if to == cx.cluster.me() {
+            self.send_loopback(cx, message, after);
+        } else {
+            cx.outbox.push(Effect::send(to, message, after));
         }
     }
 
@@ -276,7 +281,8 @@ impl Replica {
             Blocked::NotReady => self.enqueue(partition, task),
             Blocked::Unfinished(replacement) => self.wait_for_step(cx.now, partition, task, replacement),
             Blocked::Store(StoreError::Cold(location)) => {
-                cx.outbox.push(Effect::Disk(self.wait_for_record(partition, task, location)))
+                let read = self.wait_for_record(partition, task, location);
+                cx.outbox.push(Effect::Disk(read));
             }
             Blocked::Store(StoreError::Unreadable(reason)) => return Err(reason),
             Blocked::Store(StoreError::HintsFull) => {

@@ -1,5 +1,5 @@
 //! Tasks that are too long for one step of the core. They hold their keys, and the oldest takes a step each millisecond. Only
-//! that one has partial results in memory.
+//! the oldest has partial results in memory.
 
 use super::{Replica, Task};
 use crate::peer::Now;
@@ -8,7 +8,7 @@ use crate::storage::Replacement;
 use bytes::Bytes;
 use std::collections::VecDeque;
 
-/// The ticket of their queues.
+/// The ticket of tasks that wait for their next step.
 const STEPPING: u64 = u64::MAX - 1;
 /// Behind this many tasks, a replacement is applied in one step. A replica that is slower than the quorum then slows its senders.
 const QUEUE_MAX: usize = 32;
@@ -37,12 +37,15 @@ impl Replica {
     pub(super) fn wait_for_step(&mut self, now: Now, partition: PartitionId, task: Task, replacement: Option<Box<Replacement>>) {
         let key_id = (partition, task.key().clone());
         self.hold(key_id.clone(), STEPPING, VecDeque::from([task]));
+
         if self.steps.queue.is_empty() {
             self.steps.due_ms = now.monotonic_ms + 1;
         }
-        match self.steps.is_resuming {
-            true => self.steps.queue.push_front((key_id, replacement)),
-            false => self.steps.queue.push_back((key_id, replacement)),
+        if self.steps.is_resuming {
+            // The oldest task keeps its place, so that no other builds up partial results.
+            self.steps.queue.push_front((key_id, replacement));
+        } else {
+            self.steps.queue.push_back((key_id, replacement));
         }
     }
 
@@ -56,21 +59,29 @@ impl Replica {
         (!self.steps.queue.is_empty()).then_some(self.steps.due_ms)
     }
 
-    /// Takes a step if one is due, and returns the tasks to resume. [`Replica::end_step`] follows the first.
+    /// Takes a step if one is due, and returns the tasks to resume. Call [`Replica::end_step`] after resuming the first of them.
     pub fn take_step(&mut self, now: Now) -> Option<(PartitionId, VecDeque<Task>)> {
-        self.next_step().filter(|due_ms| *due_ms <= now.monotonic_ms)?;
+        if now.monotonic_ms < self.next_step()? {
+            return None;
+        }
+
         let (key_id, mut replacement) = self.steps.queue.pop_front()?;
         self.steps.due_ms = now.monotonic_ms + 1;
-        if replacement.as_mut().is_some_and(|replacement| !self.store.advance_replacement(key_id.0, &key_id.1, replacement)) {
+        if let Some(pending) = &mut replacement
+            && !self.store.advance_replacement(key_id.0, &key_id.1, pending)
+        {
             self.steps.queue.push_front((key_id, replacement));
             return None;
         }
-        (self.steps.ready, self.steps.is_resuming) = (replacement, true);
+
+        self.steps.ready = replacement;
+        self.steps.is_resuming = true;
         Some((key_id.0, self.release(&key_id, STEPPING)))
     }
 
-    /// Also drops a replacement whose write was rejected or has to wait for something else.
+    /// Ends the step. Drops its replacement if the write was rejected or has to wait for something else.
     pub fn end_step(&mut self) {
-        (self.steps.ready, self.steps.is_resuming) = (None, false);
+        self.steps.ready = None;
+        self.steps.is_resuming = false;
     }
 }
