@@ -17,7 +17,7 @@ pub(in crate::peer) struct Part {
 #[derive(Default, Debug)]
 pub(in crate::peer) struct Groups {
     open: SlotMap<DefaultKey, Group>,
-    /// The locks of requests that have ended. A request that kept its lock until the rest of its call had theirs could deadlock.
+    /// The locks of requests that have ended. Holding one until the call's other requests have acquired theirs could deadlock.
     pub ended_locks: DurabilityQueue<LockId>,
 }
 
@@ -48,10 +48,11 @@ impl Groups {
         } else {
             self.open.insert(Group { to, replies, missing: count, after: Lsn(0), first_lock })
         };
+
         (0..count as u32).map(move |index| Part { group, index })
     }
 
-    /// The calls of which only some requests have ended, each with the number of the others.
+    /// The calls in which only some requests have ended, each with the number still running.
     pub fn partly_ended(&self) -> impl Iterator<Item = (Origin, usize)> {
         self.open.values().filter(|group| group.missing < group.replies.len()).map(|group| (group.to, group.missing))
     }
@@ -65,11 +66,14 @@ impl Groups {
     #[inline]
     pub fn reply(&mut self, to: Part, reply: BriefReply, after: Lsn, outbox: &mut Vec<Effect>) {
         let Some(group) = self.open.get_mut(to.group) else { return };
+
         group.replies[to.index as usize] = reply;
-        (group.missing, group.after) = (group.missing - 1, group.after.max(after));
+        group.missing -= 1;
+        group.after = group.after.max(after);
         if let Some(LockId(first)) = group.first_lock {
             self.ended_locks.push(after, LockId(first + u64::from(to.index)));
         }
+
         if group.missing == 0
             && let Some(Group { to, replies, after, .. }) = self.open.remove(to.group)
         {

@@ -63,7 +63,11 @@ impl Outgoing {
     /// Sends a response to this peer itself, once the WAL is durable up to `after`.
     #[inline]
     pub fn send_loopback(&mut self, message: Message, after: Lsn, durable: Lsn) {
-        if after <= durable { self.loopback.push_back(PeerMessage::Data(message)) } else { self.held_loopback.push(after, message) }
+        if after <= durable {
+            self.loopback.push_back(PeerMessage::Data(message));
+        } else {
+            self.held_loopback.push(after, message);
+        }
     }
 
     /// Sends the held messages whose LSN is durable.
@@ -92,11 +96,13 @@ impl Outgoing {
     pub fn send_consensus(&mut self, cluster: &Cluster, mut to: Recipients, message: ConsensusMessage, outbox: &mut Vec<Effect>) {
         let message = PeerMessage::Consensus(Box::new(message));
         if to[..] == [cluster.me()] {
-            return self.loopback.push_back(message);
+            self.loopback.push_back(message);
+            return;
         }
         if to.contains(&cluster.me()) {
             self.loopback.push_back(message.clone());
         }
+
         to.retain(|member| *member != cluster.me() && cluster.protocol_of(*member) >= Some(PROTOCOL_TRANSACTIONS));
         if !to.is_empty() {
             outbox.push(Effect::Send { to, message, after: Lsn(0) });
@@ -123,6 +129,7 @@ impl Outgoing {
             if includes_self {
                 self.loopback.push_back(PeerMessage::Data(message.clone()));
             }
+
             // `None` if latency tracking expects no response.
             let is_read = match &message {
                 Message::Fetch(_) | Message::Confirm(_) => Some(true),
@@ -132,7 +139,8 @@ impl Outgoing {
                 Message::ApplyAll(_) => Some(false),
                 _ => None,
             };
-            let since_ms = now_ms + if matches!(message, Message::Forward(_)) { latency.forward_allowance_ms() } else { 0 };
+            let allowance_ms = if matches!(message, Message::Forward(_)) { latency.forward_allowance_ms() } else { 0 };
+            let since_ms = now_ms + allowance_ms;
             for member in &to {
                 match is_read {
                     Some(true) => latency.on_read_sent(*member, since_ms),
@@ -140,6 +148,7 @@ impl Outgoing {
                     None => {}
                 }
             }
+
             outbox.push(Effect::Send { to, message: PeerMessage::Data(message), after: Lsn(0) });
         }
     }
@@ -152,6 +161,7 @@ impl Outgoing {
                 Some(PROTOCOL_PARTIAL_READS..) => PeerMessage::PartialFetch(partial),
                 Some(_) => PeerMessage::Data(Message::Fetch(partial.fetch)),
             };
+
             if to == cluster.me() {
                 self.loopback.push_back(message);
             } else {

@@ -49,6 +49,7 @@ impl RingControl {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         // Requests and gossip use streams 0 and 1 of the same seed.
         rng.set_stream(2);
+
         RingControl {
             agent: None,
             stored: None,
@@ -69,8 +70,11 @@ impl RingControl {
     pub fn start(&mut self, now: Now, store: &Store, stored_at: Lsn) {
         let Some(formed) = store.membership().first() else { return };
         let state = store.ring_state().cloned().unwrap_or_else(|| RingState::new(RingConfig::initial(formed), Some(store.actor())));
+
         self.agent = Some(Agent::new(store.member(), store.actor(), state.clone()));
-        (self.stored, self.stored_at, self.poll_ms) = (Some(state), stored_at, Some(now.monotonic_ms));
+        self.stored = Some(state);
+        self.stored_at = stored_at;
+        self.poll_ms = Some(now.monotonic_ms);
     }
 
     pub fn agent(&self) -> Option<&Agent> {
@@ -89,28 +93,38 @@ impl RingControl {
         self.poll_ms
     }
 
-    /// Ends a poll: logs the agent's state if it has changed, and queues its messages behind that.
+    /// Ends a poll: logs the agent's state if it has changed, and holds its messages until that state is durable.
     pub fn persist(&mut self, now: Now, store: &mut Store, has_other_work: bool) {
         let Some(agent) = &mut self.agent else { return };
         if now.monotonic_ms >= self.retransmit_ms {
             self.retransmit_ms = now.monotonic_ms + RETRANSMIT_MS;
             agent.retransmit();
         }
+
         let is_new_epoch = self.stored.as_ref().is_some_and(|stored| stored.config().epoch != agent.config().epoch);
         if self.stored.as_ref() != Some(agent.state()) {
-            (self.stored, self.stored_at) = (Some(agent.state().clone()), store.set_ring_state(agent.state()));
+            self.stored = Some(agent.state().clone());
+            self.stored_at = store.set_ring_state(agent.state());
         }
-        for (to, message) in agent.take_messages().into_iter().take(HELD_MAX.saturating_sub(self.held.len())) {
+
+        // A vote must be durable before it is sent, or this peer could contradict it after a restart.
+        let room = HELD_MAX.saturating_sub(self.held.len());
+        for (to, message) in agent.take_messages().into_iter().take(room) {
             let message = PeerMessage::Control(Box::new(message));
             self.held.push_back((self.stored_at, Effect::Send { to: smallvec![to], message, after: Lsn(0) }));
         }
+
         let is_removed = !agent.config().is_participant(store.member());
         let is_busy = has_other_work || self.command.is_some() || !agent.is_idle();
         self.poll_ms = (is_busy && !is_removed).then_some(now.monotonic_ms + POLL_MS);
+
         self.settle_command(now);
         if is_new_epoch {
-            (self.new_config_at, self.propose_ms) = (Some(self.stored_at), None);
-            self.held.extend(is_removed.then_some((self.stored_at, Effect::Removed)));
+            self.new_config_at = Some(self.stored_at);
+            self.propose_ms = None;
+            if is_removed {
+                self.held.push_back((self.stored_at, Effect::Removed));
+            }
         }
     }
 
@@ -118,10 +132,14 @@ impl RingControl {
     pub fn reply(&mut self, to: Origin, reply: AdminReply) {
         let is_report = matches!(reply, AdminReply::Report(_) | AdminReply::RoundTrips(_));
         let effect = Effect::Respond { to, response: Response::Admin(Box::new(reply)), after: Lsn(0) };
-        if is_report { self.held.push_front((Lsn(0), effect)) } else { self.held.push_back((self.stored_at, effect)) }
+        if is_report {
+            self.held.push_front((Lsn(0), effect));
+        } else {
+            self.held.push_back((self.stored_at, effect));
+        }
     }
 
-    /// Has the driver follow the member list at the end of this batch.
+    /// Notifies the driver, at the end of this batch, that the member list has changed.
     pub fn announce_members(&mut self) {
         self.have_members_changed = true;
     }

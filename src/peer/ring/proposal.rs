@@ -29,8 +29,10 @@ impl RingControl {
     pub fn on_proposal(&mut self, now: Now, cluster: &Cluster, formed: &Change, client: Origin, proposal: &Proposal) {
         let Some(agent) = &self.agent else { return };
         if proposal.epoch != agent.config().epoch || self.command.is_some() {
-            return self.reply(client, AdminReply::Conflict);
+            self.reply(client, AdminReply::Conflict);
+            return;
         }
+
         if let Err(reason) = self.start_command(now, cluster, formed, Some(client), proposal) {
             self.reply(client, AdminReply::Refused(reason));
         }
@@ -42,6 +44,7 @@ impl RingControl {
         if self.command.is_some() || self.agent.as_ref().is_none_or(|agent| agent.config().epoch != epoch) {
             return Ok(());
         }
+
         let proposal = Proposal { epoch, command: Command::Upgrade(protocol), consent: Consent::default() };
         self.start_command(now, cluster, formed, None, &proposal)
     }
@@ -54,10 +57,14 @@ impl RingControl {
         client: Option<Origin>,
         Proposal { epoch, command, consent }: &Proposal,
     ) -> Result<(), String> {
-        let (Some(agent), Some(topology)) = (&mut self.agent, cluster.topology()) else { return Ok(()) };
+        let Some(agent) = &mut self.agent else { return Ok(()) };
+        let Some(topology) = cluster.topology() else { return Ok(()) };
+
         let config = topology.plan(formed, command, *consent).map_err(|error| error.to_string())?.config().clone();
         check_members(agent, cluster, command, &config)?;
-        let (is_forced, deadline_ms) = (matches!(command, Command::Recover(_)), now.monotonic_ms + COMMAND_TIMEOUT_MS);
+
+        let is_forced = matches!(command, Command::Recover(_));
+        let deadline_ms = now.monotonic_ms + COMMAND_TIMEOUT_MS;
         agent.propose(config.clone(), is_forced);
         self.command = Some(PendingCommand { client, epoch: *epoch, config, is_forced, deadline_ms });
         self.poll_ms = Some(now.monotonic_ms);
@@ -72,13 +79,18 @@ impl RingControl {
             Some(command) => (command.epoch == agent.config().epoch).then(|| (command.config.clone(), command.is_forced)),
             None => agent.due_proposal().filter(|_| agent.has_quorum()).map(|config| (config, false)),
         };
-        let Some((config, is_forced)) = due else { return self.propose_ms = None };
+        let Some((config, is_forced)) = due else {
+            self.propose_ms = None;
+            return;
+        };
+
         let propose_ms = *self.propose_ms.get_or_insert_with(|| {
             let rank = agent.config().voters().range(..cluster.me()).filter(|voter| cluster.is_live(**voter)).count() as u64;
             // Back off further with each contested round, in case a round takes longer than a turn.
             let backoff_ms = TURN_MS * agent.rounds_seen().min(16);
             now.monotonic_ms + rank.min(4) * TURN_MS + self.rng.random_range(backoff_ms / 2..=backoff_ms)
         });
+
         if now.monotonic_ms >= propose_ms {
             self.propose_ms = None;
             agent.propose(config, is_forced);
@@ -93,6 +105,7 @@ impl RingControl {
         else {
             return;
         };
+
         let reply = match epoch - command.epoch {
             _ if *agent.config() == command.config => AdminReply::Committed(epoch),
             1 => AdminReply::Conflict,
@@ -100,6 +113,7 @@ impl RingControl {
                 "the command was not confirmed in time and may still take effect: see `henge cluster status`".into(),
             ),
         };
+
         agent.withdraw();
         if let Some(client) = command.client {
             self.reply(client, reply);
@@ -110,12 +124,14 @@ impl RingControl {
 /// Refuses a command that the members' reachability or versions rule out.
 fn check_members(agent: &Agent, cluster: &Cluster, command: &Command, next: &RingConfig) -> Result<(), String> {
     if !next.is_participant(cluster.me()) && *command == Command::Cancel {
-        // It would stop before it could repeat a lost decision.
+        // This peer would stop before it could resend a lost decision.
         return Err(format!("cancelling would remove {}: send the command to an established member", cluster.config().name));
     }
+
     let needs_all = !matches!(command, Command::Remove(_) | Command::Cancel);
     for member in agent.config().participants() {
-        let (name, is_live) = (cluster.name_of(member), cluster.is_live(member));
+        let name = cluster.name_of(member);
+        let is_live = cluster.is_live(member);
         if is_live && matches!(command, Command::Remove(lost) | Command::Recover(lost) if lost.contains(&member)) {
             return Err(format!("{name} is up: use `henge cluster leave`, or stop it first"));
         }
@@ -127,10 +143,12 @@ fn check_members(agent: &Agent, cluster: &Cluster, command: &Command, next: &Rin
             return Err(format!("{name} runs a version without protocol {}: upgrade every peer first", next.protocol));
         }
     }
+
     let voters = agent.config().voters();
-    // A voter that has not reported in this epoch yet is about to.
+    // A live voter that has not yet reported its status in this epoch is assumed to be able to vote.
     let may_vote = |voter| cluster.is_live(voter) && agent.status_of(voter).is_none_or(|status| status.can_vote);
-    match (command, voters.iter().filter(|voter| may_vote(**voter)).count() > voters.len() / 2) {
+    let has_majority = voters.iter().filter(|voter| may_vote(**voter)).count() > voters.len() / 2;
+    match (command, has_majority) {
         (Command::Recover(_), true) => Err("a majority of the members is up: use `henge cluster remove`".into()),
         (Command::Recover(_), false) | (_, true) => Ok(()),
         (_, false) => {
