@@ -113,10 +113,6 @@ pub(crate) const LOCK_WAIT_MS_MAX: u64 = REQUEST_DEADLINE_MS;
 pub(crate) const LOCK_COHORT_MS_MAX: u64 = 10;
 /// A lock that was never released is dropped after this long (milliseconds).
 pub(crate) const LOCK_LEAK_MS: u64 = 30_000;
-/// The largest value that is offered to a distant lock server (bytes). It crosses that link twice.
-pub(crate) const LOCK_OFFER_BYTES_MAX: usize = 64 << 10;
-/// The most offers in one lock message, which keeps it far below the frame size limit.
-pub(crate) const LOCK_OFFERS_MAX: usize = 64;
 
 /// Default request deadline (milliseconds). When it passes, the coordinator responds based on the results so far.
 pub const REQUEST_DEADLINE_MS: u64 = 5_000;

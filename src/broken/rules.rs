@@ -304,20 +304,10 @@ rules! {
     DelegateKeepsClock("delegate_keeps_clock", "peer", Gate),
     /// A transaction that follows the request for its lock runs although the lock is taken.
     EarlyTransactionUnlocked("early_transaction_unlocked", "peer", Gate),
-    /// A lock server accepts an offered SET although its lock is taken.
-    OfferUnlocked("offer_unlocked", "peer", Gate),
-    /// A lock server accepts an offered SET that was prepared against another state.
-    OfferDigestUnread("offer_digest_unread", "peer", Gate),
-    /// An owner commits its offer although it has received another write of the key since.
-    OfferOutdated("offer_outdated", "peer", Gate),
-    /// The write that replaces an offer does not supersede it.
-    OfferForgotten("offer_forgotten", "peer", Gate),
     /// A SET that was handed over times out while it waits for its lock.
     HandoverTimesOut("handover_times_out", "peer", Gate),
     /// A SET that was handed over runs after its sender has given it up.
     LateHandoverRuns("late_handover_runs", "peer", Gate),
-    /// A SET whose lock server is silent writes a second version, although others may have seen its offer.
-    OfferWrittenTwice("offer_written_twice", "peer", Gate),
     /// A lock server that takes over is not sent the clock of the last one.
     LockServerClockStale("lock_server_clock_stale", "peer", Gate),
     /// Requests and transactions are forwarded to an owner that is silent, stalled or cut off.

@@ -1,6 +1,6 @@
 //! The advisory locks that order the Redis writes to a key: a frontend's requests, and the messages between peers.
 
-use super::{Apply, DotReport, OperationId, Request, Transaction};
+use super::{OperationId, Request, Transaction};
 use crate::ring::MemberId;
 use crate::vclock::Timestamp;
 use bytes::Bytes;
@@ -71,7 +71,7 @@ pub struct LockMessage {
     pub delegations: Vec<Delegation>,
     /// To a lock server, which handles them after the releases.
     pub preconditions: Vec<Precondition>,
-    /// To a lock server, which handles them after the releases.
+    /// From older peers. The protocol lets a lock server ignore them, and this one does.
     pub offers: Vec<Offer>,
     /// From a peer that is no owner: the SETs that it is about to forward, whose locks the recipient must take.
     pub handovers: Vec<OperationId>,
@@ -98,7 +98,6 @@ pub struct Grant {
     /// The recipient's request.
     pub id: LockId,
     /// The hash of the key's state at the server, 0 if it is absent. `None` if not requested, or not known at once.
-    /// After an [`Offer`], the hash before that was stored, and `None` if it was not.
     pub digest: Option<u64>,
     /// True if another holder may still be writing, because the server has given up on it or on the recipient.
     pub is_forced: bool,
@@ -124,7 +123,7 @@ pub struct Precondition {
     pub operation: OperationId,
 }
 
-/// A write for the lock server to store, if the [`Acquire`] in the same message is granted at once.
+/// A write that the lock server may store, if the [`Acquire`] in the same message is granted at once.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Offer {
     /// The sender's request.
@@ -137,14 +136,6 @@ pub struct Offer {
     pub key: Bytes,
     /// The packed entry.
     pub entry: Bytes,
-}
-
-#[cfg(feature = "server")]
-impl Offer {
-    /// The equivalent replicated write.
-    pub fn into_apply(self) -> Apply {
-        Apply { naming: DotReport::Rest, ..Apply::new(self.operation, self.key, self.entry) }
-    }
 }
 
 impl LockedCall {

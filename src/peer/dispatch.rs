@@ -77,8 +77,6 @@ impl Peer {
         let is_accepted = match message {
             PeerMessage::Data(_) | PeerMessage::PartialFetch(_) | PeerMessage::Values(_) => self.accepts_from(from, generation),
             PeerMessage::Consensus(_) => self.env.cluster.is_linked(from, generation) && self.accepts_from(from, generation),
-            // An offer is a write, so fences apply to it.
-            PeerMessage::Lock(ref locks) if !locks.offers.is_empty() && !self.accepts_from(from, generation) => false,
             PeerMessage::Control(_) | PeerMessage::Lock(_) | PeerMessage::Heartbeat(_) => {
                 self.env.cluster.is_linked(from, generation)
             }
@@ -99,7 +97,7 @@ impl Peer {
                 return transactions.on_message(cx, replica, requests, locks, (from, generation), *message);
             }
             PeerMessage::Control(message) => return self.on_control_message(now, from, *message),
-            PeerMessage::Lock(message) => return self.locks.on_message(cx, &mut self.replica, &mut self.requests, from, *message),
+            PeerMessage::Lock(message) => return self.locks.on_message(cx, &mut self.requests, from, *message),
             PeerMessage::Values(message) => return self.requests.on_value_message(cx, &mut self.replica, from, message),
             PeerMessage::Heartbeat(heartbeat) => return self.on_heartbeat(now, from, *heartbeat, outbox),
         };
@@ -178,7 +176,7 @@ impl Peer {
 
         if is_handover
             && let Request::Put(put) = &forward.request
-            && self.locks.on_handover(cx, &mut self.replica, &self.requests, to, put)
+            && self.locks.on_handover(cx, to, put)
         {
             return;
         }

@@ -1,4 +1,4 @@
-//! Directed runs for the writes that travel with the request for their lock. The Redis oracle judges their histories.
+//! Directed runs for the writes whose lock server is distant. The Redis oracle judges their histories.
 
 use super::directed::{SECOND, start, wait};
 use super::ordering::{PLAIN, begin, begin_stalling_increment, owners, race, start_with_delegate};
@@ -50,20 +50,20 @@ fn expect_reply(world: &mut World, peer: usize, command: &str, expected: Respons
     expect(world, "redis", reply.as_ref() == Some(&expected), &format!("{command} got {reply:?} instead of {expected:?}"));
 }
 
-/// A SET waits for a lock that is taken. With a free one, it takes one round trip.
+/// A SET waits for a lock that is taken. With a free one, it takes one round trip to the server, and one to replicate.
 pub(super) fn set_during_increment(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, [first, second, third]) = start_with_delegate(seed, print_trace, 0);
     interrupt_increment(&mut world, second, third, "SET $ 5");
     for peer in [second, third, neighbour(second), neighbour(third)] {
-        let limit = 2 * world.plan.distance(first, peer) + LOCAL_WORK;
+        let limit = 4 * world.plan.distance(first, peer) + LOCAL_WORK;
         let time = measure(&mut world, peer, &format!("SET % {peer}"));
         expect(&mut world, "site", time < limit, &format!("a SET took {time} µs; the limit is {limit}"));
     }
     finish(world)
 }
 
-/// An owner with a slow clock makes an offer, and has missed the previous write.
-pub(super) fn offer_from_a_stale_owner(seed: u64, print_trace: bool) -> Vec<Violation> {
+/// An owner with a slow clock runs a SET, and has missed the previous write.
+pub(super) fn set_at_a_stale_owner(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, owners @ [first, _, stale]) = start_with_delegate(seed, print_trace, -5_000);
     block_writes(&mut world, owners);
     for (peer, command) in [(first, "SET $ 1"), (stale, "SET $ 2"), (first, "GET $")] {
@@ -72,13 +72,13 @@ pub(super) fn offer_from_a_stale_owner(seed: u64, print_trace: bool) -> Vec<Viol
     finish(world)
 }
 
-/// While an offer is on its way, an increment that the server misses reaches the offer's owner, and releases its lock.
-pub(super) fn write_overtakes_an_offer(seed: u64, print_trace: bool) -> Vec<Violation> {
+/// While a SET's acquire is on its way, an increment that the server misses reaches the SET's peer, and releases its lock.
+pub(super) fn write_overtakes_an_acquire(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, [first, second, third]) = start_with_delegate(seed, print_trace, 0);
     block_writes(&mut world, [second, third, first]);
     let slow = begin_stalling_increment(&mut world, PLAIN, second, SECOND);
     wait(&mut world, SECOND - SECOND / 10);
-    // Only the offer is late, so the owner stays responsive.
+    // Only the acquire is late, so the owner stays responsive.
     world.nodes[third].link_delay = SECOND;
     let set = begin(&mut world, PLAIN, third, "SET $ 5");
     wait(&mut world, 1_000);
@@ -96,8 +96,8 @@ fn start_unhealthy(seed: u64, print_trace: bool) -> (World, [usize; 3]) {
     (world, owners)
 }
 
-/// The server is frozen, and stores two offers after their SETs have succeeded and their keys were deleted.
-pub(super) fn offers_arrive_late(seed: u64, print_trace: bool) -> Vec<Violation> {
+/// The server is frozen, and receives two acquires after their SETs have succeeded and their keys were deleted.
+pub(super) fn acquires_arrive_late(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, [first, second, third]) = start_unhealthy(seed, print_trace);
     world.nodes[first].paused_until = world.time + 3 * SECOND;
     let have_run = race(&mut world, PLAIN, &[(second, "SET $ 1"), (neighbour(third), "SET % 1")]);
@@ -107,24 +107,6 @@ pub(super) fn offers_arrive_late(seed: u64, print_trace: bool) -> Vec<Violation>
     for command in ["GET $", "GET %"] {
         expect_reply(&mut world, first, command, Response::Null);
     }
-    finish(world)
-}
-
-/// The server stores an offer, whose owner is cut off before the grant. Another client reads the value and deletes it.
-pub(super) fn offer_is_deleted_before_its_grant(seed: u64, print_trace: bool) -> Vec<Violation> {
-    let (mut world, [first, second, third]) = start_unhealthy(seed, print_trace);
-    for other in [first, second] {
-        world.network.set_cut(other, third, true);
-    }
-    let set = begin(&mut world, PLAIN, third, "SET $ 1");
-    wait(&mut world, SECOND / 10);
-    sites::cut_from_other_zones(&mut world, third);
-    expect_reply(&mut world, first, "GET $", Response::Bulk("1".into()));
-    expect_reply(&mut world, first, "DEL $", Response::Integer(1));
-    world.network.heal();
-    world.join(set);
-    wait(&mut world, SECOND);
-    expect_reply(&mut world, third, "GET $", Response::Null);
     finish(world)
 }
 
@@ -143,7 +125,6 @@ pub(super) fn handover_in_a_long_queue(seed: u64, print_trace: bool) -> Vec<Viol
 /// An owner freezes while a SET that was handed over waits there. Its client times out, and writes again.
 pub(super) fn handover_outlasts_its_sender(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, [first, _, third]) = start_unhealthy(seed, print_trace);
-    // A SET of a counter makes no offer, so it gets its timestamp only when it runs.
     expect_reply(&mut world, third, "INCR $", Response::Integer(1));
     wait(&mut world, SECOND);
     let slow = begin_stalling_increment(&mut world, PLAIN, first, SECOND);

@@ -178,11 +178,6 @@ impl World {
             self.tamper_with_expiry(message);
             self.nodes[to].requests.record(member, message);
         }
-        if let PeerMessage::Lock(message) = &payload {
-            for offer in &message.offers {
-                self.nodes[to].requests.record(member, &Message::Apply(offer.clone().into_apply()));
-            }
-        }
         let is_control = matches!(payload, PeerMessage::Control(_));
         let event = PeerEvent::Message { from: member, generation: start, message: payload };
         if !is_control {

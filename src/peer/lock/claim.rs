@@ -9,7 +9,6 @@ use crate::message::{OperationId, Request};
 use crate::peer::Origin;
 use crate::peer::cluster::Cluster;
 use crate::peer::request::locked::key_of;
-use crate::peer::request::offered::OfferedWrite;
 use crate::peer::request::operation::ReplyTo;
 use crate::ring::{MemberId, PartitionId};
 use bytes::Bytes;
@@ -41,8 +40,6 @@ pub(super) struct Claim {
     pub is_ordered: bool,
     /// The call until it continues, and its id in the log.
     pub waiting: Option<(PendingCall, OperationId)>,
-    /// The version that was sent with its acquire, until the call continues.
-    pub offered: Option<Box<OfferedWrite>>,
 }
 
 /// The call that runs once a claim has its locks, and the recipient of its reply.
@@ -106,7 +103,6 @@ impl Claim {
             since_tick,
             is_ordered,
             waiting: None,
-            offered: None,
         }
     }
 

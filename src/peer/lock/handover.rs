@@ -1,7 +1,7 @@
 //! A SET at a peer that does not own the key, and whose lock server is distant.
 //!
-//! Only an owner can make an offer (see `offer`), so the peer *hands over* the SET to a nearer owner, which takes the lock itself.
-//! A queue may take longer than a forwarded write may, so that owner extends the sender's timeout while the SET waits.
+//! The peer *hands over* the SET to the owner in its site, which takes the lock itself. A queue may take longer than a forwarded
+//! write may, so that owner restarts the sender's timeout while the SET waits.
 
 use super::Locks;
 use super::claim::{Claim, PendingCall};
@@ -95,7 +95,7 @@ impl Locks {
     }
 
     /// Takes the lock for a request that was handed over. Returns false if the request is not a SET.
-    pub fn on_handover(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, requests: &Requests, to: ReplyTo, put: &Put) -> bool {
+    pub fn on_handover(&mut self, cx: &mut Cx<'_>, to: ReplyTo, put: &Put) -> bool {
         let ReplyTo::Peer(sender, operation) = to else { return false };
         let Body::Bytes(value) = &put.body else { return false };
 
@@ -110,7 +110,6 @@ impl Locks {
         let claim = Claim::new(cx.cluster, keys, LockMode::Exclusive, self.unsent.current_ping(), self.ticks);
         let write = ValueWrite { key: put.key.clone(), value: value.clone(), ttl_ms: put.ttl_ms };
         self.add_claim(cx.cluster, id, Claim { waiting: Some((PendingCall::Write(to, write), cx.next_operation_id())), ..claim });
-        self.offer(cx, replica, requests, id);
         true
     }
 

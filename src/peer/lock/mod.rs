@@ -9,7 +9,6 @@ mod claims;
 mod cohorts;
 mod delegation;
 mod handover;
-mod offer;
 mod precondition;
 mod server;
 #[cfg(test)]
@@ -22,7 +21,6 @@ use super::replica::Replica;
 use super::request::Requests;
 use super::request::forward::arrived_late;
 use super::request::locked::{Locked, key_of};
-use super::request::offered::OfferedWrite;
 use super::request::operation::{ReplyTo, send_uncounted};
 use super::{Effect, Origin, Response};
 use crate::broken::mutant;
@@ -55,8 +53,6 @@ pub(super) struct Locks {
     unlocked_transactions: BTreeMap<MemberId, OperationId>,
     handovers: Handovers,
     claims: Claims,
-    /// The offers of the calls that were cancelled in this batch.
-    cancelled_offers: Vec<OfferedWrite>,
     /// The number of claims that began in this batch.
     new_claims: usize,
     /// Claims that wait for no further lock, and their cohorts.
@@ -82,7 +78,6 @@ impl Locks {
             unlocked_transactions: BTreeMap::new(),
             handovers: Handovers::default(),
             claims: Claims::new(),
-            cancelled_offers: Vec::new(),
             new_claims: 0,
             granted: Vec::new(),
             cohorts: Cohorts::default(),
@@ -160,9 +155,6 @@ impl Locks {
             }
 
             self.add_claim(cx.cluster, LockId(id), Claim { waiting: Some((PendingCall::Write(to, write), logged_as)), ..claim });
-            if is_distant {
-                self.offer(cx, replica, requests, LockId(id));
-            }
         }
     }
 
@@ -223,7 +215,6 @@ impl Locks {
     #[inline]
     pub fn unlock(&mut self, cx: &mut Cx<'_>, id: LockId, commands: u32) {
         let Some(claim) = self.claims.remove(&OperationId(id.0)) else { return };
-        cx.outgoing.rewriting_locks.remove(&id);
         for server in &claim.servers[..claim.asked] {
             for name in &claim.names {
                 if *server == cx.cluster.me() {
@@ -243,9 +234,8 @@ impl Locks {
             Some((PendingCall::Write(to, _), _)) => {
                 let unknown = || Failure::new(FailureKind::Unknown, "the command was cancelled. It may or may not take effect");
                 // After any other failure, the sender of a handover would try the next owner.
-                let is_unknown = self.handovers.end_wait(id).is_some() || claim.offered.is_some();
+                let is_unknown = self.handovers.end_wait(id).is_some();
                 send_uncounted(cx, to, if is_unknown { Reply::Failed(unknown()) } else { cancelled() }, Lsn(0));
-                self.cancelled_offers.extend(claim.offered.map(|offered| *offered));
             }
             None if claim.is_ordered => {}
             None => self.unordered_commands += u64::from(commands),
@@ -261,14 +251,8 @@ impl Locks {
         }
     }
 
-    pub fn on_message(
-        &mut self,
-        cx: &mut Cx<'_>,
-        replica: &mut Replica,
-        requests: &mut Requests,
-        from: MemberId,
-        mut message: LockMessage,
-    ) {
+    /// Ignores the offers of older peers, whose SETs then wait for their grants like any other.
+    pub fn on_message(&mut self, cx: &mut Cx<'_>, requests: &mut Requests, from: MemberId, mut message: LockMessage) {
         mutant!(LockWithoutClock, message.time = Default::default());
         if !cx.clock.observe(message.time, cx.now.wall_ms, CLOCK_AHEAD_MS_MAX) {
             // A write from here may get an older timestamp than those of earlier holders.
@@ -282,7 +266,7 @@ impl Locks {
         }
         self.cohorts.on_pong(from, message.pong);
 
-        // Acquires and releases come first: preconditions and offers depend on which locks the sender then holds.
+        // Acquires and releases come first: preconditions depend on which locks the sender then holds.
         for acquire in message.acquires {
             self.server.acquire(from, acquire);
         }
@@ -291,9 +275,6 @@ impl Locks {
         }
         for precondition in message.preconditions {
             self.on_precondition(from, precondition);
-        }
-        for offer in message.offers {
-            self.on_offer(cx, replica, from, offer);
         }
 
         for operation in message.handovers {
@@ -311,9 +292,6 @@ impl Locks {
 
         for grant in message.grants {
             self.on_grant(cx.cluster, from, grant);
-            if grant.digest.is_some() {
-                self.commit_offer(cx, replica, requests, grant.id);
-            }
         }
     }
 
@@ -415,9 +393,6 @@ impl Locks {
         while let Some(id) = cx.outgoing.groups.ended_locks.pop_durable(replica.store().durable()) {
             self.unlock(cx, id, 1);
         }
-        for offered in self.cancelled_offers.drain(..) {
-            offered.abandon(cx, replica);
-        }
 
         while !self.server.granted.is_empty() {
             self.deliver_grants(cx.cluster, replica);
@@ -485,15 +460,13 @@ impl Locks {
         let lookups = lookups.into_iter().chain(std::iter::repeat(LookupHint::default()));
         for (id, lookup) in self.cohorts.ready.drain(..).zip(lookups) {
             // The claim may have been released meanwhile, or its call may have continued already.
-            let Some(&mut Claim { ref mut waiting, ref mut offered, partition, digest, is_ordered, .. }) =
-                self.claims.get_mut(&OperationId(id.0))
-            else {
+            let Some(&mut Claim { ref mut waiting, partition, digest, .. }) = self.claims.get_mut(&OperationId(id.0)) else {
                 continue;
             };
             let Some((pending, logged_as)) = waiting.take() else { continue };
 
             let name = |operation: OperationId| format!("{:?}-{:x}", cx.cluster.me(), operation.0);
-            let mut locked = Locked { partition, lookup, coordinator: choose_coordinator(cx, requests, partition), digest };
+            let locked = Locked { partition, lookup, coordinator: choose_coordinator(cx, requests, partition), digest };
             if pending.key().is_some() {
                 tracing::debug!(request = %name(logged_as), goes_on_as = %name(cx.upcoming_operation()), "locked");
             }
@@ -501,22 +474,6 @@ impl Locks {
             match pending {
                 PendingCall::Write(to, write) => {
                     let is_late = self.handovers.end_wait(id).is_some_and(|due_ms| due_ms <= cx.now.monotonic_ms);
-                    mutant!(OfferForgotten, *offered = None);
-                    if let Some(offered) = offered.take() {
-                        // After a fault, others may have read the offer and deleted it. A second version would undo that.
-                        let mut is_final = !is_ordered || offered.is_superseded(replica);
-                        mutant!(OfferWrittenTwice, is_final = false);
-                        if is_final && !is_late {
-                            requests.commit_offered(cx, replica, to, *offered);
-                            continue;
-                        }
-
-                        offered.abandon(cx, replica);
-                        cx.outgoing.rewriting_locks.insert(id);
-                        // Abandoning the offer writes the key, which outdates the prefetched lookup.
-                        locked.lookup = LookupHint::default();
-                    }
-
                     if is_late {
                         send_uncounted(cx, to, Reply::Failed(arrived_late(cx.cluster, FailureKind::Unknown)), Lsn(0));
                     } else {

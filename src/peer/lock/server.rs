@@ -112,14 +112,6 @@ impl LockServer {
         queue.is_some_and(|queue| queue.position(member, id).is_some_and(|index| index < queue.holders))
     }
 
-    /// Removes a request's grant from those to deliver. Returns false if it has none, or a forced one.
-    pub fn take_grant(&mut self, member: MemberId, id: LockId) -> bool {
-        let index = self.granted.iter().rposition(|granted| (granted.member, granted.id) == (member, id) && !granted.is_forced);
-        let Some(index) = index else { return false };
-        self.granted.remove(index);
-        true
-    }
-
     /// Ends a hold or a wait, if it has not been evicted.
     #[inline]
     pub fn release(&mut self, member: MemberId, id: LockId, name: LockName) {

@@ -57,11 +57,6 @@ impl Groups {
         self.open.values().filter(|group| group.missing < group.replies.len()).map(|group| (group.to, group.missing))
     }
 
-    /// The lock that a request takes.
-    pub fn lock_of(&self, part: Part) -> Option<LockId> {
-        self.open.get(part.group)?.first_lock.map(|LockId(first)| LockId(first + u64::from(part.index)))
-    }
-
     /// Records a reply that holds once the WAL is durable up to `after`. Responds to the call if that was its last.
     #[inline]
     pub fn reply(&mut self, to: Part, reply: BriefReply, after: Lsn, outbox: &mut Vec<Effect>) {

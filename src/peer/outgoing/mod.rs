@@ -34,8 +34,6 @@ pub(super) struct Outgoing {
     pub delegating_holders: BTreeSet<MemberId>,
     /// The locks that this peer has taken for forwarded SETs. Each is released with the reply.
     pub handover_locks: BTreeMap<(MemberId, OperationId), LockId>,
-    /// The locks of the SETs that are written again after an offer.
-    pub rewriting_locks: BTreeSet<LockId>,
     /// The local replica's acks and read responses that wait for the WAL.
     held_loopback: DurabilityQueue<Message>,
     /// Write acks to send at the end of this batch.

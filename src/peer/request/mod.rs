@@ -14,7 +14,6 @@ mod expiry_rewrite;
 pub(super) mod forward;
 mod hedge;
 pub(super) mod locked;
-pub(super) mod offered;
 pub(super) mod operation;
 mod prepare;
 mod quorum;

@@ -4,7 +4,6 @@
 use super::Requests;
 use super::expiry_rewrite::ExpiryRewrite;
 use super::forward::Forwarding;
-use super::offered::correct_failure;
 use super::read::read_failure;
 use super::read_mode::ReadMode;
 use super::retry::WriteId;
@@ -396,9 +395,8 @@ impl Requests {
 }
 
 /// Sends an operation's result, and counts it if it is a failure.
-pub(in crate::peer) fn send_reply(cx: &mut Cx<'_>, to: ReplyTo, mut reply: Reply, after: Lsn) {
-    if let Reply::Failed(failure) = &mut reply {
-        correct_failure(cx, to, failure);
+pub(in crate::peer) fn send_reply(cx: &mut Cx<'_>, to: ReplyTo, reply: Reply, after: Lsn) {
+    if matches!(reply, Reply::Failed(_)) {
         cx.stats.counts_mut().failed += 1;
     }
     send_uncounted(cx, to, reply, after);

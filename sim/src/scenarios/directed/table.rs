@@ -84,18 +84,10 @@ pub const DIRECTED: &[Directed] = &[
         run: distant_locks::transaction_during_increment,
         detects: &[Rule::EarlyTransactionUnlocked],
     },
-    Directed {
-        name: "a distant SET finds its lock taken",
-        run: distant_locks::set_during_increment,
-        detects: &[Rule::OfferUnlocked],
-    },
-    Directed {
-        name: "a stale owner makes an offer",
-        run: distant_locks::offer_from_a_stale_owner,
-        detects: &[Rule::OfferDigestUnread],
-    },
-    Directed { name: "a write overtakes an offer", run: distant_locks::write_overtakes_an_offer, detects: &[Rule::OfferOutdated] },
-    Directed { name: "offers arrive late", run: distant_locks::offers_arrive_late, detects: &[Rule::OfferForgotten] },
+    Directed { name: "a distant SET finds its lock taken", run: distant_locks::set_during_increment, detects: &[] },
+    Directed { name: "a stale owner runs a distant SET", run: distant_locks::set_at_a_stale_owner, detects: &[] },
+    Directed { name: "a write overtakes an acquire", run: distant_locks::write_overtakes_an_acquire, detects: &[] },
+    Directed { name: "acquires arrive late", run: distant_locks::acquires_arrive_late, detects: &[] },
     Directed {
         name: "a handover waits in a long queue",
         run: distant_locks::handover_in_a_long_queue,
@@ -156,11 +148,6 @@ pub const DIRECTED: &[Directed] = &[
         detects: &[Rule::StaleCounterReclaimed],
     },
     Directed { name: "a long cut heals", run: sites::long_cut_heals, detects: &[Rule::DeathOutweighsHeartbeats] },
-    Directed {
-        name: "an offer is deleted",
-        run: distant_locks::offer_is_deleted_before_its_grant,
-        detects: &[Rule::OfferWrittenTwice],
-    },
     Directed {
         name: "a cut-off site adds to keys with a TTL",
         run: extensions::cut_outlasts_the_old_expiry,
