@@ -1,16 +1,17 @@
 //! The services that all components share, and the context through which a handler borrows them.
 
 use super::cluster::Cluster;
+use super::cluster::health::Health;
 use super::cluster::latency::LatencyTracker;
+use super::cluster::reports::Reports;
 use super::outgoing::Outgoing;
 use super::sequence::Sequences;
 use super::stats::Stats;
 use super::{Effect, Now, PeerConfig, PeerMessage};
 use crate::consensus::ConsensusMessage;
-use crate::coordinator::RankedOwners;
 use crate::message::lock::LockMessage;
 use crate::message::{Lsn, OperationId};
-use crate::ring::{MemberId, PartitionId};
+use crate::ring::MemberId;
 use crate::storage::Store;
 use crate::vclock::HybridClock;
 use smallvec::smallvec;
@@ -24,6 +25,7 @@ pub(super) struct Env {
     pub sequences: Sequences,
     pub cluster: Cluster,
     pub latency: LatencyTracker,
+    reports: Reports,
     pub outgoing: Outgoing,
     pub stats: Stats,
 }
@@ -35,6 +37,7 @@ pub(super) struct Cx<'a> {
     sequences: &'a mut Sequences,
     pub cluster: &'a Cluster,
     pub latency: &'a mut LatencyTracker,
+    pub reports: &'a mut Reports,
     pub outgoing: &'a mut Outgoing,
     pub stats: &'a mut Stats,
     pub outbox: &'a mut Vec<Effect>,
@@ -48,15 +51,20 @@ impl Env {
             sequences: Sequences::new(store.generation(), seed),
             latency: LatencyTracker::new(config.hedges),
             cluster: Cluster::new(store, config, seed),
+            reports: Reports::default(),
             outgoing: Outgoing::default(),
             stats: Stats::new(now),
         }
     }
 
+    pub fn health(&self) -> Health<'_> {
+        Health { cluster: &self.cluster, latency: &self.latency, reports: &self.reports, now: self.now }
+    }
+
     #[inline]
     pub fn cx<'a>(&'a mut self, now: Now, outbox: &'a mut Vec<Effect>) -> Cx<'a> {
-        let Env { clock, sequences, cluster, latency, outgoing, stats, .. } = self;
-        Cx { now, clock, sequences, cluster, latency, outgoing, stats, outbox }
+        let Env { clock, sequences, cluster, latency, reports, outgoing, stats, .. } = self;
+        Cx { now, clock, sequences, cluster, latency, reports, outgoing, stats, outbox }
     }
 }
 
@@ -94,9 +102,8 @@ impl Cx<'_> {
         self.outbox.push(Effect::Send { to: smallvec![to], message: PeerMessage::Lock(Box::new(message)), after: Lsn(0) });
     }
 
-    /// Classifies each owner as quick, slow or down, in preference order.
     #[inline]
-    pub fn classify_owners(&self, partition: PartitionId) -> RankedOwners {
-        self.latency.classify_owners(self.cluster, self.cluster.owners_of(partition), self.now.monotonic_ms)
+    pub fn health(&self) -> Health<'_> {
+        Health { cluster: self.cluster, latency: self.latency, reports: self.reports, now: self.now }
     }
 }

@@ -2,6 +2,7 @@
 //! keeps older releases from values that they would misread.
 
 use super::cluster::Cluster;
+use super::cluster::health::Criterion;
 use super::{Call, Now, Origin, Peer};
 use crate::broken::mutant;
 use crate::consensus::PROTOCOL_TRANSACTIONS;
@@ -31,7 +32,9 @@ impl Peer {
     pub(crate) fn available_owners(&self, key: &[u8]) -> Vec<MemberId> {
         let cluster = &self.env.cluster;
         let owners = self.topology().map_or(&[][..], |_| cluster.owners_of(cluster.partition_of(key)));
-        cluster.nearest_first(owners.iter().copied().filter(|owner| *owner == cluster.me() || !cluster.is_stuck(*owner)))
+        cluster.nearest_first(
+            owners.iter().copied().filter(|owner| *owner == cluster.me() || self.env.health().meets(*owner, Criterion::Serving)),
+        )
     }
 
     /// The next page of a partition's internal keys, each with its approximate size. `None` while its index is being loaded, which

@@ -1,5 +1,6 @@
 //! Status, load and ring reports.
 
+use super::cluster::health::Criterion;
 use super::repair::completeness::incomplete;
 use super::{Now, Peer};
 use crate::anti_entropy::PartnerStatus;
@@ -125,13 +126,17 @@ impl Peer {
     /// The number of live members that requests avoid.
     pub(crate) fn stuck_members(&self) -> usize {
         let cluster = &self.env.cluster;
-        cluster.members().iter().filter(|known| cluster.is_live(known.member) && cluster.is_stuck(known.member)).count()
+        cluster
+            .members()
+            .iter()
+            .filter(|known| cluster.is_live(known.member) && !self.env.health().meets(known.member, Criterion::Serving))
+            .count()
     }
 
     /// The measured round trips to the members that respond.
     pub(crate) fn round_trips(&self) -> RoundTrips {
         let cluster = &self.env.cluster;
-        let responsive = cluster.members().iter().filter(|known| cluster.is_responsive(known.member));
+        let responsive = cluster.members().iter().filter(|known| self.env.health().meets(known.member, Criterion::Responsive));
         responsive.filter_map(|known| Some((known.member, cluster.round_trip_ms(known.member)?))).collect()
     }
 

@@ -10,7 +10,7 @@ use crate::limits::{HEARTBEAT_INTERVAL_MS, SILENCE_MS, SLOW_DISK_MS};
 use crate::message::Lsn;
 use crate::message::heartbeat::{Faults, Heartbeat, PROTOCOL_HEARTBEATS};
 use crate::peer::{Effect, PeerMessage};
-use crate::ring::{MemberId, PartitionId};
+use crate::ring::MemberId;
 use smallvec::smallvec;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -117,6 +117,21 @@ impl Heartbeats {
         }
     }
 
+    /// True if the heartbeats between a member and this peer are missing or late in either direction.
+    #[inline]
+    pub(super) fn is_interrupted(&self, member: MemberId, me: MemberId) -> bool {
+        self.is_silent_or_late(member) || self.is_unreachable_from(member, me)
+    }
+
+    /// The faults in a member's last heartbeat, if it had any.
+    pub(super) fn faults_of(&self, member: MemberId) -> Option<&Faults> {
+        self.faults.get(&member)
+    }
+
+    pub(super) fn has_faults(&self) -> bool {
+        !(self.silent.is_empty() && self.late.is_empty() && self.faults.is_empty())
+    }
+
     #[inline]
     fn is_silent_or_late(&self, member: MemberId) -> bool {
         self.silent.contains(&member) || self.late.contains(&member)
@@ -153,39 +168,9 @@ impl Heartbeats {
 }
 
 impl Cluster {
-    /// True if a member is live, and messages flow promptly in both directions.
-    #[inline]
-    pub fn is_responsive(&self, member: MemberId) -> bool {
-        self.is_live(member) && !self.heartbeats.is_silent_or_late(member) && !self.heartbeats.is_unreachable_from(member, self.me)
-    }
-
     /// True if heartbeats flow promptly in both directions, whatever gossip reports.
     pub(super) fn exchanges_heartbeats_with(&self, member: MemberId) -> bool {
         self.heartbeats.is_prompt(member) && !self.heartbeats.is_unreachable_from(member, self.me)
-    }
-
-    /// True if every member is live and none is impaired, the common case, which needs no per-member lookup.
-    #[inline]
-    pub fn are_all_healthy(&self) -> bool {
-        let Heartbeats { silent, late, faults, .. } = &self.heartbeats;
-        silent.is_empty() && late.is_empty() && faults.is_empty() && self.are_all_live()
-    }
-
-    /// True if a request to a member's replica may wait: it is unresponsive, or its disk is stalled or full. A member with a wrong
-    /// clock reports the same.
-    #[inline]
-    pub fn is_stuck(&self, member: MemberId) -> bool {
-        !self.is_responsive(member) || self.heartbeats.faults.get(&member).is_some_and(|fault| fault.is_stalled)
-    }
-
-    /// True if a member would be a bad coordinator for a partition: it is stuck, or does not reach a majority of the owners.
-    #[inline]
-    pub fn is_impaired(&self, member: MemberId, partition: PartitionId) -> bool {
-        let is_cut_off = |fault: &Faults| {
-            let owners = self.owners_of(partition);
-            2 * owners.iter().filter(|owner| fault.unreachable.contains(owner)).count() >= owners.len()
-        };
-        self.is_stuck(member) || self.heartbeats.faults.get(&member).is_some_and(is_cut_off)
     }
 
     /// True if a write that was forwarded to a member must wait for its deadline, although the member counts as down. The member

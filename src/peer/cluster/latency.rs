@@ -179,7 +179,7 @@ impl LatencyTracker {
     }
 
     /// True if a member's response or ack is overdue.
-    pub fn is_late(&self, member: MemberId, now_ms: u64) -> bool {
+    pub(super) fn is_late(&self, member: MemberId, now_ms: u64) -> bool {
         self.members.get(&member).is_some_and(|known| known.is_late(now_ms))
     }
 
@@ -193,19 +193,16 @@ impl LatencyTracker {
         is_due
     }
 
-    /// Classifies each owner as quick, slow or down, in preference order.
-    pub fn classify_owners(&self, cluster: &Cluster, owners: &[MemberId], now_ms: u64) -> RankedOwners {
+    /// Classifies each owner as quick or slow, in preference order.
+    pub(super) fn classify_owners(&self, cluster: &Cluster, owners: &[MemberId], now_ms: u64) -> RankedOwners {
         let known = |owner: &MemberId| if self.is_enabled { self.members.get(owner) } else { None };
         let mut ranked = RankedOwners::with_capacity(owners.len());
         let mut fastest = u64::MAX;
         let mut slowest = 0;
-        let has_faults = !cluster.are_all_healthy();
 
         for owner in owners {
             let known = known(owner);
             let responsiveness = match known {
-                _ if has_faults && !cluster.is_live(*owner) => Responsiveness::Down,
-                _ if has_faults && *owner != cluster.me() && cluster.is_stuck(*owner) => Responsiveness::Slow,
                 Some(known) if known.is_late(now_ms) => Responsiveness::Slow,
                 _ => Responsiveness::Quick,
             };

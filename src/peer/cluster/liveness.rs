@@ -3,8 +3,7 @@
 use super::Cluster;
 use crate::broken::mutant;
 use crate::gossip::{ClockReading, Event, GossipConfig, GossipOutput, MemberState, Swim, View};
-use crate::limits::CLOCK_AHEAD_MS_MAX;
-use crate::limits::ENDED_ACTORS_MAX;
+use crate::limits::{CLOCK_AHEAD_MS_MAX, ENDED_ACTORS_MAX};
 use crate::message::{GossipStatus, Lsn, MemberRecord, MemberView, Message, Rank, RetiredActor, ViewState};
 use crate::peer::{Effect, Now, PeerConfig};
 use crate::ring::MemberId;
@@ -151,13 +150,13 @@ impl Cluster {
         self.has_wrong_clock
     }
 
-    /// True if a wrong clock explains why a responsive member reports itself as stalled. Its replica then delays no request.
-    pub fn is_stuck_for_its_clock(&self, member: MemberId, now: Now) -> bool {
+    /// True if a member's clock is so far off that the member reports itself as stalled.
+    pub(super) fn is_clock_wrong(&self, member: MemberId, now: Now) -> bool {
         if member == self.me {
             return self.has_wrong_clock;
         }
         let offset_ms = self.gossip.swim.wall_offset_ms(member, clock_reading(now));
-        self.is_responsive(member) && offset_ms.is_some_and(|ms| ms.unsigned_abs() > CLOCK_AHEAD_MS_MAX)
+        offset_ms.is_some_and(|ms| ms.unsigned_abs() > CLOCK_AHEAD_MS_MAX)
     }
 
     /// Gives gossip the member list, and the persisted records of the members that are new to it.

@@ -2,11 +2,13 @@
 
 pub(super) mod distance;
 pub(super) mod handshake;
+pub(super) mod health;
 mod heartbeats;
 pub(super) mod latency;
 mod liveness;
 pub(super) mod membership;
 pub(super) mod ownership;
+pub(super) mod reports;
 #[cfg(test)]
 mod tests;
 

@@ -150,7 +150,7 @@ fn links_without_heartbeats_stay_healthy_and_carry_forwarded_writes() {
 
     assert!(matches!(driver.replies[..], [Reply::Written(_)]), "{:?}", driver.replies);
     assert_eq!(driver.outcomes, [true]);
-    assert!((0..4).all(|node| driver.cluster.peer(node).env.cluster.are_all_healthy()));
+    assert!((0..4).all(|node| !driver.cluster.peer(node).env.health().has_faults()));
 }
 
 #[test]

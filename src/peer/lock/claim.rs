@@ -8,6 +8,7 @@ use crate::message::values::ValueWrite;
 use crate::message::{OperationId, Request};
 use crate::peer::Origin;
 use crate::peer::cluster::Cluster;
+use crate::peer::cluster::health::{Criterion, Health};
 use crate::peer::request::locked::key_of;
 use crate::peer::request::operation::ReplyTo;
 use crate::ring::{MemberId, PartitionId};
@@ -66,7 +67,8 @@ impl PendingCall {
 
 impl Claim {
     #[inline]
-    pub fn new(cluster: &Cluster, keys: &[Bytes], mode: LockMode, cohort: u64, since_tick: u64) -> Claim {
+    pub fn new(health: Health<'_>, keys: &[Bytes], mode: LockMode, cohort: u64, since_tick: u64) -> Claim {
+        let cluster = health.cluster;
         let hasher = SipHasher13::new_with_key(cluster.placement().map_or(&[0; 16], |placement| placement.secret()));
         let mut names: SmallVec<[LockName; 1]> = keys.iter().map(|key| LockName(hasher.hash(key))).collect();
         names.sort_unstable();
@@ -78,7 +80,7 @@ impl Claim {
         let mut future_server = None;
         let mut is_ordered = true;
         for owners in layouts(cluster, partition).into_iter().flatten().filter(|_| !names.is_empty()) {
-            let server = server_among(cluster, owners);
+            let server = server_among(health, owners);
             if !servers.is_empty() && cluster.phase() < Some(Phase::Switch) {
                 future_server = server.filter(|server| !servers.contains(server));
             } else {
@@ -147,25 +149,23 @@ fn layouts(cluster: &Cluster, partition: PartitionId) -> [Option<&[MemberId]>; 2
 
 /// The first responsive owner. Latency must play no part, since peers would disagree about it.
 #[inline]
-pub(super) fn server_among(cluster: &Cluster, owners: &[MemberId]) -> Option<MemberId> {
+pub(super) fn server_among(health: Health<'_>, owners: &[MemberId]) -> Option<MemberId> {
+    let cluster = health.cluster;
     mutant!(
         LockAtNearestOwner,
         if owners.contains(&cluster.me()) {
             return Some(cluster.me());
         }
     );
-    let can_serve = |owner: &MemberId| is_responsive(cluster, *owner) && cluster.protocol_of(*owner) >= Some(PROTOCOL_LOCKS);
+    let can_serve = |owner: &MemberId| {
+        is_worth_waiting_for(health, *owner, Criterion::Responsive) && cluster.protocol_of(*owner) >= Some(PROTOCOL_LOCKS)
+    };
     owners.iter().copied().find(can_serve)
 }
 
+/// True if a lock or its holder is worth waiting for at this member.
 #[inline]
-pub(super) fn is_responsive(cluster: &Cluster, member: MemberId) -> bool {
-    mutant!(LockWaitsForSilent, return cluster.is_live(member));
-    cluster.is_responsive(member)
-}
-
-#[inline]
-pub(super) fn is_stuck(cluster: &Cluster, member: MemberId) -> bool {
-    mutant!(LockWaitsForSilent, return !cluster.is_live(member));
-    cluster.is_stuck(member)
+pub(super) fn is_worth_waiting_for(health: Health<'_>, member: MemberId, criterion: Criterion) -> bool {
+    mutant!(LockWaitsForSilent, return health.cluster.is_live(member));
+    health.meets(member, criterion)
 }

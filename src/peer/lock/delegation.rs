@@ -8,9 +8,8 @@ use super::claim::server_among;
 use crate::limits::REQUESTS_IN_FLIGHT_MAX;
 use crate::message::OperationId;
 use crate::message::lock::{Delegation, PROTOCOL_LOCKS};
+use crate::peer::cluster::health::Purpose;
 use crate::peer::env::Cx;
-use crate::peer::request::Requests;
-use crate::peer::request::forward::Purpose;
 use crate::peer::request::locked::Coordinator;
 use crate::ring::{MemberId, PartitionId};
 use std::collections::BTreeMap;
@@ -42,18 +41,18 @@ impl Delegations {
 
 /// The owner to which a locked request must be forwarded, if this peer is not an owner.
 #[inline]
-pub(super) fn choose_coordinator(cx: &Cx<'_>, requests: &Requests, partition: PartitionId) -> Option<Coordinator> {
+pub(super) fn choose_coordinator(cx: &Cx<'_>, partition: PartitionId) -> Option<Coordinator> {
     if cx.cluster.is_owner(partition) {
         return None;
     }
 
-    let server = server_among(cx.cluster, cx.cluster.owners_of(partition))?;
+    let server = server_among(cx.health(), cx.cluster.owners_of(partition))?;
     let is_nearer = |owner: &MemberId| {
         cx.cluster.distance(server).takes_longer_than(cx.cluster.distance(*owner))
             && cx.cluster.protocol_of(*owner) >= Some(PROTOCOL_LOCKS)
     };
 
-    let best = |purpose| requests.best_owner(cx, partition, purpose, |_| true);
+    let best = |purpose| cx.health().best_owner(partition, purpose, |_| true);
     let nearest = if cx.cluster.is_one_site() { None } else { best(Purpose::Write) };
     match nearest.filter(is_nearer) {
         Some(owner) => Some(Coordinator::Delegate(owner)),

@@ -11,6 +11,7 @@ use crate::limits::{REQUEST_DEADLINE_MS, REQUESTS_IN_FLIGHT_MAX};
 use crate::message::lock::{LockId, LockMode};
 use crate::message::values::ValueWrite;
 use crate::message::{Body, OperationId, Put};
+use crate::peer::cluster::health::Criterion;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
 use crate::peer::request::Requests;
@@ -76,7 +77,7 @@ impl Locks {
         write: &ValueWrite,
     ) -> bool {
         let Ok(partition) = requests.admit_key(cx.cluster, replica, &write.key, LookupHint::default()) else { return false };
-        let Some(Coordinator::Delegate(owner)) = choose_coordinator(cx, requests, partition) else { return false };
+        let Some(Coordinator::Delegate(owner)) = choose_coordinator(cx, partition) else { return false };
         if cx.cluster.distance(owner).is_other_site() {
             return false;
         }
@@ -107,7 +108,7 @@ impl Locks {
         cx.outgoing.delegating_holders.insert(sender);
 
         let keys = std::slice::from_ref(&put.key);
-        let claim = Claim::new(cx.cluster, keys, LockMode::Exclusive, self.unsent.current_ping(), self.ticks);
+        let claim = Claim::new(cx.health(), keys, LockMode::Exclusive, self.unsent.current_ping(), self.ticks);
         let write = ValueWrite { key: put.key.clone(), value: value.clone(), ttl_ms: put.ttl_ms };
         self.add_claim(cx.cluster, id, Claim { waiting: Some((PendingCall::Write(to, write), cx.next_operation_id())), ..claim });
         true
@@ -116,7 +117,7 @@ impl Locks {
     /// Restarts the timeouts of the waiting SETs, here and at their senders.
     pub(super) fn extend_handovers(&mut self, cx: &Cx<'_>) {
         for waiting in self.handovers.waiting.values_mut() {
-            if cx.now.monotonic_ms < waiting.due_ms && cx.cluster.is_responsive(waiting.sender) {
+            if cx.now.monotonic_ms < waiting.due_ms && cx.health().meets(waiting.sender, Criterion::Responsive) {
                 waiting.due_ms = deadline(cx.now, 0) - MARGIN_MS;
                 self.unsent.message_to(waiting.sender).extensions.push(waiting.operation);
             }

@@ -16,6 +16,7 @@ mod tests;
 mod unsent;
 
 use super::cluster::Cluster;
+use super::cluster::health::Criterion;
 use super::env::Cx;
 use super::replica::Replica;
 use super::request::Requests;
@@ -31,7 +32,7 @@ use crate::message::{Failure, FailureKind, Lsn, OperationId, Reply};
 use crate::prefetch::{prefetch, prefetch_bytes};
 use crate::ring::MemberId;
 use crate::storage::LookupHint;
-use claim::{Claim, PendingCall, is_responsive, is_stuck};
+use claim::{Claim, PendingCall, is_worth_waiting_for};
 use claims::Claims;
 use cohorts::Cohorts;
 use delegation::{Delegations, choose_coordinator};
@@ -119,7 +120,7 @@ impl Locks {
             LockedCall::Acquire(request) | LockedCall::AcquireAndRun(request, _) | LockedCall::AcquireFor(request, _) => request,
             LockedCall::Run(request) => {
                 let partition = lookup.partition.unwrap_or_else(|| cx.cluster.partition_of(key_of(request).unwrap_or_default()));
-                let coordinator = choose_coordinator(cx, requests, partition);
+                let coordinator = choose_coordinator(cx, partition);
                 let locked = Locked { partition, lookup, coordinator, digest: None };
                 requests.admit_locked(cx, replica, ReplyTo::Client(from), request, locked);
                 return;
@@ -127,7 +128,7 @@ impl Locks {
         };
 
         let id = request.id;
-        let claim = Claim::new(cx.cluster, &request.keys, request.mode, self.unsent.current_ping(), self.ticks);
+        let claim = Claim::new(cx.health(), &request.keys, request.mode, self.unsent.current_ping(), self.ticks);
         // The driver has logged the call under this id.
         let waiting = Some((PendingCall::Locked(from, call), cx.next_operation_id()));
         self.add_claim(cx.cluster, id, Claim { waiting, ..claim });
@@ -148,7 +149,7 @@ impl Locks {
 
         for ((to, write), id) in parts.map(ReplyTo::Part).zip(writes).zip(first_lock.0..) {
             let keys = std::slice::from_ref(&write.key);
-            let claim = Claim::new(cx.cluster, keys, LockMode::Exclusive, self.unsent.current_ping(), self.ticks);
+            let claim = Claim::new(cx.health(), keys, LockMode::Exclusive, self.unsent.current_ping(), self.ticks);
             let is_distant = claim.distant_server(cx.cluster).is_some();
             if is_distant && self.hand_over(cx, replica, requests, to, &write) {
                 continue;
@@ -361,18 +362,18 @@ impl Locks {
     /// Ends the waits that a fault has made pointless. `elapsed` is the number of ticks since the last check.
     pub fn check_waits(&mut self, cx: &mut Cx<'_>, elapsed: u64) {
         let cluster = cx.cluster;
-        self.server.tick(elapsed, |member| !is_responsive(cluster, member));
+        self.server.tick(elapsed, |member| !is_worth_waiting_for(cx.health(), member, Criterion::Responsive));
 
         let mut overdue = Vec::new();
         let mut leaked = Vec::new();
         for (id, claim) in self.claims.iter() {
             let ticks = self.ticks - claim.since_tick;
             // With an owner down or stalled, the holder may be waiting for its deadline.
-            let may_delay = |owner: &MemberId| is_stuck(cluster, *owner) && !cluster.is_stuck_for_its_clock(*owner, cx.now);
+            let may_delay = |owner: &MemberId| !is_worth_waiting_for(cx.health(), *owner, Criterion::Writable);
             let is_degraded = || cluster.owners_of(claim.partition).iter().any(may_delay);
             let is_overdue = || ticks > LOCK_WAIT_MS_MAX / LOCK_TICK_MS || (ticks > SILENCE_MS / LOCK_TICK_MS && is_degraded());
             match claim.pending_server() {
-                Some(server) if is_responsive(cluster, server) && !is_overdue() => {}
+                Some(server) if is_worth_waiting_for(cx.health(), server, Criterion::Responsive) && !is_overdue() => {}
                 Some(_) => overdue.push(id),
                 None if ticks > LOCK_LEAK_MS / LOCK_TICK_MS => leaked.push(LockId(id.0)),
                 None => {}
@@ -466,7 +467,7 @@ impl Locks {
             let Some((pending, logged_as)) = waiting.take() else { continue };
 
             let name = |operation: OperationId| format!("{:?}-{:x}", cx.cluster.me(), operation.0);
-            let locked = Locked { partition, lookup, coordinator: choose_coordinator(cx, requests, partition), digest };
+            let locked = Locked { partition, lookup, coordinator: choose_coordinator(cx, partition), digest };
             if pending.key().is_some() {
                 tracing::debug!(request = %name(logged_as), goes_on_as = %name(cx.upcoming_operation()), "locked");
             }

@@ -1,7 +1,6 @@
 //! Validates, routes and starts requests.
 
 use super::Requests;
-use super::forward::Purpose;
 use super::operation::{Caller, Machine, Operation, PendingWrite, ReadParams, ReplyTo, send_reply};
 use super::prepare::rejection;
 use super::quorum::{read_quorum, write_quorum};
@@ -18,6 +17,7 @@ use crate::limits::{
 use crate::message::{Failure, FailureKind, Get, List, Lsn, Quorum, Reply, Request};
 use crate::peer::Now;
 use crate::peer::cluster::Cluster;
+use crate::peer::cluster::health::Purpose;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
 use crate::ring::{MemberId, PartitionId, routing_key};
@@ -248,7 +248,7 @@ impl Requests {
             too_few_replicas(cx.cluster, live, r, "owner", cx.cluster.owners_of(PartitionId(partition)))
         })?;
         scan.set_distances(cx.cluster.distance_ranks());
-        scan.avoid(avoided_by_scans(cx.cluster));
+        scan.avoid(avoided_by_scans(cx.health()));
 
         let id = cx.next_operation_id();
         scan.send(id, cx.outgoing.messages());

@@ -7,45 +7,19 @@
 use super::Requests;
 use super::operation::{Machine, send_reply};
 use crate::broken::mutant;
-use crate::coordinator::RankedOwners;
-use crate::limits::CUT_OFF_OWNER_MS;
 use crate::message::{FailureKind, Lsn, OperationId, Reply, Request};
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
 use crate::ring::MemberId;
 use crate::storage::LookupHint;
-use std::collections::BTreeMap;
-
-/// Until when each owner counts as cut off (monotonic milliseconds).
-#[derive(Default, Debug)]
-pub(super) struct CutOffOwners(BTreeMap<MemberId, u64>);
-
-impl CutOffOwners {
-    pub fn contains(&self, owner: MemberId, now_ms: u64) -> bool {
-        self.0.get(&owner).is_some_and(|until_ms| now_ms < *until_ms)
-    }
-
-    /// Moves cut-off owners to the front, since only they and fallback nodes may hold the writes that they have acknowledged.
-    #[inline]
-    pub fn sort_first(&self, owners: &mut RankedOwners, now_ms: u64) {
-        if !self.0.is_empty() {
-            owners.sort_by_key(|(owner, _)| !self.contains(*owner, now_ms));
-        }
-    }
-
-    fn insert(&mut self, owner: MemberId, now_ms: u64) {
-        self.0.retain(|_, until_ms| now_ms < *until_ms);
-        self.0.insert(owner, now_ms + CUT_OFF_OWNER_MS);
-    }
-}
 
 impl Requests {
     /// Checks an owner's response to a forwarded write for hints to owners that this peer reaches.
-    pub(super) fn check_forwarded_write(&mut self, cx: &Cx<'_>, owner: MemberId, reply: &Reply) {
+    pub(super) fn check_forwarded_write(&self, cx: &mut Cx<'_>, owner: MemberId, reply: &Reply) {
         if let Reply::Written(receipt) = reply
             && receipt.stood_in.iter().flat_map(|fallback| fallback.hint_targets()).any(|target| cx.cluster.is_live(*target))
         {
-            self.cut_off.insert(owner, cx.now.monotonic_ms);
+            cx.reports.record_cut_off(owner, cx.now.monotonic_ms);
         }
     }
 
@@ -84,7 +58,7 @@ impl Requests {
         let deadline_ms = operation.deadline_ms;
         self.operations.remove(&id);
         if matches!(reply, Reply::Found(_)) {
-            self.cut_off.insert(owner, cx.now.monotonic_ms);
+            cx.reports.record_cut_off(owner, cx.now.monotonic_ms);
         }
 
         match super::admit::read_params(cx, to, &mut get, partition, deadline_ms) {

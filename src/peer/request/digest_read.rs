@@ -17,6 +17,7 @@ use crate::broken::mutant;
 use crate::coordinator::{Merged, Responsiveness, found_or_missing, plain_found, sample_reply, snapshot_reply};
 use crate::limits::DIGEST_READ_IDLE_MS;
 use crate::message::{Confirm, Confirmed, Lsn, Message, OperationId, Quorum};
+use crate::peer::cluster::health::Criterion;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
 use crate::peer::{CHECK_MS, Now};
@@ -190,7 +191,7 @@ impl Requests {
 
     /// Selects R - 1 other owners that are neither slow nor down. All reads of a batch select the same ones where possible.
     fn digest_targets(&mut self, cx: &mut Cx<'_>, params: &ReadParams) -> Option<Others> {
-        let mut owners = cx.classify_owners(params.partition);
+        let mut owners = cx.health().classify(cx.cluster.owners_of(params.partition));
         probe_slow_owners(cx, &params.key, &owners);
         self.order_for_read(cx.cluster, &mut owners);
 
@@ -317,7 +318,7 @@ impl Requests {
     pub(super) fn next_round_check(&mut self, cx: &mut Cx<'_>, waits_for: &[MemberId], sent_ms: u64, reads: usize) -> Option<u64> {
         let waited_ms = cx.now.monotonic_ms.saturating_sub(sent_ms);
         let is_lost = waited_ms >= WAIT_MS_MAX || (waited_ms >= CHECK_MS && self.resend_budget.take_all(reads));
-        let is_late = waits_for.iter().any(|other| cx.latency.is_late(*other, cx.now.monotonic_ms));
+        let is_late = waits_for.iter().any(|other| !cx.health().meets(*other, Criterion::Prompt));
         if is_lost || is_late || cx.latency.may_hedge() {
             return None;
         }

@@ -12,7 +12,6 @@ use crate::message::{Forward, Message, OperationId, Request};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::ring::MemberId;
-use crate::vclock::Generation;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
@@ -23,8 +22,6 @@ pub(in crate::peer) const DRAIN_NOTICE: OperationId = OperationId(0);
 pub(super) struct Drain {
     /// The current round of notices, once this peer is draining.
     round: Option<Round>,
-    /// Other members that are draining, with the generation that sent the notice.
-    others: BTreeMap<MemberId, Generation>,
 }
 
 #[derive(Default, Debug)]
@@ -98,13 +95,7 @@ impl Requests {
         // The acknowledgement must follow the forwards of this batch.
         cx.send_queued();
         if let Some(link) = cx.cluster.links().get(&from) {
-            self.drain.others.insert(from, link.generation);
+            cx.reports.record_draining(from, link.generation);
         }
-    }
-
-    /// True if another member has announced that it is stopping, and has not restarted since.
-    pub(super) fn is_draining(&self, cluster: &Cluster, member: MemberId) -> bool {
-        let Some(generation) = self.drain.others.get(&member) else { return false };
-        cluster.links().get(&member).is_some_and(|link| link.generation == *generation)
     }
 }

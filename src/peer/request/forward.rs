@@ -11,50 +11,13 @@ use super::hedge::probe_slow_owners;
 use super::operation::{Machine, Operation, ReplyTo, send_reply};
 use super::write_request::WriteRequest;
 use crate::broken::mutant;
-use crate::coordinator::Responsiveness;
 use crate::limits::RETRY_AFTER_MS;
-use crate::message::{Attempt, Failure, FailureKind, Forward, Forwarded, Lsn, Message, OperationId, Quorum, Reply, Request, Retry};
+use crate::message::{Attempt, Failure, FailureKind, Forward, Forwarded, Lsn, Message, OperationId, Reply, Request, Retry};
 use crate::peer::cluster::Cluster;
-use crate::peer::cluster::distance::Distance;
+use crate::peer::cluster::health::{Criterion, Purpose};
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
 use crate::ring::{MemberId, PartitionId};
-
-/// The kind of call that an owner is chosen for.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(in crate::peer) enum Purpose {
-    Read,
-    Write,
-    /// A read or write whose quorum is below a majority.
-    Minority,
-    /// A read or write under a lock.
-    Locked,
-    Transaction,
-}
-
-impl Purpose {
-    /// The purpose of a read or write of a partition, without a lock.
-    pub(super) fn of(cluster: &Cluster, partition: PartitionId, quorum: Quorum, is_write: bool) -> Purpose {
-        match quorum {
-            Quorum::Exactly(count) if usize::from(count) <= cluster.owners_of(partition).len() / 2 => Purpose::Minority,
-            _ if is_write => Purpose::Write,
-            _ => Purpose::Read,
-        }
-    }
-}
-
-/// The sort key of [`Requests::best_owner`]. Fields compare in order, and the lowest rank wins.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct OwnerRank {
-    is_unresponsive: bool,
-    is_draining: bool,
-    /// For a minority quorum: whether the owner is stuck, and then its distance.
-    nearest: Option<(bool, Option<Distance>)>,
-    is_impaired: bool,
-    is_slow: bool,
-    is_cut_off: bool,
-    distance: Option<Distance>,
-}
 
 /// A forwarded request.
 #[derive(Debug)]
@@ -93,43 +56,6 @@ impl Forwarding {
 }
 
 impl Requests {
-    /// The owner that should serve a call, among those that are reachable and eligible: the one in the best condition, then the
-    /// nearest, then the first.
-    pub fn best_owner(
-        &self,
-        cx: &Cx<'_>,
-        partition: PartitionId,
-        purpose: Purpose,
-        is_eligible: impl Fn(MemberId) -> bool,
-    ) -> Option<MemberId> {
-        let has_faults = !cx.cluster.are_all_healthy();
-        let rank = |(owner, responsiveness): &(MemberId, Responsiveness)| {
-            // Peers disagree about which owner is slow or near. They must agree on the lock server, and also on the proposer,
-            // because competing proposers preempt each other.
-            let is_any_owner = matches!(purpose, Purpose::Read | Purpose::Write | Purpose::Minority);
-            let is_slow = is_any_owner && *responsiveness == Responsiveness::Slow;
-            let distance = is_any_owner.then(|| cx.cluster.distance(*owner));
-
-            let mut is_cut_off = matches!(purpose, Purpose::Write | Purpose::Minority | Purpose::Locked)
-                && self.cut_off.contains(*owner, cx.now.monotonic_ms);
-            mutant!(CutOffOwnerWrites, is_cut_off = false);
-            let mut is_unresponsive = has_faults && !cx.cluster.is_responsive(*owner);
-            let mut is_impaired = has_faults && cx.cluster.is_impaired(*owner, partition);
-            mutant!(ImpairedOwnerChosen, (is_unresponsive, is_impaired) = (false, false));
-
-            // A near owner that has lost the majority can still serve a minority quorum. Its loss may also be the first sign that
-            // this whole site is cut off, and a write to a far owner would then wait for its deadline.
-            let mut nearest = (purpose == Purpose::Minority).then(|| (is_impaired && cx.cluster.is_stuck(*owner), distance));
-            mutant!(MinorityAvoidsCutOffOwner, nearest = None);
-
-            let is_draining = self.is_draining(cx.cluster, *owner);
-            OwnerRank { is_unresponsive, is_draining, nearest, is_impaired, is_slow, is_cut_off, distance }
-        };
-
-        let is_candidate = |(owner, responsiveness): &(MemberId, _)| *responsiveness != Responsiveness::Down && is_eligible(*owner);
-        cx.classify_owners(partition).into_iter().filter(is_candidate).min_by_key(rank).map(|(owner, _)| owner)
-    }
-
     /// An owner that has not been asked yet.
     pub(super) fn another_owner(&self, cx: &Cx<'_>, forwarding: &Forwarding) -> Option<MemberId> {
         let (key, purpose) = match forwarding.request.as_deref()? {
@@ -137,7 +63,7 @@ impl Requests {
             write => (WriteRequest::from_request(write)?.key, Purpose::Write),
         };
         let is_new = |owner| owner != cx.cluster.me() && forwarding.targets.iter().all(|(target, _)| *target != owner);
-        self.best_owner(cx, cx.cluster.partition_of(key), purpose, is_new)
+        cx.health().best_owner(cx.cluster.partition_of(key), purpose, is_new)
     }
 
     /// The member to forward a request to, or `None` to coordinate it here. A retry goes to the coordinator of its first attempt.
@@ -206,7 +132,7 @@ impl Requests {
 
         if !cx.cluster.is_confirmed() {
             // This peer's quorums may be those of an outdated ring.
-            let other = self.best_owner(cx, partition, purpose, |owner| owner != cx.cluster.me()).filter(|_| !was_forwarded);
+            let other = cx.health().best_owner(partition, purpose, |owner| owner != cx.cluster.me()).filter(|_| !was_forwarded);
             return other.map(Some).ok_or_else(|| unconfirmed(cx.cluster));
         }
 
@@ -220,8 +146,8 @@ impl Requests {
         if cx.cluster.is_owner(partition) || (was_forwarded && cx.cluster.is_writer(partition)) {
             let was_tried = retry.is_some_and(|retry| retry.first.is_some());
             if cx.cluster.has_wrong_clock() && !was_forwarded && !was_tried {
-                let is_better = |owner| owner != cx.cluster.me() && !cx.cluster.is_impaired(owner, partition);
-                if let Some(other) = self.best_owner(cx, partition, purpose, is_better) {
+                let is_better = |owner| owner != cx.cluster.me() && cx.health().meets(owner, Criterion::CanCoordinate(partition));
+                if let Some(other) = cx.health().best_owner(partition, purpose, is_better) {
                     return Ok(Some(other));
                 }
             }
@@ -231,7 +157,7 @@ impl Requests {
             return self.other_coordinator(cx, partition, was_forwarded || was_tried);
         }
 
-        let live = self.best_owner(cx, partition, purpose, |_| true);
+        let live = cx.health().best_owner(partition, purpose, |_| true);
         if is_write && !strict && live.is_none() {
             return fallback_coordinator(cx.cluster, replica, partition, retry, was_forwarded);
         }
@@ -301,7 +227,7 @@ impl Requests {
 
     /// Selects another owner to coordinate a write because the local disk is full.
     fn other_coordinator(&self, cx: &Cx<'_>, partition: PartitionId, was_forwarded: bool) -> Result<Option<MemberId>, Rejection> {
-        match self.best_owner(cx, partition, Purpose::Write, |owner| owner != cx.cluster.me()).filter(|_| !was_forwarded) {
+        match cx.health().best_owner(partition, Purpose::Write, |owner| owner != cx.cluster.me()).filter(|_| !was_forwarded) {
             Some(other) => Ok(Some(other)),
             None => Err(disk_is_full(cx.cluster)),
         }
@@ -319,7 +245,7 @@ impl Requests {
         let kept = (!is_pinned).then(|| Box::new(request.clone()));
 
         if let Request::Get(get) = &request {
-            let owners = cx.classify_owners(cx.cluster.partition_of(&get.key));
+            let owners = cx.health().classify(cx.cluster.owners_of(cx.cluster.partition_of(&get.key)));
             probe_slow_owners(cx, &get.key, &owners);
         }
 

@@ -10,6 +10,7 @@ use crate::coordinator::{RankedOwners, ReadTargets, Responsiveness};
 use crate::limits::READ_FALLBACKS_MAX;
 use crate::message::{Fetch, FetchMode, Message, OperationId};
 use crate::peer::cluster::Cluster;
+use crate::peer::cluster::health::Criterion;
 use crate::peer::env::Cx;
 use crate::ring::{MemberId, PartitionId};
 use bytes::Bytes;
@@ -77,7 +78,7 @@ impl Requests {
     }
 
     fn waits_for_overdue(&self, cx: &Cx<'_>, id: OperationId) -> bool {
-        let is_late = |(member, _)| member != cx.cluster.me() && cx.latency.is_late(member, cx.now.monotonic_ms);
+        let is_late = |(member, _)| member != cx.cluster.me() && !cx.health().meets(member, Criterion::Prompt);
         match self.operations.get(&id).map(|operation| &operation.machine) {
             Some(Machine::Read { read, .. }) => read.waits_for().any(is_late),
             Some(Machine::Forward(forwarding)) => forwarding.waits_for().any(is_late),
@@ -94,7 +95,7 @@ impl Requests {
 /// The replicas that a read can query, and their responsiveness. While all owners are live, fallback nodes are needed only for
 /// versions that a session has seen.
 pub(super) fn read_targets(cx: &Cx<'_>, partition: PartitionId, owners: &[MemberId], has_session: bool) -> ReadTargets {
-    let owners = cx.latency.classify_owners(cx.cluster, owners, cx.now.monotonic_ms);
+    let owners = cx.health().classify(owners);
     let is_owner_down = owners.iter().any(|(_, responsiveness)| *responsiveness == Responsiveness::Down);
     let fallbacks = if is_owner_down || has_session {
         cx.cluster.live_fallbacks(partition).take(READ_FALLBACKS_MAX).collect()

@@ -41,7 +41,6 @@ use crate::message::{OperationId, Transaction};
 use crate::prefetch::{prefetch, prefetch_bytes};
 use crate::storage::DedupEntry;
 use bytes::Bytes;
-use cut_off::CutOffOwners;
 use digest_read::DigestReads;
 use drain::Drain;
 use operation::{Caller, Machine};
@@ -70,7 +69,6 @@ pub(super) struct Requests {
     batch_salt: u128,
     rng: ChaCha8Rng,
     drain: Drain,
-    cut_off: CutOffOwners,
     /// Deletes in their probe round, with the dedup entries to log when they take effect.
     probes: BTreeMap<(Bytes, OperationId), Option<DedupEntry>>,
     /// Requests that continue as transactions at the end of the batch.
@@ -101,7 +99,6 @@ impl Requests {
             batch_salt: 0,
             rng: ChaCha8Rng::seed_from_u64(seed),
             drain: Drain::default(),
-            cut_off: CutOffOwners::default(),
             probes: BTreeMap::new(),
             diverted: Vec::new(),
             earlier_epochs: BTreeSet::new(),

@@ -2,14 +2,13 @@
 //!
 //! A write stays on the stack unless it has to wait. The local replica applies it before the next write to its key is prepared.
 
-use super::Requests;
 use super::admit::Rejection;
-use super::expired;
 use super::expiry_rewrite::rewrite_in_steps;
 use super::operation::{Caller, Machine, PendingWrite, ReadParams, ReplyTo, send_reply};
 use super::read_mode::ReadMode;
 use super::retry::plan_retry;
 use super::write::{WriteRound, paces_uploads};
+use super::{Requests, expired};
 use crate::broken::mutant;
 use crate::coordinator::{Draft, DraftError, Intent, Plan, Planner, PrepareError, ReadFilter, View, Write, WriteConcern};
 use crate::limits::{OBJECT_LINGER_MS, RETRY_AFTER_MS};
@@ -213,7 +212,7 @@ impl Requests {
                     write.probe_first();
                 } else if is_internal_key(&pending.key) {
                     write.linger_for(
-                        route.writers().filter(|writer| paces_uploads(cx.cluster, *writer)).collect(),
+                        route.writers().filter(|writer| paces_uploads(cx.health(), *writer)).collect(),
                         cx.now.monotonic_ms + OBJECT_LINGER_MS,
                     );
                 }

@@ -10,7 +10,7 @@ use crate::coordinator::{
 };
 use crate::limits::COLLECTION_REPAIR_MS;
 use crate::message::{Agreed, Apply, Fetched, Listed, Lsn, OperationId, Reply, ScanPage};
-use crate::peer::cluster::Cluster;
+use crate::peer::cluster::health::{Criterion, Health};
 use crate::peer::env::Cx;
 use crate::peer::replica::{LocalCardinality, Replica};
 use crate::ring::MemberId;
@@ -54,7 +54,8 @@ impl Requests {
         let mut targets = read_targets(cx, partition, cx.cluster.owners_of(partition), must_see.is_some());
         probe_slow_owners(cx, &key, &targets.owners);
         self.order_for_read(cx.cluster, &mut targets.owners);
-        self.cut_off.sort_first(&mut targets.owners, cx.now.monotonic_ms);
+        // Cut-off owners come first: only they and fallback nodes may hold the writes that they have acknowledged.
+        targets.owners.sort_by_key(|(owner, _)| cx.health().meets(*owner, Criterion::NotCutOff));
 
         let local = match &cardinality {
             Some(cardinality) => Some(cardinality.sample.clone()),
@@ -228,7 +229,7 @@ impl Requests {
     /// Continues a scan at other owners, if it waits for one that is stuck.
     pub(super) fn reassign_scan(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId) {
         if let Some(Machine::Scan(scan)) = self.operations.get_mut(&id).map(|operation| &mut operation.machine)
-            && scan.avoid(avoided_by_scans(cx.cluster))
+            && scan.avoid(avoided_by_scans(cx.health()))
         {
             self.advance_scan(cx, replica, id, Outcome::Again);
         }
@@ -314,9 +315,9 @@ impl Requests {
     }
 }
 
-pub(super) fn avoided_by_scans(cluster: &Cluster) -> BTreeSet<MemberId> {
+pub(super) fn avoided_by_scans(health: Health<'_>) -> BTreeSet<MemberId> {
     mutant!(ScanAsksStuckOwner, return BTreeSet::new());
-    cluster.members().iter().map(|known| known.member).filter(|member| cluster.is_stuck(*member)).collect()
+    health.cluster.members().iter().map(|known| known.member).filter(|member| !health.meets(*member, Criterion::Serving)).collect()
 }
 
 pub(super) fn read_failure(failure: &ReadFailure) -> String {

@@ -152,7 +152,7 @@ impl Requests {
             }
         }
 
-        let mut ranked = cx.classify_owners(partition);
+        let mut ranked = cx.health().classify(cx.cluster.owners_of(partition));
         probe_slow_owners(cx, key, &ranked);
         self.order_for_read(cx.cluster, &mut ranked);
         ranked.sort_by_key(|(owner, _)| (cx.cluster.distance(*owner), position(targets, *owner).is_none()));

@@ -5,7 +5,7 @@ use super::operation::{Machine, Operation, send_reply};
 use crate::broken::mutant;
 use crate::coordinator::{Acknowledged, Outcome, Written, receipt};
 use crate::message::{Applied, Attempt, Lsn, Message, OperationId, Reply};
-use crate::peer::cluster::Cluster;
+use crate::peer::cluster::health::{Criterion, Health};
 use crate::peer::env::Cx;
 use crate::peer::replica::{Method, Replica};
 use crate::ring::{MemberId, PartitionId};
@@ -38,7 +38,7 @@ impl Requests {
         let me = cx.cluster.me();
         let preference_list = cx.cluster.preference_list(partition);
         if !preference_list.down.is_empty() {
-            write.relax_hints(|owner| !cx.cluster.is_stuck(owner));
+            write.relax_hints(|owner| cx.health().meets(owner, Criterion::Serving));
         }
 
         let local = write.start(me, cx.cluster.is_holder(partition), id, &preference_list, cx.outgoing.messages());
@@ -69,7 +69,7 @@ impl Requests {
     /// Completes a write that has its quorum and only waits for stragglers that are stuck or overdue.
     pub(super) fn prune_stragglers(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId) {
         if let Some(Machine::Write { write, .. }) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) {
-            let outcome = write.prune_stragglers(cx.now.monotonic_ms, |member| paces_uploads(cx.cluster, member));
+            let outcome = write.prune_stragglers(cx.now.monotonic_ms, |member| paces_uploads(cx.health(), member));
             self.finish_round(cx, replica, id, outcome);
         }
     }
@@ -133,7 +133,7 @@ impl Requests {
 }
 
 /// True if a chunk waits for this replica beyond its majority.
-pub(super) fn paces_uploads(cluster: &Cluster, member: MemberId) -> bool {
-    mutant!(ChunkWaitsForStuckOwner, return cluster.is_live(member));
-    !cluster.is_stuck(member)
+pub(super) fn paces_uploads(health: Health<'_>, member: MemberId) -> bool {
+    mutant!(ChunkWaitsForStuckOwner, return health.cluster.is_live(member));
+    health.meets(member, Criterion::Serving)
 }

@@ -180,11 +180,7 @@ fn missing_write_acks_mark_an_owner_slow_but_read_repairs_do_not() {
     let (first, second) = (owners[0], owners[1]);
     let slow = |cluster: &TestCluster| {
         let peer = cluster.peer(first);
-        let ranked = peer.env.latency.classify_owners(
-            &peer.env.cluster,
-            peer.env.cluster.owners_of(peer.env.cluster.partition_of(b"k")),
-            peer.env.now.monotonic_ms,
-        );
+        let ranked = peer.env.health().classify(peer.env.cluster.owners_of(peer.env.cluster.partition_of(b"k")));
         ranked
             .into_iter()
             .filter(|(_, responsiveness)| *responsiveness == crate::coordinator::Responsiveness::Slow)

@@ -7,19 +7,19 @@ use super::admit::validate;
 use super::in_flight::{Caller, PendingCall, can_take_part};
 use crate::message::Failure;
 use crate::message::lock::LockId;
+use crate::peer::cluster::health::Purpose;
 use crate::peer::env::Cx;
 use crate::peer::lock::Locks;
 use crate::peer::replica::Replica;
 use crate::peer::request::Requests;
 use crate::peer::request::admit::deadline;
-use crate::peer::request::forward::Purpose;
 
 impl Transactions {
     /// Forwards the transaction of a new claim, if it qualifies.
     pub fn forward_early(&mut self, cx: &mut Cx<'_>, replica: &Replica, requests: &mut Requests, locks: &mut Locks, id: LockId) {
         let Some((server, transaction)) = locks.distant_transaction(cx.cluster, id) else { return };
         let Ok(partition) = validate(cx.cluster, replica, requests, &self.in_flight, transaction) else { return };
-        let proposer = requests.best_owner(cx, partition, Purpose::Transaction, |owner| can_take_part(cx.cluster, owner));
+        let proposer = cx.health().best_owner(partition, Purpose::Transaction, |owner| can_take_part(cx.cluster, owner));
         // Attributes have yet to pass `Peer::check_attributes`.
         if proposer != Some(server) || transaction.uses_attributes() {
             return;

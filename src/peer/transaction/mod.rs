@@ -248,7 +248,7 @@ impl Transactions {
 
     /// Fails over the reads that were forwarded to an impaired member. A write waits for it, since it may have been proposed there.
     pub fn avoid_impaired_proposers(&mut self, cx: &mut Cx<'_>, replica: &Replica, requests: &mut Requests) {
-        for call in self.router.take_stuck_reads(cx.cluster) {
+        for call in self.router.take_stuck_reads(cx.health()) {
             self.route(cx, replica, requests, call, None);
         }
     }

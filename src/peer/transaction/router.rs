@@ -5,10 +5,10 @@ use super::in_flight::{InFlight, PendingCall, can_take_part};
 use crate::consensus::ConsensusMessage;
 use crate::message::{Failure, FailureKind, OperationId, PROTOCOL_COLLECTION_TRANSACTIONS, PROTOCOL_SNAPSHOTS, Transaction};
 use crate::peer::cluster::Cluster;
+use crate::peer::cluster::health::{Criterion, Health, Purpose};
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
 use crate::peer::request::Requests;
-use crate::peer::request::forward::Purpose;
 use crate::ring::MemberId;
 use crate::vclock::Generation;
 use std::collections::BTreeMap;
@@ -36,9 +36,9 @@ impl Router {
         let left_ms = call.deadline_ms.saturating_sub(cx.now.monotonic_ms);
 
         while left_ms > 0
-            && let Some(owner) = requests.best_owner(cx, partition, Purpose::Transaction, |owner| {
-                can_take_part(cluster, owner) && !call.tried.contains(&owner)
-            })
+            && let Some(owner) = cx
+                .health()
+                .best_owner(partition, Purpose::Transaction, |owner| can_take_part(cluster, owner) && !call.tried.contains(&owner))
         {
             call.tried.push(owner);
             if call.transaction.uses_snapshots() && cluster.protocol_of(owner) < Some(PROTOCOL_SNAPSHOTS) {
@@ -87,10 +87,11 @@ impl Router {
     }
 
     /// Removes the forwarded reads whose proposer is impaired, if an unimpaired owner has yet to be tried.
-    pub fn take_stuck_reads(&mut self, cluster: &Cluster) -> Vec<PendingCall> {
+    pub fn take_stuck_reads(&mut self, health: Health<'_>) -> Vec<PendingCall> {
+        let cluster = health.cluster;
         let is_stuck = |call: &PendingCall| {
             let partition = call.partition(cluster);
-            let is_impaired = |owner: &MemberId| cluster.is_impaired(*owner, partition);
+            let is_impaired = |owner: &MemberId| !health.meets(*owner, Criterion::CanCoordinate(partition));
             let is_better = |owner: &MemberId| !call.tried.contains(owner) && can_take_part(cluster, *owner) && !is_impaired(owner);
             call.tried.last().is_some_and(is_impaired) && cluster.owners_of(partition).iter().any(is_better)
         };

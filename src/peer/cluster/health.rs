@@ -1,0 +1,161 @@
+//! The one judgement of the members' health, from which requests choose their owners.
+//!
+//! It combines three sensors: `heartbeats`, `latency` and `reports`. They only decide which live member a request prefers, so they
+//! can judge quickly and be wrong. Whether a member is live at all is decided by links and gossip (`liveness`).
+
+use super::Cluster;
+use super::distance::Distance;
+use super::latency::LatencyTracker;
+use super::reports::Reports;
+use crate::broken::mutant;
+use crate::coordinator::{RankedOwners, Responsiveness};
+use crate::message::Quorum;
+use crate::peer::Now;
+use crate::ring::{MemberId, PartitionId};
+
+/// A view of all sensors at one instant.
+#[derive(Clone, Copy)]
+pub(in crate::peer) struct Health<'a> {
+    pub cluster: &'a Cluster,
+    pub latency: &'a LatencyTracker,
+    pub reports: &'a Reports,
+    pub now: Now,
+}
+
+/// A condition that a healthy member meets. Each of the first four implies those before it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::peer) enum Criterion {
+    /// It is live, and heartbeats flow promptly in both directions.
+    Responsive,
+    /// Its disk is neither stalled nor full, so its replica delays no write.
+    Writable,
+    /// Its clock is right.
+    Serving,
+    /// It reaches a majority of this partition's owners.
+    CanCoordinate(PartitionId),
+    /// None of its responses or acks is overdue.
+    Prompt,
+    /// It has not announced that it is stopping.
+    NotDraining,
+    /// It has not recently used fallback nodes in place of owners that this peer reaches.
+    NotCutOff,
+}
+
+/// The kind of call that an owner is chosen for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::peer) enum Purpose {
+    Read,
+    Write,
+    /// A read or write whose quorum is below a majority.
+    Minority,
+    /// A read or write under a lock.
+    Locked,
+    Transaction,
+}
+
+impl Purpose {
+    /// The purpose of a read or write of a partition, without a lock.
+    pub fn of(cluster: &Cluster, partition: PartitionId, quorum: Quorum, is_write: bool) -> Purpose {
+        match quorum {
+            Quorum::Exactly(count) if usize::from(count) <= cluster.owners_of(partition).len() / 2 => Purpose::Minority,
+            _ if is_write => Purpose::Write,
+            _ => Purpose::Read,
+        }
+    }
+}
+
+/// The sort key of [`Health::best_owner`]. Fields compare in order, and the lowest rank wins.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct OwnerRank {
+    is_unresponsive: bool,
+    is_draining: bool,
+    /// For a minority quorum: whether the owner is stuck, and then its distance.
+    nearest: Option<(bool, Option<Distance>)>,
+    is_impaired: bool,
+    is_slow: bool,
+    is_cut_off: bool,
+    distance: Option<Distance>,
+}
+
+impl Health<'_> {
+    #[inline]
+    pub fn meets(self, member: MemberId, criterion: Criterion) -> bool {
+        let cluster = self.cluster;
+        let is_responsive = || cluster.is_live(member) && !cluster.heartbeats.is_interrupted(member, cluster.me());
+        // A heartbeat has one flag for a stalled disk, a full disk and a wrong clock.
+        let is_stalled = || cluster.heartbeats.faults_of(member).is_some_and(|faults| faults.is_stalled);
+
+        match criterion {
+            Criterion::Responsive => is_responsive(),
+            Criterion::Writable => is_responsive() && (!is_stalled() || cluster.is_clock_wrong(member, self.now)),
+            Criterion::Serving => is_responsive() && !is_stalled(),
+            Criterion::CanCoordinate(partition) => is_responsive() && !is_stalled() && self.reaches_majority(member, partition),
+            Criterion::Prompt => !self.latency.is_late(member, self.now.monotonic_ms),
+            Criterion::NotDraining => !self.reports.is_draining(cluster, member),
+            Criterion::NotCutOff => !self.reports.is_cut_off(member, self.now.monotonic_ms),
+        }
+    }
+
+    /// False if every member can coordinate. That is the common case, and needs no lookup per member.
+    #[inline]
+    pub fn has_faults(self) -> bool {
+        self.cluster.heartbeats.has_faults() || !self.cluster.are_all_live()
+    }
+
+    /// Classifies each owner as quick, slow or down, in preference order.
+    pub fn classify(self, owners: &[MemberId]) -> RankedOwners {
+        let mut ranked = self.latency.classify_owners(self.cluster, owners, self.now.monotonic_ms);
+        if self.has_faults() {
+            for (owner, responsiveness) in &mut ranked {
+                if !self.cluster.is_live(*owner) {
+                    *responsiveness = Responsiveness::Down;
+                } else if *owner != self.cluster.me() && !self.meets(*owner, Criterion::Serving) {
+                    *responsiveness = Responsiveness::Slow;
+                }
+            }
+        }
+        ranked
+    }
+
+    /// The owner that should serve a call, among those that are live and eligible: the one in the best condition, then the
+    /// nearest, then the first.
+    pub fn best_owner(self, partition: PartitionId, purpose: Purpose, is_eligible: impl Fn(MemberId) -> bool) -> Option<MemberId> {
+        self.classify(self.cluster.owners_of(partition))
+            .into_iter()
+            .filter(|(owner, responsiveness)| *responsiveness != Responsiveness::Down && is_eligible(*owner))
+            .min_by_key(|(owner, responsiveness)| self.rank(*owner, *responsiveness, partition, purpose))
+            .map(|(owner, _)| owner)
+    }
+
+    fn rank(self, owner: MemberId, responsiveness: Responsiveness, partition: PartitionId, purpose: Purpose) -> OwnerRank {
+        let fails = |criterion| !self.meets(owner, criterion);
+
+        let mut has_faults = self.has_faults();
+        mutant!(ImpairedOwnerChosen, has_faults = false);
+        let is_unresponsive = has_faults && fails(Criterion::Responsive);
+        let is_impaired = has_faults && fails(Criterion::CanCoordinate(partition));
+        let is_draining = fails(Criterion::NotDraining);
+
+        // Peers disagree about which owner is slow or near. They must agree on the lock server, and also on the proposer, because
+        // competing proposers preempt each other.
+        let is_any_owner = matches!(purpose, Purpose::Read | Purpose::Write | Purpose::Minority);
+        let is_slow = is_any_owner && responsiveness == Responsiveness::Slow;
+        let distance = is_any_owner.then(|| self.cluster.distance(owner));
+
+        let mut is_cut_off = matches!(purpose, Purpose::Write | Purpose::Minority | Purpose::Locked) && fails(Criterion::NotCutOff);
+        mutant!(CutOffOwnerWrites, is_cut_off = false);
+
+        // A near owner that has lost the majority can still serve a minority quorum. Its loss may also be the first sign that this
+        // whole site is cut off, and a write to a far owner would then wait for its deadline.
+        let mut nearest = (purpose == Purpose::Minority).then(|| (is_impaired && fails(Criterion::Serving), distance));
+        mutant!(MinorityAvoidsCutOffOwner, nearest = None);
+
+        OwnerRank { is_unresponsive, is_draining, nearest, is_impaired, is_slow, is_cut_off, distance }
+    }
+
+    fn reaches_majority(self, member: MemberId, partition: PartitionId) -> bool {
+        let Some(faults) = self.cluster.heartbeats.faults_of(member) else { return true };
+        let owners = self.cluster.owners_of(partition);
+        2 * owners.iter().filter(|owner| faults.unreachable.contains(owner)).count() < owners.len()
+    }
+}
