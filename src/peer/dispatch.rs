@@ -1,6 +1,7 @@
 //! Routes calls, messages and resumed per-key tasks to the components.
 
 use super::objects::check_access;
+use super::outgoing::LockUse;
 use super::repair::clock_gaps::{on_actor_query, on_fence_request};
 use super::repair::corruption::REPAIR_TICKET;
 use super::replica::Task;
@@ -163,9 +164,12 @@ impl Peer {
         self.requests.on_forward(&mut self.env.cx(now, outbox), from, forward.operation);
 
         let to = ReplyTo::Peer(from, forward.operation);
-        // Take both announcements before any early return, so that a late request leaves neither behind.
-        let is_handover = self.locks.take_handover(from, forward.operation);
-        let delegation = self.locks.delegations.take(from, forward.operation);
+        // Take the announcement before any early return, so that a late request does not leave it behind.
+        let lock = self.locks.announcements.take(from, forward.operation);
+        if lock.is_some() {
+            // The sender's next write may go to another owner, so it needs the timestamp of this one.
+            self.env.outgoing.delegating_holders.insert(from);
+        }
 
         let cx = &mut self.env.cx(now, outbox);
         if !deduct_delay(cx, from, &mut forward.request) {
@@ -174,20 +178,20 @@ impl Peer {
             return;
         }
 
-        if is_handover
+        if lock == Some(LockUse::Acquire)
             && let Request::Put(put) = &forward.request
             && self.locks.on_handover(cx, to, put)
         {
             return;
         }
 
-        match delegation.zip(key_of(&forward.request)) {
-            Some((delegation, key)) => {
+        match lock.zip(key_of(&forward.request)) {
+            Some((LockUse::Held { digest }, key)) => {
                 let partition = self.env.cluster.partition_of(key);
-                let locked = Locked { partition, lookup, coordinator: None, digest: delegation.digest };
+                let locked = Locked { partition, lookup, coordinator: None, digest };
                 self.requests.admit_locked(&mut self.env.cx(now, outbox), &mut self.replica, to, &mut forward.request, locked);
             }
-            None => self.on_request(now, to, &mut forward.request, lookup, outbox),
+            _ => self.on_request(now, to, &mut forward.request, lookup, outbox),
         }
     }
 

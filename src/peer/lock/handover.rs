@@ -7,12 +7,13 @@ use super::Locks;
 use super::claim::{Claim, PendingCall};
 use super::delegation::choose_coordinator;
 use crate::broken::mutant;
-use crate::limits::{REQUEST_DEADLINE_MS, REQUESTS_IN_FLIGHT_MAX};
+use crate::limits::REQUEST_DEADLINE_MS;
 use crate::message::lock::{LockId, LockMode};
 use crate::message::values::ValueWrite;
 use crate::message::{Body, OperationId, Put};
 use crate::peer::cluster::health::Criterion;
 use crate::peer::env::Cx;
+use crate::peer::outgoing::LockUse;
 use crate::peer::replica::Replica;
 use crate::peer::request::Requests;
 use crate::peer::request::admit::deadline;
@@ -20,7 +21,7 @@ use crate::peer::request::locked::Coordinator;
 use crate::peer::request::operation::ReplyTo;
 use crate::ring::MemberId;
 use crate::storage::LookupHint;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// A SET must start this long before its sender's timeout, which covers the time until a silent sender is noticed.
 const MARGIN_MS: u64 = REQUEST_DEADLINE_MS / 4;
@@ -28,8 +29,6 @@ const MARGIN_MS: u64 = REQUEST_DEADLINE_MS / 4;
 /// The SETs that other peers have handed over.
 #[derive(Default, Debug)]
 pub(super) struct Handovers {
-    /// Announced SETs that have yet to arrive.
-    announced: BTreeSet<(MemberId, OperationId)>,
     waiting: BTreeMap<LockId, Waiting>,
 }
 
@@ -42,14 +41,6 @@ struct Waiting {
 }
 
 impl Handovers {
-    pub fn announce(&mut self, sender: MemberId, operation: OperationId) {
-        // Only announcements whose requests were dropped can pile up.
-        if self.announced.len() == REQUESTS_IN_FLIGHT_MAX {
-            self.announced.clear();
-        }
-        self.announced.insert((sender, operation));
-    }
-
     /// Returns the time before which the claim's write must start, if it was handed over.
     #[inline]
     pub fn end_wait(&mut self, id: LockId) -> Option<u64> {
@@ -59,7 +50,6 @@ impl Handovers {
 
     /// A sender gives up its forwarded writes when the link closes.
     pub fn forget(&mut self, sender: MemberId) {
-        self.announced.retain(|(other, _)| *other != sender);
         for waiting in self.waiting.values_mut().filter(|waiting| waiting.sender == sender) {
             waiting.due_ms = 0;
         }
@@ -82,17 +72,8 @@ impl Locks {
             return false;
         }
 
-        // The announcement names the next operation id, and must precede the forwarded request on the link.
-        self.unsent.message_to(owner).handovers.push(cx.upcoming_operation());
-        self.unsent.flush_to(cx, owner);
-        requests.forward(cx, replica, to, owner, write.clone().into_request());
+        requests.forward(cx, replica, to, owner, write.clone().into_request(), Some(&LockUse::Acquire));
         true
-    }
-
-    /// True if a forwarded request was announced as a handover.
-    #[inline]
-    pub fn take_handover(&mut self, sender: MemberId, operation: OperationId) -> bool {
-        self.handovers.announced.remove(&(sender, operation))
     }
 
     /// Takes the lock for a request that was handed over. Returns false if the request is not a SET.
@@ -104,8 +85,6 @@ impl Locks {
         let due_ms = deadline(cx.now, put.deadline_ms).saturating_sub(MARGIN_MS);
         self.handovers.waiting.insert(id, Waiting { sender, operation, due_ms });
         cx.outgoing.handover_locks.insert((sender, operation), id);
-        // The sender's next SET may go to another owner, without a lock.
-        cx.outgoing.delegating_holders.insert(sender);
 
         let keys = std::slice::from_ref(&put.key);
         let claim = Claim::new(cx.health(), keys, LockMode::Exclusive, self.unsent.current_ping(), self.ticks);

@@ -15,9 +15,12 @@ mod server;
 mod tests;
 mod unsent;
 
+pub(super) use precondition::EarlyLock;
+
 use super::cluster::Cluster;
 use super::cluster::health::Criterion;
 use super::env::Cx;
+use super::outgoing::Announcements;
 use super::replica::Replica;
 use super::request::Requests;
 use super::request::forward::arrived_late;
@@ -35,10 +38,10 @@ use crate::storage::LookupHint;
 use claim::{Claim, PendingCall, is_worth_waiting_for};
 use claims::Claims;
 use cohorts::Cohorts;
-use delegation::{Delegations, choose_coordinator};
+use delegation::choose_coordinator;
 use handover::Handovers;
 use server::{Granted, LockServer};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use unsent::Unsent;
 
 /// Waiters are notified this often that their queue is moving, so that a long queue is not mistaken for a stalled one.
@@ -49,9 +52,7 @@ const PROGRESS_TICKS: u64 = 1_000 / LOCK_TICK_MS;
 pub(super) struct Locks {
     server: LockServer,
     unsent: Unsent,
-    pub delegations: Delegations,
-    /// Each member's last transaction whose precondition was false. A transaction directly follows its precondition on the link.
-    unlocked_transactions: BTreeMap<MemberId, OperationId>,
+    pub announcements: Announcements,
     handovers: Handovers,
     claims: Claims,
     /// The number of claims that began in this batch.
@@ -75,8 +76,7 @@ impl Locks {
         Locks {
             server: LockServer::default(),
             unsent: Unsent::default(),
-            delegations: Delegations::default(),
-            unlocked_transactions: BTreeMap::new(),
+            announcements: Announcements::default(),
             handovers: Handovers::default(),
             claims: Claims::new(),
             new_claims: 0,
@@ -266,29 +266,20 @@ impl Locks {
             self.unsent.message_to(from).pong = message.ping;
         }
         self.cohorts.on_pong(from, message.pong);
+        self.announcements.decode(from, &message);
 
-        // Acquires and releases come first: preconditions depend on which locks the sender then holds.
         for acquire in message.acquires {
             self.server.acquire(from, acquire);
         }
         for (id, name) in message.releases {
             self.server.release(from, id, name);
         }
-        for precondition in message.preconditions {
-            self.on_precondition(from, precondition);
-        }
 
-        for operation in message.handovers {
-            self.handovers.announce(from, operation);
-        }
         for operation in message.extensions {
             requests.extend_forward(cx, from, operation);
         }
         for id in message.advanced {
             self.on_advanced(id);
-        }
-        for delegation in message.delegations {
-            self.delegations.insert(cx, from, delegation);
         }
 
         for grant in message.grants {
@@ -300,9 +291,8 @@ impl Locks {
     pub fn on_link_change(&mut self, cluster: &Cluster, member: MemberId) {
         self.server.forget(member);
         self.unsent.forget(member);
-        self.delegations.forget(member);
+        self.announcements.forget(member);
         self.handovers.forget(member);
-        self.unlocked_transactions.remove(&member);
         self.cohorts.on_pong(member, u64::MAX);
 
         let affected = self.claims.iter().filter(|(_, claim)| claim.servers.contains(&member));

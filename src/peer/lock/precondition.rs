@@ -3,12 +3,20 @@
 use super::Locks;
 use super::claim::PendingCall;
 use crate::broken::mutant;
-use crate::message::lock::{LockId, LockRequest, LockedCall, Precondition};
+use crate::message::lock::{LockId, LockRequest, LockedCall};
 use crate::message::{Lsn, OperationId, Transaction};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
+use crate::peer::outgoing::LockUse;
 use crate::peer::{Effect, Origin, Response};
 use crate::ring::MemberId;
+
+/// Locks that have been requested, but may not have been granted.
+#[derive(Debug)]
+pub(in crate::peer) struct EarlyLock {
+    pub request: LockRequest,
+    pub condition: LockUse,
+}
 
 impl Locks {
     /// The transaction of a new claim, and its server, if that is distant.
@@ -21,18 +29,16 @@ impl Locks {
         Some((server, transaction))
     }
 
-    /// Sends the acquires of a distant transaction's claim at once, and returns its call. The transaction must be forwarded as the
-    /// next operation.
-    pub fn announce_transaction(&mut self, cx: &mut Cx<'_>, id: LockId) -> Option<(Origin, LockRequest, Transaction)> {
+    /// Takes the call of a distant transaction's claim, and sends the claim's acquires ahead of it.
+    pub fn take_transaction(&mut self, cx: &mut Cx<'_>, id: LockId) -> Option<(Origin, EarlyLock, Transaction)> {
         let claim = self.claims.get_mut(&OperationId(id.0))?;
         let server = claim.pending_server()?;
-        let operation = cx.upcoming_operation();
         let (PendingCall::Locked(from, call), _) = claim.waiting.take()? else { return None };
         let LockedCall::AcquireFor(request, transaction) = *call else { return None };
 
-        self.unsent.message_to(server).preconditions.extend(claim.names.iter().map(|&name| Precondition { id, name, operation }));
         self.unsent.flush_to(cx, server);
-        Some((from, request, transaction))
+        let condition = LockUse::Require { id, names: claim.names.to_vec() };
+        Some((from, EarlyLock { request, condition }, transaction))
     }
 
     /// Lets the call of a declined transaction wait for its locks. Its frontend then sends the transaction again.
@@ -45,15 +51,10 @@ impl Locks {
         }
     }
 
-    pub(super) fn on_precondition(&mut self, from: MemberId, Precondition { id, name, operation }: Precondition) {
-        mutant!(EarlyTransactionUnlocked, return);
-        if !self.server.is_held_by(from, id, name) {
-            self.unlocked_transactions.insert(from, operation);
-        }
-    }
-
     /// True if a forwarded transaction must be declined, because its sender still waits for a lock.
-    pub fn lacks_lock(&self, from: MemberId, operation: OperationId) -> bool {
-        self.unlocked_transactions.get(&from) == Some(&operation)
+    pub fn lacks_lock(&self, from: MemberId, lock: Option<LockUse>) -> bool {
+        mutant!(EarlyTransactionUnlocked, return false);
+        let Some(LockUse::Require { id, names }) = lock else { return false };
+        !names.iter().all(|name| self.server.is_held_by(from, id, *name))
     }
 }

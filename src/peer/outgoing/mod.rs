@@ -3,9 +3,11 @@
 mod acks;
 mod durability_queue;
 mod groups;
+mod lock_use;
 
 pub(crate) use durability_queue::DurabilityQueue;
 pub(super) use groups::Part;
+pub(super) use lock_use::{Announcements, LockUse};
 
 use super::cluster::Cluster;
 use super::cluster::latency::LatencyTracker;

@@ -114,7 +114,7 @@ impl Requests {
         let needed = if matches!(request, Request::Expire(_)) { Quorum::Default } else { write.w };
         let purpose = Purpose::of(cx.cluster, partition, needed, true);
         if let Some(target) = self.forward_to(cx, replica, to, partition, purpose, Some(write))? {
-            self.forward(cx, replica, to, target, request.clone());
+            self.forward(cx, replica, to, target, request.clone(), None);
             return Ok(());
         }
 
@@ -198,7 +198,7 @@ impl Requests {
             && let Some(target) =
                 self.forward_to(cx, replica, to, partition, Purpose::of(cx.cluster, partition, get.r, false), None)?
         {
-            self.forward(cx, replica, to, target, Request::Get(get.clone()));
+            self.forward(cx, replica, to, target, Request::Get(get.clone()), None);
             return Ok(());
         }
 

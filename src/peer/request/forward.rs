@@ -16,6 +16,7 @@ use crate::message::{Attempt, Failure, FailureKind, Forward, Forwarded, Lsn, Mes
 use crate::peer::cluster::Cluster;
 use crate::peer::cluster::health::{Criterion, Purpose};
 use crate::peer::env::Cx;
+use crate::peer::outgoing::LockUse;
 use crate::peer::replica::Replica;
 use crate::ring::{MemberId, PartitionId};
 
@@ -233,8 +234,16 @@ impl Requests {
         }
     }
 
-    pub fn forward(&mut self, cx: &mut Cx<'_>, replica: &Replica, to: ReplyTo, target: MemberId, mut request: Request) {
-        let id = cx.next_operation_id();
+    pub fn forward(
+        &mut self,
+        cx: &mut Cx<'_>,
+        replica: &Replica,
+        to: ReplyTo,
+        target: MemberId,
+        mut request: Request,
+        lock: Option<&LockUse>,
+    ) {
+        let id = cx.begin_forward(target, lock);
         let write_id = self.track_forwarded_write(cx, replica, target, &mut request);
         let deadline_ms = deadline(cx.now, deadline_of(&request));
 

@@ -5,9 +5,9 @@ use super::admit::{Rejection, check_expiry_clock, deadline, read_params};
 use super::digest_read::reply_from_local;
 use super::operation::{Machine, ReadParams, ReplyTo, send_reply};
 use crate::broken::mutant;
-use crate::message::lock::{Delegation, LockMessage};
 use crate::message::{Expire, Get, Lsn, OperationId, Put, Remove, Request, Update};
 use crate::peer::env::Cx;
+use crate::peer::outgoing::LockUse;
 use crate::peer::replica::Replica;
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::LookupHint;
@@ -77,14 +77,9 @@ impl Requests {
         check_expiry_clock(cx, request)?;
 
         let (Coordinator::Server(owner) | Coordinator::Delegate(owner)) = coordinator;
-        if matches!(coordinator, Coordinator::Delegate(_)) {
-            let delegations = vec![Delegation { operation: cx.upcoming_operation(), digest }];
-            let mut message = LockMessage { delegations, ..cx.clock_message() };
-            mutant!(DelegationWithoutClock, message.time = Default::default());
-            cx.send_lock_message(owner, message);
-        }
+        let lock = matches!(coordinator, Coordinator::Delegate(_)).then_some(LockUse::Held { digest: locked.digest });
 
-        self.forward(cx, replica, to, owner, request.clone());
+        self.forward(cx, replica, to, owner, request.clone(), lock.as_ref());
         Ok(())
     }
 

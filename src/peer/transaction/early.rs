@@ -25,10 +25,10 @@ impl Transactions {
             return;
         }
 
-        let Some((from, request, transaction)) = locks.announce_transaction(cx, id) else { return };
+        let Some((from, lock, transaction)) = locks.take_transaction(cx, id) else { return };
         let deadline_ms = deadline(cx.now, transaction.deadline_ms);
         let mut call = self.in_flight.open_call(Caller::Client(from), transaction, deadline_ms);
-        call.early_lock = Some(Box::new(request));
+        call.early_lock = Some(Box::new(lock));
         self.route(cx, replica, requests, call, None);
     }
 
@@ -42,13 +42,13 @@ impl Transactions {
         mut call: PendingCall,
         failure: Failure,
     ) {
-        let Some(request) = call.early_lock.take() else {
+        let Some(lock) = call.early_lock.take() else {
             self.route(cx, replica, requests, call, Some(failure));
             return;
         };
 
         if let Caller::Client(to) = self.in_flight.close_call(call) {
-            locks.resume_waiting(cx, to, *request);
+            locks.resume_waiting(cx, to, lock.request);
         }
     }
 }

@@ -3,10 +3,10 @@
 use super::TransactionStats;
 use crate::consensus::{ConsensusMessage, PROTOCOL_TRANSACTIONS};
 use crate::limits::{REQUESTS_IN_FLIGHT_MAX, TRANSACTION_BYTES_IN_FLIGHT_MAX};
-use crate::message::lock::LockRequest;
 use crate::message::{Failure, FailureKind, Lsn, Missing, OperationId, Recipients, Reply, Transaction, TransactionReply};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
+use crate::peer::lock::EarlyLock;
 use crate::peer::request::operation::{ReplyTo, send_reply};
 use crate::peer::{Effect, Origin, Response};
 use crate::ring::{MemberId, PartitionId};
@@ -30,7 +30,7 @@ pub(super) struct PendingCall {
     /// The owners that this peer has asked to propose it, ending with the current one.
     pub tried: Recipients,
     /// The request for its locks, if it was forwarded before their grant.
-    pub early_lock: Option<Box<LockRequest>>,
+    pub early_lock: Option<Box<EarlyLock>>,
 }
 
 impl PendingCall {

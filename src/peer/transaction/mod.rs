@@ -112,6 +112,7 @@ impl Transactions {
         match message {
             ConsensusMessage::Forward { id, transaction } if self.router.is_new(from, (generation, id)) => {
                 requests.postpone_drain();
+                let lock = locks.announcements.take(from, id);
 
                 // Once the sender has given up, its client may write again, and this write must not follow that one.
                 let delay_ms =
@@ -123,7 +124,7 @@ impl Transactions {
                     self.in_flight.decline(cx, call, arrived_late(cx.cluster, FailureKind::Unavailable));
                     return;
                 }
-                if locks.lacks_lock(from, id) {
+                if locks.lacks_lock(from, lock) {
                     self.in_flight.decline(cx, call, Failure::new(FailureKind::Unavailable, "a key is locked"));
                     return;
                 }

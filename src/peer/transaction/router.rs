@@ -58,7 +58,7 @@ impl Router {
 
                 // The proposer times out first, because it can tell whether the transaction may still take effect.
                 let transaction = Transaction { deadline_ms: (left_ms - left_ms / 8) as u32, ..call.transaction.clone() };
-                let id = cx.next_operation_id();
+                let id = cx.begin_forward(owner, call.early_lock.as_ref().map(|lock| &lock.condition));
                 cx.send_consensus([owner], ConsensusMessage::Forward { id, transaction });
                 requests.schedule_check(cx.now, id, call.deadline_ms);
                 self.forwarded.insert(id, call);
