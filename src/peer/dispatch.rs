@@ -130,8 +130,11 @@ impl Peer {
                 None => self.requests.on_fetched(cx, &mut self.replica, from, &fetched),
             },
             Message::Agreed(agreed) => self.requests.on_digest_match(cx, &mut self.replica, from, agreed),
-            Message::Confirm(confirm) => self.requests.on_digest_request(cx, &self.replica, from, &confirm),
-            Message::Confirmed(confirmed) => self.requests.on_digest_response(cx, &mut self.replica, from, &confirmed),
+            Message::Confirm(confirm) => {
+                let confirmed = self.requests.hashes.confirm(cx, &self.replica, &confirm);
+                self.replica.respond(cx, from, Message::Confirmed(confirmed), Lsn(0));
+            }
+            Message::Confirmed(confirmed) => self.requests.on_confirmed(cx, &mut self.replica, from, &confirmed),
             Message::ScanPage(page) => self.requests.on_scan_page(cx, &mut self.replica, from, page),
             Message::Forwarded(forwarded) => self.requests.on_forwarded(cx, &mut self.replica, from, *forwarded),
             Message::FenceAsk(request) => on_fence_request(cx, &mut self.replica, from, &request),

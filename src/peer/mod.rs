@@ -244,8 +244,7 @@ impl Peer {
     fn advance_requests(&mut self, now: Now, outbox: &mut Vec<Effect>) {
         self.locks.finish_batch(&mut self.env.cx(now, outbox), &mut self.replica, &mut self.requests);
         self.requests.draw_batch_salt();
-        self.requests.send_value_queries(&mut self.env.cx(now, outbox));
-        self.requests.send_digest_requests(&mut self.env.cx(now, outbox));
+        self.requests.send_read_round(&mut self.env.cx(now, outbox));
         self.flush_messages(now, outbox);
 
         while self.transactions.is_due(now) || self.requests.has_diverted() {
@@ -390,7 +389,7 @@ impl Peer {
         self.repair.hints.on_wake(now);
         self.replica.on_wake(now, self.requests.dedup_table().bytes(), !self.repair.records.is_empty());
         if let Some(partition) = self.replica.store_mut().rehash_idle_collection(now.monotonic_ms) {
-            self.requests.forget_partition_hash(partition);
+            self.requests.hashes.forget(partition);
         }
         if let Some(keys) = self.replica.store_mut().take_corrupt_keys() {
             self.repair_keys(now, keys, outbox);
@@ -411,8 +410,8 @@ impl Peer {
         self.repair.anti_entropy.wake_pulls(cx, &mut self.replica);
         self.locks.on_wake(cx);
         self.requests.hedge(cx);
-        self.requests.wake_value_reads(cx, &mut self.replica);
-        self.requests.wake_digest_reads(cx, &mut self.replica);
+        self.requests.wake_read_rounds(cx, &mut self.replica);
+        self.requests.end_waiting_reads(cx, &mut self.replica, now.monotonic_ms);
 
         self.repair.anti_entropy.wake_gap_sealing(cx, &mut self.replica);
         self.wake_record_repairs(now, outbox);

@@ -2,7 +2,7 @@
 
 use super::{Call, Event, Peer, PeerMessage};
 use crate::message::lock::LockedCall;
-use crate::message::{Agreed, Applied, Fetch, FetchMode, Fetched, Get, Message, Put, Remove, Request, Update};
+use crate::message::{Agreed, Applied, Fetch, FetchMode, Fetched, Get, Message, Put, Quorum, Remove, Request, Update};
 use crate::ring::{PartitionId, Placement};
 use crate::storage::{DiskDone, LookupHint, RecordRead};
 use std::slice;
@@ -83,7 +83,9 @@ impl Peer {
         let partition = placement.partition(key);
         // Reads that wait for a partition digest are looked up later, when their responses are built.
         let is_later = match request {
-            Request::Get(get) => self.requests.expects_digest_read(self.env.now, &self.replica, partition, get.r),
+            Request::Get(get) => {
+                get.r != Quorum::Exactly(1) && self.requests.hashes.is_idle(self.env.now, &self.replica, partition)
+            }
             _ => false,
         };
         Some((partition, if is_later { &[] } else { key }, !matches!(request, Request::Put(_))))

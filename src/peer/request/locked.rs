@@ -2,7 +2,7 @@
 
 use super::Requests;
 use super::admit::{Rejection, check_expiry_clock, deadline, read_params};
-use super::digest_read::reply_from_local;
+use super::local_read::reply_from_local;
 use super::operation::{Machine, ReadParams, ReplyTo, send_reply};
 use crate::broken::mutant;
 use crate::message::{Expire, Get, Lsn, OperationId, Put, Remove, Request, Update};

@@ -1,18 +1,18 @@
 //! The coordinator role: admits and routes client requests, and drives their quorum state machines.
 //!
 //! Every write passes through `admit`, `forward` (routing), `prepare` and `write` (local apply, replication and reply). Every read
-//! passes through `admit`, `forward`, `digest_read` and, unless digests settle it, `read`. A frontend's batch of reads tries
-//! `value_read` first.
+//! passes through `admit`, `forward`, `batched_read` and, unless equal hashes settle it, `read`.
 
 pub(super) mod admit;
+mod batched_read;
 mod cardinality;
 mod cut_off;
-mod digest_read;
 mod drain;
 mod expired;
 mod expiry_rewrite;
 pub(super) mod forward;
 mod hedge;
+mod local_read;
 pub(super) mod locked;
 pub(super) mod operation;
 mod prepare;
@@ -23,7 +23,6 @@ mod retry;
 pub(super) mod table;
 #[cfg(test)]
 mod tests;
-mod value_read;
 mod waiting_read;
 mod why;
 mod write;
@@ -40,8 +39,8 @@ use crate::limits::{REQUESTS_IN_FLIGHT_MAX, RESEND_BURST, RESEND_PERCENT};
 use crate::message::{OperationId, Transaction};
 use crate::prefetch::{prefetch, prefetch_bytes};
 use crate::storage::DedupEntry;
+use batched_read::{BatchedReads, PartitionHashes};
 use bytes::Bytes;
-use digest_read::DigestReads;
 use drain::Drain;
 use operation::{Caller, Machine};
 use rand::rngs::ChaCha8Rng;
@@ -49,7 +48,6 @@ use rand::{RngExt, SeedableRng};
 use retry::recorded_write;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use table::OperationTable;
-use value_read::ValueReads;
 use waiting_read::WaitingReads;
 
 /// The requests that this peer coordinates or has forwarded.
@@ -62,8 +60,8 @@ pub(super) struct Requests {
     resend_budget: Budget,
     dedup: DedupTable,
     counter_compaction: CounterCompaction,
-    digest_reads: DigestReads,
-    value_reads: ValueReads,
+    pub hashes: PartitionHashes,
+    batched_reads: BatchedReads,
     waiting_reads: WaitingReads,
     /// Random salt, drawn per batch, that selects the replicas its reads query.
     batch_salt: u128,
@@ -93,8 +91,8 @@ impl Requests {
             resend_budget: Budget::new(RESEND_PERCENT, RESEND_BURST),
             dedup,
             counter_compaction: CounterCompaction::with_seed(seed),
-            digest_reads: DigestReads::default(),
-            value_reads: ValueReads::default(),
+            hashes: PartitionHashes::default(),
+            batched_reads: BatchedReads::default(),
             waiting_reads: WaitingReads::default(),
             batch_salt: 0,
             rng: ChaCha8Rng::seed_from_u64(seed),
@@ -108,7 +106,7 @@ impl Requests {
 
     /// The number of requests in flight.
     pub fn in_flight(&self) -> usize {
-        self.operations.len() + self.digest_reads.len() + self.value_reads.len() + self.waiting_reads.len()
+        self.operations.len() + self.batched_reads.len() + self.waiting_reads.len()
     }
 
     /// Prefetches the state of operations that are about to receive a response.
@@ -135,16 +133,15 @@ impl Requests {
             .front()
             .map(|check| check.0)
             .into_iter()
-            .chain(self.digest_reads.next_wake())
-            .chain(self.value_reads.next_wake())
+            .chain(self.batched_reads.next_wake())
             .chain(self.waiting_reads.next_wake())
             .min()
     }
 
     /// Called before a new configuration takes effect. Operations keep the owners that they have, and hold up the next phase.
     pub fn end_epoch(&mut self, cx: &mut Cx<'_>, replica: &mut Replica) {
-        self.abandon_value_reads(cx, replica, |_| true);
-        self.end_digest_rounds(cx, replica);
+        self.abandon_read_rounds(cx, replica, |_| true);
+        self.end_waiting_reads(cx, replica, u64::MAX);
         self.earlier_epochs = self.operations.iter().map(|(id, _)| id).collect();
     }
 

@@ -251,8 +251,7 @@ impl Requests {
 
     /// Updates all operations after a member has become unreachable.
     pub fn on_link_lost(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, member: MemberId) {
-        self.abandon_value_reads(cx, replica, |target| target == member);
-        self.fail_over_digest_reads(cx, replica, member);
+        self.abandon_read_rounds(cx, replica, |target| target == member);
 
         let ids: Vec<OperationId> = self.operations.iter().map(|(id, _)| id).collect();
         for id in ids {

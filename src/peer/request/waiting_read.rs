@@ -5,7 +5,7 @@
 //! * A count of a collection that is busy or only on disk. The alternative is a read of all its members.
 
 use super::Requests;
-use super::digest_read::reply_from_local;
+use super::local_read::reply_from_local;
 use super::operation::ReadParams;
 use crate::message::{OperationId, is_internal_key};
 use crate::peer::CHECK_MS;
@@ -113,7 +113,7 @@ impl Requests {
     }
 
     /// Calls [`Requests::stop_waiting`] for every read that is due by `by_ms`.
-    pub(super) fn end_waiting_reads(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, by_ms: u64) {
+    pub fn end_waiting_reads(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, by_ms: u64) {
         while let Some((_, id)) = self.waiting_reads.by_due.first().copied().filter(|(due_ms, _)| *due_ms <= by_ms) {
             self.stop_waiting(cx, replica, id);
         }

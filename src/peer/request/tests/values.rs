@@ -76,7 +76,8 @@ fn owner_compares_keys_until_their_partition_is_idle() {
     write(&mut cluster, 0, &keys);
     for is_idle in [false, true] {
         let id = begin(&mut cluster, 0, Call::Reads(keys.clone()));
-        assert_eq!(matches!(queries(&cluster, 0).concat()[..], [ValueQuery::Partition(_)]), is_idle);
+        assert_eq!(matches!(queries(&cluster, 0).concat()[..], [ValueQuery::Digest(_)]), !is_idle);
+        assert_eq!(cluster.network.iter().any(|(.., message)| matches!(message, Message::Confirm(_))), is_idle);
         assert_eq!(finish(&mut cluster, id), values(&keys));
         cluster.now.monotonic_ms += DIGEST_READ_IDLE_MS;
     }
