@@ -12,7 +12,7 @@ use crate::broken::mutant;
 use crate::limits::{
     DOCUMENT_BYTES_MAX, DOCUMENT_LEAVES_MAX, DOCUMENT_PATH_BYTES_MAX, KEY_STATE_BYTES_MAX, SIBLINGS_MAX, VALUE_BYTES_MAX,
 };
-use crate::message::{Body, DotFilter, DotReport, PatchBody, Scope};
+use crate::message::{Body, Change, DotFilter, DotReport, PatchBody, Scope, WriteExpiry};
 use crate::vclock::{
     DocumentEdit, DocumentError, Dot, DotSet, Dots, Entry, Interval, Kind, Leaf, Path, PathError, SignedContext, Size, Timestamp,
     Versions, elements, leaves_from_json, merge_patch, pack, prepare_edit, remove, set,
@@ -127,6 +127,21 @@ pub struct Draft {
 }
 
 impl Intent {
+    /// The intent of any plain write.
+    #[inline]
+    pub(crate) fn of(change: Change, expiry: WriteExpiry) -> Result<Intent, DraftError> {
+        let patch = match change {
+            Change::Put(body) => return Intent::put(&body),
+            Change::Delete { path } => return Intent::remove(&path),
+            Change::Expire => return Ok(Intent::Expire { never: !expiry.is_set() }),
+            Change::Set { path, json } => PatchBody::Set { path, json },
+            Change::Merge(json) => PatchBody::Merge { json },
+            Change::Increment { path, amount } => PatchBody::Increment { path, amount },
+            Change::Elements { path, add, remove } => PatchBody::Elements { path, add, remove },
+        };
+        Intent::update(&patch, expiry.is_set())
+    }
+
     /// The intent of a put. Fails if the value is invalid or too large.
     pub fn put(body: &Body) -> Result<Intent, DraftError> {
         match body {

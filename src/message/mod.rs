@@ -14,6 +14,8 @@ pub(crate) mod heartbeat;
 pub(crate) mod lock;
 mod manifest;
 mod peer;
+mod plain_read;
+pub(crate) mod plain_write;
 mod reply;
 mod request;
 pub(crate) mod snapshot;
@@ -45,6 +47,8 @@ pub use peer::{
     Agreed, Applied, Apply, Confirm, Confirmed, DotFilter, DotReport, Fetch, FetchMode, Fetched, Forward, Forwarded, Lsn, Message,
     OperationId, OperationOwner, PROTOCOL_PARTIAL_READS, PartialFetch, Recipients, ScanAsk, ScanItem, ScanPage, Scope,
 };
+pub(crate) use plain_read::{Part, PlainRead};
+pub(crate) use plain_write::{Change, PlainWrite, WriteExpiry};
 pub use reply::{
     Ack, Acks, ComparisonStatus, Conflict, DebtStatus, Description, Failure, FailureKind, Found, GossipStatus, LinkStatus, Listed,
     MemberStatus, MemberView, Members, Missing, Receipt, Reply, RequestCounts, RingTable, Status, StoodIn, SyncMode, Typed,

@@ -243,7 +243,11 @@ impl Get {
     /// The limit given to [`Get::snapshot`]; `None` for any other read.
     #[inline]
     pub(crate) fn snapshot_bytes_max(&self) -> Option<u32> {
-        self.path.strip_prefix(SNAPSHOT_PATH)?.parse().ok()
+        Get::parse_snapshot_path(&self.path)
+    }
+
+    pub(crate) fn parse_snapshot_path(path: &str) -> Option<u32> {
+        path.strip_prefix(SNAPSHOT_PATH)?.parse().ok()
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! A [`Request`] or [`Reply`] takes four cache lines. With thousands in flight, moving them costs more than serving them.
 
-use super::{Body, Failure, Found, Get, OperationId, Put, Quorum, Reply, Request, Value};
+use super::{Body, Failure, Found, OperationId, Put, Quorum, Reply, Request, Value};
 use crate::ring::PartitionId;
 use bytes::Bytes;
 
@@ -60,13 +60,6 @@ pub struct ValueAnswer {
     pub hash: u64,
     /// The packed entry. Empty unless it was requested and the key exists.
     pub entry: Bytes,
-}
-
-/// A majority read of a whole key, resolved by last-writer-wins.
-#[inline]
-pub(crate) fn value_read(key: Bytes) -> Get {
-    let (path, session) = Default::default();
-    Get { key, path, r: Quorum::Default, session, last_writer_wins: true, deadline_ms: 0, wants_context: false }
 }
 
 impl ValueWrite {

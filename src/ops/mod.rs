@@ -27,9 +27,11 @@ mod tests;
 mod upload;
 mod write;
 
+pub(crate) use crate::message::Part;
+pub use crate::message::plain_write::Change;
 pub use backend::{Backend, Runtime};
 pub(crate) use backend::{invalid, unexpected, unexpected_reply};
-pub(crate) use read::{Consistency, Part, check_no_object, explain};
+pub(crate) use read::{Consistency, check_no_object, explain};
 pub use read::{Lookup, Read};
 pub(crate) use retry::{Retry, is_transient};
 pub use scan::{Page, Scan, ScanError};
@@ -37,4 +39,4 @@ pub(crate) use swap::SWAP_ATTEMPTS;
 pub use swap::Swap;
 pub(crate) use upload::{Upload, object_meets_quorum};
 pub(crate) use write::Scope;
-pub use write::{Change, Guard, Verdict, Write, WriteOptions, Written};
+pub use write::{Guard, Verdict, Write, WriteOptions, Written};

@@ -2,9 +2,9 @@
 
 use super::{Backend, Runtime, invalid, unexpected, unexpected_reply};
 use crate::message::{
-    Explained, Failure, FailureKind, Found, Get, KeyOperation, Manifest, Missing, Quorum, Reply, Request, Transaction, Why,
+    Explained, Failure, FailureKind, Found, KeyOperation, Manifest, Missing, Part, PlainRead, Quorum, Reply, Request, Transaction,
+    Why,
 };
-use crate::vclock::{PageRequest, Path, Selection};
 use bytes::Bytes;
 use std::time::Duration;
 
@@ -24,20 +24,6 @@ pub struct Read {
     /// 0 for the default.
     pub(crate) deadline_ms: u32,
     pub(crate) wants_context: bool,
-}
-
-/// The part of a value that is read or tested.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) enum Part {
-    #[default]
-    Whole,
-    /// The subtree at a dotted path; the whole value if that is empty.
-    Path(String),
-    /// The whole value, except that it may omit what is not at or below these paths. It has the key's type, and the time at which
-    /// all of the key has expired. It has a context only if nothing is omitted.
-    Sample(Vec<Path>),
-    /// A sample with a page of members and a [cardinality](Found::cardinality), or else the whole value. Only for plain reads.
-    Cardinality(PageRequest),
 }
 
 /// The guarantee of a read, weakest first.
@@ -132,7 +118,7 @@ impl Read {
     #[inline]
     pub(crate) fn into_request(self) -> Request {
         let Read { key, part, r, session, last_writer_wins, deadline_ms, wants_context, .. } = self;
-        Request::Get(Get { key, path: part.to_wire(), r, session, last_writer_wins, deadline_ms, wants_context })
+        PlainRead { key, part, r, session, last_writer_wins, deadline_ms, wants_context }.encode()
     }
 
     fn with_part(&self, part: &Part) -> Read {
@@ -149,27 +135,6 @@ impl Read {
 
         let found = outcome.results.pop().ok_or_else(unexpected_reply)?.previous;
         Ok(found.map_or(Lookup::Missing(Missing { context: Bytes::new(), answered: 0 }), Lookup::Found))
-    }
-}
-
-impl Part {
-    /// A sample that shows only the key's type and expiry.
-    pub(super) const SUMMARY: Part = Part::Sample(Vec::new());
-
-    /// A step of a transaction that tests and returns this part of a key.
-    pub(super) fn of(&self, key: &Bytes) -> KeyOperation {
-        KeyOperation::new(key.clone()).at(self.to_wire())
-    }
-
-    /// The protocol has one text field for paths and samples.
-    #[inline]
-    pub(super) fn to_wire(&self) -> String {
-        match self {
-            Part::Whole => String::new(),
-            Part::Path(path) => path.clone(),
-            Part::Sample(paths) => Selection::sample_path(paths),
-            Part::Cardinality(page) => page.to_path(),
-        }
     }
 }
 

@@ -5,8 +5,8 @@ use super::s3::UploadId;
 use super::{Backend, Runtime};
 use crate::auth::Action;
 use crate::message::lock::{LockId, LockRequest};
-use crate::message::values::{BriefReply, ValueWrite, value_read};
-use crate::message::{Failure, Found, Manifest, Reply, Request, Transaction, TransactionReply, Value};
+use crate::message::values::{BriefReply, ValueWrite};
+use crate::message::{Failure, Found, Manifest, PlainRead, Reply, Request, Transaction, TransactionReply, Value};
 use crate::object::Publication;
 use bytes::Bytes;
 use std::cell::{Cell, RefCell};
@@ -137,7 +137,7 @@ impl RedisBackend for MockBackend {
     }
 
     async fn read_all(&self, keys: Vec<Bytes>) -> Vec<BriefReply> {
-        self.call_all(keys.into_iter().map(|key| Request::Get(value_read(key)))).await
+        self.call_all(keys.into_iter().map(|key| PlainRead::of_value(key).encode())).await
     }
 
     async fn write_all(&self, writes: Vec<ValueWrite>) -> Vec<BriefReply> {

@@ -2,8 +2,8 @@
 
 use super::{Backend, invalid, unexpected, unexpected_reply};
 use crate::message::{
-    Body, Condition, CounterRead, ETag, Expire, Expiry, Failure, KeyOperation, Mutation, PatchBody, Put, Quorum, Receipt, Remove,
-    Reply, Request, TTL_ABSOLUTE, TTL_INHERITED, Transaction, TransactionOutcome, Update,
+    Change, Condition, CounterRead, ETag, Expiry, Failure, KeyOperation, Mutation, PlainWrite, Put, Quorum, Receipt, Reply,
+    Request, TTL_ABSOLUTE, TTL_INHERITED, Transaction, TransactionOutcome, Update, WriteExpiry,
 };
 use bytes::Bytes;
 
@@ -13,36 +13,6 @@ pub struct Write {
     pub key: Bytes,
     pub change: Change,
     pub options: WriteOptions,
-}
-
-/// The effect of a write. Paths are dotted, and empty for the whole key.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Change {
-    /// Replaces the whole value.
-    Put(Body),
-    /// Replaces the subtree at a path below the root.
-    Set {
-        path: String,
-        json: Bytes,
-    },
-    /// Applies an RFC 7396 merge patch to the whole document.
-    Merge(Bytes),
-    Delete {
-        path: String,
-    },
-    /// Adds to a counter. Concurrent increments all count.
-    Increment {
-        path: String,
-        amount: i64,
-    },
-    /// Adds and removes members of a set. A member of both lists is added.
-    Elements {
-        path: String,
-        add: Vec<Bytes>,
-        remove: Vec<Bytes>,
-    },
-    /// Only gives the key, if it exists, the expiry of the write.
-    Expire,
 }
 
 /// The default is an unconditional write to a majority that supersedes the stored versions and never expires.
@@ -169,30 +139,9 @@ impl Write {
         debug_assert!(self.is_plain());
         let Write { key, change, options: WriteOptions { expiry, context, w, strict, deadline_ms, wants_context, .. } } = self;
 
-        // The protocol has one number for an expiry: 0 is never, and the top bit marks an absolute time.
-        let ttl_ms = match expiry {
-            Expiry::Never | Expiry::Keep => 0,
-            Expiry::After(ms) => ms,
-            // A time that would reach into the flags is still refused as too distant.
-            Expiry::At(ms) => ms.min(TTL_INHERITED - 1) | TTL_ABSOLUTE,
-        };
-
         // A client that can retry adds its own token.
         let retry = None;
-        let patch = match change {
-            Change::Put(body) => {
-                return Request::Put(Put { key, body, context, w, deadline_ms, retry, strict, ttl_ms, wants_context });
-            }
-            Change::Delete { path } => return Request::Remove(Remove { key, path, context, w, deadline_ms, retry, strict }),
-            Change::Expire => {
-                return Request::Expire(Expire { key, expiry_ms: ttl_ms & !TTL_ABSOLUTE, context, w, deadline_ms, retry, strict });
-            }
-            Change::Set { path, json } => PatchBody::Set { path, json },
-            Change::Merge(json) => PatchBody::Merge { json },
-            Change::Increment { path, amount } => PatchBody::Increment { path, amount },
-            Change::Elements { path, add, remove } => PatchBody::Elements { path, add, remove },
-        };
-        Request::Update(Update { key, patch, context, w, deadline_ms, retry, strict, ttl_ms })
+        PlainWrite { key, change, expiry: WriteExpiry::of(expiry), context, w, strict, deadline_ms, retry, wants_context }.encode()
     }
 
     /// Like [`Write::into_request`], for an [`Expiry::At`] that was copied from the key at a replica that may be stale.
@@ -241,8 +190,6 @@ impl Write {
 }
 
 impl Change {
-    pub(crate) const DELETE_KEY: Change = Change::Delete { path: String::new() };
-
     /// The same change in a transaction. There, an increment keeps the expiry and leaves digits instead of a counter.
     pub(super) fn into_mutation(self, expiry: Expiry) -> Mutation {
         match self {

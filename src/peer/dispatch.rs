@@ -188,11 +188,10 @@ impl Peer {
             return;
         }
 
-        match lock.zip(key_of(&forward.request)) {
-            Some((LockUse::Held { digest }, key)) => {
-                let partition = self.env.cluster.partition_of(key);
-                let locked = Locked { partition, lookup, coordinator: None, digest };
-                self.requests.admit_locked(&mut self.env.cx(now, outbox), &mut self.replica, to, &mut forward.request, locked);
+        match lock {
+            Some(LockUse::Held { digest }) if key_of(&forward.request).is_some() => {
+                let locked = Locked { coordinator: None, digest };
+                self.requests.admit(cx, &mut self.replica, to, take(&mut forward.request), lookup, Some(&locked));
             }
             _ => self.on_request(now, to, &mut forward.request, lookup, outbox),
         }
@@ -205,7 +204,7 @@ impl Peer {
             Request::Describe | Request::Status | Request::Form(_) | Request::Ring => {
                 self.on_admin_request(now, to, request, outbox)
             }
-            _ => self.requests.admit(&mut self.env.cx(now, outbox), &mut self.replica, to, request, lookup),
+            _ => self.requests.admit(&mut self.env.cx(now, outbox), &mut self.replica, to, take(request), lookup, None),
         }
     }
 
@@ -368,4 +367,9 @@ impl Peer {
             self.start_queued_repairs(now, outbox);
         }
     }
+}
+
+/// Moves a request out of its event.
+fn take(request: &mut Request) -> Request {
+    std::mem::replace(request, Request::Ring)
 }

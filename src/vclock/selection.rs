@@ -46,11 +46,14 @@ impl Selection {
     pub fn parse_sample(text: &str) -> Option<Result<Selection, PathError>> {
         let paths: Vec<String> = serde_json::from_str(text.strip_prefix(SAMPLE_PREFIX)?).ok()?;
         let subtrees: Result<BTreeSet<Path>, PathError> = paths.iter().map(|path| Path::parse(path)).collect();
-        Some(subtrees.map(|subtrees| {
-            let mut selection = Selection { subtrees, ..Selection::default() };
-            selection.add_sample();
-            selection
-        }))
+        Some(subtrees.map(Selection::sample))
+    }
+
+    /// The sample with these subtrees.
+    pub(crate) fn sample(subtrees: BTreeSet<Path>) -> Selection {
+        let mut selection = Selection { subtrees, ..Selection::default() };
+        selection.add_sample();
+        selection
     }
 
     /// Parses the path of a request, which may be that of a sample. A sample is a read of the root.

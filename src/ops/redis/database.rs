@@ -10,9 +10,9 @@ use super::shared::Shared;
 use crate::broken::mutant;
 use crate::limits::TRANSACTION_OPERATIONS_MAX;
 use crate::message::lock::{LockMode, LockRequest};
-use crate::message::values::{BriefReply, value_read};
+use crate::message::values::BriefReply;
 use crate::message::{
-    Condition, CounterRead, Expiry, Failure, FailureKind, Found, KeyOperation, Quorum, Reply, Request, Transaction,
+    Condition, CounterRead, Expiry, Failure, FailureKind, Found, KeyOperation, PlainRead, Quorum, Reply, Request, Transaction,
     TransactionOutcome, TransactionReply,
 };
 use crate::ops::{Backend, Change, Consistency, Lookup, Part, Read, Runtime, Write, WriteOptions, Written, unexpected_reply};
@@ -224,7 +224,7 @@ impl<B: RedisBackend> Database<B> {
             // Boxed, so that the future of a plain read stays small.
             return Box::pin(self.read(key, Part::Whole)).await;
         }
-        self.finish_get(self.call(Request::Get(value_read(key.clone()))).await)
+        self.finish_get(self.call(PlainRead::of_value(key.clone()).encode()).await)
     }
 
     /// True if a read of the key is one quorum read.

@@ -31,7 +31,7 @@ use crate::broken::mutant;
 use crate::limits::{CLOCK_AHEAD_MS_MAX, LOCK_LEAK_MS, LOCK_TICK_MS, LOCK_WAIT_MS_MAX, SILENCE_MS};
 use crate::message::lock::{Acquire, Grant, LockId, LockMessage, LockMode, LockedCall, PROTOCOL_LOCKS};
 use crate::message::values::ValueWrite;
-use crate::message::{Failure, FailureKind, Lsn, OperationId, Reply};
+use crate::message::{Failure, FailureKind, Lsn, OperationId, Reply, Request};
 use crate::prefetch::{prefetch, prefetch_bytes};
 use crate::ring::MemberId;
 use crate::storage::LookupHint;
@@ -121,8 +121,15 @@ impl Locks {
             LockedCall::Run(request) => {
                 let partition = lookup.partition.unwrap_or_else(|| cx.cluster.partition_of(key_of(request).unwrap_or_default()));
                 let coordinator = choose_coordinator(cx, partition);
-                let locked = Locked { partition, lookup, coordinator, digest: None };
-                requests.admit_locked(cx, replica, ReplyTo::Client(from), request, locked);
+                let locked = Locked { coordinator, digest: None };
+                requests.admit(
+                    cx,
+                    replica,
+                    ReplyTo::Client(from),
+                    std::mem::replace(request, Request::Ring),
+                    lookup,
+                    Some(&locked),
+                );
                 return;
             }
         };
@@ -457,7 +464,7 @@ impl Locks {
             let Some((pending, logged_as)) = waiting.take() else { continue };
 
             let name = |operation: OperationId| format!("{:?}-{:x}", cx.cluster.me(), operation.0);
-            let locked = Locked { partition, lookup, coordinator: choose_coordinator(cx, partition), digest };
+            let locked = Locked { coordinator: choose_coordinator(cx, partition), digest };
             if pending.key().is_some() {
                 tracing::debug!(request = %name(logged_as), goes_on_as = %name(cx.upcoming_operation()), "locked");
             }
@@ -468,13 +475,18 @@ impl Locks {
                     if is_late {
                         send_uncounted(cx, to, Reply::Failed(arrived_late(cx.cluster, FailureKind::Unknown)), Lsn(0));
                     } else {
-                        requests.admit_locked(cx, replica, to, &mut write.into_request(), locked);
+                        requests.admit(cx, replica, to, write.into_request(), lookup, Some(&locked));
                     }
                 }
                 PendingCall::Locked(to, mut call) => match &mut *call {
-                    LockedCall::AcquireAndRun(_, request) => {
-                        requests.admit_locked(cx, replica, ReplyTo::Client(to), request, locked)
-                    }
+                    LockedCall::AcquireAndRun(_, request) => requests.admit(
+                        cx,
+                        replica,
+                        ReplyTo::Client(to),
+                        std::mem::replace(request, Request::Ring),
+                        lookup,
+                        Some(&locked),
+                    ),
                     _ => cx.outbox.push(Effect::Respond { to, response: Response::Locked, after: Lsn(0) }),
                 },
             }

@@ -1,20 +1,21 @@
 //! Validates, routes and starts requests.
 
 use super::Requests;
+use super::local_read::reply_from_local;
+use super::locked::Locked;
 use super::operation::{Caller, Machine, Operation, PendingWrite, ReadParams, ReplyTo, send_reply};
 use super::prepare::rejection;
 use super::quorum::{read_quorum, write_quorum};
 use super::read::avoided_by_scans;
 use super::read_mode::ReadMode;
 use super::retry::WriteId;
-use super::write_request::{WriteExpiry, WriteRequest};
 use crate::broken::mutant;
 use crate::coordinator::{Intent, PrepareError, Scan, WriteConcern};
 use crate::limits::{
     CONTEXT_BYTES_MAX, KEY_BYTES_MAX, READ_FALLBACKS_MAX, REQUEST_DEADLINE_MS, REQUEST_DEADLINE_MS_MAX, REQUESTS_IN_FLIGHT_MAX,
     RETRY_AFTER_MS, SCAN_PAGE_KEYS_MAX, STARTUP_LINKS_MS, TTL_MS_MAX,
 };
-use crate::message::{Failure, FailureKind, Get, List, Lsn, Quorum, Reply, Request};
+use crate::message::{Change, Failure, FailureKind, List, Lsn, PlainRead, PlainWrite, Quorum, Reply, Request, WriteExpiry};
 use crate::peer::Now;
 use crate::peer::cluster::Cluster;
 use crate::peer::cluster::health::Purpose;
@@ -23,6 +24,7 @@ use crate::peer::replica::Replica;
 use crate::ring::{MemberId, PartitionId, routing_key};
 use crate::storage::LookupHint;
 use crate::vclock::SignedContext;
+use bytes::Bytes;
 
 /// A rejection before the request had any effect: the kind, the message and the retry delay in milliseconds.
 pub(in crate::peer) struct Rejection(pub FailureKind, pub String, pub u32);
@@ -40,20 +42,27 @@ impl From<Rejection> for Reply {
 }
 
 impl Requests {
-    /// Starts or rejects a data request, and may move out of it. `lookup` is the prefetched lookup of its key.
+    /// Decodes a data request, and starts or rejects it. `lookup` is the prefetched lookup of its key.
     #[inline]
-    pub fn admit(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, to: ReplyTo, request: &mut Request, lookup: LookupHint) {
+    pub fn admit(
+        &mut self,
+        cx: &mut Cx<'_>,
+        replica: &mut Replica,
+        to: ReplyTo,
+        request: Request,
+        lookup: LookupHint,
+        locked: Option<&Locked>,
+    ) {
         let admitted = match request {
-            Request::Get(get) => self.admit_get(cx, replica, to, get, lookup),
-            Request::Put(_) | Request::Remove(_) | Request::Update(_) | Request::Expire(_) => {
-                self.admit_write(cx, replica, to, request, lookup, true)
-            }
-            Request::List(list) => self.check_serving(cx.cluster, replica).and_then(|()| self.start_scan(cx, replica, to, list)),
-            Request::Why(why) => self.check_serving(cx.cluster, replica).and_then(|()| self.start_why(cx, replica, to, why)),
-            Request::Describe | Request::Status | Request::Form(_) | Request::Ring => {
-                unreachable!("admin requests are handled by the peer")
+            Request::Get(get) => self.admit_read(cx, replica, to, PlainRead::decode(get), lookup, locked),
+            Request::List(list) => self.check_serving(cx.cluster, replica).and_then(|()| self.start_scan(cx, replica, to, &list)),
+            Request::Why(why) => self.check_serving(cx.cluster, replica).and_then(|()| self.start_why(cx, replica, to, &why)),
+            write => {
+                let write = PlainWrite::decode(write).expect("admin requests are handled by the peer");
+                self.admit_write(cx, replica, to, write, lookup, locked)
             }
         };
+
         if let Err(rejection) = admitted {
             send_reply(cx, to, rejection.into(), Lsn(0));
         }
@@ -96,37 +105,45 @@ impl Requests {
         Ok(lookup.partition.unwrap_or_else(|| cluster.partition_of(key)))
     }
 
-    /// Without `may_sign`, the receipt has no context unless the write is forwarded.
-    pub(super) fn admit_write(
+    /// Forwards a write, or starts it here. The caller must report a rejection.
+    pub fn admit_write(
         &mut self,
         cx: &mut Cx<'_>,
         replica: &mut Replica,
         to: ReplyTo,
-        request: &Request,
+        write: PlainWrite,
         lookup: LookupHint,
-        may_sign: bool,
+        locked: Option<&Locked>,
     ) -> Result<(), Rejection> {
-        let write = &WriteRequest::from_request(request).expect("the request is a write");
-        let partition = self.admit_key(cx.cluster, replica, write.key, lookup)?;
-        check_expiry_clock(cx, request)?;
+        let partition = self.admit_key(cx.cluster, replica, &write.key, lookup)?;
+        let is_expiry = matches!(write.change, Change::Expire);
 
-        // A change of expiry reads a majority, whatever its W.
-        let needed = if matches!(request, Request::Expire(_)) { Quorum::Default } else { write.w };
-        let purpose = Purpose::of(cx.cluster, partition, needed, true);
-        if let Some(target) = self.forward_to(cx, replica, to, partition, purpose, Some(write))? {
-            self.forward(cx, replica, to, target, request.clone(), None);
+        // A frontend may have computed the time from a skewed clock, and one that is an hour behind would delete the key. Frontends
+        // send no retries, which cannot be refused here because they may have been applied.
+        if is_expiry && write.expiry.is_set() && write.retry.is_none() {
+            check_clock(cx, "set an expiry")?;
+        }
+
+        let mut target = locked.and_then(Locked::target);
+        if target.is_none() {
+            // A change of expiry reads a majority, whatever its W.
+            let purpose = Purpose::of(cx.cluster, partition, if is_expiry { Quorum::Default } else { write.w }, true);
+            target = self.forward_to(cx, replica, to, partition, purpose, Some(&write))?.map(|owner| (owner, None));
+        }
+        if let Some((owner, lock)) = target {
+            self.forward(cx, replica, to, owner, write.encode(), lock.as_ref());
             return Ok(());
         }
 
         let counts = cx.stats.counts_mut();
-        let (count, intent) = match request {
-            Request::Put(put) => (&mut counts.puts, Intent::put(&put.body)),
-            Request::Remove(remove) => (&mut counts.removes, Intent::remove(&remove.path)),
-            Request::Update(update) => (&mut counts.updates, Intent::update(&update.patch, write.expiry.is_set())),
-            _ => (&mut counts.updates, Ok(Intent::Expire { never: write.expiry == WriteExpiry::Clear })),
-        };
-        *count += 1;
-        let intent = intent.map_err(|error| rejection(error.into()))?;
+        match write.change {
+            Change::Put(_) => counts.puts += 1,
+            Change::Delete { .. } => counts.removes += 1,
+            _ => counts.updates += 1,
+        }
+
+        let id = write.retry.map(|retry| WriteId { session: retry.session, number: retry.number, digest: write.digest() });
+        let intent = Intent::of(write.change, write.expiry).map_err(|error| rejection(error.into()))?;
 
         let w = write_quorum(cx.cluster.route(partition), write.w)?;
         let needs_owners = write.context.is_empty() && intent.removes();
@@ -138,22 +155,20 @@ impl Requests {
             check_write_quorum(cx, partition, owners, concern)?;
         }
 
-        let is_expiry = matches!(intent, Intent::Expire { .. });
         if !cx.cluster.is_holder(partition) && (write.context.is_empty() || is_expiry) && intent.needs_view() {
             let message = "no owner of the key is reachable, and changing an expiry, or a path without a context, requires the \
                  current value: try again when an owner is up, or write the whole key";
             return Err(Rejection(FailureKind::Unavailable, message.to_string(), RETRY_AFTER_MS));
         }
 
-        let signed = optional_context(cx.cluster, write.key, write.context)?;
-        let id = write.retry.map(|retry| WriteId { session: retry.session, number: retry.number, digest: write.digest(request) });
+        let signed = optional_context(cx.cluster, &write.key, &write.context)?;
         let first_attempt = match write.retry.zip(id) {
             Some((retry, id)) => self.dedup_lookup(cx, replica, retry, id.digest)?,
             None => None,
         };
         // A retry issues no new dots, and its first attempt may already have taken effect.
         if first_attempt.is_none() {
-            check_memory(cx.cluster, replica, partition, write, &intent)?;
+            check_memory(cx.cluster, replica, partition, &write.key, write.expiry, &intent)?;
         }
 
         let expiry_ms = resolve_expiry(cx, write.expiry)?;
@@ -161,12 +176,12 @@ impl Requests {
             resumed: None,
             to,
             deadline_ms: deadline(cx.now, write.deadline_ms),
-            wants_context: may_sign && write.wants_context,
+            // No Redis command uses the context of a receipt.
+            wants_context: write.wants_context && locked.is_none(),
         };
-        let key = write.key.clone();
         let pending = PendingWrite {
             partition,
-            key,
+            key: write.key,
             intent,
             signed,
             quorum: write.w,
@@ -184,30 +199,43 @@ impl Requests {
         Ok(())
     }
 
+    /// Forwards a read, or starts it here. The caller must report a rejection.
     #[inline]
-    fn admit_get(
+    pub fn admit_read(
         &mut self,
         cx: &mut Cx<'_>,
         replica: &mut Replica,
         to: ReplyTo,
-        get: &mut Get,
+        read: PlainRead,
         lookup: LookupHint,
+        locked: Option<&Locked>,
     ) -> Result<(), Rejection> {
-        let partition = self.admit_key(cx.cluster, replica, &get.key, lookup)?;
-        if !(cx.cluster.is_owner(partition) && cx.cluster.is_fit_to_coordinate())
-            && let Some(target) =
-                self.forward_to(cx, replica, to, partition, Purpose::of(cx.cluster, partition, get.r, false), None)?
-        {
-            self.forward(cx, replica, to, target, Request::Get(get.clone()), None);
+        let partition = self.admit_key(cx.cluster, replica, &read.key, lookup)?;
+        let is_local = cx.cluster.is_owner(partition) && cx.cluster.is_fit_to_coordinate();
+
+        let mut target = locked.and_then(Locked::target);
+        if target.is_none() && !is_local {
+            let purpose = Purpose::of(cx.cluster, partition, read.r, false);
+            target = self.forward_to(cx, replica, to, partition, purpose, None)?.map(|owner| (owner, None));
+        }
+        if let Some((owner, lock)) = target {
+            self.forward(cx, replica, to, owner, read.encode(), lock.as_ref());
             return Ok(());
         }
 
         cx.stats.counts_mut().gets += 1;
-        let params = read_params(cx, to, get, partition, deadline(cx.now, get.deadline_ms))?;
+        let deadline_ms = deadline(cx.now, read.deadline_ms);
+        let mut params = read_params(cx, to, read, partition, deadline_ms)?;
         if matches!(params.mode, ReadMode::Snapshot { .. }) {
             cx.stats.count_backup_read();
         }
 
+        if let Some(locked) = locked.filter(|_| is_local) {
+            params.precedes_write = true;
+            if locked.confirms(cx, replica, &params) && reply_from_local(cx, replica, &params, lookup) {
+                return Ok(());
+            }
+        }
         self.read(cx, replica, params, lookup);
         Ok(())
     }
@@ -263,32 +291,32 @@ impl Requests {
     }
 }
 
-/// Validates a read that this peer coordinates. Moves the key out of `get`.
+/// Validates a read that this peer coordinates.
 #[inline]
 pub(super) fn read_params(
     cx: &mut Cx<'_>,
     to: ReplyTo,
-    get: &mut Get,
+    read: PlainRead,
     partition: PartitionId,
     deadline_ms: u64,
 ) -> Result<ReadParams, Rejection> {
-    let r = read_quorum(cx.cluster.route(partition), get.r)?;
+    let r = read_quorum(cx.cluster.route(partition), read.r)?;
     check_read_quorum(cx, partition, r)?;
-    let (mode, path) = ReadMode::decode(get).map_err(|error| Rejection(FailureKind::BadRequest, error.to_string(), 0))?;
-    let must_see = optional_context(cx.cluster, &get.key, &get.session)?.filter(|signed| !signed.live.is_empty());
+    let (mode, path) = ReadMode::of(read.part).map_err(|error| Rejection(FailureKind::BadRequest, error.to_string(), 0))?;
+    let must_see = optional_context(cx.cluster, &read.key, &read.session)?.filter(|signed| !signed.live.is_empty());
 
     Ok(ReadParams {
         id: cx.next_operation_id(),
         to,
         deadline_ms,
         partition,
-        key: std::mem::take(&mut get.key),
+        key: read.key,
         r,
         is_strict: false,
         must_see: must_see.map(|signed| Box::new(signed.live)),
         path,
-        last_writer_wins: get.last_writer_wins,
-        wants_context: get.wants_context,
+        last_writer_wins: read.last_writer_wins,
+        wants_context: read.wants_context,
         precedes_write: false,
         mode,
     })
@@ -299,7 +327,8 @@ fn check_memory(
     cluster: &Cluster,
     replica: &Replica,
     partition: PartitionId,
-    write: &WriteRequest<'_>,
+    key: &Bytes,
+    expiry: WriteExpiry,
     intent: &Intent,
 ) -> Result<(), Rejection> {
     let store = replica.store();
@@ -307,8 +336,8 @@ fn check_memory(
         return Ok(());
     }
 
-    let is_new_key = !matches!(intent, Intent::Expire { .. }) && !store.may_contain(partition, write.key);
-    if !is_new_key && (!write.expiry.is_set() || store.expires(partition, write.key)) {
+    let is_new_key = !matches!(intent, Intent::Expire { .. }) && !store.may_contain(partition, key);
+    if !is_new_key && (!expiry.is_set() || store.expires(partition, key)) {
         return Ok(());
     }
 
@@ -328,6 +357,12 @@ fn check_memory(
 /// A write's expiry time (Unix milliseconds), or 0 for none. Rejects one that is too far away.
 #[inline]
 fn resolve_expiry(cx: &Cx<'_>, expiry: WriteExpiry) -> Result<u64, Rejection> {
+    mutant!(
+        AbsoluteExpiryLate,
+        if let WriteExpiry::At(time_ms) = expiry {
+            return Ok(time_ms + 1);
+        }
+    );
     let expiry_ms = match expiry {
         WriteExpiry::Unset | WriteExpiry::AsRead(_) => return Ok(0),
         WriteExpiry::After(ttl_ms) if ttl_ms > TTL_MS_MAX => return Err(rejection(PrepareError::TtlTooLong)),
@@ -340,16 +375,6 @@ fn resolve_expiry(cx: &Cx<'_>, expiry: WriteExpiry) -> Result<u64, Rejection> {
     // not get a new expiry.
     check_clock(cx, "set an expiry")?;
     if expiry_ms > cx.now.wall_ms.saturating_add(TTL_MS_MAX) { Err(rejection(PrepareError::TtlTooLong)) } else { Ok(expiry_ms) }
-}
-
-/// Rejects a change of expiry before it is forwarded, if a frontend may have computed its time from a skewed clock. One that is an
-/// hour behind would delete the key.
-pub(super) fn check_expiry_clock(cx: &Cx<'_>, request: &Request) -> Result<(), Rejection> {
-    match request {
-        // A retry may have been applied already, so it cannot be refused here. Frontends send none.
-        Request::Expire(expire) if expire.expiry_ms != 0 && expire.retry.is_none() => check_clock(cx, "set an expiry"),
-        _ => Ok(()),
-    }
 }
 
 fn check_clock(cx: &Cx<'_>, action: &str) -> Result<(), Rejection> {

@@ -7,7 +7,7 @@
 use super::Requests;
 use super::operation::{Machine, send_reply};
 use crate::broken::mutant;
-use crate::message::{FailureKind, Lsn, OperationId, Reply, Request};
+use crate::message::{FailureKind, Lsn, OperationId, PlainRead, Reply, Request};
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
 use crate::ring::MemberId;
@@ -53,7 +53,7 @@ impl Requests {
             return false;
         }
 
-        let mut get = get.clone();
+        let read = PlainRead::decode(get.clone());
         let to = operation.to;
         let deadline_ms = operation.deadline_ms;
         self.operations.remove(&id);
@@ -61,7 +61,7 @@ impl Requests {
             cx.reports.record_cut_off(owner, cx.now.monotonic_ms);
         }
 
-        match super::admit::read_params(cx, to, &mut get, partition, deadline_ms) {
+        match super::admit::read_params(cx, to, read, partition, deadline_ms) {
             Ok(params) => self.read(cx, replica, params, LookupHint::default()),
             Err(rejection) => send_reply(cx, to, rejection.into(), Lsn(0)),
         }

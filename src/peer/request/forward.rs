@@ -8,11 +8,13 @@ use super::Requests;
 use super::admit::{Rejection, deadline, deadline_of, too_few_replicas, unconfirmed};
 use super::drain::DRAIN_NOTICE;
 use super::hedge::probe_slow_owners;
+use super::locked::key_of;
 use super::operation::{Machine, Operation, ReplyTo, send_reply};
-use super::write_request::WriteRequest;
 use crate::broken::mutant;
 use crate::limits::RETRY_AFTER_MS;
-use crate::message::{Attempt, Failure, FailureKind, Forward, Forwarded, Lsn, Message, OperationId, Reply, Request, Retry};
+use crate::message::{
+    Attempt, Change, Failure, FailureKind, Forward, Forwarded, Lsn, Message, OperationId, PlainWrite, Reply, Request, Retry,
+};
 use crate::peer::cluster::Cluster;
 use crate::peer::cluster::health::{Criterion, Purpose};
 use crate::peer::env::Cx;
@@ -59,10 +61,8 @@ impl Forwarding {
 impl Requests {
     /// An owner that has not been asked yet.
     pub(super) fn another_owner(&self, cx: &Cx<'_>, forwarding: &Forwarding) -> Option<MemberId> {
-        let (key, purpose) = match forwarding.request.as_deref()? {
-            Request::Get(get) => (&get.key, Purpose::Read),
-            write => (WriteRequest::from_request(write)?.key, Purpose::Write),
-        };
+        let key = key_of(forwarding.request()?)?;
+        let purpose = if forwarding.is_write() { Purpose::Write } else { Purpose::Read };
         let is_new = |owner| owner != cx.cluster.me() && forwarding.targets.iter().all(|(target, _)| *target != owner);
         cx.health().best_owner(cx.cluster.partition_of(key), purpose, is_new)
     }
@@ -75,7 +75,7 @@ impl Requests {
         to: ReplyTo,
         partition: PartitionId,
         purpose: Purpose,
-        write: Option<&WriteRequest<'_>>,
+        write: Option<&PlainWrite>,
     ) -> Result<Option<MemberId>, Rejection> {
         let Some(target) = self.choose_coordinator(cx, replica, to, partition, purpose, write)? else { return Ok(None) };
 
@@ -99,7 +99,7 @@ impl Requests {
         to: ReplyTo,
         partition: PartitionId,
         purpose: Purpose,
-        write: Option<&WriteRequest<'_>>,
+        write: Option<&PlainWrite>,
     ) -> Result<Option<MemberId>, Rejection> {
         let retry = write.and_then(|write| write.retry);
         let strict = write.is_some_and(|write| write.strict);
@@ -152,7 +152,7 @@ impl Requests {
                     return Ok(Some(other));
                 }
             }
-            if write.is_none_or(|write| replica.has_disk_space(!write.is_delete)) {
+            if write.is_none_or(|write| replica.has_disk_space(!matches!(write.change, Change::Delete { .. }))) {
                 return Ok(None);
             }
             return self.other_coordinator(cx, partition, was_forwarded || was_tried);
@@ -200,13 +200,7 @@ impl Requests {
         target: MemberId,
         request: &mut Request,
     ) -> Option<(u64, u64)> {
-        let (key, retry) = match request {
-            Request::Put(put) => (&put.key, &mut put.retry),
-            Request::Update(update) => (&update.key, &mut update.retry),
-            Request::Remove(remove) => (&remove.key, &mut remove.retry),
-            Request::Expire(expire) => (&expire.key, &mut expire.retry),
-            _ => return None,
-        };
+        let (key, retry) = write_parts(request)?;
 
         let mut retry = retry.as_mut();
         mutant!(ForwardUnrecorded, retry = retry.filter(|_| cx.cluster.is_owner(cx.cluster.partition_of(key))));
@@ -248,8 +242,8 @@ impl Requests {
         let deadline_ms = deadline(cx.now, deadline_of(&request));
 
         // A retry belongs to the coordinator of its first attempt, and an owner forwards only as a last resort.
-        let is_pinned = WriteRequest::from_request(&request).is_some_and(|write| {
-            write.retry.is_some_and(|retry| retry.first.is_some()) || cx.cluster.is_owner(cx.cluster.partition_of(write.key))
+        let is_pinned = write_parts(&mut request).is_some_and(|(key, retry)| {
+            retry.is_some_and(|retry| retry.first.is_some()) || cx.cluster.is_owner(cx.cluster.partition_of(key))
         });
         let kept = (!is_pinned).then(|| Box::new(request.clone()));
 
@@ -294,6 +288,16 @@ impl Requests {
         forwarding.targets.push((another, Some(cx.now.monotonic_ms)));
         cx.outgoing.messages().send(another, Message::Forward(Box::new(Forward { operation: id, request })));
         true
+    }
+
+    /// Restarts the timeout of a write that was forwarded to this owner, and waits there for its lock.
+    pub fn extend_forward(&mut self, cx: &Cx<'_>, owner: MemberId, id: OperationId) {
+        mutant!(HandoverTimesOut, return);
+        if let Some(operation) = self.operations.get_mut(&id)
+            && matches!(&operation.machine, Machine::Forward(forwarding) if forwarding.target() == owner)
+        {
+            operation.deadline_ms = deadline(cx.now, 0);
+        }
     }
 
     /// Updates the drain state for a request that another peer has forwarded.
@@ -388,6 +392,17 @@ pub(in crate::peer) fn deduct_delay(cx: &Cx<'_>, from: MemberId, request: &mut R
     let whole_ms = deadline(cx.now, *timeout_ms) - cx.now.monotonic_ms;
     *timeout_ms = (whole_ms - whole_ms / 8).saturating_sub(delay_ms) as u32;
     *timeout_ms > 0
+}
+
+/// The key and the retry token of a write.
+fn write_parts(request: &mut Request) -> Option<(&[u8], &mut Option<Retry>)> {
+    Some(match request {
+        Request::Put(put) => (&put.key, &mut put.retry),
+        Request::Update(update) => (&update.key, &mut update.retry),
+        Request::Remove(remove) => (&remove.key, &mut remove.retry),
+        Request::Expire(expire) => (&expire.key, &mut expire.retry),
+        _ => return None,
+    })
 }
 
 fn write_timeout(request: &mut Request) -> Option<&mut u32> {

@@ -26,7 +26,6 @@ mod tests;
 mod waiting_read;
 mod why;
 mod write;
-mod write_request;
 
 pub(super) use drain::DRAIN_NOTICE;
 

@@ -1,6 +1,6 @@
 //! The kinds of read. On the wire they all share [`Get`], whose path tells them apart.
 
-use crate::message::Get;
+use crate::message::{Get, Part};
 use crate::vclock::{PageRequest, Path, PathError, Selection};
 use std::sync::Arc;
 
@@ -18,19 +18,27 @@ pub(in crate::peer) enum ReadMode {
 }
 
 impl ReadMode {
-    /// The mode of a request, and the path to read.
+    /// The mode of a read, and the path to read.
     #[inline]
-    pub fn decode(get: &Get) -> Result<(ReadMode, Path), PathError> {
-        if get.path.is_empty() {
-            return Ok((ReadMode::Value, Path::ROOT));
-        }
-        if let Some(bytes_max) = get.snapshot_bytes_max() {
+    pub fn of(part: Part) -> Result<(ReadMode, Path), PathError> {
+        let mode = match part {
+            Part::Whole => ReadMode::Value,
+            Part::Sample(paths) => ReadMode::Sample(Arc::new(Selection::sample(paths.into_iter().collect()))),
+            Part::Cardinality(page) => ReadMode::Cardinality { page, attempts: 0 },
+            Part::Path(text) => return ReadMode::parse(&text),
+        };
+        Ok((mode, Path::ROOT))
+    }
+
+    fn parse(text: &str) -> Result<(ReadMode, Path), PathError> {
+        if let Some(bytes_max) = Get::parse_snapshot_path(text) {
             return Ok((ReadMode::Snapshot { bytes_max }, Path::ROOT));
         }
-        if let Some(page) = PageRequest::parse(&get.path) {
-            return Ok((ReadMode::Cardinality { page, attempts: 0 }, Path::ROOT));
+        if let Some(page) = PageRequest::parse(text) {
+            return ReadMode::of(Part::Cardinality(page));
         }
-        let (path, sample) = Selection::parse_path(&get.path)?;
+
+        let (path, sample) = Selection::parse_path(text)?;
         Ok((sample.map_or(ReadMode::Value, |sample| ReadMode::Sample(Arc::new(sample))), path))
     }
 }

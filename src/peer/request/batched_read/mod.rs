@@ -20,8 +20,8 @@ use super::operation::{ReadParams, ReplyTo, send_reply};
 use crate::broken::mutant;
 use crate::coordinator::{Merged, Responsiveness, found_or_missing};
 use crate::limits::{DIGEST_READ_IDLE_MS, VALUE_QUERIES_MAX};
-use crate::message::values::{BriefReply, PROTOCOL_VALUES, ValueAnswer, ValueMessage, value_read};
-use crate::message::{Confirmed, Lsn, OperationId, Request};
+use crate::message::values::{BriefReply, PROTOCOL_VALUES, ValueAnswer, ValueMessage};
+use crate::message::{Confirmed, Lsn, OperationId, PlainRead};
 use crate::peer::cluster::health::Criterion;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
@@ -314,7 +314,7 @@ impl Requests {
                 }
 
                 let to = ReplyTo::Part(to);
-                match read_params(cx, to, &mut value_read(key), read.partition, deadline(cx.now, 0)) {
+                match read_params(cx, to, PlainRead::of_value(key), read.partition, deadline(cx.now, 0)) {
                     Ok(params) => self.finish_confirmed(cx, replica, params, lookup),
                     Err(rejection) => send_reply(cx, to, rejection.into(), Lsn(0)),
                 }
@@ -345,7 +345,10 @@ impl Requests {
         match reader {
             Reader::Admitted(params) => self.begin_read(cx, replica, *params),
             Reader::Value { to, key } => {
-                self.admit(cx, replica, ReplyTo::Part(to), &mut Request::Get(value_read(key)), LookupHint::default());
+                let to = ReplyTo::Part(to);
+                if let Err(rejection) = self.admit_read(cx, replica, to, PlainRead::of_value(key), LookupHint::default(), None) {
+                    send_reply(cx, to, rejection.into(), Lsn(0));
+                }
             }
         }
     }
