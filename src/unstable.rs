@@ -2,7 +2,8 @@
 
 pub use crate::message::heartbeat::{Faults, Heartbeat};
 pub use crate::message::lock::{Acquire, Grant, LockId, LockMessage, LockMode, LockName, LockRequest, LockedCall};
-pub use crate::message::values::{BriefReply, ValueAnswer, ValueMessage, ValueQuery, ValueWrite};
+pub use crate::message::update::{KeyUpdate, Locking, Update, UpdateCall, UpdateEffect, UpdateError, UpdateReply};
+pub use crate::message::values::{BriefReply, ValueAnswer, ValueMessage, ValueQuery};
 pub use crate::ops::patch::{Patch, PatchError};
 pub use crate::ops::{
     Backend, Change, Guard, Lookup, Page, Read, Runtime, Scan, ScanError, Swap, Verdict, Write, WriteOptions, Written, redis,

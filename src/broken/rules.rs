@@ -486,13 +486,13 @@ rules! {
     /// EXEC commits its writes without the condition that its keys are unchanged.
     ExecUnguarded("exec_unguarded", "ops", Gate),
     /// HSET, SADD and KEEPTTL take the earliest expiry of any member as that of the key.
-    KeptExpiryEarliest("kept_expiry_earliest", "ops", Gate),
+    KeptExpiryEarliest("kept_expiry_earliest", "coordinator", Gate),
     /// HSET, SADD and KEEPTTL take their expiry from a read that fallback nodes completed.
-    KeptExpiryStale("kept_expiry_stale", "ops", Gate),
+    KeptExpiryStale("kept_expiry_stale", "coordinator", Gate),
     /// PERSIST leaves a permanent key alone although some of its members expire.
-    PersistSkipsMembers("persist_skips_members", "ops", Gate),
+    PersistSkipsMembers("persist_skips_members", "coordinator", Gate),
     /// SREM, HDEL and PERSIST skip their write after a read that fallback nodes completed.
-    StaleSampleTrusted("stale_sample_trusted", "ops", Gate),
+    StaleSampleTrusted("stale_sample_trusted", "coordinator", Gate),
     /// Pipelined commands on one key run concurrently.
     PipelineUnordered("pipeline_unordered", "ops", Gate),
     /// A pipelined read of another key with the same hash tag may overtake a WATCH.
@@ -532,13 +532,13 @@ rules! {
     /// The read inside an ordered write has the R of its connection.
     LockedReadOfOne("locked_read_of_one", "ops", Gate),
     /// The transaction of an increment runs although only the local site has the string.
-    IncrementMissesLocalString("increment_misses_local_string", "ops", Gate),
+    IncrementMissesLocalString("increment_misses_local_string", "coordinator", Gate),
     /// DEL removes only the versions of its read, although too few owners have answered that.
-    DeleteTrustsSloppyRead("delete_trusts_sloppy_read", "ops", Gate),
+    DeleteTrustsSloppyRead("delete_trusts_sloppy_read", "coordinator", Gate),
     /// A write with a small W keeps its site's expiry, even if the majority has extended that.
-    InheritedExpiryUnmarked("inherited_expiry_unmarked", "ops", Gate),
+    InheritedExpiryUnmarked("inherited_expiry_unmarked", "coordinator", Gate),
     /// An INCR whose TTL ends after its read starts the next count, but reports the last.
-    IncrementIgnoresRead("increment_ignores_read", "ops", Gate),
+    IncrementIgnoresRead("increment_ignores_read", "coordinator", Gate),
     /// EXPIRE in a block or script counts from the frontend's clock instead of the proposer's.
     BlockTtlByLocalClock("block_ttl_by_local_clock", "ops", Gate),
     /// A script's TIME is the wall clock of its peer.

@@ -19,6 +19,7 @@ mod scan;
 mod selection;
 mod tally;
 mod transaction;
+pub(crate) mod update;
 mod why;
 mod write;
 
@@ -30,8 +31,8 @@ pub use draft::{Draft, DraftError, Intent, View};
 pub use fallback::PreferenceList;
 pub(crate) use prepare::PrepareError;
 pub use read::{LocalRead, Merged, RankedOwners, Read, ReadFailure, ReadFilter, ReadTargets, Responsiveness, Verdict, repair};
+pub(crate) use reply::{Target, read_answer, read_reply, snapshot_reply};
 pub use reply::{found_or_missing, plain_found, receipt};
-pub(crate) use reply::{sample_reply, snapshot_reply};
 pub use scan::{Scan, ScanStep};
 pub(crate) use selection::{select_operation, select_scope};
 pub use tally::{Tally, quorum_size};

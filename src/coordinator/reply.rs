@@ -1,9 +1,12 @@
 //! Builds client responses from read and write results.
 
 use super::read::Merged;
+use super::update::{Answer, Observed};
 use super::write::{ReceiptContext, Written};
 use crate::message::{Attempt, Found, KeySnapshot, Missing, Receipt, Reply, Value};
-use crate::vclock::{DotSet, Dots, Entry, ExpiryOf, Path, PlainHeader, SignedContext, SigningKeys, render_with, without_markers};
+use crate::vclock::{
+    Dot, DotSet, Dots, Entry, ExpiryOf, Outline, Path, PlainHeader, SignedContext, SigningKeys, render_with, without_markers,
+};
 use bytes::Bytes;
 use smallvec::smallvec;
 
@@ -23,20 +26,49 @@ pub fn found_or_missing(
     render_reply(&merged.entry, ReplicaCounts::of(merged), key, Target::Path(path, signing_keys), wall_ms, lww)
 }
 
-/// The response to a read of a [sample](crate::vclock::Selection::sample_path). Pass signing keys only for a whole entry.
-pub(crate) fn sample_reply(merged: &Merged, key: &[u8], wall_ms: u64, lww: bool, signing_keys: Option<SigningKeys>) -> Reply {
-    // DEL uses the context. A counter's context is outdated by the next increment, which compacts the amounts under a new dot.
-    let signing_keys = signing_keys.filter(|_| !without_markers(merged.entry.versions()).any(|version| version.kind.is_counter()));
-    render_reply(&merged.entry, ReplicaCounts::of(merged), key, Target::Sample(signing_keys), wall_ms, lww)
+/// The response to a read of a path or a sample.
+pub(crate) fn read_reply(merged: &Merged, key: &[u8], target: Target<'_>, wall_ms: u64, lww: bool) -> Reply {
+    render_reply(&merged.entry, ReplicaCounts::of(merged), key, target, wall_ms, lww)
+}
+
+/// Like [`read_reply`], for an update at this peer.
+pub(crate) fn read_answer(merged: &Merged, key: &[u8], target: Target<'_>, wall_ms: u64) -> Answer {
+    let Some(outline) = Outline::of(&merged.entry, target.path(), wall_ms, target.expiry()) else { return Answer::Missing };
+    let context = target.context(&merged.entry, key, &outline.dots);
+    Answer::Found(Box::new(Observed { outline, context, stood_in: merged.stood_in }))
 }
 
 /// The subject of a read.
 #[derive(Clone, Copy)]
-pub(super) enum Target<'a> {
+pub(crate) enum Target<'a> {
     /// A path, with a context if there are keys to sign it.
     Path(&'a Path, Option<SigningKeys>),
     /// A sample. One that omits members must have no context, which would let a write supersede them.
     Sample(Option<SigningKeys>),
+}
+
+impl Target<'_> {
+    fn path(&self) -> &Path {
+        static ROOT: Path = Path::ROOT;
+        if let Target::Path(path, _) = self { path } else { &ROOT }
+    }
+
+    fn expiry(&self) -> ExpiryOf {
+        if let Target::Path(..) = self { ExpiryOf::FirstPart } else { ExpiryOf::WholeValue }
+    }
+
+    /// The signed context of a read that has returned these dots; empty for none.
+    fn context(&self, entry: &Entry, key: &[u8], dots: &[Dot]) -> Bytes {
+        let (Target::Path(_, Some(signing_keys)) | Target::Sample(Some(signing_keys))) = self else { return Bytes::new() };
+        // DEL uses a sample's context. That of a counter is outdated by the next increment, which compacts the amounts.
+        if matches!(self, Target::Sample(_)) && without_markers(entry.versions()).any(|version| version.kind.is_counter()) {
+            return Bytes::new();
+        }
+
+        let live: DotSet = dots.iter().copied().collect();
+        let context = if self.path().is_root() { filled(entry) } else { live.clone() };
+        SignedContext { live, context }.sign(signing_keys, key)
+    }
 }
 
 /// The replica counts that a [`Found`] reports.
@@ -63,18 +95,8 @@ pub(super) fn render_reply(
     wall_ms: u64,
     lww: bool,
 ) -> Reply {
-    let (path, signing_keys, expiry) = match target {
-        Target::Path(path, signing_keys) => (path, signing_keys, ExpiryOf::FirstPart),
-        Target::Sample(signing_keys) => (&Path::ROOT, signing_keys, ExpiryOf::WholeValue),
-    };
-    let rendered = render_with(entry, path, wall_ms, lww, expiry);
-
-    let context = signing_keys.map(|signing_keys| {
-        let live: DotSet = rendered.iter().flat_map(|rendered| rendered.dots.iter().copied()).collect();
-        let context = if path.is_root() { filled(entry) } else { live.clone() };
-        SignedContext { live, context }.sign(&signing_keys, key)
-    });
-    let context = context.unwrap_or_default();
+    let rendered = render_with(entry, target.path(), wall_ms, lww, target.expiry());
+    let context = target.context(entry, key, rendered.as_ref().map_or(&[], |rendered| &rendered.dots));
 
     let ReplicaCounts { answered, agreed, stood_in } = replicas;
     match rendered {

@@ -42,8 +42,6 @@ pub struct LockRequest {
 pub enum LockedCall {
     /// Waits for a lock.
     Acquire(LockRequest),
-    /// Waits for the lock of a key, and then runs a request on that key.
-    AcquireAndRun(LockRequest, Request),
     /// Waits for the locks of a transaction. The peer may also run it, to save a round trip, and then responds with its reply.
     AcquireFor(LockRequest, Transaction),
     /// Runs a request on a key whose lock the caller has.
@@ -144,7 +142,7 @@ impl LockedCall {
     pub(crate) fn request(&self) -> Option<&Request> {
         match self {
             LockedCall::Acquire(_) | LockedCall::AcquireFor(..) => None,
-            LockedCall::AcquireAndRun(_, request) | LockedCall::Run(request) => Some(request),
+            LockedCall::Run(request) => Some(request),
         }
     }
 }

@@ -20,6 +20,7 @@ mod reply;
 mod request;
 pub(crate) mod snapshot;
 mod transaction;
+pub(crate) mod update;
 pub(crate) mod values;
 mod why;
 

@@ -1,8 +1,11 @@
 //! A plain read as typed data, and its encoding as a [`Get`].
 
 use super::{Get, KeyOperation, Quorum, Request};
-use crate::vclock::{PageRequest, Path, Selection};
+use crate::vclock::{PageRequest, Path, Selection, element_name};
 use bytes::Bytes;
+
+/// Members of more bytes than this are looked up in the whole value, so that the request stays far below the frame size limit.
+const SAMPLE_BYTES_MAX: usize = 64 << 10;
 
 /// A quorum read of one key. The options are those of a [`Get`].
 #[derive(Clone, PartialEq, Debug)]
@@ -64,6 +67,22 @@ impl PlainRead {
 impl Part {
     /// A sample that shows only the key's type and expiry.
     pub const SUMMARY: Part = Part::Sample(Vec::new());
+
+    /// The sample of these members, or of all if they are too many.
+    pub fn sample_of<'a>(members: impl IntoIterator<Item = &'a Bytes, IntoIter: Clone>) -> Part {
+        let members = members.into_iter();
+        if members.clone().map(|member| member.len() + 1).sum::<usize>() > SAMPLE_BYTES_MAX {
+            return Part::whole_sample();
+        }
+
+        // A name that is not a valid path cannot be a member of any value.
+        Part::Sample(members.filter_map(|member| Path::ROOT.push(&element_name(member)).ok()).collect())
+    }
+
+    /// The sample of every member.
+    pub fn whole_sample() -> Part {
+        Part::Sample(vec![Path::ROOT])
+    }
 
     /// A step of a transaction that tests and returns this part of a key.
     pub fn of(&self, key: &Bytes) -> KeyOperation {

@@ -1,5 +1,6 @@
 //! Responses from a peer to a client.
 
+use super::request::Attempt;
 use super::why::Explained;
 use crate::limits::CLOCK_AHEAD_MS_MAX;
 use crate::ring::{Change, ClusterId, Founder, MemberId};
@@ -83,8 +84,6 @@ pub struct StoodIn {
     pub owed: Vec<MemberId>,
 }
 
-use super::request::Attempt;
-
 pub use crate::vclock::{Conflict, Members, Typed, TypedError, Value};
 
 /// The result of a read that found a value.
@@ -115,7 +114,12 @@ pub struct Found {
 impl Found {
     /// Fails unless R complete owners responded, so that the value reflects every write that an overlapping quorum acknowledged.
     pub(crate) fn require_owners(&self) -> Result<(), Failure> {
-        if self.stood_in == 0 {
+        Found::check_stood_in(self.stood_in)
+    }
+
+    /// The same, given the number of fallback nodes that a read has counted.
+    pub(crate) fn check_stood_in(stood_in: u8) -> Result<(), Failure> {
+        if stood_in == 0 {
             return Ok(());
         }
         let message = "too few owners of the key responded, so its value may be stale: nothing was done; try again later";

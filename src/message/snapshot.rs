@@ -240,12 +240,8 @@ impl Get {
         Get { key, path, r, session: Bytes::new(), last_writer_wins: false, deadline_ms: 0, wants_context: false }
     }
 
-    /// The limit given to [`Get::snapshot`]; `None` for any other read.
-    #[inline]
-    pub(crate) fn snapshot_bytes_max(&self) -> Option<u32> {
-        Get::parse_snapshot_path(&self.path)
-    }
 
+    /// The limit given to [`Get::snapshot`]; `None` for the path of any other read.
     pub(crate) fn parse_snapshot_path(path: &str) -> Option<u32> {
         path.strip_prefix(SNAPSHOT_PATH)?.parse().ok()
     }

@@ -1,34 +1,21 @@
-//! Batches of whole values: a frontend's reads and writes, their brief replies, and the messages between peers.
+//! Batches of whole values: a frontend's reads, their brief replies, and the messages between peers.
 //!
-//! A [`Request`] or [`Reply`] takes four cache lines. With thousands in flight, moving them costs more than serving them.
+//! A request or a [`Reply`] takes four cache lines. With thousands in flight, moving them costs more than serving them.
 
-use super::{Body, Failure, Found, OperationId, Put, Quorum, Reply, Request, Value};
+use super::{Failure, Found, OperationId, Reply, Value};
 use crate::ring::PartitionId;
 use bytes::Bytes;
 
 /// The first protocol version with [`ValueMessage`].
 pub(crate) const PROTOCOL_VALUES: u16 = 5;
 
-/// A majority write of plain bytes, which supersedes the key's contents.
-#[derive(Clone, PartialEq, Debug)]
-pub struct ValueWrite {
-    /// The key.
-    pub key: Bytes,
-    /// Its new value.
-    pub value: Bytes,
-    /// Milliseconds until the value expires; 0 for never.
-    pub ttl_ms: u64,
-}
-
-/// A reply without the versions, acks and expiry, for a caller that needs at most the value.
+/// A reply without the versions and expiry, for a caller that needs at most the value.
 #[derive(Clone, PartialEq, Debug)]
 pub enum BriefReply {
     /// A value of plain bytes that hides no sibling.
     Bytes(Bytes),
     /// The key does not exist.
     Missing,
-    /// The write has its quorum.
-    Written,
     /// Any other reply, and one whose quorum includes a fallback node.
     Other(Box<Reply>),
 }
@@ -62,24 +49,6 @@ pub struct ValueAnswer {
     pub entry: Bytes,
 }
 
-impl ValueWrite {
-    #[inline]
-    pub(crate) fn into_request(self) -> Request {
-        let ValueWrite { key, value, ttl_ms } = self;
-        Request::Put(Put {
-            key,
-            body: Body::Bytes(value),
-            context: Bytes::new(),
-            w: Quorum::Default,
-            deadline_ms: 0,
-            retry: None,
-            strict: false,
-            ttl_ms,
-            wants_context: false,
-        })
-    }
-}
-
 impl From<Failure> for BriefReply {
     fn from(failure: Failure) -> BriefReply {
         BriefReply::Other(Box::new(Reply::Failed(failure)))
@@ -97,7 +66,6 @@ impl BriefReply {
                 BriefReply::Bytes(std::mem::take(bytes))
             }
             Reply::Missing(_) => BriefReply::Missing,
-            Reply::Written(receipt) if receipt.stood_in.is_empty() => BriefReply::Written,
             other => BriefReply::Other(Box::new(std::mem::replace(other, Reply::Formed))),
         }
     }

@@ -4,8 +4,10 @@ use super::redis::{Authorizer, RedisBackend, Uploaded};
 use super::s3::UploadId;
 use super::{Backend, Runtime};
 use crate::auth::Action;
+use crate::coordinator::update::{Isolation, Step, UpdateMachine};
 use crate::message::lock::{LockId, LockRequest};
-use crate::message::values::{BriefReply, ValueWrite};
+use crate::message::update::{Locking, UpdateCall, UpdateReply};
+use crate::message::values::BriefReply;
 use crate::message::{Failure, Found, Manifest, PlainRead, Reply, Request, Transaction, TransactionReply, Value};
 use crate::object::Publication;
 use bytes::Bytes;
@@ -114,6 +116,10 @@ impl Runtime for MockBackend {
 }
 
 impl MockBackend {
+    async fn grant(&self) {
+        std::future::poll_fn(|_| if self.withholds_locks.get() { Poll::Pending } else { Poll::Ready(()) }).await;
+    }
+
     async fn call_all(&self, requests: impl Iterator<Item = Request>) -> Vec<BriefReply> {
         let mut replies = Vec::new();
         for request in requests {
@@ -140,8 +146,26 @@ impl RedisBackend for MockBackend {
         self.call_all(keys.into_iter().map(|key| PlainRead::of_value(key).encode())).await
     }
 
-    async fn write_all(&self, writes: Vec<ValueWrite>) -> Vec<BriefReply> {
-        self.call_all(writes.into_iter().map(ValueWrite::into_request)).await
+    async fn update_all(&self, call: UpdateCall) -> Vec<UpdateReply> {
+        if call.locking == Locking::Acquire {
+            self.grant().await;
+        }
+
+        let mut replies = Vec::new();
+        for update in call.updates {
+            let mut machine = UpdateMachine::new(update, Isolation::Locked, call.r, call.w, self.wall_ms());
+            replies.push(loop {
+                let answer = match machine.step() {
+                    Step::Read(read) => self.call(read.encode()).await.into(),
+                    Step::Write(write) => self.call(write.encode()).await.into(),
+                    Step::Transact(transaction) => self.transact(transaction).await.into(),
+                };
+                if let Some(reply) = machine.advance(answer, self.wall_ms()) {
+                    break reply;
+                }
+            });
+        }
+        replies
     }
 
     fn hybrid_ms(&self) -> Option<u64> {
@@ -153,7 +177,7 @@ impl RedisBackend for MockBackend {
     }
 
     async fn lock(&self, _: LockRequest) {
-        std::future::poll_fn(|_| if self.withholds_locks.get() { Poll::Pending } else { Poll::Ready(()) }).await;
+        self.grant().await;
     }
 
     async fn lock_for(&self, lock: LockRequest, _: &Transaction) -> Option<TransactionReply> {
@@ -161,10 +185,7 @@ impl RedisBackend for MockBackend {
         None
     }
 
-    async fn call_locked(&self, lock: Option<LockRequest>, request: Request) -> Reply {
-        if let Some(lock) = lock {
-            self.lock(lock).await;
-        }
+    async fn call_locked(&self, request: Request) -> Reply {
         self.call(request).await
     }
 

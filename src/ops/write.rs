@@ -2,8 +2,8 @@
 
 use super::{Backend, invalid, unexpected, unexpected_reply};
 use crate::message::{
-    Change, Condition, CounterRead, ETag, Expiry, Failure, KeyOperation, Mutation, PlainWrite, Put, Quorum, Receipt, Reply,
-    Request, TTL_ABSOLUTE, TTL_INHERITED, Transaction, TransactionOutcome, Update, WriteExpiry,
+    Change, Condition, ETag, Expiry, Failure, KeyOperation, Mutation, PlainWrite, Quorum, Receipt, Reply, Request, TTL_ABSOLUTE,
+    Transaction, TransactionOutcome, WriteExpiry,
 };
 use bytes::Bytes;
 
@@ -142,26 +142,6 @@ impl Write {
         // A client that can retry adds its own token.
         let retry = None;
         PlainWrite { key, change, expiry: WriteExpiry::of(expiry), context, w, strict, deadline_ms, retry, wants_context }.encode()
-    }
-
-    /// Like [`Write::into_request`], for an [`Expiry::At`] that was copied from the key at a replica that may be stale.
-    pub(super) fn into_inheriting_request(self) -> Request {
-        let mut request = self.into_request();
-        if let Request::Put(Put { ttl_ms, .. }) | Request::Update(Update { ttl_ms, .. }) = &mut request {
-            *ttl_ms |= TTL_INHERITED;
-        }
-        request
-    }
-
-    /// Like [`Write::into_request`], for an increment without a TTL that may be based on a read.
-    pub(super) fn into_increment_request(self, read: Option<CounterRead>) -> Request {
-        let mut request = self.into_request();
-        if let Request::Update(update) = &mut request
-            && let Some(read) = read
-        {
-            update.ttl_ms = read.encode();
-        }
-        request
     }
 
     fn into_transaction(self) -> Result<Transaction, Failure> {

@@ -1,5 +1,6 @@
 //! Routes calls, messages and resumed per-key tasks to the components.
 
+use super::env::Cx;
 use super::objects::check_access;
 use super::outgoing::LockUse;
 use super::repair::clock_gaps::{on_actor_query, on_fence_request};
@@ -8,6 +9,7 @@ use super::replica::Task;
 use super::request::forward::{arrived_late, deduct_delay};
 use super::request::locked::{Locked, key_of};
 use super::request::operation::{ReplyTo, send_reply};
+use super::update::{Runners, Updates};
 use super::{Call, Effect, Now, Origin, Peer, PeerMessage, State};
 use crate::membership::AdminRequest;
 use crate::message::lock::LockedCall;
@@ -44,15 +46,26 @@ impl Peer {
             Call::Reads(keys) => {
                 self.requests.read_values(&mut self.env.cx(now, outbox), &mut self.replica, from, std::mem::take(keys))
             }
-            Call::Writes(first_lock, writes) => {
-                let cx = &mut self.env.cx(now, outbox);
-                self.locks.on_writes(cx, &mut self.replica, &mut self.requests, from, *first_lock, std::mem::take(writes))
+            Call::Updates(call) => {
+                self.with_updates(now, outbox, |updates, cx, runners| updates.on_call(cx, runners, from, std::mem::take(call)))
             }
             Call::Transaction(transaction) => {
                 let transaction = std::mem::replace(transaction, Transaction::new([]));
                 self.transactions.on_request(&mut self.env.cx(now, outbox), &self.replica, &mut self.requests, from, transaction);
             }
         }
+    }
+
+    /// Lends the updates the components that run their steps.
+    #[inline]
+    pub(super) fn with_updates(
+        &mut self,
+        now: Now,
+        outbox: &mut Vec<Effect>,
+        handle: impl FnOnce(&mut Updates, &mut Cx<'_>, &mut Runners<'_>),
+    ) {
+        let Peer { env, replica, requests, locks, transactions, updates, .. } = self;
+        handle(updates, &mut env.cx(now, outbox), &mut Runners { replica, requests, locks, transactions });
     }
 
     #[inline]
@@ -181,14 +194,10 @@ impl Peer {
             return;
         }
 
-        if lock == Some(LockUse::Acquire)
-            && let Request::Put(put) = &forward.request
-            && self.locks.on_handover(cx, to, put)
-        {
-            return;
-        }
-
         match lock {
+            Some(LockUse::Acquire) if let Request::Put(put) = &forward.request => {
+                self.locks.on_handover(cx, from, forward.operation, put)
+            }
             Some(LockUse::Held { digest }) if key_of(&forward.request).is_some() => {
                 let locked = Locked { coordinator: None, digest };
                 self.requests.admit(cx, &mut self.replica, to, take(&mut forward.request), lookup, Some(&locked));

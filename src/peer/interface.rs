@@ -4,7 +4,8 @@ use crate::consensus::ConsensusMessage;
 use crate::membership::{AdminReply, AdminRequest, Control};
 use crate::message::heartbeat::Heartbeat;
 use crate::message::lock::{LockId, LockMessage, LockedCall};
-use crate::message::values::{BriefReply, ValueMessage, ValueWrite};
+use crate::message::update::{UpdateCall, UpdateReply};
+use crate::message::values::{BriefReply, ValueMessage};
 use crate::message::{Failure, Lsn, Message, PartialFetch, Recipients, Reply, Request, Transaction, TransactionReply};
 use crate::ring::MemberId;
 use crate::storage::{DiskDone, DiskJob};
@@ -144,9 +145,8 @@ pub enum Call {
     Locked(Box<LockedCall>),
     /// A local frontend's majority reads of whole keys, resolved by last-writer-wins. They are independent of each other.
     Reads(Vec<Bytes>),
-    /// A local frontend's independent writes. Each waits for the lock of its key, and releases it when it ends. The locks have
-    /// consecutive ids, from this one.
-    Writes(LockId, Vec<ValueWrite>),
+    /// A local frontend's updates.
+    Updates(UpdateCall),
 }
 
 /// The response to the [`Call`] of the same name.
@@ -162,8 +162,10 @@ pub enum Response {
     Admin(Box<AdminReply>),
     /// To a locked call without a request. One with a request gets the reply to that.
     Locked,
-    /// To reads or writes: a reply for each, in order.
+    /// To reads: a reply for each, in order.
     Values(Vec<BriefReply>),
+    /// The same for updates.
+    Updates(Vec<UpdateReply>),
 }
 
 /// A message between members. Rare kinds are boxed, so that they do not enlarge the others.
@@ -212,7 +214,7 @@ impl Call {
         match self {
             Call::Request(request) => Some(request),
             Call::Locked(call) => call.request(),
-            Call::Transaction(_) | Call::Admin(_) | Call::Reads(_) | Call::Writes(..) => None,
+            Call::Transaction(_) | Call::Admin(_) | Call::Reads(_) | Call::Updates(_) => None,
         }
     }
 
@@ -221,7 +223,7 @@ impl Call {
     pub(crate) fn weight(&self) -> usize {
         match self {
             Call::Reads(keys) => keys.len(),
-            Call::Writes(_, writes) => writes.len(),
+            Call::Updates(call) => call.updates.len(),
             _ => 1,
         }
     }
@@ -231,7 +233,8 @@ impl Call {
         match self {
             Call::Locked(call) if call.request().is_none() => Response::Locked,
             Call::Request(_) | Call::Locked(_) => Response::Request(Reply::Failed(failure)),
-            Call::Reads(_) | Call::Writes(..) => Response::Values(vec![failure.into(); self.weight()]),
+            Call::Updates(_) => Response::Updates(vec![failure.into(); self.weight()]),
+            Call::Reads(_) => Response::Values(vec![failure.into(); self.weight()]),
             Call::Transaction(_) => Response::Transaction(Err(failure)),
             Call::Admin(_) => Response::Admin(Box::new(AdminReply::Refused(failure.message))),
         }

@@ -8,9 +8,9 @@
 //! it. Replication and read requests are sent immediately.
 //!
 //! Each folder owns the state of one subsystem and imports only folders earlier in this list: `cluster`, `outgoing`, `replica`,
-//! `repair`, `request`, `lock`, `transaction`, `ring`. Their handlers borrow the shared services through a `Cx` (see `env`).
-//! `Peer` only routes: `dispatch` routes calls, messages and resumed tasks, `members` link and gossip events, and `reconfigure`
-//! ring changes.
+//! `repair`, `request`, `lock`, `transaction`, `update`, `ring`. Their handlers borrow the shared services through a `Cx` (see
+//! `env`). `Peer` only routes: `dispatch` routes calls, messages and resumed tasks, `members` link and gossip events, and
+//! `reconfigure` ring changes.
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
@@ -40,6 +40,7 @@ mod testing;
 #[cfg(test)]
 mod tests;
 mod transaction;
+mod update;
 
 pub use cluster::handshake::HandshakeVerdict;
 pub use cluster::membership::NodeIdentity;
@@ -65,6 +66,7 @@ use replica::Replica;
 use request::Requests;
 use ring::RingControl;
 use transaction::Transactions;
+use update::Updates;
 
 /// The configuration of a peer.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -90,6 +92,7 @@ pub struct Peer {
     requests: Requests,
     locks: Locks,
     transactions: Transactions,
+    updates: Updates,
     ring: RingControl,
     chunk_reads: ChunkReads,
     state: State,
@@ -120,6 +123,7 @@ impl Peer {
             repair: Repair::new(now),
             requests,
             locks: Locks::new(),
+            updates: Updates::default(),
             transactions: Transactions::default(),
             ring: RingControl::new(seed),
             chunk_reads: ChunkReads::default(),
@@ -214,7 +218,7 @@ impl Peer {
 
         self.advance_requests(now, outbox);
         // A write that has just ended may have had a lock for which another waits.
-        while self.env.outgoing.groups.ended_locks.has_durable(self.durable_lsn()) {
+        while self.has_update_answers() || self.env.outgoing.ended_locks.has_durable(self.durable_lsn()) {
             self.advance_requests(now, outbox);
         }
 
@@ -242,7 +246,19 @@ impl Peer {
 
     /// Continues the calls that have their locks, and sends what requests and transactions have queued.
     fn advance_requests(&mut self, now: Now, outbox: &mut Vec<Effect>) {
+        if self.has_update_answers() {
+            // The read repairs go first, so that each write is prepared against what its update has read.
+            self.flush_messages(now, outbox);
+            self.with_updates(now, outbox, Updates::resume);
+        }
+
         self.locks.finish_batch(&mut self.env.cx(now, outbox), &mut self.replica, &mut self.requests);
+        if !self.locks.update_grants.is_empty() {
+            self.with_updates(now, outbox, Updates::start_granted);
+            // A read that its grant has confirmed is already over.
+            self.with_updates(now, outbox, Updates::resume);
+        }
+
         self.requests.draw_batch_salt();
         self.requests.send_read_round(&mut self.env.cx(now, outbox));
         self.flush_messages(now, outbox);
@@ -253,6 +269,10 @@ impl Peer {
             self.transactions.poll(&mut self.env.cx(now, outbox), &mut self.replica, &mut self.repair.anti_entropy);
             self.flush_messages(now, outbox);
         }
+    }
+
+    fn has_update_answers(&self) -> bool {
+        self.env.outgoing.answers.has_durable(self.durable_lsn())
     }
 
     /// The next WAL batch, if there is data to write and no batch is in flight. The driver runs WAL writes in order and reports
@@ -280,6 +300,7 @@ impl Peer {
         let timers = [
             self.requests.next_wake(),
             self.locks.next_wake(),
+            self.updates.next_wake(),
             self.transactions.next_wake(),
             self.ring.next_wake(),
             self.env.latency.next_wake(),
@@ -357,7 +378,7 @@ impl Peer {
 
     /// The calls of which only some requests have ended, each with the number of the others.
     pub(crate) fn partly_ended_calls(&self) -> impl Iterator<Item = (Origin, usize)> {
-        self.env.outgoing.groups.partly_ended()
+        self.env.outgoing.groups.partly_ended().chain(self.updates.calls.partly_ended())
     }
 
     /// The key of a large collection that the last batch had to process whole.
@@ -414,6 +435,7 @@ impl Peer {
         self.requests.end_waiting_reads(cx, &mut self.replica, now.monotonic_ms);
 
         self.repair.anti_entropy.wake_gap_sealing(cx, &mut self.replica);
+        self.with_updates(now, outbox, Updates::on_wake);
         self.wake_record_repairs(now, outbox);
         self.env.sequences.restart_if_low_on_dots(&self.env.cluster, self.replica.store(), outbox);
     }

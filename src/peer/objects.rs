@@ -74,7 +74,7 @@ pub(super) fn check_access(cluster: &Cluster, from: Origin, call: &Call) -> Resu
             transaction.operations.iter().try_for_each(check_operation)
         }
         Call::Reads(keys) => keys.iter().try_for_each(|key| check_unreserved(key, None)),
-        Call::Writes(_, writes) => writes.iter().try_for_each(|write| check_unreserved(&write.key, None)),
+        Call::Updates(call) => call.updates.iter().try_for_each(|update| check_unreserved(&update.key, None)),
         _ => call.request().map_or(Ok(()), check_request),
     }
 }

@@ -29,6 +29,7 @@ impl Peer {
         let is_stale = late_ms > STALE_MS;
         if is_stale {
             tracing::warn!(ms = late_ms, "long process pause detected; reopening all connections");
+            self.updates.cancel_all(&mut self.env.cx(now, outbox));
             self.locks.cancel_waiting(&mut self.env.cx(now, outbox));
             outbox.push(Effect::DisconnectAll);
         }

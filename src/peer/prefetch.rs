@@ -1,8 +1,7 @@
 //! Prefetching: loads the data for a batch of events together, so that their CPU cache misses overlap.
 
 use super::{Call, Event, Peer, PeerMessage};
-use crate::message::lock::LockedCall;
-use crate::message::{Agreed, Applied, Fetch, FetchMode, Fetched, Get, Message, Put, Quorum, Remove, Request, Update};
+use crate::message::{Agreed, Applied, Fetch, FetchMode, Fetched, Get, Message, Put, Quorum, Request, Update};
 use crate::ring::{PartitionId, Placement};
 use crate::storage::{DiskDone, LookupHint, RecordRead};
 use std::slice;
@@ -62,12 +61,6 @@ impl Peer {
             Event::Message { message: PeerMessage::Data(Message::Forward(forward)), .. } => {
                 return self.key_of_request(&forward.request, placement);
             }
-            // A call that has yet to get its lock is prefetched after the grant.
-            Event::Call { call: Call::Locked(call), .. } => match &**call {
-                LockedCall::Run(Request::Update(Update { key, .. })) => (key, true),
-                LockedCall::Run(Request::Put(Put { key, .. }) | Request::Remove(Remove { key, .. })) => (key, false),
-                _ => return None,
-            },
             Event::Disk(DiskDone::Read(RecordRead { ticket, .. })) => (self.replica.key_of(*ticket)?, false),
             _ => return None,
         };

@@ -34,6 +34,9 @@ pub(super) struct TestCluster {
     pub network: VecDeque<(usize, (MemberId, Generation), Message)>,
     pub replies: BTreeMap<u64, Reply>,
     pub brief_replies: BTreeMap<u64, Vec<crate::message::values::BriefReply>>,
+    pub update_replies: BTreeMap<u64, Vec<crate::message::update::UpdateReply>>,
+    /// The request to run under each lock once it is granted, by the id of the call.
+    pub after_lock: BTreeMap<u64, Request>,
     /// Called with the recipient of each message sent. Returning false drops the message.
     pub filter: Filter,
     /// If `Some`, records every message passed to the filter.
@@ -63,6 +66,8 @@ impl TestCluster {
             network: VecDeque::new(),
             replies: BTreeMap::new(),
             brief_replies: BTreeMap::new(),
+            update_replies: BTreeMap::new(),
+            after_lock: BTreeMap::new(),
             filter: Box::new(|_, _| true),
             sent_log: None,
             sent_bytes: None,
@@ -192,6 +197,15 @@ impl TestCluster {
                     }
                     Effect::Respond { to, response: Response::Values(replies), after } if after <= durable => {
                         drop(self.brief_replies.insert(to.request, replies))
+                    }
+                    Effect::Respond { to, response: Response::Updates(replies), .. } => {
+                        drop(self.update_replies.insert(to.request, replies))
+                    }
+                    Effect::Respond { to, response: Response::Locked, .. } => {
+                        if let Some(request) = self.after_lock.remove(&to.request) {
+                            let call = Call::Locked(Box::new(crate::message::lock::LockedCall::Run(request)));
+                            self.step(node, Event::Call { from: to, call });
+                        }
                     }
                     Effect::Respond { response: Response::Transaction(reply), .. } => self.transaction_reply = Some(reply),
                     Effect::Send {

@@ -1,19 +1,12 @@
 //! The way back from the peer to the ports: the address of each response, and the completions that wait for the next flush.
 
 use super::port::{Completion, Port};
-use crate::message::values::BriefReply;
-use crate::ops::unexpected_reply;
 use crate::peer::{Origin, Response};
 use std::sync::Arc;
 
-/// The destination of a response that is not for a native client.
+/// The index of the port that gets a response which is not for a native client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Recipient {
-    /// A call in the port with this index.
-    Call(u8),
-    /// The same, for a brief reply.
-    Brief(u8),
-}
+pub(super) struct Recipient(pub u8);
 
 /// Client IDs from this one on are recipients. No connection gets one, since its low half is an index into a small table.
 const FIRST_CLIENT_ID: u64 = u64::MAX << 16;
@@ -21,20 +14,15 @@ const FIRST_CLIENT_ID: u64 = u64::MAX << 16;
 impl Recipient {
     #[inline]
     pub(super) fn origin(self, request: u64) -> Origin {
-        let code = match self {
-            Recipient::Call(port) => [0, port],
-            Recipient::Brief(port) => [1, port],
-        };
-        Origin { client: FIRST_CLIENT_ID + u64::from(u16::from_be_bytes(code)), request }
+        Origin { client: FIRST_CLIENT_ID + u64::from(self.0), request }
     }
 
     #[inline]
     pub(super) fn of(origin: Origin) -> Option<Recipient> {
-        match (origin.client.checked_sub(FIRST_CLIENT_ID)? as u16).to_be_bytes() {
-            [0, port] => Some(Recipient::Call(port)),
-            [1, port] => Some(Recipient::Brief(port)),
-            _ => (origin.client == Origin::OBJECTS_CLIENT).then_some(Recipient::Call(0)),
+        if origin.client == Origin::OBJECTS_CLIENT {
+            return Some(Recipient(0));
         }
+        u8::try_from(origin.client.checked_sub(FIRST_CLIENT_ID)?).ok().map(Recipient)
     }
 }
 
@@ -64,17 +52,14 @@ impl Completions {
 
     /// Moves out of `response`, which must not be used afterwards.
     #[inline]
-    pub(super) fn push(&mut self, to: Recipient, request: u64, response: &mut Response) {
-        let (port, completion) = match to {
-            Recipient::Call(port) => (port, Completion::Response(Box::new(std::mem::replace(response, Response::Locked)))),
-            Recipient::Brief(port) => (port, Completion::Brief(brief(response))),
-        };
+    pub(super) fn push(&mut self, Recipient(port): Recipient, request: u64, response: &mut Response) {
+        let completion = Completion::Response(Box::new(std::mem::replace(response, Response::Locked)));
         self.ports[usize::from(port)].unsent.push((request, completion));
     }
 
     /// Tells a call's port that only this many of its requests are still running.
     pub(super) fn push_partial(&mut self, to: Origin, running: usize) {
-        if let Some(Recipient::Call(port)) = Recipient::of(to) {
+        if let Some(Recipient(port)) = Recipient::of(to) {
             self.ports[usize::from(port)].unsent.push((to.request, Completion::Partial(running)));
         }
     }
@@ -93,24 +78,16 @@ impl Completions {
     }
 }
 
-#[inline]
-fn brief(response: &mut Response) -> BriefReply {
-    match response {
-        Response::Request(reply) => BriefReply::take(reply),
-        _ => unexpected_reply().into(),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn only_recipients_and_the_object_layer_have_their_client_ids() {
-        for recipient in [0, 255].into_iter().flat_map(|n| [Recipient::Call(n), Recipient::Brief(n)]) {
+        for recipient in [0, 255].map(Recipient) {
             assert_eq!(Recipient::of(recipient.origin(7)), Some(recipient));
         }
         let of_client = |client| Recipient::of(Origin { client, request: 0 });
-        assert_eq!([Origin::OBJECTS_CLIENT, u64::MAX, u64::MAX << 32 | 9].map(of_client), [Some(Recipient::Call(0)), None, None]);
+        assert_eq!([Origin::OBJECTS_CLIENT, u64::MAX, u64::MAX << 32 | 9].map(of_client), [Some(Recipient(0)), None, None]);
     }
 }

@@ -132,10 +132,9 @@ fn admit(driver: &mut Driver, port: u8, Admitted { id, frontend, work }: Admitte
     let (from, call) = match work {
         // The peer may notice a long pause meanwhile. The calls from before it must not run then.
         _ if driver.frontends.disconnects != disconnects => return 0,
-        Work::Call(call) => (Recipient::Call(port).origin(id), *call),
+        Work::Call(call) => (Recipient(port).origin(id), *call),
         Work::Objects(call) => (Origin { client: Origin::OBJECTS_CLIENT, request: id }, *call),
-        Work::Locked(call) => (Recipient::Call(port).origin(id), Call::Locked(call)),
-        Work::LockedBrief(call) => (Recipient::Brief(port).origin(id), Call::Locked(call)),
+        Work::Locked(call) => (Recipient(port).origin(id), Call::Locked(call)),
     };
     let weight = call.weight();
     driver.admit(from, frontend, PROTOCOL, call);

@@ -12,7 +12,8 @@ use super::workers::Worker;
 use crate::auth::Action;
 use crate::membership::RingReport;
 use crate::message::lock::{LockId, LockRequest, LockedCall};
-use crate::message::values::{BriefReply, ValueWrite};
+use crate::message::update::{Locking, UpdateCall, UpdateReply};
+use crate::message::values::BriefReply;
 use crate::message::{Failure, Reply, Request, Transaction, TransactionReply};
 use crate::peer::Call;
 use bytes::Bytes;
@@ -198,57 +199,43 @@ impl LocalClient {
     /// Like [`LocalClient::call`], but submits the request at once, so that the future need not hold it.
     #[inline]
     pub(crate) fn submit(&self, request: Request) -> PendingReply<'_> {
-        self.submit_as(self.lane, request, |request| Work::Call(Box::new(Call::Request(request))))
+        self.submit_as(request, |request| Work::Call(Box::new(Call::Request(request))))
     }
 
-    /// Like [`LocalClient::submit`], for a read or write under a lock: one that the caller has, or this one.
-    #[inline]
-    pub(crate) fn submit_locked(&self, lock: Option<LockRequest>, request: Request) -> PendingReply<'_> {
-        self.submit_as(self.lane_for(&lock), request, |request| Work::Locked(locked_call(lock, request)))
-    }
-
-    /// Like [`LocalClient::submit_locked`], for a write whose receipt is not needed.
-    #[inline]
-    pub(crate) fn submit_brief(&self, lock: Option<LockRequest>, request: Request) -> impl Future<Output = BriefReply> {
-        let authorized = self.principal().authorize(Action::of_request(&request)).map_err(BriefReply::from);
-        let mut submitted =
-            authorized.map(|()| self.port.submit(self.lane_for(&lock), self.name, Work::LockedBrief(locked_call(lock, request))));
-        poll_fn(move |context| match &mut submitted {
-            Ok(ticket) => ticket.poll(context).map(|completion| match completion {
-                Completion::Brief(reply) => reply,
-                unanswered => unanswered.failure(true).into(),
-            }),
-            Err(denied) => Poll::Ready(denied.clone()),
-        })
+    /// Like [`LocalClient::submit`], for a read or write under a lock that the caller has.
+    pub(crate) fn submit_locked(&self, request: Request) -> PendingReply<'_> {
+        self.submit_as(request, |request| Work::Locked(Box::new(LockedCall::Run(request))))
     }
 
     /// Submits reads as one call. If one is not allowed, all fail.
     #[inline]
     pub(crate) fn submit_reads(&self, keys: Vec<Bytes>) -> impl Future<Output = Vec<BriefReply>> {
         let authorized = keys.iter().try_for_each(|key| self.principal().authorize(Action::Read(key)));
-        self.submit_batch(self.lane, authorized, Call::Reads(keys))
+        self.submit_batch(self.lane, authorized, Call::Reads(keys), Completion::into_brief_replies)
     }
 
-    /// Like [`LocalClient::submit_reads`], for writes that each take the lock of their key.
+    /// Like [`LocalClient::submit_reads`], for updates. The right to write a key includes that to read it.
     #[inline]
-    pub(crate) fn submit_writes(&self, writes: Vec<ValueWrite>) -> impl Future<Output = Vec<BriefReply>> {
-        let authorized = writes.iter().try_for_each(|write| self.principal().authorize(Action::Write(&write.key)));
-        self.submit_batch(self.lock_lane, authorized, Call::Writes(self.new_lock_ids(writes.len()), writes))
+    pub(crate) fn submit_updates(&self, call: UpdateCall) -> impl Future<Output = Vec<UpdateReply>> {
+        let authorized = call.updates.iter().try_for_each(|update| self.principal().authorize(Action::Write(&update.key)));
+        let lane = if call.locking == Locking::Acquire { self.lock_lane } else { self.lane };
+        self.submit_batch(lane, authorized, Call::Updates(call), Completion::into_update_replies)
     }
 
     #[inline]
-    fn submit_batch(&self, lane: LaneId, authorized: Result<(), Failure>, call: Call) -> impl Future<Output = Vec<BriefReply>> {
-        let (count, is_write) = (call.weight(), matches!(call, Call::Writes(..)));
+    fn submit_batch<T: Clone + From<Failure>>(
+        &self,
+        lane: LaneId,
+        authorized: Result<(), Failure>,
+        call: Call,
+        into_replies: fn(Completion, usize) -> Vec<T>,
+    ) -> impl Future<Output = Vec<T>> {
+        let count = call.weight();
         let mut submitted = authorized.map(|()| self.port.submit(lane, self.name, Work::Call(Box::new(call))));
         poll_fn(move |context| match &mut submitted {
-            Ok(ticket) => ticket.poll(context).map(|completion| completion.into_brief_replies(count, is_write)),
+            Ok(ticket) => ticket.poll(context).map(|completion| into_replies(completion, count)),
             Err(denied) => Poll::Ready(vec![denied.clone().into(); count]),
         })
-    }
-
-    #[inline]
-    fn lane_for(&self, lock: &Option<LockRequest>) -> LaneId {
-        if lock.is_some() { self.lock_lane } else { self.lane }
     }
 
     /// Waits for a lock, or until a fault makes that pointless. The caller must have the right to write its keys.
@@ -268,10 +255,8 @@ impl LocalClient {
         (!completion.is_locked()).then(|| completion.into_transaction_reply(true))
     }
 
-    /// The first of this many consecutive ids.
-    #[inline]
-    pub(crate) fn new_lock_ids(&self, count: usize) -> LockId {
-        LockId(self.common.last_lock_id.fetch_add(count as u64, Ordering::Relaxed) + 1)
+    pub(crate) fn new_lock_id(&self) -> LockId {
+        LockId(self.common.last_lock_id.fetch_add(1, Ordering::Relaxed) + 1)
     }
 
     /// Releases a lock under which this many commands have run.
@@ -281,14 +266,14 @@ impl LocalClient {
     }
 
     #[inline]
-    fn submit_as(&self, lane: LaneId, request: Request, into_work: impl FnOnce(Request) -> Work) -> PendingReply<'_> {
+    fn submit_as(&self, request: Request, into_work: impl FnOnce(Request) -> Work) -> PendingReply<'_> {
         let principal = self.principal();
         if let Err(failure) = principal.authorize(Action::of_request(&request)) {
             return Reply::Failed(failure).into();
         }
         let is_write =
             matches!(request, Request::Put(_) | Request::Remove(_) | Request::Update(_) | Request::Expire(_) | Request::Form(_));
-        let ticket = self.port.submit(lane, self.name, into_work(request));
+        let ticket = self.port.submit(self.lane, self.name, into_work(request));
         PendingReply(Pending::Submitted { ticket, principal, is_write })
     }
 
@@ -367,14 +352,6 @@ impl LocalClient {
     pub fn disconnected(&self) -> impl Future<Output = ()> + use<> {
         self.lifecycle.disconnected()
     }
-}
-
-#[inline]
-fn locked_call(lock: Option<LockRequest>, request: Request) -> Box<LockedCall> {
-    Box::new(match lock {
-        Some(lock) => LockedCall::AcquireAndRun(lock, request),
-        None => LockedCall::Run(request),
-    })
 }
 
 #[cfg(test)]

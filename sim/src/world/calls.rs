@@ -7,7 +7,7 @@ use crate::trace::filter::Category;
 use bytes::Bytes;
 use henge::message::{Failure, FailureKind, Reply, Request, Transaction, TransactionReply};
 use henge::peer::Origin;
-use henge::unstable::{BriefReply, Call as PeerCall, Event as PeerEvent, LockId, LockedCall};
+use henge::unstable::{BriefReply, Call as PeerCall, Event as PeerEvent, LockId, LockedCall, UpdateReply};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How long a client waits beyond its deadline (microseconds).
@@ -31,6 +31,7 @@ pub(crate) enum Response {
     /// The wait for a lock has ended.
     Locked,
     Values(Vec<BriefReply>),
+    Updates(Vec<UpdateReply>),
     /// The connection was refused, so the call had no effect.
     Refused,
     /// The connection broke or the client timed out. The call may still take effect.
@@ -48,6 +49,10 @@ impl Response {
 
     pub fn into_brief_replies(self, count: usize) -> Vec<BriefReply> {
         if let Response::Values(replies) = self { replies } else { vec![self.failure().into(); count] }
+    }
+
+    pub fn into_update_replies(self, count: usize) -> Vec<UpdateReply> {
+        if let Response::Updates(replies) = self { replies } else { vec![self.failure().into(); count] }
     }
 
     fn failure(&self) -> Failure {
@@ -117,7 +122,6 @@ impl World {
             let summary = match &call {
                 PeerCall::Locked(call) => match &**call {
                     LockedCall::Acquire(lock) | LockedCall::AcquireFor(lock, _) => format!("{lock:?}"),
-                    LockedCall::AcquireAndRun(lock, request) => format!("{lock:?}, then {}", trace::request(request)),
                     LockedCall::Run(request) => format!("under its lock, {}", trace::request(request)),
                 },
                 other => format!("{other:?}"),

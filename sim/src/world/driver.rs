@@ -13,7 +13,7 @@ use henge::membership::Control;
 use henge::message::{FetchMode, Lsn, Message, Reply};
 use henge::peer::{LookupHints, Peer};
 use henge::storage::DiskJob;
-use henge::unstable::{BriefReply, Effect, Event as PeerEvent, PeerMessage, Response};
+use henge::unstable::{Effect, Event as PeerEvent, PeerMessage, Response};
 
 impl World {
     /// Queues a message or request for the peer's next batch, which runs immediately if there is no batching delay.
@@ -189,8 +189,14 @@ impl World {
                 self.trace.event_in(&Category::Consensus, self.time, format_args!("reply {n} {to:?}"), || {
                     format!("{} ⇒ client {}.{}: {replies:?}", self.nodes[n].name, to.client, to.request)
                 });
-                self.maybe_cut_power_after_ack(n, replies.contains(&BriefReply::Written));
                 self.end_call(to, calls::Response::Values(replies));
+            }
+            Effect::Respond { to, response: Response::Updates(replies), .. } => {
+                self.trace.event_in(&Category::Consensus, self.time, format_args!("reply {n} {to:?}"), || {
+                    format!("{} ⇒ client {}.{}: {replies:?}", self.nodes[n].name, to.client, to.request)
+                });
+                self.maybe_cut_power_after_ack(n, replies.iter().any(|reply| reply.result.is_ok()));
+                self.end_call(to, calls::Response::Updates(replies));
             }
             Effect::Respond { to, response: Response::Locked, .. } => return self.on_locked(to),
             Effect::Respond { to, response: Response::Admin(reply), .. } => return self.on_admin_reply(to, *reply),

@@ -177,13 +177,13 @@ impl Task {
         let node = self.node;
         self.promise(move |world, resolver| {
             match &call {
-                PeerCall::Locked(call) if let LockedCall::AcquireAndRun(_, request) | LockedCall::Run(request) = &**call => {
+                PeerCall::Locked(call) if let LockedCall::Run(request) = &**call => {
                     world.named_keys.extend(written_key(request).cloned())
                 }
                 PeerCall::Locked(call) if let LockedCall::AcquireFor(lock, _) = &**call => {
                     world.named_keys.extend(lock.keys.iter().cloned())
                 }
-                PeerCall::Writes(_, writes) => world.named_keys.extend(writes.iter().map(|write| write.key.clone())),
+                PeerCall::Updates(call) => world.named_keys.extend(call.updates.iter().map(|update| update.key.clone())),
                 _ => {}
             }
             world.call_locally(node, call, move |world, response| resolver.resolve(world, response));

@@ -2,7 +2,8 @@
 
 use crate::auth::Action;
 use crate::message::lock::{LockId, LockRequest};
-use crate::message::values::{BriefReply, ValueWrite};
+use crate::message::update::{UpdateCall, UpdateReply};
+use crate::message::values::BriefReply;
 use crate::message::{Failure, Manifest, Reply, Request, Transaction, TransactionReply};
 use crate::object::{Publication, Published};
 use crate::ops::redis::{Authorizer, RedisBackend, Uploaded};
@@ -37,8 +38,8 @@ impl RedisBackend for LocalClient {
     }
 
     #[inline]
-    fn write_all(&self, writes: Vec<ValueWrite>) -> impl Future<Output = Vec<BriefReply>> {
-        self.submit_writes(writes)
+    fn update_all(&self, call: UpdateCall) -> impl Future<Output = Vec<UpdateReply>> {
+        self.submit_updates(call)
     }
 
     fn hybrid_ms(&self) -> Option<u64> {
@@ -47,7 +48,7 @@ impl RedisBackend for LocalClient {
 
     #[inline]
     fn next_lock_id(&self) -> LockId {
-        self.new_lock_ids(1)
+        self.new_lock_id()
     }
 
     fn lock(&self, lock: LockRequest) -> impl Future<Output = ()> {
@@ -59,13 +60,8 @@ impl RedisBackend for LocalClient {
     }
 
     #[inline]
-    fn call_locked(&self, lock: Option<LockRequest>, request: Request) -> impl Future<Output = Reply> {
-        self.submit_locked(lock, request)
-    }
-
-    #[inline]
-    fn write_locked(&self, lock: Option<LockRequest>, request: Request) -> impl Future<Output = BriefReply> {
-        self.submit_brief(lock, request)
+    fn call_locked(&self, request: Request) -> impl Future<Output = Reply> {
+        self.submit_locked(request)
     }
 
     #[inline]

@@ -2,7 +2,8 @@
 
 use crate::auth::Action;
 use crate::message::lock::{LockId, LockRequest};
-use crate::message::values::{BriefReply, ValueWrite};
+use crate::message::update::{UpdateCall, UpdateReply};
+use crate::message::values::BriefReply;
 use crate::message::{Failure, Manifest, Reply, Request, Transaction, TransactionOutcome, TransactionReply};
 use crate::object::Publication;
 use crate::ops::Backend;
@@ -32,8 +33,8 @@ pub trait RedisBackend: Backend + Clone + 'static {
     /// Runs up to `RESP_CONCURRENT_KEYS` majority reads of whole keys at the same time, and returns their replies in order.
     fn read_all(&self, keys: Vec<Bytes>) -> impl Future<Output = Vec<BriefReply>>;
 
-    /// Like [`RedisBackend::read_all`], for writes of distinct keys. Each runs under the lock of its key. They start at once.
-    fn write_all(&self, writes: Vec<ValueWrite>) -> impl Future<Output = Vec<BriefReply>>;
+    /// Like [`RedisBackend::read_all`], for updates of distinct keys. They start at once.
+    fn update_all(&self, call: UpdateCall) -> impl Future<Output = Vec<UpdateReply>>;
 
     /// The peer's hybrid clock at the last response or later, in Unix milliseconds. Locks carry it from each holder to the next.
     /// `None` while the peer has evidence that its clock is wrong.
@@ -48,14 +49,8 @@ pub trait RedisBackend: Backend + Clone + 'static {
     /// Like [`RedisBackend::lock`], for the keys of a transaction. Returns its reply if the peer has also run it.
     fn lock_for(&self, lock: LockRequest, transaction: &Transaction) -> impl Future<Output = Option<TransactionReply>>;
 
-    /// Like [`Backend::call`], under the lock of the request's key. `lock` requests it, and is `None` if the caller already has.
-    fn call_locked(&self, lock: Option<LockRequest>, request: Request) -> impl Future<Output = Reply>;
-
-    /// Like [`RedisBackend::call_locked`], for a caller that needs no receipt.
-    fn write_locked(&self, lock: Option<LockRequest>, request: Request) -> impl Future<Output = BriefReply> {
-        let reply = self.call_locked(lock, request);
-        async move { BriefReply::take(&mut reply.await) }
-    }
+    /// Like [`Backend::call`], for a caller that has the lock of the request's key.
+    fn call_locked(&self, request: Request) -> impl Future<Output = Reply>;
 
     /// Releases a lock under which this many commands have run. The lock may not have been granted, or even requested.
     fn unlock(&self, id: LockId, commands: u32);

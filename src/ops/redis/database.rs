@@ -1,7 +1,6 @@
 //! A command's access to the keys. Every read resolves siblings by last-writer-wins.
 
 use super::backend::RedisBackend;
-use super::expiry::remaining_ms;
 use super::multi::{self, Stage, Watches};
 use super::quorums::Quorums;
 use super::response::{CommandResult, Response, wrong_type};
@@ -9,22 +8,15 @@ use super::script::Host;
 use super::shared::Shared;
 use crate::broken::mutant;
 use crate::limits::TRANSACTION_OPERATIONS_MAX;
-use crate::message::lock::{LockMode, LockRequest};
-use crate::message::values::BriefReply;
+use crate::message::lock::LockMode;
 use crate::message::{
-    Condition, CounterRead, Expiry, Failure, FailureKind, Found, KeyOperation, PlainRead, Quorum, Reply, Request, Transaction,
-    TransactionOutcome, TransactionReply,
+    Condition, Failure, Found, KeyOperation, PlainRead, Quorum, Reply, Request, Transaction, TransactionOutcome, TransactionReply,
 };
-use crate::ops::{Backend, Change, Consistency, Lookup, Part, Read, Runtime, Write, WriteOptions, Written, unexpected_reply};
-use crate::vclock::{PageRequest, Path, element_name};
+use crate::ops::{Backend, Consistency, Lookup, Part, Read, Runtime, unexpected_reply};
+use crate::vclock::PageRequest;
 use bytes::Bytes;
-use std::cell::Cell;
-use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
-
-/// Members of more bytes than this are looked up in the whole value, so that the request stays far below the frame size limit.
-const SAMPLE_BYTES_MAX: usize = 64 << 10;
 
 /// The keys as one command sees them. It keeps the rights that it started with across a later `AUTH`.
 pub(crate) struct Database<B> {
@@ -42,10 +34,8 @@ pub(super) enum Mode {
     Direct,
     /// Like `Direct`, but reads of the keys that EXEC could write are ordered with these watches.
     Watching(Rc<Watches>),
-    /// To the backend, under the locks of their keys. The cell holds the lock request until the first read or write sends it.
-    Locked(Cell<Option<LockRequest>>),
-    /// To the backend, for a write that takes no lock.
-    Unordered,
+    /// To the backend, under the locks of their keys.
+    Locked,
     /// To a copy of the keys, while EXEC prepares its write.
     Staged(Rc<Stage>),
 }
@@ -62,7 +52,7 @@ impl<B: RedisBackend> Backend for Database<B> {
         }
 
         let started = match &self.mode {
-            Mode::Locked(unsent) => Started::Locked(self.backend.call_locked(unsent.take(), request)),
+            Mode::Locked => Started::Locked(self.backend.call_locked(request)),
             _ => Started::Unlocked(self.backend.call(request)),
         };
 
@@ -82,7 +72,7 @@ impl<B: RedisBackend> Backend for Database<B> {
 
         let _guard = match &self.mode {
             Mode::Staged(stage) => return stage.transact(transaction),
-            Mode::Direct | Mode::Watching(_) | Mode::Unordered if needs_lock => {
+            Mode::Direct | Mode::Watching(_) if needs_lock => {
                 let keys = transaction.operations.iter().map(|operation| operation.key.clone()).collect();
                 let (request, guard) = self.lock_request(keys, LockMode::Shared);
                 if let Some(reply) = self.backend.lock_for(request, &transaction).await {
@@ -93,7 +83,6 @@ impl<B: RedisBackend> Backend for Database<B> {
             _ => None,
         };
 
-        self.await_lock().await;
         self.backend.transact(transaction).await
     }
 
@@ -131,7 +120,7 @@ impl<B: RedisBackend> Database<B> {
 
     /// True if no other Redis command writes between this one's requests.
     pub(super) fn is_exclusive(&self) -> bool {
-        matches!(self.mode, Mode::Locked(_) | Mode::Staged(_))
+        matches!(self.mode, Mode::Locked | Mode::Staged(_))
     }
 
     /// The local Unix time in milliseconds. It stands still for the commands on a copy.
@@ -163,7 +152,7 @@ impl<B: RedisBackend> Database<B> {
     async fn read_watched(&self, watches: &Watches, key: &Bytes, part: Part) -> Result<Option<Found>, Failure> {
         mutant!(WatchedReadSloppy, return self.peek(key, part).await);
 
-        let tag = watches.contains(key).then(|| multi::operation(key, &whole_sample()));
+        let tag = watches.contains(key).then(|| multi::operation(key, &Part::whole_sample()));
         let operations = [multi::operation(key, &part).returning_value()].into_iter().chain(tag);
         let mut results = self.backend.transact(Transaction::new(operations)).await?.results.into_iter();
 
@@ -190,24 +179,6 @@ impl<B: RedisBackend> Database<B> {
         Ok(read.send(self).await?.into_found())
     }
 
-    /// Like [`Database::peek`] for a summary. Under a lock it asks for a context, which counters and large collections lack.
-    pub(super) async fn peek_before_delete(&self, key: &Bytes) -> Result<Option<Found>, Failure> {
-        // A delete with a larger W must also remove the versions that a majority lacks.
-        if !matches!(self.mode, Mode::Locked(_)) || self.quorums.w != Quorum::Default {
-            return self.peek(key, Part::SUMMARY).await;
-        }
-
-        let mut read = Read { part: Part::SUMMARY, wants_context: true, ..read_of(key) };
-        read.set_quorum(self.quorums.r);
-        Ok(read.send(self).await?.into_found())
-    }
-
-    /// Deletes the versions of a context. Requires: the mode is not [`Mode::Staged`].
-    pub(super) async fn delete_seen(&self, key: &Bytes, context: Bytes) -> Result<Written, Failure> {
-        let options = WriteOptions { context, ..WriteOptions::default() };
-        Written::of(self.call(Write { key: key.clone(), change: Change::DELETE_KEY, options }.into_request()).await)
-    }
-
     /// Like [`Database::peek`], but from one replica, which may be stale.
     pub(super) async fn peek_one_replica(&self, key: &Bytes, part: Part) -> Result<Option<Found>, Failure> {
         match &self.mode {
@@ -219,7 +190,7 @@ impl<B: RedisBackend> Database<B> {
     /// Reads a whole key.
     #[inline]
     pub(super) async fn get(&self, key: &Bytes) -> Result<Option<Found>, Response> {
-        let is_locked_read = matches!(self.mode, Mode::Locked(_)) && !self.is_linearizable(key);
+        let is_locked_read = matches!(self.mode, Mode::Locked) && !self.is_linearizable(key);
         if !(is_locked_read || self.batches_read(key)) {
             // Boxed, so that the future of a plain read stays small.
             return Box::pin(self.read(key, Part::Whole)).await;
@@ -231,9 +202,9 @@ impl<B: RedisBackend> Database<B> {
     #[inline]
     pub(super) fn reads_plainly(&self, key: &[u8]) -> bool {
         let is_plain = match &self.mode {
-            Mode::Direct | Mode::Unordered => true,
+            Mode::Direct => true,
             Mode::Watching(watches) => !watches.shares_tag_with(key),
-            Mode::Locked(_) | Mode::Staged(_) => false,
+            Mode::Locked | Mode::Staged(_) => false,
         };
         is_plain && !self.is_linearizable(key)
     }
@@ -258,103 +229,7 @@ impl<B: RedisBackend> Database<B> {
         key: &Bytes,
         members: impl IntoIterator<Item = &'a Bytes, IntoIter: Clone>,
     ) -> impl Future<Output = Result<Option<Found>, Response>> {
-        mutant!(KeptExpiryEarliest, return self.read(key, Part::Whole));
-        self.read(key, sample_of(members))
-    }
-
-    /// A sample for a command that would skip its write on a stale value, and yet report success.
-    pub(super) async fn current_sample(&self, key: &Bytes, members: &BTreeSet<Bytes>) -> Result<Option<Found>, Response> {
-        let found = self.sample(key, members).await?;
-        mutant!(StaleSampleTrusted, return Ok(found));
-
-        if let Some(found) = &found {
-            found.require_owners()?;
-        }
-        Ok(found)
-    }
-
-    /// Starts an unconditional write at once, so that the future need not hold it. Requires: `expiry` is not [`Expiry::Keep`].
-    #[inline]
-    pub(super) fn write(&self, key: &Bytes, change: Change, expiry: Expiry) -> impl Future<Output = Result<Written, Failure>> {
-        enum Started<F> {
-            Sent(F),
-            Staged(Box<Result<Written, Failure>>),
-        }
-
-        let options = WriteOptions { expiry, w: self.quorums.w, ..WriteOptions::default() };
-        let write = Write { key: key.clone(), change, options };
-        let started = match &self.mode {
-            Mode::Staged(stage) => Started::Staged(Box::new(stage.write(write))),
-            _ => Started::Sent(self.call(write.into_request())),
-        };
-
-        async move {
-            match started {
-                Started::Sent(reply) => Written::of(reply.await),
-                Started::Staged(written) => *written,
-            }
-        }
-    }
-
-    /// Adds to the counter at a path, in the state in which the command has `read` it.
-    pub(super) async fn increment(
-        &self,
-        key: &Bytes,
-        path: &str,
-        amount: i64,
-        mut read: Option<CounterRead>,
-    ) -> Result<(), Failure> {
-        mutant!(IncrementIgnoresRead, read = None);
-        let write = || Write {
-            key: key.clone(),
-            change: Change::Increment { path: path.into(), amount },
-            options: WriteOptions { w: self.quorums.w, ..WriteOptions::default() },
-        };
-
-        loop {
-            let reply = match &self.mode {
-                Mode::Staged(stage) => return stage.write(write()).map(drop),
-                Mode::Locked(unsent) => self.backend.write_locked(unsent.take(), write().into_increment_request(read)).await,
-                _ => BriefReply::take(&mut Box::pin(self.call(write().into_increment_request(read))).await),
-            };
-            match written(reply) {
-                // The coordinator may predate increments that carry their read. Nothing was written.
-                Err(failure) if failure.kind == FailureKind::BadRequest && read.is_some() => read = None,
-                result => return result,
-            }
-        }
-    }
-
-    /// Like [`Database::write`], for an expiry that may be an absolute time.
-    pub(super) async fn write_until(&self, key: &Bytes, change: Change, expiry: Expiry) -> Result<(), Failure> {
-        let Expiry::At(at_ms) = expiry else { return self.write(key, change, expiry).await.map(drop) };
-
-        match self.write(key, change.clone(), expiry).await.map(drop) {
-            // The coordinator predates absolute times, or the time exceeds the limit. Nothing was written, so retry with the
-            // nearest relative TTL.
-            Err(failure) if failure.kind == FailureKind::BadRequest => {
-                self.write(key, change, Expiry::After(remaining_ms(at_ms, self.wall_ms()))).await.map(drop)
-            }
-            result => result,
-        }
-    }
-
-    /// Like [`Database::write_until`], for the expiry that the key had in a sample. Without the lock, the sample may be outdated.
-    pub(super) async fn write_keeping(&self, key: &Bytes, change: Change, expiry: Expiry) -> Result<(), Failure> {
-        let mut may_be_outdated = matches!((&self.mode, expiry), (Mode::Unordered, Expiry::At(_)));
-        mutant!(InheritedExpiryUnmarked, may_be_outdated = false);
-
-        if may_be_outdated {
-            let options = WriteOptions { expiry, w: self.quorums.w, ..WriteOptions::default() };
-            let request = Write { key: key.clone(), change: change.clone(), options }.into_inheriting_request();
-            match Written::of(self.call(request).await) {
-                // The coordinator may predate inherited expiries. Nothing was written.
-                Err(failure) if failure.kind == FailureKind::BadRequest => {}
-                result => return result.map(drop),
-            }
-        }
-
-        self.write_until(key, change, expiry).await
+        self.read(key, Part::sample_of(members))
     }
 
     /// Runs one operation as a transaction.
@@ -375,9 +250,15 @@ impl<B: RedisBackend> Database<B> {
 
     #[inline]
     fn record_hidden(&self, found: Option<&Found>) {
-        if let Some(Found { hidden: hidden @ 1.., .. }) = found {
+        self.count_hidden(found.map_or(0, |found| found.hidden));
+    }
+
+    /// Counts the siblings that last-writer-wins has hidden from a command.
+    #[inline]
+    pub(super) fn count_hidden(&self, siblings: u32) {
+        if siblings > 0 {
             self.shared.global.resolved.fetch_add(1, Ordering::Relaxed);
-            self.shared.global.hidden.fetch_add(u64::from(*hidden), Ordering::Relaxed);
+            self.shared.global.hidden.fetch_add(u64::from(siblings), Ordering::Relaxed);
         }
     }
 }
@@ -385,22 +266,6 @@ impl<B: RedisBackend> Database<B> {
 #[inline]
 fn read_of(key: &Bytes) -> Read {
     Read { last_writer_wins: true, ..Read::of(key.clone()) }
-}
-
-/// The sample of these members, or of all if they are too many.
-pub(super) fn sample_of<'a>(members: impl IntoIterator<Item = &'a Bytes, IntoIter: Clone>) -> Part {
-    let members = members.into_iter();
-    if members.clone().map(|member| member.len() + 1).sum::<usize>() > SAMPLE_BYTES_MAX {
-        return whole_sample();
-    }
-
-    // A name that is not a valid path cannot be a member of any value.
-    Part::Sample(members.filter_map(|member| Path::ROOT.push(&element_name(member)).ok()).collect())
-}
-
-/// The sample of every member.
-pub(super) fn whole_sample() -> Part {
-    Part::Sample(vec![Path::ROOT])
 }
 
 /// The result of a transaction on one key.
@@ -427,10 +292,4 @@ impl Outcome {
     pub(super) fn number(&self) -> CommandResult {
         Ok(Response::Integer(self.number.ok_or_else(unexpected_reply)?))
     }
-}
-
-/// The result of a write.
-#[inline]
-pub(super) fn written(reply: BriefReply) -> Result<(), Failure> {
-    if let BriefReply::Other(reply) = reply { Written::of(*reply).map(drop) } else { Ok(()) }
 }

@@ -1,17 +1,15 @@
 //! Key expiry: SET's time options and the EXPIRE and TTL commands.
 
 use super::backend::RedisBackend;
-use super::database::{Database, Mode};
+use super::database::Database;
 use super::response::{CommandResult, Response};
 use super::strings::parse_integer;
-use super::update::Update;
 use crate::broken::mutant;
 use crate::coordinator::PrepareError;
 use crate::limits::TTL_MS_MAX;
-use crate::message::{Condition, Expiry, Failure, Found, KeyOperation, Mutation, ValueType};
-use crate::ops::{Change, Written};
+use crate::message::update::Update;
+use crate::message::{Condition, Expiry, Failure, KeyOperation, Mutation};
 use bytes::Bytes;
-use std::collections::BTreeSet;
 
 pub(super) const WRONG_CLOCK: &str = "UNAVAILABLE this peer cannot tell the time. Correct its clock, or use another peer";
 
@@ -31,30 +29,16 @@ pub(super) fn parse_expiry(unit: &[u8], time: &[u8], command: &str) -> Result<Ex
     }
 }
 
-/// Limits an absolute time to the longest TTL, as [`Database::write_until`] does for a plain write.
+/// Limits an absolute time to the longest TTL, as an update does.
 pub(super) fn clamp(expiry: Expiry, now_ms: u64) -> Expiry {
     match expiry {
-        Expiry::At(at) if remaining_ms(at, now_ms) == TTL_MS_MAX => Expiry::After(TTL_MS_MAX),
+        Expiry::At(at) if at.saturating_sub(now_ms) >= TTL_MS_MAX => Expiry::After(TTL_MS_MAX),
         other => other,
     }
 }
 
 fn invalid(command: &str) -> Response {
     Response::error(format!("ERR invalid expire time in '{command}' command"))
-}
-
-/// The expiry that a write to this sample keeps. A stale replica may have an expiry that has since been extended or cleared, and
-/// the write would then be lost.
-pub(super) fn kept_expiry(sample: Option<&Found>) -> Result<Expiry, Response> {
-    let Some(found) = sample.filter(|found| found.expiry_ms != 0) else { return Ok(Expiry::Never) };
-    mutant!(KeptExpiryStale, return Ok(Expiry::At(found.expiry_ms)));
-    found.require_owners()?;
-    Ok(Expiry::At(found.expiry_ms))
-}
-
-/// Converts an expiry time to a valid TTL in milliseconds. A past time gives the shortest.
-pub(super) fn remaining_ms(expiry_ms: u64, now_ms: u64) -> u64 {
-    expiry_ms.saturating_sub(now_ms).clamp(1, TTL_MS_MAX)
 }
 
 /// `EXPIRE key seconds [NX | XX | GT | LT]`.
@@ -111,7 +95,7 @@ async fn set(
 
     let is_past = !from_now && at.unsigned_abs() <= db.wall_ms();
     // A non-positive time has passed on every peer's clock, so delete the key, as Redis does.
-    let update = if at <= base_ms { Update::Delete } else { Update::Expire { at_ms: at.unsigned_abs(), is_past } };
+    let update = if at <= base_ms { Update::Delete } else { Update::ExpireAt { at_ms: at.unsigned_abs(), is_past } };
     db.update(&args[1], update).await
 }
 
@@ -159,42 +143,9 @@ impl ExpireOptions {
     }
 }
 
-/// Returns true if the key exists.
-pub(super) async fn set_expiry(db: &Database<impl RedisBackend>, key: &Bytes, expiry: Expiry) -> Result<bool, Response> {
-    Ok(!matches!(db.write(key, Change::Expire, expiry).await?, Written::Missing))
-}
-
 /// `PERSIST key`: returns 1 if the key had an expiry. Afterwards none of its members has one.
-pub(super) async fn persist(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    db.update(&args[1], Update::Persist).await
-}
-
-/// The write of an [`Update::Persist`]. Returns true if the key had an expiry.
-pub(super) async fn clear_expiry(db: &Database<impl RedisBackend>, key: &Bytes) -> Result<bool, Response> {
-    let Some(found) = db.current_sample(key, &BTreeSet::new()).await? else { return Ok(false) };
-    let expires = found.expiry_ms != 0;
-    let must_clear = expires || may_expire_in_part(db, key, &found).await?;
-    let is_cleared = must_clear && set_expiry(db, key, Expiry::Never).await?;
-    Ok(expires && is_cleared)
-}
-
-/// False if no member of a permanent key has an expiry of its own.
-async fn may_expire_in_part(db: &Database<impl RedisBackend>, key: &Bytes, sample: &Found) -> Result<bool, Response> {
-    mutant!(PersistSkipsMembers, return Ok(false));
-    if matches!(db.mode, Mode::Staged(_)) {
-        // The copy that a MULTI block runs on does not show the expiries of members.
-        return Ok(sample.value.as_ref().is_some_and(|value| ValueType::of(value) != ValueType::String));
-    }
-
-    // A sample omits members only if they all have the same expiry.
-    if sample.dots.len() <= 1 {
-        return Ok(false);
-    }
-
-    // A stale replica may lack a member's expiry.
-    let Some(whole) = db.get(key).await? else { return Ok(false) };
-    whole.require_owners()?;
-    Ok(whole.expiry_ms != 0)
+pub(super) fn persist(_: &[Bytes]) -> Result<Update, Response> {
+    Ok(Update::Persist)
 }
 
 /// `TTL key`.
@@ -241,7 +192,7 @@ async fn report_expiry(db: &Database<impl RedisBackend>, args: &[Bytes], convert
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message::Reply;
+    use crate::message::{Found, Reply};
     use crate::ops::redis::Shared;
     use crate::ops::testing::{backend, found, run};
     use crate::vclock::{Actor, Dot};
@@ -253,7 +204,7 @@ mod tests {
         for stood_in in [0, 1] {
             let backend = backend([Reply::Found(sample.clone()), Reply::Found(Found { stood_in, ..sample.clone() })], []);
             let db = Database::new(backend, Shared::new(Default::default(), 0).into());
-            assert_eq!(run(persist(&db, &["PERSIST".into(), "k".into()])).is_err(), stood_in > 0);
+            assert_eq!(run(db.update(&"k".into(), Update::Persist)).is_err(), stood_in > 0);
         }
     }
 
@@ -272,10 +223,5 @@ mod tests {
         {
             assert!(parse_expiry(unit, time.as_bytes(), "set").is_err(), "{time}");
         }
-    }
-
-    #[test]
-    fn remaining_ttl_is_clamped() {
-        assert_eq!([1, 5_000, 15_000, u64::MAX].map(|at_ms| remaining_ms(at_ms, 5_000)), [1, 1, 10_000, TTL_MS_MAX]);
     }
 }

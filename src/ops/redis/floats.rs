@@ -4,10 +4,11 @@
 
 use super::backend::RedisBackend;
 use super::database::Database;
+use super::hashes;
 use super::response::{CommandResult, Response, wrong_type};
 use super::text::{Text, text_reply};
-use super::{hashes, strings};
 use crate::message::Expiry;
+use crate::message::update::Update;
 use bytes::Bytes;
 use num_bigint::BigUint;
 use rustc_apfloat::ieee::X87DoubleExtended as Extended;
@@ -27,7 +28,7 @@ pub(super) async fn incrbyfloat(db: &Database<impl RedisBackend>, args: &[Bytes]
     let before = parse_reply(text_reply(found)?).ok_or_else(not_a_float)?;
     let sum = add(before, parse(&args[2]).ok_or_else(not_a_float)?)?;
 
-    strings::store(db, &args[1], &sum, Expiry::Keep).await?;
+    db.update(&args[1], Update::Put(sum.clone(), Expiry::Keep)).await?;
     Text::Inline(sum).reply()
 }
 
@@ -41,7 +42,7 @@ pub(super) async fn hincrbyfloat(db: &Database<impl RedisBackend>, args: &[Bytes
     let before = parse_reply(hashes::hget(db, &args[..3]).await?);
     let sum = add(before.ok_or_else(|| Response::error("ERR hash value is not a float"))?, amount)?;
 
-    hashes::write_fields(db, &args[1], &[(args[2].clone(), sum.clone())].into()).await?;
+    db.update(&args[1], Update::SetFields([(args[2].clone(), sum.clone())].into())).await?;
     Ok(Response::Bulk(sum))
 }
 

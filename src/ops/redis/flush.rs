@@ -41,7 +41,7 @@ async fn flush(db: &Database<impl RedisBackend>, args: &[Bytes], scope: Scope) -
     tracing::info!(by = db.backend.user(), ?scope, "deleting all keys for a Redis client");
 
     // Like the read inside any other write, the scan ignores READONLY.
-    let reader = db.unordered(if db.writes_to_minority().await { db.shared.policy.quorums } else { Quorums::default() });
+    let reader = db.with_quorums(if db.writes_to_minority().await { db.shared.policy.quorums } else { Quorums::default() });
     let mut scan = Scan::of(Bytes::new());
     let mut failures = Failures::default();
     loop {

@@ -3,22 +3,20 @@
 //! Names and values that are not UTF-8 are escaped like set members. A member that is not a string reads as its JSON text.
 
 use super::backend::RedisBackend;
-use super::counters::{self, Counter};
 use super::database::Database;
-use super::expiry::kept_expiry;
 use super::lock::Swaps;
 use super::member_scan;
 use super::response::{CommandResult, Response, wrong_arity, wrong_type};
 use super::shape::{Attempt, Shape};
 use super::strings::{bounded, parse_integer};
-use super::update::Update;
 use crate::limits::PATH_BYTES_MAX;
+use crate::message::update::Update;
 use crate::message::{Condition, Expiry, Found, KeyOperation, Mutation, Value, ValueType};
-use crate::ops::{Change, Part, unexpected_reply};
-use crate::vclock::{PageRequest, Path, element_member, element_name};
+use crate::ops::unexpected_reply;
+use crate::vclock::{Contents, PageRequest, Path, element_member, element_name};
 use bytes::Bytes;
 use serde_json::value::RawValue;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// All or some of a hash's fields. A missing key is an empty hash.
 #[derive(Default)]
@@ -62,14 +60,14 @@ fn members(value: &Value) -> Option<BTreeMap<String, &RawValue>> {
 
 /// True for an object that HSET could have written. Other documents have the type `string`, since only GET shows them in full.
 pub(super) fn is_hash(value: &Value) -> bool {
-    members(value).is_some_and(|members| !members.is_empty() && members.values().all(|json| json.get().starts_with('"')))
+    ValueType::of(value) == ValueType::Map && Contents::parse(value).is_some_and(|contents| contents.is_hash())
 }
 
-fn field_path(name: &[u8]) -> Result<String, Response> {
+fn field_path(name: &[u8]) -> Result<Path, Response> {
     let too_long = |_| {
         Response::error(format!("ERR a field name must be under {PATH_BYTES_MAX} bytes, or about half that if it is not UTF-8"))
     };
-    Ok(Path::ROOT.push(&element_name(name)).map_err(too_long)?.to_text())
+    Path::ROOT.push(&element_name(name)).map_err(too_long)
 }
 
 fn to_json(value: &[u8]) -> serde_json::Value {
@@ -77,48 +75,30 @@ fn to_json(value: &[u8]) -> serde_json::Value {
 }
 
 /// `HSET key field value …`: returns the number of new fields.
-pub(super) async fn hset(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    set_fields(db, args, "hset").await
+pub(super) fn hset(args: &[Bytes]) -> Result<Update, Response> {
+    set_fields(args, "hset")
 }
 
 /// `HMSET key field value …`.
 pub(super) async fn hmset(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    set_fields(db, args, "hmset").await.map(|_| Response::OK)
+    db.update(&args[1], set_fields(args, "hmset")?).await.map(|_| Response::OK)
 }
 
-async fn set_fields(db: &Database<impl RedisBackend>, args: &[Bytes], command: &str) -> CommandResult {
-    let key = &args[1];
-    let pairs = &args[2..];
-    if !pairs.len().is_multiple_of(2) {
-        return Err(wrong_arity(command));
-    }
-    for name in pairs.iter().step_by(2) {
+fn set_fields(args: &[Bytes], command: &str) -> Result<Update, Response> {
+    let (pairs, []) = args[2..].as_chunks() else { return Err(wrong_arity(command)) };
+
+    let mut fields = BTreeMap::new();
+    for [name, value] in pairs {
         field_path(name)?;
+        fields.insert(name.clone(), value.clone());
     }
-
-    let fields = pairs.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect();
-    db.update(key, Update::SetFields(fields)).await
-}
-
-/// Returns the names of the new fields.
-pub(super) async fn write_fields(
-    db: &Database<impl RedisBackend>,
-    key: &Bytes,
-    fields: &BTreeMap<Bytes, Bytes>,
-) -> Result<BTreeSet<Bytes>, Response> {
-    let found = db.sample(key, fields.keys()).await?;
-    let expiry = kept_expiry(found.as_ref())?;
-    let hash = Hash::of(found)?;
-
-    let patch: serde_json::Value = fields.iter().map(|(name, value)| (element_name(name), to_json(value))).collect();
-    db.write_keeping(key, Change::Merge(patch.to_string().into()), expiry).await?;
-    Ok(fields.keys().filter(|name| !hash.fields.contains_key(*name)).cloned().collect())
+    Ok(Update::SetFields(fields))
 }
 
 /// `HSETNX key field value`.
 pub(super) async fn hsetnx(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
     let key = &args[1];
-    let path = field_path(&args[2])?;
+    let path = field_path(&args[2])?.to_text();
     let set = Mutation::Set(path.clone(), to_json(&args[3]).to_string().into(), Expiry::Keep);
     let create = KeyOperation::new(key.clone()).at(path).when(Condition::Absent).then(set);
 
@@ -138,7 +118,7 @@ pub(super) async fn hsetnx(db: &Database<impl RedisBackend>, args: &[Bytes]) -> 
 pub(super) async fn hincrby(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
     let key = &args[1];
     let amount = parse_integer(&args[3])?;
-    let path = field_path(&args[2])?;
+    let path = field_path(&args[2])?.to_text();
 
     let mut add = KeyOperation::new(key.clone()).at(path.clone()).then(Mutation::AddToField(path.clone(), amount));
     // Another frontend may have made the field a counter. A string would conflict with its further increments.
@@ -152,7 +132,7 @@ pub(super) async fn hincrby(db: &Database<impl RedisBackend>, args: &[Bytes]) ->
         let db = swaps.next().await?;
         match shape.transact(db, key, vec![add.clone()]).await? {
             Attempt::Applied(sum) => return Ok(Response::Integer(sum.ok_or_else(unexpected_reply)?)),
-            Attempt::Unmet(_) if db.is_exclusive() => return add_to_counter_field(db, key, &path, amount).await,
+            Attempt::Unmet(_) if db.is_exclusive() => return db.update(key, Update::AddAt(path, amount)).await,
             // The field is a counter, whose read and increment are separate requests and need the exclusive lock.
             Attempt::Unmet(_) => swaps.stop_sharing(),
             Attempt::OtherShape(Shape::Leaf) => return Err(wrong_type()),
@@ -161,31 +141,9 @@ pub(super) async fn hincrby(db: &Database<impl RedisBackend>, args: &[Bytes]) ->
     }
 }
 
-async fn add_to_counter_field(db: &Database<impl RedisBackend>, key: &Bytes, path: &str, amount: i64) -> CommandResult {
-    let counter = Counter::of(db.read(key, Part::Path(path.into())).await?)?;
-    let sum = counter.add(db, key, path, amount).await? + i128::from(amount);
-    Ok(counters::reply(sum))
-}
-
 /// `HDEL key field …`: returns the number of fields removed.
-pub(super) async fn hdel(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    db.update(&args[1], Update::RemoveFields(args[2..].iter().cloned().collect())).await
-}
-
-/// Returns the names of the fields that existed.
-pub(super) async fn remove_fields(
-    db: &Database<impl RedisBackend>,
-    key: &Bytes,
-    named: &BTreeSet<Bytes>,
-) -> Result<BTreeSet<Bytes>, Response> {
-    let hash = Hash::of(db.current_sample(key, named).await?)?;
-    let names: BTreeSet<Bytes> = named.iter().filter(|name| hash.fields.contains_key(*name)).cloned().collect();
-    if !names.is_empty() {
-        // Unlike the delete of a path, this leaves no empty object, so the key disappears with its last field.
-        let change = Change::Elements { path: String::new(), add: Vec::new(), remove: names.iter().cloned().collect() };
-        db.write(key, change, Expiry::Never).await?;
-    }
-    Ok(names)
+pub(super) fn hdel(args: &[Bytes]) -> Result<Update, Response> {
+    Ok(Update::RemoveFields(args[2..].iter().cloned().collect()))
 }
 
 /// Replies with a function of the value of one field.

@@ -6,12 +6,10 @@ use super::database::Database;
 use super::hashes::is_hash;
 use super::response::{CommandResult, Response};
 use super::strings::Failures;
-use super::update::Update;
-use crate::broken::mutant;
 use crate::concurrent::for_each_concurrent;
-use crate::limits::{CONTEXT_BYTES_MAX, KEY_BYTES_MAX, RESP_CONCURRENT_KEYS};
-use crate::message::{Expiry, FailureKind, Found, Value};
-use crate::ops::{Change, Part};
+use crate::limits::{KEY_BYTES_MAX, RESP_CONCURRENT_KEYS};
+use crate::message::update::Update;
+use crate::message::{Found, Value};
 use crate::vclock::PageRequest;
 use bytes::Bytes;
 use std::collections::BTreeSet;
@@ -48,34 +46,6 @@ pub(super) async fn remove(db: &Database<impl RedisBackend>, key: &Bytes) -> Res
         return Box::pin(atomic::delete(db, key)).await;
     }
     Ok(db.update(key, Update::Delete).await? == Response::Integer(1))
-}
-
-/// The write of an [`Update::Delete`].
-pub(super) async fn delete(db: &Database<impl RedisBackend>, key: &Bytes) -> Result<bool, Response> {
-    // Read first, because the receipt also lists expired versions that are not yet reclaimed.
-    let was_missing = match db.peek_before_delete(key).await {
-        Ok(Some(found)) if has_all_versions(&found) => {
-            let receipt = db.delete_seen(key, found.context).await?.into_receipt()?;
-            return Ok(!receipt.covered.is_empty());
-        }
-        // A key can be too large for a majority read, and must then be deleted all the same.
-        Err(failure) if failure.kind == FailureKind::Unavailable => {
-            Box::pin(db.peek_one_replica(key, Part::SUMMARY)).await.ok().flatten().ok_or(failure)?;
-            false
-        }
-        read => matches!(read, Ok(None)),
-    };
-
-    let receipt = db.write(key, Change::DELETE_KEY, Expiry::Never).await?.into_receipt()?;
-    Ok(!receipt.covered.is_empty() && !was_missing)
-}
-
-/// True if a delete can take the versions from this read, and save the round trip in which it would collect them. A key with a
-/// counter has no context: it needs that round, which also keeps its coordinator from compacting the amounts.
-fn has_all_versions(found: &Found) -> bool {
-    let mut is_current = found.require_owners().is_ok();
-    mutant!(DeleteTrustsSloppyRead, is_current = true);
-    is_current && (1..=CONTEXT_BYTES_MAX).contains(&found.context.len())
 }
 
 /// `EXISTS key …` and `TOUCH key …`: counts the existing keys, including duplicates.

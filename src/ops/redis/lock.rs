@@ -2,15 +2,12 @@
 
 use super::backend::RedisBackend;
 use super::database::{Database, Mode};
-use super::quorums::Quorums;
 use super::response::Response;
-use crate::broken::mutant;
 use crate::limits::RESP_SWAP_ATTEMPTS_MAX;
 use crate::message::Quorum;
 use crate::message::lock::{LockId, LockMode, LockRequest};
 use bytes::Bytes;
 use smallvec::SmallVec;
-use std::cell::Cell;
 use std::ops::Deref;
 use std::rc::Rc;
 
@@ -37,43 +34,23 @@ impl<B: RedisBackend> Database<B> {
         (LockRequest { id, mode, keys }, LockGuard { backend: self.backend.clone(), id, commands })
     }
 
-    /// Requests the locks together with the first read or write, which saves a trip through the backend. Requires: W is at least
-    /// a majority.
-    pub(super) fn lock_lazily(&self, keys: SmallVec<[Bytes; 1]>, mode: LockMode) -> Locked<B> {
-        let (request, guard) = self.lock_request(keys, mode);
-
-        // The read must see the last holder's write.
-        let mut quorums = Quorums { r: Quorum::Default, ..self.quorums };
-        mutant!(LockedReadOfOne, quorums = self.quorums);
-
-        let mode = Mode::Locked(Cell::new(Some(request)));
-        Locked { db: Database { quorums, ..self.in_mode(mode) }, guard }
-    }
-
     /// Waits for the locks of keys that share a partition.
     pub(super) async fn lock(&self, keys: impl IntoIterator<Item = Bytes>, mode: LockMode) -> Locked<B> {
-        let mut locked = self.lock_lazily(keys.into_iter().collect(), mode);
-        if self.quorums.w != Quorum::Default && Box::pin(self.writes_to_minority()).await {
-            // The next holder's majority read must see this holder's write.
-            locked.db.quorums.w = Quorum::Default;
+        let (request, guard) = self.lock_request(keys.into_iter().collect(), mode);
+
+        // The next holder's read would miss a write to a minority.
+        let mut quorums = self.locked_quorums();
+        if quorums.w != Quorum::Default && Box::pin(self.writes_to_minority()).await {
+            quorums.w = Quorum::Default;
         }
 
-        locked.await_lock().await;
-        locked
+        self.backend.lock(request).await;
+        Locked { db: Database { quorums, ..self.in_mode(Mode::Locked) }, guard }
     }
 
     /// Waits for a key's exclusive lock, unless the command has it or runs on a copy.
     pub(super) async fn lock_unless_held(&self, key: &Bytes) -> Option<Locked<B>> {
         if self.is_exclusive() { None } else { Some(self.lock([key.clone()], LockMode::Exclusive).await) }
-    }
-
-    /// Sends the lock request and waits for the locks, unless a read or write has already sent it.
-    pub(super) async fn await_lock(&self) {
-        if let Mode::Locked(unsent) = &self.mode
-            && let Some(request) = unsent.take()
-        {
-            self.backend.lock(request).await;
-        }
     }
 }
 

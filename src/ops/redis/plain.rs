@@ -1,4 +1,4 @@
-//! GET and SET in their plain forms. Consecutive ones of a connection form a *run*, which is one call to the backend.
+//! GETs and updates in their plain forms. Consecutive ones of a connection form a *run*, which is one call to the backend.
 
 use super::backend::RedisBackend;
 use super::command::{Args, Command};
@@ -10,7 +10,8 @@ use super::response::Response;
 use super::string_options::SetOptions;
 use super::text::{Text, text_reply};
 use crate::limits::VALUE_BYTES_MAX;
-use crate::message::values::{BriefReply, ValueWrite};
+use crate::message::update::{KeyUpdate, Update};
+use crate::message::values::BriefReply;
 use crate::message::{Expiry, is_internal_key};
 use bytes::Bytes;
 use std::mem::take;
@@ -19,12 +20,12 @@ use std::rc::Rc;
 /// The capacity of a run once it has a second command.
 const RUN_CAPACITY: usize = 16;
 
-/// A command that is one majority read, or one majority write.
+/// A command that is one majority read, or one update.
 pub enum Plain {
     /// `GET`.
     Get(Bytes),
-    /// `SET` without a condition, `SETEX` or `PSETEX`.
-    Set(ValueWrite),
+    /// Such as `SET`, `INCR` or `HSET`.
+    Update(KeyUpdate),
 }
 
 /// Commands of one kind, none of which must wait for another.
@@ -32,7 +33,7 @@ pub enum Run {
     /// The keys to read.
     Gets(Vec<Bytes>),
     /// The writes, which have distinct keys.
-    Sets(Vec<ValueWrite>),
+    Updates(Vec<KeyUpdate>),
 }
 
 /// Starts runs.
@@ -42,39 +43,41 @@ pub trait Runner {
 }
 
 impl Plain {
-    /// Moves a command out of its arguments if it is plain. Requires: its arity has been checked.
+    /// Moves a command out of its arguments if it is plain. Its handler reports any error. Requires: its arity has been checked.
     #[inline]
     pub(super) fn take<B: RedisBackend>(db: &Database<B>, command: &Command<B>, args: &mut Args) -> Option<Plain> {
-        let (value, expiry) = match command.plain? {
-            PlainForm::Get => (None, Expiry::Never),
-            PlainForm::Set => match SetOptions::parse(&args[3..]).ok()? {
-                SetOptions { condition: None, returns_previous: false, expiry } => (Some(2), expiry),
-                _ => return None,
-            },
-            PlainForm::SetSeconds => (Some(3), parse_expiry(b"EX", &args[2], command.name).ok()?),
-            PlainForm::SetMilliseconds => (Some(3), parse_expiry(b"PX", &args[2], command.name).ok()?),
-        };
-
-        let is_batched = if value.is_some() { db.batches_write(&args[1]) } else { db.batches_read(&args[1]) };
+        let form = command.plain?;
+        let is_batched = if matches!(form, PlainForm::Get) { db.batches_read(&args[1]) } else { db.batches_write(&args[1]) };
         // A reserved key would fail its whole run.
         if !is_batched || is_internal_key(&args[1]) {
             return None;
         }
 
-        let Some(value) = value else { return Some(Plain::Get(take(&mut args[1]))) };
-        let ttl_ms = match expiry {
-            _ if args[value].len() > VALUE_BYTES_MAX => return None,
-            Expiry::Never => 0,
-            Expiry::After(ms) => ms,
-            Expiry::At(_) | Expiry::Keep => return None,
+        let ttl = |unit: &[u8], args: &Args| parse_expiry(unit, &args[2], command.name).ok();
+        let put = |expiry, value: &mut Bytes| (value.len() <= VALUE_BYTES_MAX).then(|| Update::Put(take(value), expiry));
+        let expire = |expiry| if let Expiry::After(ms) = expiry { Some(Update::ExpireAfter(ms)) } else { None };
+
+        let update = match form {
+            PlainForm::Get => return Some(Plain::Get(take(&mut args[1]))),
+            PlainForm::Set => match SetOptions::parse(&args[3..]).ok()? {
+                SetOptions { condition: None, returns_previous: false, expiry } => put(expiry, &mut args[2])?,
+                _ => return None,
+            },
+            PlainForm::SetSeconds => put(ttl(b"EX", args)?, &mut args[3])?,
+            PlainForm::SetMilliseconds => put(ttl(b"PX", args)?, &mut args[3])?,
+            PlainForm::ExpireSeconds if args.len() == 3 => expire(ttl(b"EX", args)?)?,
+            PlainForm::ExpireMilliseconds if args.len() == 3 => expire(ttl(b"PX", args)?)?,
+            PlainForm::Delete if args.len() == 2 => Update::Delete,
+            PlainForm::ExpireSeconds | PlainForm::ExpireMilliseconds | PlainForm::Delete => return None,
+            PlainForm::Update(parse) => parse(args).ok()?,
         };
-        Some(Plain::Set(ValueWrite { key: take(&mut args[1]), value: take(&mut args[value]), ttl_ms }))
+        Some(Plain::Update(KeyUpdate { key: take(&mut args[1]), update }))
     }
 
     /// The key that the command reads or writes.
     #[inline]
     pub fn key(&self) -> &Bytes {
-        let (Plain::Get(key) | Plain::Set(ValueWrite { key, .. })) = self;
+        let (Plain::Get(key) | Plain::Update(KeyUpdate { key, .. })) = self;
         key
     }
 }
@@ -83,11 +86,11 @@ impl Run {
     pub(super) fn of(command: Plain) -> Run {
         match command {
             Plain::Get(key) => Run::Gets(vec![key]),
-            Plain::Set(write) => Run::Sets(vec![write]),
+            Plain::Update(update) => Run::Updates(vec![update]),
         }
     }
 
-    /// Adds a command, or returns it if it is of the other kind.
+    /// Adds a command, or returns it if it is of another kind.
     #[inline]
     pub(super) fn push(&mut self, command: Plain) -> Result<(), Plain> {
         fn push<T>(all: &mut Vec<T>, item: T) {
@@ -97,7 +100,9 @@ impl Run {
 
         match (self, command) {
             (Run::Gets(keys), Plain::Get(key)) => push(keys, key),
-            (Run::Sets(writes), Plain::Set(write)) => push(writes, write),
+            (Run::Updates(all), Plain::Update(next)) if all[0].update.request_kind() == next.update.request_kind() => {
+                push(all, next)
+            }
             (_, command) => return Err(command),
         }
         Ok(())
@@ -111,13 +116,13 @@ impl<B: RedisBackend> Runner for Database<B> {
                 let respond = |reply| match reply {
                     BriefReply::Bytes(bytes) => Text::Inline(bytes).reply(),
                     BriefReply::Other(reply) => text_reply(self.finish_get(*reply)?),
-                    BriefReply::Missing | BriefReply::Written => Ok(Response::Null),
+                    BriefReply::Missing => Ok(Response::Null),
                 };
 
                 let replies = self.backend.read_all(keys).await.into_iter();
                 Ok(Response::Array(replies.map(|reply| respond(reply).unwrap_or_else(|error| error)).collect()))
             }),
-            Run::Sets(writes) => Box::pin(async move { Ok(Response::Array(self.put_all(writes).await)) }),
+            Run::Updates(updates) => Box::pin(async move { Ok(Response::Array(self.update_all(updates).await)) }),
         }
     }
 }

@@ -1,5 +1,9 @@
 //! The properties of a command, which are columns of the command table.
 
+use super::response::Response;
+use crate::message::update::Update;
+use bytes::Bytes;
+
 /// The group of a command, as in Redis's documentation.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Group {
@@ -46,6 +50,14 @@ pub(super) enum PlainForm {
     SetSeconds,
     /// `key milliseconds value`
     SetMilliseconds,
+    /// `key seconds`
+    ExpireSeconds,
+    /// `key milliseconds`
+    ExpireMilliseconds,
+    /// `key`, without further keys
+    Delete,
+    /// Any arguments that this function accepts.
+    Update(fn(&[Bytes]) -> Result<Update, Response>),
 }
 
 /// The arguments that name set members or hash fields, for a command that depends on no other members.

@@ -3,7 +3,7 @@
 //! A command waits for earlier commands that share a key with it, if either one writes. A command on many keys is a barrier for all
 //! commands that access keys. Pipelining clients therefore read their own writes on each key.
 //!
-//! Consecutive plain GETs or SETs that wait for nothing form a *run*, which has one slot, one future and one call to the backend.
+//! Consecutive GETs or updates that wait for nothing form a *run*, which has one slot, one future and one call to the backend.
 
 use super::plain::{Plain, Run, Runner};
 use super::response::{CommandResult, Response};
@@ -192,7 +192,7 @@ impl<T: Clone> Queue<T> {
     #[inline]
     pub fn push_plain(&mut self, mut command: Plain, runner: Rc<dyn Runner>, tag: T, bytes: usize) {
         let hash = XxHash3_64::oneshot(command.key());
-        let writes = matches!(command, Plain::Set(_));
+        let writes = matches!(command, Plain::Update(_));
         let access = KeyAccess::Keys { hashes: smallvec![hash], writes };
         // Count a write before the check, which would otherwise skip the reads that it must wait for.
         self.writers += usize::from(writes);

@@ -5,6 +5,7 @@
 
 use super::backend::RedisBackend;
 use super::database::{Database, Mode};
+use crate::broken::mutant;
 use crate::limits::RESP_REPLICAS_CACHE_MS;
 use crate::message::{Quorum, Reply, Request};
 use crate::ops::{Backend, Runtime};
@@ -56,9 +57,14 @@ impl<B: RedisBackend> Database<B> {
         }
     }
 
-    /// The keys for a write without a lock.
-    pub(super) fn unordered(&self, quorums: Quorums) -> Database<B> {
-        Database { quorums, ..self.in_mode(Mode::Unordered) }
+    pub(super) fn with_quorums(&self, quorums: Quorums) -> Database<B> {
+        Database { quorums, ..self.in_mode(Mode::Direct) }
+    }
+
+    /// The quorums under a lock, whose read must see the last holder's write. Requires: W is at least a majority.
+    pub(super) fn locked_quorums(&self) -> Quorums {
+        mutant!(LockedReadOfOne, return self.quorums);
+        Quorums { r: Quorum::Default, ..self.quorums }
     }
 
     /// True if a read of the key can be part of a [`RedisBackend::read_all`].
@@ -67,7 +73,7 @@ impl<B: RedisBackend> Database<B> {
         self.quorums.r == Quorum::Default && self.reads_plainly(key)
     }
 
-    /// True if a SET of the key can be part of a [`RedisBackend::write_all`].
+    /// True if an update of the key can share its call with others.
     #[inline]
     pub(super) fn batches_write(&self, key: &[u8]) -> bool {
         self.quorums.w == Quorum::Default && self.reads_plainly(key)
@@ -79,19 +85,8 @@ mod tests {
     use super::*;
     use crate::message::RingTable;
     use crate::ops::redis::{Policy, Shared};
-    use crate::ops::testing::{backend, found, run};
+    use crate::ops::testing::{backend, run};
     use crate::ring::ClusterId;
-
-    #[test]
-    fn only_a_majority_delete_takes_its_versions_from_a_majority_read() {
-        for (w, wants_context) in [(Quorum::Default, true), (Quorum::All, false)] {
-            let backend = backend([Reply::Found(found("1", 0))], []);
-            let policy = Policy { quorums: Quorums { w, ..Quorums::default() }, ..Policy::default() };
-            let db = Database::new(backend.clone(), Shared::new(policy, 0).into()).in_mode(Mode::Locked(Cell::new(None)));
-            run(db.peek_before_delete(&"k".into())).unwrap();
-            assert!(matches!(&backend.requests.borrow()[..], [Request::Get(get)] if get.wants_context == wants_context));
-        }
-    }
 
     #[test]
     fn a_number_is_a_minority_depending_on_the_ring_which_is_looked_up_once() {

@@ -2,11 +2,10 @@
 
 use super::backend::RedisBackend;
 use super::database::Database;
-use super::expiry::kept_expiry;
 use super::keys::check_key;
 use super::response::{CommandResult, Response};
 use crate::limits::VALUE_BYTES_MAX;
-use crate::message::{Body, KeyOperation, Manifest, Mutation, Value};
+use crate::message::{Body, Expiry, KeyOperation, Manifest, Mutation, Value};
 use bytes::Bytes;
 
 /// `RENAME key newkey`, on a copy of the keys.
@@ -23,7 +22,7 @@ pub(super) async fn renamenx(db: &Database<impl RedisBackend>, args: &[Bytes]) -
 async fn move_value(db: &Database<impl RedisBackend>, from: &Bytes, to: &Bytes, may_replace: bool) -> Result<bool, Response> {
     check_key(to)?;
     let found = db.get(from).await?;
-    let expiry = kept_expiry(found.as_ref())?;
+    let expiry = found.as_ref().filter(|found| found.expiry_ms != 0).map_or(Expiry::Never, |found| Expiry::At(found.expiry_ms));
     let value = found.and_then(|found| found.value).ok_or_else(|| Response::error("ERR no such key"))?;
 
     let is_taken = db.get(to).await?.is_some();

@@ -3,12 +3,10 @@
 
 use super::backend::RedisBackend;
 use super::database::Database;
-use super::expiry::kept_expiry;
 use super::member_scan;
 use super::response::{CommandResult, Response, wrong_type};
-use super::update::Update;
-use crate::message::{Expiry, Found, Value};
-use crate::ops::Change;
+use crate::message::update::Update;
+use crate::message::{Found, Value};
 use crate::vclock::PageRequest;
 use bytes::Bytes;
 use std::collections::BTreeSet;
@@ -32,37 +30,14 @@ fn as_set(found: Option<Found>) -> Result<Members, Response> {
     }
 }
 
-fn change(add: &Members, remove: &Members) -> Change {
-    Change::Elements { path: String::new(), add: add.iter().cloned().collect(), remove: remove.iter().cloned().collect() }
-}
-
 /// `SADD key member …`: returns the number of new members.
-pub(super) async fn sadd(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    db.update(&args[1], Update::AddMembers(args[2..].iter().cloned().collect())).await
-}
-
-/// Returns the new members. Existing ones are rewritten, so that they survive a concurrent remove.
-pub(super) async fn add_members(db: &Database<impl RedisBackend>, key: &Bytes, added: &Members) -> Result<Members, Response> {
-    let found = db.sample(key, added).await?;
-    let expiry = kept_expiry(found.as_ref())?;
-    let existing = as_set(found)?;
-
-    db.write_keeping(key, change(added, &Members::new()), expiry).await?;
-    Ok(added - &existing)
+pub(super) fn sadd(args: &[Bytes]) -> Result<Update, Response> {
+    Ok(Update::AddMembers(args[2..].iter().cloned().collect()))
 }
 
 /// `SREM key member …`: returns the number of members removed.
-pub(super) async fn srem(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    db.update(&args[1], Update::RemoveMembers(args[2..].iter().cloned().collect())).await
-}
-
-/// Returns the members that existed.
-pub(super) async fn remove_members(db: &Database<impl RedisBackend>, key: &Bytes, named: &Members) -> Result<Members, Response> {
-    let removed = named & &as_set(db.current_sample(key, named).await?)?;
-    if !removed.is_empty() {
-        db.write(key, change(&Members::new(), &removed), Expiry::Never).await?;
-    }
-    Ok(removed)
+pub(super) fn srem(args: &[Bytes]) -> Result<Update, Response> {
+    Ok(Update::RemoveMembers(args[2..].iter().cloned().collect()))
 }
 
 /// `SMEMBERS key`.

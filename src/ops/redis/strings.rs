@@ -3,17 +3,17 @@
 use super::atomic;
 use super::backend::RedisBackend;
 use super::database::Database;
-use super::expiry::{self, parse_expiry};
+use super::expiry::parse_expiry;
 use super::keys::check_key;
 use super::response::{CommandResult, Response, wrong_arity};
 use super::string_options::SetOptions;
 use super::text::{Text, get_text, text_reply};
-use super::update::Update;
 use crate::concurrent::for_each_concurrent;
 use crate::limits::{self, RESP_CONCURRENT_KEYS};
-use crate::message::values::{BriefReply, ValueWrite};
-use crate::message::{Body, Expiry, Found, Reply, Value, is_internal_key};
-use crate::ops::{Change, Part};
+use crate::message::update::{KeyUpdate, Update};
+use crate::message::values::BriefReply;
+use crate::message::{Expiry, Found, Reply, Value, is_internal_key};
+use crate::ops::Part;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -71,7 +71,7 @@ impl Values {
     fn push_reply(&mut self, db: &Database<impl RedisBackend>, reply: BriefReply) -> Result<(), Response> {
         match reply {
             BriefReply::Bytes(value) => self.push(Some(Text::Inline(value))),
-            BriefReply::Missing | BriefReply::Written => self.push(None),
+            BriefReply::Missing => self.push(None),
             BriefReply::Other(reply) => self.push_found(db.finish_get(*reply)?),
         }
     }
@@ -161,8 +161,9 @@ pub(super) async fn mset(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Co
     let (plain, others): (Vec<_>, Vec<_>) = distinct_pairs(&args[1..], "mset")?.into_iter().partition(is_plain);
     let mut failures = Failures::default();
 
-    let write = |&(key, value): &(&Bytes, &Bytes)| ValueWrite { key: key.clone(), value: value.clone(), ttl_ms: 0 };
-    let calls = plain.chunks(RESP_CONCURRENT_KEYS / MSET_CALLS).map(|pairs| db.put_all(pairs.iter().map(write).collect()));
+    let write =
+        |&(key, value): &(&Bytes, &Bytes)| KeyUpdate { key: key.clone(), update: Update::Put(value.clone(), Expiry::Never) };
+    let calls = plain.chunks(RESP_CONCURRENT_KEYS / MSET_CALLS).map(|pairs| db.update_all(pairs.iter().map(write).collect()));
     for_each_concurrent(MSET_CALLS, calls, |_, responses| {
         for response in responses {
             failures.record(if let Response::Error(_) = response { Err(response) } else { Ok(()) });
@@ -235,16 +236,6 @@ async fn put(db: &Database<impl RedisBackend>, key: &Bytes, value: &Bytes, expir
         return Box::pin(atomic::set(db, key, value, options)).await.map(drop);
     }
     db.update(key, Update::Put(value.clone(), expiry)).await.map(drop)
-}
-
-/// The write of an [`Update::Put`].
-pub(super) async fn store(db: &Database<impl RedisBackend>, key: &Bytes, value: &Bytes, expiry: Expiry) -> Result<(), Response> {
-    let change = Change::Put(Body::Bytes(value.clone()));
-    if expiry == Expiry::Keep {
-        let kept = expiry::kept_expiry(db.sample(key, &[]).await?.as_ref())?;
-        return Ok(db.write_keeping(key, change, kept).await?);
-    }
-    Ok(db.write_until(key, change, expiry).await?)
 }
 
 /// `STRLEN key`.

@@ -29,6 +29,13 @@ macro_rules! run_staged {
     };
 }
 
+/// The handler of a command that is one update of its first key, given the function that parses that update.
+macro_rules! update {
+    ($parse:path) => {
+        |db, args| Box::pin(async move { db.update(&args[1], $parse(&args)?).await })
+    };
+}
+
 const fn command<B>(
     name: &'static str,
     group: Group,
@@ -107,11 +114,15 @@ impl<B: RedisBackend> Command<B> {
         refuse("copy", unsupported::COPY),
         command("dbsize", Generic, 1, Keys::None, Scan(run!(scan::dbsize)), "Returns the number of keys."),
         refuse("debug", unsupported::SERVER),
-        command("decr", Strings, 2, First, Write(run!(counters::decr)), "Decrements a number by one.")
+        command("decr", Strings, 2, First, Write(update!(counters::decr)), "Decrements a number by one.")
+            .plain(PlainForm::Update(counters::decr))
             .type_guard(TypeGuard::Always),
-        command("decrby", Strings, 3, First, Write(run!(counters::decrby)), "Decrements a number by an amount.")
+        command("decrby", Strings, 3, First, Write(update!(counters::decrby)), "Decrements a number by an amount.")
+            .plain(PlainForm::Update(counters::decrby))
             .type_guard(TypeGuard::Always),
-        command("del", Generic, -2, All, Write(run!(keys::del)), "Deletes keys, not atomically.").type_guard(TypeGuard::Always),
+        command("del", Generic, -2, All, Write(run!(keys::del)), "Deletes keys, not atomically.")
+            .plain(PlainForm::Delete)
+            .type_guard(TypeGuard::Always),
         command("delex", Strings, -2, First, Write(run!(atomic::delex)), "Deletes a key atomically; supports IFEQ and IFNE."),
         command("delifeq", Strings, 3, First, Write(run!(atomic::delifeq)), "Deletes a key if it has the given value."),
         refuse("digest", unsupported::DIGEST),
@@ -129,6 +140,7 @@ impl<B: RedisBackend> Command<B> {
             .flags(&[NotQueued]),
         command("exists", Generic, -2, All, Read(run!(keys::exists)), "Counts how many of the given keys exist."),
         command("expire", Generic, -3, First, Write(run!(expiry::expire)), "Sets a key's TTL in seconds.")
+            .plain(PlainForm::ExpireSeconds)
             .type_guard(TypeGuard::WithoutOptions),
         command("expireat", Generic, -3, First, Write(run!(expiry::expireat)), "Sets a key's expiry as a Unix time in seconds.")
             .type_guard(TypeGuard::WithoutOptions),
@@ -174,7 +186,9 @@ impl<B: RedisBackend> Command<B> {
         command("getex", Strings, -2, First, Write(run!(atomic::getex)), "Returns a value and optionally changes its expiry."),
         command("getrange", Strings, 4, First, Read(run!(strings::getrange)), "Returns a byte range of a value."),
         command("getset", Strings, 3, First, Write(run!(atomic::getset)), "Sets a value and returns the previous one."),
-        command("hdel", Hashes, -3, First, Write(run!(hashes::hdel)), "Deletes fields of a hash.").members(Members::All),
+        command("hdel", Hashes, -3, First, Write(update!(hashes::hdel)), "Deletes fields of a hash.")
+            .plain(PlainForm::Update(hashes::hdel))
+            .members(Members::All),
         local("hello", Connection, -1, Local::Hello, "Selects the protocol, authenticates and names the client.").flags(&[NoAuth]),
         command("hexists", Hashes, 3, First, Read(run!(hashes::hexists)), "Tests whether a hash has a field.")
             .members(Members::First),
@@ -204,7 +218,8 @@ impl<B: RedisBackend> Command<B> {
         refuse_in("hpttl", Hashes, unsupported::FIELD_EXPIRY),
         refuse_in("hrandfield", Hashes, unsupported::RANDOM_FIELD),
         command("hscan", Hashes, -3, First, Read(run!(hashes::hscan)), "Iterates over the fields and values of a hash."),
-        command("hset", Hashes, -4, First, Write(run!(hashes::hset)), "Sets fields of a hash, and counts the new ones.")
+        command("hset", Hashes, -4, First, Write(update!(hashes::hset)), "Sets fields of a hash, and counts the new ones.")
+            .plain(PlainForm::Update(hashes::hset))
             .members(Members::Pairs)
             .type_guard(TypeGuard::Always),
         refuse_in("hsetex", Hashes, unsupported::HASH),
@@ -214,9 +229,11 @@ impl<B: RedisBackend> Command<B> {
             .members(Members::First),
         refuse_in("httl", Hashes, unsupported::FIELD_EXPIRY),
         command("hvals", Hashes, 2, First, Read(run!(hashes::hvals)), "Returns the values of a hash."),
-        command("incr", Strings, 2, First, Write(run!(counters::incr)), "Increments a number by one.")
+        command("incr", Strings, 2, First, Write(update!(counters::incr)), "Increments a number by one.")
+            .plain(PlainForm::Update(counters::incr))
             .type_guard(TypeGuard::Always),
-        command("incrby", Strings, 3, First, Write(run!(counters::incrby)), "Increments a number by an amount.")
+        command("incrby", Strings, 3, First, Write(update!(counters::incrby)), "Increments a number by an amount.")
+            .plain(PlainForm::Update(counters::incrby))
             .type_guard(TypeGuard::Always),
         command("incrbyfloat", Strings, 3, First, Write(run_staged!(floats::incrbyfloat)), "Adds a float to a number atomically."),
         local("info", Server, -1, Local::Info, "Returns this peer's status and statistics.").flags(&[Introspection]),
@@ -286,8 +303,10 @@ impl<B: RedisBackend> Command<B> {
         command("multi", Transactions, 1, Keys::None, Transaction(Control::Multi), "Starts a block of commands.")
             .flags(&[NotQueued]),
         refuse("object", unsupported::SERVER),
-        command("persist", Generic, 2, First, Write(run!(expiry::persist)), "Removes a key's expiry."),
+        command("persist", Generic, 2, First, Write(update!(expiry::persist)), "Removes a key's expiry.")
+            .plain(PlainForm::Update(expiry::persist)),
         command("pexpire", Generic, -3, First, Write(run!(expiry::pexpire)), "Sets a key's TTL in milliseconds.")
+            .plain(PlainForm::ExpireMilliseconds)
             .type_guard(TypeGuard::WithoutOptions),
         command(
             "pexpireat",
@@ -332,7 +351,8 @@ impl<B: RedisBackend> Command<B> {
         refuse("rpoplpush", unsupported::LIST),
         refuse("rpush", unsupported::LIST),
         refuse("rpushx", unsupported::LIST),
-        command("sadd", Sets, -3, First, Write(run!(sets::sadd)), "Adds members to a set.")
+        command("sadd", Sets, -3, First, Write(update!(sets::sadd)), "Adds members to a set.")
+            .plain(PlainForm::Update(sets::sadd))
             .members(Members::All)
             .type_guard(TypeGuard::Always),
         refuse("save", unsupported::SERVER),
@@ -376,7 +396,9 @@ impl<B: RedisBackend> Command<B> {
         refuse("spop", unsupported::SET),
         refuse("spublish", unsupported::CHANNEL),
         refuse("srandmember", unsupported::SET),
-        command("srem", Sets, -3, First, Write(run!(sets::srem)), "Removes members from a set.").members(Members::All),
+        command("srem", Sets, -3, First, Write(update!(sets::srem)), "Removes members from a set.")
+            .plain(PlainForm::Update(sets::srem))
+            .members(Members::All),
         command("sscan", Sets, -3, First, Read(run!(sets::sscan)), "Iterates over the members of a set."),
         refuse("ssubscribe", unsupported::CHANNEL),
         command("strlen", Strings, 2, First, Read(run!(strings::strlen)), "Returns the length of a value in bytes."),
@@ -391,7 +413,9 @@ impl<B: RedisBackend> Command<B> {
         command("touch", Generic, -2, All, Read(run!(keys::exists)), "Counts how many of the given keys exist."),
         command("ttl", Generic, 2, First, Read(run!(expiry::ttl)), "Returns a key's remaining TTL in seconds."),
         command("type", Generic, 2, First, Read(run!(keys::kind)), "Returns the type of a key's value."),
-        command("unlink", Generic, -2, All, Write(run!(keys::del)), "Deletes keys, not atomically.").type_guard(TypeGuard::Always),
+        command("unlink", Generic, -2, All, Write(run!(keys::del)), "Deletes keys, not atomically.")
+            .plain(PlainForm::Delete)
+            .type_guard(TypeGuard::Always),
         refuse("unsubscribe", unsupported::CHANNEL),
         command("unwatch", Transactions, 1, Keys::None, Transaction(Control::Unwatch), "Forgets the watched keys."),
         refuse("wait", unsupported::WAIT),

@@ -1,22 +1,18 @@
-//! The plain writes of Redis commands. Each runs under its key's lock, from its read to its write, unless W is small.
+//! Sends the updates of Redis commands to the peer, combines those of hot keys, and turns their effects into replies.
 
 use super::backend::RedisBackend;
 use super::combine::{Groups, Job};
-use super::database::{Database, Mode, sample_of, whole_sample, written};
+use super::database::{Database, Mode};
 use super::quorums::Quorums;
-use super::response::{CommandResult, Response};
-use super::{counters, expiry, hashes, keys, multi, sets, strings};
+use super::response::{CommandResult, Response, wrong_type};
+use super::{counters, multi};
 use crate::broken::mutant;
 use crate::concurrent::for_each_concurrent;
 use crate::limits::RESP_CONCURRENT_KEYS;
-use crate::message::lock::LockMode;
-use crate::message::values::ValueWrite;
+use crate::message::update::{KeyUpdate, Locking, Update, UpdateCall, UpdateEffect, UpdateError, UpdateReply};
 use crate::message::{Expiry, Quorum};
-use crate::ops::Part;
 use bytes::Bytes;
-use smallvec::SmallVec;
 use std::cell::Cell;
-use std::collections::{BTreeMap, BTreeSet};
 use twox_hash::XxHash3_64;
 
 /// The size of [`Updates::recent`], which then takes one page. Every write touches it, and a collision only delays a group.
@@ -24,36 +20,7 @@ const RECENT_SLOTS: usize = 1_024;
 /// Approximate size of an update or a member, besides its data.
 const OVERHEAD_BYTES: usize = 64;
 
-/// A command's change to one key.
-#[derive(Clone, PartialEq, Debug)]
-pub(super) enum Update {
-    Put(Bytes, Expiry),
-    Add(i64),
-    AddMembers(BTreeSet<Bytes>),
-    RemoveMembers(BTreeSet<Bytes>),
-    SetFields(BTreeMap<Bytes, Bytes>),
-    RemoveFields(BTreeSet<Bytes>),
-    Delete,
-    Expire {
-        /// Unix milliseconds.
-        at_ms: u64,
-        /// True if the key will be gone at once.
-        is_past: bool,
-    },
-    Persist,
-}
-
-/// The result of an update, from which the replies of the commands that it combines follow.
-#[derive(Debug)]
-enum Effect {
-    Stored,
-    /// The number before the update.
-    Before(i128),
-    /// The members or fields that were added or removed.
-    Changed(BTreeSet<Bytes>),
-    /// True if there was a key or an expiry to change.
-    Found(bool),
-}
+type UpdateResult = Result<UpdateEffect, UpdateError>;
 
 /// The updates that a listener has in flight.
 pub(super) struct Updates {
@@ -85,13 +52,6 @@ struct Running<'a> {
     tag: u16,
 }
 
-/// A SET that leaves its run because its key is hot.
-struct HotPut {
-    /// The command's position in the run.
-    index: usize,
-    key: Bytes,
-    update: Update,
-}
 
 impl Drop for Running<'_> {
     #[inline]
@@ -124,36 +84,54 @@ impl Updates {
 
 impl<B: RedisBackend> Database<B> {
     /// Runs an update in the order of the key's writes, and returns the command's reply. Requires: if the key is linearizable, the
-    /// update is of a kind that reads before it writes.
+    /// update reads first.
     pub(super) async fn update(&self, key: &Bytes, update: Update) -> CommandResult {
-        let mut is_unlocked = matches!(self.mode, Mode::Staged(_));
-        mutant!(SetUnlocked, is_unlocked |= matches!(update, Update::Put(..)));
-        mutant!(UpdateUnlocked, is_unlocked |= !matches!(update, Update::Put(..)) && !self.is_linearizable(key));
-        if is_unlocked {
-            return Ok(update.reply(&mut Box::pin(update.run(self, key)).await?));
+        if self.is_exclusive() {
+            return reply(self.send_update(key, update, Locking::Held, self.quorums).await);
+        }
+        if self.is_linearizable(key) {
+            return Box::pin(self.update_in_group(key, update)).await;
         }
 
-        let mut may_skip_lock = self.quorums.w != Quorum::Default && !self.is_linearizable(key);
-        mutant!(MinorityWriteLocked, may_skip_lock = false);
-        if may_skip_lock && Box::pin(self.writes_to_minority()).await {
+        let mut is_unordered = self.quorums.w != Quorum::Default && Box::pin(self.writes_to_minority()).await;
+        mutant!(MinorityWriteLocked, is_unordered = false);
+        mutant!(SetUnlocked, is_unordered |= matches!(update, Update::Put(..)));
+        mutant!(UpdateUnlocked, is_unordered |= !matches!(update, Update::Put(..)));
+        if is_unordered {
             return Box::pin(self.update_unordered(key, update)).await;
         }
+        self.update_under_lock(key, update).await
+    }
 
-        let Some(_running) = self.shared.updates.start_alone(key, &update).filter(|_| !self.is_linearizable(key)) else {
+    async fn update_under_lock(&self, key: &Bytes, update: Update) -> CommandResult {
+        let Some(_running) = self.shared.updates.start_alone(key, &update) else {
             return Box::pin(self.update_in_group(key, update)).await;
         };
-
-        let locked = self.lock_lazily(SmallVec::from_buf([key.clone()]), LockMode::Exclusive);
-        Ok(update.reply(&mut update.run(&locked, key).await?))
+        reply(self.send_update(key, update, Locking::Acquire, self.locked_quorums()).await)
     }
 
     async fn update_unordered(&self, key: &Bytes, update: Update) -> CommandResult {
         // A change of expiry rewrites every version. From a stale replica, that would restore removed ones.
-        let mut needs_majority = matches!(update, Update::Expire { .. } | Update::Persist);
+        let mut needs_majority = matches!(update, Update::ExpireAfter(_) | Update::ExpireAt { .. } | Update::Persist);
         mutant!(MinorityChangesExpiry, needs_majority = false);
+        let quorums = if needs_majority { Quorums::default() } else { self.shared.policy.quorums };
 
-        let db = self.unordered(if needs_majority { Quorums::default() } else { self.shared.policy.quorums });
-        Ok(update.reply(&mut update.run(&db, key).await?))
+        match self.send_update(key, update.clone(), Locking::Unordered, quorums).await {
+            Err(UpdateError::NeedsLock) => self.with_quorums(Quorums::default()).update_under_lock(key, update).await,
+            result => reply(result),
+        }
+    }
+
+    /// Runs one update, on the copy if there is one.
+    async fn send_update(&self, key: &Bytes, update: Update, locking: Locking, Quorums { r, w }: Quorums) -> UpdateResult {
+        let update = KeyUpdate { key: key.clone(), update };
+        let reply = match &self.mode {
+            Mode::Staged(stage) => stage.update(update),
+            _ => self.backend.update_all(UpdateCall { updates: vec![update], locking, r, w, stall_ms: 0 }).await.swap_remove(0),
+        };
+
+        self.count_hidden(reply.hidden);
+        reply.result
     }
 
     async fn update_in_group(&self, key: &Bytes, update: Update) -> CommandResult {
@@ -170,43 +148,46 @@ impl<B: RedisBackend> Database<B> {
         combined.result
     }
 
-    /// Runs up to `RESP_CONCURRENT_KEYS` plain SETs of distinct keys, and returns their replies. Those that need no group share one
+    /// Runs up to `RESP_CONCURRENT_KEYS` updates of distinct keys, and returns their replies. Those that need no group share one
     /// call. Requires: [`Database::batches_write`] holds for each key.
-    pub(super) async fn put_all(&self, mut writes: Vec<ValueWrite>) -> Vec<Response> {
-        let mut running = Vec::with_capacity(writes.len());
-        let mut hot = Vec::new();
-        writes.retain(|ValueWrite { key, value, ttl_ms }| {
-            let expiry = if *ttl_ms == 0 { Expiry::Never } else { Expiry::After(*ttl_ms) };
-            let mut alone = self.shared.updates.start_alone(key, &Update::Put(Bytes::new(), expiry));
+    pub(super) async fn update_all(&self, mut updates: Vec<KeyUpdate>) -> Vec<Response> {
+        let mut running = Vec::with_capacity(updates.len());
+        let mut hot_indexes = Vec::new();
+        let hot = Vec::from_iter(updates.extract_if(.., |KeyUpdate { key, update }| {
+            let mut alone = self.shared.updates.start_alone(key, update);
             mutant!(SetUnlocked, alone = None);
+            mutant!(UpdateUnlocked, alone = None);
 
-            let is_batched = alone.is_some();
-            if !is_batched {
-                hot.push(HotPut { index: running.len(), key: key.clone(), update: Update::Put(value.clone(), expiry) });
+            let is_hot = alone.is_none();
+            if is_hot {
+                hot_indexes.push(running.len());
             }
             running.push(alone);
-            is_batched
-        });
+            is_hot
+        }));
 
-        // The batch starts here, so it runs concurrently with the writes of the hot keys.
-        let batch = (!writes.is_empty()).then(|| self.backend.write_all(writes));
+        // The shared call starts here, so that it does not wait for the hot keys.
+        let Quorums { r, w } = self.locked_quorums();
+        let call = UpdateCall { updates, locking: Locking::Acquire, r, w, stall_ms: 0 };
+        let shared_call = (!call.updates.is_empty()).then(|| self.backend.update_all(call));
+
         let mut responses = vec![Response::OK; running.len()];
         if !hot.is_empty() {
-            let updates = hot.iter().map(|put| self.update(&put.key, put.update.clone()));
+            let updates = hot.into_iter().map(async |KeyUpdate { key, update }| self.update(&key, update).await);
             for_each_concurrent(RESP_CONCURRENT_KEYS, updates, |nth, (Ok(response) | Err(response))| {
-                responses[hot[nth].index] = response;
+                responses[hot_indexes[nth]] = response;
                 true
             })
             .await;
         }
 
-        if let Some(batch) = batch {
-            let batched = responses.iter_mut().zip(&running).filter(|(_, running)| running.is_some());
-            for ((response, _), reply) in batched.zip(batch.await) {
-                *response = written(reply).map_or_else(Response::from, |()| Response::OK);
+        if let Some(shared_call) = shared_call {
+            let slots = responses.iter_mut().zip(&running).filter(|(_, running)| running.is_some());
+            for ((response, _), UpdateReply { result, hidden, .. }) in slots.zip(shared_call.await) {
+                self.count_hidden(hidden);
+                *response = reply(result).unwrap_or_else(|error| error);
             }
         }
-
         responses
     }
 }
@@ -230,16 +211,19 @@ impl Job for Update {
     async fn run_all(db: &Database<impl RedisBackend>, keys: &[Bytes], jobs: &[Update]) -> Result<Vec<Response>, Response> {
         let key = &keys[0];
         let merged = jobs[1..].iter().try_fold(jobs[0].clone(), Update::then).ok_or_else(counters::overflow)?;
+        let run = async |db: &Database<_>| Ok(db.send_update(key, merged.clone(), Locking::Held, db.quorums).await?);
 
         let mut is_conditional = db.is_linearizable(key);
         mutant!(LinearizableWritePlain, is_conditional = false);
-        let mut effect = if is_conditional {
-            multi::run_on_copy(db, key, merged.sample(), async |copy| merged.run(copy, key).await).await?
-        } else {
-            merged.run(db, key).await?
-        };
+        let mut effect = if is_conditional { multi::run_on_copy(db, key, merged.sample(), run).await? } else { run(db).await? };
 
-        Ok(jobs.iter().map(|job| job.reply(&mut effect)).collect())
+        // Each increment replies with the sum up to its own amount.
+        if let UpdateEffect::Sum(sum) = &mut effect
+            && let Update::Add(total) = merged
+        {
+            *sum -= i128::from(total);
+        }
+        Ok(jobs.iter().map(|job| job.take_reply(&mut effect)).collect())
     }
 }
 
@@ -265,9 +249,10 @@ impl Update {
             Update::SetFields(_) => 7,
             Update::RemoveFields(_) => 8,
             Update::Delete => 9,
-            Update::Expire { is_past: false, .. } => 10,
-            Update::Expire { is_past: true, .. } => 11,
+            Update::ExpireAfter(_) | Update::ExpireAt { is_past: false, .. } => 10,
+            Update::ExpireAt { is_past: true, .. } => 11,
             Update::Persist => 12,
+            Update::AddAt(..) => unreachable!("its command holds the lock, so it joins no group"),
         }
     }
 
@@ -284,48 +269,49 @@ impl Update {
         Some(self)
     }
 
-    /// Boxes each kind's future separately, so that none takes the size of the largest. An increment's future needs no box.
-    async fn run(&self, db: &Database<impl RedisBackend>, key: &Bytes) -> Result<Effect, Response> {
-        Ok(match self {
-            Update::Put(value, expiry) => Box::pin(strings::store(db, key, value, *expiry)).await.map(|()| Effect::Stored)?,
-            Update::Add(amount) => Effect::Before(counters::add_to_key(db, key, *amount).await?),
-            Update::AddMembers(members) => Effect::Changed(Box::pin(sets::add_members(db, key, members)).await?),
-            Update::RemoveMembers(members) => Effect::Changed(Box::pin(sets::remove_members(db, key, members)).await?),
-            Update::SetFields(fields) => Effect::Changed(Box::pin(hashes::write_fields(db, key, fields)).await?),
-            Update::RemoveFields(names) => Effect::Changed(Box::pin(hashes::remove_fields(db, key, names)).await?),
-            Update::Delete => Effect::Found(Box::pin(keys::delete(db, key)).await?),
-            Update::Expire { at_ms, .. } => Effect::Found(Box::pin(expiry::set_expiry(db, key, Expiry::At(*at_ms))).await?),
-            Update::Persist => Effect::Found(Box::pin(expiry::clear_expiry(db, key)).await?),
-        })
-    }
-
-    /// The part of the key on which the update's result depends.
-    fn sample(&self) -> Part {
-        match self {
-            Update::AddMembers(names) | Update::RemoveMembers(names) | Update::RemoveFields(names) => sample_of(names),
-            Update::SetFields(fields) => sample_of(fields.keys()),
-            _ => whole_sample(),
-        }
-    }
-
     /// Takes this update's share of an effect, and leaves the rest for the later ones.
     #[inline]
-    fn reply(&self, effect: &mut Effect) -> Response {
+    fn take_reply(&self, effect: &mut UpdateEffect) -> Response {
         match (self, effect) {
-            (_, Effect::Stored) => Response::OK,
-            (Update::Add(amount), Effect::Before(sum)) => {
+            (_, UpdateEffect::Stored) => Response::OK,
+            (Update::Add(amount), UpdateEffect::Sum(sum)) => {
                 *sum += i128::from(*amount);
                 counters::reply(*sum)
             }
-            (Update::SetFields(fields), Effect::Changed(rest)) => {
+            (Update::SetFields(fields), UpdateEffect::Changed(rest)) => {
                 Response::count(fields.keys().filter(|name| rest.remove(*name)).count())
             }
-            (Update::AddMembers(names) | Update::RemoveMembers(names) | Update::RemoveFields(names), Effect::Changed(rest)) => {
-                Response::count(names.iter().filter(|name| rest.remove(*name)).count())
+            (
+                Update::AddMembers(names) | Update::RemoveMembers(names) | Update::RemoveFields(names),
+                UpdateEffect::Changed(rest),
+            ) => Response::count(names.iter().filter(|name| rest.remove(*name)).count()),
+            (Update::ExpireAfter(_) | Update::ExpireAt { is_past: false, .. }, UpdateEffect::Found(exists)) => {
+                Response::Integer((*exists).into())
             }
-            (Update::Expire { is_past: false, .. }, Effect::Found(exists)) => Response::Integer((*exists).into()),
-            (_, Effect::Found(is_left)) => Response::Integer(std::mem::take(is_left).into()),
+            (_, UpdateEffect::Found(is_left)) => Response::Integer(std::mem::take(is_left).into()),
             (update, effect) => unreachable!("{update:?} cannot have the effect {effect:?}"),
+        }
+    }
+}
+
+/// The reply to an update that is not combined with others.
+#[inline]
+fn reply(result: UpdateResult) -> CommandResult {
+    Ok(match result? {
+        UpdateEffect::Stored => Response::OK,
+        UpdateEffect::Sum(sum) => counters::reply(sum),
+        UpdateEffect::Changed(names) => Response::count(names.len()),
+        UpdateEffect::Found(exists) => Response::Integer(exists.into()),
+    })
+}
+
+impl From<UpdateError> for Response {
+    fn from(error: UpdateError) -> Response {
+        match error {
+            UpdateError::WrongType => wrong_type(),
+            UpdateError::Overflow => counters::overflow(),
+            UpdateError::NeedsLock => unreachable!("such an update is sent again with a lock"),
+            UpdateError::Failed(failure) => (*failure).into(),
         }
     }
 }

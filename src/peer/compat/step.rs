@@ -299,7 +299,7 @@ impl Untaken {
                 Response::Request(reply) => outbox.push(Output::Reply { to, reply, after }),
                 Response::Transaction(reply) => self.transactions.push(TransactionOutput::Reply { to, reply }),
                 Response::Admin(reply) => self.ring.push(RingOutput::Reply { to, reply: *reply }),
-                Response::Locked | Response::Values(_) => {}
+                Response::Locked | Response::Values(_) | Response::Updates(_) => {}
             },
             Effect::Disk(job) => outbox.push(Output::Disk(job)),
             Effect::MembersChanged => outbox.push(Output::Members),

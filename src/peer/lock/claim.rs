@@ -3,13 +3,12 @@
 use crate::broken::mutant;
 use crate::limits::KEY_BYTES_MAX;
 use crate::membership::Phase;
+use crate::message::Request;
 use crate::message::lock::{LockMode, LockName, LockedCall, PROTOCOL_LOCKS};
-use crate::message::values::ValueWrite;
-use crate::message::{OperationId, Request};
 use crate::peer::Origin;
 use crate::peer::cluster::Cluster;
 use crate::peer::cluster::health::{Criterion, Health};
-use crate::peer::request::locked::key_of;
+use crate::peer::outgoing::UpdateId;
 use crate::peer::request::operation::ReplyTo;
 use crate::ring::{MemberId, PartitionId};
 use bytes::Bytes;
@@ -39,30 +38,19 @@ pub(super) struct Claim {
     pub since_tick: u64,
     /// False once a fault may have let another peer write at the same time.
     pub is_ordered: bool,
-    /// The call until it continues, and its id in the log.
-    pub waiting: Option<(PendingCall, OperationId)>,
+    /// The call, until it continues.
+    pub waiting: Option<PendingCall>,
 }
 
-/// The call that runs once a claim has its locks, and the recipient of its reply.
+/// The call that continues once a claim has its locks.
 #[derive(Debug)]
 pub(super) enum PendingCall {
-    /// The frontend releases the locks.
+    /// A frontend's request for locks, which it releases itself.
     Locked(Origin, Box<LockedCall>),
-    /// The peer releases the lock when the write ends.
-    Write(ReplyTo, ValueWrite),
-}
-
-impl PendingCall {
-    /// The key of its request, and whether that reads the value.
-    #[inline]
-    pub fn key(&self) -> Option<(&[u8], bool)> {
-        match self {
-            PendingCall::Locked(_, call) => {
-                call.request().and_then(|request| Some((key_of(request)?, !matches!(request, Request::Put(_)))))
-            }
-            PendingCall::Write(_, write) => Some((&write.key, false)),
-        }
-    }
+    /// An update at this peer, with its key if it begins with a read.
+    Update(UpdateId, Option<Bytes>),
+    /// Another peer's SET.
+    Handover(ReplyTo, Box<Request>),
 }
 
 impl Claim {
@@ -124,13 +112,12 @@ impl Claim {
     /// The key of the waiting read, if the server and this peer, or its delegate, are a majority of its owners.
     #[inline]
     pub fn digest_key(&self, cluster: &Cluster) -> Option<Bytes> {
-        let PendingCall::Locked(_, call) = &self.waiting.as_ref()?.0 else { return None };
-        let LockedCall::AcquireAndRun(_, Request::Get(get)) = &**call else { return None };
+        let Some(PendingCall::Update(_, Some(key))) = &self.waiting else { return None };
         let [server] = self.servers[..] else { return None };
 
         let may_delegate = cluster.distance(server).takes_longer_than(cluster.distance(cluster.me()));
         let is_pair = server != cluster.me() && (cluster.is_owner(self.partition) || may_delegate);
-        (is_pair && cluster.owners_of(self.partition).len() <= 3 && get.key.len() <= KEY_BYTES_MAX).then(|| get.key.clone())
+        (is_pair && cluster.owners_of(self.partition).len() <= 3 && key.len() <= KEY_BYTES_MAX).then(|| key.clone())
     }
 }
 

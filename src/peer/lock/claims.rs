@@ -25,7 +25,7 @@ impl Claims {
         Claims { tables: [OperationTable::new(), OperationTable::new()], own_ids: 0 }
     }
 
-    /// An id for a claim that belongs to no local frontend.
+    /// An id for a claim that the peer releases itself.
     pub fn next_own_id(&mut self) -> LockId {
         self.own_ids += 1;
         LockId(FIRST_OWN_ID + self.own_ids)

@@ -13,7 +13,7 @@ use crate::ring::{MemberId, PartitionId};
 
 /// The owner to which a locked request must be forwarded, if this peer is not an owner.
 #[inline]
-pub(super) fn choose_coordinator(cx: &Cx<'_>, partition: PartitionId) -> Option<Coordinator> {
+pub(in crate::peer) fn choose_coordinator(cx: &Cx<'_>, partition: PartitionId) -> Option<Coordinator> {
     if cx.cluster.is_owner(partition) {
         return None;
     }

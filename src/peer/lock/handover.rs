@@ -8,19 +8,15 @@ use super::claim::{Claim, PendingCall};
 use super::delegation::choose_coordinator;
 use crate::broken::mutant;
 use crate::limits::REQUEST_DEADLINE_MS;
-use crate::message::lock::{LockId, LockMode};
-use crate::message::values::ValueWrite;
-use crate::message::{Body, OperationId, Put};
+use crate::message::lock::LockId;
+use crate::message::{OperationId, Put, Request};
 use crate::peer::cluster::health::Criterion;
 use crate::peer::env::Cx;
-use crate::peer::outgoing::LockUse;
-use crate::peer::replica::Replica;
-use crate::peer::request::Requests;
 use crate::peer::request::admit::deadline;
 use crate::peer::request::locked::Coordinator;
 use crate::peer::request::operation::ReplyTo;
 use crate::ring::MemberId;
-use crate::storage::LookupHint;
+use bytes::Bytes;
 use std::collections::BTreeMap;
 
 /// A SET must start this long before its sender's timeout, which covers the time until a silent sender is noticed.
@@ -57,40 +53,30 @@ impl Handovers {
 }
 
 impl Locks {
-    /// Returns false if this peer must take the lock itself.
-    pub(super) fn hand_over(
-        &mut self,
-        cx: &mut Cx<'_>,
-        replica: &Replica,
-        requests: &mut Requests,
-        to: ReplyTo,
-        write: &ValueWrite,
-    ) -> bool {
-        let Ok(partition) = requests.admit_key(cx.cluster, replica, &write.key, LookupHint::default()) else { return false };
-        let Some(Coordinator::Delegate(owner)) = choose_coordinator(cx, partition) else { return false };
-        if cx.cluster.distance(owner).is_other_site() {
-            return false;
+    /// The owner that should take the lock for a SET of this key, or `None` if this peer must.
+    #[inline]
+    pub fn handover_target(&self, cx: &Cx<'_>, key: &Bytes) -> Option<MemberId> {
+        if cx.cluster.is_one_site() {
+            return None;
         }
 
-        requests.forward(cx, replica, to, owner, write.clone().into_request(), Some(&LockUse::Acquire));
-        true
+        let claim = self.exclusive_claim(cx, key);
+        claim.distant_server(cx.cluster)?;
+        let Coordinator::Delegate(owner) = choose_coordinator(cx, claim.partition)? else { return None };
+        (!cx.cluster.distance(owner).is_other_site()).then_some(owner)
     }
 
-    /// Takes the lock for a request that was handed over. Returns false if the request is not a SET.
-    pub fn on_handover(&mut self, cx: &mut Cx<'_>, to: ReplyTo, put: &Put) -> bool {
-        let ReplyTo::Peer(sender, operation) = to else { return false };
-        let Body::Bytes(value) = &put.body else { return false };
-
+    /// Takes the lock for a SET that was handed over.
+    pub fn on_handover(&mut self, cx: &mut Cx<'_>, sender: MemberId, operation: OperationId, put: &Put) {
         let id = self.claims.next_own_id();
         let due_ms = deadline(cx.now, put.deadline_ms).saturating_sub(MARGIN_MS);
         self.handovers.waiting.insert(id, Waiting { sender, operation, due_ms });
         cx.outgoing.handover_locks.insert((sender, operation), id);
 
-        let keys = std::slice::from_ref(&put.key);
-        let claim = Claim::new(cx.health(), keys, LockMode::Exclusive, self.unsent.current_ping(), self.ticks);
-        let write = ValueWrite { key: put.key.clone(), value: value.clone(), ttl_ms: put.ttl_ms };
-        self.add_claim(cx.cluster, id, Claim { waiting: Some((PendingCall::Write(to, write), cx.next_operation_id())), ..claim });
-        true
+        // The sender's timeout limits when the write starts, which then has the default.
+        let request = Box::new(Request::Put(Put { deadline_ms: 0, ..put.clone() }));
+        let waiting = Some(PendingCall::Handover(ReplyTo::Peer(sender, operation), request));
+        self.add_claim(cx.cluster, id, Claim { waiting, ..self.exclusive_claim(cx, &put.key) });
     }
 
     /// Restarts the timeouts of the waiting SETs, here and at their senders.

@@ -15,12 +15,13 @@ mod server;
 mod tests;
 mod unsent;
 
+pub(super) use delegation::choose_coordinator;
 pub(super) use precondition::EarlyLock;
 
 use super::cluster::Cluster;
 use super::cluster::health::Criterion;
 use super::env::Cx;
-use super::outgoing::Announcements;
+use super::outgoing::{Announcements, UpdateId};
 use super::replica::Replica;
 use super::request::Requests;
 use super::request::forward::arrived_late;
@@ -30,15 +31,13 @@ use super::{Effect, Origin, Response};
 use crate::broken::mutant;
 use crate::limits::{CLOCK_AHEAD_MS_MAX, LOCK_LEAK_MS, LOCK_TICK_MS, LOCK_WAIT_MS_MAX, SILENCE_MS};
 use crate::message::lock::{Acquire, Grant, LockId, LockMessage, LockMode, LockedCall, PROTOCOL_LOCKS};
-use crate::message::values::ValueWrite;
 use crate::message::{Failure, FailureKind, Lsn, OperationId, Reply, Request};
-use crate::prefetch::{prefetch, prefetch_bytes};
-use crate::ring::MemberId;
+use crate::ring::{MemberId, PartitionId};
 use crate::storage::LookupHint;
+use bytes::Bytes;
 use claim::{Claim, PendingCall, is_worth_waiting_for};
 use claims::Claims;
 use cohorts::Cohorts;
-use delegation::choose_coordinator;
 use handover::Handovers;
 use server::{Granted, LockServer};
 use std::collections::BTreeSet;
@@ -60,6 +59,8 @@ pub(super) struct Locks {
     /// Claims that wait for no further lock, and their cohorts.
     granted: Vec<(LockId, u64)>,
     cohorts: Cohorts,
+    /// The updates that may start at the end of this batch.
+    pub update_grants: Vec<UpdateGrant>,
     /// Claims from before the current epoch, which may have the servers of an earlier one.
     earlier_epochs: BTreeSet<OperationId>,
     /// The number of ticks so far. Waits are counted in these, so that a pause of this peer does not end them.
@@ -69,6 +70,15 @@ pub(super) struct Locks {
     /// True once this peer has served or requested a lock.
     is_used: bool,
     unordered_commands: u64,
+}
+
+/// The end of an update's wait for its lock.
+#[derive(Debug)]
+pub(super) struct UpdateGrant {
+    pub update: UpdateId,
+    pub partition: PartitionId,
+    /// The lock server, and its digest of the key.
+    pub digest: Option<(MemberId, u64)>,
 }
 
 impl Locks {
@@ -82,6 +92,7 @@ impl Locks {
             new_claims: 0,
             granted: Vec::new(),
             cohorts: Cohorts::default(),
+            update_grants: Vec::new(),
             earlier_epochs: BTreeSet::new(),
             ticks: 0,
             next_tick_ms: None,
@@ -117,7 +128,7 @@ impl Locks {
         lookup: LookupHint,
     ) {
         let request = match &mut *call {
-            LockedCall::Acquire(request) | LockedCall::AcquireAndRun(request, _) | LockedCall::AcquireFor(request, _) => request,
+            LockedCall::Acquire(request) | LockedCall::AcquireFor(request, _) => request,
             LockedCall::Run(request) => {
                 let partition = lookup.partition.unwrap_or_else(|| cx.cluster.partition_of(key_of(request).unwrap_or_default()));
                 let coordinator = choose_coordinator(cx, partition);
@@ -137,33 +148,23 @@ impl Locks {
         let id = request.id;
         let claim = Claim::new(cx.health(), &request.keys, request.mode, self.unsent.current_ping(), self.ticks);
         // The driver has logged the call under this id.
-        let waiting = Some((PendingCall::Locked(from, call), cx.next_operation_id()));
+        cx.next_operation_id();
+        let waiting = Some(PendingCall::Locked(from, call));
         self.add_claim(cx.cluster, id, Claim { waiting, ..claim });
     }
 
-    /// Handles a frontend's writes, each of which takes the lock of its key.
-    pub fn on_writes(
-        &mut self,
-        cx: &mut Cx<'_>,
-        replica: &mut Replica,
-        requests: &mut Requests,
-        from: Origin,
-        first_lock: LockId,
-        writes: Vec<ValueWrite>,
-    ) {
-        let parts = cx.outgoing.groups.open(from, writes.len(), Some(first_lock), cx.outbox);
-        let logged_as = cx.next_operation_id();
+    /// Requests the lock of an update's key. If the update `reads` first, the grant may confirm that read.
+    #[inline]
+    pub fn acquire_for_update(&mut self, cx: &Cx<'_>, update: UpdateId, key: &Bytes, reads: bool) -> LockId {
+        let id = self.claims.next_own_id();
+        let waiting = Some(PendingCall::Update(update, reads.then(|| key.clone())));
+        self.add_claim(cx.cluster, id, Claim { waiting, ..self.exclusive_claim(cx, key) });
+        id
+    }
 
-        for ((to, write), id) in parts.map(ReplyTo::Part).zip(writes).zip(first_lock.0..) {
-            let keys = std::slice::from_ref(&write.key);
-            let claim = Claim::new(cx.health(), keys, LockMode::Exclusive, self.unsent.current_ping(), self.ticks);
-            let is_distant = claim.distant_server(cx.cluster).is_some();
-            if is_distant && self.hand_over(cx, replica, requests, to, &write) {
-                continue;
-            }
-
-            self.add_claim(cx.cluster, LockId(id), Claim { waiting: Some((PendingCall::Write(to, write), logged_as)), ..claim });
-        }
+    #[inline]
+    fn exclusive_claim(&self, cx: &Cx<'_>, key: &Bytes) -> Claim {
+        Claim::new(cx.health(), std::slice::from_ref(key), LockMode::Exclusive, self.unsent.current_ping(), self.ticks)
     }
 
     #[inline]
@@ -233,17 +234,15 @@ impl Locks {
             }
         }
 
-        let cancelled = || Reply::Failed(Failure::new(FailureKind::Unavailable, "the command was cancelled; nothing was done"));
         match claim.waiting {
-            Some((PendingCall::Locked(to, call), _)) => {
-                let response = call.request().map_or(Response::Locked, |_| Response::Request(cancelled()));
-                cx.outbox.push(Effect::Respond { to, response, after: Lsn(0) });
-            }
-            Some((PendingCall::Write(to, _), _)) => {
-                let unknown = || Failure::new(FailureKind::Unknown, "the command was cancelled. It may or may not take effect");
-                // After any other failure, the sender of a handover would try the next owner.
-                let is_unknown = self.handovers.end_wait(id).is_some();
-                send_uncounted(cx, to, if is_unknown { Reply::Failed(unknown()) } else { cancelled() }, Lsn(0));
+            Some(PendingCall::Locked(to, _)) => cx.outbox.push(Effect::Respond { to, response: Response::Locked, after: Lsn(0) }),
+            // The update has been cancelled too.
+            Some(PendingCall::Update(..)) => {}
+            Some(PendingCall::Handover(to, _)) => {
+                self.handovers.end_wait(id);
+                // After any other failure, the sender would try the next owner.
+                let failure = Failure::new(FailureKind::Unknown, "the command was cancelled. It may or may not take effect");
+                send_uncounted(cx, to, Reply::Failed(failure), Lsn(0));
             }
             None if claim.is_ordered => {}
             None => self.unordered_commands += u64::from(commands),
@@ -372,7 +371,7 @@ impl Locks {
             match claim.pending_server() {
                 Some(server) if is_worth_waiting_for(cx.health(), server, Criterion::Responsive) && !is_overdue() => {}
                 Some(_) => overdue.push(id),
-                None if ticks > LOCK_LEAK_MS / LOCK_TICK_MS => leaked.push(LockId(id.0)),
+                None if claim.waiting.is_none() && ticks > LOCK_LEAK_MS / LOCK_TICK_MS => leaked.push(LockId(id.0)),
                 None => {}
             }
         }
@@ -388,7 +387,7 @@ impl Locks {
     /// Delivers the grants of this batch, sends its messages, and continues the calls that have their locks.
     #[inline]
     pub fn finish_batch(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, requests: &mut Requests) {
-        while let Some(id) = cx.outgoing.groups.ended_locks.pop_durable(replica.store().durable()) {
+        while let Some(id) = cx.outgoing.ended_locks.pop_durable(replica.store().durable()) {
             self.unlock(cx, id, 1);
         }
 
@@ -439,56 +438,24 @@ impl Locks {
     }
 
     fn run_ready(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, requests: &mut Requests) {
-        let mut lookups = Vec::new();
-        if self.cohorts.ready.len() > 1 && cx.cluster.topology().is_some() {
-            let claims = self.cohorts.ready.iter().map(|id| self.claims.get(&OperationId(id.0)));
-            // The calls have left the CPU cache during their round trip.
-            for (pending, _) in claims.clone().flatten().flat_map(|claim| &claim.waiting) {
-                match pending {
-                    PendingCall::Locked(_, call) => prefetch(&**call),
-                    PendingCall::Write(_, write) => prefetch_bytes(&write.value),
-                }
-            }
-            lookups = replica.store().prefetch(claims.map(|claim| {
-                let (key, is_read) = claim?.waiting.as_ref()?.0.key()?;
-                Some((claim?.partition, key, is_read))
-            }));
-        }
-
-        let lookups = lookups.into_iter().chain(std::iter::repeat(LookupHint::default()));
-        for (id, lookup) in self.cohorts.ready.drain(..).zip(lookups) {
+        self.update_grants.reserve(self.cohorts.ready.len());
+        for id in self.cohorts.ready.drain(..) {
             // The claim may have been released meanwhile, or its call may have continued already.
-            let Some(&mut Claim { ref mut waiting, partition, digest, .. }) = self.claims.get_mut(&OperationId(id.0)) else {
-                continue;
-            };
-            let Some((pending, logged_as)) = waiting.take() else { continue };
-
-            let name = |operation: OperationId| format!("{:?}-{:x}", cx.cluster.me(), operation.0);
-            let locked = Locked { coordinator: choose_coordinator(cx, partition), digest };
-            if pending.key().is_some() {
-                tracing::debug!(request = %name(logged_as), goes_on_as = %name(cx.upcoming_operation()), "locked");
-            }
+            let Some(claim) = self.claims.get_mut(&OperationId(id.0)) else { continue };
+            let Some(pending) = claim.waiting.take() else { continue };
+            let Claim { partition, digest, .. } = *claim;
 
             match pending {
-                PendingCall::Write(to, write) => {
-                    let is_late = self.handovers.end_wait(id).is_some_and(|due_ms| due_ms <= cx.now.monotonic_ms);
-                    if is_late {
+                PendingCall::Locked(to, _) => cx.outbox.push(Effect::Respond { to, response: Response::Locked, after: Lsn(0) }),
+                PendingCall::Update(update, _) => self.update_grants.push(UpdateGrant { update, partition, digest }),
+                PendingCall::Handover(to, request) => {
+                    if self.handovers.end_wait(id).is_some_and(|due_ms| due_ms <= cx.now.monotonic_ms) {
                         send_uncounted(cx, to, Reply::Failed(arrived_late(cx.cluster, FailureKind::Unknown)), Lsn(0));
                     } else {
-                        requests.admit(cx, replica, to, write.into_request(), lookup, Some(&locked));
+                        let locked = Locked { coordinator: choose_coordinator(cx, partition), digest };
+                        requests.admit(cx, replica, to, *request, LookupHint::default(), Some(&locked));
                     }
                 }
-                PendingCall::Locked(to, mut call) => match &mut *call {
-                    LockedCall::AcquireAndRun(_, request) => requests.admit(
-                        cx,
-                        replica,
-                        ReplyTo::Client(to),
-                        std::mem::replace(request, Request::Ring),
-                        lookup,
-                        Some(&locked),
-                    ),
-                    _ => cx.outbox.push(Effect::Respond { to, response: Response::Locked, after: Lsn(0) }),
-                },
             }
         }
     }

@@ -24,7 +24,7 @@ impl Locks {
     pub fn distant_transaction(&self, cluster: &Cluster, id: LockId) -> Option<(MemberId, &Transaction)> {
         let claim = self.claims.get(&OperationId(id.0))?;
         let server = claim.distant_server(cluster)?;
-        let (PendingCall::Locked(_, call), _) = claim.waiting.as_ref()? else { return None };
+        let PendingCall::Locked(_, call) = claim.waiting.as_ref()? else { return None };
         let LockedCall::AcquireFor(_, transaction) = &**call else { return None };
         Some((server, transaction))
     }
@@ -33,7 +33,7 @@ impl Locks {
     pub fn take_transaction(&mut self, cx: &mut Cx<'_>, id: LockId) -> Option<(Origin, EarlyLock, Transaction)> {
         let claim = self.claims.get_mut(&OperationId(id.0))?;
         let server = claim.pending_server()?;
-        let (PendingCall::Locked(from, call), _) = claim.waiting.take()? else { return None };
+        let PendingCall::Locked(from, call) = claim.waiting.take()? else { return None };
         let LockedCall::AcquireFor(request, transaction) = *call else { return None };
 
         self.unsent.flush_to(cx, server);
@@ -45,7 +45,7 @@ impl Locks {
     pub fn resume_waiting(&mut self, cx: &mut Cx<'_>, to: Origin, request: LockRequest) {
         match self.claims.get_mut(&OperationId(request.id.0)).filter(|claim| claim.pending_server().is_some()) {
             Some(claim) => {
-                claim.waiting = Some((PendingCall::Locked(to, Box::new(LockedCall::Acquire(request))), cx.next_operation_id()));
+                claim.waiting = Some(PendingCall::Locked(to, Box::new(LockedCall::Acquire(request))));
             }
             None => cx.outbox.push(Effect::Respond { to, response: Response::Locked, after: Lsn(0) }),
         }

@@ -3,6 +3,7 @@
 use crate::limits::{LOCK_COHORT_MS_MAX, LOCK_TICK_MS, LOCK_WAIT_MS_MAX, SILENCE_MS, STALE_MS};
 use crate::membership::PROTOCOL;
 use crate::message::lock::{LockId, LockMode, LockRequest, LockedCall, PROTOCOL_LOCKS};
+use crate::message::update::{KeyUpdate, Update, UpdateCall, UpdateEffect, UpdateError};
 use crate::peer::LookupHints;
 use crate::peer::testing::*;
 
@@ -21,7 +22,8 @@ fn cluster(protocol: u16) -> (TestCluster, [usize; 4]) {
 fn locked_call(cluster: &mut TestCluster, key: &str, request: Request) -> Event {
     cluster.requests += 1;
     let lock = LockRequest { id: LockId(cluster.requests), mode: LockMode::Exclusive, keys: [bytes(key)].into() };
-    let call = Call::Locked(Box::new(LockedCall::AcquireAndRun(lock, request)));
+    cluster.after_lock.insert(cluster.requests, request);
+    let call = Call::Locked(Box::new(LockedCall::Acquire(lock)));
     Event::Call { from: Origin { client: 1, request: cluster.requests }, call }
 }
 
@@ -48,6 +50,23 @@ fn begin_cohort(cluster: &mut TestCluster, node: usize) -> [u64; 2] {
 
 fn begin_put(cluster: &mut TestCluster, node: usize, json: &str) -> u64 {
     begin(cluster, node, put(KEY, json, &Bytes::new()))
+}
+
+fn begin_increment(cluster: &mut TestCluster, node: usize) -> u64 {
+    cluster.requests += 1;
+    let updates = vec![KeyUpdate { key: bytes(KEY), update: Update::Add(1) }];
+    let call = Call::Updates(UpdateCall { updates, ..UpdateCall::default() });
+    cluster.step(node, Event::Call { from: Origin { client: 1, request: cluster.requests }, call });
+    cluster.run();
+    cluster.requests
+}
+
+/// Asserts the new count. Returns true if the read has asked another replica.
+fn increment_to(cluster: &mut TestCluster, node: usize, count: i128) -> bool {
+    cluster.take_sent();
+    let id = begin_increment(cluster, node);
+    assert_eq!(cluster.update_replies[&id][0].result, Ok(UpdateEffect::Sum(count)));
+    cluster.take_sent().iter().any(|(_, message)| matches!(message, Message::Fetch(_) | Message::Confirm(_)))
 }
 
 fn unlock(cluster: &mut TestCluster, node: usize, id: u64) {
@@ -87,15 +106,11 @@ fn long_queue_keeps_its_order_while_it_moves() {
 #[test]
 fn grant_is_the_second_response_of_a_read_only_if_the_digests_match() {
     let (mut cluster, [a, b, ..]) = cluster(PROTOCOL);
-    for (is_stale, value) in [(false, "1"), (true, "2")] {
+    for (is_stale, count) in [(false, 1), (true, 3)] {
         cluster.filter = Box::new(move |to, message| !is_stale || to != b || message.applies().is_empty());
-        cluster.put(a, KEY, value, &Bytes::new());
+        increment_to(&mut cluster, a, count);
         cluster.filter = Box::new(|_, _| true);
-        cluster.take_sent();
-        let id = begin(&mut cluster, b, get(KEY, ""));
-        assert!(matches!(&cluster.replies[&id], Reply::Found(found) if found.value == json(value)));
-        assert_eq!(cluster.take_sent().is_empty(), !is_stale);
-        unlock(&mut cluster, b, id);
+        assert_eq!(increment_to(&mut cluster, b, count + 1), is_stale);
     }
 }
 
@@ -104,14 +119,12 @@ fn holder_without_a_replica_delegates_to_a_nearer_owner() {
     let (mut cluster, [a, b, c, x]) = cluster(PROTOCOL);
     let move_away = |cluster: &mut TestCluster| [a, b].map(|far| cluster.set_round_trip(x, far, 60));
     move_away(&mut cluster);
+    assert!(!increment_to(&mut cluster, x, 1), "the grant is the second response");
+
+    move_away(&mut cluster);
     let write = begin_put(&mut cluster, x, "1");
     assert!(matches!(&cluster.replies[&write], Reply::Written(receipt) if receipt.coordinator.member == cluster.id(c)));
     unlock(&mut cluster, x, write);
-    move_away(&mut cluster);
-    cluster.take_sent();
-    let read = begin(&mut cluster, x, get(KEY, ""));
-    assert!(matches!(&cluster.replies[&read], Reply::Found(found) if found.value == json("1")));
-    assert_eq!(cluster.take_sent().len(), 2, "the grant is the second response, so there is only the request and its reply");
 }
 
 #[test]
@@ -156,12 +169,12 @@ fn failed_holder_loses_its_lock() {
 }
 
 #[test]
-fn cancelled_call_writes_nothing_and_leaves_the_queue() {
+fn cancelled_call_leaves_the_queue() {
     let (mut cluster, [a, b, c, _]) = cluster(PROTOCOL);
     let [first, second] = [(b, "1"), (c, "2")].map(|(node, json)| begin_put(&mut cluster, node, json));
+    cluster.after_lock.remove(&second).unwrap();
     unlock(&mut cluster, c, second);
     unlock(&mut cluster, b, first);
-    assert!(matches!(cluster.replies[&second], Reply::Failed(_)));
     assert_eq!((cluster.found(a, KEY).value, cluster.peer(a).locks_in_use()), (json("1"), 0));
 }
 
@@ -203,11 +216,11 @@ fn cohort_waits_briefly_for_a_silent_server() {
 fn call_that_waited_through_a_very_long_pause_writes_nothing() {
     let (mut cluster, [a, b, c, _]) = cluster(PROTOCOL);
     begin_put(&mut cluster, c, "1");
-    let late = begin_put(&mut cluster, b, "2");
+    let late = begin_increment(&mut cluster, b);
     cluster.now.monotonic_ms += 2 * STALE_MS;
     cluster.step(b, Event::Wake);
     cluster.step(b, Event::LinkDown { member: cluster.id(a) });
-    assert!(matches!(cluster.replies[&late], Reply::Failed(_)));
+    assert!(matches!(cluster.update_replies[&late][0].result, Err(UpdateError::Failed(_))));
     cluster.wait(LOCK_TICK_MS);
     assert_eq!(cluster.found(c, KEY).value, json("1"));
 }

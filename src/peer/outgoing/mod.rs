@@ -6,7 +6,7 @@ mod groups;
 mod lock_use;
 
 pub(crate) use durability_queue::DurabilityQueue;
-pub(super) use groups::Part;
+pub(super) use groups::{Groups, Part};
 pub(super) use lock_use::{Announcements, LockUse};
 
 use super::cluster::Cluster;
@@ -14,24 +14,34 @@ use super::cluster::latency::LatencyTracker;
 use super::{Effect, PeerMessage};
 use crate::consensus::{ConsensusMessage, PROTOCOL_TRANSACTIONS};
 use crate::coordinator::Effects;
+use crate::coordinator::update::Answer;
 use crate::message::lock::LockId;
+use crate::message::values::BriefReply;
 use crate::message::{Lsn, Message, OperationId, PROTOCOL_PARTIAL_READS, Recipients, Request};
 use crate::ring::MemberId;
 use acks::PendingAck;
-use groups::Groups;
 use smallvec::smallvec;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// While this many votes wait for a stalled disk, further ones are dropped. Their requests will be repeated.
 const HELD_VOTES_MAX: usize = 16_384;
 
+slotmap::new_key_type! {
+    /// An update in flight at this peer.
+    pub(super) struct UpdateId;
+}
+
 /// Messages that have been produced but not yet passed to the driver or handled locally.
 #[derive(Debug, Default)]
 pub(super) struct Outgoing {
     /// Messages between a coordinator or proposer and its local replica, to handle in order before the batch ends.
     pub loopback: VecDeque<PeerMessage>,
-    /// The replies so far to calls with several requests.
-    pub groups: Groups,
+    /// The replies so far to calls with several reads.
+    pub groups: Groups<BriefReply>,
+    /// The results of the steps of updates.
+    pub answers: DurabilityQueue<(UpdateId, Answer)>,
+    /// The locks of the updates and handovers that have ended.
+    pub ended_locks: DurabilityQueue<LockId>,
     /// The members that have delegated locked requests over their current link. The clock precedes each receipt for them.
     pub delegating_holders: BTreeSet<MemberId>,
     /// The locks that this peer has taken for forwarded SETs. Each is released with the reply.
@@ -56,7 +66,7 @@ impl Outgoing {
     #[inline]
     pub fn end_handover(&mut self, member: MemberId, operation: OperationId, after: Lsn) {
         if let Some(id) = self.handover_locks.remove(&(member, operation)) {
-            self.groups.ended_locks.push(after, id);
+            self.ended_locks.push(after, id);
         }
     }
 

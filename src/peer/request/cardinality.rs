@@ -7,7 +7,7 @@ use super::Requests;
 use super::operation::{ReadParams, ReplyTo, send_reply};
 use super::read_mode::ReadMode;
 use crate::broken::mutant;
-use crate::coordinator::{LocalRead, Merged, Read, sample_reply};
+use crate::coordinator::{LocalRead, Merged, Read, Target, read_reply};
 use crate::message::Reply;
 use crate::peer::env::Cx;
 use crate::peer::replica::{LocalCardinality, Replica};
@@ -47,7 +47,7 @@ impl Requests {
 pub(super) fn reply_with_cardinality(cx: &mut Cx<'_>, params: &ReadParams, local: LocalCardinality, answered: u8) {
     let LocalCardinality { cardinality, sample: LocalRead { entry, .. }, after } = local;
     let merged = Merged { entry, answered, agreed: answered, stood_in: 0, behind: Vec::new() };
-    let mut reply = sample_reply(&merged, &params.key, cx.now.wall_ms, params.last_writer_wins, None);
+    let mut reply = read_reply(&merged, &params.key, Target::Sample(None), cx.now.wall_ms, params.last_writer_wins);
     if let Reply::Found(found) = &mut reply {
         found.add_cardinality(cardinality);
     }

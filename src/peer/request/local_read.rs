@@ -3,7 +3,8 @@
 use super::cardinality::reply_with_cardinality;
 use super::operation::{ReadParams, send_reply};
 use super::read_mode::ReadMode;
-use crate::coordinator::{Merged, found_or_missing, plain_found, sample_reply, snapshot_reply};
+use super::read_reply::ReadReply;
+use crate::coordinator::{Merged, plain_found};
 use crate::message::Lsn;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
@@ -35,22 +36,14 @@ pub(super) fn reply_from_local(cx: &mut Cx<'_>, replica: &mut Replica, params: &
     let selection = params.selection(cx.cluster, replica);
     let Some(local) = replica.read_local(cx.cluster, params.partition, &params.key, selection.as_deref()) else { return false };
     let merged = Merged { entry: local.entry, answered, agreed: answered, stood_in: 0, behind: Vec::new() };
-    let signing_keys = params.wants_context.then(|| cx.cluster.signing_keys());
-    let reply = match params.mode {
-        ReadMode::Sample(_) | ReadMode::Cardinality { .. } => sample_reply(
-            &merged,
-            &params.key,
-            cx.now.wall_ms,
-            params.last_writer_wins,
-            signing_keys.filter(|_| selection.is_none()),
-        ),
-        ReadMode::Value => {
-            found_or_missing(&merged, &params.key, &params.path, cx.now.wall_ms, params.last_writer_wins, signing_keys)
-        }
-        ReadMode::Snapshot { bytes_max } => {
-            snapshot_reply(&merged, cx.now.wall_ms, bytes_max).reporting_clients(cx.stats.has_clients(cx.now))
-        }
+    let reply = ReadReply {
+        key: &params.key,
+        path: &params.path,
+        mode: &params.mode,
+        last_writer_wins: params.last_writer_wins,
+        wants_context: params.wants_context,
+        is_partial: selection.is_some(),
     };
-    send_reply(cx, params.to, reply, Lsn(0));
+    reply.send(cx, params.to, &merged);
     true
 }

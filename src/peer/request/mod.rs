@@ -19,6 +19,7 @@ mod prepare;
 mod quorum;
 mod read;
 mod read_mode;
+mod read_reply;
 mod retry;
 pub(super) mod table;
 #[cfg(test)]

@@ -14,7 +14,7 @@ use crate::message::values::BriefReply;
 use crate::message::{CounterRead, Failure, FailureKind, Forwarded, Lsn, Message, OperationId, Quorum, Reply};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
-use crate::peer::outgoing::Part;
+use crate::peer::outgoing::{Part, UpdateId};
 use crate::peer::replica::{LocalCardinality, Replica};
 use crate::peer::{CHECK_MS, Effect, Now, Origin, Response};
 use crate::ring::{MemberId, PartitionId};
@@ -29,6 +29,8 @@ pub(in crate::peer) enum ReplyTo {
     Client(Origin),
     /// To a local frontend, with the other replies to its call.
     Part(Part),
+    /// To an update at this peer.
+    Update(UpdateId),
     /// To a peer that has forwarded a request.
     Peer(MemberId, OperationId),
     /// To a scan of this peer that waits for the key.
@@ -407,6 +409,7 @@ pub(in crate::peer) fn send_uncounted(cx: &mut Cx<'_>, to: ReplyTo, mut reply: R
     match to {
         ReplyTo::Client(origin) => cx.outbox.push(Effect::Respond { to: origin, response: Response::Request(reply), after }),
         ReplyTo::Part(part) => cx.outgoing.groups.reply(part, BriefReply::take(&mut reply), after, cx.outbox),
+        ReplyTo::Update(id) => cx.outgoing.answers.push(after, (id, reply.into())),
         ReplyTo::Peer(member, operation) => {
             cx.outgoing.end_handover(member, operation, after);
             let mut needs_clock = matches!(reply, Reply::Written(_)) && cx.outgoing.delegating_holders.contains(&member);

@@ -4,10 +4,9 @@ use super::Requests;
 use super::hedge::{probe_slow_owners, read_targets, record_unanswered};
 use super::operation::{Machine, Operation, ReadParams, ReplyOptions, ReplyTo, send_reply};
 use super::read_mode::ReadMode;
+use super::read_reply::ReadReply;
 use crate::broken::mutant;
-use crate::coordinator::{
-    Merged, Outcome, Read, ReadFailure, ReadFilter, ScanStep, found_or_missing, repair, sample_reply, snapshot_reply,
-};
+use crate::coordinator::{Merged, Outcome, Read, ReadFailure, ReadFilter, ScanStep, repair};
 use crate::limits::COLLECTION_REPAIR_MS;
 use crate::message::{Agreed, Apply, Fetched, Listed, Lsn, OperationId, Reply, ScanPage};
 use crate::peer::cluster::health::{Criterion, Health};
@@ -188,18 +187,15 @@ impl Requests {
                 self.resume_write(cx, replica, cx.cluster.partition_of(read.key()), read.key().clone(), write);
             }
             to => {
-                let lww = options.last_writer_wins;
-                let signing_keys = operation.wants_context.then(|| cx.cluster.signing_keys());
-                let reply = match options.mode {
-                    ReadMode::Sample(_) | ReadMode::Cardinality { .. } => {
-                        sample_reply(merged, read.key(), cx.now.wall_ms, lww, signing_keys.filter(|_| options.partial.is_none()))
-                    }
-                    ReadMode::Value => found_or_missing(merged, read.key(), &options.path, cx.now.wall_ms, lww, signing_keys),
-                    ReadMode::Snapshot { bytes_max } => {
-                        snapshot_reply(merged, cx.now.wall_ms, bytes_max).reporting_clients(cx.stats.has_clients(cx.now))
-                    }
+                let reply = ReadReply {
+                    key: read.key(),
+                    path: &options.path,
+                    mode: &options.mode,
+                    last_writer_wins: options.last_writer_wins,
+                    wants_context: operation.wants_context,
+                    is_partial: options.partial.is_some(),
                 };
-                send_reply(cx, to, reply, Lsn(0));
+                reply.send(cx, to, merged);
             }
         }
     }

@@ -7,6 +7,7 @@ use crate::message::{Failure, FailureKind, Lsn, Missing, OperationId, Recipients
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::lock::EarlyLock;
+use crate::peer::outgoing::UpdateId;
 use crate::peer::request::operation::{ReplyTo, send_reply};
 use crate::peer::{Effect, Origin, Response};
 use crate::ring::{MemberId, PartitionId};
@@ -18,6 +19,7 @@ pub(super) enum Caller {
     Peer(MemberId, OperationId),
     /// A plain request of one write, which gets a plain reply.
     Request(ReplyTo),
+    Update(UpdateId),
 }
 
 /// A transaction in flight. It must end in [`InFlight::reply`], [`InFlight::decline`] or [`InFlight::close_call`].
@@ -79,6 +81,10 @@ impl InFlight {
             Caller::Client(to) => {
                 self.stats.count(&reply);
                 cx.outbox.push(Effect::Respond { to, response: Response::Transaction(reply), after: Lsn(0) });
+            }
+            Caller::Update(id) => {
+                self.stats.count(&reply);
+                cx.outgoing.answers.push(Lsn(0), (id, reply.into()));
             }
             Caller::Peer(to, id) => cx.send_consensus([to], ConsensusMessage::Forwarded { id, reply }),
             Caller::Request(to) => send_reply(cx, to, plain_reply(cx.cluster, reply), Lsn(0)),

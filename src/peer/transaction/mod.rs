@@ -25,6 +25,7 @@ use super::cluster::Cluster;
 use super::env::Cx;
 use super::interface::{Now, Origin};
 use super::lock::Locks;
+use super::outgoing::UpdateId;
 use super::repair::AntiEntropy;
 use super::replica::Replica;
 use super::request::Requests;
@@ -72,6 +73,20 @@ impl Transactions {
 
         let deadline_ms = deadline(cx.now, transaction.deadline_ms);
         let call = self.in_flight.open_call(Caller::Client(from), transaction, deadline_ms);
+        self.start(cx, replica, requests, call);
+    }
+
+    /// Starts the transaction of an update, which holds its key's lock.
+    pub fn on_update_step(
+        &mut self,
+        cx: &mut Cx<'_>,
+        replica: &Replica,
+        requests: &mut Requests,
+        id: UpdateId,
+        transaction: Transaction,
+    ) {
+        cx.stats.count_transaction();
+        let call = self.in_flight.open_call(Caller::Update(id), transaction, deadline(cx.now, 0));
         self.start(cx, replica, requests, call);
     }
 

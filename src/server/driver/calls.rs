@@ -34,7 +34,7 @@ impl Driver {
                 let (principal, address) = (state.principal.clone(), state.connection.address.clone());
                 self.authorize_admin(&principal, &address, request)
             }
-            Call::Locked(_) | Call::Reads(_) | Call::Writes(..) => unreachable!("no frame decodes to a frontend's call"),
+            Call::Locked(_) | Call::Reads(_) | Call::Updates(_) => unreachable!("no frame decodes to a frontend's call"),
         };
         match authorized {
             Ok(()) => self.admit(from, NATIVE, protocol, call),
@@ -70,7 +70,7 @@ impl Driver {
             Call::Request(request) if self.phase == Phase::Serving => {
                 return self.redirection(request, protocol).map_or(Ok(()), Err);
             }
-            Call::Request(_) | Call::Transaction(_) | Call::Locked(_) | Call::Reads(_) | Call::Writes(..) => {
+            Call::Request(_) | Call::Transaction(_) | Call::Locked(_) | Call::Reads(_) | Call::Updates(_) => {
                 return self.check_admission();
             }
             Call::Admin(request) => {
@@ -144,7 +144,7 @@ impl Driver {
                 }
                 self.end_request(to.client, |out| wire::encode_admin_reply(to.request, reply, out));
             }
-            Response::Locked | Response::Values(_) => unreachable!("only frontends make such calls"),
+            Response::Locked | Response::Values(_) | Response::Updates(_) => unreachable!("only frontends make such calls"),
         }
     }
 

@@ -1,6 +1,7 @@
 //! Request metrics by kind, frontend and outcome, and the slow request log.
 
 use crate::message::lock::LockedCall;
+use crate::message::update::{UpdateEffect, UpdateError, UpdateReply};
 use crate::message::values::BriefReply;
 use crate::message::{Expire, Failure, Found, Get, List, OperationId, Put, Remove, Reply, Request, TransactionReply, Update, Why};
 use crate::peer::{Call, Origin, Response};
@@ -229,14 +230,16 @@ impl RequestMetrics {
                 ("transaction", transaction.operations.first().map(|operation| operation.key.clone()).unwrap_or_default())
             }
             Call::Locked(call) => match &**call {
-                LockedCall::AcquireAndRun(_, request) | LockedCall::Run(request) => kind_and_key(request),
+                LockedCall::Run(request) => kind_and_key(request),
                 // These count only if the peer responds with the reply of a transaction.
                 LockedCall::Acquire(lock) | LockedCall::AcquireFor(lock, _) => {
                     ("transaction", lock.keys.first().cloned().unwrap_or_default())
                 }
             },
             Call::Reads(keys) => ("get", keys.first().cloned().unwrap_or_default()),
-            Call::Writes(_, writes) => ("put", writes.first().map(|write| write.key.clone()).unwrap_or_default()),
+            Call::Updates(call) => {
+                call.updates.first().map_or(("other", Bytes::new()), |first| (first.update.request_kind(), first.key.clone()))
+            }
             Call::Admin(_) => return from,
         };
         let id = RequestId { member: self.me, operation };
@@ -293,6 +296,11 @@ impl RequestMetrics {
                         self.count_siblings(found);
                     }
                 }
+                Some(from)
+            }
+            Response::Updates(replies) => {
+                let from = self.finish(origin, replies.iter().map(update_outcome))?;
+                self.hidden += replies.iter().map(|reply| u64::from(reply.hidden)).sum::<u64>();
                 Some(from)
             }
             Response::Locked if is_tracked(origin) => self.in_flight.remove(slot_key(origin.request)).map(|tracked| tracked.from),
@@ -406,9 +414,17 @@ fn outcome(reply: &Reply) -> usize {
 
 fn brief_outcome(reply: &BriefReply) -> usize {
     match reply {
-        BriefReply::Bytes(_) | BriefReply::Written => 0,
+        BriefReply::Bytes(_) => 0,
         BriefReply::Missing => 2,
         BriefReply::Other(reply) => outcome(reply),
+    }
+}
+
+fn update_outcome(reply: &UpdateReply) -> usize {
+    match &reply.result {
+        Ok(UpdateEffect::Found(false)) => 2,
+        Err(UpdateError::Failed(failure)) => failure_outcome(failure),
+        _ => 0,
     }
 }
 

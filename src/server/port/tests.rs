@@ -1,6 +1,5 @@
 use super::*;
 use crate::message::Request;
-use crate::message::values::BriefReply;
 use crate::peer::Call;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Wake;
@@ -39,7 +38,7 @@ fn admit(port: &Port) -> (Vec<&'static str>, Vec<u64>) {
 }
 
 fn complete(port: &Port, id: u64) {
-    port.complete(&mut vec![(id, Completion::Brief(BriefReply::Written))]);
+    port.complete(&mut vec![(id, Completion::Response(Box::new(crate::peer::Response::Locked)))]);
 }
 
 fn poll(ticket: &mut Ticket<&Port>, caller: &Arc<Task>) -> Poll<Completion> {
@@ -78,7 +77,7 @@ fn a_full_lane_keeps_its_order_and_does_not_delay_another() {
     complete(&port, ids[1]);
     complete(&port, ids[1]);
     assert_eq!((admit(&port).0, caller.take_wakeups()), (vec!["c"], 1));
-    assert!(matches!(poll(&mut tickets[1], &caller), Poll::Ready(Completion::Brief(_))));
+    assert!(matches!(poll(&mut tickets[1], &caller), Poll::Ready(Completion::Response(_))));
 }
 
 #[test]
@@ -123,7 +122,7 @@ fn closing_tells_the_calls_that_never_ran_from_those_that_may_have() {
     port.close();
     complete(&port, ids[1]);
     assert_eq!((admit(&port).0.len(), caller.take_wakeups()), (0, 2));
-    assert!(matches!(poll(&mut answered, &caller), Poll::Ready(Completion::Brief(_))));
+    assert!(matches!(poll(&mut answered, &caller), Poll::Ready(Completion::Response(_))));
     assert!(matches!(poll(&mut running, &caller), Poll::Ready(Completion::Lost)));
     for rejected in [&mut untaken, &mut queued, &mut submit(&port, limited, "late")] {
         assert!(matches!(poll(rejected, &caller), Poll::Ready(Completion::Rejected)));
@@ -161,7 +160,7 @@ fn the_slots_of_a_burst_are_freed_and_its_ids_end_no_later_call() {
     port.complete(&mut vec![(old_ids[0], Completion::Lost)]);
     complete(&port, ids[0]);
     admit(&port);
-    assert!(matches!(poll(&mut later, &caller), Poll::Ready(Completion::Brief(_))));
+    assert!(matches!(poll(&mut later, &caller), Poll::Ready(Completion::Response(_))));
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use super::Query;
 use crate::message::lock::{LockId, LockedCall};
+use crate::message::update::UpdateReply;
 use crate::message::values::BriefReply;
 use crate::message::{Failure, FailureKind, Reply, TransactionReply};
 use crate::ops::unexpected_reply;
@@ -16,15 +17,12 @@ pub(in crate::server) enum Work {
     Objects(Box<Call>),
     /// A frontend's call that involves a lock.
     Locked(Box<LockedCall>),
-    /// The same, to end with [`Completion::Brief`].
-    LockedBrief(Box<LockedCall>),
 }
 
 /// How work ended.
 #[derive(Debug)]
 pub(in crate::server) enum Completion {
     Response(Box<Response>),
-    Brief(BriefReply),
     /// It has not ended, but now counts as only this many requests. The caller does not see this.
     Partial(usize),
     /// It never reached the peer.
@@ -83,10 +81,16 @@ impl Completion {
         if let Response::Transaction(reply) = *response { reply } else { Err(unexpected_reply()) }
     }
 
-    /// Like `into_reply`, for this many reads or writes.
-    pub fn into_brief_replies(self, count: usize, is_write: bool) -> Vec<BriefReply> {
-        let Completion::Response(response) = self else { return vec![self.failure(is_write).into(); count] };
+    /// Like `into_reply`, for this many reads.
+    pub fn into_brief_replies(self, count: usize) -> Vec<BriefReply> {
+        let Completion::Response(response) = self else { return vec![self.failure(false).into(); count] };
         if let Response::Values(replies) = *response { replies } else { vec![unexpected_reply().into(); count] }
+    }
+
+    /// Like `into_reply`, for this many updates.
+    pub fn into_update_replies(self, count: usize) -> Vec<UpdateReply> {
+        let Completion::Response(response) = self else { return vec![self.failure(true).into(); count] };
+        if let Response::Updates(replies) = *response { replies } else { vec![unexpected_reply().into(); count] }
     }
 
     /// Describes a call that got no response.

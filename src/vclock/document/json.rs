@@ -332,6 +332,6 @@ fn sort_and_dedup<T>(mut members: Vec<(String, T)>) -> Vec<(String, T)> {
 }
 
 /// Appends a string as JSON text.
-pub(super) fn write_string(string: &str, out: &mut Vec<u8>) {
+pub(crate) fn write_string(string: &str, out: &mut Vec<u8>) {
     serde_json::to_writer(out, string).expect("writing to a Vec cannot fail");
 }

@@ -18,10 +18,11 @@ mod testing;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use json::normalize;
 pub use json::strip_bom;
+pub(crate) use json::{normalize, write_string};
 pub use members::Members;
 pub use merge_patch::{DocumentEdit, PreparedEdit, elements, merge_patch, prepare_edit, remove, set};
+pub(crate) use render::outline::{Contents, Outline};
 pub use render::{Conflict, Rendered, Value, render};
 pub(crate) use render::{ExpiryOf, bytes_text, render_with};
 

@@ -1,5 +1,7 @@
 //! Assembles an entry's live versions into a value and a list of conflicts.
 
+pub(super) mod outline;
+
 use super::json::write_string;
 use super::members::Members;
 use crate::broken::mutant;
@@ -80,11 +82,7 @@ pub fn render(entry: &Entry, at: &Path, now_ms: u64, last_writer_wins: bool) -> 
 
 /// Like [`render`], with a choice of what [`Rendered::expiry_ms`] reports.
 pub(crate) fn render_with(entry: &Entry, at: &Path, now_ms: u64, last_writer_wins: bool, expiry: ExpiryOf) -> Option<Rendered> {
-    let versions = entry.versions();
-    let expiries = entry.expiries();
-    let is_live = |version: &Version| !expiries.has_expired(version, now_ms);
-
-    if let [version] = versions
+    if let [version] = entry.versions()
         && matches!(version.kind, Kind::Bytes | Kind::Typed)
         && version.path.is_root()
         && at.is_root()
@@ -93,8 +91,27 @@ pub(crate) fn render_with(entry: &Entry, at: &Path, now_ms: u64, last_writer_win
         let value = Some(bytes_value(version));
         let dots = smallvec![version.dot];
         let rendered = Rendered { value, conflicts: Vec::new(), hidden: 0, dots, expiry_ms: version.expiry_ms };
-        return is_live(version).then_some(rendered);
+        return (!entry.expiries().has_expired(version, now_ms)).then_some(rendered);
     }
+
+    with_visible(entry, at, now_ms, last_writer_wins, |expiries, visible, dots| {
+        let mut renderer = Renderer { expiries, expiry, ..Renderer::default() };
+        let value = renderer.value_at(visible, at.as_bytes().len(), last_writer_wins);
+        Rendered { value, conflicts: renderer.conflicts, hidden: renderer.hidden, dots, expiry_ms: renderer.expiry_ms }
+    })
+}
+
+/// Passes the unexpired values at or below a path to `finish`, with the dots of [`Rendered::dots`]. `None` if there is no value.
+fn with_visible<T>(
+    entry: &Entry,
+    at: &Path,
+    now_ms: u64,
+    last_writer_wins: bool,
+    finish: impl FnOnce(Expiries, &[&Version], Dots) -> T,
+) -> Option<T> {
+    let versions = entry.versions();
+    let expiries = entry.expiries();
+    let is_live = |version: &Version| !expiries.has_expired(version, now_ms);
 
     let from = versions.partition_point(|version| version.path < *at);
     let below = versions[from..].iter().take_while(|version| at.contains(&version.path));
@@ -114,9 +131,7 @@ pub(crate) fn render_with(entry: &Entry, at: &Path, now_ms: u64, last_writer_win
         return None;
     }
 
-    let mut renderer = Renderer { expiries, expiry, ..Renderer::default() };
-    let value = renderer.value_at(&visible, at.as_bytes().len(), last_writer_wins);
-    Some(Rendered { value, conflicts: renderer.conflicts, hidden: renderer.hidden, dots, expiry_ms: renderer.expiry_ms })
+    Some(finish(expiries, &visible, dots))
 }
 
 /// The values that sibling arrays have at a path, as if each were a leaf there.
@@ -213,6 +228,12 @@ impl Renderer {
             return Some(Value::Json(leaf.value.clone()));
         }
 
+        let candidate = self.choose(versions, depth, last_writer_wins)?;
+        Some(self.value(&candidate, depth, last_writer_wins))
+    }
+
+    /// Resolves the requested path, and records its expiry.
+    fn choose<'a>(&mut self, versions: &[&'a Version], depth: usize, last_writer_wins: bool) -> Option<Candidate<'a>> {
         let Some(candidate) = self.resolve(candidates(versions, depth), depth, last_writer_wins) else {
             self.expiry_ms = self.expiry_of(versions, self.expiry);
             return None;
@@ -221,7 +242,7 @@ impl Renderer {
         // Equal siblings are one value, which remains visible until the last of them expires.
         let expiry = if candidate.shape == Shape::Leaf { ExpiryOf::WholeValue } else { self.expiry };
         self.expiry_ms = self.expiry_of(&candidate.versions, expiry);
-        Some(self.value(&candidate, depth, last_writer_wins))
+        Some(candidate)
     }
 
     /// Unix milliseconds; 0 for never.

@@ -10,7 +10,7 @@ use henge::message::{Failure, Manifest, Reply, Request, Transaction, Transaction
 use henge::object::{Download, Publication, Upload};
 use henge::unstable::redis::{Authorizer, Feature, Policy, Quorums, RedisBackend, Shared, Uploaded};
 use henge::unstable::s3::{Buckets, UploadId};
-use henge::unstable::{Backend, BriefReply, Call, LockId, LockRequest, LockedCall, Runtime, ValueWrite};
+use henge::unstable::{Backend, BriefReply, Call, LockId, LockRequest, LockedCall, Runtime, UpdateCall, UpdateReply};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -80,17 +80,19 @@ impl Frontend {
     fn observe(&self, key: Option<Bytes>, reply: Reply) -> Reply {
         match &reply {
             Reply::Found(found) if found.stood_in > 0 => self.fallbacks.in_read.set(true),
-            Reply::Written(receipt) if !receipt.stood_in.is_empty() => {
-                self.fallbacks.in_write.set(true);
-                *self.task.listener.fallback_writes.borrow_mut().entry(key.unwrap_or_default()).or_default() += 1;
-            }
+            Reply::Written(receipt) if !receipt.stood_in.is_empty() => self.record_sloppy_write(key.unwrap_or_default()),
             _ => {}
         }
         reply
     }
 
-    fn observe_brief(&self, key: Option<Bytes>, reply: BriefReply) -> BriefReply {
-        if let BriefReply::Other(reply) = reply { BriefReply::Other(Box::new(self.observe(key, *reply))) } else { reply }
+    fn record_sloppy_write(&self, key: Bytes) {
+        self.fallbacks.in_write.set(true);
+        *self.task.listener.fallback_writes.borrow_mut().entry(key).or_default() += 1;
+    }
+
+    fn observe_brief(&self, reply: BriefReply) -> BriefReply {
+        if let BriefReply::Other(reply) = reply { BriefReply::Other(Box::new(self.observe(None, *reply))) } else { reply }
     }
 
     /// Waits as long as a request or reply of this listener takes.
@@ -99,12 +101,6 @@ impl Frontend {
         if client != LOCAL_CLIENT {
             self.task.wait(self.task.query(move |world| world.client_delay(node, client)).await).await;
         }
-    }
-
-    /// The first of this many consecutive ids.
-    fn new_lock_ids(&self, count: usize) -> LockId {
-        let last = &self.task.listener.last_lock_id;
-        LockId(last.replace(last.get() + count as u64) + 1)
     }
 }
 
@@ -164,15 +160,21 @@ impl RedisBackend for Frontend {
         self.delay().await;
         let (count, response) = (keys.len(), self.task.call_locally(Call::Reads(keys)).await);
         self.delay().await;
-        response.into_brief_replies(count).into_iter().map(|reply| self.observe_brief(None, reply)).collect()
+        response.into_brief_replies(count).into_iter().map(|reply| self.observe_brief(reply)).collect()
     }
 
-    fn write_all(&self, writes: Vec<ValueWrite>) -> impl Future<Output = Vec<BriefReply>> {
-        let keys = Vec::from_iter(writes.iter().map(|write| write.key.clone()));
-        let response = self.task.call_locally(Call::Writes(self.new_lock_ids(writes.len()), writes));
+    fn update_all(&self, call: UpdateCall) -> impl Future<Output = Vec<UpdateReply>> {
+        let keys = Vec::from_iter(call.updates.iter().map(|update| update.key.clone()));
+        let response = self.task.call_locally(Call::Updates(UpdateCall { stall_ms: self.stall.div_ceil(1_000), ..call }));
         async move {
-            let replies = response.await.into_brief_replies(keys.len());
-            keys.into_iter().zip(replies).map(|(key, reply)| self.observe_brief(Some(key), reply)).collect()
+            let replies = response.await.into_update_replies(keys.len());
+            for (key, reply) in keys.into_iter().zip(&replies) {
+                self.fallbacks.in_read.update(|earlier| earlier || reply.has_sloppy_read);
+                if reply.has_sloppy_write {
+                    self.record_sloppy_write(key);
+                }
+            }
+            replies
         }
     }
 
@@ -181,7 +183,9 @@ impl RedisBackend for Frontend {
     }
 
     fn next_lock_id(&self) -> LockId {
-        self.new_lock_ids(1)
+        let last = &self.task.listener.last_lock_id;
+        last.update(|id| id + 1);
+        LockId(last.get())
     }
 
     async fn lock(&self, lock: LockRequest) {
@@ -195,23 +199,12 @@ impl RedisBackend for Frontend {
         }
     }
 
-    fn call_locked(&self, lock: Option<LockRequest>, request: Request) -> impl Future<Output = Reply> {
-        let key = written_key(&request).cloned();
-        let started = match lock {
-            Some(lock) => Ok(self.task.call_locked(LockedCall::AcquireAndRun(lock, request))),
-            None if self.stall == 0 => Ok(self.task.call_locked(LockedCall::Run(request))),
-            None => Err(request),
-        };
-        async move {
-            let response = match started {
-                Ok(response) => response.await,
-                Err(stalled) => {
-                    self.task.wait(self.stall).await;
-                    self.task.call_locked(LockedCall::Run(stalled)).await
-                }
-            };
-            self.observe(key, response.into_reply())
+    async fn call_locked(&self, request: Request) -> Reply {
+        if self.stall > 0 {
+            self.task.wait(self.stall).await;
         }
+        let key = written_key(&request).cloned();
+        self.observe(key, self.task.call_locked(LockedCall::Run(request)).await.into_reply())
     }
 
     fn unlock(&self, id: LockId, commands: u32) {

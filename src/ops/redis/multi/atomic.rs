@@ -16,7 +16,7 @@ use crate::limits::{RESP_EXEC_ATTEMPTS_MAX, RESP_EXEC_PAUSE_MS_MAX};
 use crate::message::{Condition, ETag, Failure, FailureKind, KeyOperation, KeyResult, Mutation, Transaction, ValueType};
 use crate::ops::attempts::{Attempts, Backoff};
 use crate::ops::redis::backend::RedisBackend;
-use crate::ops::redis::database::{Database, Mode, whole_sample};
+use crate::ops::redis::database::{Database, Mode};
 use crate::ops::redis::response::Response;
 use crate::ops::{Backend, Part};
 use bytes::Bytes;
@@ -107,7 +107,7 @@ pub(super) async fn run<B: RedisBackend, T>(
 ) -> Result<T, NotRun> {
     let mut attempts = Attempts::new(attempts_max, Backoff::UpTo(Duration::from_millis(RESP_EXEC_PAUSE_MS_MAX)));
     let mut unconfirmed = match keys {
-        [key] if db.is_exclusive() && sample == whole_sample() && watched.is_empty() => read_one_replica(db, key).await,
+        [key] if db.is_exclusive() && sample == Part::whole_sample() && watched.is_empty() => read_one_replica(db, key).await,
         _ => None,
     };
 
@@ -173,7 +173,7 @@ async fn read(db: &Database<impl RedisBackend>, keys: &[Bytes], sample: &Part) -
 
 /// A snapshot that may be stale. The commit's guards then fail, as they do after any other change.
 async fn read_one_replica(db: &Database<impl RedisBackend>, key: &Bytes) -> Option<Snapshot> {
-    let previous = db.peek_one_replica(key, whole_sample()).await.ok()?;
+    let previous = db.peek_one_replica(key, Part::whole_sample()).await.ok()?;
     let previous_etag = previous.as_ref().map(|found| ETag::of(&found.dots, true));
     Some(Snapshot::from([(key.clone(), KeyResult { previous_etag, previous, ..KeyResult::default() })]))
 }

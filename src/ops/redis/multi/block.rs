@@ -12,7 +12,7 @@ use crate::message::ETag;
 use crate::ops::redis::backend::{Authorizer, RedisBackend};
 use crate::ops::redis::combine::Job;
 use crate::ops::redis::command::{Args, Command, Handler};
-use crate::ops::redis::database::{Database, sample_of, whole_sample};
+use crate::ops::redis::database::Database;
 use crate::ops::redis::property::{Members, TypeGuard};
 use crate::ops::redis::response::{CommandResult, Response};
 use crate::ops::redis::script::{Abort, Lane, Script};
@@ -154,7 +154,7 @@ async fn commit_all<B: RedisBackend>(
     attempts_max: u32,
 ) -> Result<Vec<Response>, NotRun> {
     let members = if keys.len() == 1 && watched.is_empty() { named_members::<B>(blocks) } else { None };
-    let sample = members.unwrap_or_else(whole_sample);
+    let sample = members.unwrap_or_else(Part::whole_sample);
     let may_guard_types = watched.is_empty() && blocks.iter().all(Block::depends_only_on_types::<B>);
 
     let program = async |copy: &Rc<Database<B>>, stage: &Stage| {
@@ -214,5 +214,5 @@ fn named_members<B: RedisBackend>(blocks: &[Block]) -> Option<Part> {
             return None;
         }
     }
-    Some(sample_of(&members))
+    Some(Part::sample_of(&members))
 }

@@ -13,7 +13,7 @@ mod watch;
 
 use super::backend::RedisBackend;
 use super::command::{Args, Command, Handler, Run};
-use super::database::{Database, Mode, whole_sample};
+use super::database::{Database, Mode};
 use super::dispatch::{self, Connection, Step};
 use super::feature::Feature;
 use super::keys::check_key;
@@ -26,7 +26,7 @@ use crate::limits::{
     PARTIAL_FRAME_BYTES_EXEMPT, RESP_BLOCK_BYTES_MAX, RESP_BLOCK_INFO_BYTES_MAX, RESP_RESPONSE_BYTES_MAX, RESP_WATCHED_KEYS_MAX,
 };
 use crate::message::Transaction;
-use crate::ops::Backend;
+use crate::ops::{Backend, Part};
 use crate::ring::routing_key;
 use atomic::TOO_LARGE;
 pub(super) use atomic::{operation, run_on_copy};
@@ -252,7 +252,7 @@ fn watch(connection: &mut impl Connection, keys: &[Bytes]) -> Result<Step, Respo
 
     let db = session.db.clone();
     let read = async move {
-        let outcome = db.transact(Transaction::new(new.keys().map(|key| operation(key, &whole_sample())))).await?;
+        let outcome = db.transact(Transaction::new(new.keys().map(|key| operation(key, &Part::whole_sample())))).await?;
         for (watch, result) in new.values().zip(outcome.results) {
             watch.set(Watch::Seen(result.previous_etag));
         }

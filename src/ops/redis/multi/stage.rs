@@ -2,13 +2,16 @@
 
 use super::atomic::operation;
 use crate::coordinator::DryRun;
+use crate::coordinator::update::{Answer, Isolation, Step, UpdateMachine};
 use crate::limits::{RESP_STAGED_READ_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
+use crate::message::update::{KeyUpdate, UpdateReply};
 use crate::message::{
-    Condition, Expiry, Failure, FailureKind, Found, KeyOperation, Mutation, Reply, Transaction, TransactionReply,
+    Condition, Expiry, Failure, FailureKind, Found, KeyOperation, Mutation, PlainWrite, Quorum, Reply, Transaction,
+    TransactionReply, WriteExpiry,
 };
 use crate::ops::redis::expiry::clamp;
 use crate::ops::redis::response::Response;
-use crate::ops::{Change, Lookup, Part, Write, Written, unexpected_reply};
+use crate::ops::{Change, Lookup, Part, unexpected_reply};
 use crate::vclock::Path;
 use bytes::Bytes;
 use std::cell::{Cell, OnceCell, RefCell};
@@ -195,18 +198,38 @@ impl Stage {
         Ok(Lookup::of(reply)?.into_found())
     }
 
-    /// Applies an unconditional write to the copy.
-    pub(in crate::ops::redis) fn write(&self, Write { key, change, options }: Write) -> Result<Written, Failure> {
+    /// Runs an update on the copy.
+    pub(in crate::ops::redis) fn update(&self, update: KeyUpdate) -> UpdateReply {
+        let mut machine = UpdateMachine::new(update, Isolation::Copy, Quorum::Default, Quorum::Default, self.wall_ms);
+        loop {
+            let answer = match machine.step() {
+                Step::Read(read) => self.read(&read.key, &read.part).map_or_else(Answer::from, Answer::of_found),
+                Step::Write(write) => self.write(write).unwrap_or_else(Answer::from),
+                Step::Transact(transaction) => self.transact(transaction).into(),
+            };
+            if let Some(reply) = machine.advance(answer, self.wall_ms) {
+                return reply;
+            }
+        }
+    }
+
+    fn write(&self, PlainWrite { key, change, expiry, .. }: PlainWrite) -> Result<Answer, Failure> {
+        let expiry = match expiry {
+            WriteExpiry::After(ms) => Expiry::After(ms),
+            WriteExpiry::At(ms) | WriteExpiry::Inherited(ms) => Expiry::At(ms),
+            WriteExpiry::Unset | WriteExpiry::AsRead(_) | WriteExpiry::Clear => Expiry::Never,
+        };
+
         let operation = KeyOperation::new(key);
         let operation = match change {
-            Change::Expire => operation.when(Condition::Present).then(Mutation::Expire(options.expiry)),
-            Change::Put(body) => operation.then(Mutation::Put(body, clamp(options.expiry, self.wall_ms))),
+            Change::Expire => operation.when(Condition::Present).then(Mutation::Expire(expiry)),
+            Change::Put(body) => operation.then(Mutation::Put(body, clamp(expiry, self.wall_ms))),
             // Every command that updates a value keeps its expiry.
             update => operation.then(update.into_mutation(Expiry::Keep)),
         };
 
         let receipt = self.transact(Transaction::new([operation]))?.results.pop().and_then(|result| result.receipt);
-        Ok(receipt.map_or(Written::Missing, Written::Plain))
+        Ok(receipt.map_or(Answer::Missing, |receipt| Reply::Written(receipt).into()))
     }
 
     /// Evaluates a transaction. Only its mutations are recorded: the commit has conditions of its own.

@@ -1,5 +1,6 @@
 use super::*;
-use crate::message::values::ValueWrite;
+use crate::message::Expiry;
+use crate::message::update::{KeyUpdate, Update};
 use bytes::Bytes;
 use std::cell::RefCell;
 use std::task::Waker;
@@ -132,7 +133,7 @@ impl Runner for Echo {
     fn start(self: Rc<Self>, run: Run) -> CommandFuture {
         let keys = match run {
             Run::Gets(keys) => keys,
-            Run::Sets(writes) => writes.into_iter().map(|write| write.key).collect(),
+            Run::Updates(writes) => writes.into_iter().map(|write| write.key).collect(),
         };
         Box::pin(async move {
             self.0.borrow_mut().push(keys.len());
@@ -167,7 +168,7 @@ fn get_behind_a_write_waits_alone_and_a_write_waits_for_a_run() {
 }
 
 fn set(key: &'static str) -> Plain {
-    Plain::Set(ValueWrite { key: key.into(), value: "v".into(), ttl_ms: 0 })
+    Plain::Update(KeyUpdate { key: key.into(), update: Update::Put("v".into(), Expiry::Never) })
 }
 
 #[test]

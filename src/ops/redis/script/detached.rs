@@ -3,7 +3,8 @@
 use super::random::Random;
 use crate::auth::Action;
 use crate::message::lock::{LockId, LockRequest};
-use crate::message::values::{BriefReply, ValueWrite};
+use crate::message::update::{UpdateCall, UpdateReply};
+use crate::message::values::BriefReply;
 use crate::message::{Failure, FailureKind, Manifest, ObjectId, Reply, Request, Transaction, TransactionReply};
 use crate::object::Publication;
 use crate::ops::redis::backend::{Authorizer, RedisBackend, Uploaded};
@@ -47,10 +48,6 @@ impl Detached {
 
 fn no_peer() -> Failure {
     Failure::new(FailureKind::BadRequest, "the command needs more than its keys, so it cannot run with a script")
-}
-
-fn refuse_all(count: usize) -> Vec<BriefReply> {
-    (0..count).map(|_| BriefReply::Other(Box::new(Reply::Failed(no_peer())))).collect()
 }
 
 impl Backend for Detached {
@@ -103,11 +100,11 @@ impl RedisBackend for Detached {
     }
 
     async fn read_all(&self, keys: Vec<Bytes>) -> Vec<BriefReply> {
-        refuse_all(keys.len())
+        vec![no_peer().into(); keys.len()]
     }
 
-    async fn write_all(&self, writes: Vec<ValueWrite>) -> Vec<BriefReply> {
-        refuse_all(writes.len())
+    async fn update_all(&self, call: UpdateCall) -> Vec<UpdateReply> {
+        vec![no_peer().into(); call.updates.len()]
     }
 
     fn hybrid_ms(&self) -> Option<u64> {
@@ -124,7 +121,7 @@ impl RedisBackend for Detached {
         None
     }
 
-    async fn call_locked(&self, _: Option<LockRequest>, request: Request) -> Reply {
+    async fn call_locked(&self, request: Request) -> Reply {
         self.call(request).await
     }
 

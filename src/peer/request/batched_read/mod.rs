@@ -86,7 +86,7 @@ impl Requests {
 
     /// Starts a frontend's reads, which get one response.
     pub fn read_values(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, from: Origin, keys: Vec<Bytes>) {
-        let parts = cx.outgoing.groups.open(from, keys.len(), None, cx.outbox);
+        let parts = cx.outgoing.groups.open(from, keys.len(), cx.outbox);
         self.batched_reads.unsent.reads.reserve(keys.len());
 
         for (to, key) in parts.zip(keys) {

@@ -3,8 +3,9 @@
 use super::*;
 use crate::limits::{DIGEST_READ_IDLE_MS, VALUE_ANSWER_BYTES_MAX};
 use crate::membership::PROTOCOL;
-use crate::message::lock::LockId;
-use crate::message::values::{BriefReply, PROTOCOL_VALUES, ValueMessage, ValueQuery, ValueWrite};
+use crate::message::Expiry;
+use crate::message::update::{KeyUpdate, Update, UpdateCall, UpdateEffect, UpdateReply};
+use crate::message::values::{BriefReply, PROTOCOL_VALUES, ValueMessage, ValueQuery};
 use bytes::Bytes;
 
 fn cluster(peers: usize, protocol: u16) -> TestCluster {
@@ -26,8 +27,15 @@ fn begin(cluster: &mut TestCluster, node: usize, call: Call) -> u64 {
 }
 
 fn begin_writes(cluster: &mut TestCluster, node: usize, keys: &[Bytes], value: impl Fn(&Bytes) -> Bytes, ttl_ms: u64) -> u64 {
-    let writes = keys.iter().map(|key| ValueWrite { key: key.clone(), value: value(key), ttl_ms });
-    begin(cluster, node, Call::Writes(LockId(cluster.requests * 100), writes.collect()))
+    let expiry = if ttl_ms == 0 { Expiry::Never } else { Expiry::After(ttl_ms) };
+    let updates = keys.iter().map(|key| KeyUpdate { key: key.clone(), update: Update::Put(value(key), expiry) }).collect();
+    begin(cluster, node, Call::Updates(UpdateCall { updates, ..UpdateCall::default() }))
+}
+
+/// Whether each write has a quorum of owners.
+fn finish_writes(cluster: &mut TestCluster, id: u64) -> Vec<bool> {
+    cluster.run();
+    cluster.update_replies[&id].iter().map(|reply| *reply == UpdateReply::of(Ok(UpdateEffect::Stored))).collect()
 }
 
 fn finish(cluster: &mut TestCluster, id: u64) -> Vec<BriefReply> {
@@ -38,7 +46,7 @@ fn finish(cluster: &mut TestCluster, id: u64) -> Vec<BriefReply> {
 /// Gives each key itself as its value.
 fn write(cluster: &mut TestCluster, node: usize, keys: &[Bytes]) {
     let id = begin_writes(cluster, node, keys, Bytes::clone, 0);
-    assert_eq!(finish(cluster, id), vec![BriefReply::Written; keys.len()]);
+    assert_eq!(finish_writes(cluster, id), vec![true; keys.len()]);
 }
 
 fn read(cluster: &mut TestCluster, node: usize, keys: &[Bytes]) -> Vec<BriefReply> {
@@ -90,7 +98,7 @@ fn stale_owner_is_outvoted_at_every_peer() {
         let nodes = cluster.owners("key 0");
         let (stale, writer) = (nodes[stale], nodes[(stale + 1) % 3]);
         let old = begin_writes(&mut cluster, writer, &keys, |_| "old".into(), 0);
-        finish(&mut cluster, old);
+        finish_writes(&mut cluster, old);
         cluster.filter = Box::new(move |to, message| to != stale || message.applies().is_empty());
         write(&mut cluster, writer, &keys);
         for _ in 0..8 {
@@ -105,7 +113,7 @@ fn other_peer_renders_documents_hides_expired_values_and_gets_large_ones() {
     let (mut cluster, keys) = (cluster(4, PROTOCOL), keys(1));
     let other = cluster.owners("key 0")[3];
     let id = begin_writes(&mut cluster, other, &keys, Bytes::clone, 5);
-    finish(&mut cluster, id);
+    finish_writes(&mut cluster, id);
     assert_eq!(read(&mut cluster, other, &keys), values(&keys));
     cluster.now.wall_ms += 5;
     assert_eq!(read(&mut cluster, other, &keys), [BriefReply::Missing]);
@@ -114,7 +122,7 @@ fn other_peer_renders_documents_hides_expired_values_and_gets_large_ones() {
     assert!(matches!(&**reply, Reply::Found(found) if found.value == json(r#"{"a":1}"#)), "{reply:?}");
     let large = Bytes::from(vec![7; VALUE_ANSWER_BYTES_MAX + 1]);
     let id = begin_writes(&mut cluster, other, &keys, |_| large.clone(), 0);
-    finish(&mut cluster, id);
+    finish_writes(&mut cluster, id);
     assert!(read(&mut cluster, other, &keys) == [BriefReply::Bytes(large)]);
 }
 
@@ -149,7 +157,7 @@ fn reads_outlive_lost_queries_and_a_lost_owner() {
 fn batches_that_want_each_others_locks_end_and_release_them() {
     let (mut cluster, keys) = (cluster(4, PROTOCOL), keys(20));
     let ids = [0, 1, 2, 3].map(|node| begin_writes(&mut cluster, node, &keys, Bytes::clone, 0));
-    ids.into_iter().for_each(|id| assert_eq!(finish(&mut cluster, id), vec![BriefReply::Written; 20]));
+    ids.into_iter().for_each(|id| assert_eq!(finish_writes(&mut cluster, id), vec![true; 20]));
     (0..4).for_each(|node| assert_eq!((cluster.peer(node).locks_in_use(), cluster.peer(node).unordered_commands()), (0, 0)));
 }
 
@@ -158,7 +166,7 @@ fn invalid_key_fails_only_its_own_request() {
     let mut cluster = cluster(3, PROTOCOL);
     let keys = [Bytes::new(), "k".into()];
     let id = begin_writes(&mut cluster, 0, &keys, Bytes::clone, 0);
-    assert!(matches!(finish(&mut cluster, id)[..], [BriefReply::Other(_), BriefReply::Written]));
+    assert_eq!(finish_writes(&mut cluster, id), [false, true]);
     assert!(matches!(read(&mut cluster, 0, &keys)[..], [BriefReply::Other(_), BriefReply::Bytes(_)]));
     assert_eq!(read(&mut cluster, 0, &[]), []);
 }
