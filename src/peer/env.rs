@@ -4,7 +4,7 @@ use super::cluster::Cluster;
 use super::cluster::health::Health;
 use super::cluster::latency::LatencyTracker;
 use super::cluster::reports::Reports;
-use super::outgoing::{LockUse, Outgoing};
+use super::outgoing::Outgoing;
 use super::sequence::Sequences;
 use super::stats::Stats;
 use super::{Effect, Now, PeerConfig, PeerMessage};
@@ -77,17 +77,6 @@ impl Cx<'_> {
     /// The id that [`Cx::next_operation_id`] will return.
     pub fn upcoming_operation(&self) -> OperationId {
         self.sequences.upcoming_operation()
-    }
-
-    /// Returns the id of a call that is about to be forwarded, and announces its use of locks ahead of it.
-    pub fn begin_forward(&mut self, target: MemberId, lock: Option<&LockUse>) -> OperationId {
-        let id = self.next_operation_id();
-        if let Some(lock) = lock {
-            let mut message = self.clock_message();
-            lock.encode(id, &mut message);
-            self.send_lock_message(target, message);
-        }
-        id
     }
 
     /// Sends the messages queued by the state machines.

@@ -130,7 +130,7 @@ impl Peer {
         self.repair.anti_entropy.stop_exchanges_with(now, &mut self.replica, member);
         self.requests.on_link_lost(&mut self.env.cx(now, outbox), &mut self.replica, member);
         self.repair.anti_entropy.on_member_down(now, member);
-        self.transactions.on_member_down(&mut self.env.cx(now, outbox), &self.replica, &mut self.requests, member);
+        self.transactions.on_member_down();
     }
 
     pub(super) fn on_heartbeat(&mut self, now: Now, from: MemberId, heartbeat: Heartbeat, outbox: &mut Vec<Effect>) {
@@ -156,7 +156,6 @@ impl Peer {
         let cx = &mut self.env.cx(now, outbox);
         self.locks.check_waits(cx, 0);
         self.requests.avoid_stuck_members(cx, &mut self.replica);
-        self.transactions.avoid_impaired_proposers(cx, &self.replica, &mut self.requests);
     }
 
     pub(super) fn on_gossip(&mut self, now: Now, from: MemberId, message: Gossip, outbox: &mut Vec<Effect>) {

@@ -423,9 +423,7 @@ impl Peer {
 
         let cx = &mut self.env.cx(now, outbox);
         while let Some(id) = self.requests.pop_due_check(now) {
-            if !self.transactions.check(cx, &mut self.requests, id) {
-                self.requests.check(cx, &mut self.replica, id);
-            }
+            self.requests.check(cx, &mut self.replica, id);
         }
 
         self.repair.anti_entropy.wake_pulls(cx, &mut self.replica);

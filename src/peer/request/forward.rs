@@ -1,45 +1,66 @@
-//! Request forwarding, used when this peer does not own the key, its disk is full or its clock is wrong.
+//! The forwarder: sends a plain request or a transaction to the owner that is to run it, and waits for the response.
 //!
-//! A request goes to the nearest owner that is reachable, and neither impaired nor slow. A read that takes longer than usual is
-//! hedged to another owner (see `hedge`), and the first successful response wins. A write goes to one owner only: coordinators do
-//! not share their dedup tables, so two would apply it twice. The next owner is tried only after a failure without effect.
+//! A read that takes longer than usual is hedged to another owner (see `hedge`), and the first successful response wins. A write
+//! goes to one owner only: coordinators do not share their dedup tables, so two would apply it twice. The next owner is tried only
+//! after a failure without effect.
 
 use super::Requests;
-use super::admit::{Rejection, deadline, deadline_of, too_few_replicas, unconfirmed};
+use super::admit::{deadline, deadline_of};
 use super::drain::DRAIN_NOTICE;
 use super::hedge::probe_slow_owners;
 use super::locked::key_of;
 use super::operation::{Machine, Operation, ReplyTo, send_reply};
 use crate::broken::mutant;
-use crate::limits::RETRY_AFTER_MS;
+use crate::consensus::ConsensusMessage;
 use crate::message::{
-    Attempt, Change, Failure, FailureKind, Forward, Forwarded, Lsn, Message, OperationId, PlainWrite, Reply, Request, Retry,
+    Attempt, Failure, FailureKind, Forward, Forwarded, Lsn, Message, OperationId, Reply, Request, Retry, Transaction,
 };
 use crate::peer::cluster::Cluster;
-use crate::peer::cluster::health::{Criterion, Purpose};
+use crate::peer::cluster::health::Purpose;
 use crate::peer::env::Cx;
 use crate::peer::outgoing::LockUse;
 use crate::peer::replica::Replica;
-use crate::ring::{MemberId, PartitionId};
+use crate::peer::transaction::PendingCall;
+use crate::ring::MemberId;
 
-/// A forwarded request.
+/// A forwarded call.
 #[derive(Debug)]
 pub(in crate::peer) struct Forwarding {
     /// Each target and its send time (monotonic milliseconds). The time is `None` once the target has responded or gone down.
     targets: Vec<(MemberId, Option<u64>)>,
-    /// The request, kept so that another owner can be tried. `None` for a write that is tied to one coordinator.
-    request: Option<Box<Request>>,
-    /// The session and sequence number, if this is the first attempt of a write.
-    write_id: Option<(u64, u64)>,
+    call: ForwardedCall,
+}
+
+#[derive(Debug)]
+enum ForwardedCall {
+    Request {
+        /// Kept so that another owner can be tried. `None` for a write that is tied to one coordinator.
+        request: Option<Box<Request>>,
+        /// The session and sequence number, if this is the first attempt of a write.
+        write_id: Option<(u64, u64)>,
+    },
+    /// It returns to `peer::transaction` when it ends here, which replies or chooses the next owner.
+    Transaction(Box<PendingCall>),
 }
 
 impl Forwarding {
     pub(super) fn is_write(&self) -> bool {
-        !matches!(self.request.as_deref(), Some(Request::Get(_)))
+        match self.transaction() {
+            Some(call) => !call.transaction.is_read_only(),
+            None => !matches!(self.request(), Some(Request::Get(_))),
+        }
     }
 
     pub(super) fn request(&self) -> Option<&Request> {
-        self.request.as_deref()
+        if let ForwardedCall::Request { request, .. } = &self.call { request.as_deref() } else { None }
+    }
+
+    fn write_id(&self) -> Option<(u64, u64)> {
+        if let ForwardedCall::Request { write_id, .. } = self.call { write_id } else { None }
+    }
+
+    fn transaction(&self) -> Option<&PendingCall> {
+        if let ForwardedCall::Transaction(call) = &self.call { Some(call) } else { None }
     }
 
     /// The owner that it was forwarded to last.
@@ -65,130 +86,6 @@ impl Requests {
         let purpose = if forwarding.is_write() { Purpose::Write } else { Purpose::Read };
         let is_new = |owner| owner != cx.cluster.me() && forwarding.targets.iter().all(|(target, _)| *target != owner);
         cx.health().best_owner(cx.cluster.partition_of(key), purpose, is_new)
-    }
-
-    /// The member to forward a request to, or `None` to coordinate it here. A retry goes to the coordinator of its first attempt.
-    pub(super) fn forward_to(
-        &self,
-        cx: &Cx<'_>,
-        replica: &Replica,
-        to: ReplyTo,
-        partition: PartitionId,
-        purpose: Purpose,
-        write: Option<&PlainWrite>,
-    ) -> Result<Option<MemberId>, Rejection> {
-        let Some(target) = self.choose_coordinator(cx, replica, to, partition, purpose, write)? else { return Ok(None) };
-
-        let first = write.and_then(|write| self.first_coordinator(cx.cluster, replica, &write.retry?));
-        if first.is_some_and(|first| first.member == cx.cluster.me()) {
-            // This peer was rebuilt or is no longer an owner, and any other coordinator would apply the write again.
-            let message = format!(
-                "{} received the first attempt and cannot coordinate the retry: read the key to see whether the write took effect",
-                cx.cluster.config().name
-            );
-            return Err(Rejection(FailureKind::Unknown, message, 0));
-        }
-        Ok(Some(target))
-    }
-
-    #[inline]
-    fn choose_coordinator(
-        &self,
-        cx: &Cx<'_>,
-        replica: &Replica,
-        to: ReplyTo,
-        partition: PartitionId,
-        purpose: Purpose,
-        write: Option<&PlainWrite>,
-    ) -> Result<Option<MemberId>, Rejection> {
-        let retry = write.and_then(|write| write.retry);
-        let strict = write.is_some_and(|write| write.strict);
-        let is_write = write.is_some();
-        let was_forwarded = matches!(to, ReplyTo::Peer(..));
-
-        // Only the coordinator of the first attempt can deduplicate a retry.
-        let mut first = retry.and_then(|retry| self.first_coordinator(cx.cluster, replica, &retry));
-        mutant!(RetryElsewhere, first = None);
-        if let Some(first) = first
-            && first.member != cx.cluster.me()
-            && (!was_forwarded || retry.and_then(|retry| retry.first) != Some(first))
-        {
-            if matches!(to, ReplyTo::Peer(from, _) if from == first.member) {
-                // The original coordinator would not have forwarded the retry if it still had the dedup entry.
-                let message = format!(
-                    "{} no longer has a record of the first attempt: read the key to see whether it took effect",
-                    cx.cluster.name_of(first.member)
-                );
-                return Err(Rejection(FailureKind::Unknown, message, 0));
-            }
-            if cx.cluster.is_live(first.member) {
-                return Ok(Some(first.member));
-            }
-            let message = format!(
-                "{}, which received the first attempt, is unreachable: read the key to see whether the write took effect",
-                cx.cluster.name_of(first.member)
-            );
-            return Err(Rejection(FailureKind::Unknown, message, 0));
-        }
-
-        if !cx.cluster.is_confirmed() {
-            // This peer's quorums may be those of an outdated ring.
-            let other = cx.health().best_owner(partition, purpose, |owner| owner != cx.cluster.me()).filter(|_| !was_forwarded);
-            return other.map(Some).ok_or_else(|| unconfirmed(cx.cluster));
-        }
-
-        if retry.is_some_and(|retry| self.dedup.get(retry.session, retry.number).is_some()) {
-            // This peer has already started the write, as an owner or a fallback node, and no other coordinator could deduplicate
-            // it. This also applies to a first attempt that arrives after its retry.
-            return Ok(None);
-        }
-
-        // The forwarding peer may be on the other side of the switch from one layout to the next.
-        if cx.cluster.is_owner(partition) || (was_forwarded && cx.cluster.is_writer(partition)) {
-            let was_tried = retry.is_some_and(|retry| retry.first.is_some());
-            if cx.cluster.has_wrong_clock() && !was_forwarded && !was_tried {
-                let is_better = |owner| owner != cx.cluster.me() && cx.health().meets(owner, Criterion::CanCoordinate(partition));
-                if let Some(other) = cx.health().best_owner(partition, purpose, is_better) {
-                    return Ok(Some(other));
-                }
-            }
-            if write.is_none_or(|write| replica.has_disk_space(!matches!(write.change, Change::Delete { .. }))) {
-                return Ok(None);
-            }
-            return self.other_coordinator(cx, partition, was_forwarded || was_tried);
-        }
-
-        let live = cx.health().best_owner(partition, purpose, |_| true);
-        if is_write && !strict && live.is_none() {
-            return fallback_coordinator(cx.cluster, replica, partition, retry, was_forwarded);
-        }
-        if was_forwarded && (is_write || live.is_some()) {
-            let message = format!(
-                "{} does not own partition {}: the peers disagree about the ring; try again",
-                cx.cluster.config().name,
-                partition.0
-            );
-            return Err(Rejection(FailureKind::Unavailable, message, RETRY_AFTER_MS));
-        }
-        match live {
-            Some(owner) => Ok(Some(owner)),
-            // Any peer can coordinate a read from fallback nodes.
-            None if !is_write => Ok(None),
-            None => Err(too_few_replicas(cx.cluster, 0, 1, "owner", cx.cluster.owners_of(partition))),
-        }
-    }
-
-    /// The coordinator of a write's first attempt, if the retry names the peer it was sent to. That peer may have forwarded it,
-    /// possibly to this one.
-    fn first_coordinator(&self, cluster: &Cluster, replica: &Replica, retry: &Retry) -> Option<Attempt> {
-        let first = retry.first?;
-        if self.dedup.get(retry.session, retry.number).is_some() {
-            return Some(Attempt { member: cluster.me(), start: replica.store().generation() });
-        }
-        match self.dedup.forwarded_to(retry.session, retry.number) {
-            Some(to) if first.member == cluster.me() && first.start == replica.store().generation() => Some(to),
-            _ => Some(first),
-        }
     }
 
     /// Tracks a forwarded write: its client may retry here, and this peer may be an owner by then. For a first attempt, records the
@@ -220,14 +117,60 @@ impl Requests {
         }
     }
 
-    /// Selects another owner to coordinate a write because the local disk is full.
-    fn other_coordinator(&self, cx: &Cx<'_>, partition: PartitionId, was_forwarded: bool) -> Result<Option<MemberId>, Rejection> {
-        match cx.health().best_owner(partition, Purpose::Write, |owner| owner != cx.cluster.me()).filter(|_| !was_forwarded) {
-            Some(other) => Ok(Some(other)),
-            None => Err(disk_is_full(cx.cluster)),
+    /// Starts waiting for a call that is about to be sent under the returned id, and announces its use of locks ahead of it.
+    fn begin_forward(
+        &mut self,
+        cx: &mut Cx<'_>,
+        to: ReplyTo,
+        target: MemberId,
+        deadline_ms: u64,
+        lock: Option<&LockUse>,
+        call: ForwardedCall,
+    ) -> OperationId {
+        let id = cx.next_operation_id();
+        if let Some(lock) = lock {
+            let mut message = cx.clock_message();
+            lock.encode(id, &mut message);
+            cx.send_lock_message(target, message);
+        }
+
+        let forwarding = Forwarding { targets: vec![(target, Some(cx.now.monotonic_ms))], call };
+        self.resend_budget.deposit();
+        self.schedule_check(cx.now, id, deadline_ms);
+        self.operations.insert(id, Operation { to, deadline_ms, machine: Machine::Forward(forwarding), wants_context: false });
+        id
+    }
+
+    /// Sends a transaction to its proposer.
+    pub fn forward_transaction(&mut self, cx: &mut Cx<'_>, target: MemberId, call: PendingCall) {
+        // The proposer times out first, because it can tell whether the transaction may still take effect.
+        let left_ms = call.deadline_ms.saturating_sub(cx.now.monotonic_ms);
+        let transaction = Transaction { deadline_ms: (left_ms - left_ms / 8) as u32, ..call.transaction.clone() };
+        let lock = call.early_lock.as_ref().map(|lock| lock.condition.clone());
+
+        let deadline_ms = call.deadline_ms;
+        let call = ForwardedCall::Transaction(Box::new(call));
+        let id = self.begin_forward(cx, ReplyTo::Nowhere, target, deadline_ms, lock.as_ref(), call);
+        self.forwarded_transactions += 1;
+        cx.send_consensus([target], ConsensusMessage::Forward { id, transaction });
+    }
+
+    pub(super) fn forwarded_transaction(&self, id: OperationId) -> Option<&PendingCall> {
+        if let Machine::Forward(forwarding) = &self.operations.get(&id)?.machine { forwarding.transaction() } else { None }
+    }
+
+    /// Stops waiting for a forwarded transaction. `None` if the id belongs to none.
+    pub fn take_transaction(&mut self, id: OperationId) -> Option<PendingCall> {
+        self.forwarded_transaction(id)?;
+        self.forwarded_transactions -= 1;
+
+        match self.operations.remove(&id)?.machine {
+            Machine::Forward(Forwarding { call: ForwardedCall::Transaction(call), .. }) => Some(*call),
+            _ => unreachable!("checked above"),
         }
     }
 
+    /// Sends a plain request to its coordinator.
     pub fn forward(
         &mut self,
         cx: &mut Cx<'_>,
@@ -237,7 +180,6 @@ impl Requests {
         mut request: Request,
         lock: Option<&LockUse>,
     ) {
-        let id = cx.begin_forward(target, lock);
         let write_id = self.track_forwarded_write(cx, replica, target, &mut request);
         let deadline_ms = deadline(cx.now, deadline_of(&request));
 
@@ -252,9 +194,8 @@ impl Requests {
             probe_slow_owners(cx, &get.key, &owners);
         }
 
-        let forwarding = Forwarding { targets: vec![(target, Some(cx.now.monotonic_ms))], request: kept, write_id };
-        let is_read = !forwarding.is_write();
-        self.begin(cx.now, id, Operation { to, deadline_ms, machine: Machine::Forward(forwarding), wants_context: false });
+        let is_read = matches!(request, Request::Get(_));
+        let id = self.begin_forward(cx, to, target, deadline_ms, lock, ForwardedCall::Request { request: kept, write_id });
         cx.outgoing.messages().send(target, Message::Forward(Box::new(Forward { operation: id, request })));
 
         // Whether there is another owner is checked only if the timer fires.
@@ -273,12 +214,12 @@ impl Requests {
         let Some(Operation { machine: Machine::Forward(forwarding), deadline_ms, .. }) = self.operations.get_mut(&id) else {
             return false;
         };
-        let Some(mut request) = forwarding.request.as_deref().cloned() else { return false };
+        let Some(mut request) = forwarding.request().cloned() else { return false };
         if let Some(timeout_ms) = write_timeout(&mut request) {
             *timeout_ms = deadline_ms.saturating_sub(cx.now.monotonic_ms).max(1) as u32;
         }
 
-        if let Some((session, number)) = forwarding.write_id
+        if let Some((session, number)) = forwarding.write_id()
             && let Some(link) = cx.cluster.links().get(&another)
             && !self.dedup.redirect_forward(session, number, Attempt { member: another, start: link.generation })
         {
@@ -320,6 +261,11 @@ impl Requests {
         let Some(Machine::Forward(forwarding)) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) else {
             return;
         };
+        // A transaction has its own kind of response.
+        if forwarding.transaction().is_some() {
+            return;
+        }
+
         let Some(since) = forwarding.take(from) else { return };
         let is_last = forwarding.waits_for().next().is_none();
         if !forwarding.is_write() {
@@ -349,7 +295,7 @@ impl Requests {
             for (member, since) in forwarding.waits_for() {
                 cx.latency.record_forward(member, cx.now.monotonic_ms.saturating_sub(since), false);
             }
-            if let Some((session, number)) = forwarding.write_id
+            if let Some((session, number)) = forwarding.write_id()
                 && let Reply::Failed(failure) = &forwarded.reply
                 && failure.kind != FailureKind::Unknown
             {
@@ -418,36 +364,4 @@ fn write_timeout(request: &mut Request) -> Option<&mut u32> {
 #[cold]
 pub(in crate::peer) fn arrived_late(cluster: &Cluster, kind: FailureKind) -> Failure {
     Failure::new(kind, format!("the request reached {} too late for its timeout; try again", cluster.config().name))
-}
-
-/// Selects a write's coordinator when no owner is reachable: the first fallback node, which reads also query. Returns `None`
-/// for this peer, which never forwards a request that was forwarded to it.
-fn fallback_coordinator(
-    cluster: &Cluster,
-    replica: &Replica,
-    partition: PartitionId,
-    retry: Option<Retry>,
-    was_forwarded: bool,
-) -> Result<Option<MemberId>, Rejection> {
-    let name = &cluster.config().name;
-    if retry.is_some_and(|retry| retry.first.is_some()) {
-        let message = format!(
-            "{name} has no record of the first attempt, and no owner of the key is reachable: read the key later to \
-                 see whether it took effect"
-        );
-        return Err(Rejection(FailureKind::Unknown, message, 0));
-    }
-    match cluster.live_fallbacks(partition).next() {
-        Some(first) if first != cluster.me() && !was_forwarded => Ok(Some(first)),
-        _ if replica.store().is_full() => Err(disk_is_full(cluster)),
-        _ => Ok(None),
-    }
-}
-
-fn disk_is_full(cluster: &Cluster) -> Rejection {
-    let message = format!(
-        "the disk of {} is full: writes are rejected until space is freed; reads still work, and so do deletes while they fit",
-        cluster.config().name
-    );
-    Rejection(FailureKind::Storage, message, RETRY_AFTER_MS)
 }

@@ -1,7 +1,7 @@
 //! The coordinator role: admits and routes client requests, and drives their quorum state machines.
 //!
-//! Every write passes through `admit`, `forward` (routing), `prepare` and `write` (local apply, replication and reply). Every read
-//! passes through `admit`, `forward`, `batched_read` and, unless equal hashes settle it, `read`.
+//! Every write passes through `admit`, `route`, `prepare` and `write` (local apply, replication and reply). Every read
+//! passes through `admit`, `route`, `batched_read` and, unless equal hashes settle it, `read`.
 
 pub(super) mod admit;
 mod batched_read;
@@ -21,6 +21,7 @@ mod read;
 mod read_mode;
 mod read_reply;
 mod retry;
+mod route;
 pub(super) mod table;
 #[cfg(test)]
 mod tests;
@@ -33,6 +34,7 @@ pub(super) use drain::DRAIN_NOTICE;
 use super::Now;
 use super::env::Cx;
 use super::replica::Replica;
+use super::transaction::PendingCall;
 use crate::coordinator::{CounterCompaction, DedupTable};
 use crate::hedging::Budget;
 use crate::limits::{REQUESTS_IN_FLIGHT_MAX, RESEND_BURST, RESEND_PERCENT};
@@ -54,7 +56,7 @@ use waiting_read::WaitingReads;
 #[derive(Debug)]
 pub(super) struct Requests {
     operations: OperationTable,
-    /// When each operation or forwarded transaction is next checked for a timeout or a retransmission, earliest first.
+    /// When each operation is next checked for a timeout or a retransmission, earliest first.
     checks: VecDeque<(u64, OperationId)>,
     /// Retransmission budget.
     resend_budget: Budget,
@@ -69,12 +71,22 @@ pub(super) struct Requests {
     drain: Drain,
     /// Deletes in their probe round, with the dedup entries to log when they take effect.
     probes: BTreeMap<(Bytes, OperationId), Option<DedupEntry>>,
-    /// Requests that continue as transactions at the end of the batch.
-    diverted: Vec<(Caller, Transaction)>,
+    diverted: Vec<Diverted>,
+    /// How many of the operations are transactions, which `peer::transaction` counts and limits.
+    forwarded_transactions: usize,
     /// Operations that were in flight when the current epoch began, and may use the owners of an earlier one.
     earlier_epochs: BTreeSet<OperationId>,
     /// When a partial read may next start a read repair (monotonic milliseconds).
     next_repair_ms: u64,
+}
+
+/// A call that continues in `peer::transaction` at the end of the batch.
+#[derive(Debug)]
+pub(super) enum Diverted {
+    /// A plain request that has to be ordered.
+    Request(Caller, Transaction),
+    /// A forwarded transaction whose proposer has not responded.
+    Unanswered(PendingCall),
 }
 
 impl Requests {
@@ -99,6 +111,7 @@ impl Requests {
             drain: Drain::default(),
             probes: BTreeMap::new(),
             diverted: Vec::new(),
+            forwarded_transactions: 0,
             earlier_epochs: BTreeSet::new(),
             next_repair_ms: 0,
         }
@@ -106,7 +119,7 @@ impl Requests {
 
     /// The number of requests in flight.
     pub fn in_flight(&self) -> usize {
-        self.operations.len() + self.batched_reads.len() + self.waiting_reads.len()
+        self.operations.len() - self.forwarded_transactions + self.batched_reads.len() + self.waiting_reads.len()
     }
 
     /// Prefetches the state of operations that are about to receive a response.
@@ -164,7 +177,7 @@ impl Requests {
         !self.diverted.is_empty()
     }
 
-    pub fn take_diverted(&mut self) -> Vec<(Caller, Transaction)> {
+    pub fn take_diverted(&mut self) -> Vec<Diverted> {
         std::mem::take(&mut self.diverted)
     }
 

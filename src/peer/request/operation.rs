@@ -1,12 +1,12 @@
 //! A coordinator's in-flight operations: deadlines, retransmission and completion. `write`, `read` and `forward` advance
 //! them.
 
-use super::Requests;
 use super::expiry_rewrite::ExpiryRewrite;
 use super::forward::Forwarding;
 use super::read::read_failure;
 use super::read_mode::ReadMode;
 use super::retry::WriteId;
+use super::{Diverted, Requests};
 use crate::broken::mutant;
 use crate::coordinator::{Intent, PreferenceList, Read, RecordedWrite, Scan, WhyQuery, Write, WriteConcern};
 use crate::limits::RETRY_AFTER_MS;
@@ -37,8 +37,8 @@ pub(in crate::peer) enum ReplyTo {
     Scan(OperationId),
     /// To a write of this peer that needs to see the key first.
     Write(OperationId),
-    /// Nowhere: the read is only for its read repair.
-    Repair,
+    /// For a read that only repairs, and for a forwarded transaction, which has its own record of its caller.
+    Nowhere,
 }
 
 /// An in-flight operation. There may be thousands of reads, so data that reads do not need is boxed.
@@ -87,7 +87,7 @@ pub(in crate::peer) enum Machine {
     Scan(Box<Scan>),
     /// A `detail` request. `path` is in the client's syntax.
     Why { query: WhyQuery, path: String },
-    /// A forwarded request.
+    /// A forwarded request or transaction.
     Forward(Forwarding),
 }
 
@@ -269,16 +269,24 @@ impl Requests {
         }
     }
 
-    /// Stops waiting for stuck members in scans and chunk writes. Reads are hedged anyway, and other writes wait for no one member.
+    /// Stops waiting for stuck members in scans, chunk writes and read-only transactions. Plain reads are hedged anyway.
     pub fn avoid_stuck_members(&mut self, cx: &mut Cx<'_>, replica: &mut Replica) {
         for id in Vec::from_iter(self.operations.iter().map(|(id, _)| id)) {
             self.reassign_scan(cx, replica, id);
             self.prune_stragglers(cx, replica, id);
+            if self.forwarded_transaction(id).is_some_and(|call| call.is_stuck_read(cx.health())) {
+                self.end_without_quorum(cx, replica, id);
+            }
         }
     }
 
     /// Ends an operation that has not reached its quorum, with the best available result or an error.
     pub(super) fn end_without_quorum(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId) {
+        if let Some(call) = self.take_transaction(id) {
+            self.diverted.push(Diverted::Unanswered(call));
+            return;
+        }
+
         let Some(operation) = self.operations.get_mut(&id) else { return };
         if let Machine::Read { read, options } = &mut operation.machine {
             read.set_wall_time(cx.now.wall_ms);
@@ -365,7 +373,7 @@ impl Requests {
                     "too few owners of the key responded to the read that precedes this write: try again later".to_string();
                 self.fail(cx, replica, parent, FailureKind::Unavailable, message, RETRY_AFTER_MS);
             }
-            ReplyTo::Repair => {}
+            ReplyTo::Nowhere => {}
             to => send_reply(cx, to, failure, Lsn(0)),
         }
     }
@@ -382,8 +390,8 @@ impl Requests {
         }
     }
 
-    /// Schedules the next check of an operation or a forwarded transaction, at its deadline at the latest.
-    pub fn schedule_check(&mut self, now: Now, id: OperationId, deadline_ms: u64) {
+    /// Schedules the next check of an operation, at its deadline at the latest.
+    pub(super) fn schedule_check(&mut self, now: Now, id: OperationId, deadline_ms: u64) {
         let next = (now.monotonic_ms + CHECK_MS).min(deadline_ms);
         self.checks.insert(self.checks.partition_point(|check| check.0 <= next), (next, id));
     }
@@ -422,7 +430,7 @@ pub(in crate::peer) fn send_uncounted(cx: &mut Cx<'_>, to: ReplyTo, mut reply: R
             let message = Message::Forwarded(Box::new(Forwarded { operation, reply }));
             cx.outbox.push(Effect::send(member, message, after));
         }
-        ReplyTo::Scan(_) | ReplyTo::Write(_) | ReplyTo::Repair => {
+        ReplyTo::Scan(_) | ReplyTo::Write(_) | ReplyTo::Nowhere => {
             unreachable!("local operations are completed by their own handlers")
         }
     }

@@ -8,7 +8,7 @@ use super::operation::{Caller, Machine, PendingWrite, ReadParams, ReplyTo, send_
 use super::read_mode::ReadMode;
 use super::retry::plan_retry;
 use super::write::{WriteRound, paces_uploads};
-use super::{Requests, expired};
+use super::{Diverted, Requests, expired};
 use crate::broken::mutant;
 use crate::coordinator::{Draft, DraftError, Intent, Plan, Planner, PrepareError, ReadFilter, View, Write, WriteConcern};
 use crate::limits::{OBJECT_LINGER_MS, RETRY_AFTER_MS};
@@ -231,7 +231,9 @@ impl Requests {
                 let id = self.suspend(cx, caller, pending);
                 self.reply_to_retried_delete(cx, replica, id);
             }
-            Err(NotPrepared::NeedsTransaction) => self.diverted.push((caller, expiry_transaction(pending.key, pending.expiry_ms))),
+            Err(NotPrepared::NeedsTransaction) => {
+                self.diverted.push(Diverted::Request(caller, expiry_transaction(pending.key, pending.expiry_ms)))
+            }
             Err(NotPrepared::Reply(reply)) => send_reply(cx, caller.to, *reply, Lsn(0)),
         }
     }

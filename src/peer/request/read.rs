@@ -46,7 +46,7 @@ impl Requests {
     ) {
         let partial = selection.is_some().then(|| Box::new(params.clone()));
         let ReadParams { id, to, deadline_ms, partition, key, r, must_see, mut path, last_writer_wins, wants_context, .. } = params;
-        if partial.is_none() && matches!(to, ReplyTo::Write(_) | ReplyTo::Repair) {
+        if partial.is_none() && matches!(to, ReplyTo::Write(_) | ReplyTo::Nowhere) {
             path = Path::ROOT;
         }
 
@@ -161,7 +161,7 @@ impl Requests {
                 // Repairing only the part could split a write of several leaves.
                 if !merged.behind.is_empty() && cx.now.monotonic_ms >= self.next_repair_ms {
                     self.next_repair_ms = cx.now.monotonic_ms + COLLECTION_REPAIR_MS;
-                    self.read_whole(cx, replica, ReadParams { to: ReplyTo::Repair, ..params.clone() });
+                    self.read_whole(cx, replica, ReadParams { to: ReplyTo::Nowhere, ..params.clone() });
                 }
             }
         }
@@ -174,7 +174,7 @@ impl Requests {
         }
 
         match operation.to {
-            ReplyTo::Repair => {}
+            ReplyTo::Nowhere => {}
             ReplyTo::Write(write) if let Some(params) = partial => {
                 self.resume_write(cx, replica, params.partition, params.key.clone(), write);
             }

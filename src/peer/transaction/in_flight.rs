@@ -5,6 +5,7 @@ use crate::consensus::{ConsensusMessage, PROTOCOL_TRANSACTIONS};
 use crate::limits::{REQUESTS_IN_FLIGHT_MAX, TRANSACTION_BYTES_IN_FLIGHT_MAX};
 use crate::message::{Failure, FailureKind, Lsn, Missing, OperationId, Recipients, Reply, Transaction, TransactionReply};
 use crate::peer::cluster::Cluster;
+use crate::peer::cluster::health::{Criterion, Health};
 use crate::peer::env::Cx;
 use crate::peer::lock::EarlyLock;
 use crate::peer::outgoing::UpdateId;
@@ -24,7 +25,7 @@ pub(super) enum Caller {
 
 /// A transaction in flight. It must end in [`InFlight::reply`], [`InFlight::decline`] or [`InFlight::close_call`].
 #[derive(Debug)]
-pub(super) struct PendingCall {
+pub(in crate::peer) struct PendingCall {
     caller: Caller,
     pub transaction: Transaction,
     /// Monotonic milliseconds.
@@ -39,6 +40,19 @@ impl PendingCall {
     /// Requires: the transaction is valid.
     pub fn partition(&self, cluster: &Cluster) -> PartitionId {
         cluster.partition_of(&self.transaction.operations[0].key)
+    }
+
+    /// True for a read whose proposer is impaired, if an unimpaired owner has yet to be tried. A write must wait, since it may have
+    /// been proposed there.
+    pub fn is_stuck_read(&self, health: Health<'_>) -> bool {
+        let cluster = health.cluster;
+        let partition = self.partition(cluster);
+        let is_impaired = |owner: &MemberId| !health.meets(*owner, Criterion::CanCoordinate(partition));
+        let is_better = |owner: &MemberId| !self.tried.contains(owner) && can_take_part(cluster, *owner) && !is_impaired(owner);
+
+        self.transaction.is_read_only()
+            && self.tried.last().is_some_and(is_impaired)
+            && cluster.owners_of(partition).iter().any(is_better)
     }
 }
 

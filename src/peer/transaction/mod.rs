@@ -19,6 +19,7 @@ mod sweep;
 #[cfg(test)]
 mod tests;
 
+pub(super) use in_flight::PendingCall;
 pub use stats::TransactionStats;
 
 use super::cluster::Cluster;
@@ -28,9 +29,9 @@ use super::lock::Locks;
 use super::outgoing::UpdateId;
 use super::repair::AntiEntropy;
 use super::replica::Replica;
-use super::request::Requests;
 use super::request::admit::deadline;
 use super::request::forward::arrived_late;
+use super::request::{Diverted, Requests};
 use crate::broken::mutant;
 use crate::consensus::{ConsensusMessage, ReadResponse};
 use crate::membership::Phase;
@@ -40,18 +41,18 @@ use crate::storage::Store;
 use crate::vclock::Generation;
 use acceptor::{ReadServer, is_voter, respond, vote};
 use admit::{check_proposer, validate};
-use in_flight::{Caller, InFlight, PendingCall};
+use in_flight::{Caller, InFlight};
 use recovery::Recovery;
 use rounds::Rounds;
-use router::Router;
+use router::Arrivals;
 use schedule::Schedule;
 use sweep::Sweep;
 
-/// This peer's part in transactions, as forwarder, proposer and acceptor.
+/// This peer's part in transactions, as router, proposer and acceptor.
 #[derive(Default, Debug)]
 pub(super) struct Transactions {
     in_flight: InFlight,
-    router: Router,
+    arrivals: Arrivals,
     schedule: Schedule,
     reads: ReadServer,
     recovery: Recovery,
@@ -95,15 +96,25 @@ impl Transactions {
         self.in_flight.stats.failed += 1;
     }
 
-    /// Routes the transactions that this peer has declined, and the plain requests that have to be ordered.
+    /// Routes the transactions that this peer has declined, and those that `requests` has diverted.
     pub fn reroute(&mut self, cx: &mut Cx<'_>, replica: &Replica, requests: &mut Requests) {
         for (call, failure) in self.in_flight.take_declined() {
             self.route(cx, replica, requests, call, Some(failure));
         }
 
-        for (caller, transaction) in requests.take_diverted() {
-            let call = self.in_flight.open_call(Caller::Request(caller.to), transaction, caller.deadline_ms);
-            self.start(cx, replica, requests, call);
+        for diverted in requests.take_diverted() {
+            match diverted {
+                Diverted::Request(caller, transaction) => {
+                    let call = self.in_flight.open_call(Caller::Request(caller.to), transaction, caller.deadline_ms);
+                    self.start(cx, replica, requests, call);
+                }
+                Diverted::Unanswered(call) => {
+                    let owner = cx.cluster.name_of(call.tried[call.tried.len() - 1]);
+                    let reason = format!("{owner}, an owner of the key, did not respond in time");
+                    let may_take_effect = !call.transaction.is_read_only();
+                    self.in_flight.give_up(cx, call, may_take_effect, &reason);
+                }
+            }
         }
     }
 
@@ -125,7 +136,7 @@ impl Transactions {
         message: ConsensusMessage,
     ) {
         match message {
-            ConsensusMessage::Forward { id, transaction } if self.router.is_new(from, (generation, id)) => {
+            ConsensusMessage::Forward { id, transaction } if self.arrivals.is_new(from, (generation, id)) => {
                 requests.postpone_drain();
                 let lock = locks.announcements.take(from, id);
 
@@ -152,7 +163,7 @@ impl Transactions {
                 }
             }
             ConsensusMessage::Forwarded { id, reply } => {
-                let Some(call) = self.router.take(id) else { return };
+                let Some(call) = requests.take_transaction(id) else { return };
                 if reply.as_ref().is_ok_and(|outcome| !outcome.answers(&call.transaction)) {
                     let may_take_effect = !call.transaction.is_read_only();
                     self.in_flight.give_up(cx, call, may_take_effect, "an owner of the key sent a malformed response");
@@ -161,7 +172,7 @@ impl Transactions {
                 }
             }
             ConsensusMessage::Declined { id, failure } => {
-                if let Some(call) = self.router.take(id) {
+                if let Some(call) = requests.take_transaction(id) {
                     self.on_declined(cx, replica, requests, locks, call, failure);
                 }
             }
@@ -220,15 +231,9 @@ impl Transactions {
     }
 
     fn route(&mut self, cx: &mut Cx<'_>, replica: &Replica, requests: &mut Requests, call: PendingCall, refusal: Option<Failure>) {
-        if let Some(call) = self.router.route(cx, replica, requests, &mut self.in_flight, call, refusal) {
+        if let Some(call) = router::route(cx, replica, requests, &mut self.in_flight, call, refusal) {
             self.schedule.get_or_create(call.partition(cx.cluster), replica.store()).push(call);
         }
-    }
-
-    /// Runs a periodic check. Returns false if the id belongs to no forwarded transaction.
-    #[inline]
-    pub fn check(&mut self, cx: &mut Cx<'_>, requests: &mut Requests, id: OperationId) -> bool {
-        self.router.check(cx, requests, &mut self.in_flight, id)
     }
 
     /// Returns false if the ack belongs to no commit.
@@ -248,32 +253,16 @@ impl Transactions {
         self.recovery.on_new_link(cx);
     }
 
-    /// Fails over the reads that were forwarded to a member. A write may already have been proposed there.
-    pub fn on_member_down(&mut self, cx: &mut Cx<'_>, replica: &Replica, requests: &mut Requests, member: MemberId) {
+    /// Called when a member becomes unreachable.
+    pub fn on_member_down(&mut self) {
         self.schedule.for_each(Rounds::resend);
-
-        for call in self.router.take_sent_to(cx.cluster, member) {
-            if call.transaction.is_read_only() {
-                self.route(cx, replica, requests, call, None);
-            } else {
-                let reason = format!("{} received the request and went down", cx.cluster.name_of(member));
-                self.in_flight.give_up(cx, call, true, &reason);
-            }
-        }
-    }
-
-    /// Fails over the reads that were forwarded to an impaired member. A write waits for it, since it may have been proposed there.
-    pub fn avoid_impaired_proposers(&mut self, cx: &mut Cx<'_>, replica: &Replica, requests: &mut Requests) {
-        for call in self.router.take_stuck_reads(cx.health()) {
-            self.route(cx, replica, requests, call, None);
-        }
     }
 
     /// No round outlives its epoch, so the barrier between phases need not wait for any.
     pub fn on_new_epoch(&mut self, cx: &Cx<'_>) {
         self.schedule.for_each(Rounds::reset);
         self.recovery.on_new_epoch(cx);
-        self.router.retain_members(|member| cx.cluster.is_member(member));
+        self.arrivals.retain_members(|member| cx.cluster.is_member(member));
         self.sweep.arm(cx);
     }
 
