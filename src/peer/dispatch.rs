@@ -106,9 +106,10 @@ impl Peer {
         let message = match message {
             PeerMessage::Data(message) => message,
             PeerMessage::PartialFetch(partial) => return self.replica.on_fetch(cx, from, partial.fetch, Some(partial.selection)),
+            PeerMessage::Consensus(message) if self.transactions.is_repeated(from, generation, &message) => return,
             PeerMessage::Consensus(message) => {
                 let Peer { transactions, replica, requests, locks, .. } = self;
-                return transactions.on_message(cx, replica, requests, locks, (from, generation), *message);
+                return transactions.on_message(cx, replica, requests, locks, from, *message);
             }
             PeerMessage::Control(message) => return self.on_control_message(now, from, *message),
             PeerMessage::Lock(message) => return self.locks.on_message(cx, &mut self.requests, from, *message),
@@ -117,7 +118,7 @@ impl Peer {
         };
 
         match message {
-            Message::Apply(_) | Message::ApplyAll(_) => self.replica.apply_all(cx, from, (message.applies(), &[])),
+            Message::Apply(_) | Message::ApplyAll(_) => self.replica.apply_all(cx, from, message.applies(), &[]),
             Message::Fetch(fetch) => {
                 self.chunk_reads.on_request(from, fetch.operation, &fetch.key);
                 self.replica.on_fetch(cx, from, fetch, None)
@@ -222,7 +223,7 @@ impl Peer {
         let cx = &mut self.env.cx(now, outbox);
         match task {
             Task::Apply(from, apply, dedup_entry, method) => {
-                let lookup = (partition, LookupHint::default());
+                let lookup = LookupHint::default();
                 if let Some(ack) = self.replica.apply_in_order(cx, from, lookup, &apply, dedup_entry.as_deref(), method) {
                     self.replica.acknowledge(cx, from, &apply, ack);
                 }

@@ -164,7 +164,7 @@ impl Peer {
                 message: PeerMessage::Data(message @ (Message::Apply(_) | Message::ApplyAll(_))),
             } if is_running => {
                 if self.accepts_from(*from, *generation) {
-                    self.replica.apply_all(&mut self.env.cx(now, outbox), *from, (message.applies(), lookup));
+                    self.replica.apply_all(&mut self.env.cx(now, outbox), *from, message.applies(), lookup);
                 }
             }
             Event::Message { from, generation, message: PeerMessage::Data(Message::Forward(forward)) } if is_running => {

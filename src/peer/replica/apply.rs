@@ -38,15 +38,15 @@ pub(in crate::peer) enum Method {
 }
 
 impl Replica {
-    /// Validates and applies replicated writes in order. `lookup` holds the prefetched lookups, if any.
-    pub fn apply_all(&mut self, cx: &mut Cx<'_>, from: MemberId, (applies, lookup): (&[Apply], &[LookupHint])) {
-        let mut lookup = lookup.iter().copied();
+    /// Validates and applies replicated writes in order. `lookups` may be empty if nothing was prefetched.
+    pub fn apply_all(&mut self, cx: &mut Cx<'_>, from: MemberId, applies: &[Apply], lookups: &[LookupHint]) {
+        let mut lookups = lookups.iter().copied();
         for apply in applies {
-            let lookup = lookup.next().unwrap_or_default();
-            let partition = lookup.partition.unwrap_or_else(|| cx.cluster.partition_of(&apply.key));
+            let mut lookup = lookups.next().unwrap_or_default();
+            let partition = *lookup.partition.get_or_insert_with(|| cx.cluster.partition_of(&apply.key));
             if let Err(reason) = self.validate_apply(cx.cluster, from, partition, apply) {
                 self.reject_write(cx, from, apply.operation, reason);
-            } else if let Some(ack) = self.apply_in_order(cx, from, (partition, lookup), apply, None, Method::Any) {
+            } else if let Some(ack) = self.apply_in_order(cx, from, lookup, apply, None, Method::Any) {
                 self.acknowledge(cx, from, apply, ack);
             }
         }
@@ -69,11 +69,13 @@ impl Replica {
         &mut self,
         cx: &mut Cx<'_>,
         from: MemberId,
-        (partition, lookup): (PartitionId, LookupHint),
+        lookup: LookupHint,
         apply: &Apply,
         dedup_entry: Option<&DedupEntry>,
         mut method: Method,
     ) -> Option<WriteAck> {
+        let partition = lookup.partition.unwrap_or_else(|| cx.cluster.partition_of(&apply.key));
+
         // Checked again when a queued write resumes, because the ring may have changed.
         let is_holder = cx.cluster.is_holder(partition);
         let is_hint = !is_holder || !apply.hint_targets().is_empty();

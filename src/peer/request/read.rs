@@ -170,7 +170,7 @@ impl Requests {
         let is_stale = || matches!(operation.to, ReplyTo::Write(_)) || !read.is_current(cx.cluster.me(), merged);
         if options.precedes_write && partial.is_none() && is_stale() {
             let apply = Apply::new(OperationId(0), read.key().clone(), pack(&merged.entry));
-            replica.apply_all(cx, cx.cluster.me(), (&[apply], &[]));
+            replica.apply_all(cx, cx.cluster.me(), &[apply], &[]);
         }
 
         match operation.to {

@@ -47,7 +47,7 @@ impl Requests {
 
         let Some(apply) = local else { return };
         mutant!(FoldsUnseen, return replica.send_loopback(cx, Message::Apply(apply), Lsn(0)));
-        match replica.apply_in_order(cx, me, (partition, lookup), &apply, dedup_entry, Method::Any) {
+        match replica.apply_in_order(cx, me, lookup, &apply, dedup_entry, Method::Any) {
             Some(ack) if ack.after <= replica.store().durable() => self.on_write_applied(cx, replica, me, id, &ack.applied),
             Some(ack) => replica.acknowledge(cx, me, &apply, ack),
             None => {}

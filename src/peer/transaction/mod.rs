@@ -125,6 +125,11 @@ impl Transactions {
         }
     }
 
+    /// True for a forwarded transaction that may have arrived before. Otherwise records its arrival.
+    pub fn is_repeated(&mut self, from: MemberId, generation: Generation, message: &ConsensusMessage) -> bool {
+        matches!(message, ConsensusMessage::Forward { id, .. } if !self.arrivals.is_new(from, (generation, *id)))
+    }
+
     /// Handles a message from a member, which may be this peer.
     pub fn on_message(
         &mut self,
@@ -132,11 +137,11 @@ impl Transactions {
         replica: &mut Replica,
         requests: &mut Requests,
         locks: &mut Locks,
-        (from, generation): (MemberId, Generation),
+        from: MemberId,
         message: ConsensusMessage,
     ) {
         match message {
-            ConsensusMessage::Forward { id, transaction } if self.arrivals.is_new(from, (generation, id)) => {
+            ConsensusMessage::Forward { id, transaction } => {
                 requests.postpone_drain();
                 let lock = locks.announcements.take(from, id);
 
