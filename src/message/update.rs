@@ -132,6 +132,11 @@ impl Update {
     }
 }
 
+/// The length of the JSON object with these fields, before escaping.
+pub(crate) fn patch_bytes(fields: &BTreeMap<Bytes, Bytes>) -> usize {
+    1 + fields.iter().map(|(name, value)| name.len() + value.len() + r#""":"","#.len()).sum::<usize>()
+}
+
 impl UpdateReply {
     /// A reply without siblings or fallback nodes.
     pub(crate) const fn of(result: Result<UpdateEffect, UpdateError>) -> UpdateReply {

@@ -12,7 +12,7 @@ pub(crate) use answer::{Answer, Observed};
 
 use crate::broken::mutant;
 use crate::limits::TTL_MS_MAX;
-use crate::message::update::{KeyUpdate, Update, UpdateEffect, UpdateError, UpdateReply};
+use crate::message::update::{KeyUpdate, Update, UpdateEffect, UpdateError, UpdateReply, patch_bytes};
 use crate::message::{
     Body, Change, Condition, Expiry, Failure, FailureKind, KeyOperation, Mutation, Part, PlainRead, PlainWrite, Quorum,
     Transaction, WriteExpiry,
@@ -216,9 +216,7 @@ impl UpdateMachine {
 
 /// A hash is a JSON object with one string per field. Names and values that are not UTF-8 are escaped like set members.
 fn patch_of(fields: &BTreeMap<Bytes, Bytes>) -> Bytes {
-    let bytes: usize = fields.iter().map(|(name, value)| name.len() + value.len() + r#""":"","#.len()).sum();
-    let mut json = Vec::with_capacity(bytes + 1);
-
+    let mut json = Vec::with_capacity(patch_bytes(fields));
     for (name, value) in fields {
         json.push(if json.is_empty() { b'{' } else { b',' });
         write_string(&element_name(name), &mut json);

@@ -9,11 +9,11 @@ use super::member_scan;
 use super::response::{CommandResult, Response, wrong_arity, wrong_type};
 use super::shape::{Attempt, Shape};
 use super::strings::{bounded, parse_integer};
-use crate::limits::PATH_BYTES_MAX;
-use crate::message::update::Update;
+use crate::limits::{DOCUMENT_BYTES_MAX, PATH_BYTES_MAX};
+use crate::message::update::{Update, patch_bytes};
 use crate::message::{Condition, Expiry, Found, KeyOperation, Mutation, Value, ValueType};
 use crate::ops::unexpected_reply;
-use crate::vclock::{Contents, PageRequest, Path, element_member, element_name};
+use crate::vclock::{Contents, DocumentError, PageRequest, Path, element_member, element_name};
 use bytes::Bytes;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
@@ -91,6 +91,12 @@ fn set_fields(args: &[Bytes], command: &str) -> Result<Update, Response> {
     for [name, value] in pairs {
         field_path(name)?;
         fields.insert(name.clone(), value.clone());
+    }
+
+    // The peer would refuse it too, but only after encoding all of it while other requests wait.
+    let bytes = patch_bytes(&fields);
+    if bytes > DOCUMENT_BYTES_MAX {
+        return Err(Response::error(format!("ERR {}", DocumentError::TooLarge { bytes })));
     }
     Ok(Update::SetFields(fields))
 }

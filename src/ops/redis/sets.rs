@@ -5,6 +5,8 @@ use super::backend::RedisBackend;
 use super::database::Database;
 use super::member_scan;
 use super::response::{CommandResult, Response, wrong_type};
+use crate::coordinator::DraftError;
+use crate::limits::DOCUMENT_LEAVES_MAX;
 use crate::message::update::Update;
 use crate::message::{Found, Value};
 use crate::vclock::PageRequest;
@@ -32,7 +34,11 @@ fn as_set(found: Option<Found>) -> Result<Members, Response> {
 
 /// `SADD key member …`: returns the number of new members.
 pub(super) fn sadd(args: &[Bytes]) -> Result<Update, Response> {
-    Ok(Update::AddMembers(args[2..].iter().cloned().collect()))
+    let members: Members = args[2..].iter().cloned().collect();
+    if members.len() > DOCUMENT_LEAVES_MAX {
+        return Err(Response::error(format!("ERR {}", DraftError::TooManyMembers(members.len()))));
+    }
+    Ok(Update::AddMembers(members))
 }
 
 /// `SREM key member …`: returns the number of members removed.

@@ -171,7 +171,9 @@ impl Requests {
             check_memory(cx.cluster, replica, partition, &write.key, write.expiry, &intent)?;
         }
 
-        let expiry_ms = resolve_expiry(cx, write.expiry)?;
+        let mut expiry_ms = resolve_expiry(cx, write.expiry)?;
+        mutant!(AbsoluteExpiryLate, expiry_ms += u64::from(!is_expiry && matches!(write.expiry, WriteExpiry::At(_))));
+
         let caller = Caller {
             resumed: None,
             to,
@@ -357,12 +359,6 @@ fn check_memory(
 /// A write's expiry time (Unix milliseconds), or 0 for none. Rejects one that is too far away.
 #[inline]
 fn resolve_expiry(cx: &Cx<'_>, expiry: WriteExpiry) -> Result<u64, Rejection> {
-    mutant!(
-        AbsoluteExpiryLate,
-        if let WriteExpiry::At(time_ms) = expiry {
-            return Ok(time_ms + 1);
-        }
-    );
     let expiry_ms = match expiry {
         WriteExpiry::Unset | WriteExpiry::AsRead(_) => return Ok(0),
         WriteExpiry::After(ttl_ms) if ttl_ms > TTL_MS_MAX => return Err(rejection(PrepareError::TtlTooLong)),

@@ -299,7 +299,9 @@ impl RequestMetrics {
                 Some(from)
             }
             Response::Updates(replies) => {
-                let from = self.finish(origin, replies.iter().map(update_outcome))?;
+                // An update that needs a lock is counted when it is sent again.
+                let ended = replies.iter().filter(|reply| !matches!(reply.result, Err(UpdateError::NeedsLock)));
+                let from = self.finish(origin, ended.map(update_outcome))?;
                 self.hidden += replies.iter().map(|reply| u64::from(reply.hidden)).sum::<u64>();
                 Some(from)
             }
