@@ -15,7 +15,7 @@ impl UpdateMachine {
     #[inline]
     pub(super) fn transition(&mut self, answer: Answer) -> Transition {
         match std::mem::replace(&mut self.state, State::Reading) {
-            State::Writing { effect, .. } => self.after_write(effect, answer),
+            State::Writing { effect, context, .. } => self.after_write(effect, &context, answer),
             State::Reading if matches!(self.update, Update::Delete) => Ok(Continue(self.delete(answer))),
             State::Reading => {
                 let value = self.observe(answer)?;
@@ -62,9 +62,10 @@ impl UpdateMachine {
     }
 
     #[inline]
-    fn after_write(&self, effect: UpdateEffect, answer: Answer) -> Transition {
+    fn after_write(&self, effect: UpdateEffect, context: &[u8], answer: Answer) -> Transition {
         match answer {
-            Answer::Written { has_replaced: false, .. } if matches!(self.update, Update::Delete) => {
+            // With a context, the receipt lists only what the coordinator had, and that may have missed the value that was read.
+            Answer::Written { has_replaced: false, .. } if matches!(self.update, Update::Delete) && context.is_empty() => {
                 Ok(Break(UpdateEffect::Found(false)))
             }
             Answer::Missing if matches!(effect, UpdateEffect::Found(_)) => Ok(Break(UpdateEffect::Found(false))),

@@ -44,6 +44,15 @@ fn only_a_majority_delete_takes_its_versions_from_a_majority_read() {
 }
 
 #[test]
+fn a_delete_counts_the_value_that_it_read_even_if_its_coordinator_lacks_it() {
+    let mut machine = start(Update::Delete, Isolation::Locked, Quorum::Default);
+    assert_eq!(machine.advance(found(Contents::Leaf, 0), NOW_MS), None);
+
+    let reply = machine.advance(Answer::Written { has_replaced: false, is_sloppy: false }, NOW_MS);
+    assert_eq!(reply.unwrap().result, Ok(UpdateEffect::Found(true)));
+}
+
+#[test]
 fn refused_steps_are_repeated_in_the_forms_of_older_releases() {
     let mut add = start(Update::AddMembers(["a".into()].into()), Isolation::Unordered, Quorum::Exactly(1));
     assert_eq!(add.advance(refusal(), NOW_MS), None);
