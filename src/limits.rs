@@ -219,8 +219,8 @@ pub const STALE_MS: u64 = 60_000;
 /// Maximum fallback nodes queried per read. Hints are on the first live nodes of the preference list, and on later ones only if
 /// more nodes were down during the write.
 pub const READ_FALLBACKS_MAX: usize = 8;
-/// How long after startup a peer uses no fallback nodes in place of owners that have yet to link with it (milliseconds). Longer than
-/// the longest reconnect backoff.
+/// How long after startup a peer uses no fallback nodes in place of owners that have yet to link with it (milliseconds). Longer
+/// than the longest reconnect backoff.
 pub(crate) const STARTUP_LINKS_MS: u64 = 2_000;
 /// How long writes avoid an owner that used fallback nodes in place of owners that this peer reaches (milliseconds).
 pub(crate) const CUT_OFF_OWNER_MS: u64 = 5_000;
@@ -382,7 +382,8 @@ pub const PULL_REQUESTS_MAX: usize = 8;
 pub const PULL_THROTTLE_OPERATIONS: usize = 32;
 /// Anti-entropy's share on a busy peer, in bytes received per second: about a quarter of a gigabit link.
 pub const PULL_BYTES_PER_SECOND: u64 = 32 << 20;
-/// Each requested key or prefix also uses up this much of the share (microseconds), which bounds the CPU time spent on small values.
+/// Each requested key or prefix also uses up this much of the share (microseconds), which bounds the CPU time spent on small
+/// values.
 pub const PULL_PAUSE_US_PER_ITEM: u64 = 25;
 /// A ring change backs off when responses slow down, by at most this much per key or prefix (microseconds), which leaves
 /// each peer over 4,000 a second.

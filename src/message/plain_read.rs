@@ -29,7 +29,8 @@ pub(crate) enum Part {
     /// The whole value, except that it may omit what is not at or below these paths. It has the key's type, and the time at which
     /// all of the key has expired. It has a context only if nothing is omitted.
     Sample(Vec<Path>),
-    /// A sample with a page of members and a [cardinality](super::Found::cardinality), or else the whole value. Only for plain reads.
+    /// A sample with a page of members and a [cardinality](super::Found::cardinality), or else the whole value. Only for plain
+    /// reads.
     Cardinality(PageRequest),
 }
 

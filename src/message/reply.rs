@@ -199,8 +199,8 @@ pub struct GossipStatus {
 }
 
 impl GossipStatus {
-    /// True if a majority of the known clocks agree with each other, and are over a minute from this peer's. Without such a majority,
-    /// every peer may have `clock_trouble`, but none is known to be wrong.
+    /// True if a majority of the known clocks agree with each other, and are over a minute from this peer's. Without such a
+    /// majority, every peer may have `clock_trouble`, but none is known to be wrong.
     pub(crate) fn has_wrong_clock(&self) -> bool {
         let mut offsets = Vec::from_iter(self.others.iter().filter_map(|view| view.wall_offset_ms));
         let clocks = offsets.len() + 1;

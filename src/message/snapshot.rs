@@ -240,7 +240,6 @@ impl Get {
         Get { key, path, r, session: Bytes::new(), last_writer_wins: false, deadline_ms: 0, wants_context: false }
     }
 
-
     /// The limit given to [`Get::snapshot`]; `None` for the path of any other read.
     pub(crate) fn parse_snapshot_path(path: &str) -> Option<u32> {
         path.strip_prefix(SNAPSHOT_PATH)?.parse().ok()

@@ -66,9 +66,9 @@ pub struct ServeOptions {
     pub(crate) upload_lifetime_ms: Option<u64>,
     /// The `HOST:PORT` to which other peers redirect HTTP clients. By default it is derived from the HTTP listener.
     pub http_advertise: Option<String>,
-    /// Encrypts links and the native, HTTP and RESP listeners. Peers then need a certificate, and native clients a token, the secret
-    /// or a certificate. A custom [`Gateway`](super::Gateway) gets the plain TCP listener all the same. The files are reloaded when
-    /// they change.
+    /// Encrypts links and the native, HTTP and RESP listeners. Peers then need a certificate, and native clients a token, the
+    /// secret or a certificate. A custom [`Gateway`](super::Gateway) gets the plain TCP listener all the same. The files are
+    /// reloaded when they change.
     pub tls: Option<ServerTls>,
     /// Encrypts the HTTP and RESP listeners with a certificate of their own, with or without [`ServeOptions::tls`].
     pub frontend_tls: Option<FrontendTls>,

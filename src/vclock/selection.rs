@@ -37,7 +37,8 @@ impl Selection {
     }
 
     /// The `path` of a [`Get`](crate::message::Get) that returns a *sample*: the whole value, except that it may omit what is
-    /// not at or below these paths. It has the key's type, and the key's expiry: the time when all of it is gone. It has no context.
+    /// not at or below these paths. It has the key's type, and the key's expiry: the time when all of it is gone. It has no
+    /// context.
     pub fn sample_path<'a>(paths: impl IntoIterator<Item = &'a Path>) -> String {
         format!("{SAMPLE_PREFIX}{}", serde_json::Value::from_iter(paths.into_iter().map(Path::to_text)))
     }

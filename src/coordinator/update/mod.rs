@@ -1,7 +1,7 @@
 //! The state machine of an update: it reads what the update depends on, decides, writes, and reports the effect.
 //!
-//! A driver runs [`UpdateMachine::step`] and passes its result to [`UpdateMachine::advance`], until that returns the reply. The peer
-//! does so on the cluster, and a block or script on its copy of the key.
+//! A driver runs [`UpdateMachine::step`] and passes its result to [`UpdateMachine::advance`], until that returns the reply. The
+//! peer does so on the cluster, and a block or script on its copy of the key.
 
 mod answer;
 mod decide;
@@ -151,7 +151,8 @@ impl UpdateMachine {
         Some(UpdateReply { result, hidden: self.hidden, has_sloppy_read: self.has_sloppy_read, has_sloppy_write })
     }
 
-    /// After a refusal, which has written nothing, changes the step to a form that an older coordinator knows. False if it has none.
+    /// After a refusal, which has written nothing, changes the step to a form that an older coordinator knows. False if it has
+    /// none.
     #[cold]
     fn simplify_step(&mut self, wall_ms: u64) -> bool {
         let State::Writing { expiry, .. } = &mut self.state else {

@@ -1,7 +1,7 @@
 //! The Redis frontend (RESP 2 and 3). docs/use/redis.md lists the supported commands and how they differ from Redis.
 //!
-//! [`framing`] parses commands, `crate::ops::redis` runs them, and `encoding` encodes their responses. The commands that concern the
-//! connection or the server are in `session` and `server_info`.
+//! [`framing`] parses commands, `crate::ops::redis` runs them, and `encoding` encodes their responses. The commands that concern
+//! the connection or the server are in `session` and `server_info`.
 //!
 //! The codec is implemented here because the maintained crate, `redis-protocol`, recurses without limit on nested arrays and
 //! encodes some integers with an extra byte. `tests/resp.rs` uses that crate to decode our responses.
@@ -37,7 +37,8 @@ use tokio::net::TcpListener;
 /// Options of the RESP frontend.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// A token with write rights for `AUTH` or `HELLO`, accepted besides the cluster's tokens. If it is set, every client needs a token.
+    /// A token with write rights for `AUTH` or `HELLO`, accepted besides the cluster's tokens. If it is set, every client needs a
+    /// token.
     pub token: Option<Token>,
 }
 

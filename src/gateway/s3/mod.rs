@@ -48,7 +48,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use tokio::net::TcpListener;
 
-/// Creates an S3 frontend for the address `listen`. It serves only public buckets without credentials, whatever the other listeners do.
+/// Creates an S3 frontend for the address `listen`. It serves only public buckets without credentials, whatever the other listeners
+/// do.
 ///
 /// Buckets are virtual hosts under `domains`, `localhost` and the peer's own names.
 pub(crate) fn gateway(listen: String, insecure: bool, mut domains: Vec<Domain>) -> Gateway {

@@ -52,7 +52,6 @@ struct Running<'a> {
     tag: u16,
 }
 
-
 impl Drop for Running<'_> {
     #[inline]
     fn drop(&mut self) {

@@ -258,8 +258,8 @@ impl Peer {
         std::mem::take(&mut self.untaken.transactions)
     }
 
-    /// The partial fetches to send, each to a member that is linked at protocol 4 or later. Call this after every step or batch, and
-    /// send them after the other outputs, so that they do not overtake writes.
+    /// The partial fetches to send, each to a member that is linked at protocol 4 or later. Call this after every step or batch,
+    /// and send them after the other outputs, so that they do not overtake writes.
     pub fn take_partial_fetches(&mut self) -> Vec<(MemberId, PartialFetch)> {
         std::mem::take(&mut self.untaken.partial_fetches)
     }

@@ -393,7 +393,8 @@ impl Rounds {
 
     /// Pauses for a pseudorandom time, which differs between competing proposers because their actors do.
     fn back_off(&mut self, cx: &Cx<'_>) {
-        // A former owner has one last batch to resolve. It backs off linearly, since a busy successor outbids it after a long pause.
+        // A former owner has one last batch to resolve. It backs off linearly, since a busy successor outbids it after a long
+        // pause.
         let mut step_ms = if cx.cluster.is_owner(self.partition) { self.backoff_ms } else { BACKOFF_MS_MIN };
         mutant!(FormerProposerStarved, step_ms = self.backoff_ms);
         self.backoff_ms = (self.backoff_ms + step_ms).clamp(BACKOFF_MS_MIN, BACKOFF_MS_MAX);

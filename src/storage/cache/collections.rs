@@ -1,7 +1,7 @@
 //! The write-back cache of collections: large entries that are in use.
 //!
-//! A change to one is logged as a `Delta` record, which makes it *dirty*: its trie slot still points to the last `Entry` record, and
-//! only this cache has its current state. See `store::collections` for when it is written back.
+//! A change to one is logged as a `Delta` record, which makes it *dirty*: its trie slot still points to the last `Entry` record,
+//! and only this cache has its current state. See `store::collections` for when it is written back.
 
 use crate::limits::COLLECTION_BYTES_MIN;
 use crate::message::Lsn;

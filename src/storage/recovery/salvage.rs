@@ -1,8 +1,8 @@
 //! Salvages the readable records of a corrupt log. An unknown part is lost, so a record is evidence only of its own contents.
 //!
-//! Each key keeps its latest readable entry, and the readable deltas after it. Those may not be the last ones written, so only their
-//! live dots and explicit contexts are used. The partition clock, and the deletions it implies, are discarded (mutants `hole_clock`,
-//! `hole_fill`).
+//! Each key keeps its latest readable entry, and the readable deltas after it. Those may not be the last ones written, so only
+//! their live dots and explicit contexts are used. The partition clock, and the deletions it implies, are discarded (mutants
+//! `hole_clock`, `hole_fill`).
 //!
 //! Registers are discarded too. Every partition of the rebuilt store is incomplete, so it recovers its votes from the other owners.
 

@@ -71,10 +71,12 @@ pub(super) fn compile_error(reason: impl std::fmt::Display) -> Response {
 
 /// Parses `lua [flags=FLAG,…]`. The other flags concern states that a peer is never in.
 fn allows_writes(header: &str) -> Result<bool, Response> {
-    let (mut words, mut may_write) = (header.split_ascii_whitespace(), true);
+    let mut words = header.split_ascii_whitespace();
     if words.next() != Some("lua") {
         return Err(Response::error(format!("ERR Unexpected engine in script shebang: #!{header:.64}")));
     }
+
+    let mut may_write = true;
     for word in words {
         let flags = word.strip_prefix("flags=");
         for flag in flags.ok_or_else(|| Response::error(format!("ERR Unknown lua shebang option: {word:.64}")))?.split(',') {
@@ -115,9 +117,12 @@ impl Cache {
         if self.scripts.contains_key(&script.sha1) {
             return;
         }
-        (self.uses, self.bytes) = (self.uses + 1, self.bytes + script.bytes());
+
+        self.uses += 1;
+        self.bytes += script.bytes();
         self.scripts.insert(script.sha1.clone(), (script.clone(), self.uses));
         self.by_use.insert(self.uses, script);
+
         while self.bytes > RESP_SCRIPT_CACHE_BYTES_MAX
             && let Some((_, oldest)) = self.by_use.pop_first()
         {

@@ -131,7 +131,10 @@ fn check_keys(args: &[Bytes]) -> Result<(), Response> {
     if keys.len() > TRANSACTION_OPERATIONS_MAX {
         return Err(Response::error(format!("ERR a script can declare at most {TRANSACTION_OPERATIONS_MAX} keys")));
     }
-    keys.iter().try_for_each(|key| check_key(key))?;
+
+    for key in keys {
+        check_key(key)?;
+    }
     multi::require_one_tag(keys)
 }
 

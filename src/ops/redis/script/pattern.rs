@@ -107,8 +107,10 @@ impl Matcher<'_> {
                     (class, rest) => (self.is_next(at, class)?.then_some(at + 1), rest),
                 },
             };
+
             let Some(next) = next else { return Ok(None) };
-            (at, pattern) = (next, rest);
+            at = next;
+            pattern = rest;
         }
     }
 
@@ -143,9 +145,12 @@ impl Matcher<'_> {
         if self.captures.len() == CAPTURES_MAX {
             return Err(PatternError::Malformed("too many captures"));
         }
-        let (open, after_position) = (self.open.len(), pattern.strip_prefix(b")"));
+
+        let open = self.open.len();
+        let after_position = pattern.strip_prefix(b")");
         self.open.extend(after_position.is_none().then_some(self.captures.len()));
         self.captures.push(if after_position.is_some() { Capture::Position(at) } else { Capture::Text(at..at) });
+
         let end = self.match_at(at, after_position.unwrap_or(pattern), depth)?;
         if end.is_none() {
             self.captures.pop();

@@ -23,7 +23,7 @@ pub(super) struct Invocation {
     pub is_read_only: bool,
     pub meter: Meter,
     pub random: Random,
-    /// The line of the error that has ended it.
+    /// The line of the error that ended the script.
     pub error_line: Cell<Option<usize>>,
 }
 

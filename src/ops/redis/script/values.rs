@@ -58,6 +58,7 @@ impl<'a> Converter<'a> {
     pub fn response_to_lua(&mut self, response: &Response) -> Result<Value, Abort> {
         let lua = self.lua;
         let tagged = |tag: &str, text: &str| Ok(Value::Table(lua.create_table_from([(tag, text)])?));
+
         match response {
             Response::Simple(text) => tagged("ok", text),
             Response::Status(text) => tagged("ok", text),
@@ -101,7 +102,7 @@ impl<'a> Converter<'a> {
         Ok(match value {
             Value::Boolean(true) => Response::Integer(1),
             Value::Integer(number) => Response::Integer(number),
-            // Redis leaves the others to the processor, and x86 gives this.
+            // Redis casts without a range check, which gives this value on x86.
             Value::Number(number) if number.is_nan() || number.abs() >= i64::MAX as f64 => Response::Integer(i64::MIN),
             Value::Number(number) => Response::Integer(number as i64),
             Value::String(text) => Response::Bulk(self.bytes(&text.as_bytes())?),
@@ -117,17 +118,20 @@ impl<'a> Converter<'a> {
             let line = line_of(&text.as_bytes());
             self.charge(line.len()).map(|()| Some(line))
         };
+
         if let Some(error) = line("err")? {
             return Ok(Response::error(error));
         }
         if let Some(status) = line("ok")? {
             return Ok(Response::Status(status));
         }
+
         match table.raw_get("double")? {
             Value::Integer(number) => return Ok(Response::Bulk((number as f64).to_string().into())),
             Value::Number(number) => return Ok(Response::Bulk(self.bytes(number.to_string().as_bytes())?)),
             _ => {}
         }
+
         if let Value::Table(map) = table.raw_get("map")? {
             let pairs = map.pairs().map(|pair| {
                 let (name, value) = pair?;
@@ -139,6 +143,7 @@ impl<'a> Converter<'a> {
             let members = set.pairs::<Value, Value>().map(|pair| self.lua_to_response(pair?.0, depth));
             return members.collect::<Result<_, _>>().map(Response::Set);
         }
+
         table.sequence_values().map(|item| self.lua_to_response(item?, depth)).collect::<Result<_, _>>().map(Response::Array)
     }
 }

@@ -50,7 +50,7 @@ impl Vm {
         Ok(Vm { lua, run, environment, compiled, _chunk_name })
     }
 
-    /// Returns the interpreter if it leaves enough memory for another script. That bounds its compiled ones too.
+    /// Returns the interpreter if it leaves enough memory for another script. This also bounds its cache of compiled scripts.
     pub(super) fn recycle(self) -> Option<Vm> {
         let has_room = || self.lua.used_memory() < RESP_LIGHT_SCRIPT_MEMORY_MAX / 2;
         if !has_room() {

@@ -1,8 +1,8 @@
 //! The batched read: the reads of a batch reach their quorums together, in one round trip, by comparing hashes.
 //!
-//! Equal hashes imply equal state, so this is equivalent to a quorum read. If a partition is idle, an owner compares its Merkle hash,
-//! which covers any read of any key. A frontend's reads of whole values otherwise compare the hash of the key, and a peer that is no
-//! owner asks one owner for the entry. Forwarding them instead would cost a pipeline 80 messages among nine peers.
+//! Equal hashes imply equal state, so this is equivalent to a quorum read. If a partition is idle, an owner compares its Merkle
+//! hash, which covers any read of any key. A frontend's reads of whole values otherwise compare the hash of the key, and a peer
+//! that is no owner asks one owner for the entry. Forwarding them instead would cost a pipeline 80 messages among nine peers.
 //!
 //! A read continues as a general one (`read`) if the hashes differ, or an owner cannot answer at once or in time.
 
