@@ -2,6 +2,7 @@
 # How many instructions a request costs three peers together, and where: figures that hardly depend on what else the machine does, unlike times.
 # 64 connections for gets, 8 for puts, which would else be sent again before they are acknowledged; pipelines of 16, values of 100 bytes.
 # Usage: benches/instructions.sh [put|get] [native|redis]
+#        benches/instructions.sh incr|hset   (needs redis-benchmark; 1,000 commands for each of SECONDS_EACH, on 10,000 existing keys)
 #
 # Needs: a built `target/dist/henge` (or HENGE=…), valgrind, python3. Settings by environment: SECONDS_EACH (30; the peers are some hundred times
 # slower than usual), BASE_PORT (7800), LEAST (functions with a smaller share of it all are not shown, in percent: 3).
@@ -31,10 +32,21 @@ peers=$(cat "/proc/$up/task/"*/children)
 
 bench() { "$henge" --json --peer "127.0.0.1:$((base + 1))" bench -c "$connections" -P 16 -k 100000 -s 100 --warm-up 0 "$@"; }
 count() { for pid in $peers; do callgrind_control --instr="$1" "$pid" >/dev/null 2>&1; done; }
-# This writes all keys first.
-bench --mix get --seconds 2 >/dev/null
-count on
-bench "${protocol[@]}" --no-fill --mix "$what" --seconds "${SECONDS_EACH:-30}" >"$work/result"
+update() { redis-benchmark -q -p "$((base + 201))" -c "$connections" -P 16 -r 10000 -n "$1" "${command[@]}" >/dev/null; }
+if [ "$what" = incr ] || [ "$what" = hset ]; then
+    command=("$what" key:__rand_int__)
+    [ "$what" = incr ] || command+=(field "$(printf '%0100d' 0)")
+    commands=$((${SECONDS_EACH:-30} * 1000))
+    update 40000
+    count on
+    update "$commands"
+    echo "{\"operations\": $commands}" >"$work/result"
+else
+    # This writes all keys first.
+    bench --mix get --seconds 2 >/dev/null
+    count on
+    bench "${protocol[@]}" --no-fill --mix "$what" --seconds "${SECONDS_EACH:-30}" >"$work/result"
+fi
 count off
 kill "$up"
 wait "$up" || true
