@@ -16,7 +16,6 @@ mod tests;
 mod unsent;
 
 pub(super) use delegation::choose_coordinator;
-pub(super) use precondition::EarlyLock;
 
 use super::cluster::Cluster;
 use super::cluster::health::Criterion;

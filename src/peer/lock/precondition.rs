@@ -8,15 +8,9 @@ use crate::message::{Lsn, OperationId, Transaction};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::outgoing::LockUse;
+use crate::peer::request::pending_transaction::EarlyLock;
 use crate::peer::{Effect, Origin, Response};
 use crate::ring::MemberId;
-
-/// Locks that have been requested, but may not have been granted.
-#[derive(Debug)]
-pub(in crate::peer) struct EarlyLock {
-    pub request: LockRequest,
-    pub condition: LockUse,
-}
 
 impl Locks {
     /// The transaction of a new claim, and its server, if that is distant.

@@ -10,6 +10,7 @@ use super::drain::DRAIN_NOTICE;
 use super::hedge::probe_slow_owners;
 use super::locked::key_of;
 use super::operation::{Machine, Operation, ReplyTo, send_reply};
+use super::pending_transaction::PendingCall;
 use crate::broken::mutant;
 use crate::consensus::ConsensusMessage;
 use crate::message::{
@@ -20,7 +21,6 @@ use crate::peer::cluster::health::Purpose;
 use crate::peer::env::Cx;
 use crate::peer::outgoing::LockUse;
 use crate::peer::replica::Replica;
-use crate::peer::transaction::PendingCall;
 use crate::ring::MemberId;
 
 /// A forwarded call.

@@ -1,6 +1,6 @@
 //! The checks that a transaction passes at the peer that receives it, and at its proposer.
 
-use super::in_flight::{InFlight, can_take_part};
+use super::in_flight::InFlight;
 use crate::consensus::Votes;
 use crate::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
 use crate::message::{Failure, FailureKind, KeyOperation, Transaction, is_record_key};
@@ -9,6 +9,7 @@ use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
 use crate::peer::request::Requests;
 use crate::peer::request::admit::unconfirmed;
+use crate::peer::request::pending_transaction::can_take_part;
 use crate::ring::{MemberId, PartitionId, routing_key};
 use crate::storage::LookupHint;
 

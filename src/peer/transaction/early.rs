@@ -4,7 +4,6 @@
 
 use super::Transactions;
 use super::admit::validate;
-use super::in_flight::{Caller, PendingCall, can_take_part};
 use crate::message::Failure;
 use crate::message::lock::LockId;
 use crate::peer::cluster::health::Purpose;
@@ -13,6 +12,7 @@ use crate::peer::lock::Locks;
 use crate::peer::replica::Replica;
 use crate::peer::request::Requests;
 use crate::peer::request::admit::deadline;
+use crate::peer::request::pending_transaction::{Caller, PendingCall, can_take_part};
 
 impl Transactions {
     /// Forwards the transaction of a new claim, if it qualifies.

@@ -1,60 +1,15 @@
 //! The transactions in flight: their accounting and their replies.
 
 use super::TransactionStats;
-use crate::consensus::{ConsensusMessage, PROTOCOL_TRANSACTIONS};
+use crate::consensus::ConsensusMessage;
 use crate::limits::{REQUESTS_IN_FLIGHT_MAX, TRANSACTION_BYTES_IN_FLIGHT_MAX};
-use crate::message::{Failure, FailureKind, Lsn, Missing, OperationId, Recipients, Reply, Transaction, TransactionReply};
+use crate::message::{Failure, FailureKind, Lsn, Missing, Recipients, Reply, Transaction, TransactionReply};
 use crate::peer::cluster::Cluster;
-use crate::peer::cluster::health::{Criterion, Health};
 use crate::peer::env::Cx;
-use crate::peer::lock::EarlyLock;
-use crate::peer::outgoing::UpdateId;
-use crate::peer::request::operation::{ReplyTo, send_reply};
-use crate::peer::{Effect, Origin, Response};
-use crate::ring::{MemberId, PartitionId};
-
-/// Where a transaction came from.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Caller {
-    Client(Origin),
-    Peer(MemberId, OperationId),
-    /// A plain request of one write, which gets a plain reply.
-    Request(ReplyTo),
-    Update(UpdateId),
-}
-
-/// A transaction in flight. It must end in [`InFlight::reply`], [`InFlight::decline`] or [`InFlight::close_call`].
-#[derive(Debug)]
-pub(in crate::peer) struct PendingCall {
-    caller: Caller,
-    pub transaction: Transaction,
-    /// Monotonic milliseconds.
-    pub deadline_ms: u64,
-    /// The owners that this peer has asked to propose it, ending with the current one.
-    pub tried: Recipients,
-    /// The request for its locks, if it was forwarded before their grant.
-    pub early_lock: Option<Box<EarlyLock>>,
-}
-
-impl PendingCall {
-    /// Requires: the transaction is valid.
-    pub fn partition(&self, cluster: &Cluster) -> PartitionId {
-        cluster.partition_of(&self.transaction.operations[0].key)
-    }
-
-    /// True for a read whose proposer is impaired, if an unimpaired owner has yet to be tried. A write must wait, since it may have
-    /// been proposed there.
-    pub fn is_stuck_read(&self, health: Health<'_>) -> bool {
-        let cluster = health.cluster;
-        let partition = self.partition(cluster);
-        let is_impaired = |owner: &MemberId| !health.meets(*owner, Criterion::CanCoordinate(partition));
-        let is_better = |owner: &MemberId| !self.tried.contains(owner) && can_take_part(cluster, *owner) && !is_impaired(owner);
-
-        self.transaction.is_read_only()
-            && self.tried.last().is_some_and(is_impaired)
-            && cluster.owners_of(partition).iter().any(is_better)
-    }
-}
+use crate::peer::request::operation::send_reply;
+use crate::peer::request::pending_transaction::{Caller, PendingCall};
+use crate::peer::{Effect, Response};
+use crate::ring::PartitionId;
 
 #[derive(Default, Debug)]
 pub(super) struct InFlight {
@@ -63,11 +18,6 @@ pub(super) struct InFlight {
     calls: usize,
     call_bytes: usize,
     pub stats: TransactionStats,
-}
-
-/// True if a member is live and supports transactions.
-pub(super) fn can_take_part(cluster: &Cluster, member: MemberId) -> bool {
-    cluster.is_live(member) && cluster.protocol_of(member) >= Some(PROTOCOL_TRANSACTIONS)
 }
 
 impl InFlight {

@@ -19,7 +19,6 @@ mod sweep;
 #[cfg(test)]
 mod tests;
 
-pub(super) use in_flight::PendingCall;
 pub use stats::TransactionStats;
 
 use super::cluster::Cluster;
@@ -31,6 +30,7 @@ use super::repair::AntiEntropy;
 use super::replica::Replica;
 use super::request::admit::deadline;
 use super::request::forward::arrived_late;
+use super::request::pending_transaction::{Caller, PendingCall};
 use super::request::{Diverted, Requests};
 use crate::broken::mutant;
 use crate::consensus::{ConsensusMessage, ReadResponse};
@@ -41,7 +41,7 @@ use crate::storage::Store;
 use crate::vclock::Generation;
 use acceptor::{ReadServer, is_voter, respond, vote};
 use admit::{check_proposer, validate};
-use in_flight::{Caller, InFlight};
+use in_flight::InFlight;
 use recovery::Recovery;
 use rounds::Rounds;
 use router::Arrivals;

@@ -1,10 +1,11 @@
 //! The transactions of one partition at their proposer, from arrival to reply.
 
-use super::in_flight::{InFlight, PendingCall};
+use super::in_flight::InFlight;
 use crate::coordinator::Evaluator;
 use crate::limits::TRANSACTION_OPERATIONS_MAX;
 use crate::message::{Acks, TransactionReply};
 use crate::peer::env::Cx;
+use crate::peer::request::pending_transaction::PendingCall;
 use std::collections::VecDeque;
 
 /// Calls move from waiting to reading to evaluated, and back if their round is lost.

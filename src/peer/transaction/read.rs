@@ -2,7 +2,6 @@
 //!
 //! Of a collection it reads only the part that the transactions need, as long as that is the same at every replica.
 
-use super::in_flight::{PendingCall, can_take_part};
 use crate::broken::mutant;
 use crate::consensus::{ConsensusMessage, ReadRequest, ReadResponse, Votes};
 use crate::coordinator::{MergedKey, select_operation};
@@ -10,6 +9,7 @@ use crate::membership::paxos::Ballot;
 use crate::message::{OperationId, PROTOCOL_PARTIAL_READS, Recipients, is_record_key};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
+use crate::peer::request::pending_transaction::{PendingCall, can_take_part};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::Store;
 use crate::vclock::{DotSet, Entry, Selection, Size, unpack};

@@ -6,7 +6,6 @@
 //!   barrier is skipped, and a cluster without transactions stores no registers.
 
 use super::acceptor::is_voter;
-use super::in_flight::can_take_part;
 use super::schedule::Schedule;
 use crate::broken::mutant;
 use crate::consensus::{Batch, ConsensusMessage};
@@ -18,6 +17,7 @@ use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::repair::AntiEntropy;
 use crate::peer::replica::Replica;
+use crate::peer::request::pending_transaction::can_take_part;
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::Store;
 use std::collections::{BTreeMap, BTreeSet};

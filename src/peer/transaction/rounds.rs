@@ -3,7 +3,7 @@
 use super::acceptor::vote;
 use super::admit::{describe_missing, has_quorum};
 use super::commit::Commit;
-use super::in_flight::{InFlight, PendingCall, can_take_part};
+use super::in_flight::InFlight;
 use super::queue::CallQueue;
 use super::read::{QuorumRead, TOO_FEW_VOTERS};
 use crate::broken::mutant;
@@ -14,6 +14,7 @@ use crate::message::{Acks, Applied, Attempt, OperationId};
 use crate::peer::CHECK_MS;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
+use crate::peer::request::pending_transaction::{PendingCall, can_take_part};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::Store;
 use crate::vclock::{Dot, DotSet};

@@ -1,12 +1,13 @@
 //! Finds a proposer for each transaction. All peers prefer the first owner that is not impaired, so proposers rarely compete.
 
 use super::admit::{check_proposer, no_quorum};
-use super::in_flight::{InFlight, PendingCall, can_take_part};
+use super::in_flight::InFlight;
 use crate::message::{Failure, FailureKind, OperationId, PROTOCOL_COLLECTION_TRANSACTIONS, PROTOCOL_SNAPSHOTS};
 use crate::peer::cluster::health::Purpose;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
 use crate::peer::request::Requests;
+use crate::peer::request::pending_transaction::{PendingCall, can_take_part};
 use crate::ring::MemberId;
 use crate::vclock::Generation;
 use std::collections::BTreeMap;
