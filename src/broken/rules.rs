@@ -276,6 +276,8 @@ rules! {
     CancelUnsynced("cancel_unsynced", "peer", Gate),
     /// A former owner backs off exponentially, so that a busy successor starves its last batch.
     FormerProposerStarved("former_proposer_starved", "peer", Gate),
+    /// A former owner that has been preempted keeps the transactions that it has not proposed.
+    FormerProposerCompetes("former_proposer_competes", "peer", Gate),
     /// A peer passes on a read that fallback nodes completed, although it reaches R owners itself.
     SloppyReadKept("sloppy_read_kept", "peer", Gate),
     /// A peer keeps forwarding writes to an owner that is cut off from the others.

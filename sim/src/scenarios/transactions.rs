@@ -325,10 +325,15 @@ pub(super) fn commit_misses_new_owners(seed: u64, print_trace: bool) -> Vec<Viol
 
 /// Peer a stays a member, but the partition moves to much heavier joiners while a's batch is undecided.
 fn move_undecided_batch(seed: u64, print_trace: bool) -> World {
+    move_stalled_round(seed, print_trace, |message| matches!(message, ConsensusMessage::Accepted { .. }))
+}
+
+/// Starts that move while peer a waits for the selected responses.
+fn move_stalled_round(seed: u64, print_trace: bool, is_held: fn(&ConsensusMessage) -> bool) -> World {
     let mut world = start(Plan { ring: Some(RingPlan::scripted(3)), ..plan(seed, 6) }, print_trace);
     let [a, ..] = owners(&world);
     run(&mut world, a, [read(X)]);
-    hold(&mut world, move |_, to, message| to == a && matches!(message, ConsensusMessage::Accepted { .. }));
+    hold(&mut world, move |_, to, message| to == a && is_held(message));
     send(&mut world, a, [create("1")]);
     let mut target: Vec<_> = world.nodes.iter().map(|node| node.founder()).collect();
     target[3..].iter_mut().for_each(|joiner| joiner.weight = 10);
@@ -341,6 +346,23 @@ pub(super) fn proposer_loses_partition(seed: u64, print_trace: bool) -> Vec<Viol
     wait(&mut world, 4 * SECOND);
     world.stop_intercepting();
     audit_decided(world)
+}
+
+/// The former owner never finishes its read, so its transaction runs only if it is passed to the successor.
+pub(super) fn former_owner_is_preempted(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = move_stalled_round(seed, print_trace, |message| matches!(message, ConsensusMessage::ReadResult(_)));
+    let evaluated = world.stats.transactions.evaluated();
+    world.wait_until("reads switch", |world| world.config().phase() >= Some(Phase::Switch));
+    wait(&mut world, 2 * SECOND);
+
+    let [successor, ..] = owners(&world);
+    world.transact(CLIENT + 1, successor, transaction([put(Y, "1")]), |_, _, _| {});
+    world.await_transactions();
+    let have_both_run = world.stats.transactions.evaluated() == evaluated + 2;
+    expect(&mut world, "transaction", have_both_run, "a planned change failed a transaction");
+
+    world.stop_intercepting();
+    audit(world)
 }
 
 /// Each batch of the successor outdates the former owner's ballot, so that only a short pause lets the latter win a round.

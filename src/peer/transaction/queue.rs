@@ -91,6 +91,13 @@ impl CallQueue {
         self.retry();
     }
 
+    /// Returns the calls that are in no batch to their senders, which try another owner.
+    pub fn decline_unproposed(&mut self, cx: &mut Cx<'_>, in_flight: &mut InFlight, reason: &str) {
+        for call in self.reading.drain(..).chain(self.waiting.drain(..)) {
+            in_flight.give_up(cx, call, false, reason);
+        }
+    }
+
     /// Ends all calls.
     pub fn give_up(&mut self, cx: &mut Cx<'_>, in_flight: &mut InFlight, reason: &str) {
         self.give_up_until(cx, in_flight, u64::MAX, reason);

@@ -9,6 +9,7 @@ use super::read::{QuorumRead, TOO_FEW_VOTERS};
 use crate::broken::mutant;
 use crate::consensus::{ConsensusMessage, Proposer, Stage};
 use crate::coordinator::{Changes, Environment, Evaluator};
+use crate::membership::Phase;
 use crate::membership::paxos::Ballot;
 use crate::message::{Acks, Applied, Attempt, OperationId};
 use crate::peer::CHECK_MS;
@@ -23,6 +24,7 @@ use std::ops::ControlFlow::{self, Break, Continue};
 /// The bound on the pause after a failed attempt starts at this, and grows up to the maximum.
 const BACKOFF_MS_MIN: u64 = 4;
 const BACKOFF_MS_MAX: u64 = 1_024;
+const MOVED: &str = "the key has moved to other owners";
 /// A round deletes what has expired, so after startup it waits until gossip has compared the clocks, checking at this interval.
 const CLOCK_POLL_MS: u64 = 20;
 /// The retransmission interval doubles up to this.
@@ -158,6 +160,13 @@ impl Rounds {
                 in_flight.stats.preemptions += 1;
                 self.reset();
                 self.back_off(cx);
+
+                // A former owner and its successor would otherwise preempt each other until the calls time out.
+                let mut is_former_owner = cx.cluster.phase() >= Some(Phase::Switch) && !cx.cluster.is_owner(self.partition);
+                mutant!(FormerProposerCompetes, is_former_owner = false);
+                if is_former_owner {
+                    self.calls.decline_unproposed(cx, in_flight, MOVED);
+                }
             }
             _ => {}
         }
@@ -217,7 +226,7 @@ impl Rounds {
         if !cluster.is_holder(self.partition) || !cluster.is_member(cluster.me()) {
             in_flight.stats.undecided += u64::from(self.undecided.take().is_some());
             self.barrier = Barrier::None;
-            self.calls.give_up(cx, in_flight, "the key has moved to other owners");
+            self.calls.give_up(cx, in_flight, MOVED);
         } else if !has_quorum(cluster, self.partition) {
             self.calls.give_up(cx, in_flight, &describe_missing(cluster, self.partition));
         } else {

@@ -419,6 +419,11 @@ pub const DIRECTED: &[Directed] = &[
         detects: &[Rule::FormerProposerStarved],
     },
     Directed {
+        name: "a former owner is preempted before it proposes",
+        run: transactions::former_owner_is_preempted,
+        detects: &[Rule::FormerProposerCompetes],
+    },
+    Directed {
         name: "a commit misses the future owners",
         run: transactions::commit_misses_new_owners,
         detects: &[Rule::RoundInOneLayout],
