@@ -9,6 +9,7 @@ use super::{counters, multi};
 use crate::broken::mutant;
 use crate::concurrent::for_each_concurrent;
 use crate::limits::RESP_CONCURRENT_KEYS;
+use crate::message::lock::LockMode;
 use crate::message::update::{KeyUpdate, Locking, Update, UpdateCall, UpdateEffect, UpdateError, UpdateReply};
 use crate::message::{Expiry, Quorum};
 use bytes::Bytes;
@@ -99,10 +100,7 @@ impl<B: RedisBackend> Database<B> {
         if is_unordered {
             return Box::pin(self.update_unordered(key, update)).await;
         }
-        self.update_under_lock(key, update).await
-    }
 
-    async fn update_under_lock(&self, key: &Bytes, update: Update) -> CommandResult {
         let Some(_running) = self.shared.updates.start_alone(key, &update) else {
             return Box::pin(self.update_in_group(key, update)).await;
         };
@@ -116,7 +114,11 @@ impl<B: RedisBackend> Database<B> {
         let quorums = if needs_majority { Quorums::default() } else { self.shared.policy.quorums };
 
         match self.send_update(key, update.clone(), Locking::Unordered, quorums).await {
-            Err(UpdateError::NeedsLock) => self.with_quorums(Quorums::default()).update_under_lock(key, update).await,
+            Err(UpdateError::NeedsLock) => {
+                // Its write is a transaction, so the increments at several peers can overlap.
+                let locked = self.lock([key.clone()], LockMode::Shared).await;
+                reply(locked.send_update(key, update, Locking::Held, Quorums::default()).await)
+            }
             result => reply(result),
         }
     }
