@@ -109,8 +109,11 @@ impl Transactions {
                     self.start(cx, replica, requests, call);
                 }
                 Diverted::Unanswered(call) => {
-                    let owner = cx.cluster.name_of(call.tried[call.tried.len() - 1]);
-                    let reason = format!("{owner}, an owner of the key, did not respond in time");
+                    let owner = call.tried[call.tried.len() - 1];
+                    let cause =
+                        if cx.cluster.is_live(owner) { "did not respond in time" } else { "received the request and went down" };
+                    let reason = format!("{}, an owner of the key, {cause}", cx.cluster.name_of(owner));
+
                     let may_take_effect = !call.transaction.is_read_only();
                     self.in_flight.give_up(cx, call, may_take_effect, &reason);
                 }
