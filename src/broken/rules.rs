@@ -74,7 +74,7 @@ rules! {
     /// Counter compaction absorbs other actors' amounts.
     FoldsOthers("folds_others", "coordinator", Night),
     /// Counter compaction absorbs amounts from its own actor's earlier generations.
-    FoldsOlder("folds_older", "coordinator", Night),
+    FoldsOlder("folds_older", "coordinator", Gate),
     /// Amounts are compacted again before the local replica has applied the previous compaction.
     FoldsUnseen("folds_unseen", "coordinator", Night),
     /// Absorbing an unacknowledged counter compaction does not supersede the dots that it superseded.
@@ -391,7 +391,7 @@ rules! {
     /// A member that is declared dead rebroadcasts its record without raising its incarnation.
     Unrefuted("unrefuted", "gossip", Gate),
     /// No event is emitted when a dead member comes back.
-    ReturnUnnoticed("return_unnoticed", "gossip", Night),
+    ReturnUnnoticed("return_unnoticed", "gossip", Gate),
     /// A member record replaces a newer one.
     OlderRecord("older_record", "gossip", Night),
 

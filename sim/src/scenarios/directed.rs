@@ -11,6 +11,7 @@ use crate::history::crdt::PLAIN;
 use crate::history::{KeyId, key_name};
 use crate::node::Down;
 use crate::oracle::Violation;
+use crate::plan::conditions::OldPeer;
 use crate::plan::{ClientPlan, Plan};
 use crate::workload::crdt::{increment, read_crdt};
 use crate::workload::{Operation, Workload, remove};
@@ -346,6 +347,44 @@ fn unreplicated_counter_compaction(seed: u64, print_trace: bool) -> Vec<Violatio
     wait(&mut world, 30 * SECOND);
     request(&mut world, reader, b, |_| read_crdt(PLAIN, Quorum::Default));
     world.stop_intercepting();
+    world.heal_and_check();
+    world.violations
+}
+
+/// A compaction at a reaches the other owners, but not a's disk. After its restart, a must not absorb the same amounts again.
+fn forgotten_counter_compaction(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start_cluster((seed, print_trace), 3, 4);
+    let a = 0;
+    let [before, during, after] = [0, 1, 2].map(|digit| world.add_counter_client(digit));
+    request(&mut world, before, a, |_| increment(PLAIN, 0, Quorum::All));
+    wait(&mut world, SECOND);
+
+    world.intercept(|_, _, message| if exchange_partition(message).is_some() { Action::Drop } else { Action::Send });
+    world.submit(during, a, |_| increment(PLAIN, 1, Quorum::All));
+    cut_power_before_sync(&mut world, a);
+    world.stop_client(during);
+
+    world.wait_until("all peers reconnect", World::is_fully_connected);
+    wait(&mut world, SECOND);
+    request(&mut world, after, a, |_| increment(PLAIN, 2, Quorum::All));
+
+    world.stop_intercepting();
+    world.heal_and_check();
+    world.violations
+}
+
+/// Gossip declares a member dead and then alive while its links stay up. They have no heartbeats, which would reveal its return.
+fn older_member_returns(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let old_peers = (0..3).map(|node| OldPeer { node, upgrade_after: None }).collect();
+    let mut world = start(Plan { old_peers, ..quiet_plan(seed, 3, 1) }, print_trace);
+
+    world.intercept(|from, to, _| if from == 2 || to == 2 { Action::Drop } else { Action::Send });
+    wait(&mut world, 30 * SECOND);
+    world.stop_intercepting();
+    wait(&mut world, 60 * SECOND);
+
+    let client = world.add_scripted_client();
+    request(&mut world, client, 0, |workload| workload.put_plain(KeyId(0), Quorum::All));
     world.heal_and_check();
     world.violations
 }

@@ -1,9 +1,9 @@
 //! The directed runs, and the mutants that each must detect.
 
 use super::{
-    Directed, delete_before_write, late_arrival, regained_partition, retry_after_record_loss, seal_with_pending_hint,
-    seal_without_fence_ack, source_wiped_during_exchange, stop_during_forward, unreplicated_counter_compaction,
-    write_from_ended_generation,
+    Directed, delete_before_write, forgotten_counter_compaction, late_arrival, older_member_returns, regained_partition,
+    retry_after_record_loss, seal_with_pending_hint, seal_without_fence_ack, source_wiped_during_exchange, stop_during_forward,
+    unreplicated_counter_compaction, write_from_ended_generation,
 };
 use crate::scenarios::{
     clocks, distant_locks, extensions, isolation, objects, ordering, prior_reads, redis, replica_repair, replication_factor,
@@ -284,6 +284,8 @@ pub const DIRECTED: &[Directed] = &[
         run: unreplicated_counter_compaction,
         detects: &[Rule::FoldsAlone],
     },
+    Directed { name: "a power cut loses a replicated compaction", run: forgotten_counter_compaction, detects: &[Rule::FoldsOlder] },
+    Directed { name: "an older member returns on its link", run: older_member_returns, detects: &[Rule::ReturnUnnoticed] },
     Directed {
         name: "a write is retried after the only record of its first attempt is lost",
         run: retry_after_record_loss,
