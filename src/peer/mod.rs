@@ -255,8 +255,6 @@ impl Peer {
         self.locks.finish_batch(&mut self.env.cx(now, outbox), &mut self.replica, &mut self.requests);
         if !self.locks.update_grants.is_empty() {
             self.with_updates(now, outbox, Updates::start_granted);
-            // A read that its grant has confirmed is already over.
-            self.with_updates(now, outbox, Updates::resume);
         }
 
         self.requests.draw_batch_salt();

@@ -416,13 +416,18 @@ impl Locks {
 
     fn deliver_grants(&mut self, cluster: &Cluster, replica: &mut Replica) {
         let mut all = std::mem::take(&mut self.server.granted);
-        if all.iter().filter(|granted| granted.digest_of.is_some()).nth(1).is_some() {
+        let mut lookups = Vec::new().into_iter();
+        if all.iter().any(|granted| granted.digest_of.is_some()) {
             let keys = all.iter().filter_map(|granted| granted.digest_of.as_deref());
-            replica.store().prefetch(keys.map(|key| Some((cluster.partition_to_serve(key).ok()?, key, false))));
+            lookups =
+                replica.store().prefetch(keys.map(|key| Some((cluster.partition_to_serve(key).ok()?, key, false)))).into_iter();
         }
 
         for Granted { member, id, digest_of, is_forced } in all.drain(..) {
-            let digest = digest_of.and_then(|key| replica.digest(cluster, cluster.partition_to_serve(&key).ok()?, &key));
+            let digest = digest_of.and_then(|key| {
+                let lookup = lookups.next()?;
+                replica.digest_at(cluster, lookup.partition?, &key, lookup)
+            });
             if member == cluster.me() {
                 self.on_grant(cluster, member, Grant { id, digest, is_forced });
             } else {

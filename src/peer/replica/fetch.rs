@@ -60,12 +60,13 @@ impl Replica {
         partition: PartitionId,
         key: &Bytes,
         selection: Option<&Selection>,
+        lookup: LookupHint,
     ) -> Option<LocalRead> {
         if !self.can_read_locally(cluster, partition, key) {
             return None;
         }
 
-        let Part { mut entry, hash, position, .. } = self.store.read_part(partition, key, selection).ok()?;
+        let Part { mut entry, hash, position, .. } = self.store.read_part_at(partition, key, selection, lookup).ok()?;
         if self.read_barrier(position) > self.store().durable() {
             return None;
         }

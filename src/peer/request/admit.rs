@@ -234,7 +234,7 @@ impl Requests {
 
         if let Some(locked) = locked.filter(|_| is_local) {
             params.precedes_write = true;
-            if locked.confirms(cx, replica, &params) && reply_from_local(cx, replica, &params, lookup) {
+            if locked.confirms(cx, replica, &params, lookup) && reply_from_local(cx, replica, &params, lookup) {
                 return Ok(());
             }
         }

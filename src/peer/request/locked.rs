@@ -7,6 +7,7 @@ use crate::peer::env::Cx;
 use crate::peer::outgoing::LockUse;
 use crate::peer::replica::Replica;
 use crate::ring::MemberId;
+use crate::storage::LookupHint;
 
 /// The circumstances of a request under a lock.
 #[derive(Clone, Copy, Debug)]
@@ -39,13 +40,13 @@ impl Locked {
     }
 
     /// True if the lock server has the same state as this owner. Its grant was then the other response of a majority read.
-    pub(super) fn confirms(&self, cx: &Cx<'_>, replica: &mut Replica, read: &ReadParams) -> bool {
+    pub(super) fn confirms(&self, cx: &Cx<'_>, replica: &mut Replica, read: &ReadParams, lookup: LookupHint) -> bool {
         let Some((server, digest)) = self.digest else { return false };
         let is_other_owner = server != cx.cluster.me() && cx.cluster.owners_of(read.partition).contains(&server);
         let is_quorum = read.r == 2 && read.must_see.is_none() && is_other_owner;
 
         mutant!(LockDigestUnread, return is_quorum);
-        is_quorum && replica.digest(cx.cluster, read.partition, &read.key) == Some(digest)
+        is_quorum && replica.digest_at(cx.cluster, read.partition, &read.key, lookup) == Some(digest)
     }
 }
 

@@ -75,7 +75,7 @@ impl PendingWrite {
 
         if is_holder
             && self.first_attempt.is_none()
-            && store.is_collection(partition, key)
+            && store.is_collection_at(partition, key, lookup)
             && let Some(selection) = self.intent.selection()
         {
             let part = store.read_part(partition, key, Some(&selection))?;
@@ -89,7 +89,7 @@ impl PendingWrite {
             store.read_hint(partition, key)?.unwrap_or_default()
         } else if self.first_attempt.is_some() || self.intent.needs_values() {
             // A patch needs the document's paths, and a retry replicates the values.
-            store.read(partition, key)?
+            store.read_at(partition, key, lookup).map(|(entry, position, _)| (entry, position))?
         } else if self.signed.is_none() {
             // A write without a context supersedes every version, whatever its path and size.
             store.read_only_dots(partition, key)?
@@ -295,8 +295,11 @@ impl Requests {
             }
         }
 
-        let compaction_bound =
-            if matches!(intent, Intent::Increment { .. }) { self.compaction_bound(cx.cluster, replica, key, entry) } else { None };
+        let compaction_bound = if matches!(intent, Intent::Increment { .. }) {
+            self.compaction_bound(cx.cluster, replica, *partition, key, entry)
+        } else {
+            None
+        };
         let view = View { folds: compaction_bound, ..as_view(cx, replica, entry, *partition) };
         let view = match pending.counter_read {
             Some(CounterRead::LiveUntil(expiry_ms)) => view.before(expiry_ms),
@@ -347,8 +350,14 @@ impl Requests {
 
     /// The dot after which an increment may compact this actor's amounts, or `None` if it may compact none. A fallback node never
     /// compacts: it keeps no trace of delivered hints, so it could accept an already compacted amount again.
-    fn compaction_bound(&mut self, cluster: &Cluster, replica: &Replica, key: &Bytes, entry: &Entry) -> Option<Dot> {
-        let partition = cluster.partition_of(key);
+    fn compaction_bound(
+        &mut self,
+        cluster: &Cluster,
+        replica: &Replica,
+        partition: PartitionId,
+        key: &Bytes,
+        entry: &Entry,
+    ) -> Option<Dot> {
         // A compacted amount would get a new dot, and escape the delete.
         let is_being_deleted = self.probes.range((key.clone(), OperationId(0))..).next().is_some_and(|(probe, _)| probe.0 == *key);
         if !cluster.is_holder(partition) || is_being_deleted {

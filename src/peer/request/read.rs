@@ -13,6 +13,7 @@ use crate::peer::cluster::health::{Criterion, Health};
 use crate::peer::env::Cx;
 use crate::peer::replica::{LocalCardinality, Replica};
 use crate::ring::MemberId;
+use crate::storage::LookupHint;
 use crate::vclock::{Path, Selection, pack};
 use bytes::Bytes;
 use std::collections::BTreeSet;
@@ -58,7 +59,7 @@ impl Requests {
 
         let local = match &cardinality {
             Some(cardinality) => Some(cardinality.sample.clone()),
-            None => replica.read_local(cx.cluster, partition, &key, selection.as_deref()),
+            None => replica.read_local(cx.cluster, partition, &key, selection.as_deref(), LookupHint::default()),
         };
         let filter = ReadFilter { path: path.clone(), wall_ms: cx.now.wall_ms };
         let mut read = Read::new((key, filter), targets, (r, must_see.map(|seen| *seen).unwrap_or_default()), cx.cluster.me());

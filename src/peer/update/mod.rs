@@ -12,7 +12,7 @@ use super::request::Requests;
 use super::request::locked::{Coordinator, Locked};
 use super::request::operation::{ReplyTo, send_reply};
 use super::transaction::Transactions;
-use crate::coordinator::update::{Isolation, Step, UpdateMachine};
+use crate::coordinator::update::{Answer, Isolation, Step, UpdateMachine};
 use crate::message::lock::LockId;
 use crate::message::update::{Locking, Update, UpdateCall, UpdateReply};
 use crate::message::{Expiry, Failure, FailureKind, Lsn, OperationId, Quorum};
@@ -99,23 +99,33 @@ impl Updates {
         }
 
         for (index, UpdateGrant { update, digest, .. }) in grants.into_iter().enumerate() {
-            self.run_step(cx, runners, update, lookups.get(index).copied().unwrap_or_default(), digest);
+            let lookup = lookups.get(index).copied().unwrap_or_default();
+            self.run_step(cx, runners, update, lookup, digest);
+
+            // A read that its grant has confirmed is already over, and its lookup also serves the write.
+            while let Some((id, answer)) = cx.outgoing.answers.pop_durable(runners.replica.store().durable()) {
+                self.advance(cx, runners, id, answer, if id == update { lookup } else { LookupHint::default() });
+            }
         }
     }
 
     /// Continues the updates whose steps have ended.
     pub fn resume(&mut self, cx: &mut Cx<'_>, runners: &mut Runners<'_>) {
         while let Some((id, answer)) = cx.outgoing.answers.pop_durable(runners.replica.store().durable()) {
-            // It may have been cancelled.
-            let Some(Running { machine, stall_ms, .. }) = self.running.get_mut(id) else { continue };
+            self.advance(cx, runners, id, answer, LookupHint::default());
+        }
+    }
 
-            if let Some(reply) = machine.advance(answer, cx.now.wall_ms) {
-                self.finish(cx, id, reply);
-            } else if *stall_ms > 0 && machine.is_writing() {
-                self.stalled.insert((cx.now.monotonic_ms + *stall_ms, id));
-            } else {
-                self.run_step(cx, runners, id, LookupHint::default(), None);
-            }
+    fn advance(&mut self, cx: &mut Cx<'_>, runners: &mut Runners<'_>, id: UpdateId, answer: Answer, lookup: LookupHint) {
+        // It may have been cancelled.
+        let Some(Running { machine, stall_ms, .. }) = self.running.get_mut(id) else { return };
+
+        if let Some(reply) = machine.advance(answer, cx.now.wall_ms) {
+            self.finish(cx, id, reply);
+        } else if *stall_ms > 0 && machine.is_writing() {
+            self.stalled.insert((cx.now.monotonic_ms + *stall_ms, id));
+        } else {
+            self.run_step(cx, runners, id, lookup, None);
         }
     }
 

@@ -13,7 +13,7 @@
 //! keeps changing, its slot holds the sum of its versions' hashes instead. Equal hashes still imply equal states. Equal states may
 //! have different hashes for a moment, which costs a comparison but no correctness.
 
-use super::{ApplyOutcome, Store, StoreError, key_state};
+use super::{ApplyOutcome, LookupHint, Store, StoreError, key_state};
 use crate::broken::mutant;
 use crate::limits::{COLLECTION_REHASH_MS, RECORD_BYTES_MAX};
 use crate::message::Lsn;
@@ -105,14 +105,30 @@ impl Store {
 
     /// True if the key's partition is loaded, and a part of its entry costs less than the whole.
     pub fn is_collection(&self, partition: PartitionId, key: &[u8]) -> bool {
-        let slot = self.index.partition(partition).loaded().and_then(|trie| trie.get(key)).filter(|slot| slot.flags & PLAIN == 0);
-        slot.is_some_and(|slot| {
+        self.is_collection_at(partition, key, LookupHint::default())
+    }
+
+    /// Like [`Store::is_collection`], with a prefetched lookup.
+    pub(crate) fn is_collection_at(&self, partition: PartitionId, key: &[u8], lookup: LookupHint) -> bool {
+        let found = self.index.partition(partition).loaded().and_then(|_| self.slot_at(partition, key, lookup));
+        found.filter(|(slot, _)| slot.flags & PLAIN == 0).is_some_and(|(slot, _)| {
             location_of(slot).bytes_max() >= self.collections.record_bytes_min || self.collections.get(partition, key).is_some()
         })
     }
 
     /// Reads at least the selected versions of a key, or all without a selection.
     pub fn read_part(&mut self, partition: PartitionId, key: &[u8], selection: Option<&Selection>) -> Result<Part, StoreError> {
+        self.read_part_at(partition, key, selection, LookupHint::default())
+    }
+
+    /// Like [`Store::read_part`], with a prefetched lookup.
+    pub(crate) fn read_part_at(
+        &mut self,
+        partition: PartitionId,
+        key: &[u8],
+        selection: Option<&Selection>,
+        lookup: LookupHint,
+    ) -> Result<Part, StoreError> {
         if let Some(selection) = selection.filter(|selection| !selection.is_whole())
             && let Some((key, collection)) = self.take_collection(partition, key)?
         {
@@ -126,7 +142,7 @@ impl Store {
             }
         }
 
-        let (entry, position, hash) = self.read_with_hash(partition, key)?;
+        let (entry, position, hash) = self.read_at(partition, key, lookup)?;
         Ok(Part { entry, omitted: Size::default(), hash, position })
     }
 

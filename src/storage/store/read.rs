@@ -147,7 +147,17 @@ impl Store {
 
     /// Like `read`, but also returns the hash of the live state (`vclock::leaf_hash`), or 0 if the key is absent.
     pub fn read_with_hash(&mut self, partition: PartitionId, key: &[u8]) -> Result<(Entry, Lsn, u64), StoreError> {
-        let Some(slot) = self.index.partition(partition).trie().get(key) else {
+        self.read_at(partition, key, LookupHint::default())
+    }
+
+    /// Like [`Store::read_with_hash`], with a prefetched lookup.
+    pub(crate) fn read_at(
+        &mut self,
+        partition: PartitionId,
+        key: &[u8],
+        lookup: LookupHint,
+    ) -> Result<(Entry, Lsn, u64), StoreError> {
+        let Some((slot, _)) = self.slot_at(partition, key, lookup) else {
             let (entry, position) = self.absent(partition, key);
             return Ok((entry, position, 0));
         };

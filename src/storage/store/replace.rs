@@ -42,7 +42,11 @@ impl Store {
         if let Some(collection) = self.collections.get(partition, key) {
             return Ok(Some(collection.versions.live_dots()));
         }
-        match self.index.location(partition, key).filter(|_| self.is_collection(partition, key)) {
+        if !self.is_collection(partition, key) {
+            return Ok(None);
+        }
+
+        match self.index.location(partition, key) {
             Some(location) => Ok(live_dots(&self.packed_at(location)?).ok()),
             None => Ok(None),
         }
