@@ -13,7 +13,7 @@ use crate::key_map::KeyMap;
 use crate::limits::COUNTER_COMPACTIONS_MAX;
 use crate::vclock::{Dot, DotSet};
 use bytes::Bytes;
-use std::collections::BTreeMap;
+use smallvec::SmallVec;
 
 /// A coordinator's pending counter compactions (folds) in the current generation.
 #[derive(Debug, Default)]
@@ -31,9 +31,15 @@ const SWEEP_INTERVAL_MIN: usize = 256;
 #[derive(Debug, Default)]
 struct KeyCompactions {
     /// Folds that the local replica may not have applied.
-    unapplied: Vec<Dot>,
-    /// Unacknowledged folds, each with the dots it supersedes.
-    unacked: BTreeMap<Dot, DotSet>,
+    unapplied: SmallVec<[Dot; 1]>,
+    /// Unacknowledged folds, in order, each with the dots it supersedes. There is usually one.
+    unacked: Vec<(Dot, DotSet)>,
+}
+
+impl KeyCompactions {
+    fn find_unacked(&self, fold: Dot) -> Result<usize, usize> {
+        self.unacked.binary_search_by_key(&fold, |(dot, _)| *dot)
+    }
 }
 
 impl CounterCompaction {
@@ -83,8 +89,8 @@ impl CounterCompaction {
 
         let mut superseded = DotSet::new();
         if let Some(compactions) = self.keys.get(key) {
-            for superseded_dots in compacted.iter().filter_map(|dot| compactions.unacked.get(dot)) {
-                superseded.union_with(superseded_dots);
+            for index in compacted.iter().filter_map(|dot| compactions.find_unacked(*dot).ok()) {
+                superseded.union_with(&compactions.unacked[index].1);
             }
         }
         superseded
@@ -94,7 +100,10 @@ impl CounterCompaction {
     pub fn begin(&mut self, key: &Bytes, fold: Dot, superseded_dots: DotSet) {
         let (_, compactions) = self.keys.get_or_insert_with(key, KeyCompactions::default);
         compactions.unapplied.push(fold);
-        compactions.unacked.insert(fold, superseded_dots);
+        match compactions.find_unacked(fold) {
+            Ok(index) => compactions.unacked[index].1 = superseded_dots,
+            Err(index) => compactions.unacked.insert(index, (fold, superseded_dots)),
+        }
         self.count += 1;
     }
 
@@ -104,8 +113,9 @@ impl CounterCompaction {
 
         let before = compactions.unacked.len();
         for dot in dots {
-            if let Some(superseded_dots) = compactions.unacked.remove(dot) {
-                compactions.unacked.retain(|other, _| !superseded_dots.contains(*other));
+            if let Ok(index) = compactions.find_unacked(*dot) {
+                let (_, superseded_dots) = compactions.unacked.remove(index);
+                compactions.unacked.retain(|(other, _)| !superseded_dots.contains(*other));
             }
         }
         self.count -= before - compactions.unacked.len();

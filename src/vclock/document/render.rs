@@ -9,7 +9,7 @@ use crate::vclock::path::segment_name;
 use crate::vclock::{Dot, Dots, Entry, Expiries, Kind, Path, Timestamp, Typed, Version, element_member, without_markers};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use smallvec::smallvec;
+use smallvec::{SmallVec, smallvec};
 
 /// A value in a response.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -117,7 +117,7 @@ fn with_visible<T>(
     let below = versions[from..].iter().take_while(|version| at.contains(&version.path));
     let arrays: Vec<&Version> = versions[..from].iter().filter(|version| version.is_array_above(at) && is_live(version)).collect();
     let elements = array_elements(&arrays, at, last_writer_wins);
-    let mut visible: Vec<&Version> = elements.iter().chain(below.filter(|version| is_live(version))).collect();
+    let mut visible: SmallVec<[&Version; 8]> = elements.iter().chain(below.filter(|version| is_live(version))).collect();
 
     // The context of a path read is these dots alone, so they must include the markers. A root read's context has them anyway.
     let dots = if at.is_root() {
@@ -147,7 +147,7 @@ fn array_elements(arrays: &[&Version], at: &Path, last_writer_wins: bool) -> Vec
 struct Candidate<'a> {
     shape: Shape,
     /// Non-empty, in (path, dot) order.
-    versions: Vec<&'a Version>,
+    versions: SmallVec<[&'a Version; 2]>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -200,7 +200,7 @@ fn candidates<'a>(versions: &[&'a Version], depth: usize) -> Vec<Candidate<'a>> 
         };
         match candidates.iter_mut().find(same) {
             Some(old) => old.versions.push(version),
-            None => candidates.push(Candidate { shape, versions: vec![version] }),
+            None => candidates.push(Candidate { shape, versions: smallvec![*version] }),
         }
     }
 

@@ -11,6 +11,7 @@ use crate::vclock::path::check_encoded;
 use crate::vclock::varint::{take, take_array, take_bytes, take_count};
 use crate::vclock::{Actor, Dot, DotSet, Entry, Generation, Kind, Path, Timestamp, Version, decode_dot_set};
 use bytes::Bytes;
+use smallvec::SmallVec;
 use std::cmp::Ordering;
 use std::ops::Range;
 
@@ -23,6 +24,10 @@ const GENERATION_BYTES_MIN: usize = 2;
 /// Memory limit for an entry's decoded paths, against input crafted to exhaust memory. Allows four concurrent documents of maximum
 /// size.
 const PATHS_BYTES_MAX: usize = 4 * DOCUMENT_PATH_BYTES_MAX;
+
+/// A list that needs no allocation for a small entry.
+type Short<T> = SmallVec<[T; 4]>;
+type AuthorRows = Short<AuthorRow>;
 
 /// A row of the author table.
 struct AuthorRow {
@@ -37,7 +42,7 @@ struct Header<'a> {
     context: DotSet,
     /// All that follows the context.
     after_context: &'a [u8],
-    rows: Vec<AuthorRow>,
+    rows: AuthorRows,
     min_time_ms: u64,
     /// Offsets of all blocks except the first.
     table: &'a [[u8; 4]],
@@ -77,8 +82,8 @@ fn header(packed: &[u8]) -> Result<Header<'_>, PackError> {
     Ok(Header { count, context, after_context, rows, min_time_ms, table: table.as_chunks().0, body: rest })
 }
 
-fn take_rows(rest: &mut &[u8]) -> Result<Vec<AuthorRow>, PackError> {
-    let mut rows: Vec<AuthorRow> = Vec::new();
+fn take_rows(rest: &mut &[u8]) -> Result<AuthorRows, PackError> {
+    let mut rows = AuthorRows::new();
     for _ in 0..take_count(rest, ACTOR_BYTES_MIN)? {
         let actor = Actor(u64::from_be_bytes(take_array(rest)?));
         let generations = take_count(rest, GENERATION_BYTES_MIN)?;
@@ -244,7 +249,7 @@ struct Collector<'a> {
     body: usize,
     paths: Vec<u8>,
     /// Each version's range in `paths`.
-    path_ranges: Vec<Range<usize>>,
+    path_ranges: Short<Range<usize>>,
     versions: Vec<Version>,
 }
 
@@ -254,7 +259,7 @@ impl<'a> Collector<'a> {
             packed,
             body: packed.len() - header.body.len(),
             paths: Vec::new(),
-            path_ranges: Vec::with_capacity(capacity),
+            path_ranges: Short::with_capacity(capacity),
             versions: Vec::with_capacity(capacity),
         }
     }
@@ -286,8 +291,8 @@ impl<'a> Collector<'a> {
 
     fn into_versions(mut self) -> Vec<Version> {
         let paths = Bytes::from(self.paths);
-        for (version, path_range) in self.versions.iter_mut().zip(self.path_ranges) {
-            version.path = Path::from_checked(paths.slice(path_range));
+        for (version, path_range) in self.versions.iter_mut().zip(&self.path_ranges) {
+            version.path = Path::from_checked(paths.slice(path_range.clone()));
         }
         self.versions
     }

@@ -1,6 +1,6 @@
 //! Decodes all leaves of an entry, at once or in steps, and rejects any encoding that is not canonical.
 
-use super::{Collector, Cursor, Header, LEAF_BYTES_MIN, PATHS_BYTES_MAX, header};
+use super::{Collector, Cursor, Header, LEAF_BYTES_MIN, PATHS_BYTES_MAX, Short, header};
 use crate::vclock::packed::encode::put_prefix;
 use crate::vclock::packed::{BLOCK_LEAVES, PackError};
 use crate::vclock::{Dot, DotSet, Entry, Version};
@@ -22,16 +22,16 @@ struct Validator {
     /// The path and dot of the last leaf.
     last: (Vec<u8>, Option<Dot>),
     min_time_ms: u64,
-    min_sequence: Vec<Option<u32>>,
+    min_sequence: Short<Option<u32>>,
     /// The author row and sequence number of each leaf so far.
-    dots: Vec<u64>,
+    dots: Short<u64>,
     path_bytes: usize,
 }
 
 impl Validator {
     fn new(header: &Header<'_>) -> Validator {
-        let min_sequence = vec![None; header.rows.len()];
-        let dots = Vec::with_capacity(header.count);
+        let min_sequence = Short::from_elem(None, header.rows.len());
+        let dots = Short::with_capacity(header.count);
         Validator { offset: 0, last: (Vec::new(), None), min_time_ms: u64::MAX, min_sequence, dots, path_bytes: 0 }
     }
 
