@@ -384,7 +384,12 @@ fn older_member_returns(seed: u64, print_trace: bool) -> Vec<Violation> {
     wait(&mut world, 60 * SECOND);
 
     let client = world.add_scripted_client();
-    request(&mut world, client, 0, |workload| workload.put_plain(KeyId(0), Quorum::All));
+    world.submit(client, 0, |workload| workload.put_plain(KeyId(0), Quorum::All));
+    world.wait_until("the write is answered", World::clients_are_done);
+    if !world.has_all_acknowledged(client) {
+        world.violations.push(Violation::new("liveness", "a member that has returned is still treated as down"));
+    }
+
     world.heal_and_check();
     world.violations
 }
