@@ -99,6 +99,11 @@ impl Shadow {
         self.hints.retain(|_, hint| !hint.at_crash.is_empty());
     }
 
+    /// The keys of the hints that must be recovered.
+    pub fn hinted_keys(&self) -> impl Iterator<Item = &Bytes> {
+        self.hints.keys().map(|(key, _)| key)
+    }
+
     /// Checks the recovered hints. `fetch` returns a key's hint and its targets.
     pub fn hints_after_recovery(&self, mut fetch: impl FnMut(&Bytes) -> Option<(Entry, Vec<MemberId>)>) -> Vec<Violation> {
         let mut violations = Vec::new();

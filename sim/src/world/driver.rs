@@ -14,6 +14,7 @@ use henge::message::{FetchMode, Lsn, Message, Reply};
 use henge::peer::{LookupHints, Peer};
 use henge::storage::DiskJob;
 use henge::unstable::{Effect, Event as PeerEvent, PeerMessage, Response};
+use std::collections::BTreeMap;
 
 impl World {
     /// Queues a message or request for the peer's next batch, which runs immediately if there is no batching delay.
@@ -389,13 +390,16 @@ impl World {
         self.check_promises(n);
         let shadow = std::mem::take(&mut self.nodes[n].shadow);
         if self.plan.syncs_every_write() {
+            // Each fetch runs the peer, which may then readdress the hints for an evicted member.
+            let targets: BTreeMap<_, _> = shadow.hinted_keys().map(|key| (key, self.hint_targets(n, key))).collect();
+
             let name = self.nodes[n].name.clone();
             let violations = shadow.after_recovery(|key| self.fetch_entry(n, key, FetchMode::Dots));
             self.violations.extend(violations.into_iter().map(|mut violation| {
                 violation.what = format!("{name}: {}", violation.what);
                 violation
             }));
-            let violations = shadow.hints_after_recovery(|key| self.fetch_hint(n, key));
+            let violations = shadow.hints_after_recovery(|key| self.fetch_entry(n, key, FetchMode::Dots).zip(targets[key].clone()));
             self.violations.extend(violations);
         }
         self.nodes[n].shadow = shadow;

@@ -123,9 +123,13 @@ impl World {
     /// A peer's hint for `key` and its targets. Returns `None` if the peer is down or waiting for its disk.
     pub(super) fn fetch_hint(&mut self, n: usize, key: &Bytes) -> Option<(Entry, Vec<MemberId>)> {
         let held = self.fetch_entry(n, key, FetchMode::Dots)?;
+        Some((held, self.hint_targets(n, key)?))
+    }
+
+    /// The members for which peer `n` has a hint of the key. Unlike a fetch, this does not run the peer.
+    pub(super) fn hint_targets(&self, n: usize, key: &Bytes) -> Option<Vec<MemberId>> {
         let partition = key_of(key).map(|key| self.partition(key))?;
-        let targets = self.nodes[n].peer.as_ref()?.store().targets_of_hint(partition, key);
-        Some((held, targets))
+        Some(self.nodes[n].peer.as_ref()?.store().targets_of_hint(partition, key))
     }
 
     /// Stops tracking delivered hints after peer `n` receives an acknowledgement from `to`.
