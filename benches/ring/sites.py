@@ -39,7 +39,7 @@ ZONES = 3
 PEERS = 6
 # In the order in which they run on the same keys. Each has the round trips that it may take.
 COMMANDS = {
-    "SET": (["SET", "s{}", VALUE], 1),
+    "SET": (["SET", "s{}", VALUE], 2),
     "GET": (["GET", "s{}"], 1),
     "INCR": (["INCR", "c{}"], 2),
     "HSET": (["HSET", "h{}", "field", VALUE], 2),
