@@ -11,9 +11,10 @@ use siphasher::sip::SipHasher13;
 pub(crate) struct KeyMap<V> {
     table: HashTable<(Bytes, V)>,
     hasher: SipHasher13,
+    /// A table with at most this capacity is not shrunk.
+    capacity_kept: usize,
 }
 
-/// A table with at most this capacity is not shrunk.
 const CAPACITY_KEPT: usize = 64;
 
 impl<V> Default for KeyMap<V> {
@@ -25,7 +26,12 @@ impl<V> Default for KeyMap<V> {
 impl<V> KeyMap<V> {
     /// Clients must not know the seed, or they could choose colliding keys.
     pub fn new(seed: &[u8; 16]) -> KeyMap<V> {
-        KeyMap { table: HashTable::new(), hasher: SipHasher13::new_with_key(seed) }
+        KeyMap { table: HashTable::new(), hasher: SipHasher13::new_with_key(seed), capacity_kept: CAPACITY_KEPT }
+    }
+
+    /// For a map that fills and empties all the time, and would otherwise hash its keys again at each change of size.
+    pub fn keeping_capacity(self, capacity_kept: usize) -> KeyMap<V> {
+        KeyMap { capacity_kept, ..self }
     }
 
     pub fn len(&self) -> usize {
@@ -85,7 +91,7 @@ impl<V> KeyMap<V> {
 
     /// Releases the memory of a table that is mostly empty.
     fn shrink(&mut self) {
-        if self.table.num_buckets() > CAPACITY_KEPT.max(8 * self.len()) {
+        if self.table.num_buckets() > self.capacity_kept.max(8 * self.len()) {
             self.table.shrink_to(2 * self.len(), |(stored, _)| self.hasher.hash(stored));
         }
     }

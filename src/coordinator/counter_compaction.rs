@@ -45,7 +45,8 @@ impl KeyCompactions {
 impl CounterCompaction {
     /// Like `default`, with a secret seed for its hash table.
     pub(crate) fn with_seed(seed: u64) -> CounterCompaction {
-        CounterCompaction { keys: KeyMap::new(&u128::from(seed).to_le_bytes()), ..CounterCompaction::default() }
+        let keys = KeyMap::new(&u128::from(seed).to_le_bytes()).keeping_capacity(4 * SWEEP_INTERVAL_MIN);
+        CounterCompaction { keys, ..CounterCompaction::default() }
     }
 
     /// True if this key's amounts may be compacted. `has_seen` tests whether the local replica has seen a dot.

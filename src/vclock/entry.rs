@@ -287,7 +287,12 @@ pub fn effective_expiry(versions: &[Version], version: &Version) -> u64 {
 }
 
 /// The expiry of an increment written at this path and time, in Unix milliseconds; 0 for never.
+#[inline]
 pub fn increment_expiry(versions: &[Version], path: &Path, time: Timestamp) -> u64 {
+    if versions.is_empty() {
+        return 0;
+    }
+
     let from = versions.partition_point(|other| other.path < *path);
     let at_path = without_markers(&versions[from..]).take_while(|other| other.path == *path);
     let ttls = at_path.filter(|other| other.kind == Kind::Term && other.expires_amount_at(time));

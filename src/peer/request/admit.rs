@@ -202,7 +202,7 @@ impl Requests {
     }
 
     /// Forwards a read, or starts it here. The caller must report a rejection.
-    #[inline]
+    #[inline(always)]
     pub fn admit_read(
         &mut self,
         cx: &mut Cx<'_>,
@@ -294,7 +294,7 @@ impl Requests {
 }
 
 /// Validates a read that this peer coordinates.
-#[inline]
+#[inline(always)]
 pub(super) fn read_params(
     cx: &mut Cx<'_>,
     to: ReplyTo,
@@ -380,6 +380,7 @@ fn check_clock(cx: &Cx<'_>, action: &str) -> Result<(), Rejection> {
 }
 
 /// Rejects a read if fewer than R replicas are reachable. Fallback nodes count towards R when a value is found.
+#[inline]
 fn check_read_quorum(cx: &Cx<'_>, partition: PartitionId, r: usize) -> Result<(), Rejection> {
     let cluster = cx.cluster;
     let owners = cx.cluster.owners_of(partition);

@@ -19,7 +19,7 @@ pub(in crate::peer) enum ReadMode {
 
 impl ReadMode {
     /// The mode of a read, and the path to read.
-    #[inline]
+    #[inline(always)]
     pub fn of(part: Part) -> Result<(ReadMode, Path), PathError> {
         let mode = match part {
             Part::Whole => ReadMode::Value,
@@ -35,7 +35,7 @@ impl ReadMode {
             return Ok((ReadMode::Snapshot { bytes_max }, Path::ROOT));
         }
         if let Some(page) = PageRequest::parse(text) {
-            return ReadMode::of(Part::Cardinality(page));
+            return Ok((ReadMode::Cardinality { page, attempts: 0 }, Path::ROOT));
         }
 
         let (path, sample) = Selection::parse_path(text)?;
