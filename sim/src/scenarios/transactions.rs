@@ -325,11 +325,11 @@ pub(super) fn commit_misses_new_owners(seed: u64, print_trace: bool) -> Vec<Viol
 
 /// Peer a stays a member, but the partition moves to much heavier joiners while a's batch is undecided.
 fn move_undecided_batch(seed: u64, print_trace: bool) -> World {
-    move_stalled_round(seed, print_trace, |message| matches!(message, ConsensusMessage::Accepted { .. }))
+    move_stalled_round(seed, print_trace, |message| matches!(message, ConsensusMessage::Accepted { .. })).0
 }
 
-/// Starts that move while peer a waits for the selected responses.
-fn move_stalled_round(seed: u64, print_trace: bool, is_held: fn(&ConsensusMessage) -> bool) -> World {
+/// Starts that move while peer a waits for the selected responses. Also returns that peer.
+fn move_stalled_round(seed: u64, print_trace: bool, is_held: fn(&ConsensusMessage) -> bool) -> (World, usize) {
     let mut world = start(Plan { ring: Some(RingPlan::scripted(3)), ..plan(seed, 6) }, print_trace);
     let [a, ..] = owners(&world);
     run(&mut world, a, [read(X)]);
@@ -338,7 +338,7 @@ fn move_stalled_round(seed: u64, print_trace: bool, is_held: fn(&ConsensusMessag
     let mut target: Vec<_> = world.nodes.iter().map(|node| node.founder()).collect();
     target[3..].iter_mut().for_each(|joiner| joiner.weight = 10);
     commit(&mut world, Command::Reshape(target));
-    world
+    (world, a)
 }
 
 pub(super) fn proposer_loses_partition(seed: u64, print_trace: bool) -> Vec<Violation> {
@@ -350,10 +350,15 @@ pub(super) fn proposer_loses_partition(seed: u64, print_trace: bool) -> Vec<Viol
 
 /// The former owner never finishes its read, so its transaction runs only if it is passed to the successor.
 pub(super) fn former_owner_is_preempted(seed: u64, print_trace: bool) -> Vec<Violation> {
-    let mut world = move_stalled_round(seed, print_trace, |message| matches!(message, ConsensusMessage::ReadResult(_)));
+    let (mut world, a) = move_stalled_round(seed, print_trace, |message| matches!(message, ConsensusMessage::ReadResult(_)));
     let evaluated = world.stats.transactions.evaluated();
     world.wait_until("reads switch", |world| world.config().phase() >= Some(Phase::Switch));
     wait(&mut world, 2 * SECOND);
+
+    // With some seeds, peer a keeps the partition despite its low weight, and must then finish the round itself.
+    if owners(&world).contains(&a) {
+        world.stop_intercepting();
+    }
 
     let [successor, ..] = owners(&world);
     world.transact(CLIENT + 1, successor, transaction([put(Y, "1")]), |_, _, _| {});
