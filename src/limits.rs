@@ -234,11 +234,24 @@ pub const DEDUP_TTL_MS: u64 = 5 * 60 * 1_000;
 pub const DEDUP_ENTRIES_MAX: usize = 262_144;
 /// Maximum TTL (milliseconds): a hundred years, so that expiry arithmetic cannot overflow.
 pub const TTL_MS_MAX: u64 = 100 * 365 * 24 * 3_600 * 1_000;
-/// Replicas and hints retain expired versions, hidden, for this long (milliseconds). Well above the expected clock skew.
-pub const EXPIRY_GRACE_MS: u64 = 60_000;
-/// A counter is reclaimed only after pulls that began this long after its TTL ended, to allow for clock skew and for changes of the
-/// TTL in flight (milliseconds). The rest of the grace period is the interval between such pulls.
-pub(crate) const COUNTER_TTL_SETTLE_MS: u64 = EXPIRY_GRACE_MS / 2;
+/// Replicas retain expired versions, hidden, for at least this long (milliseconds). What exceeds the settling time below is the
+/// time in which pulls must repeat.
+pub const EXPIRY_GRACE_MS: u64 = 90_000;
+/// A change of expiry is not acknowledged if its replication takes longer (milliseconds).
+pub(crate) const EXPIRY_CHANGE_MS_MAX: u64 = 10_000;
+/// This long after an expiry, not even the peer with the slowest clock can still acknowledge its extension (milliseconds).
+pub(crate) const EXPIRY_SETTLE_MS: u64 = CLOCK_AHEAD_MS_MAX + EXPIRY_CHANGE_MS_MAX;
+/// The pulls that reclaiming needs are requested this long in advance (milliseconds). Replicas then drop a key at the same time,
+/// instead of pulling its removal from each other.
+pub(crate) const EXPIRY_PULL_LEAD_MS: u64 = 8_000;
+/// A peer raises an alarm once reclaiming has waited this long for other owners (milliseconds).
+pub(crate) const RECLAIM_ALARM_MS: u64 = 60_000;
+/// Without a majority read, a coordinator compacts its amounts of a counter only once it has this many.
+pub(crate) const AMOUNTS_KEPT: usize = 8;
+/// Each loss of contact leaves some amounts uncompacted, up to this many.
+pub(crate) const AMOUNTS_KEPT_MAX: usize = 64;
+/// After this long in contact, hints and pulls have brought a replica the deletes that it had missed (milliseconds).
+pub(crate) const STEADY_CONTACT_MS: u64 = 60_000;
 /// Expired keys reclaimed per batch of inputs. Well above [`INPUTS_PER_BATCH_MAX`], so that reclaiming outpaces writes.
 pub const EXPIRED_PER_BATCH: usize = 256;
 /// Maximum keys per scan page.

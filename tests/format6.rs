@@ -40,7 +40,7 @@ async fn the_fixture_opens_with_its_objects_and_the_collector_keeps_them() {
 #[tokio::test]
 #[ignore = "overwrites the fixture"]
 async fn generate_fixture() {
-    let mut cluster = Cluster::new("format6-generate", 1).serving(&[Frontend::S3]).form().await;
+    let mut cluster = Cluster::new("format6-generate", 1).serving(&[Frontend::S3]).form_at_protocol_1().await;
     let clients = S3::clients(&cluster).await;
     contents::write(&clients[0]);
     cluster.peers[0].kill().await;

@@ -31,7 +31,7 @@ async fn the_field_with_the_inherited_expiry_is_still_there() {
 #[tokio::test]
 #[ignore = "overwrites the fixture"]
 async fn generate_fixture() {
-    let mut cluster = Cluster::formed("inherited-generate", 1).await;
+    let mut cluster = Cluster::new("inherited-generate", 1).form_at_protocol_1().await;
     let (client, soon_ms) = (cluster.client().await, UNIX_EPOCH.elapsed().unwrap().as_millis() as u64 + 3_000);
     let set = |path: &str, flags: u64| {
         let patch = PatchBody::Set { path: path.into(), json: "1".into() };

@@ -24,6 +24,7 @@ mod format3;
 mod format4;
 mod format5;
 mod format6;
+mod format7;
 mod gossip;
 mod guide;
 mod handoff;

@@ -76,7 +76,7 @@ async fn a_transaction_needs_protocol_3_and_a_valid_body() {
 
 #[tokio::test]
 async fn a_protocol_1_link_carries_only_its_own_kinds_and_is_refused_after_an_upgrade() {
-    let mut cluster = Cluster::formed("negotiation-link", 2).await;
+    let mut cluster = Cluster::new("negotiation-link", 2).form_at_protocol_1().await;
     let (_, hello) = client(&cluster.peers[1], 1).await;
     cluster.peers[1].kill().await;
     let mut link = dial(&cluster.peers[0], &hello, 1).await;
@@ -97,7 +97,7 @@ async fn a_protocol_1_link_carries_only_its_own_kinds_and_is_refused_after_an_up
 
 #[tokio::test]
 async fn a_member_of_protocol_4_prevents_a_change_of_n() {
-    let mut cluster = Cluster::formed("negotiation-replicas", 2).await;
+    let mut cluster = Cluster::new("negotiation-replicas", 2).form_at_protocol_1().await;
     let (_, hello) = client(&cluster.peers[1], 4).await;
     cluster.peers[1].kill().await;
     let _link = dial(&cluster.peers[0], &hello, 4).await;
@@ -112,7 +112,7 @@ async fn a_member_of_protocol_4_prevents_a_change_of_n() {
 #[tokio::test]
 async fn replies_to_forwarded_requests_share_frames_only_from_protocol_5_on() {
     const REQUESTS: usize = 200;
-    let mut cluster = Cluster::formed("negotiation-batches", 2).await;
+    let mut cluster = Cluster::new("negotiation-batches", 2).form_at_protocol_1().await;
     let (_, hello) = client(&cluster.peers[1], 1).await;
     cluster.peers[1].kill().await;
     for (protocol, expected_frames) in [(4, REQUESTS..=REQUESTS), (5, 1..=REQUESTS / 10)] {

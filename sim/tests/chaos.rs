@@ -92,6 +92,14 @@ async fn everyday_idioms_work_with_skewed_clocks() {
     }
 }
 
+#[tokio::test]
+async fn deletes_and_expiries_hold_across_a_cut() {
+    let _guard = CLUSTER_LOCK.lock().await;
+    let program = Program::build().expect("cargo builds henge");
+    let report = applications::idioms::run_splits(&program).await.expect("the cluster starts and heals");
+    assert!(report.replies > 0 && report.violations.is_empty(), "{report:#?}");
+}
+
 /// Reports a fault that could not be injected. In CI a missing tool fails the test; missing privileges, which no installation
 /// can supply, do not.
 fn report_skipped(fault: &str, reason: &str) {

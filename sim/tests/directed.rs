@@ -1,7 +1,9 @@
 //! The directed scenarios that have no mutant. `cargo sim mutants` runs the others, with and without theirs.
 
 use sim::idioms::SKEWS_MS;
-use sim::scenarios::{bucket_reaches_one_owner, everyday_idioms, first_zone_is_lost, full_disk, large_string, large_string_races};
+use sim::scenarios::{
+    bucket_reaches_one_owner, everyday_idioms, first_zone_is_lost, full_disk, large_string, large_string_races, splits_with_skew,
+};
 
 #[test]
 fn redis_commands_store_large_strings_as_objects() {
@@ -34,5 +36,12 @@ fn everyday_idioms_work_through_the_ends_of_their_ttls() {
         for seed in 0..5 {
             assert_eq!(everyday_idioms(seed, skew_ms), [], "seed {seed}, with clocks {skew_ms} ms apart");
         }
+    }
+}
+
+#[test]
+fn deletes_and_expiries_hold_across_a_cut_with_clocks_a_minute_apart() {
+    for offset_ms in [-59_000, -5_000, 5_000, 59_000] {
+        assert_eq!(splits_with_skew(0, offset_ms), [], "the cut-off peer is {offset_ms} ms ahead");
     }
 }

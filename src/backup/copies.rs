@@ -103,7 +103,7 @@ impl<D: Disk> Copies<D> {
     pub fn read_chunk(&mut self, object: &Manifest, offset: u64) -> Result<Option<Bytes>, CopiesError> {
         let length = object.chunk_at(offset).bytes.end - offset;
         for replica in self.replicas(&object.chunk_key(offset)) {
-            if let Some(chunk) = replica?.entry.versions().iter().find(|version| version.value.len() as u64 == length) {
+            if let Some(chunk) = replica?.entry.live().iter().find(|version| version.value.len() as u64 == length) {
                 return Ok(Some(chunk.value.clone()));
             }
         }

@@ -180,8 +180,6 @@ rules! {
     ReplacementDropsUnseen("replacement_drops_unseen", "storage", Gate),
     /// A hint is read and delivered without the changes that were logged as deltas.
     HintDeltasIgnored("hint_deltas_ignored", "storage", Gate),
-    /// A replica reclaims a value with an inherited expiry although it may have missed an extension.
-    InheritedExpiryReclaimed("inherited_expiry_reclaimed", "storage", Gate),
     /// Pulls from former owners count towards the completeness of a rebuilt replica.
     FormerOwnerCounts("former_owner_counts", "storage", Gate),
 
@@ -342,7 +340,7 @@ rules! {
     ScanIgnoresDistance("scan_ignores_distance", "peer", Gate),
     /// A request for a minority goes to a far owner if the near one has lost the majority.
     MinorityAvoidsCutOffOwner("minority_avoids_cut_off_owner", "peer", Gate),
-    /// A replica reclaims an expired counter although it may have missed a change of the TTL.
+    /// A replica reclaims an expired value although it may have missed a change of the TTL.
     StaleCounterReclaimed("stale_counter_reclaimed", "peer", Gate),
     /// An INCR that starts a counter again leaves its expired amounts, which slower clocks still count.
     ExpiredCountKept("expired_count_kept", "peer", Gate),
@@ -545,4 +543,48 @@ rules! {
     BlockTtlByLocalClock("block_ttl_by_local_clock", "ops", Gate),
     /// A script's TIME is the wall clock of its peer.
     ScriptTimeLocal("script_time_local", "ops", Gate),
+    /// An upgraded cluster still changes an expiry by writing the value again.
+    LivesUnused("lives_unused", "peer", Gate),
+    /// A deadline also ends the value with which a stale replica has replaced the key.
+    DeadlineGovernsLaterLife("deadline_governs_later_life", "vclock", Gate),
+    /// A deadline extends a delayed member that expired with an earlier life of the key.
+    DeadlineRevivesExpired("deadline_revives_expired", "vclock", Gate),
+    /// A deadline hides what a cut-off site has added after its end.
+    DeadlineHidesLaterWrite("deadline_hides_later_write", "vclock", Gate),
+    /// An expired string is reclaimed although it hides an older sibling.
+    ExpiredWinnerReclaimed("expired_winner_reclaimed", "vclock", Gate),
+    /// A new counter has a life of its own.
+    NewCountersDiffer("new_counters_differ", "coordinator", Gate),
+    /// An addition does not take the life of its key.
+    AdditionStartsLife("addition_starts_life", "coordinator", Gate),
+    /// The same, if the key has expired at a replica that has missed its extension.
+    LateAdditionStartsLife("late_addition_starts_life", "coordinator", Gate),
+    /// A deadline from a faster clock governs a key that is created again.
+    DeadlineCapturesNewValue("deadline_captures_new_value", "coordinator", Gate),
+    /// KEEPTTL supersedes the deadline that a concurrent one needs.
+    KeptExpiryDropsDeadline("kept_expiry_drops_deadline", "coordinator", Gate),
+    /// A change of expiry does not supersede the values that it finds expired.
+    DeadlineKeepsExpired("deadline_keeps_expired", "coordinator", Gate),
+    /// A deadline does not govern the unseen values that its predecessor has extended.
+    DeadlineForgetsEarlier("deadline_forgets_earlier", "coordinator", Gate),
+    /// The deadline of a small key is replicated without its values.
+    DeadlineSentAlone("deadline_sent_alone", "coordinator", Gate),
+    /// A replica stores a collection's deadline although it lacks some members.
+    LoneDeadlineAccepted("lone_deadline_accepted", "peer", Gate),
+    /// A change of expiry is acknowledged by fewer than a majority of the owners.
+    DeadlineOnMinority("deadline_on_minority", "peer", Gate),
+    /// A replica reclaims a value that a slower peer may have extended since the last pull.
+    ReclaimIgnoresSkew("reclaim_ignores_skew", "peer", Gate),
+    /// An amount does not copy its counter's expiry.
+    AmountDropsExpiry("amount_drops_expiry", "coordinator", Gate),
+    /// A native increment starts a permanent counter at a replica that has missed the key.
+    StaleIncrementUnread("stale_increment_unread", "peer", Gate),
+    /// Every increment folds earlier amounts, also without a majority read.
+    FoldsUnread("folds_unread", "peer", Gate),
+    /// A cut-off coordinator folds the amounts from before the cut.
+    FoldsAcrossCut("folds_across_cut", "peer", Gate),
+    /// An increment in a block or script turns a counter into a string.
+    TransactionRewritesCounter("transaction_rewrites_counter", "coordinator", Gate),
+    /// A transaction folds the amounts of plain increments.
+    TransactionFoldsPlain("transaction_folds_plain", "coordinator", Gate),
 }

@@ -3,9 +3,9 @@
 use super::cluster::survey::inspect;
 use super::layout::plural;
 use super::{Exit, GlobalArgs, output};
-use crate::client::{Client, Connector};
+use crate::client::{Admin, Client, Connector};
 use crate::limits;
-use crate::membership::RingConfig;
+use crate::membership::{PROTOCOL, RingConfig};
 use crate::message::{Description, Failure};
 use crate::ring::{Change, ClusterId, Founder};
 use crate::server::names::DisplayNames;
@@ -111,7 +111,7 @@ pub(super) async fn form(addresses: &[String], replicas: u8, partitions: u16, co
     check_distinct(&descriptions)?;
     let (change, new) = match existing_bootstrap(&descriptions)? {
         Some(change) => (change, false),
-        None => (new_change(&descriptions, replicas, partitions), true),
+        None => (new_change(&descriptions, replicas, partitions, initial_protocol(addresses, &connector).await?), true),
     };
     let config = newest_config(&descriptions, &change, &connector).await;
     check_members(&descriptions, &change, &config)?;
@@ -125,6 +125,17 @@ pub(super) async fn form(addresses: &[String], replicas: u8, partitions: u16, co
     }
     let [_, replicas] = config.replication_factors(&change);
     Ok(Formed { change, members: config.participants().count(), replicas, new, bootstrapped })
+}
+
+/// The protocol that a new cluster requires: the current one, unless a founder is too old to read that from the cluster's id.
+async fn initial_protocol(addresses: &[String], connector: &Connector) -> Result<u16, Exit> {
+    for address in addresses {
+        if Admin::connect_with(address, connector).await?.protocol() < PROTOCOL {
+            output::eprint_line(format!("warning: {address} runs an older release; upgrade it, and run `henge cluster upgrade`"));
+            return Ok(1);
+        }
+    }
+    Ok(PROTOCOL)
 }
 
 /// The newest configuration among these peers. Peers that predate ring changes have the initial one.
@@ -221,10 +232,10 @@ fn cluster(change: &Change) -> ClusterId {
 }
 
 /// Creates a bootstrap record. The replication factor is kept even if it exceeds the peer count, to leave room for growth.
-fn new_change(descriptions: &[(String, Description)], replicas: u8, partitions: u16) -> Change {
+fn new_change(descriptions: &[(String, Description)], replicas: u8, partitions: u16, protocol: u16) -> Change {
     let founders: Vec<Founder> = descriptions.iter().map(|(_, description)| description.founder.clone()).collect();
     Change::Formed {
-        cluster: ClusterId(rand::random()),
+        cluster: ClusterId::with_protocol(rand::random(), protocol),
         secret: rand::random(),
         partitions,
         replicas,

@@ -1,11 +1,16 @@
 //! Prepares a write: the leaves it creates, the dots it supersedes, and the scope in which replicas report siblings.
 
-mod expiry;
-mod increment;
+mod amount;
+mod deadline;
+mod life;
 mod limits;
-mod steps;
+mod marks;
+#[cfg(test)]
+mod tests;
 
-pub(crate) use steps::Planner;
+pub(crate) use amount::FoldScope;
+pub(crate) use life::Lifetime;
+pub(crate) use marks::steps::Planner;
 
 use super::write::{Plan, ReceiptContext};
 use crate::broken::mutant;
@@ -13,13 +18,14 @@ use crate::limits::{
     DOCUMENT_BYTES_MAX, DOCUMENT_LEAVES_MAX, DOCUMENT_PATH_BYTES_MAX, KEY_STATE_BYTES_MAX, SIBLINGS_MAX, VALUE_BYTES_MAX,
 };
 use crate::message::{Body, Change, DotFilter, DotReport, PatchBody, Scope, WriteExpiry};
+use crate::vclock::version::{Life, Version, Versions};
 use crate::vclock::{
     DocumentEdit, DocumentError, Dot, DotSet, Dots, Entry, Interval, Kind, Leaf, Path, PathError, SignedContext, Size, Timestamp,
-    Versions, elements, leaves_from_json, merge_patch, pack, prepare_edit, remove, set,
+    elements, leaves_from_json, merge_patch, pack, prepare_edit, remove, set,
 };
 use bytes::Bytes;
-use expiry::draft_expiry;
-use increment::draft_increment;
+use marks::expiry::draft_expiry;
+use marks::increment::draft_increment;
 use smallvec::{SmallVec, smallvec};
 use std::sync::Arc;
 
@@ -124,6 +130,10 @@ pub struct Draft {
     remaining: DotSet,
     /// Overrides the expiry of the request (milliseconds since 1970; 0: never).
     expiry_ms: Option<u64>,
+    /// The life of the new values.
+    life: Life,
+    /// Stored versions that are replicated with the new ones.
+    carried: Vec<Version>,
 }
 
 impl Intent {
@@ -247,16 +257,8 @@ fn draft_whole(leaves: &[Leaf], view: View<'_>, signed: Option<&SignedContext>) 
         }
     }
 
-    Draft {
-        leaves: leaves.into(),
-        times: Vec::new(),
-        superseded: view.entry.dots().filter(|dot| context.contains(*dot)).collect(),
-        scope: signed.is_none().then(Scope::whole),
-        receipt: context.clone(),
-        context,
-        remaining: DotSet::new(),
-        expiry_ms: None,
-    }
+    let superseded = view.entry.dots().filter(|dot| context.contains(*dot)).collect();
+    Draft { scope: signed.is_none().then(Scope::whole), ..Draft::with_context(leaves.into(), superseded, context) }
 }
 
 fn draft_patch(changes: &[DocumentEdit], view: View<'_>, signed: Option<&SignedContext>) -> Result<Draft, DraftError> {
@@ -273,24 +275,9 @@ fn draft_patch(changes: &[DocumentEdit], view: View<'_>, signed: Option<&SignedC
     let mut context: DotSet = superseded.iter().copied().collect();
     mutant!(FilledPatch, context.union_with(view.clock));
 
-    let mut receipt = context.clone();
-    if let Some(signed) = signed {
-        receipt.union_with(&signed.context);
-        receipt.union_with(&signed.live);
-    }
-    let remaining = signed.map(|signed| surviving_dots(view.entry, signed, &context)).unwrap_or_default();
-
     let scope = Scope { set: edit.paths.into(), removed: edit.removed, objects: edit.objects };
-    Ok(Draft {
-        leaves: edit.leaves.into(),
-        times: Vec::new(),
-        context,
-        superseded,
-        scope: signed.is_none().then_some(scope),
-        receipt,
-        remaining,
-        expiry_ms: None,
-    })
+    let draft = Draft { scope: signed.is_none().then_some(scope), ..Draft::with_context(edit.leaves.into(), superseded, context) };
+    Ok(draft.with_client_context(view.entry, signed))
 }
 
 /// This replica must have seen every dot that the client saw live.
@@ -302,10 +289,6 @@ pub(super) fn check_seen(view: View<'_>, signed: Option<&SignedContext>) -> Resu
     if unseen.is_empty() { Ok(()) } else { Err(DraftError::Behind) }
 }
 
-fn ttl_leaf(path: &Path) -> Leaf {
-    Leaf { path: path.clone(), kind: Kind::Term, value: Bytes::new() }
-}
-
 /// The client's live dots that a patch does not supersede. The receipt repeats them, because the coordinator of the next patch with
 /// that context must be able to map each to its leaf (mutant `blind_patch`).
 fn surviving_dots(entry: &Entry, signed: &SignedContext, superseded: &DotSet) -> DotSet {
@@ -313,6 +296,38 @@ fn surviving_dots(entry: &Entry, signed: &SignedContext, superseded: &DotSet) ->
 }
 
 impl Draft {
+    /// A write of these leaves that supersedes exactly these versions.
+    fn new(leaves: Leaves, superseded: Dots) -> Draft {
+        let context = superseded.iter().copied().collect();
+        Draft::with_context(leaves, superseded, context)
+    }
+
+    fn with_context(leaves: Leaves, superseded: Dots, context: DotSet) -> Draft {
+        Draft {
+            leaves,
+            times: Vec::new(),
+            receipt: context.clone(),
+            context,
+            superseded,
+            scope: None,
+            remaining: DotSet::new(),
+            expiry_ms: None,
+            life: Life::OWN,
+            carried: Vec::new(),
+        }
+    }
+
+    /// Passes the client's context through to the receipt of a write that does not depend on it.
+    fn passing_context(mut self, signed: Option<&SignedContext>) -> Draft {
+        if let Some(signed) = signed {
+            self.receipt.union_with(&signed.context);
+            self.receipt.union_with(&signed.live);
+            self.remaining = signed.live.clone();
+            self.remaining.subtract(&self.context);
+        }
+        self
+    }
+
     /// Number of dots needed: one per leaf.
     pub fn dots(&self) -> u32 {
         self.leaves.len() as u32
@@ -341,7 +356,7 @@ impl Draft {
     /// Lets the new leaves live as long as the last of the versions they supersede. An edited array thus keeps its TTL, and the
     /// empty object left by a removal does not outlive the document.
     pub(super) fn inheriting_expiry(mut self, entry: &Entry) -> Draft {
-        let superseded = entry.versions().iter().filter(|version| self.context.contains(version.dot));
+        let superseded = entry.live().iter().filter(|version| self.context.contains(version.dot));
         let expiries = entry.expiries();
         self.expiry_ms = superseded.map(|version| expiries.of(version)).max_by_key(|expiry_ms| (*expiry_ms == 0, *expiry_ms));
         self
@@ -365,7 +380,10 @@ impl Draft {
         omitted: Size,
     ) -> Result<Draft, DraftError> {
         if omitted.leaves > 0 {
-            self.check(view, true, omitted)?;
+            // A deadline counts towards no limit.
+            if self.leaves.iter().any(|leaf| leaf.kind != Kind::Term) {
+                self.check(view, true, omitted)?;
+            }
             if let Some(signed) = signed {
                 // The view does not show which of the client's other dots are still live. Repeating a dead one is harmless.
                 self.remaining = signed.live.clone();
@@ -392,8 +410,10 @@ impl Draft {
         let dots: Dots = (0..self.leaves.len()).map(dot_of).collect();
         let mut times = self.times.into_iter();
         let versions = self.leaves.into_iter().zip(&dots).map(|(leaf, dot)| {
-            let expiry_ms = if leaf.kind == Kind::Amount { 0 } else { self.expiry_ms.unwrap_or(expiry_ms) };
-            leaf.into_version(*dot, times.next().flatten().unwrap_or(time), expiry_ms)
+            // An amount without a life has a counter TTL instead.
+            let expiry_ms =
+                if leaf.kind == Kind::Amount && self.life == Life::OWN { 0 } else { self.expiry_ms.unwrap_or(expiry_ms) };
+            Version { life: self.life, ..leaf.stamp(*dot, times.next().flatten().unwrap_or(time), expiry_ms) }
         });
 
         let mut context = self.context;
@@ -403,7 +423,7 @@ impl Draft {
                 context.insert_interval(Interval { actor: last.actor, first: 1, last: last.counter })
             }
         );
-        let entry = pack(&Entry::new(versions.collect::<Versions>(), context));
+        let entry = pack(&Entry::of(versions.chain(self.carried).collect::<Versions>(), context));
 
         let shown = Some(Box::new(ReceiptContext { context: self.receipt, left: self.remaining }));
         let before = if dots.is_empty() { Timestamp(u64::MAX) } else { time };

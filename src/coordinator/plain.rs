@@ -3,7 +3,8 @@
 
 use super::{Intent, Plan, ReceiptContext};
 use crate::message::DotReport;
-use crate::vclock::{Dot, DotSet, Leaf, Version, pack_single};
+use crate::vclock::version::Version;
+use crate::vclock::{Dot, DotSet, Leaf, pack_single};
 use bytes::Bytes;
 use smallvec::smallvec;
 
@@ -53,12 +54,11 @@ mod tests {
             let clock: DotSet =
                 dots.map(|_| Dot { actor: Actor(rng.random_range(1..4)), counter: rng.random_range(1..9) }).collect();
             let current = clock.dots().nth(rng.random_range(0..9));
-            let entry =
-                Entry::new(Vec::from_iter(current.map(|dot| leaf.clone().into_version(dot, Timestamp(1), 0))), DotSet::new());
+            let entry = Entry::of(Vec::from_iter(current.map(|dot| leaf.clone().stamp(dot, Timestamp(1), 0))), DotSet::new());
             let (dot, time, expiry_ms) = (Dot { actor: Actor(1), counter: 9 }, Timestamp(2), rng.random_range(0..3));
             let view = View { entry: &entry, clock: &clock, folds: None, wall_ms: 0, time };
             let general = intent.prepare(view, None, expiry_ms > 0).unwrap().plan("k".into(), dot, time, expiry_ms);
-            let plain = Plan::plain("k".into(), &leaf.clone().into_version(dot, time, expiry_ms), current, &clock, true);
+            let plain = Plan::plain("k".into(), &leaf.clone().stamp(dot, time, expiry_ms), current, &clock, true);
             assert_eq!(format!("{plain:?}"), format!("{general:?}"));
         }
     }

@@ -7,8 +7,9 @@ use super::draft::{Draft, DraftError, Intent, View, check_seen};
 use crate::limits::TTL_MS_MAX;
 use crate::message::{Failure, FailureKind};
 use crate::vclock::array::{self, BadIndex};
+use crate::vclock::version::Version;
 use crate::vclock::{
-    Actor, DocumentEdit, Dot, DotSet, Entry, Kind, Leaf, Path, SignedContext, Timestamp, Value, Version, counter_add, render, set,
+    Actor, DocumentEdit, Dot, DotSet, Entry, Kind, Leaf, Path, SignedContext, Timestamp, Value, counter_add, render, set,
 };
 use bytes::Bytes;
 
@@ -72,24 +73,14 @@ impl Intent {
     /// The subtree that decides what a write to [`Intent::target`] means: the outermost array above the target, or else itself.
     pub(crate) fn extent<'a>(&'a self, entry: &'a Entry) -> Option<&'a Path> {
         let target = self.target()?;
-        Some(entry.versions().iter().find(|version| version.is_array_above(target)).map_or(target, |array| &array.path))
+        Some(entry.live().iter().find(|version| version.is_array_above(target)).map_or(target, |array| &array.path))
     }
 
     /// Like [`Intent::draft`], but resolves the write against the stored value first.
     pub(crate) fn prepare(&self, view: View<'_>, signed: Option<&SignedContext>, has_ttl: bool) -> Result<Draft, PrepareError> {
+        self.check_increment(view)?;
+
         let is_in_array = |path: &Path| unexpired(view).any(|version| version.is_array_above(path));
-        if let Intent::Increment { path, amount, .. } = self {
-            if is_in_array(path) {
-                return Err(PrepareError::CrdtInArray(path.clone()));
-            }
-
-            let amounts = unexpired(view).filter(|version| version.kind == Kind::Amount && version.path == *path);
-            let sum = amounts.map(|version| i128::from(version.amount())).sum();
-            if counter_add(sum, *amount).is_none() {
-                return Err(PrepareError::Overflow { sum, amount: *amount });
-            }
-        }
-
         match self.changes() {
             [DocumentEdit::Set { path, .. }] if has_ttl && is_in_array(path) => Err(PrepareError::TtlInArray(path.clone())),
             [DocumentEdit::Set { path, leaves }] if is_in_array(path) => {
@@ -103,6 +94,21 @@ impl Intent {
             }
             _ => Ok(self.draft(view, signed)?),
         }
+    }
+
+    pub(super) fn check_increment(&self, view: View<'_>) -> Result<(), PrepareError> {
+        let Intent::Increment { path, amount, .. } = self else { return Ok(()) };
+
+        let mut sum = 0;
+        for version in unexpired(view) {
+            if version.is_array_above(path) {
+                return Err(PrepareError::CrdtInArray(path.clone()));
+            }
+            if version.kind == Kind::Amount && version.path == *path {
+                sum += i128::from(version.amount());
+            }
+        }
+        counter_add(sum, *amount).map(drop).ok_or(PrepareError::Overflow { sum, amount: *amount })
     }
 
     fn changes(&self) -> &[DocumentEdit] {
@@ -142,13 +148,13 @@ fn is_in_set(view: View<'_>, path: &Path) -> bool {
 
 fn unexpired(view: View<'_>) -> impl Iterator<Item = &Version> {
     let expiries = view.entry.expiries();
-    view.entry.versions().iter().filter(move |version| !expiries.has_expired(version, view.wall_ms))
+    view.entry.live().iter().filter(move |version| !expiries.has_expired(version, view.wall_ms))
 }
 
 /// The JSON text that was split into these leaves.
 fn json_of(leaves: &[Leaf], path: &Path) -> Bytes {
-    let version = |(counter, leaf): (u64, &Leaf)| leaf.clone().into_version(Dot { actor: Actor(0), counter }, Timestamp(0), 0);
-    let entry = Entry::new((1..).zip(leaves).map(version).collect::<Vec<_>>(), DotSet::new());
+    let version = |(counter, leaf): (u64, &Leaf)| leaf.clone().stamp(Dot { actor: Actor(0), counter }, Timestamp(0), 0);
+    let entry = Entry::of((1..).zip(leaves).map(version).collect::<Vec<_>>(), DotSet::new());
     match render(&entry, path, 0, false).and_then(|rendered| rendered.value) {
         Some(Value::Json(json)) => json,
         other => unreachable!("the leaves of one JSON value render as {other:?}"),

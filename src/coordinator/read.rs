@@ -15,7 +15,8 @@ use super::{Effects, Outcome};
 use crate::broken::mutant;
 use crate::message::{Agreed, Apply, Fetch, FetchMode, Fetched, Message, OperationId, PartialFetch};
 use crate::ring::MemberId;
-use crate::vclock::{Dot, DotSet, Entry, Kind, Path, Selection, Totals, Version, pack, pack_without_values, unpack};
+use crate::vclock::version::Version;
+use crate::vclock::{Dot, DotSet, Entry, Kind, Path, Selection, Totals, pack, pack_without_values, unpack};
 use bytes::Bytes;
 use smallvec::SmallVec;
 use std::sync::Arc;
@@ -154,14 +155,14 @@ impl ReadFilter {
     /// none may return only a plain value, because fallback nodes may hold just part of a document or of a set of siblings.
     pub fn verdict(&self, merged: &Entry, (complete, others): (usize, usize), needed: usize) -> Verdict {
         let is_visible = self.any_visible(merged);
-        let is_plain = matches!(merged.versions(), [only] if is_plain_version(only));
+        let is_plain = is_plain_value(merged.live());
         verdict(is_visible, is_plain, complete, others, needed)
     }
 
     /// True if any version of the entry is part of the result.
     pub fn any_visible(&self, entry: &Entry) -> bool {
         let expiries = entry.expiries();
-        entry.versions().iter().any(|version| self.is_visible(version, expiries.of(version)))
+        entry.live().iter().any(|version| self.is_visible(version, expiries.of(version)))
     }
 
     /// True if a live version that expires at `expiry_ms` (milliseconds since 1970; 0: never) is part of the result.
@@ -185,9 +186,9 @@ pub(super) fn verdict(is_visible: bool, is_plain: bool, complete: usize, others:
     }
 }
 
-/// True if the version alone is a whole value. Empty objects, counter amounts and set elements are only parts of one.
-pub(super) fn is_plain_version(version: &Version) -> bool {
-    version.path.is_root() && matches!(version.kind, Kind::Bytes | Kind::Typed | Kind::Scalar | Kind::Array)
+/// True for one whole value, with or without deadlines.
+fn is_plain_value(versions: &[Version]) -> bool {
+    matches!(versions, [value, rest @ ..] if value.is_plain() && rest.iter().all(Version::is_key_expiry))
 }
 
 impl Read {
@@ -228,7 +229,7 @@ impl Read {
         let Some(selection) = self.selection.as_deref().filter(|selection| selection.is_sample()) else { return true };
 
         let witnesses = |entry: &Entry| -> Vec<Dot> {
-            entry.versions().iter().filter(|version| !selection.covers(&version.path)).map(|version| version.dot).collect()
+            entry.live().iter().filter(|version| !selection.covers(&version.path)).map(|version| version.dot).collect()
         };
         let expected = witnesses(&merged.entry);
         self.responses().all(|(_, response)| witnesses(self.entry_of(response)) == expected)
@@ -250,11 +251,11 @@ impl Read {
     fn restrict(&self, entry: Entry) -> Box<Entry> {
         let Some(selection) = self.selection.as_deref().filter(|selection| !selection.is_sample()) else { return Box::new(entry) };
 
-        let (versions, mut context) = entry.into_parts();
+        let (versions, mut context) = entry.split();
         let (covered, others): (Vec<Version>, Vec<Version>) =
             versions.into_iter().partition(|version| selection.covers(&version.path));
         context.union_with(&others.iter().map(|version| version.dot).collect());
-        Box::new(Entry::new(covered, context))
+        Box::new(Entry::of(covered, context))
     }
 
     /// Requests the key from a replica. `hash` is the digest of the local entry.
@@ -275,7 +276,7 @@ impl Read {
     /// The first value of the local entry, if it has been read.
     pub fn local_value(&self) -> Option<&[u8]> {
         let local = self.replicas.first()?.response.as_ref()?.entry.as_ref()?;
-        local.versions().first().map(|version| &version.value[..])
+        local.live().first().map(|version| &version.value[..])
     }
 
     /// Updates the time at which expiry is evaluated (milliseconds since 1970). A version that expires during the read is hidden,
@@ -705,10 +706,10 @@ pub fn repair(key: &Bytes, merged: &Merged, operation: OperationId, effects: &mu
     mutant!(RepairBare, entry = pack_without_values(&merged.entry));
     mutant!(
         RepairPicks,
-        if let Some(newest) = merged.entry.versions().iter().max_by_key(|version| version.time) {
+        if let Some(newest) = merged.entry.live().iter().max_by_key(|version| version.time) {
             let mut context = merged.entry.context().clone();
             context.extend(merged.entry.dots());
-            entry = pack(&Entry::new(vec![newest.clone()], context));
+            entry = pack(&Entry::of(vec![newest.clone()], context));
         }
     );
 
@@ -727,7 +728,7 @@ fn is_seen(dots: &DotSet, entry: &Entry) -> bool {
 }
 
 fn same_dots(a: &Entry, b: &Entry) -> bool {
-    a.versions().len() == b.versions().len() && a.dots().eq(b.dots())
+    a.live().len() == b.live().len() && a.dots().eq(b.dots())
 }
 
 #[cfg(test)]

@@ -61,7 +61,7 @@ impl Target<'_> {
     fn context(&self, entry: &Entry, key: &[u8], dots: &[Dot]) -> Bytes {
         let (Target::Path(_, Some(signing_keys)) | Target::Sample(Some(signing_keys))) = self else { return Bytes::new() };
         // DEL uses a sample's context. That of a counter is outdated by the next increment, which compacts the amounts.
-        if matches!(self, Target::Sample(_)) && without_markers(entry.versions()).any(|version| version.kind.is_counter()) {
+        if matches!(self, Target::Sample(_)) && without_markers(entry.live()).any(|version| version.kind.is_counter()) {
             return Bytes::new();
         }
 
@@ -181,7 +181,9 @@ fn filled(entry: &Entry) -> DotSet {
 mod tests {
     use super::*;
     use crate::vclock::Kind;
-    use crate::vclock::{Actor, Dot, Timestamp, Version, pack, plain};
+    use crate::vclock::version::Life;
+    use crate::vclock::version::Version;
+    use crate::vclock::{Actor, Dot, Timestamp, pack, plain};
 
     #[test]
     fn fast_path_response_matches_the_general_path() {
@@ -190,8 +192,9 @@ mod tests {
             [(Kind::Bytes, 0, true), (Kind::Bytes, 11, true), (Kind::Bytes, NOW_MS, false), (Kind::Scalar, 0, false)]
         {
             let (dot, value) = (Dot { actor: Actor(1), counter: 2 }, Bytes::from_static(b"1"));
-            let version = Version { dot, path: Path::ROOT, kind, value: value.clone(), time: Timestamp(3), expiry_ms };
-            let entry = Entry::new([version], DotSet::new());
+            let version =
+                Version { dot, path: Path::ROOT, kind, value: value.clone(), time: Timestamp(3), expiry_ms, life: Life::OWN };
+            let entry = Entry::of([version], DotSet::new());
             let fast = plain_found(&plain(&pack(&entry)).expect("the entry is a plain value"), value, 2, NOW_MS);
             let merged = Merged { entry, answered: 2, agreed: 2, stood_in: 0, behind: Vec::new() };
             let general = found_or_missing(&merged, b"k", &Path::ROOT, NOW_MS, false, None);

@@ -1,13 +1,14 @@
 //! The `why` request: explains a read's result by querying all reachable members and comparing their versions.
 
-use super::read::{ReadFilter, Verdict, is_plain_version, verdict};
+use super::read::{ReadFilter, Verdict, verdict};
 use super::{Effects, Outcome};
 use crate::limits::WHY_VERSIONS_MAX;
 use crate::message::{
     Choice, Fate, Fetch, FetchMode, Fetched, Held, Judged, Manifest, Message, OperationId, ReplicaDiagnostics, Says, Would,
 };
 use crate::ring::MemberId;
-use crate::vclock::{Actor, Dot, DotSet, Entry, Kind, Path, Typed, Version, unpack, without_markers};
+use crate::vclock::version::Version;
+use crate::vclock::{Actor, Dot, DotSet, Entry, Expiries, Kind, Path, Typed, unpack, without_markers};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -122,13 +123,13 @@ impl WhyQuery {
     /// The result so far. `author` maps an actor to its member.
     pub fn report(&self, author: impl Fn(Actor) -> Option<MemberId>) -> WhyReport {
         let presence = self.version_presence();
-        let is_needed = |version: &Version| self.filter.selects(version) || version.is_extension();
+        let is_needed = |version: &Version| self.filter.selects(version) || version.is_key_expiry();
         let mut shown: Vec<&VersionPresence<'_>> = presence.iter().filter(|presence| is_needed(presence.version)).collect();
         let state = live_state(&shown);
 
         // Markers show only in the expiries of their values.
         let all = state_of(shown.iter().map(|presence| presence.version));
-        let data: DotSet = without_markers(all.versions()).map(|version| version.dot).collect();
+        let data: DotSet = without_markers(all.live()).map(|version| version.dot).collect();
         shown.retain(|presence| data.contains(presence.version.dot));
 
         let statuses = statuses(&shown, &state, self.filter.wall_ms);
@@ -160,7 +161,7 @@ impl WhyQuery {
         let responders = self.responders();
         let mut presence: BTreeMap<(&Path, Dot), VersionPresence<'_>> = BTreeMap::new();
         for (bit, Responder { entry, .. }) in responders.iter().enumerate() {
-            for version in entry.versions() {
+            for version in entry.live() {
                 let slot = presence.entry((&version.path, version.dot));
                 slot.or_insert(VersionPresence { version, live: 0, superseded: 0 }).live |= 1 << bit;
             }
@@ -199,7 +200,7 @@ impl WhyQuery {
             kind: version.kind as u8,
             bytes: value_bytes(version) as u32,
             wall_ms: version.time.wall_ms(),
-            expiry_ms: state.expiry_of(version),
+            expiry_ms: Expiries::at(state.live(), &version.path).of(version),
             held_by: members_in(presence.live),
             fate: status,
             gone_at: members_in(presence.superseded),
@@ -239,8 +240,9 @@ impl WhyQuery {
             let live = self.live_among(mask, presence);
             let is_visible = !live.is_empty();
             // Whether the value is plain depends on the whole key, regardless of the path.
-            let whole: Vec<&VersionPresence<'_>> = presence.iter().filter(|presence| presence.is_live_among(mask)).collect();
-            let is_plain = matches!(whole.as_slice(), [only] if is_plain_version(only.version));
+            let whole: Vec<&VersionPresence<'_>> =
+                presence.iter().filter(|presence| presence.is_live_among(mask) && !presence.version.is_deadline()).collect();
+            let is_plain = matches!(whole.as_slice(), [only] if only.version.is_plain());
 
             let verdict = verdict(is_visible, is_plain, complete, others, r);
             let same = verdict != Verdict::Unreachable && live.iter().map(dot_of).eq(all.iter().map(dot_of));
@@ -265,7 +267,7 @@ fn live_state(versions: &[&VersionPresence<'_>]) -> Entry {
 }
 
 fn state_of<'a>(versions: impl Iterator<Item = &'a Version>) -> Entry {
-    Entry::new(versions.cloned().collect::<Vec<_>>(), DotSet::new())
+    Entry::of(versions.cloned().collect::<Vec<_>>(), DotSet::new())
 }
 
 impl From<Verdict> for Says {
@@ -286,7 +288,7 @@ fn replica_state(response: &Response) -> Held {
     Held {
         is_readable: response.entry.is_some(),
         complete: response.complete,
-        versions: response.entry.as_ref().map_or(0, |entry| without_markers(entry.versions()).count() as u32),
+        versions: response.entry.as_ref().map_or(0, |entry| without_markers(entry.live()).count() as u32),
         context_intervals: response.diagnostics.context_intervals,
         owed: response.diagnostics.owed.clone(),
     }
@@ -353,7 +355,7 @@ fn overlapping<'a>(versions: &'a [&'a Version], path: &'a Path) -> impl Iterator
 
 /// The size of a value without its content type. That of a large object saturates at `u32::MAX`.
 fn value_bytes(version: &Version) -> usize {
-    if let Some(manifest) = Manifest::of_version(version) {
+    if let Some(manifest) = Manifest::stored_in(version) {
         return manifest.length.min(u32::MAX.into()) as usize;
     }
     match version.kind {

@@ -206,6 +206,11 @@ impl Write {
         &self.plan.key
     }
 
+    /// The dots that the write has created.
+    pub(crate) fn dots(&self) -> &[Dot] {
+        &self.plan.dots
+    }
+
     /// The write concern.
     pub fn concern(&self) -> WriteConcern {
         self.concern
@@ -419,13 +424,13 @@ impl Write {
 
         // Include the write's versions. Otherwise a replica that missed the first round would lose the old value without getting
         // the new one.
-        let (mut versions, mut context) = unpack(&entry).expect("a locally packed entry is valid").into_parts();
+        let (mut versions, mut context) = unpack(&entry).expect("a locally packed entry is valid").split();
         // A retry replicates the key's whole current state, which may include versions that are now superseded.
         versions.retain(|version| !reported.contains(version.dot));
         mutant!(CoverAlone, versions.clear());
         context.union_with(&reported);
 
-        self.plan.entry = pack(&Entry::new(versions, context));
+        self.plan.entry = pack(&Entry::of(versions, context));
         self.plan.naming = DotReport::Nothing;
         if let Some(shown) = &mut self.plan.shown {
             shown.context.union_with(&reported);

@@ -8,13 +8,11 @@
 
 mod compat;
 mod delivery;
-mod expired;
 #[cfg(test)]
 mod tests;
 
 pub use compat::*;
 pub use delivery::{Delivery, Handoff};
-pub use expired::without_expired;
 
 mod delivery_message;
 pub(crate) use delivery_message::delivery_message;

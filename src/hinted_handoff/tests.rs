@@ -3,7 +3,8 @@ use crate::limits::{HINT_BACKOFF_MS_MIN, HINT_TIMEOUT_MS, HINTS_IN_FLIGHT_MAX};
 use crate::message::{Lsn, OperationId};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::PendingHint;
-use crate::vclock::{Actor, Dot, DotSet, Entry, Kind, Path, Timestamp, Version, pack, unpack};
+use crate::vclock::version::{Life, Version};
+use crate::vclock::{Actor, Dot, DotSet, Entry, Kind, Path, Timestamp, pack, unpack};
 use bytes::Bytes;
 
 const TARGET: MemberId = MemberId(1);
@@ -130,6 +131,7 @@ fn delivery_starts_over_after_the_target_goes_down() {
 }
 
 #[test]
+#[allow(deprecated)]
 fn expired_version_is_delivered_as_its_dot_only() {
     let dot = |counter| Dot { actor: Actor(1), counter };
     let version = |counter, expiry_ms| Version {
@@ -139,10 +141,11 @@ fn expired_version_is_delivered_as_its_dot_only() {
         value: Bytes::from_static(b"x"),
         time: Timestamp(0),
         expiry_ms,
+        life: Life::OWN,
     };
     let entry = |versions: &[(u64, u64)], expired: &[u64]| {
         let versions = versions.iter().map(|(counter, expiry)| version(*counter, *expiry)).collect::<Vec<_>>();
-        Entry::new(versions, expired.iter().map(|counter| dot(*counter)).collect::<DotSet>())
+        Entry::of(versions, expired.iter().map(|counter| dot(*counter)).collect::<DotSet>())
     };
     let packed = pack(&entry(&[(1, 0), (2, 1_000), (3, 100_000)], &[9]));
     assert_eq!(without_expired(&packed, 60_999), None, "still within the grace period");
@@ -152,7 +155,7 @@ fn expired_version_is_delivered_as_its_dot_only() {
     assert_eq!(unpack(&dots_only).expect("an entry"), entry(&[], &[2]));
     let amount = Version { kind: Kind::Amount, value: Bytes::from_static(&[1; 8]), ..version(1, 0) };
     let ttl = Version { kind: Kind::Term, value: Bytes::new(), ..version(2, 1_000) };
-    let counter = pack(&Entry::new(vec![amount, ttl], DotSet::new()));
+    let counter = pack(&Entry::of(vec![amount, ttl], DotSet::new()));
     assert!(unpack(&counter).is_ok());
     assert_eq!(without_expired(&counter, 61_000), None, "the owners may have a later TTL for the same amounts");
 }

@@ -83,6 +83,11 @@ impl RingConfig {
         self.protocol >= crate::vclock::PROTOCOL_ATTRIBUTES
     }
 
+    /// True if writes have lives and deadlines, likewise.
+    pub(crate) fn has_lives(&self) -> bool {
+        self.protocol >= crate::vclock::PROTOCOL_LIVES
+    }
+
     /// True if a layout has another N than the formation. Releases before protocol 5 cannot decode that.
     pub(crate) fn overrides_replicas(&self) -> bool {
         self.replicas.or(self.target_replicas()).is_some()
@@ -101,10 +106,17 @@ impl RingConfig {
 
     /// The configuration of epoch 0.
     pub fn initial(formed: &Change) -> RingConfig {
-        let Change::Formed { founders, .. } = formed;
+        let Change::Formed { cluster, founders, .. } = formed;
         let mut members = founders.clone();
         members.sort_unstable_by_key(|member| member.member);
-        RingConfig { epoch: 0, protocol: 1, members, transition: None, evicted: BTreeSet::new(), replicas: None }
+        RingConfig {
+            epoch: 0,
+            protocol: cluster.initial_protocol(),
+            members,
+            transition: None,
+            evicted: BTreeSet::new(),
+            replicas: None,
+        }
     }
 
     /// The phase of the change in progress.

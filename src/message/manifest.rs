@@ -12,7 +12,7 @@ use super::extent::{Extent, deserialize_extents};
 use super::{Body, Failure, FailureKind, Found, KeySnapshot, Typed, Value};
 use crate::limits::{OBJECT_BYTES_MAX, PARTITIONS_MAX, VALUE_BYTES_MAX};
 use crate::ring::partition_of;
-use crate::vclock::Version;
+use crate::vclock::version::Version;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -67,10 +67,10 @@ pub(crate) fn check_unreserved(key: &[u8], body: Option<&Body>) -> Result<(), Fa
 
 /// Fails if an encoded snapshot holds a manifest, which only an upload may write.
 pub(crate) fn check_no_manifest(packed: &Bytes) -> Result<(), Failure> {
-    let is_manifest = |version: &Version| Typed::of_version(version).is_some_and(|typed| Manifest::is_reserved(&typed));
+    let is_manifest = |version: &Version| Typed::stored_in(version).is_some_and(|typed| Manifest::is_reserved(&typed));
     // Values are encoded verbatim, so the search saves decoding all other snapshots.
     let has_manifest = memchr::memmem::find(packed, MANIFEST_TYPE.as_bytes()).is_some()
-        && KeySnapshot::decode(packed).is_ok_and(|snapshot| snapshot.versions().iter().any(is_manifest));
+        && KeySnapshot::decode(packed).is_ok_and(|snapshot| snapshot.live().iter().any(is_manifest));
     if has_manifest { Err(reserved()) } else { Ok(()) }
 }
 
@@ -187,8 +187,12 @@ impl Manifest {
     }
 
     /// The manifest that a stored version is, if any.
-    pub fn of_version(version: &Version) -> Option<Manifest> {
-        Manifest::of_typed(&Typed::of_version(version)?)
+    pub fn of_version(version: &crate::vclock::Version) -> Option<Manifest> {
+        Manifest::stored_in(&version.to_stored())
+    }
+
+    pub(crate) fn stored_in(version: &Version) -> Option<Manifest> {
+        Manifest::of_typed(&Typed::stored_in(version)?)
     }
 
     fn of_typed(typed: &Typed) -> Option<Manifest> {

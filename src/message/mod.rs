@@ -4,13 +4,13 @@
 
 mod cardinality;
 mod compat;
-mod counter_read;
 mod etag;
 mod exchange;
 mod extent;
 mod fence;
 mod gossip;
 pub(crate) mod heartbeat;
+mod key_read;
 pub(crate) mod lock;
 mod manifest;
 mod peer;
@@ -27,7 +27,6 @@ mod why;
 pub(crate) use crate::vclock::PROTOCOL_ATTRIBUTES;
 #[doc(hidden)]
 pub use compat::*;
-pub(crate) use counter_read::CounterRead;
 pub use etag::{ETag, ParseETagError};
 #[doc(hidden)]
 pub use exchange::{
@@ -39,6 +38,7 @@ pub(crate) use extent::{Chunk, Extent, Verifier};
 pub use fence::{ActorAsk, ActorDenial, FenceAsk, FencePromise};
 #[doc(hidden)]
 pub use gossip::{Gossip, MemberRecord, MemberSummary, MemberUpdate, Probe, Rank, RetiredActor};
+pub(crate) use key_read::KeyRead;
 #[doc(hidden)]
 pub use manifest::{INTERNAL_PREFIX, InternalKey, is_internal_key};
 pub use manifest::{Manifest, ObjectId};

@@ -168,7 +168,7 @@ pub struct DotFilter {
 impl DotFilter {
     /// The filter for a whole-value write. `written` must contain only that write's versions.
     pub fn for_whole_value(written: &Entry) -> DotFilter {
-        let before = written.versions().first().map_or(Timestamp(u64::MAX), |version| version.time);
+        let before = written.live().first().map_or(Timestamp(u64::MAX), |version| version.time);
         DotFilter { scope: Scope::whole(), dots: written.dots().collect(), before }
     }
 }

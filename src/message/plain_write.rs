@@ -1,8 +1,6 @@
 //! A plain write as typed data, and its encoding as one of four requests.
 
-use super::{
-    Body, CounterRead, Expire, Expiry, PatchBody, Put, Quorum, Remove, Request, Retry, TTL_ABSOLUTE, TTL_INHERITED, Update,
-};
+use super::{Body, Expire, Expiry, KeyRead, PatchBody, Put, Quorum, Remove, Request, Retry, TTL_ABSOLUTE, TTL_INHERITED, Update};
 use bytes::Bytes;
 use std::hash::Hasher;
 
@@ -63,8 +61,8 @@ pub(crate) enum WriteExpiry {
     At(u64),
     /// Like `At`, unless the key turns out to live longer.
     Inherited(u64),
-    /// For an increment, the expiry of the counter that its client has read.
-    AsRead(CounterRead),
+    /// The write adds to the key as its client has read it, and keeps its expiry.
+    AsRead(KeyRead),
     /// The key's current expiry is removed.
     Clear,
 }
@@ -91,7 +89,7 @@ impl PlainWrite {
                     // An increment takes no absolute time: a counter's TTL hides only earlier amounts, so the increment would
                     // outlive a time in the past.
                     PatchBody::Increment { .. } if ttl_ms != 0 => {
-                        CounterRead::decode(ttl_ms).map_or(WriteExpiry::After(ttl_ms), WriteExpiry::AsRead)
+                        KeyRead::decode(ttl_ms).map_or(WriteExpiry::After(ttl_ms), WriteExpiry::AsRead)
                     }
                     _ => WriteExpiry::decode(ttl_ms),
                 };
@@ -198,11 +196,32 @@ impl WriteExpiry {
         }
     }
 
-    pub fn counter_read(self) -> Option<CounterRead> {
-        if let WriteExpiry::AsRead(read) = self { Some(read) } else { None }
+    /// The read from which the write keeps its key's expiry.
+    #[inline]
+    pub fn kept(self) -> Option<KeyRead> {
+        match self {
+            WriteExpiry::AsRead(read) => Some(read),
+            WriteExpiry::Inherited(expiry_ms) => Some(KeyRead { expiry_ms: Some(expiry_ms), is_majority: false }),
+            _ => None,
+        }
     }
 
-    /// True if the written values will expire.
+    /// The nearest form that a coordinator knows before protocol 6.
+    pub fn without_read(self, is_increment: bool) -> WriteExpiry {
+        match self {
+            WriteExpiry::AsRead(KeyRead { expiry_ms: Some(at_ms @ 1..), is_majority }) if !is_increment => {
+                if is_majority {
+                    WriteExpiry::At(at_ms)
+                } else {
+                    WriteExpiry::Inherited(at_ms)
+                }
+            }
+            WriteExpiry::AsRead(_) => WriteExpiry::Unset,
+            other => other,
+        }
+    }
+
+    /// True if the write names an expiry.
     pub fn is_set(self) -> bool {
         matches!(self, WriteExpiry::After(_) | WriteExpiry::At(_) | WriteExpiry::Inherited(_))
     }
@@ -212,6 +231,7 @@ impl WriteExpiry {
         match ttl_ms {
             0 => WriteExpiry::Unset,
             1..=TTL_ABSOLUTE => WriteExpiry::After(ttl_ms),
+            _ if let Some(read) = KeyRead::decode(ttl_ms) => WriteExpiry::AsRead(read),
             _ if ttl_ms > TTL_ABSOLUTE + TTL_INHERITED => WriteExpiry::Inherited(ttl_ms - TTL_ABSOLUTE - TTL_INHERITED),
             _ => WriteExpiry::At(ttl_ms - TTL_ABSOLUTE),
         }
@@ -245,7 +265,7 @@ mod tests {
         let w = Quorum::All;
 
         for flags in [0, TTL_INHERITED, TTL_ABSOLUTE, TTL_ABSOLUTE | TTL_INHERITED] {
-            for ttl_ms in [0, 1, (1 << 48) - 1, 1 << 48, TTL_INHERITED - 1].map(|ms| ms | flags) {
+            for ttl_ms in [0, 1, (1 << 48) - 1, 1 << 48, 1 << 61, 1 << 61 | 3 << 48 | 9, TTL_INHERITED - 1].map(|ms| ms | flags) {
                 let update =
                     |patch| Update { key: key(), patch, context: context(), w, deadline_ms: 7, retry: None, strict: true, ttl_ms };
                 let expire =

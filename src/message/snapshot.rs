@@ -1,8 +1,9 @@
 //! The lossless form of one key, which a backup reads from one cluster and restores into another.
 
 use super::{Found, Get, Manifest, Quorum, Reply, Value};
+use crate::vclock::version::{Life, Version, Versions};
 use crate::vclock::{
-    DotSet, Entry, Kind, PackError, Timestamp, Typed, Version, Versions, is_leaf_text, pack, unpack, without_markers,
+    Actor, Dot, DotSet, Entry, Kind, Leaf, PackError, Timestamp, Typed, end_ms, is_leaf_text, pack, unpack, without_markers,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -15,6 +16,8 @@ pub const PROTOCOL_SNAPSHOTS: u16 = 4;
 
 /// Starts the path of a [`Get`] that returns a snapshot. It is not a valid path, so earlier releases refuse it.
 const SNAPSHOT_PATH: &str = "\\snapshot:";
+/// The expiry of a version that only hides its siblings.
+const EXPIRED_MS: u64 = 1;
 /// An upper bound on the encoded size of a version, without its path and value.
 const VERSION_OVERHEAD_BYTES: usize = 64;
 
@@ -75,19 +78,39 @@ impl Restored {
 }
 
 impl KeySnapshot {
-    /// The versions that have not expired at `wall_ms` (Unix milliseconds). It is empty if a read would find no value.
+    /// The versions that have not expired at `wall_ms` (Unix milliseconds). It is empty if a read would find no value. An
+    /// expired one stays, with the expiry 1, if it hides an older sibling from last-writer-wins reads.
     pub fn of(entry: &Entry, wall_ms: u64) -> KeySnapshot {
+        KeySnapshot::of_part(entry, wall_ms, false)
+    }
+
+    /// Like [`KeySnapshot::of`]. If the key `has_more` versions, any expired plain value may hide one.
+    pub(crate) fn of_part(entry: &Entry, wall_ms: u64, has_more: bool) -> KeySnapshot {
         let expiries = entry.expiries();
         let is_live = |version: &&Version| !expiries.has_expired(version, wall_ms);
-        // Without the markers, an inherited expiry must be what they have made of it.
-        let expiry_ms = |version: &Version| if version.kind == Kind::Amount { version.expiry_ms } else { expiries.of(version) };
-        let copy = |version: &Version| Version { expiry_ms: expiry_ms(version), ..writable(version) };
-        let versions: Versions = without_markers(entry.versions()).filter(is_live).map(copy).collect();
+        let has_lives = entry.has_lives();
+
+        // Backups have neither lives, deadlines nor markers, so that every release can restore them.
+        let mut versions = Versions::new();
+        for version in without_markers(entry.live()).filter(is_live).filter(|version| !has_lives || version.kind != Kind::Term) {
+            let expiry_ms = if version.kind == Kind::Amount && !has_lives { version.expiry_ms } else { expiries.of(version) };
+            versions.push(Version { expiry_ms, life: Life::OWN, ..writable(version) });
+        }
+        for expired in entry.live().iter().filter(|version| version.is_plain() && version.kind != Kind::Typed && !is_live(version))
+        {
+            if has_more || end_ms(expiries.obsolete_ms(entry.live(), expired)) > wall_ms {
+                versions.push(Version { expiry_ms: EXPIRED_MS, life: Life::OWN, ..expired.clone() });
+            }
+        }
+        if has_lives {
+            move_expiries_to_counter_ttls(&mut versions);
+        }
+
         if versions.iter().all(|version| version.kind == Kind::Term) { KeySnapshot::default() } else { KeySnapshot::new(versions) }
     }
 
     fn new(versions: impl Into<Versions>) -> KeySnapshot {
-        KeySnapshot(Entry::new(versions, DotSet::new()))
+        KeySnapshot(Entry::of(versions, DotSet::new()))
     }
 
     /// Parses untrusted bytes. [`KeySnapshot::validate`] checks the values.
@@ -96,7 +119,7 @@ impl KeySnapshot {
     /// `Encoding` or `Shape`.
     pub fn decode(packed: &Bytes) -> Result<KeySnapshot, SnapshotError> {
         let entry = unpack(packed)?;
-        if entry.versions().is_empty() || !entry.context().is_empty() { Err(SnapshotError::Shape) } else { Ok(KeySnapshot(entry)) }
+        if entry.live().is_empty() || !entry.context().is_empty() { Err(SnapshotError::Shape) } else { Ok(KeySnapshot(entry)) }
     }
 
     /// The encoding of an entry in the storage format.
@@ -109,7 +132,7 @@ impl KeySnapshot {
     /// # Errors
     /// `Version`.
     pub fn validate(&self) -> Result<(), SnapshotError> {
-        let invalid = self.versions().iter().find(|version| !is_valid(version));
+        let invalid = self.live().iter().find(|version| version.has_life() || !is_valid(version));
         invalid.map_or(Ok(()), |version| Err(SnapshotError::Version(version.kind, version.path.to_text())))
     }
 
@@ -119,41 +142,40 @@ impl KeySnapshot {
     }
 
     /// The versions, sorted by path and dot.
-    pub fn versions(&self) -> &[Version] {
+    pub fn versions(&self) -> &[crate::vclock::Version] {
         self.0.versions()
+    }
+
+    pub(crate) fn live(&self) -> &[Version] {
+        self.0.live()
     }
 
     /// True if the key has no value.
     pub fn is_empty(&self) -> bool {
-        self.versions().is_empty()
+        self.live().is_empty()
     }
 
     /// The large objects among the versions, in their order.
     pub fn objects(&self) -> impl Iterator<Item = Manifest> {
-        self.versions().iter().filter_map(Manifest::of_version)
+        self.live().iter().filter_map(Manifest::stored_in)
     }
 
     /// True if a version has the attributes of an S3 object.
     pub(crate) fn has_attributes(&self) -> bool {
-        self.versions().iter().filter_map(Typed::of_version).any(|typed| typed.has_attributes())
+        self.live().iter().filter_map(Typed::stored_in).any(|typed| typed.has_attributes())
     }
 
     /// The snapshot without one of its large objects.
     #[must_use]
     pub fn without_object(&self, object: &Manifest) -> KeySnapshot {
-        let is_other = |version: &&Version| Manifest::of_version(version).as_ref() != Some(object);
-        KeySnapshot::new(self.versions().iter().filter(is_other).cloned().collect::<Versions>())
+        let is_other = |version: &&Version| Manifest::stored_in(version).as_ref() != Some(object);
+        KeySnapshot::new(self.live().iter().filter(is_other).cloned().collect::<Versions>())
     }
 
     /// A snapshot of this object, with the timestamp and expiry of the first version.
     pub(crate) fn with_object(&self, object: &Manifest) -> KeySnapshot {
         let (path, value) = (crate::vclock::Path::ROOT, object.to_typed().into());
-        KeySnapshot::new(Versions::from_iter(self.versions().first().map(|first| Version {
-            path,
-            kind: Kind::Typed,
-            value,
-            ..*first
-        })))
+        KeySnapshot::new(Versions::from_iter(self.live().first().map(|first| Version { path, kind: Kind::Typed, value, ..*first })))
     }
 
     /// Identifies the contents in any cluster: it ignores dots, timestamps and the ids of objects. It is the wrapping sum of one
@@ -166,7 +188,7 @@ impl KeySnapshot {
             hasher.write(&expiries.of(version).to_le_bytes());
             hasher.write(&(version.path.as_bytes().len() as u64).to_le_bytes());
             hasher.write(version.path.as_bytes());
-            match Manifest::of_version(version) {
+            match Manifest::stored_in(version) {
                 Some(Manifest { length, checksum, content_type, attributes, .. }) => {
                     // No other typed value starts with a zero.
                     hasher.write(&[&[0][..], &length.to_le_bytes(), &checksum.to_le_bytes(), content_type.as_bytes()].concat());
@@ -176,7 +198,8 @@ impl KeySnapshot {
             }
             hasher.finish128().as_u128()
         };
-        self.versions().iter().filter(|version| version.kind != Kind::Term).map(hash).fold(0, u128::wrapping_add)
+        let is_value = |version: &&Version| version.kind != Kind::Term && version.expiry_ms != EXPIRED_MS;
+        self.live().iter().filter(is_value).map(hash).fold(0, u128::wrapping_add)
     }
 
     /// Splits a snapshot that one write cannot carry: one part for each of its [objects](KeySnapshot::objects), and then the other
@@ -187,7 +210,7 @@ impl KeySnapshot {
         // A counter's amounts stay with the TTLs that expire them.
         let is_counter = |version: &Version| matches!(version.kind, Kind::Amount | Kind::Term);
         versions.sort_by(|a, b| (&a.path, is_counter(a), a.dot).cmp(&(&b.path, is_counter(b), b.dot)));
-        let objects = versions.extract_if(.., |version| Manifest::of_version(version).is_some());
+        let objects = versions.extract_if(.., |version| Manifest::stored_in(version).is_some());
         let mut parts: Vec<Vec<Version>> = objects.map(|object| vec![object]).collect();
         let mut room = 0;
         for run in versions.chunk_by(|a, b| is_counter(a) && is_counter(b) && a.path == b.path) {
@@ -207,7 +230,7 @@ impl KeySnapshot {
 
     /// The versions, with timestamps that are raised until no two values have the same one.
     fn with_distinct_times(&self) -> Vec<Version> {
-        let mut versions = self.versions().to_vec();
+        let mut versions = self.live().to_vec();
         versions.sort_by_key(|version| (version.time, version.dot));
 
         // TTLs must still apply to the same amounts. So equal timestamps of a counter stay equal, and in their millisecond.
@@ -270,9 +293,32 @@ impl Found {
     }
 }
 
+/// Gives amounts the form that they had before protocol 6. A counter then has one expiry, which is the latest of its amounts.
+fn move_expiries_to_counter_ttls(versions: &mut Versions) {
+    let is_amount = |version: &Version| version.kind == Kind::Amount;
+    let taken: DotSet = versions.iter().map(|version| version.dot).collect();
+    let mut free_dots = (1..).map(|counter| Dot { actor: Actor(0), counter }).filter(|dot| !taken.contains(*dot));
+
+    let mut ttls = Vec::new();
+    for at_path in versions.chunk_by_mut(|a, b| a.path == b.path) {
+        let longest = at_path.iter().filter(|version| is_amount(version)).max_by_key(|amount| end_ms(amount.expiry_ms));
+        let Some(longest) = longest.cloned() else { continue };
+
+        // A counter TTL applies to the amounts from before its end.
+        let latest = Timestamp::from_wall_ms(end_ms(longest.expiry_ms)).predecessor();
+        for amount in at_path.iter_mut().filter(|version| is_amount(version)) {
+            *amount = Leaf::amount(&amount.path, amount.amount(), false).stamp(amount.dot, amount.time.min(latest), 0);
+        }
+        if longest.expiry_ms != 0 {
+            ttls.extend(free_dots.next().map(|dot| Version { dot, kind: Kind::Term, value: Bytes::new(), ..longest }));
+        }
+    }
+    versions.extend(ttls);
+}
+
 /// Removes the line breaks that earlier releases accepted in content types.
 fn writable(version: &Version) -> Version {
-    match Typed::of_version(version).filter(|typed| typed.check_writable().is_err()) {
+    match Typed::stored_in(version).filter(|typed| typed.check_writable().is_err()) {
         Some(typed) => Version { value: typed.with_bytes(&typed.bytes()).into(), ..version.clone() },
         None => version.clone(),
     }

@@ -216,7 +216,7 @@ impl Publication {
         // The upload keeps the snapshot outside its memory budget. Only attributes and extents make it large.
         let snapshot = (packed.len() <= VALUE_BYTES_MAX / 2).then(|| KeySnapshot::decode(&packed).ok()).flatten();
         let is_bounded = |snapshot: &KeySnapshot| packed.len() <= KEY_BYTES_MAX || snapshot.has_attributes();
-        match snapshot.filter(|snapshot| snapshot.versions().len() == 1 && is_bounded(snapshot)) {
+        match snapshot.filter(|snapshot| snapshot.live().len() == 1 && is_bounded(snapshot)) {
             Some(snapshot) => Ok(Some((snapshot, mode))),
             None => Err(Failure::new(FailureKind::BadRequest, "the snapshot of an upload must hold only the object's version")),
         }

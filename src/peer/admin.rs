@@ -3,6 +3,7 @@
 use super::request::admit::{Rejection, not_formed};
 use super::request::operation::{ReplyTo, send_reply, send_uncounted};
 use super::{Effect, Now, Peer};
+use crate::membership::{PROTOCOL, RingConfig, RingState};
 use crate::message::{FailureKind, Lsn, Reply, Request};
 use crate::ring::{Change, Placement};
 
@@ -52,7 +53,18 @@ impl Peer {
             ));
         }
 
-        let lsn = self.replica.store_mut().append_membership(&change);
+        let config = RingConfig::initial(&change);
+        if config.protocol > PROTOCOL {
+            return Err(format!("the cluster requires protocol {}: upgrade {}", config.protocol, self.env.cluster.config().name));
+        }
+
+        // The record of the ring state keeps older releases from opening the directory.
+        let store = self.replica.store_mut();
+        let lsn = if config.has_lives() {
+            store.join_cluster(&change, &RingState::new(config, Some(store.actor())))
+        } else {
+            store.append_membership(&change)
+        };
         self.start_ring(now, lsn, outbox);
         self.ring.announce_members();
         Ok(lsn)

@@ -233,7 +233,7 @@ impl Peer {
             Task::DeliverHint(key, id) => self.repair.hints.deliver_hint(cx, &mut self.replica, partition, key, id),
             Task::Read(_, id) => self.requests.resume_read(cx, &mut self.replica, id),
             Task::ReadForRound(_, id) => self.transactions.resume_read(cx, &mut self.replica, id, Ok(())),
-            Task::Expire(key, cutoffs) => self.replica.expire(cx, partition, key, cutoffs),
+            Task::Expire(key, cutoff_ms) => self.replica.expire(cx, partition, key, cutoff_ms),
             Task::ApplyPulled(pull, item) => self.repair.anti_entropy.apply_pulled(cx, &mut self.replica, partition, pull, item),
             Task::Serve(key, response, slot) => {
                 self.repair.anti_entropy.serve(cx, &mut self.replica, partition, key, response, slot)

@@ -228,6 +228,9 @@ impl Peer {
         while let Some(partition) = self.replica.expiry.lagging.pop_first() {
             anti_entropy.catch_up(cx, partition);
         }
+        while let Some((partition, coordinator)) = self.replica.declined.pop() {
+            anti_entropy.pull_declined(cx, partition, coordinator);
+        }
         if self.replica.store().is_memory_accounting_due() {
             self.replica.account_memory(self.requests.dedup_table().bytes());
         }

@@ -81,7 +81,15 @@ impl Peer {
             comparisons_done: incomplete.compared,
             comparisons_needed: incomplete.needed,
             open_gaps: self.repair.anti_entropy.open_gap_count(&self.env.cluster, &self.replica),
-            alarms: self.env.stats.alarms().iter().cloned().chain(self.shortages()).collect(),
+            alarms: self
+                .env
+                .stats
+                .alarms()
+                .iter()
+                .cloned()
+                .chain(self.shortages())
+                .chain(self.replica.reclaim_alarm(now))
+                .collect(),
             scrub_rounds: scrubbed.rounds,
             scrubbed_bytes: scrubbed.bytes,
             scrub_damage: scrubbed.damaged,

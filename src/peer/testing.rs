@@ -58,6 +58,15 @@ impl TestCluster {
     }
 
     pub fn with_sync(peers: usize, sync: SyncMode) -> TestCluster {
+        TestCluster::formed(peers, sync, ClusterId(7))
+    }
+
+    /// A cluster that requires the current protocol.
+    pub fn upgraded(peers: usize) -> TestCluster {
+        TestCluster::formed(peers, SyncMode::Always, ClusterId::with_protocol(7, crate::membership::PROTOCOL))
+    }
+
+    fn formed(peers: usize, sync: SyncMode, id: ClusterId) -> TestCluster {
         let log = OpenOptions { segment_bytes_min: 1 << 16, segment_bytes_max: 1 << 20, ..OpenOptions::new(1_700_000_000_000, 0) };
         let options = StoreOptions { sync, cache_bytes: 1 << 20, log };
         let mut cluster = TestCluster {
@@ -73,14 +82,13 @@ impl TestCluster {
             sent_bytes: None,
             requests: 0,
             restarts: None,
-            protocol: 1,
+            protocol: id.initial_protocol(),
             transaction_reply: None,
             options,
         };
         (0..peers).for_each(|node| cluster.start(node));
         let founders = (0..peers).map(|node| cluster.founder(node)).collect();
-        let change =
-            Change::Formed { cluster: ClusterId(7), secret: [9; 16], partitions: 8, replicas: 3, placement_rule: 1, founders };
+        let change = Change::Formed { cluster: id, secret: [9; 16], partitions: 8, replicas: 3, placement_rule: 1, founders };
         for node in 0..peers {
             assert_eq!(cluster.request(node, Request::Form(Form { change: change.clone() })), Reply::Formed);
         }

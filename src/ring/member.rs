@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use twox_hash::XxHash3_64;
 
 /// A member's permanent random id. It identifies the peer in the member list and to operators, and determines its virtual nodes.
 ///
@@ -24,6 +25,21 @@ impl MemberIndex {
 /// The random id of a cluster.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ClusterId(pub u128);
+
+/// Released clients decode the formation, so it can get no new field. Its id therefore carries a version, as a UUID does: the lower
+/// half is a hash of the upper half plus the protocol. A wholly random id is mistaken for such a one once in 2^56 times.
+impl ClusterId {
+    /// The id of a cluster that requires this protocol from its start.
+    pub fn with_protocol(random: u64, protocol: u16) -> ClusterId {
+        let check = XxHash3_64::oneshot(&random.to_le_bytes());
+        ClusterId(u128::from(random) << 64 | u128::from(check.wrapping_add(protocol.into())))
+    }
+
+    pub(crate) fn initial_protocol(self) -> u16 {
+        let base = ClusterId::with_protocol((self.0 >> 64) as u64, 0);
+        u8::try_from((self.0 as u64).wrapping_sub(base.0 as u64)).map_or(1, u16::from)
+    }
+}
 
 /// One entry of the ordered list of membership changes. Placement is a pure function of this list.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -84,5 +100,18 @@ impl fmt::Display for ClusterId {
 impl fmt::Debug for ClusterId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:08x}", (self.0 >> 96) as u32)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_id_that_was_made_for_a_protocol_names_one() {
+        for random in [0, 1, u64::MAX] {
+            let id = ClusterId::with_protocol(random, 6);
+            assert_eq!([id, ClusterId(id.0 ^ 1 << 64), ClusterId(random.into())].map(ClusterId::initial_protocol), [6, 1, 1]);
+        }
     }
 }

@@ -326,7 +326,7 @@ fn bootstrap_single_member(driver: &SharedDriver, config: &Config) {
         weight: config.weight,
     };
     let change = Change::Formed {
-        cluster: ClusterId(rand::random()),
+        cluster: ClusterId::with_protocol(rand::random(), crate::membership::PROTOCOL),
         secret: rand::random(),
         partitions: limits::PARTITIONS_DEFAULT,
         replicas: limits::REPLICAS_DEFAULT,

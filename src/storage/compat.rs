@@ -615,3 +615,15 @@ impl Store {
         (dot, entry, lsn)
     }
 }
+
+impl Store {
+    /// True if these versions hash to exactly the state of the unreadable record.
+    pub fn is_lost_state(&self, key: &[u8], lost: &LostRecord, versions: &[Version]) -> bool {
+        self.has_lost_hash(key, lost, &Version::all_to_stored(versions))
+    }
+
+    /// Replaces a key's unreadable record with versions whose dots are in the clock. `None` if it has since been replaced.
+    pub fn repair_record(&mut self, partition: PartitionId, key: &Bytes, lost: &LostRecord, versions: Vec<Version>) -> Option<Lsn> {
+        self.restore_record(partition, key, lost, Version::all_to_stored(&versions))
+    }
+}

@@ -45,6 +45,7 @@ pub use check::{
 };
 pub use checkpoint::{BlockCursor, StoreCheckpointFile, StoreManifest};
 pub use compat::*;
+pub(crate) use index::expiry::ExpiryCheck;
 pub use index::expiry::{Expiry, has_expired};
 pub use index::watches::LateArrivals;
 pub use io::disk::{Call, Disk, DiskError, Mode, Reason};
@@ -72,7 +73,6 @@ pub use recovery::scan::Recovered;
 pub(crate) use store::collections::Slice;
 pub use store::collections::{Part, Work};
 pub use store::exchange::clock_digest;
-pub(crate) use store::expiry::Cutoffs;
 pub use store::hints::{HintBacklog, LostHint, PendingHint};
 pub use store::jobs::{DiskEvent, ReadFailure};
 pub use store::open::{RecoverySummary, StoreBounds, StoreOpenError, StoreOptions};

@@ -23,9 +23,10 @@ use crate::storage::log::segment::{HEADER_BYTES, SegmentInfo, cold, decode_heade
 use crate::storage::meta::fences::Fences;
 use crate::storage::meta::identity::{Identity, decode, encode};
 use crate::storage::meta::members::Members;
+use crate::vclock::version::{Life, Version};
 use crate::vclock::{
-    Actor, Dot, DotSet, Entry, Generation, Interval, Kind, Path, SignedContext, SigningKey, SigningKeys, Timestamp, Typed, Version,
-    decode_dot_set, encode_dot_set, pack, unpack,
+    Actor, Deadline, Dot, DotSet, EXPIRY_PATH, Entry, Generation, Interval, Kind, Path, SignedContext, SigningKey, SigningKeys,
+    Timestamp, Typed, decode_dot_set, encode_dot_set, pack, unpack,
 };
 use bytes::{Bytes, BytesMut};
 use std::collections::BTreeMap;
@@ -46,7 +47,7 @@ fn dot(actor: Actor, n: u64) -> Dot {
 
 fn version(dot: Dot, path: &str, kind: Kind, value: &'static str, time: u64) -> Version {
     let path = Path::parse(path).expect("a path");
-    Version { dot, path, kind, value: Bytes::from_static(value.as_bytes()), time: Timestamp(time), expiry_ms: 0 }
+    Version { dot, path, kind, value: Bytes::from_static(value.as_bytes()), time: Timestamp(time), expiry_ms: 0, life: Life::OWN }
 }
 
 fn at(milliseconds: u64) -> u64 {
@@ -54,13 +55,13 @@ fn at(milliseconds: u64) -> u64 {
 }
 
 fn plain_entry() -> Entry {
-    Entry::new(vec![version(dot(ADA, 1), "", Kind::Bytes, "hello", at(0))], DotSet::new())
+    Entry::of(vec![version(dot(ADA, 1), "", Kind::Bytes, "hello", at(0))], DotSet::new())
 }
 
 fn typed_entry() -> Entry {
     let mut version = version(dot(ADA, 6), "", Kind::Typed, "", at(0));
     version.value = Typed::new("image/png", b"\x89PNG").expect("a content type").as_packed().clone();
-    Entry::new(vec![version], DotSet::new())
+    Entry::of(vec![version], DotSet::new())
 }
 
 fn some_dots() -> DotSet {
@@ -73,7 +74,7 @@ fn some_dots() -> DotSet {
 fn entry_with_context() -> Entry {
     let mut version = version(dot(ADA, 5), "", Kind::Scalar, "\"hi\"", at(0));
     version.expiry_ms = WALL_MS + 60_000;
-    Entry::new(vec![version], [dot(BOB, 2)].into_iter().collect())
+    Entry::of(vec![version], [dot(BOB, 2)].into_iter().collect())
 }
 
 /// `{"name": {"first": "Ada", "last": "L"}}`, with two siblings of `name.last` and a superseded dot of Bob's.
@@ -83,7 +84,19 @@ fn document() -> Entry {
         version(dot(ADA, 4), "name.last", Kind::Scalar, "\"L\"", at(0)),
         version(dot(BOB, 7), "name.last", Kind::Scalar, "\"B\"", at(2) + 1),
     ];
-    Entry::new(versions, [dot(BOB, 2)].into_iter().collect())
+    Entry::of(versions, [dot(BOB, 2)].into_iter().collect())
+}
+
+fn with_life() -> Version {
+    Version { life: Life(Timestamp(at(0))), ..version(dot(ADA, 2), "", Kind::Bytes, "hello", at(1)) }
+}
+
+fn with_deadline() -> Entry {
+    let time = Timestamp(at(2));
+    let expiry_ms = WALL_MS + 60_000;
+    let deadline =
+        Deadline { expiry_ms, time, last_born: Timestamp(at(0)), since_ms: WALL_MS, until: Timestamp(at(60_000)), digest: 0 };
+    Entry::of(vec![with_life(), deadline.to_leaf(EXPIRY_PATH.clone()).stamp(dot(ADA, 3), time, expiry_ms)], DotSet::new())
 }
 
 fn encoded(seen: &DotSet) -> Vec<u8> {
@@ -283,6 +296,8 @@ fn examples() -> BTreeMap<&'static str, Vec<u8>> {
         ("entry-typed", typed_entry()),
         ("entry-context", entry_with_context()),
         ("entry-document", document()),
+        ("entry-life", Entry::of(vec![with_life()], DotSet::new())),
+        ("entry-deadline", with_deadline()),
     ] {
         let packed = pack(&entry);
         let unpacked = unpack(&packed).expect("the entry decodes");

@@ -1,7 +1,11 @@
 //! The range of counters, and the versions that they consist of.
 
-use super::{Kind, Timestamp, Version};
+use super::version::Version;
+use super::{Kind, Leaf, Path, Timestamp};
 use crate::broken::mutant;
+
+/// The byte that follows the amount of a transaction.
+const TRANSACTED: u8 = 1;
 
 /// The value of a counter after an increment, or `None` if the increment must be refused.
 ///
@@ -9,6 +13,13 @@ use crate::broken::mutant;
 /// counter no further from zero is always allowed.
 pub fn counter_add(sum: i128, amount: i64) -> Option<i128> {
     sum.checked_add(amount.into()).filter(|after| i64::try_from(*after).is_ok() || after.unsigned_abs() <= sum.unsigned_abs())
+}
+
+impl Leaf {
+    pub(crate) fn amount(path: &Path, amount: i64, is_transacted: bool) -> Leaf {
+        let suffix: &[u8] = if is_transacted { &[TRANSACTED] } else { &[] };
+        Leaf { path: path.clone(), kind: Kind::Amount, value: [&amount.to_le_bytes(), suffix].concat().into() }
+    }
 }
 
 impl Kind {
@@ -21,7 +32,15 @@ impl Kind {
 impl Version {
     /// The value of a version of kind `Amount`; 0 if it is malformed.
     pub(crate) fn amount(&self) -> i64 {
-        self.value[..].try_into().map_or(0, i64::from_le_bytes)
+        match self.value.split_first_chunk() {
+            Some((amount, [] | [TRANSACTED])) => i64::from_le_bytes(*amount),
+            _ => 0,
+        }
+    }
+
+    /// True for an amount that a transaction has written. Only transactions compact those, and they compact no others.
+    pub(crate) fn is_transacted(&self) -> bool {
+        self.value.get(size_of::<i64>()) == Some(&TRANSACTED)
     }
 
     /// For a counter TTL: true if it applies to an amount with this timestamp.

@@ -1,55 +1,10 @@
 //! Entries: the replicated state of a key, and its merge function.
 
-use super::inherited::{inherited_expiry, value_expiry};
-use super::{Dot, DotSet, Path, Timestamp, marked_values, without_markers};
+use super::released::Converted;
+use super::version::{Life, Version, Versions};
+use super::{Dot, DotSet, Kind, Path, Timestamp};
 use crate::broken::mutant;
 use bytes::Bytes;
-use smallvec::SmallVec;
-use std::collections::BTreeMap;
-
-/// One written leaf of a key.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Version {
-    /// The write's unique id.
-    pub dot: Dot,
-    /// The leaf's path in the document; empty for a plain value.
-    pub path: Path,
-    /// The value's type.
-    pub kind: Kind,
-    /// The value, encoded according to `kind`.
-    pub value: Bytes,
-    /// Hybrid logical time of the write; see [`Timestamp`].
-    pub time: Timestamp,
-    /// Expiry time in Unix milliseconds; 0 for never.
-    pub expiry_ms: u64,
-}
-
-/// The type of a version's value.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-#[repr(u8)]
-pub enum Kind {
-    /// Opaque bytes.
-    Bytes = 0,
-    /// A JSON string, number, `true`, `false` or `null`, as JSON text. Numbers are preserved verbatim.
-    Scalar = 1,
-    /// An entire JSON array, as JSON text.
-    Array = 2,
-    /// A JSON object without members; no bytes.
-    EmptyMap = 3,
-    /// A counter increment, or the compacted sum of several, as a little-endian `i64`. It has no expiry of its own.
-    Amount = 4,
-    /// A set element, encoded in the last path segment.
-    Element = 5,
-    /// A counter TTL, with no bytes: increments at this path written before `Version::expiry_ms`, or with the TTL's timestamp,
-    /// expire at that time. It is a separate version because reissuing other actors' increments under new dots would double-count
-    /// them after a concurrent counter compaction. The markers of inherited expiries have this kind too.
-    Term = 6,
-    /// Bytes with a content type: the type's length (1 byte, 1 to 127), the type in ASCII, then the data. See [`super::Typed`].
-    Typed = 7,
-}
-
-/// A list of versions that does not allocate in the usual case of one.
-pub type Versions = SmallVec<[Version; 1]>;
 
 /// The state of a key: its live versions and its causal context.
 ///
@@ -62,24 +17,25 @@ pub struct Entry {
     versions: Versions,
     /// Explicit context. May or may not list the dots of the live versions.
     context: DotSet,
+    pub(super) converted: Converted,
 }
 
 impl Entry {
     /// Creates an entry from versions in any order and an explicit context. If two versions share a dot, the greater is kept (see
     /// `normalize`).
-    pub fn new(versions: impl Into<Versions>, context: DotSet) -> Entry {
+    pub(crate) fn of(versions: impl Into<Versions>, context: DotSet) -> Entry {
         let mut versions = versions.into();
         normalize(&mut versions);
-        Entry { versions, context }
+        Entry::from_sorted(versions, context)
     }
 
-    /// Like [`Entry::new`], for versions that are sorted and have distinct dots.
+    /// Like [`Entry::of`], for versions that are sorted and have distinct dots.
     pub(crate) fn from_sorted(versions: impl Into<Versions>, context: DotSet) -> Entry {
-        Entry { versions: versions.into(), context }
+        Entry { versions: versions.into(), context, converted: Converted::default() }
     }
 
     /// The live versions, sorted by path, then dot.
-    pub fn versions(&self) -> &[Version] {
+    pub(crate) fn live(&self) -> &[Version] {
         &self.versions
     }
 
@@ -89,7 +45,7 @@ impl Entry {
     }
 
     /// Returns the versions and the explicit context.
-    pub fn into_parts(self) -> (Versions, DotSet) {
+    pub(crate) fn split(self) -> (Versions, DotSet) {
         (self.versions, self.context)
     }
 
@@ -101,27 +57,6 @@ impl Entry {
     /// The dots of the live versions, in (path, dot) order.
     pub fn dots(&self) -> impl Iterator<Item = Dot> {
         self.versions.iter().map(|version| version.dot)
-    }
-
-    /// A version's effective expiry in Unix milliseconds; 0 for never.
-    pub fn expiry_of(&self, version: &Version) -> u64 {
-        effective_expiry(&self.versions, version)
-    }
-
-    /// Precomputes the effective expiries. Use this in loops: [`Entry::expiry_of`] searches for a counter's TTLs on every call.
-    pub(crate) fn expiries(&self) -> Expiries {
-        Expiries::new(&self.versions)
-    }
-
-    /// The versions that have expired at `wall_ms`. A counter's TTLs are left out: they also hide amounts that this entry lacks.
-    pub(crate) fn expired_dots(&self, wall_ms: u64) -> DotSet {
-        let expiries = self.expiries();
-        let marked: DotSet = self.marked_dots().collect();
-        let is_counter_ttl =
-            |version: &Version| version.kind == Kind::Term && !version.is_extension() && !marked.contains(version.dot);
-
-        let expired = self.versions.iter().filter(|version| !is_counter_ttl(version) && expiries.has_expired(version, wall_ms));
-        expired.map(|version| version.dot).collect()
     }
 
     /// True if a version of this dot is live here.
@@ -137,6 +72,7 @@ impl Entry {
     /// Merges another state of the same key. A version survives if both sides hold it, or one holds it and the other has not seen
     /// it.
     pub fn merge(&mut self, mut other: Entry) {
+        self.converted = Converted::default();
         drop_superseded(&mut self.versions, &other.context, &other.versions);
         mutant!(MergeKeeps, self.versions.extend(other.versions.iter().cloned()));
         // The versions just dropped are not in `other`, so dropping them first does not affect this step.
@@ -164,6 +100,7 @@ impl Entry {
         for (ours, theirs) in self.versions.iter_mut().zip(&other.versions) {
             if ours.sort_key() < theirs.sort_key() {
                 *ours = theirs.clone();
+                self.converted = Converted::default();
             }
         }
 
@@ -209,6 +146,8 @@ impl Entry {
 
     /// Supersedes the versions whose dots are in `context`, and returns those dots.
     pub fn supersede(&mut self, context: &DotSet) -> Vec<Dot> {
+        self.converted = Converted::default();
+
         let mut superseded = Vec::new();
         self.versions.retain(|version| {
             let keep = !context.contains(version.dot);
@@ -236,69 +175,6 @@ pub(crate) fn strip_context(context: &mut DotSet, clock: &DotSet, live: impl FnO
     }
 }
 
-/// Computes the effective expiries of an entry's versions.
-#[derive(Default)]
-pub(crate) struct Expiries {
-    counter_ttls: Vec<Version>,
-    /// The versions that outlive their inherited expiry.
-    extended: BTreeMap<Dot, u64>,
-}
-
-impl Expiries {
-    /// `versions` must be sorted by path.
-    pub fn new(versions: &[Version]) -> Expiries {
-        let mut extended = BTreeMap::new();
-        for [value, marker] in marked_values(versions) {
-            let expiry_ms = inherited_expiry(versions, value);
-            if expiry_ms != value.expiry_ms {
-                extended.extend([(value.dot, expiry_ms), (marker.dot, expiry_ms)]);
-            }
-        }
-
-        Expiries {
-            counter_ttls: without_markers(versions).filter(|version| version.kind == Kind::Term).cloned().collect(),
-            extended,
-        }
-    }
-
-    /// Unix milliseconds; 0 for never.
-    pub fn of(&self, version: &Version) -> u64 {
-        match version.kind {
-            Kind::Amount => increment_expiry(&self.counter_ttls, &version.path, version.time),
-            _ => self.extended.get(&version.dot).copied().unwrap_or(version.expiry_ms),
-        }
-    }
-
-    /// True if the version has expired at `wall_ms` (Unix milliseconds).
-    pub fn has_expired(&self, version: &Version, wall_ms: u64) -> bool {
-        (1..=wall_ms).contains(&self.of(version))
-    }
-}
-
-/// The effective expiry of `version` among `versions`, which must be sorted by path. Unix milliseconds; 0 for never.
-///
-/// An increment expires with the earliest counter TTL at its path that ends after it was written. Increments written after a TTL
-/// has ended count from zero again. An expiry that a value has inherited from its key follows that key's extensions.
-pub fn effective_expiry(versions: &[Version], version: &Version) -> u64 {
-    match version.kind {
-        Kind::Amount => increment_expiry(versions, &version.path, version.time),
-        _ => value_expiry(versions, version),
-    }
-}
-
-/// The expiry of an increment written at this path and time, in Unix milliseconds; 0 for never.
-#[inline]
-pub fn increment_expiry(versions: &[Version], path: &Path, time: Timestamp) -> u64 {
-    if versions.is_empty() {
-        return 0;
-    }
-
-    let from = versions.partition_point(|other| other.path < *path);
-    let at_path = without_markers(&versions[from..]).take_while(|other| other.path == *path);
-    let ttls = at_path.filter(|other| other.kind == Kind::Term && other.expires_amount_at(time));
-    ttls.map(|ttl| ttl.expiry_ms).min().unwrap_or(0)
-}
-
 /// Entries are equal if every dot has the same state in both.
 impl PartialEq for Entry {
     fn eq(&self, other: &Entry) -> bool {
@@ -315,8 +191,8 @@ impl Eq for Entry {}
 
 impl Version {
     /// Sort key within an entry, and tie-breaker between versions that share a dot.
-    fn sort_key(&self) -> (&Path, Dot, Kind, &Bytes, Timestamp, u64) {
-        (&self.path, self.dot, self.kind, &self.value, self.time, self.expiry_ms)
+    fn sort_key(&self) -> (&Path, Dot, Kind, &Bytes, Timestamp, u64, Life) {
+        (&self.path, self.dot, self.kind, &self.value, self.time, self.expiry_ms, self.life)
     }
 }
 

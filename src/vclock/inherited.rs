@@ -1,56 +1,93 @@
-//! Inherited expiries: those that a write has copied from its key, at a replica that may have missed a change of the key's expiry.
+//! The marks with which expiries were changed before deadlines. Stored data keeps them, and a cluster writes them until it
+//! requires protocol 6. Each is a [`Kind::Term`] without bytes.
 //!
-//! Two kinds of *marker* let such a value follow that change without being written again. Both are a [`Kind::Term`], which earlier
-//! releases take for the TTL of an empty counter.
+//! A *counter TTL* ends the amounts at its path that were written before it ends. Two kinds of *marker* let a value that has
+//! copied its key's expiry follow a concurrent change of that:
 //!
 //! * A value's own marker has the next dot, and the same path, timestamp and expiry. It is always copied or superseded together
 //!   with the value.
 //! * An *extension* records that a set or document lives from its timestamp until its expiry. Each change of an existing expiry
-//!   writes one at [`EXTENSION_PATH`], and keeps the timestamp of the last. An inherited expiry within that span is outdated. One
+//!   writes one at [`EXPIRY_PATH`], and keeps the timestamp of the last. An inherited expiry within that span is outdated. One
 //!   from before it belongs to an earlier life of the key.
 
-use super::{Dot, Entry, Kind, Path, Version};
+use super::version::Version;
+use super::{Dot, EXPIRY_PATH, Entry, Kind, Path, Timestamp, at_path, end_ms};
 use crate::broken::mutant;
+use std::collections::BTreeMap;
 
-pub(crate) static EXTENSION_PATH: Path = Path::from_static(b"\x7fhenge:extension\x7f\0");
+/// The effect of an entry's marks.
+#[derive(Default)]
+pub(super) struct Marks {
+    counter_ttls: Vec<Version>,
+    /// The versions that outlive their inherited expiry.
+    extended: BTreeMap<Dot, u64>,
+}
 
-impl Version {
-    pub(crate) fn is_extension(&self) -> bool {
-        self.kind == Kind::Term && self.path == EXTENSION_PATH
+impl Marks {
+    /// `versions` must be sorted by path, then dot. `of_key` includes the extensions.
+    pub fn new(versions: &[Version], of_key: &[Version]) -> Marks {
+        let mut extended = BTreeMap::new();
+        for [value, marker] in marked_values(versions) {
+            let expiry_ms = inherited_expiry(versions, of_key, value);
+            if expiry_ms != value.expiry_ms {
+                extended.extend([(value.dot, expiry_ms), (marker.dot, expiry_ms)]);
+            }
+        }
+        Marks { counter_ttls: without_markers(versions).filter(|version| is_mark(version)).cloned().collect(), extended }
+    }
+
+    /// The expiry of a version unless a deadline governs it.
+    #[inline]
+    pub fn expiry_of(&self, version: &Version) -> u64 {
+        if version.kind == Kind::Amount && !version.has_life() && version.expiry_ms == 0 {
+            return counter_ttl(&self.counter_ttls, &version.path, version.time);
+        }
+        self.extended.get(&version.dot).copied().unwrap_or(version.expiry_ms)
     }
 }
 
+/// The earliest counter TTL that applies to an amount with this path and timestamp, in Unix milliseconds; 0 for none.
+#[inline]
+pub(crate) fn counter_ttl(versions: &[Version], path: &Path, time: Timestamp) -> u64 {
+    let ttls = without_markers(at_path(versions, path)).filter(|other| is_mark(other) && other.expires_amount_at(time));
+    ttls.map(|ttl| ttl.expiry_ms).min().unwrap_or(0)
+}
+
+fn is_mark(version: &Version) -> bool {
+    version.kind == Kind::Term && !version.is_deadline()
+}
+
 fn is_marker_of(value: &Version, marker: &Version) -> bool {
-    marker.kind == Kind::Term
+    is_mark(marker)
         && !value.kind.is_counter()
         && marker.dot == Dot { counter: value.dot.counter.wrapping_add(1), ..value.dot }
         && (marker.time, marker.expiry_ms, &marker.path) == (value.time, value.expiry_ms, &value.path)
 }
 
 /// Each value with an inherited expiry, and its marker. `versions` must be sorted by path, then dot.
-pub(crate) fn marked_values(versions: &[Version]) -> impl Iterator<Item = [&Version; 2]> {
+fn marked_values(versions: &[Version]) -> impl Iterator<Item = [&Version; 2]> {
     versions.windows(2).filter(|pair| is_marker_of(&pair[0], &pair[1])).map(|pair| [&pair[0], &pair[1]])
 }
 
-/// All versions but the markers. `versions` must be sorted by path, then dot.
+/// All versions but the markers and the key's deadlines. `versions` must be sorted by path, then dot.
 pub(crate) fn without_markers(versions: &[Version]) -> impl Iterator<Item = &Version> {
-    let is_marker = |at: usize| versions[at].is_extension() || (at > 0 && is_marker_of(&versions[at - 1], &versions[at]));
-    (0..versions.len()).filter(move |at| !is_marker(*at)).map(|at| &versions[at])
+    tagged(versions).filter(|version| !version.is_key_expiry())
 }
 
-/// Orders expiry times, of which 0 is the latest.
-pub(super) fn end_ms(expiry_ms: u64) -> u64 {
-    if expiry_ms == 0 { u64::MAX } else { expiry_ms }
+/// The versions that an ETag covers: all but the markers.
+pub(crate) fn tagged(versions: &[Version]) -> impl Iterator<Item = &Version> {
+    let is_extension = |version: &Version| version.is_key_expiry() && is_mark(version);
+    let is_marker = move |at: usize| is_extension(&versions[at]) || (at > 0 && is_marker_of(&versions[at - 1], &versions[at]));
+    (0..versions.len()).filter(move |at| !is_marker(*at)).map(|at| &versions[at])
 }
 
 /// `versions` must be sorted by path.
 pub(crate) fn extensions(versions: &[Version]) -> impl Iterator<Item = &Version> + Clone {
-    let from = versions.partition_point(|version| version.path < EXTENSION_PATH);
-    versions[from..].iter().take_while(|version| version.path == EXTENSION_PATH).filter(|version| version.kind == Kind::Term)
+    at_path(versions, &EXPIRY_PATH).iter().filter(|version| is_mark(version))
 }
 
 /// Applies extensions, each given as its start and its expiry, to an inherited expiry. Times are Unix milliseconds.
-pub(super) fn extend(inherited_ms: u64, spans: impl Iterator<Item = (u64, u64)>) -> u64 {
+fn extend(inherited_ms: u64, spans: impl Iterator<Item = (u64, u64)>) -> u64 {
     // An expiry from before the extension's start belongs to an earlier life of the key.
     let applies = |start_ms: u64| {
         mutant!(NewKeyExtendsOld, return true);
@@ -61,31 +98,18 @@ pub(super) fn extend(inherited_ms: u64, spans: impl Iterator<Item = (u64, u64)>)
 }
 
 /// The effective expiry of a marked value and its marker. `versions` must be sorted by path.
-pub(super) fn inherited_expiry(versions: &[Version], value: &Version) -> u64 {
+fn inherited_expiry(versions: &[Version], of_key: &[Version], value: &Version) -> u64 {
     // A string gets no extension, so that it stays a single version. Its new expiry shows in the rewritten copy of the old value.
     let siblings = versions.iter().take_while(|other| value.path.is_root() && other.path.is_root());
     let replaced = siblings.filter(|other| !other.kind.is_counter() && other.time < value.time);
-    extend(value.expiry_ms, extensions(versions).chain(replaced).map(|other| (other.time.wall_ms(), other.expiry_ms)))
-}
-
-/// The effective expiry of any version but an amount. `versions` must be sorted by path, then dot.
-pub(super) fn value_expiry(versions: &[Version], version: &Version) -> u64 {
-    let at = versions.partition_point(|other| (&other.path, other.dot) < (&version.path, version.dot));
-    let neighbours = &versions[at.saturating_sub(1)..versions.len().min(at + 2)];
-    let pair = marked_values(neighbours).find(|pair| pair.iter().any(|other| other.dot == version.dot));
-    pair.map_or(version.expiry_ms, |[value, _]| inherited_expiry(versions, value))
+    extend(value.expiry_ms, extensions(of_key).chain(replaced).map(|other| (other.time.wall_ms(), other.expiry_ms)))
 }
 
 impl Entry {
     /// The dots of the marked values and of the markers on which they depend.
     pub(crate) fn marked_dots(&self) -> impl Iterator<Item = Dot> {
-        let mut marked = marked_values(self.versions()).flatten().peekable();
+        let mut marked = marked_values(self.live()).flatten().peekable();
         let is_needed = marked.peek().is_some();
-        marked.chain(extensions(self.versions()).filter(move |_| is_needed)).map(|version| version.dot)
-    }
-
-    /// True if the last member has been removed and has left extensions, which may never expire.
-    pub(crate) fn has_only_extensions(&self) -> bool {
-        !self.versions().is_empty() && self.versions().iter().all(Version::is_extension)
+        marked.chain(extensions(self.live()).filter(move |_| is_needed)).map(|version| version.dot)
     }
 }

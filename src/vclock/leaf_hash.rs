@@ -6,20 +6,21 @@
 //! tables, whose outputs are likewise hidden.
 
 use super::packed::VersionRef;
-use super::{Dot, Entry, Kind, Version};
+use super::version::Version;
+use super::{Dot, Entry, Kind};
 use siphasher::sip::SipHasher13;
 use std::hash::Hasher;
 
 /// Hashes the key and, for each live version in (path, dot) order, its dot, kind, expiry, path and value CRC-32C. Excludes the
-/// context and timestamps (a dot determines its timestamp). Returns 0 if nothing is live, so a deleted key does not affect the
+/// context, timestamps and lives (a dot determines both). Returns 0 if nothing is live, so a deleted key does not affect the
 /// Merkle hash.
 pub fn leaf_hash(key: &[u8], entry: &Entry, hash_key: &[u8; 16]) -> u64 {
-    if entry.versions().is_empty() {
+    if entry.live().is_empty() {
         return 0;
     }
 
     let mut hasher = LeafHasher::new(key, hash_key);
-    for version in entry.versions() {
+    for version in entry.live() {
         hasher.add(version);
     }
     hasher.finish()
@@ -108,7 +109,7 @@ mod tests {
     fn plain_fast_path_gives_the_same_hash() {
         check("plain hashes", 2_000, (version(Just(Path::ROOT)), any::<Vec<u8>>()), |(version, key)| {
             let Version { dot, kind, value, expiry_ms, .. } = version.clone();
-            let entry = Entry::new(vec![version], DotSet::new());
+            let entry = Entry::of(vec![version], DotSet::new());
             prop_assert_eq!(leaf_hash(&key, &entry, &KEY), plain_leaf_hash(&key, dot, kind, expiry_ms, &value, &KEY));
             Ok(())
         });
@@ -118,8 +119,8 @@ mod tests {
     fn hash_depends_on_live_state_but_not_context() {
         check("hashes", 2_000, (entry(), any::<prop::sample::Index>(), 0usize..8), |(entry, which, part)| {
             let hash = leaf_hash(b"key", &entry, &KEY);
-            let (mut versions, _) = entry.clone().into_parts();
-            prop_assert_eq!(leaf_hash(b"key", &Entry::new(versions.clone(), DotSet::new()), &KEY), hash);
+            let (mut versions, _) = entry.clone().split();
+            prop_assert_eq!(leaf_hash(b"key", &Entry::of(versions.clone(), DotSet::new()), &KEY), hash);
             if versions.is_empty() {
                 prop_assert_eq!(hash, 0);
                 return Ok(());
@@ -137,7 +138,7 @@ mod tests {
                 _ => prop_assert_ne!(leaf_hash(b"key", &entry, b"0123456789abcdeg"), hash),
             }
             if part < 6 {
-                prop_assert_ne!(leaf_hash(b"key", &Entry::new(versions, DotSet::new()), &KEY), hash);
+                prop_assert_ne!(leaf_hash(b"key", &Entry::of(versions, DotSet::new()), &KEY), hash);
             }
             Ok(())
         });

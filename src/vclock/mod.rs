@@ -4,17 +4,21 @@
 
 mod compat;
 mod counter;
+mod deadline;
 mod document;
 mod dot;
 mod dot_set;
 mod dot_set_codec;
 mod element;
 mod entry;
+mod expiry;
 mod indexed;
 mod inherited;
 mod leaf_hash;
+mod lifetimes;
 mod packed;
 mod path;
+mod released;
 mod selection;
 mod signed_context;
 #[cfg(test)]
@@ -25,9 +29,11 @@ mod time;
 mod totals;
 mod typed;
 mod varint;
+pub(crate) mod version;
 
 pub use compat::*;
 pub use counter::counter_add;
+pub(crate) use deadline::{Deadline, EXPIRY_PATH, Newest, PROTOCOL_LIVES, end_ms};
 pub(crate) use document::normalize as normalize_json;
 pub use document::{
     Conflict, DocumentEdit, DocumentError, Leaf, Members, PreparedEdit, Rendered, Value, elements, leaves_from_json, merge_patch,
@@ -38,20 +44,22 @@ pub use dot::{Actor, Dot, Dots, Generation};
 pub use dot_set::{DotSet, Interval};
 pub use dot_set_codec::{decode_dot_set, encode_dot_set};
 pub use element::{element_member, element_name};
-pub use entry::{Entry, Kind, Version, Versions, effective_expiry, increment_expiry};
-pub(crate) use entry::{Expiries, strip_context};
+pub use entry::Entry;
+pub(crate) use entry::strip_context;
+pub(crate) use expiry::{Expiries, at_path, unused_ms};
 #[doc(hidden)]
 pub use indexed::PageRequest;
 pub(crate) use indexed::{Cardinality, IndexedEntry, Indexer, member_position};
-pub(crate) use inherited::{EXTENSION_PATH, extensions, marked_values, without_markers};
+pub(crate) use inherited::{counter_ttl, extensions, tagged, without_markers};
 pub(crate) use leaf_hash::{LeafHasher, version_hash};
 pub use leaf_hash::{leaf_hash, plain_leaf_hash};
-pub(crate) use packed::{LiveDots, Packer, Unpacker, live_dots, pack_single};
+pub(crate) use packed::{LiveDots, Packer, Unpacker, has_one_member, live_bytes, live_dots, pack_single};
 pub use packed::{
     PackError, PlainHeader, WithoutContext, pack, pack_plain, pack_without_values, plain, plain_with_context, select, unpack,
     without_context,
 };
 pub use path::{Path, PathError};
+pub use released::{Version, Versions, effective_expiry, increment_expiry};
 pub use selection::Selection;
 pub use signed_context::{ContextError, SignedContext, SigningKey, SigningKeys};
 pub use time::{HybridClock, Timestamp};
@@ -59,3 +67,4 @@ pub use totals::Size;
 pub(crate) use totals::Totals;
 pub(crate) use typed::PROTOCOL_ATTRIBUTES;
 pub use typed::{CONTENT_TYPE_BYTES_MAX, Typed, TypedError};
+pub use version::Kind;

@@ -1,6 +1,6 @@
 //! The part of a document that a request needs.
 
-use super::{EXTENSION_PATH, Path, PathError};
+use super::{EXPIRY_PATH, Path, PathError};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -102,10 +102,10 @@ impl Selection {
         self.subtrees.contains(&Path::ROOT)
     }
 
-    /// True if the versions at this path are covered. The extensions of the key's expiry always are.
+    /// True if the versions at this path are covered. The key's deadlines always are.
     pub fn covers(&self, path: &Path) -> bool {
         let leads_to_one_of = |paths: &BTreeSet<Path>| paths.range(path..).next().is_some_and(|other| path.contains(other));
-        *path == EXTENSION_PATH
+        *path == EXPIRY_PATH
             || leads_to_one_of(&self.subtrees)
             || leads_to_one_of(&self.objects)
             || path.ancestors().any(|ancestor| self.subtrees.contains(&ancestor))

@@ -1,7 +1,8 @@
 //! Facts about a whole entry that can be kept up to date one path at a time.
 
-use super::inherited::{end_ms, extend};
-use super::{Entry, Expiries, Kind, Path, Version, marked_values, without_markers};
+use super::lifetimes::Lifetimes;
+use super::version::Version;
+use super::{EXPIRY_PATH, Entry, Kind, Path, at_path, without_markers};
 use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENT_LEAVES_MAX};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -18,7 +19,7 @@ pub struct Size {
 
 impl Size {
     /// Measures versions.
-    pub fn of<'a>(versions: impl IntoIterator<Item = &'a Version>) -> Size {
+    pub(crate) fn measure<'a>(versions: impl IntoIterator<Item = &'a Version>) -> Size {
         versions.into_iter().fold(Size::default(), |size, version| Size {
             leaves: size.leaves + 1,
             bytes: size.bytes + version.path.as_bytes().len() + version.value.len(),
@@ -59,26 +60,24 @@ pub(crate) struct Totals {
     members: MemberCounts,
     /// Versions at the root, other than empty objects.
     root_values: usize,
-    /// Amounts, counter TTLs and the markers of values.
-    counter_versions: usize,
+    /// Versions whose life is encoded.
+    with_life: usize,
     /// The paths of sets, once per element.
     sets: Multiset<Path>,
-    /// The versions' own expiry times, except 0 and inherited ones.
-    expiries: Multiset<u64>,
-    /// The effective expiry times of all values but those with an inherited one.
-    lifetimes: Multiset<u64>,
-    /// The inherited expiry times, before extensions.
-    inherited: Multiset<u64>,
-    /// The start and the expiry of each extension.
-    extensions: Multiset<(u64, u64)>,
+    pub lifetimes: Lifetimes,
 }
 
-type Multiset<T> = BTreeMap<T, usize>;
+pub(super) type Multiset<T> = BTreeMap<T, usize>;
 
 impl Totals {
+    /// Empty totals for an entry that has these versions at [`EXPIRY_PATH`].
+    pub fn new(of_key: &[Version]) -> Totals {
+        Totals { lifetimes: Lifetimes::new(of_key), ..Totals::default() }
+    }
+
     pub fn of(entry: &Entry) -> Totals {
-        let mut totals = Totals::default();
-        for versions in entry.versions().chunk_by(|a, b| a.path == b.path) {
+        let mut totals = Totals::new(at_path(entry.live(), &EXPIRY_PATH));
+        for versions in entry.live().chunk_by(|a, b| a.path == b.path) {
             totals.add(versions);
         }
         totals
@@ -95,12 +94,11 @@ impl Totals {
     }
 
     fn count(&mut self, versions: &[Version], step: fn(usize, usize) -> usize) {
-        let expiries = Expiries::new(versions);
-        for (total, size) in [(&mut self.size, Size::of(versions)), (&mut self.data_size, Size::of(without_markers(versions)))] {
+        self.lifetimes.count(versions, step);
+        for (total, size) in
+            [(&mut self.size, Size::measure(versions)), (&mut self.data_size, Size::measure(without_markers(versions)))]
+        {
             *total = Size { leaves: step(total.leaves, size.leaves), bytes: step(total.bytes, size.bytes) };
-        }
-        for [value, _] in marked_values(versions) {
-            count_in(&mut self.inherited, expiries.of(value), step);
         }
 
         let values = || versions.iter().filter(|version| version.kind != Kind::Term);
@@ -115,30 +113,14 @@ impl Totals {
             Some(_) => self.members.nested_versions = step(self.members.nested_versions, values().count()),
         }
 
-        let mut marked = marked_values(versions).flatten().peekable();
         for version in versions {
             self.root_values = step(self.root_values, usize::from(version.path.is_root() && version.kind != Kind::EmptyMap));
-            if version.is_extension() {
-                count_in(&mut self.extensions, (version.time.wall_ms(), version.expiry_ms), step);
-            } else if version.kind.is_counter() {
-                self.counter_versions = step(self.counter_versions, 1);
-            }
+            self.with_life = step(self.with_life, usize::from(version.has_life()));
 
             if version.kind == Kind::Element
                 && let Some(set) = version.path.parent()
             {
                 count_in(&mut self.sets, set, step);
-            }
-
-            // Inherited expiries were counted above.
-            if marked.next_if(|marked| marked.dot == version.dot).is_some() {
-                continue;
-            }
-            if version.expiry_ms != 0 {
-                count_in(&mut self.expiries, version.expiry_ms, step);
-            }
-            if version.kind != Kind::Term {
-                count_in(&mut self.lifetimes, expiries.of(version), step);
             }
         }
     }
@@ -152,31 +134,12 @@ impl Totals {
         self.data_size
     }
 
-    /// The effective expiry times of the values with an inherited one.
-    fn extended(&self) -> impl Iterator<Item = u64> {
-        self.inherited.keys().map(|expiry_ms| extend(*expiry_ms, self.extensions.keys().copied()))
-    }
-
-    /// Effective expiry times of values, among which are the lowest and the highest.
-    fn outer_lifetimes(&self) -> impl Iterator<Item = u64> {
-        self.lifetimes.keys().take(1).chain(self.lifetimes.keys().next_back()).copied().chain(self.extended())
-    }
-
     pub(super) fn members(&self) -> MemberCounts {
         self.members
     }
 
-    /// The latest of the versions' own expiry times; 0 if none has one.
-    pub fn last_expiry_ms(&self) -> u64 {
-        self.expiries.keys().next_back().max(self.inherited.keys().next_back()).copied().unwrap_or(0)
-    }
-
-    pub fn has_extensions(&self) -> bool {
-        !self.extensions.is_empty()
-    }
-
-    pub fn has_counters(&self) -> bool {
-        self.counter_versions > 0
+    pub fn has_lives(&self) -> bool {
+        self.with_life > 0
     }
 
     /// True if a set at this path has elements.
@@ -187,26 +150,16 @@ impl Totals {
     /// True for one set or one object, all of which expires at once. Any of its members then shows its type and expiry.
     pub fn is_uniform(&self) -> bool {
         let has_one_type = self.sets.get(&Path::ROOT).map_or(self.root_values == 0, |elements| *elements == self.data_size.leaves);
-        has_one_type && self.outer_lifetimes().min() == self.outer_lifetimes().max()
-    }
-
-    /// When the first version expires, and when the last visible one does (0: never). `None` if none expires.
-    pub fn expiry_ms(&self) -> Option<(u64, u64)> {
-        if self.data_size.leaves == 0 && !self.extensions.is_empty() {
-            return Some((1, 1));
-        }
-
-        let first_ms = self.expiries.keys().take(1).copied().chain(self.extended()).filter(|expiry_ms| *expiry_ms != 0).min()?;
-        Some((first_ms, self.outer_lifetimes().max_by_key(|expiry_ms| end_ms(*expiry_ms)).unwrap_or(1)))
+        has_one_type && self.lifetimes.is_uniform()
     }
 
     /// The number of map entries, for memory accounting.
     pub fn rows(&self) -> usize {
-        self.sets.len() + self.expiries.len() + self.lifetimes.len() + self.inherited.len() + self.extensions.len()
+        self.sets.len() + self.lifetimes.rows()
     }
 }
 
-fn count_in<T: Ord>(multiset: &mut Multiset<T>, item: T, step: fn(usize, usize) -> usize) {
+pub(super) fn count_in<T: Ord>(multiset: &mut Multiset<T>, item: T, step: fn(usize, usize) -> usize) {
     use std::collections::btree_map::Entry::{Occupied, Vacant};
     match multiset.entry(item) {
         Vacant(vacant) => {

@@ -1,6 +1,7 @@
 //! Values that carry the content type supplied by their writer.
 
-use super::{Kind, Version};
+use super::Kind;
+use super::version::Version;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -102,7 +103,7 @@ impl Typed {
     }
 
     /// The value of a stored version, if it is a valid typed value.
-    pub(crate) fn of_version(version: &Version) -> Option<Typed> {
+    pub(crate) fn stored_in(version: &Version) -> Option<Typed> {
         if version.kind != Kind::Typed {
             return None;
         }

@@ -254,7 +254,7 @@ fn a_hello_without_a_common_version_is_rejected() {
     let later = raw_frame(Kind::Hello as u8, 0, b"\x94\xa4HNGE\x07\x09\x80", b"and more");
     let error = decode_hello(&later).unwrap_err();
     assert_eq!(Refused::hello(&error).code, RefusalCode::Version);
-    assert_eq!(error.to_string(), "the remote side supports protocol versions 7 to 9 and this side 1 to 5; update the older one");
+    assert_eq!(error.to_string(), "the remote side supports protocol versions 7 to 9 and this side 1 to 6; update the older one");
     let foreign = raw_frame(Kind::Hello as u8, 0, b"\x93\xa4HNGX\x01\x01", b"");
     assert_eq!(Refused::hello(&decode_hello(&foreign).unwrap_err()).code, RefusalCode::NoHello);
 }

@@ -3,6 +3,7 @@
 use super::http::Endpoint;
 use super::{Folder, Frontend, Peer, connect, henge, until};
 use henge::client::{Client, Options};
+use henge::ring::{Change, ClusterId};
 
 /// Peers and their directory.
 pub struct Cluster {
@@ -52,6 +53,25 @@ impl Cluster {
         let addresses: Vec<&str> = self.peers.iter().map(|peer| peer.address.as_str()).collect();
         let formed = henge(&[&["form"], flags, &addresses].concat()).await;
         assert_eq!(formed.code, Some(0), "{formed:?}");
+
+        self.linked().await;
+        self
+    }
+
+    /// Forms the cluster as earlier releases do, so that their peers could be members.
+    pub async fn form_at_protocol_1(mut self) -> Cluster {
+        self.start().await;
+
+        let client = Client::connect(&self.addresses(), Options::default()).await.unwrap();
+        let mut founders = Vec::new();
+        for address in self.addresses() {
+            founders.push(client.describe_at(&address).await.unwrap().founder);
+        }
+        let change =
+            Change::Formed { cluster: ClusterId(1), secret: [1; 16], partitions: 16, replicas: 3, placement_rule: 1, founders };
+        for address in self.addresses() {
+            client.form_at(&address, change.clone()).await.unwrap();
+        }
 
         self.linked().await;
         self

@@ -45,7 +45,7 @@ async fn n_rises_and_falls_under_load_and_survives_restarts() {
     let (mut cluster, at) = start("replicas-load", 5, 0).await;
     let mut count = DOCUMENTS;
     let raised = run_under_load(&at[0], "cluster set --replicas 5 --yes --wait", &mut count).await;
-    assert_contains(&raised, &["Replicas:    3 -> 5", "R = W = 2", "protocol 5", "The change is complete"]);
+    assert_contains(&raised, &["Replicas:    3 -> 5", "R = W = 2", "The change is complete"]);
     check_copies(&cluster, count, 5).await;
     run(&at[1], &format!("get {} -r 5", key(0)), 0).await;
 

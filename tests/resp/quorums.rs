@@ -117,12 +117,12 @@ async fn additions_follow_an_expiry_that_their_peer_has_missed() {
         .await;
     }
 
-    // A set of this size is rewritten in steps, and the extension of the emptied hash is reclaimed.
+    // The deadline of the emptied hash is no key.
     let script = [("PERSIST set", ":1"), ("TTL set", ":-1"), ("SCARD set", ":5001"), ("HDEL hash old new", ":2")];
     assert_replies(&mut redis, &script).await;
     for address in &peers.addresses {
         let mut redis = Redis::connect(address).await;
-        until("two stored keys", async || redis.call("INFO keyspace").await.contains("keys=2,").then_some(())).await;
+        until("two keys", async || (redis.call("DBSIZE").await == ":2").then_some(())).await;
     }
 }
 

@@ -99,7 +99,7 @@ async fn a_client_of_protocol_4_sees_no_attributes_and_cannot_back_them_up() {
 
 #[tokio::test]
 async fn online_and_offline_backups_keep_objects_with_their_metadata() {
-    let mut source = Cluster::new("s3-backup-source", 1).serving(&[Frontend::S3]).form().await;
+    let mut source = Cluster::new("s3-backup-source", 1).serving(&[Frontend::S3]).form_at_protocol_1().await;
     let clients = S3::clients(&source).await;
     let [online, offline] = ["online", "offline"].map(|name| source.folder.path().join(name).display().to_string());
     assert_eq!(run_json(&source, &["backup", &online]).await["backup"]["format"], 1);

@@ -108,7 +108,7 @@ def resize(cluster: Cluster, workload: Workload, joiners: list[Peer]) -> None:
 def refuse_old_binary(cluster: Cluster, old: Path) -> None:
     founder = cluster.members[0]
     founder.stop()
-    require(not founder.try_start(old), "the old release opened a data directory after a ring change")
+    require(not founder.try_start(old), "the old release opened a data directory of the newest format")
     print(f"{founder.name} can no longer roll back: {founder.last_log_line()}")
     founder.start(cluster.program)
     wait_until("links between all members", cluster.is_healthy)
@@ -125,15 +125,16 @@ def run(cluster: Cluster, release: Release, old: Path) -> None:
         workload.report(f"formed {REPLICAS} peers of the old release")
         upgrade(cluster, workload, old, joiners[0], release.has_fixed_ring)
         resize(cluster, workload, joiners)
-        if release.has_current_formats:
-            cluster.run("cluster", "upgrade", "--yes")
-            workload.report("required the newest protocol")
         if not release.has_fixed_ring:
             restart(cluster, workload, cluster.members[0], old)
             workload.report(f"rolled back {cluster.members[0].name} after the ring changes")
+            restart(cluster, workload, cluster.members[0], cluster.program)
+        cluster.run("cluster", "upgrade", "--yes")
+        workload.report("required the newest protocol")
+        restart(cluster, workload, cluster.members[1], cluster.program)
+        workload.report(f"restarted {cluster.members[1].name}")
 
-    if release.has_fixed_ring:
-        refuse_old_binary(cluster, old)
+    refuse_old_binary(cluster, old)
     workload.verify()
     for peer in cluster.started:
         require("panicked" not in peer.log.read_text(), f"{peer.name} panicked; see {peer.log}")

@@ -23,8 +23,6 @@ class Release:
     has_transactions: bool = True
     has_scripts: bool = True
     has_s3: bool = True
-    # Whether it has every protocol and storage format of this tree.
-    has_current_formats: bool = False
 
     def program(self) -> Path:
         """Builds the release's binary, unless an earlier run has."""
@@ -48,7 +46,7 @@ RELEASES = {
         has_s3=False,
     ),
     "0.2.0": Release("0969e6ec434972e7b478cc95cecbd4162d5acc39", has_scripts=False, has_s3=False),
-    "0.3.0": Release("28a986527b757dd7765b2816ed3eaed742b6b024", has_current_formats=True),
+    "0.3.0": Release("28a986527b757dd7765b2816ed3eaed742b6b024"),
 }
 
 

@@ -42,6 +42,8 @@ pub struct ClusterConfig {
     pub has_frontends: bool,
     /// Also serves S3, if it has frontends. Needs a release that has S3.
     pub has_s3: bool,
+    /// The peer whose Redis listener has R = W = 1.
+    pub local_peer: Option<usize>,
 }
 
 impl Default for ClusterConfig {
@@ -55,6 +57,7 @@ impl Default for ClusterConfig {
             in_namespaces: false,
             has_frontends: false,
             has_s3: false,
+            local_peer: None,
         }
     }
 }
@@ -336,6 +339,9 @@ impl Cluster {
             let Frontends { resp, http, s3 } = *peer.frontends.borrow();
             command.args(["--resp", &format!("127.0.0.1:{resp}"), "--http", &format!("127.0.0.1:{http}")]);
             command.args(["--resp-allow", "scripts"]);
+            if self.config.local_peer == Some(index) {
+                command.args(["--resp-r", "1", "--resp-w", "1"]);
+            }
             if self.config.has_s3 {
                 command.args(["--s3", &format!("127.0.0.1:{s3}")]);
             }

@@ -271,10 +271,14 @@ mod enabled {
     fn run_control() -> ExitCode {
         let started = Instant::now();
         let in_directed = DIRECTED.iter().flat_map(|directed| {
-            let violations = (0..DIRECTED_SEEDS).flat_map(|seed| (directed.run)(seed, false));
-            violations.map(|violation| format!("{}: {violation}", directed.name))
+            let violations = (0..DIRECTED_SEEDS).flat_map(|seed| (directed.run)(seed, false).into_iter().map(move |it| (seed, it)));
+            violations.map(|(seed, violation)| format!("{}, seed {seed}: {violation}", directed.name))
         });
         let failures: Vec<String> = in_directed.collect();
+        for failure in &failures {
+            eprintln!("{failure}");
+        }
+
         let description = failures.first().map(|description| truncate(description)).unwrap_or_default();
         let seconds = started.elapsed().as_secs_f64();
         let is_clean = failures.is_empty();

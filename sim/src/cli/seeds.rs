@@ -153,7 +153,7 @@ struct ForcedFeatures {
     /// Loses heartbeats in every seed that has faults.
     #[arg(long)]
     heartbeat_loss: bool,
-    /// Links some peers at the previous protocol in every seed that has faults.
+    /// Links some peers at an earlier protocol in every seed that has faults.
     #[arg(long)]
     old_links: bool,
 }

@@ -1,12 +1,15 @@
 //! Everyday uses of Redis, run through the ends of their TTLs and judged by the application's own checks.
 //!
 //! The simulator and the chaos harness run the same code, each with its own [`Client`]. No check depends on the speed of the
-//! cluster: each compares the times between which a request took effect.
+//! cluster: each compares the times between which a request took effect. [`ledger`] has the forms of
+//! these idioms that tolerate faults, and [`splits`] has scripted races across a cut.
 
 mod cache;
+pub(crate) mod ledger;
 mod lifetime;
 mod limiter;
 mod login;
+pub(crate) mod splits;
 mod token_bucket;
 
 use crate::rng::SimRng;

@@ -105,6 +105,11 @@ impl Network {
         self.link_mut(from, to).cut[usize::from(from > to)] = cut;
     }
 
+    /// True if a link is open although it is cut.
+    pub fn has_silent_links(&self) -> bool {
+        self.links.iter().any(|link| link.is_up && link.cut.contains(&true))
+    }
+
     /// Heals all cuts.
     pub fn heal(&mut self) {
         self.links.iter_mut().for_each(|link| link.cut = [false; 2]);

@@ -8,7 +8,7 @@ const SKEW_STREAM: u64 = 1 << 46;
 const HEARTBEAT_STREAM: u64 = SKEW_STREAM + 1;
 const OLD_PEER_STREAM: u64 = SKEW_STREAM + 2;
 
-/// A peer that runs the current code, but links at the previous protocol.
+/// A peer that runs the current code, but links at the protocol of an earlier release.
 #[derive(Clone, Copy, Debug)]
 pub struct OldPeer {
     /// Its machine.
@@ -33,6 +33,7 @@ impl Plan {
 
     pub(super) fn add_old_peers(&mut self, features: Features) {
         let rng = &mut SimRng::new(self.seed, OLD_PEER_STREAM);
+        self.is_upgraded = false;
 
         // Buckets and changes of N are refused until every member is upgraded.
         let is_upgraded = rng.chance(0.5) || features.has(Feature::S3) || features.has(Feature::Replicas);

@@ -130,8 +130,10 @@ pub struct Plan {
     pub sites: Option<SitePlan>,
     /// The most by which a wall clock is off without a clock fault (milliseconds).
     pub skew_ms_max: u64,
-    /// The peers that still link at the previous protocol.
+    /// The peers that still link at an earlier protocol.
     pub old_peers: Vec<OldPeer>,
+    /// Whether the cluster requires the current protocol from its start.
+    pub is_upgraded: bool,
 }
 
 /// Faults triggered by rare states. They use separate RNG streams, both here and at run time.
@@ -477,6 +479,7 @@ impl Plan {
             sites: None,
             skew_ms_max: 0,
             old_peers: Vec::new(),
+            is_upgraded: true,
         }
     }
 

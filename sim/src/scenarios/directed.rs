@@ -37,11 +37,11 @@ pub(crate) fn start_cluster((seed, print_trace): (u64, bool), peers: usize, keys
     start(quiet_plan(seed, peers, keys), print_trace)
 }
 
-/// A plan without faults or random clients.
+/// A plan without faults or random clients. In every third seed, the cluster does not yet require the current protocol.
 pub(super) fn quiet_plan(seed: u64, peers: usize, keys: u16) -> Plan {
     let clients =
         ClientPlan { count: 0, keys, think_time: 1_000, blind: 0.0, contextless: 0.0, misrouted: 0.0, healed_requests: 0 };
-    Plan { clients, ..Plan::fault_free(seed, peers) }
+    Plan { clients, is_upgraded: !seed.is_multiple_of(3), ..Plan::fault_free(seed, peers) }
 }
 
 pub(super) fn start(plan: Plan, print_trace: bool) -> World {
@@ -376,7 +376,7 @@ fn forgotten_counter_compaction(seed: u64, print_trace: bool) -> Vec<Violation> 
 /// Gossip declares a member dead and then alive while its links stay up. They have no heartbeats, which would reveal its return.
 fn older_member_returns(seed: u64, print_trace: bool) -> Vec<Violation> {
     let old_peers = (0..3).map(|node| OldPeer { node, upgrade_after: None }).collect();
-    let mut world = start(Plan { old_peers, ..quiet_plan(seed, 3, 1) }, print_trace);
+    let mut world = start(Plan { old_peers, is_upgraded: false, ..quiet_plan(seed, 3, 1) }, print_trace);
 
     world.intercept(|from, to, _| if from == 2 || to == 2 { Action::Drop } else { Action::Send });
     wait(&mut world, 30 * SECOND);

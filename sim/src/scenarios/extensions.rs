@@ -91,7 +91,9 @@ pub(super) fn all_sites_extend_one_expiry(seed: u64, print_trace: bool) -> Vec<V
         }
         wait(&mut world, SECOND);
     }
+    // Each site leaves a deadline beside the value, or else a copy of it.
+    let versions_max = owners.len() + usize::from(world.plan.is_upgraded);
     let copies = world.fetch_entry(owners[0], &format!("{TAG}t").into(), FetchMode::Full).map_or(0, |entry| entry.versions().len());
-    expect(&mut world, "site", (1..=owners.len()).contains(&copies), &format!("the value has {copies} copies"));
+    expect(&mut world, "site", (1..=versions_max).contains(&copies), &format!("the key has {copies} versions"));
     finish(world)
 }

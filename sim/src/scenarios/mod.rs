@@ -5,6 +5,7 @@ pub mod directed;
 mod distant_locks;
 mod extensions;
 mod isolation;
+mod lifetimes;
 mod objects;
 mod ordering;
 mod prior_reads;
@@ -19,6 +20,7 @@ mod transactions;
 
 pub use clocks::everyday_idioms;
 pub use isolation::full_disk;
+pub use lifetimes::splits_with_skew;
 pub use ordering::large_string_races;
 pub use redis::large_string;
 pub use s3::bucket_reaches_one_owner;

@@ -7,9 +7,10 @@ use super::{Event, World};
 use crate::node::Node;
 use crate::oracle::{Violation, placement};
 use crate::rng::SimRng;
+use henge::membership::PROTOCOL;
 use henge::message::{Form, Reply, Request};
 use henge::peer::Origin;
-use henge::ring::{Change, Placement};
+use henge::ring::{Change, ClusterId, Placement};
 
 /// First client id for bootstrap requests, which use one id per peer.
 const BOOTSTRAP_CLIENT: u64 = 1 << 32;
@@ -63,8 +64,9 @@ impl World {
     /// Change 0, from the peers' own descriptions.
     fn bootstrap_change(&self) -> Change {
         let mut rng = SimRng::new(self.plan.seed, 3);
+        let random = u128::from(rng.next_u64()) << 64 | u128::from(rng.next_u64());
         Change::Formed {
-            cluster: henge::ring::ClusterId((u128::from(rng.next_u64()) << 64) | u128::from(rng.next_u64())),
+            cluster: if self.plan.is_upgraded { ClusterId::with_protocol(random as u64, PROTOCOL) } else { ClusterId(random) },
             secret: (u128::from(rng.next_u64()) << 64 | u128::from(rng.next_u64())).to_le_bytes(),
             partitions: self.plan.partitions,
             replicas: self.plan.replicas,

@@ -1,8 +1,13 @@
-//! Skewed clocks, and the rolling upgrade of peers that link at the previous protocol.
+//! Skewed clocks, and the rolling upgrade of peers that link at an earlier protocol.
 
 use super::{Event, World};
 use crate::plan::schedule::Kind;
-use henge::membership::PROTOCOL;
+use henge::membership::{Command, PROTOCOL};
+
+/// Those of releases 0.2.0 and 0.3.0.
+const OLD_PROTOCOLS: [u16; 2] = [4, 5];
+/// The time between attempts to upgrade the cluster (microseconds).
+const UPGRADE_INTERVAL: u64 = 1_000_000;
 
 impl World {
     /// Skews the clocks, and schedules the upgrades.
@@ -19,7 +24,7 @@ impl World {
     /// The protocol that two peers agree on.
     pub(super) fn negotiate(&self, a: usize, b: usize) -> u16 {
         let has_old_end = self.plan.old_peers.iter().any(|old| [a, b].contains(&old.node));
-        if has_old_end { PROTOCOL - 1 } else { PROTOCOL }
+        if has_old_end { OLD_PROTOCOLS[self.plan.seed as usize % OLD_PROTOCOLS.len()] } else { PROTOCOL }
     }
 
     fn upgrade(&mut self, n: usize) {
@@ -27,6 +32,17 @@ impl World {
         self.stats.count_fault("upgrade");
         self.trace.event(self.time, format_args!("upgrade {n}"), || format!("{} is upgraded", self.nodes[n].name));
         self.after(0, Event::Drain { node: n, incarnation: self.nodes[n].incarnation });
+        if self.plan.old_peers.is_empty() {
+            self.after(UPGRADE_INTERVAL, Event::Resume { client: n, step: World::require_protocol });
+        }
+    }
+
+    /// Repeats `henge cluster upgrade` until it has succeeded, or the faults end.
+    fn require_protocol(&mut self, n: usize) {
+        if self.faults_active {
+            self.propose(n, Command::Upgrade(PROTOCOL));
+            self.after(UPGRADE_INTERVAL, Event::Resume { client: n, step: World::require_protocol });
+        }
     }
 
     /// Offsets each machine's wall clock by up to this much in either direction.

@@ -23,6 +23,8 @@ const TIMEOUT: u64 = 120_000_000;
 const CONVERGENCE: u64 = 120_000_000;
 /// Time for every peer to probe every other (microseconds).
 const CLOCK_PROBE_TIME: u64 = 15_000_000;
+/// The time in which both ends of a link send a heartbeat and receive its echo (microseconds).
+const HEARTBEAT_EXCHANGE_TIME: u64 = 300_000;
 /// Maximum lag between owners purging the same expired value (microseconds).
 const PURGE_LAG_MAX: u64 = 10_000_000;
 /// Idle time for partition clocks and causal contexts to shrink (microseconds).
@@ -123,8 +125,13 @@ impl World {
     /// Heals all faults, waits for the cluster to recover unaided, and runs the final checks. Returns the number of keys with
     /// siblings.
     pub(crate) fn heal_and_check(&mut self) -> u64 {
+        let has_silent_links = self.network.has_silent_links();
         self.stop_faults();
-        let slow_messages_end = self.network.last_arrival();
+        let mut slow_messages_end = self.network.last_arrival();
+        if has_silent_links {
+            // Until a heartbeat has crossed such a link, a forwarded write looks as if it had been held up there.
+            slow_messages_end = slow_messages_end.max(self.time + HEARTBEAT_EXCHANGE_TIME);
+        }
         if self.plan.ring.is_some() {
             self.settle_ring();
         }

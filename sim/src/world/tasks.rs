@@ -141,8 +141,14 @@ impl Task {
 
     /// Waits for at least this many microseconds.
     pub(crate) async fn wait(&self, length: u64) {
-        let (id, end) = (self.id, self.shared.time.get() + length);
-        self.effect(move |world| world.wake_task(length.max(world.idle_until.saturating_sub(world.time).min(IDLE_SLEEP)), id));
+        self.wait_up_to(length, IDLE_SLEEP).await;
+    }
+
+    /// Waits for `length` or, while clients are nearly idle, for up to `idle_length` (microseconds).
+    pub(super) async fn wait_up_to(&self, length: u64, idle_length: u64) {
+        let id = self.id;
+        let end = self.shared.time.get() + length;
+        self.effect(move |world| world.wake_task(length.max(world.idle_until.saturating_sub(world.time).min(idle_length)), id));
         poll_fn(|_| if self.shared.time.get() >= end { Poll::Ready(()) } else { Poll::Pending }).await;
     }
 

@@ -3,7 +3,7 @@
 use super::refused;
 use super::survey::{Survey, cluster_of, inspect, resolve};
 use crate::cli::Exit;
-use crate::client::Connector;
+use crate::client::{Admin, Connector};
 use crate::membership::{Command, PROTOCOL, PROTOCOL_REPLICAS, PROTOCOL_RING_CHANGES, PlanError, RingReport};
 use crate::ring::{Founder, MemberId};
 use crate::server::check_dial_address;
@@ -21,14 +21,18 @@ pub(super) enum Intent {
 }
 
 impl Intent {
-    /// Fetches the reports of the peers to join, if any.
-    pub(super) async fn joiners(&self, connector: &Connector) -> Result<Vec<RingReport>, Exit> {
+    /// Fetches the reports of the peers to join, if any. They must support the `protocol` that the cluster requires.
+    pub(super) async fn joiners(&self, protocol: u16, connector: &Connector) -> Result<Vec<RingReport>, Exit> {
         let Intent::Join(addresses) = self else { return Ok(Vec::new()) };
         let mut joiners = Vec::new();
         for address in addresses {
             check_dial_address(address)
                 .map_err(|reason| Exit::new(Exit::USAGE, format!("invalid address {address:?}: {reason}; use HOST:PORT")))?;
             let report = inspect(address, connector).await?;
+            if Admin::connect_with(address, connector).await?.protocol() < protocol {
+                return Err(refused(format!("the cluster requires protocol {protocol}; upgrade henge on {address} first")));
+            }
+
             let advertised = &report.me.address;
             if advertised != address && !inspect(advertised, connector).await.is_ok_and(|found| found.me == report.me) {
                 return Err(refused(format!(

@@ -92,7 +92,7 @@ enum Action {
         #[command(flatten)]
         flags: ChangeFlags,
     },
-    /// Require the newest protocol of all members, which rules out a rollback
+    /// Require the newest protocol of all members, which enables its features and rules out a rollback
     Upgrade(ChangeFlags),
     /// Show the members, the running change and whom it waits for
     Status {

@@ -29,7 +29,7 @@ pub(super) async fn prepare(
         sleep(RETRY_INTERVAL).await;
         survey = Survey::take(contacts, connector).await?;
     }
-    let joiners = intent.joiners(connector).await?;
+    let joiners = intent.joiners(survey.config().protocol, connector).await?;
     intent.command(&survey, &joiners)?.map(|command| Plan::new(&survey, &joiners, command, consent)).transpose()
 }
 

@@ -6,7 +6,7 @@ use crate::cli::layout::{self, plural};
 use crate::cli::output::bytes_text;
 use crate::gateway::json::{RingChange, role_text};
 use crate::gateway::text::change_text;
-use crate::membership::{Command, MemberReport};
+use crate::membership::{Command, MemberReport, PROTOCOL};
 use serde_json::json;
 use std::fmt::Display;
 
@@ -112,8 +112,11 @@ pub(super) fn status_text(survey: &Survey) -> String {
             protocol.map_or_else(|| "-".to_string(), |protocol| protocol.to_string()),
         ]);
     }
-    let change =
+    let mut change =
         RingChange::of(survey.view()).map_or_else(|| "No ring change is running.".to_string(), |change| change_text(&change));
+    if config.protocol < PROTOCOL && members.iter().all(|member| member.protocol >= Some(PROTOCOL)) {
+        change += " Every member is upgraded: run `henge cluster upgrade` once you no longer want to roll back.";
+    }
     format!(
         "cluster {}: {}, replication factor {}, epoch {}, minimum protocol {}\n{table}\n{}",
         topology.old().cluster(),

@@ -9,6 +9,7 @@ use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENT_LEAVES_MAX};
 use crate::message::{Manifest, Quorum, Value};
 use crate::ops::{self, Consistency, Page, Read, Retry};
 use crate::system::SystemRuntime;
+use crate::vclock::{Path, leaves_from_json};
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -85,7 +86,13 @@ impl Fetcher {
         let read = Read { r: self.r, consistency: Consistency::Strict, last_writer_wins: true, ..Read::of(key.clone()) };
         let mut exported = Exported { key, line: Vec::new(), losses: Vec::new(), is_uninspected: false };
         let lookup = Retry::for_up_to(self.patience).run(&SystemRuntime, || read.send(&self.client)).await?;
-        let Some(found) = lookup.into_found() else { return Ok(exported) };
+        let Some(found) = lookup.into_found() else {
+            // The newest sibling may have expired.
+            let read = Read { last_writer_wins: false, ..read };
+            let lookup = Retry::for_up_to(self.patience).run(&SystemRuntime, || read.send(&self.client)).await?;
+            exported.losses.extend(lookup.into_found().map(|_| Loss::Siblings));
+            return Ok(exported);
+        };
         let Some(value) = found.value.as_ref().filter(|value| Manifest::of(value).is_none()) else {
             exported.losses.push(Loss::LargeObject);
             return Ok(exported);
@@ -103,7 +110,10 @@ impl Fetcher {
             }
         }
         let exceeds_limit = match value {
-            Value::Json(json) => json.len() > DOCUMENT_BYTES_MAX || found.dots.len() > DOCUMENT_LEAVES_MAX,
+            Value::Json(json) => {
+                json.len() > DOCUMENT_BYTES_MAX
+                    || (found.dots.len() > DOCUMENT_LEAVES_MAX && leaves_from_json(json, &Path::ROOT).is_err())
+            }
             Value::Counter(digits) => String::from_utf8_lossy(digits).parse::<i64>().is_err(),
             Value::Bytes(_) | Value::Typed(_) | Value::Set(_) => false,
         };

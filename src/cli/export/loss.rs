@@ -35,7 +35,7 @@ impl Loss {
     pub(super) fn consequence(self) -> &'static str {
         match self {
             Loss::LargeObject => "a large object; omitted",
-            Loss::Siblings => "has siblings; only the newest was written",
+            Loss::Siblings => "has siblings; only the newest was written, unless it has expired",
             Loss::NestedCounter => "a counter inside the document was written as a number",
             Loss::NestedSet => "a set inside the document was written as an array",
             Loss::MixedExpiry => "its parts expire at different times; all were given the longest life",

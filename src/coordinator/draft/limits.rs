@@ -5,7 +5,8 @@
 
 use super::{Draft, DraftError, Intent, View};
 use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENT_LEAVES_MAX, KEY_STATE_BYTES_MAX, SIBLINGS_MAX};
-use crate::vclock::{DocumentEdit, Leaf, Path, Size, Version, without_markers};
+use crate::vclock::version::Version;
+use crate::vclock::{DocumentEdit, Leaf, Path, Size, without_markers};
 
 impl Intent {
     /// An upper bound on the size that the write adds to a key.
@@ -20,8 +21,8 @@ impl Intent {
         match self {
             Intent::Whole(leaves) => size_of_leaves(leaves),
             Intent::Changes(edits) => edits.iter().fold(Size::default(), |size, edit| size + size_of_edit(edit)),
-            // An amount and a TTL.
-            Intent::Increment { path, amount, .. } => Size { leaves: 2, bytes: 2 * path.as_bytes().len() + size_of_val(amount) },
+            // An amount and a deadline.
+            Intent::Increment { path, .. } => Size { leaves: 2, bytes: 2 * path.as_bytes().len() + 5 * size_of::<u64>() },
             Intent::Expire { .. } => Size::default(),
         }
     }
@@ -30,27 +31,27 @@ impl Intent {
 impl Draft {
     /// Enforces the limits. `omitted` is the size of the versions outside the view, which count as live.
     pub(super) fn check(&self, view: View<'_>, is_patch: bool, omitted: Size) -> Result<(), DraftError> {
-        if view.entry.versions().len() == self.superseded.len() && !is_patch {
+        if view.entry.live().len() == self.superseded.len() && !is_patch {
             return Ok(());
         }
 
         let expiries = view.entry.expiries();
-        let stored = || without_markers(view.entry.versions());
+        let stored = || without_markers(view.entry.live());
         let live = || stored().filter(|version| !expiries.has_expired(version, view.wall_ms));
         let is_kept = |version: &&Version| !self.context.contains(version.dot);
         let added = size_of_leaves(&self.leaves);
-        let stored_after = omitted + Size::of(stored().filter(is_kept)) + added;
+        let stored_after = omitted + Size::measure(stored().filter(is_kept)) + added;
 
         if is_patch && !stored_after.fits_document() {
-            let before = omitted + Size::of(live());
-            let Size { leaves, bytes } = omitted + Size::of(live().filter(is_kept)) + added;
+            let before = omitted + Size::measure(live());
+            let Size { leaves, bytes } = omitted + Size::measure(live().filter(is_kept)) + added;
             if leaves > DOCUMENT_LEAVES_MAX.max(before.leaves) || bytes > DOCUMENT_BYTES_MAX.max(before.bytes) {
                 return Err(DraftError::DocumentTooLarge { leaves, bytes });
             }
         }
 
         // The entry must fit in a frame, with its expired versions.
-        if stored_after.bytes > KEY_STATE_BYTES_MAX && stored_after.bytes > omitted.bytes + Size::of(stored()).bytes {
+        if stored_after.bytes > KEY_STATE_BYTES_MAX && stored_after.bytes > omitted.bytes + Size::measure(stored()).bytes {
             return Err(DraftError::SiblingsTooLarge(stored_after.bytes));
         }
 

@@ -4,9 +4,9 @@ use crate::broken::mutant;
 use crate::coordinator::{Intent, PrepareError};
 use crate::limits::TTL_MS_MAX;
 use crate::message::{
-    Body, Condition, ETag, Expiry, Failure, FailureKind, KeySnapshot, Manifest, Mutation, ObjectId, PatchBody, ValueType,
+    Body, Condition, ETag, Expiry, Failure, FailureKind, KeyRead, KeySnapshot, Manifest, Mutation, ObjectId, PatchBody, ValueType,
 };
-use crate::vclock::{Dot, Entry, ExpiryOf, Path, Rendered, Selection, Value, render_with, without_markers};
+use crate::vclock::{Dot, Entry, ExpiryOf, Path, Rendered, Selection, Value, render_with, tagged};
 use bytes::Bytes;
 use std::cell::OnceCell;
 
@@ -19,6 +19,7 @@ pub(super) struct Current {
     etags: [OnceCell<ETag>; 2],
     digest: OnceCell<u128>,
     wall_ms: u64,
+    last_writer_wins: bool,
 }
 
 /// A mutation as an ordinary write.
@@ -26,35 +27,42 @@ pub(super) struct Resolved {
     pub intent: Intent,
     /// Unix milliseconds; 0 for never.
     pub expiry_ms: u64,
-    /// True if the client chose the expiry time.
-    pub has_ttl: bool,
+    /// Present if that is the key's current expiry.
+    pub kept: Option<KeyRead>,
     /// See [`KeyResult::number`](crate::message::KeyResult::number).
     pub number: Option<i64>,
 }
 
 impl Current {
-    pub fn at(entry: &Entry, path: &Path, wall_ms: u64) -> Current {
-        let mut objects: Vec<ObjectId> =
-            entry.versions().iter().filter_map(Manifest::of_version).map(|manifest| manifest.id).collect();
+    pub fn at(entry: &Entry, path: &Path, wall_ms: u64, last_writer_wins: bool) -> Current {
+        let mut objects: Vec<ObjectId> = entry.live().iter().filter_map(Manifest::stored_in).map(|manifest| manifest.id).collect();
         mutant!(SiblingObjectIgnored, objects.truncate(1));
 
         let render = |lww| render_with(entry, path, wall_ms, lww, ExpiryOf::WholeValue);
-        // An element that only an older sibling array has still exists, and has a tag.
+        // An element that only an older sibling array has still exists, and has a tag. So does the sibling of an expired winner,
+        // unless the client sees only winners.
+        let has_losers = !(last_writer_wins && path.is_root());
         Current {
-            rendered: render(true).or_else(|| render(false)),
+            rendered: render(true).or_else(|| has_losers.then(|| render(false))?),
             objects,
             etags: Default::default(),
             digest: OnceCell::new(),
             wall_ms,
+            last_writer_wins,
         }
     }
 
     /// Like [`Current::at`] for the root, but the tag covers only the sampled paths. It thus does not depend on how much of the key
     /// was read, or on changes to its other members.
-    pub fn sampled(entry: &Entry, sample: &Selection, wall_ms: u64) -> Current {
-        let dots: Vec<Dot> =
-            without_markers(entry.versions()).filter(|version| sample.covers(&version.path)).map(|version| version.dot).collect();
-        Current { etags: [false, true].map(|lww| ETag::of(&dots, lww).into()), ..Current::at(entry, &Path::ROOT, wall_ms) }
+    pub fn sampled(entry: &Entry, sample: &Selection, wall_ms: u64, last_writer_wins: bool) -> Current {
+        let expiries = entry.expiries();
+        let covered =
+            tagged(entry.live()).filter(|version| sample.covers(&version.path) && !expiries.has_expired(version, wall_ms));
+        let dots: Vec<Dot> = covered.map(|version| version.dot).collect();
+        Current {
+            etags: [false, true].map(|lww| ETag::of(&dots, lww).into()),
+            ..Current::at(entry, &Path::ROOT, wall_ms, last_writer_wins)
+        }
     }
 
     pub fn etag(&self, last_writer_wins: bool) -> Option<ETag> {
@@ -78,7 +86,7 @@ impl Current {
             Condition::Differs(bytes) => self.bytes().as_ref() != Some(bytes),
             Condition::HasType(wanted) => self.value().map(ValueType::of) == Some(*wanted),
             Condition::NotASet => !matches!(self.value(), Some(Value::Set(_))),
-            Condition::NotACounter => !matches!(self.value(), Some(Value::Counter(_))),
+            Condition::NotACounter => !self.is_counter(),
             Condition::ExpiresBefore(expiry) => exists && end(Expiry::Keep) < end(*expiry),
             Condition::ExpiresAfter(expiry) => exists && end(Expiry::Keep) > end(*expiry),
             Condition::NoObjectAbove(bytes) => self.manifest().is_none_or(|manifest| manifest.length <= *bytes),
@@ -89,7 +97,11 @@ impl Current {
     }
 
     /// Requires: this is the whole value of `entry`, and the mutation is not a restore.
-    pub fn resolve(&self, entry: &Entry, mutation: &Mutation) -> Result<Resolved, Failure> {
+    pub fn resolve(&self, entry: &Entry, mutation: &Mutation, mut has_lives: bool) -> Result<Resolved, Failure> {
+        // A string would conflict with concurrent plain increments, so a counter stays one.
+        mutant!(TransactionRewritesCounter, has_lives = false);
+        let increment = |path: Path, amount: i64| Ok(Intent::Increment { path, amount, ends: false });
+
         let mut number = None;
         let (intent, expiry) = match mutation {
             Mutation::Put(body, expiry) | Mutation::PutWithContext(body, expiry, _) => (Intent::put(body), *expiry),
@@ -103,9 +115,16 @@ impl Current {
                 (Intent::update(&patch, false), *expiry)
             }
             Mutation::AddToField(path, amount) => {
-                let (sum, json) = self.field_sum(entry, path, *amount)?;
+                let parsed = Path::parse(path).map_err(|error| bad_request(&error.to_string()))?;
+                let field = Current::at(entry, &parsed, self.wall_ms, self.last_writer_wins);
+                let (sum, json) = self.field_sum(&field, *amount)?;
                 number = Some(sum);
-                (Intent::update(&PatchBody::Set { path: path.clone(), json }, false), Expiry::Keep)
+
+                if has_lives && field.is_counter() {
+                    (increment(parsed, *amount), Expiry::Keep)
+                } else {
+                    (Intent::update(&PatchBody::Set { path: path.clone(), json }, false), Expiry::Keep)
+                }
             }
             Mutation::Expire(expiry) if (1..=self.wall_ms).contains(&self.expiry_ms(*expiry)) => {
                 (Intent::remove(""), Expiry::Never)
@@ -129,9 +148,14 @@ impl Current {
                 number = Some(sum);
 
                 let digits = Bytes::from(sum.to_string());
-                let body =
-                    if matches!(self.value(), Some(Value::Json(_))) { Body::Json(digits) } else { self.with_content_type(digits) };
-                (Intent::put(&body), Expiry::Keep)
+                let intent = match self.value() {
+                    Some(Value::Counter(_)) if has_lives => increment(Path::ROOT, *amount),
+                    // Redis commands, which see only winners, start a counter as a plain INCR does.
+                    None if has_lives && self.last_writer_wins => increment(Path::ROOT, *amount),
+                    Some(Value::Json(_)) => Intent::put(&Body::Json(digits)),
+                    _ => Intent::put(&self.with_content_type(digits)),
+                };
+                (intent, Expiry::Keep)
             }
         };
 
@@ -141,11 +165,17 @@ impl Current {
             return Err(PrepareError::TtlTooLong.into());
         }
 
-        Ok(Resolved { intent: intent.map_err(PrepareError::from)?, expiry_ms, has_ttl, number })
+        let read = KeyRead { expiry_ms: self.rendered.as_ref().map(|rendered| rendered.expiry_ms), is_majority: true };
+        let kept = (expiry == Expiry::Keep).then_some(read);
+        Ok(Resolved { intent: intent.map_err(PrepareError::from)?, expiry_ms, kept, number })
     }
 
     fn value(&self) -> Option<&Value> {
         self.rendered.as_ref()?.value.as_ref()
+    }
+
+    fn is_counter(&self) -> bool {
+        matches!(self.value(), Some(Value::Counter(_)))
     }
 
     fn manifest(&self) -> Option<Manifest> {
@@ -169,13 +199,11 @@ impl Current {
     }
 
     /// The sum of a field of this document and `amount`, and its JSON text.
-    fn field_sum(&self, entry: &Entry, path: &str, amount: i64) -> Result<(i64, Bytes), Failure> {
+    fn field_sum(&self, field: &Current, amount: i64) -> Result<(i64, Bytes), Failure> {
         if self.value().is_some_and(|value| ValueType::of(value) != ValueType::Map) {
             return Err(bad_request("cannot add to a field: the value is not a JSON object"));
         }
 
-        let path = Path::parse(path).map_err(|error| bad_request(&error.to_string()))?;
-        let field = Current::at(entry, &path, self.wall_ms);
         let json = if field.rendered.is_some() { field.bytes().unwrap_or_default() } else { Bytes::from_static(b"\"0\"") };
 
         let quoted = json.strip_prefix(b"\"").and_then(|rest| rest.strip_suffix(b"\""));

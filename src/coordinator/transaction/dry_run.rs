@@ -34,9 +34,8 @@ impl DryRun {
             }
 
             let leaves = found.and_then(|found| found.value.as_ref()).map_or(Ok(Vec::new()), leaves).map_err(PrepareError::from)?;
-            let versions: Vec<_> =
-                leaves.into_iter().map(|leaf| leaf.into_version(run.take_dots(1), Timestamp(0), expiry_ms)).collect();
-            let entry = Entry::new(versions, DotSet::new());
+            let versions: Vec<_> = leaves.into_iter().map(|leaf| leaf.stamp(run.take_dots(1), Timestamp(0), expiry_ms)).collect();
+            let entry = Entry::of(versions, DotSet::new());
             run.keys.insert(key.clone(), MergedKey { entry, is_divergent: false, omitted: Size::default() });
         }
         Ok(run)
@@ -55,7 +54,7 @@ impl DryRun {
 
     /// The size of a key's copy, on which the cost of reading it depends.
     pub fn size(&self, key: &[u8]) -> Size {
-        self.keys.get(key).map(|merged| Size::of(merged.entry.versions())).unwrap_or_default()
+        self.keys.get(key).map(|merged| Size::measure(merged.entry.live())).unwrap_or_default()
     }
 
     /// Evaluates a transaction, whose writes later calls see.
@@ -67,6 +66,7 @@ impl DryRun {
             signing_keys: SigningKeys { newest: SigningKey { number: 0, secret: [0; 16] }, previous: None },
             coordinator: Attempt { member: MemberId(0), start: Generation(0) },
             answered: 0,
+            has_lives: true,
         };
 
         let mut evaluator = Evaluator::new(environment, std::mem::take(&mut self.keys), 0);
@@ -85,7 +85,7 @@ impl DryRun {
     }
 }
 
-/// A counter becomes its digits, as it does when a transaction adds to it.
+/// A counter becomes its digits, which gives every command the same result.
 fn leaves(value: &Value) -> Result<Vec<Leaf>, DraftError> {
     let element =
         |member: Bytes| Ok(Leaf { path: Path::ROOT.push(&element_name(&member))?, kind: Kind::Element, value: Bytes::new() });

@@ -5,7 +5,7 @@ mod dry_run;
 mod restore;
 
 use super::reply::{ReplicaCounts, Target, render_reply};
-use super::{PrepareError, View, Written, receipt};
+use super::{FoldScope, Intent, Lifetime, PrepareError, View, Written, receipt};
 use crate::broken::mutant;
 use crate::consensus::Delta;
 use crate::limits::{CLOCK_AHEAD_MS_MAX, ROUND_BYTES_MAX, ROUND_BYTES_TARGET, ROUND_SEARCH_BYTES_MAX};
@@ -13,9 +13,8 @@ use crate::message::{
     Acks, Attempt, Failure, FailureKind, KeyOperation, KeyResult, Mutation, Reply, RestoreMode, Restored, Transaction,
     TransactionOutcome, TransactionReply,
 };
-use crate::vclock::{
-    Dot, DotSet, Entry, HybridClock, Kind, Path, Selection, SignedContext, SigningKeys, Size, Version, pack, unpack,
-};
+use crate::vclock::version::Version;
+use crate::vclock::{Dot, DotSet, Entry, HybridClock, Kind, Path, Selection, SignedContext, SigningKeys, Size, pack, unpack};
 use bytes::Bytes;
 use condition::{Current, Resolved};
 pub(crate) use dry_run::DryRun;
@@ -48,6 +47,8 @@ pub(crate) struct Environment<'a> {
     pub answered: u8,
     /// The next dot that the store will issue.
     pub first_dot: Dot,
+    /// True if the cluster requires protocol 6.
+    pub has_lives: bool,
 }
 
 /// The effects of one or more transactions.
@@ -86,9 +87,7 @@ impl Changes {
 
         for (key, entry) in entries {
             if !self.deltas.is_empty() && self.deltas.iter().all(|delta| delta.key != **key) {
-                let mut superseded = entry.context().clone();
-                superseded.subtract(&entry.dots().collect());
-                self.push(key, pack(&Entry::new(Vec::new(), superseded)))?;
+                self.push(key, pack(&Entry::of(Vec::new(), superseded_in(entry))))?;
             }
         }
         Ok(())
@@ -181,7 +180,7 @@ impl<'a> Evaluator<'a> {
         let merged = self.keys.get_mut(key).ok_or_else(too_large)?;
         let wall_ms = self.env.wall_ms;
         let mut entry = merged.entry.clone();
-        for version in entry.versions() {
+        for version in entry.live() {
             self.env.clock.observe(version.time, wall_ms, CLOCK_AHEAD_MS_MAX);
         }
 
@@ -191,7 +190,7 @@ impl<'a> Evaluator<'a> {
         mutant!(ReadNotWrittenBack, merged.is_divergent = false);
         if merged.is_divergent || !expired.is_empty() {
             entry.supersede(&expired);
-            let delta = if merged.is_divergent { pack(&entry) } else { pack(&Entry::new(Vec::new(), expired)) };
+            let delta = if merged.is_divergent { pack(&entry) } else { pack(&Entry::of(Vec::new(), expired)) };
             self.changes.push(key, delta)?;
             merged.entry = entry.clone();
             merged.is_divergent = false;
@@ -211,18 +210,18 @@ impl<'a> Evaluator<'a> {
         let (path, sample) =
             Selection::parse_path(&operation.path).map_err(|error| Failure::new(FailureKind::BadRequest, error.to_string()))?;
         let current_of = |entry: &Entry| match &sample {
-            Some(sample) => Current::sampled(entry, sample, wall_ms),
-            None => Current::at(entry, &path, wall_ms),
+            Some(sample) => Current::sampled(entry, sample, wall_ms, lww),
+            None => Current::at(entry, &path, wall_ms, lww),
         };
         let target = if sample.is_some() { Target::Sample(None) } else { Target::Path(&path, Some(self.env.signing_keys)) };
 
         // Each operation renders the whole key, so its versions count against the round like a result.
-        changes.reserve(entry.versions().len() * DOT_BYTES)?;
+        changes.reserve(entry.live().len() * DOT_BYTES)?;
         let searched = |version: &Version| match version.kind {
             Kind::Array if version.is_array_above(&path) => version.value.len(),
             _ => version.path.as_bytes().len(),
         };
-        self.searched_bytes += entry.versions().iter().map(searched).sum::<usize>();
+        self.searched_bytes += entry.live().iter().map(searched).sum::<usize>();
 
         let current = current_of(entry);
         let etag = current.etag(lww);
@@ -233,7 +232,7 @@ impl<'a> Evaluator<'a> {
             && let Reply::Found(found) = render_reply(entry, replicas, &operation.key, target, wall_ms, lww)
         {
             let bytes = |version: &Version| version.path.as_bytes().len() + version.value.len() + DOT_BYTES;
-            changes.reserve(entry.versions().iter().map(bytes).sum::<usize>() + found.context.len())?;
+            changes.reserve(entry.live().iter().map(bytes).sum::<usize>() + found.context.len())?;
             result.previous = Some(found);
         }
 
@@ -246,7 +245,7 @@ impl<'a> Evaluator<'a> {
             result.etag = None;
             result.number = Some(restored as i64);
         } else if let Some(mutation) = &operation.mutation {
-            let whole = if path.is_root() { current } else { Current::at(entry, &Path::ROOT, wall_ms) };
+            let whole = if path.is_root() { current } else { Current::at(entry, &Path::ROOT, wall_ms, lww) };
             self.mutate(&operation.key, entry, &whole, mutation, changes, &mut result)?;
             result.etag = current_of(entry).etag(lww);
         }
@@ -263,7 +262,8 @@ impl<'a> Evaluator<'a> {
         changes: &mut Changes,
         result: &mut KeyResult,
     ) -> Result<(), Failure> {
-        let Resolved { intent, expiry_ms, has_ttl, number } = current.resolve(entry, mutation)?;
+        let has_lives = self.env.has_lives || entry.has_lives();
+        let Resolved { intent, expiry_ms, kept, number } = current.resolve(entry, mutation, has_lives)?;
         let Environment { wall_ms, first_dot, coordinator, signing_keys, .. } = self.env;
 
         let context = if let Mutation::PutWithContext(_, _, context) = mutation { Some(context) } else { None };
@@ -272,7 +272,16 @@ impl<'a> Evaluator<'a> {
 
         let time = self.env.clock.issue(wall_ms);
         let view = View { entry, clock: &DotSet::new(), folds: None, wall_ms, time };
-        let draft = intent.prepare(view, signed.as_ref(), has_ttl)?;
+        let mut draft = if has_lives {
+            let lifetime = Lifetime { expiry_ms, kept, folding: FoldScope::Transacted, is_cut_off: false, collection: None };
+            intent.prepare_in_life(view, signed.as_ref(), lifetime)?
+        } else {
+            intent.prepare(view, signed.as_ref(), expiry_ms != 0 && kept.is_none())?
+        };
+        if matches!(intent, Intent::Increment { .. }) && self.keys[key].omitted.leaves == 0 {
+            // A replica that has missed the previous fold would count its amounts twice.
+            draft.extend_context(&superseded_in(entry));
+        }
         let draft = draft.with_omitted(view, signed.as_ref(), self.keys[key].omitted).map_err(PrepareError::from)?;
 
         let first = Dot { counter: first_dot.counter + u64::from(changes.dots), ..first_dot };
@@ -305,7 +314,7 @@ impl<'a> Evaluator<'a> {
         let (restored, delta) = restore(entry, packed, mode, Stamp { first_dot, time: self.env.clock.issue(wall_ms), wall_ms })?;
 
         if let Some(delta) = delta {
-            changes.dots += delta.versions().len() as u32;
+            changes.dots += delta.live().len() as u32;
             changes.push(key, pack(&delta))?;
             entry.merge(delta);
         }
@@ -316,6 +325,12 @@ impl<'a> Evaluator<'a> {
         self.fencing_token = self.fencing_token.saturating_add(1).max(self.env.wall_ms.saturating_mul(TOKENS_PER_MS));
         self.fencing_token
     }
+}
+
+fn superseded_in(entry: &Entry) -> DotSet {
+    let mut superseded = entry.context().clone();
+    superseded.subtract(&entry.dots().collect());
+    superseded
 }
 
 fn too_large() -> Failure {

@@ -3,7 +3,8 @@
 use crate::coordinator::PrepareError;
 use crate::limits::{RESTORED_BYTES_MAX, RESTORED_PATH_BYTES_MAX, RESTORED_SIBLINGS_MAX, RESTORED_VERSIONS_MAX, TTL_MS_MAX};
 use crate::message::{Failure, FailureKind, KeySnapshot, RestoreMode, Restored};
-use crate::vclock::{Dot, DotSet, Entry, Kind, Path, Timestamp, Version, pack, render};
+use crate::vclock::version::Version;
+use crate::vclock::{Dot, DotSet, Entry, Kind, Path, Timestamp, pack, render};
 use bytes::Bytes;
 
 /// The proposer's inputs to a restore.
@@ -24,14 +25,15 @@ pub(super) fn restore(
 ) -> Result<(Restored, Option<Entry>), Failure> {
     let snapshot = KeySnapshot::decode(packed).and_then(|snapshot| snapshot.validate().map(|()| snapshot));
     let snapshot = snapshot.map_err(|error| Failure::new(FailureKind::BadRequest, format!("invalid snapshot: {error}")))?;
-    if snapshot.versions().iter().any(|version| version.expiry_ms > stamp.wall_ms.saturating_add(TTL_MS_MAX)) {
+    if snapshot.live().iter().any(|version| version.expiry_ms > stamp.wall_ms.saturating_add(TTL_MS_MAX)) {
         return Err(PrepareError::TtlTooLong.into());
     }
     // Check the limits first, because they bound the cost of the remaining steps.
     check_limits(snapshot.entry(), packed.len())?;
 
-    let may_have_expired = snapshot.versions().iter().any(|version| version.expiry_ms != 0 || version.kind == Kind::Term);
-    let snapshot = if may_have_expired { KeySnapshot::of(snapshot.entry(), stamp.wall_ms) } else { snapshot };
+    let may_have_expired = snapshot.live().iter().any(|version| version.expiry_ms != 0 || version.kind == Kind::Term);
+    let snapshot =
+        if may_have_expired { KeySnapshot::of_part(snapshot.entry(), stamp.wall_ms, mode == RestoreMode::Add) } else { snapshot };
     let held = KeySnapshot::of(entry, stamp.wall_ms);
 
     let restored = match mode {
@@ -43,7 +45,7 @@ pub(super) fn restore(
     };
 
     let context = if mode == RestoreMode::Add { DotSet::new() } else { seen(entry) };
-    let delta = Entry::new(reissue(&snapshot, stamp), context);
+    let delta = Entry::of(reissue(&snapshot, stamp), context);
     if mode == RestoreMode::Add {
         let mut merged = entry.clone();
         merged.merge_with(&delta);
@@ -54,7 +56,7 @@ pub(super) fn restore(
 
 /// True if both have the same contents and the same last writer.
 fn is_equivalent(a: &KeySnapshot, b: &KeySnapshot) -> bool {
-    let last_writer = |snapshot: &KeySnapshot| render(snapshot.entry(), &Path::ROOT, 0, true).map(|rendered| rendered.value);
+    let last_writer = |snapshot: &KeySnapshot| render(snapshot.entry(), &Path::ROOT, 1, true).map(|rendered| rendered.value);
     a.digest() == b.digest() && last_writer(a) == last_writer(b)
 }
 
@@ -67,7 +69,7 @@ fn seen(entry: &Entry) -> DotSet {
 /// Assigns dots in the order of the old ones. A timestamp in the future would win against later writes, so it becomes the present,
 /// and the dots then keep the order of such versions.
 fn reissue(snapshot: &KeySnapshot, Stamp { first_dot, time, .. }: Stamp) -> Vec<Version> {
-    let mut versions = snapshot.versions().to_vec();
+    let mut versions = snapshot.live().to_vec();
     versions.sort_unstable_by_key(|version| ((version.time >= time).then_some(version.time), version.dot));
     for (version, counter) in versions.iter_mut().zip(first_dot.counter..) {
         version.dot = Dot { counter, ..first_dot };
@@ -77,7 +79,7 @@ fn reissue(snapshot: &KeySnapshot, Stamp { first_dot, time, .. }: Stamp) -> Vec<
 }
 
 fn check_limits(entry: &Entry, bytes: usize) -> Result<(), Failure> {
-    let versions = entry.versions();
+    let versions = entry.live();
     let path_bytes = versions.iter().map(|version| version.path.as_bytes().len()).sum();
     let siblings = |at_path: &[Version]| at_path.iter().filter(|version| version.kind != Kind::Amount).count();
     let siblings = versions.chunk_by(|a, b| a.path == b.path).map(siblings).max().unwrap_or(0);

@@ -5,8 +5,8 @@ use super::{Isolation, State, Transition, UpdateMachine};
 use crate::broken::mutant;
 use crate::limits::CONTEXT_BYTES_MAX;
 use crate::message::update::{Update, UpdateEffect, UpdateError};
-use crate::message::{CounterRead, Failure, FailureKind, Quorum, WriteExpiry};
-use crate::vclock::{Contents, Outline, counter_add};
+use crate::message::{Failure, FailureKind, KeyRead, Quorum, WriteExpiry};
+use crate::vclock::{Contents, counter_add};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow::{Break, Continue};
@@ -76,34 +76,31 @@ impl UpdateMachine {
 
     /// The expiry that a write to this value keeps.
     fn kept_expiry(&self, value: Option<&Observed>) -> Result<WriteExpiry, Failure> {
-        let Some(value) = value.filter(|value| value.outline.expiry_ms != 0) else { return Ok(WriteExpiry::Unset) };
-        let expiry_ms = value.outline.expiry_ms;
+        if let Some(value) = value.filter(|value| value.outline.expiry_ms != 0) {
+            // A stale replica may have an expiry that is about to end, although the key has since been replaced or extended.
+            mutant!(KeptExpiryStale, return Ok(WriteExpiry::At(value.outline.expiry_ms)));
+            value.require_owners()?;
+        }
+        Ok(WriteExpiry::AsRead(self.key_read(value)))
+    }
 
-        // A stale replica may have an expiry that has since been extended or cleared, and the write would then be lost.
-        mutant!(KeptExpiryStale, return Ok(WriteExpiry::At(expiry_ms)));
-        value.require_owners()?;
-
-        let mut may_be_outdated = self.isolation == Isolation::Unordered;
-        mutant!(InheritedExpiryUnmarked, may_be_outdated = false);
-        Ok(if may_be_outdated { WriteExpiry::Inherited(expiry_ms) } else { WriteExpiry::At(expiry_ms) })
+    fn key_read(&self, value: Option<&Observed>) -> KeyRead {
+        let is_majority = self.isolation != Isolation::Unordered && !self.has_sloppy_read;
+        KeyRead { expiry_ms: value.map(|value| value.outline.expiry_ms), is_majority }
     }
 
     /// The increment takes effect at the instant of its read, so it ends with the count that it reports even if the TTL runs out
     /// before it is written.
     fn add_to_counter(&self, value: Option<&Observed>, amount: i64) -> Transition {
-        let (before, mut read) = match value.map(|value| &value.outline) {
-            Some(&Outline { contents: Contents::Counter(sum), expiry_ms, .. }) => {
-                (sum, (expiry_ms != 0).then_some(CounterRead::LiveUntil(expiry_ms)))
-            }
+        let before = match value.map(|value| &value.outline.contents) {
+            Some(Contents::Counter(sum)) => *sum,
             Some(_) => return Err(UpdateError::WrongType),
-            // Only a majority shows that the key is missing. A smaller read may have missed an extension of the TTL.
-            None if self.isolation == Isolation::Locked && matches!(self.update, Update::Add(_)) => (0, Some(CounterRead::Missing)),
-            None => (0, None),
+            None => 0,
         };
-        mutant!(IncrementIgnoresRead, read = None);
 
-        let sum = counter_add(before, amount).ok_or(UpdateError::Overflow)?;
-        write(read.map_or(WriteExpiry::Unset, WriteExpiry::AsRead), UpdateEffect::Sum(sum))
+        let mut expiry = WriteExpiry::AsRead(self.key_read(value));
+        mutant!(IncrementIgnoresRead, expiry = WriteExpiry::Unset);
+        write(expiry, UpdateEffect::Sum(counter_add(before, amount).ok_or(UpdateError::Overflow)?))
     }
 
     fn add_to_string(&self, amount: i64) -> Transition {

@@ -163,7 +163,7 @@ impl UpdateMachine {
 
         *expiry = match *expiry {
             _ if matches!(self.update, Update::ExpireAfter(_) | Update::ExpireAt { .. }) => return false,
-            WriteExpiry::AsRead(_) => WriteExpiry::Unset,
+            WriteExpiry::AsRead(_) => expiry.without_read(matches!(self.update, Update::Add(_) | Update::AddAt(..))),
             WriteExpiry::Inherited(at_ms) => WriteExpiry::At(at_ms),
             // This also shortens a time beyond the longest TTL.
             WriteExpiry::At(at_ms) => WriteExpiry::After(at_ms.saturating_sub(wall_ms).clamp(1, TTL_MS_MAX)),

@@ -1,7 +1,7 @@
 //! The steps of single updates, with scripted answers.
 
 use super::*;
-use crate::message::CounterRead;
+use crate::message::KeyRead;
 use crate::vclock::{Contents, Outline};
 
 const NOW_MS: u64 = 5_000;
@@ -58,11 +58,15 @@ fn refused_steps_are_repeated_in_the_forms_of_older_releases() {
     assert_eq!(add.advance(refusal(), NOW_MS), None);
     assert!(matches!(add.step(), Step::Read(read) if read.part == Part::Whole));
     assert_eq!(add.advance(found(Contents::Set(Vec::new()), 7_000), NOW_MS), None);
-    assert_eq!(refused_expiries(add), [WriteExpiry::Inherited(7_000), WriteExpiry::At(7_000), WriteExpiry::After(2_000)]);
+    let as_read = |is_majority| WriteExpiry::AsRead(KeyRead { expiry_ms: Some(7_000), is_majority });
+    assert_eq!(
+        refused_expiries(add),
+        [as_read(false), WriteExpiry::Inherited(7_000), WriteExpiry::At(7_000), WriteExpiry::After(2_000)]
+    );
 
     let mut increment = start(Update::Add(1), Isolation::Locked, Quorum::Default);
     assert_eq!(increment.advance(found(Contents::Counter(1), 7_000), NOW_MS), None);
-    assert_eq!(refused_expiries(increment), [WriteExpiry::AsRead(CounterRead::LiveUntil(7_000)), WriteExpiry::Unset]);
+    assert_eq!(refused_expiries(increment), [as_read(true), WriteExpiry::Unset]);
 
     let expire = start(Update::ExpireAfter(1), Isolation::Locked, Quorum::Default);
     assert_eq!(refused_expiries(expire), [WriteExpiry::At(NOW_MS + 1)]);

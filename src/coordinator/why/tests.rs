@@ -1,4 +1,5 @@
 use super::*;
+use crate::vclock::version::Life;
 use crate::vclock::{DotSet, Timestamp, pack};
 
 const ID: OperationId = OperationId(1);
@@ -10,11 +11,11 @@ fn dot(n: u64) -> Dot {
 fn version(n: u64, path: &str) -> Version {
     let value = Bytes::copy_from_slice(n.to_string().as_bytes());
     let path = Path::parse(path).expect("a path");
-    Version { dot: dot(n), path, kind: Kind::Scalar, value, time: Timestamp::from_wall_ms(n), expiry_ms: 0 }
+    Version { dot: dot(n), path, kind: Kind::Scalar, value, time: Timestamp::from_wall_ms(n), expiry_ms: 0, life: Life::OWN }
 }
 
 fn entry_with(versions: &[Version], superseded: &[u64]) -> Entry {
-    Entry::new(versions.to_vec(), superseded.iter().map(|n| dot(*n)).collect::<DotSet>())
+    Entry::of(versions.to_vec(), superseded.iter().map(|n| dot(*n)).collect::<DotSet>())
 }
 
 /// Members 1 to 3 own the key; 4 and 5 are fallback nodes. Members without an entry are down.

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::message::ObjectId;
+use crate::vclock::version::Life;
 use crate::vclock::{Actor, Dot, Path, element_name, render};
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
@@ -11,7 +12,7 @@ pub(crate) const END_MS: u64 = 20;
 
 pub(crate) fn version(path: &str, kind: Kind, value: impl Into<Bytes>) -> Version {
     let (dot, path) = (Dot { actor: Actor(1), counter: 1 }, Path::parse(path).unwrap());
-    Version { dot, path, kind, value: value.into(), time: Timestamp(1), expiry_ms: 0 }
+    Version { dot, path, kind, value: value.into(), time: Timestamp(1), expiry_ms: 0, life: Life::OWN }
 }
 
 pub(crate) fn snapshot(versions: impl IntoIterator<Item = Version>) -> KeySnapshot {
@@ -79,11 +80,11 @@ fn parts_fit_their_limit_and_add_up_to_the_whole() {
         let parts = whole.parts(bytes_max);
         let digest = |snapshot: &KeySnapshot| KeySnapshot::of(snapshot.entry(), wall_ms).digest();
         assert_eq!(parts.iter().map(digest).fold(0, u128::wrapping_add), digest(&whole), "{whole:?}");
-        let joined = KeySnapshot::new(parts.iter().flat_map(KeySnapshot::versions).cloned().collect::<Versions>());
+        let joined = KeySnapshot::new(parts.iter().flat_map(KeySnapshot::live).cloned().collect::<Versions>());
         assert_eq!(reads(joined.entry(), wall_ms), reads(whole.entry(), wall_ms));
         let (objects, others) = parts.split_at(whole.objects().count());
         assert!(objects.iter().flat_map(KeySnapshot::objects).eq(whole.objects()));
-        let is_indivisible = |part: &KeySnapshot| part.versions().iter().all(|version| version.path == part.versions()[0].path);
+        let is_indivisible = |part: &KeySnapshot| part.live().iter().all(|version| version.path == part.live()[0].path);
         assert!(others.iter().all(|part| part.encode().len() <= bytes_max || is_indivisible(part)));
     }
 }
@@ -123,7 +124,7 @@ fn versions_that_no_write_produces_are_invalid() {
     ] {
         assert!(snapshot([invalid.clone()]).validate().is_err(), "{invalid:?}");
     }
-    let with_context = Entry::new([version("", Kind::Bytes, "x")], [Dot { actor: Actor(2), counter: 1 }].into_iter().collect());
+    let with_context = Entry::of([version("", Kind::Bytes, "x")], [Dot { actor: Actor(2), counter: 1 }].into_iter().collect());
     assert_eq!(
         [with_context, Entry::default()].map(|entry| KeySnapshot::decode(&pack(&entry))),
         [const { Err(SnapshotError::Shape) }; 2]

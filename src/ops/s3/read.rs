@@ -144,7 +144,7 @@ impl<B: S3Backend> Bucket<B> {
     pub(super) async fn written_ms(&self, key: &Bytes) -> Result<u64, Error> {
         let read = || snapshot::read(&self.backend, key.clone(), Quorum::Default, u32::MAX);
         let (SnapshotRead::Found(snapshot, _), _) = retry_read(&self.backend, read).await? else { return Ok(0) };
-        Ok(snapshot.versions().iter().map(|version| version.time.wall_ms()).max().unwrap_or(0))
+        Ok(snapshot.live().iter().map(|version| version.time.wall_ms()).max().unwrap_or(0))
     }
 }
 

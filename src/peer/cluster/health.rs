@@ -102,6 +102,13 @@ impl Health<'_> {
         self.cluster.heartbeats.has_faults() || !self.cluster.are_all_live()
     }
 
+    /// True if a majority of a partition's owners is responsive.
+    #[inline]
+    pub fn has_majority(self, partition: PartitionId) -> bool {
+        let owners = self.cluster.owners_of(partition);
+        !self.has_faults() || owners.iter().filter(|owner| self.meets(**owner, Criterion::Responsive)).count() > owners.len() / 2
+    }
+
     /// Classifies each owner as quick, slow or down, in preference order.
     pub fn classify(self, owners: &[MemberId]) -> RankedOwners {
         let mut ranked = self.latency.classify_owners(self.cluster, owners, self.now.monotonic_ms);

@@ -37,6 +37,8 @@ pub(in crate::peer) struct Heartbeats {
     wake_ms: u64,
     /// After this peer has missed a heartbeat, long round trips and reports of its silence are ignored until this time.
     excused_until_ms: u64,
+    /// When contact with any member was last lost or regained.
+    changed_ms: u64,
 }
 
 impl Heartbeats {
@@ -78,6 +80,7 @@ impl Heartbeats {
         // Without a link that has heartbeats, nothing would update this peer's own entry.
         self.faults.retain(|other, _| *other != member && !self.received_ms.is_empty());
 
+        self.changed_ms = now_ms;
         self.send_ms = now_ms;
         self.wake_ms = now_ms;
     }
@@ -98,6 +101,7 @@ impl Heartbeats {
             *received_ms = now_ms;
             if self.silent.remove(&from) {
                 tracing::info!(member = %from, "a silent member responds again");
+                self.changed_ms = now_ms;
                 self.wake_ms = now_ms;
             }
         }
@@ -113,6 +117,7 @@ impl Heartbeats {
             }
             if now_ms >= self.send_ms + HEARTBEAT_INTERVAL_MS {
                 self.excused_until_ms = now_ms + SILENCE_MS;
+                self.changed_ms = now_ms;
             }
         }
     }
@@ -121,6 +126,12 @@ impl Heartbeats {
     #[inline]
     pub(super) fn is_interrupted(&self, member: MemberId, me: MemberId) -> bool {
         self.is_silent_or_late(member) || self.is_unreachable_from(member, me)
+    }
+
+    /// For how long this peer has neither lost nor regained contact with a member, nor been paused.
+    pub fn steady_ms(&self, now_ms: u64) -> u64 {
+        let is_resuming = self.next_wake().is_some_and(|wake_ms| now_ms >= wake_ms + SILENCE_MS);
+        if is_resuming { 0 } else { now_ms.saturating_sub(self.changed_ms) }
     }
 
     /// The faults in a member's last heartbeat, if it had any.
@@ -204,6 +215,7 @@ impl Cluster {
         let has_changed = if is_late { state.late.insert(from) } else { state.late.remove(&from) };
         if has_changed {
             tracing::info!(member = %from, is_late, "the round trip to a member has crossed the limit");
+            state.changed_ms = now_ms;
         }
         state.record(from, &faults) || has_changed
     }
@@ -220,6 +232,7 @@ impl Cluster {
         for (member, _) in state.received_ms.iter().filter(|(_, received_ms)| is_overdue(**received_ms)) {
             if state.silent.insert(*member) {
                 tracing::info!(%member, "a member is silent; requests prefer other owners");
+                state.changed_ms = now_ms;
             }
         }
 

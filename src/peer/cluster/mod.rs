@@ -13,6 +13,7 @@ pub(super) mod reports;
 mod tests;
 
 use super::{Now, PeerConfig};
+use crate::broken::mutant;
 use crate::membership::{Phase, Topology};
 use crate::ring::{MemberId, MemberInfo, Placement};
 use crate::storage::Store;
@@ -99,6 +100,13 @@ impl Cluster {
     #[inline]
     pub fn topology(&self) -> Option<&Topology> {
         self.topology.as_ref()
+    }
+
+    /// True if the cluster requires the protocol of lives and deadlines.
+    #[inline]
+    pub fn has_lives(&self) -> bool {
+        mutant!(LivesUnused, return false);
+        self.topology.as_ref().is_some_and(|topology| topology.config().has_lives())
     }
 
     pub fn phase(&self) -> Option<Phase> {

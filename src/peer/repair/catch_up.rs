@@ -1,8 +1,8 @@
 //! How current each local replica is. Once it has pulled from enough owners to overlap every majority, it has all majority writes
-//! from before those pulls began. Expired counters wait for that.
+//! from before those pulls began. Expired keys wait for that.
 
 use super::AntiEntropy;
-use crate::limits::{COUNTER_TTL_SETTLE_MS, EXPIRY_GRACE_MS};
+use crate::limits::{EXPIRY_GRACE_MS, EXPIRY_PULL_LEAD_MS, EXPIRY_SETTLE_MS};
 use crate::peer::Now;
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
@@ -11,7 +11,7 @@ use crate::storage::Store;
 use smallvec::SmallVec;
 
 /// Shortest interval between pulls that do not help, such as those from an incomplete owner.
-const PULL_INTERVAL_MS_MIN: u64 = 10_000;
+const PULL_INTERVAL_MS_MIN: u64 = 2_000;
 
 impl AntiEntropy {
     /// The time before which the local replica has all majority writes (Unix milliseconds); 0 if that is unknown.
@@ -30,7 +30,7 @@ impl AntiEntropy {
         times.get(times.len() / 2).copied().unwrap_or(0)
     }
 
-    /// Requests the pulls that a partition's expired counters wait for.
+    /// Requests the pulls that a partition's expired keys wait for.
     pub fn catch_up(&mut self, cx: &mut Cx<'_>, partition: PartitionId) {
         // A future owner first copies the partition from one source.
         let has_copy =
@@ -39,7 +39,7 @@ impl AntiEntropy {
             return;
         }
 
-        let needed_ms = cx.now.wall_ms.saturating_sub(EXPIRY_GRACE_MS - COUNTER_TTL_SETTLE_MS);
+        let needed_ms = cx.now.wall_ms.saturating_sub(EXPIRY_GRACE_MS - EXPIRY_SETTLE_MS - EXPIRY_PULL_LEAD_MS);
         for owner in cx.cluster.other_owners(partition).filter(|owner| cx.cluster.is_live(*owner)) {
             let is_due = self
                 .scheduler
@@ -51,6 +51,12 @@ impl AntiEntropy {
             }
         }
 
+        self.begin_pulls(cx);
+    }
+
+    /// Fetches a write that this replica has declined.
+    pub fn pull_declined(&mut self, cx: &mut Cx<'_>, partition: PartitionId, coordinator: MemberId) {
+        self.scheduler.request(partition, coordinator);
         self.begin_pulls(cx);
     }
 

@@ -8,7 +8,8 @@ use crate::peer::env::Cx;
 use crate::peer::replica::{Replica, Task};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{Location, LostHint, LostRecord};
-use crate::vclock::{DotSet, Entry, Version, pack, unpack};
+use crate::vclock::version::Version;
+use crate::vclock::{DotSet, Entry, pack, unpack};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -200,7 +201,7 @@ impl RecordRepairs {
         let (partition, key) = key_id;
         let given_up = !unaccounted.is_empty();
         self.remove_repair(key_id);
-        if replica.store_mut().repair_record(*partition, key, &lost, versions).is_none() {
+        if replica.store_mut().restore_record(*partition, key, &lost, versions).is_none() {
             return true;
         }
         tracing::info!(partition = partition.0, given_up, "repaired a corrupt record");
@@ -286,13 +287,13 @@ fn plan_rebuild(
     let merged = repair.merged();
 
     for (member, response) in &repair.responses {
-        if replica.store().is_lost_state(key, lost, response.versions()) {
-            return restored(response.versions().to_vec(), merged);
+        if replica.store().has_lost_hash(key, lost, response.live()) {
+            return restored(response.live().to_vec(), merged);
         }
 
         let Some(dot) = lost.dot else { continue };
-        let same: Vec<Version> = response.versions().iter().filter(|version| version.dot == dot).cloned().collect();
-        if replica.store().is_lost_state(key, lost, &same) {
+        let same: Vec<Version> = response.live().iter().filter(|version| version.dot == dot).cloned().collect();
+        if replica.store().has_lost_hash(key, lost, &same) {
             return restored(same, merged);
         }
 
@@ -304,7 +305,7 @@ fn plan_rebuild(
     }
 
     // A dot that is live elsewhere and is in the local clock may have been live here too.
-    let versions: Vec<Version> = merged.versions().iter().filter(|version| lost.clock.contains(version.dot)).cloned().collect();
+    let versions: Vec<Version> = merged.live().iter().filter(|version| lost.clock.contains(version.dot)).cloned().collect();
     let seen = dots_seen_by(&merged);
     // If the responses account for the whole local clock, every lost version is either live or superseded elsewhere.
     let mut unaccounted = lost.clock.clone();
@@ -313,7 +314,7 @@ fn plan_rebuild(
 
     // Further responses can add nothing if these versions match the lost state exactly, or if every lost version has been
     // superseded, deleted or expired.
-    if replica.store().is_lost_state(key, lost, &versions) || (is_accounted_for && versions.is_empty()) {
+    if replica.store().has_lost_hash(key, lost, &versions) || (is_accounted_for && versions.is_empty()) {
         return restored(versions, merged);
     }
 
@@ -337,7 +338,7 @@ fn plan_hint_rebuild(cx: &Cx<'_>, partition: PartitionId, repair: &RecordRepair,
         return None;
     }
 
-    let (mut versions, _) = merged.into_parts();
+    let (mut versions, _) = merged.split();
     versions.retain(|version| lost.live.contains(version.dot));
 
     let mut superseded = lost.live.clone();
@@ -345,7 +346,7 @@ fn plan_hint_rebuild(cx: &Cx<'_>, partition: PartitionId, repair: &RecordRepair,
     let mut context = lost.context.clone();
     context.union_with(&superseded);
     context.subtract(&unknown);
-    Some((Entry::new(versions, context), given_up))
+    Some((Entry::of(versions, context), given_up))
 }
 
 /// True if all members have responded. After `GIVE_UP_MS`, only the owners are required.

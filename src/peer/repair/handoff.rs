@@ -93,9 +93,7 @@ impl HintSender {
             return self.readdress(cx, replica, id, &delivery);
         }
 
-        // Drop expired versions only if the wall clock is trusted.
-        let wall_ms = cx.cluster.is_clock_trusted(cx.now).then_some(cx.now.wall_ms);
-        match delivery_message(replica.store_mut(), id, &delivery, wall_ms)? {
+        match delivery_message(replica.store_mut(), id, &delivery)? {
             Some(apply) => {
                 replica.respond(cx, delivery.member, Message::Apply(apply), Lsn(0));
                 mutant!(HintDropped, self.on_hint_delivered(replica, delivery.member, id));

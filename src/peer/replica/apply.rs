@@ -11,7 +11,8 @@ use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{ApplyOutcome, DedupEntry, KeyState, LookupHint, Store, StoreError};
-use crate::vclock::{DotSet, Dots, Entry, Kind, Path, Selection, Timestamp, Version, unpack};
+use crate::vclock::version::Version;
+use crate::vclock::{DotSet, Dots, Entry, Kind, Newest, Path, Selection, Timestamp, has_one_member, unpack};
 use bytes::Bytes;
 use smallvec::smallvec;
 
@@ -19,6 +20,9 @@ use smallvec::smallvec;
 const CLOCK_WARNING_INTERVAL_MS: u64 = 60_000;
 /// The protocol version of the first release that reads storage format 5.
 const PROTOCOL_HINT_DELTAS: u16 = 5;
+
+/// The refusal of a deadline that came without its values. Coordinators recognize the text, so it is part of the protocol.
+pub(in crate::peer) const LACKS_VALUES: &str = "the replica lacks the values of a deadline";
 
 /// The acknowledgement of an applied write.
 pub(in crate::peer) struct WriteAck {
@@ -88,9 +92,15 @@ impl Replica {
             return None;
         }
 
-        let applied = match self.check_ready(partition, &apply.key) {
-            Ok(()) if is_holder => self.apply_as_holder(cx, partition, lookup, apply, dedup_entry, &mut method),
-            Ok(()) => self.apply_as_hint(cx, partition, apply).map_err(Blocked::Store),
+        let ready = self.check_ready(partition, &apply.key);
+        let applied = match ready.and_then(|()| Ok(from != cx.cluster.me() && self.lacks_values(partition, apply)?)) {
+            Ok(true) => {
+                self.declined.push((partition, from));
+                self.reject_write(cx, from, apply.operation, LACKS_VALUES.to_string());
+                return None;
+            }
+            Ok(false) if is_holder => self.apply_as_holder(cx, partition, lookup, apply, dedup_entry, &mut method),
+            Ok(false) => self.apply_as_hint(cx, partition, apply).map_err(Blocked::Store),
             Err(blocked) => Err(blocked),
         };
         match applied {
@@ -103,6 +113,23 @@ impl Replica {
                 None
             }
         }
+    }
+
+    /// True if a write is a collection's deadline alone, and this replica differs from its coordinator's. A delete here would then
+    /// remove the deadline, and leave the members that it has missed with their old expiry.
+    #[inline]
+    fn lacks_values(&mut self, partition: PartitionId, Apply { key, entry, naming, .. }: &Apply) -> Result<bool, StoreError> {
+        mutant!(LoneDeadlineAccepted, return Ok(false));
+        if !matches!(naming, DotReport::Nothing) || !has_one_member(entry) {
+            return Ok(false);
+        }
+
+        let Ok(entry) = unpack(entry) else { return Ok(false) };
+        let [version] = entry.live() else { return Ok(false) };
+        // A whole entry has a filled context.
+        let is_new = !entry.context().contains(version.dot) && !self.store.clock(partition).contains(version.dot);
+        let Some(deadline) = version.deadline().filter(|deadline| is_new && deadline.digest != 0) else { return Ok(false) };
+        Ok(self.store.read_newest(partition, key)?.is_none_or(|(_, digest)| digest != deadline.digest))
     }
 
     /// True if a hint for these targets is safe here until it is delivered.
@@ -123,7 +150,7 @@ impl Replica {
     #[inline]
     pub fn check_space(&self, cluster: &Cluster, partition: PartitionId, key: &Bytes, packed: &Bytes) -> Result<(), String> {
         let store = self.store();
-        let needs_space = || !is_record_key(key) && unpack(packed).is_ok_and(|entry| !entry.versions().is_empty());
+        let needs_space = || !is_record_key(key) && unpack(packed).is_ok_and(|entry| !entry.live().is_empty());
         if store.rejects_replica_writes() || (store.is_full() && needs_space()) {
             return Err(format!("the disk of {} is full", cluster.config().name));
         }
@@ -318,11 +345,20 @@ fn superseded_dots(filter: &DotFilter, entry: &Entry) -> Dots {
         None => version.time < filter.before,
     };
 
+    // Only a write that ends the key's life replaces its deadlines.
+    let continued = entry.live().iter().find(|version| version.has_life() && written.contains(version.dot));
+    let is_needed = |version: &Version| {
+        let governs =
+            version.deadline().zip(continued).is_some_and(|(deadline, new)| deadline.governs(Newest::of(new), new.expiry_ms));
+        mutant!(KeptExpiryDropsDeadline, return false);
+        version.is_key_expiry() && (governs || !filter.scope.set.contains(&Path::ROOT))
+    };
+
     let superseded = entry
-        .versions()
+        .live()
         .iter()
         .filter(|version| !written.contains(version.dot) && replaces(&filter.scope, &version.path, version.kind))
-        .filter(|version| is_before(version));
+        .filter(|version| is_before(version) && !is_needed(version));
     superseded.map(|version| version.dot).collect()
 }
 

@@ -10,7 +10,7 @@ use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{ListedKey, LookupHint, Part, StoreError};
-use crate::vclock::{Cardinality, PageRequest, PlainHeader, Selection, pack, pack_without_values};
+use crate::vclock::{Cardinality, PageRequest, PlainHeader, Selection, live_bytes, pack, pack_without_values};
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -51,6 +51,17 @@ impl Replica {
 
         let (plain, value, lsn) = self.store.read_plain(partition, key, lookup)?;
         (self.read_barrier(lsn) <= self.store().durable()).then_some((plain, value))
+    }
+
+    /// Like [`Replica::read_local_plain`], for a read that needs only the bytes of a live string.
+    #[inline]
+    pub fn read_local_bytes(&mut self, cx: &Cx<'_>, partition: PartitionId, key: &Bytes, lookup: LookupHint) -> Option<Bytes> {
+        if !self.can_read_locally(cx.cluster, partition, key) {
+            return None;
+        }
+
+        let (packed, lsn) = self.store.read_packed(partition, key, lookup)?;
+        live_bytes(packed, cx.now.wall_ms).ok().filter(|_| self.read_barrier(lsn) <= self.store().durable())
     }
 
     /// Reads an owned key locally, or at least a selection of it, if that is available immediately.

@@ -9,7 +9,7 @@ mod steps;
 #[cfg(test)]
 mod tests;
 
-pub(super) use apply::Method;
+pub(super) use apply::{LACKS_VALUES, Method};
 pub(super) use fetch::LocalCardinality;
 
 use super::env::Cx;
@@ -18,7 +18,7 @@ use crate::anti_entropy::PulledItem;
 use crate::broken::mutant;
 use crate::message::{Apply, Fetch, Lsn, Message, OperationId, ScanAsk, is_internal_key};
 use crate::ring::{MemberId, PartitionId};
-use crate::storage::{ApplyOutcome, Cutoffs, DedupEntry, DiskJob, Location, Replacement, Store, StoreError};
+use crate::storage::{ApplyOutcome, DedupEntry, DiskJob, Location, Replacement, Store, StoreError};
 use crate::vclock::{DotSet, Selection};
 use bytes::Bytes;
 use expiry::ExpirySweep;
@@ -43,6 +43,8 @@ pub(super) struct Replica {
     /// Scans waiting for a partition's index to load.
     deferred_scans: Vec<(MemberId, ScanAsk)>,
     pub expiry: ExpirySweep,
+    /// The coordinators of declined deadlines, from which pulls have yet to be requested.
+    pub declined: Vec<(PartitionId, MemberId)>,
     maintenance: Maintenance,
     losses: Losses,
     steps: Steps,
@@ -66,7 +68,7 @@ pub(super) enum Task {
     /// Deliver a hint under this operation id.
     DeliverHint(Bytes, OperationId),
     /// Drop the versions that expired by this time (Unix milliseconds).
-    Expire(Bytes, Cutoffs),
+    Expire(Bytes, u64),
     /// Apply a pulled entry or context.
     ApplyPulled(OperationId, PulledItem),
     /// Read an entry for a pull: the key, the response id and the slot in the response.
@@ -116,6 +118,7 @@ impl Replica {
             started_ms: now.monotonic_ms,
             deferred_scans: Vec::new(),
             expiry: ExpirySweep::new(now),
+            declined: Vec::new(),
             maintenance: Maintenance::new(now),
             losses: Losses::default(),
             steps: Steps::default(),

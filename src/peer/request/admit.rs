@@ -23,7 +23,7 @@ use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
 use crate::ring::{MemberId, PartitionId, routing_key};
 use crate::storage::LookupHint;
-use crate::vclock::SignedContext;
+use crate::vclock::{PROTOCOL_LIVES, SignedContext};
 use bytes::Bytes;
 
 /// A rejection before the request had any effect: the kind, the message and the retry delay in milliseconds.
@@ -111,12 +111,13 @@ impl Requests {
         cx: &mut Cx<'_>,
         replica: &mut Replica,
         to: ReplyTo,
-        write: PlainWrite,
+        mut write: PlainWrite,
         lookup: LookupHint,
         locked: Option<&Locked>,
     ) -> Result<(), Rejection> {
         let partition = self.admit_key(cx.cluster, replica, &write.key, lookup)?;
         let is_expiry = matches!(write.change, Change::Expire);
+        let is_increment = matches!(write.change, Change::Increment { .. });
 
         // A frontend may have computed the time from a skewed clock, and one that is an hour behind would delete the key. Frontends
         // send no retries, which cannot be refused here because they may have been applied.
@@ -131,6 +132,9 @@ impl Requests {
             target = self.forward_to(cx, replica, to, partition, purpose, Some(&write))?.map(|owner| (owner, None));
         }
         if let Some((owner, lock)) = target {
+            if cx.cluster.protocol_of(owner) < Some(PROTOCOL_LIVES) {
+                write.expiry = write.expiry.without_read(is_increment);
+            }
             self.forward(cx, replica, to, owner, write.encode(), lock.as_ref());
             return Ok(());
         }
@@ -144,6 +148,16 @@ impl Requests {
 
         let id = write.retry.map(|retry| WriteId { session: retry.session, number: retry.number, digest: write.digest() });
         let intent = Intent::of(write.change, write.expiry).map_err(|error| rejection(error.into()))?;
+
+        // Replicas reclaim a value unless one of a majority of the owners has its extension.
+        let mut needs_majority = is_expiry && cx.cluster.has_lives();
+        mutant!(DeadlineOnMinority, needs_majority = false);
+        if needs_majority {
+            write.strict = true;
+            if write_quorum(cx.cluster.route(partition), write.w)? <= cx.cluster.owners_of(partition).len() / 2 {
+                write.w = Quorum::Default;
+            }
+        }
 
         let w = write_quorum(cx.cluster.route(partition), write.w)?;
         let needs_owners = write.context.is_empty() && intent.removes();
@@ -171,7 +185,7 @@ impl Requests {
             check_memory(cx.cluster, replica, partition, &write.key, write.expiry, &intent)?;
         }
 
-        let mut expiry_ms = resolve_expiry(cx, write.expiry)?;
+        let mut expiry_ms = resolve_expiry(cx, write.expiry.without_read(is_increment))?;
         mutant!(AbsoluteExpiryLate, expiry_ms += u64::from(!is_expiry && matches!(write.expiry, WriteExpiry::At(_))));
 
         let caller = Caller {
@@ -189,8 +203,7 @@ impl Requests {
             quorum: write.w,
             concern,
             expiry_ms,
-            inherits_expiry: matches!(write.expiry, WriteExpiry::Inherited(_)),
-            counter_read: write.expiry.counter_read(),
+            kept: write.expiry.kept(),
             id,
             caught_up: None,
             expiry_rewrite: None,
@@ -346,7 +359,7 @@ fn check_memory(
     let advice = if store.has_oversized_partition() {
         "one partition has reached its size limit; remove keys, or spread them over more {hash tags}"
     } else {
-        "start it with a larger --memory, or remove keys (expired keys are freed after a minute)"
+        "start it with a larger --memory, or remove keys (expired keys are freed after 90 s)"
     };
     let message = format!(
         "{} has no memory left for {}: {advice}. Reads, deletes and updates of existing keys still work",

@@ -1,42 +1,37 @@
-//! The expired versions that a write deletes, instead of leaving them to be reclaimed a minute later.
+//! The expired versions that a write deletes, instead of leaving them to be reclaimed. The local replica may have missed
+//! an extension, so that takes a majority read.
 
 use super::operation::PendingWrite;
 use crate::broken::mutant;
 use crate::coordinator::Intent;
-use crate::message::CounterRead;
+use crate::message::KeyRead;
 use crate::peer::env::Cx;
 use crate::storage::{Part, Store};
-use crate::vclock::{DotSet, Entry, Size, without_markers};
+use crate::vclock::{DotSet, Entry, Path, Size};
 
 /// True if a write needs the rest of a collection, whose expired members would otherwise count against the limits.
 pub(super) fn needs_whole_collection(cx: &Cx<'_>, store: &Store, write: &PendingWrite, part: &Part) -> bool {
-    has_expired_versions(cx, store, write) && lacks_room(&write.intent, part.omitted + Size::of(part.entry.versions()))
+    has_expired_versions(cx, store, write) && lacks_room(&write.intent, part.omitted + Size::measure(part.entry.live()))
+}
+
+/// True if a write may not fit unless the expired members of `entry` are deleted.
+pub(super) fn needs_room(cx: &Cx<'_>, store: &Store, write: &PendingWrite, entry: &Entry) -> bool {
+    has_expired_versions(cx, store, write) && lacks_room(&write.intent, Size::measure(entry.live()))
 }
 
 /// The expired versions of `entry` that a write supersedes besides those in its way.
 pub(super) fn deleted_by(cx: &Cx<'_>, store: &Store, write: &PendingWrite, entry: &Entry) -> DotSet {
-    if !has_expired_versions(cx, store, write) {
-        return DotSet::new();
-    }
-
-    let is_new_counter = write.counter_read == Some(CounterRead::Missing);
-    let is_needed = is_new_counter || lacks_room(&write.intent, Size::of(entry.versions()));
-    if !is_needed || !cx.cluster.is_clock_trusted(cx.now) {
-        return DotSet::new();
-    }
-
     // A peer with a slower clock would add the old count to the new one, and its EXPIRE would keep both.
-    if is_new_counter {
-        mutant!(ExpiredCountKept, return DotSet::new());
-        return entry.expired_dots(cx.now.wall_ms);
-    }
+    let mut is_new_counter =
+        write.kept == Some(KeyRead::MISSING) && matches!(&write.intent, Intent::Increment { path, .. } if path.is_root());
+    mutant!(ExpiredCountKept, is_new_counter = false);
 
-    // This replica may have missed an extension. That gives values new dots, but amounts and marked values keep theirs.
-    let expiries = entry.expiries();
-    let values = without_markers(entry.versions()).filter(|version| !version.kind.is_counter());
-    let mut expired: DotSet = values.filter(|value| expiries.has_expired(value, cx.now.wall_ms)).map(|value| value.dot).collect();
-    expired.subtract(&entry.marked_dots().collect());
-    expired
+    let has_read = matches!(write.intent, Intent::Changes(_) | Intent::Increment { .. }) && write.has_read_majority(&Path::ROOT);
+    if (is_new_counter || has_read) && has_expired_versions(cx, store, write) && cx.cluster.is_clock_trusted(cx.now) {
+        entry.expired_dots(cx.now.wall_ms)
+    } else {
+        DotSet::new()
+    }
 }
 
 /// True if a write adds to a set or document of this size, and may not fit.

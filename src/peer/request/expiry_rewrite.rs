@@ -1,4 +1,5 @@
-//! Prepares the new expiry of a large collection, which rewrites every version, in steps.
+//! Prepares the new expiry of a large collection, which rewrites every version, in steps. It is not used once the cluster
+//! requires protocol 6.
 //!
 //! The write holds its key meanwhile. If the collection changes nevertheless or leaves the cache, or the write is unusual in any
 //! way, it is prepared in one step like any other.
@@ -39,7 +40,8 @@ pub(super) fn rewrite_in_steps(
 ) -> Result<Option<Box<Planner>>, Blocked> {
     let partition = pending.partition;
     let is_plain = pending.signed.is_none() && pending.first_attempt.is_none() && cx.cluster.is_holder(partition);
-    if !is_plain || (1..=cx.now.wall_ms).contains(&pending.expiry_ms) || !matches!(pending.intent, Intent::Expire { .. }) {
+    let is_rewrite = matches!(pending.intent, Intent::Expire { .. }) && !cx.cluster.has_lives();
+    if !is_rewrite || !is_plain || (1..=cx.now.wall_ms).contains(&pending.expiry_ms) {
         return Ok(None);
     }
 
@@ -62,8 +64,9 @@ pub(super) fn rewrite_in_steps(
         return Ok(None);
     };
     let is_visible = ReadFilter { path: Path::ROOT, wall_ms: cx.now.wall_ms }.any_visible(&entry);
-    if !(is_visible || (drafted.is_some() && entry.has_only_extensions()))
-        || entry.versions().iter().any(|version| Manifest::of_version(version).is_some())
+    if !(is_visible || (drafted.is_some() && entry.has_only_key_expiries()))
+        || entry.has_lives()
+        || entry.live().iter().any(|version| Manifest::stored_in(version).is_some())
     {
         return Ok(None);
     }

@@ -3,6 +3,7 @@
 
 use super::expiry_rewrite::ExpiryRewrite;
 use super::forward::Forwarding;
+use super::prior_read::PriorRead;
 use super::read::read_failure;
 use super::read_mode::ReadMode;
 use super::retry::WriteId;
@@ -11,7 +12,7 @@ use crate::broken::mutant;
 use crate::coordinator::{Intent, PreferenceList, Read, RecordedWrite, Scan, WhyQuery, Write, WriteConcern};
 use crate::limits::RETRY_AFTER_MS;
 use crate::message::values::BriefReply;
-use crate::message::{CounterRead, Failure, FailureKind, Forwarded, Lsn, Message, OperationId, Quorum, Reply};
+use crate::message::{Failure, FailureKind, Forwarded, KeyRead, Lsn, Message, OperationId, Quorum, Reply};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::outgoing::{Part, UpdateId};
@@ -103,14 +104,12 @@ pub(in crate::peer) struct PendingWrite {
     pub concern: WriteConcern,
     /// The expiry time (Unix milliseconds), or 0 for none.
     pub expiry_ms: u64,
-    /// True if that time was copied from the key, at a replica that may be stale.
-    pub inherits_expiry: bool,
-    /// For an increment, the read that decided its reply.
-    pub counter_read: Option<CounterRead>,
+    /// Present if the write keeps its key's expiry.
+    pub kept: Option<KeyRead>,
     /// Present if the client may retry the write.
     pub id: Option<WriteId>,
     /// The subtree that has been read from other owners to bring the local replica up to date.
-    pub caught_up: Option<Box<Path>>,
+    pub caught_up: Option<Box<(Path, PriorRead)>>,
     /// For a retry, the dedup entry of the first attempt. The key's current state is replicated again, unless
     /// `waits_for_first_attempt` or `repeated_delete` applies.
     pub first_attempt: Option<Box<RecordedWrite>>,
@@ -368,11 +367,7 @@ impl Requests {
         match operation.to {
             // A failed internal read also fails its parent scan or write.
             ReplyTo::Scan(parent) => self.end_without_quorum(cx, replica, parent),
-            ReplyTo::Write(parent) => {
-                let message =
-                    "too few owners of the key responded to the read that precedes this write: try again later".to_string();
-                self.fail(cx, replica, parent, FailureKind::Unavailable, message, RETRY_AFTER_MS);
-            }
+            ReplyTo::Write(parent) => self.on_prior_read_failed(cx, replica, parent),
             ReplyTo::Nowhere => {}
             to => send_reply(cx, to, failure, Lsn(0)),
         }

@@ -4,16 +4,17 @@
 
 use super::admit::Rejection;
 use super::expiry_rewrite::rewrite_in_steps;
-use super::operation::{Caller, Machine, PendingWrite, ReadParams, ReplyTo, send_reply};
-use super::read_mode::ReadMode;
+use super::folding::folding;
+use super::operation::{Caller, Machine, PendingWrite, send_reply};
+use super::prior_read::{PriorRead, live_majority};
 use super::retry::plan_retry;
 use super::write::{WriteRound, paces_uploads};
 use super::{Diverted, Requests, expired};
 use crate::broken::mutant;
-use crate::coordinator::{Draft, DraftError, Intent, Plan, Planner, PrepareError, ReadFilter, View, Write, WriteConcern};
-use crate::limits::{OBJECT_LINGER_MS, RETRY_AFTER_MS};
+use crate::coordinator::{Draft, DraftError, Intent, Lifetime, Plan, Planner, PrepareError, View, Write, WriteConcern};
+use crate::limits::{EXPIRY_CHANGE_MS_MAX, OBJECT_LINGER_MS, RETRY_AFTER_MS};
 use crate::message::{
-    Condition, CounterRead, Expiry, Failure, FailureKind, KeyOperation, Lsn, Manifest, Missing, Mutation, OperationId, Reply,
+    Condition, Expiry, Failure, FailureKind, KeyOperation, KeyRead, Lsn, Manifest, Missing, Mutation, OperationId, Reply,
     Transaction, is_internal_key,
 };
 use crate::peer::cluster::Cluster;
@@ -21,17 +22,25 @@ use crate::peer::env::Cx;
 use crate::peer::replica::{Blocked, Replica, Task};
 use crate::ring::PartitionId;
 use crate::storage::{LookupHint, Store, StoreError};
-use crate::vclock::{Dot, DotSet, Entry, Kind, PageRequest, Path, SignedContext, Size};
+use crate::vclock::{Dot, DotSet, Entry, Kind, Newest, Path, Selection, SignedContext, Size};
 use bytes::Bytes;
 
 /// As much of a key's local state as a write needs.
 enum LocalState {
     /// For a plain value that replaces at most one: the dot of that version. See [`Plan::plain`].
     Plain(Option<Dot>),
-    /// The entry or a part of it, and the size of the rest.
-    Entry(Box<(Entry, Size)>),
+    Entry(Box<LocalEntry>),
     /// The write itself, if it was prepared in steps.
     Encoded(Box<Planner>),
+}
+
+/// An entry or a part of it.
+struct LocalEntry {
+    entry: Entry,
+    /// The size of the rest.
+    omitted: Size,
+    /// See [`Lifetime::collection`].
+    collection: Option<(Newest, u64)>,
 }
 
 /// A write that is ready for replication.
@@ -42,9 +51,9 @@ struct Prepared {
 }
 
 /// Why a write is not replicated now.
-enum NotPrepared {
-    /// This subtree of the local replica must first be updated from this many owners.
-    ReadFirst(Path, usize),
+pub(super) enum NotPrepared {
+    /// This subtree of the local replica must first be updated from other owners.
+    ReadFirst(Path, PriorRead),
     /// The write is a retried delete, which reports the result of its first attempt.
     WaitsForFirstAttempt,
     /// The write changes a large object's expiry. A plain write could revive a deleted manifest whose chunks are being collected.
@@ -67,7 +76,7 @@ impl PendingWrite {
         let is_holder = cx.cluster.is_holder(partition);
         let is_plain = is_holder && self.signed.is_none() && self.first_attempt.is_none() && self.intent.plain_leaf().is_some();
         if is_plain
-            && !self.inherits_expiry
+            && self.kept.is_none()
             && let Some(current) = store.plain_state(partition, key, lookup)
         {
             return Ok(LocalState::Plain(current.dot));
@@ -76,18 +85,15 @@ impl PendingWrite {
         if is_holder
             && self.first_attempt.is_none()
             && store.is_collection_at(partition, key, lookup)
-            && let Some(selection) = self.intent.selection()
+            && let Some(part) = self.read_part(cx, store)?
         {
-            let part = store.read_part(partition, key, Some(&selection))?;
-            if !expired::needs_whole_collection(cx, store, self, &part) {
-                return Ok(LocalState::Entry(Box::new((part.entry, part.omitted))));
-            }
+            return Ok(LocalState::Entry(Box::new(part)));
         }
 
         let (entry, _) = if !is_holder {
             // A fallback node has only its hint for the key.
             store.read_hint(partition, key)?.unwrap_or_default()
-        } else if self.first_attempt.is_some() || self.intent.needs_values() {
+        } else if self.first_attempt.is_some() || self.kept.is_some() || self.intent.needs_values() {
             // A patch needs the document's paths, and a retry replicates the values.
             store.read_at(partition, key, lookup).map(|(entry, position, _)| (entry, position))?
         } else if self.signed.is_none() {
@@ -96,7 +102,30 @@ impl PendingWrite {
         } else {
             store.read_dots(partition, key)?
         };
-        Ok(LocalState::Entry(Box::new((entry, Size::default()))))
+        Ok(LocalState::Entry(Box::new(LocalEntry { entry, omitted: Size::default(), collection: None })))
+    }
+
+    /// `None` if the write needs the whole collection.
+    fn read_part(&self, cx: &Cx<'_>, store: &mut Store) -> Result<Option<LocalEntry>, StoreError> {
+        let is_deadline = matches!(self.intent, Intent::Expire { .. }) && cx.cluster.has_lives();
+        let collection = if is_deadline { store.read_newest(self.partition, &self.key)? } else { None };
+
+        let Some(mut selection) = collection.map(|_| Selection::summary()).or_else(|| self.intent.selection()) else {
+            return Ok(None);
+        };
+        if self.kept.is_some() && matches!(self.intent, Intent::Changes(_)) {
+            selection.add_sample();
+        }
+
+        let part = store.read_part(self.partition, &self.key, Some(&selection))?;
+        if expired::needs_whole_collection(cx, store, self, &part) {
+            return Ok(None);
+        }
+        Ok(Some(LocalEntry {
+            entry: part.entry,
+            omitted: part.omitted,
+            collection: collection.filter(|_| part.omitted.leaves > 0),
+        }))
     }
 }
 
@@ -114,8 +143,7 @@ impl Requests {
         let partition = pending.partition;
         if matches!(pending.intent, Intent::Expire { .. }) && pending.first_attempt.is_none() {
             // An expiry applies to every acknowledged write, so it reads a majority.
-            let majority = cx.cluster.owners_of(partition).len() / 2 + 1;
-            self.read_first(cx, replica, caller, pending, Path::ROOT, majority);
+            self.read_first(cx, replica, caller, pending, Path::ROOT, PriorRead::Majority);
             return;
         }
 
@@ -133,7 +161,7 @@ impl Requests {
     }
 
     /// Moves a write that has to wait into the operation table, which enforces its deadline.
-    fn suspend(&mut self, cx: &mut Cx<'_>, caller: Caller, pending: PendingWrite) -> OperationId {
+    pub(super) fn suspend(&mut self, cx: &mut Cx<'_>, caller: Caller, pending: PendingWrite) -> OperationId {
         let id = caller.resumed.unwrap_or_else(|| cx.next_operation_id());
         self.register(cx.now, id, caller.resumed.is_some(), caller.operation(Machine::PendingWrite(Box::new(pending))));
         id
@@ -187,10 +215,7 @@ impl Requests {
     ) {
         let prepared = match state {
             LocalState::Plain(current) => prepare_plain(cx, replica, &pending, current, caller.wants_context),
-            LocalState::Entry(part) => {
-                let (entry, omitted) = &*part;
-                self.prepare_general(cx, replica, &pending, entry, *omitted)
-            }
+            LocalState::Entry(local) => self.prepare_general(cx, replica, &pending, &local),
             LocalState::Encoded(planner) => prepare_encoded(cx, replica, &pending, *planner),
         };
 
@@ -222,11 +247,14 @@ impl Requests {
                     // The dedup entry is logged with the round that takes effect, which follows the probe.
                     self.probes.insert((pending.key, id), dedup_entry.take());
                 }
-                let operation = caller.operation(Machine::Write { write, delete_id });
+                let mut operation = caller.operation(Machine::Write { write, delete_id });
+                if matches!(pending.intent, Intent::Expire { .. }) {
+                    operation.deadline_ms = operation.deadline_ms.min(cx.now.monotonic_ms + EXPIRY_CHANGE_MS_MAX);
+                }
                 let round = WriteRound { id, is_resumed: caller.resumed.is_some(), partition: pending.partition, lookup };
                 self.replicate(cx, replica, round, operation, dedup_entry.as_ref());
             }
-            Err(NotPrepared::ReadFirst(path, r)) => self.read_first(cx, replica, caller, pending, path, r),
+            Err(NotPrepared::ReadFirst(path, kind)) => self.read_first(cx, replica, caller, pending, path, kind),
             Err(NotPrepared::WaitsForFirstAttempt) => {
                 let id = self.suspend(cx, caller, pending);
                 self.reply_to_retried_delete(cx, replica, id);
@@ -243,9 +271,9 @@ impl Requests {
         cx: &mut Cx<'_>,
         replica: &mut Replica,
         pending: &PendingWrite,
-        entry: &Entry,
-        omitted: Size,
+        local: &LocalEntry,
     ) -> Result<Prepared, NotPrepared> {
+        let entry = &local.entry;
         if pending.waits_for_first_attempt() {
             return Err(NotPrepared::WaitsForFirstAttempt);
         }
@@ -257,11 +285,8 @@ impl Requests {
             return Ok(Prepared { plan: plan_retry(cx, replica, pending, entry, first_attempt)?, first_dot: None });
         }
 
-        let mut draft = self.draft(cx, replica, pending, entry, omitted, is_repeated)?;
+        let mut draft = self.draft(cx, replica, pending, local, is_repeated)?;
         draft.extend_context(&expired::deleted_by(cx, replica.store(), pending, entry));
-        if pending.inherits_expiry {
-            draft = draft.with_markers();
-        }
 
         let first = issue_dots(cx.cluster, replica, pending.partition, draft.dots())?;
         if is_increment && !draft.superseded().is_empty() {
@@ -279,12 +304,12 @@ impl Requests {
         cx: &Cx<'_>,
         replica: &Replica,
         pending: &PendingWrite,
-        entry: &Entry,
-        omitted: Size,
+        &LocalEntry { ref entry, omitted, collection }: &LocalEntry,
         is_repeated: bool,
     ) -> Result<Draft, NotPrepared> {
         let PendingWrite { partition, key, intent, .. } = pending;
-        let is_unread = |path: &Path| pending.caught_up.as_ref().is_none_or(|caught_up| !caught_up.contains(path));
+        let is_unread =
+            |path: &Path| pending.caught_up.as_ref().is_none_or(|read| !read.0.contains(path) || read.1 == PriorRead::Failed);
         let may_read = cx.cluster.is_holder(*partition) && is_unread(&Path::ROOT);
         let mut must_read = may_read && intent.may_index() && !is_repeated;
         mutant!(StaleArrayEdit, must_read = false);
@@ -295,30 +320,35 @@ impl Requests {
             }
         }
 
+        if expired::needs_room(cx, replica.store(), pending, entry) && pending.may_read_majority(cx, &Path::ROOT) {
+            return Err(NotPrepared::ReadFirst(Path::ROOT, PriorRead::Optional));
+        }
+
         let compaction_bound = if matches!(intent, Intent::Increment { .. }) {
             self.compaction_bound(cx.cluster, replica, *partition, key, entry)
         } else {
             None
         };
         let view = View { folds: compaction_bound, ..as_view(cx, replica, entry, *partition) };
-        let view = match pending.counter_read {
-            Some(CounterRead::LiveUntil(expiry_ms)) => view.before(expiry_ms),
-            // Only a stale replica still has amounts to compact.
-            Some(CounterRead::Missing) => View { folds: None, ..view },
-            None => view,
-        };
+        // Other peers may have learned of the upgrade first.
+        let has_lives = cx.cluster.has_lives() || entry.has_lives();
 
         let signed = pending.signed.as_deref();
         let drafted = if is_repeated {
             // The first attempt has taken effect, so its retry must not be rejected or turn into an array edit.
             intent.draft(view, signed).map_err(PrepareError::from)
+        } else if has_lives {
+            let folding = folding(cx, pending, view)?;
+            let is_cut_off = !cx.health().has_majority(*partition);
+            let lifetime = Lifetime { expiry_ms: pending.expiry_ms, kept: pending.kept, folding, is_cut_off, collection };
+            intent.prepare_in_life(view, signed, lifetime)
         } else {
-            intent.prepare(view, signed, pending.expiry_ms != 0)
+            intent.prepare(as_read(view, pending), signed, pending.expiry_ms != 0)
         };
         let drafted = drafted.and_then(|draft| Ok(draft.with_omitted(view, signed, omitted)?));
         let mut draft = drafted.map_err(|error| match error {
             // The read also waits for the versions that the client saw.
-            PrepareError::Draft(DraftError::Behind) if may_read => NotPrepared::ReadFirst(Path::ROOT, 1),
+            PrepareError::Draft(DraftError::Behind) if may_read => NotPrepared::ReadFirst(Path::ROOT, PriorRead::Of(1)),
             PrepareError::Draft(_) => rejection(error).into(),
             // The error may be due to a stale replica.
             _ if may_read => NotPrepared::ReadFirst(Path::ROOT, live_majority(cx.cluster, *partition)),
@@ -328,81 +358,30 @@ impl Requests {
             draft.supersede(superseded);
         }
 
+        let mut needs_markers = !has_lives && pending.expiry_ms != 0 && pending.kept.is_some_and(|read| !read.is_majority);
+        mutant!(InheritedExpiryUnmarked, needs_markers = false);
+        if needs_markers {
+            draft = draft.with_markers();
+        }
+
         if matches!(intent, Intent::Expire { .. }) {
-            if !(ReadFilter { path: Path::ROOT, wall_ms: cx.now.wall_ms }).any_visible(entry) {
+            if !entry.has_winner(cx.now.wall_ms) {
                 return Err(NotPrepared::Reply(Box::new(missing(cx.cluster, replica, pending, entry))));
             }
 
-            let mut has_object = entry.versions().iter().any(|version| Manifest::of_version(version).is_some());
+            let mut has_object = entry.live().iter().any(|version| Manifest::stored_in(version).is_some());
             mutant!(ExpireRevives, has_object = false);
             if has_object {
                 return Err(NotPrepared::NeedsTransaction);
             }
 
-            if (1..=cx.now.wall_ms).contains(&pending.expiry_ms) {
+            if !has_lives && (1..=cx.now.wall_ms).contains(&pending.expiry_ms) {
                 // A counter's TTL hides only amounts written before it ends, so a time in the past must remove them.
-                let amounts = entry.versions().iter().filter(|version| version.kind == Kind::Amount);
+                let amounts = entry.live().iter().filter(|version| version.kind == Kind::Amount);
                 draft.supersede(&amounts.map(|version| version.dot).collect());
             }
         }
         Ok(draft)
-    }
-
-    /// The dot after which an increment may compact this actor's amounts, or `None` if it may compact none. A fallback node never
-    /// compacts: it keeps no trace of delivered hints, so it could accept an already compacted amount again.
-    fn compaction_bound(
-        &mut self,
-        cluster: &Cluster,
-        replica: &Replica,
-        partition: PartitionId,
-        key: &Bytes,
-        entry: &Entry,
-    ) -> Option<Dot> {
-        // A compacted amount would get a new dot, and escape the delete.
-        let is_being_deleted = self.probes.range((key.clone(), OperationId(0))..).next().is_some_and(|(probe, _)| probe.0 == *key);
-        if !cluster.is_holder(partition) || is_being_deleted {
-            return None;
-        }
-
-        let store = replica.store();
-        if let Some(placement) = cluster.placement() {
-            self.counter_compaction.sweep(|key, dot| store.clock(placement.partition(key)).contains(dot));
-        }
-
-        let clock = store.clock(partition);
-        let may_compact = self.counter_compaction.may_compact(key, |dot| clock.contains(dot) || entry.has_seen(dot));
-        may_compact.then(|| store.last_dot_before_reset(partition))
-    }
-
-    /// Suspends a write until a subtree of the local replica has been updated from `r` owners.
-    fn read_first(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, caller: Caller, pending: PendingWrite, path: Path, r: usize) {
-        let partition = pending.partition;
-        let key = pending.key.clone();
-        let must_see = pending.signed.as_ref().map(|signed| signed.live.clone()).filter(|live| !live.is_empty());
-
-        // An expiry change gives every version that it reads a new dot, which would restore those that a stale replica has kept.
-        let is_expiry = matches!(pending.intent, Intent::Expire { .. });
-        let mut is_strict = is_expiry;
-        mutant!(ExpireSloppy, is_strict = false);
-
-        let write = self.suspend(cx, caller, PendingWrite { caught_up: Some(Box::new(path.clone())), ..pending });
-        let params = ReadParams {
-            to: ReplyTo::Write(write),
-            id: cx.next_operation_id(),
-            deadline_ms: caller.deadline_ms,
-            partition,
-            key,
-            r,
-            is_strict,
-            must_see: must_see.map(Box::new),
-            path,
-            // If the owners agree on a collection, the local replica is up to date without a read of all members.
-            mode: if is_expiry { ReadMode::Cardinality { page: PageRequest::default(), attempts: 0 } } else { ReadMode::Value },
-            last_writer_wins: false,
-            wants_context: false,
-            precedes_write: true,
-        };
-        self.begin_read(cx, replica, params);
     }
 }
 
@@ -416,7 +395,7 @@ fn prepare_plain(
 ) -> Result<Prepared, NotPrepared> {
     let leaf = pending.intent.plain_leaf().expect("only a plain write reads a plain state").clone();
     let dot = issue_dots(cx.cluster, replica, pending.partition, 1)?;
-    let version = leaf.into_version(dot, cx.clock.issue(cx.now.wall_ms), pending.expiry_ms);
+    let version = leaf.stamp(dot, cx.clock.issue(cx.now.wall_ms), pending.expiry_ms);
     let clock = replica.store().clock(pending.partition);
     Ok(Prepared { plan: Plan::plain(pending.key.clone(), &version, current, clock, wants_context), first_dot: Some(dot) })
 }
@@ -437,12 +416,6 @@ fn issue_dots(cluster: &Cluster, replica: &mut Replica, partition: PartitionId, 
     Ok(replica.store_mut().issue_dots(partition, count))
 }
 
-/// A majority of the owners, or all live ones if they are fewer: reading first must not refuse a write that can reach its W.
-fn live_majority(cluster: &Cluster, partition: PartitionId) -> usize {
-    let owners = cluster.owners_of(partition);
-    owners.iter().filter(|owner| cluster.is_live(**owner)).count().min(owners.len() / 2 + 1)
-}
-
 /// The partition clock to prepare a write with. It is empty on a fallback node (mutant `standin_clock`).
 pub(super) fn clock_for<'a>(cluster: &Cluster, replica: &'a Replica, partition: PartitionId) -> &'a DotSet {
     if cluster.is_holder(partition) { replica.store().clock(partition) } else { const { &DotSet::new() } }
@@ -453,6 +426,16 @@ pub(super) fn as_view<'a>(cx: &Cx<'_>, replica: &'a Replica, entry: &'a Entry, p
     let clock = clock_for(cx.cluster, replica, partition);
     let time = cx.clock.next(cx.now.wall_ms);
     View { entry, clock, folds: None, wall_ms: cx.now.wall_ms, time }
+}
+
+/// Before protocol 6, the view of an increment at the instant of its read.
+fn as_read<'a>(view: View<'a>, pending: &PendingWrite) -> View<'a> {
+    match pending.kept.filter(|_| matches!(pending.intent, Intent::Increment { .. })) {
+        Some(KeyRead { expiry_ms: Some(expiry_ms @ 1..), .. }) => view.before(expiry_ms),
+        // Only a stale replica still has amounts to compact.
+        Some(KeyRead::MISSING) => View { folds: None, ..view },
+        _ => view,
+    }
 }
 
 #[cold]

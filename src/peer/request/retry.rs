@@ -147,7 +147,7 @@ pub(super) fn plan_retry(
     }
 
     // Replicas must not report versions newer than the first attempt for superseding: they may have been acknowledged since.
-    let written = entry.versions().iter().find(|version| version.dot == first_attempt.first);
+    let written = entry.live().iter().find(|version| version.dot == first_attempt.first);
     let before = written.map(|version| version.time);
     let is_array_edit = written.zip(pending.intent.target()).is_some_and(|(version, path)| version.is_array_above(path));
     let scope = if pending.signed.is_none() && !is_array_edit {
@@ -166,6 +166,9 @@ pub(super) fn plan_retry(
     // increment does not require this replica to have the versions the client has seen, so the session must keep requiring
     // them.
     let mut context = first_attempt.covered.clone();
+    if let Some(deadline) = written.and_then(|version| version.deadline()) {
+        context.extend(entry.live().iter().filter(|version| version.time < deadline.time).map(|version| version.dot));
+    }
     let mut remaining = DotSet::new();
     if let Some(signed) = &pending.signed {
         context.union_with(&signed.context);

@@ -3,13 +3,14 @@
 use super::Requests;
 use super::operation::{Machine, Operation, send_reply};
 use crate::broken::mutant;
-use crate::coordinator::{Acknowledged, Outcome, Written, receipt};
-use crate::message::{Applied, Attempt, Lsn, Message, OperationId, Reply};
+use crate::coordinator::{Acknowledged, Outcome, Write, Written, receipt};
+use crate::message::{Applied, Apply, Attempt, Lsn, Message, OperationId, Reply};
 use crate::peer::cluster::health::{Criterion, Health};
 use crate::peer::env::Cx;
-use crate::peer::replica::{Method, Replica};
+use crate::peer::replica::{LACKS_VALUES, Method, Replica};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{DedupEntry, LookupHint};
+use crate::vclock::pack;
 
 /// One round of a write's replication.
 #[derive(Clone, Copy)]
@@ -58,6 +59,11 @@ impl Requests {
     pub fn on_write_applied(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, from: MemberId, id: OperationId, applied: &Applied) {
         let Some(operation) = self.operations.get_mut(&id) else { return };
         let Machine::Write { write, .. } = &mut operation.machine else { return };
+        if applied.refused.as_deref() == Some(LACKS_VALUES) {
+            send_whole_entry(cx, replica, from, id, write);
+            return;
+        }
+
         match write.on_applied(from, applied) {
             // Another fallback node may accept it.
             Outcome::Pending if applied.refused.is_some() => self.replicate_to_fallbacks(cx, id),
@@ -129,6 +135,20 @@ impl Requests {
         let to = operation.to;
         self.operations.end(&id);
         send_reply(cx, to, Reply::Written(receipt), Lsn(0));
+    }
+}
+
+/// Sends a deadline together with its values. If they cannot be read now, the next resend of the write is declined again.
+#[cold]
+fn send_whole_entry(cx: &mut Cx<'_>, replica: &mut Replica, to: MemberId, id: OperationId, write: &Write) {
+    let partition = cx.cluster.partition_of(write.key());
+    if replica.check_ready(partition, write.key()).is_ok()
+        && let Ok((mut entry, _)) = replica.store_mut().read(partition, write.key())
+    {
+        entry.fill(replica.store().clock(partition));
+        if write.dots().iter().all(|dot| entry.has_seen(*dot)) {
+            cx.outgoing.messages().send(to, Message::Apply(Apply::new(id, write.key().clone(), pack(&entry))));
+        }
     }
 }
 

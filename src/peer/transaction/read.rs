@@ -99,12 +99,12 @@ impl QuorumRead {
         for (((key, live), (_, known)), (hash, entry)) in merged.iter_mut().zip(&self.request.keys).zip(states) {
             if *known == Some(hash) {
                 // The replica has the local versions and sent only its context, which must not supersede them.
-                let (_, mut superseded) = entry.into_parts();
+                let (_, mut superseded) = entry.split();
                 superseded.subtract(live);
                 key.entry.supersede(&superseded);
             } else {
                 // Equal collections can have different hashes.
-                key.is_divergent |= entry.versions() != key.entry.versions();
+                key.is_divergent |= entry.live() != key.entry.live();
                 key.entry.merge(entry);
             }
         }
@@ -119,7 +119,8 @@ impl QuorumRead {
         let needs_whole = |MergedKey { entry, is_divergent, .. }: &MergedKey| {
             mutant!(PartWrittenBack, return false);
             let expiries = entry.expiries();
-            *is_divergent || entry.versions().iter().any(|version| expiries.has_expired(version, cx.now.wall_ms))
+            *is_divergent
+                || entry.live().iter().any(|version| !version.is_deadline() && expiries.has_expired(version, cx.now.wall_ms))
         };
 
         let mut keys = self.merged.iter().flatten().zip(&self.selections);
@@ -136,7 +137,7 @@ impl QuorumRead {
     pub fn restart_for_write_back(&mut self, cx: &mut Cx<'_>) -> bool {
         let mut keys = self.merged.iter().flatten().zip(&self.request.keys).filter(|(_, (key, _))| !is_record_key(key));
         let restarts =
-            !self.request.adds_data && keys.any(|((merged, _), _)| merged.is_divergent && !merged.entry.versions().is_empty());
+            !self.request.adds_data && keys.any(|((merged, _), _)| merged.is_divergent && !merged.entry.live().is_empty());
 
         if restarts {
             self.request.adds_data = true;

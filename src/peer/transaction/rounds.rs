@@ -361,6 +361,7 @@ impl Rounds {
             coordinator: Attempt { member: store.member(), start: store.generation() },
             answered: (cx.cluster.owners_of(self.partition).len() / 2 + 1) as u8,
             first_dot,
+            has_lives: cx.cluster.has_lives(),
         };
         let mut evaluator = Evaluator::new(env, read.into_keys(), self.proposer.batch().fencing_token());
         self.calls.evaluate(&mut evaluator);

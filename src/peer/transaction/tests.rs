@@ -176,7 +176,7 @@ fn any_peer_returns_a_snapshot_that_fits_the_limit() {
     // The second pass finds the partition idle, and so uses digest reads.
     for node in (0..5).chain(0..5) {
         let packed = read_snapshot(cluster, node, "k", u32::MAX).unwrap();
-        assert_eq!(KeySnapshot::decode(&packed).unwrap().versions()[0].value, "v");
+        assert_eq!(KeySnapshot::decode(&packed).unwrap().live()[0].value, "v");
         assert_eq!(read_snapshot(cluster, node, "k", packed.len() as u32 - 1), None);
         cluster.wait(20);
     }

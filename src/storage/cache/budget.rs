@@ -73,6 +73,10 @@ impl Budget {
         available.min(self.bytes_max / HINT_SHARE)
     }
 
+    pub fn is_half_full(&self) -> bool {
+        self.pinned > self.pinned_max() / 2
+    }
+
     pub fn is_short(&self) -> bool {
         self.pinned > self.pinned_max() || self.largest_partition > PARTITION_BYTES_MAX
     }

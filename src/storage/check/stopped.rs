@@ -146,7 +146,7 @@ impl<D: Disk> StoppedStore<D> {
         let mut entry = replica.map_or_else(Entry::default, |replica| {
             let mut context: DotSet = self.index.context(partition, key);
             context.union_with(self.index.partition(partition).clock());
-            Entry::new(replica.into_parts().0, context)
+            Entry::of(replica.split().0, context)
         });
         if let Some(hint) = hint {
             entry.merge(hint);

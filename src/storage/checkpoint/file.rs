@@ -34,6 +34,8 @@ pub(super) const VERSION_REGISTERS: u32 = 3;
 pub(super) const VERSION_HINT_DELTAS: u32 = 5;
 /// The format version of a file with the ring state of a cluster whose values may have attributes.
 pub(super) const VERSION_ATTRIBUTES: u32 = 6;
+/// The version of a global file whose cluster writes lives and deadlines.
+pub(super) const VERSION_LIVES: u32 = 7;
 
 /// The type of a checkpoint file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -94,7 +96,7 @@ pub(in crate::storage) enum BadFile {
     #[error(transparent)]
     Disk(#[from] DiskError),
     /// Written by a newer version of henge.
-    #[error("format version {0}, but this program supports only versions up to {VERSION_ATTRIBUTES}")]
+    #[error("format version {0}, but this program supports only versions up to {VERSION_LIVES}")]
     Version(u32),
     /// Corrupt or inconsistent contents.
     #[error("{0}")]
@@ -199,7 +201,8 @@ fn decode_header(bytes: &[u8]) -> Result<Header, BadFile> {
 
     let mut reader = Reader::new(&bytes[8..]);
     let version = reader.u32().ok_or_else(no_header)?;
-    if ![VERSION, VERSION_RING_STATE, VERSION_REGISTERS, VERSION_HINT_DELTAS, VERSION_ATTRIBUTES].contains(&version) {
+    if ![VERSION, VERSION_RING_STATE, VERSION_REGISTERS, VERSION_HINT_DELTAS, VERSION_ATTRIBUTES, VERSION_LIVES].contains(&version)
+    {
         return Err(BadFile::Version(version));
     }
 

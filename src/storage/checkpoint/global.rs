@@ -6,7 +6,9 @@
 //! ```
 
 use super::dedup::DedupLog;
-use super::file::{BadFile, Header, VERSION, VERSION_ATTRIBUTES, VERSION_REGISTERS, VERSION_RING_STATE, Writer, block, corrupt};
+use super::file::{
+    BadFile, Header, VERSION, VERSION_ATTRIBUTES, VERSION_LIVES, VERSION_REGISTERS, VERSION_RING_STATE, Writer, block, corrupt,
+};
 use crate::membership::RingState;
 use crate::message::Lsn;
 use crate::ring::Change;
@@ -34,7 +36,9 @@ pub(in crate::storage) struct GlobalState<'a> {
 impl GlobalState<'_> {
     /// The oldest format that can hold this state.
     fn version(&self) -> u32 {
-        if self.ring_state.is_some_and(RingState::needs_format_6) {
+        if self.ring_state.is_some_and(|state| state.config().has_lives()) {
+            VERSION_LIVES
+        } else if self.ring_state.is_some_and(RingState::needs_format_6) {
             VERSION_ATTRIBUTES
         } else if !self.registers.is_empty() {
             VERSION_REGISTERS

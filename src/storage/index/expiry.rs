@@ -3,7 +3,7 @@
 use crate::key_map::KeyMap;
 use crate::message::is_internal_key;
 use crate::ring::PartitionId;
-use crate::vclock::{Entry, Kind, Version};
+use crate::vclock::{Entry, Kind, unused_ms};
 use bytes::Bytes;
 use hashbrown::hash_table::IntoIter;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,7 +12,7 @@ use std::ops::Bound;
 /// The expiry times of a key, in Unix milliseconds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Expiry {
-    /// When its first version expires.
+    /// When its first version becomes obsolete.
     pub first_ms: u64,
     /// When its last version, and thus the key, expires; 0 if some version never does.
     pub hidden_ms: u64,
@@ -22,16 +22,16 @@ impl Expiry {
     /// The expiry times of an entry's live versions; `None` if none expires.
     #[must_use]
     pub fn from_entry(entry: &Entry) -> Option<Expiry> {
-        if entry.has_only_extensions() {
-            return Some(Expiry { first_ms: 1, hidden_ms: 1 });
+        if entry.has_only_key_expiries() {
+            return Some(Expiry { first_ms: unused_ms(entry.live()), hidden_ms: 1 });
         }
 
         let expiries = entry.expiries();
-        let expiring = entry.versions().iter().filter(|version| version.expiry_ms != 0);
-        let first_ms = expiring.map(|version| expiries.of(version)).filter(|expiry_ms| *expiry_ms != 0).min()?;
+        let obsolete = entry.live().iter().map(|version| expiries.obsolete_ms(entry.live(), version));
+        let first_ms = obsolete.filter(|obsolete_ms| *obsolete_ms != 0).min()?;
 
-        // A counter TTL version (`Kind::Term`) alone does not keep the key visible.
-        let times = || entry.versions().iter().filter(|version| version.kind != Kind::Term).map(|version| expiries.of(version));
+        // A deadline alone does not keep the key visible.
+        let times = || entry.live().iter().filter(|version| version.kind != Kind::Term).map(|version| expiries.of(version));
         let hidden_ms = if times().any(|expiry_ms| expiry_ms == 0) { 0 } else { times().max().unwrap_or(1) };
         Some(Expiry { first_ms, hidden_ms })
     }
@@ -45,22 +45,24 @@ impl Expiry {
 
 /// True if a live version has expired at `wall_ms`. Reads hide it immediately; replicas drop it later.
 #[must_use]
-pub fn has_expired(entry: &Entry, version: &Version, wall_ms: u64) -> bool {
+pub fn has_expired(entry: &Entry, version: &crate::vclock::Version, wall_ms: u64) -> bool {
     let expiry_ms = entry.expiry_of(version);
     expiry_ms != 0 && expiry_ms <= wall_ms
 }
 
-/// When to check a key for expired versions, in Unix milliseconds.
-pub type ExpiryCheck = (u64, PartitionId, Bytes);
+/// When to check a key for expired versions, in Unix milliseconds. Each partition is reclaimed at its own pace.
+pub type ExpiryCheck = (PartitionId, u64, Bytes);
 
 /// Every key with an expiring version, by key and by time.
 ///
 /// A key's check may be earlier than its first expiry. Extending a TTL, which sessions do on every request, leaves the check where
-/// it is, and the sweep postpones it when it gets there. It is later only if the sweep could not reclaim a counter yet.
+/// it is, and the sweep postpones it when it gets there.
 #[derive(Debug, Default)]
 pub struct Expiries {
     partitions: Vec<PartitionExpiries>,
     checks: BTreeSet<ExpiryCheck>,
+    /// No check is earlier.
+    earliest_ms: u64,
     /// Total length of the keys.
     key_bytes: usize,
     /// While a partition is being checkpointed: the times that its changed keys had at the start.
@@ -123,15 +125,16 @@ impl Expiries {
             (expiry, expiry.first_ms)
         });
         *stored = expiry;
+        self.earliest_ms = self.earliest_ms.min(expiry.first_ms);
 
         if is_new {
             self.key_bytes += key.len();
             state.internal += usize::from(is_internal_key(key));
-            self.checks.insert((expiry.first_ms, partition, key.clone()));
+            self.checks.insert((partition, expiry.first_ms, key.clone()));
         } else if expiry.first_ms < *check_ms {
-            self.checks.remove(&(*check_ms, partition, key.clone()));
+            self.checks.remove(&(partition, *check_ms, key.clone()));
             *check_ms = expiry.first_ms;
-            self.checks.insert((expiry.first_ms, partition, key.clone()));
+            self.checks.insert((partition, expiry.first_ms, key.clone()));
         }
     }
 
@@ -140,7 +143,7 @@ impl Expiries {
         if let Some((key, (_, check_ms))) = state.keys.remove(key) {
             self.key_bytes -= key.len();
             state.internal -= usize::from(is_internal_key(&key));
-            self.checks.remove(&(check_ms, partition, key));
+            self.checks.remove(&(partition, check_ms, key));
         }
     }
 
@@ -169,7 +172,7 @@ impl Expiries {
 
             // The key may have returned, with the same check.
             if self.partitions[usize::from(partition.0)].keys.get(&key).is_none_or(|(_, new_ms)| *new_ms != check_ms) {
-                self.checks.remove(&(check_ms, partition, key));
+                self.checks.remove(&(partition, check_ms, key));
             }
         }
         false
@@ -205,26 +208,36 @@ impl Expiries {
         true
     }
 
-    pub fn move_check(&mut self, partition: PartitionId, key: &[u8], to_ms: u64) {
+    fn move_check(&mut self, partition: PartitionId, key: &[u8], to_ms: u64) {
         if let Some((key, (_, check_ms))) = self.partitions[usize::from(partition.0)].keys.get_mut(key) {
-            self.checks.remove(&(*check_ms, partition, key.clone()));
+            self.checks.remove(&(partition, *check_ms, key.clone()));
             *check_ms = to_ms;
-            self.checks.insert((to_ms, partition, key.clone()));
+            self.checks.insert((partition, to_ms, key.clone()));
         }
     }
 
     /// The checks of all keys in order, each with its key's first expiry.
     pub fn checks(&self) -> impl Iterator<Item = (&ExpiryCheck, u64)> {
         self.checks.iter().filter_map(|check| {
-            let (due_ms, partition, key) = check;
+            let (partition, due_ms, key) = check;
             let (expiry, check_ms) = self.partitions[usize::from(partition.0)].keys.get(key)?;
             (due_ms == check_ms).then_some((check, expiry.first_ms))
         })
     }
 
-    /// The time of the earliest check.
+    /// A lower bound on the time of the earliest check.
     pub fn next_check_ms(&self) -> Option<u64> {
-        self.checks.first().map(|check| check.0)
+        (!self.checks.is_empty()).then_some(self.earliest_ms)
+    }
+
+    /// Makes [`Expiries::next_check_ms`] exact.
+    pub fn update_next_check(&mut self) {
+        self.earliest_ms = u64::MAX;
+        let mut next = self.checks.first();
+        while let Some((partition, due_ms, _)) = next {
+            self.earliest_ms = self.earliest_ms.min(*due_ms);
+            next = self.checks.range((PartitionId(partition.0 + 1), 0, Bytes::new())..).next();
+        }
     }
 
     /// The check that follows `cursor`.
@@ -248,6 +261,7 @@ impl Expiries {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::vclock::version::{Life, Version};
     use crate::vclock::{Actor, Dot, DotSet, Kind, Path, Timestamp};
     use rand::rngs::ChaCha8Rng;
     use rand::{RngExt, SeedableRng};
@@ -266,7 +280,7 @@ mod tests {
                 1..30 => {
                     let is_later = model.get(&(partition, key)).is_some_and(|first_ms| *first_ms > ms);
                     assert_eq!(expiries.postpone(partition, &key, ms), is_later);
-                    assert!(!is_later || expiries.checks.contains(&(model[&(partition, key)], partition, key.to_vec().into())));
+                    assert!(!is_later || expiries.checks.contains(&(partition, model[&(partition, key)], key.to_vec().into())));
                 }
                 _ => {
                     expiries.set(partition, &key, Expiry::from_plain(ms));
@@ -274,8 +288,8 @@ mod tests {
                     model.retain(|_, first_ms| *first_ms != 0);
                 }
             }
-            assert!(expiries.checks().all(|(check, first_ms)| check.0 <= first_ms));
-            assert_eq!(model, expiries.checks().map(|(check, first_ms)| ((check.1, [check.2[0]]), first_ms)).collect());
+            assert!(expiries.checks().all(|(check, first_ms)| check.1 <= first_ms));
+            assert_eq!(model, expiries.checks().map(|(check, first_ms)| ((check.0, [check.2[0]]), first_ms)).collect());
             assert_eq!([expiries.checks.len(), expiries.key_bytes, expiries.user_keys() as usize], [model.len(); 3]);
         }
     }
@@ -288,8 +302,9 @@ mod tests {
             value: Bytes::from_static(b"1"),
             time: Timestamp::default(),
             expiry_ms: *expiry_ms,
+            life: Life::OWN,
         };
-        Expiry::from_entry(&Entry::new(times.iter().enumerate().map(version).collect::<Vec<_>>(), DotSet::new()))
+        Expiry::from_entry(&Entry::of(times.iter().enumerate().map(version).collect::<Vec<_>>(), DotSet::new()))
     }
 
     #[test]

@@ -227,7 +227,7 @@ impl Index {
 
     /// Updates the trie, contexts and expiries for the record at `location`. Returns the previous record's location.
     pub fn update(&mut self, partition: PartitionId, key: &Bytes, entry: &Entry, location: Location) -> Option<Location> {
-        let old = if entry.versions().is_empty() {
+        let old = if entry.live().is_empty() {
             self.partition_mut(partition).trie_mut().remove(key)
         } else {
             let slot = self.slot_of(entry, leaf_hash(key, entry, &self.hash_key), location);
@@ -328,7 +328,7 @@ impl Index {
     }
 
     fn slot_of(&mut self, entry: &Entry, hash: u64, location: Location) -> Slot {
-        if let [only] = entry.versions()
+        if let [only] = entry.live()
             && only.path.is_root()
             && let Some(author) = self.authors.alias(only.dot)
         {

@@ -40,12 +40,16 @@ pub(in crate::storage) mod kind {
     pub const HINT_DELTA: u8 = 19;
     /// Since format 6.
     pub const UPGRADED_RING_STATE: u8 = 20;
+    /// Since format 7.
+    pub const LIVES_RING_STATE: u8 = 21;
 }
 
 /// The index of the [`Record::Membership`] that holds the ring state.
 pub(in crate::storage) const RING_STATE_INDEX: u32 = 1;
 /// The same for a cluster whose values may have attributes. Older releases would misread those, and refuse this record instead.
-pub(in crate::storage) const UPGRADED_RING_STATE_INDEX: u32 = 2;
+const UPGRADED_RING_STATE_INDEX: u32 = 2;
+/// Likewise, for a cluster whose values may have lives and deadlines.
+pub(in crate::storage) const LIVES_RING_STATE_INDEX: u32 = 3;
 /// The index of the [`Record::Membership`] that holds the register of partition 0. The other partitions follow.
 pub(in crate::storage) const FIRST_REGISTER_INDEX: u32 = 1 << 16;
 pub(in crate::storage) const LAST_REGISTER_INDEX: u32 = FIRST_REGISTER_INDEX + u16::MAX as u32;
@@ -314,7 +318,13 @@ pub(in crate::storage) const ENDED_BYTES: usize = 12;
 impl<'a> Record<'a> {
     /// The record for an encoded ring state.
     pub(in crate::storage) fn ring_state(state: &RingState, encoded: &'a [u8]) -> Record<'a> {
-        let index = if state.needs_format_6() { UPGRADED_RING_STATE_INDEX } else { RING_STATE_INDEX };
+        let index = if state.config().has_lives() {
+            LIVES_RING_STATE_INDEX
+        } else if state.needs_format_6() {
+            UPGRADED_RING_STATE_INDEX
+        } else {
+            RING_STATE_INDEX
+        };
         Record::Membership { index, change: encoded }
     }
 
@@ -334,6 +344,7 @@ impl<'a> Record<'a> {
             Record::HintPaid { .. } => kind::HINT_DELIVERED,
             Record::Membership { index: RING_STATE_INDEX, .. } => kind::RING_STATE,
             Record::Membership { index: UPGRADED_RING_STATE_INDEX, .. } => kind::UPGRADED_RING_STATE,
+            Record::Membership { index: LIVES_RING_STATE_INDEX, .. } => kind::LIVES_RING_STATE,
             Record::Membership { index: FIRST_REGISTER_INDEX..=LAST_REGISTER_INDEX, .. } => kind::REGISTER,
             Record::Membership { .. } => kind::MEMBERSHIP,
             Record::PartitionDropped { .. } => kind::PARTITION_DROPPED,
@@ -380,7 +391,7 @@ impl<'a> Record<'a> {
                 put_varint(out, position.0);
                 out.put_slice(key);
             }
-            Record::Membership { index: RING_STATE_INDEX | UPGRADED_RING_STATE_INDEX, change } => out.put_slice(change),
+            Record::Membership { index: RING_STATE_INDEX..=LIVES_RING_STATE_INDEX, change } => out.put_slice(change),
             Record::Membership { index: index @ FIRST_REGISTER_INDEX..=LAST_REGISTER_INDEX, change } => {
                 put_varint(out, register_partition(index).0.into());
                 out.put_slice(change);
@@ -437,6 +448,7 @@ impl<'a> Record<'a> {
             kind::MEMBERSHIP => reader.varint_u32().map(|index| Record::Membership { index, change: reader.rest() }),
             kind::RING_STATE => Some(Record::Membership { index: RING_STATE_INDEX, change: body }),
             kind::UPGRADED_RING_STATE => Some(Record::Membership { index: UPGRADED_RING_STATE_INDEX, change: body }),
+            kind::LIVES_RING_STATE => Some(Record::Membership { index: LIVES_RING_STATE_INDEX, change: body }),
             kind::REGISTER => reader.varint_u16().map(|partition| Record::register(PartitionId(partition), reader.rest())),
             kind::PARTITION_DROPPED => reader
                 .partition_and_epoch()

@@ -14,7 +14,8 @@ use crate::storage::log::location::Location;
 use crate::storage::log::record::Record;
 use crate::storage::log::segment::{SegmentInfo, segment_path};
 use crate::storage::maintenance::compaction::cold;
-use crate::vclock::{Dot, DotSet, Entry, Interval, Version, pack, unpack};
+use crate::vclock::version::Version;
+use crate::vclock::{Dot, DotSet, Entry, Interval, pack, unpack};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -54,7 +55,7 @@ impl Deltas {
             self.gone.push(*interval);
         }
 
-        self.added.extend(entry.versions().iter().map(|version| (version.dot, version.clone())));
+        self.added.extend(entry.live().iter().map(|version| (version.dot, version.clone())));
         self.context = entry.context().clone();
         Ok((entry, gone))
     }
@@ -68,7 +69,7 @@ impl Deltas {
         }
         superseded.union_with(&self.context);
 
-        entry.merge(Entry::new(self.added.into_values().collect::<Vec<_>>(), superseded));
+        entry.merge(Entry::of(self.added.into_values().collect::<Vec<_>>(), superseded));
         entry
     }
 }
@@ -96,8 +97,8 @@ pub(super) fn apply_pending<D: Disk>(
             let delta_bytes = deltas.bytes;
 
             // The index has the current context.
-            let (versions, _) = deltas.apply_to(Entry::new(base.into_parts().0, DotSet::new())).into_parts();
-            let entry = Entry::new(versions, DotSet::new());
+            let (versions, _) = deltas.apply_to(Entry::of(base.split().0, DotSet::new())).split();
+            let entry = Entry::of(versions, DotSet::new());
 
             index.update_in_place(partition, &key, index.leaf_hash(&key, &entry), Expiry::from_entry(&entry));
             dirty.push(DirtyKey { partition, key, packed: Bytes::copy_from_slice(&pack(&entry)), delta_bytes });

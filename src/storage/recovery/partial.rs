@@ -85,8 +85,8 @@ impl PartialPartition {
         context.union_with(&decode_dots(gone).map_err(|error| error.to_string())?);
         context.union_with(entry.context());
 
-        let (versions, _) = entry.into_parts();
-        self.entries.insert(Bytes::copy_from_slice(key), Entry::new(versions, context));
+        let (versions, _) = entry.split();
+        self.entries.insert(Bytes::copy_from_slice(key), Entry::of(versions, context));
         Ok(())
     }
 

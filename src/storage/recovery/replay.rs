@@ -23,8 +23,8 @@ use crate::storage::log::error::RecoveryError;
 use crate::storage::log::fields::decode_dots;
 use crate::storage::log::location::Location;
 use crate::storage::log::record::{
-    Batch, DedupRecord, FIRST_REGISTER_INDEX, HINT_DELTA_EPOCH, LAST_REGISTER_INDEX, RING_STATE_INDEX, Record,
-    UPGRADED_RING_STATE_INDEX, register_partition,
+    Batch, DedupRecord, FIRST_REGISTER_INDEX, HINT_DELTA_EPOCH, LAST_REGISTER_INDEX, LIVES_RING_STATE_INDEX, RING_STATE_INDEX,
+    Record, register_partition,
 };
 use crate::storage::log::segment::is_cold;
 use crate::storage::meta::completeness::ReplicaCompleteness;
@@ -328,7 +328,7 @@ impl Replay {
         }
 
         match record {
-            Record::Membership { index: RING_STATE_INDEX | UPGRADED_RING_STATE_INDEX, change } => {
+            Record::Membership { index: RING_STATE_INDEX..=LIVES_RING_STATE_INDEX, change } => {
                 let state = RingState::decode(change).ok_or("its ring state cannot be decoded")?;
                 self.index.as_mut().ok_or("it comes before the membership list")?.set_ring_state(state);
                 Ok(())
@@ -492,7 +492,7 @@ impl Replay {
         let state = self.index(partition)?.partition_mut(partition);
         state.clock_mut().extend(entry.dots());
         state.clock_mut().union_with(&gone);
-        state.set_context(&key, entry.into_parts().1);
+        state.set_context(&key, entry.split().1);
         Ok(())
     }
 

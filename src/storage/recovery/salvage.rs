@@ -19,7 +19,7 @@ use crate::storage::log::error::RecoveryError;
 use crate::storage::log::fields::{decode_dots, decode_targets};
 use crate::storage::log::frame::{self, FRAME_BYTES, MARK_BYTES};
 use crate::storage::log::record::{
-    FIRST_REGISTER_INDEX, HINT_DELTA_EPOCH, LAST_REGISTER_INDEX, Malformed, RING_STATE_INDEX, Record, UPGRADED_RING_STATE_INDEX,
+    FIRST_REGISTER_INDEX, HINT_DELTA_EPOCH, LAST_REGISTER_INDEX, LIVES_RING_STATE_INDEX, Malformed, RING_STATE_INDEX, Record,
 };
 use crate::storage::log::segment::{BadHeader, HEADER_BYTES, LOG_DIR, SegmentInfo, decode_header, parse_file_name, segment_path};
 use crate::storage::maintenance::compaction::cold;
@@ -115,7 +115,7 @@ impl Salvaged {
     /// Merges metadata from the checkpoint that may be missing from the log.
     fn apply_from_checkpoint(&mut self, position: Lsn, record: &Record<'_>) {
         match record {
-            Record::Membership { index: RING_STATE_INDEX | UPGRADED_RING_STATE_INDEX, change } => {
+            Record::Membership { index: RING_STATE_INDEX..=LIVES_RING_STATE_INDEX, change } => {
                 self.offer_ring_state(position, change)
             }
             Record::Membership { index: FIRST_REGISTER_INDEX..=LAST_REGISTER_INDEX, .. } => {}
@@ -174,7 +174,7 @@ impl Salvaged {
 
     fn apply(&mut self, record: &Record<'_>, location: RecordOffset, position: Lsn) {
         match record {
-            Record::Membership { index: RING_STATE_INDEX | UPGRADED_RING_STATE_INDEX, change } => {
+            Record::Membership { index: RING_STATE_INDEX..=LIVES_RING_STATE_INDEX, change } => {
                 self.offer_ring_state(position, change)
             }
             Record::Membership { index: FIRST_REGISTER_INDEX..=LAST_REGISTER_INDEX, .. } => {}

@@ -24,8 +24,9 @@ use crate::storage::index::{PLAIN, location_of};
 use crate::storage::log::fields::encode_dots;
 use crate::storage::log::record::Record;
 use crate::storage::meta::dedup::DedupEntry;
+use crate::vclock::version::Version;
 use crate::vclock::{
-    Cardinality, Dot, DotSet, EXTENSION_PATH, Entry, IndexedEntry, LeafHasher, PageRequest, Path, Selection, Size, Version, pack,
+    Cardinality, Dot, DotSet, EXPIRY_PATH, Entry, IndexedEntry, LeafHasher, Newest, PageRequest, Path, Selection, Size, pack,
     unpack, version_hash,
 };
 use bytes::Bytes;
@@ -135,7 +136,7 @@ impl Store {
             let selected = collection.versions.select(selection);
             self.keep_collection(partition, key.clone(), collection);
             if let Some((versions, omitted)) = selected {
-                let entry = Entry::new(versions, self.index.context(partition, &key));
+                let entry = Entry::of(versions, self.index.context(partition, &key));
                 let hash = self.index.leaf_hash(&key, &entry);
                 let position = self.key_barrier(partition, &key);
                 return Ok(Part { entry, omitted, hash, position });
@@ -160,8 +161,18 @@ impl Store {
         self.keep_collection(partition, key.clone(), collection);
 
         let (cardinality, versions) = counted?;
-        let entry = Entry::new(versions, self.index.context(partition, &key));
+        let entry = Entry::of(versions, self.index.context(partition, &key));
         Some((cardinality, Part { entry, omitted: Size::default(), hash, position: self.key_barrier(partition, &key) }))
+    }
+
+    /// What a deadline needs to know about a collection apart from its summary: a bound on its values, and its digest. `None` if
+    /// it needs the whole entry.
+    pub(crate) fn read_newest(&mut self, partition: PartitionId, key: &[u8]) -> Result<Option<(Newest, u64)>, StoreError> {
+        let Some((key, collection)) = self.take_collection(partition, key)? else { return Ok(None) };
+        let lifetimes = &collection.versions.totals().lifetimes;
+        let newest = lifetimes.is_regular().then(|| (lifetimes.newest(), collection.hash_sum));
+        self.keep_collection(partition, key, collection);
+        Ok(newest)
     }
 
     /// True for a collection with more versions than one step may process.
@@ -177,8 +188,8 @@ impl Store {
         let (key, collection) = self.collections.remove(partition, key)?;
         let (mut versions, next) = collection.versions.slice(from, self.steps.keys);
         let digest = collection.hash_sum;
-        if let Err(at) = versions.binary_search_by(|version| version.path.cmp(&EXTENSION_PATH)) {
-            versions.splice(at..at, collection.versions.extensions());
+        if let Err(at) = versions.binary_search_by(|version| version.path.cmp(&EXPIRY_PATH)) {
+            versions.splice(at..at, collection.versions.key_expiries());
         }
 
         let entry = Entry::from_sorted(versions, self.index.context(partition, &key));
@@ -211,7 +222,7 @@ impl Store {
 
         let size = collection.versions.totals().size();
         let fits = |patch: &Entry| {
-            let more = Size::of(patch.versions());
+            let more = Size::measure(patch.live());
             size.bytes + more.bytes + (size.leaves + more.leaves) * VERSION_BYTES <= RECORD_BYTES_MAX / 2
         };
         let is_small = |patch: &Entry| collection.versions.count_dots(patch.context()) <= (size.leaves / 2).max(PATCH_REMOVALS_MIN);
@@ -221,15 +232,14 @@ impl Store {
             return self.apply(partition, &key, incoming, dedup_entry);
         };
 
-        let newest = patch.versions().iter().map(|version| version.time).max().unwrap_or_default();
+        let newest = patch.live().iter().map(|version| version.time).max().unwrap_or_default();
         let delta = self.merge_patch(partition, &key, &mut collection, patch);
 
         let context = delta.entry.context().clone();
-        let held = collection.versions.select(reported).map(|(versions, _)| Entry::new(versions, context.clone()));
+        let held = collection.versions.select(reported).map(|(versions, _)| Entry::of(versions, context.clone()));
         let held = key_state(held.unwrap_or_else(|| collection.versions.to_entry(context.clone())));
 
-        let is_unchanged =
-            delta.entry.versions().is_empty() && delta.gone.is_empty() && context == self.index.context(partition, &key);
+        let is_unchanged = delta.entry.live().is_empty() && delta.gone.is_empty() && context == self.index.context(partition, &key);
         let position = if is_unchanged && dedup_entry.is_none() {
             self.keep_collection(partition, key.clone(), collection);
             self.key_barrier(partition, &key)
@@ -245,7 +255,7 @@ impl Store {
         let mut seen: DotSet = patch.dots().collect();
         seen.union_with(patch.context());
 
-        let before = Entry::new(collection.versions.with_dots(&seen), self.index.context(partition, key));
+        let before = Entry::of(collection.versions.with_dots(&seen), self.index.context(partition, key));
         let mut after = before.clone();
         let mut gone: Vec<Dot> = after.apply(patch, self.index.partition_mut(partition).clock_mut());
         let removed = difference(&before, &after);
@@ -253,11 +263,11 @@ impl Store {
         gone.extend(removed.iter().map(|version| version.dot));
 
         // Repacking copies the versions out of the receive buffer, which they would otherwise keep alive.
-        let packed = pack(&Entry::new(added, after.into_parts().1));
+        let packed = pack(&Entry::of(added, after.split().1));
         let entry = unpack(&Bytes::copy_from_slice(&packed)).expect("a locally packed entry is valid");
 
-        collection.versions.change(&removed, entry.versions());
-        let plus = self.hash_sum(key, entry.versions());
+        collection.versions.change(&removed, entry.live());
+        let plus = self.hash_sum(key, entry.live());
         let minus = self.hash_sum(key, &removed);
         collection.hash_sum = collection.hash_sum.wrapping_add(plus).wrapping_sub(minus);
         Delta { entry, packed, gone: gone.into_iter().collect() }
@@ -342,7 +352,7 @@ impl Store {
         match self.index_collection(&key, packed, &entry) {
             Some(collection) => self.collections.insert(partition, key, Box::new(Collection { delta_bytes, ..*collection })),
             None => {
-                let entry = Entry::new(entry.into_parts().0, self.index.context(partition, &key));
+                let entry = Entry::of(entry.split().0, self.index.context(partition, &key));
                 self.put(partition, &key, &entry, &DotSet::new(), None);
             }
         }
@@ -429,7 +439,7 @@ impl Store {
 
         let packed = self.packed_at(location)?;
         let Ok(entry) = unpack(&packed) else { return Ok(None) };
-        self.count_decoded(key, entry.versions().len() as u64);
+        self.count_decoded(key, entry.live().len() as u64);
         Ok(self.index_collection(key, packed, &entry).map(|collection| (Bytes::copy_from_slice(key), collection)))
     }
 
@@ -440,7 +450,7 @@ impl Store {
     }
 
     fn index_collection(&self, key: &[u8], packed: Bytes, entry: &Entry) -> Option<Box<Collection>> {
-        Some(Collection::clean(IndexedEntry::new(packed, entry)?, self.hash_sum(key, entry.versions())))
+        Some(Collection::clean(IndexedEntry::new(packed, entry)?, self.hash_sum(key, entry.live())))
     }
 
     pub(super) fn hash_sum(&self, key: &[u8], versions: &[Version]) -> u64 {
@@ -458,17 +468,17 @@ struct Delta {
 }
 
 pub(super) fn expiry_of(collection: &Collection) -> Option<Expiry> {
-    collection.versions.totals().expiry_ms().map(|(first_ms, hidden_ms)| Expiry { first_ms, hidden_ms })
+    collection.versions.totals().lifetimes.expiry_ms().map(|(first_ms, hidden_ms)| Expiry { first_ms, hidden_ms })
 }
 
 /// The versions of `entry` that `other` lacks.
 fn difference(entry: &Entry, other: &Entry) -> Vec<Version> {
-    let others = other.versions();
+    let others = other.live();
     let is_shared = |version: &Version| {
         let at = others.binary_search_by(|other| (&other.path, other.dot).cmp(&(&version.path, version.dot)));
         at.is_ok_and(|at| others[at] == *version)
     };
-    entry.versions().iter().filter(|version| !is_shared(version)).cloned().collect()
+    entry.live().iter().filter(|version| !is_shared(version)).cloned().collect()
 }
 
 #[cfg(test)]

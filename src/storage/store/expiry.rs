@@ -3,33 +3,21 @@
 use super::{Store, StoreError};
 use crate::broken::mutant;
 use crate::ring::PartitionId;
-use crate::vclock::{DotSet, Entry, LiveDots, Version};
+use crate::storage::index::expiry::ExpiryCheck;
+use crate::vclock::version::Version;
+use crate::vclock::{DotSet, Entry};
 use bytes::Bytes;
-
-/// The latest expiry times that may be reclaimed, in Unix milliseconds.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Cutoffs {
-    pub values_ms: u64,
-    /// For the versions that a change of expiry extends without replacing them: counters, and values with an inherited expiry.
-    /// At most `values_ms`.
-    pub extensible_ms: u64,
-}
-
-impl Cutoffs {
-    fn ms(self, is_extensible: bool) -> u64 {
-        if is_extensible { self.extensible_ms } else { self.values_ms }
-    }
-}
 
 impl Store {
     /// Up to `limit` keys with a version that expired at or before `by_ms` (Unix milliseconds).
     pub fn expired(&self, by_ms: u64, limit: usize) -> Vec<(PartitionId, Bytes)> {
-        let checks = self.index.expiries().checks().take_while(|(check, _)| check.0 <= by_ms);
-        checks.filter(|(_, first_ms)| *first_ms <= by_ms).take(limit).map(|(check, _)| (check.1, check.2.clone())).collect()
+        let mut due: Vec<_> = self.index.expiries().checks().filter(|(_, first_ms)| *first_ms <= by_ms).collect();
+        due.sort_by_key(|((_, check_ms, _), _)| *check_ms);
+        due.into_iter().take(limit).map(|((partition, _, key), _)| (*partition, key.clone())).collect()
     }
 
-    /// The next key to check for expired versions after `cursor`, in the order of time, partition and key.
-    pub(crate) fn expiry_check_after(&self, cursor: &(u64, PartitionId, Bytes)) -> Option<&(u64, PartitionId, Bytes)> {
+    /// The next key to check for expired versions after `cursor`, in the order of partition, time and key.
+    pub(crate) fn expiry_check_after(&self, cursor: &ExpiryCheck) -> Option<&ExpiryCheck> {
         self.index.expiries().check_after(cursor)
     }
 
@@ -38,9 +26,9 @@ impl Store {
         self.index.expiries_mut().postpone(partition, key, by_ms)
     }
 
-    /// Moves the check of a key whose expired versions cannot be reclaimed yet.
-    pub(crate) fn retry_expiry_check(&mut self, partition: PartitionId, key: &[u8], at_ms: u64) {
-        self.index.expiries_mut().move_check(partition, key, at_ms);
+    /// Call after a sweep, so that the next waits until a key is due.
+    pub(crate) fn update_next_expiry_check(&mut self) {
+        self.index.expiries_mut().update_next_check();
     }
 
     /// When a key's first version expires, in Unix milliseconds.
@@ -55,28 +43,16 @@ impl Store {
 
     /// When the next version expires, in Unix milliseconds.
     pub fn next_expiry(&self) -> Option<u64> {
-        let mut next = None;
-        for (check, first_ms) in self.index.expiries().checks() {
-            if next.is_some_and(|next| next <= check.0) {
-                break;
-            }
-            next = Some(first_ms.min(next.unwrap_or(u64::MAX)));
-        }
-        next
+        self.index.expiries().checks().map(|(_, first_ms)| first_ms).min()
     }
 
     /// Drops a key's versions that expired at or before `by_ms`. Causal history is preserved: their dots stay in the clock and the
     /// key's context is unchanged.
     pub fn expire(&mut self, partition: PartitionId, key: &Bytes, by_ms: u64) -> Result<(), StoreError> {
-        self.reclaim(partition, key, Cutoffs { values_ms: by_ms, extensible_ms: by_ms })
-    }
-
-    /// Like [`Store::expire`], with a separate cutoff for extensible versions.
-    pub(crate) fn reclaim(&mut self, partition: PartitionId, key: &Bytes, cutoffs: Cutoffs) -> Result<(), StoreError> {
-        if self.first_expiry(partition, key).is_none_or(|first_ms| first_ms > cutoffs.values_ms) {
+        if self.first_expiry(partition, key).is_none_or(|first_ms| first_ms > by_ms) {
             return Ok(());
         }
-        if let Some(gone) = self.expired_collection(partition, key, cutoffs)? {
+        if let Some(gone) = self.expired_collection(partition, key, by_ms)? {
             self.put(partition, key, &self.read_context(partition, key), &gone, None);
             return Ok(());
         }
@@ -86,34 +62,28 @@ impl Store {
         let is_plain = matches!(self.index.locate_with_dot(partition, key), Some((_, Some(_))));
 
         let expiries = entry.expiries();
-        let mut marked: DotSet = entry.marked_dots().collect();
-        mutant!(InheritedExpiryReclaimed, marked = DotSet::new());
-        let is_all_gone = is_plain || entry.has_only_extensions();
-        let is_gone = |version: &&Version| {
-            let is_extensible = (version.kind.is_counter() && !version.is_extension()) || marked.contains(version.dot);
-            is_all_gone || expiries.has_expired(version, cutoffs.ms(is_extensible))
-        };
-        let mut gone: DotSet = entry.versions().iter().filter(is_gone).map(|version| version.dot).collect();
-        mutant!(ExpireAll, gone = entry.versions().iter().map(|version| version.dot).collect());
+        let is_all_gone = is_plain || entry.has_only_key_expiries();
+        let is_gone = |version: &&Version| is_all_gone || (1..=by_ms).contains(&expiries.obsolete_ms(entry.live(), version));
+        let mut gone: DotSet = entry.live().iter().filter(is_gone).map(|version| version.dot).collect();
+        mutant!(ExpireAll, gone = entry.live().iter().map(|version| version.dot).collect());
         if gone.is_empty() {
             return Ok(());
         }
 
-        let (mut kept, context) = entry.into_parts();
+        let (mut kept, context) = entry.split();
         kept.retain(|version| !gone.contains(version.dot));
-        self.put(partition, key, &Entry::new(kept, context), &gone, None);
+        self.put(partition, key, &Entry::of(kept, context), &gone, None);
         Ok(())
     }
 
     /// The dots of a collection, if all of its versions may be reclaimed.
-    fn expired_collection(&mut self, partition: PartitionId, key: &[u8], cutoffs: Cutoffs) -> Result<Option<DotSet>, StoreError> {
-        if self.index.expiries().get(partition, key).is_none_or(|expiry| !(1..=cutoffs.values_ms).contains(&expiry.hidden_ms)) {
+    fn expired_collection(&mut self, partition: PartitionId, key: &[u8], by_ms: u64) -> Result<Option<DotSet>, StoreError> {
+        if self.index.expiries().get(partition, key).is_none_or(|expiry| !(1..=by_ms).contains(&expiry.hidden_ms)) {
             return Ok(None);
         }
 
         // A counter's TTL can outlive its amounts.
-        let is_reclaimable = |live: &LiveDots| live.last_expiry_ms <= cutoffs.ms(live.has_counters);
         let live = self.collection_dots(partition, key)?;
-        Ok(live.filter(is_reclaimable).map(|live| live.dots.into_iter().collect()))
+        Ok(live.filter(|live| live.is_regular).map(|live| live.dots.into_iter().collect()))
     }
 }

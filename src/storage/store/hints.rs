@@ -74,7 +74,7 @@ impl Store {
     ) -> Result<ApplyOutcome, StoreError> {
         let malformed = |error: PackError| StoreError::Unreadable(format!("cannot decode the incoming entry: {error}"));
         let received = unpack(incoming).map_err(malformed)?;
-        let newest = received.versions().iter().map(|version| version.time).max().unwrap_or_default();
+        let newest = received.live().iter().map(|version| version.time).max().unwrap_or_default();
 
         // Copy the key to avoid pinning a large buffer.
         let hint_key = (partition, Bytes::copy_from_slice(key));
@@ -88,7 +88,7 @@ impl Store {
                 mutant!(HintOverwritten, merged = Entry::default());
                 merged.merge(received);
 
-                let is_new = merged.versions() != stored.versions() || merged.context() != stored.context();
+                let is_new = merged.live() != stored.live() || merged.context() != stored.context();
                 if !is_new && targets.iter().all(|member| hint.targets.contains(member)) {
                     return Ok(ApplyOutcome { position: self.hint_barrier(hint), held: KeyState::Absent, newest });
                 }
@@ -136,7 +136,7 @@ impl Store {
         };
 
         let position = self.write_hint_delta(&hint_key, incoming, &union(&hint.targets, targets), hint.since_ms);
-        let newest = entry.versions().iter().map(|version| version.time).max().unwrap_or_default();
+        let newest = entry.live().iter().map(|version| version.time).max().unwrap_or_default();
         Ok(ApplyOutcome { position, held: KeyState::Absent, newest })
     }
 

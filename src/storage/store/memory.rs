@@ -72,6 +72,11 @@ impl Store {
         self.budget.is_short()
     }
 
+    /// True if less than half of the memory for keys is left.
+    pub(crate) fn is_memory_half_full(&self) -> bool {
+        self.budget.is_half_full()
+    }
+
     /// True if new keys are refused because one partition has reached `PARTITION_BYTES_MAX`, which more memory does not cure.
     pub(crate) fn has_oversized_partition(&self) -> bool {
         self.budget.has_oversized_partition()

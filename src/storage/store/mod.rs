@@ -376,16 +376,16 @@ impl Store {
     ) -> Result<ApplyOutcome, StoreError> {
         let malformed = |error: PackError| StoreError::Unreadable(format!("cannot decode the incoming entry: {error}"));
         let incoming = unpack(incoming).map_err(malformed)?;
-        let newest = incoming.versions().iter().map(|version| version.time).max().unwrap_or_default();
+        let newest = incoming.live().iter().map(|version| version.time).max().unwrap_or_default();
 
-        let deletes_plain = incoming.versions().is_empty()
+        let deletes_plain = incoming.live().is_empty()
             && matches!(self.index.locate_with_dot(partition, key), Some((_, Some(dot))) if incoming.context().contains(dot));
         let replaces_all = deletes_plain || self.replaces_collection(partition, key, &incoming)?;
         let (before, position) =
             if replaces_all { (self.read_context(partition, key), Lsn(0)) } else { self.read(partition, key)? };
 
         let bytes = |entry: &Entry| {
-            entry.versions().iter().map(|version| version.value.len() + version.path.as_bytes().len() + 64).sum::<usize>()
+            entry.live().iter().map(|version| version.value.len() + version.path.as_bytes().len() + 64).sum::<usize>()
         };
         if bytes(&before) + bytes(&incoming) > RECORD_BYTES_MAX / 2 {
             let message = "the merged entry exceeds the log record size limit: resolve the key's siblings";
@@ -403,8 +403,7 @@ impl Store {
             clock.union_with(&claimed);
         }
 
-        let unchanged =
-            !replaces_all && gone.is_empty() && entry.versions() == before.versions() && entry.context() == before.context();
+        let unchanged = !replaces_all && gone.is_empty() && entry.live() == before.live() && entry.context() == before.context();
         let position =
             if unchanged && dedup_entry.is_none() { position } else { self.put(partition, key, &entry, &gone, dedup_entry) };
         Ok(ApplyOutcome { position, held: key_state(entry), newest })
@@ -435,7 +434,7 @@ impl Store {
 
     /// Logs a key's state and updates the index.
     fn put(&mut self, partition: PartitionId, key: &Bytes, entry: &Entry, gone: &DotSet, dedup_entry: Option<&DedupEntry>) -> Lsn {
-        self.note_cost(key, entry.versions().len());
+        self.note_cost(key, entry.live().len());
         let packed = if entry.is_empty() { Bytes::new() } else { pack(entry) };
         let (position, location) = self.append_entry(partition, key, &packed, gone, dedup_entry);
 
@@ -444,13 +443,13 @@ impl Store {
         self.evict(old);
 
         if let Some(old) = old
-            && entry.versions().is_empty()
+            && entry.live().is_empty()
             && is_chunk_key(key)
         {
             self.compaction.note_chunk_deleted(&self.index, old.bytes_max() as u64);
         }
         // A deleted key has no slot that leads to its record, but a read must still wait until the delete is durable.
-        if entry.versions().is_empty() && self.flush.mode() == SyncMode::Always {
+        if entry.live().is_empty() && self.flush.mode() == SyncMode::Always {
             self.unsynced.note_removal(partition, key, position);
         }
         position
@@ -538,7 +537,7 @@ impl Store {
 const BOUNDED: &str = "the record size was checked on input";
 
 fn key_state(entry: Entry) -> KeyState {
-    match entry.versions() {
+    match entry.live() {
         [] => KeyState::Absent,
         _ => KeyState::Entry(Box::new(entry)),
     }

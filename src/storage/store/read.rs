@@ -10,7 +10,8 @@ use crate::storage::index::{PLAIN, location_of};
 use crate::storage::log::location::Location;
 use crate::storage::log::record::Record;
 use crate::storage::trie::{Descent, LeafRef, Slot, Trie, descend_interleaved};
-use crate::vclock::{Dot, Entry, Kind, LiveDots, PackError, Path, PlainHeader, Timestamp, Version, plain, unpack};
+use crate::vclock::version::{Life, Version};
+use crate::vclock::{Dot, Entry, Kind, LiveDots, PackError, Path, PlainHeader, Timestamp, plain, unpack};
 use bytes::{Buf, Bytes};
 use smallvec::SmallVec;
 use std::cmp::Reverse;
@@ -117,13 +118,13 @@ impl Store {
         Some((plain, value, self.read_barrier(partition, location)))
     }
 
-    /// The packed entry of a key that is no collection, if it is in memory. The context is explicit.
-    pub(crate) fn read_packed(&mut self, partition: PartitionId, key: &[u8], lookup: LookupHint) -> Option<Bytes> {
+    /// The packed entry of a key that is no collection, if it is in memory, and its read barrier. The context is explicit.
+    pub(crate) fn read_packed(&mut self, partition: PartitionId, key: &[u8], lookup: LookupHint) -> Option<(Bytes, Lsn)> {
         let (slot, _) = self.slot_at(partition, key, lookup)?;
-        if slot.flags & PLAIN == 0 && self.is_collection(partition, key) {
+        if slot.flags & PLAIN == 0 && self.is_collection_at(partition, key, lookup) {
             return None;
         }
-        self.packed_at(location_of(slot)).ok()
+        Some((self.packed_at(location_of(slot)).ok()?, self.read_barrier(partition, location_of(slot))))
     }
 
     /// Fails if a read of the key needs a record that is only on disk.
@@ -174,7 +175,7 @@ impl Store {
         let undecodable = |error: PackError| {
             StoreError::Unreadable(format!("the record at {location:?} has a valid checksum but cannot be decoded: {error}"))
         };
-        let (versions, _) = unpack(&packed).map_err(undecodable)?.into_parts();
+        let (versions, _) = unpack(&packed).map_err(undecodable)?.split();
         self.count_decoded(key, versions.len() as u64);
         Ok((Entry::from_sorted(versions, self.index.context(partition, key)), self.read_barrier(partition, location), slot.hash))
     }
@@ -184,10 +185,9 @@ impl Store {
         match self.index.locate_with_dot(partition, key) {
             None => Ok(self.absent(partition, key)),
             Some((_, None)) => self.read(partition, key),
-            Some((location, Some(dot))) => Ok((
-                Entry::new([dot_only_version(dot)], self.index.context(partition, key)),
-                self.read_barrier(partition, location),
-            )),
+            Some((location, Some(dot))) => {
+                Ok((Entry::of([dot_only_version(dot)], self.index.context(partition, key)), self.read_barrier(partition, location)))
+            }
         }
     }
 
@@ -284,7 +284,7 @@ impl Store {
         let mut position = self.unsynced.removal_of(partition, key);
         mutant!(AbsentEarly, position = None);
         let position = position.unwrap_or_default().max(self.index.partition(partition).clock_lsn());
-        (Entry::new(Vec::new(), self.index.context(partition, key)), position)
+        (Entry::of(Vec::new(), self.index.context(partition, key)), position)
     }
 
     /// The LSN at which both a key's record and the clock that completes its context are durable.
@@ -321,5 +321,13 @@ impl Store {
 }
 
 fn dot_only_version(dot: Dot) -> Version {
-    Version { dot, path: Path::ROOT, kind: Kind::Bytes, value: Bytes::new(), time: Timestamp::default(), expiry_ms: 0 }
+    Version {
+        dot,
+        path: Path::ROOT,
+        kind: Kind::Bytes,
+        value: Bytes::new(),
+        time: Timestamp::default(),
+        expiry_ms: 0,
+        life: Life::OWN,
+    }
 }

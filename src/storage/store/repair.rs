@@ -11,7 +11,8 @@ use crate::storage::log::segment::is_cold;
 use crate::storage::maintenance::repair::LostRecord;
 use crate::storage::meta::members::with_logged_member;
 use crate::storage::recovery::repair_marker::digest;
-use crate::vclock::{DotSet, Entry, Version};
+use crate::vclock::version::Version;
+use crate::vclock::{DotSet, Entry};
 use bytes::Bytes;
 
 impl Store {
@@ -23,8 +24,8 @@ impl Store {
     }
 
     /// True if these versions hash to exactly the state of the unreadable record.
-    pub fn is_lost_state(&self, key: &[u8], lost: &LostRecord, versions: &[Version]) -> bool {
-        let entry = Entry::new(versions.to_vec(), DotSet::new());
+    pub(crate) fn has_lost_hash(&self, key: &[u8], lost: &LostRecord, versions: &[Version]) -> bool {
+        let entry = Entry::of(versions.to_vec(), DotSet::new());
         !versions.is_empty() && self.index.leaf_hash(key, &entry) == lost.hash
     }
 
@@ -32,7 +33,13 @@ impl Store {
     /// the record has since been replaced.
     ///
     /// The partition clock must already contain the versions' dots.
-    pub fn repair_record(&mut self, partition: PartitionId, key: &Bytes, lost: &LostRecord, versions: Vec<Version>) -> Option<Lsn> {
+    pub(crate) fn restore_record(
+        &mut self,
+        partition: PartitionId,
+        key: &Bytes,
+        lost: &LostRecord,
+        versions: Vec<Version>,
+    ) -> Option<Lsn> {
         if self.index.location(partition, key) != Some(lost.location) {
             return None;
         }
@@ -42,7 +49,7 @@ impl Store {
             return None;
         }
 
-        let entry = Entry::new(versions, self.index.context(partition, key));
+        let entry = Entry::of(versions, self.index.context(partition, key));
         let position = self.put(partition, key, &entry, &DotSet::new(), None);
         self.schedule_repair_scan(lost.location, position);
         Some(position)

@@ -10,7 +10,8 @@ use crate::ring::PartitionId;
 use crate::storage::cache::collections::Collection;
 use crate::storage::log::location::Location;
 use crate::storage::meta::dedup::DedupEntry;
-use crate::vclock::{DotSet, Entry, Indexer, LeafHasher, LiveDots, Timestamp, Unpacker, Version, live_dots, strip_context};
+use crate::vclock::version::Version;
+use crate::vclock::{DotSet, Entry, Indexer, LeafHasher, LiveDots, Timestamp, Unpacker, live_dots, strip_context};
 use bytes::Bytes;
 
 /// A large entry on its way to replacing a collection. The store is unchanged until [`Store::finish_replacement`].
@@ -90,7 +91,7 @@ impl Store {
             replaces,
             dots: DotSet::default(),
             newest: Timestamp::default(),
-            indexer: Indexer::default(),
+            indexer: Indexer::new(incoming),
             hasher: LeafHasher::new(key, self.index.hash_key()),
             hash_sum: 0,
             needs_merge: false,

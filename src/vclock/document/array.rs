@@ -1,7 +1,8 @@
 //! Paths into arrays. An array is stored as one leaf of JSON text, so these functions read and rewrite that text.
 
 use super::json::strip_bom;
-use crate::vclock::{Kind, Path, Version};
+use crate::vclock::version::Version;
+use crate::vclock::{Kind, Path};
 use bytes::Bytes;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::value::RawValue;

@@ -4,7 +4,8 @@ use super::json::{self, Json};
 use super::{DocumentError, Leaf, LeafBuilder, leaves_from_json};
 use crate::broken::mutant;
 use crate::limits::DOCUMENT_LEAVES_MAX;
-use crate::vclock::{Dot, Entry, Kind, Path, PathError, Version, element_name};
+use crate::vclock::version::Version;
+use crate::vclock::{Dot, Entry, Kind, Path, PathError, element_name};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -194,7 +195,7 @@ struct Editor<'a> {
 
 impl<'a> Editor<'a> {
     fn new(view: &'a Entry) -> Editor<'a> {
-        let versions = view.versions();
+        let versions = view.live();
         Editor { versions, superseded: vec![false; versions.len()], writes: BTreeMap::new(), objects: BTreeSet::new() }
     }
 
@@ -235,7 +236,10 @@ impl<'a> Editor<'a> {
                 mutant!(PatchBeside, self.superseded[index] = true);
                 break;
             }
-            found |= !std::mem::replace(&mut self.superseded[index], true);
+            // A member may have the name of the deadlines' path.
+            if path.is_root() || !self.versions[index].is_key_expiry() {
+                found |= !std::mem::replace(&mut self.superseded[index], true);
+            }
         }
 
         let writes: Vec<Path> =
@@ -258,7 +262,7 @@ impl<'a> Editor<'a> {
             if version.path != *path {
                 break;
             }
-            self.superseded[index] |= should_clear(version.kind);
+            self.superseded[index] |= should_clear(version.kind) && !version.is_key_expiry();
         }
 
         if self.writes.get(path).is_some_and(|leaf| should_clear(leaf.kind)) {
@@ -289,7 +293,7 @@ impl<'a> Editor<'a> {
         let implies_object = |at: &Path, kind: Kind| at != path || kind == Kind::EmptyMap;
         let mut written = self.writes.range(path..).take_while(|(at, _)| path.contains(at));
 
-        existing.any(|(version, superseded)| !superseded && !version.is_extension() && implies_object(&version.path, version.kind))
+        existing.any(|(version, superseded)| !superseded && !version.is_key_expiry() && implies_object(&version.path, version.kind))
             || written.any(|(at, leaf)| implies_object(at, leaf.kind))
     }
 

@@ -27,7 +27,8 @@ pub use render::{Conflict, Rendered, Value, render};
 pub(crate) use render::{ExpiryOf, bytes_text, render_with};
 
 use super::path::push_segment;
-use super::{Dot, Kind, Path, Timestamp, Version};
+use super::version::{Life, Version};
+use super::{Dot, Kind, Path, Timestamp};
 use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENT_DEPTH_MAX, DOCUMENT_LEAVES_MAX, DOCUMENT_PATH_BYTES_MAX, PATH_BYTES_MAX};
 use bytes::Bytes;
 use json::{Json, Parsed};
@@ -97,8 +98,8 @@ impl Leaf {
     }
 
     /// The version that this leaf becomes when it is written.
-    pub fn into_version(self, dot: Dot, time: Timestamp, expiry_ms: u64) -> Version {
-        Version { dot, path: self.path, kind: self.kind, value: self.value, time, expiry_ms }
+    pub(crate) fn stamp(self, dot: Dot, time: Timestamp, expiry_ms: u64) -> Version {
+        Version { dot, path: self.path, kind: self.kind, value: self.value, time, expiry_ms, life: Life::OWN }
     }
 }
 

@@ -6,7 +6,8 @@ use super::json::write_string;
 use super::members::Members;
 use crate::broken::mutant;
 use crate::vclock::path::segment_name;
-use crate::vclock::{Dot, Dots, Entry, Expiries, Kind, Path, Timestamp, Typed, Version, element_member, without_markers};
+use crate::vclock::version::Version;
+use crate::vclock::{Dot, Dots, Entry, Expiries, Kind, Path, Timestamp, Typed, element_member, tagged};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use smallvec::{SmallVec, smallvec};
@@ -44,7 +45,7 @@ pub struct Rendered {
     pub conflicts: Vec<Conflict>,
     /// Number of versions hidden by last-writer-wins.
     pub hidden: u32,
-    /// The dots of the unexpired versions in the subtree, in (path, dot) order. Includes counter TTLs and versions hidden by
+    /// The dots of the unexpired versions in the subtree, in (path, dot) order. Includes deadlines and versions hidden by
     /// last-writer-wins.
     pub dots: Dots,
     /// The earliest expiry of any part of the value (Unix milliseconds); 0 for never. For equal siblings it is the latest, since
@@ -75,14 +76,14 @@ pub(crate) enum ExpiryOf {
 /// * Bytes at the root render as `Value::Bytes`, or `Value::Typed` with a content type. Clients cannot write bytes elsewhere; there
 ///   they would render as a string, in hex if not UTF-8. A typed value with a malformed content type renders entirely as bytes.
 /// * With `last_writer_wins`, each conflict resolves to the newest version by (time, dot), ranking an object by its newest leaf.
-///   The losing versions are counted in `hidden` and no conflicts are listed.
+///   The losing versions are counted in `hidden` and no conflicts are listed. A plain value also loses to one that has expired.
 pub fn render(entry: &Entry, at: &Path, now_ms: u64, last_writer_wins: bool) -> Option<Rendered> {
     render_with(entry, at, now_ms, last_writer_wins, ExpiryOf::FirstPart)
 }
 
 /// Like [`render`], with a choice of what [`Rendered::expiry_ms`] reports.
 pub(crate) fn render_with(entry: &Entry, at: &Path, now_ms: u64, last_writer_wins: bool, expiry: ExpiryOf) -> Option<Rendered> {
-    if let [version] = entry.versions()
+    if let [version] = entry.live()
         && matches!(version.kind, Kind::Bytes | Kind::Typed)
         && version.path.is_root()
         && at.is_root()
@@ -109,9 +110,10 @@ fn with_visible<T>(
     last_writer_wins: bool,
     finish: impl FnOnce(Expiries, &[&Version], Dots) -> T,
 ) -> Option<T> {
-    let versions = entry.versions();
+    let versions = entry.live();
     let expiries = entry.expiries();
     let is_live = |version: &Version| !expiries.has_expired(version, now_ms);
+    let is_masked = |version: &Version| last_writer_wins && expiries.is_masked(versions, version, now_ms);
 
     let from = versions.partition_point(|version| version.path < *at);
     let below = versions[from..].iter().take_while(|version| at.contains(&version.path));
@@ -121,12 +123,12 @@ fn with_visible<T>(
 
     // The context of a path read is these dots alone, so they must include the markers. A root read's context has them anyway.
     let dots = if at.is_root() {
-        without_markers(versions).filter(|version| is_live(version)).map(|version| version.dot).collect()
+        tagged(versions).filter(|version| is_live(version)).map(|version| version.dot).collect()
     } else {
         visible.iter().map(|version| version.dot).collect()
     };
 
-    visible.retain(|version| version.kind != Kind::Term);
+    visible.retain(|version| version.kind != Kind::Term && !is_masked(version));
     if visible.is_empty() {
         return None;
     }
@@ -224,7 +226,7 @@ impl Renderer {
     /// The value at the requested path; `None` if that path is in conflict.
     fn value_at(&mut self, versions: &[&Version], depth: usize, last_writer_wins: bool) -> Option<Value> {
         if let Some(leaf) = single_leaf(versions, depth) {
-            self.expiry_ms = leaf.expiry_ms;
+            self.expiry_ms = self.expiries.of(leaf);
             return Some(Value::Json(leaf.value.clone()));
         }
 

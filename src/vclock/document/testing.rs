@@ -157,17 +157,13 @@ impl TestKey {
 
     /// Adds leaves without superseding anything.
     pub(super) fn write(&mut self, leaves: Vec<Leaf>) {
-        let (mut versions, context) = std::mem::take(&mut self.entry).into_parts();
+        let (mut versions, context) = std::mem::take(&mut self.entry).split();
         for leaf in leaves {
             self.counter += 1;
-            versions.push(leaf.into_version(
-                Dot { actor: Actor(self.actor), counter: self.counter },
-                Timestamp(self.counter << 16),
-                0,
-            ));
+            versions.push(leaf.stamp(Dot { actor: Actor(self.actor), counter: self.counter }, Timestamp(self.counter << 16), 0));
         }
         // Round-trip through the packed encoding on every write.
-        self.entry = unpack(&pack(&Entry::new(versions, context))).unwrap();
+        self.entry = unpack(&pack(&Entry::of(versions, context))).unwrap();
     }
 
     pub(super) fn with(text: &str) -> TestKey {

@@ -6,7 +6,8 @@
 use super::{IndexedEntry, VALID};
 use crate::vclock::packed::VersionRef;
 use crate::vclock::path::segment_name;
-use crate::vclock::{Dot, DotSet, Kind, Path, Selection, Version, element_member};
+use crate::vclock::version::Version;
+use crate::vclock::{Dot, DotSet, Kind, Path, Selection, element_member};
 use std::collections::BTreeSet;
 use twox_hash::XxHash3_64;
 

@@ -2,7 +2,8 @@
 
 use super::IndexedEntry;
 use crate::vclock::packed::{BLOCK_LEAVES, Blocks};
-use crate::vclock::{Dot, Kind, Path, Totals, Version};
+use crate::vclock::version::Version;
+use crate::vclock::{Dot, EXPIRY_PATH, Kind, Path, Totals, select};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
@@ -19,6 +20,12 @@ pub(crate) struct Indexer {
 }
 
 impl Indexer {
+    /// `packed` is the encoding of the versions that will be added. If it is invalid, decoding them fails later.
+    pub fn new(packed: &Bytes) -> Indexer {
+        let of_key = select(packed, &EXPIRY_PATH).unwrap_or_default();
+        Indexer { totals: Totals::new(of_key.live()), ..Indexer::default() }
+    }
+
     /// Adds all versions of the next paths.
     pub fn add(&mut self, versions: &[Version]) {
         let first_leaf = self.dots.len() as u32;

@@ -13,7 +13,8 @@ pub(crate) use cardinality::{Cardinality, member_position};
 pub(crate) use indexer::Indexer;
 
 use super::packed::{BLOCK_LEAVES, Blocks, Run};
-use super::{Dot, DotSet, EXTENSION_PATH, Entry, Kind, LiveDots, Path, Selection, Size, Totals, Version, without_markers};
+use super::version::Version;
+use super::{Dot, DotSet, EXPIRY_PATH, Entry, Kind, LiveDots, Path, Selection, Size, Totals, at_path, without_markers};
 use crate::broken::mutant;
 use bytes::Bytes;
 use cardinality::Positions;
@@ -51,8 +52,8 @@ const _: () = assert!(BLOCK_LEAVES == u16::BITS as usize);
 impl IndexedEntry {
     /// Indexes `entry`, whose encoding is `packed`. `None` if that is not in the general form.
     pub fn new(packed: Bytes, entry: &Entry) -> Option<IndexedEntry> {
-        let mut indexer = Indexer::default();
-        indexer.add(entry.versions());
+        let mut indexer = Indexer::new(&packed);
+        indexer.add(entry.live());
         indexer.finish(packed)
     }
 
@@ -87,11 +88,7 @@ impl IndexedEntry {
     /// The dots of the live versions, found without decoding any.
     pub fn live_dots(&self) -> LiveDots {
         let in_base = self.base_dots.iter().filter(|(_, leaf)| self.is_live(*leaf as usize)).map(|(dot, _)| dot);
-        LiveDots {
-            dots: in_base.chain(self.added_paths.keys()).copied().collect(),
-            last_expiry_ms: self.totals.last_expiry_ms(),
-            has_counters: self.totals.has_counters(),
-        }
+        LiveDots { dots: in_base.chain(self.added_paths.keys()).copied().collect(), is_regular: self.totals.lifetimes.is_regular() }
     }
 
     /// The selected versions, sorted, and the size of the others. `None` if the selection needs the whole entry, or costs more
@@ -106,7 +103,7 @@ impl IndexedEntry {
 
         let parents: BTreeSet<Path> = selection.subtrees.iter().chain(&selection.objects).filter_map(Path::parent).collect();
         let above = parents.iter().flat_map(Path::ancestors).chain(parents.iter().cloned());
-        let mut versions = self.extensions();
+        let mut versions = self.key_expiries();
         mutant!(PartLacksExtension, versions.clear());
         for path in above.chain(selection.objects.iter().cloned()).collect::<BTreeSet<Path>>() {
             check_cost()?;
@@ -143,7 +140,7 @@ impl IndexedEntry {
         versions.dedup_by_key(|version| version.dot);
 
         let all = self.totals.data_size();
-        let selected = Size::of(without_markers(&versions));
+        let selected = Size::measure(without_markers(&versions));
         Some((versions, Size { leaves: all.leaves - selected.leaves, bytes: all.bytes - selected.bytes }))
     }
 
@@ -218,11 +215,15 @@ impl IndexedEntry {
             self.totals.add(versions);
         }
         self.nested_members += self.count_nested(&paths);
+
+        if paths.contains(&EXPIRY_PATH) && !self.totals.lifetimes.try_change(at_path(&at_paths, &EXPIRY_PATH)) {
+            self.totals.lifetimes = Totals::of(&self.to_entry(DotSet::new())).lifetimes;
+        }
     }
 
-    /// The extensions, which every part of the entry needs to compute its inherited expiries.
-    pub fn extensions(&self) -> Vec<Version> {
-        if self.totals.has_extensions() { self.at(&EXTENSION_PATH) } else { Vec::new() }
+    /// The versions that every part of the entry needs to compute its expiries.
+    pub fn key_expiries(&self) -> Vec<Version> {
+        self.totals.lifetimes.of_key().to_vec()
     }
 
     fn at(&self, path: &Path) -> Vec<Version> {

@@ -2,21 +2,22 @@
 
 use super::*;
 use crate::vclock::testing::{check, entry, path};
+use crate::vclock::version::Life;
 use crate::vclock::{Actor, LeafHasher, Timestamp, Value, element_member, element_name, leaf_hash, pack, render};
 use proptest::prelude::*;
 
 /// Indexes the first entry and changes it: every version whose counter is a multiple of 3 goes, and those of the others come.
 fn changed((base, changes): (Entry, Vec<Entry>)) -> Option<(IndexedEntry, Entry)> {
     let mut indexed = IndexedEntry::new(pack(&base), &base)?;
-    let mut expected = base.versions().to_vec();
+    let mut expected = base.live().to_vec();
     for change in changes {
         let removed: Vec<Version> = expected.extract_if(.., |version| version.dot.counter.is_multiple_of(3)).collect();
         let is_new = |new: &&Version| expected.iter().all(|old| old.dot != new.dot);
-        let added: Vec<Version> = change.versions().iter().filter(is_new).cloned().collect();
+        let added: Vec<Version> = change.live().iter().filter(is_new).cloned().collect();
         indexed.change(&removed, &added);
         expected.extend(added);
     }
-    Some((indexed, Entry::new(expected, DotSet::new())))
+    Some((indexed, Entry::of(expected, DotSet::new())))
 }
 
 fn history() -> impl Strategy<Value = (Entry, Vec<Entry>)> {
@@ -26,18 +27,26 @@ fn history() -> impl Strategy<Value = (Entry, Vec<Entry>)> {
 #[test]
 fn versions_totals_and_lookups_by_dot_match_the_decoded_entry() {
     check("indexed entries", 300, history(), |history| {
-        let Some((indexed, expected)) = changed(history) else { return Ok(()) };
+        let Some((mut indexed, expected)) = changed(history) else { return Ok(()) };
+        let mut totals = Totals::of(&expected);
+        totals.lifetimes.clear_bounds();
+        indexed.totals.lifetimes.clear_bounds();
         prop_assert_eq!(&indexed.to_entry(DotSet::new()), &expected);
-        prop_assert_eq!(format!("{:?}", indexed.totals()), format!("{:?}", Totals::of(&expected)));
-        prop_assert_eq!(indexed.totals().size(), Size::of(expected.versions()));
-        let first_ms = expected.versions().iter().map(|version| version.expiry_ms).filter(|expiry_ms| *expiry_ms != 0).min();
-        let values = expected.versions().iter().filter(|version| version.kind != Kind::Term);
+        prop_assert_eq!(format!("{:?}", indexed.totals()), format!("{totals:?}"));
+        prop_assert_eq!(indexed.totals().size(), Size::measure(expected.live()));
+        let first_ms = expected
+            .live()
+            .iter()
+            .map(|version| expected.expiries().obsolete_ms(expected.live(), version))
+            .filter(|expiry_ms| *expiry_ms != 0)
+            .min();
+        let values = expected.live().iter().filter(|version| version.kind != Kind::Term);
         // Wrapping makes 0, for never, the latest.
-        let last_ms = values.map(|version| expected.expiry_of(version)).max_by_key(|expiry_ms| expiry_ms.wrapping_sub(1));
-        prop_assert_eq!(indexed.totals().expiry_ms(), first_ms.map(|first_ms| (first_ms, last_ms.unwrap_or(1))));
+        let last_ms = values.map(|version| expected.expiries().of(version)).max_by_key(|expiry_ms| expiry_ms.wrapping_sub(1));
+        prop_assert_eq!(indexed.totals().lifetimes.expiry_ms(), first_ms.map(|first_ms| (first_ms, last_ms.unwrap_or(1))));
         let dots: DotSet = expected.dots().filter(|dot| dot.counter % 4 != 0).collect();
-        let found = Entry::new(indexed.with_dots(&dots), DotSet::new());
-        prop_assert!(found.versions().iter().eq(expected.versions().iter().filter(|version| dots.contains(version.dot))));
+        let found = Entry::of(indexed.with_dots(&dots), DotSet::new());
+        prop_assert!(found.live().iter().eq(expected.live().iter().filter(|version| dots.contains(version.dot))));
         Ok(())
     });
 }
@@ -45,8 +54,8 @@ fn versions_totals_and_lookups_by_dot_match_the_decoded_entry() {
 #[test]
 fn a_new_base_is_the_encoding_of_the_decoded_entry() {
     check("rebased entries", 300, (history(), entry()), |(history, other)| {
-        let Some((mut indexed, expected)) = changed(history).filter(|(_, entry)| entry.versions().len() > 1) else { return Ok(()) };
-        let expected = Entry::new(expected.into_parts().0, other.context().clone());
+        let Some((mut indexed, expected)) = changed(history).filter(|(_, entry)| entry.live().len() > 1) else { return Ok(()) };
+        let expected = Entry::of(expected.split().0, other.context().clone());
         let mut hasher = LeafHasher::new(b"key", &[7; 16]);
         prop_assert_eq!(indexed.rebase(expected.context(), &mut hasher), pack(&expected));
         prop_assert_eq!(hasher.finish(), leaf_hash(b"key", &expected, &[7; 16]));
@@ -64,11 +73,11 @@ fn a_selection_has_every_covered_version_and_a_witness_for_each_object() {
         let mut selection = Selection::of(&read);
         selection.add_object(&object);
         let Some((versions, omitted)) = indexed.select(&selection) else { return Ok(()) };
-        prop_assert_eq!(omitted, Size::of(whole.versions().iter().filter(|version| !versions.contains(version))));
-        prop_assert!(whole.versions().iter().all(|version| versions.contains(version) || !selection.covers(&version.path)));
+        prop_assert_eq!(omitted, Size::measure(whole.live().iter().filter(|version| !versions.contains(version))));
+        prop_assert!(whole.live().iter().all(|version| versions.contains(version) || !selection.covers(&version.path)));
         let is_witness = |version: &Version| object.contains(&version.path) && !selection.covers(&version.path);
-        prop_assert_eq!(versions.iter().any(is_witness), whole.versions().iter().any(is_witness));
-        prop_assert_eq!(render(&Entry::new(versions, DotSet::new()), &read, 0, false), render(&whole, &read, 0, false));
+        prop_assert_eq!(versions.iter().any(is_witness), whole.live().iter().any(is_witness));
+        prop_assert_eq!(render(&Entry::of(versions, DotSet::new()), &read, 0, false), render(&whole, &read, 0, false));
         Ok(())
     });
 }
@@ -79,9 +88,9 @@ fn a_selection_that_would_decode_the_entry_many_times_gives_up() {
     let version = |counter: u64| {
         let leaf =
             crate::vclock::Leaf { path: parent.push(&counter.to_string()).unwrap(), kind: Kind::Element, value: Bytes::new() };
-        leaf.into_version(Dot { actor: crate::vclock::Actor(1), counter }, crate::vclock::Timestamp(1), 0)
+        leaf.stamp(Dot { actor: crate::vclock::Actor(1), counter }, crate::vclock::Timestamp(1), 0)
     };
-    let entry = Entry::new((1..=2_000).map(version).collect::<Vec<_>>(), DotSet::new());
+    let entry = Entry::of((1..=2_000).map(version).collect::<Vec<_>>(), DotSet::new());
     let indexed = IndexedEntry::new(pack(&entry), &entry).unwrap();
     let mut selection = Selection::of(&parent);
     parent.ancestors().for_each(|ancestor| selection.add_object(&ancestor));
@@ -91,7 +100,7 @@ fn a_selection_that_would_decode_the_entry_many_times_gives_up() {
 
 /// The members of a value, as a client sees them.
 fn members_of(versions: Vec<Version>) -> BTreeMap<Bytes, serde_json::Value> {
-    match render(&Entry::new(versions, DotSet::new()), &Path::ROOT, 0, true).and_then(|rendered| rendered.value) {
+    match render(&Entry::of(versions, DotSet::new()), &Path::ROOT, 0, true).and_then(|rendered| rendered.value) {
         Some(Value::Set(members)) => members.iter().map(|member| (member, serde_json::Value::Null)).collect(),
         Some(Value::Json(json)) => {
             let object: BTreeMap<String, serde_json::Value> = serde_json::from_slice(&json).unwrap();
@@ -127,11 +136,12 @@ fn a_cardinality_and_its_pages_match_the_rendered_value_after_every_change() {
                     value: value.into(),
                     time: Timestamp(time),
                     expiry_ms: 0,
+                    life: Life::OWN,
                 }
             };
             let mut steps = steps.into_iter().map(|leaves| Vec::from_iter(leaves.into_iter().map(&mut version)));
-            let base = Entry::new(steps.next().unwrap(), DotSet::new());
-            let (mut indexed, mut live) = (IndexedEntry::new(pack(&base), &base).unwrap(), base.versions().to_vec());
+            let base = Entry::of(steps.next().unwrap(), DotSet::new());
+            let (mut indexed, mut live) = (IndexedEntry::new(pack(&base), &base).unwrap(), base.live().to_vec());
             for added in steps {
                 let removed = Vec::from_iter(live.extract_if(.., |version| version.time.0 % 3 == added.len() as u64 % 3));
                 indexed.change(&removed, &added);

@@ -1,15 +1,18 @@
 //! Decodes entries in the general (multi-leaf) form, fully or for one path.
 
+mod string;
 mod validate;
 
+pub(crate) use string::live_bytes;
 pub(crate) use validate::Unpacker;
 pub(super) use validate::unpack_general;
 
-use super::{BLOCK_LEAVES, EXPIRY, KIND, LEAVES, LOGICAL, PackError, ROW_FOLLOWS, ROW_SHIFT, VersionRef, kind_of};
+use super::{BLOCK_LEAVES, EXPIRY, KIND, LEAVES, LIVES, LOGICAL, PackError, ROW_FOLLOWS, ROW_SHIFT, VersionRef, kind_of};
 use crate::limits::DOCUMENT_PATH_BYTES_MAX;
 use crate::vclock::path::check_encoded;
 use crate::vclock::varint::{take, take_array, take_bytes, take_count};
-use crate::vclock::{Actor, Dot, DotSet, Entry, Generation, Kind, Path, Timestamp, Version, decode_dot_set};
+use crate::vclock::version::{Life, Version};
+use crate::vclock::{Actor, Dot, DotSet, Entry, Generation, Kind, Path, Timestamp, decode_dot_set};
 use bytes::Bytes;
 use smallvec::SmallVec;
 use std::cmp::Ordering;
@@ -39,6 +42,7 @@ struct AuthorRow {
 /// The decoded header.
 struct Header<'a> {
     count: usize,
+    has_lives: bool,
     context: DotSet,
     /// All that follows the context.
     after_context: &'a [u8],
@@ -58,6 +62,7 @@ struct Leaf {
     kind: Kind,
     time: Timestamp,
     expiry_ms: u64,
+    life: Life,
     /// Range within `Header::body`.
     value: Range<usize>,
 }
@@ -65,21 +70,22 @@ struct Leaf {
 fn header(packed: &[u8]) -> Result<Header<'_>, PackError> {
     let mut rest = packed;
     let [tag] = take_array(&mut rest)?;
-    if tag != LEAVES {
+    if tag & !LIVES != LEAVES {
         return Err(PackError::Form(tag));
     }
 
+    let has_lives = tag & LIVES != 0;
     let count = take_count(&mut rest, LEAF_BYTES_MIN)?;
     let context = decode_dot_set(&mut rest)?;
     let after_context = rest;
     let rows = take_rows(&mut rest)?;
     if count == 0 {
-        return Ok(Header { count, context, after_context, rows, min_time_ms: 0, table: &[], body: rest });
+        return Ok(Header { count, has_lives, context, after_context, rows, min_time_ms: 0, table: &[], body: rest });
     }
 
     let min_time_ms = take(&mut rest)?;
     let table = take_bytes(&mut rest, 4 * (count.div_ceil(BLOCK_LEAVES) - 1))?;
-    Ok(Header { count, context, after_context, rows, min_time_ms, table: table.as_chunks().0, body: rest })
+    Ok(Header { count, has_lives, context, after_context, rows, min_time_ms, table: table.as_chunks().0, body: rest })
 }
 
 fn take_rows(rest: &mut &[u8]) -> Result<AuthorRows, PackError> {
@@ -124,7 +130,13 @@ impl<'a> Header<'a> {
 
     /// A cursor at the start of a block.
     fn cursor(&self, block: usize) -> Result<Cursor<'_, 'a>, PackError> {
-        Ok(Cursor { header: self, rest: &self.body[self.block_offset(block)?..], index: block * BLOCK_LEAVES, path: Vec::new() })
+        Ok(Cursor {
+            header: self,
+            rest: &self.body[self.block_offset(block)?..],
+            index: block * BLOCK_LEAVES,
+            path: Vec::new(),
+            life: Life::OWN,
+        })
     }
 
     /// A cursor at the last block boundary that precedes all leaves at or after `path`.
@@ -154,8 +166,9 @@ struct Cursor<'h, 'a> {
     rest: &'a [u8],
     /// Index of the next leaf.
     index: usize,
-    /// Path of the last leaf decoded.
+    /// Path and life of the last leaf decoded.
     path: Vec<u8>,
+    life: Life,
 }
 
 impl Cursor<'_, '_> {
@@ -169,12 +182,13 @@ impl Cursor<'_, '_> {
             return Ok(None);
         }
 
-        let order = if self.index.is_multiple_of(BLOCK_LEAVES) { self.next_full_path()? } else { self.next_path()? };
+        let order = if self.index.is_multiple_of(BLOCK_LEAVES) { self.begin_block()? } else { self.next_path()? };
         self.index += 1;
         Ok(Some((self.next_leaf()?, order)))
     }
 
-    fn next_full_path(&mut self) -> Result<Ordering, PackError> {
+    fn begin_block(&mut self) -> Result<Ordering, PackError> {
+        self.life = Life::OWN;
         let length = take_count(&mut self.rest, 1)?;
         let path = take_bytes(&mut self.rest, length)?;
 
@@ -225,6 +239,9 @@ impl Cursor<'_, '_> {
             return Err(PackError::Number);
         }
         let expiry_ms = if flags & EXPIRY == 0 { 0 } else { take_nonzero(rest)? };
+        if self.header.has_lives {
+            self.life.0.0 ^= take(rest)?;
+        }
 
         let length = take_count(rest, 1)?;
         let start = self.header.body.len() - rest.len();
@@ -232,7 +249,7 @@ impl Cursor<'_, '_> {
 
         let dot = Dot { actor: author.actor, counter: author.generation.base() | u64::from(n) };
         let time = Timestamp(wall_ms << 16 | logical);
-        Ok(Leaf { dot, row, n, kind, time, expiry_ms, value: start..start + length })
+        Ok(Leaf { dot, row, n, kind, time, expiry_ms, life: self.life, value: start..start + length })
     }
 }
 
@@ -283,9 +300,9 @@ impl<'a> Collector<'a> {
         }
 
         self.path_ranges.push(path_range);
-        let Leaf { dot, kind, time, expiry_ms, value, .. } = leaf;
+        let Leaf { dot, kind, time, expiry_ms, life, value, .. } = leaf;
         let value = self.packed.slice(self.body + value.start..self.body + value.end);
-        self.versions.push(Version { dot, path: Path::ROOT, kind, value, time, expiry_ms });
+        self.versions.push(Version { dot, path: Path::ROOT, kind, value, time, expiry_ms, life });
         Ok(())
     }
 
@@ -332,8 +349,8 @@ impl<'a> Blocks<'a> {
     #[inline]
     pub fn for_each_leaf(&self, mut visit: impl FnMut(VersionRef<'_>)) -> Result<(), PackError> {
         let mut cursor = self.header.cursor(0)?;
-        while let Some((Leaf { dot, kind, time, expiry_ms, value, .. }, _)) = cursor.next()? {
-            visit(VersionRef { dot, path: &cursor.path, kind, value: &self.header.body[value], time, expiry_ms });
+        while let Some((Leaf { dot, kind, time, expiry_ms, life, value, .. }, _)) = cursor.next()? {
+            visit(VersionRef { dot, path: &cursor.path, kind, value: &self.header.body[value], time, expiry_ms, life });
         }
         Ok(())
     }
@@ -376,7 +393,7 @@ pub(super) fn select_general(packed: &Bytes, path: &Path) -> Result<Entry, PackE
     let target = path.as_bytes();
     collect_run(&header, target, |path| path.starts_with(target), &mut collector)?;
 
-    Ok(Entry::new(collector.into_versions(), header.context))
+    Ok(Entry::of(collector.into_versions(), header.context))
 }
 
 /// Collects the contiguous run of selected leaves that starts at or after `from`.

@@ -1,7 +1,8 @@
 //! Encodes entries in the general (multi-leaf) form.
 
-use super::{BLOCK_LEAVES, EXPIRY, LEAVES, LOGICAL, ROW_FOLLOWS, ROW_SHIFT, VersionRef};
+use super::{BLOCK_LEAVES, EXPIRY, LEAVES, LIVES, LOGICAL, ROW_FOLLOWS, ROW_SHIFT, VersionRef};
 use crate::vclock::varint::put;
+use crate::vclock::version::Life;
 use crate::vclock::{Actor, Dot, DotSet, Entry, Leaf, Path, Timestamp, encode_dot_set};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -26,10 +27,12 @@ fn split(dot: Dot) -> (Author, u32) {
 }
 
 pub(super) fn pack_general(entry: &Entry, omit_values: bool) -> Bytes {
-    let versions = entry.versions();
+    let versions = entry.live();
     let values: usize = if omit_values { 0 } else { versions.iter().map(|version| version.value.len()).sum() };
     let min_time_ms = versions.iter().map(|version| version.time.wall_ms()).min().unwrap_or(0);
-    let mut encoder = Encoder::new(versions.len(), entry.context(), entry.dots(), min_time_ms, values + 32 * versions.len());
+    let has_lives = versions.iter().any(|version| version.has_life());
+    let mut encoder =
+        Encoder::new(versions.len(), entry.context(), entry.dots(), min_time_ms, has_lives, values + 32 * versions.len());
 
     let mut previous: &[u8] = &[];
     for version in versions.iter().map(VersionRef::from) {
@@ -48,15 +51,24 @@ pub(in crate::vclock) struct Encoder {
     table: usize,
     body: usize,
     added: usize,
+    /// The life of the last leaf in this block; `None` if the entry has no lives.
+    life: Option<Life>,
 }
 
 impl Encoder {
     /// `dots` must include the lowest of each author. `capacity` estimates the size of the leaves.
     #[inline]
-    pub fn new(count: usize, context: &DotSet, dots: impl Iterator<Item = Dot>, min_time_ms: u64, capacity: usize) -> Encoder {
+    pub fn new(
+        count: usize,
+        context: &DotSet,
+        dots: impl Iterator<Item = Dot>,
+        min_time_ms: u64,
+        has_lives: bool,
+        capacity: usize,
+    ) -> Encoder {
         let mut out = Vec::with_capacity(64 + capacity);
         let rows = rows(dots);
-        put_prefix(count, context, &mut out);
+        put_prefix(count, has_lives, context, &mut out);
         put_rows(&rows, &mut out);
         if count > 0 {
             put(&mut out, min_time_ms);
@@ -64,7 +76,7 @@ impl Encoder {
 
         let table = out.len();
         out.resize(table + 4 * count.div_ceil(BLOCK_LEAVES).saturating_sub(1), 0);
-        Encoder { body: out.len(), out, rows, min_time_ms, table, added: 0 }
+        Encoder { body: out.len(), out, rows, min_time_ms, table, added: 0, life: has_lives.then_some(Life::OWN) }
     }
 
     /// Adds the next version in (path, dot) order. `previous` is the path of the last one.
@@ -73,10 +85,12 @@ impl Encoder {
         if self.added > 0 && self.added.is_multiple_of(BLOCK_LEAVES) {
             let offset = block_offset(self.out.len() - self.body);
             self.out[self.table + 4 * (self.added / BLOCK_LEAVES - 1)..][..4].copy_from_slice(&offset);
+            self.life = self.life.and(Some(Life::OWN));
         }
 
         put_path(self.added, previous, version.path, &mut self.out);
-        put_version(version, &self.rows, self.min_time_ms, &mut self.out);
+        put_version(version, &self.rows, self.min_time_ms, self.life, &mut self.out);
+        self.life = self.life.and(Some(version.life));
         self.added += 1;
     }
 
@@ -109,9 +123,9 @@ impl Packer {
 
         put_path(self.count, self.previous.as_bytes(), leaf.path.as_bytes(), &mut self.body);
         // A sequence number is encoded as its distance from the first.
-        let version = leaf.into_version(Dot { actor: Actor(0), counter: self.count as u64 }, time, expiry_ms);
+        let version = leaf.stamp(Dot { actor: Actor(0), counter: self.count as u64 }, time, expiry_ms);
         let row = Row { author: Author { actor: Actor(0), generation: 0 }, min_sequence: 0 };
-        put_version((&version).into(), &[row], self.min_time_ms, &mut self.body);
+        put_version((&version).into(), &[row], self.min_time_ms, None, &mut self.body);
 
         self.count += 1;
         self.previous = version.path;
@@ -121,7 +135,7 @@ impl Packer {
         let (author, min_sequence) = split(first);
 
         let mut out = Vec::new();
-        put_prefix(self.count, context, &mut out);
+        put_prefix(self.count, false, context, &mut out);
         put_rows(&[Row { author, min_sequence }], &mut out);
         put(&mut out, self.min_time_ms);
         [out, self.table, self.body].concat().into()
@@ -129,8 +143,8 @@ impl Packer {
 }
 
 #[inline]
-pub(super) fn put_prefix(count: usize, context: &DotSet, out: &mut Vec<u8>) {
-    out.push(LEAVES);
+pub(super) fn put_prefix(count: usize, has_lives: bool, context: &DotSet, out: &mut Vec<u8>) {
+    out.push(if has_lives { LEAVES | LIVES } else { LEAVES });
     put(out, count as u64);
     encode_dot_set(context, out);
 }
@@ -179,7 +193,7 @@ fn put_rows(rows: &[Row], out: &mut Vec<u8>) {
 }
 
 #[inline]
-fn put_version(version: VersionRef<'_>, rows: &[Row], min_time_ms: u64, out: &mut Vec<u8>) {
+fn put_version(version: VersionRef<'_>, rows: &[Row], min_time_ms: u64, previous_life: Option<Life>, out: &mut Vec<u8>) {
     let (author, n) = split(version.dot);
     let row = rows.binary_search_by_key(&author, |row| row.author).expect("the table has every author");
 
@@ -198,6 +212,9 @@ fn put_version(version: VersionRef<'_>, rows: &[Row], min_time_ms: u64, out: &mu
     }
     if version.expiry_ms != 0 {
         put(out, version.expiry_ms);
+    }
+    if let Some(Life(previous)) = previous_life {
+        put(out, version.life.0.0 ^ previous.0);
     }
 
     put(out, version.value.len() as u64);

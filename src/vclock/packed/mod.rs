@@ -7,7 +7,8 @@
 //! without decoding. Tag `2X` adds a length-prefixed context before the value.
 //!
 //! ```text
-//! tag: 1 | actor: 8, big-endian | counter: 8, big-endian | time: 8, big-endian | [expiry: 8] | [length, context] | value: the rest
+//! tag: 1 | actor: 8, big-endian | counter: 8, big-endian | time: 8, big-endian | [expiry: 8] | [life: 8]
+//!   | [length, context] | value: the rest
 //! tag: 1X plain, 2X plain with context; X = kind + 8 if there is an expiry
 //! ```
 //!
@@ -24,8 +25,11 @@
 //!   path: first in its block  length, bytes
 //!         otherwise           length of the prefix shared with the previous path, suffix length, suffix
 //!   flags: 1 = kind (3 bits) + 8 if there is an expiry + 16 if the time has a logical part + 32 × author row (7: it follows)
-//!   [row - 7] | n - the row's lowest n | milliseconds - lowest time | [logical part] | [expiry] | length, value
+//!   [row - 7] | n - the row's lowest n | milliseconds - lowest time | [logical part] | [expiry] | [life] | length, value
 //! ```
+//!
+//! **If any version has a life**, 80 is added to the tag, and all have that field: 0 for none. In a block, each is XORed with the
+//! one before it.
 //!
 //! Values are offsets from a minimum, rather than deltas from the previous leaf, for two reasons. A counter is generation × 2^32 +
 //! n and generations are Unix seconds, so a delta across generations would take seven bytes. And each block can be decoded
@@ -37,13 +41,14 @@ mod plain;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use decode::Unpacker;
 pub(super) use decode::{Blocks, Run};
+pub(crate) use decode::{Unpacker, live_bytes};
 pub(super) use encode::Encoder;
 pub(crate) use encode::Packer;
 pub use plain::{PlainHeader, WithoutContext, pack_plain, plain, plain_with_context, without_context};
 
-use super::{Dot, Entry, Kind, Path, PathError, Timestamp, Version};
+use super::version::{Life, Version};
+use super::{Dot, Entry, Kind, Path, PathError, Timestamp};
 use bytes::Bytes;
 
 /// Why an entry or dot set cannot be decoded. The source peer or disk is faulty, and no part of the input may be used.
@@ -81,7 +86,8 @@ pub enum PackError {
     TooLarge,
 }
 
-const FORM: u8 = 0xf0;
+const FORM: u8 = 0x70;
+const LIVES: u8 = 0x80;
 const PLAIN: u8 = 0x10;
 const PLAIN_CONTEXT: u8 = 0x20;
 const LEAVES: u8 = 0x30;
@@ -103,12 +109,13 @@ pub(super) struct VersionRef<'a> {
     pub value: &'a [u8],
     pub time: Timestamp,
     pub expiry_ms: u64,
+    pub life: Life,
 }
 
 impl<'a> From<&'a Version> for VersionRef<'a> {
     #[inline]
-    fn from(Version { dot, path, kind, value, time, expiry_ms }: &'a Version) -> VersionRef<'a> {
-        VersionRef { dot: *dot, path: path.as_bytes(), kind: *kind, value, time: *time, expiry_ms: *expiry_ms }
+    fn from(Version { dot, path, kind, value, time, expiry_ms, life }: &'a Version) -> VersionRef<'a> {
+        VersionRef { dot: *dot, path: path.as_bytes(), kind: *kind, value, time: *time, expiry_ms: *expiry_ms, life: *life }
     }
 }
 
@@ -128,7 +135,7 @@ pub(crate) fn pack_single(version: &Version, context: &super::DotSet) -> Bytes {
 }
 
 fn pack_as(entry: &Entry, omit_values: bool) -> Bytes {
-    match entry.versions() {
+    match entry.live() {
         [version] if version.path.is_root() => plain::pack_root_version(version, entry.context(), omit_values),
         _ => encode::pack_general(entry, omit_values),
     }
@@ -151,23 +158,27 @@ pub fn select(packed: &Bytes, path: &Path) -> Result<Entry, PackError> {
     }
 }
 
+/// True if an entry starts like one with a single version below the root, and no life.
+#[inline]
+pub(crate) fn has_one_member(packed: &[u8]) -> bool {
+    packed.starts_with(&[LEAVES, 1])
+}
+
 /// A summary of an entry's live versions that suffices to remove them all.
 #[derive(Debug)]
 pub(crate) struct LiveDots {
     /// The dots, in no particular order.
     pub dots: Vec<Dot>,
-    /// The latest of the versions' own expiry times, in Unix milliseconds; 0 if none has one.
-    pub last_expiry_ms: u64,
-    pub has_counters: bool,
+    /// If true, the only terms are the expiries of the whole key.
+    pub is_regular: bool,
 }
 
 /// Reads the live dots of an entry in the general form, without decoding its versions.
 pub(crate) fn live_dots(packed: &Bytes) -> Result<LiveDots, PackError> {
-    let mut live = LiveDots { dots: Vec::new(), last_expiry_ms: 0, has_counters: false };
-    Blocks::new(packed)?.for_each_leaf(|VersionRef { dot, path, kind, expiry_ms, .. }| {
+    let mut live = LiveDots { dots: Vec::new(), is_regular: true };
+    Blocks::new(packed)?.for_each_leaf(|VersionRef { dot, path, kind, .. }| {
         live.dots.push(dot);
-        live.has_counters |= kind.is_counter() && path != super::EXTENSION_PATH.as_bytes();
-        live.last_expiry_ms = live.last_expiry_ms.max(expiry_ms);
+        live.is_regular &= kind != Kind::Term || path == super::EXPIRY_PATH.as_bytes();
     })?;
     Ok(live)
 }

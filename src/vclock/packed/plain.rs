@@ -1,18 +1,19 @@
 //! The encoding of plain entries: a single version at the root path.
 
-use super::{EXPIRY, FORM, KIND, PLAIN, PLAIN_CONTEXT, PackError, kind_of};
+use super::{EXPIRY, FORM, KIND, LIVES, PLAIN, PLAIN_CONTEXT, PackError, VersionRef, kind_of};
 use crate::broken::mutant;
 use crate::vclock::dot_set_codec::{each_interval, encode_dot_set_with};
 use crate::vclock::varint::{encoded_len, put, take_bytes, take_count};
-use crate::vclock::{Actor, Dot, DotSet, Entry, Interval, Kind, Path, Timestamp, Version, decode_dot_set};
+use crate::vclock::version::{Life, Version};
+use crate::vclock::{Actor, Dot, DotSet, Entry, Interval, Kind, Path, Timestamp, decode_dot_set};
 use bytes::Bytes;
 use smallvec::SmallVec;
 use std::ops::Range;
 
-/// Header size without an expiry.
+/// Header size without an expiry or a life.
 const HEADER_BYTES: usize = 25;
-/// Header size with an expiry.
-const HEADER_EXPIRY_BYTES: usize = 33;
+/// Header size with both.
+const HEADER_BYTES_MAX: usize = HEADER_BYTES + 16;
 
 /// The decoded header of a plain entry.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -40,18 +41,36 @@ impl PlainHeader {
 /// Decodes the header of a plain entry: one version at the root path and an empty explicit context. Returns `None` for other or
 /// malformed entries. Takes a few nanoseconds and does not allocate.
 pub fn plain(packed: &[u8]) -> Option<PlainHeader> {
-    let tag = *packed.first()?;
-    if tag & FORM != PLAIN {
+    if packed.first()? & FORM != PLAIN {
         return None;
     }
+    decode_header(packed).ok().map(|(header, _)| header)
+}
 
-    let kind = kind_of(tag & KIND).ok()?;
-    let (expiry_ms, header) = match tag & EXPIRY {
-        0 => (0, HEADER_BYTES),
-        _ => (read_u64(packed, HEADER_BYTES).filter(|expiry_ms| *expiry_ms != 0)?, HEADER_EXPIRY_BYTES),
+/// The value's range is all that follows the header. `packed` must not be empty.
+#[inline(always)]
+fn decode_header(packed: &[u8]) -> Result<(PlainHeader, Life), PackError> {
+    let tag = packed[0];
+    let end = header_bytes(tag);
+    let read = |at| read_u64(packed, at).ok_or(PackError::Truncated);
+    let read_optional = |flag: u8, at| match tag & flag {
+        0 => Ok(0),
+        _ => read(at).and_then(|word| if word == 0 { Err(PackError::Spelling) } else { Ok(word) }),
     };
-    let dot = Dot { actor: Actor(read_u64(packed, 1)?), counter: read_u64(packed, 9)? };
-    Some(PlainHeader { dot, kind, time: Timestamp(read_u64(packed, 17)?), expiry_ms, value: header..packed.len() })
+
+    let header = PlainHeader {
+        kind: kind_of(tag & KIND)?,
+        dot: Dot { actor: Actor(read(1)?), counter: read(9)? },
+        time: Timestamp(read(17)?),
+        expiry_ms: read_optional(EXPIRY, HEADER_BYTES)?,
+        value: end..packed.len(),
+    };
+    Ok((header, Life(Timestamp(read_optional(LIVES, end - 8)?))))
+}
+
+#[inline(always)]
+fn header_bytes(tag: u8) -> usize {
+    HEADER_BYTES + 8 * (usize::from(tag & EXPIRY != 0) + usize::from(tag & LIVES != 0))
 }
 
 /// Like [`plain()`], but also accepts an explicit context, as sent by a put, and passes its intervals to `visit`. Returns `None` if
@@ -63,15 +82,8 @@ pub fn plain_with_context(packed: &[u8], mut visit: impl FnMut(Interval)) -> Opt
         return plain(packed);
     }
 
-    let kind = kind_of(tag & KIND).ok()?;
-    let (expiry_ms, header) = match tag & EXPIRY {
-        0 => (0, HEADER_BYTES),
-        _ => (read_u64(packed, HEADER_BYTES).filter(|expiry_ms| *expiry_ms != 0)?, HEADER_EXPIRY_BYTES),
-    };
-    let dot = Dot { actor: Actor(read_u64(packed, 1)?), counter: read_u64(packed, 9)? };
-    let time = Timestamp(read_u64(packed, 17)?);
-
-    let mut rest = packed.get(header..)?;
+    let (header, _) = decode_header(packed).ok()?;
+    let mut rest = &packed[header.value.start..];
     let length = take_count(&mut rest, 1).ok()?;
     let value = packed.len() - rest.len() + length..packed.len();
     let mut is_empty = true;
@@ -82,13 +94,13 @@ pub fn plain_with_context(packed: &[u8], mut visit: impl FnMut(Interval)) -> Opt
     .ok()?;
 
     // The context must be non-empty and match its declared length.
-    (rest.len() == value.len() && !is_empty).then_some(PlainHeader { dot, kind, time, expiry_ms, value })
+    (rest.len() == value.len() && !is_empty).then_some(PlainHeader { value, ..header })
 }
 
 /// A plain entry re-encoded without its context, borrowing the value.
 #[derive(Clone, Copy, Debug)]
 pub struct WithoutContext<'a> {
-    header: [u8; HEADER_EXPIRY_BYTES],
+    header: [u8; HEADER_BYTES_MAX],
     header_bytes: usize,
     value: &'a [u8],
 }
@@ -104,8 +116,8 @@ impl WithoutContext<'_> {
 /// Drops the context. `plain` must be the result of [`plain_with_context`] for `packed`.
 #[inline]
 pub fn without_context<'a>(packed: &'a [u8], plain: &PlainHeader) -> WithoutContext<'a> {
-    let header_bytes = if plain.expiry_ms == 0 { HEADER_BYTES } else { HEADER_EXPIRY_BYTES };
-    let mut header = [0; HEADER_EXPIRY_BYTES];
+    let header_bytes = header_bytes(packed[0]);
+    let mut header = [0; HEADER_BYTES_MAX];
     header[..HEADER_BYTES].copy_from_slice(&packed[..HEADER_BYTES]);
     header[HEADER_BYTES..header_bytes].copy_from_slice(&packed[HEADER_BYTES..header_bytes]);
     header[0] = PLAIN | packed[0] & !FORM;
@@ -115,7 +127,7 @@ pub fn without_context<'a>(packed: &'a [u8], plain: &PlainHeader) -> WithoutCont
 /// Overwrites `out` with an entry of one non-expiring version at the root path, and returns its header.
 pub fn pack_plain((dot, time): (Dot, Timestamp), kind: Kind, value: &[u8], context: &DotSet, out: &mut Vec<u8>) -> PlainHeader {
     out.clear();
-    encode(dot, time, kind, 0, value, context, out);
+    encode(VersionRef { dot, path: &[], kind, value, time, expiry_ms: 0, life: Life::OWN }, context, out);
     PlainHeader { dot, kind, time, expiry_ms: 0, value: out.len() - value.len()..out.len() }
 }
 
@@ -123,11 +135,11 @@ pub fn pack_plain((dot, time): (Dot, Timestamp), kind: Kind, value: &[u8], conte
 pub(super) fn pack_root_version(version: &Version, context: &DotSet, omit_values: bool) -> Bytes {
     let value: &[u8] = if omit_values { &[] } else { &version.value };
     let mut out = Vec::new();
-    encode(version.dot, version.time, version.kind, version.expiry_ms, value, context, &mut out);
+    encode(VersionRef { value, ..version.into() }, context, &mut out);
     out.into()
 }
 
-fn encode(dot: Dot, time: Timestamp, kind: Kind, expiry_ms: u64, value: &[u8], context: &DotSet, out: &mut Vec<u8>) {
+fn encode(VersionRef { dot, kind, value, time, expiry_ms, life, .. }: VersionRef<'_>, context: &DotSet, out: &mut Vec<u8>) {
     // Sized for the usual case of one interval for each of a few owners.
     let mut encoded_context: SmallVec<[u8; 128]> = SmallVec::new();
     if !context.is_empty() {
@@ -137,12 +149,16 @@ fn encode(dot: Dot, time: Timestamp, kind: Kind, expiry_ms: u64, value: &[u8], c
     let form = if context.is_empty() { PLAIN } else { PLAIN_CONTEXT };
     let mut has_expiry = expiry_ms != 0;
     mutant!(ExpiryUnpacked, has_expiry &= context.is_empty());
-    let (expiry, header_bytes) = if has_expiry { (EXPIRY, HEADER_EXPIRY_BYTES) } else { (0, HEADER_BYTES) };
+    let tag = form | kind as u8 | if has_expiry { EXPIRY } else { 0 } | if life == Life::OWN { 0 } else { LIVES };
+    let header_bytes = header_bytes(tag);
 
-    let mut header = [0; HEADER_EXPIRY_BYTES];
-    header[0] = form | expiry | kind as u8;
+    let mut header = [0; HEADER_BYTES_MAX];
+    header[0] = tag;
     for (at, word) in [(1, dot.actor.0), (9, dot.counter), (17, time.0), (HEADER_BYTES, expiry_ms)] {
         header[at..at + 8].copy_from_slice(&word.to_be_bytes());
+    }
+    if life != Life::OWN {
+        header[header_bytes - 8..header_bytes].copy_from_slice(&life.0.0.to_be_bytes());
     }
 
     // With exact capacity, the conversion to `Bytes` does not allocate.
@@ -159,20 +175,11 @@ fn encode(dot: Dot, time: Timestamp, kind: Kind, expiry_ms: u64, value: &[u8], c
 
 /// The tag byte must indicate one of the two plain forms.
 pub(super) fn unpack_root_version(packed: &Bytes) -> Result<Entry, PackError> {
-    let tag = packed[0];
-    let kind = kind_of(tag & KIND)?;
-    let header = if tag & EXPIRY == 0 { HEADER_BYTES } else { HEADER_EXPIRY_BYTES };
-    let read = |at| read_u64(packed, at).ok_or(PackError::Truncated);
-    let dot = Dot { actor: Actor(read(1)?), counter: read(9)? };
-    let time = Timestamp(read(17)?);
-    let expiry_ms = if tag & EXPIRY == 0 { 0 } else { read(HEADER_BYTES)? };
-    if tag & EXPIRY != 0 && expiry_ms == 0 {
-        return Err(PackError::Spelling);
-    }
+    let (PlainHeader { dot, kind, time, expiry_ms, value }, life) = decode_header(packed)?;
 
-    let mut rest = &packed[header..];
+    let mut rest = &packed[value];
     let mut context = DotSet::new();
-    if tag & FORM == PLAIN_CONTEXT {
+    if packed[0] & FORM == PLAIN_CONTEXT {
         let length = take_count(&mut rest, 1)?;
         let mut encoded = take_bytes(&mut rest, length)?;
         context = decode_dot_set(&mut encoded)?;
@@ -185,7 +192,7 @@ pub(super) fn unpack_root_version(packed: &Bytes) -> Result<Entry, PackError> {
     }
 
     let value = packed.slice(packed.len() - rest.len()..);
-    Ok(Entry::new([Version { dot, path: Path::ROOT, kind, value, time, expiry_ms }], context))
+    Ok(Entry::of([Version { dot, path: Path::ROOT, kind, value, time, expiry_ms, life }], context))
 }
 
 fn read_u64(bytes: &[u8], at: usize) -> Option<u64> {

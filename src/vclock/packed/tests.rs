@@ -3,7 +3,8 @@
 use super::*;
 use crate::limits::DOCUMENT_LEAVES_MAX;
 use crate::vclock::testing::{check, entry, mangled, path, version};
-use crate::vclock::{Actor, Dot, DotSet, Interval, Timestamp, Version, leaves_from_json, prepare_edit, render, set};
+use crate::vclock::version::{Life, Version};
+use crate::vclock::{Actor, Dot, DotSet, Interval, Timestamp, leaves_from_json, prepare_edit, render, set};
 use proptest::prelude::*;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
@@ -15,9 +16,9 @@ fn same(a: &Entry, b: &Entry) -> bool {
 }
 
 fn without_values(entry: &Entry) -> Entry {
-    let (mut versions, context) = entry.clone().into_parts();
+    let (mut versions, context) = entry.clone().split();
     versions.iter_mut().for_each(|version| version.value = Bytes::new());
-    Entry::new(versions, context)
+    Entry::of(versions, context)
 }
 
 #[test]
@@ -29,7 +30,7 @@ fn entry_round_trips() {
         prop_assert!(same(&unpacked, &entry));
         prop_assert_eq!(pack(&unpacked), packed);
         prop_assert!(same(&unpack(&pack_without_values(&entry)).unwrap(), &without_values(&entry)));
-        plain_count.set(plain_count.get() + u32::from(entry.versions().len() == 1 && entry.versions()[0].path.is_root()));
+        plain_count.set(plain_count.get() + u32::from(entry.live().len() == 1 && entry.live()[0].path.is_root()));
         contexts.set(contexts.get() + u32::from(!entry.context().is_empty()));
         Ok(())
     });
@@ -94,21 +95,21 @@ fn truncation_or_bit_flip_never_decodes_to_the_same_entry() {
 #[test]
 fn plain_header_matches_the_entry() {
     check("plain entries", 4_000, (version(Just(Path::ROOT)), entry()), |(version, other)| {
-        let packed = pack(&Entry::new(vec![version.clone()], DotSet::new()));
-        let with_context = pack(&Entry::new(vec![version.clone()], other.context().clone()));
+        let packed = pack(&Entry::of(vec![version.clone()], DotSet::new()));
+        let with_context = pack(&Entry::of(vec![version.clone()], other.context().clone()));
         let mut context = DotSet::new();
         let header = plain_with_context(&with_context, |interval| context.insert_interval(interval)).unwrap();
         let stripped = without_context(&with_context, &header).pieces().concat();
         prop_assert_eq!((&stripped[..], &context), (&packed[..], other.context()));
-        if version.expiry_ms == 0 {
+        if version.expiry_ms == 0 && !version.has_life() {
             let mut buffer = vec![1, 2, 3];
             let packed_header = pack_plain((version.dot, version.time), version.kind, &version.value, &context, &mut buffer);
             prop_assert_eq!((&buffer[..], packed_header), (&with_context[..], header));
         }
         let PlainHeader { dot, kind, time, expiry_ms, value } = plain(&packed).unwrap();
         let value = packed.slice(value);
-        prop_assert_eq!(Version { dot, path: Path::ROOT, kind, value, time, expiry_ms }, version);
-        let is_plain = matches!(other.versions(), [version] if version.path.is_root()) && other.context().is_empty();
+        prop_assert_eq!(Version { dot, path: Path::ROOT, kind, value, time, expiry_ms, life: version.life }, version);
+        let is_plain = matches!(other.live(), [version] if version.path.is_root()) && other.context().is_empty();
         prop_assert_eq!(plain(&pack(&other)).is_some(), is_plain);
         Ok(())
     });
@@ -120,15 +121,15 @@ fn select_matches_filtering_the_full_entry() {
     check("selections", 4_000, (entry(), path(), any::<prop::sample::Index>(), 0usize..4), |(entry, other, which, up)| {
         // Usually pick an existing path or one of its ancestors.
         let mut path = other;
-        if !entry.versions().is_empty() && up < 3 {
-            path = entry.versions()[which.index(entry.versions().len())].path.clone();
+        if !entry.live().is_empty() && up < 3 {
+            path = entry.live()[which.index(entry.live().len())].path.clone();
             (0..up).for_each(|_| path = path.parent().unwrap_or_default());
         }
         let expected: Vec<Version> =
-            entry.versions().iter().filter(|v| path.contains(&v.path) || v.path.contains(&path)).cloned().collect();
+            entry.live().iter().filter(|v| path.contains(&v.path) || v.path.contains(&path)).cloned().collect();
         found.set(found.get() + u32::from(!expected.is_empty()));
         let selected = select(&pack(&entry), &path).unwrap();
-        prop_assert!(same(&selected, &Entry::new(expected, entry.context().clone())));
+        prop_assert!(same(&selected, &Entry::of(expected, entry.context().clone())));
         Ok(())
     });
     println!("  {} of them found something", found.get());
@@ -143,14 +144,15 @@ fn selecting_finds_siblings_that_fill_more_than_a_block() {
         value: Bytes::from(n.to_string()),
         time: Timestamp(n),
         expiry_ms: 0,
+        life: Life::OWN,
     };
     let versions =
         (1..=20).map(|n| version(n, "a")).chain((21..=90).map(|n| version(n, "b.c"))).chain([version(91, "b.d"), version(92, "c")]);
-    let packed = pack(&Entry::new(versions.collect::<Vec<_>>(), DotSet::new()));
+    let packed = pack(&Entry::of(versions.collect::<Vec<_>>(), DotSet::new()));
     for (path, count) in
         [("a", 20), ("b", 71), ("b.c", 70), ("b.c.x", 70), ("b.d", 1), ("b.e", 0), ("c.x.y", 1), ("0", 0), ("d", 0), ("", 92)]
     {
-        assert_eq!(select(&packed, &Path::parse(path).unwrap()).unwrap().versions().len(), count, "{path}");
+        assert_eq!(select(&packed, &Path::parse(path).unwrap()).unwrap().live().len(), count, "{path}");
     }
 }
 
@@ -163,9 +165,10 @@ fn duplicate_dot_is_rejected() {
         value: Bytes::from_static(b"1"),
         time: Timestamp(1 << 16),
         expiry_ms: 0,
+        life: Life::OWN,
     };
-    // `Entry::new` removes duplicates, so forge one: decrementing the right byte turns dot 6 into dot 5.
-    let packed = pack(&Entry::new(vec![version("a", 5), version("b", 9), version("c", 6)], DotSet::new()));
+    // `Entry::of` removes duplicates, so forge one: decrementing the right byte turns dot 6 into dot 5.
+    let packed = pack(&Entry::of(vec![version("a", 5), version("b", 9), version("c", 6)], DotSet::new()));
     let forged = (0..packed.len()).map(|at| {
         let mut bytes = packed.to_vec();
         bytes[at] = bytes[at].wrapping_sub(1);
@@ -190,8 +193,9 @@ fn oversized_counts_and_paths_are_rejected() {
         value: Bytes::new(),
         time: Timestamp(0),
         expiry_ms: 0,
+        life: Life::OWN,
     };
-    let packed = pack(&Entry::new((0..leaves).map(version).collect::<Vec<_>>(), DotSet::new()));
+    let packed = pack(&Entry::of((0..leaves).map(version).collect::<Vec<_>>(), DotSet::new()));
     assert_eq!(unpack(&packed).unwrap_err(), PackError::TooLarge);
 }
 
@@ -206,10 +210,11 @@ fn all_three_forms_match_golden_bytes() {
         value: Bytes::from_static(value.as_bytes()),
         time: Timestamp(ms << 16 | logical),
         expiry_ms: 0,
+        life: Life::OWN,
     };
     let plain = Version { kind: Kind::Bytes, ..version("", 0xaa, 0x68f0_0000, 7, 0x0199_0000_0000, 0, "hi") };
     let plain_hex = ["00000000000000aa", "68f0000000000007", "0199000000000000", "6869"].concat();
-    assert_eq!(hex(pack(&Entry::new(vec![plain.clone()], DotSet::new()))), ["10", &plain_hex].concat());
+    assert_eq!(hex(pack(&Entry::of(vec![plain.clone()], DotSet::new()))), ["10", &plain_hex].concat());
 
     let mut context = DotSet::new();
     context.insert_interval(Interval { actor: Actor(0xbb), first: 3, last: 5 });
@@ -218,7 +223,7 @@ fn all_three_forms_match_golden_bytes() {
     let expiring = Version { expiry_ms: 1, ..plain };
     let (header, value) = plain_hex.split_at(48);
     let expected = ["28", header, "0000000000000001", "0e", &context_hex, value].concat();
-    assert_eq!(hex(pack(&Entry::new(vec![expiring], context.clone()))), expected);
+    assert_eq!(hex(pack(&Entry::of(vec![expiring], context.clone()))), expected);
 
     let leaves = vec![
         version("name", 0xaa, 0x100, 8, 1_000, 0, "\"x\""),
@@ -231,7 +236,7 @@ fn all_three_forms_match_golden_bytes() {
     let second = leaf(["050461676500", "51" /* row 2, logical */]) + "00" + "05" + "03" + "0131";
     let third = leaf(["0203706500", "29" /* row 1, expiry */]) + "00" + "c801" + "4d" + "00";
     let expected = ["30", "03", &context_hex, &table, "e807", &first, &second, &third].concat();
-    assert_eq!(hex(pack(&Entry::new(leaves, context))), expected);
+    assert_eq!(hex(pack(&Entry::of(leaves, context))), expected);
     assert_eq!(hex(pack(&Entry::default())), "30000000");
 }
 
@@ -245,13 +250,13 @@ fn document(leaves: usize, seed: u64) -> Entry {
 fn entry_from_json(text: &str, seed: u64) -> Entry {
     let leaves = leaves_from_json(text.as_bytes(), &Path::ROOT).unwrap();
     let version = |(n, leaf): (u64, crate::vclock::Leaf)| {
-        leaf.into_version(
+        leaf.stamp(
             Dot { actor: Actor(seed << 48 | 0xabcd), counter: 1_760_000_000 << 32 | (n + 1) },
             Timestamp(1_760_000_000_000 << 16),
             0,
         )
     };
-    Entry::new((0..).zip(leaves).map(version).collect::<Vec<_>>(), DotSet::new())
+    Entry::of((0..).zip(leaves).map(version).collect::<Vec<_>>(), DotSet::new())
 }
 
 /// Version metadata must stay within 12 bytes per leaf, regardless of the number of updates.
@@ -288,12 +293,12 @@ fn version_data_stays_below_twelve_bytes_a_leaf_after_a_thousand_updates() {
             }
             actor.2 += rng.random_range(1..50);
             let dot = Dot { actor: Actor(actor.0), counter: actor.1 << 32 | actor.2 };
-            let path = entry.versions()[rng.random_range(0..leaves)].path.clone();
+            let path = entry.live()[rng.random_range(0..leaves)].path.clone();
             let prepared = prepare_edit(&entry, &set(path, update.to_string().as_bytes()).unwrap());
-            let (mut versions, context) = entry.into_parts();
+            let (mut versions, context) = entry.split();
             versions.retain(|version| !prepared.covers.contains(&version.dot));
-            versions.extend(prepared.leaves.into_iter().map(|leaf| leaf.into_version(dot, Timestamp(now_ms << 16), 0)));
-            entry = Entry::new(versions, context);
+            versions.extend(prepared.leaves.into_iter().map(|leaf| leaf.stamp(dot, Timestamp(now_ms << 16), 0)));
+            entry = Entry::of(versions, context);
         }
         assert!(worst <= 12.0, "{worst}");
     }
@@ -303,7 +308,7 @@ fn version_data_stays_below_twelve_bytes_a_leaf_after_a_thousand_updates() {
 fn path_bytes(entry: &Entry) -> usize {
     let mut previous: &[u8] = &[];
     let mut bytes = 0;
-    for (index, version) in entry.versions().iter().enumerate() {
+    for (index, version) in entry.live().iter().enumerate() {
         let path = version.path.as_bytes();
         let shared = previous.iter().zip(path).take_while(|(a, b)| a == b).count();
         assert!(path.len() < 128, "lengths of one byte each");
@@ -320,24 +325,25 @@ fn the_largest_document_packs_and_unpacks() {
     let packed = pack(&entry);
     assert!(same(&unpack(&packed).unwrap(), &entry));
     let at = Path::parse("777").unwrap();
-    assert_eq!(select(&packed, &at).unwrap().versions().len(), 1);
+    assert_eq!(select(&packed, &at).unwrap().live().len(), 1);
     println!("{DOCUMENT_LEAVES_MAX} leaves: {} bytes", packed.len());
 }
 
 #[test]
 fn encoding_in_steps_gives_the_same_bytes() {
     check("entries packed in steps", 1_000, (entry(), entry(), 1..1_000u64), |(entry, other, first)| {
-        let Some(oldest) = entry.versions().iter().skip(1).map(|version| version.time).min() else { return Ok(()) };
-        let (mut packer, mut versions) = (Packer::new(oldest.min(entry.versions()[0].time)), entry.versions().to_vec());
+        let Some(oldest) = entry.live().iter().skip(1).map(|version| version.time).min() else { return Ok(()) };
+        let (mut packer, mut versions) = (Packer::new(oldest.min(entry.live()[0].time)), entry.live().to_vec());
         for (version, counter) in versions.iter_mut().zip((7 << 32 | first)..) {
             version.dot = Dot { actor: Actor(5), counter };
+            version.life = Life::OWN;
             let Version { path, kind, value, time, expiry_ms, .. } = version.clone();
             packer.add(crate::vclock::Leaf { path, kind, value }, time, expiry_ms);
         }
         let packed = packer.finish(versions[0].dot, entry.context());
-        prop_assert_eq!(&packed, &pack(&Entry::new(versions.clone(), entry.context().clone())));
+        prop_assert_eq!(&packed, &pack(&Entry::of(versions.clone(), entry.context().clone())));
         let (unpacker, _) = Unpacker::if_larger(&packed, 1).unwrap();
-        prop_assert_eq!(unpacker.with_context(other.context()), pack(&Entry::new(versions, other.context().clone())));
+        prop_assert_eq!(unpacker.with_context(other.context()), pack(&Entry::of(versions, other.context().clone())));
         Ok(())
     });
 }

@@ -2,7 +2,8 @@
 
 pub(super) mod model;
 
-use super::{Actor, Dot, DotSet, Entry, Interval, Kind, Path, Timestamp, Version};
+use super::version::{Life, Version};
+use super::{Actor, Dot, DotSet, Entry, Interval, Kind, Path, Timestamp};
 use bytes::Bytes;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestCaseError, TestRng, TestRunner};
@@ -69,24 +70,26 @@ pub(super) fn version(path: impl Strategy<Value = Path>) -> impl Strategy<Value 
     let time = prop_oneof![4 => (0u64..5_000_000).prop_map(|ms| (1_760_000_000_000 + ms) << 16), 1 => any::<u64>()];
     let expiry = prop_oneof![4 => Just(0), 1 => 1u64..u64::MAX];
     let value = prop::collection::vec(any::<u8>(), 0..20);
-    (dot(), path, kind, value, time, expiry).prop_map(|(dot, path, kind, value, time, expiry_ms)| Version {
+    let life = prop_oneof![6 => Just(0), 1 => Just(1 << 56), 1 => any::<u64>()];
+    (dot(), path, kind, value, time, expiry, life).prop_map(|(dot, path, kind, value, time, expiry_ms, life)| Version {
         dot,
         path,
         kind,
         value: value.into(),
         time: Timestamp(time),
         expiry_ms,
+        life: Life(Timestamp(life)),
     })
 }
 
 /// Any entry: empty ones, plain ones, plain ones with a context, documents of up to 60 leaves, siblings.
 pub(super) fn entry() -> impl Strategy<Value = Entry> {
     let context = || prop_oneof![2 => Just(DotSet::new()), 3 => dot_set()];
-    let plain = (version(Just(Path::ROOT)), context()).prop_map(|(version, context)| Entry::new(vec![version], context));
+    let plain = (version(Just(Path::ROOT)), context()).prop_map(|(version, context)| Entry::of(vec![version], context));
     let leaves = (prop::collection::vec(version(path()), 0..60), context()).prop_map(|(mut versions, context)| {
         versions.sort_by_key(|version| version.dot);
         versions.dedup_by_key(|version| version.dot);
-        Entry::new(versions, context)
+        Entry::of(versions, context)
     });
     prop_oneof![1 => plain, 3 => leaves]
 }
@@ -135,7 +138,7 @@ pub(super) fn mangled(valid: impl Strategy<Value = Bytes>) -> impl Strategy<Valu
 /// A version of the given leaf with `number` as its value.
 pub(super) fn version_of(dot: Dot, leaf: u8, number: u32) -> Version {
     let (kind, value) = (Kind::Scalar, Bytes::from([&[leaf][..], &number.to_be_bytes()[..]].concat()));
-    Version { dot, path: path_of(leaf), kind, value, time: Timestamp(number.into()), expiry_ms: 0 }
+    Version { dot, path: path_of(leaf), kind, value, time: Timestamp(number.into()), expiry_ms: 0, life: Life::OWN }
 }
 
 /// The leaf and the number of a version made by `version_of`.

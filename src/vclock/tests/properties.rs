@@ -35,7 +35,7 @@ fn is_in_order(entry: &Entry) -> bool {
     let mut dots: Vec<Dot> = entry.dots().collect();
     dots.sort_unstable();
     let is_unique = dots.windows(2).all(|pair| pair[0] < pair[1]);
-    is_unique && entry.versions().windows(2).all(|pair| (&pair[0].path, pair[0].dot) < (&pair[1].path, pair[1].dot))
+    is_unique && entry.live().windows(2).all(|pair| (&pair[0].path, pair[0].dot) < (&pair[1].path, pair[1].dot))
 }
 
 /// An entry and a partition clock that contains its live dots.
@@ -73,20 +73,20 @@ proptest! {
         for dot in every_dot() {
             prop_assert_eq!(state(&both, dot), state(&a, dot).max(state(&b, dot)), "{}", dot);
         }
-        prop_assert!(both.versions().iter().all(|kept| *kept == version(kept.dot)));
+        prop_assert!(both.live().iter().all(|kept| *kept == version(kept.dot)));
     }
 
     #[test]
     fn merge_with_matches_merge(a in corrupt_entry(), b in corrupt_entry(), context in clock()) {
         // Include the fast path: the same dots, with or without values.
-        let (mut versions, _) = a.clone().into_parts();
+        let (mut versions, _) = a.clone().split();
         versions.iter_mut().step_by(2).for_each(|version| version.value = Bytes::new());
-        for other in [b, Entry::new(versions, context)] {
+        for other in [b, Entry::of(versions, context)] {
             for (ours, theirs) in [(&a, &other), (&other, &a)] {
                 let mut local = ours.clone();
                 local.merge_with(theirs);
                 let expected = merged(ours, theirs);
-                prop_assert_eq!((local.versions(), local.context()), (expected.versions(), expected.context()));
+                prop_assert_eq!((local.live(), local.context()), (expected.live(), expected.context()));
             }
         }
     }
@@ -101,7 +101,7 @@ proptest! {
         let superseded: Vec<Dot> = incoming.dots().filter(|dot| !clock.contains(*dot) && !filled.is_live(*dot)).collect();
 
         prop_assert_eq!(local.apply(incoming.clone(), &mut clock), superseded);
-        prop_assert_eq!(local.versions(), filled.versions());
+        prop_assert_eq!(local.live(), filled.live());
         let mut stripped = local.clone();
         stripped.strip(&after);
         prop_assert_eq!(stripped.context(), filled.context());
@@ -141,7 +141,7 @@ proptest! {
         let before = local.clone();
         let superseded = local.supersede(&context);
         prop_assert_eq!(superseded, before.dots().filter(|dot| context.contains(*dot)).collect::<Vec<_>>());
-        prop_assert_eq!(local, merged(&before, &Entry::new(vec![], context)));
+        prop_assert_eq!(local, merged(&before, &Entry::of(vec![], context)));
     }
 
     #[test]
@@ -186,13 +186,13 @@ fn largest_document_merges_in_subquadratic_time() {
     let leaves = DOCUMENT_LEAVES_MAX as u64;
     let document = |actor| (0..leaves).map(|n| version(dot(actor, (n * 40_503) % leaves * 2 + 1))).collect::<Vec<_>>();
     let (mut local, mut clock) = (Entry::default(), DotSet::new());
-    let old = Entry::new(document(1), DotSet::new());
+    let old = Entry::of(document(1), DotSet::new());
     assert!(local.apply(old.clone(), &mut clock).is_empty());
     assert!(local.apply(old.clone(), &mut clock).is_empty());
-    assert_eq!(local.versions().len(), DOCUMENT_LEAVES_MAX);
-    let new = Entry::new(document(2), old.dots().collect());
+    assert_eq!(local.live().len(), DOCUMENT_LEAVES_MAX);
+    let new = Entry::of(document(2), old.dots().collect());
     assert!(local.apply(new.clone(), &mut clock).is_empty());
-    assert!(local.versions() == new.versions() && local.context().is_empty());
+    assert!(local.live() == new.live() && local.context().is_empty());
     // The superseded document arrives late at a replica that never saw it.
     let mut other = DotSet::new();
     let mut remote = Entry::default();
@@ -205,6 +205,6 @@ fn largest_document_merges_in_subquadratic_time() {
 fn holes_in_the_clock_are_not_copied_into_each_key() {
     let mut clock: DotSet = (1..1_000).map(|n| dot(1, 2 * n)).collect();
     let mut stored = Entry::default();
-    stored.apply(Entry::new(vec![version(dot(1, 2_000))], (1..2_000).map(|n| dot(1, n)).collect()), &mut clock);
+    stored.apply(Entry::of(vec![version(dot(1, 2_000))], (1..2_000).map(|n| dot(1, n)).collect()), &mut clock);
     assert_eq!(stored.context().interval_count(), 1);
 }

@@ -115,7 +115,7 @@ impl Collection {
     async fn put(&self, client: &mut Client, member: &str, is_atomic: bool) -> Result<Call, Failure> {
         let value = self.value(client.unique());
         let (call, result) = send(client, &self.add_command(&[(member.to_string(), value.clone())].into()), is_atomic).await;
-        self.state.lock().members.writes.push(Write { member: member.to_string(), value: Some(value), call, may_be_undone: false });
+        self.state.lock().members.writes.push(Write { member: member.to_string(), value: Some(value), call });
         result.map(|()| call)
     }
 
@@ -124,9 +124,7 @@ impl Collection {
         let is_atomic = self.expiry == Expiry::Atomic;
         let verb = if self.kind == Type::Set { "SREM" } else { "HDEL" };
         let (call, result) = send(client, &format!("{verb} {} {member}", self.key), is_atomic).await;
-        let mut state = self.state.lock();
-        let may_be_undone = state.expiries.may_undo_removal(is_atomic);
-        state.members.writes.push(Write { member, value: None, call, may_be_undone });
+        self.state.lock().members.writes.push(Write { member, value: None, call });
         result
     }
 

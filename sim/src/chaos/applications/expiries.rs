@@ -40,13 +40,6 @@ pub(super) struct History {
 }
 
 impl History {
-    /// True if an earlier change may undo a removal that is sent now. A change writes all members again, and a removal misses the
-    /// copies that arrive later or are not on a majority. Atomic commands are ordered among themselves.
-    pub fn may_undo_removal(&self, is_atomic: bool) -> bool {
-        let is_harmless = |change: &Change| change.is_settled() || !change.call.may_apply() || (is_atomic && change.is_atomic);
-        !self.changes.iter().all(is_harmless)
-    }
-
     pub fn check(&self) -> Vec<String> {
         self.observations.iter().filter_map(|observation| self.violation(observation)).collect()
     }
@@ -102,13 +95,5 @@ mod tests {
         assert!(violations(history(Acknowledged, Acknowledged, true), 500, Some(30)).contains("got or kept"));
         assert!(violations(history(Acknowledged, Acknowledged, true), 400, None).contains("never did"));
         assert!(violations(history(NotDone, Acknowledged, true), 500, None).contains("refused"));
-    }
-
-    #[test]
-    fn only_an_unsettled_change_may_undo_a_removal() {
-        assert!(!history(Acknowledged, NotDone, true).may_undo_removal(false));
-        assert!(!history(Unknown, Acknowledged, true).may_undo_removal(true));
-        assert!(history(Unknown, Acknowledged, true).may_undo_removal(false));
-        assert!(history(Acknowledged, NotDone, false).may_undo_removal(true));
     }
 }

@@ -13,8 +13,6 @@ pub(super) struct Write {
     /// `None` for a removal.
     pub value: Option<String>,
     pub call: Call,
-    /// The manual allows it to have no effect although it was acknowledged.
-    pub may_be_undone: bool,
 }
 
 #[derive(Default)]
@@ -33,9 +31,8 @@ impl History {
         }
         let mut violations = Vec::new();
         for (member, writes) in writes {
-            let is_definite = |write: &&&Write| write.call.is_acknowledged() && !write.may_be_undone;
-            let is_possible =
-                |write: &&&Write| write.call.outcome == Outcome::Unknown || (write.call.may_apply() && write.may_be_undone);
+            let is_definite = |write: &&&Write| write.call.is_acknowledged();
+            let is_possible = |write: &&&Write| write.call.outcome == Outcome::Unknown;
             let expected = writes.iter().rfind(is_definite).map_or(initial.get(member), |write| write.value.as_ref());
             let found = last.get(member);
             if found == expected || writes.iter().filter(is_possible).any(|write| write.value.as_ref() == found) {
@@ -66,11 +63,9 @@ mod tests {
             member: member.into(),
             value: value.map(String::from),
             call: Call::at(0, outcome),
-            may_be_undone: false,
         };
         let writes = vec![
             write("removed", None, Acknowledged),
-            Write { may_be_undone: true, ..write("raced", None, Acknowledged) },
             write("added", Some("1"), Acknowledged),
             write("added", Some("2"), Unknown),
             write("added", Some("3"), Acknowledged),
@@ -78,13 +73,13 @@ mod tests {
         ];
         let contents =
             |pairs: &[(&str, &str)]| pairs.iter().map(|(member, value)| (member.to_string(), value.to_string())).collect();
-        History { writes }.check(&contents(&[("kept", "0"), ("removed", "0"), ("raced", "0")]), &contents(last)).join("\n")
+        History { writes }.check(&contents(&[("kept", "0"), ("removed", "0")]), &contents(last)).join("\n")
     }
 
     #[test]
     fn a_member_ends_with_its_last_acknowledged_write_or_an_unknown_one() {
         assert_eq!(violations(&[("kept", "0"), ("added", "3")]), "");
-        assert_eq!(violations(&[("kept", "0"), ("added", "2"), ("raced", "0")]), "");
+        assert_eq!(violations(&[("kept", "0"), ("added", "2")]), "");
     }
 
     #[test]

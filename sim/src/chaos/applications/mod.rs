@@ -12,7 +12,8 @@
 //! | `watch`, `etags`, `updates` | read-modify-write loops over RESP and HTTP, and their checker |
 //! | `collections`, `members`, `expiries` | large sets and hashes, and their two checkers |
 //! | `ids`, `locks` | unique ids and leases, each with its checker |
-//! | `idioms` | a scenario of its own: TTLs that end, with skewed clocks and no faults |
+//! | `ledger` | logins, carts, counts and rate limiters |
+//! | `idioms` | a scenario of its own: TTLs that end, with skewed clocks or across a cut |
 //! | `s3` | S3 objects under overwrites and conditional writes, with their client and checkers |
 
 mod client;
@@ -22,6 +23,7 @@ mod expiries;
 mod http;
 pub mod idioms;
 mod ids;
+mod ledger;
 mod locks;
 mod members;
 mod outcome;

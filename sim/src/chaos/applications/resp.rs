@@ -3,6 +3,7 @@
 use super::client::{Client, Parsed, Protocol};
 use super::outcome::Failure;
 pub(super) use crate::idioms::Reply;
+use crate::workload::redis::Request;
 use redis_protocol::resp2::decode::decode;
 use redis_protocol::resp2::types::OwnedFrame;
 
@@ -44,6 +45,13 @@ impl Reply {
 }
 
 impl Client {
+    pub async fn command_or_block(&mut self, request: &Request) -> Result<Reply, Failure> {
+        match request {
+            Request::Command(command) => self.command(command).await,
+            Request::Block(commands) => Ok(self.block(commands).await?.map_or(Reply::Null, Reply::Array)),
+        }
+    }
+
     pub async fn command(&mut self, command: &str) -> Result<Reply, Failure> {
         Reply::of(self.exchange(Protocol::Resp, encode(command).as_bytes(), 1, parse).await?.remove(0))
     }

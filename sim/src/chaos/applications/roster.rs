@@ -4,6 +4,7 @@ use super::client::Tally;
 use super::collections::{Collection, Expiry, Type};
 use super::etags::ETags;
 use super::ids::Ids;
+use super::ledger::Idioms;
 use super::locks::Lock;
 use super::s3::{Bucket, Increments, Overwrites, Races};
 use super::watch::{Layout, Watch};
@@ -42,11 +43,13 @@ pub enum Workload {
     Etags,
     /// S3 objects: overwrites, increments with If-Match, and races with If-None-Match.
     S3,
+    /// Logins, carts, counts and rate limiters whose TTLs change and end.
+    Idioms,
 }
 
 impl Workload {
     pub(super) fn name(self) -> &'static str {
-        ["counter", "fields", "bank", "ids", "locks", "collections", "expiries", "etags", "s3"][self as usize]
+        ["counter", "fields", "bank", "ids", "locks", "collections", "expiries", "etags", "s3", "idioms"][self as usize]
     }
 }
 
@@ -146,6 +149,7 @@ impl Builder<'_> {
             Workload::Fields => add("fields", &|key| Arc::new(Watch::new(key, Layout::Fields))),
             Workload::Bank => add("bank", &|key| Arc::new(Watch::new(key, Layout::Bank))),
             Workload::Ids => add("ids", &|key| Arc::new(Ids::new(key))),
+            Workload::Idioms => add("idioms", &|key| Arc::new(Idioms::new(key))),
             Workload::Locks => add("lock", &|key| Arc::new(Lock::new(key))),
             Workload::Collections => add(label, &|key| Arc::new(Collection::new(key, kind, Expiry::Unchanged))),
             Workload::Expiries => {

@@ -177,6 +177,10 @@ fn mutate_entry(input: &mut Vec<u8>, other: &[u8], rng: &mut SimRng) {
                 Kind::Typed,
             ]);
         }
+        6 if !versions.is_empty() && rng.chance(0.5) => {
+            let words = [(); 4].map(|()| (rng.next_u64() >> rng.below(64)).to_le_bytes());
+            versions[at] = Version { kind: Kind::Term, value: words.concat().into(), ..versions[at].clone() };
+        }
         6 => {
             context.insert_interval(random_interval(rng));
         }
@@ -210,10 +214,6 @@ fn check_context(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     }
 }
 
-fn same(a: &Entry, b: &Entry) -> bool {
-    a == b && a.context() == b.context()
-}
-
 fn check_entry(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     let packed = Bytes::copy_from_slice(input);
     let (head, with_context) = probe.decode(|| (plain(&packed), plain_with_context(&packed, |_| {})));
@@ -240,7 +240,7 @@ fn check_entry(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
         let selected = probe.decode(|| select(&packed, path)).map_err(|error| format!("cannot select {path:?}: {error}"))?;
         let is_wanted = |version: &&Version| path.contains(&version.path) || version.path.contains(path);
         let wanted = entry.versions().iter().filter(is_wanted).cloned().collect::<Vec<_>>();
-        if !same(&selected, &Entry::new(wanted, entry.context().clone())) {
+        if selected.versions() != wanted || selected.context() != entry.context() {
             return Err(format!("selecting {path:?} wrongly returns {selected:?}"));
         }
         // Render as a client read would.

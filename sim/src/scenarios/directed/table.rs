@@ -6,8 +6,8 @@ use super::{
     unreplicated_counter_compaction, write_from_ended_generation,
 };
 use crate::scenarios::{
-    clocks, distant_locks, extensions, isolation, objects, ordering, prior_reads, redis, replica_repair, replication_factor,
-    rewrites, ring_changes, s3, sites, transactions,
+    clocks, distant_locks, extensions, isolation, lifetimes, objects, ordering, prior_reads, redis, replica_repair,
+    replication_factor, rewrites, ring_changes, s3, sites, transactions,
 };
 use henge::broken::Rule;
 
@@ -151,7 +151,7 @@ pub const DIRECTED: &[Directed] = &[
     Directed {
         name: "a cut-off site adds to keys with a TTL",
         run: extensions::cut_outlasts_the_old_expiry,
-        detects: &[Rule::InheritedExpiryUnmarked, Rule::InheritedExpiryReclaimed],
+        detects: &[Rule::InheritedExpiryUnmarked],
     },
     Directed {
         name: "an expired key is created again",
@@ -465,4 +465,64 @@ pub const DIRECTED: &[Directed] = &[
     Directed { name: "a PUT reaches one owner", run: s3::put_reaches_one_owner, detects: &[Rule::ObjectReadPlain] },
     Directed { name: "a writer has a bucket cached", run: s3::put_into_cached_bucket, detects: &[Rule::BucketDeletedEarly] },
     Directed { name: "a PUT outlasts its bucket", run: s3::put_into_deleted_bucket, detects: &[Rule::BucketUnconfirmed] },
+    Directed {
+        name: "a brief cut separates changes of expiry from writes",
+        run: lifetimes::splits::<true>,
+        detects: &[
+            Rule::LivesUnused,
+            Rule::DeadlineGovernsLaterLife,
+            Rule::DeadlineRevivesExpired,
+            Rule::DeadlineHidesLaterWrite,
+            Rule::ExpiredWinnerReclaimed,
+            Rule::NewCountersDiffer,
+            Rule::AdditionStartsLife,
+            Rule::LateAdditionStartsLife,
+            Rule::KeptExpiryDropsDeadline,
+            Rule::DeadlineForgetsEarlier,
+            Rule::FoldsAcrossCut,
+            Rule::TransactionRewritesCounter,
+        ],
+    },
+    Directed {
+        name: "a long cut does so",
+        run: lifetimes::splits::<false>,
+        detects: &[Rule::AmountDropsExpiry, Rule::StaleCounterReclaimed],
+    },
+    Directed { name: "a count is deleted in a split", run: lifetimes::count_is_deleted_in_a_split, detects: &[Rule::FoldsUnread] },
+    Directed {
+        name: "a key is created again under skew",
+        run: lifetimes::key_is_created_again_under_skew,
+        detects: &[Rule::DeadlineCapturesNewValue],
+    },
+    Directed {
+        name: "a field expires between extensions",
+        run: lifetimes::field_expires_between_extensions,
+        detects: &[Rule::DeadlineKeepsExpired],
+    },
+    Directed {
+        name: "a stale replica deletes a deadline",
+        run: lifetimes::stale_replica_deletes_a_deadline::<1>,
+        detects: &[Rule::DeadlineSentAlone],
+    },
+    Directed {
+        name: "a stale replica deletes a collection's deadline",
+        run: lifetimes::stale_replica_deletes_a_deadline::<100>,
+        detects: &[Rule::LoneDeadlineAccepted],
+    },
+    Directed {
+        name: "an extension stays at one owner",
+        run: lifetimes::extension_stays_at_one_owner,
+        detects: &[Rule::DeadlineOnMinority],
+    },
+    Directed {
+        name: "slow clocks extend after a pull",
+        run: lifetimes::slow_clocks_extend_after_a_pull,
+        detects: &[Rule::ReclaimIgnoresSkew],
+    },
+    Directed { name: "a stale owner increments", run: lifetimes::stale_owner_increments, detects: &[Rule::StaleIncrementUnread] },
+    Directed {
+        name: "a block races with a fold",
+        run: lifetimes::block_races_with_a_fold,
+        detects: &[Rule::TransactionFoldsPlain],
+    },
 ];

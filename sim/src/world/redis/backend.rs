@@ -131,7 +131,8 @@ impl Runtime for Frontend {
     }
 
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()> {
-        self.task.wait(duration.as_micros() as u64)
+        // The command may hold a lock.
+        self.task.wait_up_to(duration.as_micros() as u64, 0)
     }
 
     fn yield_now(&self) -> impl Future<Output = ()> {

@@ -15,6 +15,7 @@ pub(crate) use connection::Connection;
 pub(crate) use expiry::Form;
 
 use super::{Event, World};
+use crate::idioms::ledger::Ledger;
 use crate::oracle::Violation;
 use crate::oracle::redis::Outcome;
 use crate::oracle::redis::expiry::Model;
@@ -54,6 +55,7 @@ pub(super) struct Redis {
     listeners: BTreeMap<(usize, u64), Rc<Listener>>,
     groups: Groups,
     races: Races,
+    ledger: Ledger,
     shared_keys: Vec<Rc<SharedKey>>,
     models: Vec<Model>,
     /// The model of each expiry client's current key.
@@ -66,6 +68,7 @@ enum Role {
     Adding,
     Expiry,
     Racing,
+    Idioms,
 }
 
 fn violation(key: &str, result: Result<(), String>) -> Option<Violation> {
@@ -89,6 +92,8 @@ impl World {
             (Role::Adding, plan.adding_clients),
             (Role::Expiry, plan.expiry_clients),
             (Role::Racing, plan.racing_clients),
+            // Their guarantees begin with the upgrade, and need clocks within the tolerated minute.
+            (Role::Idioms, if self.plan.is_upgraded && !plan.has_clock_faults { 2 * plan.adding_clients } else { 0 }),
         ];
         for role in counts.into_iter().flat_map(|(role, count)| (0..count).map(move |_| role)) {
             if let Some(injection) = self.schedule.next_injection(Kind::Client) {
@@ -104,7 +109,7 @@ impl World {
         let (role, rng) = &mut self.redis.clients[client];
         let pause = match role {
             _ if self.time < self.idle_until => IDLE_PAUSE.min(self.idle_until - self.time + PAUSE_MIN),
-            Role::Atomic | Role::Adding => plan.period - self.time % plan.period + rng.log_uniform(1, JITTER_MAX),
+            Role::Atomic | Role::Adding | Role::Idioms => plan.period - self.time % plan.period + rng.log_uniform(1, JITTER_MAX),
             Role::Expiry => rng.log_uniform(PAUSE_MIN, 3 * plan.period),
             Role::Racing => {
                 plan.racing_period - self.time % plan.racing_period + rng.log_uniform(1, 8 * self.plan.network.delay_max)
@@ -130,6 +135,7 @@ impl World {
             Role::Adding => self.start_additions(node, rng, on_end),
             Role::Expiry => self.start_random_expiry_step(client, node, rng, on_end),
             Role::Racing => self.start_burst(node, rng, on_end),
+            Role::Idioms => self.start_ledger_request(node, rng, on_end),
         }
     }
 
@@ -145,6 +151,7 @@ impl World {
         self.audit_additions();
         self.audit_expiring_keys();
         self.audit_races();
+        self.audit_ledger();
     }
 
     /// Redis oracle: in a healthy cluster, no peer counts a command as unordered.
@@ -165,7 +172,10 @@ impl World {
 
     /// Reads a whole key with a plain command.
     pub(super) fn read_converged(&mut self, key: &str, key_type: KeyType) -> Option<Response> {
-        let command = Step::ReadMembers.command(key, key_type)?;
+        self.query_converged(Step::ReadMembers.command(key, key_type)?)
+    }
+
+    fn query_converged(&mut self, command: String) -> Option<Response> {
         self.repeat_after_healing(&command, |world, node| {
             let command = command.clone();
             match world.run_task(node, async |task| Connection::new(&Frontend::new(task)).send(command).await)?.into() {

@@ -182,6 +182,7 @@ impl World {
             Command::Remove(_) => "remove",
             Command::Recover(_) => "recover",
             Command::Replicate(..) => "replicate",
+            Command::Upgrade(_) => "upgrade",
             _ => "reshape",
         };
         let (request, proposal) = (self.sequence, Proposal { epoch: topology.config().epoch, command, consent: CONSENT });

@@ -36,7 +36,7 @@ pub(super) struct ExpiringKey {
 impl World {
     /// True if the command's key gets new expiries in steps of a few members. It can then wait for longer than a round trip.
     pub(super) fn may_wait_for_steps(&self, command: &str) -> bool {
-        command.contains(PREFIX) && self.plan.tuning.bounds.compaction_piece_bytes < SINGLE_STEP_BYTES
+        !self.plan.is_upgraded && command.contains(PREFIX) && self.plan.tuning.bounds.compaction_piece_bytes < SINGLE_STEP_BYTES
     }
 
     /// May send the next command for the current key, beside a client's own.

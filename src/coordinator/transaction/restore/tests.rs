@@ -75,7 +75,7 @@ fn future_timestamps_become_the_present_and_keep_their_order() {
     let sibling = |value: &'static str, time| Version { time: Timestamp(time), ..version("", Kind::Bytes, value) };
     let (source, mut key) = (snapshot([sibling("last", u64::MAX), sibling("second", 900), sibling("first", 5)]), Key::default());
     key.restore_at(&source, RestoreMode::Keep, 0, Timestamp(10)).unwrap();
-    assert_eq!(key.entry.versions().iter().map(|version| version.time.0).collect::<Vec<_>>(), [5, 10, 10]);
+    assert_eq!(key.entry.live().iter().map(|version| version.time.0).collect::<Vec<_>>(), [5, 10, 10]);
     assert_eq!(reads(&key.entry, 0)[1], reads(source.entry(), 0)[1]);
 }
 

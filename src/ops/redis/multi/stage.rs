@@ -217,7 +217,8 @@ impl Stage {
         let expiry = match expiry {
             WriteExpiry::After(ms) => Expiry::After(ms),
             WriteExpiry::At(ms) | WriteExpiry::Inherited(ms) => Expiry::At(ms),
-            WriteExpiry::Unset | WriteExpiry::AsRead(_) | WriteExpiry::Clear => Expiry::Never,
+            WriteExpiry::AsRead(_) => Expiry::Keep,
+            WriteExpiry::Unset | WriteExpiry::Clear => Expiry::Never,
         };
 
         let operation = KeyOperation::new(key);

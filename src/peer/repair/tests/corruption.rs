@@ -39,7 +39,7 @@ fn start_with_quarantine(cluster: &mut TestCluster, node: usize) {
 pub(super) fn version_count(cluster: &mut TestCluster, node: usize, key: &str) -> usize {
     let partition = cluster.peer(node).env.cluster.partition_of(key.as_bytes());
     let store = cluster.machines[node].peer.as_mut().expect("the peer is up").replica.store_mut();
-    store.read(partition, key.as_bytes()).map_or(0, |(entry, _)| entry.versions().len())
+    store.read(partition, key.as_bytes()).map_or(0, |(entry, _)| entry.live().len())
 }
 
 #[test]

@@ -2,6 +2,7 @@ use super::*;
 use crate::message::FailureKind;
 use crate::message::{Apply, DebtStatus, DotReport, OperationId};
 use crate::storage::StoreBounds;
+use crate::vclock::version::Life;
 
 impl TestCluster {
     /// A peer's pending hints, as (target, count) pairs.
@@ -39,7 +40,7 @@ impl TestCluster {
     fn live_dots(&mut self, node: usize, key: &str) -> usize {
         let partition = self.peer(node).env.cluster.partition_of(key.as_bytes());
         let peer = self.machines[node].peer.as_mut().expect("the peer is up");
-        peer.replica.store_mut().read_dots(partition, key.as_bytes()).map_or(0, |held| held.0.versions().len())
+        peer.replica.store_mut().read_dots(partition, key.as_bytes()).map_or(0, |held| held.0.live().len())
     }
 }
 
@@ -204,8 +205,8 @@ fn hint_updated_during_delivery_is_not_lost() {
         let dot = peer.replica.store_mut().issue_dots(partition, 1);
         let (path, value) = (crate::vclock::Path::ROOT, bytes("2"));
         let (kind, time) = (crate::vclock::Kind::Scalar, crate::vclock::Timestamp(1));
-        let version = crate::vclock::Version { dot, path, kind, value, time, expiry_ms: 0 };
-        crate::vclock::pack(&crate::vclock::Entry::new(vec![version], Default::default()))
+        let version = crate::vclock::version::Version { dot, path, kind, value, time, expiry_ms: 0, life: Life::OWN };
+        crate::vclock::pack(&crate::vclock::Entry::of(vec![version], Default::default()))
     };
     let apply = Apply { operation: OperationId(0), key, entry, naming: DotReport::Nothing, owed: hint_targets, relief: false };
     let (from, start) = (cluster.id(owners[0]), cluster.peer(owners[0]).identity().start);

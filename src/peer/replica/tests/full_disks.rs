@@ -123,7 +123,7 @@ fn write_fails_fast_when_most_owners_are_full() {
 fn holds(cluster: &mut TestCluster, node: usize, key: &str) -> bool {
     let partition = cluster.peer(node).env.cluster.partition_of(key.as_bytes());
     let peer = cluster.machines[node].peer.as_mut().expect("the peer is up");
-    peer.replica.store_mut().read_dots(partition, key.as_bytes()).is_ok_and(|held| !held.0.versions().is_empty())
+    peer.replica.store_mut().read_dots(partition, key.as_bytes()).is_ok_and(|held| !held.0.live().is_empty())
 }
 
 #[test]

@@ -28,8 +28,8 @@ use crate::peer::replica::Replica;
 use crate::peer::{CHECK_MS, Origin};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::LookupHint;
-use crate::vclock::{Path, plain, unpack};
-use bytes::{Buf, Bytes};
+use crate::vclock::{Path, live_bytes, unpack};
+use bytes::Bytes;
 use round::{Read, Reader, Round, Source, Target, send};
 use smallvec::SmallVec;
 use std::collections::VecDeque;
@@ -306,9 +306,7 @@ impl Requests {
             Reader::Admitted(params) => self.finish_confirmed(cx, replica, *params, lookup),
             Reader::Value { to, key } => {
                 cx.stats.counts_mut().gets += 1;
-                if let Some((header, value)) = replica.read_local_plain(cx.cluster, read.partition, &key, lookup)
-                    && header.is_bytes_at(cx.now.wall_ms)
-                {
+                if let Some(value) = replica.read_local_bytes(cx, read.partition, &key, lookup) {
                     cx.outgoing.groups.reply(to, BriefReply::Bytes(value), Lsn(0), cx.outbox);
                     return None;
                 }
@@ -404,14 +402,11 @@ fn majority(cx: &Cx<'_>, partition: PartitionId) -> usize {
 #[inline]
 fn finish_remote(cx: &mut Cx<'_>, mut read: Read) -> Option<Read> {
     let Reader::Value { to, .. } = read.reader else { return Some(read) };
-    let Some(ValueAnswer { hash, mut entry }) = read.agreed.take() else { return Some(read) };
-    let reply = match plain(&entry) {
-        Some(header) if header.is_bytes_at(cx.now.wall_ms) => {
-            entry.advance(header.value.start);
-            BriefReply::Bytes(entry)
-        }
+    let Some(ValueAnswer { hash, entry }) = read.agreed.take() else { return Some(read) };
+    let reply = match live_bytes(entry, cx.now.wall_ms) {
+        Ok(value) => BriefReply::Bytes(value),
         _ if hash == 0 => BriefReply::Missing,
-        _ => {
+        Err(entry) => {
             let Ok(entry) = unpack(&entry) else { return Some(read) };
             let answered = majority(cx, read.partition) as u8;
             let merged = Merged { entry, answered, agreed: answered, stood_in: 0, behind: Vec::new() };

@@ -88,8 +88,8 @@ fn a_new_expiry_goes_in_steps_at_every_owner_while_writes_and_counts_wait() {
     let partition = cluster.peer(0).env.cluster.partition_of(b"set");
     for node in 0..3 {
         let (entry, _) = cluster.peer_mut(node).replica.store_mut().read(partition, b"set").unwrap();
-        let expiring = entry.versions().iter().filter(|version| version.expiry_ms == expiry_ms).count();
-        assert_eq!((expiring, entry.versions().len()), (20_001, 20_001));
+        let expiring = entry.live().iter().filter(|version| version.expiry_ms == expiry_ms).count();
+        assert_eq!((expiring, entry.live().len()), (20_001, 20_001));
     }
 }
 
@@ -132,7 +132,7 @@ fn a_new_expiry_has_the_same_effect_in_steps_of_any_size() {
             written(cluster.request(0, Request::Expire(Expire::of(bytes("doc"), expiry_ms))));
             cluster.wait(2_000);
             let (entry, _) = cluster.peer_mut(2).replica.store_mut().read(partition, b"doc").unwrap();
-            let versions = entry.versions().iter().cloned();
+            let versions = entry.live().iter().cloned();
             Vec::from_iter(versions.map(|version| (version.path, version.kind, version.value, version.expiry_ms)))
         }))
     });

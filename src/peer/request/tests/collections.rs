@@ -258,7 +258,7 @@ fn a_partial_read_repairs_the_whole_key_and_equal_replicas_end_with_equal_hashes
     cluster.filter = Box::new(|_, message| !matches!(message, Message::Comparing(_)));
     assert_eq!(found(cluster.request(2, get("doc", "8"))).value, json("\"new\""));
     let partition = cluster.peer(0).env.cluster.partition_of(b"doc");
-    let mut versions = |node| cluster.peer_mut(node).replica.store_mut().read(partition, b"doc").unwrap().0.into_parts().0;
+    let mut versions = |node| cluster.peer_mut(node).replica.store_mut().read(partition, b"doc").unwrap().0.split().0;
     assert_eq!(versions(2), versions(0));
     let roots = |cluster: &TestCluster| [0, 2].map(|node| cluster.peer(node).store().summary(partition));
     assert_ne!(roots(&cluster)[0], roots(&cluster)[1], "only one of them has logged a delta");

@@ -377,10 +377,10 @@ fn an_owner_that_missed_a_change_of_the_ttl_does_not_reclaim_the_counter() {
             Box::new(|to, message| to != 2 || !matches!(message, Message::Comparing(_)) && message.applies().is_empty());
         written(cluster.request(0, Request::Expire(Expire::of(bytes("k"), 0))));
         cluster.wait(EXPIRY_GRACE_MS + 10_000);
-        assert_eq!(cluster.peer(2).store().keys(), 1, "only the other value is reclaimed");
+        assert_eq!(cluster.peer(2).store().keys(), 2, "nothing is reclaimed without a pull");
         cluster.filter = Box::new(|_, _| true);
         cluster.wait(2 * EXPIRY_GRACE_MS);
-        assert_eq!(cluster.found(2, "k").value, before);
+        assert_eq!((cluster.found(2, "k").value, cluster.peer(2).store().keys()), (before, 1));
     }
 }
 

@@ -2,36 +2,36 @@
 
 use super::*;
 use crate::limits::{DOCUMENT_LEAVES_MAX, SIBLINGS_MAX};
-use crate::message::{CounterRead, Expire, FailureKind};
+use crate::message::{Expire, FailureKind, KeyRead};
 use crate::peer::Origin;
 use std::ops::Range;
 
-fn increment(cluster: &mut TestCluster, node: usize, ttl_ms: u64) {
+pub(super) fn increment(cluster: &mut TestCluster, node: usize, ttl_ms: u64) {
     written(cluster.request(node, Request::Update(Update { ttl_ms, ..Update::increment(bytes("k"), "", 1) })));
 }
 
-fn expire_in(cluster: &mut TestCluster, ttl_ms: u64) -> u64 {
+pub(super) fn expire_in(cluster: &mut TestCluster, ttl_ms: u64) -> u64 {
     let expiry_ms = cluster.now.wall_ms + ttl_ms;
     written(cluster.request(0, Request::Expire(Expire::of(bytes("k"), expiry_ms))));
     expiry_ms
 }
 
-fn count(cluster: &mut TestCluster) -> Option<Value> {
+pub(super) fn count(cluster: &mut TestCluster) -> Option<Value> {
     if let Reply::Found(found) = cluster.get(0, "k") { found.value } else { None }
 }
 
-fn counter(digits: &str) -> Option<Value> {
+pub(super) fn counter(digits: &str) -> Option<Value> {
     Some(Value::Counter(bytes(digits)))
 }
 
-fn change_members(add: Range<usize>, remove: Range<usize>, ttl_ms: u64) -> Request {
+pub(super) fn change_members(add: Range<usize>, remove: Range<usize>, ttl_ms: u64) -> Request {
     let names = |numbers: Range<usize>| numbers.map(|number| number.to_string().into()).collect();
     Request::Update(Update { ttl_ms, ..Update::elements(bytes("k"), "", names(add), names(remove)) })
 }
 
 /// Its peers have compared their clocks.
-fn settled_cluster() -> TestCluster {
-    let mut cluster = TestCluster::new(3);
+pub(super) fn settled_cluster() -> TestCluster {
+    let mut cluster = TestCluster::upgraded(3);
     cluster.wait(5_000);
     cluster
 }
@@ -43,10 +43,10 @@ fn an_increment_ends_with_the_count_that_it_has_read() {
     let expiry_ms = expire_in(&mut cluster, 1_000);
 
     cluster.wait(1_500);
-    increment(&mut cluster, 0, CounterRead::LiveUntil(expiry_ms).encode());
+    increment(&mut cluster, 0, KeyRead { expiry_ms: Some(expiry_ms), is_majority: true }.encode());
     assert_eq!(count(&mut cluster), None);
 
-    increment(&mut cluster, 0, CounterRead::Missing.encode());
+    increment(&mut cluster, 0, KeyRead::MISSING.encode());
     assert_eq!(count(&mut cluster), counter("1"));
 }
 

@@ -1,6 +1,7 @@
 use super::*;
 use crate::message::{FailureKind, Fetched};
-use crate::vclock::{Actor, Dot, DotSet, Entry, Kind, Path, Timestamp, Version, pack};
+use crate::vclock::version::{Life, Version};
+use crate::vclock::{Actor, Dot, DotSet, Entry, Kind, Path, Timestamp, pack};
 
 /// A five-peer cluster, and its peers in order: the three owners of "k", then the two fallback nodes.
 fn five_peers() -> (TestCluster, Vec<usize>) {
@@ -13,7 +14,10 @@ fn five_peers() -> (TestCluster, Vec<usize>) {
 fn hint() -> Entry {
     let dot = Dot { actor: Actor(77), counter: Generation(5).base() + 1 };
     let (kind, value) = (Kind::Scalar, bytes("7"));
-    Entry::new(vec![Version { dot, path: Path::ROOT, kind, value, time: Timestamp::from_wall_ms(1), expiry_ms: 0 }], DotSet::new())
+    Entry::of(
+        vec![Version { dot, path: Path::ROOT, kind, value, time: Timestamp::from_wall_ms(1), expiry_ms: 0, life: Life::OWN }],
+        DotSet::new(),
+    )
 }
 
 /// Runs a request, faking a response with `hint` from each remote fallback node that is queried.

@@ -4,6 +4,7 @@ mod arrays;
 mod cardinality;
 mod collections;
 mod counters;
+mod deadlines;
 mod digest_reads;
 mod distance;
 mod expired;

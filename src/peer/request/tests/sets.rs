@@ -110,7 +110,7 @@ fn expiry_can_be_set_and_cleared_and_preserves_timestamps() {
         .read(partition, b"k")
         .expect("the read succeeds")
         .0;
-    assert!(entry.versions().iter().all(|version| version.time.wall_ms() + 1_000 <= cluster.now.wall_ms));
+    assert!(entry.live().iter().all(|version| version.time.wall_ms() + 1_000 <= cluster.now.wall_ms));
     written(cluster.request(0, set("k", "a", "2", &NONE)));
     let found = cluster.found(2, "k");
     assert_eq!(found.expiry_ms, expiry_ms, "the earliest expiry of any leaf");

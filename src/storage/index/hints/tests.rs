@@ -1,7 +1,8 @@
 //! Model-based and limit tests for the hint index.
 
 use super::*;
-use crate::vclock::{Kind, Path, Timestamp, Version};
+use crate::vclock::version::{Life, Version};
+use crate::vclock::{Kind, Path, Timestamp};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 
@@ -51,7 +52,7 @@ fn hint_key(partition: u16, key: u8) -> HintKey {
 }
 
 fn version(dot: Dot) -> Version {
-    Version { dot, path: Path::ROOT, kind: Kind::Bytes, value: Bytes::new(), time: Timestamp(0), expiry_ms: 0 }
+    Version { dot, path: Path::ROOT, kind: Kind::Bytes, value: Bytes::new(), time: Timestamp(0), expiry_ms: 0, life: Life::OWN }
 }
 
 #[test]
@@ -139,7 +140,7 @@ fn limits_reject_only_new_or_growing_hints() {
     hints.set_bounds(100, 1);
     assert!(!hints.would_overflow(None, 100) && hints.would_overflow(None, 101) && !hints.is_full());
     let dot = Dot { actor: Actor(1), counter: Generation(2).base() | 1 };
-    let entry = Entry::new(vec![version(dot)], DotSet::new());
+    let entry = Entry::of(vec![version(dot)], DotSet::new());
     let hint = Hint::new(b"key", &entry, b"", vec![MemberId(1)], 5);
     let bytes = hint.bytes;
     hints.set(&hint_key(0, 1), Hint { position: Lsn(1), ..hint }, entry.dots());

@@ -6,7 +6,8 @@ use crate::ring::PartitionId;
 use crate::storage::index::usage::Usage;
 use crate::storage::testing::harness::{Harness, check_property, copy, open, state, steps};
 use crate::storage::{DiskJob, Location, Store, check, execute};
-use crate::vclock::{Entry, Kind, Path, Timestamp, Version, pack};
+use crate::vclock::version::{Life, Version};
+use crate::vclock::{Entry, Kind, Path, Timestamp, pack};
 use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -224,14 +225,14 @@ fn put(harness: &mut Harness, key: &Bytes) {
 
 fn put_value(harness: &mut Harness, key: &Bytes, value: Bytes) {
     let dot = harness.store.issue_dots(PARTITION, 1);
-    let version = Version { dot, path: Path::ROOT, kind: Kind::Bytes, value, time: Timestamp(1), expiry_ms: 0 };
-    let entry = pack(&Entry::new(vec![version], harness.store.clock(PARTITION).clone()));
+    let version = Version { dot, path: Path::ROOT, kind: Kind::Bytes, value, time: Timestamp(1), expiry_ms: 0, life: Life::OWN };
+    let entry = pack(&Entry::of(vec![version], harness.store.clock(PARTITION).clone()));
     harness.with_reads(|store| store.apply(PARTITION, key, &entry, None)).expect("the entry is applied");
 }
 
 fn remove(harness: &mut Harness, key: &Bytes) {
     let seen = harness.store.read_dots(PARTITION, key).expect("a plain dot needs no disk read").0.dots().collect();
-    let removal = pack(&Entry::new(Vec::new(), seen));
+    let removal = pack(&Entry::of(Vec::new(), seen));
     harness.with_reads(|store| store.apply(PARTITION, key, &removal, None)).expect("the entry is applied");
 }
 
@@ -269,7 +270,7 @@ fn concurrent_scan_and_copy_lose_no_records() {
         for (number, round) in written.iter().enumerate() {
             let key = Bytes::from(format!("key {number}"));
             let (entry, _) = harness.with_reads(|store| store.read(PARTITION, &key)).expect("the read succeeds");
-            assert_eq!(entry.versions().first().map(|version| &version.value), Some(&value(*round)), "key {number}");
+            assert_eq!(entry.live().first().map(|version| &version.value), Some(&value(*round)), "key {number}");
         }
         harness.restart();
     }

@@ -4,6 +4,7 @@ use super::*;
 use crate::storage::checkpoint::{Part as CheckpointPart, checkpoint_path};
 use crate::storage::testing::harness::{Harness, OTHER, THIRD, WALL_MS, check_property, copy, manifest_of, options};
 use crate::storage::{check, segment_path};
+use crate::vclock::version::Life;
 use crate::vclock::{Actor, Kind, Path, Timestamp};
 use proptest::collection::vec;
 
@@ -17,17 +18,25 @@ fn dot(number: u64) -> Dot {
 fn member(number: u64) -> Version {
     let (path, expiry_ms) =
         (Path::parse(&format!("member{number:04}")).unwrap(), if number % 7 == 6 { WALL_MS + number } else { 0 });
-    Version { dot: dot(number), path, kind: Kind::Element, value: Bytes::new(), time: Timestamp(number), expiry_ms }
+    Version {
+        dot: dot(number),
+        path,
+        kind: Kind::Element,
+        value: Bytes::new(),
+        time: Timestamp(number),
+        expiry_ms,
+        life: Life::OWN,
+    }
 }
 
 fn patch(harness: &mut Harness, key: &Bytes, added: impl IntoIterator<Item = u64>, removed: impl IntoIterator<Item = u64>) {
-    let entry = pack(&Entry::new(added.into_iter().map(member).collect::<Vec<_>>(), removed.into_iter().map(dot).collect()));
+    let entry = pack(&Entry::of(added.into_iter().map(member).collect::<Vec<_>>(), removed.into_iter().map(dot).collect()));
     let now_ms = harness.ms;
     harness.with_reads(|store| store.apply_patch(PARTITION, (key, &Selection::default()), &entry, None, now_ms)).unwrap();
 }
 
 fn read(harness: &mut Harness, key: &Bytes) -> Vec<Version> {
-    harness.with_reads(|store| store.read(PARTITION, key)).unwrap().0.versions().to_vec()
+    harness.with_reads(|store| store.read(PARTITION, key)).unwrap().0.live().to_vec()
 }
 
 fn members(numbers: impl IntoIterator<Item = u64>) -> Vec<Version> {
@@ -103,7 +112,7 @@ fn a_replacement_in_steps_equals_a_merge() {
     let replaced = std::cell::Cell::new(0);
     check_property(150, &(2..60u64, 0..70u64, 25..50u64, 0..70u64, 0..4u8), |(count, first, seen, racing, when)| {
         let added = members(first..first + count);
-        let entry = pack(&Entry::new(added, (0..seen).chain(200..210).map(dot).collect()));
+        let entry = pack(&Entry::of(added, (0..seen).chain(200..210).map(dot).collect()));
         let states = [true, false].map(|is_in_steps| {
             let mut harness = Harness::new(1);
             harness.store.set_collection_bytes_min(0);
@@ -159,7 +168,7 @@ fn a_corrupt_base_is_repaired_from_memory() {
 fn a_repair_that_began_before_a_delta_does_not_undo_it() {
     let mut harness = with_deltas();
     let lost = harness.store.lost_record(PARTITION, &KEY).unwrap();
-    assert_eq!(harness.store.repair_record(PARTITION, &KEY, &lost, members(0..400)), None);
+    assert_eq!(harness.store.restore_record(PARTITION, &KEY, &lost, members(0..400)), None);
     assert_eq!(read(&mut harness, &KEY), members(2..402));
 }
 

@@ -4,7 +4,8 @@ use super::*;
 use crate::storage::checkpoint::{Part, checkpoint_path};
 use crate::storage::testing::harness::{Harness, OTHER, THIRD, WALL_MS, check_property, manifest_of};
 use crate::storage::{check, segment_path};
-use crate::vclock::{Dot, Kind, Path, Timestamp, Version};
+use crate::vclock::version::{Life, Version};
+use crate::vclock::{Dot, Kind, Path, Timestamp};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -18,9 +19,17 @@ fn dot(number: u64) -> Dot {
 fn change(added: impl IntoIterator<Item = u64>, removed: impl IntoIterator<Item = u64>) -> Entry {
     let member = |number: u64| {
         let path = Path::parse(&format!("member{number:04}")).unwrap();
-        Version { dot: dot(number), path, kind: Kind::Element, value: Bytes::new(), time: Timestamp(number), expiry_ms: 0 }
+        Version {
+            dot: dot(number),
+            path,
+            kind: Kind::Element,
+            value: Bytes::new(),
+            time: Timestamp(number),
+            expiry_ms: 0,
+            life: Life::OWN,
+        }
     };
-    Entry::new(Vec::from_iter(added.into_iter().map(member)), removed.into_iter().map(dot).collect())
+    Entry::of(Vec::from_iter(added.into_iter().map(member)), removed.into_iter().map(dot).collect())
 }
 
 fn patch(harness: &mut Harness, entry: &Entry, target: MemberId) {

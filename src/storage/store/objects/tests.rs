@@ -5,7 +5,8 @@ use crate::message::{INTERNAL_PREFIX, Manifest, ObjectId, OperationId, ScanAsk, 
 use crate::ring::PartitionId;
 use crate::storage::testing::harness::{Harness, WALL_MS, idle_for_a_minute, reopen_with_default_limits};
 use crate::storage::{DiskJob, KeyState, StoreError, check, execute};
-use crate::vclock::{Dot, DotSet, Entry, Kind, Path, Timestamp, Version, pack};
+use crate::vclock::version::{Life, Version};
+use crate::vclock::{Dot, DotSet, Entry, Kind, Path, Timestamp, pack};
 use bytes::Bytes;
 use std::ops::Range;
 
@@ -23,8 +24,16 @@ fn chunk(index: u64) -> Bytes {
 
 fn put(harness: &mut Harness, key: &Bytes, bytes: usize, expiry_ms: u64) -> Dot {
     let dot = harness.store.issue_dots(HOME, 1);
-    let version = Version { dot, path: Path::ROOT, kind: Kind::Bytes, value: vec![7; bytes].into(), time: Timestamp(1), expiry_ms };
-    harness.store.apply(HOME, key, &pack(&Entry::new([version], DotSet::new())), None).unwrap();
+    let version = Version {
+        dot,
+        path: Path::ROOT,
+        kind: Kind::Bytes,
+        value: vec![7; bytes].into(),
+        time: Timestamp(1),
+        expiry_ms,
+        life: Life::OWN,
+    };
+    harness.store.apply(HOME, key, &pack(&Entry::of([version], DotSet::new())), None).unwrap();
     dot
 }
 
@@ -37,7 +46,7 @@ fn upload(harness: &mut Harness, chunks: Range<u64>, bytes: usize) {
 
 /// Panics if a delete needs a disk read.
 fn delete(harness: &mut Harness, chunks: Range<u64>) {
-    let removal = pack(&Entry::new(Vec::new(), harness.store.clock(HOME).clone()));
+    let removal = pack(&Entry::of(Vec::new(), harness.store.clock(HOME).clone()));
     for index in chunks {
         assert_eq!(harness.store.apply(HOME, &chunk(index), &removal, None).unwrap().held, KeyState::Absent);
     }
@@ -95,7 +104,7 @@ fn a_download_evicts_nothing_even_if_its_chunks_exceed_the_cache() {
     upload(&mut harness, 0..5, 2 * SMALL_CHUNK);
     for index in 0..5 {
         let (entry, _) = harness.with_reads(|store| store.read(HOME, &chunk(index))).unwrap();
-        assert_eq!(entry.versions()[0].value, vec![7; 2 * SMALL_CHUNK]);
+        assert_eq!(entry.live()[0].value, vec![7; 2 * SMALL_CHUNK]);
     }
     assert!(harness.store.read(HOME, b"small").is_ok());
 }
@@ -108,7 +117,7 @@ fn a_cold_value_is_probed_and_deleted_without_a_read() {
     harness.restart();
     let probed = harness.store.probe(HOME, &chunk(0), &pack(&Entry::default())).unwrap();
     assert!(matches!(probed.held, KeyState::Entry(entry) if entry.dots().eq([dot])));
-    let unrelated = pack(&Entry::new(Vec::new(), [other].into_iter().collect()));
+    let unrelated = pack(&Entry::of(Vec::new(), [other].into_iter().collect()));
     assert!(harness.store.probe(HOME, &chunk(0), &unrelated).is_none());
     assert!(matches!(harness.store.apply(HOME, &chunk(0), &unrelated, None), Err(StoreError::Cold(_))));
     delete(&mut harness, 0..1);

@@ -2,7 +2,8 @@
 
 use super::{ExpiryOf, Renderer, Shape, Value, candidates, distinct_paths, last_member, segment, single_leaf, sum, with_visible};
 use crate::vclock::path::segment_name;
-use crate::vclock::{Dots, Entry, Path, Version, element_member};
+use crate::vclock::version::Version;
+use crate::vclock::{Dots, Entry, Path, element_member};
 use bytes::Bytes;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
@@ -64,7 +65,7 @@ impl Contents {
 impl Renderer {
     fn contents_at(&mut self, versions: &[&Version], depth: usize) -> Contents {
         if let Some(leaf) = single_leaf(versions, depth) {
-            self.expiry_ms = leaf.expiry_ms;
+            self.expiry_ms = self.expiries.of(leaf);
             return Contents::Leaf;
         }
 
@@ -102,6 +103,7 @@ impl Renderer {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::vclock::version::Life;
     use crate::vclock::{Actor, Dot, DotSet, Kind, Timestamp, render_with};
     use rand::rngs::ChaCha8Rng;
     use rand::{RngExt, SeedableRng};
@@ -134,9 +136,10 @@ mod tests {
                     value: Bytes::from_static(value),
                     time: Timestamp(rng.random_range(1..9)),
                     expiry_ms: rng.random_range(0..5),
+                    life: Life::OWN,
                 }
             }));
-            let entry = Entry::new(versions, DotSet::new());
+            let entry = Entry::of(versions, DotSet::new());
 
             for (path, expiry) in [("", ExpiryOf::FirstPart), ("", ExpiryOf::WholeValue), ("a", ExpiryOf::FirstPart)] {
                 let path = Path::parse(path).unwrap();

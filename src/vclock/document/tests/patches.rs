@@ -13,7 +13,7 @@ fn merge_patch_matches_rfc_7396() {
             model = Doc::merge_patch(Some(model), &patch);
             let prepared = key.change(&merge_patch(patch.unnormalized_text().as_bytes()).unwrap());
             prop_assert_eq!(key.text(&Path::ROOT), Some(model.text()), "{} patched with {}", before.text(), patch.text());
-            prop_assert_eq!(key.entry.versions().len(), model.leaf_count(), "no surplus leaves");
+            prop_assert_eq!(key.entry.live().len(), model.leaf_count(), "no surplus leaves");
             prop_assert!(prepared.leaves.is_sorted_by(|a, b| a.path < b.path));
             changed.set(changed.get() + u32::from(before != model));
         }
@@ -45,7 +45,7 @@ fn set_and_delete_match_the_tree_model() {
             removed.set(removed.get() + u32::from(!prepared.removed.is_empty() && !prepared.covers.is_empty()));
             emptied.set(emptied.get() + u32::from(!prepared.removed.is_empty() && !prepared.leaves.is_empty()));
             prop_assert_eq!(key.text(&Path::ROOT), Some(model.text()));
-            prop_assert_eq!(key.entry.versions().len(), model.leaf_count(), "no surplus leaves");
+            prop_assert_eq!(key.entry.live().len(), model.leaf_count(), "no surplus leaves");
         }
         Ok(())
     });

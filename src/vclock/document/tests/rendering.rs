@@ -1,6 +1,7 @@
 //! Tests the rendering of siblings, expiry, counters and sets.
 
 use super::*;
+use crate::vclock::version::Life;
 
 #[test]
 fn siblings_show_at_their_path_and_nowhere_else() {
@@ -127,8 +128,9 @@ fn expired_versions_are_hidden_by_the_readers_clock() {
         value: Bytes::from(n.to_string()),
         time: Timestamp(n),
         expiry_ms,
+        life: Life::OWN,
     };
-    let entry = Entry::new(vec![version("a", 1, 1_000), version("a", 2, 0), version("b.c", 3, 500)], DotSet::new());
+    let entry = Entry::of(vec![version("a", 1, 1_000), version("a", 2, 0), version("b.c", 3, 500)], DotSet::new());
     let at = |now_ms| render(&entry, &Path::ROOT, now_ms, false).unwrap();
     assert_eq!((at(499).conflicts.len(), at(499).dots.len(), at(499).value.map(text_of)), (1, 3, Some(r#"{"b":{"c":3}}"#.into())));
     assert_eq!((at(500).conflicts.len(), at(500).dots.len(), at(500).value.map(text_of)), (1, 2, Some("{}".into())));
@@ -140,12 +142,12 @@ fn expired_versions_are_hidden_by_the_readers_clock() {
 fn render_accounts_for_every_live_version() {
     let conflicts = Cell::new(0);
     check("rendered entries", 4_000, (crate::vclock::testing::entry(), path()), |(entry, at)| {
-        let live = |v: &&Version| at.contains(&v.path) && (entry.expiry_of(v) == 0 || entry.expiry_of(v) > 50);
-        let dots: Vec<Dot> = entry.versions().iter().filter(live).map(|v| v.dot).collect();
+        let live = |v: &&Version| at.contains(&v.path) && (entry.expiries().of(v) == 0 || entry.expiries().of(v) > 50);
+        let dots: Vec<Dot> = entry.live().iter().filter(live).map(|v| v.dot).collect();
         for last_writer_wins in [false, true] {
             let Some(rendered) = render(&entry, &at, 50, last_writer_wins) else {
                 // A counter TTL alone is not a value.
-                prop_assert!(entry.versions().iter().filter(live).all(|v| v.kind == Kind::Term));
+                prop_assert!(entry.live().iter().filter(live).all(|v| v.kind == Kind::Term));
                 continue;
             };
             prop_assert_eq!(&rendered.dots[..], &dots[..]);

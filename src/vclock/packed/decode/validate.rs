@@ -3,7 +3,8 @@
 use super::{Collector, Cursor, Header, LEAF_BYTES_MIN, PATHS_BYTES_MAX, Short, header};
 use crate::vclock::packed::encode::put_prefix;
 use crate::vclock::packed::{BLOCK_LEAVES, PackError};
-use crate::vclock::{Dot, DotSet, Entry, Version};
+use crate::vclock::version::{Life, Version};
+use crate::vclock::{Dot, DotSet, Entry};
 use bytes::Bytes;
 use std::cmp::Ordering;
 
@@ -21,6 +22,8 @@ struct Validator {
     offset: usize,
     /// The path and dot of the last leaf.
     last: (Vec<u8>, Option<Dot>),
+    last_life: Life,
+    has_lives: bool,
     min_time_ms: u64,
     min_sequence: Short<Option<u32>>,
     /// The author row and sequence number of each leaf so far.
@@ -32,7 +35,16 @@ impl Validator {
     fn new(header: &Header<'_>) -> Validator {
         let min_sequence = Short::from_elem(None, header.rows.len());
         let dots = Short::with_capacity(header.count);
-        Validator { offset: 0, last: (Vec::new(), None), min_time_ms: u64::MAX, min_sequence, dots, path_bytes: 0 }
+        Validator {
+            offset: 0,
+            last: (Vec::new(), None),
+            last_life: Life::OWN,
+            has_lives: false,
+            min_time_ms: u64::MAX,
+            min_sequence,
+            dots,
+            path_bytes: 0,
+        }
     }
 
     /// The next versions, up to `count`. With the last of them, the whole entry is checked.
@@ -40,7 +52,7 @@ impl Validator {
         let index = self.dots.len();
         let (path, mut previous) = std::mem::take(&mut self.last);
         let end = header.count.min(index + count);
-        let mut cursor = Cursor { header, rest: &header.body[self.offset..], index, path };
+        let mut cursor = Cursor { header, rest: &header.body[self.offset..], index, path, life: self.last_life };
         let mut collector = Collector::new(packed, header, end - index);
 
         while cursor.index < end {
@@ -55,6 +67,7 @@ impl Validator {
             }
 
             previous = Some(leaf.dot);
+            self.has_lives |= leaf.life != Life::OWN;
             self.min_time_ms = self.min_time_ms.min(leaf.time.wall_ms());
             self.min_sequence[leaf.row] = Some(self.min_sequence[leaf.row].map_or(leaf.n, |n| n.min(leaf.n)));
             self.dots.push((leaf.row as u64) << 32 | u64::from(leaf.n));
@@ -63,6 +76,7 @@ impl Validator {
 
         self.path_bytes += collector.paths.len();
         self.offset = cursor.offset();
+        self.last_life = cursor.life;
         self.last = (cursor.path, previous);
 
         if self.path_bytes > PATHS_BYTES_MAX {
@@ -86,7 +100,8 @@ impl Validator {
 
         let is_plain = header.count == 1 && self.path_bytes == 0;
         let rows_are_minimal = header.rows.iter().zip(&self.min_sequence).all(|(row, lowest)| *lowest == Some(row.min_sequence));
-        if is_plain || !rows_are_minimal || (header.count > 0 && self.min_time_ms != header.min_time_ms) {
+        let has_min_time = header.count == 0 || self.min_time_ms == header.min_time_ms;
+        if is_plain || !rows_are_minimal || !has_min_time || self.has_lives != header.has_lives {
             return Err(PackError::Spelling);
         }
         Ok(())
@@ -147,7 +162,7 @@ impl Unpacker {
     pub fn with_context(&self, context: &DotSet) -> Bytes {
         let header = header(&self.packed).expect("the header was decoded before");
         let mut out = Vec::new();
-        put_prefix(header.count, context, &mut out);
+        put_prefix(header.count, header.has_lives, context, &mut out);
         [&out, header.after_context].concat().into()
     }
 }

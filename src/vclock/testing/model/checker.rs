@@ -4,8 +4,8 @@ use super::*;
 
 /// True if one leaf has more than one version.
 pub(super) fn has_siblings(entry: &Entry) -> bool {
-    let leaves: BTreeSet<u8> = entry.versions().iter().map(|version| leaf_and_number(version).0).collect();
-    leaves.len() < entry.versions().len()
+    let leaves: BTreeSet<u8> = entry.live().iter().map(|version| leaf_and_number(version).0).collect();
+    leaves.len() < entry.live().len()
 }
 
 impl World {
@@ -13,7 +13,7 @@ impl World {
         let owners = self.owners();
         let first = &self.peers[owners[0]].store;
         for (owner, key) in owners[1..].iter().flat_map(|owner| (0..KEYS).map(move |key| (*owner, key))) {
-            if self.peers[owner].store.explicit(key).versions() != first.explicit(key).versions() {
+            if self.peers[owner].store.explicit(key).live() != first.explicit(key).live() {
                 return Some(format!("owners {} and {owner} differ in key {key} after repair", owners[0]));
             }
         }
@@ -23,7 +23,7 @@ impl World {
             siblings |= has_siblings(&entry);
             for leaf in [0, 1] {
                 let survivors =
-                    entry.versions().iter().map(leaf_and_number).filter(|version| version.0 == leaf).map(|version| version.1);
+                    entry.live().iter().map(leaf_and_number).filter(|version| version.0 == leaf).map(|version| version.1);
                 if let Some(violation) = self.check_leaf(key, leaf, &survivors.collect()) {
                     return Some(violation);
                 }
@@ -62,7 +62,7 @@ impl World {
         self.seal_all_gaps();
         for owner in self.owners() {
             for (key, entry) in &self.peers[owner].store.entries {
-                if !entry.context().is_empty() || entry.versions().is_empty() {
+                if !entry.context().is_empty() || entry.live().is_empty() {
                     return Some(format!("owner {owner} retains context {:?} for key {key}", entry.context()));
                 }
             }

@@ -36,11 +36,11 @@ impl World {
         let view = self.peers[coordinator].view(key);
         let (seen_writes, context) = match session.clone() {
             Some(session) => (session.seen_writes, session.context),
-            None => (view.versions().iter().map(|version| leaf_and_number(version).1).collect(), view.context().clone()),
+            None => (view.live().iter().map(|version| leaf_and_number(version).1).collect(), view.context().clone()),
         };
         let replaced = |version: &&Version| leaves.contains(&leaf_and_number(version).0) && context.contains(version.dot);
         let mut superseded =
-            if patch { view.versions().iter().filter(replaced).map(|version| version.dot).collect() } else { context.clone() };
+            if patch { view.live().iter().filter(replaced).map(|version| version.dot).collect() } else { context.clone() };
         let (first, mut new) = (self.writes.len() as u32, Vec::new());
         for leaf in leaves {
             let number = self.record_write(key, *leaf, delete, &seen_writes);
@@ -60,7 +60,7 @@ impl World {
             superseded.union_with(view.context());
         }
         let new_dots: BTreeSet<Dot> = new.iter().map(|version| version.dot).collect();
-        let mut entry = Entry::new(new, superseded);
+        let mut entry = Entry::of(new, superseded);
         let hint_targets: BTreeSet<usize> =
             owners.iter().copied().filter(|at| !recipients.contains(at) || *at == coordinator).collect();
         recipients.iter().for_each(|at| self.peers[*at].apply(key, &entry, &hint_targets));
@@ -69,7 +69,7 @@ impl World {
             let siblings = self.surviving_siblings(&recipients, key, leaves, &new_dots);
             if !siblings.is_empty() {
                 (first..self.writes.len() as u32).for_each(|number| self.extend_past(number, siblings.values()));
-                let second_round = Entry::new(Vec::new(), siblings.into_keys().collect());
+                let second_round = Entry::of(Vec::new(), siblings.into_keys().collect());
                 recipients.iter().for_each(|at| self.peers[*at].apply(key, &second_round, &hint_targets));
                 entry.merge(second_round);
             }
@@ -111,7 +111,7 @@ impl World {
     /// The live dots of these leaves other than the write's own, mapped to their write indexes.
     fn surviving_siblings(&self, recipients: &[usize], key: u8, leaves: &[u8], new_dots: &BTreeSet<Dot>) -> BTreeMap<Dot, u32> {
         let mut siblings = BTreeMap::new();
-        for version in recipients.iter().flat_map(|at| self.peers[*at].view(key).into_parts().0) {
+        for version in recipients.iter().flat_map(|at| self.peers[*at].view(key).split().0) {
             let (leaf, number) = leaf_and_number(&version);
             if leaves.contains(&leaf) && !new_dots.contains(&version.dot) {
                 siblings.insert(version.dot, number);
@@ -151,7 +151,7 @@ impl World {
         let mut entry = self.peers[replicas[0]].view(key);
         replicas[1..].iter().for_each(|at| entry.merge(self.peers[*at].view(key)));
         self.had_siblings |= checker::has_siblings(&entry);
-        let seen_writes = entry.versions().iter().map(|version| leaf_and_number(version).1).collect();
+        let seen_writes = entry.live().iter().map(|version| leaf_and_number(version).1).collect();
         let session = Session { seen_writes, context: entry.context().clone(), live: entry.dots().collect() };
         let client = self.rng.random_range(0..3);
         self.sessions.insert((client, key), session);

@@ -1,6 +1,6 @@
 //! Drafts and plans the new expiry of a large collection in steps.
 
-use super::Draft;
+use crate::coordinator::draft::Draft;
 use crate::coordinator::write::{Plan, ReceiptContext};
 use crate::message::DotReport;
 use crate::vclock::{Dot, Leaf, Packer, Timestamp};

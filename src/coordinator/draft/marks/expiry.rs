@@ -3,9 +3,11 @@
 #[cfg(test)]
 mod tests;
 
-use super::{Draft, DraftError, Leaves, View, check_seen, ttl_leaf};
+use super::ttl_leaf;
 use crate::broken::mutant;
-use crate::vclock::{DotSet, Dots, EXTENSION_PATH, Kind, Leaf, SignedContext, Timestamp, Version, extensions};
+use crate::coordinator::draft::{Draft, DraftError, Leaves, View, check_seen};
+use crate::vclock::version::Version;
+use crate::vclock::{Dots, EXPIRY_PATH, Kind, Leaf, SignedContext, Timestamp, extensions};
 
 #[derive(Default)]
 struct Rewrite {
@@ -31,29 +33,23 @@ impl Rewrite {
 
     fn into_draft(self) -> Draft {
         let Rewrite { leaves, times, superseded } = self;
-        let context: DotSet = superseded.iter().copied().collect();
-        Draft {
-            leaves,
-            times,
-            receipt: context.clone(),
-            context,
-            superseded,
-            scope: None,
-            remaining: DotSet::new(),
-            expiry_ms: None,
-        }
+        Draft { times, ..Draft::new(leaves, superseded) }
     }
 }
 
 /// Rewrites all live values. Counters get a TTL version (`Kind::Term`) instead, because other actors' amounts must keep their dots.
 /// An extension extends the inherited expiries of members that this replica lacks (see `vclock::inherited`).
-pub(super) fn draft_expiry(never: bool, view: View<'_>, signed: Option<&SignedContext>) -> Result<Draft, DraftError> {
+pub(in crate::coordinator) fn draft_expiry(
+    never: bool,
+    view: View<'_>,
+    signed: Option<&SignedContext>,
+) -> Result<Draft, DraftError> {
     check_seen(view, signed)?;
 
     let expiries = view.entry.expiries();
     let mut rewrite = Rewrite::default();
     let is_live = |version: &&Version| !expiries.has_expired(version, view.wall_ms);
-    for version in view.entry.versions().iter().filter(is_live) {
+    for version in view.entry.live().iter().filter(is_live) {
         match version.kind {
             Kind::Amount => {
                 let has_ttl = rewrite.leaves.last().is_some_and(|last| last.path == version.path && last.kind == Kind::Term);
@@ -75,9 +71,9 @@ pub(super) fn draft_expiry(never: bool, view: View<'_>, signed: Option<&SignedCo
     let mut draft = rewrite.into_draft().with_client_context(view.entry, signed);
 
     // Keep the start of the earlier extensions, so that the new one applies to the same inherited expiries.
-    let mut start = extensions(view.entry.versions()).filter(is_live).map(|extension| extension.time).min();
+    let mut start = extensions(view.entry.live()).filter(is_live).map(|extension| extension.time).min();
     mutant!(ExtensionRestarts, start = None);
-    let mut members = view.entry.versions().iter().filter(|version| version.kind != Kind::Term && !version.path.is_root());
+    let mut members = view.entry.live().iter().filter(|version| version.kind != Kind::Term && !version.path.is_root());
     // No write can have inherited anything before the key's first expiry.
     if members.any(|member| is_live(&member) && (start.is_some() || expiries.of(member) != 0)) {
         draft.add_extension(start.unwrap_or(Timestamp::from_wall_ms(view.wall_ms)));
@@ -86,21 +82,21 @@ pub(super) fn draft_expiry(never: bool, view: View<'_>, signed: Option<&SignedCo
 }
 
 fn is_extension(leaf: &Leaf) -> bool {
-    leaf.kind == Kind::Term && leaf.path == EXTENSION_PATH
+    leaf.kind == Kind::Term && leaf.path == EXPIRY_PATH
 }
 
 impl Draft {
     /// Adds an extension that starts at this time, unless there is one. Requires: each leaf has its entry in `times`.
     fn add_extension(&mut self, start: Timestamp) {
-        let at = self.leaves.partition_point(|leaf| leaf.path <= EXTENSION_PATH);
+        let at = self.leaves.partition_point(|leaf| leaf.path <= EXPIRY_PATH);
         if !self.leaves[..at].last().is_some_and(is_extension) {
-            self.leaves.insert(at, ttl_leaf(&EXTENSION_PATH));
+            self.leaves.insert(at, ttl_leaf(&EXPIRY_PATH));
             self.times.insert(at, Some(start));
         }
     }
 
     fn take_extension(&mut self) -> Option<Timestamp> {
-        let at = self.leaves.partition_point(|leaf| leaf.path <= EXTENSION_PATH).checked_sub(1)?;
+        let at = self.leaves.partition_point(|leaf| leaf.path <= EXPIRY_PATH).checked_sub(1)?;
         if !is_extension(&self.leaves[at]) {
             return None;
         }

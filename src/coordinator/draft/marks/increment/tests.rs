@@ -1,7 +1,8 @@
 use super::*;
 use crate::coordinator::Intent;
 use crate::vclock::testing::check;
-use crate::vclock::{Actor, Entry, unpack};
+use crate::vclock::{Actor, Dot, DotSet, Entry, unpack};
+use bytes::Bytes;
 use proptest::prelude::*;
 
 const HOUR_MS: u64 = 3_600_000;
@@ -33,7 +34,7 @@ impl Counter {
 
     fn value(&self) -> i64 {
         let expiries = self.entry.expiries();
-        self.entry.versions().iter().filter(|version| !expiries.has_expired(version, self.wall_ms)).map(Version::amount).sum()
+        self.entry.live().iter().filter(|version| !expiries.has_expired(version, self.wall_ms)).map(Version::amount).sum()
     }
 }
 

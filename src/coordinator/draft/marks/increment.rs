@@ -5,17 +5,23 @@
 #[cfg(test)]
 mod tests;
 
-use super::{Draft, View, ttl_leaf};
-use crate::broken::mutant;
-use crate::vclock::{Dot, DotSet, Dots, Kind, Leaf, Path, SignedContext, Timestamp, Version, increment_expiry, without_markers};
-use bytes::Bytes;
+use super::ttl_leaf;
+use crate::coordinator::draft::{Draft, View};
+use crate::vclock::version::Version;
+use crate::vclock::{Dots, Kind, Leaf, Path, SignedContext, Timestamp, counter_ttl, without_markers};
 use smallvec::smallvec;
 use std::collections::BTreeSet;
 
 /// Prepares a new amount that absorbs the live amounts issued by this copy of the partition. Only those are safe to compact,
 /// because no other peer or earlier generation can have reissued them under new dots (mutants `folds_others`, `folds_older`). No
 /// other amount is superseded, and replicas report no siblings.
-pub(super) fn draft_increment(path: &Path, amount: i64, has_ttl: bool, view: View<'_>, signed: Option<&SignedContext>) -> Draft {
+pub(in crate::coordinator) fn draft_increment(
+    path: &Path,
+    amount: i64,
+    has_ttl: bool,
+    view: View<'_>,
+    signed: Option<&SignedContext>,
+) -> Draft {
     let mut superseded = Dots::new();
     let mut ttls = Vec::new();
     for ttl in view.versions_of(path, Kind::Term) {
@@ -27,14 +33,14 @@ pub(super) fn draft_increment(path: &Path, amount: i64, has_ttl: bool, view: Vie
     }
 
     let time = time_in_current_period(path, &ttls, view);
-    let expiry_ms = increment_expiry(&ttls, path, time);
+    let expiry_ms = counter_ttl(&ttls, path, time);
 
     let mut sum = amount;
     let mut kept = Vec::new();
     for version in view.versions_of(path, Kind::Amount) {
         // An amount of another period stays separate, and so does one that would overflow the sum.
         if view.may_fold(version.dot)
-            && increment_expiry(&ttls, path, version.time) == expiry_ms
+            && counter_ttl(&ttls, path, version.time) == expiry_ms
             && let Some(total) = sum.checked_add(version.amount())
         {
             sum = total;
@@ -44,40 +50,23 @@ pub(super) fn draft_increment(path: &Path, amount: i64, has_ttl: bool, view: Vie
         }
     }
 
-    let context: DotSet = superseded.iter().copied().collect();
-    let mut draft = Draft {
-        leaves: smallvec![Leaf { path: path.clone(), kind: Kind::Amount, value: Bytes::copy_from_slice(&sum.to_le_bytes()) }],
-        times: vec![Some(time)],
-        receipt: context.clone(),
-        context,
-        superseded,
-        scope: None,
-        remaining: DotSet::new(),
-        expiry_ms: None,
-    };
+    let mut draft = Draft { times: vec![Some(time)], ..Draft::new(smallvec![Leaf::amount(path, sum, false)], superseded) };
 
     if has_ttl {
-        let live = kept.into_iter().filter(|time| increment_expiry(&ttls, path, *time) == 0);
+        let live = kept.into_iter().filter(|time| counter_ttl(&ttls, path, *time) == 0);
         for time in view.ttl_times(live.chain([time])) {
             draft.leaves.push(ttl_leaf(path));
             draft.times.push(Some(time));
         }
     }
 
-    // An increment does not depend on the client's context, which is only passed through to the receipt.
-    if let Some(signed) = signed {
-        draft.receipt.union_with(&signed.context);
-        draft.receipt.union_with(&signed.live);
-        draft.remaining = signed.live.clone();
-        draft.remaining.subtract(&draft.context);
-    }
-    draft
+    draft.passing_context(signed)
 }
 
 /// The timestamp nearest to the write's own that puts an amount into the current period.
 fn time_in_current_period(path: &Path, ttls: &[Version], view: View<'_>) -> Timestamp {
     // A peer with a faster clock may already have started the next period.
-    let expiries = view.versions_of(path, Kind::Amount).map(|amount| increment_expiry(ttls, path, amount.time));
+    let expiries = view.versions_of(path, Kind::Amount).map(|amount| counter_ttl(ttls, path, amount.time));
     let latest_ms = expiries.map(|expiry_ms| if expiry_ms == 0 { u64::MAX } else { expiry_ms }).max().unwrap_or(0);
     let has_ended = |ttl: &&Version| ttl.expiry_ms <= view.wall_ms || ttl.expiry_ms < latest_ms;
 
@@ -109,16 +98,9 @@ impl<'a> View<'a> {
     }
 
     pub(super) fn versions_of(self, path: &Path, kind: Kind) -> impl Iterator<Item = &'a Version> {
-        let versions = self.entry.versions();
+        let versions = self.entry.live();
         let from = versions.partition_point(|version| version.path < *path);
         let at_path = without_markers(&versions[from..]).take_while(move |version| version.path == *path);
         at_path.filter(move |version| version.kind == kind)
-    }
-
-    fn may_fold(self, dot: Dot) -> bool {
-        let Some(bound) = self.folds else { return false };
-        mutant!(FoldsOlder, return dot.actor == bound.actor);
-        mutant!(FoldsOthers, return dot.actor != bound.actor || dot.counter > bound.counter);
-        dot.actor == bound.actor && dot.counter > bound.counter
     }
 }

@@ -3,7 +3,7 @@ use crate::coordinator::Intent;
 use crate::limits::DOCUMENT_LEAVES_MAX;
 use crate::message::KeySnapshot;
 use crate::vclock::testing::check;
-use crate::vclock::{Actor, Dot, Entry, IndexedEntry, Path, Selection, Totals, elements, pack, unpack, without_markers};
+use crate::vclock::{Actor, Dot, DotSet, Entry, IndexedEntry, Path, Selection, Totals, elements, pack, unpack, without_markers};
 use bytes::Bytes;
 use proptest::prelude::*;
 use std::collections::BTreeSet;
@@ -38,7 +38,7 @@ fn every_member_ends_at_the_last_expiry() {
             let (other, entry) = (replicas[other].clone(), &mut replicas[at]);
             match action {
                 0 => {
-                    let kept_ms = Totals::of(entry).last_expiry_ms();
+                    let kept_ms = Totals::of(entry).lifetimes.expiry_ms().unwrap().1;
                     write(entry, adding(members..members + 1), now_ms, kept_ms, true);
                     members += 1;
                 }
@@ -52,14 +52,14 @@ fn every_member_ends_at_the_last_expiry() {
         }
         let mut merged = Entry::default();
         replicas.into_iter().for_each(|replica| merged.merge(replica));
-        for version in merged.versions() {
-            prop_assert_eq!([merged.expiry_of(version), merged.expiries().of(version)], [last_ms; 2]);
+        for version in merged.live() {
+            prop_assert_eq!(merged.expiries().of(version), last_ms);
             let (part, _) = IndexedEntry::new(pack(&merged), &merged).unwrap().select(&Selection::of(&version.path)).unwrap();
-            prop_assert_eq!(Entry::new(part, DotSet::new()).expiry_of(version), last_ms);
+            prop_assert_eq!(Entry::of(part, DotSet::new()).expiries().of(version), last_ms);
         }
-        prop_assert!(KeySnapshot::of(&merged, 100).versions().iter().all(|version| version.expiry_ms == last_ms));
-        prop_assert_eq!(Totals::of(&merged).expiry_ms(), Some((last_ms, last_ms)));
-        prop_assert_eq!(BTreeSet::from_iter(without_markers(merged.versions()).map(|version| &version.path)).len(), members);
+        prop_assert!(KeySnapshot::of(&merged, 100).live().iter().all(|version| version.expiry_ms == last_ms));
+        prop_assert_eq!(Totals::of(&merged).lifetimes.expiry_ms(), Some((last_ms, last_ms)));
+        prop_assert_eq!(BTreeSet::from_iter(without_markers(merged.live()).map(|version| &version.path)).len(), members);
         prop_assert!(Totals::of(&merged).is_uniform());
         Ok(())
     });
@@ -77,7 +77,7 @@ fn only_an_inherited_expiry_follows_and_only_an_extension_from_before_it() {
             write(&mut other, Intent::Expire { never: true }, wall_ms, 0, false);
         }
         entry.merge(other);
-        assert_eq!(entry.expiry_of(&entry.versions()[0]), expected_ms);
+        assert_eq!(entry.expiries().of(&entry.live()[0]), expected_ms);
     }
 }
 
@@ -88,9 +88,9 @@ fn an_extension_is_no_member() {
     write(&mut entry, Intent::Expire { never: true }, 2, 0, false);
     let mut emptied = entry.clone();
     write(&mut emptied, Intent::Changes(elements(&Path::ROOT, &[], &["0".into()]).unwrap()), 3, 0, false);
-    assert!(emptied.has_only_extensions() && Totals::of(&emptied).expiry_ms() == Some((1, 1)));
+    assert!(emptied.has_only_key_expiries() && Totals::of(&emptied).lifetimes.expiry_ms() == Some((1, 1)));
     write(&mut entry, Intent::remove("0").unwrap(), 3, 0, false);
-    assert_eq!(entry.versions()[0].kind, Kind::EmptyMap);
+    assert_eq!(entry.live()[0].kind, Kind::EmptyMap);
 }
 
 #[test]
@@ -106,9 +106,9 @@ fn markers_do_not_count_towards_the_limits() {
 fn a_marker_stays_out_of_backups_and_ends_no_counter() {
     let mut entry = Entry::default();
     write(&mut entry, adding(0..1), 1, 100, true);
-    assert_eq!(KeySnapshot::of(&entry, 2).versions(), &entry.versions()[..1]);
-    let path = entry.versions()[0].path.clone();
+    assert_eq!(KeySnapshot::of(&entry, 2).live(), &entry.live()[..1]);
+    let path = entry.live()[0].path.clone();
     write(&mut entry, Intent::Increment { path, amount: 1, ends: false }, 2, 0, false);
-    let amount = &entry.versions()[2];
-    assert_eq!((amount.kind, entry.expiry_of(amount), entry.expiries().of(amount)), (Kind::Amount, 0, 0));
+    let amount = &entry.live()[2];
+    assert_eq!((amount.kind, entry.expiries().of(amount)), (Kind::Amount, 0));
 }

@@ -1,0 +1,79 @@
+//! Drafts of a change of expiry, which writes one deadline.
+
+use super::{Draft, DraftError, Lifetime, View, check_seen};
+use crate::broken::mutant;
+use crate::vclock::version::Version;
+use crate::vclock::{Deadline, Dots, EXPIRY_PATH, Expiries, Kind, Newest, SignedContext, Timestamp, end_ms};
+use smallvec::smallvec;
+
+/// Requires: the view has the versions of a majority.
+pub(super) fn draft_deadline(view: View<'_>, signed: Option<&SignedContext>, lifetime: Lifetime) -> Result<Draft, DraftError> {
+    check_seen(view, signed)?;
+
+    let expiries = view.entry.expiries();
+    if view.entry.live().iter().all(|version| version.kind == Kind::Term || expiries.has_expired(version, view.wall_ms)) {
+        return Ok(Draft::new(smallvec![], Dots::new()));
+    }
+
+    // A time in the past deletes the values, so that no concurrent extension keeps them.
+    let is_past = end_ms(lifetime.expiry_ms) <= view.wall_ms;
+    let (newest, digest) = lifetime.collection.unwrap_or_default();
+    let digest = if is_past { 0 } else { digest };
+    let deadline = Deadline { digest, ..next_deadline(view.entry.live(), &expiries, newest, view, lifetime.expiry_ms) };
+
+    // The new deadline would govern some of the expired values. An expired counter TTL and a live extension stay, for the values
+    // from before protocol 6 that have yet to arrive.
+    let mut expired = view.entry.expired_dots(view.wall_ms);
+    let expired_winners =
+        view.entry.live().iter().filter(|version| version.is_plain() && expiries.has_expired(version, view.wall_ms));
+    expired.extend(expired_winners.map(|version| version.dot));
+    mutant!(DeadlineKeepsExpired, expired = Default::default());
+    let is_replaced = |version: &Version| {
+        let is_live_mark = version.kind == Kind::Term && !version.is_key_expiry() && !expiries.has_expired(version, view.wall_ms);
+        is_past || version.is_deadline() || is_live_mark || expired.contains(version.dot)
+    };
+    let superseded = view.entry.live().iter().filter(|version| is_replaced(version)).map(|version| version.dot).collect();
+
+    let mut draft =
+        Draft::new(smallvec![deadline.to_leaf(EXPIRY_PATH.clone())], superseded).with_client_context(view.entry, signed);
+    draft.times.push(Some(deadline.time));
+
+    // A write with the receipt's context must not remove the deadline and leave its values.
+    let mut seen = view.clock.clone();
+    seen.union_with(view.entry.context());
+    seen.extend(view.entry.dots());
+    draft.receipt.union_with(&seen);
+
+    // A replica with only the deadline could delete or reclaim it, and the values would have their old expiry again.
+    mutant!(DeadlineSentAlone, return Ok(draft));
+    if digest == 0 {
+        draft.context = seen;
+        draft.carried.extend(view.entry.live().iter().filter(|version| !is_replaced(version)).cloned());
+    }
+    Ok(draft)
+}
+
+/// A deadline that governs the live values among `versions`, those within `newest`, and what is added to them concurrently.
+pub(super) fn next_deadline<'a>(
+    versions: impl IntoIterator<Item = &'a Version>,
+    expiries: &Expiries,
+    mut newest: Newest,
+    view: View<'_>,
+    expiry_ms: u64,
+) -> Deadline {
+    let mut since_ms = view.wall_ms.min(end_ms(expiry_ms) - 1);
+    for version in versions {
+        newest = newest.join(Newest::of(version));
+        if !expiries.has_expired(version, view.wall_ms) {
+            since_ms = since_ms.min(end_ms(version.expiry_ms) - 1);
+            mutant!(DeadlineForgetsEarlier, continue);
+            since_ms = since_ms.min(version.deadline().map_or(u64::MAX, |earlier| earlier.since_ms));
+        }
+    }
+
+    // A write without a context replaces what is older, and must not replace the deadline alone.
+    let time = view.time.max(newest.written.successor());
+    let ttl_ms = end_ms(expiry_ms).saturating_sub(view.wall_ms);
+    let until = Timestamp::from_wall_ms(view.time.wall_ms().saturating_add(ttl_ms)).predecessor().max(time);
+    Deadline { expiry_ms, time, last_born: newest.born, since_ms, until, digest: 0 }
+}

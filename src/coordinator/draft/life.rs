@@ -1,0 +1,120 @@
+//! Decides to which life of its key a write belongs, and so which deadlines govern it (see `vclock::deadline`).
+
+use super::amount::{FoldScope, draft_amount};
+use super::deadline::draft_deadline;
+use super::{Draft, Intent, View};
+use crate::broken::mutant;
+use crate::coordinator::PrepareError;
+use crate::message::KeyRead;
+use crate::vclock::version::{Life, Version};
+use crate::vclock::{Deadline, DotSet, Expiries, Kind, Newest, SignedContext, Size, end_ms};
+use std::cmp::Reverse;
+
+/// What a write needs besides its [`View`], once the cluster requires protocol 6.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Lifetime {
+    /// The requested expiry in Unix milliseconds; 0 for never.
+    pub expiry_ms: u64,
+    /// Present if the write keeps its key's expiry.
+    pub kept: Option<KeyRead>,
+    pub folding: FoldScope,
+    /// True if the coordinator reaches no majority of the owners.
+    pub is_cut_off: bool,
+    /// If the view of a change of expiry is a collection's summary: a bound on all its values, and its digest.
+    pub collection: Option<(Newest, u64)>,
+}
+
+/// The stored value whose life an addition continues.
+#[derive(Clone, Copy)]
+pub(super) struct Witness<'a> {
+    pub version: &'a Version,
+    /// False if the addition starts the key again. It takes the life all the same, in case this replica has missed an extension.
+    pub is_live: bool,
+}
+
+impl Intent {
+    /// Like [`Intent::prepare`], with lives and deadlines.
+    pub(crate) fn prepare_in_life(
+        &self,
+        view: View<'_>,
+        signed: Option<&SignedContext>,
+        lifetime: Lifetime,
+    ) -> Result<Draft, PrepareError> {
+        let draft = match self {
+            Intent::Expire { .. } => return Ok(draft_deadline(view, signed, lifetime)?),
+            Intent::Increment { path, amount, ends: has_ttl } => {
+                self.check_increment(view)?;
+                let draft = draft_amount(path, *amount, *has_ttl, view, lifetime).passing_context(signed);
+                draft.check(view, true, Size::default())?;
+                return Ok(draft);
+            }
+            _ => self.prepare(view, signed, lifetime.expiry_ms != 0 && lifetime.kept.is_none())?,
+        };
+
+        let values = view.entry.live().iter().filter(|version| version.kind != Kind::Term);
+        let (longest, is_live) = match lifetime.kept {
+            _ if draft.leaves.is_empty() => return Ok(draft),
+            // An edited array, or the object that a removal has emptied, continues what it replaces.
+            _ if draft.expiry_ms.is_some() => {
+                (longest_lived(values.filter(|value| draft.context.contains(value.dot)), &view.entry.expiries()), true)
+            }
+            Some(read) => (longest_lived(values, &view.entry.expiries()), read.expiry_ms.is_some()),
+            None => (None, false),
+        };
+
+        let draft = if is_live { draft.keeping_deadlines(view) } else { draft };
+        Ok(draft.continuing(longest.map(|version| Witness { version, is_live }), view, lifetime))
+    }
+}
+
+/// Of equals it picks the oldest life, which a concurrent deadline is most likely to have found.
+pub(super) fn longest_lived<'a>(values: impl Iterator<Item = &'a Version>, expiries: &Expiries) -> Option<&'a Version> {
+    values.max_by_key(|value| (end_ms(expiries.of(value)), Reverse(value.born())))
+}
+
+impl Draft {
+    /// Gives the new values the life of a witness, if there is one.
+    pub(super) fn continuing(mut self, mut witness: Option<Witness<'_>>, view: View<'_>, lifetime: Lifetime) -> Draft {
+        mutant!(AdditionStartsLife, witness = None);
+        mutant!(LateAdditionStartsLife, witness = witness.filter(|witness| witness.is_live));
+        self.life = witness.map_or(self.life, |witness| Life(witness.version.born()));
+
+        let new = Newest { born: self.life.start(view.time), written: view.time };
+        let expiry_ms = self.expiry_ms.unwrap_or(lifetime.expiry_ms);
+        let applies = |term: &&Version| {
+            term.is_key_expiry() || self.leaves.first().is_some_and(|leaf| leaf.kind == Kind::Amount && leaf.path == term.path)
+        };
+        let kept = view.entry.live().iter().filter(|term| term.is_deadline() && !self.context.contains(term.dot)).filter(applies);
+        let deadlines = kept.filter_map(Version::deadline);
+
+        // A deadline from a faster clock can reach beyond this write's timestamp, although the write has seen and rejected it.
+        let is_wanted = |deadline: &Deadline| {
+            witness.is_some_and(|Witness { version, is_live }| is_live && deadline.governs(Newest::of(version), version.expiry_ms))
+        };
+        let unwanted = deadlines.clone().filter(|deadline| deadline.governs(new, expiry_ms) && !is_wanted(deadline));
+        let Some(until) = unwanted.clone().map(|deadline| deadline.until).max() else { return self };
+        mutant!(DeadlineCapturesNewValue, return self);
+
+        // A later timestamp keeps the life, but pushes the hybrid clocks ahead. So only a site that may miss extensions uses it.
+        let have_ended = unwanted.clone().all(|deadline| end_ms(deadline.expiry_ms) <= view.wall_ms);
+        if lifetime.is_cut_off && have_ended && expiry_ms == 0 && witness.is_some() {
+            self.times = vec![Some(until.successor()); self.leaves.len()];
+        } else {
+            self.life = Life(deadlines.map(|deadline| deadline.last_born.successor()).fold(view.time, Ord::max));
+        }
+        self
+    }
+
+    /// A string that keeps its key's expiry must leave the deadlines to a concurrent one, which may win.
+    fn keeping_deadlines(mut self, view: View<'_>) -> Draft {
+        mutant!(KeptExpiryDropsDeadline, return self);
+
+        let deadlines = view.entry.live().iter().filter(|version| version.is_key_expiry() && version.is_deadline());
+        let kept: DotSet = deadlines.map(|deadline| deadline.dot).filter(|dot| self.context.contains(*dot)).collect();
+        if !kept.is_empty() {
+            self.context.subtract(&kept);
+            self.superseded.retain(|dot| !kept.contains(*dot));
+        }
+        self
+    }
+}

@@ -1,0 +1,79 @@
+//! Decides which earlier amounts a plain increment folds. Any that were deleted without this replica's knowledge would return.
+
+use super::Requests;
+use super::operation::PendingWrite;
+use super::prepare::NotPrepared;
+use super::prior_read::PriorRead;
+use crate::broken::mutant;
+use crate::coordinator::{FoldScope, Intent, View};
+use crate::limits::{AMOUNTS_KEPT, STEADY_CONTACT_MS};
+use crate::message::OperationId;
+use crate::peer::cluster::Cluster;
+use crate::peer::env::Cx;
+use crate::peer::replica::Replica;
+use crate::ring::PartitionId;
+use crate::vclock::{Dot, Entry, Timestamp};
+use bytes::Bytes;
+
+pub(super) fn folding(cx: &Cx<'_>, write: &PendingWrite, view: View<'_>) -> Result<FoldScope, NotPrepared> {
+    let Intent::Increment { path, .. } = &write.intent else { return Ok(FoldScope::NONE) };
+    mutant!(FoldsUnread, return Ok(FoldScope::ALL));
+
+    // Under faults the key's lock may not hold, so that a delete can come between the read and this write.
+    let has_read = write.kept.is_some_and(|read| read.is_majority) || write.has_read_majority(path);
+    if has_read && !cx.health().has_faults() {
+        return Ok(FoldScope::ALL);
+    }
+
+    let amounts = view.count_foldable(path);
+    let is_due = amounts >= Some(AMOUNTS_KEPT);
+    // A replica that has missed the counter or its extension would start a permanent one.
+    let mut lacks_expiry = amounts.is_none() && write.kept.is_none();
+    mutant!(StaleIncrementUnread, lacks_expiry = false);
+
+    // A smaller W must not wait for other sites.
+    let waits_for_majority = write.concern.w > cx.cluster.owners_of(write.partition).len() / 2;
+    if (is_due || lacks_expiry) && !has_read && waits_for_majority && write.may_read_majority(cx, path) {
+        return Err(NotPrepared::ReadFirst(path.clone(), PriorRead::Optional));
+    }
+
+    let steady_ms = cx.cluster.heartbeats.steady_ms(cx.now.monotonic_ms);
+    let is_in_contact = !waits_for_majority && steady_ms >= STEADY_CONTACT_MS && cx.health().has_majority(write.partition);
+    Ok(if !is_due {
+        FoldScope::NONE
+    } else if has_read || is_in_contact {
+        FoldScope::ALL
+    } else {
+        // Whoever has seen these amounts is still in contact. The hybrid clock may run an eighth slower.
+        mutant!(FoldsAcrossCut, return Ok(FoldScope::ALL));
+        FoldScope::Since(Timestamp::from_wall_ms(view.time.wall_ms().saturating_sub(steady_ms * 7 / 8) + 1))
+    })
+}
+
+impl Requests {
+    /// The dot after which an increment may compact this actor's amounts, or `None` if it may compact none. A fallback node never
+    /// compacts: it keeps no trace of delivered hints, so it could accept an already compacted amount again.
+    pub(super) fn compaction_bound(
+        &mut self,
+        cluster: &Cluster,
+        replica: &Replica,
+        partition: PartitionId,
+        key: &Bytes,
+        entry: &Entry,
+    ) -> Option<Dot> {
+        // A compacted amount would get a new dot, and escape the delete.
+        let is_being_deleted = self.probes.range((key.clone(), OperationId(0))..).next().is_some_and(|(probe, _)| probe.0 == *key);
+        if !cluster.is_holder(partition) || is_being_deleted {
+            return None;
+        }
+
+        let store = replica.store();
+        if let Some(placement) = cluster.placement() {
+            self.counter_compaction.sweep(|key, dot| store.clock(placement.partition(key)).contains(dot));
+        }
+
+        let clock = store.clock(partition);
+        let may_compact = self.counter_compaction.may_compact(key, |dot| clock.contains(dot) || entry.has_seen(dot));
+        may_compact.then(|| store.last_dot_before_reset(partition))
+    }
+}

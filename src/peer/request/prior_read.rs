@@ -1,0 +1,111 @@
+//! The read that brings the local replica up to date for a write.
+
+use super::Requests;
+use super::operation::{Caller, Machine, PendingWrite, ReadParams, ReplyTo};
+use super::read_mode::ReadMode;
+use crate::broken::mutant;
+use crate::coordinator::Intent;
+use crate::limits::RETRY_AFTER_MS;
+use crate::message::{FailureKind, OperationId};
+use crate::peer::cluster::Cluster;
+use crate::peer::env::Cx;
+use crate::peer::replica::Replica;
+use crate::ring::PartitionId;
+use crate::vclock::{PageRequest, Path};
+
+/// The kind of read that precedes a write.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::peer) enum PriorRead {
+    /// Of this many replicas.
+    Of(usize),
+    /// Of a majority of complete owners.
+    Majority,
+    /// The same, but the write goes on if it fails.
+    Optional,
+    /// An optional read that has failed.
+    Failed,
+}
+
+impl PendingWrite {
+    /// True if the local replica has been updated from a majority, at this path.
+    pub fn has_read_majority(&self, path: &Path) -> bool {
+        matches!(self.caught_up.as_deref(), Some((read, PriorRead::Majority | PriorRead::Optional)) if read.contains(path))
+    }
+
+    /// True if an optional read of this path is worth its wait.
+    pub fn may_read_majority(&self, cx: &Cx<'_>, path: &Path) -> bool {
+        let has_tried =
+            self.has_read_majority(path) || matches!(self.caught_up.as_deref(), Some((_, PriorRead::Of(_) | PriorRead::Failed)));
+        !has_tried && cx.cluster.is_holder(self.partition) && cx.health().has_majority(self.partition)
+    }
+}
+
+impl Requests {
+    /// Suspends a write until a subtree of the local replica has been updated from other owners.
+    pub(super) fn read_first(
+        &mut self,
+        cx: &mut Cx<'_>,
+        replica: &mut Replica,
+        caller: Caller,
+        pending: PendingWrite,
+        path: Path,
+        kind: PriorRead,
+    ) {
+        let partition = pending.partition;
+        let key = pending.key.clone();
+        let must_see = pending
+            .signed
+            .as_ref()
+            .map(|signed| signed.live.clone())
+            .filter(|live| !live.is_empty() && kind != PriorRead::Optional);
+
+        let is_expiry = matches!(pending.intent, Intent::Expire { .. });
+        let mut is_strict = !matches!(kind, PriorRead::Of(_));
+        mutant!(ExpireSloppy, is_strict = false);
+
+        // The write needs the rest of its time.
+        let deadline_ms =
+            if kind == PriorRead::Optional { caller.deadline_ms.midpoint(cx.now.monotonic_ms) } else { caller.deadline_ms };
+
+        let write = self.suspend(cx, caller, PendingWrite { caught_up: Some(Box::new((path.clone(), kind))), ..pending });
+        let params = ReadParams {
+            to: ReplyTo::Write(write),
+            id: cx.next_operation_id(),
+            deadline_ms,
+            partition,
+            key,
+            r: if let PriorRead::Of(r) = kind { r } else { cx.cluster.owners_of(partition).len() / 2 + 1 },
+            is_strict,
+            must_see: must_see.map(Box::new),
+            path,
+            // If the owners agree on a collection, the local replica is up to date without a read of all members.
+            mode: if is_expiry { ReadMode::Cardinality { page: PageRequest::default(), attempts: 0 } } else { ReadMode::Value },
+            last_writer_wins: false,
+            wants_context: false,
+            precedes_write: true,
+        };
+        self.begin_read(cx, replica, params);
+    }
+
+    /// Fails the write, unless its read was optional.
+    pub(super) fn on_prior_read_failed(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId) {
+        if let Some(Machine::PendingWrite(pending)) = self.operations.get_mut(&id).map(|operation| &mut operation.machine)
+            && let Some((_, kind @ PriorRead::Optional)) = pending.caught_up.as_deref_mut()
+        {
+            *kind = PriorRead::Failed;
+            let partition = pending.partition;
+            let key = pending.key.clone();
+            self.resume_write(cx, replica, partition, key, id);
+            return;
+        }
+
+        let message = "too few owners of the key responded to the read that precedes this write: try again later".to_string();
+        self.fail(cx, replica, id, FailureKind::Unavailable, message, RETRY_AFTER_MS);
+    }
+}
+
+/// A majority of the owners, or all live ones if they are fewer: reading first must not refuse a write that can reach its W.
+pub(super) fn live_majority(cluster: &Cluster, partition: PartitionId) -> PriorRead {
+    let owners = cluster.owners_of(partition);
+    PriorRead::Of(owners.iter().filter(|owner| cluster.is_live(**owner)).count().min(owners.len() / 2 + 1))
+}

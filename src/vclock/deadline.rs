@@ -1,0 +1,118 @@
+//! Deadlines: versions that give other versions a new expiry. Those keep their dots, so a change of expiry undoes no delete.
+//!
+//! A deadline is a [`Kind::Term`]. At [`EXPIRY_PATH`] it applies to the whole key, and at any other path to the counter there. Its
+//! value is four little-endian words: `last_born`, `since_ms`, `until` and `digest`.
+
+use super::packed::VersionRef;
+use super::version::Version;
+use super::{Entry, Kind, Leaf, Path, Timestamp};
+use crate::broken::mutant;
+
+/// The protocol that a cluster must require before its values have lives and deadlines.
+pub(crate) const PROTOCOL_LIVES: u16 = 6;
+
+/// The path of the versions that change the expiry of a whole key.
+pub(crate) static EXPIRY_PATH: Path = Path::from_static(b"\x7fhenge:extension\x7f\0");
+
+/// A decoded deadline. Expiries are Unix milliseconds, and 0 is never.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Deadline {
+    pub expiry_ms: u64,
+    /// When it was written.
+    pub time: Timestamp,
+    /// The start of the latest life that it found.
+    pub last_born: Timestamp,
+    /// Deadlines have kept the key alive without a break since this time.
+    pub since_ms: u64,
+    /// The expiry by the hybrid clock, which may be a minute ahead of the wall clock.
+    pub until: Timestamp,
+    /// If it is replicated without its values, the digest of the collection that has them. Otherwise 0.
+    pub digest: u64,
+}
+
+/// The times that decide whether a deadline governs a value. Those of several values can be joined.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) struct Newest {
+    pub born: Timestamp,
+    pub written: Timestamp,
+}
+
+impl Newest {
+    pub fn of(version: &Version) -> Newest {
+        Newest { born: version.deadline().map_or(version.born(), |deadline| deadline.last_born), written: version.time }
+    }
+
+    pub fn join(self, other: Newest) -> Newest {
+        Newest { born: self.born.max(other.born), written: self.written.max(other.written) }
+    }
+}
+
+impl Deadline {
+    #[inline]
+    pub(super) fn decode(VersionRef { kind, value, time, expiry_ms, .. }: VersionRef<'_>) -> Option<Deadline> {
+        let (Kind::Term, ([last_born, since_ms, until, digest], [])) = (kind, value.as_chunks()) else { return None };
+        Some(Deadline {
+            expiry_ms,
+            time,
+            last_born: Timestamp(u64::from_le_bytes(*last_born)),
+            since_ms: u64::from_le_bytes(*since_ms),
+            until: Timestamp(u64::from_le_bytes(*until)),
+            digest: u64::from_le_bytes(*digest),
+        })
+    }
+
+    /// True if a value takes this deadline's expiry in place of its own.
+    #[inline]
+    pub fn governs(&self, value: Newest, own_expiry_ms: u64) -> bool {
+        // A replica that has missed the deadline may have replaced the key.
+        let mut is_later_life = value.born > self.last_born;
+        mutant!(DeadlineGovernsLaterLife, is_later_life = false);
+
+        // A value can arrive after its key has expired and been created again.
+        let mut had_expired = end_ms(own_expiry_ms) <= self.since_ms;
+        mutant!(DeadlineRevivesExpired, had_expired = false);
+
+        // A site that has missed a shorter TTL still acknowledges writes after its end.
+        let mut is_written_later = value.written > self.until && end_ms(own_expiry_ms) > end_ms(self.expiry_ms);
+        mutant!(DeadlineHidesLaterWrite, is_written_later = false);
+
+        !(is_later_life || had_expired || is_written_later)
+    }
+
+    /// The leaf that, written with this deadline's time and expiry, stores it.
+    pub fn to_leaf(self, path: Path) -> Leaf {
+        let words = [self.last_born.0, self.since_ms, self.until.0, self.digest];
+        Leaf { path, kind: Kind::Term, value: words.map(u64::to_le_bytes).concat().into() }
+    }
+}
+
+impl Version {
+    #[inline]
+    pub fn deadline(&self) -> Option<Deadline> {
+        Deadline::decode(self.into())
+    }
+
+    #[inline]
+    pub fn is_deadline(&self) -> bool {
+        self.deadline().is_some()
+    }
+
+    /// True for a deadline of the whole key, or for the extension that preceded it (see `inherited`).
+    #[inline]
+    pub fn is_key_expiry(&self) -> bool {
+        self.kind == Kind::Term && self.path == EXPIRY_PATH
+    }
+}
+
+impl Entry {
+    /// True if only [`PROTOCOL_LIVES`] can have written it.
+    pub(crate) fn has_lives(&self) -> bool {
+        self.live().iter().any(|version| version.has_life() || version.is_deadline())
+    }
+}
+
+/// Orders expiry times, of which 0 is the latest.
+#[inline]
+pub(crate) fn end_ms(expiry_ms: u64) -> u64 {
+    if expiry_ms == 0 { u64::MAX } else { expiry_ms }
+}

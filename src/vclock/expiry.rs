@@ -1,0 +1,167 @@
+//! When each version of an entry expires, and when it may be dropped. Times are Unix milliseconds, and 0 is never.
+
+use super::inherited::Marks;
+use super::version::Version;
+use super::{Deadline, DotSet, EXPIRY_PATH, Entry, Kind, Newest, Path, end_ms};
+use crate::broken::mutant;
+use smallvec::SmallVec;
+use std::collections::BTreeMap;
+
+/// Computes the effective expiries of an entry's versions.
+#[derive(Default)]
+pub(crate) struct Expiries {
+    /// `None` in the usual case that every version has the expiry that it was written with.
+    changes: Option<Box<Changes>>,
+}
+
+#[derive(Default)]
+struct Changes {
+    of_key: SmallVec<[Deadline; 1]>,
+    of_counters: BTreeMap<Path, Vec<Deadline>>,
+    marks: Marks,
+}
+
+impl Expiries {
+    /// `versions` must be sorted by path, then dot.
+    #[inline]
+    pub fn new(versions: &[Version]) -> Expiries {
+        if versions.iter().all(|version| version.kind != Kind::Term) {
+            return Expiries::default();
+        }
+        Expiries::of_part(versions, at_path(versions, &EXPIRY_PATH))
+    }
+
+    /// Like [`Expiries::new`], but valid only for the versions at one path.
+    pub fn at(versions: &[Version], path: &Path) -> Expiries {
+        Expiries::of_part(at_path(versions, path), at_path(versions, &EXPIRY_PATH))
+    }
+
+    /// For all versions of some paths, in an entry that has `of_key` at [`EXPIRY_PATH`].
+    pub fn of_part(versions: &[Version], of_key: &[Version]) -> Expiries {
+        let mut terms = versions.iter().filter(|version| version.kind == Kind::Term && !version.is_key_expiry()).peekable();
+        if of_key.is_empty() && terms.peek().is_none() {
+            return Expiries::default();
+        }
+
+        let mut changes = Box::<Changes>::default();
+        changes.of_key.extend(of_key.iter().filter_map(Version::deadline));
+
+        let mut has_marks = false;
+        for term in terms {
+            match term.deadline() {
+                Some(deadline) => changes.of_counters.entry(term.path.clone()).or_default().push(deadline),
+                None => has_marks = true,
+            }
+        }
+        if has_marks {
+            changes.marks = Marks::new(versions, of_key);
+        }
+        Expiries { changes: Some(changes) }
+    }
+
+    #[inline]
+    pub fn of(&self, version: &Version) -> u64 {
+        self.changes.as_ref().map_or(version.expiry_ms, |changes| changes.apply_to(version))
+    }
+
+    #[inline]
+    pub fn has_expired(&self, version: &Version, wall_ms: u64) -> bool {
+        (1..=wall_ms).contains(&self.of(version))
+    }
+
+    /// True if last-writer-wins hides one of these versions behind a later sibling that has expired.
+    pub fn is_masked(&self, versions: &[Version], version: &Version, wall_ms: u64) -> bool {
+        version.is_plain() && plain_values(versions).any(|winner| self.masks(winner, version) && self.has_expired(winner, wall_ms))
+    }
+
+    /// When one of these versions no longer has any effect: when it has expired, and so have the siblings that it masks.
+    #[inline]
+    pub fn obsolete_ms(&self, versions: &[Version], version: &Version) -> u64 {
+        let mut obsolete_ms = self.of(version);
+        mutant!(ExpiredWinnerReclaimed, return obsolete_ms);
+
+        if obsolete_ms != 0 && version.is_plain() {
+            for loser in plain_values(versions).filter(|loser| self.masks(version, loser)) {
+                obsolete_ms = std::cmp::max_by_key(obsolete_ms, self.of(loser), |expiry_ms| end_ms(*expiry_ms));
+            }
+        }
+        obsolete_ms
+    }
+
+    /// A winner that a deadline has ended is reclaimed with that deadline, so it can mask nothing. Nor does a typed one,
+    /// which may be a large object whose chunks would have to stay.
+    fn masks(&self, winner: &Version, loser: &Version) -> bool {
+        let can_stay = winner.kind != Kind::Typed && self.of(winner) == winner.expiry_ms;
+        can_stay && (winner.time, winner.dot) > (loser.time, loser.dot) && winner.value != loser.value
+    }
+}
+
+impl Changes {
+    fn apply_to(&self, version: &Version) -> u64 {
+        let own_ms = self.marks.expiry_of(version);
+        if version.kind == Kind::Term {
+            return own_ms;
+        }
+
+        // Of concurrent deadlines the longest holds, so that no extension is lost.
+        let longest = |deadlines: &[Deadline]| {
+            let governing = deadlines.iter().filter(|deadline| deadline.governs(Newest::of(version), own_ms));
+            governing.map(|deadline| (deadline.time, deadline.expiry_ms)).max_by_key(|(_, expiry_ms)| end_ms(*expiry_ms))
+        };
+        let of_key = longest(&self.of_key);
+        let of_counter = self.of_counters.get(&version.path).filter(|_| version.kind == Kind::Amount);
+
+        // A counter's deadline cannot supersede that of its key, which other members need. The newer of the two holds.
+        of_key.max(of_counter.and_then(|deadlines| longest(deadlines))).map_or(own_ms, |(_, expiry_ms)| expiry_ms)
+    }
+}
+
+impl Entry {
+    #[inline]
+    pub(crate) fn expiries(&self) -> Expiries {
+        Expiries::new(self.live())
+    }
+
+    /// The values that are obsolete at `wall_ms`, with their markers. Deadlines and counter TTLs are left out: they also hide
+    /// values that this entry lacks.
+    pub(crate) fn expired_dots(&self, wall_ms: u64) -> DotSet {
+        let expiries = self.expiries();
+        let marked: DotSet = self.marked_dots().collect();
+
+        let mut expired = Vec::new();
+        for version in self.live() {
+            let is_marker = (version.is_key_expiry() && !version.is_deadline()) || marked.contains(version.dot);
+            if (version.kind != Kind::Term || is_marker) && (1..=wall_ms).contains(&expiries.obsolete_ms(self.live(), version)) {
+                expired.push(version.dot);
+            }
+        }
+        expired.into_iter().collect()
+    }
+
+    /// True if a last-writer-wins read finds a value.
+    pub(crate) fn has_winner(&self, wall_ms: u64) -> bool {
+        let expiries = self.expiries();
+        let mut values = self.live().iter().filter(|version| version.kind != Kind::Term);
+        values.any(|value| !expiries.has_expired(value, wall_ms) && !expiries.is_masked(self.live(), value, wall_ms))
+    }
+
+    /// True if the last member has been removed and has left the key's expiry, which may be never.
+    pub(crate) fn has_only_key_expiries(&self) -> bool {
+        !self.live().is_empty() && self.live().iter().all(Version::is_key_expiry)
+    }
+}
+
+/// When the expiries of a key without values count as obsolete. The delay of reclaiming lets concurrent additions arrive first.
+pub(crate) fn unused_ms(key_expiries: &[Version]) -> u64 {
+    key_expiries.iter().filter_map(Version::deadline).map(|deadline| deadline.time.wall_ms()).fold(1, u64::max)
+}
+
+/// `versions` must be sorted by path.
+pub(crate) fn at_path<'a>(versions: &'a [Version], path: &Path) -> &'a [Version] {
+    let rest = &versions[versions.partition_point(|version| version.path < *path)..];
+    &rest[..rest.iter().take_while(|version| version.path == *path).count()]
+}
+
+fn plain_values(versions: &[Version]) -> impl Iterator<Item = &Version> {
+    versions.iter().take_while(|version| version.path.is_root()).filter(|version| version.is_plain())
+}
