@@ -54,15 +54,16 @@ class Client:
 
 def measure(client: Client, size: int, requests: int) -> dict[str, float]:
     """Returns the mean milliseconds of each operation on collections of this size."""
-    members = [f"member{number}" for number in range(size)]
+    members = [f"m{number}" for number in range(size)]
     client.command("SADD", f"set{size}", *members)
-    client.request("PUT", f"/doc/doc{size}", dict.fromkeys(members, "value"))
+    client.request("PUT", f"/doc/doc{size}", dict.fromkeys(members, "a"))
     operations: dict[str, Callable[[str], None]] = {
         "SADD": lambda member: client.command("SADD", f"set{size}", member),
         "SISMEMBER": lambda member: client.command("SISMEMBER", f"set{size}", member),
-        "one-field patch": lambda member: client.request("PATCH", f"/doc/doc{size}", {member: "other"}),
-        "HSET in MULTI": lambda member: client.block("HSET", f"doc{size}", member, "third"),
+        "one-field patch": lambda member: client.request("PATCH", f"/doc/doc{size}", {member: "b"}),
+        "HSET in MULTI": lambda member: client.block("HSET", f"doc{size}", member, "c"),
         "path read": lambda member: client.request("GET", f"/doc/doc{size}/{member}"),
+        "EXPIRE": lambda _: client.command("EXPIRE", f"set{size}", "9000"),
     }
     means = {}
     for name, operation in operations.items():
