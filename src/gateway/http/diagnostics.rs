@@ -52,7 +52,7 @@ pub(super) async fn why(Extension(state): Extension<AppState>, request: Request)
     Ok(json_response(StatusCode::OK, &why_json(&explained)))
 }
 
-pub(super) async fn fetch_status(state: &AppState) -> Result<Box<Status>, Problem> {
+async fn fetch_status(state: &AppState) -> Result<Box<Status>, Problem> {
     match state.call(PeerRequest::Status).await? {
         Reply::Status(status) => Ok(status),
         _ => Err(unexpected_reply()),

@@ -85,15 +85,6 @@ impl AppState {
             Problem::new(Kind::Overloaded, "too many large bodies are in flight at this peer; nothing was done").retry_after(1)
         })
     }
-
-    /// True once shutdown has begun.
-    pub(super) async fn is_stopping(&self) -> bool {
-        tokio::select! {
-            biased;
-            () = self.client.stopping() => true,
-            () = std::future::ready(()) => false,
-        }
-    }
 }
 
 /// The internal error for a response of the wrong type, which indicates a bug.

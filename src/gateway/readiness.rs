@@ -1,0 +1,115 @@
+//! Whether clients should be sent to this peer.
+
+use crate::membership::{Phase, RingConfig};
+use crate::message::{Failure, Quorum, Reply, Request, RingTable, Status, ViewState};
+use crate::ring::MemberId;
+use crate::server::LocalClient;
+use std::collections::BTreeSet;
+
+/// Why clients should use another peer.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum NotReady {
+    #[error("the peer is stopping")]
+    Stopping,
+    #[error("the peer is leaving the cluster")]
+    Leaving,
+    #[error("the peer is waiting for a cluster to be formed or joined")]
+    NotFormed,
+    #[error("{0}")]
+    WrongClock(String),
+    /// The peer did not report its state.
+    #[error(transparent)]
+    Failed(Failure),
+}
+
+/// The part of the cluster that this peer can reach.
+pub(super) struct Reach {
+    /// The reachable members, including this peer.
+    pub(super) members: BTreeSet<MemberId>,
+    table: RingTable,
+}
+
+impl Reach {
+    /// Fails if the peer should get no clients, whichever members it can reach.
+    pub(super) async fn check(client: &LocalClient) -> Result<Reach, NotReady> {
+        let report = tokio::select! {
+            biased;
+            () = client.stopping() => None,
+            report = client.ring_report() => report,
+        };
+        let report = report.ok_or(NotReady::Stopping)?;
+        if report.ring.is_some_and(|ring| is_departing(&ring.config, report.me.member)) {
+            return Err(NotReady::Leaving);
+        }
+
+        let Reply::Status(status) = query(client, Request::Status).await? else { unreachable!("a reply matches its request") };
+        if status.member.cluster.is_none() {
+            return Err(NotReady::NotFormed);
+        }
+        if status.gossip.has_wrong_clock() {
+            return Err(NotReady::WrongClock(status.gossip.clock_trouble.unwrap_or_default()));
+        }
+
+        let Reply::Ring(table) = query(client, Request::Ring).await? else { unreachable!("a reply matches its request") };
+        Ok(Reach { members: reachable_members(&status), table })
+    }
+
+    /// Counts the partitions whose reachable owners are fewer than `quorum`.
+    pub(super) fn partitions_without(&self, quorum: Quorum) -> usize {
+        let RingTable { members, owners, .. } = &self.table;
+        let is_reachable =
+            |owner: &&u16| members.get(usize::from(**owner)).is_some_and(|owner| self.members.contains(&owner.member));
+        owners.iter().filter(|owners| owners.iter().filter(is_reachable).count() < quorum.capped_size(owners.len())).count()
+    }
+}
+
+async fn query(client: &LocalClient, request: Request) -> Result<Reply, NotReady> {
+    match client.call(request).await {
+        Reply::Failed(failure) => Err(NotReady::Failed(failure)),
+        reply => Ok(reply),
+    }
+}
+
+/// True once a member's departure is certain: two phases before it refuses requests, to give load balancers some notice.
+fn is_departing(config: &RingConfig, member: MemberId) -> bool {
+    !config.is_participant(member) || (config.is_leaving(member) && config.phase() >= Some(Phase::Switch))
+}
+
+/// As for the coordinator, reachable means linked and not declared dead: gossip alone presumes every member alive after a restart.
+fn reachable_members(status: &Status) -> BTreeSet<MemberId> {
+    let dead: BTreeSet<MemberId> =
+        status.gossip.others.iter().filter(|view| view.state == ViewState::Dead).map(|view| view.member).collect();
+    let linked = status.links.iter().filter(|link| link.up && !dead.contains(&link.member)).map(|link| link.member);
+    linked.chain([status.member.member]).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::membership::Command;
+    use crate::ring::Founder;
+
+    #[test]
+    fn a_leaver_is_ready_only_while_its_departure_can_be_cancelled() {
+        let members = [1, 2].map(|id| Founder {
+            member: MemberId(id),
+            name: String::new(),
+            address: String::new(),
+            zone: String::new(),
+            weight: 1,
+        });
+        let stable = RingConfig {
+            epoch: 0,
+            protocol: 2,
+            members: members.to_vec(),
+            transition: None,
+            evicted: BTreeSet::new(),
+            replicas: None,
+        };
+        let leaving = stable.after(&Command::Reshape(members[..1].to_vec())).unwrap();
+        for config in std::iter::successors(Some(leaving), RingConfig::advanced) {
+            assert!(!is_departing(&config, MemberId(1)));
+            assert_eq!(is_departing(&config, MemberId(2)), config.after(&Command::Cancel).is_err());
+        }
+    }
+}
