@@ -87,6 +87,13 @@ pub struct PeerOptions {
     /// Address of the Redis (RESP) listener
     #[arg(long, env = "HENGE_RESP", value_name = "HOST:PORT", help_heading = "Frontends")]
     pub resp: Option<String>,
+    /// Address that Redis Sentinel clients are given; needed behind NAT or a port mapping [default: where their connection arrived]
+    #[arg(long, env = "HENGE_RESP_ADVERTISE", value_name = "HOST:PORT", help_heading = "Frontends")]
+    pub resp_advertise: Option<String>,
+    /// Sentinel master names to list besides mymaster, for clients that look theirs up in the list, such as redis-py
+    #[arg(long, env = "HENGE_RESP_MASTER_NAMES", value_name = "NAME,...", value_delimiter = ',', help_heading = "Frontends")]
+    #[serde(deserialize_with = "deserialize_list")]
+    pub resp_master_names: Option<Vec<String>>,
     /// Optional Redis commands to allow: batch-multi (MULTI across hash tags), flush (FLUSHDB and FLUSHALL), scripts (Lua)
     #[arg(long, env = "HENGE_RESP_ALLOW", value_name = "FEATURE,...", value_delimiter = ',')]
     #[arg(help_heading = "Frontends")]

@@ -240,12 +240,21 @@ fn gateways(options: &PeerOptions, token: Option<Token>) -> Result<Vec<Gateway>,
     let linearizable = options.resp_linearizable.iter().flatten().map(|prefix| prefix.clone().into()).collect();
     let quorums = resp::Quorums { r: options.resp_r.unwrap_or_default(), w: options.resp_w.unwrap_or_default() };
     let policy = resp::Policy { allowed, linearizable, quorums };
-    let resp = options.resp.clone().map(|listen| resp::gateway_with_policy(listen, insecure, resp::Options { token }, policy));
+    let discovery = discovery(options)?;
+    let resp =
+        options.resp.clone().map(|listen| resp::gateway_with_policy(listen, insecure, resp::Options { token }, policy, discovery));
 
     let domain = |name: &str| name.parse().map_err(|error| Exit::new(Exit::USAGE, format!("invalid --s3-domain: {error}")));
     let domains = items(&options.s3_domain).map(domain).collect::<Result<Vec<s3::Domain>, Exit>>()?;
     let s3 = options.s3.clone().map(|listen| s3::gateway(listen, insecure, domains));
     Ok(http.into_iter().chain(resp).chain(s3).collect())
+}
+
+fn discovery(options: &PeerOptions) -> Result<resp::Discovery, Exit> {
+    let advertise = options.resp_advertise.as_ref().map(|text| checked_address("--resp-advertise", text, check_http_address));
+    let name = |name: &str| name.parse().map_err(|error| Exit::new(Exit::USAGE, format!("invalid --resp-master-names: {error}")));
+    let names = items(&options.resp_master_names).map(name).collect::<Result<_, _>>()?;
+    Ok(resp::Discovery { advertise: advertise.transpose()?, names })
 }
 
 /// Maps a server error to an exit code. A peer that halts itself exits with 1 so that its supervisor sees a failure; invalid

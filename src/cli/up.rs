@@ -85,6 +85,9 @@ pub struct Args {
     /// Host names of the S3 listener besides localhost; clients may then address a bucket as BUCKET.NAME
     #[arg(long, value_name = "NAME,...", value_delimiter = ',', help_heading = "Network")]
     s3_domain: Vec<Domain>,
+    /// Sentinel master names to list besides mymaster, for clients that look theirs up in the list, such as redis-py
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',', help_heading = "Network")]
+    resp_master_names: Vec<resp::MasterName>,
     /// Optional Redis commands to allow: batch-multi (MULTI across hash tags), flush (FLUSHDB and FLUSHALL), scripts (Lua)
     #[arg(long, value_name = "FEATURE,...", value_delimiter = ',', help_heading = "Network")]
     resp_allow: Vec<resp::Feature>,
@@ -239,6 +242,7 @@ impl PeerSpec {
         }
         arguments.extend(args.http_allowed_hosts.iter().map(|host| format!("--http-allowed-hosts={host}")));
         arguments.extend(args.s3_domain.iter().map(|domain| format!("--s3-domain={domain}")));
+        arguments.extend(args.resp_master_names.iter().map(|name| format!("--resp-master-names={name}")));
         arguments.extend(args.resp_allow.iter().map(|feature| format!("--resp-allow={feature}")));
         arguments.extend(args.resp_linearizable.iter().map(|prefix| format!("--resp-linearizable={prefix}")));
         arguments.extend(args.resp_r.map(|r| format!("--resp-r={}", quorum_text(r))));

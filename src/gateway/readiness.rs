@@ -17,6 +17,8 @@ pub(super) enum NotReady {
     NotFormed,
     #[error("{0}")]
     WrongClock(String),
+    #[error("the peer is cut off from a majority of the owners of most partitions")]
+    CutOff,
     /// The peer did not report its state.
     #[error(transparent)]
     Failed(Failure),
@@ -52,6 +54,11 @@ impl Reach {
 
         let Reply::Ring(table) = query(client, Request::Ring).await? else { unreachable!("a reply matches its request") };
         Ok(Reach { members: reachable_members(&status), table })
+    }
+
+    /// The number of partitions in the cluster.
+    pub(super) fn partitions(&self) -> usize {
+        self.table.owners.len()
     }
 
     /// Counts the partitions whose reachable owners are fewer than `quorum`.

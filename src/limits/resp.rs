@@ -96,3 +96,15 @@ pub(crate) const RESP_SCRIPT_LINE_BYTES_MAX: usize = 4 << 10;
 
 /// How long a listener whose W is a number above 1 relies on the number of replicas that it has looked up (milliseconds).
 pub(crate) const RESP_REPLICAS_CACHE_MS: u64 = 1_000;
+
+/// Maximum bytes in a Sentinel master name, a channel or a channel pattern. A connection keeps these outside the buffer budget.
+pub(crate) const SENTINEL_NAME_BYTES_MAX: usize = 256;
+
+/// Maximum subscriptions per connection: enough for each of Sentinel's channels.
+pub(crate) const SENTINEL_SUBSCRIPTIONS_MAX: usize = 64;
+
+/// Interval at which a peer that has had Sentinel clients checks its readiness and its links.
+pub(crate) const SENTINEL_CHECK_MS: u64 = 250;
+
+/// Consecutive failed checks after which a peer closes its Redis connections. A link that is redialled at once must not cause that.
+pub(crate) const SENTINEL_FAILED_CHECKS: u32 = 4;

@@ -62,6 +62,8 @@ const INTENDED: &[(&str, &str, &str, &str)] = &[
 
 /// Commands that Redis 7.0 lacks. `atomic.rs` tests them, and SET's IFEQ and IFNE; `json.rs` tests those of the RedisJSON module.
 const NEWER: [&str; 5] = ["delex", "delifeq", "json.del", "json.get", "json.set"];
+/// Commands that henge runs as Redis Sentinel does, not as a server. `sentinel.rs` tests them.
+const SENTINEL: [&str; 5] = ["psubscribe", "punsubscribe", "sentinel", "subscribe", "unsubscribe"];
 /// Commands that Redis runs only in a cluster. `quorums.rs` tests them.
 const CLUSTER_ONLY: [&str; 2] = ["readonly", "readwrite"];
 
@@ -125,6 +127,7 @@ const SCRIPTS: &[&str] = &[
     "CLIENT GETNAME; CLIENT SETNAME n; client getname; CLIENT SETNAME é; CLIENT SETNAME ''; CLIENT GETNAME; CLIENT ID",
     "CLIENT NO-EVICT off; CLIENT REPLY ON; CLIENT TRACKING OFF; CLIENT GETREDIR",
     "CLIENT LIST TYPE pubsub; CLIENT LIST TYPE x; CLIENT LIST ID 999999; CLIENT LIST ID x; CLIENT LIST ID; CLIENT LIST x",
+    "ROLE; MULTI; ROLE; EXEC",
     "COMMAND COUNT; COMMAND INFO x; COMMAND DOCS x; COMMAND LIST x; COMMAND LIST FILTERBY PATTERN STRL*; COMMAND LIST FILTERBY MODULE x",
     "CONFIG GET timeout; CONFIG GET x; CONFIG GET maxmemory-pol*",
     "SET a v KEEPTTL KEEPTTL; SET a v EX; EXPIRE a 1 x; MSET a v a; SCAN 0 MATCH",
@@ -469,8 +472,12 @@ async fn the_serial_orders_of_raced_writes_end_as_in_redis() {
 async fn check_every_command(mut pair: Pair) {
     let seed = std::env::var("HENGE_TEST_SEED").map_or(1, |seed| seed.parse().expect("HENGE_TEST_SEED is a number"));
     let supported = pair.henge.call("COMMAND LIST").await;
-    let supported: BTreeSet<String> =
-        supported.trim_matches(['[', ']']).split(' ').filter(|name| !NEWER.contains(name)).map(str::to_string).collect();
+    let supported: BTreeSet<String> = supported
+        .trim_matches(['[', ']'])
+        .split(' ')
+        .filter(|name| !NEWER.contains(name) && !SENTINEL.contains(name))
+        .map(str::to_string)
+        .collect();
     for name in &supported {
         pair.check_arity(name).await;
     }

@@ -84,6 +84,7 @@ const RESP: &[(Need, &str)] = &[
         Need::Read,
         "get a:k, getrange a:k 0 1, substr a:k 0 1, strlen a:k, mget both:k a:k, exists both:k a:k, touch both:k a:k, type a:k",
     ),
+    (Need::AnyToken, "role, sentinel masters, subscribe +switch-master, psubscribe *, unsubscribe, punsubscribe"),
     (Need::Read, "ttl a:k, pttl a:k, expiretime a:k, pexpiretime a:k, scan 0 match a:*, keys a:*"),
     (Need::Read, "scard a:s, sismember a:s x, smismember a:s x, smembers a:s, sscan a:s 0"),
     (Need::Read, "hget a:h f, hmget a:h f, hexists a:h f, hstrlen a:h f, hgetall a:h, hkeys a:h, hvals a:h, hlen a:h, hscan a:h 0"),

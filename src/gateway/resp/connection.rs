@@ -10,6 +10,7 @@ use super::framing::{Bounds, Frame};
 use super::frontend::{PerThread, Shared, add};
 use super::input::Input;
 use super::script_host::{Output, ScriptHost};
+use super::sentinel::Arrival;
 use super::session::Session;
 use super::streamed::StreamedReply;
 use crate::limits;
@@ -65,7 +66,9 @@ enum Event {
     Streamed(std::result::Result<(), Failure>),
     Readable,
     Writable,
-    /// Shutdown has begun.
+    /// Messages for a subscriber.
+    Published(Response),
+    /// Shutdown has begun, or the peer sends its clients elsewhere.
     Stopping,
     /// A timer has expired.
     Timeout,
@@ -75,9 +78,12 @@ enum Event {
 pub(super) async fn serve(thread: Rc<PerThread>, socket: Socket, address: SocketAddr) {
     add(&thread.shared.stats.connections, 1);
 
+    // This fails only if the connection has been reset.
+    let Ok(local) = socket.tcp().local_addr() else { return };
+
     let queue = Queue::default();
     let scripts = Rc::new(ScriptHost::new(thread.shared.clone(), queue.oldest_flag()));
-    let mut session = Session::new(&thread, address, socket.tcp());
+    let mut session = Session::new(&thread, address, Arrival { local, is_tls: socket.is_tls() });
     session.commands.set_script_host(scripts.clone());
 
     let mut connection = Connection {
@@ -108,7 +114,14 @@ pub(super) async fn serve(thread: Rc<PerThread>, socket: Socket, address: Socket
 impl Connection {
     async fn run(&mut self, lifecycle: &LocalClient) -> Result<()> {
         let shared = self.shared.clone();
-        let stopping = lifecycle.stopping();
+        let mut evictions = shared.sentinel.monitor.evictions();
+        let stopping = async {
+            tokio::select! {
+                biased;
+                () = lifecycle.stopping() => {}
+                _ = evictions.changed() => {}
+            }
+        };
         tokio::pin!(stopping);
         loop {
             let needs_input = self.dispatch_buffered();
@@ -143,15 +156,18 @@ impl Connection {
             let deadline = self.deadline(lacks_memory);
             let (is_streaming, client) = (self.streamed.is_active(), self.session.commands.backend());
             self.scripts.set_output(self.output());
+            let takes_messages = self.session.sentinel.is_subscribed() && has_capacity && self.rejected.is_none();
             let event = tokio::select! {
                 biased;
                 () = poll_fn(|context| poll_response(&mut self.queue, can_buffer && !is_streaming, context)),
                     if !self.queue.is_empty() => Event::Completed,
                 result = poll_fn(|context| self.streamed.poll(client, &shared.stats, &mut self.out, context)),
                     if can_buffer && is_streaming => Event::Streamed(result),
+                // Before input: a stopping peer would refuse a command that the client can instead resend to another.
+                () = &mut stopping, if !self.closing => Event::Stopping,
                 ready = self.socket.reader.readable(), if reads => ready.map(|()| Event::Readable)?,
                 ready = self.socket.writer.writable(), if !self.out.is_empty() => ready.map(|()| Event::Writable)?,
-                () = &mut stopping, if !self.closing => Event::Stopping,
+                messages = self.session.sentinel.next_messages(), if takes_messages => Event::Published(messages),
                 () = self.session.expulsion.as_mut() => return Ok(()),
                 () = async { sleep_until(deadline.unwrap_or_else(Instant::now)).await }, if deadline.is_some() => Event::Timeout,
             };
@@ -173,6 +189,7 @@ impl Connection {
                         tokio::task::yield_now().await;
                     }
                 }
+                Event::Published(messages) => self.queue.push_response(messages, self.session.protocol),
                 Event::Stopping => self.closing = true,
                 Event::Timeout
                     if lacks_memory && self.rejected.is_none() && has_expired(self.blocked_since, limits::DRAIN_DEADLINE_MS) =>

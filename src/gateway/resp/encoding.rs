@@ -49,6 +49,11 @@ impl Response {
             Response::NullArray => out.put_slice(b"*-1\r\n"),
             Response::Array(items) => put_items(out, b'*', items, protocol),
             Response::Set(items) => put_items(out, if protocol == Protocol::Three { b'~' } else { b'*' }, items, protocol),
+            Response::Pushes(messages) => {
+                for message in messages {
+                    put_items(out, if protocol == Protocol::Three { b'>' } else { b'*' }, message, protocol);
+                }
+            }
             Response::Map(pairs) => {
                 match protocol {
                     Protocol::Three => put_length(out, b'%', pairs.len()),
@@ -140,6 +145,7 @@ mod tests {
             (Response::Array(vec![Response::Null, Response::count(2)]), "*2\r\n$-1\r\n:2\r\n", "*2\r\n_\r\n:2\r\n"),
             (Response::Array(vec![]), "*0\r\n", "*0\r\n"),
             (Response::Set(vec![Response::bulk("a")]), "*1\r\n$1\r\na\r\n", "~1\r\n$1\r\na\r\n"),
+            (Response::Pushes(vec![vec![Response::count(1)]; 2]), "*1\r\n:1\r\n*1\r\n:1\r\n", ">1\r\n:1\r\n>1\r\n:1\r\n"),
             (Response::Map(pair), "*2\r\n$1\r\na\r\n:1\r\n", "%1\r\n$1\r\na\r\n:1\r\n"),
         ] {
             assert_eq!(encode(&response, Protocol::Two), two);

@@ -2,6 +2,7 @@
 
 use super::client_info::ClientInfo;
 use super::script_host::ScriptLanes;
+use super::sentinel::Sentinel;
 use crate::gateway::authenticator::Authenticator;
 use crate::limits;
 use crate::ops::redis::{self, Policy};
@@ -16,6 +17,7 @@ use std::time::{Duration, Instant};
 pub(super) struct Shared {
     pub(super) commands: Arc<redis::Global>,
     pub(super) scripts: ScriptLanes,
+    pub(super) sentinel: Sentinel,
     clients: Mutex<BTreeMap<i64, Arc<ClientInfo>>>,
     pub(super) stats: Stats,
     pub(super) connections_max: usize,
@@ -71,11 +73,18 @@ impl PerThread {
 
 impl Shared {
     /// `bytes_max` is the frontend's memory limit.
-    pub(super) fn new(address: String, connections_max: usize, bytes_max: usize, policy: &Policy) -> Arc<Shared> {
+    pub(super) fn new(
+        address: String,
+        connections_max: usize,
+        bytes_max: usize,
+        policy: &Policy,
+        sentinel: Sentinel,
+    ) -> Arc<Shared> {
         let commands = Arc::new(redis::Global::new(rand::random()));
         Arc::new(Shared {
             scripts: ScriptLanes::start(policy, &commands, bytes_max),
             commands,
+            sentinel,
             clients: Mutex::default(),
             stats: Stats::default(),
             connections_max,

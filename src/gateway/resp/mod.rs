@@ -1,7 +1,7 @@
 //! The Redis frontend (RESP 2 and 3). docs/use/redis.md lists the supported commands and how they differ from Redis.
 //!
 //! [`framing`] parses commands, `crate::ops::redis` runs them, and `encoding` encodes their responses. The commands that concern
-//! the connection or the server are in `session` and `server_info`.
+//! the connection or the server are in `session`, `server_info` and `sentinel`.
 //!
 //! The codec is implemented here because the maintained crate, `redis-protocol`, recurses without limit on nested arrays and
 //! encodes some integers with an extra byte. `tests/resp.rs` uses that crate to decode our responses.
@@ -17,6 +17,7 @@ mod inline;
 mod input;
 mod script_host;
 mod script_pool;
+mod sentinel;
 mod server_info;
 mod session;
 mod streamed;
@@ -31,6 +32,8 @@ pub(crate) use crate::ops::redis::{Policy, Quorums};
 pub use crate::ops::redis::{glob, json_path};
 use crate::server::{Gateway, LocalClient};
 use frontend::{PerThread, Shared};
+use sentinel::Sentinel;
+pub(crate) use sentinel::{Discovery, MasterName};
 use std::rc::Rc;
 use tokio::net::TcpListener;
 
@@ -49,26 +52,39 @@ pub fn gateway(listen: String, insecure: bool, options: Options) -> Gateway {
 
 /// Like [`gateway`], with some of the features that are off by default.
 pub fn gateway_allowing(listen: String, insecure: bool, options: Options, allowed: Vec<Feature>) -> Gateway {
-    gateway_with_policy(listen, insecure, options, Policy { allowed, ..Policy::default() })
+    gateway_with_policy(listen, insecure, options, Policy { allowed, ..Policy::default() }, Discovery::default())
 }
 
 /// Like [`gateway`], with all settings of the commands.
-pub(crate) fn gateway_with_policy(listen: String, insecure: bool, options: Options, policy: Policy) -> Gateway {
+pub(crate) fn gateway_with_policy(
+    listen: String,
+    insecure: bool,
+    options: Options,
+    policy: Policy,
+    discovery: Discovery,
+) -> Gateway {
     const REFUSALS: Refusals = Refusals {
         busy: b"-ERR max number of clients reached\r\n",
         plaintext: b"-ERR this port requires TLS: use rediss:// or redis-cli --tls\r\n",
     };
+    let sentinel = Sentinel::new(discovery, &listen, policy.quorums);
     let serve = move |listener: TcpListener, client: LocalClient, connections_max| {
         let address = listener.local_addr().map(|address| address.to_string()).unwrap_or_default();
         let authenticator = Authenticator::new(&listener, client.clone(), options.token);
-        let shared = Shared::new(address, connections_max, client.bytes_max(), &policy);
+        let shared = Shared::new(address, connections_max, client.bytes_max(), &policy, sentinel);
+        let monitor = shared.sentinel.monitor.clone().run(client.clone());
         let start_thread = move |client: LocalClient| {
             let requests_max = (RESP_REQUESTS_MAX / client.workers().len()).max(RESP_THREAD_REQUESTS_MIN);
             let thread =
                 Rc::new(PerThread::new(&shared, authenticator.with_client(client.limited_to(requests_max)), policy.clone()));
             move |socket, address| connection::serve(thread.clone(), socket, address)
         };
-        Box::pin(serve_listener(listener, client, connections_max, REFUSALS, start_thread)) as _
+        Box::pin(async move {
+            tokio::select! {
+                () = serve_listener(listener, client, connections_max, REFUSALS, start_thread) => {}
+                never = monitor => match never {},
+            }
+        }) as _
     };
     Gateway { name: "resp", listen, insecure, serve: Box::new(serve) }
 }

@@ -24,6 +24,17 @@ pub(super) fn ping(args: &Args) -> CommandResult {
     }
 }
 
+/// `PING [text]` on a RESP 2 connection that has subscriptions, where the reply has the form of a message.
+pub(super) fn subscriber_ping(args: &Args) -> CommandResult {
+    let text = if args.len() == 1 { Response::bulk("") } else { ping(args)? };
+    Ok(Response::Array(vec![Response::bulk("pong"), text]))
+}
+
+/// `ROLE`: a master at replication offset 0, without replicas.
+pub(super) fn role() -> Response {
+    Response::Array(vec![Response::bulk("master"), Response::Integer(0), Response::Array(Vec::new())])
+}
+
 /// `TIME`.
 pub(super) fn time() -> Response {
     Response::time(wall_ms())

@@ -3,6 +3,7 @@
 use super::client_info::ClientInfo;
 use super::encoding::Protocol;
 use super::frontend::PerThread;
+use super::sentinel::{Arrival, Kind, SentinelSession};
 use super::server_info;
 use crate::auth::{Action, Token};
 use crate::ops::redis::{self, Args, CommandResult, Connection, KeyAccess, Local, Response, Step, parse_integer, syntax_error};
@@ -14,13 +15,13 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use tokio::net::TcpStream;
 use tokio::time::Instant;
 
 /// The state of one connection.
 pub(super) struct Session {
     thread: Rc<PerThread>,
     pub(super) commands: redis::Session<LocalClient>,
+    pub(super) sentinel: SentinelSession,
     /// Completes if the connection must close because its token was revoked.
     pub(super) expulsion: Pin<Box<dyn Future<Output = ()>>>,
     pub(super) info: Arc<ClientInfo>,
@@ -46,6 +47,10 @@ impl Connection for Session {
         self.is_authenticated
     }
 
+    fn is_subscriber_only(&self) -> bool {
+        self.sentinel.is_subscribed() && self.protocol == Protocol::Two
+    }
+
     fn has_spare_budget(&self) -> bool {
         self.thread.shared.has_spare_budget()
     }
@@ -67,7 +72,10 @@ impl Connection for Session {
                     server_info::info(self.local_client().clone(), self.thread.shared.clone(), self.commands.quorums(), args);
                 return Step::Async(Box::pin(info), KeyAccess::Nothing);
             }
+            Local::Ping if self.is_subscriber_only() => server_info::subscriber_ping(&args),
             Local::Ping => server_info::ping(&args),
+            Local::Psubscribe => self.sentinel.subscribe(Kind::Pattern, &args[1..]),
+            Local::Punsubscribe => self.sentinel.unsubscribe(Kind::Pattern, &args[1..]),
             Local::Quit => return Step::Close(Response::OK),
             Local::Readonly => {
                 self.commands.read_one_replica();
@@ -78,21 +86,25 @@ impl Connection for Session {
                 Ok(Response::OK)
             }
             Local::Reset => self.reset(),
+            Local::Role => Ok(server_info::role()),
             Local::Select => select(&args),
+            Local::Sentinel => return self.sentinel.command(&args).unwrap_or_else(Step::Response),
+            Local::Subscribe => self.sentinel.subscribe(Kind::Channel, &args[1..]),
             Local::Time => Ok(server_info::time()),
+            Local::Unsubscribe => self.sentinel.unsubscribe(Kind::Channel, &args[1..]),
         };
         Step::Response(result.unwrap_or_else(|error| error))
     }
 }
 
 impl Session {
-    pub(super) fn new(thread: &Rc<PerThread>, address: SocketAddr, stream: &TcpStream) -> Session {
-        let local = stream.local_addr().map(|local| local.to_string()).unwrap_or_default();
-        let info = Arc::new(ClientInfo::new(thread.shared.next_client_id(), address.to_string(), local));
+    pub(super) fn new(thread: &Rc<PerThread>, address: SocketAddr, arrival: Arrival) -> Session {
+        let info = Arc::new(ClientInfo::new(thread.shared.next_client_id(), address.to_string(), arrival.local.to_string()));
         thread.shared.clients().insert(info.id, info.clone());
         let mut session = Session {
             thread: thread.clone(),
             commands: redis::Session::new(thread.authenticator.unrestricted().clone(), thread.commands.clone()),
+            sentinel: SentinelSession::new(thread.clone(), arrival),
             last_command: Cell::new("NULL"),
             expulsion: Box::pin(std::future::pending()),
             info,
@@ -221,6 +233,7 @@ impl Session {
         self.act_as(self.thread.authenticator.anonymous());
         self.commands.multi = Default::default();
         self.commands.reset_quorums();
+        self.sentinel.reset();
         self.since = Instant::now();
         self.info.details().name.clear();
         Ok(Response::Simple("RESET"))

@@ -88,12 +88,18 @@ pub enum Local {
     Hello,
     Info,
     Ping,
+    Psubscribe,
+    Punsubscribe,
     Quit,
     Readonly,
     Readwrite,
     Reset,
+    Role,
     Select,
+    Sentinel,
+    Subscribe,
     Time,
+    Unsubscribe,
 }
 
 /// The first eight bytes of a name in lower case, as an integer with the same order.

@@ -6,6 +6,7 @@ use super::database::{Database, Mode};
 use super::feature::Feature;
 use super::multi::{self, Multi};
 use super::plain::{Plain, Runner};
+use super::property::Flag;
 use super::queue::{CommandFuture, KeyAccess};
 use super::quorums::Quorums;
 use super::response::{Response, wrong_arity};
@@ -27,6 +28,11 @@ pub trait Connection {
 
     /// True if the client has authenticated or no token is required.
     fn is_authenticated(&self) -> bool;
+
+    /// True if it has subscriptions in RESP 2, where a client cannot tell their messages from replies.
+    fn is_subscriber_only(&self) -> bool {
+        false
+    }
 
     /// True if it may buffer more commands that cannot run yet.
     fn has_spare_budget(&self) -> bool;
@@ -145,6 +151,13 @@ fn admit<C: Connection>(
     connection.record_command(command.name);
     if !command.accepts_count(args.len()) {
         return Err(wrong_arity(command.name));
+    }
+
+    if connection.is_subscriber_only() && !command.has(Flag::WhileSubscribed) {
+        return Err(Response::error(format!(
+            "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",
+            command.name
+        )));
     }
 
     check(&connection.session().db, command, args)?;

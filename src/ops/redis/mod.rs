@@ -41,7 +41,7 @@ mod string_options;
 mod strings;
 mod table;
 mod text;
-mod unsupported;
+pub(crate) mod unsupported;
 mod update;
 
 pub use backend::{Authorizer, RedisBackend, Uploaded};

@@ -11,6 +11,7 @@ pub(super) enum Group {
     Generic,
     Hashes,
     Json,
+    PubSub,
     Scripting,
     Server,
     Sets,
@@ -27,6 +28,10 @@ pub(super) enum Flag {
     NoAuth,
     /// Runs at once, even after MULTI.
     NotQueued,
+    /// Is refused after MULTI.
+    NoBlock,
+    /// Runs on a RESP 2 connection that has subscriptions.
+    WhileSubscribed,
     /// Describes the server or its clients. A block limits the total size of such replies.
     Introspection,
     /// Runs a script that must not write.
@@ -89,6 +94,7 @@ impl Group {
             Group::Generic => "generic",
             Group::Hashes => "hash",
             Group::Json => "json",
+            Group::PubSub => "pubsub",
             Group::Scripting => "scripting",
             Group::Server => "server",
             Group::Sets => "set",

@@ -35,6 +35,8 @@ pub enum Response {
     Map(Vec<(Response, Response)>),
     /// A set; an array in RESP 2.
     Set(Vec<Response>),
+    /// Consecutive push messages; arrays in RESP 2. It is never inside another response.
+    Pushes(Vec<Vec<Response>>),
 }
 
 impl Response {
@@ -93,6 +95,7 @@ impl Response {
             Response::Object(manifest, _) => size_of::<Manifest>() + manifest.content_type.len(),
             Response::Text(text) | Response::Status(text) => text.len(),
             Response::Array(items) | Response::Set(items) => items.iter().map(Response::bytes).sum(),
+            Response::Pushes(messages) => messages.iter().flatten().map(Response::bytes).sum(),
             Response::Map(pairs) => pairs.iter().map(|(name, value)| name.bytes() + value.bytes()).sum(),
         };
         FRAME + payload

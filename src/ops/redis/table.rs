@@ -8,8 +8,10 @@ use super::command::Handler::{self, Flush, Read, Scan, Script, Transaction, Writ
 use super::command::Keys::{self, All, Counted, First, Pairs};
 use super::command::{Command, Local};
 use super::multi::{self, Control};
-use super::property::Flag::{self, Introspection, NoAuth, NotQueued, OneTransaction, ReadOnlyScript, ScriptByDigest, SeveralReads};
-use super::property::Group::{self, Connection, Generic, Hashes, Json, Scripting, Server, Sets, Strings, Transactions};
+use super::property::Flag::{
+    self, Introspection, NoAuth, NoBlock, NotQueued, OneTransaction, ReadOnlyScript, ScriptByDigest, SeveralReads, WhileSubscribed,
+};
+use super::property::Group::{self, Connection, Generic, Hashes, Json, PubSub, Scripting, Server, Sets, Strings, Transactions};
 use super::property::{Members, PlainForm, TypeGuard};
 use super::{atomic, counters, expiry, floats, flush, hashes, json, keys, rename, scan, script, sets, strings, unsupported};
 
@@ -90,7 +92,7 @@ impl<B: RedisBackend> Command<B> {
         refuse("acl", unsupported::SERVER),
         command("append", Strings, 3, First, Write(run!(atomic::append)), "Appends to a value."),
         refuse("asking", unsupported::CLUSTER),
-        local("auth", Connection, -2, Local::Auth, "Authenticates with a token.").flags(&[NoAuth]),
+        local("auth", Connection, -2, Local::Auth, "Authenticates with a token.").flags(&[NoAuth, NoBlock]),
         refuse("bgrewriteaof", unsupported::SERVER),
         refuse("bgsave", unsupported::SERVER),
         refuse("bitcount", unsupported::BITS),
@@ -189,7 +191,8 @@ impl<B: RedisBackend> Command<B> {
         command("hdel", Hashes, -3, First, Write(update!(hashes::hdel)), "Deletes fields of a hash.")
             .plain(PlainForm::Update(hashes::hdel))
             .members(Members::All),
-        local("hello", Connection, -1, Local::Hello, "Selects the protocol, authenticates and names the client.").flags(&[NoAuth]),
+        local("hello", Connection, -1, Local::Hello, "Selects the protocol, authenticates and names the client.")
+            .flags(&[NoAuth, NoBlock]),
         command("hexists", Hashes, 3, First, Read(run!(hashes::hexists)), "Tests whether a hash has a field.")
             .members(Members::First),
         refuse_in("hexpire", Hashes, unsupported::FIELD_EXPIRY),
@@ -328,25 +331,28 @@ impl<B: RedisBackend> Command<B> {
         refuse("pfadd", unsupported::KIND),
         refuse("pfcount", unsupported::KIND),
         refuse("pfmerge", unsupported::KIND),
-        local("ping", Server, -1, Local::Ping, "Tests the connection."),
+        local("ping", Server, -1, Local::Ping, "Tests the connection.").flags(&[WhileSubscribed]),
         command("psetex", Strings, 4, First, Write(run!(strings::psetex)), "Sets a value with a TTL in milliseconds.")
             .plain(PlainForm::SetMilliseconds)
             .type_guard(TypeGuard::Always),
-        refuse("psubscribe", unsupported::CHANNEL),
+        local("psubscribe", PubSub, -2, Local::Psubscribe, "Subscribes to Sentinel events by pattern.")
+            .flags(&[NoBlock, WhileSubscribed]),
         refuse("psync", unsupported::SERVER),
         command("pttl", Generic, 2, First, Read(run!(expiry::pttl)), "Returns a key's remaining TTL in milliseconds."),
         refuse("publish", unsupported::CHANNEL),
         refuse("pubsub", unsupported::CHANNEL),
-        refuse("punsubscribe", unsupported::CHANNEL),
-        local("quit", Connection, -1, Local::Quit, "Closes the connection.").flags(&[NoAuth, NotQueued]),
+        local("punsubscribe", PubSub, -1, Local::Punsubscribe, "Ends subscriptions to patterns.")
+            .flags(&[NoBlock, WhileSubscribed]),
+        local("quit", Connection, -1, Local::Quit, "Closes the connection.").flags(&[NoAuth, NotQueued, WhileSubscribed]),
         refuse("randomkey", unsupported::RANDOM),
         local("readonly", Server, 1, Local::Readonly, "Makes the connection's reads ask one replica."),
         local("readwrite", Server, 1, Local::Readwrite, "Restores the listener's read quorum."),
         command("rename", Generic, 3, All, Write(run_staged!(rename::rename)), "Renames a key within its hash tag."),
         command("renamenx", Generic, 3, All, Write(run_staged!(rename::renamenx)), "Renames a key, unless the new name exists."),
         refuse("replicaof", unsupported::SERVER),
-        local("reset", Connection, 1, Local::Reset, "Resets the connection state.").flags(&[NoAuth, NotQueued]),
+        local("reset", Connection, 1, Local::Reset, "Resets the connection state.").flags(&[NoAuth, NotQueued, WhileSubscribed]),
         refuse("restore", unsupported::DUMP),
+        local("role", Server, 1, Local::Role, "Returns the role of every peer: master."),
         refuse("rpop", unsupported::LIST),
         refuse("rpoplpush", unsupported::LIST),
         refuse("rpush", unsupported::LIST),
@@ -362,6 +368,7 @@ impl<B: RedisBackend> Command<B> {
         refuse("sdiff", unsupported::SET),
         refuse("sdiffstore", unsupported::SET),
         local("select", Server, 2, Local::Select, "Selects database 0, the only one."),
+        local("sentinel", Server, -2, Local::Sentinel, "Names this peer as the master, if it is ready.").flags(&[NoBlock]),
         command("set", Strings, -3, First, Write(run!(strings::set)), "Sets a value, with an optional condition and expiry.")
             .plain(PlainForm::Set)
             .type_guard(TypeGuard::UnlessSetReads),
@@ -402,7 +409,7 @@ impl<B: RedisBackend> Command<B> {
         command("sscan", Sets, -3, First, Read(run!(sets::sscan)), "Iterates over the members of a set."),
         refuse("ssubscribe", unsupported::CHANNEL),
         command("strlen", Strings, 2, First, Read(run!(strings::strlen)), "Returns the length of a value in bytes."),
-        refuse("subscribe", unsupported::CHANNEL),
+        local("subscribe", PubSub, -2, Local::Subscribe, "Subscribes to Sentinel events.").flags(&[NoBlock, WhileSubscribed]),
         command("substr", Strings, 4, First, Read(run!(strings::getrange)), "Alias of GETRANGE."),
         refuse("sunion", unsupported::SET),
         refuse("sunionstore", unsupported::SET),
@@ -416,7 +423,7 @@ impl<B: RedisBackend> Command<B> {
         command("unlink", Generic, -2, All, Write(run!(keys::del)), "Deletes keys, not atomically.")
             .plain(PlainForm::Delete)
             .type_guard(TypeGuard::Always),
-        refuse("unsubscribe", unsupported::CHANNEL),
+        local("unsubscribe", PubSub, -1, Local::Unsubscribe, "Ends subscriptions to channels.").flags(&[NoBlock, WhileSubscribed]),
         command("unwatch", Transactions, 1, Keys::None, Transaction(Control::Unwatch), "Forgets the watched keys."),
         refuse("wait", unsupported::WAIT),
         refuse("waitaof", unsupported::WAIT),

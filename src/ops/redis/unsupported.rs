@@ -30,8 +30,8 @@ pub(super) const SORTED: &str = "ERR sorted sets are not supported: use a set (S
     are named in the order you want (SCAN returns keys in order)";
 /// Unsupported set operations.
 pub(super) const SET: &str = "ERR not supported for sets: use SMEMBERS, SADD and SREM, and combine sets in the client";
-/// Pub/sub.
-pub(super) const CHANNEL: &str =
+/// Pub/sub, apart from subscriptions to Sentinel's events.
+pub(crate) const CHANNEL: &str =
     "ERR publish and subscribe are not supported: henge replicates only stored data. Use a message broker";
 /// COPY and MOVE.
 pub(super) const COPY: &str =

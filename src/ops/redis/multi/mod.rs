@@ -200,7 +200,7 @@ pub(super) fn enqueue<C: Connection>(connection: &mut C, command: &'static Comma
     let has_spare_budget = connection.has_spare_budget();
     let multi = &mut connection.session().multi;
 
-    if !command.needs_authentication() {
+    if command.has(Flag::NoBlock) {
         return multi.refuse(Some(command), Response::error("ERR Command not allowed inside a transaction"));
     }
     if let Err(error) = multi.admit(has_spare_budget, bytes) {

@@ -67,6 +67,7 @@ impl<'a> Converter<'a> {
             Response::Bulk(bytes) => self.string(bytes),
             Response::Text(text) => self.string(text.as_bytes()),
             Response::Object(..) => Err(Abort::LargeObject),
+            Response::Pushes(_) => unreachable!("scripts cannot subscribe"),
             Response::Null | Response::NullArray => Ok(Value::Boolean(false)),
             Response::Array(items) | Response::Set(items) => self.list(items, Self::response_to_lua),
             Response::Map(pairs) => self.list(pairs.iter().flat_map(|(name, value)| [name, value]), Self::response_to_lua),

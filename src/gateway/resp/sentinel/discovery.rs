@@ -1,0 +1,147 @@
+//! The master names and the address under which Sentinel clients find this peer.
+
+use crate::limits::SENTINEL_NAME_BYTES_MAX;
+use crate::server::LocalClient;
+use crate::transport::host_of;
+use bytes::Bytes;
+use std::collections::BTreeSet;
+use std::fmt;
+use std::net::{IpAddr, SocketAddr};
+use std::str::FromStr;
+use std::sync::Once;
+
+/// The name in Redis's sample configuration, which most applications keep.
+const DEFAULT_NAME: &str = "mymaster";
+
+/// The settings of a listener's Sentinel commands.
+#[derive(Default)]
+pub(crate) struct Discovery {
+    /// The `HOST:PORT` to give to clients, already validated. By default it depends on the connection.
+    pub(crate) advertise: Option<String>,
+    /// The names to list besides the default one.
+    pub(crate) names: Vec<MasterName>,
+}
+
+/// A name that `SENTINEL MASTERS` lists.
+#[derive(Clone, Debug)]
+pub(crate) struct MasterName(String);
+
+#[derive(Debug, thiserror::Error)]
+#[error("{0:?} is not a master name: use 1 to {SENTINEL_NAME_BYTES_MAX} bytes, without spaces or control characters")]
+pub(crate) struct ParseMasterNameError(String);
+
+/// How a connection reached the listener.
+#[derive(Clone, Copy)]
+pub(in crate::gateway::resp) struct Arrival {
+    /// This peer's end of the connection. It is never a wildcard.
+    pub(in crate::gateway::resp) local: SocketAddr,
+    pub(in crate::gateway::resp) is_tls: bool,
+}
+
+/// An address in Sentinel's form, in which an IPv6 host has no brackets.
+#[derive(Clone)]
+pub(super) struct Address {
+    pub(super) host: String,
+    pub(super) port: u16,
+}
+
+/// Chooses the address to give to a client.
+pub(super) struct Advertiser {
+    configured: Option<Address>,
+    /// The listener's host, if it was given as a name.
+    listen_name: Option<String>,
+    certificate_warning: Once,
+}
+
+impl Discovery {
+    pub(super) fn listed_names(&self) -> Vec<Bytes> {
+        let names: BTreeSet<&str> = self.names.iter().map(|name| name.0.as_str()).chain([DEFAULT_NAME]).collect();
+        names.into_iter().map(|name| name.to_string().into()).collect()
+    }
+}
+
+impl FromStr for MasterName {
+    type Err = ParseMasterNameError;
+
+    fn from_str(name: &str) -> Result<MasterName, ParseMasterNameError> {
+        // Clients split Sentinel's messages at spaces.
+        let has_separator = name.contains(char::is_whitespace) || name.contains(char::is_control);
+        if has_separator || !(1..=SENTINEL_NAME_BYTES_MAX).contains(&name.len()) {
+            return Err(ParseMasterNameError(name.to_string()));
+        }
+        Ok(MasterName(name.to_string()))
+    }
+}
+
+impl fmt::Display for MasterName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl Advertiser {
+    pub(super) fn new(advertise: Option<&str>, listen: &str) -> Advertiser {
+        let parse =
+            |address: &str| Some(Address { host: host_of(address).into(), port: address.rsplit_once(':')?.1.parse().ok()? });
+        let listen_host = host_of(listen);
+        Advertiser {
+            configured: advertise.and_then(parse),
+            listen_name: listen_host.parse::<IpAddr>().is_err().then(|| listen_host.to_string()),
+            certificate_warning: Once::new(),
+        }
+    }
+
+    /// With TLS, prefers a host that the certificate names, since the client verifies it against the host that it gets here.
+    ///
+    /// The server name of the TLS handshake is no candidate: go-redis, given a URL, sends the first peer's name to all peers.
+    pub(super) fn address(&self, arrival: Arrival, client: &LocalClient) -> Address {
+        let access = client.access();
+        let mut candidates = self.candidates(arrival.local, &access.own_hosts);
+        let Some(certificate) = access.frontend_certificate().filter(|_| arrival.is_tls) else { return candidates.swap_remove(0) };
+
+        let certified = candidates.iter().position(|Address { host, port }| certificate.covers(&format!("{host}:{port}")));
+        if certified.is_none() {
+            self.certificate_warning.call_once(|| {
+                tracing::warn!(
+                    host = %candidates[0].host,
+                    "the Redis listener's certificate does not name the host that Sentinel clients are given; set --resp-advertise \
+                     to one of the certificate's names"
+                );
+            });
+        }
+        candidates.swap_remove(certified.unwrap_or(0))
+    }
+
+    /// At least one address, the most likely to be reachable first.
+    fn candidates(&self, local: SocketAddr, own_hosts: &[String]) -> Vec<Address> {
+        if let Some(configured) = &self.configured {
+            return vec![configured.clone()];
+        }
+
+        // A listener on `[::]` reports an IPv4 connection with a mapped address.
+        let ip = local.ip().to_canonical().to_string();
+        let hosts = self.listen_name.iter().chain([&ip]).chain(own_hosts);
+        hosts.map(|host| Address { host: host.clone(), port: local.port() }).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wildcard_is_never_advertised_and_the_configured_address_is_the_only_candidate() {
+        for (advertise, listen, local, expected) in [
+            (None, "0.0.0.0:1", "10.0.0.2:1", "10.0.0.2 1, db-1 1"),
+            (None, "[::]:1", "[::ffff:10.0.0.2]:1", "10.0.0.2 1, db-1 1"),
+            (None, "[::]:1", "[fd00::2]:1", "fd00::2 1, db-1 1"),
+            (None, "cache-1:0", "10.0.0.2:9", "cache-1 9, 10.0.0.2 9, db-1 9"),
+            (Some("outside:2"), "cache-1:1", "10.0.0.2:1", "outside 2"),
+            (Some("[fd00::3]:2"), "[::]:1", "[fd00::2]:1", "fd00::3 2"),
+        ] {
+            let candidates = Advertiser::new(advertise, listen).candidates(local.parse().unwrap(), &["db-1".into()]);
+            let candidates: Vec<_> = candidates.iter().map(|Address { host, port }| format!("{host} {port}")).collect();
+            assert_eq!(candidates.join(", "), expected);
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! Moves Sentinel clients that already have an address, when a peer can no longer serve them.
+//!
+//! Most clients ask again only after they lose their connection, so a peer that stops being ready closes its connections. Jedis
+//! keeps an address until it gets a `+switch-master` message, so a ready peer publishes one whenever it loses another member.
+
+use crate::gateway::readiness::{NotReady, Reach};
+use crate::limits::{SENTINEL_CHECK_MS, SENTINEL_FAILED_CHECKS};
+use crate::message::Quorum;
+use crate::ops::redis::Quorums;
+use crate::ring::MemberId;
+use crate::server::LocalClient;
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+use tokio::sync::{Notify, watch};
+use tokio::time::sleep;
+
+pub(in crate::gateway::resp) struct Monitor {
+    quorums: Quorums,
+    /// Checks begin with the first Sentinel client, so that other peers need no timer.
+    started: Notify,
+    /// Whether this peer has given out its address since the last eviction. A data connection does not show how its client found
+    /// the peer, so an eviction closes all of them; this spares the listeners that have only standalone clients.
+    has_named_itself: AtomicBool,
+    evictions: watch::Sender<()>,
+    switches: watch::Sender<()>,
+}
+
+impl Monitor {
+    pub(super) fn new(quorums: Quorums) -> Monitor {
+        Monitor {
+            quorums,
+            started: Notify::new(),
+            has_named_itself: AtomicBool::new(false),
+            evictions: watch::Sender::default(),
+            switches: watch::Sender::default(),
+        }
+    }
+
+    /// Changes when the open connections must finish their commands and close.
+    pub(in crate::gateway::resp) fn evictions(&self) -> watch::Receiver<()> {
+        self.evictions.subscribe()
+    }
+
+    /// Changes when subscribers must be offered this peer.
+    pub(super) fn switches(&self) -> watch::Receiver<()> {
+        self.switches.subscribe()
+    }
+
+    pub(super) fn start(&self) {
+        self.started.notify_one();
+    }
+
+    /// Checks that this peer may name itself to a client, and records that it does. Returns the reachable members.
+    pub(super) async fn admit(&self, client: &LocalClient) -> Result<BTreeSet<MemberId>, NotReady> {
+        self.start();
+        let members = self.check(client).await?;
+        self.has_named_itself.store(true, Relaxed);
+        Ok(members)
+    }
+
+    pub(in crate::gateway::resp) async fn run(self: Arc<Self>, client: LocalClient) -> Infallible {
+        self.started.notified().await;
+
+        let mut reachable = BTreeSet::new();
+        let mut failed_checks = 0_u32;
+        loop {
+            match self.check(&client).await {
+                Ok(members) => {
+                    // While this peer was not ready, it could not offer itself to the clients of the members that it lost.
+                    if failed_checks > 0 || !reachable.is_subset(&members) {
+                        self.switches.send_replace(());
+                    }
+                    reachable = members;
+                    failed_checks = 0;
+                }
+                // Shutdown closes the connections anyway, and a failed query is no evidence either way.
+                Err(NotReady::Stopping | NotReady::Failed(_)) => {}
+                Err(reason) => {
+                    failed_checks = failed_checks.saturating_add(1);
+                    if failed_checks >= SENTINEL_FAILED_CHECKS && self.has_named_itself.swap(false, Relaxed) {
+                        tracing::warn!(%reason, "closing the Redis connections, so that Sentinel clients move to another peer");
+                        self.evictions.send_replace(());
+                    }
+                }
+            }
+            sleep(Duration::from_millis(SENTINEL_CHECK_MS)).await;
+        }
+    }
+
+    async fn check(&self, client: &LocalClient) -> Result<BTreeSet<MemberId>, NotReady> {
+        let reach = Reach::check(client).await?;
+        let has_all_quorums = [self.quorums.r, self.quorums.w].into_iter().all(|quorum| reach.partitions_without(quorum) == 0);
+
+        // With two of five peers down, all others lack some quorums. If they refused clients, a partial outage would become total.
+        // No peer across a network cut can have more majorities than one that has half of them.
+        let is_on_larger_side = 2 * reach.partitions_without(Quorum::Default) <= reach.partitions();
+
+        if has_all_quorums || is_on_larger_side { Ok(reach.members) } else { Err(NotReady::CutOff) }
+    }
+}
