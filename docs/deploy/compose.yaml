@@ -40,6 +40,7 @@ services:
       <<: *environment
       HENGE_ADVERTISE: henge-1:7401
       HENGE_HTTP_ADVERTISE: 127.0.0.1:7501
+      HENGE_RESP_ADVERTISE: 127.0.0.1:7601
       # Delete this once the cluster exists: after losing its volume, this peer would form a second one.
       HENGE_FOUND: "true"
   henge-2:
@@ -51,6 +52,7 @@ services:
       <<: *environment
       HENGE_ADVERTISE: henge-2:7401
       HENGE_HTTP_ADVERTISE: 127.0.0.1:7502
+      HENGE_RESP_ADVERTISE: 127.0.0.1:7602
   henge-3:
     <<: *peer
     hostname: henge-3
@@ -60,6 +62,7 @@ services:
       <<: *environment
       HENGE_ADVERTISE: henge-3:7401
       HENGE_HTTP_ADVERTISE: 127.0.0.1:7503
+      HENGE_RESP_ADVERTISE: 127.0.0.1:7603
 
 volumes:
   henge-1:

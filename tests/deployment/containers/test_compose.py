@@ -39,6 +39,7 @@ def test_the_host_reaches_the_console_http_redis_and_s3_but_only_with_a_token(en
                 assert ip == "127.0.0.1"
                 cleanup.callback(publish((ip, int(outside)), (container.ip, int(inside))).shutdown)
             assert service["environment"]["HENGE_HTTP_ADVERTISE"] == ":".join(published[0][:2]), "redirects must work on the host"
+            assert service["environment"]["HENGE_RESP_ADVERTISE"] == ":".join(published[1][:2]), "so must Sentinel clients"
         first = engine.containers[0]
         until("a cluster of three", lambda: first.has_links(3))
         assert [container.check_health() for container in engine.containers] == [0, 0, 0]
