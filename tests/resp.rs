@@ -21,6 +21,7 @@ mod quorums;
 mod races;
 mod samples;
 mod scripts;
+mod sentinel;
 mod threads;
 
 use crate::harness;

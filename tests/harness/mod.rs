@@ -14,6 +14,7 @@ pub mod peer;
 pub mod process;
 pub mod s3;
 mod s3_signature;
+pub mod sentinel;
 pub mod tools;
 pub mod values;
 

@@ -34,14 +34,14 @@ impl Process {
                 command
             }
         };
+        Process::spawn(command.args(arguments), folder, name)
+    }
+
+    /// Like `start`, for any program.
+    pub fn spawn(command: &mut Command, folder: &Path, name: &str) -> Process {
         let (stdout, stderr) = (folder.join(format!("{name}.out")), folder.join(format!("{name}.err")));
-        let mut child = command
-            .args(arguments)
-            .stdin(Stdio::piped())
-            .stdout(append(&stdout))
-            .stderr(append(&stderr))
-            .spawn()
-            .expect("the program starts");
+        let mut child =
+            command.stdin(Stdio::piped()).stdout(append(&stdout)).stderr(append(&stderr)).spawn().expect("the program starts");
         Process { _stdin: child.stdin.take(), child, stdout, stderr }
     }
 

@@ -114,6 +114,7 @@ fn format_resp3(frame: &Resp3Frame) -> String {
         Resp3Frame::VerbatimString { data, .. } => format!("text {}", text(data)),
         Resp3Frame::Null => "null".to_string(),
         Resp3Frame::Array { data, .. } => format!("[{}]", all(&mut data.iter()).join(" ")),
+        Resp3Frame::Push { data, .. } => format!(">[{}]", all(&mut data.iter()).join(" ")),
         Resp3Frame::Set { data, .. } => {
             let mut members = all(&mut data.iter());
             members.sort();

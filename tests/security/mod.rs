@@ -7,6 +7,7 @@ mod matrix;
 mod operations;
 mod renewal;
 mod rollout;
+mod sentinel;
 mod tokens;
 
 use crate::harness::process::CommandOutput;
