@@ -18,6 +18,7 @@ mod plain_read;
 pub(crate) mod plain_write;
 mod reply;
 mod request;
+pub(crate) mod restart;
 pub(crate) mod snapshot;
 mod transaction;
 pub(crate) mod update;

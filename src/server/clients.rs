@@ -4,11 +4,12 @@ use super::LocalClient;
 use super::access::{Principal, serve_access_request};
 use super::connection::Connection;
 use super::driver::{Driver, SharedDriver};
-use super::handshake::{self, Established};
+use super::handshake::{Established, write_refused};
 use super::reader::FrameReader;
 use super::streams::{Transfer, serve_stream};
 use crate::auth::{AccessRequest, Action};
 use crate::limits;
+use crate::message::restart::PROTOCOL_DISMISSAL;
 use crate::message::{Failure, FailureKind};
 use crate::peer::{Call, Response};
 use crate::transport::linger;
@@ -19,18 +20,27 @@ use crate::wire::{
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
+use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 /// Serves one client until its connection ends.
 pub(super) async fn serve_client(driver: SharedDriver, established: Established, principal: Principal) {
     let Established { mut reader, connection, protocol } = established;
-    let client = driver.borrow_mut().add_client(connection.clone(), protocol, principal.clone());
+
+    // An older client would take a dismissal for a lost connection, so its requests are rejected until the process exits.
+    let has_dismissal = protocol >= PROTOCOL_DISMISSAL;
+    let _delays_exit = has_dismissal.then(|| driver.borrow().signals.open_clients.subscribe());
+    let (dismiss, dismissed) = oneshot::channel();
+
+    let client = driver.borrow_mut().add_client(connection.clone(), protocol, principal.clone(), has_dismissal.then_some(dismiss));
     let Some(id) = client else {
         return refuse(connection, reader, Refused::too_many_connections(limits::CLIENT_CONNECTIONS_MAX)).await;
     };
+
     let mut expelled = pin!(principal.clone().expelled());
     let ending = tokio::select! {
         biased;
+        Ok(()) = dismissed => Ending::Refused(Refused { code: RefusalCode::Stopping, message: Failure::stopping().message }),
         ending = serve_requests(&driver, &mut reader, &connection, Client { id, protocol, principal: &principal }) => ending,
         () = &mut expelled => Ending::Closed,
     };
@@ -63,7 +73,14 @@ pub(super) async fn serve_client(driver: SharedDriver, established: Established,
 
 async fn refuse(connection: Rc<Connection>, reader: FrameReader, refused: Refused) {
     tracing::debug!(address = %connection.address, reason = %refused.message, "closed a client connection");
-    handshake::reject(&connection, &refused);
+    connection.queue(|out| write_refused(&refused, out));
+    connection.flush();
+
+    // Responses may precede the refusal. If the client does not read them, the connection times out, which empties the queue.
+    while connection.queued_bytes() > 0 {
+        connection.paused().await;
+    }
+
     // Dropping it shuts down the write half.
     drop(connection);
     reader.linger().await;

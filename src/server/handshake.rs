@@ -193,13 +193,6 @@ pub(super) fn describe_refusal(address: &str, refused: &Refused) -> String {
     format!("the peer at {address} reports: {}", refused.message)
 }
 
-/// Sends a refusal without blocking (best effort) and closes the connection.
-pub(super) fn reject(connection: &Rc<Connection>, refused: &Refused) {
-    connection.queue(|out| write_refused(refused, out));
-    connection.flush();
-    connection.close();
-}
-
 /// A connection whose handshake is in progress.
 struct Handshake {
     socket: Socket,
@@ -372,7 +365,7 @@ pub(super) fn refusal(frame: &Frame) -> Option<Refused> {
     Some(decode_refused(frame).unwrap_or_else(unreadable))
 }
 
-fn write_refused(refused: &Refused, out: &mut BytesMut) {
+pub(super) fn write_refused(refused: &Refused, out: &mut BytesMut) {
     if let Err(error) = encode_refused(refused, out) {
         tracing::error!(%error, "a refusal does not fit a frame");
     }

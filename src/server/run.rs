@@ -159,6 +159,11 @@ async fn serve_local(
             // A task that panicked also counts as finished.
             let _ = gateway.await;
         }
+
+        // An exit with unread input resets the connection, which discards responses that are still on their way.
+        if stopped.is_ok() {
+            signals.open_clients.closed().await;
+        }
     };
     if timeout(DRAIN_TIMEOUT, final_responses).await.is_err() {
         tracing::warn!("some clients have not read their final responses");
@@ -401,12 +406,12 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time for which a removed peer keeps redirecting its clients, so that they have no write in flight when it exits.
 const REDIRECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Polling interval during shutdown.
-const STOP_POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// Polling interval during startup and shutdown.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-async fn wait_until(done: impl Fn() -> bool) {
+pub(super) async fn wait_until(done: impl Fn() -> bool) {
     while !done() {
-        tokio::time::sleep(STOP_POLL_INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -419,6 +424,11 @@ async fn stop(driver: &SharedDriver) -> Result<(), ServeError> {
         return Err(ServeError::Halted { reason });
     }
     driver.borrow_mut().begin_drain();
+
+    // A native request that is cut short has an unknown outcome, so it gets its default timeout. An overrun is logged below.
+    let answered = wait_until(|| driver.borrow().are_clients_idle() || signals.halted().is_some());
+    let _ = timeout(Duration::from_millis(limits::REQUEST_DEADLINE_MS), answered).await;
+
     let idle = wait_until(|| driver.borrow().is_idle() || signals.halted().is_some());
     if timeout(DRAIN_TIMEOUT, idle).await.is_err() {
         tracing::warn!("stopping with requests in flight; their clients will retry");

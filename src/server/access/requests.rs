@@ -5,6 +5,7 @@ use crate::auth::{AccessReply, AccessRequest};
 use crate::limits::TOKEN_CHANGE_DEADLINE_MS;
 use crate::server::driver::SharedDriver;
 use crate::server::names::DisplayNames;
+use crate::server::run::wait_until;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
@@ -16,6 +17,11 @@ pub(in crate::server) async fn serve_access_request(
     address: &str,
     request: AccessRequest,
 ) -> AccessReply {
+    // Without links, the table may be outdated, and a change would reach no other member.
+    if !matches!(request, AccessRequest::Report) {
+        wait_until(|| !driver.borrow().is_starting()).await;
+    }
+
     match apply(driver, principal, address, request) {
         Some(reply) => reply,
         None => await_members(driver).await,

@@ -57,7 +57,7 @@ impl Driver {
         match self.phase {
             Phase::Serving if self.peer.is_departing() => Err(departure_failure(FailureKind::Unavailable)),
             Phase::Serving => Ok(()),
-            Phase::Draining | Phase::Stopping => Err(shutdown_failure()),
+            Phase::Draining | Phase::Stopping => Err(Failure::stopping()),
         }
     }
 
@@ -77,7 +77,7 @@ impl Driver {
                 self.is_running() && (self.phase == Phase::Serving || !matches!(**request, AdminRequest::Propose(_)))
             }
         };
-        if is_accepted { Ok(()) } else { Err(shutdown_failure()) }
+        if is_accepted { Ok(()) } else { Err(Failure::stopping()) }
     }
 
     /// Fails a call, bypassing the peer.
@@ -127,6 +127,12 @@ impl Driver {
 
     /// Passes a response to its caller. May move out of `response`, which must not be used afterwards.
     pub(super) fn deliver(&mut self, to: Origin, response: &mut Response) {
+        if let Response::Request(Reply::Failed(failure)) | Response::Transaction(Err(failure)) = response
+            && self.is_starting()
+        {
+            failure.mark_starting();
+        }
+
         if let Some(recipient) = Recipient::of(to) {
             return self.frontends.completions.push(recipient, to.request, response);
         }
@@ -171,12 +177,8 @@ impl Driver {
         if paused {
             connection.resume();
         }
+        state.dismiss_if_drained(self.phase);
     }
-}
-
-fn shutdown_failure() -> Failure {
-    let message = "this peer is stopping; nothing was done; try another peer".to_string();
-    Failure { kind: FailureKind::Unavailable, message, retry_after_ms: 0 }
 }
 
 /// Replaces a response that exceeds the frame limit with a `TooLarge` failure.

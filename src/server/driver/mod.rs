@@ -33,6 +33,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::oneshot;
 
 /// The driver, shared by the tasks of one thread. Never borrow it across an await.
 pub(super) type SharedDriver = Rc<RefCell<Driver>>;
@@ -103,6 +104,21 @@ struct ClientState {
     /// The negotiated protocol version.
     protocol: u16,
     principal: Principal,
+    /// Makes the connection's task dismiss the client. `None` once used, or if its protocol has no dismissal.
+    dismiss: Option<oneshot::Sender<()>>,
+}
+
+impl ClientState {
+    /// The client resends whatever is unanswered at its dismissal, so none of its requests may be running.
+    fn dismiss_if_drained(&mut self, phase: Phase) {
+        if phase != Phase::Serving
+            && self.in_flight == 0
+            && let Some(dismiss) = self.dismiss.take()
+        {
+            // The connection may have become a stream, or have ended.
+            let _ = dismiss.send(());
+        }
+    }
 }
 
 struct LinkState {
@@ -210,11 +226,20 @@ impl Driver {
     }
 
     /// Registers a client connection; `None` at the connection limit.
-    pub(super) fn add_client(&mut self, connection: Rc<Connection>, protocol: u16, principal: Principal) -> Option<u64> {
+    pub(super) fn add_client(
+        &mut self,
+        connection: Rc<Connection>,
+        protocol: u16,
+        principal: Principal,
+        dismiss: Option<oneshot::Sender<()>>,
+    ) -> Option<u64> {
         if self.clients.len() >= limits::CLIENT_CONNECTIONS_MAX {
             return None;
         }
-        Some(self.clients.insert(ClientState { connection, in_flight: 0, protocol, principal }).data().as_ffi())
+
+        let mut state = ClientState { connection, in_flight: 0, protocol, principal, dismiss };
+        state.dismiss_if_drained(self.phase);
+        Some(self.clients.insert(state).data().as_ffi())
     }
 
     /// Deregisters a client connection. Later responses to it are dropped.
@@ -226,6 +251,17 @@ impl Driver {
 
     pub(super) fn has_clients(&self) -> bool {
         !self.clients.is_empty()
+    }
+
+    /// True if no native client is waiting for a reply.
+    pub(super) fn are_clients_idle(&self) -> bool {
+        self.clients.values().all(|state| state.in_flight == 0)
+    }
+
+    /// True just after startup, while members that are probably up have yet to link.
+    pub(super) fn is_starting(&self) -> bool {
+        let others = self.peer.members().len().saturating_sub(1) as u64;
+        self.next_link < others && self.clock.now().monotonic_ms < limits::STARTUP_LINKS_MS
     }
 
     /// This peer's metrics, as OpenMetrics text.
@@ -358,6 +394,10 @@ impl Driver {
     /// Refuses new client requests and asks the other members to stop forwarding requests here.
     pub(super) fn begin_drain(&mut self) {
         self.phase = Phase::Draining;
+        for state in self.clients.values_mut() {
+            state.dismiss_if_drained(self.phase);
+        }
+
         self.frontends.begin_drain();
         self.peer.begin_drain();
         self.step(Event::Wake);
@@ -365,7 +405,7 @@ impl Driver {
 
     /// True if neither a client nor another peer is waiting for a reply.
     pub(super) fn is_idle(&self) -> bool {
-        self.clients.values().all(|state| state.in_flight == 0) && self.frontends.is_idle() && self.peer.is_ready_to_stop()
+        self.are_clients_idle() && self.frontends.is_idle() && self.peer.is_ready_to_stop()
     }
 
     /// Closes the WAL, after which only its final writes run. Also closes the links, so that other peers stop relying on this one.

@@ -1,7 +1,7 @@
 //! Wake-ups and stop requests, shared by the driver and the background tasks.
 
 use std::cell::{Cell, RefCell};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 /// Notifications for the background tasks.
 #[derive(Default)]
@@ -21,6 +21,8 @@ pub(in crate::server) struct Signals {
     restart_reason: RefCell<Option<String>>,
     /// Whether other peers refused the data directory as stale or cloned.
     pub(in crate::server) is_stale: Cell<bool>,
+    /// Has a receiver for each client connection that must be closed in an orderly way before the process exits.
+    pub(in crate::server) open_clients: watch::Sender<()>,
 }
 
 impl Signals {
