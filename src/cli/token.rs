@@ -4,7 +4,7 @@ use super::layout::{self, plural};
 use super::private_file::NewFile;
 use super::{Exit, GlobalArgs, output};
 use crate::auth::{AccessReply, AccessRequest, Grant, Rights, S3Secret, Token, TokenRecord};
-use crate::client::{Admin, ClientError, Connector};
+use crate::client::{Admin, ClientError};
 use crate::gateway::json::KeyJson;
 use crate::message::PROTOCOL_ATTRIBUTES;
 use crate::system::wall_ms;
@@ -64,7 +64,7 @@ pub(super) struct Spread {
 
 /// Runs the subcommand at the first reachable peer.
 pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
-    let admin = connect(&global.peer, &global.connector()?).await?;
+    let admin = Admin::connect_to_any(&global.peer, &global.connector()?).await?;
     match args.command {
         Command::Create { name, rights, prefixes, output, s3 } => {
             let grant = Grant { rights, prefixes: prefixes.into_iter().map(|prefix| Bytes::from(prefix.into_vec())).collect() };
@@ -75,19 +75,6 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
         Command::List => list(&admin, global.json).await,
         Command::Revoke { name } => revoke(&admin, &name, global.json).await,
     }
-}
-
-pub(super) async fn connect(peers: &[String], connector: &Connector) -> Result<Admin, ClientError> {
-    let mut last_error = ClientError::NoAddress;
-    for address in peers {
-        match Admin::connect_with(address, connector).await {
-            Ok(admin) => return Ok(admin),
-            // A refusal explains more than an unreachable address.
-            Err(ClientError::Unreachable { .. }) if matches!(last_error, ClientError::Refused { .. }) => {}
-            Err(error) => last_error = error,
-        }
-    }
-    Err(last_error)
 }
 
 impl NewToken {

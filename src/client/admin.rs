@@ -1,6 +1,6 @@
 //! Membership and token requests to one peer.
 
-use super::dial::{Dialed, dial, refusal};
+use super::dial::{Dialed, dial, is_dismissal, refusal};
 use super::{ClientError, Connector, Options};
 use crate::auth::{AccessReply, AccessRequest};
 use crate::limits;
@@ -25,8 +25,20 @@ pub struct Admin {
     connector: Connector,
     member: MemberId,
     protocol: u16,
+    /// The peers that get a request if this one has stopped.
+    fallbacks: Vec<String>,
     /// `None` after a failed or cancelled request, whose reply could otherwise be taken for the next one's.
     connection: Mutex<Option<Dialed>>,
+}
+
+/// An encoded request, and the decoder of its reply.
+struct Exchange<'a, R> {
+    kind: ExtensionKind,
+    /// What a peer without `kind` lacks, for the error message.
+    feature: &'a str,
+    request: &'a [u8],
+    is_change: bool,
+    decode: fn(&Frame) -> Result<R, ExtensionError>,
 }
 
 impl Admin {
@@ -47,8 +59,23 @@ impl Admin {
             connector: connector.clone(),
             member,
             protocol,
+            fallbacks: Vec::new(),
             connection: Mutex::new(Some(dialed)),
         })
+    }
+
+    /// Connects to the first reachable peer, for requests that any member can serve. They move to another if that one stops.
+    pub(crate) async fn connect_to_any(peers: &[String], connector: &Connector) -> Result<Admin, ClientError> {
+        let mut last_error = ClientError::NoAddress;
+        for address in peers {
+            match Admin::connect_with(address, connector).await {
+                Ok(admin) => return Ok(Admin { fallbacks: peers.to_vec(), ..admin }),
+                // A refusal explains more than an unreachable address.
+                Err(ClientError::Unreachable { .. }) if matches!(last_error, ClientError::Refused { .. }) => {}
+                Err(error) => last_error = error,
+            }
+        }
+        Err(last_error)
     }
 
     /// The protocol version negotiated by [`Admin::connect`].
@@ -61,12 +88,19 @@ impl Admin {
     ///
     /// # Errors
     /// `Protocol` if the peer supports only protocol version 1. `Lost` if the connection breaks or the reply is late; a proposal
-    /// may then still take effect.
+    /// may then still take effect. `Unreachable` if the peer is down, or stops gracefully without running the request.
     pub async fn request(&self, request: AdminRequest) -> Result<AdminReply, ClientError> {
         let mut out = BytesMut::new();
         encode_admin_request(0, &request, &mut out).map_err(|error| self.violation(error))?;
         let is_change = !matches!(request, AdminRequest::Inspect | AdminRequest::RoundTrips);
-        self.exchange((ExtensionKind::AdminRequest, "ring changes"), &out, is_change, decode_admin_reply).await
+        self.run(&Exchange {
+            kind: ExtensionKind::AdminRequest,
+            feature: "ring changes",
+            request: &out,
+            is_change,
+            decode: decode_admin_reply,
+        })
+        .await
     }
 
     /// Like [`Admin::request`], for tokens and security settings.
@@ -77,16 +111,31 @@ impl Admin {
         let mut out = BytesMut::new();
         encode_access_request(0, &request, &mut out).map_err(|error| self.violation(error))?;
         let is_change = !matches!(request, AccessRequest::Report | AccessRequest::List | AccessRequest::ListWithSecrets);
-        self.exchange((ExtensionKind::AccessRequest, "tokens"), &out, is_change, decode_access_reply).await
+        self.run(&Exchange {
+            kind: ExtensionKind::AccessRequest,
+            feature: "tokens",
+            request: &out,
+            is_change,
+            decode: decode_access_reply,
+        })
+        .await
     }
 
-    async fn exchange<R>(
-        &self,
-        (kind, feature): (ExtensionKind, &str),
-        request: &[u8],
-        is_change: bool,
-        decode: fn(&Frame) -> Result<R, ExtensionError>,
-    ) -> Result<R, ClientError> {
+    async fn run<R>(&self, exchange: &Exchange<'_, R>) -> Result<R, ClientError> {
+        match self.attempt(exchange).await {
+            Err(ClientError::Unreachable { .. }) => {}
+            result => return result,
+        }
+
+        if self.fallbacks.is_empty() {
+            // The connection may have been idle while the peer restarted.
+            return self.attempt(exchange).await;
+        }
+        Admin::connect_to_any(&self.fallbacks, &self.connector).await?.attempt(exchange).await
+    }
+
+    async fn attempt<R>(&self, exchange: &Exchange<'_, R>) -> Result<R, ClientError> {
+        let Exchange { kind, feature, request, is_change, decode } = *exchange;
         let mut connection = self.connection.lock().await;
         let mut dialed = match connection.take() {
             Some(dialed) => dialed,
@@ -102,6 +151,10 @@ impl Admin {
         }
         let timeout = self.connector.options.deadline.max(if is_change { COMMIT_TIMEOUT } else { Duration::ZERO });
         let frame = tokio::time::timeout(timeout, self.call(&mut dialed, request)).await.map_err(|_| self.lost())??;
+        if is_dismissal(&frame) {
+            return Err(ClientError::Unreachable { tried: format!("{}: the peer is stopping", self.address) });
+        }
+
         let reply = decode(&frame).map_err(|error| match (refusal(&frame), decode_reply(&frame)) {
             (Some(message), _) => self.refused(message),
             (None, Ok(Reply::Failed(failure))) => self.refused(failure.message),
@@ -112,7 +165,8 @@ impl Admin {
     }
 
     async fn call(&self, dialed: &mut Dialed, request: &[u8]) -> Result<Frame, ClientError> {
-        dialed.socket.writer.write_all(request).await.map_err(|_| self.lost())?;
+        // If the connection is lost, the read fails too, but only after any dismissal.
+        let _ = dialed.socket.writer.write_all(request).await;
         loop {
             let taken = take_frame(&mut dialed.read_buffer, limits::FRAME_BYTES_MAX);
             if let Some(frame) = taken.map_err(|error| self.violation(error))? {

@@ -27,7 +27,7 @@ const BATCHING_YIELDS: usize = 3;
 /// Why a call got no response.
 #[derive(Debug)]
 pub(super) enum CallError {
-    /// The request was never queued, because the connection was closed or its queue stayed full.
+    /// The request had no effect: the connection was closed, its queue stayed full, or the peer stopped before reading it.
     NotSent,
     /// The connection closed with the request in flight.
     Lost,
@@ -50,6 +50,8 @@ struct Shared {
     received: AtomicU64,
     /// Set only while `state` is locked.
     is_closed: AtomicBool,
+    /// The peer has stopped gracefully, after answering every request that it ran. Set before `is_closed`.
+    is_dismissed: AtomicBool,
     /// Wakes the writer when a request is queued or the channel closes.
     queued: Notify,
     /// Wakes blocked callers when the writer drains the queue.
@@ -103,6 +105,7 @@ impl Channel {
             state: Mutex::new(State::default()),
             received: AtomicU64::new(0),
             is_closed: AtomicBool::new(false),
+            is_dismissed: AtomicBool::new(false),
             queued: Notify::new(),
             drained: Notify::new(),
         });
@@ -123,6 +126,10 @@ impl Channel {
 
     pub(super) fn is_open(&self) -> bool {
         !self.shared.is_closed()
+    }
+
+    pub(super) fn is_dismissed(&self) -> bool {
+        self.shared.is_dismissed.load(Ordering::Relaxed)
     }
 
     /// Total responses received on this channel.
@@ -168,6 +175,7 @@ impl Channel {
                 std::mem::forget(pending);
                 Ok(reply)
             }
+            Ok(Err(_)) if self.is_dismissed() => Err(CallError::NotSent),
             Ok(Err(_)) => Err(CallError::Lost),
             Err(_) => {
                 self.close_if_stalled(received);
@@ -266,6 +274,8 @@ async fn read_all(mut reader: Reader, shared: Arc<Shared>) {
             break;
         }
     }
+
+    shared.is_dismissed.store(reader.is_dismissed, Ordering::Relaxed);
     shared.close();
 }
 
@@ -294,7 +304,8 @@ async fn write_all(mut writer: Writer, shared: Arc<Shared>) {
                 break;
             }
             if writer.write_all(&batch).await.is_err() {
-                return shared.close();
+                // The reader closes the channel, after the responses and any dismissal that have arrived.
+                return;
             }
         }
     }

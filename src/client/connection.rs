@@ -1,6 +1,6 @@
 //! A single TCP connection with no background tasks.
 
-use super::dial::{Dialed, dial, refusal};
+use super::dial::{Dialed, dial, is_dismissal, refusal};
 use super::manifests::refuse_objects;
 use super::request::encode;
 use super::{ClientError, Connector, Options};
@@ -29,6 +29,8 @@ pub(super) struct Reader {
     address: String,
     socket: transport::Reader,
     read_buffer: BytesMut,
+    /// See [`is_dismissal`].
+    pub(super) is_dismissed: bool,
 }
 
 /// Buffer space reserved per read: enough for several hundred small responses.
@@ -46,7 +48,7 @@ impl Connection {
     /// Like [`Connection::open`], with a token or TLS.
     pub async fn open_with(address: &str, connector: &Connector) -> Result<Connection, ClientError> {
         let Dialed { socket: Socket { reader: socket, writer }, read_buffer, attempt, protocol } = dial(address, connector).await?;
-        let reader = Reader { address: address.to_string(), socket, read_buffer };
+        let reader = Reader { address: address.to_string(), socket, read_buffer, is_dismissed: false };
         Ok(Connection { attempt, protocol, reader, writer, out: BytesMut::new(), next_id: 0 })
     }
 
@@ -95,7 +97,8 @@ impl Connection {
     /// # Errors
     /// Fails if the connection is lost or the peer sends anything but a valid response.
     pub async fn recv(&mut self) -> Result<(u64, Reply), ClientError> {
-        self.flush().await?;
+        // If the connection is lost, the read fails too, but only after the responses that have arrived.
+        let _ = self.flush().await;
         let frame = self.reader.receive().await?;
         self.reader.decode(&frame)
     }
@@ -121,6 +124,11 @@ impl Connection {
                 return Ok(reply);
             }
         }
+    }
+
+    /// After a failure to receive: true if the peer has stopped gracefully, so that the unanswered requests had no effect.
+    pub(crate) fn is_dismissed(&self) -> bool {
+        self.reader.is_dismissed
     }
 
     pub(super) fn into_halves(self) -> (Reader, Writer) {
@@ -150,6 +158,11 @@ impl Reader {
     /// Returns the next frame if it is fully buffered.
     fn try_receive(&mut self) -> Result<Option<Frame>, ClientError> {
         let frame = take_frame(&mut self.read_buffer, limits::FRAME_BYTES_MAX).map_err(|error| self.violation(error))?;
+        if frame.as_ref().is_some_and(is_dismissal) {
+            self.is_dismissed = true;
+            return Err(self.lost());
+        }
+
         match frame.as_ref().and_then(refusal) {
             Some(message) => Err(ClientError::Refused { address: self.address.clone(), message }),
             None => Ok(frame),

@@ -6,8 +6,8 @@ use crate::limits;
 use crate::message::Attempt;
 use crate::transport::{self, Socket, TlsError, host_of};
 use crate::wire::{
-    Authentication, Frame, Hello, Hellos, Kind, Role, Secret, Versions, decode_hello, decode_refused, encode_hello, printable,
-    take_frame,
+    Authentication, Frame, Hello, Hellos, Kind, RefusalCode, Role, Secret, Versions, decode_hello, decode_refused, encode_hello,
+    printable, take_frame,
 };
 use bytes::BytesMut;
 use std::io;
@@ -121,4 +121,9 @@ pub(super) fn refusal(frame: &Frame) -> Option<String> {
         return None;
     }
     Some(decode_refused(frame).map_or_else(|error| error.to_string(), |refused| refused.message))
+}
+
+/// True for the last frame of a stopping peer. The requests that it has not answered by then had no effect.
+pub(super) fn is_dismissal(frame: &Frame) -> bool {
+    frame.kind() == Kind::Refused as u8 && decode_refused(frame).is_ok_and(|refused| refused.code == RefusalCode::Stopping)
 }

@@ -4,9 +4,13 @@ use super::channel::Channel;
 use super::{ClientError, Connector};
 use crate::hedging::Latency;
 use crate::limits;
+use crate::message::Failure;
 use crate::ring::MemberId;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
+
+/// How long after the last sign of a restart an unavailable cluster is expected to recover. It outlasts the longest redial backoff.
+const RESTART_WINDOW: Duration = Duration::from_millis(2 * limits::REDIAL_MS_MAX);
 
 /// A peer's address and its connection, if open.
 pub(super) struct Endpoint {
@@ -29,9 +33,17 @@ struct State {
     awaiting: Option<(Instant, u64)>,
     /// When the peer was last probed while avoided.
     last_probe: Option<Instant>,
+    /// When the peer was last found to be stopping or starting.
+    restart_seen: Option<Instant>,
 }
 
 impl State {
+    fn remove_closed_channel(&mut self) {
+        if self.channel.take_if(|channel| !channel.is_open()).is_some_and(|channel| channel.is_dismissed()) {
+            self.restart_seen = Some(Instant::now());
+        }
+    }
+
     fn received(&self) -> u64 {
         self.channel.as_ref().map_or(0, |channel| channel.received())
     }
@@ -87,7 +99,7 @@ impl Endpoint {
         match opened {
             Ok(channel) => {
                 let channel = Arc::new(channel);
-                *state = State { channel: Some(channel.clone()), ..State::default() };
+                *state = State { channel: Some(channel.clone()), restart_seen: state.restart_seen, ..State::default() };
                 Ok(channel)
             }
             Err(error) => {
@@ -95,7 +107,12 @@ impl Endpoint {
                 let backoff =
                     state.failed.as_ref().map_or(Duration::from_millis(limits::REDIAL_MS_MIN), |failed| failed.backoff * 2);
                 let failed = DialFailure { when: Instant::now(), error: error.clone(), backoff: backoff.min(max_backoff) };
-                *state = State { failed: Some(failed), last_probe: state.last_probe, ..State::default() };
+                *state = State {
+                    failed: Some(failed),
+                    last_probe: state.last_probe,
+                    restart_seen: state.restart_seen,
+                    ..State::default()
+                };
                 Err(error)
             }
         }
@@ -103,9 +120,7 @@ impl Endpoint {
 
     fn cached(&self) -> Option<Result<Arc<Channel>, ClientError>> {
         let mut state = self.lock();
-        if state.channel.as_ref().is_some_and(|channel| !channel.is_open()) {
-            state.channel = None;
-        }
+        state.remove_closed_channel();
         if let Some(channel) = &state.channel {
             return Some(Ok(channel.clone()));
         }
@@ -126,6 +141,26 @@ impl Endpoint {
         let mut state = self.lock();
         state.awaiting = None;
         state.latency.record(elapsed.as_millis() as u64);
+    }
+
+    /// Records a failure that the peer has reported.
+    pub(super) fn on_failure(&self, failure: &Failure) {
+        let mut state = self.lock();
+        if failure.is_from_restarting_peer() {
+            state.restart_seen = Some(Instant::now());
+        }
+
+        // An older peer exits without a dismissal, so send it nothing more. The calls in flight keep the connection open.
+        if failure.is_from_stopping_peer() {
+            state.channel = None;
+        }
+    }
+
+    /// Whether the peer has just stopped gracefully, or has just started.
+    pub(super) fn is_restarting(&self) -> bool {
+        let mut state = self.lock();
+        state.remove_closed_channel();
+        state.restart_seen.is_some_and(|seen| seen.elapsed() < RESTART_WINDOW)
     }
 
     /// Records the time of a request that did no work.

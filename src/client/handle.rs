@@ -170,11 +170,21 @@ impl Client {
         let timeout = resolve_deadline(&mut request, self.options().deadline) + RESPONSE_GRACE;
         self.assign_retry_id(&mut request);
         let endpoint = self.by_address(address);
-        let channel = match endpoint.channel(self.connector()).await {
-            Ok(channel) => channel,
-            Err(error) => return failed(FailureKind::Unavailable, error.to_string()),
+
+        // A connection that was idle may turn out to be from before the peer's restart.
+        let mut may_redial = endpoint.is_open();
+        let result = loop {
+            let channel = match endpoint.channel(self.connector()).await {
+                Ok(channel) => channel,
+                Err(error) => return failed(FailureKind::Unavailable, error.to_string()),
+            };
+            match channel.call(&request, timeout).await {
+                Err(CallError::NotSent) if may_redial && channel.is_dismissed() => may_redial = false,
+                result => break result,
+            }
         };
-        match channel.call(&request, timeout).await {
+
+        match result {
             Ok(reply) => refuse_objects(reply),
             Err(CallError::TooLarge(error)) => failed(FailureKind::TooLarge, error.to_string()),
             Err(CallError::NotSent) => failed(FailureKind::Unavailable, format!("the connection to {address} was lost; try again")),

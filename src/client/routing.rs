@@ -56,10 +56,30 @@ pub(super) struct Target<'a> {
 }
 
 impl Client {
-    /// Tries peers in turn, for as long as the request has had no effect and another attempt may succeed.
+    /// Runs a request at some peer. An outage fails it at once, but around a restart it is repeated: links and redials lag behind.
     pub(super) async fn route<R: Routed>(&self, request: &mut R, timeout: Duration) -> Result<R::Output, Failure> {
         let started = Instant::now();
         let deadline = started + timeout;
+
+        loop {
+            let failure = match self.try_peers(request, started, deadline).await {
+                Err(failure) if failure.kind == FailureKind::Unavailable && self.is_any_peer_restarting() => failure,
+                result => return result,
+            };
+            if !Box::pin(back_off(failure.retry_after_ms, deadline)).await {
+                return Err(failure);
+            }
+        }
+    }
+
+    fn is_any_peer_restarting(&self) -> bool {
+        let view = self.view();
+        let members = view.iter().flat_map(|view| &view.endpoints);
+        members.chain(&self.inner.seeds).any(|endpoint| endpoint.is_restarting())
+    }
+
+    /// Tries peers in turn, for as long as the request has had no effect and another attempt may succeed.
+    async fn try_peers<R: Routed>(&self, request: &mut R, started: Instant, deadline: Instant) -> Result<R::Output, Failure> {
         let mut view = self.view();
         if view.is_none() && Box::pin(self.fetch_ring()).await {
             view = self.view();
@@ -111,6 +131,8 @@ impl Client {
                     continue;
                 }
             };
+
+            endpoint.on_failure(&failure);
             match failure.kind {
                 FailureKind::Overloaded => {
                     if !Box::pin(back_off(failure.retry_after_ms, deadline)).await {
@@ -186,7 +208,7 @@ fn member_to_try(owners: &[u16], distances: &[Distance], index: usize, rotation:
     others.get(index - owners.len()).copied()
 }
 
-/// Backs off as an overloaded peer requests, with jitter so that clients do not retry together. Returns false, without waiting, if
+/// Backs off as a peer requests, with jitter so that clients do not retry together. Returns false, without waiting, if
 /// that would pass the deadline.
 async fn back_off(retry_after_ms: u32, deadline: Instant) -> bool {
     let hint = u64::from(if retry_after_ms == 0 { limits::RETRY_AFTER_MS } else { retry_after_ms });

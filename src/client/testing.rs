@@ -4,8 +4,8 @@ use crate::message::*;
 use crate::ring::{ClusterId, Founder, MemberId};
 use crate::vclock::{Actor, Generation};
 use crate::wire::{
-    FrameCodec, Hello, Identity, Refused, Role, Versions, decode_hello, decode_request, decode_transaction, encode_hello,
-    encode_refused, encode_reply, encode_transaction_reply,
+    FrameCodec, Hello, Identity, RefusalCode, Refused, Role, Versions, decode_hello, decode_request, decode_transaction,
+    encode_hello, encode_refused, encode_reply, encode_transaction_reply,
 };
 use bytes::{Bytes, BytesMut};
 use std::collections::VecDeque;
@@ -19,6 +19,8 @@ pub(super) enum Action {
     Reply(Reply),
     /// Closes the connection without responding.
     Disconnect,
+    /// Refuses the connection as a stopping peer does, without running the request.
+    Dismiss,
     /// Drops the request.
     Ignore,
     /// Closes the connection without responding and stops listening.
@@ -83,6 +85,9 @@ impl MockPeer {
                     match self.next_action(request) {
                         Action::Reply(reply) => encode_reply(frame.id(), &reply, &mut out).unwrap(),
                         Action::Disconnect => return Some(()),
+                        Action::Dismiss => {
+                            encode_refused(&Refused { code: RefusalCode::Stopping, message: String::new() }, &mut out).unwrap()
+                        }
                         Action::Ignore => {}
                         Action::Crash => return None,
                     }

@@ -159,6 +159,31 @@ async fn a_write_whose_coordinator_is_gone_is_unknown_and_not_issued_elsewhere()
 }
 
 #[tokio::test]
+async fn a_write_that_is_unanswered_at_a_dismissal_moves_to_the_next_owner() {
+    let peers = three_peers().await;
+    let client = connect(&peers).await;
+    peers[0].script([Action::Dismiss]);
+
+    assert_eq!(client.put(put(0)).await.unwrap().coordinator, peers[1].attempt());
+    assert_eq!(peers[0].take_received(), peers[1].take_received(), "it is resent unchanged");
+}
+
+#[tokio::test]
+async fn unavailable_is_retried_around_a_restart() {
+    let mut starting = Failure::new(FailureKind::Unavailable, "no quorum");
+    starting.mark_starting();
+
+    for failure in [Failure::stopping(), starting] {
+        let peers = three_peers().await;
+        let client = connect(&peers).await;
+        peers[0].script([Action::Reply(Reply::Failed(failure))]);
+        peers[1].script([Action::Reply(failed(FailureKind::Unavailable, 0))]);
+
+        assert_eq!(client.put(put(0)).await.unwrap().coordinator, peers[0].attempt());
+    }
+}
+
+#[tokio::test]
 async fn a_rejected_retry_leaves_the_first_attempt_unknown() {
     let peers = three_peers().await;
     let client = connect(&peers).await;

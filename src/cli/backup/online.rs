@@ -7,9 +7,9 @@ use super::summary::{self, Summary, quoted};
 use crate::auth::is_bucket_key;
 use crate::backup::{Losses, Origin};
 use crate::cli::patience::Patience;
-use crate::cli::{Exit, GlobalArgs, token};
-use crate::client::Client;
+use crate::cli::{Exit, GlobalArgs};
 use crate::client::download::Download;
+use crate::client::{Admin, Client};
 use crate::membership::{AdminReply, AdminRequest};
 use crate::message::{Failure, KeySnapshot, PROTOCOL_ATTRIBUTES, Quorum};
 use crate::ops::snapshot::{self, SnapshotRead};
@@ -78,7 +78,7 @@ pub(super) async fn run(args: &Args, prefix: Bytes, global: &GlobalArgs) -> Resu
 
 /// Whether the cluster's values may have attributes; `None` if no peer tells.
 async fn allows_attributes(global: &GlobalArgs) -> Option<bool> {
-    let admin = token::connect(&global.peer, &global.connector().ok()?).await.ok()?;
+    let admin = Admin::connect_to_any(&global.peer, &global.connector().ok()?).await.ok()?;
     if admin.protocol() < PROTOCOL_ATTRIBUTES {
         return Some(false);
     }

@@ -5,7 +5,7 @@ use super::plan::Plan;
 use super::refused;
 use super::survey::{Survey, unexpected_reply};
 use crate::cli::Exit;
-use crate::client::{Admin, Connector};
+use crate::client::{Admin, ClientError, Connector};
 use crate::membership::{AdminReply, AdminRequest, Consent};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -27,7 +27,7 @@ pub(super) async fn prepare(
     let mut survey = Survey::take(contacts, connector).await?;
     while survey.down().iter().any(|member| survey.reports.contains_key(member)) && Instant::now() < deadline {
         sleep(RETRY_INTERVAL).await;
-        survey = Survey::take(contacts, connector).await?;
+        survey = Survey::take(&[contacts, &survey.contacts()].concat(), connector).await?;
     }
     let joiners = intent.joiners(survey.config().protocol, connector).await?;
     intent.command(&survey, &joiners)?.map(|command| Plan::new(&survey, &joiners, command, consent)).transpose()
@@ -41,14 +41,22 @@ pub(super) async fn propose(mut plan: Plan, intent: &Intent, connector: &Connect
     };
     let deadline = Instant::now() + CONFLICT_DEADLINE;
     while Instant::now() < deadline {
-        let admin = Admin::connect_with(&plan.contacts[0], connector).await?;
-        match admin.request(AdminRequest::Propose(plan.proposal.clone())).await.map_err(|error| unknown(error.to_string()))? {
-            AdminReply::Committed(_) => return Ok(plan),
-            AdminReply::Conflict => sleep(RETRY_INTERVAL).await,
-            AdminReply::Refused(reason) => return Err(refused(reason)),
-            AdminReply::Unknown(reason) => return Err(unknown(reason)),
-            other => return Err(unexpected_reply(&plan.contacts[0], other)),
+        let reply = match Admin::connect_with(&plan.contacts[0], connector).await {
+            Ok(admin) => admin.request(AdminRequest::Propose(plan.proposal.clone())).await,
+            Err(error @ ClientError::Unreachable { .. }) => Err(error),
+            Err(error) => return Err(error.into()),
+        };
+
+        match reply {
+            Ok(AdminReply::Committed(_)) => return Ok(plan),
+            // If the contact has stopped, nothing was proposed, and the renewed plan has another contact.
+            Ok(AdminReply::Conflict) | Err(ClientError::Unreachable { .. }) => sleep(RETRY_INTERVAL).await,
+            Ok(AdminReply::Refused(reason)) => return Err(refused(reason)),
+            Ok(AdminReply::Unknown(reason)) => return Err(unknown(reason)),
+            Ok(other) => return Err(unexpected_reply(&plan.contacts[0], other)),
+            Err(error) => return Err(unknown(error.to_string())),
         }
+
         let renewed = prepare(intent, plan.proposal.consent, &plan.contacts, connector).await?;
         plan = renewed
             .filter(|renewed| renewed.is_covered_by(&plan))

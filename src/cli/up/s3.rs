@@ -6,7 +6,7 @@ use crate::auth::{Grant, Rights};
 use crate::cli::Exit;
 use crate::cli::private_file::NewFile;
 use crate::cli::token::{self, NewToken};
-use crate::client::Connector;
+use crate::client::{Admin, Connector};
 use std::path::{Path, PathBuf};
 
 /// MinIO's client refuses one of fewer than three characters.
@@ -24,7 +24,7 @@ pub(super) async fn write_env(
     peers: &[String],
     connector: &Connector,
 ) -> Result<(), Exit> {
-    let (admin, path) = (token::connect(peers, connector).await?, path(dir));
+    let (admin, path) = (Admin::connect_to_any(peers, connector).await?, path(dir));
     let old = std::fs::read_to_string(&path).unwrap_or_default();
     let value = |name: &str| old.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('='));
     let live = token::s3_access_keys(&admin).await?;

@@ -4,7 +4,7 @@ use crate::auth::{AccessReply, AccessRequest, Grant, Rights, TokenRecord};
 use crate::cli::global::{client_tls, read_token};
 use crate::cli::tls::authority::{Authority, PEER_DAYS, Subject};
 use crate::cli::token::NewToken;
-use crate::cli::{Exit, output, token};
+use crate::cli::{Exit, output};
 use crate::client::{Admin, ClientTls, Connector};
 use crate::gateway::s3::Domain;
 use crate::server::TlsFiles;
@@ -48,7 +48,7 @@ impl SecurityFiles {
 
     /// Creates the admin token, unless the file holds a live one.
     pub(super) async fn ensure_admin_token(&self, peers: &[String], connector: &Connector) -> Result<(), Exit> {
-        let admin = token::connect(peers, connector).await?;
+        let admin = Admin::connect_to_any(peers, connector).await?;
         let records = list_tokens(&admin).await?;
         if let Ok(known) = read_token(&self.admin_token) {
             if records.iter().any(|record| record.hash == known.hash()) {
