@@ -97,6 +97,12 @@ impl<R: Read> BlockReader<R> {
         }
     }
 
+    /// See `Reader::fork`.
+    pub fn fork<S>(&self, open_at: impl FnOnce(u64) -> S) -> BlockReader<S> {
+        let BlockReader { checksum, block_offset, offset, format, .. } = *self;
+        BlockReader { input: open_at(offset), buffer: Vec::new(), checksum, block_offset, offset, format }
+    }
+
     /// The contents of the next block, or `None` at the end.
     pub fn next(&mut self) -> Result<Option<Vec<u8>>, ReadError> {
         let block = self.next_compressed()?.then(|| zstd::bulk::decompress(&self.buffer, BLOCK_BYTES)).transpose();

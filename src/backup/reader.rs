@@ -89,6 +89,20 @@ impl<R: Read> Reader<R> {
         record.map_err(|reason| self.damaged(reason))
     }
 
+    /// A second reader that continues from here. `open_at` gives it the same backup from a byte offset on.
+    ///
+    /// Requires: the last record was a key.
+    pub(crate) fn fork<S>(&self, open_at: impl FnOnce(u64) -> S) -> Reader<S> {
+        Reader {
+            stream: Stream { blocks: self.stream.blocks.fork(open_at), block: self.stream.block.clone() },
+            origin: self.origin.clone(),
+            totals: self.totals,
+            before_last: self.before_last,
+            pending: self.pending.clone(),
+            verifier: Verifier::starting_at(0),
+        }
+    }
+
     /// An error in the block of the last record.
     pub fn damaged(&self, reason: String) -> ReadError {
         self.stream.blocks.damaged(reason)

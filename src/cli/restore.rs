@@ -2,6 +2,7 @@
 //!
 //! Every write is a transaction that compares the key with the backup first, so that any part of a restore can be repeated.
 
+mod bookmark;
 mod input;
 mod parts;
 mod tally;
@@ -16,6 +17,7 @@ use crate::backup::{ReadError, Reader, Record, check_blocks};
 use crate::client::Client;
 use crate::message::{Failure, FailureKind, RestoreMode, Restored};
 use crate::ops::snapshot;
+use bookmark::FileCursor;
 use bytes::Bytes;
 use input::{Batch, Input, Item};
 use serde_json::json;
@@ -101,7 +103,9 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
     let round_trip_ms = round_trips::longest_ms(&client, &global.peer).await;
     let latency_target = BATCH_LATENCY_TARGET + Duration::from_millis(round_trip_ms.saturating_mul(BATCH_ROUND_TRIPS));
     let target = Target { client, mode, latency_target, patience: Patience::new(args.patience, &progress) };
-    let mut input = Input::start(progress.wrap_read(file), prefix, partitions).map_err(|error| unreadable(&name, &error.into()))?;
+    let cursor = length.map(|_| FileCursor::new(&file)).transpose().map_err(|error| unreadable(&name, &error.into()))?;
+    let mut input =
+        Input::start(progress.wrap_read(file), cursor, prefix, partitions).map_err(|error| unreadable(&name, &error.into()))?;
     let mut tally = Tally::new(&progress);
     let ended = match target.restore_all(&mut input, &mut tally).await {
         Ok(read) => read.map_err(|error| append(unreadable(&name, &error), "only the keys before that were restored")),
@@ -131,9 +135,9 @@ impl Target {
                     Item::Bucket(batch) => for (key, result) in self.clone().restore_batch(batch).await?.results {
                         tally.add(&key, result);
                     },
-                    Item::Large(key, snapshot) => match parts::restore(self, &key, &snapshot, input).await {
+                    Item::Large(large) => match parts::restore(self, &large, input).await {
                         Err(failure) if !is_rejection(&failure) => return Err(failure),
-                        result => result.transpose().into_iter().for_each(|result| tally.add(&key, result)),
+                        result => result.transpose().into_iter().for_each(|result| tally.add(&large.key, result)),
                     },
                     Item::End(read) => end = Some(read),
                     Item::Data(_) | Item::Cancel => unreachable!("they are consumed with their key"),

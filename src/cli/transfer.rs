@@ -5,40 +5,38 @@ use super::output_file::{OutputFile, STDOUT};
 use super::{Exit, output};
 use crate::client::Client;
 use crate::client::download::Download;
-use crate::client::upload::{Sent, UploadError};
-use crate::message::{FailureKind, Manifest};
-use crate::ops::{Retry, Upload};
-use crate::system::SystemRuntime;
+use crate::client::upload::{Resends, Sent, UploadError};
+use crate::message::Manifest;
+use crate::ops::Upload;
 use bytes::Bytes;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use std::io;
 use std::path::Path;
-use std::time::Duration;
-
-/// How long a file is sent again, from its last interruption.
-const PATIENCE: Duration = Duration::from_secs(30);
-const INTERRUPTIONS_MAX: u32 = 10;
 
 /// A regular file is sent again if its upload is interrupted, as by the restart of a peer.
 pub(super) async fn upload(client: &Client, upload: &Upload, mut input: InputFile) -> Result<Sent, Exit> {
-    let (name, mut interruptions, mut retry) = (input.name.clone(), 0, Retry::for_up_to(Duration::ZERO));
+    let name = input.name.clone();
+    let exit = |error| match error {
+        UploadError::Source(error) => unreadable(&name, &error),
+        UploadError::Request(failure) | UploadError::Interrupted(failure) => failure.into(),
+    };
+
+    let mut resends = Resends::new();
     loop {
-        let (copy, progress) = (input.try_clone(), progress_bar(upload.length));
+        let copy = input.try_clone();
+        let progress = progress_bar(upload.length);
         let mut source = input.into_reader(progress.clone()).map_err(|error| unreadable(&name, &error))?;
-        let failure = match client.upload(upload, None, &mut source).await {
+        let error = match client.upload(upload, None, &mut source).await {
             Ok(sent) => return Ok(sent),
-            Err(UploadError::Source(error)) => return Err(unreadable(&name, &error)),
-            Err(UploadError::Request(failure)) => failure,
+            Err(error) => error,
         };
-        // Only this kind of failure proves that the key is unchanged.
-        let Some(copy) = copy.filter(|_| failure.kind == FailureKind::Unavailable && interruptions < INTERRUPTIONS_MAX) else {
-            return Err(failure.into());
-        };
-        if progress.position() > 0 {
+
+        let Some(copy) = copy else { return Err(exit(error)) };
+        let interruption = if let UploadError::Interrupted(failure) = &error { Some(failure.clone()) } else { None };
+        resends.after(error).await.map_err(exit)?;
+        if let Some(failure) = interruption {
             progress.suspend(|| output::eprint_line(format!("henge: starting over: {failure}")));
-            (interruptions, retry) = (interruptions + 1, Retry::for_up_to(PATIENCE));
         }
-        retry.after(&SystemRuntime, failure).await?;
         input = copy;
     }
 }

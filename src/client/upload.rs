@@ -1,4 +1,4 @@
-//! Uploads of large objects. The source can be read only once, so failover ends when a peer accepts the upload.
+//! Uploads of large objects. Failover ends when a peer accepts the upload; a caller that can reread its source then starts over.
 
 use super::handle::{Client, Outcome, RESPONSE_GRACE};
 use super::routing::{Routed, Target};
@@ -6,7 +6,8 @@ use super::stream::{OPEN_TIMEOUT, STEP_TIMEOUT, Stream, unexpected_frame, within
 use crate::limits::{OBJECT_CHUNK_BYTES, STREAM_IDLE_MS};
 use crate::message::{Failure, FailureKind, Mutation, PROTOCOL_ATTRIBUTES, PROTOCOL_SNAPSHOTS};
 use crate::object::Publication;
-use crate::ops::{Upload, Verdict};
+use crate::ops::{Retry, Upload, Verdict};
+use crate::system::SystemRuntime;
 use crate::wire::{StreamReply, StreamRequest, UploadRequest};
 use std::hash::Hasher;
 use std::io;
@@ -18,6 +19,11 @@ use twox_hash::XxHash3_64;
 /// How often an empty frame tells the peer that the client is waiting for a slow source.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(STREAM_IDLE_MS / 3);
 
+/// How often an upload starts over. In a rolling restart, each owner of its key interrupts it once at most.
+pub(crate) const INTERRUPTIONS_MAX: u32 = 10;
+/// How long an interrupted upload looks for another peer.
+const RESEND_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// The verdict on an upload, with the length and checksum of the data sent before it.
 pub(crate) struct Sent {
     pub(crate) verdict: Verdict,
@@ -28,6 +34,36 @@ pub(crate) struct Sent {
 pub(crate) enum UploadError {
     Source(io::Error),
     Request(Failure),
+    /// The peer became unavailable after it had accepted the upload. The key is unchanged.
+    Interrupted(Failure),
+}
+
+/// The retries of an upload whose source can be read again.
+pub(crate) struct Resends {
+    interruptions: u32,
+    retry: Retry,
+}
+
+impl Resends {
+    /// An upload that no peer has ever accepted is not repeated.
+    pub(crate) fn new() -> Resends {
+        Resends { interruptions: 0, retry: Retry::for_up_to(Duration::ZERO) }
+    }
+
+    /// Pauses before the next attempt. Returns the error if that would be unsafe or futile.
+    pub(crate) async fn after(&mut self, error: UploadError) -> Result<(), UploadError> {
+        let failure = match error {
+            UploadError::Interrupted(failure) if self.interruptions < INTERRUPTIONS_MAX => {
+                self.interruptions += 1;
+                self.retry = Retry::for_up_to(RESEND_TIMEOUT);
+                failure
+            }
+            UploadError::Request(failure) if failure.kind == FailureKind::Unavailable => failure,
+            error => return Err(error),
+        };
+
+        self.retry.after(&SystemRuntime, failure).await.map(drop).map_err(UploadError::Request)
+    }
 }
 
 /// Compares the number of bytes read so far with the declared length.
@@ -97,7 +133,12 @@ impl Client {
             drop(send);
             Ok(first)
         };
-        Ok(Sent { verdict: verdict(reply, is_complete).map_err(UploadError::Request)?, length, checksum: hasher.finish() })
+
+        match verdict(reply, is_complete) {
+            Ok(verdict) => Ok(Sent { verdict, length, checksum: hasher.finish() }),
+            Err(failure) if failure.kind == FailureKind::Unavailable => Err(UploadError::Interrupted(failure)),
+            Err(failure) => Err(UploadError::Request(failure)),
+        }
     }
 }
 

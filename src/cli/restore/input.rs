@@ -1,5 +1,6 @@
 //! Reads a backup on another thread, and groups its keys by their partitions in the cluster that is written to.
 
+use super::bookmark::{Bookmark, FileCursor};
 use crate::auth::is_bucket_key;
 use crate::backup::{ReadError, Reader, Record};
 use crate::cli::backup::summary::Summary;
@@ -29,14 +30,21 @@ pub(super) enum Item {
     Batch(Batch),
     /// The key of an S3 bucket.
     Bucket(Batch),
-    /// A key that has large objects, or is too large for one write.
-    Large(Bytes, Box<KeySnapshot>),
+    Large(Box<LargeKey>),
     /// See [`Record::Data`].
     Data(Bytes),
     /// See [`Record::Cancel`].
     Cancel,
     /// The last item.
     End(Result<Summary, ReadError>),
+}
+
+/// A key that has large objects, or is too large for one write.
+pub(super) struct LargeKey {
+    pub key: Bytes,
+    pub snapshot: KeySnapshot,
+    /// `None` if the backup can be read only once.
+    pub bookmark: Option<Bookmark>,
 }
 
 pub(super) struct Input {
@@ -50,20 +58,38 @@ pub(super) struct ObjectData<'a> {
     input: &'a mut Input,
     piece: Bytes,
     remaining: u64,
-    /// True once any of it has been read. It cannot be read twice.
+    /// True once any of it has been read.
     pub is_started: bool,
 }
 
 impl Input {
-    /// The thread is detached, because a blocked task of the runtime would delay the exit.
-    pub fn start(source: impl Read + Send + 'static, prefix: Bytes, partitions: u16) -> io::Result<Input> {
+    /// The thread is detached, because a blocked task of the runtime would delay the exit. `cursor` is the start of `source`, if
+    /// that is a regular file.
+    pub fn start(
+        source: impl Read + Send + 'static,
+        cursor: Option<FileCursor>,
+        prefix: Bytes,
+        partitions: u16,
+    ) -> io::Result<Input> {
         let (sender, items) = mpsc::channel(2);
         let mut batcher = Batcher { sender, batches: vec![(Batch::new(), 0); partitions.into()], bytes: 0 };
         std::thread::Builder::new().name("henge-input".into()).spawn(move || {
-            let read = batcher.read_all(source, &prefix);
+            let read = batcher.read_all(source, cursor, &prefix);
             (0..batcher.batches.len())
                 .try_for_each(|partition| batcher.flush(partition))
                 .and_then(|()| batcher.send(Item::End(read)))
+        })?;
+        Ok(Input { items, put_back: None })
+    }
+
+    /// An input that has only the data of one key. After a read error, that data ends early.
+    pub fn reread(bookmark: &Bookmark) -> io::Result<Input> {
+        let (sender, items) = mpsc::channel(2);
+        let mut reader = bookmark.open();
+        std::thread::Builder::new().name("henge-input".into()).spawn(move || {
+            while let Ok(Record::Data(piece)) = reader.read()
+                && sender.blocking_send(Item::Data(piece)).is_ok()
+            {}
         })?;
         Ok(Input { items, put_back: None })
     }
@@ -99,8 +125,8 @@ impl Input {
 
 impl ObjectData<'_> {
     /// Discards what has not been read. Fails, like a read, if the data ends early.
-    pub async fn skip(mut self) -> io::Result<()> {
-        tokio::io::copy(&mut self, &mut tokio::io::sink()).await.map(drop)
+    pub async fn skip(&mut self) -> io::Result<()> {
+        tokio::io::copy(self, &mut tokio::io::sink()).await.map(drop)
     }
 }
 
@@ -132,7 +158,7 @@ struct Batcher {
 }
 
 impl Batcher {
-    fn read_all(&mut self, source: impl Read, prefix: &[u8]) -> Result<Summary, ReadError> {
+    fn read_all(&mut self, source: impl Read, cursor: Option<FileCursor>, prefix: &[u8]) -> Result<Summary, ReadError> {
         let (mut reader, mut is_selected) = (Reader::open(source)?, false);
         loop {
             let record = reader.read()?;
@@ -142,7 +168,8 @@ impl Batcher {
             match record {
                 Record::Key { .. } | Record::Data(_) | Record::Cancel if !is_selected => {}
                 Record::Key { key, snapshot, packed } if packed.len() > WRITE_BYTES_MAX || snapshot.objects().next().is_some() => {
-                    self.send(Item::Large(key, Box::new(snapshot)))?
+                    let bookmark = cursor.as_ref().map(|cursor| Bookmark::new(cursor, &reader));
+                    self.send(Item::Large(Box::new(LargeKey { key, snapshot, bookmark })))?
                 }
                 Record::Key { key, packed, .. } if is_bucket_key(&key) => self.send(Item::Bucket(vec![(key, packed)]))?,
                 Record::Key { key, packed, .. } => self.add(key, packed)?,

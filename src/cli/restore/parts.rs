@@ -4,9 +4,10 @@
 //! interrupted restore therefore continues where it stopped, and a write with an unknown outcome is never applied twice.
 
 use super::Target;
-use super::input::{Input, ObjectData, WRITE_BYTES_MAX};
+use super::bookmark::Bookmark;
+use super::input::{Input, LargeKey, ObjectData, WRITE_BYTES_MAX};
 use crate::cli::backup::summary::quoted;
-use crate::client::upload::UploadError;
+use crate::client::upload::{INTERRUPTIONS_MAX, UploadError};
 use crate::message::{Condition, ETag, Failure, FailureKind, KeySnapshot, Mutation, RestoreMode, Restored};
 use crate::ops::{Change, Guard, Upload, Verdict, Write, WriteOptions, snapshot};
 use crate::system::wall_ms;
@@ -16,6 +17,7 @@ struct KeyInParts<'a> {
     target: &'a Target,
     key: &'a Bytes,
     parts: Vec<KeySnapshot>,
+    bookmark: Option<&'a Bookmark>,
     /// The effect of the first write, once that has been attempted.
     written: Option<Restored>,
 }
@@ -28,13 +30,9 @@ struct Probe {
 }
 
 /// Restores a key, and consumes its data. Returns `None` if the backup withdraws the key, or ends within it.
-pub(super) async fn restore(
-    target: &Target,
-    key: &Bytes,
-    snapshot: &KeySnapshot,
-    input: &mut Input,
-) -> Result<Option<Restored>, Failure> {
-    let mut state = KeyInParts { target, key, parts: snapshot.parts(WRITE_BYTES_MAX), written: None };
+pub(super) async fn restore(target: &Target, large: &LargeKey, input: &mut Input) -> Result<Option<Restored>, Failure> {
+    let LargeKey { key, snapshot, bookmark } = large;
+    let mut state = KeyInParts { target, key, parts: snapshot.parts(WRITE_BYTES_MAX), bookmark: bookmark.as_ref(), written: None };
     let is_expired = KeySnapshot::of(snapshot.entry(), wall_ms()).is_empty();
     let restored = if is_expired { Ok(Some(Restored::Expired)) } else { state.write_all(input).await };
     if restored.as_ref().is_err_and(|failure| !super::is_rejection(failure)) || !input.finish_key().await {
@@ -50,7 +48,7 @@ pub(super) async fn restore(
 impl KeyInParts<'_> {
     async fn write_all(&mut self, input: &mut Input) -> Result<Option<Restored>, Failure> {
         for index in 0..self.parts.len() {
-            let mut data = input.object(self.parts[index].objects().next().map_or(0, |object| object.length));
+            let mut data = input.object(data_length(&self.parts[index]));
             let is_written = self.write_part(index, &mut data).await?;
             if data.skip().await.is_err() {
                 return Ok(None);
@@ -64,7 +62,10 @@ impl KeyInParts<'_> {
 
     /// Returns false if the key has other contents, or the data ends early.
     async fn write_part(&mut self, index: usize, data: &mut ObjectData<'_>) -> Result<bool, Failure> {
-        let (mut backoff, mut last_failure) = (self.target.patience.backoff(), None::<Failure>);
+        let mut backoff = self.target.patience.backoff();
+        let mut interruptions = 0;
+        let mut last_failure = None;
+
         loop {
             let digests = self.digests();
             if digests[index] == digests[index + 1] {
@@ -78,15 +79,34 @@ impl KeyInParts<'_> {
                 _ if self.target.mode == RestoreMode::Replace && digests[index] == 0 => (RestoreMode::Replace, Restored::Replaced),
                 _ => return Ok(false),
             };
-            if let Some(failure) = last_failure.filter(|_| data.is_started) {
-                return Err(Failure { message: format!("cannot upload key {}: {failure}", quoted(self.key)), ..failure });
-            }
+
             self.written.get_or_insert(effect);
             let condition = etag.map_or(Condition::Absent, |etag| Condition::Matches(vec![etag]));
-            let failure = match self.send(&self.parts[index], condition, mode, data).await {
+            let sent = match (last_failure.filter(|_| data.is_started), self.bookmark) {
+                (None, _) => self.send(&self.parts[index], condition, mode, data).await,
+                (Some(failure), None) => return Err(self.cannot_resend(failure, "the backup is not a regular file")),
+                (Some(failure), Some(bookmark)) => {
+                    // Only the main input can tell whether the backup withdraws the key.
+                    if data.skip().await.is_err() {
+                        return Ok(false);
+                    }
+                    match self.resend(index, condition, mode, bookmark).await {
+                        Err(UploadError::Source(_)) => return Err(self.cannot_resend(failure, "the backup has become unreadable")),
+                        sent => sent,
+                    }
+                }
+            };
+
+            let failure = match sent {
                 Ok(Verdict::Applied { .. }) => return Ok(true),
                 Ok(Verdict::ConditionFailed { .. }) => Failure::new(FailureKind::Unavailable, "another client is changing the key"),
-                Err(UploadError::Request(failure)) => failure,
+                Err(UploadError::Interrupted(failure)) if interruptions < INTERRUPTIONS_MAX => {
+                    // The time spent uploading was no outage.
+                    interruptions += 1;
+                    backoff = self.target.patience.backoff();
+                    failure
+                }
+                Err(UploadError::Request(failure) | UploadError::Interrupted(failure)) => failure,
                 Err(UploadError::Source(_)) => return Ok(false),
             };
             backoff.after(failure.clone()).await?;
@@ -107,6 +127,28 @@ impl KeyInParts<'_> {
         };
         let upload = Upload { key, content_type: object.content_type, length: Some(object.length), options: only_if(condition) };
         client.upload(&upload, Some(Mutation::Restore(part.encode(), mode)), data).await.map(|sent| sent.verdict)
+    }
+
+    /// Like `send`, but reads the part's data a second time.
+    async fn resend(
+        &self,
+        index: usize,
+        condition: Condition,
+        mode: RestoreMode,
+        bookmark: &Bookmark,
+    ) -> Result<Verdict, UploadError> {
+        let mut input = Input::reread(bookmark).map_err(UploadError::Source)?;
+        for earlier in &self.parts[..index] {
+            input.object(data_length(earlier)).skip().await.map_err(UploadError::Source)?;
+        }
+
+        let part = &self.parts[index];
+        self.send(part, condition, mode, &mut input.object(data_length(part))).await
+    }
+
+    fn cannot_resend(&self, failure: Failure, reason: &str) -> Failure {
+        let message = format!("cannot upload key {} ({failure}), nor send it again, because {reason}", quoted(self.key));
+        Failure { message, ..failure }
     }
 
     /// Deletes the key if it consists of parts.
@@ -134,6 +176,11 @@ impl KeyInParts<'_> {
         let (index, etag) = snapshot::find_digest(&self.target.client, self.key.clone(), &last_first).await?;
         Ok(Probe { parts: index.map(|index| self.parts.len() - index), etag })
     }
+}
+
+/// The size of a part's large object, in bytes; 0 without one.
+fn data_length(part: &KeySnapshot) -> u64 {
+    part.objects().next().map_or(0, |object| object.length)
 }
 
 fn only_if(condition: Condition) -> WriteOptions {

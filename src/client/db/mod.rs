@@ -26,14 +26,15 @@ pub use value_reader::ValueReader;
 
 use super::Client;
 use crate::message::{Body, KeyOperation, Transaction};
-use crate::ops::{Change, Upload};
+use crate::ops::Change;
 use builder::{
     DeleteBuilder, GetBuilder, GetStreamBuilder, PutStreamBuilder, SwapBuilder, TransactionBuilder, UpdateBuilder, WriteBuilder,
 };
 use bytes::Bytes;
+use put_stream::Source;
 use serde::{Serialize, de::DeserializeOwned};
 use std::{fmt, pin::Pin, time::Duration};
-use tokio::io::AsyncRead;
+use tokio::io::{AsyncRead, AsyncSeek};
 
 /// A handle to a cluster, created by [`connect()`]. Clones are cheap and share their connections.
 ///
@@ -75,9 +76,16 @@ impl Db {
     }
 
     /// Like [`put`](Db::put), for a value of up to 1 TiB. The key changes only once all of `source` is stored, so an error or a
-    /// cancellation before its end leaves the old value.
+    /// cancellation before its end leaves the old value. It fails if its peer stops meanwhile, unlike
+    /// [`put_seekable`](Db::put_seekable).
     pub fn put_stream<'a>(&self, key: impl AsRef<[u8]>, source: impl AsyncRead + Send + 'a) -> PutStreamBuilder<'a> {
-        PutStreamBuilder { db: self.clone(), upload: Upload { key: copy(key), ..Upload::default() }, source: Box::pin(source) }
+        PutStreamBuilder::new(self, copy(key), Source::Once(Box::pin(source)))
+    }
+
+    /// Like [`put_stream`](Db::put_stream), for a source that can be read again, such as a file. The value starts at its current
+    /// position. If a peer stops during the upload, it starts over at another one, up to ten times.
+    pub fn put_seekable<'a>(&self, key: impl AsRef<[u8]>, source: impl AsyncRead + AsyncSeek + Send + 'a) -> PutStreamBuilder<'a> {
+        PutStreamBuilder::new(self, copy(key), Source::Seekable(Box::pin(source)))
     }
 
     /// Like [`get`](Db::get), for a value of any size.

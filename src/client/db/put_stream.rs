@@ -2,12 +2,14 @@
 
 use super::write::expiry_after;
 use super::{BoxFuture, CausalContext, Committed, Db, Error};
-use crate::client::upload::{UploadError, check_length};
+use crate::client::upload::{Resends, Sent, UploadError, check_length};
 use crate::message::{Body, Condition, ETag};
 use crate::ops::{Guard, Upload, Written, invalid};
 use bytes::Bytes;
+use std::io::SeekFrom;
+use std::pin::Pin;
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncSeek, AsyncSeekExt};
 use twox_hash::XxHash3_64;
 
 /// The result of [`Db::put_stream`].
@@ -24,16 +26,55 @@ pub struct Uploaded {
     pub fencing_token: u64,
 }
 
-/// Options for [`Db::put_stream`].
+/// Options for [`Db::put_stream`] and [`Db::put_seekable`].
 #[must_use = "nothing is sent until this is awaited"]
 #[non_exhaustive]
 pub struct PutStreamBuilder<'a> {
-    pub(super) db: Db,
-    pub(super) upload: Upload,
-    pub(super) source: std::pin::Pin<Box<dyn AsyncRead + Send + 'a>>,
+    db: Db,
+    upload: Upload,
+    source: Source<'a>,
 }
 
-impl PutStreamBuilder<'_> {
+pub(super) enum Source<'a> {
+    Once(Pin<Box<dyn AsyncRead + Send + 'a>>),
+    Seekable(Pin<Box<dyn Seekable + 'a>>),
+}
+
+pub(super) trait Seekable: AsyncRead + AsyncSeek + Send {}
+
+impl<T: AsyncRead + AsyncSeek + Send> Seekable for T {}
+
+impl Source<'_> {
+    fn reader(&mut self) -> &mut (dyn AsyncRead + Send + Unpin + '_) {
+        match self {
+            Source::Once(source) => source,
+            Source::Seekable(source) => source,
+        }
+    }
+
+    /// Uploads `head`, which has been read already, and the rest of the source.
+    async fn upload(&mut self, db: &Db, upload: &Upload, head: &[u8]) -> Result<Sent, UploadError> {
+        let Source::Seekable(source) = self else {
+            return db.client.upload(upload, None, &mut head.chain(self.reader())).await;
+        };
+
+        let start = source.stream_position().await.map_err(UploadError::Source)?;
+        let mut resends = Resends::new();
+        loop {
+            match db.client.upload(upload, None, &mut head.chain(&mut *source)).await {
+                Err(error) => resends.after(error).await?,
+                sent => return sent,
+            }
+            source.seek(SeekFrom::Start(start)).await.map_err(UploadError::Source)?;
+        }
+    }
+}
+
+impl<'a> PutStreamBuilder<'a> {
+    pub(super) fn new(db: &Db, key: Bytes, source: Source<'a>) -> Self {
+        PutStreamBuilder { db: db.clone(), upload: Upload { key, ..Upload::default() }, source }
+    }
+
     /// Stores a content type, such as `video/mp4`. The bytes stay opaque even if it is `application/json`.
     pub fn content_type(mut self, content_type: &str) -> Self {
         self.upload.content_type = content_type.trim().into();
@@ -83,14 +124,14 @@ impl<'a> IntoFuture for PutStreamBuilder<'a> {
             }
             let (mut head, small_bytes_max) = (Vec::new(), Body::verbatim_bytes_max(&upload.content_type));
             if upload.length.is_none_or(|length| length <= small_bytes_max as u64) {
-                (&mut source).take(small_bytes_max as u64 + 1).read_to_end(&mut head).await.map_err(Error::Source)?;
+                source.reader().take(small_bytes_max as u64 + 1).read_to_end(&mut head).await.map_err(Error::Source)?;
                 let is_complete = head.len() <= small_bytes_max;
                 check_length(upload.length, head.len() as u64, is_complete)?;
                 if is_complete {
                     return put_small(db, upload, head.into()).await;
                 }
             }
-            let sent = db.client.upload(&upload, None, &mut std::io::Cursor::new(head).chain(source)).await?;
+            let sent = source.upload(&db, &upload, &head).await?;
             let Committed { etag, fencing_token } = Committed::from_verdict(upload.key, sent.verdict)?;
             Ok(Uploaded { length: sent.length, checksum: sent.checksum, etag, fencing_token })
         })
@@ -113,7 +154,7 @@ impl From<UploadError> for Error {
     fn from(error: UploadError) -> Error {
         match error {
             UploadError::Source(error) => Error::Source(error),
-            UploadError::Request(failure) => Error::Request(failure),
+            UploadError::Request(failure) | UploadError::Interrupted(failure) => Error::Request(failure),
         }
     }
 }
