@@ -209,7 +209,7 @@ async fn connect(args: &Args, global: &GlobalArgs, keys: Keys) -> Result<Vec<Con
         })
         .collect();
     for (address, key_set) in members.iter().cycle().take(args.connections.into()) {
-        transports.push((Transport::henge(address, &connector, &template).await.map_err(unavailable)?, key_set.clone()));
+        transports.push((Transport::henge(address, client.clone(), &template).await.map_err(unavailable)?, key_set.clone()));
     }
     if args.connections < members.len() as u16 && args.route != "any" {
         output::eprint_if_terminal(format!(

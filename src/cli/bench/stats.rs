@@ -88,6 +88,7 @@ impl Stats {
                 *self.failed.entry(reason).or_default() += 1;
                 return;
             }
+            Outcome::NotRun => return,
             Outcome::Missing => kind.missing += 1,
             Outcome::Done => {}
         }

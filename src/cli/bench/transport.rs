@@ -1,11 +1,13 @@
 //! Benchmark connections over the native protocol or RESP.
 
 use super::resp::{self, Response};
-use crate::client::{Client, Connection, Connector};
+use crate::cli::output;
+use crate::client::{Client, ClientError, Connection, Connector};
 use crate::message::{Body, FailureKind, Quorum, Reply, Request};
 use crate::ops::{Change, Read, Write, WriteOptions};
 use bytes::{Buf, Bytes, BytesMut};
 use std::collections::VecDeque;
+use std::sync::Once;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
@@ -19,6 +21,8 @@ pub(super) enum Outcome {
     Missing,
     /// An error. Only the native protocol reports its kind.
     Failed(Option<FailureKind>),
+    /// The peer is restarting and did nothing, so the operation must be sent again.
+    NotRun,
 }
 
 /// One connection. Operations are numbered 0, 1, 2, … as they are queued.
@@ -35,6 +39,8 @@ pub(super) enum Transport {
 
 pub(super) struct NativeTransport {
     connection: Connection,
+    /// Takes over if the peer stops.
+    fallback: Client,
     /// Reused with a new key each time, to avoid allocating a request.
     put: Request,
     get: Request,
@@ -96,11 +102,14 @@ impl RequestTemplate {
 }
 
 impl Transport {
-    /// Connects to a peer.
-    pub(super) async fn henge(address: &str, connector: &Connector, template: &RequestTemplate) -> Result<Transport, String> {
-        let connection = Connection::open_with(address, connector).await.map_err(|error| error.to_string())?;
+    /// Connects to a peer. `fallback` gets the operations once that peer has stopped.
+    pub(super) async fn henge(address: &str, fallback: Client, template: &RequestTemplate) -> Result<Transport, String> {
         let (put, get) = template.requests();
-        Ok(Transport::Henge(NativeTransport { connection, put, get }))
+        match Connection::open_with(address, fallback.connector()).await {
+            Ok(connection) => Ok(Transport::Henge(NativeTransport { connection, fallback, put, get })),
+            Err(ClientError::Unreachable { .. }) => Ok(Transport::fall_back(fallback, put, get)),
+            Err(error) => Err(error.to_string()),
+        }
     }
 
     /// Connects to a cluster with a dedicated `Client`.
@@ -111,8 +120,31 @@ impl Transport {
     ) -> Result<Transport, String> {
         let client = Client::connect_with(addresses, connector.clone()).await.map_err(|error| error.to_string())?;
         let (put, get) = template.requests();
+        Ok(Transport::through(client, put, get))
+    }
+
+    fn through(client: Client, put: Request, get: Request) -> Transport {
         let (sender, completed) = mpsc::unbounded_channel();
-        Ok(Transport::Client(ClientTransport { client, put, get, next: 0, sender, completed }))
+        Transport::Client(ClientTransport { client, put, get, next: 0, sender, completed })
+    }
+
+    /// Warns, because the results are no longer those of the chosen route.
+    fn fall_back(client: Client, put: Request, get: Request) -> Transport {
+        static WARNING: Once = Once::new();
+        WARNING.call_once(|| output::eprint_line("warning: a peer has stopped; its connections now share one routing client"));
+        Transport::through(client, put, get)
+    }
+
+    /// Recovers from an error of `receive` if the peer has stopped gracefully. The unanswered operations must then be sent again,
+    /// and their numbers start over.
+    pub(super) fn fail_over(&mut self, error: String) -> Result<(), String> {
+        match self {
+            Transport::Henge(NativeTransport { connection, fallback, put, get }) if connection.is_dismissed() => {
+                *self = Transport::fall_back(fallback.clone(), put.clone(), get.clone());
+                Ok(())
+            }
+            _ => Err(error),
+        }
     }
 
     /// Connects to a Redis server.
@@ -169,7 +201,8 @@ impl Transport {
     /// Sends the queued requests.
     pub(super) async fn flush(&mut self) -> Result<(), String> {
         match self {
-            Transport::Henge(transport) => transport.connection.flush().await.map_err(|error| error.to_string()),
+            // `receive` reports a lost connection, after the responses that have arrived.
+            Transport::Henge(transport) => transport.connection.flush().await.or(Ok(())),
             // `Client` requests are sent without a flush.
             Transport::Client(_) => Ok(()),
             Transport::Redis(transport) => transport.flush().await,
@@ -286,6 +319,7 @@ impl RedisTransport {
 fn outcome(reply: &Reply) -> Outcome {
     match reply {
         Reply::Missing(_) => Outcome::Missing,
+        Reply::Failed(failure) if failure.is_from_restarting_peer() => Outcome::NotRun,
         Reply::Failed(failure) => Outcome::Failed(Some(failure.kind)),
         _ => Outcome::Done,
     }

@@ -29,19 +29,24 @@ pub(super) struct Worker {
 }
 
 /// An in-flight operation.
-struct SentRequest {
+#[derive(Clone, Copy, PartialEq, Debug)]
+struct Operation {
     is_put: bool,
+    /// The number of its key.
+    key: u32,
     /// Scheduled send time.
     sent_at: Instant,
-    answered: bool,
 }
 
 /// In-flight operations, indexed by id.
 #[derive(Default)]
 struct Window {
     first: u64,
-    sent: VecDeque<SentRequest>,
+    /// `None` once answered.
+    sent: VecDeque<Option<Operation>>,
     in_flight: usize,
+    /// Operations that a restarting peer did not run. Their latency includes the next attempt.
+    to_resend: Vec<Operation>,
 }
 
 /// Timeout for responses still outstanding at the end of the run.
@@ -62,17 +67,18 @@ impl Worker {
         loop {
             // Read the clock once per batch.
             let now = Instant::now();
-            let before = started;
+            let before = window.in_flight;
+            while let Some(operation) = window.to_resend.pop() {
+                window.add(self.send(transport, operation)?, operation);
+            }
             while window.in_flight < self.pipeline
                 && let Some(sent_at) = self.next_at(now, started)
             {
-                let is_put = rng.below(100) < self.put_percent;
-                let key = self.keys.key(sampler.next());
-                let id = if is_put { transport.put(key, &self.value)? } else { transport.get(key)? };
-                window.add(id, SentRequest { is_put, sent_at, answered: false });
+                let operation = Operation { is_put: rng.below(100) < self.put_percent, key: sampler.next(), sent_at };
+                window.add(self.send(transport, operation)?, operation);
                 started += 1;
             }
-            if started > before {
+            if window.in_flight > before {
                 transport.flush().await?;
             }
             let more_is_due = async {
@@ -86,16 +92,26 @@ impl Worker {
                 0 => more_is_due.await,
                 _ => {
                     let timeout = self.end.saturating_duration_since(now) + DRAIN_TIMEOUT;
-                    tokio::select! {
+                    let received = tokio::select! {
                         biased;
-                        received = transport.receive(&mut done) => received?,
-                        () = more_is_due => {}
+                        received = transport.receive(&mut done) => received,
+                        () = more_is_due => Ok(()),
                         () = tokio::time::sleep(timeout) => return Err("timed out waiting for outstanding responses".into()),
-                    }
+                    };
+
                     self.record_responses(&mut window, &mut done)?;
+                    if let Err(error) = received {
+                        transport.fail_over(error)?;
+                        window.resend_all();
+                    }
                 }
             }
         }
+    }
+
+    fn send(&self, transport: &mut Transport, operation: Operation) -> Result<u64, String> {
+        let key = self.keys.key(operation.key);
+        if operation.is_put { transport.put(key, &self.value) } else { transport.get(key) }
     }
 
     /// The scheduled send time of the next operation, or `None` if it is not due.
@@ -120,7 +136,12 @@ impl Worker {
         let now = Instant::now();
         let mut stats = self.stats();
         for (id, outcome) in done.drain(..) {
-            let (is_put, sent_at) = window.take(id).ok_or("received a response to an unknown request")?;
+            let operation @ Operation { is_put, sent_at, .. } =
+                window.take(id).ok_or("received a response to an unknown request")?;
+            if outcome == Outcome::NotRun {
+                window.to_resend.push(operation);
+            }
+
             // A closed loop also excludes responses after `end`, so throughput covers only the measured interval.
             if sent_at >= self.measure_from && (now <= self.end || self.schedule.is_some()) {
                 stats.add(is_put, outcome, now.saturating_duration_since(sent_at));
@@ -135,28 +156,31 @@ impl Worker {
 }
 
 impl Window {
-    fn add(&mut self, id: u64, sent: SentRequest) {
+    fn add(&mut self, id: u64, operation: Operation) {
         if self.sent.is_empty() {
             // Ids on a reused connection do not start at 0.
             self.first = id;
         }
         assert_eq!(id, self.first + self.sent.len() as u64, "operations are numbered in order");
-        self.sent.push_back(sent);
+        self.sent.push_back(Some(operation));
         self.in_flight += 1;
     }
 
-    /// Completes an operation and returns `(is_put, send time)`, or `None` if it is not in flight.
-    fn take(&mut self, id: u64) -> Option<(bool, Instant)> {
+    /// Completes an operation and returns it, or `None` if it is not in flight.
+    fn take(&mut self, id: u64) -> Option<Operation> {
         let index = usize::try_from(id.checked_sub(self.first)?).ok()?;
-        let sent = self.sent.get_mut(index).filter(|sent| !sent.answered)?;
-        sent.answered = true;
-        let taken = (sent.is_put, sent.sent_at);
+        let taken = self.sent.get_mut(index)?.take()?;
         self.in_flight -= 1;
-        while self.sent.front().is_some_and(|sent| sent.answered) {
+        while self.sent.front().is_some_and(Option::is_none) {
             self.sent.pop_front();
             self.first += 1;
         }
         Some(taken)
+    }
+
+    fn resend_all(&mut self) {
+        self.to_resend.extend(self.sent.drain(..).flatten());
+        self.in_flight = 0;
     }
 }
 
@@ -186,10 +210,15 @@ pub(super) async fn populate(
             transport.flush().await?;
             let (mut to_retry, mut answered) = (Vec::new(), 0);
             while answered < ids.len() {
-                transport.receive(&mut done).await?;
+                if let Err(error) = transport.receive(&mut done).await {
+                    transport.fail_over(error)?;
+                    done.clear();
+                    to_retry.clone_from(&remaining);
+                    break;
+                }
                 for (id, outcome) in done.drain(..) {
                     answered += 1;
-                    if let Outcome::Failed(_) = outcome {
+                    if let Outcome::Failed(_) | Outcome::NotRun = outcome {
                         to_retry.extend(ids.iter().find(|(sent_id, _)| *sent_id == id).map(|(_, number)| *number));
                     }
                 }
@@ -214,10 +243,11 @@ mod tests {
     #[test]
     fn window_accepts_reordered_responses_and_rejects_duplicates() {
         let (mut window, sent_at) = (Window::default(), Instant::now());
-        (7..10).for_each(|id| window.add(id, SentRequest { is_put: id == 8, sent_at, answered: false }));
-        assert_eq!(window.take(8), Some((true, sent_at)));
+        let operation = |key| Operation { is_put: true, key, sent_at };
+        (7..10).for_each(|id| window.add(id.into(), operation(id)));
+        assert_eq!(window.take(8), Some(operation(8)));
         assert_eq!((window.take(8), window.take(10), window.take(0), window.in_flight), (None, None, None, 2));
-        assert_eq!((window.take(7), window.first), (Some((false, sent_at)), 9));
-        assert_eq!((window.take(7), window.take(9), window.in_flight), (None, Some((false, sent_at)), 0));
+        assert_eq!((window.take(7), window.first), (Some(operation(7)), 9));
+        assert_eq!((window.take(7), window.take(9), window.in_flight), (None, Some(operation(9)), 0));
     }
 }
