@@ -8,14 +8,6 @@ use tokio::process::Command;
 const KEYS: usize = 9_000;
 const OBJECT_BYTES: usize = 24 << 20;
 
-async fn restart_all(cluster: &mut Cluster) {
-    for index in 0..cluster.peers.len() {
-        cluster.peers[index].stop().await;
-        cluster.peers[index].start().await;
-        cluster.linked().await;
-    }
-}
-
 /// Each command has more output than a pipe holds, so it cannot end before that is read.
 #[tokio::test]
 async fn scans_exports_backups_and_downloads_continue_after_a_rolling_restart() {
@@ -42,9 +34,9 @@ async fn scans_exports_backups_and_downloads_continue_after_a_rolling_restart() 
             assert!(child.wait().await.unwrap().success());
         }
     };
-    restart_all(&mut cluster).await;
+    cluster.restart_all().await;
     // The second time, the commands run meanwhile.
-    tokio::join!(finish, restart_all(&mut cluster));
+    tokio::join!(finish, cluster.restart_all());
     let lines = |output: &[u8]| output.iter().filter(|byte| **byte == b'\n').count();
     assert_eq!([lines(&outputs[0]), lines(&outputs[1])], [KEYS; 2]);
     assert!(outputs[2].len() > OBJECT_BYTES && outputs[3] == std::fs::read(&file).unwrap());

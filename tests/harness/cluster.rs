@@ -84,6 +84,15 @@ impl Cluster {
         }
     }
 
+    /// Restarts each peer in turn, gracefully, and waits for its links.
+    pub async fn restart_all(&mut self) {
+        for index in 0..self.peers.len() {
+            assert!(self.peers[index].stop().await.success());
+            self.peers[index].start().await;
+            self.linked().await;
+        }
+    }
+
     /// Waits until every running peer is linked to exactly the other running peers.
     pub async fn linked(&mut self) {
         let mut running: Vec<String> =
