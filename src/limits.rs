@@ -135,6 +135,14 @@ pub const TRANSACTION_BYTES_IN_FLIGHT_MAX: usize = 64 << 20;
 pub const ROUND_BYTES_TARGET: usize = 1 << 20;
 /// Size of the keys that a round reads, and of its writes and results. Each must fit a frame.
 pub const ROUND_BYTES_MAX: usize = FRAME_BYTES_MAX - (2 << 20);
+/// Size of a reply that is kept for a retry at another proposer. Every round of the partition writes it again until then.
+pub(crate) const RECEIPT_BYTES_MAX: usize = 4 << 10;
+/// Size of all such replies of a partition.
+pub(crate) const RECEIPTS_BYTES_MAX: usize = 1 << 20;
+/// Unanswered writes of a partition, with or without their replies. All must fit a frame beside a round.
+pub(crate) const RECEIPTS_MAX: usize = 2 * REQUESTS_IN_FLIGHT_MAX;
+/// The receipts of a peer are dropped once it has sent nothing for this long (milliseconds). None of its attempts is alive then.
+pub(crate) const RECEIPT_RETENTION_MS: u64 = REQUEST_DEADLINE_MS_MAX + 120_000;
 /// Size of the arrays and paths that one transaction may search, counted once per operation. A round takes no further transaction
 /// once it has searched this much.
 pub(crate) const ROUND_SEARCH_BYTES_MAX: usize = 32 << 20;

@@ -1,7 +1,8 @@
 //! Internals for the simulator. They may change in any release.
 
-pub use crate::message::heartbeat::{Faults, Heartbeat};
-pub use crate::message::lock::{Acquire, Grant, LockId, LockMessage, LockMode, LockName, LockRequest, LockedCall};
+pub use crate::consensus::receipts::reencode_receipts;
+pub use crate::message::heartbeat::{Faults, Heartbeat, Stage, StageReport};
+pub use crate::message::lock::{Acquire, Grant, LockId, LockMessage, LockMode, LockName, LockNeed, LockRequest, LockedCall};
 pub use crate::message::update::{KeyUpdate, Locking, Update, UpdateCall, UpdateEffect, UpdateError, UpdateReply};
 pub use crate::message::values::{BriefReply, ValueAnswer, ValueMessage, ValueQuery};
 pub use crate::ops::patch::{Patch, PatchError};

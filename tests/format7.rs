@@ -42,6 +42,8 @@ async fn the_fixture_opens_with_its_values_and_their_changed_expiries() {
         assert_eq!(sizes, [":3", ":402", ":3", ":4", ":3", ":0"]);
         let expiries = send(&peer, prefix, "TTL #string; EXPIRETIME #set; EXPIRETIME #count").await;
         assert_eq!(expiries, [":-1", ":4000000000", ":4000000000"]);
+        // A transaction decodes the receipts of its partition.
+        assert_eq!(send(&peer, prefix, "EXPIRE #count 9 LT").await, [":1"]);
     }
 }
 

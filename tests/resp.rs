@@ -19,6 +19,7 @@ mod objects;
 mod ordering;
 mod quorums;
 mod races;
+mod restarts;
 mod samples;
 mod scripts;
 mod sentinel;

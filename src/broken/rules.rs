@@ -302,8 +302,42 @@ rules! {
     DelegationWithoutClock("delegation_without_clock", "peer", Gate),
     /// That owner does not send its clock back before a receipt.
     DelegateKeepsClock("delegate_keeps_clock", "peer", Gate),
-    /// A transaction that follows the request for its lock runs although the lock is taken.
-    EarlyTransactionUnlocked("early_transaction_unlocked", "peer", Gate),
+    /// A proposer does not take the locks of another peer's transaction.
+    ProposerSkipsLock("proposer_skips_lock", "peer", Gate),
+    /// That transaction times out in a long queue.
+    AttemptOutwaitsTimeout("attempt_outwaits_timeout", "peer", Gate),
+    /// A starting or stopping owner is the only lock server.
+    LockAtOneStage("lock_at_one_stage", "peer", Gate),
+    /// A peer acknowledges a stage while it holds locks from before.
+    LockOutlivesStage("lock_outlives_stage", "peer", Gate),
+    /// A stopping peer does not wait for the handover of its locks.
+    StopsBeforeRelieved("stops_before_relieved", "peer", Gate),
+    /// A starting peer takes back its locks before all members have linked to it.
+    ServesBeforeLinked("serves_before_linked", "peer", Gate),
+    /// A starting peer passes over a lock server that has yet to link.
+    LocksBeforeLinked("locks_before_linked", "peer", Gate),
+    /// The hybrid clock does not travel with the stages.
+    StageWithoutClock("stage_without_clock", "peer", Gate),
+    /// Commands wait only briefly for a lock while an owner restarts.
+    RestartEndsWaits("restart_ends_waits", "peer", Gate),
+    /// A hint for a restarting owner counts towards W.
+    RestartCountsHints("restart_counts_hints", "coordinator", Gate),
+    /// A preempted proposer competes with its successor in a restart.
+    ProposerKeepsRole("proposer_keeps_role", "peer", Gate),
+    /// A write does not move to another proposer.
+    WriteAwaitsProposer("write_awaits_proposer", "peer", Gate),
+    /// A refused retry is reported as not written.
+    RefusalHidesAttempt("refusal_hides_attempt", "peer", Gate),
+    /// The receipts of a burst stay until their sender writes again.
+    IdleSenderKeepsReceipts("idle_sender_keeps_receipts", "peer", Gate),
+    /// Every attempt of a transaction runs.
+    ReceiptIgnored("receipt_ignored", "consensus", Gate),
+    /// An attempt runs after its receipt has been dropped.
+    ClosedTicketRuns("closed_ticket_runs", "consensus", Gate),
+    /// A retry that writes nothing leaves no receipt.
+    IdleRetryUnrecorded("idle_retry_unrecorded", "consensus", Gate),
+    /// A settled batch loses its receipts.
+    SettleDropsReceipts("settle_drops_receipts", "consensus", Gate),
     /// A SET that was handed over times out while it waits for its lock.
     HandoverTimesOut("handover_times_out", "peer", Gate),
     /// A SET that was handed over runs after its sender has given it up.

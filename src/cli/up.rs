@@ -121,7 +121,7 @@ const READY_DEADLINE: Duration = Duration::from_secs(60);
 /// Polling interval during startup.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long the peers may take to stop before they are killed.
-const STOP_DEADLINE: Duration = Duration::from_secs(15);
+const STOP_DEADLINE: Duration = Duration::from_secs(30);
 
 /// Starts the peers, bootstraps the cluster, prints a summary and monitors the peers until Ctrl-C or SIGTERM.
 pub async fn run(mut args: Args, matches: &ArgMatches, global: &GlobalArgs) -> Result<(), Exit> {

@@ -142,7 +142,7 @@ impl MockPeer {
         *self.transactions.lock().unwrap() += 1;
         let results = vec![KeyResult::default(); transaction.operations.len()];
         match self.actions.lock().unwrap().pop_front() {
-            None => Some(Ok(TransactionOutcome { results, failed_condition: None, fencing_token: 1 })),
+            None => Some(Ok(TransactionOutcome { results, failed_condition: None, fencing_token: 1, is_abridged: false })),
             Some(Action::Reply(Reply::Failed(failure))) => Some(Err(failure)),
             Some(_) => None,
         }

@@ -1,7 +1,8 @@
 //! Messages between peers about transactions. Any may be lost or repeated. Commits travel as ordinary `Apply` messages.
 
-use super::Batch;
+use super::{Batch, Ticket};
 use crate::membership::paxos::{Acceptor, Ballot};
+use crate::message::lock::LockNeed;
 use crate::message::{Failure, OperationId, Transaction, TransactionReply};
 use crate::vclock::{Selection, Size};
 use bytes::Bytes;
@@ -16,7 +17,8 @@ pub enum ConsensusMessage {
     Forward { id: OperationId, transaction: Transaction },
     /// The response for the client.
     Forwarded { id: OperationId, reply: TransactionReply },
-    /// The transaction was not started, and another owner may be able to propose it.
+    /// The transaction was not started, and another owner may be able to propose it. Only an attempt can have been
+    /// started, and then has a failure of the kind Unknown.
     Declined { id: OperationId, failure: Failure },
     /// Paxos phase 1.
     Prepare { partition: u16, ballot: Ballot },
@@ -42,6 +44,18 @@ pub enum ConsensusMessage {
     ReadParts(ReadRequest, Vec<Option<Selection>>),
     /// The response to `ReadParts`, with the size of what it omits of each key.
     ReadPartsResult(ReadResponse, Vec<Size>),
+    /// Like `Forward`, for a write that its sender may retry elsewhere. The proposer takes the locks, if any. Protocol 6.
+    #[doc(hidden)]
+    Attempt { id: OperationId, transaction: Transaction, ticket: Ticket, lock: Option<LockNeed> },
+    /// An attempt has waited too long for its locks, and its sender must take them. Protocol 6.
+    #[doc(hidden)]
+    Contended { id: OperationId },
+    /// The transaction was not started, because a better owner has taken over. Its sender chooses anew. Protocol 6.
+    #[doc(hidden)]
+    Moved { id: OperationId },
+    /// The next ticket of a sender that has gone idle, which frees its receipts. There is no response. Protocol 6.
+    #[doc(hidden)]
+    Idle { partition: u16, ticket: Ticket },
 }
 
 /// See [`ConsensusMessage::Read`].

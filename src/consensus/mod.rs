@@ -10,13 +10,21 @@ mod message;
 #[cfg(feature = "server")]
 mod proposer;
 mod quorum;
+#[cfg(feature = "server")]
+pub(crate) mod receipts;
 mod register;
+pub(crate) mod ticket;
 
 pub use message::{ConsensusMessage, KeyState, ReadRequest, ReadResponse};
 #[cfg(feature = "server")]
 pub use proposer::{Proposer, Stage};
 pub use quorum::Votes;
 pub use register::{Batch, Delta, Register};
+#[doc(hidden)]
+pub use ticket::Ticket;
 
 /// The protocol version that introduced transactions.
 pub const PROTOCOL_TRANSACTIONS: u16 = 3;
+/// The protocol that a cluster must require before its transactions have tickets. An older proposer would drop the receipts.
+#[cfg(feature = "server")]
+pub(crate) const PROTOCOL_RECEIPTS: u16 = 6;

@@ -9,6 +9,7 @@
 //! each request to its own register before sending it, and every quorum includes that vote. A replica that loses its disk
 //! therefore finds its forgotten votes at their proposers.
 
+use super::receipts::Receipts;
 use super::{Batch, Delta, Register, Votes};
 use crate::broken::mutant;
 use crate::membership::Route;
@@ -132,6 +133,12 @@ impl Proposer {
         assert_eq!(self.stage, Stage::Ready);
         self.batch = self.batch.followed_by(self.ballot, fencing_token, deltas);
         self.enter(Stage::Accepting);
+    }
+
+    /// Like [`Proposer::propose`], with new receipts.
+    pub(crate) fn propose_with(&mut self, fencing_token: u64, deltas: Vec<Delta>, receipts: &Receipts) {
+        self.propose(fencing_token, deltas);
+        self.batch.receipts = receipts.encode();
     }
 
     fn count(&mut self, from: MemberId, is_voter: bool, route: &Route, next: Stage) {

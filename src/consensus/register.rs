@@ -25,6 +25,9 @@ pub struct Batch {
     history: Vec<Ballot>,
     fencing_token: u64,
     deltas: Vec<Delta>,
+    /// Encoded, since only proposers look at them. They stay when the batch is settled.
+    #[serde(default, skip_serializing_if = "Bytes::is_empty")]
+    pub(crate) receipts: Bytes,
 }
 
 impl Batch {
@@ -33,7 +36,7 @@ impl Batch {
         let mut history: Vec<Ballot> =
             self.history.iter().copied().filter(|earlier| earlier.actor != ballot.actor).chain([ballot]).collect();
         history.drain(..history.len().saturating_sub(HISTORY_MAX));
-        Batch { history, fencing_token, deltas }
+        Batch { history, fencing_token, deltas, receipts: self.receipts.clone() }
     }
 
     /// The writes, in order. Empty once the batch is *settled*: known to be applied on a majority.
@@ -55,6 +58,7 @@ impl Batch {
 
     pub(super) fn settle(&mut self) {
         self.deltas = Vec::new();
+        mutant!(SettleDropsReceipts, self.receipts.clear());
     }
 }
 

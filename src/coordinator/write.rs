@@ -89,6 +89,8 @@ struct SlowPath {
     fallbacks: Fallbacks,
     /// True while the owners are expected to reach W by themselves.
     are_hints_optional: bool,
+    /// True while hints do not count towards W.
+    requires_owners: bool,
     reported: DotSet,
     /// The entry for the second round, if the first is a probe.
     withheld: Option<Bytes>,
@@ -145,13 +147,28 @@ impl Write {
     /// Makes the hints of the next round optional if enough owners are healthy to reach W. A resend makes them mandatory.
     #[cold]
     pub(crate) fn relax_hints(&mut self, is_healthy: impl Fn(MemberId) -> bool) {
-        let has_quorum = |owners: &[MemberId], w| owners.iter().filter(|owner| is_healthy(**owner)).count() >= w;
-        let has_quorums = has_quorum(self.tally.group(), self.concern.w)
-            && self.joint().into_iter().flatten().all(|(owners, w)| has_quorum(owners, *w));
-
         // A bulky write is not resent, so its hints must be mandatory from the start.
-        let are_optional = has_quorums && !self.is_bulky();
+        let are_optional = self.has_quorums(is_healthy) && !self.is_bulky();
         self.slow_path.get_or_insert_default().are_hints_optional = are_optional;
+    }
+
+    /// Counts only the acks of owners, if an owner `is_restarting` and enough others are healthy. A read at the returning owner
+    /// would miss a write that a hint had completed.
+    #[cold]
+    pub(crate) fn require_owners(&mut self, mut is_restarting: bool, is_healthy: impl Fn(MemberId) -> bool) {
+        mutant!(RestartCountsHints, is_restarting = false);
+        let requires_owners = (is_restarting || self.requires_owners()) && self.has_quorums(is_healthy);
+        self.slow_path.get_or_insert_default().requires_owners = requires_owners;
+    }
+
+    pub(crate) fn requires_owners(&self) -> bool {
+        self.slow_path.as_ref().is_some_and(|slow_path| slow_path.requires_owners && slow_path.rejected_by.is_empty())
+    }
+
+    fn has_quorums(&self, is_healthy: impl Fn(MemberId) -> bool) -> bool {
+        let has_quorum = |owners: &[MemberId], w| owners.iter().filter(|owner| is_healthy(**owner)).count() >= w;
+        has_quorum(self.tally.group(), self.concern.w)
+            && self.joint().into_iter().flatten().all(|(owners, w)| has_quorum(owners, *w))
     }
 
     fn require_hints(&mut self) {
@@ -394,7 +411,8 @@ impl Write {
         let copies = |owners: &[MemberId]| {
             let hinted = slow_path.fallbacks.additional_acks(|owner| self.tally.has_answered(owner) || !owners.contains(&owner));
             // Reads may switch layouts at any time, so a write that needs owners needs them in both.
-            let hinted = if self.concern.needs_owners && slow_path.joint.is_some() { 0 } else { hinted };
+            let hinted =
+                if (self.concern.needs_owners && slow_path.joint.is_some()) || self.requires_owners() { 0 } else { hinted };
             owners.iter().filter(|owner| self.tally.has_answered(**owner)).count() + hinted
         };
 

@@ -4,6 +4,7 @@ use super::{OperationId, Request, Transaction};
 use crate::ring::MemberId;
 use crate::vclock::Timestamp;
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 /// The first protocol version with locks.
@@ -37,13 +38,22 @@ pub struct LockRequest {
     pub keys: SmallVec<[Bytes; 1]>,
 }
 
+/// Why a transaction takes the locks of its keys.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum LockNeed {
+    /// To be ordered with plain writes.
+    Order,
+    /// Its keys have no plain writes, but it would make blocks start over.
+    Progress,
+}
+
 /// A frontend's call that involves a lock.
 #[derive(Debug)]
 pub enum LockedCall {
     /// Waits for a lock.
     Acquire(LockRequest),
-    /// Waits for the locks of a transaction. The peer may also run it, to save a round trip, and then responds with its reply.
-    AcquireFor(LockRequest, Transaction),
+    /// Runs a transaction under the shared locks of its keys.
+    Transact(Transaction, LockNeed),
     /// Runs a request on a key whose lock the caller has.
     Run(Request),
 }
@@ -67,7 +77,7 @@ pub struct LockMessage {
     pub grants: Vec<Grant>,
     /// From a holder that is no owner, to the owner that coordinates for it.
     pub delegations: Vec<Delegation>,
-    /// To a lock server, which handles them after the releases.
+    /// From older peers. The protocol lets a lock server decline their transactions, and this one does.
     pub preconditions: Vec<Precondition>,
     /// From older peers. The protocol lets a lock server ignore them, and this one does.
     pub offers: Vec<Offer>,
@@ -141,7 +151,7 @@ impl LockedCall {
     #[inline]
     pub(crate) fn request(&self) -> Option<&Request> {
         match self {
-            LockedCall::Acquire(_) | LockedCall::AcquireFor(..) => None,
+            LockedCall::Acquire(_) | LockedCall::Transact(..) => None,
             LockedCall::Run(request) => Some(request),
         }
     }

@@ -1,6 +1,6 @@
 //! Transactions: read keys of one partition, test them and write, as one linearizable operation.
 
-use super::{Body, ETag, Failure, Found, KeySnapshot, ObjectId, Receipt, RestoreMode, Value, is_record_key};
+use super::{Body, ETag, Failure, FailureKind, Found, KeySnapshot, ObjectId, Receipt, RestoreMode, Value, is_record_key};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -18,6 +18,9 @@ pub struct Transaction {
     pub operations: Vec<KeyOperation>,
     /// Timeout in milliseconds; 0 for the default.
     pub deadline_ms: u32,
+    /// True if a frontend can use an abridged outcome. Any other caller gets an error in its place.
+    #[serde(skip)]
+    pub(crate) accepts_abridged: bool,
 }
 
 /// One step of a [`Transaction`].
@@ -158,6 +161,9 @@ pub struct TransactionOutcome {
     pub failed_condition: Option<u32>,
     /// Higher than the tokens of all earlier transactions on these keys; 0 if nothing was written.
     pub fencing_token: u64,
+    /// True if the results have lost their values and receipts in a failover. Only peers exchange such outcomes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_abridged: bool,
 }
 
 /// The result of a [`KeyOperation`].
@@ -179,7 +185,12 @@ pub struct KeyResult {
 impl Transaction {
     /// A transaction with the default timeout.
     pub fn new(operations: impl IntoIterator<Item = KeyOperation>) -> Transaction {
-        Transaction { operations: operations.into_iter().collect(), deadline_ms: 0 }
+        Transaction { operations: operations.into_iter().collect(), deadline_ms: 0, accepts_abridged: false }
+    }
+
+    /// For a caller that needs only tags and numbers if the transaction writes.
+    pub(crate) fn accepting_abridged(self) -> Transaction {
+        Transaction { accepts_abridged: true, ..self }
     }
 
     /// True if it has no mutation, and so can always be repeated.
@@ -330,5 +341,18 @@ impl TransactionOutcome {
     pub(crate) fn answers(&self, transaction: &Transaction) -> bool {
         let (results, operations) = (self.results.len(), transaction.operations.len());
         if self.succeeded() { results == operations } else { (1..=operations).contains(&results) }
+    }
+}
+
+impl Failure {
+    /// Replaces a reply that was too large for a receipt.
+    pub(crate) fn reply_lost(has_written: bool) -> Failure {
+        let cause = "its reply was too large to survive the failure of an owner";
+        if has_written {
+            // Clients repeat a request after any other kind of failure.
+            Failure::new(FailureKind::Unknown, format!("the write was applied, but {cause}; do not repeat it"))
+        } else {
+            Failure::new(FailureKind::Unavailable, format!("the transaction wrote nothing, and {cause}; try again"))
+        }
     }
 }

@@ -156,9 +156,12 @@ impl<B: Backend> Upload<B> {
         let abort = self.abort();
         match self.backend.transact(abort).await {
             Ok(aborted) if aborted.succeeded() => result,
-            Ok(aborted) if aborted.results[0].previous_etag.is_some() => {
-                Ok(TransactionOutcome { results: vec![KeyResult::default()], failed_condition: None, fencing_token: 0 })
-            }
+            Ok(aborted) if aborted.results[0].previous_etag.is_some() => Ok(TransactionOutcome {
+                results: vec![KeyResult::default()],
+                failed_condition: None,
+                fencing_token: 0,
+                is_abridged: false,
+            }),
             _ => Err(unknown),
         }
     }

@@ -5,7 +5,7 @@ use super::s3::UploadId;
 use super::{Backend, Runtime};
 use crate::auth::Action;
 use crate::coordinator::update::{Isolation, Step, UpdateMachine};
-use crate::message::lock::{LockId, LockRequest};
+use crate::message::lock::{LockId, LockNeed, LockRequest};
 use crate::message::update::{Locking, UpdateCall, UpdateReply};
 use crate::message::values::BriefReply;
 use crate::message::{Failure, Found, Manifest, PlainRead, Reply, Request, Transaction, TransactionReply, Value};
@@ -180,9 +180,9 @@ impl RedisBackend for MockBackend {
         self.grant().await;
     }
 
-    async fn lock_for(&self, lock: LockRequest, _: &Transaction) -> Option<TransactionReply> {
-        self.lock(lock).await;
-        None
+    async fn transact_locked(&self, transaction: Transaction, _: LockNeed) -> TransactionReply {
+        self.grant().await;
+        self.transact(transaction).await
     }
 
     async fn call_locked(&self, request: Request) -> Reply {

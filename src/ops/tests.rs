@@ -25,7 +25,12 @@ fn failure(kind: FailureKind) -> Failure {
 fn outcome(previous: Vec<Option<Found>>, failed_condition: Option<u32>) -> TransactionReply {
     let result =
         |previous: Option<Found>| KeyResult { previous_etag: Some(ETag::of(&[], false)), previous, ..KeyResult::default() };
-    Ok(TransactionOutcome { results: previous.into_iter().map(result).collect(), failed_condition, fencing_token: 1 })
+    Ok(TransactionOutcome {
+        results: previous.into_iter().map(result).collect(),
+        failed_condition,
+        fencing_token: 1,
+        is_abridged: false,
+    })
 }
 
 fn put(options: WriteOptions) -> Write {

@@ -165,7 +165,7 @@ impl Write {
             _ => vec![guard.then(mutation)],
         };
 
-        Ok(Transaction { operations, deadline_ms })
+        Ok(Transaction { accepts_abridged: false, operations, deadline_ms })
     }
 }
 
@@ -219,7 +219,7 @@ impl Written {
 impl Verdict {
     /// Interprets a guarded write, or the publication of an object.
     pub(crate) fn of(outcome: TransactionOutcome) -> Result<Verdict, Failure> {
-        let TransactionOutcome { mut results, failed_condition, fencing_token } = outcome;
+        let TransactionOutcome { mut results, failed_condition, fencing_token, .. } = outcome;
         let previous_etag = results.first().and_then(|guard| guard.previous_etag);
         let last = results.pop().ok_or_else(unexpected_reply)?;
 

@@ -1,6 +1,7 @@
 //! Routes calls, messages and resumed per-key tasks to the components.
 
 use super::env::Cx;
+use super::lock::choose_coordinator;
 use super::objects::check_access;
 use super::outgoing::LockUse;
 use super::repair::clock_gaps::{on_actor_query, on_fence_request};
@@ -28,7 +29,7 @@ impl Peer {
             return;
         }
         if let Err(failure) = check_access(&self.env.cluster, from, call).and_then(|()| self.check_attributes(now, call)) {
-            if matches!(call, Call::Transaction(_)) {
+            if call.transaction().is_some() {
                 self.transactions.count_refusal();
             }
             outbox.push(Effect::Respond { to: from, response: call.fail(failure), after: Lsn(0) });
@@ -40,7 +41,7 @@ impl Peer {
             Call::Admin(request) => self.on_ring_request(now, from, std::mem::replace(request, AdminRequest::Inspect), outbox),
             Call::Locked(_) => {
                 if let Call::Locked(call) = std::mem::replace(call, Call::Request(Request::Ring)) {
-                    self.on_locked_call(now, from, call, lookup, outbox);
+                    self.on_locked_call(now, from, *call, lookup, outbox);
                 }
             }
             Call::Reads(keys) => {
@@ -51,7 +52,8 @@ impl Peer {
             }
             Call::Transaction(transaction) => {
                 let transaction = std::mem::replace(transaction, Transaction::new([]));
-                self.transactions.on_request(&mut self.env.cx(now, outbox), &self.replica, &mut self.requests, from, transaction);
+                let cx = &mut self.env.cx(now, outbox);
+                self.transactions.on_request(cx, &self.replica, &mut self.requests, from, transaction, None);
             }
         }
     }
@@ -69,12 +71,18 @@ impl Peer {
     }
 
     #[inline]
-    fn on_locked_call(&mut self, now: Now, from: Origin, call: Box<LockedCall>, lookup: LookupHint, outbox: &mut Vec<Effect>) {
+    fn on_locked_call(&mut self, now: Now, from: Origin, call: LockedCall, lookup: LookupHint, outbox: &mut Vec<Effect>) {
         let cx = &mut self.env.cx(now, outbox);
-        let transaction_lock = if let LockedCall::AcquireFor(request, _) = &*call { Some(request.id) } else { None };
-        self.locks.on_call(cx, &mut self.replica, &mut self.requests, from, call, lookup);
-        if let Some(id) = transaction_lock {
-            self.transactions.forward_early(cx, &self.replica, &mut self.requests, &mut self.locks, id);
+        match call {
+            LockedCall::Acquire(request) => self.locks.acquire(cx, from, &request),
+            LockedCall::Transact(transaction, need) => {
+                self.transactions.on_request(cx, &self.replica, &mut self.requests, from, transaction, Some(need))
+            }
+            LockedCall::Run(request) => {
+                let partition = lookup.partition.unwrap_or_else(|| cx.cluster.partition_of(key_of(&request).unwrap_or_default()));
+                let locked = Locked { coordinator: choose_coordinator(cx, partition), digest: None };
+                self.requests.admit(cx, &mut self.replica, ReplyTo::Client(from), request, lookup, Some(&locked));
+            }
         }
     }
 

@@ -160,7 +160,7 @@ pub enum Response {
     Transaction(TransactionReply),
     /// To a request about the ring.
     Admin(Box<AdminReply>),
-    /// To a locked call without a request. One with a request gets the reply to that.
+    /// To a request for a lock.
     Locked,
     /// To reads: a reply for each, in order.
     Values(Vec<BriefReply>),
@@ -228,9 +228,20 @@ impl Call {
         }
     }
 
+    /// The transaction that it runs.
+    #[inline]
+    pub(crate) fn transaction(&self) -> Option<&Transaction> {
+        match self {
+            Call::Transaction(transaction) => Some(transaction),
+            Call::Locked(call) if let LockedCall::Transact(transaction, _) = &**call => Some(transaction),
+            _ => None,
+        }
+    }
+
     /// The response that fails this call.
     pub(crate) fn fail(&self, failure: Failure) -> Response {
         match self {
+            Call::Locked(_) if self.transaction().is_some() => Response::Transaction(Err(failure)),
             Call::Locked(call) if call.request().is_none() => Response::Locked,
             Call::Request(_) | Call::Locked(_) => Response::Request(Reply::Failed(failure)),
             Call::Updates(_) => Response::Updates(vec![failure.into(); self.weight()]),

@@ -90,6 +90,7 @@ impl Peer {
         self.env.cluster.add_link(member, link);
         let protocol = self.env.cluster.protocol_of(member).unwrap_or_default();
         self.env.cluster.heartbeats.on_link_up(member, protocol, now.monotonic_ms);
+        self.env.cluster.stages.on_link_up(member, link.generation, protocol);
 
         self.locks.on_link_change(&self.env.cluster, member);
         if let Some(agent) = self.ring.agent_mut(now) {
@@ -134,6 +135,14 @@ impl Peer {
     }
 
     pub(super) fn on_heartbeat(&mut self, now: Now, from: MemberId, heartbeat: Heartbeat, outbox: &mut Vec<Effect>) {
+        if let Some(mut report) = heartbeat.stages
+            && self.env.cluster.stages.on_report(from, report)
+        {
+            // The next server must not be behind the timestamps of earlier holders.
+            mutant!(StageWithoutClock, report.time = Default::default());
+            self.env.clock.observe(report.time, now.wall_ms, CLOCK_AHEAD_MS_MAX);
+        }
+
         let has_changed = self.env.cluster.on_heartbeat(from, heartbeat, now.monotonic_ms);
         self.env.latency.set_round_trip(from, self.env.cluster.round_trip_ms(from).unwrap_or(0));
         self.refresh_reachability(now, from, outbox);
@@ -148,6 +157,26 @@ impl Peer {
                 self.refresh_reachability(now, member, outbox);
             }
             self.avoid_impaired_members(now, outbox);
+        }
+    }
+
+    /// Acknowledges the stages from before which no lock is left, and enters this peer's next stage if it may.
+    pub(super) fn advance_stages(&mut self, now: Now) {
+        loop {
+            let cluster = &self.env.cluster;
+            let is_due = |(member, version): &(MemberId, u64)| !self.locks.has_claims_before(cluster, *member, *version);
+            let due = cluster.stages.unacknowledged().find(is_due);
+
+            if let Some((member, _)) = due {
+                self.env.cluster.stages.acknowledge(member);
+            } else if let Some(stage) = self.env.health().next_stage() {
+                self.env.cluster.stages.advance(self.env.cluster.me(), stage);
+            } else {
+                return;
+            }
+
+            self.env.cluster.stages.set_time(self.env.clock.next(now.wall_ms));
+            self.env.cluster.heartbeats.hurry(now.monotonic_ms);
         }
     }
 

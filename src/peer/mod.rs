@@ -53,6 +53,7 @@ pub use status::Load;
 pub use transaction::TransactionStats;
 
 use crate::gossip::View;
+use crate::message::heartbeat::Stage;
 use crate::message::{Lsn, MemberRecord, Message, OperationId};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{DiskDone, DiskEvent, DiskJob, Store};
@@ -218,8 +219,14 @@ impl Peer {
 
         self.advance_requests(now, outbox);
         // A write that has just ended may have had a lock for which another waits.
-        while self.has_update_answers() || self.env.outgoing.ended_locks.has_durable(self.durable_lsn()) {
+        while self.has_update_answers()
+            || self.env.outgoing.ended_locks.has_durable(self.durable_lsn())
+            || self.transactions.wants_locks()
+        {
             self.advance_requests(now, outbox);
+        }
+        if !self.env.cluster.stages.is_steady() {
+            self.advance_stages(now);
         }
 
         let cx = &mut self.env.cx(now, outbox);
@@ -244,7 +251,7 @@ impl Peer {
 
         self.requests.drop_idle_hedges(cx);
         cx.outgoing.flush_acks(cx.outbox);
-        self.requests.drive_drain(cx, self.transactions.in_flight() + cx.outgoing.handover_locks.len());
+        self.requests.drive_drain(cx, self.transactions.in_flight() + self.locks.claims());
     }
 
     /// Continues the calls that have their locks, and sends what requests and transactions have queued.
@@ -255,9 +262,15 @@ impl Peer {
             self.with_updates(now, outbox, Updates::resume);
         }
 
+        if self.transactions.wants_locks() {
+            self.transactions.request_locks(&self.env.cx(now, outbox), &mut self.locks);
+        }
         self.locks.finish_batch(&mut self.env.cx(now, outbox), &mut self.replica, &mut self.requests);
         if !self.locks.update_grants.is_empty() {
             self.with_updates(now, outbox, Updates::start_granted);
+        }
+        for id in self.locks.transaction_grants.drain(..) {
+            self.transactions.on_granted(&mut self.env.cx(now, outbox), &self.replica, &mut self.requests, id);
         }
 
         self.requests.draw_batch_salt();
@@ -467,15 +480,16 @@ impl Peer {
         self.replica.store_mut().skip_dots(remaining);
     }
 
-    /// Asks the other members, from the next step on, to stop forwarding requests here. The peer keeps serving. Its driver calls
-    /// [`Peer::stop`] once [`Peer::is_ready_to_stop`], or after a timeout.
+    /// Asks the other members, from the next step on, to take their requests and locks elsewhere. The peer keeps serving. Its
+    /// driver calls [`Peer::stop`] once [`Peer::is_ready_to_stop`], or after a timeout.
     pub fn begin_drain(&mut self) {
         self.requests.start_draining();
+        self.env.cluster.stages.advance(self.env.cluster.me(), Stage::Stopping);
     }
 
     /// True after [`Peer::begin_drain`] once closing the links would fail no request.
     pub fn is_ready_to_stop(&self) -> bool {
-        self.requests.is_drain_complete(&self.env.cluster)
+        self.requests.is_drain_complete(&self.env.cluster) && self.env.health().has_handed_over()
     }
 
     /// Drops the local copy of a partition, as if this peer had lost ownership and immediately regained it. Returns the LSN that

@@ -7,7 +7,6 @@ use super::{Call, Now, Origin, Peer};
 use crate::broken::mutant;
 use crate::consensus::PROTOCOL_TRANSACTIONS;
 use crate::limits::SCAN_PAGE_KEYS_MAX;
-use crate::message::lock::LockedCall;
 use crate::message::{
     Expire, Failure, FailureKind, Get, KeyOperation, Mutation, PROTOCOL_ATTRIBUTES, Remove, Request, Update, Why,
     check_no_manifest, check_unreserved,
@@ -49,9 +48,9 @@ impl Peer {
     #[inline]
     pub(super) fn check_attributes(&mut self, now: Now, call: &Call) -> Result<(), Failure> {
         mutant!(AttributesUngated, return Ok(()));
-        let uses_attributes = || match call {
-            Call::Transaction(transaction) => transaction.uses_attributes(),
-            _ => matches!(call.request(), Some(Request::Put(put)) if put.body.has_attributes()),
+        let uses_attributes = || match call.transaction() {
+            Some(transaction) => transaction.uses_attributes(),
+            None => matches!(call.request(), Some(Request::Put(put)) if put.body.has_attributes()),
         };
         if self.topology().is_none_or(|topology| topology.config().allows_attributes()) || !uses_attributes() {
             return Ok(());
@@ -69,10 +68,7 @@ pub(super) fn check_access(cluster: &Cluster, from: Origin, call: &Call) -> Resu
     match call {
         Call::Transaction(_) if from.client == Origin::OBJECTS_CLIENT => check_links_support_objects(cluster),
         _ if from.client == Origin::OBJECTS_CLIENT => Ok(()),
-        Call::Transaction(transaction) => transaction.operations.iter().try_for_each(check_operation),
-        Call::Locked(call) if let LockedCall::AcquireFor(_, transaction) = &**call => {
-            transaction.operations.iter().try_for_each(check_operation)
-        }
+        _ if let Some(transaction) = call.transaction() => transaction.operations.iter().try_for_each(check_operation),
         Call::Reads(keys) => keys.iter().try_for_each(|key| check_unreserved(key, None)),
         Call::Updates(call) => call.updates.iter().try_for_each(|update| check_unreserved(&update.key, None)),
         _ => call.request().map_or(Ok(()), check_request),

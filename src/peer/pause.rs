@@ -30,6 +30,7 @@ impl Peer {
         if is_stale {
             tracing::warn!(ms = late_ms, "long process pause detected; reopening all connections");
             self.updates.cancel_all(&mut self.env.cx(now, outbox));
+            self.transactions.cancel_waiting(&mut self.env.cx(now, outbox));
             self.locks.cancel_waiting(&mut self.env.cx(now, outbox));
             outbox.push(Effect::DisconnectAll);
         }

@@ -152,7 +152,7 @@ async fn maintain_link(driver: SharedDriver, member: MemberId, credentials: Cred
         if defers {
             delay.await;
         }
-        if !driver.borrow().has_link(member) {
+        if driver.borrow().wants_link(member) && !driver.borrow().has_link(member) {
             dialer.dial_round(&driver, &credentials).await;
         }
         if started.elapsed() >= Duration::from_millis(limits::REDIAL_MS_MAX) && dialer.last_errors.is_empty() {

@@ -11,7 +11,7 @@ use super::survey::Survey;
 use super::workers::Worker;
 use crate::auth::Action;
 use crate::membership::RingReport;
-use crate::message::lock::{LockId, LockRequest, LockedCall};
+use crate::message::lock::{LockId, LockNeed, LockRequest, LockedCall};
 use crate::message::update::{Locking, UpdateCall, UpdateReply};
 use crate::message::values::BriefReply;
 use crate::message::{Failure, Reply, Request, Transaction, TransactionReply};
@@ -244,15 +244,13 @@ impl LocalClient {
         poll_fn(|context| ticket.poll(context)).await;
     }
 
-    /// Like [`LocalClient::acquire`], for the keys of a transaction. Returns its reply if it has ended.
-    pub(crate) async fn acquire_for(&self, lock: LockRequest, transaction: &Transaction) -> Option<TransactionReply> {
-        if let Err(denied) = self.principal().authorize_transaction(transaction) {
-            return Some(Err(denied));
-        }
-        let call = Box::new(LockedCall::AcquireFor(lock, transaction.clone()));
+    /// Runs a transaction under the shared locks of its keys.
+    pub(crate) async fn submit_locked_transaction(&self, transaction: Transaction, need: LockNeed) -> TransactionReply {
+        self.principal().authorize_transaction(&transaction)?;
+
+        let call = Box::new(LockedCall::Transact(transaction, need));
         let mut ticket = self.port.submit(self.lock_lane, self.name, Work::Locked(call));
-        let completion = poll_fn(|context| ticket.poll(context)).await;
-        (!completion.is_locked()).then(|| completion.into_transaction_reply(true))
+        poll_fn(|context| ticket.poll(context)).await.into_transaction_reply(true)
     }
 
     pub(crate) fn new_lock_id(&self) -> LockId {

@@ -165,7 +165,7 @@ async fn serve_local(
             signals.open_clients.closed().await;
         }
     };
-    if timeout(DRAIN_TIMEOUT, final_responses).await.is_err() {
+    if timeout(CLOSE_TIMEOUT, final_responses).await.is_err() {
         tracing::warn!("some clients have not read their final responses");
     }
     driver.borrow_mut().release();
@@ -402,8 +402,11 @@ fn watch_stdin() -> oneshot::Receiver<()> {
 
 /// Timeout for the final writes of a clean shutdown. Past it, the data is as safe as after a crash.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time for in-flight requests to finish before the WAL is closed.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time for in-flight requests and locks to finish before the WAL is closed. A request that is cut short has an unknown outcome,
+/// and each of two stages waits for the whole queue of a hot key.
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(3 * limits::REQUEST_DEADLINE_MS);
+/// Time for clients to get their last responses and disconnect.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time for which a removed peer keeps redirecting its clients, so that they have no write in flight when it exits.
 const REDIRECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Polling interval during startup and shutdown.
@@ -423,15 +426,16 @@ async fn stop(driver: &SharedDriver) -> Result<(), ServeError> {
         let reason = if signals.is_stale.get() { format!("{reason}. {}", refusal::BACKUP_WARNING) } else { reason };
         return Err(ServeError::Halted { reason });
     }
+
+    // A command of a frontend can take several calls, which the peer refuses once it drains. An overrun fails only those.
+    driver.borrow().frontends.begin_drain();
+    let closed = wait_until(|| driver.borrow().frontends.connections().all(|(_, open)| open == 0) || signals.halted().is_some());
+    let _ = timeout(CLOSE_TIMEOUT, closed).await;
+
     driver.borrow_mut().begin_drain();
-
-    // A native request that is cut short has an unknown outcome, so it gets its default timeout. An overrun is logged below.
-    let answered = wait_until(|| driver.borrow().are_clients_idle() || signals.halted().is_some());
-    let _ = timeout(Duration::from_millis(limits::REQUEST_DEADLINE_MS), answered).await;
-
     let idle = wait_until(|| driver.borrow().is_idle() || signals.halted().is_some());
     if timeout(DRAIN_TIMEOUT, idle).await.is_err() {
-        tracing::warn!("stopping with requests in flight; their clients will retry");
+        tracing::warn!("stopping with requests in flight or locks in use; some commands may fail or run unordered");
     }
     driver.borrow_mut().stop();
     let drained = timeout(STOP_TIMEOUT, wait_until(|| driver.borrow().peer.is_drained() || signals.halted().is_some()));

@@ -76,11 +76,7 @@ impl Applications {
     /// Stops the peer that serves the applications, and checks that they go on at `next`, with every increment applied once.
     pub async fn survive_stop(&mut self, current: &mut Peer, next: &Peer) {
         assert!(current.stop().await.success());
-
-        // A command that has begun, but has not yet reached the peer's core, is refused without effect.
-        let mut problems = self.arrive_at(next).await;
-        problems.retain(|problem| !problem.contains("UNAVAILABLE this peer is stopping"));
-        assert_only_a_lost_connection(&problems);
+        assert_only_a_lost_connection(&self.arrive_at(next).await);
     }
 
     /// The same with SIGKILL, after which a library may repeat an increment whose reply was lost.

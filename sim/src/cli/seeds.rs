@@ -156,6 +156,9 @@ struct ForcedFeatures {
     /// Links some peers at an earlier protocol in every seed that has faults.
     #[arg(long)]
     old_links: bool,
+    /// Restarts the peers gracefully in every seed.
+    #[arg(long)]
+    restarts: bool,
 }
 
 impl ForcedFeatures {
@@ -171,6 +174,7 @@ impl ForcedFeatures {
             (self.skew, Feature::Skew),
             (self.heartbeat_loss, Feature::HeartbeatLoss),
             (self.old_links, Feature::OldLinks),
+            (self.restarts, Feature::Restarts),
         ];
         flags.into_iter().filter(|(is_set, _)| *is_set).map(|(_, feature)| feature).collect()
     }

@@ -65,7 +65,7 @@ const CASES: &[Case] = &[
 const BRIEF_CASES: &[Case] = &[
     ["", "c SET # old; a GET #; a SET # new PXAT SOON", "", "a GET # -> nil; c GET # -> nil; a PERSIST # -> 0"],
     ["a SADD # x", "c SADD # y; a PEXPIREAT # SOON -> 1", "", GONE],
-    ["", "a INCR # -> 1; c INCR # -> 1; a PEXPIREAT # SOON -> 1", "", GONE],
+    ["", "a INCR #; a INCR #; a INCR #; c INCR # -> 1; a PEXPIREAT # SOON -> 1", "", GONE],
 ];
 
 /// One request of a case.

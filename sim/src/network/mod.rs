@@ -45,7 +45,10 @@ impl MessageOrder {
     }
 
     /// The same for a bulk message.
-    pub fn bulk_arrival(&mut self, earliest: u64) -> u64 {
+    pub fn bulk_arrival(&mut self, mut earliest: u64, follows_all: bool) -> u64 {
+        if follows_all {
+            earliest = earliest.max(self.last_arrival).max(self.last_bulk_arrival);
+        }
         self.last_bulk_arrival = self.last_bulk_arrival.max(earliest);
         earliest.max(self.last_barrier)
     }
@@ -194,7 +197,7 @@ mod tests {
         let mut order = MessageOrder::default();
         let sent = [(5, false), (3, false), (4, true), (4, false), (9, false), (7, false)];
         assert_eq!(sent.map(|(earliest, is_barrier)| order.arrival(earliest, is_barrier)), [5, 3, 5, 5, 9, 7]);
-        assert_eq!([order.bulk_arrival(1), order.bulk_arrival(50), order.arrival(10, true)], [5, 50, 10]);
+        assert_eq!([order.bulk_arrival(1, false), order.bulk_arrival(50, false), order.arrival(10, true)], [5, 50, 10]);
     }
 
     #[test]

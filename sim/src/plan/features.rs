@@ -30,10 +30,12 @@ pub enum Feature {
     HeartbeatLoss,
     /// Some peers link at the previous protocol, unless the run is healthy or calm.
     OldLinks,
+    /// The peers restart gracefully, one after the other. A healthy run stays one.
+    Restarts,
 }
 
 /// Each feature with its name and its share of the seeds. Even the rarest two must meet among the seeds of the gate.
-const TABLE: [(Feature, &str, f64); 10] = [
+const TABLE: [(Feature, &str, f64); 11] = [
     (Feature::Ring, "ring", 0.11),
     (Feature::Replicas, "replicas", 0.06),
     (Feature::Transactions, "transactions", 0.15),
@@ -44,6 +46,7 @@ const TABLE: [(Feature, &str, f64); 10] = [
     (Feature::Skew, "skew", 0.15),
     (Feature::HeartbeatLoss, "heartbeat-loss", 0.4),
     (Feature::OldLinks, "old-links", 0.15),
+    (Feature::Restarts, "restarts", 0.25),
 ];
 
 /// A set of features, written as `ring,s3` or `none`.

@@ -132,6 +132,8 @@ pub struct Plan {
     pub skew_ms_max: u64,
     /// The peers that still link at an earlier protocol.
     pub old_peers: Vec<OldPeer>,
+    /// See [`Feature::Restarts`].
+    pub has_rolling_restarts: bool,
     /// Whether the cluster requires the current protocol from its start.
     pub is_upgraded: bool,
 }
@@ -393,6 +395,8 @@ impl Plan {
         if features.has(Feature::OldLinks) && !plan.is_healthy_or_calm() {
             plan.add_old_peers(features);
         }
+        // A calm run loses a zone, and relies on all peers of the others.
+        plan.has_rolling_restarts = features.has(Feature::Restarts) && (plan.is_fault_free() || !plan.is_healthy_or_calm());
         plan
     }
 
@@ -479,6 +483,7 @@ impl Plan {
             sites: None,
             skew_ms_max: 0,
             old_peers: Vec::new(),
+            has_rolling_restarts: false,
             is_upgraded: true,
         }
     }

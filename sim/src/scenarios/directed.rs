@@ -12,7 +12,8 @@ use crate::history::{KeyId, key_name};
 use crate::node::Down;
 use crate::oracle::Violation;
 use crate::plan::conditions::OldPeer;
-use crate::plan::{ClientPlan, Plan};
+use crate::plan::{ClientPlan, EnvBug, Plan};
+use crate::runner::case::run_plan;
 use crate::workload::crdt::{increment, read_crdt};
 use crate::workload::{Operation, Workload, remove};
 use crate::world::{Action, World};
@@ -452,4 +453,19 @@ fn stop_during_forward(seed: u64, print_trace: bool) -> Vec<Violation> {
     wait(&mut world, 3 * SECOND);
     world.heal_and_check();
     world.violations
+}
+
+/// Random runs with frequent crashes, in which checkpoints are frequent too and take many steps.
+fn writes_during_checkpoints(seed: u64, print_trace: bool) -> Vec<Violation> {
+    const RUNS: u64 = 12;
+    let run = |seed| {
+        let mut plan = Plan::with_fixed_ring(seed, EnvBug::None);
+        plan.tuning.bounds.checkpoint_bytes_min = 500;
+        plan.tuning.bounds.compaction_piece_bytes = 200;
+        if plan.process.crash_interval.is_some() {
+            plan.process.crash_interval = Some(SECOND);
+        }
+        run_plan(plan, print_trace).violations
+    };
+    (RUNS * seed..RUNS * (seed + 1)).flat_map(run).collect()
 }

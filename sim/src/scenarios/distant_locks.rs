@@ -31,12 +31,14 @@ fn interrupt_increment(world: &mut World, holder: usize, peer: usize, command: &
     world.join(slow);
 }
 
-/// A transaction waits for a lock that is taken. With a free one, its distance from the proposer costs one round trip.
+/// A transaction waits for a lock that is taken. With a free one, its distance from the proposer costs one round trip, and
+/// before protocol 6 another for the lock.
 pub(super) fn transaction_during_increment(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, [first, second, third]) = start_with_delegate(seed, print_trace, 0);
     interrupt_increment(&mut world, second, third, "SETNX $ 5");
     measure(&mut world, first, "APPEND % w");
-    let limit = measure(&mut world, first, "APPEND % x") + 2 * world.plan.distance(first, third) + LOCAL_WORK;
+    let round_trips = if world.plan.is_upgraded { 1 } else { 2 };
+    let limit = measure(&mut world, first, "APPEND % x") + 2 * round_trips * world.plan.distance(first, third) + LOCAL_WORK;
     for peer in [third, neighbour(third)] {
         let time = measure(&mut world, peer, "APPEND % y");
         expect(&mut world, "site", time < limit, &format!("a transaction took {time} µs; the limit is {limit}"));
@@ -110,12 +112,14 @@ pub(super) fn acquires_arrive_late(seed: u64, print_trace: bool) -> Vec<Violatio
     finish(world)
 }
 
-/// A SET that was handed over waits in a moving queue for longer than the timeout of a forwarded write.
+/// A transaction, and a SET that was handed over, wait in a moving queue for longer than the timeout of a forwarded write.
 pub(super) fn handover_in_a_long_queue(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, [first, second, third]) = start_with_delegate(seed, print_trace, 0);
     let holders = [first, second, third].map(|peer| begin_stalling_increment(&mut world, PLAIN, peer, 5 * SECOND / 2));
     wait(&mut world, SECOND / 5);
+    let transaction = begin(&mut world, PLAIN, neighbour(second), "SETNX $ 6");
     expect_reply(&mut world, neighbour(third), "SET $ 5", OK);
+    world.join(transaction);
     for holder in holders {
         world.join(holder);
     }

@@ -194,7 +194,7 @@ pub(super) fn slow_clocks_extend_after_a_pull(seed: u64, print_trace: bool) -> V
 pub(super) fn stale_owner_increments(seed: u64, print_trace: bool) -> Vec<Violation> {
     let mut world = start_peers(seed, print_trace, 3);
     block_applies(&mut world, |from, to, _| from != SITE && to == SITE);
-    run(&mut world, "a INCRBY k 100; a EXPIRE k 2 -> 1");
+    call(&mut world, 0, Request::Update(Update { ttl_ms: 2_000, ..Update::increment(KEY, "", 100) }));
     call(&mut world, SITE, Request::Update(Update::increment(KEY, "", 1)));
 
     run(&mut world, "a GET k -> 101");

@@ -34,7 +34,7 @@ const NO_WAIT: u64 = 20_000;
 /// A SET that is not handed over, because of its absolute expiry. That is 100 days after the start of a run.
 const DELEGATED_SET: &str = "SET $ 3 EXAT 1808640000";
 
-fn plan(seed: u64, is_healthy: bool) -> Plan {
+pub(super) fn plan(seed: u64, is_healthy: bool) -> Plan {
     Plan { redis: Some(RedisPlan { is_healthy, ..RedisPlan::default() }), ..transactions::plan(seed, 5) }
 }
 

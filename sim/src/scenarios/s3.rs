@@ -206,7 +206,7 @@ pub(super) fn proposer_thaws_at_once(seed: u64, print_trace: bool) -> Vec<Violat
     proposer_thaws(seed, print_trace, 0)
 }
 
-/// A DELETE is forwarded to a frozen proposer and ends as unknown. The proposer thaws this long after the client's next PUT.
+/// A DELETE is forwarded to a frozen proposer, which thaws this long after the client's next PUT. Without receipts, it is unknown.
 fn proposer_thaws(seed: u64, print_trace: bool, delay: u64) -> Vec<Violation> {
     let (mut world, [a, b, _]) = start_owners(seed, print_trace);
     // Gossip takes a random time to declare it dead.
@@ -214,7 +214,8 @@ fn proposer_thaws(seed: u64, print_trace: bool, delay: u64) -> Vec<Violation> {
         world.nodes[a].paused_until = world.time + 30 * SECOND;
         let delete = begin(&mut world, b, async |client| client.delete(NAME, Condition::Always).await);
         let error = error_of(&mut world, delete);
-        expect(&mut world, "scenario", error == Some(Code::InternalError), &format!("the DELETE ended with {error:?}"));
+        let expected = (!world.plan.is_upgraded).then_some(Code::InternalError);
+        expect(&mut world, "scenario", error == expected, &format!("the DELETE ended with {error:?}"));
         run(&mut world, b, async move |client| client.put(NAME, Condition::Always, inline(byte)).await);
         wait(&mut world, delay);
         world.resume(a);

@@ -19,7 +19,7 @@ use henge::message::{
 };
 use henge::ring::PartitionId;
 
-const X: &str = "{tag}x";
+pub(super) const X: &str = "{tag}x";
 const Y: &str = "{tag}y";
 const CLIENT: u64 = 800;
 const DEADLINE_MS: u32 = 10_000;
@@ -30,7 +30,7 @@ pub(super) fn plan(seed: u64, peers: usize) -> Plan {
     Plan { partitions: 8, idles_after_healing: false, transactions: Some(TransactionPlan::SCRIPTED), ..quiet_plan(seed, peers, 1) }
 }
 
-fn owners(world: &World) -> [usize; 3] {
+pub(super) fn owners(world: &World) -> [usize; 3] {
     world.owners_of(world.partition_of(X.as_bytes())).try_into().expect("there are three owners")
 }
 
@@ -49,11 +49,11 @@ fn put(key: &'static str, value: &'static str) -> KeyOperation {
     read(key).then(Mutation::Put(Body::Bytes(value.into()), Expiry::Never))
 }
 
-fn create(value: &'static str) -> KeyOperation {
+pub(super) fn create(value: &'static str) -> KeyOperation {
     put(X, value).when(Condition::Absent)
 }
 
-fn delete(key: &'static str) -> KeyOperation {
+pub(super) fn delete(key: &'static str) -> KeyOperation {
     read(key).then(Mutation::Delete(String::new()))
 }
 
@@ -64,13 +64,13 @@ fn transaction<const N: usize>(operations: [KeyOperation; N]) -> Transaction {
 }
 
 /// Sends a transaction, and lets it get as far as it can.
-fn send<const N: usize>(world: &mut World, peer: usize, operations: [KeyOperation; N]) {
+pub(super) fn send<const N: usize>(world: &mut World, peer: usize, operations: [KeyOperation; N]) {
     world.transact(CLIENT, peer, transaction(operations), |_, _, _| {});
     wait(world, MOMENT);
 }
 
 /// Sends a transaction that nothing blocks, and waits for its outcome.
-fn run<const N: usize>(world: &mut World, peer: usize, operations: [KeyOperation; N]) {
+pub(super) fn run<const N: usize>(world: &mut World, peer: usize, operations: [KeyOperation; N]) {
     let evaluated = world.stats.transactions.evaluated();
     send(world, peer, operations);
     let is_evaluated = world.run_until(5 * SECOND, |world| world.stats.transactions.evaluated() > evaluated);
@@ -78,7 +78,7 @@ fn run<const N: usize>(world: &mut World, peer: usize, operations: [KeyOperation
 }
 
 /// Waits for the notice that frees a committed batch. Until then, the next proposer would commit the batch again.
-fn let_settle(world: &mut World) {
+pub(super) fn let_settle(world: &mut World) {
     world.run_until(2 * SECOND, World::registers_are_settled);
 }
 
@@ -96,7 +96,7 @@ pub(super) fn block_applies(world: &mut World, is_blocked: impl Fn(usize, usize,
     });
 }
 
-fn hold(world: &mut World, is_held: impl Fn(usize, usize, &ConsensusMessage) -> bool + 'static) {
+pub(super) fn hold(world: &mut World, is_held: impl Fn(usize, usize, &ConsensusMessage) -> bool + 'static) {
     world.intercept_consensus(move |from, to, message| if is_held(from, to, message) { Action::Hold } else { Action::Send });
 }
 
@@ -108,7 +108,7 @@ fn release(world: &mut World) {
 }
 
 /// Heals the cluster, reads and deletes both keys, and runs the final checks.
-fn audit(mut world: World) -> Vec<Violation> {
+pub(super) fn audit(mut world: World) -> Vec<Violation> {
     world.check_transaction_histories();
     world.stop_intercepting();
     world.stop_faults();
@@ -395,7 +395,9 @@ fn compete_with_busy_successor(seed: u64, print_trace: bool) -> Vec<Violation> {
 
 fn audit_decided(mut world: World) -> Vec<Violation> {
     world.await_transactions();
-    let is_decided = world.stats.transactions.unknown == 0;
-    expect(&mut world, "transaction", is_decided, "a planned change left a transaction unknown");
+    // With receipts, a batch that was given up would still leave a gap in the clock.
+    let mut peers = world.nodes.iter().filter_map(|node| node.peer.as_ref());
+    let is_decided = world.stats.transactions.unknown == 0 && peers.all(|peer| peer.transaction_stats().undecided == 0);
+    expect(&mut world, "transaction", is_decided, "a planned change left a transaction or its batch unknown");
     audit(world)
 }

@@ -121,22 +121,24 @@ impl World {
         self.trace.event_in(&Category::Consensus, self.time, format_args!("ask {node} {origin:?}"), || {
             let summary = match &call {
                 PeerCall::Locked(call) => match &**call {
-                    LockedCall::Acquire(lock) | LockedCall::AcquireFor(lock, _) => format!("{lock:?}"),
+                    LockedCall::Acquire(lock) => format!("{lock:?}"),
+                    LockedCall::Transact(transaction, _) => {
+                        format!("with its locks, {}", trace::transactions::request(transaction))
+                    }
                     LockedCall::Run(request) => format!("under its lock, {}", trace::request(request)),
                 },
                 other => format!("{other:?}"),
             };
             format!("client {}.{} ⇒ {}: {summary}", origin.client, origin.request, target.name)
         });
-        if matches!(&call, PeerCall::Locked(call) if matches!(**call, LockedCall::AcquireFor(..))) {
+        if matches!(&call, PeerCall::Locked(call) if matches!(**call, LockedCall::Transact(..))) {
             self.calls.unanswered.insert(origin);
         }
         self.enqueue(node, PeerEvent::Call { from: origin, call });
     }
 
-    /// Ends the wait for a lock. The peer must not also reply to a transaction that came with it.
+    /// Ends the wait for a lock.
     pub(super) fn on_locked(&mut self, origin: Origin) {
-        self.calls.unanswered.remove(&origin);
         self.end_call(origin, Response::Locked);
     }
 
@@ -148,6 +150,10 @@ impl World {
         if self.nodes[node].peer.is_some() {
             self.enqueue(node, PeerEvent::Unlock(vec![(id, commands)]));
         }
+    }
+
+    pub(super) fn has_calls_at(&self, n: usize) -> bool {
+        self.calls.pending.values().any(|(node, _)| *node == n)
     }
 
     pub(super) fn is_call(&self, origin: Origin) -> bool {

@@ -10,9 +10,12 @@ const OLD_PROTOCOLS: [u16; 2] = [4, 5];
 const UPGRADE_INTERVAL: u64 = 1_000_000;
 
 impl World {
-    /// Skews the clocks, and schedules the upgrades.
+    /// Skews the clocks, and schedules the restarts and upgrades.
     pub(super) fn start_conditions(&mut self) {
         self.skew_clocks(self.plan.skew_ms_max);
+        if self.plan.has_rolling_restarts {
+            self.continue_restart(0, World::withdraw);
+        }
 
         for old in self.plan.old_peers.clone() {
             if let Some(delay) = old.upgrade_after {

@@ -36,8 +36,9 @@ impl World {
         // Duplicating a forwarded request, like duplicating a client request, would cause two writes.
         let may_repeat = !matches!(payload, PeerMessage::Data(Message::Forward(_)));
         // The duplicate of a forwarded transaction is recognized only by the process that received the original.
-        let may_repeat_late = may_repeat
-            && !matches!(payload, PeerMessage::Consensus(message) if matches!(**message, ConsensusMessage::Forward { .. }));
+        let is_forward =
+            |message: &ConsensusMessage| matches!(message, ConsensusMessage::Forward { .. } | ConsensusMessage::Attempt { .. });
+        let may_repeat_late = may_repeat && !matches!(payload, PeerMessage::Consensus(message) if is_forward(message));
         let is_open = self.is_open(from, to);
         let (loss, duplicates, late_duplicates) = (network.loss, network.duplicates, network.late_duplicates);
         let describe = |world: &World, what: &str| {
@@ -96,12 +97,20 @@ impl World {
             (PeerMessage::Data(message), Some(peer)) => peer.take_is_bulk(&recipient, message),
             _ => false,
         };
+        let is_drain_notice = match payload {
+            PeerMessage::Data(Message::Forward(forward)) => forward.operation.0 == 0,
+            PeerMessage::Data(Message::Forwarded(forwarded)) => forwarded.operation.0 == 0,
+            _ => false,
+        };
         for delay in duplicate.map(|_| duplicate_delay).into_iter().chain([delay]) {
-            // Consensus and locks rely on the order of a connection; the other protocols do not.
+            // Consensus, locks and draining rely on the order of a connection; the other protocols do not.
             let order = &mut self.network.link_mut(from, to).order[usize::from(from > to)];
             let is_barrier = matches!(payload, PeerMessage::Consensus(_) | PeerMessage::Lock(_));
-            let arrival =
-                if is_bulk { order.bulk_arrival(self.time + delay) } else { order.arrival(self.time + delay, is_barrier) };
+            let arrival = if is_bulk {
+                order.bulk_arrival(self.time + delay, is_drain_notice)
+            } else {
+                order.arrival(self.time + delay, is_barrier)
+            };
             self.after(arrival - self.time, Event::Deliver { from, start, to, session, frame: frame.clone() });
         }
     }

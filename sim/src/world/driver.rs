@@ -315,7 +315,8 @@ impl World {
         }
         for other in (0..self.nodes.len()).filter(|other| *other != n) {
             self.network.set_considered_up(n, other, false);
-            self.break_link(n, other, 2_000_000);
+            // A process that stops closes its links.
+            self.break_link(n, other, if self.restarting == Some(n) && how == Down::Clean { 50_000 } else { 2_000_000 });
         }
         if self.plan.env_bug == EnvBug::OldIdentity {
             self.nodes[n].restore_first_identity();

@@ -14,7 +14,7 @@ impl World {
         }
     }
 
-    pub(super) fn dial_after(&mut self, delay: u64, a: usize, b: usize) {
+    pub(crate) fn dial_after(&mut self, delay: u64, a: usize, b: usize) {
         let link = self.network.link_mut(a, b);
         if !link.is_up && !link.is_dialing {
             link.is_dialing = true;

@@ -192,6 +192,8 @@ pub struct World {
     pub(crate) faults_active: bool,
     /// Whether healing is complete, after which every request must succeed.
     pub(crate) is_recovered: bool,
+    /// The peer that clients avoid, because it is its turn in a rolling restart.
+    restarting: Option<usize>,
     /// Until this time clients are nearly idle and new faults are suspended, for example during a long pause.
     pub(crate) idle_until: u64,
     /// Whether pauses or slow clocks can delay the start of a request indefinitely.
@@ -271,6 +273,7 @@ impl World {
             change: None,
             faults_active: false,
             is_recovered: false,
+            restarting: None,
             idle_until: 0,
             requests_may_wait: {
                 let process = &plan.process;

@@ -136,6 +136,9 @@ impl World {
             self.settle_ring();
         }
         self.detect_corrupt_checkpoints();
+        self.wait_until("the graceful restarts end", |world| {
+            world.restarting.is_none() && !(0..world.nodes.len()).any(|n| world.is_draining(n))
+        });
         self.wait_until("the peers are up and linked again", |world| world.is_fully_connected());
         self.wait_until("every owner is complete again", |world| world.all_owners_complete());
         self.wait_until("disk jobs from the fault phase finish", World::has_done_slow_jobs);

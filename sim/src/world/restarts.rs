@@ -5,7 +5,9 @@ use crate::plan::schedule::OccurrenceId;
 use crate::rng::SimRng;
 
 /// How long a draining peer waits before it stops regardless, as in the server (microseconds).
-const DRAIN_TIMEOUT: u64 = 2_000_000;
+const DRAIN_TIMEOUT: u64 = 15_000_000;
+/// How often a rolling restart checks whether it can go on (microseconds).
+const POLL_INTERVAL: u64 = 30_000;
 
 impl World {
     /// Moves a peer's counters to just below their limits.
@@ -16,6 +18,56 @@ impl World {
         peer.fast_forward(left);
         node.restart_delay = Some(rng.log_uniform(1_000, 1_000_000));
         self.record(name, |world| format!("{} has {left} dots left in each partition", world.nodes[n].name));
+    }
+
+    pub(super) fn continue_restart(&mut self, n: usize, step: fn(&mut World, usize)) {
+        self.after(POLL_INTERVAL, Event::Resume { client: n, step });
+    }
+
+    /// Sends no further clients to the next peer of a rolling restart.
+    pub(super) fn withdraw(&mut self, n: usize) {
+        self.restarting = None;
+        if self.faults_active && self.can_spare(n) {
+            self.restarting = Some(n);
+            self.continue_restart(n, World::restart_when_idle);
+        } else if self.faults_active {
+            self.continue_restart((n + 1) % self.nodes.len(), World::withdraw);
+        }
+    }
+
+    /// Whether a peer is a member without which every partition has a majority.
+    fn can_spare(&self, n: usize) -> bool {
+        let mut routes = self.ring.epochs.since(self.oldest_epoch()).flat_map(|topology| topology.routes());
+        self.nodes[n].is_member
+            && routes.all(|route| route.old().len() >= 3 && route.target().len() >= 3)
+            && self.is_fully_connected()
+    }
+
+    fn restart_when_idle(&mut self, n: usize) {
+        let has_clients = self.has_calls_at(n) || self.has_tasks_at(n) || self.has_clients_at(n);
+        if !self.faults_active || !self.can_spare(n) {
+            self.withdraw(n);
+        } else if has_clients && self.plan.is_fault_free() {
+            self.continue_restart(n, World::restart_when_idle);
+        } else {
+            self.stats.count_fault("rolling restart");
+            self.trace.event(self.time, format_args!("restart {n}"), || format!("{} begins to restart", self.nodes[n].name));
+            self.drain(n);
+            self.await_restarted(n);
+        }
+    }
+
+    pub(super) fn is_draining(&self, n: usize) -> bool {
+        self.nodes[n].is_draining && self.nodes[n].peer.is_some()
+    }
+
+    fn await_restarted(&mut self, n: usize) {
+        self.sites.restarted_at.insert(self.plan.zone_of(n), self.time);
+        if self.is_draining(n) || !self.is_fully_connected() {
+            self.continue_restart(n, World::await_restarted);
+        } else {
+            self.withdraw((n + 1) % self.nodes.len());
+        }
     }
 
     /// Starts a graceful stop. [`World::flush`] completes it when the peer is ready.

@@ -186,8 +186,8 @@ impl Task {
                 PeerCall::Locked(call) if let LockedCall::Run(request) = &**call => {
                     world.named_keys.extend(written_key(request).cloned())
                 }
-                PeerCall::Locked(call) if let LockedCall::AcquireFor(lock, _) = &**call => {
-                    world.named_keys.extend(lock.keys.iter().cloned())
+                PeerCall::Locked(call) if let LockedCall::Transact(transaction, _) = &**call => {
+                    world.named_keys.extend(transaction.operations.iter().map(|operation| operation.key.clone()))
                 }
                 PeerCall::Updates(call) => world.named_keys.extend(call.updates.iter().map(|update| update.key.clone())),
                 _ => {}
@@ -266,6 +266,10 @@ impl World {
     pub(crate) fn run_task<T: 'static>(&mut self, node: usize, body: impl AsyncFnOnce(Task) -> T + 'static) -> Option<T> {
         let result = self.spawn(node, body);
         self.join(result)
+    }
+
+    pub(super) fn has_tasks_at(&self, n: usize) -> bool {
+        self.tasks.running.values().any(|running| running.task.node == n)
     }
 
     fn wake_task(&mut self, delay: u64, id: usize) {

@@ -152,6 +152,7 @@ impl<'a> Evaluator<'a> {
                     results: results.into_iter().map(undo).collect(),
                     failed_condition,
                     fencing_token: 0,
+                    is_abridged: false,
                 });
             }
         }
@@ -167,7 +168,7 @@ impl<'a> Evaluator<'a> {
         self.changes.deltas.append(&mut changes.deltas);
         self.changes.dots = changes.dots;
         self.changes.bytes = changes.bytes;
-        Ok(TransactionOutcome { results, failed_condition: None, fencing_token })
+        Ok(TransactionOutcome { results, failed_condition: None, fencing_token, is_abridged: false })
     }
 
     /// The effects of all transactions, and the last fencing token.

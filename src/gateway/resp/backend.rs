@@ -1,7 +1,7 @@
 //! Runs Redis commands on the local peer.
 
 use crate::auth::Action;
-use crate::message::lock::{LockId, LockRequest};
+use crate::message::lock::{LockId, LockNeed, LockRequest};
 use crate::message::update::{UpdateCall, UpdateReply};
 use crate::message::values::BriefReply;
 use crate::message::{Failure, Manifest, Reply, Request, Transaction, TransactionReply};
@@ -55,8 +55,8 @@ impl RedisBackend for LocalClient {
         self.acquire(lock)
     }
 
-    fn lock_for(&self, lock: LockRequest, transaction: &Transaction) -> impl Future<Output = Option<TransactionReply>> {
-        self.acquire_for(lock, transaction)
+    fn transact_locked(&self, transaction: Transaction, need: LockNeed) -> impl Future<Output = TransactionReply> {
+        self.submit_locked_transaction(transaction, need)
     }
 
     #[inline]

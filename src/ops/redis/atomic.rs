@@ -74,7 +74,7 @@ pub(super) async fn msetnx(db: &Database<impl RedisBackend>, args: &[Bytes]) -> 
         return Ok(execute(db, create(key, value)).await?.flag());
     }
 
-    let transaction = Transaction::new(pairs.into_iter().map(|(key, value)| create(key, value)));
+    let transaction = Transaction::new(pairs.into_iter().map(|(key, value)| create(key, value))).accepting_abridged();
     let outcome = db.transact(transaction).await?;
     Ok(Response::Integer(outcome.succeeded().into()))
 }

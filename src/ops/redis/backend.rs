@@ -1,7 +1,7 @@
 //! The access to a cluster that Redis commands need, beyond that of other operations.
 
 use crate::auth::Action;
-use crate::message::lock::{LockId, LockRequest};
+use crate::message::lock::{LockId, LockNeed, LockRequest};
 use crate::message::update::{UpdateCall, UpdateReply};
 use crate::message::values::BriefReply;
 use crate::message::{Failure, Manifest, Reply, Request, Transaction, TransactionOutcome, TransactionReply};
@@ -46,8 +46,8 @@ pub trait RedisBackend: Backend + Clone + 'static {
     /// Waits for a lock. After a fault it may return without the lock.
     fn lock(&self, lock: LockRequest) -> impl Future<Output = ()>;
 
-    /// Like [`RedisBackend::lock`], for the keys of a transaction. Returns its reply if the peer has also run it.
-    fn lock_for(&self, lock: LockRequest, transaction: &Transaction) -> impl Future<Output = Option<TransactionReply>>;
+    /// Like [`Backend::transact`], under the shared locks of the transaction's keys.
+    fn transact_locked(&self, transaction: Transaction, need: LockNeed) -> impl Future<Output = TransactionReply>;
 
     /// Like [`Backend::call`], for a caller that has the lock of the request's key.
     fn call_locked(&self, request: Request) -> impl Future<Output = Reply>;

@@ -7,8 +7,7 @@ use super::response::{CommandResult, Response, wrong_type};
 use super::script::Host;
 use super::shared::Shared;
 use crate::broken::mutant;
-use crate::limits::TRANSACTION_OPERATIONS_MAX;
-use crate::message::lock::LockMode;
+use crate::message::lock::LockNeed;
 use crate::message::{
     Condition, Failure, Found, KeyOperation, PlainRead, Quorum, Reply, Request, Transaction, TransactionOutcome, TransactionReply,
 };
@@ -66,24 +65,17 @@ impl<B: RedisBackend> Backend for Database<B> {
 
     /// A transaction that writes shares the locks of its keys with other transactions, unless the command has them already.
     async fn transact(&self, transaction: Transaction) -> TransactionReply {
-        // A transaction with too many operations is refused, so it needs no lock.
-        let mut needs_lock = !transaction.is_read_only() && transaction.operations.len() <= TRANSACTION_OPERATIONS_MAX;
+        let mut needs_lock = !transaction.is_read_only();
         mutant!(TransactionUnlocked, needs_lock = false);
 
-        let _guard = match &self.mode {
-            Mode::Staged(stage) => return stage.transact(transaction),
+        match &self.mode {
+            Mode::Staged(stage) => stage.transact(transaction),
             Mode::Direct | Mode::Watching(_) if needs_lock => {
-                let keys = transaction.operations.iter().map(|operation| operation.key.clone()).collect();
-                let (request, guard) = self.lock_request(keys, LockMode::Shared);
-                if let Some(reply) = self.backend.lock_for(request, &transaction).await {
-                    return reply;
-                }
-                Some(guard)
+                let is_linearizable = transaction.operations.iter().all(|operation| self.is_linearizable(&operation.key));
+                self.backend.transact_locked(transaction, if is_linearizable { LockNeed::Progress } else { LockNeed::Order }).await
             }
-            _ => None,
-        };
-
-        self.backend.transact(transaction).await
+            _ => self.backend.transact(transaction).await,
+        }
     }
 
     fn runtime(&self) -> &B::Runtime {

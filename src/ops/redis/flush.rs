@@ -149,7 +149,7 @@ mod tests {
 
     fn bucket(exists: bool) -> TransactionReply {
         let result = KeyResult { previous: exists.then(|| found("{}", 0)), ..KeyResult::default() };
-        Ok(TransactionOutcome { results: vec![result], failed_condition: None, fencing_token: 0 })
+        Ok(TransactionOutcome { results: vec![result], failed_condition: None, fencing_token: 0, is_abridged: false })
     }
 
     #[test]

@@ -7,12 +7,11 @@ use crate::limits::RESP_SWAP_ATTEMPTS_MAX;
 use crate::message::Quorum;
 use crate::message::lock::{LockId, LockMode, LockRequest};
 use bytes::Bytes;
-use smallvec::SmallVec;
 use std::ops::Deref;
 use std::rc::Rc;
 
 /// Releases locks when dropped. It must outlive the requests that run under them.
-pub(super) struct LockGuard<B: RedisBackend> {
+struct LockGuard<B: RedisBackend> {
     backend: Rc<B>,
     id: LockId,
     /// The commands that depend on the locks for their order.
@@ -26,17 +25,11 @@ pub(super) struct Locked<B: RedisBackend> {
 }
 
 impl<B: RedisBackend> Database<B> {
-    /// A request for locks, which the caller must send, and its guard.
-    #[inline]
-    pub(super) fn lock_request(&self, keys: SmallVec<[Bytes; 1]>, mode: LockMode) -> (LockRequest, LockGuard<B>) {
-        let id = self.backend.next_lock_id();
-        let commands = u32::from(!keys.iter().all(|key| self.is_linearizable(key)));
-        (LockRequest { id, mode, keys }, LockGuard { backend: self.backend.clone(), id, commands })
-    }
-
     /// Waits for the locks of keys that share a partition.
     pub(super) async fn lock(&self, keys: impl IntoIterator<Item = Bytes>, mode: LockMode) -> Locked<B> {
-        let (request, guard) = self.lock_request(keys.into_iter().collect(), mode);
+        let request = LockRequest { id: self.backend.next_lock_id(), mode, keys: keys.into_iter().collect() };
+        let commands = u32::from(!request.keys.iter().all(|key| self.is_linearizable(key)));
+        let guard = LockGuard { backend: self.backend.clone(), id: request.id, commands };
 
         // The next holder's read would miss a write to a minority.
         let mut quorums = self.locked_quorums();

@@ -57,7 +57,7 @@ impl Shape {
         let sample = Part::SUMMARY.of(key).returning_value();
         let guard = KeyOperation { conditions, last_writer_wins: true, ..sample };
 
-        let outcome = db.transact(Transaction::new([guard].into_iter().chain(operations))).await?;
+        let outcome = db.transact(Transaction::new([guard].into_iter().chain(operations)).accepting_abridged()).await?;
         match &outcome.results[..] {
             [.., last] if outcome.succeeded() => Ok(Attempt::Applied(last.number)),
             [] => Err(unexpected_reply().into()),

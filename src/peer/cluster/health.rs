@@ -10,6 +10,7 @@ use super::reports::Reports;
 use crate::broken::mutant;
 use crate::coordinator::{RankedOwners, Responsiveness};
 use crate::message::Quorum;
+use crate::message::heartbeat::Stage;
 use crate::peer::Now;
 use crate::ring::{MemberId, PartitionId};
 
@@ -72,6 +73,8 @@ struct OwnerRank {
     /// For a minority quorum: whether the owner is stuck, and then its distance.
     nearest: Option<(bool, Option<Distance>)>,
     is_impaired: bool,
+    /// Some members may not be linked to it.
+    is_restarting: bool,
     is_slow: bool,
     is_cut_off: bool,
     distance: Option<Distance>,
@@ -146,6 +149,7 @@ impl Health<'_> {
         // Peers disagree about which owner is slow or near. They must agree on the lock server, and also on the proposer, because
         // competing proposers preempt each other.
         let is_any_owner = matches!(purpose, Purpose::Read | Purpose::Write | Purpose::Minority);
+        let is_restarting = !is_any_owner && self.cluster.stages.of(owner) != Stage::Serving;
         let is_slow = is_any_owner && responsiveness == Responsiveness::Slow;
         let distance = is_any_owner.then(|| self.cluster.distance(owner));
 
@@ -157,7 +161,13 @@ impl Health<'_> {
         let mut nearest = (purpose == Purpose::Minority).then(|| (is_impaired && fails(Criterion::Serving), distance));
         mutant!(MinorityAvoidsCutOffOwner, nearest = None);
 
-        OwnerRank { is_unresponsive, is_draining, nearest, is_impaired, is_slow, is_cut_off, distance }
+        OwnerRank { is_unresponsive, is_draining, nearest, is_impaired, is_restarting, is_slow, is_cut_off, distance }
+    }
+
+    /// True if a member reaches all those that this peer reaches.
+    pub fn reaches_as_many(self, member: MemberId) -> bool {
+        let mut unreachable = self.cluster.heartbeats.faults_of(member).into_iter().flat_map(|faults| &faults.unreachable);
+        !unreachable.any(|other| self.meets(*other, Criterion::Responsive))
     }
 
     fn reaches_majority(self, member: MemberId, partition: PartitionId) -> bool {

@@ -5,6 +5,7 @@
 //! They also outweigh a death that gossip reports, which may be the view from the other side of a cut that has just healed.
 
 use super::Cluster;
+use super::stages::Stages;
 use crate::broken::mutant;
 use crate::limits::{HEARTBEAT_INTERVAL_MS, SILENCE_MS, SLOW_DISK_MS};
 use crate::message::Lsn;
@@ -81,6 +82,12 @@ impl Heartbeats {
         self.faults.retain(|other, _| *other != member && !self.received_ms.is_empty());
 
         self.changed_ms = now_ms;
+        self.hurry(now_ms);
+    }
+
+    /// Makes the next heartbeat due at once.
+    pub fn hurry(&mut self, now_ms: u64) {
+        self.discount_pause(now_ms);
         self.send_ms = now_ms;
         self.wake_ms = now_ms;
     }
@@ -155,7 +162,7 @@ impl Heartbeats {
     }
 
     #[inline]
-    fn is_unreachable_from(&self, member: MemberId, me: MemberId) -> bool {
+    pub(super) fn is_unreachable_from(&self, member: MemberId, me: MemberId) -> bool {
         self.faults.get(&member).is_some_and(|faults| faults.unreachable.contains(&me))
     }
 
@@ -168,11 +175,12 @@ impl Heartbeats {
         }
     }
 
-    fn send(&mut self, faults: &Faults, now_ms: u64, outbox: &mut Vec<Effect>) {
+    fn send(&mut self, faults: &Faults, stages: &Stages, now_ms: u64, outbox: &mut Vec<Effect>) {
         self.send_ms = now_ms + HEARTBEAT_INTERVAL_MS;
         for member in self.received_ms.keys() {
             let echo_ms = self.stamps.get(member).map(|(time_ms, arrived_ms)| time_ms.saturating_add(now_ms - arrived_ms));
-            let message = PeerMessage::Heartbeat(Box::new(Heartbeat { time_ms: now_ms, echo_ms, faults: faults.clone() }));
+            let heartbeat = Heartbeat { time_ms: now_ms, echo_ms, faults: faults.clone(), stages: stages.report_to(*member) };
+            let message = PeerMessage::Heartbeat(Box::new(heartbeat));
             outbox.push(Effect::Send { to: smallvec![*member], message, after: Lsn(0) });
         }
     }
@@ -192,7 +200,7 @@ impl Cluster {
     }
 
     /// Returns true if the sender's condition has changed.
-    pub fn on_heartbeat(&mut self, from: MemberId, Heartbeat { time_ms, echo_ms, mut faults }: Heartbeat, now_ms: u64) -> bool {
+    pub fn on_heartbeat(&mut self, from: MemberId, Heartbeat { time_ms, echo_ms, mut faults, .. }: Heartbeat, now_ms: u64) -> bool {
         let round_trip_ms = echo_ms.map(|echo_ms| now_ms.saturating_sub(echo_ms));
         if let Some(ms) = round_trip_ms {
             self.record_round_trip(from, ms);
@@ -249,7 +257,7 @@ impl Cluster {
         let faults = Faults { is_stalled, unreachable };
         let has_news = state.record(self.me, &faults);
         if has_news || now_ms >= state.send_ms {
-            state.send(&faults, now_ms, outbox);
+            state.send(&faults, &self.stages, now_ms, outbox);
         }
 
         let deadlines = state.received_ms.values().chain(&state.writing_since_ms).map(|since_ms| since_ms + SILENCE_MS);

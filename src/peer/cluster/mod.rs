@@ -9,6 +9,7 @@ mod liveness;
 pub(super) mod membership;
 pub(super) mod ownership;
 pub(super) mod reports;
+mod stages;
 #[cfg(test)]
 mod tests;
 
@@ -23,6 +24,7 @@ use handshake::KnownGeneration;
 use heartbeats::Heartbeats;
 use liveness::Liveness;
 use ownership::Role;
+use stages::Stages;
 use std::collections::BTreeMap;
 
 /// The actor and generation at the remote end of a link.
@@ -57,6 +59,7 @@ pub(super) struct Cluster {
     generations: BTreeMap<MemberId, KnownGeneration>,
     gossip: Liveness,
     pub heartbeats: Heartbeats,
+    pub stages: Stages,
     distances: Distances,
 }
 
@@ -78,6 +81,7 @@ impl Cluster {
             generations: BTreeMap::new(),
             gossip,
             heartbeats: Heartbeats::default(),
+            stages: Stages::new(me, store.generation()),
             distances: Distances::default(),
         }
     }
@@ -138,6 +142,7 @@ impl Cluster {
         let is_removed = !config.is_participant(self.me);
         self.members = config.all_members().filter(|member| config.is_participant(member.member) && !is_removed).cloned().collect();
         self.members.sort_unstable_by_key(|member| member.member);
+        self.stages.retain(|member| config.is_participant(member));
         self.generations.retain(|member, _| config.is_participant(*member));
         self.is_departing = is_removed || (config.is_leaving(self.me) && config.phase() == Some(Phase::Drain));
         self.roles = topology.routes().iter().map(|route| Role::of(route, self.me)).collect();

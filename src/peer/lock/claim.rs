@@ -4,7 +4,8 @@ use crate::broken::mutant;
 use crate::limits::KEY_BYTES_MAX;
 use crate::membership::Phase;
 use crate::message::Request;
-use crate::message::lock::{LockMode, LockName, LockedCall, PROTOCOL_LOCKS};
+use crate::message::heartbeat::Stage;
+use crate::message::lock::{LockMode, LockName, PROTOCOL_LOCKS};
 use crate::peer::Origin;
 use crate::peer::cluster::Cluster;
 use crate::peer::cluster::health::{Criterion, Health};
@@ -23,9 +24,11 @@ pub(super) struct Claim {
     pub partition: PartitionId,
     /// Sorted by id, and asked one after the other, so that two claims cannot wait for each other.
     pub servers: SmallVec<[MemberId; 2]>,
-    /// The future first owner, before the switch of a ring change. Until then every peer also asks the current one, so the claim
-    /// can continue without this server, which is necessary if a cancelled change evicts it.
-    pub future_server: Option<MemberId>,
+    /// Those of the future layout alone, before the switch of a ring change. Until then every peer also asks the current ones, so
+    /// the claim can continue without these, which is necessary if a cancelled change evicts them.
+    pub future_servers: Vec<MemberId>,
+    /// The version of the members' stages by which the servers were chosen.
+    pub stages: u64,
     /// The number of servers that have been asked.
     pub asked: usize,
     /// The number of grants still awaited from the last server that was asked.
@@ -38,6 +41,8 @@ pub(super) struct Claim {
     pub since_tick: u64,
     /// False once a fault may have let another peer write at the same time.
     pub is_ordered: bool,
+    /// False if its command is ordered even then.
+    pub is_counted: bool,
     /// The call, until it continues.
     pub waiting: Option<PendingCall>,
 }
@@ -46,7 +51,9 @@ pub(super) struct Claim {
 #[derive(Debug)]
 pub(super) enum PendingCall {
     /// A frontend's request for locks, which it releases itself.
-    Locked(Origin, Box<LockedCall>),
+    Locked(Origin),
+    /// A transaction that this peer proposes or forwards.
+    Transaction,
     /// An update at this peer, with its key if it begins with a read.
     Update(UpdateId, Option<Bytes>),
     /// Another peer's SET.
@@ -64,36 +71,53 @@ impl Claim {
         mutant!(LockFirstKeyOnly, names.truncate(1));
 
         let partition = keys.first().map_or(PartitionId(0), |key| cluster.partition_of(key));
-        let mut servers = SmallVec::new();
-        let mut future_server = None;
-        let mut is_ordered = true;
-        for owners in layouts(cluster, partition).into_iter().flatten().filter(|_| !names.is_empty()) {
-            let server = server_among(health, owners);
-            if !servers.is_empty() && cluster.phase() < Some(Phase::Switch) {
-                future_server = server.filter(|server| !servers.contains(server));
-            } else {
-                // Peers notice a failure at different times, so they may not agree on another server.
-                let has_majority = || owners.is_empty() || 2 * cluster.count_live(owners) > owners.len();
-                is_ordered &= server == owners.first().copied() && has_majority();
-            }
-            servers.extend(server.filter(|server| !servers.contains(server)));
-        }
-        servers.sort_unstable();
-
-        Claim {
+        let mut claim = Claim {
             names,
             mode,
             partition,
-            servers,
-            future_server,
+            servers: SmallVec::new(),
+            future_servers: Vec::new(),
+            stages: 0,
             asked: 0,
             missing_grants: 0,
             digest: None,
             cohort,
             since_tick,
-            is_ordered,
+            is_ordered: true,
+            is_counted: true,
             waiting: None,
+        };
+        claim.choose_servers(health);
+        claim
+    }
+
+    /// Requires: no server has been asked.
+    #[inline]
+    pub fn choose_servers(&mut self, health: Health<'_>) {
+        let cluster = health.cluster;
+        self.servers.clear();
+        self.future_servers.clear();
+        self.stages = cluster.stages.version();
+        self.is_ordered = true;
+
+        for owners in layouts(cluster, self.partition).into_iter().flatten().filter(|_| !self.names.is_empty()) {
+            let is_future = !self.servers.is_empty() && cluster.phase() < Some(Phase::Switch);
+            let servers = servers_among(health, owners);
+            if !is_future {
+                // Peers notice a failure at different times, so they may not agree on another server.
+                let first = owners.iter().find(|owner| cluster.stages.of(**owner) != Stage::Relieved);
+                let has_majority = || owners.is_empty() || 2 * cluster.count_live(owners) > owners.len();
+                self.is_ordered &= servers.first() == first.or(owners.first()) && has_majority();
+            }
+
+            for server in servers {
+                if !self.servers.contains(&server) {
+                    self.servers.push(server);
+                    self.future_servers.extend(is_future.then_some(server));
+                }
+            }
         }
+        self.servers.sort_unstable();
     }
 
     /// The server whose grants the claim waits for.
@@ -102,7 +126,7 @@ impl Claim {
         (self.missing_grants > 0).then(|| self.servers[self.asked - 1])
     }
 
-    /// The claim's only server, if that is the first owner and in another site, and the ring is stable.
+    /// The claim's only server, if that is the regular one and in another site, and the ring is stable.
     #[inline]
     pub fn distant_server(&self, cluster: &Cluster) -> Option<MemberId> {
         let [server] = self.servers[..] else { return None };
@@ -134,20 +158,38 @@ fn layouts(cluster: &Cluster, partition: PartitionId) -> [Option<&[MemberId]>; 2
     }
 }
 
-/// The first responsive owner. Latency must play no part, since peers would disagree about it.
+/// The first responsive owner that has not been relieved and, while that is starting or stopping, its successors. Latency must play
+/// no part, since peers would disagree about it.
 #[inline]
-pub(super) fn server_among(health: Health<'_>, owners: &[MemberId]) -> Option<MemberId> {
+pub(super) fn servers_among(health: Health<'_>, owners: &[MemberId]) -> SmallVec<[MemberId; 2]> {
     let cluster = health.cluster;
     mutant!(
         LockAtNearestOwner,
         if owners.contains(&cluster.me()) {
-            return Some(cluster.me());
+            return [cluster.me()].into_iter().collect();
         }
     );
     let can_serve = |owner: &MemberId| {
         is_worth_waiting_for(health, *owner, Criterion::Responsive) && cluster.protocol_of(*owner) >= Some(PROTOCOL_LOCKS)
     };
-    owners.iter().copied().find(can_serve)
+
+    let mut servers = SmallVec::new();
+    for owner in owners.iter().copied().filter(can_serve) {
+        let stage = cluster.stages.of(owner);
+        if stage != Stage::Relieved {
+            servers.push(owner);
+            mutant!(LockAtOneStage, break);
+        }
+        if stage == Stage::Serving {
+            break;
+        }
+    }
+
+    // An owner without a successor serves for as long as it runs.
+    if servers.is_empty() {
+        servers.extend(owners.iter().copied().find(can_serve));
+    }
+    servers
 }
 
 /// True if a lock or its holder is worth waiting for at this member.

@@ -4,7 +4,8 @@
 //! *delegates* to a nearer owner instead, which then acts as the holder would. It gets the holder's clock and the grant's digest
 //! before each request, and sends its own clock before each receipt, so that the release carries the write's timestamp.
 
-use super::claim::server_among;
+use super::claim::servers_among;
+use crate::message::heartbeat::{PROTOCOL_STAGES, Stage};
 use crate::message::lock::PROTOCOL_LOCKS;
 use crate::peer::cluster::health::Purpose;
 use crate::peer::env::Cx;
@@ -18,7 +19,8 @@ pub(in crate::peer) fn choose_coordinator(cx: &Cx<'_>, partition: PartitionId) -
         return None;
     }
 
-    let server = server_among(cx.health(), cx.cluster.owners_of(partition))?;
+    let owners = cx.cluster.owners_of(partition);
+    let server = *servers_among(cx.health(), owners).first()?;
     let is_nearer = |owner: &MemberId| {
         cx.cluster.distance(server).takes_longer_than(cx.cluster.distance(*owner))
             && cx.cluster.protocol_of(*owner) >= Some(PROTOCOL_LOCKS)
@@ -28,6 +30,10 @@ pub(in crate::peer) fn choose_coordinator(cx: &Cx<'_>, partition: PartitionId) -
     let nearest = if cx.cluster.is_one_site() { None } else { best(Purpose::Write) };
     match nearest.filter(is_nearer) {
         Some(owner) => Some(Coordinator::Delegate(owner)),
-        None => (best(Purpose::Locked) == Some(server)).then_some(Coordinator::Server(server)),
+        None => match best(Purpose::Locked)? {
+            owner if owner == server && cx.cluster.stages.of(owners[0]) == Stage::Serving => Some(Coordinator::Server(server)),
+            // The next holder may have another server.
+            owner => (cx.cluster.protocol_of(owner) >= Some(PROTOCOL_STAGES)).then_some(Coordinator::Delegate(owner)),
+        },
     }
 }

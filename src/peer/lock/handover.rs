@@ -76,7 +76,7 @@ impl Locks {
         // The sender's timeout limits when the write starts, which then has the default.
         let request = Box::new(Request::Put(Put { deadline_ms: 0, ..put.clone() }));
         let waiting = Some(PendingCall::Handover(ReplyTo::Peer(sender, operation), request));
-        self.add_claim(cx.cluster, id, Claim { waiting, ..self.exclusive_claim(cx, &put.key) });
+        self.add_claim(cx, id, Claim { waiting, ..self.exclusive_claim(cx, &put.key) });
     }
 
     /// Restarts the timeouts of the waiting SETs, here and at their senders.

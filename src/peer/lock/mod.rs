@@ -9,7 +9,7 @@ mod claims;
 mod cohorts;
 mod delegation;
 mod handover;
-mod precondition;
+mod restart;
 mod server;
 #[cfg(test)]
 mod tests;
@@ -24,13 +24,13 @@ use super::outgoing::{Announcements, UpdateId};
 use super::replica::Replica;
 use super::request::Requests;
 use super::request::forward::arrived_late;
-use super::request::locked::{Locked, key_of};
-use super::request::operation::{ReplyTo, send_uncounted};
+use super::request::locked::Locked;
+use super::request::operation::send_uncounted;
 use super::{Effect, Origin, Response};
 use crate::broken::mutant;
 use crate::limits::{CLOCK_AHEAD_MS_MAX, LOCK_LEAK_MS, LOCK_TICK_MS, LOCK_WAIT_MS_MAX, SILENCE_MS};
-use crate::message::lock::{Acquire, Grant, LockId, LockMessage, LockMode, LockedCall, PROTOCOL_LOCKS};
-use crate::message::{Failure, FailureKind, Lsn, OperationId, Reply, Request};
+use crate::message::lock::{Acquire, Grant, LockId, LockMessage, LockMode, LockNeed, LockRequest, PROTOCOL_LOCKS};
+use crate::message::{Failure, FailureKind, Lsn, OperationId, Reply, Transaction};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::LookupHint;
 use bytes::Bytes;
@@ -38,7 +38,9 @@ use claim::{Claim, PendingCall, is_worth_waiting_for};
 use claims::Claims;
 use cohorts::Cohorts;
 use handover::Handovers;
+use restart::{awaits_first_links, is_relieved};
 use server::{Granted, LockServer};
+use smallvec::SmallVec;
 use std::collections::BTreeSet;
 use unsent::Unsent;
 
@@ -60,6 +62,10 @@ pub(super) struct Locks {
     cohorts: Cohorts,
     /// The updates that may start at the end of this batch.
     pub update_grants: Vec<UpdateGrant>,
+    /// The same for transactions.
+    pub transaction_grants: Vec<LockId>,
+    /// The claims that wait for this peer's first links, and so have no servers yet.
+    unlinked: Vec<LockId>,
     /// Claims from before the current epoch, which may have the servers of an earlier one.
     earlier_epochs: BTreeSet<OperationId>,
     /// The number of ticks so far. Waits are counted in these, so that a pause of this peer does not end them.
@@ -92,6 +98,8 @@ impl Locks {
             granted: Vec::new(),
             cohorts: Cohorts::default(),
             update_grants: Vec::new(),
+            transaction_grants: Vec::new(),
+            unlinked: Vec::new(),
             earlier_epochs: BTreeSet::new(),
             ticks: 0,
             next_tick_ms: None,
@@ -115,41 +123,29 @@ impl Locks {
         self.next_tick_ms.into_iter().chain(self.cohorts.next_wake()).min()
     }
 
-    /// Handles a frontend's call. `lookup` is the prefetched lookup of its key, if that is locked already.
+    /// The number of locks that this peer holds or waits for.
     #[inline]
-    pub fn on_call(
-        &mut self,
-        cx: &mut Cx<'_>,
-        replica: &mut Replica,
-        requests: &mut Requests,
-        from: Origin,
-        mut call: Box<LockedCall>,
-        lookup: LookupHint,
-    ) {
-        let request = match &mut *call {
-            LockedCall::Acquire(request) | LockedCall::AcquireFor(request, _) => request,
-            LockedCall::Run(request) => {
-                let partition = lookup.partition.unwrap_or_else(|| cx.cluster.partition_of(key_of(request).unwrap_or_default()));
-                let coordinator = choose_coordinator(cx, partition);
-                let locked = Locked { coordinator, digest: None };
-                requests.admit(
-                    cx,
-                    replica,
-                    ReplyTo::Client(from),
-                    std::mem::replace(request, Request::Ring),
-                    lookup,
-                    Some(&locked),
-                );
-                return;
-            }
-        };
+    pub fn claims(&self) -> usize {
+        self.claims.len()
+    }
 
-        let id = request.id;
-        let claim = Claim::new(cx.health(), &request.keys, request.mode, self.unsent.current_ping(), self.ticks);
+    /// Requests locks for a frontend, which releases them itself.
+    pub fn acquire(&mut self, cx: &mut Cx<'_>, from: Origin, request: &LockRequest) {
         // The driver has logged the call under this id.
         cx.next_operation_id();
-        let waiting = Some(PendingCall::Locked(from, call));
-        self.add_claim(cx.cluster, id, Claim { waiting, ..claim });
+
+        let claim = Claim::new(cx.health(), &request.keys, request.mode, self.unsent.current_ping(), self.ticks);
+        self.add_claim(cx, request.id, Claim { waiting: Some(PendingCall::Locked(from)), ..claim });
+    }
+
+    /// Requests the shared locks of a transaction's keys.
+    pub fn acquire_for_transaction(&mut self, cx: &Cx<'_>, transaction: &Transaction, need: LockNeed) -> LockId {
+        let id = self.claims.next_own_id();
+        let keys: SmallVec<[Bytes; 2]> = transaction.operations.iter().map(|operation| operation.key.clone()).collect();
+
+        let claim = Claim::new(cx.health(), &keys, LockMode::Shared, self.unsent.current_ping(), self.ticks);
+        self.add_claim(cx, id, Claim { waiting: Some(PendingCall::Transaction), is_counted: need == LockNeed::Order, ..claim });
+        id
     }
 
     /// Requests the lock of an update's key. If the update `reads` first, the grant may confirm that read.
@@ -157,7 +153,7 @@ impl Locks {
     pub fn acquire_for_update(&mut self, cx: &Cx<'_>, update: UpdateId, key: &Bytes, reads: bool) -> LockId {
         let id = self.claims.next_own_id();
         let waiting = Some(PendingCall::Update(update, reads.then(|| key.clone())));
-        self.add_claim(cx.cluster, id, Claim { waiting, ..self.exclusive_claim(cx, key) });
+        self.add_claim(cx, id, Claim { waiting, ..self.exclusive_claim(cx, key) });
         id
     }
 
@@ -167,10 +163,17 @@ impl Locks {
     }
 
     #[inline]
-    fn add_claim(&mut self, cluster: &Cluster, id: LockId, claim: Claim) {
+    fn add_claim(&mut self, cx: &Cx<'_>, id: LockId, mut claim: Claim) {
+        if awaits_first_links(cx, claim.partition) {
+            claim.servers.clear();
+            self.claims.insert(OperationId(id.0), claim);
+            self.unlinked.push(id);
+            return;
+        }
+
         self.claims.insert(OperationId(id.0), claim);
         self.new_claims += 1;
-        self.ask_next_server(cluster, id, None);
+        self.ask_next_server(cx.cluster, id, None);
     }
 
     /// Asks a claim's next server or, after the last, lets its call continue.
@@ -178,9 +181,9 @@ impl Locks {
     fn ask_next_server(&mut self, cluster: &Cluster, id: LockId, digest: Option<(MemberId, u64)>) {
         let Some(claim) = self.claims.get_mut(&OperationId(id.0)) else { return };
         let Some(server) = claim.servers.get(claim.asked).copied() else {
-            // The first server may coordinate the write, so it needs the clock of the second.
-            if claim.asked > 1 && claim.servers[0] != cluster.me() {
-                self.unsent.message_to(claim.servers[0]);
+            // An earlier server may coordinate the write, so it needs the clock of the last.
+            for earlier in claim.servers.iter().rev().skip(1).filter(|server| **server != cluster.me()) {
+                self.unsent.message_to(*earlier);
             }
             claim.missing_grants = 0;
             claim.digest = digest;
@@ -206,7 +209,7 @@ impl Locks {
             return;
         };
 
-        claim.is_ordered &= !is_forced || claim.future_server == Some(from);
+        claim.is_ordered &= !is_forced || claim.future_servers.contains(&from);
         claim.missing_grants -= 1;
         if claim.missing_grants == 0 {
             self.ask_next_server(cluster, id, digest.map(|digest| (from, digest)));
@@ -234,16 +237,16 @@ impl Locks {
         }
 
         match claim.waiting {
-            Some(PendingCall::Locked(to, _)) => cx.outbox.push(Effect::Respond { to, response: Response::Locked, after: Lsn(0) }),
-            // The update has been cancelled too.
-            Some(PendingCall::Update(..)) => {}
+            Some(PendingCall::Locked(to)) => cx.outbox.push(Effect::Respond { to, response: Response::Locked, after: Lsn(0) }),
+            // These have been cancelled too.
+            Some(PendingCall::Update(..) | PendingCall::Transaction) => {}
             Some(PendingCall::Handover(to, _)) => {
                 self.handovers.end_wait(id);
                 // After any other failure, the sender would try the next owner.
                 let failure = Failure::new(FailureKind::Unknown, "the command was cancelled. It may or may not take effect");
                 send_uncounted(cx, to, Reply::Failed(failure), Lsn(0));
             }
-            None if claim.is_ordered => {}
+            None if claim.is_ordered || !claim.is_counted => {}
             None => self.unordered_commands += u64::from(commands),
         }
     }
@@ -309,7 +312,7 @@ impl Locks {
     }
 
     fn lose_server(&mut self, cluster: &Cluster, id: OperationId, server: MemberId) {
-        let Some(claim) = self.claims.get_mut(&id).filter(|claim| claim.future_server == Some(server)) else {
+        let Some(claim) = self.claims.get_mut(&id).filter(|claim| claim.future_servers.contains(&server)) else {
             self.give_up(cluster, id);
             return;
         };
@@ -364,7 +367,8 @@ impl Locks {
         for (id, claim) in self.claims.iter() {
             let ticks = self.ticks - claim.since_tick;
             // With an owner down or stalled, the holder may be waiting for its deadline.
-            let may_delay = |owner: &MemberId| !is_worth_waiting_for(cx.health(), *owner, Criterion::Writable);
+            let may_delay =
+                |owner: &MemberId| !is_relieved(cluster, *owner) && !is_worth_waiting_for(cx.health(), *owner, Criterion::Writable);
             let is_degraded = || cluster.owners_of(claim.partition).iter().any(may_delay);
             let is_overdue = || ticks > LOCK_WAIT_MS_MAX / LOCK_TICK_MS || (ticks > SILENCE_MS / LOCK_TICK_MS && is_degraded());
             match claim.pending_server() {
@@ -390,6 +394,9 @@ impl Locks {
             self.unlock(cx, id, 1);
         }
 
+        if !self.unlinked.is_empty() {
+            self.resume_unlinked(cx);
+        }
         while !self.server.granted.is_empty() {
             self.deliver_grants(cx.cluster, replica);
         }
@@ -450,7 +457,8 @@ impl Locks {
             let Claim { partition, digest, .. } = *claim;
 
             match pending {
-                PendingCall::Locked(to, _) => cx.outbox.push(Effect::Respond { to, response: Response::Locked, after: Lsn(0) }),
+                PendingCall::Locked(to) => cx.outbox.push(Effect::Respond { to, response: Response::Locked, after: Lsn(0) }),
+                PendingCall::Transaction => self.transaction_grants.push(id),
                 PendingCall::Update(update, _) => self.update_grants.push(UpdateGrant { update, partition, digest }),
                 PendingCall::Handover(to, request) => {
                     if self.handovers.end_wait(id).is_some_and(|due_ms| due_ms <= cx.now.monotonic_ms) {

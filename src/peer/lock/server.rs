@@ -107,11 +107,6 @@ impl LockServer {
         }
     }
 
-    pub fn is_held_by(&self, member: MemberId, id: LockId, name: LockName) -> bool {
-        let queue = self.queues.find(name.0, |queue| queue.name == name);
-        queue.is_some_and(|queue| queue.position(member, id).is_some_and(|index| index < queue.holders))
-    }
-
     /// Ends a hold or a wait, if it has not been evicted.
     #[inline]
     pub fn release(&mut self, member: MemberId, id: LockId, name: LockName) {

@@ -2,6 +2,7 @@
 
 use crate::limits::{LOCK_COHORT_MS_MAX, LOCK_TICK_MS, LOCK_WAIT_MS_MAX, SILENCE_MS, STALE_MS};
 use crate::membership::PROTOCOL;
+use crate::message::heartbeat::Stage;
 use crate::message::lock::{LockId, LockMode, LockRequest, LockedCall, PROTOCOL_LOCKS};
 use crate::message::update::{KeyUpdate, Update, UpdateCall, UpdateEffect, UpdateError};
 use crate::peer::LookupHints;
@@ -14,6 +15,10 @@ fn cluster(protocol: u16) -> (TestCluster, [usize; 4]) {
     let mut cluster = TestCluster::new(4);
     cluster.protocol = protocol;
     (0..4).for_each(|node| cluster.connect(node));
+    while (0..4).any(|node| (0..4).any(|other| cluster.peer(node).env.cluster.stages.of(cluster.id(other)) != Stage::Serving)) {
+        cluster.wait(1);
+        assert!(cluster.peer(0).env.stats.uptime_ms(cluster.now) < 1_000, "the peers are still starting");
+    }
     let nodes = cluster.owners(KEY).try_into().unwrap();
     (cluster, nodes)
 }

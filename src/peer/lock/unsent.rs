@@ -50,14 +50,6 @@ impl Unsent {
         }
     }
 
-    /// Sends the message for one member before the batch ends.
-    pub fn flush_to(&mut self, cx: &mut Cx<'_>, member: MemberId) {
-        for (to, message) in self.messages.extract_if(.., |(to, _)| *to == member) {
-            let time = cx.clock.next(cx.now.wall_ms);
-            cx.send_lock_message(to, LockMessage { time, ..message });
-        }
-    }
-
     /// Drops the message for a link that has closed.
     pub fn forget(&mut self, member: MemberId) {
         self.messages.retain(|(to, _)| *to != member);

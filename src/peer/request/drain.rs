@@ -69,13 +69,13 @@ impl Requests {
         self.drain.record_work();
     }
 
-    /// Sends the notices that are due. `transactions` is the number in flight.
-    pub fn drive_drain(&mut self, cx: &mut Cx<'_>, transactions: usize) {
+    /// Sends the notices that are due. `other_work` counts the transactions in flight and the locks held.
+    pub fn drive_drain(&mut self, cx: &mut Cx<'_>, other_work: usize) {
         let Some(mut round) = self.drain.round.take() else { return };
-        if round.had_work && transactions == 0 && self.is_round_finished(cx.cluster, &round) {
+        if round.had_work && other_work == 0 && self.is_round_finished(cx.cluster, &round) {
             round = Round::default();
         }
-        round.had_work |= self.in_flight() + transactions > 0;
+        round.had_work |= self.in_flight() + other_work > 0;
 
         // A notice may have been lost with its link.
         round.acknowledged.retain(|member, _| cx.cluster.links().contains_key(member));

@@ -2,7 +2,7 @@
 //!
 //! A read that takes longer than usual is hedged to another owner (see `hedge`), and the first successful response wins. A write
 //! goes to one owner only: coordinators do not share their dedup tables, so two would apply it twice. The next owner is tried only
-//! after a failure without effect.
+//! after a failure without effect, or for a transaction with a ticket.
 
 use super::Requests;
 use super::admit::{deadline, deadline_of};
@@ -10,7 +10,7 @@ use super::drain::DRAIN_NOTICE;
 use super::hedge::probe_slow_owners;
 use super::locked::key_of;
 use super::operation::{Machine, Operation, ReplyTo, send_reply};
-use super::pending_transaction::PendingCall;
+use super::pending_transaction::{CallLock, PendingCall};
 use crate::broken::mutant;
 use crate::consensus::ConsensusMessage;
 use crate::message::{
@@ -146,13 +146,19 @@ impl Requests {
         // The proposer times out first, because it can tell whether the transaction may still take effect.
         let left_ms = call.deadline_ms.saturating_sub(cx.now.monotonic_ms);
         let transaction = Transaction { deadline_ms: (left_ms - left_ms / 8) as u32, ..call.transaction.clone() };
-        let lock = call.early_lock.as_ref().map(|lock| lock.condition.clone());
+        let ticket = call.ticket.clone();
+        let lock = if let CallLock::Needed(need) = call.lock { Some(need) } else { None };
 
         let deadline_ms = call.deadline_ms;
         let call = ForwardedCall::Transaction(Box::new(call));
-        let id = self.begin_forward(cx, ReplyTo::Nowhere, target, deadline_ms, lock.as_ref(), call);
+        let id = self.begin_forward(cx, ReplyTo::Nowhere, target, deadline_ms, None, call);
         self.forwarded_transactions += 1;
-        cx.send_consensus([target], ConsensusMessage::Forward { id, transaction });
+
+        let message = match ticket {
+            Some(ticket) => ConsensusMessage::Attempt { id, transaction, ticket, lock },
+            None => ConsensusMessage::Forward { id, transaction },
+        };
+        cx.send_consensus([target], message);
     }
 
     pub(super) fn forwarded_transaction(&self, id: OperationId) -> Option<&PendingCall> {
@@ -306,12 +312,13 @@ impl Requests {
         send_reply(cx, operation.to, forwarded.reply, Lsn(0));
     }
 
-    /// Handles a target becoming unreachable. A read moves to another owner; a write ends with an unknown outcome.
+    /// Handles a target becoming unreachable. A read or a transaction moves on; a plain write ends with an unknown outcome.
     pub(super) fn fail_over_forward(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId, member: MemberId) {
         let Some(Machine::Forward(forwarding)) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) else {
             return;
         };
-        if forwarding.is_write() && cx.cluster.may_run_forwards(member) {
+        let is_repeatable = forwarding.transaction().is_some_and(PendingCall::is_repeatable);
+        if forwarding.is_write() && !is_repeatable && cx.cluster.may_run_forwards(member) {
             return;
         }
 

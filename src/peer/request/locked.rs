@@ -23,7 +23,7 @@ pub(in crate::peer) struct Locked {
 pub(in crate::peer) enum Coordinator {
     /// The lock server.
     Server(MemberId),
-    /// An owner that is nearer than the lock server (see `lock::delegation`).
+    /// An owner that is nearer than the lock server, or stands in for it (see `lock::delegation`).
     Delegate(MemberId),
     /// A nearer one that takes the lock itself (see `lock::handover`).
     Handover(MemberId),

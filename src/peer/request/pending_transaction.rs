@@ -1,20 +1,23 @@
 //! A transaction that waits for its reply, at the forwarder or at its proposer.
 
 use super::operation::ReplyTo;
-use crate::consensus::PROTOCOL_TRANSACTIONS;
-use crate::message::lock::LockRequest;
+use crate::broken::mutant;
+use crate::consensus::{PROTOCOL_TRANSACTIONS, Ticket};
+use crate::message::lock::{LockId, LockNeed};
 use crate::message::{OperationId, Recipients, Transaction};
 use crate::peer::Origin;
 use crate::peer::cluster::Cluster;
 use crate::peer::cluster::health::{Criterion, Health};
-use crate::peer::outgoing::{LockUse, UpdateId};
+use crate::peer::outgoing::UpdateId;
 use crate::ring::{MemberId, PartitionId};
 
-/// Locks that have been requested, but may not have been granted.
-#[derive(Debug)]
-pub(in crate::peer) struct EarlyLock {
-    pub request: LockRequest,
-    pub condition: LockUse,
+/// The shared locks of a transaction's keys.
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub(in crate::peer) enum CallLock {
+    None,
+    Needed(LockNeed),
+    /// This peer has requested them, and releases them when the call ends.
+    Claimed(LockId),
 }
 
 /// Where a transaction came from.
@@ -36,8 +39,9 @@ pub(in crate::peer) struct PendingCall {
     pub deadline_ms: u64,
     /// The owners that this peer has asked to propose it, ending with the current one.
     pub tried: Recipients,
-    /// The request for its locks, if it was forwarded before their grant.
-    pub early_lock: Option<Box<EarlyLock>>,
+    pub lock: CallLock,
+    /// Present for a write once the cluster has receipts.
+    pub ticket: Option<Ticket>,
 }
 
 impl PendingCall {
@@ -46,17 +50,25 @@ impl PendingCall {
         cluster.partition_of(&self.transaction.operations[0].key)
     }
 
-    /// True for a read whose proposer is impaired, if an unimpaired owner has yet to be tried. A write must wait, since it may have
-    /// been proposed there.
-    pub fn is_stuck_read(&self, health: Health<'_>) -> bool {
+    /// True if another proposer may get it while the last one may still run it.
+    pub fn is_repeatable(&self) -> bool {
+        mutant!(WriteAwaitsProposer, return self.transaction.is_read_only());
+        self.ticket.is_some() || self.transaction.is_read_only()
+    }
+
+    /// True if an earlier attempt has ended with an unknown outcome.
+    pub fn is_retry(&self) -> bool {
+        self.ticket.as_ref().is_some_and(|ticket| ticket.is_retry)
+    }
+
+    /// True if its proposer is impaired, and it can move to an owner that is not.
+    pub fn is_stuck(&self, health: Health<'_>) -> bool {
         let cluster = health.cluster;
         let partition = self.partition(cluster);
         let is_impaired = |owner: &MemberId| !health.meets(*owner, Criterion::CanCoordinate(partition));
         let is_better = |owner: &MemberId| !self.tried.contains(owner) && can_take_part(cluster, *owner) && !is_impaired(owner);
 
-        self.transaction.is_read_only()
-            && self.tried.last().is_some_and(is_impaired)
-            && cluster.owners_of(partition).iter().any(is_better)
+        self.is_repeatable() && self.tried.last().is_some_and(is_impaired) && cluster.owners_of(partition).iter().any(is_better)
     }
 }
 

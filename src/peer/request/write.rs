@@ -4,6 +4,7 @@ use super::Requests;
 use super::operation::{Machine, Operation, send_reply};
 use crate::broken::mutant;
 use crate::coordinator::{Acknowledged, Outcome, Write, Written, receipt};
+use crate::message::heartbeat::Stage;
 use crate::message::{Applied, Apply, Attempt, Lsn, Message, OperationId, Reply};
 use crate::peer::cluster::health::{Criterion, Health};
 use crate::peer::env::Cx;
@@ -40,6 +41,7 @@ impl Requests {
         let preference_list = cx.cluster.preference_list(partition);
         if !preference_list.down.is_empty() {
             write.relax_hints(|owner| cx.health().meets(owner, Criterion::Serving));
+            require_owners(cx, write);
         }
 
         let local = write.start(me, cx.cluster.is_holder(partition), id, &preference_list, cx.outgoing.messages());
@@ -75,6 +77,9 @@ impl Requests {
     /// Completes a write that has its quorum and only waits for stragglers that are stuck or overdue.
     pub(super) fn prune_stragglers(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId) {
         if let Some(Machine::Write { write, .. }) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) {
+            if write.requires_owners() {
+                require_owners(cx, write);
+            }
             let outcome = write.prune_stragglers(cx.now.monotonic_ms, |member| paces_uploads(cx.health(), member));
             self.finish_round(cx, replica, id, outcome);
         }
@@ -116,6 +121,7 @@ impl Requests {
         };
         let preference_list = cx.cluster.preference_list(cx.cluster.partition_of(write.key()));
         if let Some(Machine::Write { write, .. }) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) {
+            require_owners(cx, write);
             write.send_to_new(id, &preference_list, cx.outgoing.messages());
         }
     }
@@ -136,6 +142,14 @@ impl Requests {
         self.operations.end(&id);
         send_reply(cx, to, Reply::Written(receipt), Lsn(0));
     }
+}
+
+/// Keeps the quorum strict during the graceful restart of an owner.
+#[cold]
+fn require_owners(cx: &Cx<'_>, write: &mut Write) {
+    let route = cx.cluster.route(cx.cluster.partition_of(write.key()));
+    let is_restarting = route.writers().any(|owner| cx.cluster.stages.of(owner) != Stage::Serving);
+    write.require_owners(is_restarting, |owner| cx.health().meets(owner, Criterion::Serving));
 }
 
 /// Sends a deadline together with its values. If they cannot be read now, the next resend of the write is declined again.

@@ -1,13 +1,15 @@
 //! The transactions in flight: their accounting and their replies.
 
 use super::TransactionStats;
+use super::tickets::Tickets;
 use crate::consensus::ConsensusMessage;
 use crate::limits::{REQUESTS_IN_FLIGHT_MAX, TRANSACTION_BYTES_IN_FLIGHT_MAX};
+use crate::message::heartbeat::Stage;
 use crate::message::{Failure, FailureKind, Lsn, Missing, Recipients, Reply, Transaction, TransactionReply};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::request::operation::send_reply;
-use crate::peer::request::pending_transaction::{Caller, PendingCall};
+use crate::peer::request::pending_transaction::{CallLock, Caller, PendingCall};
 use crate::peer::{Effect, Response};
 use crate::ring::PartitionId;
 
@@ -17,6 +19,7 @@ pub(super) struct InFlight {
     declined: Vec<(PendingCall, Failure)>,
     calls: usize,
     call_bytes: usize,
+    pub tickets: Tickets,
     pub stats: TransactionStats,
 }
 
@@ -24,7 +27,7 @@ impl InFlight {
     pub fn open_call(&mut self, caller: Caller, transaction: Transaction, deadline_ms: u64) -> PendingCall {
         self.calls += 1;
         self.call_bytes += transaction.bytes();
-        PendingCall { caller, transaction, deadline_ms, tried: Recipients::new(), early_lock: None }
+        PendingCall { caller, transaction, deadline_ms, tried: Recipients::new(), lock: CallLock::None, ticket: None }
     }
 
     pub fn len(&self) -> usize {
@@ -35,13 +38,21 @@ impl InFlight {
         self.calls > REQUESTS_IN_FLIGHT_MAX || self.call_bytes > TRANSACTION_BYTES_IN_FLIGHT_MAX
     }
 
-    pub fn reply(&mut self, cx: &mut Cx<'_>, call: PendingCall, reply: TransactionReply) {
-        // A transaction that was forwarded early is counted only now, because it is submitted again if it is declined.
-        if call.early_lock.is_some() {
-            cx.stats.count_transaction();
+    pub fn reply(&mut self, cx: &mut Cx<'_>, call: PendingCall, mut reply: TransactionReply) {
+        let accepts_abridged = call.transaction.accepts_abridged || matches!(call.caller, Caller::Peer(..));
+        if !accepts_abridged && reply.as_ref().is_ok_and(|outcome| outcome.is_abridged) {
+            reply = Err(Failure::reply_lost(true));
         }
 
-        match self.close_call(call) {
+        // The sender may hold the locks, and their next server needs the timestamps of this write.
+        if let (Caller::Peer(to, _), Some(_), CallLock::None) = (call.caller, &call.ticket, call.lock)
+            && !is_regular_proposer(cx.cluster, call.partition(cx.cluster))
+        {
+            let clock = cx.clock_message();
+            cx.send_lock_message(to, clock);
+        }
+
+        match self.close_call(cx, call) {
             Caller::Client(to) => {
                 self.stats.count(&reply);
                 cx.outbox.push(Effect::Respond { to, response: Response::Transaction(reply), after: Lsn(0) });
@@ -55,10 +66,10 @@ impl InFlight {
         }
     }
 
-    /// Returns a call that has had no effect to the peer that received it, which will try another owner.
+    /// Returns a call to the peer that received it, which will try another owner.
     pub fn decline(&mut self, cx: &mut Cx<'_>, call: PendingCall, failure: Failure) {
         if let Caller::Peer(to, id) = call.caller {
-            self.close_call(call);
+            self.close_call(cx, call);
             cx.send_consensus([to], ConsensusMessage::Declined { id, failure });
         } else {
             self.declined.push((call, failure));
@@ -74,23 +85,39 @@ impl InFlight {
         std::mem::take(&mut self.declined)
     }
 
-    /// Ends a call that cannot be completed.
+    /// Ends an attempt that cannot be completed.
     pub fn give_up(&mut self, cx: &mut Cx<'_>, call: PendingCall, may_take_effect: bool, reason: &str) {
-        if may_take_effect {
-            let message = format!("{reason}. The write may or may not take effect: check with a linearizable read");
-            self.reply(cx, call, Err(Failure::new(FailureKind::Unknown, message)));
-        } else {
+        if !may_take_effect {
             let message = format!("{reason}; nothing was written, try again");
             self.decline(cx, call, Failure::new(FailureKind::Unavailable, message));
+        } else if call.is_repeatable() {
+            self.decline(cx, call, unknown_outcome(reason));
+        } else {
+            self.reply(cx, call, Err(unknown_outcome(reason)));
         }
     }
 
     /// Ends a call without a reply.
-    pub fn close_call(&mut self, call: PendingCall) -> Caller {
+    pub fn close_call(&mut self, cx: &mut Cx<'_>, call: PendingCall) -> Caller {
+        if let CallLock::Claimed(id) = call.lock {
+            cx.outgoing.ended_locks.push(Lsn(0), id);
+        }
+        if let Some(ticket) = call.ticket.as_ref().filter(|_| !matches!(call.caller, Caller::Peer(..))) {
+            self.tickets.close(call.partition(cx.cluster), ticket, cx.now.monotonic_ms);
+        }
+
         self.calls -= 1;
         self.call_bytes -= call.transaction.bytes();
         call.caller
     }
+}
+
+pub(super) fn unknown_outcome(reason: &str) -> Failure {
+    Failure::new(FailureKind::Unknown, format!("{reason}. The write may or may not take effect: check with a linearizable read"))
+}
+
+fn is_regular_proposer(cluster: &Cluster, partition: PartitionId) -> bool {
+    cluster.owners_of(partition).first() == Some(&cluster.me()) && cluster.stages.own() == Stage::Serving
 }
 
 fn plain_reply(cluster: &Cluster, reply: TransactionReply) -> Reply {

@@ -1,13 +1,13 @@
 //! Transactions: connects `crate::consensus` to links, timers and the store.
 //!
-//! A transaction passes `admit` and `router` to its proposer, and waits in that partition's `queue`. `rounds` then takes it through
-//! `read`, evaluation, the votes of each `acceptor`, and `commit`. `recovery` and `sweep` maintain the registers.
+//! A transaction passes `admit`, `router` and `locking` to its proposer, and waits in that partition's `queue`. `rounds` then takes
+//! it through `read`, evaluation, the votes of each `acceptor`, and `commit`. `recovery` and `sweep` maintain the registers.
 
 mod acceptor;
 mod admit;
 mod commit;
-mod early;
 mod in_flight;
+mod locking;
 mod queue;
 mod read;
 mod recovery;
@@ -18,6 +18,7 @@ mod stats;
 mod sweep;
 #[cfg(test)]
 mod tests;
+mod tickets;
 
 pub use stats::TransactionStats;
 
@@ -30,22 +31,25 @@ use super::repair::AntiEntropy;
 use super::replica::Replica;
 use super::request::admit::deadline;
 use super::request::forward::arrived_late;
-use super::request::pending_transaction::{Caller, PendingCall};
+use super::request::pending_transaction::{CallLock, Caller, PendingCall};
 use super::request::{Diverted, Requests};
 use crate::broken::mutant;
-use crate::consensus::{ConsensusMessage, ReadResponse};
+use crate::consensus::{ConsensusMessage, PROTOCOL_RECEIPTS, ReadResponse};
 use crate::membership::Phase;
+use crate::message::lock::LockNeed;
 use crate::message::{Applied, Failure, FailureKind, OperationId, Transaction};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::Store;
 use crate::vclock::Generation;
 use acceptor::{ReadServer, is_voter, respond, vote};
-use admit::{check_proposer, validate};
+use admit::validate;
 use in_flight::InFlight;
+use locking::LockWaits;
 use recovery::Recovery;
 use rounds::Rounds;
 use router::Arrivals;
 use schedule::Schedule;
+use std::collections::VecDeque;
 use sweep::Sweep;
 
 /// This peer's part in transactions, as router, proposer and acceptor.
@@ -53,6 +57,9 @@ use sweep::Sweep;
 pub(super) struct Transactions {
     in_flight: InFlight,
     arrivals: Arrivals,
+    lock_waits: LockWaits,
+    /// The calls that have tried all owners, and when they start over (monotonic milliseconds).
+    paused: VecDeque<(u64, PendingCall)>,
     schedule: Schedule,
     reads: ReadServer,
     recovery: Recovery,
@@ -67,6 +74,7 @@ impl Transactions {
         requests: &mut Requests,
         from: Origin,
         transaction: Transaction,
+        lock: Option<LockNeed>,
     ) {
         cx.stats.count_transaction();
         // The driver logs the request under this id.
@@ -74,7 +82,7 @@ impl Transactions {
 
         let deadline_ms = deadline(cx.now, transaction.deadline_ms);
         let call = self.in_flight.open_call(Caller::Client(from), transaction, deadline_ms);
-        self.start(cx, replica, requests, call);
+        self.start(cx, replica, requests, PendingCall { lock: lock.map_or(CallLock::None, CallLock::Needed), ..call });
     }
 
     /// Starts the transaction of an update, which holds its key's lock.
@@ -96,11 +104,15 @@ impl Transactions {
         self.in_flight.stats.failed += 1;
     }
 
-    /// Routes the transactions that this peer has declined, and those that `requests` has diverted.
+    /// Routes the transactions that this peer has declined or paused, and those that `requests` has diverted.
     pub fn reroute(&mut self, cx: &mut Cx<'_>, replica: &Replica, requests: &mut Requests) {
         for (call, failure) in self.in_flight.take_declined() {
             self.route(cx, replica, requests, call, Some(failure));
         }
+        while let Some((_, call)) = self.paused.pop_front_if(|(due_ms, _)| *due_ms <= cx.now.monotonic_ms) {
+            self.route(cx, replica, requests, call, None);
+        }
+        self.end_long_waits(cx);
 
         for diverted in requests.take_diverted() {
             match diverted {
@@ -121,16 +133,49 @@ impl Transactions {
         }
     }
 
-    fn start(&mut self, cx: &mut Cx<'_>, replica: &Replica, requests: &mut Requests, call: PendingCall) {
+    fn start(&mut self, cx: &mut Cx<'_>, replica: &Replica, requests: &mut Requests, mut call: PendingCall) {
         match validate(cx.cluster, replica, requests, &self.in_flight, &call.transaction) {
-            Ok(_) => self.route(cx, replica, requests, call, None),
+            Ok(partition) => {
+                let has_receipts = cx.cluster.topology().is_some_and(|topology| topology.config().protocol >= PROTOCOL_RECEIPTS);
+                if has_receipts && !call.transaction.is_read_only() {
+                    call.ticket = Some(self.in_flight.tickets.issue(replica.store(), partition));
+                }
+                self.route(cx, replica, requests, call, None);
+            }
             Err(failure) => self.in_flight.reply(cx, call, Err(failure)),
+        }
+    }
+
+    fn open_forwarded(
+        &mut self,
+        cx: &Cx<'_>,
+        requests: &mut Requests,
+        from: MemberId,
+        id: OperationId,
+        transaction: Transaction,
+    ) -> PendingCall {
+        requests.postpone_drain();
+
+        // Once the sender has given up, its client may write again, and this write must not follow that one.
+        let delay_ms = if transaction.is_read_only() { 0 } else { cx.cluster.heartbeats.delay_ms(from, cx.now.monotonic_ms) };
+        let deadline_ms = deadline(cx.now, transaction.deadline_ms) - delay_ms;
+        self.in_flight.open_call(Caller::Peer(from, id), transaction, deadline_ms)
+    }
+
+    fn start_forwarded(&mut self, cx: &mut Cx<'_>, replica: &Replica, requests: &Requests, call: PendingCall) {
+        if call.deadline_ms <= cx.now.monotonic_ms {
+            self.in_flight.decline(cx, call, arrived_late(cx.cluster, FailureKind::Unavailable));
+        } else if let Err(failure) = validate(cx.cluster, replica, requests, &self.in_flight, &call.transaction) {
+            self.in_flight.decline(cx, call, failure);
+        } else {
+            self.propose(cx, replica, call);
         }
     }
 
     /// True for a forwarded transaction that may have arrived before. Otherwise records its arrival.
     pub fn is_repeated(&mut self, from: MemberId, generation: Generation, message: &ConsensusMessage) -> bool {
-        matches!(message, ConsensusMessage::Forward { id, .. } if !self.arrivals.is_new(from, (generation, *id)))
+        let (ConsensusMessage::Forward { id, .. } | ConsensusMessage::Attempt { id, .. }) = message else { return false };
+        !self.arrivals.is_new(from, (generation, *id))
     }
 
     /// Handles a message from a member, which may be this peer.
@@ -145,29 +190,30 @@ impl Transactions {
     ) {
         match message {
             ConsensusMessage::Forward { id, transaction } => {
-                requests.postpone_drain();
-                let lock = locks.announcements.take(from, id);
-
-                // Once the sender has given up, its client may write again, and this write must not follow that one.
-                let delay_ms =
-                    if transaction.is_read_only() { 0 } else { cx.cluster.heartbeats.delay_ms(from, cx.now.monotonic_ms) };
-                let deadline_ms = deadline(cx.now, transaction.deadline_ms) - delay_ms;
-                let call = self.in_flight.open_call(Caller::Peer(from, id), transaction, deadline_ms);
-
-                if deadline_ms <= cx.now.monotonic_ms {
-                    self.in_flight.decline(cx, call, arrived_late(cx.cluster, FailureKind::Unavailable));
-                    return;
+                let call = self.open_forwarded(cx, requests, from, id, transaction);
+                if locks.announcements.take_early(from, id) {
+                    self.in_flight.decline(cx, call, Failure::new(FailureKind::Unavailable, "a key may be locked"));
+                } else {
+                    self.start_forwarded(cx, replica, requests, call);
                 }
-                if locks.lacks_lock(from, lock) {
-                    self.in_flight.decline(cx, call, Failure::new(FailureKind::Unavailable, "a key is locked"));
-                    return;
-                }
-
-                let admitted = validate(cx.cluster, replica, requests, &self.in_flight, &call.transaction)
-                    .and_then(|partition| check_proposer(cx, replica, partition, &call.transaction).map(|()| partition));
-                match admitted {
-                    Ok(partition) => self.schedule.get_or_create(partition, replica.store()).push(call),
-                    Err(failure) => self.in_flight.decline(cx, call, failure),
+            }
+            ConsensusMessage::Attempt { id, transaction, ticket, lock } => {
+                let call = self.open_forwarded(cx, requests, from, id, transaction);
+                let lock = lock.map_or(CallLock::None, CallLock::Needed);
+                self.start_forwarded(cx, replica, requests, PendingCall { ticket: Some(ticket), lock, ..call });
+            }
+            ConsensusMessage::Moved { id } => {
+                let Some(mut call) = requests.take_transaction(id) else { return };
+                call.tried.clear();
+                self.in_flight.give_up(cx, call, false, queue::TAKEN_OVER);
+            }
+            ConsensusMessage::Contended { id } => {
+                let Some(mut call) = requests.take_transaction(id) else { return };
+                if let CallLock::Needed(need) = call.lock {
+                    call.tried.pop();
+                    self.lock_waits.new.push((call, need));
+                } else {
+                    self.route(cx, replica, requests, call, None);
                 }
             }
             ConsensusMessage::Forwarded { id, reply } => {
@@ -181,7 +227,7 @@ impl Transactions {
             }
             ConsensusMessage::Declined { id, failure } => {
                 if let Some(call) = requests.take_transaction(id) {
-                    self.on_declined(cx, replica, requests, locks, call, failure);
+                    self.route(cx, replica, requests, call, Some(failure));
                 }
             }
             message => self.on_replica_message(cx, replica, from, message),
@@ -193,6 +239,13 @@ impl Transactions {
         let cluster = cx.cluster;
         self.sweep.arm(cx);
 
+        if let ConsensusMessage::Read(read) | ConsensusMessage::ReadParts(read, _) = &message
+            && from != cluster.me()
+            && let Some(rounds) = self.schedule.get(PartitionId(read.partition))
+        {
+            rounds.on_rival_ready(cx, replica, &mut self.in_flight, read.ballot);
+        }
+
         match message {
             ConsensusMessage::Prepare { partition, ballot } => {
                 vote(cx, replica, from, PartitionId(partition), ballot, None);
@@ -203,6 +256,11 @@ impl Transactions {
             ConsensusMessage::Settle { partition, ballot } => {
                 if cluster.is_holder(PartitionId(partition)) && replica.store().accepts_deletes() {
                     replica.store_mut().update_register(PartitionId(partition), |register| register.settle(ballot));
+                }
+            }
+            ConsensusMessage::Idle { partition, ticket } => {
+                if let Some(rounds) = self.schedule.get(PartitionId(partition)) {
+                    rounds.on_sender_idle(&ticket);
                 }
             }
             ConsensusMessage::Read(request) => self.reads.on_request(cx, replica, from, request, Vec::new()),
@@ -234,13 +292,12 @@ impl Transactions {
             ConsensusMessage::SurveyResult { partition, id, votes } => {
                 self.recovery.on_survey_result(cx, from, PartitionId(partition), id, &votes);
             }
-            ConsensusMessage::Forward { .. } | ConsensusMessage::Forwarded { .. } | ConsensusMessage::Declined { .. } => {}
-        }
-    }
-
-    fn route(&mut self, cx: &mut Cx<'_>, replica: &Replica, requests: &mut Requests, call: PendingCall, refusal: Option<Failure>) {
-        if let Some(call) = router::route(cx, replica, requests, &mut self.in_flight, call, refusal) {
-            self.schedule.get_or_create(call.partition(cx.cluster), replica.store()).push(call);
+            ConsensusMessage::Forward { .. }
+            | ConsensusMessage::Forwarded { .. }
+            | ConsensusMessage::Declined { .. }
+            | ConsensusMessage::Attempt { .. }
+            | ConsensusMessage::Contended { .. }
+            | ConsensusMessage::Moved { .. } => {}
         }
     }
 
@@ -306,12 +363,22 @@ impl Transactions {
 
     #[inline]
     pub fn next_wake(&self) -> Option<u64> {
-        [self.schedule.next_wake(), self.recovery.next_wake(), self.sweep.next_wake()].into_iter().flatten().min()
+        let paused = self.paused.front().map(|(due_ms, _)| *due_ms);
+        let timers = [
+            self.schedule.next_wake(),
+            self.recovery.next_wake(),
+            self.sweep.next_wake(),
+            self.lock_waits.next_wake(),
+            self.in_flight.tickets.next_wake(),
+            paused,
+        ];
+        timers.into_iter().flatten().min()
     }
 
     /// Acts on the events of a batch and on due timers.
     pub fn poll(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, anti_entropy: &mut AntiEntropy) {
         let now_ms = cx.now.monotonic_ms;
+        self.in_flight.tickets.report_idle(cx, replica.store());
         if self.recovery.next_wake().is_some_and(|due_ms| due_ms <= now_ms) {
             self.recovery.poll(cx, replica, anti_entropy, &mut self.schedule);
             self.sweep.arm(cx);

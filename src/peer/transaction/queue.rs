@@ -1,12 +1,18 @@
 //! The transactions of one partition at their proposer, from arrival to reply.
 
 use super::in_flight::InFlight;
+use super::tickets::Idleness;
+use crate::consensus::receipts::{Receipts, has_written};
+use crate::consensus::ticket::{Closed, Sender, Ticket};
+use crate::consensus::{ConsensusMessage, PROTOCOL_RECEIPTS};
 use crate::coordinator::Evaluator;
 use crate::limits::TRANSACTION_OPERATIONS_MAX;
 use crate::message::{Acks, TransactionReply};
 use crate::peer::env::Cx;
-use crate::peer::request::pending_transaction::PendingCall;
-use std::collections::VecDeque;
+use crate::peer::request::pending_transaction::{Caller, PendingCall};
+use std::collections::{BTreeMap, VecDeque};
+
+pub(super) const TAKEN_OVER: &str = "another owner has taken over the key's partition";
 
 /// Calls move from waiting to reading to evaluated, and back if their round is lost.
 #[derive(Default, Debug)]
@@ -18,12 +24,26 @@ pub(super) struct CallQueue {
     evaluated: Vec<(PendingCall, TransactionReply)>,
     /// No call has an earlier deadline.
     earliest_deadline_ms: u64,
+    /// What the calls since the last round have reported as answered.
+    closed: BTreeMap<Sender, Closed>,
+    idleness: Idleness,
 }
 
 impl CallQueue {
     pub fn push(&mut self, call: PendingCall) {
+        if let Some(ticket) = &call.ticket {
+            self.record_closed(ticket);
+        }
+
         self.earliest_deadline_ms = self.next_deadline().map_or(call.deadline_ms, |earliest| earliest.min(call.deadline_ms));
         self.waiting.push_back(call);
+    }
+
+    pub fn record_closed(&mut self, ticket: &Ticket) {
+        let closed = self.closed.entry(ticket.sender).or_default();
+        if closed.count() < ticket.closed.count() {
+            closed.clone_from(&ticket.closed);
+        }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -54,14 +74,28 @@ impl CallQueue {
         }
     }
 
-    /// Evaluates the first call of the finished read, and as many more as fit in the batch.
-    pub fn evaluate(&mut self, evaluator: &mut Evaluator<'_>) {
+    /// Evaluates the first call of the finished read, and as many more as fit in the batch. Returns those for whose receipts
+    /// there is no room.
+    pub fn evaluate(&mut self, evaluator: &mut Evaluator<'_>, receipts: &mut Receipts, now_ms: u64) -> Vec<PendingCall> {
+        self.idleness.forget_idle_senders(receipts, now_ms);
+        receipts.close(std::mem::take(&mut self.closed));
+
         let mut calls = std::mem::take(&mut self.reading).into_iter().peekable();
-        while let Some(call) = calls.next_if(|call| self.evaluated.is_empty() || evaluator.has_room_for(&call.transaction)) {
-            let reply = evaluator.run(&call.transaction);
+        let mut refused = Vec::new();
+        let mut is_first = true;
+        while let Some(call) = calls.next_if(|call| std::mem::take(&mut is_first) || evaluator.has_room_for(&call.transaction)) {
+            let reply = match &call.ticket {
+                None => evaluator.run(&call.transaction),
+                Some(ticket) if receipts.is_full_for(ticket) => {
+                    refused.push(call);
+                    continue;
+                }
+                Some(ticket) => receipts.run_once(ticket, || evaluator.run(&call.transaction)),
+            };
             self.evaluated.push((call, reply));
         }
         self.reading.extend(calls);
+        refused
     }
 
     /// Sends the replies of the evaluated calls.
@@ -98,6 +132,23 @@ impl CallQueue {
         }
     }
 
+    /// Like [`CallQueue::decline_unproposed`], but the calls may return if a better owner declines them.
+    pub fn pass_on(&mut self, cx: &mut Cx<'_>, in_flight: &mut InFlight) {
+        for mut call in std::mem::take(&mut self.reading).into_iter().chain(std::mem::take(&mut self.waiting)) {
+            match call.caller {
+                Caller::Peer(to, _) if cx.cluster.protocol_of(to) < Some(PROTOCOL_RECEIPTS) => self.waiting.push_back(call),
+                Caller::Peer(to, id) => {
+                    in_flight.close_call(cx, call);
+                    cx.send_consensus([to], ConsensusMessage::Moved { id });
+                }
+                _ => {
+                    call.tried.clear();
+                    in_flight.give_up(cx, call, false, TAKEN_OVER);
+                }
+            }
+        }
+    }
+
     /// Ends all calls.
     pub fn give_up(&mut self, cx: &mut Cx<'_>, in_flight: &mut InFlight, reason: &str) {
         self.give_up_until(cx, in_flight, u64::MAX, reason);
@@ -123,8 +174,4 @@ impl CallQueue {
         let calls = self.waiting.iter().chain(&self.reading).chain(self.evaluated.iter().map(|(call, _)| call));
         self.earliest_deadline_ms = calls.map(|call| call.deadline_ms).min().unwrap_or(0);
     }
-}
-
-fn has_written(reply: &TransactionReply) -> bool {
-    reply.as_ref().is_ok_and(|outcome| outcome.fencing_token != 0)
 }

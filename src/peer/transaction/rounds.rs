@@ -7,12 +7,15 @@ use super::in_flight::InFlight;
 use super::queue::CallQueue;
 use super::read::{QuorumRead, TOO_FEW_VOTERS};
 use crate::broken::mutant;
-use crate::consensus::{ConsensusMessage, Proposer, Stage};
+use crate::consensus::receipts::Receipts;
+use crate::consensus::{ConsensusMessage, Proposer, Stage, Ticket};
 use crate::coordinator::{Changes, Environment, Evaluator};
+use crate::limits::RECEIPT_BYTES_MAX;
 use crate::membership::Phase;
 use crate::membership::paxos::Ballot;
 use crate::message::{Acks, Applied, Attempt, OperationId};
 use crate::peer::CHECK_MS;
+use crate::peer::cluster::health::Purpose;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
 use crate::peer::request::pending_transaction::{PendingCall, can_take_part};
@@ -24,6 +27,8 @@ use std::ops::ControlFlow::{self, Break, Continue};
 /// The bound on the pause after a failed attempt starts at this, and grows up to the maximum.
 const BACKOFF_MS_MIN: u64 = 4;
 const BACKOFF_MS_MAX: u64 = 1_024;
+/// How long a preempted proposer leaves to its successor, unless that is ready sooner: three round trips between distant sites.
+const TAKEOVER_MS: u64 = 2 * CHECK_MS;
 const MOVED: &str = "the key has moved to other owners";
 /// A round deletes what has expired, so after startup it waits until gossip has compared the clocks, checking at this interval.
 const CLOCK_POLL_MS: u64 = 20;
@@ -91,6 +96,14 @@ impl Rounds {
 
     pub fn push(&mut self, call: PendingCall) {
         self.calls.push(call);
+    }
+
+    /// Frees a sender's receipts with the next round, and starts one for that if they are large.
+    pub fn on_sender_idle(&mut self, ticket: &Ticket) {
+        self.calls.record_closed(ticket);
+        if self.proposer.batch().receipts.len() > RECEIPT_BYTES_MAX && self.barrier == Barrier::None {
+            self.request_barrier();
+        }
     }
 
     pub fn has_calls(&self) -> bool {
@@ -166,10 +179,45 @@ impl Rounds {
                 mutant!(FormerProposerCompetes, is_former_owner = false);
                 if is_former_owner {
                     self.calls.decline_unproposed(cx, in_flight, MOVED);
+                } else if self.has_successor(cx) {
+                    self.calls.pass_on(cx, in_flight);
+                    if self.undecided.is_some() {
+                        self.paused_until_ms = cx.now.monotonic_ms + TAKEOVER_MS;
+                    }
                 }
             }
             _ => {}
         }
+    }
+
+    /// Another proposer reads only once the batch of its previous ballot is committed. That decides this peer's last batch
+    /// without a round, which would preempt the successor.
+    pub fn on_rival_ready(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, in_flight: &mut InFlight, ballot: Ballot) {
+        if self.undecided.is_none() || self.proposer.stage() == Stage::Committing || !self.has_successor(cx) {
+            return;
+        }
+
+        let votes = replica.store().register(self.partition).votes();
+        let own = self.undecided.as_ref().map(|(own, _)| *own);
+        let is_committed = votes.accepted_ballot().is_some_and(|accepted| accepted.next() == ballot && Some(accepted) > own);
+        let Some(committed) = votes.value().filter(|_| is_committed && votes.promised() == Some(ballot)) else { return };
+
+        let was_chosen = own.and_then(|own| committed.includes(own));
+        self.reset();
+        self.decide(cx, replica, in_flight, was_chosen, &Acks::new());
+        self.calls.pass_on(cx, in_flight);
+        self.paused_until_ms = cx.now.monotonic_ms + self.backoff_ms;
+    }
+
+    /// True if all peers now prefer another owner, because this one is stopping or that one has returned.
+    fn has_successor(&self, cx: &Cx<'_>) -> bool {
+        mutant!(ProposerKeepsRole, return false);
+        let best = cx.health().best_owner(self.partition, Purpose::Transaction, |owner| can_take_part(cx.cluster, owner));
+        cx.cluster.is_owner(self.partition) && best.is_some_and(|best| best != cx.cluster.me() && cx.health().reaches_as_many(best))
+    }
+
+    fn has_work(&self) -> bool {
+        self.has_calls() || self.undecided.is_some() || matches!(self.barrier, Barrier::Requested | Barrier::Reading)
     }
 
     /// Does all that can be done now. Returns when to poll again without an input.
@@ -191,9 +239,7 @@ impl Rounds {
     }
 
     fn step(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, in_flight: &mut InFlight) -> Flow {
-        let has_work =
-            self.has_calls() || self.undecided.is_some() || matches!(self.barrier, Barrier::Requested | Barrier::Reading);
-
+        let has_work = self.has_work();
         match self.proposer.stage() {
             // The responses so far would be outdated by the next call.
             Stage::Preparing if !has_work => {
@@ -285,24 +331,21 @@ impl Rounds {
         let delay_ms = if bytes <= LAZY_SETTLE_BYTES_MAX { CHECK_MS } else { 0 };
         self.unsettled = (bytes > 0).then_some((self.proposer.ballot(), cx.now.monotonic_ms + delay_ms));
 
-        self.decide(cx, replica, in_flight, &acks);
+        let own = self.undecided.as_ref().map(|(own, _)| *own);
+        let mut was_chosen = own.and_then(|own| self.proposer.batch().includes(own));
+        mutant!(PreemptedRerun, was_chosen = Some(own == Some(self.proposer.ballot())));
+        self.decide(cx, replica, in_flight, was_chosen, &acks);
         self.commit = None;
         self.proposer.on_committed();
         Continue(())
     }
 
     /// Resolves this peer's last batch, now that it or a batch under a higher ballot is committed.
-    fn decide(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, in_flight: &mut InFlight, acks: &Acks) {
-        let Some((ballot, dots)) = self.undecided.take() else { return };
-        mutant!(
-            PreemptedRerun,
-            if ballot != self.proposer.ballot() {
-                return self.calls.retry();
-            }
-        );
+    fn decide(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, in_flight: &mut InFlight, was_chosen: Option<bool>, acks: &Acks) {
+        let Some((_, dots)) = self.undecided.take() else { return };
 
         // A preempted batch may still have been chosen. Evaluating its calls again would then apply them twice.
-        match self.proposer.batch().includes(ballot) {
+        match was_chosen {
             Some(true) => {
                 self.backoff_ms = 0;
                 self.calls.confirm(cx, in_flight, acks);
@@ -352,6 +395,11 @@ impl Rounds {
 
     /// Evaluates the calls, and proposes their writes. Without any, the read has already shown that their results are current.
     fn evaluate(&mut self, cx: &mut Cx<'_>, store: &mut Store, in_flight: &mut InFlight, read: QuorumRead) {
+        let Some(mut receipts) = Receipts::decode(&self.proposer.batch().receipts) else {
+            self.calls.give_up(cx, in_flight, "the receipts of the key's partition are malformed");
+            return;
+        };
+
         // Issuing no dots returns the next one. The number needed is known only after the evaluation.
         let first_dot = store.issue_dots(self.partition, 0);
         let env = Environment {
@@ -364,17 +412,21 @@ impl Rounds {
             has_lives: cx.cluster.has_lives(),
         };
         let mut evaluator = Evaluator::new(env, read.into_keys(), self.proposer.batch().fencing_token());
-        self.calls.evaluate(&mut evaluator);
+        let refused = self.calls.evaluate(&mut evaluator, &mut receipts, cx.now.monotonic_ms);
         let (Changes { deltas, dots, .. }, fencing_token) = evaluator.finish();
 
-        if deltas.is_empty() {
+        for call in refused {
+            in_flight.give_up(cx, call, false, "the key's partition has too many transactions in flight");
+        }
+
+        if deltas.is_empty() && !receipts.must_be_chosen() {
             self.backoff_ms = 0;
             self.calls.confirm(cx, in_flight, &Acks::new());
         } else if store.can_issue_dots(self.partition, dots) {
             store.issue_dots(self.partition, dots);
             let dots = (first_dot.counter..).take(dots as usize).map(|counter| Dot { counter, ..first_dot }).collect();
             self.undecided = Some((self.proposer.ballot(), dots));
-            self.proposer.propose(fencing_token, deltas);
+            self.proposer.propose_with(fencing_token, deltas, &receipts);
             in_flight.stats.batches += 1;
         } else {
             self.calls.retry();

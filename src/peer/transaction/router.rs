@@ -1,62 +1,115 @@
 //! Finds a proposer for each transaction. All peers prefer the first owner that is not impaired, so proposers rarely compete.
+//!
+//! A write with a ticket moves on even if its last proposer may have run it. Only the reply to its latest attempt is heeded.
 
-use super::admit::{check_proposer, no_quorum};
-use super::in_flight::InFlight;
-use crate::message::{Failure, FailureKind, OperationId, PROTOCOL_COLLECTION_TRANSACTIONS, PROTOCOL_SNAPSHOTS};
+use super::Transactions;
+use super::admit::{check_proposer, describe_missing, has_quorum, no_quorum};
+use super::in_flight::unknown_outcome;
+use crate::broken::mutant;
+use crate::message::{Failure, FailureKind, OperationId, PROTOCOL_COLLECTION_TRANSACTIONS, PROTOCOL_SNAPSHOTS, Transaction};
+use crate::peer::cluster::Cluster;
 use crate::peer::cluster::health::Purpose;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
 use crate::peer::request::Requests;
-use crate::peer::request::pending_transaction::{PendingCall, can_take_part};
+use crate::peer::request::pending_transaction::{CallLock, PendingCall, can_take_part};
 use crate::ring::MemberId;
 use crate::vclock::Generation;
 use std::collections::BTreeMap;
 
-/// Forwards a transaction to its next owner, or returns it if this peer is to propose it. `refusal` is the last owner's.
-pub(super) fn route(
-    cx: &mut Cx<'_>,
-    replica: &Replica,
-    requests: &mut Requests,
-    in_flight: &mut InFlight,
-    mut call: PendingCall,
-    mut refusal: Option<Failure>,
-) -> Option<PendingCall> {
-    let cluster = cx.cluster;
-    let partition = call.partition(cluster);
+/// The pause before a transaction with an unknown outcome asks all owners again.
+const RETRY_PAUSE_MS: u64 = 100;
 
-    while cx.now.monotonic_ms < call.deadline_ms
-        && let Some(owner) = cx
-            .health()
-            .best_owner(partition, Purpose::Transaction, |owner| can_take_part(cluster, owner) && !call.tried.contains(&owner))
-    {
-        call.tried.push(owner);
-        if call.transaction.uses_snapshots() && cluster.protocol_of(owner) < Some(PROTOCOL_SNAPSHOTS) {
-            // The owner would close the link on a message that it cannot decode.
-            let message = format!("{} needs an upgrade to restore backups; nothing was written", cluster.name_of(owner));
-            refusal.get_or_insert(Failure::new(FailureKind::Unavailable, message));
-            continue;
+impl Transactions {
+    /// Passes a transaction of this peer's clients to its next owner, which may be this peer. `refusal` is the last owner's.
+    pub(super) fn route(
+        &mut self,
+        cx: &mut Cx<'_>,
+        replica: &Replica,
+        requests: &mut Requests,
+        mut call: PendingCall,
+        mut refusal: Option<Failure>,
+    ) {
+        let cluster = cx.cluster;
+        let partition = call.partition(cluster);
+        if let Some(ticket) = &mut call.ticket {
+            ticket.is_retry |= refusal.as_ref().is_some_and(|failure| failure.kind == FailureKind::Unknown);
         }
 
-        if owner != cluster.me() {
-            if cluster.protocol_of(owner) < Some(PROTOCOL_COLLECTION_TRANSACTIONS) && call.transaction.uses_collections() {
-                let name = cluster.name_of(owner);
-                let message = format!("{name} needs an upgrade for this transaction; nothing was written");
-                refusal.get_or_insert(Failure::new(FailureKind::Unavailable, message));
-                continue;
+        while cx.now.monotonic_ms < call.deadline_ms
+            && let Some(owner) = cx
+                .health()
+                .best_owner(partition, Purpose::Transaction, |owner| can_take_part(cluster, owner) && !call.tried.contains(&owner))
+        {
+            if let CallLock::Needed(need) = call.lock
+                && (owner == cluster.me() || call.ticket.is_none())
+            {
+                self.lock_waits.new.push((call, need));
+                return;
             }
 
-            requests.forward_transaction(cx, owner, call);
-            return None;
+            call.tried.push(owner);
+
+            if let Err(failure) = check_protocol(cluster, owner, &call.transaction) {
+                refusal.get_or_insert(failure);
+            } else if owner != cluster.me() {
+                requests.forward_transaction(cx, owner, call);
+                return;
+            } else if let Err(failure) = check_proposer(cx, replica, partition, &call.transaction) {
+                refusal = Some(failure);
+            } else {
+                self.schedule.get_or_create(partition, replica.store()).push(call);
+                return;
+            }
         }
 
-        match check_proposer(cx, replica, partition, &call.transaction) {
-            Ok(()) => return Some(call),
-            Err(failure) => refusal = Some(failure),
+        self.on_no_proposer(cx, call, refusal);
+    }
+
+    fn on_no_proposer(&mut self, cx: &mut Cx<'_>, mut call: PendingCall, refusal: Option<Failure>) {
+        let cluster = cx.cluster;
+        let partition = call.partition(cluster);
+        let mut may_take_effect = call.is_retry();
+        mutant!(RefusalHidesAttempt, may_take_effect = false);
+
+        if !may_take_effect {
+            self.in_flight.reply(cx, call, Err(refusal.unwrap_or_else(|| no_quorum(cluster, partition))));
+        } else if cx.now.monotonic_ms < call.deadline_ms {
+            // Until the deadline, a proposer that is only paused could run it after the client's next write.
+            call.tried.clear();
+            self.paused.push_back((cx.now.monotonic_ms + RETRY_PAUSE_MS, call));
+        } else if has_quorum(cluster, partition) {
+            self.in_flight.reply(cx, call, Err(unknown_outcome("the key's owners did not agree in time")));
+        } else {
+            self.in_flight.reply(cx, call, Err(unknown_outcome(&describe_missing(cluster, partition))));
         }
     }
 
-    in_flight.reply(cx, call, Err(refusal.unwrap_or_else(|| no_quorum(cluster, partition))));
-    None
+    /// Queues another peer's transaction for the next round, or declines it.
+    pub(super) fn propose(&mut self, cx: &mut Cx<'_>, replica: &Replica, mut call: PendingCall) {
+        mutant!(ProposerSkipsLock, call.lock = CallLock::None);
+        let partition = call.partition(cx.cluster);
+        match (check_proposer(cx, replica, partition, &call.transaction), call.lock) {
+            (Err(failure), _) => self.in_flight.decline(cx, call, failure),
+            (Ok(()), CallLock::Needed(need)) => self.lock_waits.new.push((call, need)),
+            (Ok(()), _) => self.schedule.get_or_create(partition, replica.store()).push(call),
+        }
+    }
+}
+
+/// An older owner would close the link on a message that it cannot decode.
+fn check_protocol(cluster: &Cluster, owner: MemberId, transaction: &Transaction) -> Result<(), Failure> {
+    let protocol = cluster.protocol_of(owner);
+    let purpose = if protocol < Some(PROTOCOL_SNAPSHOTS) && transaction.uses_snapshots() {
+        "to restore backups"
+    } else if protocol < Some(PROTOCOL_COLLECTION_TRANSACTIONS) && transaction.uses_collections() {
+        "for this transaction"
+    } else {
+        return Ok(());
+    };
+
+    let message = format!("{} needs an upgrade {purpose}; nothing was written", cluster.name_of(owner));
+    Err(Failure::new(FailureKind::Unavailable, message))
 }
 
 /// Recognizes a forwarded transaction that arrives twice.

@@ -127,7 +127,9 @@ impl Driver {
     fn trace_consensus(&self, from: MemberId, message: &ConsensusMessage) {
         let request = |member, operation| RequestId { member, operation };
         match message {
-            ConsensusMessage::Forward { id, .. } => tracing::debug!(request = %request(from, *id), ?from, "forward"),
+            ConsensusMessage::Forward { id, .. } | ConsensusMessage::Attempt { id, .. } => {
+                tracing::debug!(request = %request(from, *id), ?from, "forward")
+            }
             ConsensusMessage::Forwarded { id, .. } => tracing::debug!(request = %request(self.me, *id), ?from, "forwarded"),
             ConsensusMessage::Declined { id, .. } => tracing::debug!(request = %request(self.me, *id), ?from, "declined"),
             _ => {}

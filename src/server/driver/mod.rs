@@ -253,11 +253,6 @@ impl Driver {
         !self.clients.is_empty()
     }
 
-    /// True if no native client is waiting for a reply.
-    pub(super) fn are_clients_idle(&self) -> bool {
-        self.clients.values().all(|state| state.in_flight == 0)
-    }
-
     /// True just after startup, while members that are probably up have yet to link.
     pub(super) fn is_starting(&self) -> bool {
         let others = self.peer.members().len().saturating_sub(1) as u64;
@@ -308,7 +303,7 @@ impl Driver {
     /// Registers a link, replacing any existing one to that member, and returns its number for `remove_link`. Returns `None` if
     /// another generation of the member has connected, or the configuration has ruled the link out, since the handshake.
     pub(super) fn add_link(&mut self, remote: &NodeIdentity, protocol: u16, connection: Rc<Connection>) -> Option<u64> {
-        let is_allowed = !self.peer.is_removed() && protocol >= self.cluster_protocol();
+        let is_allowed = self.is_running() && !self.peer.is_removed() && protocol >= self.cluster_protocol();
         if !is_allowed || self.peer.validate_handshake(remote) != HandshakeVerdict::Welcome {
             return None;
         }
@@ -398,14 +393,13 @@ impl Driver {
             state.dismiss_if_drained(self.phase);
         }
 
-        self.frontends.begin_drain();
         self.peer.begin_drain();
         self.step(Event::Wake);
     }
 
     /// True if neither a client nor another peer is waiting for a reply.
     pub(super) fn is_idle(&self) -> bool {
-        self.are_clients_idle() && self.frontends.is_idle() && self.peer.is_ready_to_stop()
+        self.clients.values().all(|state| state.in_flight == 0) && self.frontends.is_idle() && self.peer.is_ready_to_stop()
     }
 
     /// Closes the WAL, after which only its final writes run. Also closes the links, so that other peers stop relying on this one.

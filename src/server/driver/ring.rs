@@ -43,7 +43,9 @@ impl Driver {
     /// Whether both this peer and `member`, another peer, are in the cluster.
     pub(in crate::server) fn wants_link(&self, member: MemberId) -> bool {
         let config = self.peer.topology().map(|topology| topology.config());
-        member != self.me && config.is_some_and(|config| config.is_participant(member) && config.is_participant(self.me))
+        self.is_running()
+            && member != self.me
+            && config.is_some_and(|config| config.is_participant(member) && config.is_participant(self.me))
     }
 
     /// The oldest protocol version that a link may have.

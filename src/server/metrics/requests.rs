@@ -3,7 +3,9 @@
 use crate::message::lock::LockedCall;
 use crate::message::update::{UpdateEffect, UpdateError, UpdateReply};
 use crate::message::values::BriefReply;
-use crate::message::{Expire, Failure, Found, Get, List, OperationId, Put, Remove, Reply, Request, TransactionReply, Update, Why};
+use crate::message::{
+    Expire, Failure, Found, Get, List, OperationId, Put, Remove, Reply, Request, Transaction, TransactionReply, Update, Why,
+};
 use crate::peer::{Call, Origin, Response};
 use crate::prefetch::prefetch;
 use crate::ring::MemberId;
@@ -226,15 +228,11 @@ impl RequestMetrics {
         let (kind, key) = match call {
             _ if !is_tracked(from) => return from,
             Call::Request(request) => kind_and_key(request),
-            Call::Transaction(transaction) => {
-                ("transaction", transaction.operations.first().map(|operation| operation.key.clone()).unwrap_or_default())
-            }
+            Call::Transaction(transaction) => ("transaction", first_key(transaction)),
             Call::Locked(call) => match &**call {
                 LockedCall::Run(request) => kind_and_key(request),
-                // These count only if the peer responds with the reply of a transaction.
-                LockedCall::Acquire(lock) | LockedCall::AcquireFor(lock, _) => {
-                    ("transaction", lock.keys.first().cloned().unwrap_or_default())
-                }
+                LockedCall::Transact(transaction, _) => ("transaction", first_key(transaction)),
+                LockedCall::Acquire(_) => ("other", Bytes::new()),
             },
             Call::Reads(keys) => ("get", keys.first().cloned().unwrap_or_default()),
             Call::Updates(call) => {
@@ -445,6 +443,10 @@ fn failure_outcome(failure: &Failure) -> usize {
 /// A truncated, escaped key for logs.
 pub(super) fn display_key(key: &[u8]) -> impl fmt::Display + '_ {
     key[..key.len().min(LOGGED_KEY_BYTES_MAX)].escape_ascii()
+}
+
+fn first_key(transaction: &Transaction) -> Bytes {
+    transaction.operations.first().map(|operation| operation.key.clone()).unwrap_or_default()
 }
 
 #[cfg(test)]

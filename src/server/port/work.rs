@@ -70,11 +70,6 @@ impl Completion {
         if let Response::Request(reply) = *response { reply } else { Reply::Failed(unexpected_reply()) }
     }
 
-    /// True if it only ends the wait for a lock.
-    pub fn is_locked(&self) -> bool {
-        matches!(self, Completion::Response(response) if matches!(**response, Response::Locked))
-    }
-
     /// Like `into_reply`, for a transaction.
     pub fn into_transaction_reply(self, is_write: bool) -> TransactionReply {
         let Completion::Response(response) = self else { return Err(self.failure(is_write)) };

@@ -6,7 +6,7 @@ use crate::membership::paxos::{Acceptor, Ballot};
 use crate::membership::{
     Command, Consent, MemberReport, PartitionUsage, Progress, Proposal, Resources, RingConfig, RingReport, Snapshot, Status,
 };
-use crate::message::heartbeat::Faults;
+use crate::message::heartbeat::{Faults, Stage, StageReport};
 use crate::message::lock::{Acquire, Delegation, Grant, LockId, LockMessage, LockMode, LockName, Offer, Precondition};
 use crate::message::values::{ValueAnswer, ValueMessage, ValueQuery};
 use crate::message::{Fetch, FetchMode, OperationId, PartialFetch};
@@ -47,6 +47,7 @@ pub(super) fn assert_golden<T: PartialEq + Debug>(
         include_str!("../../../tests/golden/frames-4.txt"),
         include_str!("../../../tests/golden/frames-4-parts.txt"),
         include_str!("../../../tests/golden/frames-5.txt"),
+        include_str!("../../../tests/golden/frames-6.txt"),
     ];
     let golden: Vec<&str> = files.into_iter().flat_map(str::lines).filter_map(|line| line.strip_prefix(&prefix)).collect();
     assert_eq!(golden.len(), samples.len());
@@ -178,7 +179,8 @@ fn value_queries_and_answers_match_the_golden_file() {
 #[test]
 fn a_heartbeat_matches_the_golden_file() {
     let faults = Faults { is_stalled: true, unreachable: vec![crate::ring::MemberId(7)] };
-    let samples = [Heartbeat { time_ms: 1, echo_ms: Some(2), faults }];
+    let report = StageReport { own: Stage::Stopping, acknowledged: Some(Stage::Serving), time: crate::vclock::Timestamp(3) };
+    let samples = [None, Some(report)].map(|stages| Heartbeat { time_ms: 1, echo_ms: Some(2), faults: faults.clone(), stages });
     assert_golden(ExtensionKind::Heartbeat, &samples, encode_heartbeat, decode_heartbeat);
 }
 

@@ -87,8 +87,8 @@ def test_the_pods_form_a_cluster_with_tls_and_return_from_a_full_stop(engine: En
     mount_secrets(first, directory)
     pause = CONTAINER["lifecycle"]["preStop"]["exec"]["command"]
     succeeded(first.execute(*pause))
-    # A peer drains for 2 s and flushes for up to 10 s.
-    assert int(pause[-1]) + 12 < POD["terminationGracePeriodSeconds"]
+    # A peer drains for up to 17 s, flushes for 10 s, and waits 2 s for its clients.
+    assert int(pause[-1]) + 29 < POD["terminationGracePeriodSeconds"]
     renewed = (directory / "tls/henge.pem").read_text()
     until("the new certificate", lambda: renewed in output("openssl", "s_client", "-connect", f"{first.ip}:7501", input=""))
 

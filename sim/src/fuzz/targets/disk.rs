@@ -12,6 +12,7 @@ use henge::storage::codec::{
     encode_member, encode_record, encode_segment_header, recompute_checksum, recompute_record_checksum,
 };
 use henge::storage::{Record, SegmentInfo};
+use henge::unstable::reencode_receipts;
 
 /// The segment and offset used by the examples in docs/reference/storage-format.md.
 const SEGMENT: SegmentInfo = SegmentInfo { id: 7, salt: 0x5a5b_5c5d_5e5f_6061, size: 1 << 20 };
@@ -78,6 +79,14 @@ pub(super) fn targets() -> Vec<Target> {
             msgpack::mutate_structure,
             check_register,
             |bytes| (2 << 20) + 64 * bytes,
+        ),
+        target(
+            "receipts",
+            || vec![RECEIPTS.to_vec()],
+            |_| {},
+            msgpack::mutate_structure,
+            check_receipts,
+            |bytes| (4 << 20) + 256 * bytes,
         ),
         target("segments", segments, |header| fix_up_header(header), no_structure, check_segment, |_| 256),
         target("identity", || examples("node"), |slot| fix_up_slot(slot), no_structure, check_identity, |_| 0),
@@ -253,6 +262,19 @@ fn check_register(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
         return Err(format!("{register:?} does not round-trip"));
     }
     Ok(Outcome::Accepted(outcome_class("register", &[register.unsettled().len(), input.len()])))
+}
+
+/// One sender that has closed two transactions, and has a receipt for a third.
+const RECEIPTS: &[u8] = b"\x81\x92\x01\x02\x92\x91\x92\x00\x02\x81\x02\x92\xc3\xc4\x08\x81\xa2Ok\x93\x90\xc0\x07";
+
+fn check_receipts(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
+    let Some(encoded) = probe.decode(|| reencode_receipts(input)) else {
+        return Ok(Outcome::Rejected(outcome_class("no receipts", &[input.len()])));
+    };
+    if reencode_receipts(&encoded).as_ref() != Some(&encoded) {
+        return Err(format!("{encoded:?} does not round-trip"));
+    }
+    Ok(Outcome::Accepted(outcome_class("receipts", &[encoded.len()])))
 }
 
 fn check_segment(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {

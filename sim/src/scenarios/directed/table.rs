@@ -3,16 +3,53 @@
 use super::{
     Directed, delete_before_write, forgotten_counter_compaction, late_arrival, older_member_returns, regained_partition,
     retry_after_record_loss, seal_with_pending_hint, seal_without_fence_ack, source_wiped_during_exchange, stop_during_forward,
-    unreplicated_counter_compaction, write_from_ended_generation,
+    unreplicated_counter_compaction, write_from_ended_generation, writes_during_checkpoints,
 };
 use crate::scenarios::{
-    clocks, distant_locks, extensions, isolation, lifetimes, objects, ordering, prior_reads, redis, replica_repair,
-    replication_factor, rewrites, ring_changes, s3, sites, transactions,
+    clocks, distant_locks, extensions, failover, isolation, lifetimes, objects, ordering, prior_reads, redis, replica_repair,
+    replication_factor, restarts, rewrites, ring_changes, s3, sites, transactions,
 };
 use henge::broken::Rule;
 
 /// All directed runs.
 pub const DIRECTED: &[Directed] = &[
+    Directed { name: "a burst of transactions ends", run: failover::burst_ends, detects: &[Rule::IdleSenderKeepsReceipts] },
+    Directed { name: "a large reply is lost", run: failover::large_reply_is_lost, detects: &[] },
+    Directed { name: "writes arrive during checkpoints", run: writes_during_checkpoints, detects: &[Rule::CheckpointStepsClean] },
+    Directed { name: "a lock server returns after a long stop", run: restarts::server_returns_from_the_dead, detects: &[] },
+    Directed {
+        name: "a proposer fails before it replies",
+        run: failover::reply_is_lost,
+        detects: &[Rule::WriteAwaitsProposer, Rule::ReceiptIgnored, Rule::SettleDropsReceipts],
+    },
+    Directed { name: "a retry finds no majority", run: failover::retry_finds_no_majority, detects: &[Rule::RefusalHidesAttempt] },
+    Directed {
+        name: "a first attempt wakes after its retry",
+        run: failover::first_attempt_wakes,
+        detects: &[Rule::IdleRetryUnrecorded, Rule::ClosedTicketRuns],
+    },
+    Directed {
+        name: "holders outlast the stages of a stop",
+        run: restarts::holders_outlast_stages,
+        detects: &[Rule::LockAtOneStage, Rule::LockOutlivesStage, Rule::StopsBeforeRelieved],
+    },
+    Directed {
+        name: "a restarted lock server links slowly",
+        run: restarts::server_links_slowly,
+        detects: &[Rule::RestartEndsWaits, Rule::ServesBeforeLinked],
+    },
+    Directed { name: "a restarted holder links slowly", run: restarts::holder_links_slowly, detects: &[Rule::LocksBeforeLinked] },
+    Directed {
+        name: "the next lock server has a slow clock",
+        run: restarts::successor_has_slow_clock,
+        detects: &[Rule::StageWithoutClock],
+    },
+    Directed {
+        name: "a hint overtakes an owner in a restart",
+        run: restarts::hint_overtakes_an_owner,
+        detects: &[Rule::RestartCountsHints],
+    },
+    Directed { name: "a busy proposer restarts", run: restarts::busy_proposer_restarts, detects: &[Rule::ProposerKeepsRole] },
     Directed {
         name: "a stale owner has one field",
         run: prior_reads::count_at_an_owner_of_one_field,
@@ -82,7 +119,7 @@ pub const DIRECTED: &[Directed] = &[
     Directed {
         name: "a distant transaction finds its lock taken",
         run: distant_locks::transaction_during_increment,
-        detects: &[Rule::EarlyTransactionUnlocked],
+        detects: &[Rule::ProposerSkipsLock],
     },
     Directed { name: "a distant SET finds its lock taken", run: distant_locks::set_during_increment, detects: &[] },
     Directed { name: "a stale owner runs a distant SET", run: distant_locks::set_at_a_stale_owner, detects: &[] },
@@ -91,7 +128,7 @@ pub const DIRECTED: &[Directed] = &[
     Directed {
         name: "a handover waits in a long queue",
         run: distant_locks::handover_in_a_long_queue,
-        detects: &[Rule::HandoverTimesOut],
+        detects: &[Rule::HandoverTimesOut, Rule::AttemptOutwaitsTimeout],
     },
     Directed {
         name: "a handover outlasts its sender",

@@ -16,7 +16,7 @@ use crate::rng::SimRng;
 use crate::workload::{Operation, Workload};
 use crate::world::{Event, World};
 use bytes::Bytes;
-use henge::message::{Attempt, FailureKind, Put, Reply, Request, Retry, TTL_ABSOLUTE};
+use henge::message::{Attempt, FailureKind, Put, Quorum, Reply, Request, Retry, TTL_ABSOLUTE};
 use henge::peer::Origin;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -356,6 +356,9 @@ impl World {
         {
             target = self.nodes.iter().position(|node| node.member == first.member).unwrap_or(target);
         }
+        if Some(target) == self.restarting {
+            target = peers.iter().copied().find(|other| *other != target).unwrap_or(target);
+        }
         target = client.pinned_peer.unwrap_or(target);
         client.tries += 1;
         pending.tries += 1;
@@ -432,6 +435,10 @@ impl World {
         }
     }
 
+    pub(super) fn has_clients_at(&self, n: usize) -> bool {
+        self.clients.iter().any(|client| client.pending.as_ref().is_some_and(|pending| pending.target == n))
+    }
+
     /// The client whose current attempt is `origin`.
     fn waiting(&self, origin: Origin) -> Option<usize> {
         let is_waiting = |client: &Client| client.pending.as_ref().is_some_and(|pending| pending.origin == origin);
@@ -482,6 +489,7 @@ impl World {
             && self.plan.is_fault_free()
             && let Some(pending @ Pending { operation, origin, .. }) = &self.clients[c].pending
             && !pending.is_outrun_by_deadline(self.time, self.plan.longest_delay())
+            && !(self.plan.has_rolling_restarts && operation.quorum == Quorum::All)
         {
             let what = format!("a request of client {} for key {} failed in a run without faults", origin.client, operation.key.0);
             self.violations.push(Violation::new("ring", what));

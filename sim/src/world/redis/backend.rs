@@ -2,7 +2,7 @@
 
 use crate::plan::Plan;
 use crate::workload::redis::races::LINEARIZABLE_PREFIX;
-use crate::world::calls::{LOCAL_CLIENT, Response};
+use crate::world::calls::LOCAL_CLIENT;
 use crate::world::tasks::{Task, written_key};
 use bytes::Bytes;
 use henge::auth::Action;
@@ -10,7 +10,7 @@ use henge::message::{Failure, Manifest, Reply, Request, Transaction, Transaction
 use henge::object::{Download, Publication, Upload};
 use henge::unstable::redis::{Authorizer, Feature, Policy, Quorums, RedisBackend, Shared, Uploaded};
 use henge::unstable::s3::{Buckets, UploadId};
-use henge::unstable::{Backend, BriefReply, Call, LockId, LockRequest, LockedCall, Runtime, UpdateCall, UpdateReply};
+use henge::unstable::{Backend, BriefReply, Call, LockId, LockNeed, LockRequest, LockedCall, Runtime, UpdateCall, UpdateReply};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -193,11 +193,9 @@ impl RedisBackend for Frontend {
         self.task.call_locked(LockedCall::Acquire(lock)).await;
     }
 
-    async fn lock_for(&self, lock: LockRequest, transaction: &Transaction) -> Option<TransactionReply> {
-        match self.task.call_locked(LockedCall::AcquireFor(lock, transaction.clone())).await {
-            Response::Locked | Response::Refused => None,
-            response => Some(response.into_transaction_reply()),
-        }
+    async fn transact_locked(&self, transaction: Transaction, need: LockNeed) -> TransactionReply {
+        self.delay().await;
+        self.task.call_locked(LockedCall::Transact(transaction, need)).await.into_transaction_reply()
     }
 
     async fn call_locked(&self, request: Request) -> Reply {

@@ -12,6 +12,7 @@ use crate::rng::SimRng;
 use clients::SharedKey;
 use extensions::ExpiringKey;
 use outages::Outage;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// The state of the workload.
@@ -19,6 +20,8 @@ use std::rc::Rc;
 pub(super) struct Sites {
     /// In order; they do not overlap.
     outages: Vec<Outage>,
+    /// When each zone last lacked a peer because of a rolling restart.
+    pub(super) restarted_at: BTreeMap<usize, u64>,
     clients: Vec<SimRng>,
     /// The clients whose task has not ended.
     busy_clients: usize,

@@ -43,7 +43,11 @@ impl World {
 
     /// The members to which a client may connect.
     pub(in crate::world) fn contacts(&self) -> Vec<usize> {
-        self.config().serving().iter().filter_map(|known| self.index_of(known.member)).collect()
+        let mut members = Vec::from_iter(self.config().serving().iter().filter_map(|known| self.index_of(known.member)));
+        if members.len() > 1 {
+            members.retain(|n| Some(*n) != self.restarting);
+        }
+        members
     }
 
     fn send_random_transaction(&mut self, client: usize) {

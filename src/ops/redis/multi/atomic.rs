@@ -228,7 +228,12 @@ async fn commit(
         guarded.push((key, first));
     }
 
-    let mut outcome = db.transact(Transaction::new(operations)).await?;
+    let mut outcome = db.transact(Transaction::new(operations).accepting_abridged()).await?;
+    let has_changed = |(key, first): &(&Bytes, usize)| outcome.results[*first].previous_etag != snapshot[*key].previous_etag;
+    if outcome.is_abridged && guarded.iter().any(has_changed) {
+        return Err(Failure::reply_lost(true));
+    }
+
     let succeeded = outcome.succeeded();
     let found = guarded.into_iter().map(|(key, first)| (key.clone(), std::mem::take(&mut outcome.results[first])));
     Ok(succeeded.then(|| found.collect()))

@@ -2,7 +2,7 @@
 
 use super::random::Random;
 use crate::auth::Action;
-use crate::message::lock::{LockId, LockRequest};
+use crate::message::lock::{LockId, LockNeed, LockRequest};
 use crate::message::update::{UpdateCall, UpdateReply};
 use crate::message::values::BriefReply;
 use crate::message::{Failure, FailureKind, Manifest, ObjectId, Reply, Request, Transaction, TransactionReply};
@@ -117,8 +117,8 @@ impl RedisBackend for Detached {
 
     async fn lock(&self, _: LockRequest) {}
 
-    async fn lock_for(&self, _: LockRequest, _: &Transaction) -> Option<TransactionReply> {
-        None
+    async fn transact_locked(&self, transaction: Transaction, _: LockNeed) -> TransactionReply {
+        self.transact(transaction).await
     }
 
     async fn call_locked(&self, request: Request) -> Reply {

@@ -43,7 +43,12 @@ fn replies_match_the_golden_file() {
     let samples = [
         StreamReply::Ready,
         StreamReply::Written(Box::new(Receipt { coordinator, acks, dots, covered, context, stood_in })),
-        StreamReply::Transacted(TransactionOutcome { results: Vec::new(), failed_condition: None, fencing_token: 3 }),
+        StreamReply::Transacted(TransactionOutcome {
+            results: Vec::new(),
+            failed_condition: None,
+            fencing_token: 3,
+            is_abridged: false,
+        }),
         StreamReply::Sending(found.clone(), manifest),
         StreamReply::Found(found),
         StreamReply::Missing(Missing { context: "c".into(), answered: 2 }),

@@ -1,9 +1,11 @@
 //! Golden bytes and size limits.
 
 use super::*;
+use crate::consensus::ticket::{Sender, Ticket};
 use crate::consensus::{Batch, Delta, KeyState, ReadRequest, ReadResponse};
 use crate::limits::{REQUEST_FRAME_BYTES_MAX, ROUND_BYTES_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_ELEMENTS_MAX};
 use crate::membership::paxos::{Acceptor, Ballot};
+use crate::message::lock::LockNeed;
 use crate::message::*;
 use crate::ring::MemberId;
 use crate::vclock::{Actor, Dot, Dots, Generation, Size};
@@ -49,7 +51,7 @@ fn outcome() -> TransactionOutcome {
     };
     let result =
         KeyResult { previous_etag: Some(etag()), previous: Some(found), etag: None, receipt: Some(receipt), number: Some(-1) };
-    TransactionOutcome { results: vec![result], failed_condition: None, fencing_token: 11 }
+    TransactionOutcome { results: vec![result], failed_condition: None, fencing_token: 11, is_abridged: false }
 }
 
 fn batch(entry: Bytes) -> Batch {
@@ -84,6 +86,7 @@ fn transactions_match_the_golden_file() {
     ];
     let samples = [
         Transaction {
+            accepts_abridged: false,
             operations: vec![KeyOperation { conditions, ..KeyOperation::new("k").at("p").returning_value() }],
             deadline_ms: 100,
         },
@@ -113,7 +116,8 @@ fn restores_keep_their_encoding() {
 
 #[test]
 fn replies_match_the_golden_file() {
-    let unmet = TransactionOutcome { results: vec![KeyResult::default()], failed_condition: Some(1), fencing_token: 0 };
+    let unmet =
+        TransactionOutcome { results: vec![KeyResult::default()], failed_condition: Some(1), fencing_token: 0, is_abridged: false };
     let samples = [Ok(outcome()), Ok(unmet), Err(failure())];
     assert_golden(
         ExtensionKind::TransactionReply,
@@ -128,6 +132,11 @@ fn consensus_messages_match_the_golden_file() {
     let (id, partition, ballot, batch, is_voter) = (OperationId(7), 3, BALLOT, batch("e".into()), true);
     let mut votes = Acceptor::NEW;
     votes.accept(ballot, batch.clone());
+    let sender = Sender { actor: BALLOT.actor, generation: crate::vclock::Generation(2) };
+    let mut ticket = Ticket { sender, number: 1, is_retry: true, closed: Default::default() };
+    ticket.closed.insert(0);
+    let mut with_receipts = Batch::default();
+    with_receipts.receipts = "r".into();
     let read_result = |states| ConsensusMessage::ReadResult(ReadResponse { partition, id, is_voter, states });
     let samples = [
         ConsensusMessage::Forward { id, transaction: Transaction::new([KeyOperation::new("k")]) },
@@ -152,6 +161,11 @@ fn consensus_messages_match_the_golden_file() {
             ReadResponse { partition, id, is_voter, states: Ok(vec![KeyState { hash: 5, entry: "e".into() }]) },
             vec![Size { leaves: 8, bytes: 9 }],
         ),
+        ConsensusMessage::Idle { partition, ticket: ticket.clone() },
+        ConsensusMessage::Moved { id },
+        ConsensusMessage::Attempt { id, transaction: Transaction::new([]), ticket, lock: Some(LockNeed::Order) },
+        ConsensusMessage::Contended { id },
+        ConsensusMessage::Accept { partition, ballot, batch: with_receipts },
     ];
     assert_golden(ExtensionKind::Consensus, &samples, encode_consensus, decode_consensus);
 }

@@ -1,0 +1,226 @@
+//! The replies of the transactions whose senders may still retry them. Each batch carries them forward, so a reply is chosen
+//! together with its writes, and the next proposer returns it instead of running the transaction again.
+
+use super::ticket::{Closed, Sender, Ticket};
+use crate::broken::mutant;
+use crate::limits::{RECEIPT_BYTES_MAX, RECEIPTS_BYTES_MAX, RECEIPTS_MAX};
+use crate::message::{Failure, FailureKind, KeyResult, TransactionOutcome, TransactionReply};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+#[derive(Default, Debug)]
+pub(crate) struct Receipts {
+    accounts: BTreeMap<Sender, Account>,
+    count: usize,
+    reply_bytes: usize,
+    /// True if a reply holds only once these receipts are chosen, or if that frees much space.
+    must_be_chosen: bool,
+}
+
+#[derive(Default, Debug, Serialize, Deserialize)]
+struct Account {
+    closed: Closed,
+    receipts: BTreeMap<u64, Receipt>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Receipt {
+    has_written: bool,
+    /// Empty if it was too large.
+    reply: Bytes,
+}
+
+impl Receipts {
+    /// `None` if the bytes are malformed.
+    pub fn decode(bytes: &[u8]) -> Option<Receipts> {
+        let accounts = if bytes.is_empty() { BTreeMap::new() } else { rmp_serde::from_slice(bytes).ok()? };
+        let mut receipts = Receipts { accounts, ..Receipts::default() };
+        receipts.measure();
+        Some(receipts)
+    }
+
+    pub fn encode(&self) -> Bytes {
+        if self.accounts.is_empty() {
+            return Bytes::new();
+        }
+        rmp_serde::to_vec(&self.accounts).expect("receipts are plain data").into()
+    }
+
+    pub fn must_be_chosen(&self) -> bool {
+        self.must_be_chosen
+    }
+
+    /// Drops the receipts of the transactions that their senders have answered.
+    pub fn close(&mut self, news: BTreeMap<Sender, Closed>) {
+        for (sender, closed) in news {
+            let account = self.accounts.entry(sender).or_default();
+            if closed.count() > account.closed.count() {
+                account.receipts.retain(|number, _| !closed.contains(*number));
+                account.closed = closed;
+            }
+        }
+
+        let before = self.reply_bytes;
+        self.measure();
+        self.must_be_chosen |= before - self.reply_bytes > RECEIPT_BYTES_MAX;
+    }
+
+    /// Forgets senders. `is_kept` gets two numbers, of which one changes with any change of the sender's account.
+    pub fn retain(&mut self, mut is_kept: impl FnMut(Sender, [u64; 2]) -> bool) {
+        self.accounts.retain(|sender, account| is_kept(*sender, [account.closed.count(), account.receipts.len() as u64]));
+        self.measure();
+    }
+
+    /// True if the attempt would need a receipt for which there is no room.
+    pub fn is_full_for(&self, ticket: &Ticket) -> bool {
+        self.count >= RECEIPTS_MAX && self.accounts.get(&ticket.sender).is_none_or(|it| !it.receipts.contains_key(&ticket.number))
+    }
+
+    /// Returns the reply of an earlier attempt, or else of `run`.
+    pub fn run_once(&mut self, ticket: &Ticket, run: impl FnOnce() -> TransactionReply) -> TransactionReply {
+        mutant!(ReceiptIgnored, return run());
+        let account = self.accounts.entry(ticket.sender).or_default();
+
+        let mut is_closed = account.closed.contains(ticket.number);
+        mutant!(ClosedTicketRuns, is_closed = false);
+        if is_closed {
+            return Err(Failure::new(FailureKind::Unknown, "the transaction has been answered already"));
+        }
+        if let Some(receipt) = account.receipts.get(&ticket.number) {
+            return receipt.reply();
+        }
+
+        // After a retry has found its condition false, the first attempt must not find it true.
+        let reply = run();
+        let has_written = has_written(&reply);
+        let mut needs_receipt = has_written || ticket.is_retry;
+        mutant!(IdleRetryUnrecorded, needs_receipt = has_written);
+
+        if needs_receipt {
+            let encoded = encode_whole(&reply).or_else(|| encode_abridged(reply.as_ref().ok().filter(|_| has_written)?));
+            let kept = encoded.filter(|encoded| self.reply_bytes + encoded.len() <= RECEIPTS_BYTES_MAX);
+            let receipt = Receipt { has_written, reply: kept.unwrap_or_default() };
+            self.count += 1;
+            self.reply_bytes += receipt.reply.len();
+            self.must_be_chosen = true;
+            account.receipts.insert(ticket.number, receipt);
+        }
+        reply
+    }
+
+    fn measure(&mut self) {
+        let receipts = || self.accounts.values().flat_map(|account| account.receipts.values());
+        self.count = receipts().count();
+        self.reply_bytes = receipts().map(|receipt| receipt.reply.len()).sum();
+    }
+}
+
+impl Receipt {
+    fn reply(&self) -> TransactionReply {
+        rmp_serde::from_slice(&self.reply).unwrap_or_else(|_| Err(Failure::reply_lost(self.has_written)))
+    }
+}
+
+/// Decodes the receipts of a batch and their replies, and encodes them again.
+pub fn reencode_receipts(bytes: &[u8]) -> Option<Bytes> {
+    let receipts = Receipts::decode(bytes)?;
+    for receipt in receipts.accounts.values().flat_map(|account| account.receipts.values()) {
+        drop(receipt.reply());
+    }
+    Some(receipts.encode())
+}
+
+pub(crate) fn has_written(reply: &TransactionReply) -> bool {
+    reply.as_ref().is_ok_and(|outcome| outcome.fencing_token != 0)
+}
+
+fn encode_whole(reply: &TransactionReply) -> Option<Bytes> {
+    let mut buffer = [0; RECEIPT_BYTES_MAX];
+    let mut rest = &mut buffer[..];
+    rmp_serde::encode::write(&mut rest, reply).ok()?;
+
+    let length = RECEIPT_BYTES_MAX - rest.len();
+    Some(Bytes::copy_from_slice(&buffer[..length]))
+}
+
+/// The tags and numbers alone, which take at most 50 bytes for each operation.
+fn encode_abridged(outcome: &TransactionOutcome) -> Option<Bytes> {
+    let results = outcome.results.iter().map(|result| KeyResult { previous: None, receipt: None, ..*result }).collect();
+    let reply: TransactionReply = Ok(TransactionOutcome { results, is_abridged: true, ..*outcome });
+    rmp_serde::to_vec(&reply).ok().map(Bytes::from)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::vclock::{Actor, Generation};
+    use rand::rngs::ChaCha8Rng;
+    use rand::{RngExt, SeedableRng};
+
+    const SENDER: Sender = Sender { actor: Actor(1), generation: Generation(2) };
+
+    fn ticket(number: u64) -> Ticket {
+        Ticket { sender: SENDER, number, is_retry: true, closed: Closed::default() }
+    }
+
+    fn reply(fencing_token: u64, results: usize) -> TransactionReply {
+        Ok(TransactionOutcome {
+            results: vec![KeyResult::default(); results],
+            failed_condition: None,
+            fencing_token,
+            is_abridged: false,
+        })
+    }
+
+    #[test]
+    fn attempts_in_any_order_run_once_and_leave_one_range() {
+        let mut rng = ChaCha8Rng::seed_from_u64(1);
+        for _ in 0..20 {
+            let mut stored = Bytes::new();
+            let mut copies = vec![Closed::default()];
+            let mut first_replies = BTreeMap::new();
+            for step in 0..1_000 {
+                let number = rng.random_range(0..12);
+                let mut receipts = Receipts::decode(&stored).unwrap();
+                receipts.close([(SENDER, copies[rng.random_range(0..copies.len())].clone())].into());
+                let result = receipts.run_once(&ticket(number), || {
+                    assert_eq!(first_replies.insert(number, reply(step % 3, 1)), None);
+                    reply(step % 3, 1)
+                });
+                stored = receipts.encode();
+
+                let mut closed = copies[copies.len() - 1].clone();
+                assert!(closed.contains(number) || result == first_replies[&number]);
+                if !closed.contains(number) && rng.random() {
+                    closed.insert(number);
+                    copies.push(closed);
+                }
+            }
+            assert_eq!(stored[..], [0x81, 0x92, 1, 2, 0x92, 0x91, 0x92, 0, 12, 0x80]);
+        }
+    }
+
+    #[test]
+    fn a_large_reply_is_abridged_if_it_wrote_and_is_otherwise_dropped() {
+        let abridged = reply(1, 1_000).map(|outcome| TransactionOutcome { is_abridged: true, ..outcome });
+        for (token, expected) in [(1, abridged), (0, Err(Failure::reply_lost(false)))] {
+            let mut receipts = Receipts::default();
+            assert_eq!(receipts.run_once(&ticket(0), || reply(token, 1_000)), reply(token, 1_000));
+            assert_eq!(receipts.run_once(&ticket(0), || unreachable!()), expected);
+        }
+    }
+
+    #[test]
+    fn the_most_receipts_fit_a_frame_beside_the_largest_round() {
+        let mut receipts = Receipts::default();
+        let mut number = 1 << 40;
+        while !receipts.is_full_for(&ticket(number)) {
+            receipts.run_once(&ticket(number), || reply(1, 20)).unwrap();
+            number += 1;
+        }
+        assert!(!receipts.is_full_for(&ticket(number - 1)));
+        assert_eq!(receipts.run_once(&ticket(number - 1), || unreachable!()), Err(Failure::reply_lost(true)));
+        assert!(receipts.encode().len() < (crate::limits::FRAME_BYTES_MAX - crate::limits::ROUND_BYTES_MAX) * 3 / 4);
+    }
+}

@@ -1,0 +1,83 @@
+//! Clients that count while the first owner of their key restarts, freezes or is killed.
+
+use super::last_reply;
+use super::metered::{Metered, clients, sorted_integers};
+use crate::harness::Peer;
+use rustix::process::Signal;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use tokio::sync::watch;
+
+const TRANSACTIONS: [&str; 2] = ["HINCRBY {n}hash n 1", "MULTI; HINCRBY {n}hash n 1; EXPIRE {n}hash 9000; EXEC"];
+
+/// Runs the scripts at all other peers before, during and after `disturb`. Returns the sorted counts that they got.
+async fn count_around(
+    peers: &mut Metered,
+    victim: usize,
+    scripts: &[&'static str],
+    disturb: impl AsyncFnOnce(&mut Peer),
+) -> Vec<usize> {
+    let mut addresses = peers.addresses.clone();
+    addresses.remove(victim);
+    let is_done = Arc::new(AtomicBool::new(false));
+    let (progress, mut replies_so_far) = watch::channel(0);
+
+    let load = clients(&addresses, 9, |number, mut redis| {
+        let script = scripts[number / addresses.len() % scripts.len()];
+        let is_done = is_done.clone();
+        let progress = progress.clone();
+        async move {
+            let mut replies = Vec::new();
+            while !is_done.load(Ordering::Relaxed) {
+                replies.push(last_reply(&mut redis, script).await);
+                progress.send_modify(|count| *count += 1);
+            }
+            replies
+        }
+    });
+    let operator = async {
+        replies_so_far.wait_for(|count| *count > 50).await.unwrap();
+        disturb(&mut peers.cluster.peers[victim]).await;
+        let before = *replies_so_far.borrow();
+        replies_so_far.wait_for(|count| *count > before + 300).await.unwrap();
+        is_done.store(true, Ordering::Relaxed);
+    };
+    sorted_integers(&tokio::join!(load, operator).0.concat())
+}
+
+fn assert_consecutive(counts: &[usize]) {
+    assert_eq!(counts.windows(2).find(|pair| pair[1] != pair[0] + 1), None);
+}
+
+#[tokio::test]
+async fn a_graceful_restart_repeats_no_count_and_fails_no_command() {
+    let mut peers = Metered::start("resp-restart", 4, &[]).await;
+    let victim = peers.owners("{n}").await[0];
+    let others = (0..4).filter(|peer| *peer != victim);
+    let restart = async |peer: &mut Peer| {
+        assert!(peer.stop().await.success());
+        peer.start().await;
+    };
+
+    // A busy machine can stall a peer, which also counts as unordered.
+    for _ in 0..10 {
+        let before = peers.unordered(others.clone()).await;
+        let counts = count_around(&mut peers, victim, &["INCR {n}", "MULTI; INCR {n}; EXPIRE {n} 9000; EXEC"], restart).await;
+        if peers.unordered(others.clone()).await == before {
+            return assert_consecutive(&counts);
+        }
+        peers.cluster.linked().await;
+    }
+    panic!("commands ran unordered in every restart");
+}
+
+#[tokio::test]
+async fn transactions_run_once_when_their_proposer_freezes_or_is_killed() {
+    let mut peers = Metered::start("resp-failover", 4, &[]).await;
+    let victim = peers.owners("{n}").await[0];
+
+    let mut counts = count_around(&mut peers, victim, &TRANSACTIONS, async |peer| peer.signal(Signal::STOP)).await;
+    counts.extend(count_around(&mut peers, victim, &TRANSACTIONS, async |peer| peer.signal(Signal::CONT)).await);
+    counts.extend(count_around(&mut peers, victim, &TRANSACTIONS, async |peer| peer.kill().await).await);
+    assert_consecutive(&counts);
+}
