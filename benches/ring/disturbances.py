@@ -63,6 +63,16 @@ def kill(scene: Scene) -> Event:
     yield run
 
 
+def rolling_restart(scene: Scene) -> Event:
+    def run() -> None:
+        for peer in scene.cluster.members[2:]:
+            peer.stop()
+            peer.start(scene.cluster.program)
+            wait_until("a healthy cluster", scene.cluster.is_healthy)
+
+    yield run
+
+
 def local_ports(peer: Peer) -> set[tuple[str, str]]:
     """The local and remote port of each of its connections."""
     lines = subprocess.check_output(["ss", "-Htnp", "state", "established"], text=True).splitlines()
@@ -194,6 +204,7 @@ EVENTS: dict[str, tuple[Callable[[Scene], Event], int]] = {
     "quiet": (quiet, 1),
     "frozen peer": (freeze, 3),
     "killed peer": (kill, 3),
+    "rolling restart": (rolling_restart, 3),
     "partial partition": (partition, 3),
     "large hash": (large_hash, 3),
     "large set expires": (expire_set, 3),

@@ -96,20 +96,22 @@ def measure(program: Path, arguments: argparse.Namespace) -> dict[str, Stage]:
 
 
 def report(runs: list[dict[str, Stage]]) -> None:
-    """Errors are summed over the runs, and the other figures are medians."""
+    """Errors and the slowest SET NX are those of all runs, and the other figures are medians."""
 
     def p99(name: str, command: str) -> float:
         return statistics.median(percentile([it for it in run[name].samples if it.command == command], 0.99) for run in runs)
 
-    print(f"| p99, ms | {' | '.join(COMMANDS)} | Worst ratio | Limit | Errors | Longest step, ms | Seconds |")
-    print("|---" * (len(COMMANDS) + 6) + "|")
+    print(f"| p99, ms | {' | '.join(COMMANDS)} | Worst ratio | Limit | Errors | Slowest SET NX, ms | Longest step, ms | Seconds |")
+    print("|---" * (len(COMMANDS) + 7) + "|")
     for name in runs[0]:
         stages = [run[name] for run in runs]
         ratio = max(p99(name, command) / p99("quiet", command) for command in COMMANDS)
         errors = sum(sample.is_error for stage in stages for sample in stage.samples)
         step_ms = statistics.median_high(stage.longest_step_ms for stage in stages)
         seconds = statistics.median(stage.end - stage.start for stage in stages)
-        cells = [*(f"{p99(name, command):.1f}" for command in COMMANDS), f"{ratio:.1f}", EVENTS[name][1], errors, f"≤ {step_ms:g}"]
+        cells = [*(f"{p99(name, command):.1f}" for command in COMMANDS), f"{ratio:.1f}", EVENTS[name][1], errors]
+        slowest_ms = max(it.latency_ms for stage in stages for it in stage.samples if it.command == "SET NX")
+        cells += [f"{slowest_ms:.0f}", f"≤ {step_ms:g}"]
         print(f"| {name} | {' | '.join(map(str, cells))} | {seconds:.0f} |", flush=True)
 
 
