@@ -66,6 +66,29 @@ pub(super) fn holders_outlast_stages(seed: u64, print_trace: bool) -> Vec<Violat
     finish(world)
 }
 
+/// The server stops, and later returns, while its queue is longer than a lock may be held. Servers are asked in the order of
+/// their ids, so in one of the two cases the next commands wait in that queue with the other server's lock.
+pub(super) fn long_queue_moves(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [first, second, third]) = start_healthy(seed, print_trace);
+    for is_stopping in [true, false] {
+        let queue = [third; 4].map(|peer| begin_stalling_increment(&mut world, PLAIN, peer, 2 * SECOND));
+        if is_stopping {
+            world.nodes[first].stays_down = true;
+            world.drain(first);
+        } else {
+            start_without(&mut world, first, &[]);
+        }
+        wait(&mut world, MOMENT);
+
+        race(&mut world, PLAIN, &[(second, "INCR $"), (third, "INCR $")]);
+        for increment in queue {
+            world.join(increment);
+        }
+        wait(&mut world, 3 * SECOND);
+    }
+    finish(world)
+}
+
 /// Commands overlap while the server is down, and while only one of their peers has linked to it again.
 pub(super) fn server_links_slowly(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, [first, second, third]) = start_healthy(seed, print_trace);

@@ -216,9 +216,23 @@ impl Locks {
         }
     }
 
-    fn on_advanced(&mut self, id: LockId) {
-        if let Some(claim) = self.claims.get_mut(&OperationId(id.0)) {
-            claim.since_tick = self.ticks;
+    fn on_advanced(&mut self, me: MemberId, id: LockId) {
+        let Some(claim) = self.claims.get_mut(&OperationId(id.0)).filter(|claim| claim.pending_server().is_some()) else { return };
+        claim.since_tick = self.ticks;
+        mutant!(WaitingHolderOverdue, return);
+
+        // The locks that the claim already has would otherwise look stalled, to their servers and to those who wait for them.
+        if claim.is_ordered && (claim.asked > 1 || claim.names.len() > 1) {
+            for server in &claim.servers[..claim.asked] {
+                for name in &claim.names {
+                    let renewal = Acquire { id, name: *name, mode: claim.mode, digest_of: None };
+                    if *server == me {
+                        self.server.acquire(me, renewal);
+                    } else {
+                        self.unsent.message_to(*server).acquires.push(renewal);
+                    }
+                }
+            }
         }
     }
 
@@ -287,7 +301,7 @@ impl Locks {
             requests.extend_forward(cx, from, operation);
         }
         for id in message.advanced {
-            self.on_advanced(id);
+            self.on_advanced(cx.cluster.me(), id);
         }
 
         for grant in message.grants {
@@ -351,7 +365,11 @@ impl Locks {
         if self.ticks.is_multiple_of(PROGRESS_TICKS) {
             self.extend_handovers(cx);
             for (member, id) in self.server.take_advanced() {
-                if member == cx.cluster.me() { self.on_advanced(id) } else { self.unsent.message_to(member).advanced.push(id) }
+                if member == cx.cluster.me() {
+                    self.on_advanced(member, id)
+                } else {
+                    self.unsent.message_to(member).advanced.push(id)
+                }
             }
         }
         self.check_waits(cx, 1);

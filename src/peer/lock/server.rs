@@ -27,7 +27,7 @@ struct Queue {
     name: LockName,
     /// The number of leading entries that hold the lock.
     holders: usize,
-    /// True if a holder has released the lock since the waiters were last notified.
+    /// True if a holder has released or renewed the lock since the waiters were last notified.
     has_moved: bool,
     entries: SmallVec<[Entry; 1]>,
 }
@@ -97,13 +97,21 @@ impl LockServer {
         self.queues.len()
     }
 
+    /// Joins a queue, or renews a hold.
     #[inline]
     pub fn acquire(&mut self, member: MemberId, Acquire { id, name, mode, digest_of }: Acquire) {
         let slot = self.queues.entry(name.0, |queue| queue.name == name, |queue| queue.name.0);
         let queue = slot.or_insert_with(|| Queue { name, holders: 0, has_moved: false, entries: SmallVec::new() }).into_mut();
-        if queue.position(member, id).is_none() {
-            queue.entries.push(Entry { member, id, mode, digest_of, held_ticks: 0 });
-            queue.advance(false, &mut self.granted);
+        match queue.position(member, id) {
+            None => {
+                queue.entries.push(Entry { member, id, mode, digest_of, held_ticks: 0 });
+                queue.advance(false, &mut self.granted);
+            }
+            Some(index) if index < queue.holders => {
+                queue.entries[index].held_ticks = 0;
+                queue.has_moved = true;
+            }
+            Some(_) => {}
         }
     }
 
@@ -238,6 +246,17 @@ mod tests {
         assert_eq!(release(server, 0), [(1, false)]);
         server.tick(1, |_| false);
         assert_eq!(grants(server), []);
+    }
+
+    #[test]
+    fn renewal_keeps_a_hold_and_its_waiters() {
+        let server = &mut server(&[Exclusive; 2]);
+        for _ in 0..2 {
+            server.tick(LOCK_HOLD_MS_MAX / LOCK_TICK_MS, |_| false);
+            server.acquire(MemberId(0), Acquire { id: LockId(0), name: NAME, mode: Exclusive, digest_of: None });
+            assert_eq!(server.take_advanced(), [(MemberId(1), LockId(1))]);
+        }
+        assert_eq!(grants(server), [(0, false)]);
     }
 
     #[test]

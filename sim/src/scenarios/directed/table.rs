@@ -38,6 +38,7 @@ pub const DIRECTED: &[Directed] = &[
         run: restarts::server_links_slowly,
         detects: &[Rule::RestartEndsWaits, Rule::ServesBeforeLinked],
     },
+    Directed { name: "a long queue is handed over", run: restarts::long_queue_moves, detects: &[Rule::WaitingHolderOverdue] },
     Directed { name: "a restarted holder links slowly", run: restarts::holder_links_slowly, detects: &[Rule::LocksBeforeLinked] },
     Directed {
         name: "the next lock server has a slow clock",
