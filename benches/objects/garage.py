@@ -1,8 +1,4 @@
-"""A Garage cluster on loopback, with a replica on every node. It syncs data and metadata, and does not try to compress.
-
-The block size is the one that Garage's manual recommends for large files on a fast network. The number of concurrent block writes
-lies in the recommended ranges for both NVMe and spinning disks.
-"""
+"""A Garage cluster on loopback, with a replica on every node."""
 
 import os
 import secrets
@@ -20,13 +16,8 @@ ENVIRONMENT = {"PATH": os.environ["PATH"], "RUST_LOG": "warn"}
 CONFIG = """\
 metadata_dir = "{directory}/meta"
 data_dir = "{directory}/data"
-db_engine = "lmdb"
 replication_factor = {replicas}
-metadata_fsync = true
-data_fsync = true
-compression_level = "none"
-block_size = "10MiB"
-block_max_concurrent_writes_per_request = 10
+{settings}
 rpc_secret = "{secret}"
 rpc_bind_addr = "{rpc}"
 rpc_public_addr = "{rpc}"
@@ -35,13 +26,23 @@ rpc_public_addr = "{rpc}"
 s3_region = "garage"
 api_bind_addr = "{s3}"
 """
+# By default Garage syncs neither data nor metadata. The block size is the one that its manual recommends for large files on a fast
+# network. The number of concurrent block writes lies in the recommended ranges for both NVMe and spinning disks.
+SYNCED_AND_TUNED = """\
+metadata_fsync = true
+data_fsync = true
+compression_level = "none"
+block_size = "10MiB"
+block_max_concurrent_writes_per_request = 10
+"""
 
 
 class Node:
-    def __init__(self, program: str, directory: Path, ports: Iterator[int], replicas: int, secret: str) -> None:
+    def __init__(self, program: str, directory: Path, ports: Iterator[int], replicas: int, secret: str, settings: str) -> None:
         rpc, self.s3 = (f"127.0.0.1:{next(ports)}" for _ in range(2))
         config = directory.with_suffix(".toml")
-        config.write_text(CONFIG.format(directory=directory, replicas=replicas, secret=secret, rpc=rpc, s3=self.s3))
+        text = CONFIG.format(directory=directory, replicas=replicas, secret=secret, rpc=rpc, s3=self.s3, settings=settings)
+        config.write_text(text)
         self.command = [program, "--config", str(config)]
         with directory.with_suffix(".log").open("wb") as log:
             self.process = subprocess.Popen([*self.command, "server"], stdout=log, stderr=log, env=ENVIRONMENT)
@@ -85,12 +86,13 @@ def create_bucket(node: Node) -> Endpoint:
 
 
 @contextmanager
-def garage_cluster(program: str, count: int, directory: Path, ports: Iterator[int]) -> Iterator[Endpoint]:
-    """Yields an empty bucket. The processes always end."""
+def garage_cluster(program: str, count: int, directory: Path, ports: Iterator[int], settings: str) -> Iterator[Endpoint]:
+    """Yields an empty bucket. `settings` are lines of TOML. The processes always end."""
+    directory.mkdir()
     nodes, secret = [], secrets.token_hex(32)
     with ExitStack() as cleanup:
         for number in range(count):
-            nodes.append(Node(program, directory / f"garage-{number + 1}", ports, count, secret))
+            nodes.append(Node(program, directory / f"garage-{number + 1}", ports, count, secret, settings))
             cleanup.callback(nodes[-1].kill)
         form(nodes)
         yield create_bucket(nodes[0])

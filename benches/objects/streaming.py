@@ -1,14 +1,15 @@
 """Measures objects on three peers with --sync always and --memory 256MiB, using curl as the S3 client and random data.
 
-  speed    upload and download, taking turns with three Garage nodes that also keep three replicas and sync
+  speed    upload and download, taking turns with two clusters of three Garage nodes, which also keep three replicas
   small    PUT and GET of 4 KiB objects from 64 clients, likewise
   memory   peak resident memory while one much larger object goes in as a multipart upload, and comes out
   latency  p99 of small requests, alone and during an upload at half speed
   scale    the time of a page of a listing, and of garbage collection, as a bucket grows (with the default --memory)
 
-Payloads are unsigned, and Garage is tuned for large files. Downloads follow their upload, so both stores may serve
-them from the page cache. Binaries are built, unless HENGE and RING_LOAD name them; GARAGE overrides the garage on PATH. Data goes
-under TMPDIR, which should be a disk with 25 GiB free. Exits with 1 if a target is missed.
+One Garage cluster syncs and is tuned for large files; the targets refer to it. The other has Garage's defaults, and does not sync.
+Payloads are unsigned. Downloads follow their upload, so all stores may serve them from the page cache. Binaries are built, unless
+HENGE and RING_LOAD name them; GARAGE overrides the garage on PATH. Data goes under TMPDIR, which should be a disk with 30 GiB free.
+Exits with 1 if a target is missed.
 """
 
 import argparse
@@ -18,15 +19,18 @@ import shutil
 import subprocess
 import sys
 import time
-from contextlib import AbstractContextManager
+from collections.abc import Iterator
+from contextlib import contextmanager
 from statistics import median
 
 import s3
-from garage import garage_cluster
+from garage import SYNCED_AND_TUNED, garage_cluster
 from peers import Cluster, build, from_environment, require, temporary_cluster
 from traffic import Traffic, p99_ms
 from transfer import MIB, Endpoint, RandomFile
 
+SYNCED_GARAGE = "synced Garage"
+DEFAULT_GARAGE = "default Garage"
 MEMBERS = 3
 MEMORY_MIB = 256
 SPEED_RATIO_MIN = 1.2
@@ -48,26 +52,34 @@ def judge(is_met: bool, result: str) -> bool:
 
 def compare_speeds(title: str, speeds: dict[str, list[float]], unit: str = "MiB/s", target: float = SPEED_RATIO_MIN) -> bool:
     figures = ", ".join(f"{store} {median(runs):.0f} {unit} ({min(runs):.0f} to {max(runs):.0f})" for store, runs in speeds.items())
-    ratio = median(speeds["henge"]) / median(speeds["Garage"])
-    return judge(ratio >= target, f"{title}: {figures}: {ratio:.2f} x; the target is {target} x")
+    to_synced = median(speeds["henge"]) / median(speeds[SYNCED_GARAGE])
+    to_default = median(speeds["henge"]) / median(speeds[DEFAULT_GARAGE])
+    ratios = f"{to_synced:.2f} x {SYNCED_GARAGE} (the target is {target} x), {to_default:.2f} x {DEFAULT_GARAGE}"
+    return judge(to_synced >= target, f"{title}: {figures}: {ratios}")
 
 
-def start_garage(cluster: Cluster, runs: int) -> AbstractContextManager[Endpoint]:
+@contextmanager
+def start_garages(cluster: Cluster, runs: int) -> Iterator[dict[str, Endpoint]]:
     program = str(from_environment("GARAGE") or "garage")
     require(shutil.which(program), "garage is not on PATH; install it (conda-forge: garage) or set GARAGE")
     print(f"{subprocess.check_output([program, '--version'], text=True).strip()}; medians of {runs} runs", flush=True)
-    return garage_cluster(program, MEMBERS, cluster.directory, cluster.ports)
+
+    with (
+        garage_cluster(program, MEMBERS, cluster.directory / "synced", cluster.ports, SYNCED_AND_TUNED) as synced,
+        garage_cluster(program, MEMBERS, cluster.directory / "default", cluster.ports, settings="") as default,
+    ):
+        yield {SYNCED_GARAGE: synced, DEFAULT_GARAGE: default}
 
 
 def speed(cluster: Cluster, henge: Endpoint, arguments: argparse.Namespace) -> bool:
-    with start_garage(cluster, arguments.runs) as garage:
-        stores = {"henge": henge, "Garage": garage}
+    with start_garages(cluster, arguments.runs) as garages:
+        stores = {"henge": henge, **garages}
         uploads: dict[str, list[float]] = {store: [] for store in stores}
         downloads: dict[str, list[float]] = {store: [] for store in stores}
         for run in range(arguments.runs):
             # Garage would not store the same blocks again.
             file = RandomFile(cluster.directory / f"run-{run}", arguments.mib)
-            # The stores also take turns at going first, which cancels a drift in the machine's speed.
+            # The stores run in alternating order, which cancels a drift in the machine's speed.
             for store in sorted(stores, reverse=run % 2 == 1):
                 os.sync()
                 uploads[store].append(stores[store].upload(file))
@@ -79,8 +91,8 @@ def speed(cluster: Cluster, henge: Endpoint, arguments: argparse.Namespace) -> b
 
 
 def small(cluster: Cluster, henge: Endpoint, arguments: argparse.Namespace) -> bool:
-    with start_garage(cluster, arguments.runs) as garage:
-        stores = {"henge": henge, "Garage": garage}
+    with start_garages(cluster, arguments.runs) as garages:
+        stores = {"henge": henge, **garages}
         puts: dict[str, list[float]] = {store: [] for store in stores}
         gets: dict[str, list[float]] = {store: [] for store in stores}
         for run in range(arguments.runs):
