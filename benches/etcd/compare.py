@@ -1,8 +1,9 @@
-"""Measures compare-and-swap over HTTP on three henge peers and three etcd members, which take turns on this machine.
+"""Measures compare-and-swap on three henge peers and three etcd members, which take turns on this machine.
 
-Both sync every write. etcd is reached through its JSON gateway, not through gRPC. One generator drives both, with a keep-alive
-connection per client, spread over the members, and verifies the final values. Binaries are built, unless HENGE and SWAP_LOAD name
-them; ETCD overrides the etcd on PATH. Data goes under TMPDIR, which should be a disk. Exits with 1 if a target is missed.
+Both sync every write. One generator drives both, with its clients spread over the members, and verifies the final values. It
+reaches henge over HTTP/1.1 with a connection per client, and etcd over gRPC with a connection per member. Binaries are built,
+unless HENGE and SWAP_LOAD name them; ETCD overrides the etcd on PATH. Data goes under TMPDIR, which should be a disk. Exits with 1
+if a target is missed.
 """
 
 import argparse
@@ -15,7 +16,14 @@ from pathlib import Path
 from statistics import median
 
 from members import etcd_cluster
-from peers import TIMEOUT_S, build, from_environment, require, temporary_cluster
+from peers import (
+    TIMEOUT_S,
+    build,
+    from_environment,
+    load_generator,
+    require,
+    temporary_cluster,
+)
 
 MEMBERS = 3
 WARM_UP_S = 1.0
@@ -83,7 +91,7 @@ def main() -> None:
     etcd = str(from_environment("ETCD") or "etcd")
     require(shutil.which(etcd), "etcd is not on PATH; install it (Debian: etcd-server) or set ETCD")
     program = from_environment("HENGE") or build("--bin", "henge")
-    generator = from_environment("SWAP_LOAD") or build("--example", "swap_load")
+    generator = load_generator("swap_load")
     version = subprocess.check_output([etcd, "--version"], text=True).splitlines()[0]
     print(f"{version}; medians of {arguments.runs} runs of {arguments.seconds} s", flush=True)
 

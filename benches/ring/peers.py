@@ -47,6 +47,11 @@ def build(*target: str) -> Path:
     return [Path(path) for line in output.splitlines() if (path := json.loads(line).get("executable"))][-1]
 
 
+def load_generator(name: str) -> Path:
+    """Builds a program of benches/load, unless the environment variable with its name in capitals names one."""
+    return from_environment(name.upper()) or build("--manifest-path", "benches/load/Cargo.toml", "--bin", name)
+
+
 def free_ports() -> Iterator[int]:
     """Ports below the ephemeral range, where no outgoing connection can take one while its peer restarts."""
     # The tests in Rust, which may run at the same time, use those from 10,000 up.

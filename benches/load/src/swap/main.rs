@@ -1,14 +1,15 @@
 //! The load generator of `benches/beside_etcd.sh`: closed-loop compare-and-swap on new keys. Verifies them and prints a JSON line.
 
+mod etcd;
+mod grpc;
 mod http;
 mod store;
 
 use clap::Parser;
-use http::Connection;
 use std::collections::{HashMap, HashSet};
 use std::num::NonZeroUsize;
 use std::time::{Duration, Instant};
-use store::{Outcome, Store, Swap, Version};
+use store::{Link, Outcome, Store, Swap, Version};
 use tokio::task::JoinSet;
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
@@ -19,10 +20,10 @@ const VALUE_BYTES: usize = 100;
 struct Arguments {
     /// The API to use
     store: Store,
-    /// HTTP addresses; clients are spread over them
+    /// The members' addresses; clients are spread over them
     #[arg(required = true)]
     addresses: Vec<String>,
-    /// Connections, each with one request in flight
+    /// Clients, each with one request in flight
     #[arg(long)]
     clients: NonZeroUsize,
     /// Keys; each client uses one
@@ -54,8 +55,7 @@ struct Tally {
 }
 
 struct Client {
-    store: Store,
-    connection: Connection,
+    link: Link,
     key: String,
     reads_first: bool,
     version: Version,
@@ -76,7 +76,7 @@ impl Client {
 
     async fn attempt(&mut self) -> Result<()> {
         if self.reads_first {
-            let Some((version, _)) = self.store.read(&mut self.connection, &self.key).await? else {
+            let Some((version, _)) = self.link.read(&self.key).await? else {
                 self.tally.refused += 1;
                 return Ok(());
             };
@@ -84,7 +84,7 @@ impl Client {
         }
         let nonce = rand::random();
         let swap = Swap { key: &self.key, expected: &self.version, value: &value(nonce), wants_version: !self.reads_first };
-        match self.store.swap(&mut self.connection, swap).await? {
+        match self.link.swap(swap).await? {
             Outcome::Swapped(to) => {
                 let from = std::mem::replace(&mut self.version, to.clone());
                 self.tally.swaps.push(Swapped { from, to, nonce });
@@ -106,8 +106,8 @@ fn value(nonce: u64) -> String {
 
 /// Checks that the swaps of one key form a single chain from absence to its final value. Each unknown outcome excuses one gap.
 async fn verify(clients: &mut [Client]) -> Result<()> {
-    let Client { store, connection, key, .. } = &mut clients[0];
-    let (last, stored) = store.read(connection, key).await?.ok_or("the final read failed")?;
+    let Client { link, key, .. } = &mut clients[0];
+    let (last, stored) = link.read(key).await?.ok_or("the final read failed")?;
     let swaps = || clients.iter().flat_map(|client| &client.tally.swaps);
     let written: HashMap<&Version, u64> = swaps().map(|swap| (&swap.to, swap.nonce)).collect();
     let observed: HashSet<&Version> = swaps().map(|swap| &swap.from).chain([&last]).collect();
@@ -145,11 +145,15 @@ async fn main() -> Result<()> {
     let arguments = Arguments::parse();
     let duration = Duration::try_from_secs_f64(arguments.seconds)?;
     let run: u64 = rand::random();
-    let mut clients = Vec::new();
+    let mut clients: Vec<Client> = Vec::new();
     for (index, address) in (0..arguments.clients.get()).zip(arguments.addresses.iter().cycle()) {
+        let first_at_member = clients.get(index % arguments.addresses.len());
+        let link = match first_at_member.and_then(|client| client.link.share()) {
+            Some(shared) => shared,
+            None => Link::open(arguments.store, address).await?,
+        };
         clients.push(Client {
-            store: arguments.store,
-            connection: Connection::open(address).await?,
+            link,
             key: format!("swap-{run:x}-{}", index % arguments.keys),
             reads_first: arguments.read_first,
             version: None,
