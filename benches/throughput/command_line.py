@@ -1,8 +1,8 @@
 """Compares the throughput of systems that take turns on this machine.
 
-HENGE names the build to measure (default: target/dist/henge), BASELINE another build, and SERVER the Valkey or Redis server
-(default: from PATH). Most comparisons need redis-cli or redis-benchmark. Everything listens on loopback. Data goes under TMPDIR,
-which should be a disk.
+HENGE names the build to measure (default: target/dist/henge), BASELINE another build, SERVER the Valkey or Redis server and KVROCKS
+the Kvrocks server (default: from PATH). Cargo builds the load generator, unless RESP_LOAD names it. Needs pgrep, and for most
+comparisons redis-cli or redis-benchmark. Everything listens on loopback. Data goes under TMPDIR, which should be a disk.
 """
 
 import argparse
@@ -11,8 +11,10 @@ import math
 import re
 import signal
 import sys
+from pathlib import Path
 from typing import Any
 
+from chart import draw_chart
 from comparisons import COMPARISONS
 from peers import require
 from programs import output_of
@@ -27,6 +29,8 @@ OPTION_HELP = {
     "sync": "when the peers sync their logs",
     "threads": "frontend threads of the cluster that has them",
     "connections": "connections of the load",
+    "least": "the smallest share, in percent, for which a function is listed",
+    "pipeline": "requests in flight per connection; 1 for no pipelines",
     "pipelines": "requests in flight per connection",
 }
 
@@ -37,7 +41,7 @@ def count(text: str) -> int:
     return int(text)
 
 
-def duration(text: str) -> float:
+def positive_number(text: str) -> float:
     if not 0 < float(text) < math.inf:
         raise argparse.ArgumentTypeError("must be positive and finite")
     return float(text)
@@ -53,7 +57,7 @@ def pattern(text: str) -> re.Pattern[str]:
 # How an option is parsed, by the annotation of its parameter.
 OPTION_TYPES: dict[object, dict[str, Any]] = {
     int: {"type": count},
-    float: {"type": duration},
+    float: {"type": positive_number},
     str: {"type": str},
     tuple[int, ...]: {"type": count, "nargs": "+"},
 }
@@ -72,7 +76,9 @@ def parse_options() -> dict[str, Any]:
             parsing = OPTION_TYPES[parameter.annotation]
             command.add_argument(f"--{name}", default=parameter.default, help=OPTION_HELP[name], **parsing)
 
-        command.add_argument("--only", type=pattern, default=".", help="regular expression for the workloads; keep SET with GET")
+        command.add_argument("--only", type=pattern, default=".", help="regular expression for the workloads")
+        command.add_argument("--without", type=pattern, help="regular expression for systems to leave out")
+        command.add_argument("--chart", type=Path, help="draw the first table in this SVG file")
         command.add_argument("--base-port", type=count, default=7700, help="the systems listen within 400 ports above it")
     return vars(parser.parse_args())
 
@@ -82,11 +88,19 @@ def main() -> None:
     declare = options.pop("declare")
     only = options.pop("only")
     base_port = options.pop("base_port")
+    without = options.pop("without")
+    chart = options.pop("chart")
+    require(not chart or (chart.parent.is_dir() and not chart.is_dir()), f"--chart {chart} must be a file in an existing directory")
 
     comparison = declare(**options)
     names = [workload.name for workload in comparison.workloads]
     comparison.workloads = [workload for workload in comparison.workloads if only.search(workload.name)]
     require(comparison.workloads, f"--only {only.pattern} matches none of {names}")
+
+    if without:
+        comparison.systems = [system for system in comparison.systems if not without.search(system.name)]
+        comparison.ratios = [pair for pair in comparison.ratios if set(pair) <= set(comparison.systems)]
+        require(comparison.systems, f"--without {without.pattern} leaves no system")
 
     for system in comparison.systems:
         print(f"{system.name}: {output_of(system.program.find(), '--version')}", flush=True)
@@ -94,7 +108,11 @@ def main() -> None:
     # Exiting through an exception stops the servers and deletes their data.
     for stop_signal in (signal.SIGHUP, signal.SIGINT, signal.SIGTERM):
         signal.signal(stop_signal, lambda number, _: sys.exit(128 + number))
-    print_report(comparison, run(comparison, base_port))
+
+    results = run(comparison, base_port)
+    print_report(comparison, results)
+    if chart:
+        chart.write_text(draw_chart(comparison.systems, results), encoding="utf-8")
 
 
 if __name__ == "__main__":

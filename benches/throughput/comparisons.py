@@ -4,34 +4,63 @@ The published figures depend on these flags and on the order of the runs: measur
 """
 
 from collections.abc import Callable
+from dataclasses import replace
 
-from generators import CpuTime, HengeBench, LuaScript, RedisBenchmark, RespLoad
+from callgrind import Instructions, UnderCallgrind
+from common_commands import COMMANDS, MIXES, RATE_LIMITER, Row
+from generators import CpuTime, Fill, HengeBench, RedisBenchmark, RespLoad
 from programs import OTHER_BUILD, REDIS_SERVER
 from runner import Comparison, Workload
-from systems import Henge, Redis
+from systems import Henge, Kvrocks, Redis
 
-HENGE = Henge("henge")
-BASELINE = Henge("baseline", OTHER_BUILD)
-VALKEY = Redis("valkey")
-
-RATE_LIMITER = LuaScript("local n = redis.call('INCR', KEYS[1]) if n == 1 then redis.call('EXPIRE', KEYS[1], 3600) end return n")
+HENGE = Henge("henge", flags="--resp-allow scripts")
+VALKEY = Redis("Valkey")
 
 
-def valkey(rounds: int = 6, requests: int = 500_000, seconds: float = 3.0, keys: int = 50_000) -> Comparison:
-    """Stock redis-benchmark at one of three peers, beside BASELINE and Valkey (or Redis 7.2+). All sync every write."""
-    # Equal guarantees: a write is synced on two nodes. redis-benchmark cannot end a pipeline with another command.
-    durable_set = RespLoad("SET durable:# VALUE", keys, seconds, first_node_only=True, after={VALKEY: "WAITAOF 1 1 0"})
+def with_baseline(henge: Henge) -> list[Henge]:
+    """Adds the same cluster of another build, if BASELINE names one."""
+    return [henge, replace(henge, name="baseline", program=OTHER_BUILD)] if OTHER_BUILD.is_chosen() else [henge]
 
-    # The reads follow the writes, so that they find values.
-    workloads = [
-        Workload("SET", RedisBenchmark("SET key:# VALUE", requests, keys)),
-        Workload("GET", RedisBenchmark("GET key:#", requests, keys)),
-        Workload("MGET of 10", RedisBenchmark("MGET" + " key:#" * 10, requests // 5, keys)),
-        Workload("SET EX", RedisBenchmark("SET session:# VALUE EX 3600", requests, keys)),
-        Workload("INCR", RedisBenchmark("INCR counter:#", requests // 2, keys)),
-        Workload("SET, WAITAOF", durable_set),
-    ]
-    return Comparison([HENGE, BASELINE, VALKEY], workloads, rounds, ratios=[(HENGE, BASELINE), (HENGE, VALKEY)])
+
+def commands(rounds: int = 3, seconds: float = 1.0, keys: int = 50_000, pipeline: int = 16) -> Comparison:
+    """Common commands and mixes from 50 clients at one of three peers, beside Valkey, Kvrocks and any BASELINE. All sync."""
+    # As durable as henge: the client waits until two nodes have synced its writes.
+    waiting = Redis("Valkey WAITAOF")
+    systems = [*with_baseline(HENGE), VALKEY, waiting, Kvrocks("Kvrocks")]
+
+    workloads = []
+    for row in COMMANDS + MIXES:
+        load = replace(row.load(keys), seconds=seconds, pipeline=pipeline, after={waiting: "WAITAOF 1 1 0"})
+        workloads.append(Workload(row.name, load, row.needs(keys)))
+    return Comparison(systems, workloads, rounds, ratios=[(HENGE, other) for other in systems[1:]], waits_for_idle=True)
+
+
+def valkey(rounds: int = 3, requests: int = 100_000, keys: int = 50_000, pipeline: int = 16) -> Comparison:
+    """The same commands and MGET from stock redis-benchmark, beside Valkey and any BASELINE. It cannot send mixes or WAITAOF."""
+    systems = [*with_baseline(HENGE), VALKEY]
+    rows = [*COMMANDS, Row("MGET of 10", "MGET" + " key:#" * 10, fill="SET key:# VALUE")]
+
+    workloads = [Workload(row.name, RedisBenchmark(row.script, requests, keys, pipeline), row.needs(keys)) for row in rows]
+    return Comparison(systems, workloads, rounds, ratios=[(HENGE, other) for other in systems[1:]], waits_for_idle=True)
+
+
+def instructions(rounds: int = 1, seconds: float = 10.0, keys: int = 10_000, pipeline: int = 16, least: float = 3.0) -> Comparison:
+    """Instructions per request over three peers, and the functions that take them, beside any BASELINE. Needs valgrind."""
+    henge = UnderCallgrind("henge", flags=f"{HENGE.flags} --sync interval:1000")
+    # The peers are many times slower than usual. With more writes in flight, they would resend some before the acknowledgement.
+    writers = max(1, min(50, 128 // pipeline))
+    readers = 64
+
+    workloads = []
+    for row in COMMANDS + MIXES:
+        load = replace(row.load(keys), seconds=seconds, pipeline=pipeline, clients=writers if row.writes else readers)
+        workloads.append(Workload(row.name, Instructions(load, least), row.needs(keys, clients=8)))
+
+    fill = HengeBench("get", keys, seconds=0.1, connections=8, warm_up_seconds=0)
+    for operation, connections in (("put", writers), ("get", readers)):
+        bench = HengeBench(operation, keys, seconds, connections, pipeline, fills="never", warm_up_seconds=0)
+        workloads.append(Workload(f"native {operation}", Instructions(bench, least), [fill]))
+    return Comparison(with_baseline(henge), workloads, rounds)
 
 
 def baseline(rounds: int = 6, seconds: float = 1.0, keys: int = 50_000, sync: str = "always") -> Comparison:
@@ -39,52 +68,49 @@ def baseline(rounds: int = 6, seconds: float = 1.0, keys: int = 50_000, sync: st
     new = Henge("henge", flags=f"--sync {sync}")
     old = Henge("baseline", OTHER_BUILD, flags=f"--sync {sync}")
 
-    def fill(script: str) -> RespLoad:
-        return RespLoad(script, keys, once=True)
-
     def unpipelined(script: str, clients: int) -> RespLoad:
         return RespLoad(script, keys, seconds, clients, pipeline=1)
+
+    # Every run then finds its keys, whichever workloads are selected and however fast the build is.
+    fills = [Fill(script, keys) for script in ("SET key:# VALUE", "INCR counter:#", "HSET hash:# field VALUE")]
 
     workloads = []
     for pipeline in (16, 1):
         for script in ("SET key:# VALUE", "GET key:#", "INCR counter:#", "HSET hash:# field VALUE"):
-            workloads.append(Workload(f"{script.split()[0]} c50 P{pipeline}", RespLoad(script, keys, seconds, pipeline=pipeline)))
+            load = RespLoad(script, keys, seconds, pipeline=pipeline)
+            workloads.append(Workload(f"{script.split()[0]} c50 P{pipeline}", load, fills))
 
         # Deleting a missing key would write nothing.
-        delete = RespLoad("DEL deleted:#", keys, seconds, pipeline=pipeline, once=True)
-        workloads.append(Workload(f"DEL c50 P{pipeline}", delete, prepare=fill("SET deleted:# VALUE")))
+        delete = RespLoad("DEL deleted:#", keys, seconds, pipeline=pipeline, requests=keys)
+        workloads.append(Workload(f"DEL c50 P{pipeline}", delete, prepare=Fill("SET deleted:# VALUE", keys)))
 
     workloads += [
-        Workload("SET c1", unpipelined("SET key:# VALUE", clients=1)),
-        Workload("INCR c1", unpipelined("INCR counter:#", clients=1)),
+        Workload("SET c1", unpipelined("SET key:# VALUE", clients=1), fills),
+        Workload("INCR c1", unpipelined("INCR counter:#", clients=1), fills),
         Workload("hot block", unpipelined("MULTI; INCR limit; EXPIRE limit 3600 NX; EXEC", clients=48), relative_to="hot HINCRBY"),
         Workload("hot HINCRBY", unpipelined("HINCRBY hash field 1", clients=48)),
         Workload("hot INCR", unpipelined("INCR counter", clients=48)),
         Workload("hot SET", unpipelined("SET key VALUE", clients=48)),
     ]
-
-    # Every run then finds its keys, whichever workloads are selected and however fast the build is.
-    fills = [fill("SET key:# VALUE"), fill("INCR counter:#"), fill("HSET hash:# field VALUE")]
-    return Comparison([new, old], workloads, rounds, ratios=[(new, old)], prepare=fills)
+    return Comparison([new, old], workloads, rounds, ratios=[(new, old)])
 
 
 def scripts(rounds: int = 9, seconds: float = 1.0, keys: int = 50_000) -> Comparison:
     """A rate limiter's script from 48 clients at all of three peers, beside Valkey, where WAIT 1 follows each command."""
-    henge = Henge("henge", flags="--resp-allow scripts")
 
     def load(command: str) -> RespLoad:
         return RespLoad(command, keys, seconds, clients=48, pipeline=1, after={VALKEY: "WAIT 1 0"})
 
     workloads = [
         Workload("hot HINCRBY", load("HINCRBY hash field 1")),
-        Workload("hot script", load(f"EVALSHA {RATE_LIMITER.sha1()} 1 limit")),
-        Workload("distinct keys", load(f"EVALSHA {RATE_LIMITER.sha1()} 1 limit:#")),
+        Workload("hot script", load(f"EVALSHA {RATE_LIMITER.sha1()} 1 limit"), [RATE_LIMITER]),
+        Workload("distinct keys", load(f"EVALSHA {RATE_LIMITER.sha1()} 1 limit:#"), [RATE_LIMITER]),
     ]
-    return Comparison([henge, VALKEY], workloads, rounds, ratios=[(henge, VALKEY)], prepare=[RATE_LIMITER], rotates=False)
+    return Comparison([HENGE, VALKEY], workloads, rounds, ratios=[(HENGE, VALKEY)], rotates=False)
 
 
 def cpu(rounds: int = 5, requests: int = 400_000, keys: int = 50_000, threads: int = 1) -> Comparison:
-    """CPU time per SET and GET, with and without frontend threads, and with three and nine peers. Needs Linux and pgrep."""
+    """CPU time per SET and GET, with and without frontend threads, and with three and nine peers. Needs Linux."""
     systems = [
         Henge("3 peers", flags="--frontend-threads 0"),
         Henge(f"3 peers, threads: {threads}", flags=f"--frontend-threads {threads}"),
@@ -92,7 +118,7 @@ def cpu(rounds: int = 5, requests: int = 400_000, keys: int = 50_000, threads: i
     ]
     workloads = [
         Workload("SET", CpuTime(RedisBenchmark("SET key:# VALUE", requests, keys))),
-        Workload("GET", CpuTime(RedisBenchmark("GET key:#", requests, keys))),
+        Workload("GET", CpuTime(RedisBenchmark("GET key:#", requests, keys)), [Fill("SET key:# VALUE", keys)]),
     ]
     return Comparison(systems, workloads, rounds, rotates=False)
 
@@ -108,7 +134,7 @@ def native(
     workloads = []
     for pipeline in pipelines:
         for operation in ("put", "get"):
-            load = HengeBench(operation, keys, seconds, connections, pipeline, refills=False)
+            load = HengeBench(operation, keys, seconds, connections, pipeline, fills="first round")
             workloads.append(Workload(f"{operation} P{pipeline}", load))
     return Comparison([interval, redis, always], workloads, rounds, ratios=[(interval, redis), (always, redis)])
 
@@ -135,9 +161,9 @@ def tls(rounds: int = 6, requests: int = 500_000, seconds: float = 3.0, keys: in
         Workload("put", HengeBench("put", keys, seconds)),
         Workload("get", HengeBench("get", keys, seconds)),
         Workload("SET", RedisBenchmark("-d 100 -t SET", requests, keys)),
-        Workload("GET", RedisBenchmark("-d 100 -t GET", requests, keys)),
+        Workload("GET", RedisBenchmark("-d 100 -t GET", requests, keys), [RedisBenchmark("-d 100 -t SET", requests, keys)]),
     ]
     return Comparison([plaintext, secured], workloads, rounds, ratios=[(secured, plaintext)])
 
 
-COMPARISONS: list[Callable[..., Comparison]] = [valkey, baseline, scripts, cpu, native, client, tls]
+COMPARISONS: list[Callable[..., Comparison]] = [commands, valkey, instructions, baseline, scripts, cpu, native, client, tls]

@@ -3,16 +3,17 @@
 import csv
 import hashlib
 import json
+import resource
 import sys
 from collections.abc import Mapping
-from contextlib import suppress
 from dataclasses import dataclass, field
 from enum import Enum
+from functools import cache
 from pathlib import Path
-from typing import Protocol
+from typing import Literal, Protocol
 
-from peers import ROOT, require
-from programs import THIS_BUILD, output_of
+from peers import load_generator, require
+from programs import THIS_BUILD, output_of, thread_microseconds
 from systems import Deployment, System
 
 VALUE = "x" * 100
@@ -20,15 +21,20 @@ VALUE = "x" * 100
 
 class Metric(Enum):
     RATE = "per second"
+    INSTRUCTIONS = "instructions per request"
     P50 = "p50, ms"
     P99 = "p99, ms"
     ERRORS = "errors in all rounds"
+    MISSES = "misses, %"
+    REQUESTS = "requests"
+    GENERATOR_CPU = "generator, % of a core"
     CORE_THREAD_CPU = "core thread, CPU µs"
     FIRST_PEER_CPU = "first peer, CPU µs"
     ALL_PEERS_CPU = "all peers, CPU µs"
 
 
 Sample = dict[Metric, float]
+KeyOrder = Literal["sequential", "uniform", "zipfian"]
 
 
 @dataclass
@@ -52,29 +58,37 @@ class RedisBenchmark:
     arguments: str
     requests: int
     keys: int
+    pipeline: int = 16
 
     def run(self, turn: Turn) -> Sample:
         target = ["-p", turn.deployment.resp_ports[0], *turn.deployment.resp_flags]
-        flags = ["-c", 50, "-P", 16, "-r", self.keys, "-n", self.requests, "--csv"]
+        flags = ["-c", 50, "-P", self.pipeline, "-r", self.keys, "-n", self.requests, "--csv"]
         arguments = self.arguments.replace("#", "__rand_int__").replace("VALUE", VALUE).split()
 
         rows = list(csv.reader(output_of("redis-benchmark", *target, *flags, *arguments).splitlines()))
         return {Metric.RATE: float(rows[-1][1])}
 
 
+@cache
+def resp_load() -> str:
+    return str(load_generator("resp_load"))
+
+
 @dataclass
 class RespLoad:
-    """benches/resp/load.py, with its clients spread over the nodes that accept writes."""
+    """`resp_load` of benches/load, with its clients spread over the nodes that accept writes. Errors do not count in the rate."""
 
     script: str
     keys: int
     seconds: float | None = None
     clients: int = 50
     pipeline: int = 16
-    # Stops after the last key.
-    once: bool = False
+    requests: int | None = None
+    order: KeyOrder = "sequential"
+    # The run fails if more of its requests find no key, or an unmet condition.
+    misses_percent_max: float = 100
     first_node_only: bool = False
-    # For some systems, a command that ends each pipeline and is not counted.
+    # For some systems, a command that ends each pipeline with a write, and is not counted.
     after: Mapping[System, str] = field(default_factory=dict)
 
     def run(self, turn: Turn) -> Sample:
@@ -82,16 +96,60 @@ class RespLoad:
         if self.first_node_only:
             ports = ports[:1]
 
-        flags = ["--clients", self.clients, "--pipeline", self.pipeline, "--keys", self.keys, "--ports", *ports]
+        flags: list[object] = ["--clients", self.clients, "--pipeline", self.pipeline, "--ports", *ports]
+        flags += ["--keys", self.keys, "--order", self.order]
         if self.seconds is not None:
             flags += ["--seconds", self.seconds]
-        if self.once:
-            flags += ["--once"]
+        if self.requests is not None:
+            flags += ["--requests", self.requests]
         if turn.system in self.after:
             flags += ["--after", self.after[turn.system]]
 
-        rate, p50, errors = output_of(sys.executable, ROOT / "benches/resp/load.py", self.script, *flags).split()
-        return {Metric.RATE: float(rate), Metric.P50: float(p50), Metric.ERRORS: int(errors)}
+        program = resp_load()
+        cpu_before = children_cpu_seconds()
+        result = json.loads(output_of(program, self.script, *flags))
+        cpu_seconds = children_cpu_seconds() - cpu_before
+
+        subject = f"{self.script} at {turn.system.name}"
+        if result["errors"]:
+            print(f"{subject}: {result['errors']} errors, the first: {result['first_error']}", file=sys.stderr)
+        require(result["completed"], f"{subject}: no request succeeded")
+
+        misses_percent = 100 * result["misses"] / result["completed"]
+        require(misses_percent <= self.misses_percent_max, f"{subject}: {misses_percent:.3g}% of the replies were null, empty or 0")
+
+        sample = {
+            Metric.RATE: result["per_second"],
+            Metric.P50: result["p50_ms"],
+            Metric.P99: result["p99_ms"],
+            Metric.ERRORS: result["errors"],
+            Metric.REQUESTS: result["completed"],
+            Metric.GENERATOR_CPU: 100 * cpu_seconds / result["seconds"],
+        }
+        if 0 < self.misses_percent_max < 100:
+            sample[Metric.MISSES] = misses_percent
+        return sample
+
+
+def children_cpu_seconds() -> float:
+    """Counts only processes that have exited, and so none of the servers."""
+    usage = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return usage.ru_utime + usage.ru_stime
+
+
+@dataclass
+class Fill:
+    """Runs a command once on each key, and measures nothing."""
+
+    script: str
+    keys: int
+    clients: int = 50
+    first_node_only: bool = False
+
+    def run(self, turn: Turn) -> Sample:
+        load = RespLoad(self.script, self.keys, clients=self.clients, requests=self.keys, first_node_only=self.first_node_only)
+        require(not load.run(turn)[Metric.ERRORS], f"{turn.system.name} did not store all keys of {self.script}")
+        return {}
 
 
 @dataclass
@@ -104,8 +162,9 @@ class HengeBench:
     connections: int = 64
     pipeline: int = 16
     route: str = "owner"
-    # Whether reads populate the keys in every round, or only in the first.
-    refills: bool = True
+    # When reads populate the keys.
+    fills: Literal["every round", "first round", "never"] = "every round"
+    warm_up_seconds: float = 1
 
     def run(self, turn: Turn) -> Sample:
         deployment = turn.deployment
@@ -115,8 +174,8 @@ class HengeBench:
             target = ["--redis", f"127.0.0.1:{deployment.resp_ports[0]}", "--wait", "1"]
 
         flags = ["--mix", self.operation, "-c", self.connections, "-P", self.pipeline, "-k", self.keys, "-s", len(VALUE)]
-        flags += ["--seconds", self.seconds, "--warm-up", 1]
-        if not (self.refills or turn.is_first_round):
+        flags += ["--seconds", self.seconds, "--warm-up", self.warm_up_seconds]
+        if self.fills == "never" or (self.fills == "first round" and not turn.is_first_round):
             flags += ["--no-fill"]
 
         result = json.loads(output_of(THIS_BUILD.find(), "--json", "bench", *target, *flags))
@@ -125,6 +184,7 @@ class HengeBench:
             Metric.P50: result[self.operation]["p50_ms"],
             Metric.P99: result[self.operation]["p99_ms"],
             Metric.ERRORS: sum(result["failed"].values()) + len(result["lost"]),
+            Metric.REQUESTS: result["operations"],
         }
 
 
@@ -158,20 +218,11 @@ class CpuTime:
 
 
 def cpu_microseconds(deployment: Deployment) -> Sample:
-    peers = {pid: thread_microseconds(pid) for pid in output_of("pgrep", "-P", deployment.pid).split()}
-    first = output_of("pgrep", "-P", deployment.pid, "-f", f"{deployment.native_address} ")
+    peers = {pid: thread_microseconds(pid) for pid in deployment.pids}
+    [first] = (pid for pid in peers if f"{deployment.native_address}\0" in Path(f"/proc/{pid}/cmdline").read_text())
     return {
         # The core runs on the main thread, which has the id of its process.
         Metric.CORE_THREAD_CPU: peers[first][first],
         Metric.FIRST_PEER_CPU: sum(peers[first].values()),
         Metric.ALL_PEERS_CPU: sum(sum(threads.values()) for threads in peers.values()),
     }
-
-
-def thread_microseconds(pid: str) -> dict[str, float]:
-    times = {}
-    for thread in Path(f"/proc/{pid}/task").iterdir():
-        # A thread may exit during the walk.
-        with suppress(FileNotFoundError, ProcessLookupError):
-            times[thread.name] = int((thread / "schedstat").read_text().split()[0]) / 1000
-    return times

@@ -4,7 +4,7 @@ import os
 import shutil
 import subprocess
 import sys
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -22,6 +22,9 @@ class Program:
     defaults: tuple[str, ...]
     advice: str
 
+    def is_chosen(self) -> bool:
+        return bool(os.environ.get(self.variable))
+
     def find(self) -> str:
         chosen = os.environ.get(self.variable)
         for candidate in [chosen] if chosen else self.defaults:
@@ -37,6 +40,7 @@ THIS_BUILD = Program("HENGE", (str(ROOT / "target/dist/henge"),), "set it, or ru
 OTHER_BUILD = Program("BASELINE", (), "set it to the build of henge to compare with")
 VALKEY_SERVER = Program("SERVER", ("valkey-server", "redis-server"), "set it, or install valkey-server")
 REDIS_SERVER = Program("SERVER", ("redis-server",), "set it, or install redis-server")
+KVROCKS_SERVER = Program("KVROCKS", ("kvrocks",), "set it, or install Kvrocks 2.14+ (conda-forge: kvrocks)")
 
 
 def output_of(program: str, *arguments: object) -> str:
@@ -57,6 +61,20 @@ def serve(command: list[str], log: Path, ready_text: str, cleanup: ExitStack) ->
     wait_until(f"{command[0]} to start", lambda: process.poll() is not None or ready_text.encode() in log.read_bytes())
     require(process.poll() is None, f"{command[0]} did not start:\n{log.read_text(errors='replace')}")
     return process.pid
+
+
+def children(pid: int) -> list[int]:
+    return [int(child) for child in output_of("pgrep", "-P", pid).split()]
+
+
+def thread_microseconds(pid: int) -> dict[int, float]:
+    """The scheduler time of each thread of a process. Needs Linux."""
+    times = {}
+    for thread in Path(f"/proc/{pid}/task").iterdir():
+        # A thread may exit during the walk.
+        with suppress(FileNotFoundError, ProcessLookupError):
+            times[int(thread.name)] = int((thread / "schedstat").read_text().split()[0]) / 1000
+    return times
 
 
 def stop(process: subprocess.Popen[bytes]) -> None:

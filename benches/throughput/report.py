@@ -1,4 +1,4 @@
-"""Prints the results of a comparison: a table for each metric, with a row for each workload and a column for each system."""
+"""Prints results in Markdown: a table for each metric, with a row for each workload and a column for each system."""
 
 from statistics import median
 
@@ -7,9 +7,12 @@ from runner import Comparison, Results
 
 
 def print_report(comparison: Comparison, results: Results) -> None:
-    print(f"Rounds: {comparison.rounds}. Cells are medians; a ratio of medians is followed by its range over the rounds.")
+    print(f"\nRounds: {comparison.rounds}. Cells are medians, and ratios are those of the medians.")
     for metric in Metric:
-        print_metric(metric, comparison, results)
+        # The size of a run only serves to compute other metrics.
+        if metric is not Metric.REQUESTS:
+            print_metric(metric, comparison, results)
+    print_spreads(comparison, results)
     print_workload_ratios(comparison, results)
 
 
@@ -28,36 +31,54 @@ def print_metric(metric: Metric, comparison: Comparison, results: Results) -> No
     print_table(heading, rows)
 
 
+def print_spreads(comparison: Comparison, results: Results) -> None:
+    if not comparison.ratios or comparison.rounds == 1:
+        return
+
+    rows = []
+    for name, samples in results.items():
+        rows.append([name, *(spread(samples[numerator], samples[denominator]) for numerator, denominator in comparison.ratios)])
+    print_table(["range over the rounds", *(f"{ours.name} / {theirs.name}" for ours, theirs in comparison.ratios)], rows)
+
+
 def print_workload_ratios(comparison: Comparison, results: Results) -> None:
     rows = []
     for workload in comparison.workloads:
         if workload.relative_to and workload.relative_to in results:
             numerator = results[workload.name]
             denominator = results[workload.relative_to]
-            cells = [ratio(numerator[system], denominator[system]) for system in comparison.systems]
+            pairs = [(numerator[system], denominator[system]) for system in comparison.systems]
+            cells = [f"{ratio(*pair)} ({spread(*pair)})" for pair in pairs]
             rows.append([f"{workload.name} / {workload.relative_to}", *cells])
     print_table(["ratio of rates", *(system.name for system in comparison.systems)], rows)
 
 
 def summary(metric: Metric, samples: list[Sample]) -> str:
     values = [sample[metric] for sample in samples]
-    match metric:
-        case Metric.ERRORS:
-            return f"{sum(values):,.0f}"
-        case Metric.RATE:
-            return f"{median(values):,.0f}"
-        case _:
-            return f"{median(values):.3f}"
+    if metric is Metric.ERRORS:
+        return f"{sum(values):,.0f}"
+
+    # Further digits would be noise.
+    rounded = float(f"{median(values):.3g}")
+    return f"{rounded:,.12g}"
+
+
+def rates(samples: list[Sample]) -> list[float]:
+    return [sample[Metric.RATE] for sample in samples]
 
 
 def ratio(numerator: list[Sample], denominator: list[Sample]) -> str:
-    ours = [sample[Metric.RATE] for sample in numerator]
-    theirs = [sample[Metric.RATE] for sample in denominator]
-    if 0 in theirs:
+    if 0 in rates(denominator):
+        return "-"
+    return f"{median(rates(numerator)) / median(rates(denominator)):.2f}"
+
+
+def spread(numerator: list[Sample], denominator: list[Sample]) -> str:
+    if 0 in rates(denominator):
         return "-"
 
-    by_round = [our / their for our, their in zip(ours, theirs, strict=True)]
-    return f"{median(ours) / median(theirs):.2f} ({min(by_round):.2f}-{max(by_round):.2f})"
+    by_round = [ours / theirs for ours, theirs in zip(rates(numerator), rates(denominator), strict=True)]
+    return f"{min(by_round):.2f} to {max(by_round):.2f}"
 
 
 def print_table(heading: list[str], rows: list[list[str]]) -> None:
@@ -65,6 +86,8 @@ def print_table(heading: list[str], rows: list[list[str]]) -> None:
         return
 
     name_width, *widths = (max(map(len, column)) for column in zip(heading, *rows, strict=True))
+    rule = ["-" * name_width, *(":".rjust(width, "-") for width in widths)]
+
     print()
-    for name, *cells in [heading, *rows]:
-        print(name.ljust(name_width), *map(str.rjust, cells, widths), sep="   ")
+    for name, *cells in [heading, rule, *rows]:
+        print("|", " | ".join([name.ljust(name_width), *map(str.rjust, cells, widths)]), "|")

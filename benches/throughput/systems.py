@@ -5,8 +5,16 @@ from contextlib import ExitStack
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from peers import wait_until
-from programs import THIS_BUILD, VALKEY_SERVER, Program, output_of, serve
+from peers import require, wait_until
+from programs import (
+    KVROCKS_SERVER,
+    THIS_BUILD,
+    VALKEY_SERVER,
+    Program,
+    children,
+    output_of,
+    serve,
+)
 
 # The distance between the base ports of two systems, and so the most nodes that one can have.
 PORTS_PER_SYSTEM = 10
@@ -18,8 +26,9 @@ RESP_PORT_OFFSET = 200
 class Deployment:
     """How to reach a running system."""
 
-    # Of `henge up`, or of the primary.
-    pid: int
+    directory: Path
+    # Of all nodes.
+    pids: list[int]
     # Of the nodes that accept writes.
     resp_ports: list[int]
     # Of the first peer, if the system is henge.
@@ -47,15 +56,19 @@ class Henge(System):
     peers: int = 3
     flags: str = ""
 
+    def launcher(self, directory: Path) -> list[str]:
+        """The command under which the cluster runs, if any."""
+        return []
+
     def start(self, directory: Path, base_port: int, cleanup: ExitStack) -> Deployment:
         data = directory / "data"
         command = [self.program.find(), "up", "--peers", str(self.peers), "--base-port", str(base_port), "--dir", str(data)]
         command += self.flags.split()
-        pid = serve(command, directory / "log", "The cluster is", cleanup)
+        pid = serve(self.launcher(directory) + command, directory / "log", "The cluster is", cleanup)
 
         first_port = base_port + 1
         resp_ports = [first_port + RESP_PORT_OFFSET + index for index in range(self.peers)]
-        deployment = Deployment(pid, resp_ports, f"127.0.0.1:{first_port}")
+        deployment = Deployment(directory, children(pid), resp_ports, f"127.0.0.1:{first_port}")
 
         if "--tls" in command:
             ca = data / "tls/ca.pem"
@@ -66,31 +79,62 @@ class Henge(System):
 
 
 @dataclass(frozen=True)
-class Redis(System):
-    """A Valkey or Redis primary with two replicas, each with an append-only file."""
+class PrimaryWithReplicas(System):
+    """A primary that replicates asynchronously to two other nodes."""
 
-    program: Program = VALKEY_SERVER
-    appendfsync: str = "always"
+    @abstractmethod
+    def settings(self) -> dict[str, str]: ...
 
     def start(self, directory: Path, base_port: int, cleanup: ExitStack) -> Deployment:
-        def start_node(port: int, *role: str) -> int:
+        def start_node(port: int) -> int:
             data = directory / str(port)
             data.mkdir()
 
             command = [self.program.find(), "--port", str(port), "--bind", "127.0.0.1", "--dir", str(data)]
-            command += ["--appendonly", "yes", "--appendfsync", self.appendfsync, "--save", ""]
-            command += ["--repl-diskless-sync-delay", "0", *role]
+            for name, value in self.settings().items():
+                command += [f"--{name}", value]
             return serve(command, data / "log", "Ready to accept connections", cleanup)
 
         primary = base_port + 1
         replicas = [primary + 1, primary + 2]
-        pid = start_node(primary)
+        pids = [start_node(port) for port in (primary, *replicas)]
+
         for port in replicas:
-            start_node(port, "--replicaof", "127.0.0.1", str(primary))
+            reply = output_of("redis-cli", "-p", port, "slaveof", "127.0.0.1", primary)
+            require(reply == "OK", f"a node of {self.name} refused to replicate: {reply}")
+        wait_until(f"the replicas of {self.name}", lambda: all(map(is_replicating, replicas)))
+        return Deployment(directory, pids, [primary])
 
-        wait_until(f"the replicas of {self.name}", lambda: online_replicas(primary) == len(replicas))
-        return Deployment(pid, [primary])
+
+@dataclass(frozen=True)
+class Redis(PrimaryWithReplicas):
+    """Valkey or Redis, with an append-only file at each node."""
+
+    program: Program = VALKEY_SERVER
+    appendfsync: str = "always"
+
+    def settings(self) -> dict[str, str]:
+        return {"appendonly": "yes", "appendfsync": self.appendfsync, "save": "", "repl-diskless-sync-delay": "0"}
 
 
-def online_replicas(port: int) -> int:
-    return output_of("redis-cli", "-p", port, "info", "replication").count("state=online")
+@dataclass(frozen=True)
+class Kvrocks(PrimaryWithReplicas):
+    """Kvrocks, with synced writes at each node."""
+
+    program: Program = KVROCKS_SERVER
+
+    def settings(self) -> dict[str, str]:
+        return {
+            "log-dir": "stdout",
+            "rocksdb.write_options.sync": "yes",
+            # One for each client. A worker blocks during a write, so with the default only eight writes can share a sync.
+            "workers": "50",
+            # Without this, a replica syncs each write separately.
+            "replication-group-sync": "yes",
+            # Without this, each script takes a global lock.
+            "lua-strict-key-accessing": "yes",
+        }
+
+
+def is_replicating(port: int) -> bool:
+    return "master_link_status:up" in output_of("redis-cli", "-p", port, "info", "replication")
