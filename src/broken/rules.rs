@@ -320,6 +320,8 @@ rules! {
     StageWithoutClock("stage_without_clock", "peer", Gate),
     /// Commands wait only briefly for a lock while an owner restarts.
     RestartEndsWaits("restart_ends_waits", "peer", Gate),
+    /// A locked change of expiry skips its read, even if the lock server has another state.
+    ExpiryTrustsLock("expiry_trusts_lock", "peer", Gate),
     /// A command loses its lock at one server while it waits in a long queue at another.
     WaitingHolderOverdue("waiting_holder_overdue", "peer", Gate),
     /// A hint for a restarting owner counts towards W.

@@ -3,7 +3,7 @@
 use super::{Batch, Ticket};
 use crate::membership::paxos::{Acceptor, Ballot};
 use crate::message::lock::LockNeed;
-use crate::message::{Failure, OperationId, Transaction, TransactionReply};
+use crate::message::{Detail, Failure, OperationId, Transaction, TransactionReply};
 use crate::vclock::{Selection, Size};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -46,7 +46,7 @@ pub enum ConsensusMessage {
     ReadPartsResult(ReadResponse, Vec<Size>),
     /// Like `Forward`, for a write that its sender may retry elsewhere. The proposer takes the locks, if any. Protocol 6.
     #[doc(hidden)]
-    Attempt { id: OperationId, transaction: Transaction, ticket: Ticket, lock: Option<LockNeed> },
+    Attempt { id: OperationId, transaction: Transaction, ticket: Ticket, lock: Option<LockNeed>, detail: Detail },
     /// An attempt has waited too long for its locks, and its sender must take them. Protocol 6.
     #[doc(hidden)]
     Contended { id: OperationId },

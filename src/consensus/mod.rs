@@ -28,3 +28,13 @@ pub const PROTOCOL_TRANSACTIONS: u16 = 3;
 /// The protocol that a cluster must require before its transactions have tickets. An older proposer would drop the receipts.
 #[cfg(feature = "server")]
 pub(crate) const PROTOCOL_RECEIPTS: u16 = 6;
+
+/// The usual size of an encoded register or reply, apart from its byte strings.
+const FIELDS_BYTES: usize = 160;
+
+/// Encodes a value as MessagePack, usually without growing the buffer. `payload_bytes` is the size of its byte strings.
+fn encode(value: &impl serde::Serialize, payload_bytes: usize) -> Vec<u8> {
+    let mut out = Vec::with_capacity(payload_bytes + FIELDS_BYTES);
+    rmp_serde::encode::write(&mut out, value).expect("plain data can be encoded");
+    out
+}

@@ -5,7 +5,7 @@ use super::ticket::{Closed, Sender, Ticket};
 use crate::broken::mutant;
 use crate::limits::{RECEIPT_BYTES_MAX, RECEIPTS_BYTES_MAX, RECEIPTS_MAX};
 use crate::message::{Failure, FailureKind, KeyResult, TransactionOutcome, TransactionReply};
-use bytes::Bytes;
+use bytes::{BufMut, Bytes};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -44,7 +44,7 @@ impl Receipts {
         if self.accounts.is_empty() {
             return Bytes::new();
         }
-        rmp_serde::to_vec(&self.accounts).expect("receipts are plain data").into()
+        super::encode(&self.accounts, self.reply_bytes).into()
     }
 
     pub fn must_be_chosen(&self) -> bool {
@@ -136,12 +136,9 @@ pub(crate) fn has_written(reply: &TransactionReply) -> bool {
 }
 
 fn encode_whole(reply: &TransactionReply) -> Option<Bytes> {
-    let mut buffer = [0; RECEIPT_BYTES_MAX];
-    let mut rest = &mut buffer[..];
-    rmp_serde::encode::write(&mut rest, reply).ok()?;
-
-    let length = RECEIPT_BYTES_MAX - rest.len();
-    Some(Bytes::copy_from_slice(&buffer[..length]))
+    let mut out = Vec::with_capacity(super::FIELDS_BYTES);
+    rmp_serde::encode::write(&mut (&mut out).limit(RECEIPT_BYTES_MAX).writer(), reply).ok()?;
+    Some(out.into())
 }
 
 /// The tags and numbers alone, which take at most 50 bytes for each operation.

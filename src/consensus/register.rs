@@ -5,9 +5,12 @@ use crate::membership::paxos::{Acceptor, Ballot};
 use crate::vclock::Actor;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 
 /// The number of distinct proposers that a batch remembers.
 const HISTORY_MAX: usize = 4;
+
+type History = SmallVec<[Ballot; 2]>;
 
 /// A write to one key. Applying it again has no effect, because its dots are then known.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
@@ -22,7 +25,7 @@ pub struct Delta {
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug, Serialize, Deserialize)]
 pub struct Batch {
     /// For each recent proposer, the original ballot of its last batch up to this one. Ascending.
-    history: Vec<Ballot>,
+    history: History,
     fencing_token: u64,
     deltas: Vec<Delta>,
     /// Encoded, since only proposers look at them. They stay when the batch is settled.
@@ -33,7 +36,7 @@ pub struct Batch {
 impl Batch {
     /// The batch that follows this one, first proposed under `ballot`.
     pub fn followed_by(&self, ballot: Ballot, fencing_token: u64, deltas: Vec<Delta>) -> Batch {
-        let mut history: Vec<Ballot> =
+        let mut history: History =
             self.history.iter().copied().filter(|earlier| earlier.actor != ballot.actor).chain([ballot]).collect();
         history.drain(..history.len().saturating_sub(HISTORY_MAX));
         Batch { history, fencing_token, deltas, receipts: self.receipts.clone() }
@@ -145,9 +148,16 @@ impl Register {
         promised.into_iter().for_each(|ballot| self.votes.promise(ballot));
     }
 
+    /// Differs after any change, since a ballot has only one batch.
+    pub(crate) fn revision(&self) -> impl PartialEq + use<> {
+        (self.promised(), self.votes.accepted_ballot(), self.unsettled().len(), self.is_recovering)
+    }
+
     /// The stored form.
     pub fn encode(&self) -> Vec<u8> {
-        rmp_serde::to_vec(self).expect("a register is plain data")
+        let deltas: usize = self.unsettled().iter().map(|delta| delta.key.len() + delta.entry.len()).sum();
+        let receipts = self.votes.value().map_or(0, |batch| batch.receipts.len());
+        super::encode(self, deltas + receipts)
     }
 
     /// The inverse of [`Register::encode`].

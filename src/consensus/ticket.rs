@@ -2,6 +2,7 @@
 
 use crate::vclock::{Actor, Generation};
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 use std::ops::Range;
 
 /// Names one attempt of a transaction that writes.
@@ -25,7 +26,7 @@ pub(crate) struct Sender {
 /// The numbers of the transactions that a sender has answered, as ascending ranges. A lower bound would not do: one transaction
 /// that waits for its lock would keep the receipts of thousands.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
-pub(crate) struct Closed(Vec<Range<u64>>);
+pub(crate) struct Closed(SmallVec<[Range<u64>; 1]>);
 
 #[cfg(feature = "server")]
 impl Closed {

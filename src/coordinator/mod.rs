@@ -36,7 +36,7 @@ pub use reply::{found_or_missing, plain_found, receipt};
 pub use scan::{Scan, ScanStep};
 pub(crate) use selection::{select_operation, select_scope};
 pub use tally::{Tally, quorum_size};
-pub(crate) use transaction::{Changes, DryRun, Environment, Evaluator, MergedKey};
+pub(crate) use transaction::{Changes, DryRun, Environment, Evaluator, MergedKey, MergedKeys};
 pub use why::{WhyQuery, WhyReport};
 pub use write::{Plan, ReceiptContext, Write, WriteConcern, Written};
 

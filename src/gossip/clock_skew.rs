@@ -3,6 +3,7 @@
 use super::swim::ClockReading;
 use crate::limits::CLOCK_AHEAD_MS_MAX;
 use crate::ring::MemberId;
+use smallvec::SmallVec;
 use std::collections::BTreeMap;
 
 /// Samples with a longer round trip (milliseconds) are discarded, since the error is up to half of it.
@@ -38,7 +39,7 @@ impl ClockSkew {
 
     /// The median offset (milliseconds; positive if the others are ahead). Of two middle values, takes the one closer to zero.
     pub(super) fn median(&self, now: ClockReading, include: impl Fn(MemberId) -> bool) -> Option<i64> {
-        let mut offsets: Vec<i64> = self
+        let mut offsets: SmallVec<[i64; 8]> = self
             .remote
             .iter()
             .filter(|(member, _)| include(**member))
@@ -53,6 +54,11 @@ impl ClockSkew {
 
     /// A warning if the local wall clock is too far from the median.
     pub(super) fn warning(&self, now: ClockReading, include: impl Fn(MemberId) -> bool) -> Option<String> {
+        // Every write with an expiry asks, and the median takes a sort.
+        if self.remote.values().all(|other| other.abs_diff(local_offset(now)) <= CLOCK_AHEAD_MS_MAX) {
+            return None;
+        }
+
         let median = self.median(now, include)?;
         if median.unsigned_abs() <= CLOCK_AHEAD_MS_MAX {
             return None;

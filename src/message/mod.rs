@@ -61,6 +61,7 @@ pub use request::{Attempt, Body, Expire, Form, Get, List, PatchBody, Put, Quorum
 #[doc(hidden)]
 pub use snapshot::{KeySnapshot, PROTOCOL_SNAPSHOTS, SnapshotError};
 pub use snapshot::{RestoreMode, Restored};
+pub(crate) use transaction::Detail;
 pub(crate) use transaction::PROTOCOL_COLLECTION_TRANSACTIONS;
 pub use transaction::{
     Condition, Expiry, KeyOperation, KeyResult, Mutation, Transaction, TransactionOutcome, TransactionReply, ValueType,

@@ -1,7 +1,7 @@
 //! A plain read as typed data, and its encoding as a [`Get`].
 
 use super::{Get, KeyOperation, Quorum, Request};
-use crate::vclock::{PageRequest, Path, Selection, element_name};
+use crate::vclock::{PageRequest, Path, Selection, element_text};
 use bytes::Bytes;
 
 /// Members of more bytes than this are looked up in the whole value, so that the request stays far below the frame size limit.
@@ -77,7 +77,7 @@ impl Part {
         }
 
         // A name that is not a valid path cannot be a member of any value.
-        Part::Sample(members.filter_map(|member| Path::ROOT.push(&element_name(member)).ok()).collect())
+        Part::Sample(members.filter_map(|member| Path::ROOT.push(&element_text(member)).ok()).collect())
     }
 
     /// The sample of every member.

@@ -21,6 +21,21 @@ pub struct Transaction {
     /// True if a frontend can use an abridged outcome. Any other caller gets an error in its place.
     #[serde(skip)]
     pub(crate) accepts_abridged: bool,
+    /// The least that its caller needs. An older proposer returns all.
+    #[serde(skip)]
+    pub(crate) detail: Detail,
+}
+
+/// How much the results of a transaction tell.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub enum Detail {
+    /// Everything.
+    #[default]
+    Full,
+    /// They lack receipts, contexts, and the tags after mutations.
+    Values,
+    /// They also lack values, except for that of an operation with a false condition.
+    FailedValue,
 }
 
 /// One step of a [`Transaction`].
@@ -185,7 +200,11 @@ pub struct KeyResult {
 impl Transaction {
     /// A transaction with the default timeout.
     pub fn new(operations: impl IntoIterator<Item = KeyOperation>) -> Transaction {
-        Transaction { operations: operations.into_iter().collect(), deadline_ms: 0, accepts_abridged: false }
+        Transaction { operations: operations.into_iter().collect(), deadline_ms: 0, accepts_abridged: false, detail: Detail::Full }
+    }
+
+    pub(crate) fn with_detail(self, detail: Detail) -> Transaction {
+        Transaction { detail, ..self }
     }
 
     /// For a caller that needs only tags and numbers if the transaction writes.

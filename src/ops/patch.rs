@@ -98,7 +98,7 @@ impl Patch {
 
         let operations = vec![Part::Whole.of(&self.key).returning_value(), Part::Path(self.path.to_text()).of(&self.key)];
         let outcome =
-            backend.transact(Transaction { accepts_abridged: false, operations, deadline_ms: self.options.deadline_ms }).await?;
+            backend.transact(Transaction { deadline_ms: self.options.deadline_ms, ..Transaction::new(operations) }).await?;
         let [document, element] = &outcome.results[..] else { return Err(unexpected_reply().into()) };
 
         conditions.push(element.previous_etag.map_or(Condition::Absent, |etag| Condition::Matches(vec![etag])));

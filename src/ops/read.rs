@@ -131,9 +131,7 @@ impl Read {
         }
 
         let operation = KeyOperation { last_writer_wins: self.last_writer_wins, ..part.of(&self.key).returning_value() };
-        let mut outcome = backend
-            .transact(Transaction { accepts_abridged: false, operations: vec![operation], deadline_ms: self.deadline_ms })
-            .await?;
+        let mut outcome = backend.transact(Transaction { deadline_ms: self.deadline_ms, ..Transaction::new([operation]) }).await?;
 
         let found = outcome.results.pop().ok_or_else(unexpected_reply)?.previous;
         Ok(found.map_or(Lookup::Missing(Missing { context: Bytes::new(), answered: 0 }), Lookup::Found))

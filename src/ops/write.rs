@@ -165,7 +165,7 @@ impl Write {
             _ => vec![guard.then(mutation)],
         };
 
-        Ok(Transaction { accepts_abridged: false, operations, deadline_ms })
+        Ok(Transaction { deadline_ms, ..Transaction::new(operations) })
     }
 }
 

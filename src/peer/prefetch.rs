@@ -1,6 +1,7 @@
 //! Prefetching: loads the data for a batch of events together, so that their CPU cache misses overlap.
 
 use super::{Call, Event, Peer, PeerMessage};
+use crate::consensus::ConsensusMessage;
 use crate::message::{Agreed, Applied, Fetch, FetchMode, Fetched, Get, Message, Put, Quorum, Request, Update};
 use crate::ring::{PartitionId, Placement};
 use crate::storage::{DiskDone, LookupHint, RecordRead};
@@ -61,6 +62,12 @@ impl Peer {
             Event::Message { message: PeerMessage::Data(Message::Forward(forward)), .. } => {
                 return self.key_of_request(&forward.request, placement);
             }
+            Event::Message { message: PeerMessage::Consensus(message), .. } => match &**message {
+                ConsensusMessage::Attempt { transaction, .. } => (&transaction.operations.first()?.key, true),
+                ConsensusMessage::Read(read) => (&read.keys.first()?.0, false),
+                _ => return None,
+            },
+            Event::Call { call: Call::Locked(call), .. } => return self.key_of_request(call.request()?, placement),
             Event::Disk(DiskDone::Read(RecordRead { ticket, .. })) => (self.replica.key_of(*ticket)?, false),
             _ => return None,
         };

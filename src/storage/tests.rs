@@ -229,7 +229,7 @@ fn checkpoint(examples: &mut BTreeMap<&'static str, Vec<u8>>) {
     let (partition, key, mut index) = (PartitionId(PARTITION), Bytes::from_static(b"user7"), Index::default());
     index.apply_membership(change());
     let location = Location { segment: 7, offset: 512, class: 1 };
-    index.update(partition, &key, &entry_with_context(), location);
+    index.update(partition, &key, None, &entry_with_context(), location);
     *index.partition_mut(partition).clock_mut() = some_dots();
     let packed = pack(&plain_entry());
     let hint = Hint { location, position: Lsn(41), ..Hint::new(&key, &plain_entry(), &packed, vec![MEMBER], WALL_MS) };

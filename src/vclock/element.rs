@@ -4,21 +4,27 @@
 //! its bytes in hex. The encoding is unique and reversible.
 
 use bytes::Bytes;
+use std::borrow::Cow;
 use std::fmt::Write;
 
 const ESCAPE: char = '\u{10FFFF}';
 
 /// Encodes a set member as a path segment below the set's path.
 pub fn element_name(member: &[u8]) -> String {
+    element_text(member).into_owned()
+}
+
+/// Like [`element_name`], but borrows a member that is used as is.
+pub(crate) fn element_text(member: &[u8]) -> Cow<'_, str> {
     match std::str::from_utf8(member) {
-        Ok(text) if !text.starts_with(ESCAPE) => text.to_owned(),
+        Ok(text) if !text.starts_with(ESCAPE) => text.into(),
         _ => {
             let mut name = String::with_capacity(ESCAPE.len_utf8() + 2 * member.len());
             name.push(ESCAPE);
             for byte in member {
                 write!(name, "{byte:02x}").expect("writing to a String cannot fail");
             }
-            name
+            name.into()
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::released::Converted;
 use super::version::{Life, Version, Versions};
-use super::{Dot, DotSet, Kind, Path, Timestamp};
+use super::{Dot, DotSet, Dots, Kind, Path, Timestamp};
 use crate::broken::mutant;
 use bytes::Bytes;
 
@@ -125,7 +125,7 @@ impl Entry {
     ///
     /// `clock` must contain this entry's live dots, as a store's clock always does.
     pub fn apply(&mut self, mut incoming: Entry, clock: &mut DotSet) -> Vec<Dot> {
-        let mut new: Vec<Dot> = incoming.dots().filter(|dot| !clock.contains(*dot)).collect();
+        let new: Dots = incoming.dots().filter(|dot| !clock.contains(*dot)).collect();
         drop_superseded(&mut incoming.versions, clock, &self.versions);
 
         // Only the local explicit context can have superseded a dot that is new to the clock.
@@ -140,8 +140,7 @@ impl Entry {
             return Vec::new();
         }
         let live = DotLookup::new(&self.versions);
-        new.retain(|dot| !live.contains(*dot));
-        new
+        new.into_iter().filter(|dot| !live.contains(*dot)).collect()
     }
 
     /// Supersedes the versions whose dots are in `context`, and returns those dots.
@@ -196,6 +195,9 @@ impl Version {
     }
 }
 
+/// Up to this many versions, searching for a dot is faster than sorting them.
+const LINEAR_SEARCH_MAX: usize = 8;
+
 /// Membership tests on live dots. A document can have 65,536, so repeated linear searches would take billions of steps.
 struct DotLookup<'a> {
     versions: &'a [Version],
@@ -206,7 +208,7 @@ struct DotLookup<'a> {
 impl DotLookup<'_> {
     fn new(versions: &[Version]) -> DotLookup<'_> {
         let mut sorted = Vec::new();
-        if versions.len() > 8 {
+        if versions.len() > LINEAR_SEARCH_MAX {
             sorted.extend(versions.iter().map(|version| version.dot));
             sorted.sort_unstable();
         }
@@ -240,6 +242,12 @@ fn normalize(versions: &mut Versions) {
 
     // The stable sort merges two sorted runs in one pass.
     versions.sort_by(|a, b| a.sort_key().cmp(&b.sort_key()));
+    versions.dedup_by(|later, earlier| later.dot == earlier.dot && later == earlier);
+    if versions.len() <= LINEAR_SEARCH_MAX
+        && (1..versions.len()).all(|at| versions[..at].iter().all(|it| it.dot != versions[at].dot))
+    {
+        return;
+    }
 
     let mut dots: Vec<(Dot, usize)> = versions.iter().enumerate().map(|(at, version)| (version.dot, at)).collect();
     dots.sort_unstable();

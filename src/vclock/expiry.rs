@@ -10,13 +10,14 @@ use std::collections::BTreeMap;
 /// Computes the effective expiries of an entry's versions.
 #[derive(Default)]
 pub(crate) struct Expiries {
-    /// `None` in the usual case that every version has the expiry that it was written with.
-    changes: Option<Box<Changes>>,
+    /// The deadlines of the whole key.
+    of_key: SmallVec<[Deadline; 1]>,
+    /// `None` in the usual case that no path has a change of its own.
+    of_paths: Option<Box<PathChanges>>,
 }
 
 #[derive(Default)]
-struct Changes {
-    of_key: SmallVec<[Deadline; 1]>,
+struct PathChanges {
     of_counters: BTreeMap<Path, Vec<Deadline>>,
     marks: Marks,
 }
@@ -38,30 +39,29 @@ impl Expiries {
 
     /// For all versions of some paths, in an entry that has `of_key` at [`EXPIRY_PATH`].
     pub fn of_part(versions: &[Version], of_key: &[Version]) -> Expiries {
-        let mut terms = versions.iter().filter(|version| version.kind == Kind::Term && !version.is_key_expiry()).peekable();
-        if of_key.is_empty() && terms.peek().is_none() {
-            return Expiries::default();
+        let mut expiries = Expiries::default();
+        for deadline in of_key.iter().filter_map(Version::deadline) {
+            expiries.of_key.push(deadline);
         }
 
-        let mut changes = Box::<Changes>::default();
-        changes.of_key.extend(of_key.iter().filter_map(Version::deadline));
-
         let mut has_marks = false;
-        for term in terms {
+        for term in versions.iter().filter(|version| version.kind == Kind::Term && !version.is_key_expiry()) {
+            let changes = expiries.of_paths.get_or_insert_default();
             match term.deadline() {
                 Some(deadline) => changes.of_counters.entry(term.path.clone()).or_default().push(deadline),
                 None => has_marks = true,
             }
         }
+
         if has_marks {
-            changes.marks = Marks::new(versions, of_key);
+            expiries.of_paths.get_or_insert_default().marks = Marks::new(versions, of_key);
         }
-        Expiries { changes: Some(changes) }
+        expiries
     }
 
     #[inline]
     pub fn of(&self, version: &Version) -> u64 {
-        self.changes.as_ref().map_or(version.expiry_ms, |changes| changes.apply_to(version))
+        if self.of_key.is_empty() && self.of_paths.is_none() { version.expiry_ms } else { self.apply_to(version) }
     }
 
     #[inline]
@@ -94,11 +94,9 @@ impl Expiries {
         let can_stay = winner.kind != Kind::Typed && self.of(winner) == winner.expiry_ms;
         can_stay && (winner.time, winner.dot) > (loser.time, loser.dot) && winner.value != loser.value
     }
-}
 
-impl Changes {
     fn apply_to(&self, version: &Version) -> u64 {
-        let own_ms = self.marks.expiry_of(version);
+        let own_ms = self.of_paths.as_ref().map_or(version.expiry_ms, |changes| changes.marks.expiry_of(version));
         if version.kind == Kind::Term {
             return own_ms;
         }
@@ -109,7 +107,11 @@ impl Changes {
             governing.map(|deadline| (deadline.time, deadline.expiry_ms)).max_by_key(|(_, expiry_ms)| end_ms(*expiry_ms))
         };
         let of_key = longest(&self.of_key);
-        let of_counter = self.of_counters.get(&version.path).filter(|_| version.kind == Kind::Amount);
+        let of_counter = self
+            .of_paths
+            .as_ref()
+            .and_then(|changes| changes.of_counters.get(&version.path))
+            .filter(|_| version.kind == Kind::Amount);
 
         // A counter's deadline cannot supersede that of its key, which other members need. The newer of the two holds.
         of_key.max(of_counter.and_then(|deadlines| longest(deadlines))).map_or(own_ms, |(_, expiry_ms)| expiry_ms)

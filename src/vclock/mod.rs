@@ -43,6 +43,7 @@ pub(crate) use document::{Contents, ExpiryOf, Outline, array, bytes_text, is_lea
 pub use dot::{Actor, Dot, Dots, Generation};
 pub use dot_set::{DotSet, Interval};
 pub use dot_set_codec::{decode_dot_set, encode_dot_set};
+pub(crate) use element::element_text;
 pub use element::{element_member, element_name};
 pub use entry::Entry;
 pub(crate) use entry::strip_context;
@@ -53,7 +54,7 @@ pub(crate) use indexed::{Cardinality, IndexedEntry, Indexer, member_position};
 pub(crate) use inherited::{counter_ttl, extensions, tagged, without_markers};
 pub(crate) use leaf_hash::{LeafHasher, version_hash};
 pub use leaf_hash::{leaf_hash, plain_leaf_hash};
-pub(crate) use packed::{LiveDots, Packer, Unpacker, has_one_member, live_bytes, live_dots, pack_single};
+pub(crate) use packed::{LiveDots, Packer, Unpacker, has_no_versions, has_one_member, live_bytes, live_dots, pack_single};
 pub use packed::{
     PackError, PlainHeader, WithoutContext, pack, pack_plain, pack_without_values, plain, plain_with_context, select, unpack,
     without_context,

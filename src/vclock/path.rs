@@ -204,7 +204,9 @@ impl Path {
 
     /// Returns this path extended by one segment. Fails if that exceeds the depth or length limit.
     pub fn push(&self, segment: &str) -> Result<Path, PathError> {
-        let mut encoded = self.0.to_vec();
+        // With exact capacity, the conversion to `Bytes` does not allocate.
+        let mut encoded = Vec::with_capacity(self.0.len() + segment.len() + 1);
+        encoded.extend_from_slice(&self.0);
         push_segment(&mut encoded, segment);
         Path::from_encoded(encoded.into())
     }

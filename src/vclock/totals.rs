@@ -4,6 +4,7 @@ use super::lifetimes::Lifetimes;
 use super::version::Version;
 use super::{EXPIRY_PATH, Entry, Kind, Path, at_path, without_markers};
 use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENT_LEAVES_MAX};
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Add;
@@ -120,6 +121,9 @@ impl Totals {
             if version.kind == Kind::Element
                 && let Some(set) = version.path.parent()
             {
+                // The path may be a slice of a whole entry, which the map would keep alive.
+                let set =
+                    if self.sets.contains_key(&set) { set } else { Path::from_checked(Bytes::copy_from_slice(set.as_bytes())) };
                 count_in(&mut self.sets, set, step);
             }
         }

@@ -3,13 +3,16 @@
 use super::PackError;
 
 /// Appends a varint of 1 to 10 bytes.
-#[inline]
+#[inline(always)]
 pub(super) fn put(out: &mut Vec<u8>, value: u64) {
     if value < 0x80 {
         out.push(value as u8);
-        return;
+    } else {
+        put_long(out, value);
     }
+}
 
+fn put_long(out: &mut Vec<u8>, value: u64) {
     let (encoded, bytes) = encode(value);
     out.extend_from_slice(&encoded[..bytes]);
 }

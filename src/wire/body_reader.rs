@@ -292,45 +292,41 @@ pub(super) fn skip_bounded(mut bytes: &[u8], values: u64, mut budget: u64) -> Op
         budget -= 1;
         let (&marker, rest) = bytes.split_first()?;
         bytes = rest;
-        // Width of the length field, values and bytes per unit of length, and fixed extra bytes.
-        let (length_bytes, values_per, bytes_per, fixed_bytes) = match Marker::from_u8(marker) {
-            Marker::FixPos(_) | Marker::FixNeg(_) | Marker::Null | Marker::True | Marker::False => (0, 0, 0, 0),
-            Marker::U8 | Marker::I8 => (0, 0, 0, 1),
-            Marker::U16 | Marker::I16 => (0, 0, 0, 2),
-            Marker::U32 | Marker::I32 | Marker::F32 => (0, 0, 0, 4),
-            Marker::U64 | Marker::I64 | Marker::F64 => (0, 0, 0, 8),
-            Marker::FixStr(length) => (0, 0, 0, u64::from(length)),
-            Marker::FixArray(length) => {
-                pending += u64::from(length);
-                (0, 0, 0, 0)
-            }
-            Marker::FixMap(length) => {
-                pending += 2 * u64::from(length);
-                (0, 0, 0, 0)
-            }
-            Marker::Str8 | Marker::Bin8 => (1, 0, 1, 0),
-            Marker::Str16 | Marker::Bin16 => (2, 0, 1, 0),
-            Marker::Str32 | Marker::Bin32 => (4, 0, 1, 0),
-            Marker::Array16 => (2, 1, 0, 0),
-            Marker::Array32 => (4, 1, 0, 0),
-            Marker::Map16 => (2, 2, 0, 0),
-            Marker::Map32 => (4, 2, 0, 0),
-            Marker::FixExt1 => (0, 0, 0, 2),
-            Marker::FixExt2 => (0, 0, 0, 3),
-            Marker::FixExt4 => (0, 0, 0, 5),
-            Marker::FixExt8 => (0, 0, 0, 9),
-            Marker::FixExt16 => (0, 0, 0, 17),
-            Marker::Ext8 => (1, 0, 1, 1),
-            Marker::Ext16 => (2, 0, 1, 1),
-            Marker::Ext32 => (4, 0, 1, 1),
+
+        let (nested, skipped) = match Marker::from_u8(marker) {
+            Marker::FixPos(_) | Marker::FixNeg(_) | Marker::Null | Marker::True | Marker::False => continue,
+            Marker::U8 | Marker::I8 => (0, 1),
+            Marker::U16 | Marker::I16 | Marker::FixExt1 => (0, 2),
+            Marker::U32 | Marker::I32 | Marker::F32 => (0, 4),
+            Marker::U64 | Marker::I64 | Marker::F64 => (0, 8),
+            Marker::FixStr(length) => (0, u64::from(length)),
+            Marker::FixArray(length) => (u64::from(length), 0),
+            Marker::FixMap(length) => (2 * u64::from(length), 0),
+            Marker::Str8 | Marker::Bin8 => (0, take_length::<1>(&mut bytes)?),
+            Marker::Str16 | Marker::Bin16 => (0, take_length::<2>(&mut bytes)?),
+            Marker::Str32 | Marker::Bin32 => (0, take_length::<4>(&mut bytes)?),
+            Marker::Array16 => (take_length::<2>(&mut bytes)?, 0),
+            Marker::Array32 => (take_length::<4>(&mut bytes)?, 0),
+            Marker::Map16 => (2 * take_length::<2>(&mut bytes)?, 0),
+            Marker::Map32 => (2 * take_length::<4>(&mut bytes)?, 0),
+            Marker::FixExt2 => (0, 3),
+            Marker::FixExt4 => (0, 5),
+            Marker::FixExt8 => (0, 9),
+            Marker::FixExt16 => (0, 17),
+            Marker::Ext8 => (0, 1 + take_length::<1>(&mut bytes)?),
+            Marker::Ext16 => (0, 1 + take_length::<2>(&mut bytes)?),
+            Marker::Ext32 => (0, 1 + take_length::<4>(&mut bytes)?),
             Marker::Reserved => return None,
         };
-        let (length, rest) = bytes.split_at_checked(length_bytes)?;
-        let length = length.iter().fold(0u64, |length, byte| length << 8 | u64::from(*byte));
-        pending += length * values_per;
-        bytes = rest.split_at_checked(usize::try_from(length * bytes_per + fixed_bytes).ok()?)?.1;
+        pending += nested;
+        bytes = bytes.get(usize::try_from(skipped).ok()?..)?;
     }
     Some(bytes)
+}
+
+/// Consumes a big-endian length of `N` bytes.
+fn take_length<const N: usize>(bytes: &mut &[u8]) -> Option<u64> {
+    Some(bytes.split_off(..N)?.iter().fold(0, |length, byte| length << 8 | u64::from(*byte)))
 }
 
 /// Inverse of `sync_to_wire`; `None` for an unknown mode. `interval_ms` applies only to the interval mode.

@@ -5,6 +5,7 @@ use crate::ring::MemberId;
 use crate::vclock::Dot;
 use bytes::{BufMut, BytesMut};
 use rmp::Marker;
+use std::io;
 
 /// Maximum encoded size of a dot: an array marker and two integers. Used only for estimates.
 pub(super) const DOT_BYTES: usize = 19;
@@ -42,15 +43,21 @@ impl BodyWriter<'_> {
         self.used += N;
     }
 
-    #[inline]
+    #[inline(always)]
     fn put_all(&mut self, bytes: &[u8]) {
-        if self.used + bytes.len() > STAGING_BYTES {
-            self.flush();
-            self.out.put_slice(bytes);
-        } else {
-            self.staging[self.used..self.used + bytes.len()].copy_from_slice(bytes);
-            self.used += bytes.len();
+        match self.staging.get_mut(self.used..).and_then(|free| free.get_mut(..bytes.len())) {
+            Some(free) => {
+                free.copy_from_slice(bytes);
+                self.used += bytes.len();
+            }
+            None => self.put_unstaged(bytes),
         }
+    }
+
+    #[inline(never)]
+    fn put_unstaged(&mut self, bytes: &[u8]) {
+        self.flush();
+        self.out.put_slice(bytes);
     }
 
     /// Appends a marker and an `N`-byte number. `M` must be `N + 1`.
@@ -190,6 +197,24 @@ impl BodyWriter<'_> {
             out.number(retry.number);
             out.option(retry.first.as_ref(), BodyWriter::attempt);
         });
+    }
+}
+
+/// For serde, which writes a few bytes at a time.
+impl io::Write for BodyWriter<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.write_all(bytes).map(|()| bytes.len())
+    }
+
+    #[inline(always)]
+    fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.put_all(bytes);
+        Ok(())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        BodyWriter::flush(self);
+        Ok(())
     }
 }
 

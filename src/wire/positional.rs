@@ -5,8 +5,9 @@
 //! version appended.
 
 use super::body_reader::skip_values;
+use super::body_writer::BodyWriter;
 use super::{Kind, WireError};
-use bytes::{BufMut, BytesMut};
+use bytes::BytesMut;
 use rmp_serde::decode::{Error, ReadRefReader};
 use serde::de::value::SeqAccessDeserializer;
 use serde::de::{DeserializeOwned, DeserializeSeed, SeqAccess};
@@ -17,7 +18,9 @@ const BODY_DEPTH_MAX: usize = 16;
 
 /// Writes a struct as an array, straight into the send buffer.
 pub(super) fn write(out: &mut BytesMut, body: &impl Serialize) {
-    body.serialize(&mut rmp_serde::Serializer::new(out.writer())).expect("serializing a body to memory cannot fail");
+    BodyWriter::write(out, |out| {
+        body.serialize(&mut rmp_serde::Serializer::new(out)).expect("serializing a body to memory cannot fail");
+    });
 }
 
 /// Decodes a struct from an array, ignoring extra trailing elements.

@@ -90,3 +90,30 @@ async fn pages_return_each_lasting_member_once_on_any_peer() {
     }
     cluster.check_events();
 }
+
+#[tokio::test]
+async fn pipelined_reads_of_whole_keys_each_get_their_own_reply() {
+    let cluster = Cluster::new("resp-whole-reads", 4).serving(&[Frontend::Resp]).form().await;
+    let mut writer = Redis::connect(cluster.peers[0].resp()).await;
+    assert_replies(&mut writer, &[("HSET h f v", ":1"), ("SADD s m", ":1"), ("SET t x", "+OK")]).await;
+
+    let reads = [
+        ("HGETALL h", "[f v]"),
+        ("HGETALL t", WRONG_TYPE),
+        ("HGETALL none", "[]"),
+        ("HGETALL s", WRONG_TYPE),
+        ("HKEYS h", "[f]"),
+        ("HVALS h", "[v]"),
+        ("GET t", "x"),
+        ("SMEMBERS t", WRONG_TYPE),
+        ("SMEMBERS s", "[m]"),
+    ];
+    for peer in &cluster.peers {
+        let mut redis = Redis::connect(peer.resp()).await;
+        redis.send(reads.map(|(command, _)| format!("{command}\r\n")).concat().as_bytes()).await;
+        for (command, expected) in reads {
+            let reply = redis.next().await.unwrap();
+            assert!(reply.starts_with(expected), "{command}: {reply}");
+        }
+    }
+}

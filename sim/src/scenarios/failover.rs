@@ -7,6 +7,7 @@ use crate::node::Down;
 use crate::oracle::Violation;
 use crate::plan::Plan;
 use crate::plan::redis::RedisPlan;
+use crate::workload::redis::Request;
 use crate::world::World;
 use crate::world::redis::{Connection, Frontend};
 use henge::consensus::ConsensusMessage;
@@ -69,7 +70,8 @@ pub(super) fn first_attempt_wakes(seed: u64, print_trace: bool) -> Vec<Violation
 pub(super) fn burst_ends(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, [a, _, c]) = start_owners(seed, print_trace);
     for number in 0..100 {
-        world.spawn(c, async move |task| Connection::new(&Frontend::new(task)).send(format!("SETNX {X}{number} 1")).await);
+        let pairs = String::from_iter((0..8).map(|key| format!(" {X}{number}-{key} 1")));
+        world.spawn(c, async move |task| Connection::new(&Frontend::new(task)).send(format!("MSETNX{pairs}")).await);
     }
     wait(&mut world, 2 * SECOND);
 
@@ -83,11 +85,15 @@ pub(super) fn burst_ends(seed: u64, print_trace: bool) -> Vec<Violation> {
 pub(super) fn large_reply_is_lost(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, [a, _, c]) = start_owners(seed, print_trace);
     let large = "x".repeat(5_000);
-    for setup in [format!("HSET {X}hash large {large}"), format!("SET {X}text {large}")] {
+    for setup in [format!("HSET {X}hash large {large}"), format!("SET {X}text {large}"), format!("SET {X}other {large}")] {
         world.run_task(c, async move |task| Connection::new(&Frontend::new(task)).send(setup).await);
     }
 
-    for (command, expected) in [(format!("HINCRBY {X}hash n 7"), "Integer(7)"), (format!("GETDEL {X}text"), "was applied")] {
+    for (command, expected) in [
+        (format!("HINCRBY {X}hash n 7").into(), "Integer(7)"),
+        (Request::Block(vec![format!("SET {X}other 1"), format!("SET {X}small 1")]), "OK"),
+        (format!("GETDEL {X}text").into(), "was applied"),
+    ] {
         hold(&mut world, move |from, _, message| {
             from == a && matches!(message, ConsensusMessage::Forwarded { reply: Ok(outcome), .. } if outcome.fencing_token != 0)
         });

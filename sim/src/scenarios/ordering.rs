@@ -124,9 +124,13 @@ pub(super) fn stale_owner_with_slow_clock(seed: u64, print_trace: bool) -> Vec<V
     world.clocks_jumped = true;
     world.nodes[stale].clock.set_wall_offset(world.time, -5_000);
     block_writes(&mut world, owners);
-    for (missed, next) in
-        [("INCR $", "INCR $"), ("SET $ 1 EX 8640000", "SET $ 2"), ("SADD % x", "SREM % x"), ("SADD % y", "SET % 3")]
-    {
+    for (missed, next) in [
+        ("INCR $", "INCR $"),
+        ("SET $ 1 EX 8640000", "SET $ 2"),
+        ("SADD % x", "SREM % x"),
+        ("SADD % y", "SET % 3"),
+        ("SET $ 4", "EXPIRE $ 8640000"),
+    ] {
         race(&mut world, PLAIN, &[(first, missed)]);
         race(&mut world, PLAIN, &[(stale, next)]);
         race(&mut world, PLAIN, &[(first, "GET $;PTTL $;GET %")]);

@@ -35,7 +35,7 @@ pub fn message(message: &ConsensusMessage) -> String {
     let role = |is_voter: bool| if is_voter { "" } else { " (not a voter)" };
     match message {
         M::Forward { id, transaction } => format!("forward: {} #{}", request(transaction), short(id.0)),
-        M::Attempt { id, transaction, ticket, lock } => {
+        M::Attempt { id, transaction, ticket, lock, .. } => {
             format!("attempt: {} {ticket:?} {lock:?} #{}", request(transaction), short(id.0))
         }
         M::Forwarded { id, reply: it } => format!("forward response: {} #{}", reply(it), short(id.0)),

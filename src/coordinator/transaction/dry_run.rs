@@ -1,6 +1,6 @@
 //! Evaluates transactions on a private copy of some values, to learn their results before anything is written.
 
-use super::{Environment, Evaluator, MergedKey};
+use super::{Environment, Evaluator, MergedKey, MergedKeys};
 use crate::coordinator::PrepareError;
 use crate::coordinator::draft::DraftError;
 use crate::coordinator::reply::{ReplicaCounts, Target, render_reply};
@@ -11,11 +11,10 @@ use crate::vclock::{
     element_name, leaves_from_json,
 };
 use bytes::Bytes;
-use std::collections::BTreeMap;
 
 /// Values as a last-writer-wins read shows them, at a fixed time. Their dots, tags and contexts mean nothing elsewhere.
 pub(crate) struct DryRun {
-    keys: BTreeMap<Bytes, MergedKey>,
+    keys: MergedKeys,
     clock: HybridClock,
     wall_ms: u64,
     /// The number of dots used.
@@ -25,7 +24,8 @@ pub(crate) struct DryRun {
 impl DryRun {
     /// Copies the results of sample reads. Every member gets the expiry of its key. Fails if a document exceeds the limits.
     pub fn new<'a>(values: impl Iterator<Item = (&'a Bytes, Option<&'a Found>)>, wall_ms: u64) -> Result<DryRun, Failure> {
-        let mut run = DryRun { keys: BTreeMap::new(), clock: HybridClock::default(), wall_ms, dots: 0 };
+        let mut run = DryRun { keys: MergedKeys::default(), clock: HybridClock::default(), wall_ms, dots: 0 };
+        let mut keys = Vec::with_capacity(values.size_hint().0);
         for (key, found) in values {
             let expiry_ms = found.map_or(0, |found| found.expiry_ms);
             if expiry_ms != 0 {
@@ -36,9 +36,9 @@ impl DryRun {
             let leaves = found.and_then(|found| found.value.as_ref()).map_or(Ok(Vec::new()), leaves).map_err(PrepareError::from)?;
             let versions: Vec<_> = leaves.into_iter().map(|leaf| leaf.stamp(run.take_dots(1), Timestamp(0), expiry_ms)).collect();
             let entry = Entry::of(versions, DotSet::new());
-            run.keys.insert(key.clone(), MergedKey { entry, is_divergent: false, omitted: Size::default() });
+            keys.push((key.clone(), MergedKey { entry, is_divergent: false, omitted: Size::default() }));
         }
-        Ok(run)
+        Ok(DryRun { keys: keys.into_iter().collect(), ..run })
     }
 
     /// The fixed time, in Unix milliseconds. All copied values are live at it.

@@ -2,6 +2,7 @@
 
 mod condition;
 mod dry_run;
+mod keys;
 mod restore;
 
 use super::reply::{ReplicaCounts, Target, render_reply};
@@ -10,32 +11,24 @@ use crate::broken::mutant;
 use crate::consensus::Delta;
 use crate::limits::{CLOCK_AHEAD_MS_MAX, ROUND_BYTES_MAX, ROUND_BYTES_TARGET, ROUND_SEARCH_BYTES_MAX};
 use crate::message::{
-    Acks, Attempt, Failure, FailureKind, KeyOperation, KeyResult, Mutation, Reply, RestoreMode, Restored, Transaction,
+    Acks, Attempt, Detail, Failure, FailureKind, KeyOperation, KeyResult, Mutation, Reply, RestoreMode, Restored, Transaction,
     TransactionOutcome, TransactionReply,
 };
 use crate::vclock::version::Version;
-use crate::vclock::{Dot, DotSet, Entry, HybridClock, Kind, Path, Selection, SignedContext, SigningKeys, Size, pack, unpack};
+use crate::vclock::{
+    Dot, DotSet, Entry, HybridClock, Kind, Path, Selection, SignedContext, SigningKeys, has_no_versions, pack, unpack,
+};
 use bytes::Bytes;
 use condition::{Current, Resolved};
 pub(crate) use dry_run::DryRun;
+pub(crate) use keys::{MergedKey, MergedKeys};
 use restore::{Stamp, restore};
-use std::collections::BTreeMap;
+use smallvec::SmallVec;
 
 /// Fencing tokens are at least this multiple of the Unix time in milliseconds, so they keep rising even if a register is lost.
 const TOKENS_PER_MS: u64 = 1_000;
 /// An upper bound on the size of one dot in a response.
 const DOT_BYTES: usize = 24;
-
-/// A key as read from a quorum.
-#[derive(Debug)]
-pub(crate) struct MergedKey {
-    /// The merged versions, with a filled context.
-    pub entry: Entry,
-    /// True if the replicas differed.
-    pub is_divergent: bool,
-    /// The size of the versions that were not read. If there are any, the context must not be written back.
-    pub omitted: Size,
-}
 
 /// The proposer's inputs to an evaluation.
 pub(crate) struct Environment<'a> {
@@ -65,11 +58,13 @@ pub(crate) struct Changes {
 /// Runs transactions one after the other.
 pub(crate) struct Evaluator<'a> {
     env: Environment<'a>,
-    keys: BTreeMap<Bytes, MergedKey>,
+    keys: MergedKeys,
     changes: Changes,
     /// The paths and arrays that all operations have searched, in bytes.
     searched_bytes: usize,
     fencing_token: u64,
+    /// That of the current transaction.
+    detail: Detail,
 }
 
 impl Changes {
@@ -82,7 +77,7 @@ impl Changes {
 
     /// If a transaction writes, also replicates the deletes that it saw in its other keys. Equal replicas do not prove that a plain
     /// delete is on a majority: some may never have had the version.
-    fn write_back_deletes(&mut self, entries: &BTreeMap<&Bytes, Entry>) -> Result<(), Failure> {
+    fn write_back_deletes(&mut self, entries: &[(&Bytes, Entry)]) -> Result<(), Failure> {
         mutant!(ReadNotWrittenBack, return Ok(()));
 
         for (key, entry) in entries {
@@ -106,29 +101,31 @@ impl Changes {
 
 impl<'a> Evaluator<'a> {
     /// `fencing_token` is the last one issued in the partition.
-    pub fn new(env: Environment<'a>, keys: BTreeMap<Bytes, MergedKey>, fencing_token: u64) -> Evaluator<'a> {
-        Evaluator { env, keys, changes: Changes::default(), searched_bytes: 0, fencing_token }
+    pub fn new(env: Environment<'a>, keys: MergedKeys, fencing_token: u64) -> Evaluator<'a> {
+        Evaluator { env, keys, changes: Changes::default(), searched_bytes: 0, fencing_token, detail: Detail::Full }
     }
 
     /// False if the transaction should wait for the next round.
     pub fn has_room_for(&self, transaction: &Transaction) -> bool {
         self.changes.bytes < ROUND_BYTES_TARGET
             && self.searched_bytes < ROUND_SEARCH_BYTES_MAX
-            && transaction.operations.iter().all(|operation| self.keys.contains_key(&operation.key))
+            && transaction.operations.iter().all(|operation| self.keys.get(&operation.key).is_some())
     }
 
     /// Evaluates a transaction. Its reply, even a failure, holds only if the deltas are chosen. Its receipts list no acks yet.
     pub fn run(&mut self, transaction: &Transaction) -> TransactionReply {
-        let mut entries = BTreeMap::new();
+        self.detail = transaction.detail;
+
+        let mut entries: SmallVec<[(&Bytes, Entry); 1]> = SmallVec::new();
         for KeyOperation { key, .. } in &transaction.operations {
-            if !entries.contains_key(key) {
-                entries.insert(key, self.stabilize(key)?);
+            if let Err(at) = entries.binary_search_by_key(&key, |(key, _)| key) {
+                entries.insert(at, (key, self.stabilize(key)?));
             }
         }
 
         // Operations work on copies, so that an error or a false condition discards the writes of the whole transaction.
         let mut changes = Changes { deltas: Vec::new(), ..self.changes };
-        let mut results = Vec::new();
+        let mut results = Vec::with_capacity(transaction.operations.len());
         let searched_before = self.searched_bytes;
         for operation in &transaction.operations {
             if self.searched_bytes - searched_before > ROUND_SEARCH_BYTES_MAX {
@@ -139,8 +136,8 @@ impl<'a> Evaluator<'a> {
                 return Err(Failure::new(FailureKind::TooLarge, message));
             }
 
-            let entry = entries.get_mut(&operation.key).expect("inserted above");
-            let evaluated = self.run_operation(operation, entry, &mut changes);
+            let at = entries.binary_search_by_key(&&operation.key, |(key, _)| key).expect("inserted above");
+            let evaluated = self.run_operation(operation, &mut entries[at].1, &mut changes);
             // A transaction that fails still counts towards the size of the round.
             self.changes.bytes = changes.bytes;
             let (result, failed_condition) = evaluated?;
@@ -164,6 +161,9 @@ impl<'a> Evaluator<'a> {
 
         for (key, entry) in entries {
             self.keys.get_mut(key).expect("the key was stabilized").entry = entry;
+        }
+        if let Some(first) = changes.deltas.first() {
+            self.changes.deltas.pop_if(|last| is_implied_delete(last, first));
         }
         self.changes.deltas.append(&mut changes.deltas);
         self.changes.dots = changes.dots;
@@ -214,7 +214,8 @@ impl<'a> Evaluator<'a> {
             Some(sample) => Current::sampled(entry, sample, wall_ms, lww),
             None => Current::at(entry, &path, wall_ms, lww),
         };
-        let target = if sample.is_some() { Target::Sample(None) } else { Target::Path(&path, Some(self.env.signing_keys)) };
+        let signing_keys = (self.detail == Detail::Full).then_some(self.env.signing_keys);
+        let target = if sample.is_some() { Target::Sample(None) } else { Target::Path(&path, signing_keys) };
 
         // Each operation renders the whole key, so its versions count against the round like a result.
         changes.reserve(entry.live().len() * DOT_BYTES)?;
@@ -229,7 +230,9 @@ impl<'a> Evaluator<'a> {
         let mut result = KeyResult { previous_etag: etag, etag, ..KeyResult::default() };
 
         let replicas = ReplicaCounts { answered: self.env.answered, agreed: self.env.answered, stood_in: 0 };
+        let failed = operation.conditions.iter().position(|condition| !current.satisfies(entry, condition));
         if operation.wants_value
+            && (failed.is_some() || self.detail != Detail::FailedValue)
             && let Reply::Found(found) = render_reply(entry, replicas, &operation.key, target, wall_ms, lww)
         {
             let bytes = |version: &Version| version.path.as_bytes().len() + version.value.len() + DOT_BYTES;
@@ -237,7 +240,7 @@ impl<'a> Evaluator<'a> {
             result.previous = Some(found);
         }
 
-        if let Some(failed) = operation.conditions.iter().position(|condition| !current.satisfies(entry, condition)) {
+        if let Some(failed) = failed {
             return Ok((result, Some(failed as u32)));
         }
 
@@ -248,7 +251,7 @@ impl<'a> Evaluator<'a> {
         } else if let Some(mutation) = &operation.mutation {
             let whole = if path.is_root() { current } else { Current::at(entry, &Path::ROOT, wall_ms, lww) };
             self.mutate(&operation.key, entry, &whole, mutation, changes, &mut result)?;
-            result.etag = current_of(entry).etag(lww);
+            result.etag = if self.detail == Detail::Full { current_of(entry).etag(lww) } else { None };
         }
 
         Ok((result, None))
@@ -279,11 +282,12 @@ impl<'a> Evaluator<'a> {
         } else {
             intent.prepare(view, signed.as_ref(), expiry_ms != 0 && kept.is_none())?
         };
-        if matches!(intent, Intent::Increment { .. }) && self.keys[key].omitted.leaves == 0 {
+        let omitted = self.keys.get(key).expect("the key was stabilized").omitted;
+        if matches!(intent, Intent::Increment { .. }) && omitted.leaves == 0 {
             // A replica that has missed the previous fold would count its amounts twice.
             draft.extend_context(&superseded_in(entry));
         }
-        let draft = draft.with_omitted(view, signed.as_ref(), self.keys[key].omitted).map_err(PrepareError::from)?;
+        let draft = draft.with_omitted(view, signed.as_ref(), omitted).map_err(PrepareError::from)?;
 
         let first = Dot { counter: first_dot.counter + u64::from(changes.dots), ..first_dot };
         changes.dots += draft.dots();
@@ -293,12 +297,16 @@ impl<'a> Evaluator<'a> {
             changes.push(key, plan.entry)?;
         }
 
+        result.number = number;
+        if self.detail != Detail::Full {
+            return Ok(());
+        }
+
         let written =
             Written { acks: Acks::new(), stood_in: Vec::new(), dots: plan.dots, covered: plan.covered, shown: plan.shown };
         let receipt = receipt(written, coordinator, key, Some(signing_keys));
         changes.reserve((receipt.dots.len() + receipt.covered.len()) * DOT_BYTES + receipt.context.len())?;
         result.receipt = Some(receipt);
-        result.number = number;
         Ok(())
     }
 
@@ -326,6 +334,14 @@ impl<'a> Evaluator<'a> {
         self.fencing_token = self.fencing_token.saturating_add(1).max(self.env.wall_ms.saturating_mul(TOKENS_PER_MS));
         self.fencing_token
     }
+}
+
+/// True if `earlier` only deletes what `later` supersedes too, as when a lock has expired and is taken again.
+fn is_implied_delete(earlier: &Delta, later: &Delta) -> bool {
+    let decode = |delta: &Delta| unpack(&delta.entry).expect("a locally packed entry is valid");
+    has_no_versions(&earlier.entry)
+        && earlier.key == later.key
+        && decode(earlier).context().is_subset_of(&superseded_in(&decode(later)))
 }
 
 fn superseded_in(entry: &Entry) -> DotSet {

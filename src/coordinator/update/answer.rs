@@ -11,7 +11,7 @@ pub(crate) enum Answer {
     /// A read or a change of expiry has found no key.
     Missing,
     Written {
-        /// True if the write has superseded a version, even an expired one.
+        /// For a delete: true if it has superseded a version, even an expired one.
         has_replaced: bool,
         is_sloppy: bool,
     },

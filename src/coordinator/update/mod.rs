@@ -14,10 +14,10 @@ use crate::broken::mutant;
 use crate::limits::TTL_MS_MAX;
 use crate::message::update::{KeyUpdate, Update, UpdateEffect, UpdateError, UpdateReply, patch_bytes};
 use crate::message::{
-    Body, Change, Condition, Expiry, Failure, FailureKind, KeyOperation, Mutation, Part, PlainRead, PlainWrite, Quorum,
+    Body, Change, Condition, Detail, Expiry, Failure, FailureKind, KeyOperation, Mutation, Part, PlainRead, PlainWrite, Quorum,
     Transaction, WriteExpiry,
 };
-use crate::vclock::{element_name, write_string};
+use crate::vclock::{element_text, write_string};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow::{self, Break, Continue};
@@ -104,6 +104,11 @@ impl UpdateMachine {
         matches!(self.state, State::Writing { .. })
     }
 
+    /// True if the current step depends on the key's state at a majority.
+    pub fn reads(&self) -> bool {
+        !self.is_writing() || matches!(self.update, Update::ExpireAfter(_) | Update::ExpireAt { .. })
+    }
+
     /// The current step.
     #[inline]
     pub fn step(&self) -> Step {
@@ -115,7 +120,9 @@ impl UpdateMachine {
                 // If the string is gone by now, other clients may be incrementing a counter. A new string would conflict with it.
                 let conditions = vec![Condition::Present, Condition::NotACounter, Condition::NotASet];
                 let operation = KeyOperation { conditions, last_writer_wins: true, ..KeyOperation::new(self.key.clone()) };
-                Step::Transact(Transaction::new([operation.then(Mutation::Add(*amount)).returning_value()]))
+                Step::Transact(
+                    Transaction::new([operation.then(Mutation::Add(*amount)).returning_value()]).with_detail(Detail::FailedValue),
+                )
             }
             State::Writing { expiry, context, effect } => Step::Write(PlainWrite {
                 key: self.key.clone(),
@@ -220,9 +227,9 @@ fn patch_of(fields: &BTreeMap<Bytes, Bytes>) -> Bytes {
     let mut json = Vec::with_capacity(patch_bytes(fields));
     for (name, value) in fields {
         json.push(if json.is_empty() { b'{' } else { b',' });
-        write_string(&element_name(name), &mut json);
+        write_string(&element_text(name), &mut json);
         json.push(b':');
-        write_string(&element_name(value), &mut json);
+        write_string(&element_text(value), &mut json);
     }
     json.push(b'}');
     json.into()

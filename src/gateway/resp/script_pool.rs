@@ -39,6 +39,10 @@ struct State {
     /// By id, and so oldest first.
     tasks: BTreeMap<u64, Task>,
     is_closed: bool,
+    /// The threads that wait for a task.
+    idle: usize,
+    /// True from the notification of one of them until it runs.
+    is_waking: bool,
 }
 
 struct Task {
@@ -91,8 +95,9 @@ impl Pool {
 
     fn submit(&self, task: Task) -> Ticket<'_> {
         let id = self.next_id.fetch_add(1, Relaxed);
-        self.inbox.lock().tasks.insert(id, task);
-        self.inbox.changed.notify_one();
+        let mut state = self.inbox.lock();
+        state.tasks.insert(id, task);
+        self.inbox.wake_thread(state);
         Ticket { inbox: &self.inbox, id }
     }
 }
@@ -133,9 +138,28 @@ impl Inbox {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Wakes one thread at a time, which wakes the next if it leaves a task. A system call for each task would cost as much as a
+    /// short script.
+    fn wake_thread(&self, mut state: MutexGuard<'_, State>) {
+        if state.idle > 0 && !state.is_waking && !state.tasks.is_empty() {
+            state.is_waking = true;
+            drop(state);
+            self.changed.notify_one();
+        }
+    }
+
     fn next_task(&self) -> Option<Task> {
-        let state = self.changed.wait_while(self.lock(), |state| state.tasks.is_empty() && !state.is_closed);
-        state.unwrap_or_else(PoisonError::into_inner).tasks.pop_first().map(|(_, task)| task)
+        let mut state = self.lock();
+        while state.tasks.is_empty() && !state.is_closed {
+            state.idle += 1;
+            state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
+            state.idle -= 1;
+            state.is_waking = false;
+        }
+
+        let (_, task) = state.tasks.pop_first()?;
+        self.wake_thread(state);
+        Some(task)
     }
 
     fn serve(&self, shared: &Rc<Shared>) {

@@ -10,7 +10,7 @@ use super::strings::distinct_pairs;
 use super::text::{TEXT_BYTES_MAX, get_text, text_reply};
 use super::unsupported;
 use crate::limits::VALUE_BYTES_MAX;
-use crate::message::{Body, Condition, Expiry, FailureKind, KeyOperation, Mutation, Transaction};
+use crate::message::{Body, Condition, Detail, Expiry, FailureKind, KeyOperation, Mutation, Transaction};
 use crate::ops::Backend;
 use crate::ring::routing_key;
 use bytes::Bytes;
@@ -74,7 +74,8 @@ pub(super) async fn msetnx(db: &Database<impl RedisBackend>, args: &[Bytes]) -> 
         return Ok(execute(db, create(key, value)).await?.flag());
     }
 
-    let transaction = Transaction::new(pairs.into_iter().map(|(key, value)| create(key, value))).accepting_abridged();
+    let transaction =
+        Transaction::new(pairs.into_iter().map(|(key, value)| create(key, value))).accepting_abridged().with_detail(Detail::Values);
     let outcome = db.transact(transaction).await?;
     Ok(Response::Integer(outcome.succeeded().into()))
 }

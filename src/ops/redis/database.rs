@@ -9,7 +9,8 @@ use super::shared::Shared;
 use crate::broken::mutant;
 use crate::message::lock::LockNeed;
 use crate::message::{
-    Condition, Failure, Found, KeyOperation, PlainRead, Quorum, Reply, Request, Transaction, TransactionOutcome, TransactionReply,
+    Condition, Detail, Failure, Found, KeyOperation, PlainRead, Quorum, Reply, Request, Transaction, TransactionOutcome,
+    TransactionReply,
 };
 use crate::ops::{Backend, Consistency, Lookup, Part, Read, Runtime, unexpected_reply};
 use crate::vclock::PageRequest;
@@ -227,7 +228,7 @@ impl<B: RedisBackend> Database<B> {
     /// Runs one operation as a transaction.
     pub(super) async fn apply(&self, operation: KeyOperation) -> Result<Outcome, Failure> {
         let conditions = operation.conditions.clone();
-        let transaction = Transaction::new([KeyOperation { last_writer_wins: true, ..operation }]);
+        let transaction = Transaction::new([KeyOperation { last_writer_wins: true, ..operation }]).with_detail(Detail::Values);
         self.interpret(&conditions, self.transact(transaction).await?)
     }
 

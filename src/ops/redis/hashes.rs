@@ -13,32 +13,24 @@ use crate::limits::{DOCUMENT_BYTES_MAX, PATH_BYTES_MAX};
 use crate::message::update::{Update, patch_bytes};
 use crate::message::{Condition, Expiry, Found, KeyOperation, Mutation, Value, ValueType};
 use crate::ops::unexpected_reply;
-use crate::vclock::{Contents, DocumentError, PageRequest, Path, element_member, element_name};
+use crate::vclock::{Contents, DocumentError, PageRequest, Path, element_member, element_text};
 use bytes::Bytes;
+use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
+use std::fmt;
 
 /// All or some of a hash's fields. A missing key is an empty hash.
 #[derive(Default)]
-struct Hash {
-    fields: BTreeMap<Bytes, Bytes>,
+pub(super) struct Hash {
+    pub fields: BTreeMap<Bytes, Bytes>,
 }
 
 impl Hash {
-    fn of(found: Option<Found>) -> Result<Hash, Response> {
+    pub fn of(found: Option<Found>) -> Result<Hash, Response> {
         let Some(found) = found else { return Ok(Hash::default()) };
-        let members = found.value.as_ref().and_then(members).ok_or_else(wrong_type)?;
-
-        let decode = |json: &RawValue| match serde_json::from_str::<String>(json.get()) {
-            Ok(text) => element_member(&text),
-            Err(_) => Bytes::copy_from_slice(json.get().as_bytes()),
-        };
-        let fields = members.into_iter().map(|(name, json)| (element_member(&name), decode(json))).collect();
-        Ok(Hash { fields })
-    }
-
-    async fn whole(db: &Database<impl RedisBackend>, key: &Bytes) -> Result<Hash, Response> {
-        Hash::of(db.get(key).await?)
+        let Some(Value::Json(json)) = &found.value else { return Err(wrong_type()) };
+        serde_json::Deserializer::from_slice(json).deserialize_map(Hash::default()).map_err(|_| wrong_type())
     }
 
     /// May omit the fields that are not named.
@@ -51,10 +43,27 @@ impl Hash {
     }
 }
 
-fn members(value: &Value) -> Option<BTreeMap<String, &RawValue>> {
-    match value {
-        Value::Json(json) if ValueType::of(value) == ValueType::Map => serde_json::from_slice(json).ok(),
-        _ => None,
+impl<'de> Visitor<'de> for Hash {
+    type Value = Hash;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut members: A) -> Result<Hash, A::Error> {
+        while let Some((name, value)) = members.next_entry()? {
+            self.fields.insert(from_json(name), from_json(value));
+        }
+        Ok(self)
+    }
+}
+
+fn from_json(json: &RawValue) -> Bytes {
+    let json = json.get();
+    match json.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
+        Some(text) if !text.contains('\\') => element_member(text),
+        Some(_) if let Ok(text) = serde_json::from_str::<String>(json) => element_member(&text),
+        _ => Bytes::copy_from_slice(json.as_bytes()),
     }
 }
 
@@ -67,11 +76,11 @@ fn field_path(name: &[u8]) -> Result<Path, Response> {
     let too_long = |_| {
         Response::error(format!("ERR a field name must be under {PATH_BYTES_MAX} bytes, or about half that if it is not UTF-8"))
     };
-    Path::ROOT.push(&element_name(name)).map_err(too_long)
+    Path::ROOT.push(&element_text(name)).map_err(too_long)
 }
 
 fn to_json(value: &[u8]) -> serde_json::Value {
-    element_name(value).into()
+    element_text(value).into()
 }
 
 /// `HSET key field value …`: returns the number of new fields.
@@ -177,33 +186,6 @@ pub(super) async fn hmget(db: &Database<impl RedisBackend>, args: &[Bytes]) -> C
     let hash = Hash::part(db, &args[1], &args[2..]).await?;
     // A field may be named any number of times.
     bounded(Response::Array(args[2..].iter().map(|name| hash.reply(name)).collect()))
-}
-
-/// Replies with a function of all fields.
-async fn read_all(
-    db: &Database<impl RedisBackend>,
-    args: &[Bytes],
-    reply: fn(BTreeMap<Bytes, Bytes>) -> Response,
-) -> CommandResult {
-    Ok(reply(Hash::whole(db, &args[1]).await?.fields))
-}
-
-/// `HGETALL key`.
-pub(super) async fn hgetall(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    read_all(db, args, |fields| {
-        Response::Map(fields.into_iter().map(|(name, value)| (Response::Bulk(name), Response::Bulk(value))).collect())
-    })
-    .await
-}
-
-/// `HKEYS key`.
-pub(super) async fn hkeys(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    read_all(db, args, |fields| Response::Array(fields.into_keys().map(Response::Bulk).collect())).await
-}
-
-/// `HVALS key`.
-pub(super) async fn hvals(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    read_all(db, args, |fields| Response::Array(fields.into_values().map(Response::Bulk).collect())).await
 }
 
 /// `HLEN key`.

@@ -1,18 +1,20 @@
-//! GETs and updates in their plain forms. Consecutive ones of a connection form a *run*, which is one call to the backend.
+//! Reads of whole keys, and updates, in their plain forms. Consecutive ones of a connection form a *run*, which is one call to the backend.
 
 use super::backend::RedisBackend;
 use super::command::{Args, Command};
 use super::database::Database;
 use super::expiry::parse_expiry;
+use super::hashes::Hash;
 use super::property::PlainForm;
 use super::queue::CommandFuture;
-use super::response::Response;
+use super::response::{CommandResult, Response, wrong_type};
+use super::sets::as_set;
 use super::string_options::SetOptions;
 use super::text::{Text, text_reply};
 use crate::limits::VALUE_BYTES_MAX;
 use crate::message::update::{KeyUpdate, Update};
 use crate::message::values::BriefReply;
-use crate::message::{Expiry, is_internal_key};
+use crate::message::{Expiry, Found, is_internal_key};
 use bytes::Bytes;
 use std::mem::take;
 use std::rc::Rc;
@@ -22,8 +24,8 @@ const RUN_CAPACITY: usize = 16;
 
 /// A command that is one majority read, or one update.
 pub enum Plain {
-    /// `GET`.
-    Get(Bytes),
+    /// Such as `GET` or `HGETALL`.
+    Get(Bytes, ReadAs),
     /// Such as `SET`, `INCR` or `HSET`.
     Update(KeyUpdate),
 }
@@ -31,9 +33,37 @@ pub enum Plain {
 /// Commands of one kind, none of which must wait for another.
 pub enum Run {
     /// The keys to read.
-    Gets(Vec<Bytes>),
+    Gets(Vec<Bytes>, ReadAs),
     /// The writes, which have distinct keys.
     Updates(Vec<KeyUpdate>),
+}
+
+/// The reply that a command makes of a whole value.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ReadAs {
+    /// `GET`.
+    Text,
+    /// `HGETALL`.
+    Hash,
+    /// `HKEYS`.
+    FieldNames,
+    /// `HVALS`.
+    FieldValues,
+    /// `SMEMBERS`.
+    Set,
+}
+
+impl ReadAs {
+    pub(super) fn reply(self, found: Option<Found>) -> CommandResult {
+        let pair = |(name, value)| (Response::Bulk(name), Response::Bulk(value));
+        Ok(match self {
+            ReadAs::Text => text_reply(found)?,
+            ReadAs::Hash => Response::Map(Hash::of(found)?.fields.into_iter().map(pair).collect()),
+            ReadAs::FieldNames => Response::Array(Hash::of(found)?.fields.into_keys().map(Response::Bulk).collect()),
+            ReadAs::FieldValues => Response::Array(Hash::of(found)?.fields.into_values().map(Response::Bulk).collect()),
+            ReadAs::Set => Response::Set(as_set(found)?.into_iter().map(Response::Bulk).collect()),
+        })
+    }
 }
 
 /// Starts runs.
@@ -47,7 +77,7 @@ impl Plain {
     #[inline]
     pub(super) fn take<B: RedisBackend>(db: &Database<B>, command: &Command<B>, args: &mut Args) -> Option<Plain> {
         let form = command.plain?;
-        let is_batched = if matches!(form, PlainForm::Get) { db.batches_read(&args[1]) } else { db.batches_write(&args[1]) };
+        let is_batched = if matches!(form, PlainForm::Get(_)) { db.batches_read(&args[1]) } else { db.batches_write(&args[1]) };
         // A reserved key would fail its whole run.
         if !is_batched || is_internal_key(&args[1]) {
             return None;
@@ -58,7 +88,7 @@ impl Plain {
         let expire = |expiry| if let Expiry::After(ms) = expiry { Some(Update::ExpireAfter(ms)) } else { None };
 
         let update = match form {
-            PlainForm::Get => return Some(Plain::Get(take(&mut args[1]))),
+            PlainForm::Get(read_as) => return Some(Plain::Get(take(&mut args[1]), read_as)),
             PlainForm::Set => match SetOptions::parse(&args[3..]).ok()? {
                 SetOptions { condition: None, returns_previous: false, expiry } => put(expiry, &mut args[2])?,
                 _ => return None,
@@ -77,7 +107,7 @@ impl Plain {
     /// The key that the command reads or writes.
     #[inline]
     pub fn key(&self) -> &Bytes {
-        let (Plain::Get(key) | Plain::Update(KeyUpdate { key, .. })) = self;
+        let (Plain::Get(key, _) | Plain::Update(KeyUpdate { key, .. })) = self;
         key
     }
 }
@@ -85,7 +115,7 @@ impl Plain {
 impl Run {
     pub(super) fn of(command: Plain) -> Run {
         match command {
-            Plain::Get(key) => Run::Gets(vec![key]),
+            Plain::Get(key, read_as) => Run::Gets(vec![key], read_as),
             Plain::Update(update) => Run::Updates(vec![update]),
         }
     }
@@ -99,7 +129,7 @@ impl Run {
         }
 
         match (self, command) {
-            (Run::Gets(keys), Plain::Get(key)) => push(keys, key),
+            (Run::Gets(keys, read_as), Plain::Get(key, next)) if *read_as == next => push(keys, key),
             (Run::Updates(all), Plain::Update(next)) if all[0].update.request_kind() == next.update.request_kind() => {
                 push(all, next)
             }
@@ -112,11 +142,12 @@ impl Run {
 impl<B: RedisBackend> Runner for Database<B> {
     fn start(self: Rc<Self>, run: Run) -> CommandFuture {
         match run {
-            Run::Gets(keys) => Box::pin(async move {
+            Run::Gets(keys, read_as) => Box::pin(async move {
                 let respond = |reply| match reply {
-                    BriefReply::Bytes(bytes) => Text::Inline(bytes).reply(),
-                    BriefReply::Other(reply) => text_reply(self.finish_get(*reply)?),
-                    BriefReply::Missing => Ok(Response::Null),
+                    BriefReply::Bytes(bytes) if read_as == ReadAs::Text => Text::Inline(bytes).reply(),
+                    BriefReply::Bytes(_) => Err(wrong_type()),
+                    BriefReply::Other(reply) => read_as.reply(self.finish_get(*reply)?),
+                    BriefReply::Missing => read_as.reply(None),
                 };
 
                 let replies = self.backend.read_all(keys).await.into_iter();

@@ -1,5 +1,6 @@
 //! The properties of a command, which are columns of the command table.
 
+use super::plain::ReadAs;
 use super::response::Response;
 use crate::message::update::Update;
 use bytes::Bytes;
@@ -48,7 +49,7 @@ pub(super) enum Flag {
 #[derive(Clone, Copy)]
 pub(super) enum PlainForm {
     /// `key`
-    Get,
+    Get(ReadAs),
     /// `key value [option …]`
     Set,
     /// `key seconds value`

@@ -3,7 +3,7 @@
 //! A command waits for earlier commands that share a key with it, if either one writes. A command on many keys is a barrier for all
 //! commands that access keys. Pipelining clients therefore read their own writes on each key.
 //!
-//! Consecutive GETs or updates that wait for nothing form a *run*, which has one slot, one future and one call to the backend.
+//! Consecutive reads or updates that wait for nothing form a *run*, which has one slot, one future and one call to the backend.
 
 use super::plain::{Plain, Run, Runner};
 use super::response::{CommandResult, Response};
@@ -289,7 +289,7 @@ impl<T: Clone> Queue<T> {
         let mut completed = false;
         for (index, slot) in self.slots.iter_mut().enumerate() {
             if let State::Gathering(run, runner) = &mut slot.state {
-                let run = std::mem::replace(run, Run::Gets(Vec::new()));
+                let run = std::mem::replace(run, Run::Updates(Vec::new()));
                 slot.state = State::Running(runner.clone().start(run));
             }
 

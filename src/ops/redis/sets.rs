@@ -15,16 +15,12 @@ use std::collections::BTreeSet;
 
 type Members = BTreeSet<Bytes>;
 
-async fn members(db: &Database<impl RedisBackend>, key: &Bytes) -> Result<Members, Response> {
-    as_set(db.get(key).await?)
-}
-
-/// Like [`members`], but may omit those that the command does not name.
+/// The members of a set. May omit those that the command does not name.
 async fn named_members(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Result<Members, Response> {
     as_set(db.sample(&args[1], &args[2..]).await?)
 }
 
-fn as_set(found: Option<Found>) -> Result<Members, Response> {
+pub(super) fn as_set(found: Option<Found>) -> Result<Members, Response> {
     match found.map(|found| found.value) {
         None => Ok(Members::new()),
         Some(Some(Value::Set(members))) => Ok(members.iter().collect()),
@@ -44,11 +40,6 @@ pub(super) fn sadd(args: &[Bytes]) -> Result<Update, Response> {
 /// `SREM key member …`: returns the number of members removed.
 pub(super) fn srem(args: &[Bytes]) -> Result<Update, Response> {
     Ok(Update::RemoveMembers(args[2..].iter().cloned().collect()))
-}
-
-/// `SMEMBERS key`.
-pub(super) async fn smembers(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    Ok(Response::Set(members(db, &args[1]).await?.into_iter().map(Response::Bulk).collect()))
 }
 
 /// `SISMEMBER key member`.

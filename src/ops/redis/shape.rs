@@ -6,7 +6,7 @@
 use super::backend::RedisBackend;
 use super::database::Database;
 use super::response::{Response, wrong_type};
-use crate::message::{Condition, Found, KeyOperation, Transaction, Value, ValueType};
+use crate::message::{Condition, Detail, Found, KeyOperation, Transaction, Value, ValueType};
 use crate::ops::{Backend, Part, unexpected_reply};
 use bytes::Bytes;
 
@@ -57,7 +57,9 @@ impl Shape {
         let sample = Part::SUMMARY.of(key).returning_value();
         let guard = KeyOperation { conditions, last_writer_wins: true, ..sample };
 
-        let outcome = db.transact(Transaction::new([guard].into_iter().chain(operations)).accepting_abridged()).await?;
+        let outcome = db
+            .transact(Transaction::new([guard].into_iter().chain(operations)).accepting_abridged().with_detail(Detail::FailedValue))
+            .await?;
         match &outcome.results[..] {
             [.., last] if outcome.succeeded() => Ok(Attempt::Applied(last.number)),
             [] => Err(unexpected_reply().into()),

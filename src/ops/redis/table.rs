@@ -8,6 +8,7 @@ use super::command::Handler::{self, Flush, Read, Scan, Script, Transaction, Writ
 use super::command::Keys::{self, All, Counted, First, Pairs};
 use super::command::{Command, Local};
 use super::multi::{self, Control};
+use super::plain::ReadAs;
 use super::property::Flag::{
     self, Introspection, NoAuth, NoBlock, NotQueued, OneTransaction, ReadOnlyScript, ScriptByDigest, SeveralReads, WhileSubscribed,
 };
@@ -35,6 +36,13 @@ macro_rules! run_staged {
 macro_rules! update {
     ($parse:path) => {
         |db, args| Box::pin(async move { db.update(&args[1], $parse(&args)?).await })
+    };
+}
+
+/// The handler of a command that reads its whole key.
+macro_rules! read {
+    ($read_as:path) => {
+        |db, args| Box::pin(async move { $read_as.reply(db.get(&args[1]).await?) })
     };
 }
 
@@ -182,7 +190,8 @@ impl<B: RedisBackend> Command<B> {
         refuse("georadiusbymember", unsupported::SORTED),
         refuse("geosearch", unsupported::SORTED),
         refuse("geosearchstore", unsupported::SORTED),
-        command("get", Strings, 2, First, Read(run!(strings::get)), "Returns the value of a key.").plain(PlainForm::Get),
+        command("get", Strings, 2, First, Read(run!(strings::get)), "Returns the value of a key.")
+            .plain(PlainForm::Get(ReadAs::Text)),
         refuse("getbit", unsupported::BITS),
         command("getdel", Strings, 2, First, Write(run!(atomic::getdel)), "Deletes a key and returns its value."),
         command("getex", Strings, -2, First, Write(run!(atomic::getex)), "Returns a value and optionally changes its expiry."),
@@ -199,7 +208,8 @@ impl<B: RedisBackend> Command<B> {
         refuse_in("hexpireat", Hashes, unsupported::FIELD_EXPIRY),
         refuse_in("hexpiretime", Hashes, unsupported::FIELD_EXPIRY),
         command("hget", Hashes, 3, First, Read(run!(hashes::hget)), "Returns the value of a field.").members(Members::First),
-        command("hgetall", Hashes, 2, First, Read(run!(hashes::hgetall)), "Returns the fields and values of a hash."),
+        command("hgetall", Hashes, 2, First, Read(read!(ReadAs::Hash)), "Returns the fields and values of a hash.")
+            .plain(PlainForm::Get(ReadAs::Hash)),
         refuse_in("hgetdel", Hashes, unsupported::HASH),
         refuse_in("hgetex", Hashes, unsupported::HASH),
         command("hincrby", Hashes, 4, First, Write(run!(hashes::hincrby)), "Increments a field atomically.")
@@ -207,7 +217,8 @@ impl<B: RedisBackend> Command<B> {
             .type_guard(TypeGuard::Always),
         command("hincrbyfloat", Hashes, 4, First, Write(run_staged!(floats::hincrbyfloat)), "Adds a float to a field atomically.")
             .members(Members::First),
-        command("hkeys", Hashes, 2, First, Read(run!(hashes::hkeys)), "Returns the fields of a hash."),
+        command("hkeys", Hashes, 2, First, Read(read!(ReadAs::FieldNames)), "Returns the fields of a hash.")
+            .plain(PlainForm::Get(ReadAs::FieldNames)),
         command("hlen", Hashes, 2, First, Read(run!(hashes::hlen)), "Returns the number of fields in a hash."),
         command("hmget", Hashes, -3, First, Read(run!(hashes::hmget)), "Returns the values of several fields.")
             .members(Members::All),
@@ -231,7 +242,8 @@ impl<B: RedisBackend> Command<B> {
         command("hstrlen", Hashes, 3, First, Read(run!(hashes::hstrlen)), "Returns the length of a field's value in bytes.")
             .members(Members::First),
         refuse_in("httl", Hashes, unsupported::FIELD_EXPIRY),
-        command("hvals", Hashes, 2, First, Read(run!(hashes::hvals)), "Returns the values of a hash."),
+        command("hvals", Hashes, 2, First, Read(read!(ReadAs::FieldValues)), "Returns the values of a hash.")
+            .plain(PlainForm::Get(ReadAs::FieldValues)),
         command("incr", Strings, 2, First, Write(update!(counters::incr)), "Increments a number by one.")
             .plain(PlainForm::Update(counters::incr))
             .type_guard(TypeGuard::Always),
@@ -387,7 +399,8 @@ impl<B: RedisBackend> Command<B> {
             .members(Members::All),
         refuse("slaveof", unsupported::SERVER),
         refuse("slowlog", unsupported::SERVER),
-        command("smembers", Sets, 2, First, Read(run!(sets::smembers)), "Returns the members of a set."),
+        command("smembers", Sets, 2, First, Read(read!(ReadAs::Set)), "Returns the members of a set.")
+            .plain(PlainForm::Get(ReadAs::Set)),
         command(
             "smismember",
             Sets,

@@ -12,21 +12,30 @@ pub(in crate::peer) struct PendingAck {
     applied: Applied,
     /// The LSN that must be durable before it is sent.
     after: Lsn,
-    /// Whether it can be coalesced: it has no per-write payload and waits for no forced sync.
-    can_coalesce: bool,
+    class: AckClass,
+}
+
+/// Only acks of one class are coalesced, so that none waits for a sync that it does not need.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::peer) enum AckClass {
+    Plain,
+    /// It waits for a sync in every sync mode.
+    Synced,
+    /// It has a payload of its own, or paces an upload.
+    Alone,
 }
 
 impl Outgoing {
     /// Queues the response to one write, for sending once the WAL is durable up to `after`.
     #[inline(always)]
-    pub fn queue_ack(&mut self, to: MemberId, applied: Applied, after: Lsn, can_coalesce: bool) {
+    pub fn queue_ack(&mut self, to: MemberId, applied: Applied, after: Lsn, class: AckClass) {
         // Coalesce only with the latest ack, so that two responses to one operation stay in order.
         match self.acks.iter_mut().rfind(|last| last.to == to) {
-            Some(last) if can_coalesce && last.can_coalesce && last.applied.complete == applied.complete => {
+            Some(last) if class != AckClass::Alone && last.class == class && last.applied.complete == applied.complete => {
                 last.applied.operations.push(applied.operations[0]);
                 last.after = last.after.max(after);
             }
-            _ => self.acks.push(PendingAck { to, applied, after, can_coalesce }),
+            _ => self.acks.push(PendingAck { to, applied, after, class }),
         }
     }
 

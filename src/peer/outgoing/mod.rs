@@ -5,6 +5,7 @@ mod durability_queue;
 mod groups;
 mod lock_use;
 
+pub(super) use acks::AckClass;
 pub(crate) use durability_queue::DurabilityQueue;
 pub(super) use groups::{Groups, Part};
 pub(super) use lock_use::{Announcements, LockUse};

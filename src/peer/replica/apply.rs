@@ -9,6 +9,7 @@ use crate::message::{
 };
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
+use crate::peer::outgoing::AckClass;
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{ApplyOutcome, DedupEntry, KeyState, LookupHint, Store, StoreError};
 use crate::vclock::version::Version;
@@ -177,7 +178,7 @@ impl Replica {
         if let Some(outcome) = self.replace_in_steps(partition, apply, dedup_entry, method)? {
             return Ok(outcome);
         }
-        Ok(apply_general(cx, &mut self.store, self.started_ms, partition, apply, dedup_entry)?)
+        Ok(apply_general(cx, &mut self.store, self.started_ms, partition, lookup, apply, dedup_entry)?)
     }
 
     /// Stores an entry as a hint for its targets.
@@ -251,8 +252,14 @@ impl Replica {
             return;
         }
 
-        let can_coalesce = applied.uncovered.is_empty() && !apply.needs_sync() && !is_internal_key(&apply.key);
-        cx.outgoing.queue_ack(to, applied, after, can_coalesce);
+        let class = if !applied.uncovered.is_empty() || is_internal_key(&apply.key) {
+            AckClass::Alone
+        } else if apply.needs_sync() {
+            AckClass::Synced
+        } else {
+            AckClass::Plain
+        };
+        cx.outgoing.queue_ack(to, applied, after, class);
     }
 
     /// Queues the rejection of a write, with a human-readable reason.
@@ -268,7 +275,7 @@ impl Replica {
         if to == cx.cluster.me() {
             self.send_loopback(cx, Message::Applied(applied), Lsn(0));
         } else {
-            cx.outgoing.queue_ack(to, applied, Lsn(0), false);
+            cx.outgoing.queue_ack(to, applied, Lsn(0), AckClass::Alone);
         }
     }
 }
@@ -279,6 +286,7 @@ fn apply_general(
     store: &mut Store,
     started_ms: u64,
     partition: PartitionId,
+    lookup: LookupHint,
     Apply { key, entry, naming, .. }: &Apply,
     dedup_entry: Option<&DedupEntry>,
 ) -> Result<ApplyOutcome, StoreError> {
@@ -291,9 +299,10 @@ fn apply_general(
         return Ok(outcome);
     }
 
+    let lookup = store.refresh_lookup(partition, key, lookup);
     let reported = match naming {
-        DotReport::Nothing if store.is_collection(partition, key) => Some(Selection::default()),
-        DotReport::Of(filter) if store.is_collection(partition, key) => Some(select_scope(&filter.scope)),
+        DotReport::Nothing if store.is_collection_at(partition, key, lookup) => Some(Selection::default()),
+        DotReport::Of(filter) if store.is_collection_at(partition, key, lookup) => Some(select_scope(&filter.scope)),
         _ => None,
     };
 
@@ -304,7 +313,7 @@ fn apply_general(
     };
     match reported.filter(|_| cx.cluster.last_protocols().all(is_upgraded)) {
         Some(reported) => store.apply_patch(partition, (key, &reported), entry, dedup_entry, monotonic_ms),
-        None => store.apply_entry(partition, key, entry, dedup_entry),
+        None => store.apply_entry(partition, key, lookup, entry, dedup_entry),
     }
 }
 
@@ -320,6 +329,7 @@ fn dots_to_report(apply: &Apply, outcome: &ApplyOutcome) -> Dots {
     let KeyState::Entry(entry) = &outcome.held else { return Dots::new() };
     match &apply.naming {
         DotReport::Nothing => Dots::new(),
+        DotReport::Of(filter) if entry.dots().eq(filter.dots.iter().copied()) => Dots::new(),
         DotReport::Rest => match unpack(&apply.entry) {
             Ok(written) => superseded_dots(&DotFilter::for_whole_value(&written), entry),
             Err(_) => Dots::new(),

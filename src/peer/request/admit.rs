@@ -5,6 +5,7 @@ use super::local_read::reply_from_local;
 use super::locked::Locked;
 use super::operation::{Caller, Machine, Operation, PendingWrite, ReadParams, ReplyTo, send_reply};
 use super::prepare::rejection;
+use super::prior_read::PriorRead;
 use super::quorum::{read_quorum, write_quorum};
 use super::read::avoided_by_scans;
 use super::read_mode::ReadMode;
@@ -23,7 +24,7 @@ use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
 use crate::ring::{MemberId, PartitionId, routing_key};
 use crate::storage::LookupHint;
-use crate::vclock::{PROTOCOL_LIVES, SignedContext};
+use crate::vclock::{PROTOCOL_LIVES, Path, SignedContext};
 use bytes::Bytes;
 
 /// A rejection before the request had any effect: the kind, the message and the retry delay in milliseconds.
@@ -195,6 +196,14 @@ impl Requests {
             // No Redis command uses the context of a receipt.
             wants_context: write.wants_context && locked.is_none(),
         };
+
+        // The grant of its lock can replace the read that precedes a change of expiry.
+        let majority = route.owners().len() / 2 + 1;
+        let mut has_read = needs_majority
+            && signed.is_none()
+            && locked.is_some_and(|locked| locked.confirms(cx, replica, partition, &write.key, majority, lookup));
+        mutant!(ExpiryTrustsLock, has_read = needs_majority && locked.is_some());
+
         let pending = PendingWrite {
             partition,
             key: write.key,
@@ -205,7 +214,7 @@ impl Requests {
             expiry_ms,
             kept: write.expiry.kept(),
             id,
-            caught_up: None,
+            caught_up: has_read.then(|| Box::new((Path::ROOT, PriorRead::Majority))),
             expiry_rewrite: None,
             first_attempt,
         };
@@ -247,7 +256,8 @@ impl Requests {
 
         if let Some(locked) = locked.filter(|_| is_local) {
             params.precedes_write = true;
-            if locked.confirms(cx, replica, &params, lookup) && reply_from_local(cx, replica, &params, lookup) {
+            let is_confirmed = params.must_see.is_none() && locked.confirms(cx, replica, partition, &params.key, params.r, lookup);
+            if is_confirmed && reply_from_local(cx, replica, &params, lookup) {
                 return Ok(());
             }
         }

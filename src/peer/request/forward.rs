@@ -155,7 +155,7 @@ impl Requests {
         self.forwarded_transactions += 1;
 
         let message = match ticket {
-            Some(ticket) => ConsensusMessage::Attempt { id, transaction, ticket, lock },
+            Some(ticket) => ConsensusMessage::Attempt { id, detail: transaction.detail, transaction, ticket, lock },
             None => ConsensusMessage::Forward { id, transaction },
         };
         cx.send_consensus([target], message);

@@ -1,13 +1,13 @@
 //! Requests that run under the lock of their key (see `peer::lock`).
 
-use super::operation::ReadParams;
 use crate::broken::mutant;
 use crate::message::{Expire, Get, Put, Remove, Request, Update};
 use crate::peer::env::Cx;
 use crate::peer::outgoing::LockUse;
 use crate::peer::replica::Replica;
-use crate::ring::MemberId;
+use crate::ring::{MemberId, PartitionId};
 use crate::storage::LookupHint;
+use bytes::Bytes;
 
 /// The circumstances of a request under a lock.
 #[derive(Clone, Copy, Debug)]
@@ -39,14 +39,22 @@ impl Locked {
         })
     }
 
-    /// True if the lock server has the same state as this owner. Its grant was then the other response of a majority read.
-    pub(super) fn confirms(&self, cx: &Cx<'_>, replica: &mut Replica, read: &ReadParams, lookup: LookupHint) -> bool {
+    /// True if the lock server has the same state as this owner. Its grant was then the other response of a read of `r`.
+    pub(super) fn confirms(
+        &self,
+        cx: &Cx<'_>,
+        replica: &mut Replica,
+        partition: PartitionId,
+        key: &Bytes,
+        r: usize,
+        lookup: LookupHint,
+    ) -> bool {
         let Some((server, digest)) = self.digest else { return false };
-        let is_other_owner = server != cx.cluster.me() && cx.cluster.owners_of(read.partition).contains(&server);
-        let is_quorum = read.r == 2 && read.must_see.is_none() && is_other_owner;
+        let is_other_owner = server != cx.cluster.me() && cx.cluster.owners_of(partition).contains(&server);
+        let is_quorum = r == 2 && is_other_owner;
 
         mutant!(LockDigestUnread, return is_quorum);
-        is_quorum && replica.digest_at(cx.cluster, read.partition, &read.key, lookup) == Some(digest)
+        is_quorum && replica.digest_at(cx.cluster, partition, key, lookup) == Some(digest)
     }
 }
 

@@ -141,7 +141,7 @@ impl Requests {
         lookup: LookupHint,
     ) {
         let partition = pending.partition;
-        if matches!(pending.intent, Intent::Expire { .. }) && pending.first_attempt.is_none() {
+        if matches!(pending.intent, Intent::Expire { .. }) && pending.first_attempt.is_none() && pending.caught_up.is_none() {
             // An expiry applies to every acknowledged write, so it reads a majority.
             self.read_first(cx, replica, caller, pending, Path::ROOT, PriorRead::Majority);
             return;

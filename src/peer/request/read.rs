@@ -168,7 +168,9 @@ impl Requests {
         }
 
         // A write of this peer needs the merged context too, which is not compared.
-        let is_stale = || matches!(operation.to, ReplyTo::Write(_)) || !read.is_current(cx.cluster.me(), merged);
+        let lacks_context = || !merged.entry.context().is_subset_of(replica.store().clock(cx.cluster.partition_of(read.key())));
+        let is_stale =
+            || (matches!(operation.to, ReplyTo::Write(_)) && lacks_context()) || !read.is_current(cx.cluster.me(), merged);
         if options.precedes_write && partial.is_none() && is_stale() {
             let apply = Apply::new(OperationId(0), read.key().clone(), pack(&merged.entry));
             replica.apply_all(cx, cx.cluster.me(), &[apply], &[]);

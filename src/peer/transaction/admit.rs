@@ -1,7 +1,6 @@
 //! The checks that a transaction passes at the peer that receives it, and at its proposer.
 
 use super::in_flight::InFlight;
-use crate::consensus::Votes;
 use crate::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
 use crate::message::{Failure, FailureKind, KeyOperation, Transaction, is_record_key};
 use crate::peer::cluster::Cluster;
@@ -88,7 +87,9 @@ pub(super) fn check_proposer(
 /// True if enough replicas are reachable for a round.
 pub(super) fn has_quorum(cluster: &Cluster, partition: PartitionId) -> bool {
     let route = cluster.route(partition);
-    route.writers().filter(|member| can_take_part(cluster, *member)).collect::<Votes>().is_quorum(route)
+    let has_majority =
+        |owners: &[MemberId]| owners.iter().filter(|owner| can_take_part(cluster, **owner)).nth(owners.len() / 2).is_some();
+    has_majority(route.owners()) && route.joint_owners().is_none_or(has_majority)
 }
 
 pub(super) fn no_quorum(cluster: &Cluster, partition: PartitionId) -> Failure {

@@ -197,8 +197,8 @@ impl Transactions {
                     self.start_forwarded(cx, replica, requests, call);
                 }
             }
-            ConsensusMessage::Attempt { id, transaction, ticket, lock } => {
-                let call = self.open_forwarded(cx, requests, from, id, transaction);
+            ConsensusMessage::Attempt { id, transaction, ticket, lock, detail } => {
+                let call = self.open_forwarded(cx, requests, from, id, transaction.with_detail(detail));
                 let lock = lock.map_or(CallLock::None, CallLock::Needed);
                 self.start_forwarded(cx, replica, requests, PendingCall { ticket: Some(ticket), lock, ..call });
             }

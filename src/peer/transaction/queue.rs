@@ -56,6 +56,7 @@ impl CallQueue {
 
     /// Selects the calls of the next round, starting with any that the last one left.
     pub fn begin_read(&mut self) -> &[PendingCall] {
+        self.reading.reserve_exact(self.waiting.len().min(TRANSACTION_OPERATIONS_MAX));
         let mut operations: usize = self.reading.iter().map(|call| call.transaction.operations.len()).sum();
         while let Some(call) =
             self.waiting.pop_front_if(|call| operations + call.transaction.operations.len() <= TRANSACTION_OPERATIONS_MAX)
@@ -80,6 +81,7 @@ impl CallQueue {
         self.idleness.forget_idle_senders(receipts, now_ms);
         receipts.close(std::mem::take(&mut self.closed));
 
+        self.evaluated.reserve_exact(self.reading.len());
         let mut calls = std::mem::take(&mut self.reading).into_iter().peekable();
         let mut refused = Vec::new();
         let mut is_first = true;

@@ -4,7 +4,7 @@
 
 use crate::broken::mutant;
 use crate::consensus::{ConsensusMessage, ReadRequest, ReadResponse, Votes};
-use crate::coordinator::{MergedKey, select_operation};
+use crate::coordinator::{MergedKey, MergedKeys, select_operation};
 use crate::membership::paxos::Ballot;
 use crate::message::{OperationId, PROTOCOL_PARTIAL_READS, Recipients, is_record_key};
 use crate::peer::cluster::Cluster;
@@ -164,7 +164,7 @@ impl QuorumRead {
         is_exhausted.then(|| self.refusals.values().next().map_or(TOO_FEW_VOTERS, String::as_str))
     }
 
-    pub fn into_keys(self) -> BTreeMap<Bytes, MergedKey> {
+    pub fn into_keys(self) -> MergedKeys {
         let keys = self.request.keys.into_iter().map(|(key, _)| key);
         let merged = self.merged.into_iter().flatten().map(|(merged, _)| merged);
         keys.zip(merged).collect()

@@ -62,7 +62,7 @@ struct SentRequest {
 
 #[derive(Debug)]
 pub(super) struct Rounds {
-    partition: PartitionId,
+    pub partition: PartitionId,
     proposer: Proposer,
     calls: CallQueue,
     barrier: Barrier,
@@ -224,10 +224,12 @@ impl Rounds {
     pub fn poll(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, in_flight: &mut InFlight) -> Option<u64> {
         self.calls.give_up_until(cx, in_flight, cx.now.monotonic_ms, "the key's owners did not agree in time");
 
+        let mut has_route = false;
         let wake_ms = loop {
-            if let Break(wake_ms) = self.step(cx, replica, in_flight) {
+            if let Break(wake_ms) = self.step(cx, replica, in_flight, has_route) {
                 break wake_ms;
             }
+            has_route = true;
         };
 
         if let Some((ballot, _)) = self.unsettled.take_if(|(_, due_ms)| *due_ms <= cx.now.monotonic_ms) {
@@ -238,7 +240,8 @@ impl Rounds {
         [wake_ms, self.calls.next_deadline(), self.unsettled.map(|(_, due_ms)| due_ms)].into_iter().flatten().min()
     }
 
-    fn step(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, in_flight: &mut InFlight) -> Flow {
+    /// `has_route` is true if an earlier step of this poll has checked the route.
+    fn step(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, in_flight: &mut InFlight, has_route: bool) -> Flow {
         let has_work = self.has_work();
         match self.proposer.stage() {
             // The responses so far would be outdated by the next call.
@@ -250,7 +253,7 @@ impl Rounds {
                 self.read = None;
                 Break(None)
             }
-            _ if !self.check_route(cx, in_flight) => Break(None),
+            _ if !has_route && !self.check_route(cx, in_flight) => Break(None),
             _ if cx.now.monotonic_ms < self.paused_until_ms => Break(Some(self.paused_until_ms)),
             Stage::Idle => {
                 in_flight.stats.prepares += 1;

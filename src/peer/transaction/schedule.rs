@@ -11,9 +11,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Default, Debug)]
 pub(super) struct Schedule {
-    slots: BTreeMap<PartitionId, Box<Slot>>,
-    /// Partitions with an input since their last poll.
-    dirty: BTreeSet<PartitionId>,
+    /// Indexed by partition.
+    slots: Vec<Option<Box<Slot>>>,
+    /// Partitions with an input since their last poll, possibly repeated.
+    dirty: Vec<PartitionId>,
     timers: BTreeSet<(u64, PartitionId)>,
     /// Running commits, by their first operation id.
     commits: BTreeMap<OperationId, PartitionId>,
@@ -30,27 +31,32 @@ struct Slot {
 impl Schedule {
     /// A partition's rounds. Marks them for the next poll, because the caller passes them an input.
     pub fn get(&mut self, partition: PartitionId) -> Option<&mut Rounds> {
-        let slot = self.slots.get_mut(&partition)?;
-        self.dirty.insert(partition);
+        let slot = self.slots.get_mut(usize::from(partition.0))?.as_mut()?;
+        self.dirty.push(partition);
         Some(&mut slot.rounds)
     }
 
     pub fn get_or_create(&mut self, partition: PartitionId, store: &Store) -> &mut Rounds {
-        self.dirty.insert(partition);
+        let index = usize::from(partition.0);
+        if index >= self.slots.len() {
+            self.slots.resize_with(index + 1, || None);
+        }
+
+        self.dirty.push(partition);
         let new = || Box::new(Slot { rounds: Rounds::new(partition, store), timer_ms: None, commit_id: None });
-        &mut self.slots.entry(partition).or_insert_with(new).rounds
+        &mut self.slots[index].get_or_insert_with(new).rounds
     }
 
     pub fn for_each(&mut self, input: fn(&mut Rounds)) {
-        self.dirty.extend(self.slots.keys());
-        for slot in self.slots.values_mut() {
+        for slot in self.slots.iter_mut().flatten() {
+            self.dirty.push(slot.rounds.partition);
             input(&mut slot.rounds);
         }
     }
 
     /// The partitions with unanswered transactions.
     pub fn with_calls(&self) -> impl Iterator<Item = PartitionId> {
-        self.slots.iter().filter(|(_, slot)| slot.rounds.has_calls()).map(|(partition, _)| *partition)
+        self.slots.iter().flatten().filter(|slot| slot.rounds.has_calls()).map(|slot| slot.rounds.partition)
     }
 
     /// Returns false if the ack belongs to no running commit.
@@ -79,10 +85,12 @@ impl Schedule {
         let now_ms = cx.now.monotonic_ms;
         let due = self.timers.iter().take_while(|(due_ms, _)| *due_ms <= now_ms);
         self.dirty.extend(due.map(|(_, partition)| *partition));
+        self.dirty.sort_unstable();
+        self.dirty.dedup();
 
         let mut passed = Vec::new();
-        while let Some(partition) = self.dirty.pop_first() {
-            let slot = self.slots.get_mut(&partition).expect("slots are never removed");
+        for partition in self.dirty.drain(..) {
+            let slot = self.slots[usize::from(partition.0)].as_mut().expect("slots are never removed");
             let wake_ms = slot.rounds.poll(cx, replica, in_flight);
 
             // An early poll is harmless, so a pending timer is never postponed.

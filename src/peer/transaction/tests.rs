@@ -3,8 +3,8 @@
 use crate::limits::{TRANSACTION_OPERATIONS_MAX, VALUE_BYTES_MAX};
 use crate::message::snapshot::tests::object_snapshot;
 use crate::message::{
-    Condition, Expiry, FailureKind, Get, KeyOperation, KeySnapshot, Mutation, Quorum, Reply, Request, RestoreMode, Restored,
-    Transaction, TransactionOutcome,
+    Condition, Detail, Expiry, FailureKind, Get, KeyOperation, KeySnapshot, Mutation, Quorum, Reply, Request, RestoreMode,
+    Restored, Transaction, TransactionOutcome,
 };
 use crate::peer::testing::*;
 
@@ -60,6 +60,46 @@ fn a_false_condition_or_an_error_undoes_earlier_operations() {
     assert_eq!(read(cluster, 1, "{t}a"), None);
     assert_eq!(cluster.transact(0, with_second(on("{t}a").then(Mutation::Append(bytes("y"))))).unwrap().results[1].number, Some(2));
     assert_eq!(read(cluster, 1, "{t}a"), text("xy"));
+}
+
+#[test]
+fn results_have_only_the_requested_detail() {
+    let cluster = &mut cluster(3);
+    let proposer = cluster.owners("k")[0];
+    run(cluster, proposer, on("k").then(write("0")));
+
+    for (detail, condition, has_value, has_receipt) in [
+        (Detail::Full, Condition::Present, true, true),
+        (Detail::Values, Condition::Present, true, false),
+        (Detail::FailedValue, Condition::Present, false, false),
+        (Detail::FailedValue, Condition::Absent, true, false),
+    ] {
+        let operation = on("k").when(condition).then(Mutation::Add(1)).returning_value();
+        let outcome = cluster.transact(proposer, Transaction::new([operation]).with_detail(detail)).unwrap();
+        let result = &outcome.results[0];
+        assert_eq!((result.previous.is_some(), result.receipt.is_some()), (has_value, has_receipt), "{detail:?}");
+        assert_eq!(result.number.is_some(), outcome.succeeded());
+    }
+    assert_eq!(read(cluster, proposer, "k"), text("3"));
+}
+
+#[test]
+fn an_expired_value_needs_its_own_delete_unless_the_write_replaces_it() {
+    let document = |json| Body::Json(bytes(json));
+    for (mutation, deltas) in
+        [(Mutation::Put(document(r#"{"b":1}"#), Expiry::Never), 1), (Mutation::Merge(bytes(r#"{"b":1}"#), Expiry::Never), 2)]
+    {
+        let cluster = &mut cluster(3);
+        run(cluster, 0, on("k").then(Mutation::Put(document(r#"{"a":1}"#), Expiry::After(100))));
+        cluster.wait(1_000);
+        assert!(run(cluster, 0, on("k").when(Condition::Absent).then(mutation)).succeeded());
+
+        for peer in (0..3).map(|node| cluster.peer(node)) {
+            let partition = peer.env.cluster.partition_of(b"k");
+            assert_eq!(peer.store().register(partition).unsettled().len(), deltas);
+            assert_eq!(peer.store().expiring_keys(), 0);
+        }
+    }
 }
 
 #[test]

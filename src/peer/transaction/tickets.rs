@@ -10,14 +10,13 @@ use crate::peer::cluster::health::Purpose;
 use crate::peer::env::Cx;
 use crate::ring::PartitionId;
 use crate::storage::Store;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 #[derive(Default, Debug)]
 pub(super) struct Tickets {
-    series: BTreeMap<PartitionId, Series>,
-    /// The partitions in which a ticket has closed since the last one was issued.
-    unreported: BTreeSet<PartitionId>,
-    /// When to report those (monotonic milliseconds).
+    /// Indexed by partition.
+    series: Vec<Series>,
+    /// When to report the series that have gone idle (monotonic milliseconds).
     due_ms: Option<u64>,
 }
 
@@ -25,6 +24,8 @@ pub(super) struct Tickets {
 struct Series {
     next: u64,
     closed: Closed,
+    /// True if a ticket has closed since the last one was issued or reported.
+    is_unreported: bool,
 }
 
 impl Series {
@@ -36,16 +37,22 @@ impl Series {
 
 impl Tickets {
     pub fn issue(&mut self, store: &Store, partition: PartitionId) -> Ticket {
-        self.unreported.remove(&partition);
-        let series = self.series.entry(partition).or_default();
+        let index = usize::from(partition.0);
+        if index >= self.series.len() {
+            self.series.resize_with(index + 1, Series::default);
+        }
+
+        let series = &mut self.series[index];
+        series.is_unreported = false;
         let ticket = series.next_ticket(store);
         series.next += 1;
         ticket
     }
 
     pub fn close(&mut self, partition: PartitionId, ticket: &Ticket, now_ms: u64) {
-        self.series.entry(partition).or_default().closed.insert(ticket.number);
-        self.unreported.insert(partition);
+        let series = &mut self.series[usize::from(partition.0)];
+        series.closed.insert(ticket.number);
+        series.is_unreported = true;
         self.due_ms.get_or_insert(now_ms + CHECK_MS);
     }
 
@@ -61,8 +68,9 @@ impl Tickets {
         }
 
         mutant!(IdleSenderKeepsReceipts, return);
-        for partition in std::mem::take(&mut self.unreported) {
-            let ticket = self.series[&partition].next_ticket(store);
+        for (series, partition) in self.series.iter_mut().zip((0..).map(PartitionId)).filter(|(series, _)| series.is_unreported) {
+            series.is_unreported = false;
+            let ticket = series.next_ticket(store);
             let has_receipts = |owner| cx.cluster.protocol_of(owner) >= Some(PROTOCOL_RECEIPTS);
             let proposer = cx.health().best_owner(partition, Purpose::Transaction, has_receipts);
             cx.send_consensus(proposer, ConsensusMessage::Idle { partition: partition.0, ticket });

@@ -78,7 +78,7 @@ impl Updates {
                 Locking::Acquire if may_hand_over && let Some(owner) = runners.locks.handover_target(cx, machine.key()) => {
                     Lock::Owner(owner)
                 }
-                Locking::Acquire => Lock::Own(runners.locks.acquire_for_update(cx, id, machine.key(), !machine.is_writing())),
+                Locking::Acquire => Lock::Own(runners.locks.acquire_for_update(cx, id, machine.key(), machine.reads())),
             };
             if !matches!(lock, Lock::Own(_)) {
                 self.run_step(cx, runners, id, LookupHint::default(), None);
@@ -94,7 +94,7 @@ impl Updates {
         if grants.len() > 1 && cx.cluster.topology().is_some() {
             lookups = runners.replica.store().prefetch(grants.iter().map(|grant| {
                 let machine = &self.running.get(grant.update)?.machine;
-                Some((grant.partition, &machine.key()[..], !machine.is_writing()))
+                Some((grant.partition, &machine.key()[..], machine.reads()))
             }));
         }
 

@@ -1,7 +1,7 @@
 //! Executes the peer's effects.
 
 use super::{Driver, LinkState};
-use crate::message::{Message, Recipients};
+use crate::message::Message;
 use crate::peer::{Effect, Origin, PeerMessage, Response};
 use crate::ring::MemberId;
 use crate::server::connection::{Connection, queue_for_all};
@@ -97,15 +97,13 @@ impl Driver {
         to: &[MemberId],
         encode: &dyn Fn(&mut BytesMut) -> Result<(), WireError>,
     ) {
-        let mut to = Recipients::from_slice(to);
-        to.retain(|member| self.links.get(member).is_some_and(|link| kind.is_in(link.protocol)));
-        self.send_frame(&to, encode);
+        self.send_frame(to, |protocol| kind.is_in(protocol), encode);
     }
 
     /// Small messages to one member share a frame, if its protocol allows.
     fn send_data(&mut self, to: &[MemberId], message: &Message) {
         if !self.record.encode(message) {
-            return self.send_frame(to, |out| wire::encode_message(message, out));
+            return self.send_frame(to, |_| true, |out| wire::encode_message(message, out));
         }
         for (member, LinkState { connection, protocol, .. }) in to.iter().filter_map(|member| self.links.get_key_value(member)) {
             let needs_flush = if ExtensionKind::Batch.is_in(*protocol) {
@@ -133,9 +131,14 @@ impl Driver {
     }
 
     /// Skips members without a link: the peer has had a `LinkDown` for them and uses other replicas.
-    fn send_frame(&mut self, to: &[MemberId], encode: impl Fn(&mut BytesMut) -> Result<(), WireError>) {
+    fn send_frame(
+        &mut self,
+        to: &[MemberId],
+        is_in: impl Fn(u16) -> bool,
+        encode: impl Fn(&mut BytesMut) -> Result<(), WireError>,
+    ) {
         queue_for_all(
-            to.iter().filter_map(|member| Some(&self.links.get(member)?.connection)),
+            to.iter().filter_map(|member| Some(&self.links.get(member).filter(|link| is_in(link.protocol))?.connection)),
             |out| report_oversized(to, encode(out)),
             |connection| self.unflushed.push(connection.clone()),
         );

@@ -225,14 +225,26 @@ impl Index {
         if contexts.is_empty() { DotSet::new() } else { contexts.get(key).cloned().unwrap_or_default() }
     }
 
-    /// Updates the trie, contexts and expiries for the record at `location`. Returns the previous record's location.
-    pub fn update(&mut self, partition: PartitionId, key: &Bytes, entry: &Entry, location: Location) -> Option<Location> {
+    /// Updates the trie, contexts and expiries for the record at `location`. Returns the previous record's location. `leaf` is
+    /// the key's trie position, which may be stale.
+    pub fn update(
+        &mut self,
+        partition: PartitionId,
+        key: &Bytes,
+        leaf: Option<&LeafRef>,
+        entry: &Entry,
+        location: Location,
+    ) -> Option<Location> {
         let old = if entry.live().is_empty() {
             self.partition_mut(partition).trie_mut().remove(key)
         } else {
             let slot = self.slot_of(entry, leaf_hash(key, entry, &self.hash_key), location);
             self.retain(partition, location);
-            self.partition_mut(partition).trie_mut().insert(key, slot)
+            let trie = self.partition_mut(partition).trie_mut();
+            match leaf.filter(|leaf| trie.at(leaf).is_some()) {
+                Some(leaf) => Some(trie.replace(leaf, slot)),
+                None => trie.insert(key, slot),
+            }
         };
 
         self.partition_mut(partition).set_context(key, entry.context().clone());

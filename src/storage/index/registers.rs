@@ -20,6 +20,11 @@ impl Registers {
         self.slot(partition).map_or(&BLANK, |(register, _)| register)
     }
 
+    /// `None` if the register has never been logged.
+    pub fn get_mut(&mut self, partition: PartitionId) -> Option<&mut Register> {
+        self.logged.get_mut(usize::from(partition.0))?.as_mut().map(|(register, _)| register)
+    }
+
     /// The LSN of the register's last change in this generation, or 0 if there is none.
     #[inline]
     pub fn changed_at(&self, partition: PartitionId) -> Lsn {

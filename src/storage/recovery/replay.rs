@@ -475,7 +475,7 @@ impl Replay {
                     return Ok(());
                 }
             );
-            index.update(partition, &Bytes::copy_from_slice(key), &entry, location);
+            index.update(partition, &Bytes::copy_from_slice(key), None, &entry, location);
         }
 
         mutant!(GoneUnreplayed, return Ok(()));

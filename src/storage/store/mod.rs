@@ -287,7 +287,7 @@ impl Store {
     ) -> Result<ApplyOutcome, StoreError> {
         match self.apply_plain(partition, (key, LookupHint::default()), incoming, dedup_entry) {
             Some(outcome) => Ok(outcome),
-            None => self.apply_entry(partition, key, incoming, dedup_entry),
+            None => self.apply_entry(partition, key, LookupHint::default(), incoming, dedup_entry),
         }
     }
 
@@ -371,6 +371,7 @@ impl Store {
         &mut self,
         partition: PartitionId,
         key: &Bytes,
+        lookup: LookupHint,
         incoming: &Bytes,
         dedup_entry: Option<&DedupEntry>,
     ) -> Result<ApplyOutcome, StoreError> {
@@ -380,21 +381,23 @@ impl Store {
 
         let deletes_plain = incoming.live().is_empty()
             && matches!(self.index.locate_with_dot(partition, key), Some((_, Some(dot))) if incoming.context().contains(dot));
-        let replaces_all = deletes_plain || self.replaces_collection(partition, key, &incoming)?;
-        let (before, position) =
-            if replaces_all { (self.read_context(partition, key), Lsn(0)) } else { self.read(partition, key)? };
+        let replaces_all = deletes_plain
+            || (self.is_collection_at(partition, key, lookup) && self.replaces_collection(partition, key, &incoming)?);
+        let (mut entry, position, _) =
+            if replaces_all { (self.read_context(partition, key), Lsn(0), 0) } else { self.read_at(partition, key, lookup)? };
 
         let bytes = |entry: &Entry| {
             entry.live().iter().map(|version| version.value.len() + version.path.as_bytes().len() + 64).sum::<usize>()
         };
-        if bytes(&before) + bytes(&incoming) > RECORD_BYTES_MAX / 2 {
+        if bytes(&entry) + bytes(&incoming) > RECORD_BYTES_MAX / 2 {
             let message = "the merged entry exceeds the log record size limit: resolve the key's siblings";
             return Err(StoreError::Unreadable(message.to_string()));
         }
 
         // Report arrivals before the merge, which adds the incoming dots to the clock.
         self.note_arrival(partition, key, &incoming);
-        let mut entry = before.clone();
+        let is_new = incoming.dots().any(|dot| !self.clock(partition).contains(dot));
+        let before = (!is_new && !replaces_all).then(|| entry.clone());
         let mut claimed = None;
         mutant!(AddContext, claimed = Some(incoming.context().clone()));
         let clock = self.index.partition_mut(partition).clock_mut();
@@ -403,9 +406,12 @@ impl Store {
             clock.union_with(&claimed);
         }
 
-        let unchanged = !replaces_all && gone.is_empty() && entry.live() == before.live() && entry.context() == before.context();
-        let position =
-            if unchanged && dedup_entry.is_none() { position } else { self.put(partition, key, &entry, &gone, dedup_entry) };
+        let unchanged = before.is_some_and(|before| entry.live() == before.live() && entry.context() == before.context());
+        let position = if unchanged && dedup_entry.is_none() {
+            position
+        } else {
+            self.put_at(partition, key, lookup, &entry, &gone, dedup_entry)
+        };
         Ok(ApplyOutcome { position, held: key_state(entry), newest })
     }
 
@@ -434,11 +440,24 @@ impl Store {
 
     /// Logs a key's state and updates the index.
     fn put(&mut self, partition: PartitionId, key: &Bytes, entry: &Entry, gone: &DotSet, dedup_entry: Option<&DedupEntry>) -> Lsn {
+        self.put_at(partition, key, LookupHint::default(), entry, gone, dedup_entry)
+    }
+
+    /// Like [`Store::put`], with a prefetched lookup.
+    fn put_at(
+        &mut self,
+        partition: PartitionId,
+        key: &Bytes,
+        lookup: LookupHint,
+        entry: &Entry,
+        gone: &DotSet,
+        dedup_entry: Option<&DedupEntry>,
+    ) -> Lsn {
         self.note_cost(key, entry.live().len());
         let packed = if entry.is_empty() { Bytes::new() } else { pack(entry) };
         let (position, location) = self.append_entry(partition, key, &packed, gone, dedup_entry);
 
-        let old = self.index.update(partition, key, entry, location);
+        let old = self.index.update(partition, key, lookup.leaf.as_ref(), entry, location);
         self.collections.remove(partition, key);
         self.evict(old);
 

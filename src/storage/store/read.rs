@@ -11,7 +11,7 @@ use crate::storage::log::location::Location;
 use crate::storage::log::record::Record;
 use crate::storage::trie::{Descent, LeafRef, Slot, Trie, descend_interleaved};
 use crate::vclock::version::{Life, Version};
-use crate::vclock::{Dot, Entry, Kind, LiveDots, PackError, Path, PlainHeader, Timestamp, plain, unpack};
+use crate::vclock::{Dot, Entry, Kind, LiveDots, PackError, Path, PlainHeader, Timestamp, pack, plain, unpack};
 use bytes::{Buf, Bytes};
 use smallvec::SmallVec;
 use std::cmp::Reverse;
@@ -23,7 +23,7 @@ use std::collections::binary_heap::PeekMut;
 pub struct LookupHint {
     /// The partition of the key, if it has been looked up.
     pub partition: Option<PartitionId>,
-    leaf: Option<LeafRef>,
+    pub(super) leaf: Option<LeafRef>,
 }
 
 /// A key that is looked up.
@@ -76,7 +76,8 @@ impl Store {
             if let Some((slot, _)) = end {
                 let location = location_of(slot);
                 self.cache.prefetch(location);
-                locations.push((location, *is_read));
+                // Only a plain value is replaced without reading its record.
+                locations.push((location, *is_read || slot.flags & PLAIN == 0));
             }
         }
 
@@ -103,6 +104,12 @@ impl Store {
         }
     }
 
+    /// A hint that is not stale, for several accesses to a key of a loaded partition.
+    #[inline]
+    pub(crate) fn refresh_lookup(&self, partition: PartitionId, key: &[u8], lookup: LookupHint) -> LookupHint {
+        LookupHint { partition: Some(partition), leaf: self.slot_at(partition, key, lookup).and_then(|(_, leaf)| leaf) }
+    }
+
     /// Fast path for a key with a single plain version. Returns its metadata, its value, and the LSN that must be durable before
     /// responding. `None` for any other key or an uncached record; fall back to [`Store::read`].
     pub fn read_plain(&mut self, partition: PartitionId, key: &[u8], lookup: LookupHint) -> Option<(PlainHeader, Bytes, Lsn)> {
@@ -125,6 +132,23 @@ impl Store {
             return None;
         }
         Some((self.packed_at(location_of(slot)).ok()?, self.read_barrier(partition, location_of(slot))))
+    }
+
+    /// Like [`Store::read_packed`], but encodes a collection, unless that may take more than `bytes_max`.
+    pub(crate) fn read_encoded(
+        &mut self,
+        partition: PartitionId,
+        key: &[u8],
+        lookup: LookupHint,
+        bytes_max: usize,
+    ) -> Option<Bytes> {
+        if let Some((packed, _)) = self.read_packed(partition, key, lookup) {
+            return Some(packed);
+        }
+
+        // Its deltas can be as large as its record.
+        self.slot_at(partition, key, lookup).filter(|(slot, _)| 2 * location_of(*slot).bytes_max() <= bytes_max)?;
+        self.read_at(partition, key, lookup).ok().map(|(entry, ..)| pack(&entry))
     }
 
     /// Fails if a read of the key needs a record that is only on disk.

@@ -21,19 +21,30 @@ impl Store {
     pub fn set_register(&mut self, partition: PartitionId, register: Register) -> Lsn {
         assert!(self.index.has(partition), "a register belongs to an existing partition");
         if register != *self.register(partition) {
-            let (position, _) = self.append(&Record::register(partition, &register.encode()));
-            self.index.registers_mut().insert(partition, register, position);
-            self.flush.enable_idle_marks();
+            self.log_register(partition, register);
         }
         self.index.registers().changed_at(partition)
     }
 
-    /// Changes a register through [`Store::set_register`].
+    /// Like [`Store::set_register`], but changes the register without copying its batch.
     pub(crate) fn update_register<T>(&mut self, partition: PartitionId, change: impl FnOnce(&mut Register) -> T) -> T {
-        let mut register = self.register(partition).clone();
-        let result = change(&mut register);
-        self.set_register(partition, register);
+        assert!(self.index.has(partition), "a register belongs to an existing partition");
+        let mut blank = Register::BLANK;
+        let register = self.index.registers_mut().get_mut(partition).unwrap_or(&mut blank);
+
+        let before = register.revision();
+        let result = change(register);
+        if register.revision() != before {
+            let register = std::mem::take(register);
+            self.log_register(partition, register);
+        }
         result
+    }
+
+    fn log_register(&mut self, partition: PartitionId, register: Register) {
+        let (position, _) = self.append(&Record::register(partition, &register.encode()));
+        self.index.registers_mut().insert(partition, register, position);
+        self.flush.enable_idle_marks();
     }
 }
 

@@ -261,7 +261,7 @@ impl Parser<'_> {
         self.offset += 1;
 
         loop {
-            self.skip(|byte| !matches!(byte, b'"' | b'\\' | 0..0x20), usize::MAX);
+            self.offset += literal_bytes(&self.text[self.offset..]);
             match self.byte() {
                 Some(b'"') => break,
                 Some(b'\\') => self.offset = (self.offset + 2).min(self.text.len()),
@@ -333,5 +333,43 @@ fn sort_and_dedup<T>(mut members: Vec<(String, T)>) -> Vec<(String, T)> {
 
 /// Appends a string as JSON text.
 pub(crate) fn write_string(string: &str, out: &mut Vec<u8>) {
-    serde_json::to_writer(out, string).expect("writing to a Vec cannot fail");
+    if literal_bytes(string.as_bytes()) < string.len() {
+        serde_json::to_writer(out, string).expect("writing to a Vec cannot fail");
+        return;
+    }
+
+    out.push(b'"');
+    out.extend_from_slice(string.as_bytes());
+    out.push(b'"');
+}
+
+/// The length of the longest prefix that needs no escape in a JSON string.
+fn literal_bytes(text: &[u8]) -> usize {
+    const CHUNK_BYTES: usize = 16;
+    let is_literal = |byte: &u8| (*byte >= 0x20) & (*byte != b'"') & (*byte != b'\\');
+
+    // Without an early exit, the test of a chunk compiles to vector instructions.
+    let (chunks, _) = text.as_chunks::<CHUNK_BYTES>();
+    let whole = chunks.iter().take_while(|chunk| chunk.iter().fold(true, |all, byte| all & is_literal(byte))).count();
+    let tested = whole * CHUNK_BYTES;
+    tested + text[tested..].iter().take_while(|byte| is_literal(byte)).count()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_character_at_any_position_is_written_and_parsed_as_serde_json_does() {
+        for character in ('\0'..='\u{100}').chain(['\u{10FFFF}']) {
+            for position in 0..=34 {
+                let string = format!("{}{character}{}", "a".repeat(position), "b".repeat(34 - position));
+                let mut written = Vec::new();
+                write_string(&string, &mut written);
+
+                assert_eq!(written, serde_json::to_vec(&string).unwrap());
+                assert_eq!(normalize(&written).unwrap(), written);
+            }
+        }
+    }
 }

@@ -167,8 +167,10 @@ pub fn prepare_edit(view: &Entry, changes: &[DocumentEdit]) -> PreparedEdit {
     editor.write_empty_maps();
 
     let paths_of = |select: fn(&DocumentEdit) -> Option<&Path>| {
-        let paths: BTreeSet<&Path> = changes.iter().filter_map(select).collect();
-        paths.into_iter().cloned().collect()
+        let mut paths: Vec<Path> = changes.iter().filter_map(select).cloned().collect();
+        paths.sort();
+        paths.dedup();
+        paths
     };
     let superseded = editor.versions.iter().zip(&editor.superseded).filter(|(_, superseded)| **superseded);
     PreparedEdit {

@@ -12,6 +12,9 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use smallvec::{SmallVec, smallvec};
 
+/// Leaves repeat the names of their ancestors, which their JSON text has only once.
+const NAME_BYTES_RESERVED: usize = 32;
+
 /// A value in a response.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Value {
@@ -152,6 +155,8 @@ struct Candidate<'a> {
     versions: SmallVec<[&'a Version; 2]>,
 }
 
+type Candidates<'a> = SmallVec<[Candidate<'a>; 1]>;
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Shape {
     /// Versions of equal kind and value.
@@ -183,8 +188,8 @@ fn single_leaf<'a>(versions: &[&'a Version], depth: usize) -> Option<&'a Version
 }
 
 /// Groups a subtree's versions into candidates, ordered by lowest dot. `depth` is the encoded length of the subtree's path.
-fn candidates<'a>(versions: &[&'a Version], depth: usize) -> Vec<Candidate<'a>> {
-    let mut candidates: Vec<Candidate<'a>> = Vec::new();
+fn candidates<'a>(versions: &[&'a Version], depth: usize) -> Candidates<'a> {
+    let mut candidates = Candidates::new();
     for version in versions {
         let below = &version.path.as_bytes()[depth..];
         let is_child = below.iter().position(|byte| *byte == 0) == below.len().checked_sub(1);
@@ -260,7 +265,7 @@ impl Renderer {
 
     /// Picks the candidate to show. With several, picks the newest under last-writer-wins; otherwise records a conflict and returns
     /// `None`.
-    fn resolve<'a>(&mut self, mut candidates: Vec<Candidate<'a>>, depth: usize, last_writer_wins: bool) -> Option<Candidate<'a>> {
+    fn resolve<'a>(&mut self, mut candidates: Candidates<'a>, depth: usize, last_writer_wins: bool) -> Option<Candidate<'a>> {
         if candidates.len() <= 1 {
             return candidates.pop();
         }
@@ -289,7 +294,11 @@ impl Renderer {
             (Shape::Counter, _) => Value::Counter(sum(&candidate.versions).to_string().into()),
             (Shape::Set, _) => Value::Set(Members::new(distinct_paths(&candidate.versions).map(last_member))),
             _ => {
-                let before = std::mem::take(&mut self.out);
+                // This is the size of an object of scalars, with its quotes, colons, commas and braces.
+                let member_bytes =
+                    |version: &&Version| (version.path.as_bytes().len() - depth).min(NAME_BYTES_RESERVED) + version.value.len() + 3;
+                let capacity = 1 + candidate.versions.iter().map(member_bytes).sum::<usize>();
+                let before = std::mem::replace(&mut self.out, Vec::with_capacity(capacity));
                 self.write(candidate, depth, last_writer_wins);
                 Value::Json(std::mem::replace(&mut self.out, before).into())
             }

@@ -11,10 +11,11 @@ use super::{BLOCK_LEAVES, EXPIRY, KIND, LEAVES, LIVES, LOGICAL, PackError, ROW_F
 use crate::limits::DOCUMENT_PATH_BYTES_MAX;
 use crate::vclock::path::check_encoded;
 use crate::vclock::varint::{take, take_array, take_bytes, take_count};
-use crate::vclock::version::{Life, Version};
+use crate::vclock::version::{Life, Version, Versions};
 use crate::vclock::{Actor, Dot, DotSet, Entry, Generation, Kind, Path, Timestamp, decode_dot_set};
 use bytes::Bytes;
 use smallvec::SmallVec;
+use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::ops::Range;
 
@@ -67,6 +68,7 @@ struct Leaf {
     value: Range<usize>,
 }
 
+#[inline]
 fn header(packed: &[u8]) -> Result<Header<'_>, PackError> {
     let mut rest = packed;
     let [tag] = take_array(&mut rest)?;
@@ -88,6 +90,7 @@ fn header(packed: &[u8]) -> Result<Header<'_>, PackError> {
     Ok(Header { count, has_lives, context, after_context, rows, min_time_ms, table: table.as_chunks().0, body: rest })
 }
 
+#[inline]
 fn take_rows(rest: &mut &[u8]) -> Result<AuthorRows, PackError> {
     let mut rows = AuthorRows::new();
     for _ in 0..take_count(rest, ACTOR_BYTES_MIN)? {
@@ -134,7 +137,7 @@ impl<'a> Header<'a> {
             header: self,
             rest: &self.body[self.block_offset(block)?..],
             index: block * BLOCK_LEAVES,
-            path: Vec::new(),
+            path: Cow::Borrowed(&[]),
             life: Life::OWN,
         })
     }
@@ -166,8 +169,8 @@ struct Cursor<'h, 'a> {
     rest: &'a [u8],
     /// Index of the next leaf.
     index: usize,
-    /// Path and life of the last leaf decoded.
-    path: Vec<u8>,
+    /// Path and life of the last leaf decoded. A path that is stored whole is borrowed.
+    path: Cow<'a, [u8]>,
     life: Life,
 }
 
@@ -192,11 +195,11 @@ impl Cursor<'_, '_> {
         let length = take_count(&mut self.rest, 1)?;
         let path = take_bytes(&mut self.rest, length)?;
 
-        let order = path.cmp(self.path.as_slice());
+        // See `Path` for the cost of comparing with an empty slice.
+        let order = if self.path.is_empty() { path.len().cmp(&0) } else { path.cmp(&self.path) };
         if order != Ordering::Equal {
             check_encoded(path)?;
-            self.path.clear();
-            self.path.extend(path);
+            self.path = Cow::Borrowed(path);
         }
         Ok(order)
     }
@@ -214,8 +217,13 @@ impl Cursor<'_, '_> {
             (first, old) => first.cmp(&old),
         };
 
-        self.path.truncate(shared);
-        self.path.extend(suffix);
+        if shared == 0 {
+            self.path = Cow::Borrowed(suffix);
+        } else {
+            let path = self.path.to_mut();
+            path.truncate(shared);
+            path.extend(suffix);
+        }
         check_encoded(&self.path)?;
         Ok(order)
     }
@@ -259,57 +267,72 @@ fn take_nonzero(rest: &mut &[u8]) -> Result<u64, PackError> {
     if number == 0 { Err(PackError::Spelling) } else { Ok(number) }
 }
 
-/// Collects leaves into versions. Paths share one allocation, so they are attached at the end.
+/// Collects leaves into versions. The paths that are not slices of the entry share one allocation, so they are attached at the end.
 struct Collector<'a> {
     packed: &'a Bytes,
     /// Offset of the blocks in `packed`.
     body: usize,
+    /// The size of all distinct paths.
+    path_bytes: usize,
     paths: Vec<u8>,
-    /// Each version's range in `paths`.
-    path_ranges: Short<Range<usize>>,
-    versions: Vec<Version>,
+    /// The indexes of the versions with such a path, and its range in `paths`.
+    path_ranges: Vec<(usize, Range<usize>)>,
+    versions: Versions,
 }
 
 impl<'a> Collector<'a> {
+    #[inline]
     fn new(packed: &'a Bytes, header: &Header<'_>, capacity: usize) -> Collector<'a> {
         Collector {
             packed,
             body: packed.len() - header.body.len(),
+            path_bytes: 0,
             paths: Vec::new(),
-            path_ranges: Short::with_capacity(capacity),
-            versions: Vec::with_capacity(capacity),
+            path_ranges: Vec::new(),
+            versions: Versions::with_capacity(capacity),
         }
     }
 
     /// Makes room for this many versions in all.
     fn reserve(&mut self, count: usize) {
         self.versions.reserve(count - self.versions.len());
-        self.path_ranges.reserve(count - self.path_ranges.len());
     }
 
-    fn push(&mut self, path: &[u8], is_same_path: bool, leaf: Leaf) -> Result<(), PackError> {
-        let path_range = match self.path_ranges.last() {
-            Some(path_range) if is_same_path => path_range.clone(),
-            _ => {
-                self.paths.extend(path);
-                self.paths.len() - path.len()..self.paths.len()
-            }
-        };
-        if self.paths.len() > PATHS_BYTES_MAX {
+    /// Adds the leaf that the cursor has just returned.
+    #[inline]
+    fn push(&mut self, cursor: &Cursor<'_, '_>, is_same_path: bool, leaf: Leaf) -> Result<(), PackError> {
+        if !is_same_path || self.versions.is_empty() {
+            self.path_bytes += cursor.path.len();
+        }
+        if self.path_bytes > PATHS_BYTES_MAX {
             return Err(PackError::TooLarge);
         }
 
-        self.path_ranges.push(path_range);
+        let path = match &cursor.path {
+            Cow::Borrowed(path) => Path::from_checked(self.packed.slice_ref(path)),
+            Cow::Owned(path) => {
+                if !is_same_path || self.versions.is_empty() {
+                    self.paths.extend(path);
+                }
+                self.path_ranges.reserve(self.versions.capacity() - self.versions.len());
+                self.path_ranges.push((self.versions.len(), self.paths.len() - path.len()..self.paths.len()));
+                Path::ROOT
+            }
+        };
+
         let Leaf { dot, kind, time, expiry_ms, life, value, .. } = leaf;
         let value = self.packed.slice(self.body + value.start..self.body + value.end);
-        self.versions.push(Version { dot, path: Path::ROOT, kind, value, time, expiry_ms, life });
+        self.versions.push(Version { dot, path, kind, value, time, expiry_ms, life });
         Ok(())
     }
 
-    fn into_versions(mut self) -> Vec<Version> {
-        let paths = Bytes::from(self.paths);
-        for (version, path_range) in self.versions.iter_mut().zip(&self.path_ranges) {
-            version.path = Path::from_checked(paths.slice(path_range.clone()));
+    #[inline]
+    fn into_versions(mut self) -> Versions {
+        if !self.paths.is_empty() {
+            let paths = Bytes::from(self.paths);
+            for (index, range) in self.path_ranges {
+                self.versions[index].path = Path::from_checked(paths.slice(range));
+            }
         }
         self.versions
     }
@@ -369,14 +392,14 @@ impl<'a> Blocks<'a> {
                 skipped += 1;
             } else if is_wanted(&cursor.path) {
                 collector.reserve(BLOCK_LEAVES - skipped);
-                collector.push(&cursor.path, order == Ordering::Equal, leaf)?;
+                collector.push(&cursor, order == Ordering::Equal, leaf)?;
             } else {
                 is_last = true;
                 break;
             }
         }
 
-        Ok(Run { skipped, versions: collector.into_versions(), is_last })
+        Ok(Run { skipped, versions: collector.into_versions().into_vec(), is_last })
     }
 }
 
@@ -407,9 +430,9 @@ fn collect_run(
     let mut first = true;
     while let Some((leaf, order)) = cursor.next()? {
         if is_selected(&cursor.path) {
-            collector.push(&cursor.path, order == Ordering::Equal && !first, leaf)?;
+            collector.push(&cursor, order == Ordering::Equal && !first, leaf)?;
             first = false;
-        } else if cursor.path.as_slice() >= from {
+        } else if cursor.path[..] >= *from {
             break;
         }
     }

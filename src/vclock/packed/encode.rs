@@ -5,7 +5,7 @@ use crate::vclock::varint::put;
 use crate::vclock::version::Life;
 use crate::vclock::{Actor, Dot, DotSet, Entry, Leaf, Path, Timestamp, encode_dot_set};
 use bytes::Bytes;
-use std::collections::BTreeMap;
+use smallvec::SmallVec;
 
 /// The issuer of a dot. The author table is sorted by these fields, in order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -20,6 +20,8 @@ struct Row {
     /// The lowest sequence number of the author's dots.
     min_sequence: u32,
 }
+
+type Rows = SmallVec<[Row; 3]>;
 
 /// Splits a dot into its author and sequence number.
 fn split(dot: Dot) -> (Author, u32) {
@@ -45,7 +47,7 @@ pub(super) fn pack_general(entry: &Entry, omit_values: bool) -> Bytes {
 /// Encodes versions whose number, authors and lowest timestamp are known in advance.
 pub(in crate::vclock) struct Encoder {
     out: Vec<u8>,
-    rows: Vec<Row>,
+    rows: Rows,
     min_time_ms: u64,
     /// Where the table of block offsets and the blocks begin.
     table: usize,
@@ -66,7 +68,7 @@ impl Encoder {
         has_lives: bool,
         capacity: usize,
     ) -> Encoder {
-        let mut out = Vec::with_capacity(64 + capacity);
+        let mut out = Vec::with_capacity(128 + capacity);
         let rows = rows(dots);
         put_prefix(count, has_lives, context, &mut out);
         put_rows(&rows, &mut out);
@@ -167,12 +169,15 @@ fn put_path(index: usize, previous: &[u8], path: &[u8], out: &mut Vec<u8>) {
 }
 
 /// The sorted author table, with each author's lowest sequence number.
-fn rows(dots: impl Iterator<Item = Dot>) -> Vec<Row> {
-    let mut rows: BTreeMap<Author, u32> = BTreeMap::new();
+fn rows(dots: impl Iterator<Item = Dot>) -> Rows {
+    let mut rows = Rows::new();
     for (author, n) in dots.map(split) {
-        rows.entry(author).and_modify(|min_sequence| *min_sequence = n.min(*min_sequence)).or_insert(n);
+        match rows.binary_search_by_key(&author, |row| row.author) {
+            Ok(at) => rows[at].min_sequence = n.min(rows[at].min_sequence),
+            Err(at) => rows.insert(at, Row { author, min_sequence: n }),
+        }
     }
-    rows.into_iter().map(|(author, min_sequence)| Row { author, min_sequence }).collect()
+    rows
 }
 
 fn put_rows(rows: &[Row], out: &mut Vec<u8>) {

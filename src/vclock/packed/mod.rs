@@ -141,7 +141,7 @@ fn pack_as(entry: &Entry, omit_values: bool) -> Bytes {
     }
 }
 
-/// Decodes an entry. Its values are slices of `packed` and keep it alive; its paths share one allocation.
+/// Decodes an entry. Its values and some of its paths are slices of `packed`, and keep it alive.
 pub fn unpack(packed: &Bytes) -> Result<Entry, PackError> {
     match packed.first().ok_or(PackError::Truncated)? & FORM {
         PLAIN | PLAIN_CONTEXT => plain::unpack_root_version(packed),
@@ -162,6 +162,11 @@ pub fn select(packed: &Bytes, path: &Path) -> Result<Entry, PackError> {
 #[inline]
 pub(crate) fn has_one_member(packed: &[u8]) -> bool {
     packed.starts_with(&[LEAVES, 1])
+}
+
+/// True if an entry starts like one without versions.
+pub(crate) fn has_no_versions(packed: &[u8]) -> bool {
+    packed.starts_with(&[LEAVES, 0])
 }
 
 /// A summary of an entry's live versions that suffices to remove them all.

@@ -103,7 +103,7 @@ pub const DIRECTED: &[Directed] = &[
     Directed {
         name: "a stale owner has a slow clock",
         run: ordering::stale_owner_with_slow_clock,
-        detects: &[Rule::LockWithoutClock, Rule::LockDigestUnread],
+        detects: &[Rule::LockWithoutClock, Rule::LockDigestUnread, Rule::ExpiryTrustsLock],
     },
     Directed {
         name: "a peer reads from a stale owner",

@@ -35,7 +35,7 @@ impl Runner for ObservedRuns {
         let observer_of =
             |key: &Bytes| all.iter().find(|(known, _)| known.as_ptr() == key.as_ptr()).expect("a queued command").1.clone();
         let observers = match &run {
-            Run::Gets(keys) => Vec::from_iter(keys.iter().map(observer_of)),
+            Run::Gets(keys, _) => Vec::from_iter(keys.iter().map(observer_of)),
             Run::Updates(updates) => Vec::from_iter(updates.iter().map(|update| observer_of(&update.key))),
         };
         let run = self.runner.clone().start(run);

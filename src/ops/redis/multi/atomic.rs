@@ -13,14 +13,13 @@ use super::Stage;
 use super::block::Watched;
 use crate::broken::mutant;
 use crate::limits::{RESP_EXEC_ATTEMPTS_MAX, RESP_EXEC_PAUSE_MS_MAX};
-use crate::message::{Condition, ETag, Failure, FailureKind, KeyOperation, KeyResult, Mutation, Transaction, ValueType};
+use crate::message::{Condition, Detail, ETag, Failure, FailureKind, KeyOperation, KeyResult, Mutation, Transaction, ValueType};
 use crate::ops::attempts::{Attempts, Backoff};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::database::{Database, Mode};
 use crate::ops::redis::response::Response;
 use crate::ops::{Backend, Part};
 use bytes::Bytes;
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -29,6 +28,7 @@ pub(super) const TOO_LARGE: &str = "EXECABORT Transaction discarded as too large
 
 /// The keys of a conditional write, and how it checks them.
 pub(super) struct Plan<'a> {
+    /// Distinct, and including the watched ones.
     pub keys: &'a [Bytes],
     /// The part of each key that is read and guarded.
     pub sample: Part,
@@ -68,8 +68,8 @@ impl From<NotRun> for Response {
     }
 }
 
-/// The value and tag of each key at one point in the order of transactions.
-type Snapshot = BTreeMap<Bytes, KeyResult>;
+/// The value and tag of each key at one point in the order of transactions, in the order of [`Plan::keys`].
+type Snapshot = Vec<(Bytes, KeyResult)>;
 
 /// The result of running the commands on a snapshot.
 struct Staged<T> {
@@ -119,7 +119,7 @@ pub(super) async fn run<B: RedisBackend, T>(
             None => read(db, keys, &sample).await?,
         };
 
-        let mut is_tripped = watched.iter().any(|(key, tag)| snapshot[*key].previous_etag != *tag);
+        let mut is_tripped = snapshot.iter().any(|(key, read)| watched.get(key).is_some_and(|tag| read.previous_etag != *tag));
         mutant!(WatchIgnored, is_tripped = false);
         if is_tripped {
             return Err(NotRun::Tripped);
@@ -135,7 +135,7 @@ pub(super) async fn run<B: RedisBackend, T>(
         // A command that failed on this value might succeed on another of the same type, so the value must be guarded.
         let guards_types = may_guard_types && !has_error;
         match commit(db, &snapshot, &sample, writes, guards_types).await {
-            Ok(Some(found)) if found.iter().all(|(key, now)| now.previous_etag == snapshot[key].previous_etag) => {
+            Ok(Some(found)) if found.iter().zip(&snapshot).all(|((_, now), (_, read))| now.previous_etag == read.previous_etag) => {
                 return Ok(output);
             }
             Ok(Some(found)) => {
@@ -225,16 +225,16 @@ async fn commit(
             Some(tag) => has_type.into_iter().chain([Condition::Matches(vec![tag])]).collect(),
         };
         mutant!(ExecUnguarded, guard.conditions.clear());
-        guarded.push((key, first));
+        guarded.push(first);
     }
 
-    let mut outcome = db.transact(Transaction::new(operations).accepting_abridged()).await?;
-    let has_changed = |(key, first): &(&Bytes, usize)| outcome.results[*first].previous_etag != snapshot[*key].previous_etag;
-    if outcome.is_abridged && guarded.iter().any(has_changed) {
+    let mut outcome = db.transact(Transaction::new(operations).accepting_abridged().with_detail(Detail::Values)).await?;
+    let guarded = snapshot.iter().zip(guarded);
+    if outcome.is_abridged && guarded.clone().any(|((_, read), first)| outcome.results[first].previous_etag != read.previous_etag) {
         return Err(Failure::reply_lost(true));
     }
 
     let succeeded = outcome.succeeded();
-    let found = guarded.into_iter().map(|(key, first)| (key.clone(), std::mem::take(&mut outcome.results[first])));
+    let found = guarded.map(|((key, _), first)| (key.clone(), std::mem::take(&mut outcome.results[first])));
     Ok(succeeded.then(|| found.collect()))
 }

@@ -6,7 +6,7 @@ use crate::coordinator::update::{Answer, Isolation, Step, UpdateMachine};
 use crate::limits::{RESP_STAGED_READ_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
 use crate::message::update::{KeyUpdate, UpdateReply};
 use crate::message::{
-    Condition, Expiry, Failure, FailureKind, Found, KeyOperation, Mutation, PlainWrite, Quorum, Reply, Transaction,
+    Condition, Detail, Expiry, Failure, FailureKind, Found, KeyOperation, Mutation, PlainWrite, Quorum, Reply, Transaction,
     TransactionReply, WriteExpiry,
 };
 use crate::ops::redis::expiry::clamp;
@@ -229,8 +229,9 @@ impl Stage {
             update => operation.then(update.into_mutation(Expiry::Keep)),
         };
 
-        let receipt = self.transact(Transaction::new([operation]))?.results.pop().and_then(|result| result.receipt);
-        Ok(receipt.map_or(Answer::Missing, |receipt| Reply::Written(receipt).into()))
+        let outcome = self.transact(Transaction::new([operation]).with_detail(Detail::Values))?;
+        let written = Answer::Written { has_replaced: outcome.fencing_token != 0, is_sloppy: false };
+        Ok(if outcome.succeeded() { written } else { Answer::Missing })
     }
 
     /// Evaluates a transaction. Only its mutations are recorded: the commit has conditions of its own.

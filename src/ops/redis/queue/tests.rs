@@ -1,6 +1,7 @@
 use super::*;
 use crate::message::Expiry;
 use crate::message::update::{KeyUpdate, Update};
+use crate::ops::redis::plain::ReadAs;
 use bytes::Bytes;
 use std::cell::RefCell;
 use std::task::Waker;
@@ -132,7 +133,7 @@ struct Echo(RefCell<Vec<usize>>);
 impl Runner for Echo {
     fn start(self: Rc<Self>, run: Run) -> CommandFuture {
         let keys = match run {
-            Run::Gets(keys) => keys,
+            Run::Gets(keys, _) => keys,
             Run::Updates(writes) => writes.into_iter().map(|write| write.key).collect(),
         };
         Box::pin(async move {
@@ -146,7 +147,7 @@ impl Runner for Echo {
 fn consecutive_gets_share_bounded_calls_and_keep_their_order() {
     let (mut harness, echo) = (Harness::default(), Rc::new(Echo::default()));
     let keys = Vec::from_iter((0..KEYS_MAX + 5).map(|number| Bytes::from(number.to_string())));
-    keys.iter().for_each(|key| harness.queue.push_plain(Plain::Get(key.clone()), echo.clone(), 2, 10));
+    keys.iter().for_each(|key| harness.queue.push_plain(Plain::Get(key.clone(), ReadAs::Text), echo.clone(), 2, 10));
     assert_eq!((harness.queue.weight(), harness.queue.bytes()), (keys.len(), 10 * keys.len()));
     harness.started();
     assert_eq!(echo.0.take(), [KEYS_MAX, 5]);
@@ -158,7 +159,9 @@ fn consecutive_gets_share_bounded_calls_and_keep_their_order() {
 fn get_behind_a_write_waits_alone_and_a_write_waits_for_a_run() {
     let (mut harness, echo) = (Harness::default(), Rc::new(Echo::default()));
     harness.keys(&["b"], true);
-    ["a", "b", "c", "d"].into_iter().for_each(|key| harness.queue.push_plain(Plain::Get(key.into()), echo.clone(), 2, 10));
+    ["a", "b", "c", "d"]
+        .into_iter()
+        .for_each(|key| harness.queue.push_plain(Plain::Get(key.into(), ReadAs::Text), echo.clone(), 2, 10));
     harness.keys(&["d"], true);
     assert_eq!(harness.queue.waiting, 2);
     assert_eq!((harness.started(), echo.0.take()), (vec![0, 1], vec![1, 2]));
@@ -174,7 +177,15 @@ fn set(key: &'static str) -> Plain {
 #[test]
 fn sets_share_a_call_until_a_key_repeats_or_the_kind_changes() {
     let (mut harness, echo) = (Harness::default(), Rc::new(Echo::default()));
-    for command in [set("a"), set("b"), set("c"), set("a"), set("d"), Plain::Get("e".into()), Plain::Get("d".into())] {
+    for command in [
+        set("a"),
+        set("b"),
+        set("c"),
+        set("a"),
+        set("d"),
+        Plain::Get("e".into(), ReadAs::Text),
+        Plain::Get("d".into(), ReadAs::Text),
+    ] {
         harness.queue.push_plain(command, echo.clone(), 2, 10);
     }
     assert_eq!(harness.queue.waiting, 2);
@@ -187,7 +198,9 @@ fn sets_share_a_call_until_a_key_repeats_or_the_kind_changes() {
 #[test]
 fn sets_that_arrive_just_before_a_disconnect_still_run() {
     let (mut harness, echo) = (Harness::default(), Rc::new(Echo::default()));
-    [set("a"), set("b"), Plain::Get("c".into())].into_iter().for_each(|it| harness.queue.push_plain(it, echo.clone(), 2, 10));
+    [set("a"), set("b"), Plain::Get("c".into(), ReadAs::Text)]
+        .into_iter()
+        .for_each(|it| harness.queue.push_plain(it, echo.clone(), 2, 10));
     harness.queue.abandon();
     harness.started();
     assert_eq!((echo.0.take(), harness.queue.is_empty()), (vec![2], true));

@@ -42,7 +42,7 @@ impl PartitionHashes {
                     if hash == 0 || matches!(query, ValueQuery::Digest(_)) {
                         (hash, Bytes::new())
                     } else {
-                        (hash, replica.store_mut().read_packed(lookup.partition?, key, lookup)?.0)
+                        (hash, replica.store_mut().read_encoded(lookup.partition?, key, lookup, room)?)
                     }
                 }
             };

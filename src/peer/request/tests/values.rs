@@ -127,6 +127,24 @@ fn other_peer_renders_documents_hides_expired_values_and_gets_large_ones() {
 }
 
 #[test]
+fn other_peer_gets_a_changed_collection_without_forwarding() {
+    let mut cluster = cluster(4, PROTOCOL);
+    let other = cluster.owners("key 0")[3];
+    for members in [0..2_000, 2_000..2_001] {
+        let update = Update::AddMembers(members.map(|number| Bytes::from(number.to_string())).collect());
+        let updates = vec![KeyUpdate { key: "key 0".into(), update }];
+        begin(&mut cluster, other, Call::Updates(UpdateCall { updates, ..UpdateCall::default() }));
+        cluster.run();
+    }
+
+    cluster.sent_log = Some(Vec::new());
+    let [BriefReply::Other(reply)] = &read(&mut cluster, other, &keys(1))[..] else { panic!("a set is not brief") };
+    let Reply::Found(found) = &**reply else { panic!("{reply:?}") };
+    assert!(matches!(&found.value, Some(Value::Set(members)) if members.len() == 2_001));
+    assert_eq!(cluster.take_sent().len(), 0);
+}
+
+#[test]
 fn older_peers_get_ordinary_requests() {
     let (mut cluster, keys) = (cluster(5, PROTOCOL_VALUES - 1), keys(20));
     write(&mut cluster, 0, &keys);

@@ -3,9 +3,10 @@
 use super::{Collector, Cursor, Header, LEAF_BYTES_MIN, PATHS_BYTES_MAX, Short, header};
 use crate::vclock::packed::encode::put_prefix;
 use crate::vclock::packed::{BLOCK_LEAVES, PackError};
-use crate::vclock::version::{Life, Version};
+use crate::vclock::version::{Life, Version, Versions};
 use crate::vclock::{Dot, DotSet, Entry};
 use bytes::Bytes;
+use std::borrow::Cow;
 use std::cmp::Ordering;
 
 /// Decodes the whole entry, accepting only the canonical encoding.
@@ -32,6 +33,7 @@ struct Validator {
 }
 
 impl Validator {
+    #[inline]
     fn new(header: &Header<'_>) -> Validator {
         let min_sequence = Short::from_elem(None, header.rows.len());
         let dots = Short::with_capacity(header.count);
@@ -48,9 +50,11 @@ impl Validator {
     }
 
     /// The next versions, up to `count`. With the last of them, the whole entry is checked.
-    fn decode(&mut self, packed: &Bytes, header: &Header<'_>, count: usize) -> Result<Vec<Version>, PackError> {
+    #[inline]
+    fn decode(&mut self, packed: &Bytes, header: &Header<'_>, count: usize) -> Result<Versions, PackError> {
         let index = self.dots.len();
         let (path, mut previous) = std::mem::take(&mut self.last);
+        let path = if path.is_empty() { Cow::Borrowed(&[][..]) } else { Cow::Owned(path) };
         let end = header.count.min(index + count);
         let mut cursor = Cursor { header, rest: &header.body[self.offset..], index, path, life: self.last_life };
         let mut collector = Collector::new(packed, header, end - index);
@@ -71,19 +75,20 @@ impl Validator {
             self.min_time_ms = self.min_time_ms.min(leaf.time.wall_ms());
             self.min_sequence[leaf.row] = Some(self.min_sequence[leaf.row].map_or(leaf.n, |n| n.min(leaf.n)));
             self.dots.push((leaf.row as u64) << 32 | u64::from(leaf.n));
-            collector.push(&cursor.path, order == Ordering::Equal, leaf)?;
+            collector.push(&cursor, order == Ordering::Equal, leaf)?;
         }
 
-        self.path_bytes += collector.paths.len();
+        self.path_bytes += collector.path_bytes;
         self.offset = cursor.offset();
         self.last_life = cursor.life;
-        self.last = (cursor.path, previous);
 
         if self.path_bytes > PATHS_BYTES_MAX {
             return Err(PackError::TooLarge);
         }
         if end == header.count {
             self.check_whole(header)?;
+        } else {
+            self.last = (cursor.path.into_owned(), previous);
         }
         Ok(collector.into_versions())
     }
@@ -146,7 +151,7 @@ impl Unpacker {
     /// Decodes `count` more versions, and returns those of the paths that are complete.
     pub fn next(&mut self, count: usize) -> Result<Vec<Version>, PackError> {
         let header = header(&self.packed)?;
-        let mut versions = self.validator.decode(&self.packed, &header, count)?;
+        let mut versions = self.validator.decode(&self.packed, &header, count)?.into_vec();
         versions.splice(..0, self.held_back.drain(..));
 
         self.is_done = self.validator.dots.len() == header.count;

@@ -5,6 +5,7 @@ use crate::consensus::ticket::{Sender, Ticket};
 use crate::consensus::{Batch, Delta, KeyState, ReadRequest, ReadResponse};
 use crate::limits::{REQUEST_FRAME_BYTES_MAX, ROUND_BYTES_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_ELEMENTS_MAX};
 use crate::membership::paxos::{Acceptor, Ballot};
+use crate::message::Detail;
 use crate::message::lock::LockNeed;
 use crate::message::*;
 use crate::ring::MemberId;
@@ -87,6 +88,7 @@ fn transactions_match_the_golden_file() {
     let samples = [
         Transaction {
             accepts_abridged: false,
+            detail: Detail::Full,
             operations: vec![KeyOperation { conditions, ..KeyOperation::new("k").at("p").returning_value() }],
             deadline_ms: 100,
         },
@@ -163,7 +165,13 @@ fn consensus_messages_match_the_golden_file() {
         ),
         ConsensusMessage::Idle { partition, ticket: ticket.clone() },
         ConsensusMessage::Moved { id },
-        ConsensusMessage::Attempt { id, transaction: Transaction::new([]), ticket, lock: Some(LockNeed::Order) },
+        ConsensusMessage::Attempt {
+            id,
+            transaction: Transaction::new([]),
+            ticket,
+            lock: Some(LockNeed::Order),
+            detail: Detail::Values,
+        },
         ConsensusMessage::Contended { id },
         ConsensusMessage::Accept { partition, ballot, batch: with_receipts },
     ];

@@ -1,0 +1,41 @@
+//! The keys on which transactions are evaluated.
+
+use crate::vclock::{Entry, Size};
+use bytes::Bytes;
+
+/// A key as read from a quorum.
+#[derive(Debug)]
+pub(crate) struct MergedKey {
+    /// The merged versions, with a filled context.
+    pub entry: Entry,
+    /// True if the replicas differed.
+    pub is_divergent: bool,
+    /// The size of the versions that were not read. If there are any, the context must not be written back.
+    pub omitted: Size,
+}
+
+/// Distinct keys, sorted. There are usually one or two, for which the node of a tree would take kilobytes.
+#[derive(Default, Debug)]
+pub(crate) struct MergedKeys(Vec<(Bytes, MergedKey)>);
+
+impl MergedKeys {
+    pub fn get(&self, key: &[u8]) -> Option<&MergedKey> {
+        self.position(key).map(|at| &self.0[at].1)
+    }
+
+    pub fn get_mut(&mut self, key: &[u8]) -> Option<&mut MergedKey> {
+        self.position(key).map(|at| &mut self.0[at].1)
+    }
+
+    fn position(&self, key: &[u8]) -> Option<usize> {
+        self.0.binary_search_by(|(other, _)| other[..].cmp(key)).ok()
+    }
+}
+
+impl FromIterator<(Bytes, MergedKey)> for MergedKeys {
+    fn from_iter<I: IntoIterator<Item = (Bytes, MergedKey)>>(keys: I) -> MergedKeys {
+        let mut keys = Vec::from_iter(keys);
+        keys.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
+        MergedKeys(keys)
+    }
+}
