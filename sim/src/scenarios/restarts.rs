@@ -71,7 +71,9 @@ pub(super) fn holders_outlast_stages(seed: u64, print_trace: bool) -> Vec<Violat
 pub(super) fn long_queue_moves(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, [first, second, third]) = start_healthy(seed, print_trace);
     for is_stopping in [true, false] {
-        let queue = [third; 4].map(|peer| begin_stalling_increment(&mut world, PLAIN, peer, 2 * SECOND));
+        // The increments of one peer would be combined.
+        let others = (0..world.nodes.len()).filter(|peer| *peer != first);
+        let queue = Vec::from_iter(others.map(|peer| begin_stalling_increment(&mut world, PLAIN, peer, 2 * SECOND)));
         if is_stopping {
             world.nodes[first].stays_down = true;
             world.drain(first);
