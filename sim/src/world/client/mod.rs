@@ -82,6 +82,8 @@ struct Pending {
     tries: u32,
     origin: Origin,
     target: usize,
+    /// True if that peer has refused the connection, which therefore cannot break.
+    is_refused: bool,
     attempt: Option<Attempt>,
     /// The request has no retry id, so retrying an uncertain attempt could apply it twice.
     is_contextless: bool,
@@ -325,6 +327,7 @@ impl World {
             tries: 0,
             origin,
             target: 0,
+            is_refused: false,
             attempt: None,
             is_contextless,
             uncertain: false,
@@ -385,7 +388,10 @@ impl World {
                 false => self.time + 2 * timeout + 3_000_000,
             };
         }
-        let is_down = node.peer.is_none() || node.stopping || node.is_retired;
+        // A client that knows no other peer is dismissed by one that restarts.
+        let is_dismissed = node.is_draining && self.restarting == Some(target);
+        let is_down = node.peer.is_none() || node.stopping || node.is_retired || is_dismissed;
+        pending.is_refused = is_down;
         let (name, base_delay) = (client.id, self.plan.network.base_delay(&mut client.rng));
         let target_name = node.name.clone();
         let delay = self.delay(base_delay, |_| format!("slow: a request of client {name} to {target_name}"));
@@ -427,7 +433,7 @@ impl World {
     pub(crate) fn break_connections(&mut self, node: usize) {
         self.break_calls(node);
         let broken = self.clients.iter_mut().filter_map(|client| {
-            let origin = client.pending.as_ref().filter(|pending| pending.target == node)?.origin;
+            let origin = client.pending.as_ref().filter(|pending| pending.target == node && !pending.is_refused)?.origin;
             Some((client.rng.log_uniform(100, 100_000), origin))
         });
         for (delay, origin) in broken.collect::<Vec<_>>() {
