@@ -15,7 +15,7 @@ from systems import Henge
 
 @dataclass(frozen=True)
 class UnderCallgrind(Henge):
-    """Scripts need a build with the `use-libc-auxv` feature of rustix. Otherwise it reads the vDSO, which valgrind unmaps."""
+    """It cannot run scripts: their clock reads the vDSO, which valgrind unmaps, and they would exceed their time limits."""
 
     def launcher(self, directory: Path) -> list[str]:
         require(shutil.which("valgrind"), "valgrind is not on PATH; install it")

@@ -52,7 +52,7 @@ def instructions(rounds: int = 1, seconds: float = 10.0, keys: int = 10_000, pip
     readers = 64
 
     workloads = []
-    for row in COMMANDS + MIXES:
+    for row in [row for row in COMMANDS + MIXES if not row.lua]:
         load = replace(row.load(keys), seconds=seconds, pipeline=pipeline, clients=writers if row.writes else readers)
         workloads.append(Workload(row.name, Instructions(load, least), row.needs(keys, clients=8)))
 
