@@ -15,6 +15,12 @@ use crate::ring::MemberId;
 use smallvec::smallvec;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The rate limit on heartbeats that news brings forward, in milliseconds per frame. In a healing cluster, each new link is news
+/// for all others.
+const FRAME_COST_MS: u64 = 1;
+/// The burst that the limit allows. A small cluster stays within it.
+const BURST_MS: u64 = 100;
+
 /// Times are monotonic milliseconds.
 #[derive(Default, Debug)]
 pub(in crate::peer) struct Heartbeats {
@@ -35,6 +41,8 @@ pub(in crate::peer) struct Heartbeats {
     /// The disk counts as stalled until this time, because its last write was slow.
     slow_until_ms: u64,
     send_ms: u64,
+    /// When the rate limit allows a whole burst again.
+    refilled_ms: u64,
     wake_ms: u64,
     /// After this peer has missed a heartbeat, long round trips and reports of its silence are ignored until this time.
     excused_until_ms: u64,
@@ -85,11 +93,11 @@ impl Heartbeats {
         self.hurry(now_ms);
     }
 
-    /// Makes the next heartbeat due at once.
+    /// Makes the next heartbeat due as soon as the rate limit allows.
     pub fn hurry(&mut self, now_ms: u64) {
         self.discount_pause(now_ms);
-        self.send_ms = now_ms;
-        self.wake_ms = now_ms;
+        self.send_ms = now_ms.max(self.refilled_ms.saturating_sub(BURST_MS));
+        self.wake_ms = self.wake_ms.clamp(now_ms, self.send_ms);
     }
 
     /// How much longer than on a healthy link a message that arrives now may have been in transit, because this peer was paused
@@ -109,7 +117,7 @@ impl Heartbeats {
             if self.silent.remove(&from) {
                 tracing::info!(member = %from, "a silent member responds again");
                 self.changed_ms = now_ms;
-                self.wake_ms = now_ms;
+                self.hurry(now_ms);
             }
         }
     }
@@ -177,6 +185,11 @@ impl Heartbeats {
 
     fn send(&mut self, faults: &Faults, stages: &Stages, now_ms: u64, outbox: &mut Vec<Effect>) {
         self.send_ms = now_ms + HEARTBEAT_INTERVAL_MS;
+
+        // The limit never delays a regular heartbeat.
+        let cost_ms = FRAME_COST_MS * self.received_ms.len() as u64;
+        self.refilled_ms = (self.refilled_ms.max(now_ms) + cost_ms).min(self.send_ms + BURST_MS);
+
         for member in self.received_ms.keys() {
             let echo_ms = self.stamps.get(member).map(|(time_ms, arrived_ms)| time_ms.saturating_add(now_ms - arrived_ms));
             let heartbeat = Heartbeat { time_ms: now_ms, echo_ms, faults: faults.clone(), stages: stages.report_to(*member) };
@@ -228,7 +241,7 @@ impl Cluster {
         state.record(from, &faults) || has_changed
     }
 
-    /// Detects silence and a stalled disk, and sends a heartbeat if it is due or has news. Returns true in the latter case.
+    /// Detects silence and a stalled disk, and sends a heartbeat if it is due. Returns true if this peer's faults have changed.
     pub fn wake_heartbeats(&mut self, now_ms: u64, is_disk_full: bool, outbox: &mut Vec<Effect>) -> bool {
         let state = &mut self.heartbeats;
         if state.next_wake().is_none_or(|wake_ms| now_ms < wake_ms) {
@@ -256,12 +269,44 @@ impl Cluster {
         let state = &mut self.heartbeats;
         let faults = Faults { is_stalled, unreachable };
         let has_news = state.record(self.me, &faults);
-        if has_news || now_ms >= state.send_ms {
+        if has_news {
+            state.hurry(now_ms);
+        }
+        if now_ms >= state.send_ms {
             state.send(&faults, &self.stages, now_ms, outbox);
         }
 
         let deadlines = state.received_ms.values().chain(&state.writing_since_ms).map(|since_ms| since_ms + SILENCE_MS);
         state.wake_ms = deadlines.filter(|due_ms| *due_ms > now_ms).fold(state.send_ms, u64::min);
         has_news
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::vclock::Generation;
+
+    /// The rounds of heartbeats in ten seconds, with news every millisecond.
+    fn rounds(links: usize) -> usize {
+        let mut heartbeats = Heartbeats::default();
+        let stages = Stages::new(MemberId(0), Generation(1));
+        for member in 1..=links {
+            heartbeats.on_link_up(MemberId(member as u128), PROTOCOL_HEARTBEATS, 0);
+        }
+
+        let mut outbox = Vec::new();
+        for now_ms in 0..10_000 {
+            heartbeats.hurry(now_ms);
+            if heartbeats.send_ms <= now_ms {
+                heartbeats.send(&Faults::default(), &stages, now_ms, &mut outbox);
+            }
+        }
+        outbox.len() / links
+    }
+
+    #[test]
+    fn news_is_limited_to_a_thousand_frames_a_second_but_delays_no_regular_heartbeat() {
+        assert_eq!([rounds(4), rounds(50), rounds(500)], [2_525, 202, 100]);
     }
 }
