@@ -37,6 +37,7 @@ mod manual;
 mod concurrent;
 #[cfg(feature = "server")]
 mod key_map;
+mod msgpack;
 #[cfg(feature = "server")]
 mod prefetch;
 

@@ -9,6 +9,7 @@
 use super::{Grant, S3Secret, TokenHash};
 use crate::broken::mutant;
 use crate::limits::{TOKEN_NAME_BYTES_MAX, TOKENS_MAX};
+use crate::msgpack;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use twox_hash::XxHash3_64;
@@ -174,7 +175,7 @@ impl TokenTable {
             (XxHash3_64::oneshot(body) == u64::from_be_bytes(*digest)).then_some((*format, body))
         };
         match parts() {
-            Some((FORMAT, body)) => Ok(rmp_serde::from_slice(body).ok().filter(TokenTable::is_valid)),
+            Some((FORMAT, body)) => Ok(msgpack::decode(body).ok().filter(TokenTable::is_valid)),
             Some((newer, _)) if newer > FORMAT => Err(newer),
             _ => Ok(None),
         }

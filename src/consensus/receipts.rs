@@ -5,6 +5,7 @@ use super::ticket::{Closed, Sender, Ticket};
 use crate::broken::mutant;
 use crate::limits::{RECEIPT_BYTES_MAX, RECEIPTS_BYTES_MAX, RECEIPTS_MAX};
 use crate::message::{Failure, FailureKind, KeyResult, TransactionOutcome, TransactionReply};
+use crate::msgpack;
 use bytes::{BufMut, Bytes};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -34,7 +35,7 @@ struct Receipt {
 impl Receipts {
     /// `None` if the bytes are malformed.
     pub fn decode(bytes: &[u8]) -> Option<Receipts> {
-        let accounts = if bytes.is_empty() { BTreeMap::new() } else { rmp_serde::from_slice(bytes).ok()? };
+        let accounts = if bytes.is_empty() { BTreeMap::new() } else { msgpack::decode(bytes).ok()? };
         let mut receipts = Receipts { accounts, ..Receipts::default() };
         receipts.measure();
         Some(receipts)
@@ -118,7 +119,7 @@ impl Receipts {
 
 impl Receipt {
     fn reply(&self) -> TransactionReply {
-        rmp_serde::from_slice(&self.reply).unwrap_or_else(|_| Err(Failure::reply_lost(self.has_written)))
+        msgpack::decode(&self.reply).unwrap_or_else(|_| Err(Failure::reply_lost(self.has_written)))
     }
 }
 

@@ -2,6 +2,7 @@
 
 use crate::broken::mutant;
 use crate::membership::paxos::{Acceptor, Ballot};
+use crate::msgpack;
 use crate::vclock::Actor;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -162,6 +163,6 @@ impl Register {
 
     /// The inverse of [`Register::encode`].
     pub fn decode(bytes: &[u8]) -> Option<Register> {
-        rmp_serde::from_slice(bytes).ok()
+        msgpack::decode(bytes).ok()
     }
 }

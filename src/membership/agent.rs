@@ -10,6 +10,7 @@
 use super::paxos::{Acceptor, Ballot, Round, Step};
 use super::{PROTOCOL_RING_CHANGES, Phase, RingConfig};
 use crate::broken::mutant;
+use crate::msgpack;
 use crate::ring::MemberId;
 use crate::vclock::Actor;
 use serde::{Deserialize, Serialize};
@@ -50,7 +51,7 @@ impl RingState {
 
     /// The inverse of [`RingState::encode`].
     pub fn decode(bytes: &[u8]) -> Option<RingState> {
-        rmp_serde::from_slice(bytes).ok()
+        msgpack::decode(bytes).ok()
     }
 }
 

@@ -11,6 +11,7 @@
 use super::extent::{Extent, deserialize_extents};
 use super::{Body, Failure, FailureKind, Found, KeySnapshot, Typed, Value};
 use crate::limits::{OBJECT_BYTES_MAX, PARTITIONS_MAX, VALUE_BYTES_MAX};
+use crate::msgpack;
 use crate::ring::partition_of;
 use crate::vclock::version::Version;
 use bytes::Bytes;
@@ -207,7 +208,7 @@ impl Manifest {
 
     /// Parses and validates the bytes of a stored manifest.
     pub fn decode(bytes: &[u8]) -> Option<Manifest> {
-        rmp_serde::from_slice(bytes).ok().filter(|manifest: &Manifest| {
+        msgpack::decode(bytes).ok().filter(|manifest: &Manifest| {
             (1..=VALUE_BYTES_MAX).contains(&(manifest.chunk_bytes as usize))
                 && manifest.stripe_chunks > 0
                 && manifest.length <= OBJECT_BYTES_MAX.min(u64::from(manifest.chunk_bytes) * u64::from(u32::MAX))

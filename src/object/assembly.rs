@@ -20,6 +20,7 @@ use crate::message::{
     Body, Condition, Expiry, Extent, Failure, FailureKind, KeyOperation, KeyResult, Manifest, Mutation, ObjectId, Transaction,
     Typed, Value,
 };
+use crate::msgpack;
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -185,7 +186,7 @@ impl<B: Backend> Assembly<B> {
         let Some(Value::Typed(header)) = header.previous.as_ref().and_then(|found| found.value.as_ref()) else {
             return Err(corrupt());
         };
-        let (chunk_bytes @ 1.., stripe_chunks @ 1..) = rmp_serde::from_slice(&header.bytes()).unwrap_or_default() else {
+        let (chunk_bytes @ 1.., stripe_chunks @ 1..) = msgpack::decode(&header.bytes()).unwrap_or_default() else {
             return Err(corrupt());
         };
         Ok(Manifest { attributes: header.attributes(), ..Manifest::empty(self.id, chunk_bytes, stripe_chunks) })

@@ -2,6 +2,7 @@
 //! whole logs. See docs/reference/storage-format.md.
 
 use crate::message::{Lsn, MemberRecord};
+use crate::msgpack;
 use crate::ring::Change;
 use crate::storage::log::frame::{encode_unstamped, size, stamp, verify};
 use crate::storage::log::record::{LoggedMember, Malformed, Record};
@@ -95,5 +96,5 @@ pub fn encode_change(change: &Change) -> Vec<u8> {
 /// # Errors
 /// The decoder's error message.
 pub fn decode_change(bytes: &[u8]) -> Result<Change, String> {
-    rmp_serde::from_slice(bytes).map_err(|error| error.to_string())
+    msgpack::decode(bytes).map_err(|error| error.to_string())
 }

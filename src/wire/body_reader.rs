@@ -2,6 +2,7 @@
 
 use super::{Kind, WireError};
 use crate::message::{Attempt, Quorum, Retry, SyncMode};
+use crate::msgpack::skip_values;
 use crate::ring::MemberId;
 use crate::vclock::{Actor, Dot, Dots, Generation};
 use bytes::Bytes;
@@ -273,60 +274,6 @@ impl<'a> BodyReader<'a> {
             Ok(retry)
         })
     }
-}
-
-/// Returns the input after the first `values` values, or `None` if they are malformed or truncated. A count of pending values
-/// replaces recursion; it is bounded because each value takes at least one byte.
-pub(super) fn skip_values(bytes: &[u8], values: u64) -> Option<&[u8]> {
-    skip_bounded(bytes, values, u64::MAX)
-}
-
-/// Like `skip_values`, but fails as soon as the values, including nested ones, are known to outnumber `budget`.
-pub(super) fn skip_bounded(mut bytes: &[u8], values: u64, mut budget: u64) -> Option<&[u8]> {
-    let mut pending = values;
-    while pending > 0 {
-        if pending > budget.min(bytes.len() as u64) {
-            return None;
-        }
-        pending -= 1;
-        budget -= 1;
-        let (&marker, rest) = bytes.split_first()?;
-        bytes = rest;
-
-        let (nested, skipped) = match Marker::from_u8(marker) {
-            Marker::FixPos(_) | Marker::FixNeg(_) | Marker::Null | Marker::True | Marker::False => continue,
-            Marker::U8 | Marker::I8 => (0, 1),
-            Marker::U16 | Marker::I16 | Marker::FixExt1 => (0, 2),
-            Marker::U32 | Marker::I32 | Marker::F32 => (0, 4),
-            Marker::U64 | Marker::I64 | Marker::F64 => (0, 8),
-            Marker::FixStr(length) => (0, u64::from(length)),
-            Marker::FixArray(length) => (u64::from(length), 0),
-            Marker::FixMap(length) => (2 * u64::from(length), 0),
-            Marker::Str8 | Marker::Bin8 => (0, take_length::<1>(&mut bytes)?),
-            Marker::Str16 | Marker::Bin16 => (0, take_length::<2>(&mut bytes)?),
-            Marker::Str32 | Marker::Bin32 => (0, take_length::<4>(&mut bytes)?),
-            Marker::Array16 => (take_length::<2>(&mut bytes)?, 0),
-            Marker::Array32 => (take_length::<4>(&mut bytes)?, 0),
-            Marker::Map16 => (2 * take_length::<2>(&mut bytes)?, 0),
-            Marker::Map32 => (2 * take_length::<4>(&mut bytes)?, 0),
-            Marker::FixExt2 => (0, 3),
-            Marker::FixExt4 => (0, 5),
-            Marker::FixExt8 => (0, 9),
-            Marker::FixExt16 => (0, 17),
-            Marker::Ext8 => (0, 1 + take_length::<1>(&mut bytes)?),
-            Marker::Ext16 => (0, 1 + take_length::<2>(&mut bytes)?),
-            Marker::Ext32 => (0, 1 + take_length::<4>(&mut bytes)?),
-            Marker::Reserved => return None,
-        };
-        pending += nested;
-        bytes = bytes.get(usize::try_from(skipped).ok()?..)?;
-    }
-    Some(bytes)
-}
-
-/// Consumes a big-endian length of `N` bytes.
-fn take_length<const N: usize>(bytes: &mut &[u8]) -> Option<u64> {
-    Some(bytes.split_off(..N)?.iter().fold(0, |length, byte| length << 8 | u64::from(*byte)))
 }
 
 /// Inverse of `sync_to_wire`; `None` for an unknown mode. `interval_ms` applies only to the interval mode.

@@ -4,9 +4,9 @@
 //! first validated against the input, and the outermost array is then decoded element by element, ignoring fields that a newer
 //! version appended.
 
-use super::body_reader::skip_values;
 use super::body_writer::BodyWriter;
 use super::{Kind, WireError};
+use crate::msgpack::skip_values;
 use bytes::BytesMut;
 use rmp_serde::decode::{Error, ReadRefReader};
 use serde::de::value::SeqAccessDeserializer;

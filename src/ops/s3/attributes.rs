@@ -3,6 +3,7 @@
 use super::{Checksum, Code, Digests, Error};
 use crate::limits::s3::{METADATA_BYTES_MAX, STORED_HEADERS_BYTES_MAX};
 use crate::message::{Body, Typed, check_unreserved};
+use crate::msgpack;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -43,7 +44,7 @@ impl Attributes {
 
     /// `None` if the attributes are malformed or exceed the limits, so that those of a copy always fit a value.
     pub fn decode(encoded: &[u8]) -> Option<Attributes> {
-        let attributes: Attributes = rmp_serde::from_slice(encoded).ok()?;
+        let attributes: Attributes = msgpack::decode(encoded).ok()?;
         let headers = Headers::new(attributes.headers.0).ok()?;
         attributes.checksum.as_ref().is_none_or(Checksum::is_valid).then_some(Attributes { headers, ..attributes })
     }

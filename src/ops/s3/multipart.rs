@@ -14,6 +14,7 @@ use crate::auth::{Action, UPLOADS_ROOT};
 use crate::limits::OBJECT_PARTS_MAX;
 use crate::limits::s3::PAGE_ENTRIES_MAX;
 use crate::message::{Body, Expiry, Extent, Failure, KeyOperation, Manifest, ObjectId, Typed};
+use crate::msgpack;
 use crate::object::assembly::{Assembly, Table};
 use crate::object::{Backend, Download, Publication};
 use crate::ops::{Change, Runtime, Write, WriteOptions};
@@ -88,7 +89,7 @@ impl fmt::Display for UploadId {
 
 impl Initiation {
     fn decode(encoded: &[u8]) -> Result<Initiation, Error> {
-        rmp_serde::from_slice(encoded).map_err(|_| no_such_upload())
+        msgpack::decode(encoded).map_err(|_| no_such_upload())
     }
 }
 

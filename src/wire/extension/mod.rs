@@ -9,7 +9,6 @@ pub(super) mod stream;
 pub(super) mod transaction;
 pub(super) mod values;
 
-use super::body_reader::skip_bounded;
 use super::frame::write_numbered_frame;
 use super::{Frame, WireError, positional, printable};
 use crate::auth::PROTOCOL_ACCESS;
@@ -22,6 +21,7 @@ use crate::message::PROTOCOL_PARTIAL_READS;
 use crate::message::heartbeat::{Heartbeat, PROTOCOL_HEARTBEATS};
 use crate::message::lock::PROTOCOL_LOCKS;
 use crate::message::values::PROTOCOL_VALUES;
+use crate::msgpack::skip_bounded;
 use bytes::BytesMut;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
