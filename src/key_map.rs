@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use hashbrown::HashTable;
-use hashbrown::hash_table::IntoIter;
 use siphasher::sip::SipHasher13;
 
 /// A hash table with an explicit seed, which keeps the core deterministic. A map ordered by key would take a cache miss for each
@@ -82,11 +81,6 @@ impl<V> KeyMap<V> {
     /// In no useful order.
     pub fn iter(&self) -> impl Iterator<Item = (&Bytes, &V)> {
         self.table.iter().map(|(key, value)| (key, value))
-    }
-
-    /// Empties the map at once. The entries are freed as they are taken from the iterator.
-    pub fn take_all(&mut self) -> IntoIter<(Bytes, V)> {
-        std::mem::take(&mut self.table).into_iter()
     }
 
     /// Releases the memory of a table that is mostly empty.

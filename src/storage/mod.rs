@@ -45,8 +45,8 @@ pub use check::{
 };
 pub use checkpoint::{BlockCursor, StoreCheckpointFile, StoreManifest};
 pub use compat::*;
-pub(crate) use index::expiry::ExpiryCheck;
 pub use index::expiry::{Expiry, has_expired};
+pub(crate) use index::walk::KeyWalk;
 pub use index::watches::LateArrivals;
 pub use io::disk::{Call, Disk, DiskError, Mode, Reason};
 pub use job::{DiskDone, DiskJob, execute, try_read_inline};

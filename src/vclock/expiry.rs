@@ -91,8 +91,8 @@ impl Expiries {
     /// A winner that a deadline has ended is reclaimed with that deadline, so it can mask nothing. Nor does a typed one,
     /// which may be a large object whose chunks would have to stay.
     fn masks(&self, winner: &Version, loser: &Version) -> bool {
-        let can_stay = winner.kind != Kind::Typed && self.of(winner) == winner.expiry_ms;
-        can_stay && (winner.time, winner.dot) > (loser.time, loser.dot) && winner.value != loser.value
+        let can_stay = || winner.kind != Kind::Typed && self.of(winner) == winner.expiry_ms;
+        (winner.time, winner.dot) > (loser.time, loser.dot) && can_stay() && winner.value != loser.value
     }
 
     fn apply_to(&self, version: &Version) -> u64 {

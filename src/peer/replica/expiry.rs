@@ -4,7 +4,7 @@
 //! an extension, or whose clock runs hours ahead, would delete live data everywhere. A peer therefore reclaims only once it has
 //! caught up with the other owners (see `repair::catch_up`), and only while its clock is close to theirs.
 //!
-//! A sweep walks the expiry index and reclaims one batch of keys per batch of inputs. A batch of keys is the larger of the two, so
+//! A sweep searches the tries and reclaims one batch of keys per batch of inputs. A batch of keys is the larger of the two, so
 //! the sweep speeds up with the load and writes cannot outrun it.
 
 use super::{Replica, Task};
@@ -16,7 +16,7 @@ use crate::peer::Now;
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::ring::PartitionId;
-use crate::storage::{ExpiryCheck, Store};
+use crate::storage::{KeyWalk, Store};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,8 +28,8 @@ const SWEEP_INTERVAL_MS_MAX: u64 = 60_000;
 #[derive(Debug)]
 pub(in crate::peer) struct ExpirySweep {
     last_sweep: Now,
-    /// Where the running sweep continues in the expiry index. The cursor keeps unreadable keys from blocking later ones.
-    cursor: Option<ExpiryCheck>,
+    /// Where the running sweep continues. The cursor keeps unreadable keys from blocking later ones.
+    cursor: Option<Cursor>,
     /// Expired keys that are waiting for a disk read.
     reading: Vec<(PartitionId, Bytes)>,
     /// Partitions whose expired keys need pulls that have yet to be requested.
@@ -38,6 +38,29 @@ pub(in crate::peer) struct ExpirySweep {
     blocked: BTreeMap<PartitionId, u64>,
     /// The same, as far as the running sweep has come.
     still_blocked: BTreeMap<PartitionId, u64>,
+}
+
+#[derive(Debug)]
+struct Cursor {
+    partition: PartitionId,
+    walk: KeyWalk,
+}
+
+impl Cursor {
+    fn at(partition: PartitionId) -> Cursor {
+        Cursor { partition, walk: KeyWalk::default() }
+    }
+}
+
+/// The expiries up to which a sweep acts on the keys of a partition, in Unix milliseconds.
+#[derive(Clone, Copy)]
+struct Horizon {
+    /// The replica has every acknowledged extension of these.
+    settled_ms: u64,
+    /// Their grace period is over.
+    due_ms: u64,
+    /// Their pulls should begin.
+    soon_ms: u64,
 }
 
 impl ExpirySweep {
@@ -56,7 +79,7 @@ impl ExpirySweep {
     pub fn on_wake(&mut self, now: Now) {
         if self.cursor.is_none() && now.monotonic_ms >= self.last_sweep.monotonic_ms + SWEEP_INTERVAL_MS_MIN {
             self.last_sweep = now;
-            self.cursor = Some((PartitionId(0), 0, Bytes::new()));
+            self.cursor = Some(Cursor::at(PartitionId(0)));
         }
     }
 }
@@ -71,53 +94,74 @@ impl Replica {
         }
 
         let due_ms = cx.now.wall_ms.saturating_sub(EXPIRY_GRACE_MS);
-        self.expiry.reading.retain(|key_id| self.waiting.contains_key(key_id));
+        let mut soon_ms = due_ms + EXPIRY_PULL_LEAD_MS;
+        mutant!(ExpiredEarly, soon_ms = cx.now.wall_ms);
 
-        for _ in self.expiry.reading.len()..EXPIRED_PER_BATCH {
+        self.expiry.reading.retain(|key_id| self.waiting.contains_key(key_id));
+        let mut budget = EXPIRED_PER_BATCH.saturating_sub(self.expiry.reading.len());
+        while budget > 0 {
             // Each reclaimed key costs a log record, which would pile up in memory while the disk has no room for it.
-            let Some(next) = self.store.expiry_check_after(&cursor).filter(|_| self.store.accepts_deletes()) else {
+            let next = self.store.next_expiring_partition(cursor.partition, soon_ms).filter(|_| self.store.accepts_deletes());
+            let Some(partition) = next else {
                 self.store.update_next_expiry_check();
                 self.expiry.blocked = std::mem::take(&mut self.expiry.still_blocked);
                 return;
             };
-            cursor = next.clone();
-            let (partition, check_ms, key) = cursor.clone();
+            if partition != cursor.partition {
+                cursor = Cursor::at(partition);
+            }
 
             let mut settled_ms = caught_up_ms(cx.cluster, &self.store, partition);
             mutant!(ReclaimIgnoresSkew, settled_ms += CLOCK_AHEAD_MS_MAX);
             settled_ms = settled_ms.saturating_sub(EXPIRY_SETTLE_MS);
             mutant!(StaleCounterReclaimed, settled_ms = due_ms);
-            let mut cutoff_ms = due_ms.min(settled_ms);
-            mutant!(ExpiredEarly, cutoff_ms = cx.now.wall_ms);
+            let horizon = Horizon { settled_ms, due_ms, soon_ms };
 
-            let soon_ms = cutoff_ms.max(due_ms + EXPIRY_PULL_LEAD_MS);
-            if check_ms <= soon_ms && self.store.postpone_expiry_check(partition, &key, check_ms.max(cutoff_ms)) {
-                continue;
+            // The next sweep finds an unloaded partition loaded.
+            let is_done = !self.store.ensure_loaded(partition)
+                || (self.reclaim_keys(cx, &mut cursor, horizon, &mut budget)
+                    && self.note_unsettled_keys(cx.now, partition, horizon, &mut budget));
+            if is_done {
+                cursor = Cursor::at(PartitionId(partition.0 + 1));
             }
+        }
 
-            if check_ms > cutoff_ms {
-                if check_ms <= soon_ms && settled_ms < soon_ms {
-                    self.expiry.lagging.insert(partition);
-                }
-                if check_ms <= due_ms {
-                    let since_ms = self.expiry.blocked.get(&partition).copied().unwrap_or(cx.now.monotonic_ms);
-                    self.expiry.still_blocked.insert(partition, since_ms);
-                }
-                cursor = (PartitionId(partition.0 + 1), 0, Bytes::new());
-                continue;
-            }
+        self.expiry.cursor = Some(cursor);
+    }
 
-            let key_id = (partition, key);
+    /// Reclaims the next keys of the cursor's partition. Returns false if the budget runs out before the last.
+    fn reclaim_keys(&mut self, cx: &mut Cx<'_>, cursor: &mut Cursor, horizon: Horizon, budget: &mut usize) -> bool {
+        let mut cutoff_ms = horizon.due_ms.min(horizon.settled_ms);
+        mutant!(ExpiredEarly, cutoff_ms = cx.now.wall_ms);
+
+        let (keys, is_done) = self.store.due_keys(cursor.partition, &mut cursor.walk, cutoff_ms, budget);
+        for key in keys {
+            let key_id = (cursor.partition, key);
             if !self.expiry.reading.contains(&key_id) {
-                self.expiry.blocked.remove(&partition);
-                self.expire(cx, partition, key_id.1.clone(), cutoff_ms);
+                self.expiry.blocked.remove(&cursor.partition);
+                self.expire(cx, cursor.partition, key_id.1.clone(), cutoff_ms);
                 if self.is_held(&key_id) {
                     self.expiry.reading.push(key_id);
                 }
             }
         }
+        is_done
+    }
 
-        self.expiry.cursor = Some(cursor);
+    /// Records whether the remaining keys of a partition wait for pulls, now or soon. Returns false if the budget runs out.
+    fn note_unsettled_keys(&mut self, now: Now, partition: PartitionId, horizon: Horizon, budget: &mut usize) -> bool {
+        for by_ms in [horizon.due_ms, horizon.soon_ms].into_iter().filter(|by_ms| horizon.settled_ms < *by_ms) {
+            let Some(has_key) = self.store.has_due_key(partition, by_ms, budget) else { return false };
+            if has_key {
+                self.expiry.lagging.insert(partition);
+                if by_ms == horizon.due_ms {
+                    let since_ms = self.expiry.blocked.get(&partition).copied().unwrap_or(now.monotonic_ms);
+                    self.expiry.still_blocked.insert(partition, since_ms);
+                }
+                break;
+            }
+        }
+        true
     }
 
     /// The alarm for expired keys that pile up. It comes sooner if memory is getting scarce.

@@ -272,7 +272,7 @@ impl Requests {
             return Err(unconfirmed(cx.cluster));
         }
         // A cluster that uses no TTLs needs no clock to list its keys.
-        if cx.cluster.has_wrong_clock() && replica.store().next_expiry_check().is_some() {
+        if cx.cluster.has_wrong_clock() && replica.store().expiring_keys() > 0 {
             check_clock(cx, "tell which keys have expired")?;
         }
 

@@ -41,5 +41,5 @@ fn lacks_room(intent: &Intent, stored: Size) -> bool {
 }
 
 fn has_expired_versions(cx: &Cx<'_>, store: &Store, write: &PendingWrite) -> bool {
-    store.first_expiry(write.partition, &write.key).is_some_and(|first_ms| first_ms <= cx.now.wall_ms)
+    store.is_key_due(write.partition, &write.key, cx.now.wall_ms)
 }

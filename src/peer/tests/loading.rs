@@ -73,3 +73,18 @@ fn anti_entropy_repairs_an_unloaded_partition() {
     let summaries = [0, 1, 2].map(|node| cluster.peer(node).store().summary(partition));
     assert_eq!(summaries, [summaries[0]; 3]);
 }
+
+#[test]
+fn an_unloaded_partition_keeps_its_expiries_and_is_loaded_to_reclaim_them() {
+    let mut cluster = TestCluster::unloaded();
+    written(cluster.request(0, put_with_ttl("short", "1", 20_000)));
+    written(cluster.request(0, put_with_ttl("long", "1", 900_000)));
+
+    for (wait_ms, expiring) in [(10_000, 2), (crate::limits::EXPIRY_GRACE_MS + 25_000, 1)] {
+        cluster.wait(wait_ms);
+        for node in 0..3 {
+            let store = cluster.peer(node).store();
+            assert_eq!((cluster.loaded(node), store.expiring_keys(), store.keys()), (0, expiring, KEYS as u64 + expiring));
+        }
+    }
+}

@@ -1,5 +1,5 @@
 //! A partition's checkpoint file: the state that replaying its records would produce. A large one is encoded in several
-//! steps, between which the partition changes. The trie and the expiry table then keep what they overwrite.
+//! steps, between which the partition changes. It then keeps the chunks and expiries that it overwrites.
 //!
 //! ```text
 //! facts     root of the trie u32 · completeness: flags u8 (1: incomplete), slice as in a Standing record · clock slice
@@ -34,25 +34,27 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 type Author = (Actor, Generation);
 
+/// The usual size of a key and its times.
+const EXPIRY_ROW_BYTES: usize = 64;
+
 /// Encodes a snapshot of a partition.
 #[derive(Debug)]
 pub(in crate::storage) struct PartitionEncoder {
     partition: PartitionId,
     writer: Writer,
-    /// The progress through the keys, if those with an expiry are too many for the first step.
-    expiries: Option<KeyWalk>,
+    /// The progress through the keys that have an expiry.
+    expiries: KeyWalk,
 }
 
 impl PartitionEncoder {
     /// Takes the snapshot, and the first step.
     pub fn new(header: &Header, index: &mut Index, partition: PartitionId, budget: &mut usize) -> PartitionEncoder {
-        let has_few_expiries = index.expiries().count(partition) <= *budget;
         let has_deltas = index.hints().in_partition(partition).any(|(_, hint)| !hint.deltas.is_empty());
         let writer = Writer::with_version(header, if has_deltas { VERSION_HINT_DELTAS } else { VERSION });
-        let mut encoder = PartitionEncoder { partition, writer, expiries: None };
+        let mut encoder = PartitionEncoder { partition, writer, expiries: KeyWalk::default() };
 
         let state = index.partition(partition);
-        encoder.writer.reserve(state.trie_bytes() + index.expiries().bytes_of(partition) / 2);
+        encoder.writer.reserve(state.trie_bytes() + state.trie().expiring() as usize * EXPIRY_ROW_BYTES);
         encoder.writer.block(block::METADATA, |out| {
             out.put_u32_le(state.trie().root_bits());
             out.put_u8(u8::from(!state.is_complete()));
@@ -61,21 +63,14 @@ impl PartitionEncoder {
             put_authors(out, index.authors());
         });
 
-        index.partition_mut(partition).trie_mut().begin_snapshot();
+        index.partition_mut(partition).begin_snapshot();
         encoder.put_chunks(index, budget);
         encoder.writer.rows(block::CONTEXTS, index.partition(partition).contexts().iter(), |out, (key, context)| {
             put_slice(out, key);
             put_slice(out, &encode_dots(context));
         });
 
-        if has_few_expiries {
-            encoder
-                .writer
-                .rows(block::EXPIRIES, index.expiries().in_partition(partition), |out, (key, expiry)| put_expiry(out, key, expiry));
-        } else {
-            index.expiries_mut().begin_snapshot(partition);
-            encoder.expiries = Some(KeyWalk::default());
-        }
+        encoder.put_expiries(index, budget);
 
         encoder.writer.rows(block::HINTS, index.hints().in_partition(partition), |out, (key, hint)| put_hint(out, key, hint));
         let hints = index.hints().in_partition(partition).enumerate();
@@ -108,22 +103,13 @@ impl PartitionEncoder {
         !trie.has_snapshot()
     }
 
-    /// Returns true once all expiries are written. A key that changes after its turn is written twice, with the same times.
+    /// Returns true once all expiries are written.
     fn put_expiries(&mut self, index: &mut Index, budget: &mut usize) -> bool {
-        let Some(walk) = &mut self.expiries else { return true };
-
         let mut rows = Vec::new();
-        let is_done = walk.advance(index.partition(self.partition).trie(), budget, |key, _| {
-            if let Some(expiry) = index.expiries().unchanged(self.partition, key) {
-                rows.push((key.to_vec(), expiry));
-            }
-        });
-        self.writer.rows(block::EXPIRIES, rows.into_iter(), |out, (key, expiry)| put_expiry(out, &key, expiry));
+        let state = index.partition_mut(self.partition);
+        let is_done = state.walk_snapshot_expiries(&mut self.expiries, budget, |key, expiry| rows.push((key.to_vec(), expiry)));
 
-        if is_done {
-            self.writer
-                .rows(block::EXPIRIES, index.expiries_mut().end_snapshot(), |out, (key, expiry)| put_expiry(out, &key, expiry));
-        }
+        self.writer.rows(block::EXPIRIES, rows.into_iter(), |out, (key, expiry)| put_expiry(out, &key, expiry));
         is_done
     }
 }
@@ -237,7 +223,7 @@ impl PartitionDecoder {
         let key = reader.slice()?;
         let expiry = Expiry { first_ms: reader.varint()?, hidden_ms: reader.varint()? };
         self.expiries.push((key.into(), expiry));
-        Some(())
+        (expiry.first_ms != 0).then_some(())
     }
 
     fn decode_hint(&mut self, reader: &mut Reader<'_>) -> Option<()> {
@@ -297,7 +283,20 @@ impl PartitionDecoder {
 
         self.trie.check(root, visit).map_err(|bad| corrupt(format!("its trie is invalid: {bad}")))?;
         self.usage.add_bytes(run_segment, run_bytes);
-        if is_known { Ok(()) } else { Err(corrupt("a slot names an author that is not listed")) }
+        if is_known { self.attach_expiries() } else { Err(corrupt("a slot names an author that is not listed")) }
+    }
+
+    fn attach_expiries(&mut self) -> Result<(), BadFile> {
+        let trie = self.trie.trie_mut();
+        for (key, expiry) in std::mem::take(&mut self.expiries) {
+            let Some((_, leaf)) = trie.look_up(&key) else {
+                return Err(corrupt(format!("expiry for nonexistent key {:?}", Bytes::from(key))));
+            };
+
+            let old = trie.set_expiry(&key, leaf.as_ref(), Some(expiry));
+            self.state.count_expiry(&key, old, Some(expiry));
+        }
+        Ok(())
     }
 
     /// Takes the trie, remapping author aliases to those in `index`. Requires a successful `check`.
@@ -319,21 +318,14 @@ impl PartitionDecoder {
     }
 
     /// Installs the partition in the index, where it must exist and be empty. Requires a successful `check`.
-    pub(in crate::storage) fn finish(mut self, index: &mut Index) -> Result<(), BadFile> {
+    pub(in crate::storage) fn finish(mut self, index: &mut Index) {
         let trie = self.take_trie(index);
-        if let Some((key, _)) = self.expiries.iter().find(|(key, _)| trie.get(key).is_none()) {
-            return Err(corrupt(format!("expiry for nonexistent key {:?}", Bytes::copy_from_slice(key))));
-        }
-
         self.state.replace_trie(trie);
         index.put_partition(self.partition, self.state, self.usage);
-        for (key, expiry) in self.expiries {
-            index.expiries_mut().set(self.partition, &key, Some(expiry));
-        }
+
         for (hint_key, hint) in self.hints {
             index.hints_mut().set(&hint_key, hint, std::iter::empty());
         }
-        Ok(())
     }
 }
 

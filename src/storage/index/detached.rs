@@ -1,8 +1,7 @@
 //! Dropping and unloading a partition. Its keys leave the index at once, and their accounting follows in steps.
 //!
-//! Until then the index overstates the live bytes of segments, and has expiry checks without a key.
+//! Until then the index overstates the live bytes of segments.
 
-use super::expiry::DetachedExpiries;
 use super::walk::KeyWalk;
 use super::{Index, location_of};
 use crate::ring::PartitionId;
@@ -15,8 +14,8 @@ pub(super) struct Detached {
     partition: PartitionId,
     trie: Trie,
     walk: KeyWalk,
-    /// `None` if the partition is only unloaded, and its records are still live.
-    dropped: Option<DetachedExpiries>,
+    /// False if the partition is only unloaded, and its records are still live.
+    is_dropped: bool,
 }
 
 impl Index {
@@ -26,11 +25,10 @@ impl Index {
         self.usage.subtract(state.unloaded_usage());
 
         let trie = state.clear();
-        let dropped = Some(self.expiries.detach(partition));
         match self.detached.iter_mut().find(|keys| keys.is_unloading(partition)) {
             // An unfinished unload holds the keys. Those that it has visited were subtracted above; its walk releases the rest.
-            Some(keys) => keys.dropped = dropped,
-            None => self.detached.push_back(Detached { partition, trie, walk: KeyWalk::default(), dropped }),
+            Some(keys) => keys.is_dropped = true,
+            None => self.detached.push_back(Detached { partition, trie, walk: KeyWalk::default(), is_dropped: true }),
         }
 
         if self.hints.in_partition(partition).next().is_some() {
@@ -41,7 +39,7 @@ impl Index {
     /// Unloads a partition, whose checkpoint file must be up to date.
     pub fn unload(&mut self, partition: PartitionId) {
         let trie = self.partition_mut(partition).unload();
-        self.detached.push_back(Detached { partition, trie, walk: KeyWalk::default(), dropped: None });
+        self.detached.push_back(Detached { partition, trie, walk: KeyWalk::default(), is_dropped: false });
     }
 
     /// Installs a reloaded trie. Returns false if it does not match the one that was unloaded.
@@ -57,18 +55,16 @@ impl Index {
 
     /// Accounts for up to `budget` detached keys. Passes on the location of each record that is no longer live.
     pub fn release_detached(&mut self, budget: &mut usize, mut on_dead: impl FnMut(Location)) {
-        while let Some(Detached { partition, trie, walk, dropped }) = self.detached.front_mut() {
+        while let Some(Detached { partition, trie, walk, is_dropped }) = self.detached.front_mut() {
             let state = &mut self.partitions[usize::from(partition.0)];
-            let is_done = match dropped {
-                None => walk.advance(trie, budget, |_, slot| state.unloaded_usage_mut().add(location_of(slot))),
-                Some(expiries) => {
-                    self.expiries.release(*partition, expiries, budget)
-                        && walk.advance(trie, budget, |_, slot| {
-                            self.usage.remove(location_of(slot));
-                            on_dead(location_of(slot));
-                        })
+            let is_done = walk.advance(trie, budget, |_, slot| {
+                if *is_dropped {
+                    self.usage.remove(location_of(slot));
+                    on_dead(location_of(slot));
+                } else {
+                    state.unloaded_usage_mut().add(location_of(slot));
                 }
-            };
+            });
 
             if !is_done {
                 return;
@@ -80,6 +76,6 @@ impl Index {
 
 impl Detached {
     fn is_unloading(&self, partition: PartitionId) -> bool {
-        self.partition == partition && self.dropped.is_none()
+        self.partition == partition && !self.is_dropped
     }
 }

@@ -21,7 +21,7 @@ use crate::vclock::{Actor, Dot, DotSet, Entry, Generation, PlainHeader, leaf_has
 use aliases::AuthorAliases;
 use bytes::Bytes;
 use detached::Detached;
-use expiry::{Expiries, Expiry};
+use expiry::Expiry;
 use hints::{Hint, Hints};
 use partition::Partition;
 use registers::Registers;
@@ -38,7 +38,8 @@ pub(super) struct Index {
     registers: Registers,
     /// Hints for owners that are down.
     hints: Hints,
-    expiries: Expiries,
+    /// No key expires earlier.
+    earliest_expiry_ms: Option<u64>,
     authors: AuthorAliases,
     /// Bytes per segment that the tries reference.
     usage: Usage,
@@ -80,15 +81,6 @@ impl Index {
     }
 
     #[inline]
-    pub fn expiries(&self) -> &Expiries {
-        &self.expiries
-    }
-
-    pub fn expiries_mut(&mut self) -> &mut Expiries {
-        &mut self.expiries
-    }
-
-    #[inline]
     pub fn registers(&self) -> &Registers {
         &self.registers
     }
@@ -113,7 +105,6 @@ impl Index {
         let Change::Formed { secret, partitions, .. } = &change;
         self.hash_key = *secret;
         self.partitions = (0..*partitions).map(|_| Partition::default()).collect();
-        self.expiries = Expiries::new(*partitions, secret);
         self.membership.push(change);
     }
 
@@ -185,6 +176,8 @@ impl Index {
     pub fn put_partition(&mut self, partition: PartitionId, mut state: Partition, usage: Usage) {
         state.add_record_bytes(usage.bytes());
         self.usage.absorb(usage);
+        self.note_expiry(state.earliest_expiry_ms());
+
         let before = &mut self.partitions[usize::from(partition.0)];
         state.supersede(before);
         *before = state;
@@ -236,19 +229,21 @@ impl Index {
         location: Location,
     ) -> Option<Location> {
         let old = if entry.live().is_empty() {
+            self.set_expiry(partition, key, leaf, None);
             self.partition_mut(partition).trie_mut().remove(key)
         } else {
             let slot = self.slot_of(entry, leaf_hash(key, entry, &self.hash_key), location);
             self.retain(partition, location);
             let trie = self.partition_mut(partition).trie_mut();
-            match leaf.filter(|leaf| trie.at(leaf).is_some()) {
+            let old = match leaf.filter(|leaf| trie.at(leaf).is_some()) {
                 Some(leaf) => Some(trie.replace(leaf, slot)),
                 None => trie.insert(key, slot),
-            }
+            };
+            self.set_expiry(partition, key, leaf, Expiry::from_entry(entry));
+            old
         };
 
         self.partition_mut(partition).set_context(key, entry.context().clone());
-        self.expiries.set(partition, key, Expiry::from_entry(entry));
         self.release(partition, old)
     }
 
@@ -265,7 +260,7 @@ impl Index {
         self.retain(partition, location);
         let old = self.partition_mut(partition).trie_mut().insert(key, slot(location, hash, 0, NO_DOT, 0));
         self.partition_mut(partition).set_context(key, context);
-        self.expiries.set(partition, key, expiry);
+        self.set_expiry(partition, key, None, expiry);
         self.release(partition, old)
     }
 
@@ -274,7 +269,7 @@ impl Index {
         let trie = self.partition_mut(partition).trie_mut();
         if let Some(slot) = trie.get(key) {
             trie.insert(key, Slot { hash, flags: slot.flags & !PLAIN, ..slot });
-            self.expiries.set(partition, key, expiry);
+            self.set_expiry(partition, key, None, expiry);
         }
     }
 
@@ -320,7 +315,7 @@ impl Index {
         self.retain(partition, location);
         let old = self.release(partition, old);
         mutant!(ExpiryUnindexed, return Ok(old));
-        self.expiries.set(partition, key, Expiry::from_plain(plain.expiry_ms));
+        self.set_expiry(partition, key, leaf, Expiry::from_plain(plain.expiry_ms));
         Ok(old)
     }
 

@@ -1,10 +1,12 @@
 //! A partition's in-memory state: its trie, its clock, and the few explicit contexts that the clock does not yet subsume.
 
+use super::expiry::{Expiry, FormerExpiries};
 use super::usage::Usage;
+use super::walk::KeyWalk;
 use crate::broken::mutant;
-use crate::message::{INTERNAL_PREFIX, Lsn};
+use crate::message::{INTERNAL_PREFIX, Lsn, is_internal_key};
 use crate::storage::meta::completeness::ReplicaCompleteness;
-use crate::storage::trie::{Summary, Trie};
+use crate::storage::trie::{LeafRef, Summary, Trie};
 use crate::vclock::{Actor, Dot, DotSet, Generation, Interval};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -19,6 +21,10 @@ pub(in crate::storage) struct Partition {
     unloaded_usage: Usage,
     /// Size of the live keys' records, by their size classes.
     record_bytes: u64,
+    /// Keys with an expiry, not counting internal ones.
+    expiring_keys: u64,
+    /// Present while a checkpoint walks the expiries.
+    former_expiries: Option<FormerExpiries>,
     /// True if its keys were accessed since the last unload check.
     is_used: bool,
     /// Every dot that has been seen here.
@@ -43,6 +49,7 @@ pub(in crate::storage) struct Partition {
 struct UnloadedTrie {
     summary: Summary,
     internal_keys: u64,
+    earliest_expiry_ms: Option<u64>,
     /// The memory reserved for reloading it.
     bytes: usize,
 }
@@ -158,6 +165,61 @@ impl Partition {
         self.summary().count - self.internal_keys()
     }
 
+    /// The number of those that have an expiry, available even while unloaded.
+    pub fn expiring_keys(&self) -> u64 {
+        self.expiring_keys
+    }
+
+    /// Counts a key whose expiry has been added or removed.
+    pub fn count_expiry(&mut self, key: &[u8], old: Option<Expiry>, new: Option<Expiry>) {
+        if !is_internal_key(key) {
+            self.expiring_keys = self.expiring_keys + u64::from(new.is_some()) - u64::from(old.is_some());
+        }
+    }
+
+    /// A lower bound on the keys' expiries, available even while unloaded. `None` if no key has one.
+    pub fn earliest_expiry_ms(&self) -> Option<u64> {
+        self.unloaded.map_or_else(|| self.trie.earliest_ms(), |trie| trie.earliest_expiry_ms)
+    }
+
+    pub(super) fn set_expiry(&mut self, key: &[u8], leaf: Option<&LeafRef>, expiry: Option<Expiry>) {
+        if expiry.is_none() && self.trie.expiring() == 0 {
+            return;
+        }
+
+        let old = self.trie_mut().set_expiry(key, leaf, expiry);
+        self.count_expiry(key, old, expiry);
+        if old != expiry
+            && let Some(former) = &mut self.former_expiries
+        {
+            former.entry(Bytes::copy_from_slice(key)).or_insert(old);
+        }
+    }
+
+    /// Starts a snapshot of the trie's chunks and of its expiries.
+    pub fn begin_snapshot(&mut self) {
+        self.trie_mut().begin_snapshot();
+        self.former_expiries = Some(FormerExpiries::new());
+    }
+
+    /// Visits the snapshot's next expiries, and returns true after the last. A key that changes after its turn is visited twice,
+    /// with the same times.
+    pub fn walk_snapshot_expiries(&mut self, walk: &mut KeyWalk, budget: &mut usize, mut visit: impl FnMut(&[u8], Expiry)) -> bool {
+        let Some(former) = &self.former_expiries else { return true };
+        let is_done = walk.advance_expiring(&mut self.trie, u64::MAX, budget, |key, expiry| {
+            if !former.contains_key(key) {
+                visit(key, expiry);
+            }
+        });
+
+        for (key, expiry) in self.former_expiries.take_if(|_| is_done).unwrap_or_default() {
+            if let Some(expiry) = expiry {
+                visit(&key, expiry);
+            }
+        }
+        is_done
+    }
+
     /// The live bytes per segment; empty while loaded.
     pub fn unloaded_usage(&self) -> &Usage {
         &self.unloaded_usage
@@ -169,8 +231,12 @@ impl Partition {
 
     /// Takes the trie. The caller adds its records to the unloaded usage.
     pub(super) fn unload(&mut self) -> Trie {
-        self.unloaded =
-            Some(UnloadedTrie { summary: self.summary(), internal_keys: self.internal_keys(), bytes: self.trie.bytes() });
+        self.unloaded = Some(UnloadedTrie {
+            summary: self.summary(),
+            internal_keys: self.internal_keys(),
+            earliest_expiry_ms: self.trie.earliest_ms(),
+            bytes: self.trie.bytes(),
+        });
         self.replace_trie(Trie::new())
     }
 
@@ -284,8 +350,8 @@ impl Partition {
         self.context_bytes = bytes;
     }
 
-    /// Approximate memory of keys, versions and contexts; `Index` accounts for expiries. Includes unloaded keys, or new keys could
-    /// use up the memory needed to reload them.
+    /// Approximate memory of keys, versions, expiries and contexts. Includes unloaded keys, or new keys could use up the memory
+    /// needed to reload them.
     pub fn bytes(&self) -> usize {
         self.unloaded.map_or_else(|| self.trie.bytes(), |trie| trie.bytes) + self.context_bytes
     }

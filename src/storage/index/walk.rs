@@ -1,20 +1,22 @@
 //! Walks over keys that are too many for one step of the core.
 
+use super::expiry::Expiry;
 use super::{Index, location_of};
 use crate::ring::PartitionId;
 use crate::storage::log::location::Location;
 use crate::storage::trie::{Slot, Trie};
 use bytes::Bytes;
+use std::ops::ControlFlow;
 
 /// A position in a trie, which may change between steps. Every key that exists throughout is visited once.
 #[derive(Debug, Default)]
-pub(in crate::storage) struct KeyWalk {
+pub(crate) struct KeyWalk {
     after: Option<Vec<u8>>,
 }
 
 impl KeyWalk {
     /// Visits the next keys, and subtracts their number from `budget`. Returns true at the end of the trie.
-    pub fn advance(&mut self, trie: &Trie, budget: &mut usize, mut visit: impl FnMut(&[u8], Slot)) -> bool {
+    pub(in crate::storage) fn advance(&mut self, trie: &Trie, budget: &mut usize, mut visit: impl FnMut(&[u8], Slot)) -> bool {
         let mut scan = trie.scan(&[], self.after.as_deref());
         while *budget > 0 {
             let Some((key, slot)) = scan.next_key() else { return true };
@@ -25,6 +27,21 @@ impl KeyWalk {
             }
         }
         false
+    }
+
+    /// Like `advance`, but visits only the keys whose first expiry is at most `by_ms`.
+    pub(in crate::storage) fn advance_expiring(
+        &mut self,
+        trie: &mut Trie,
+        by_ms: u64,
+        budget: &mut usize,
+        mut visit: impl FnMut(&[u8], Expiry),
+    ) -> bool {
+        trie.search_expiring(self.after.clone().as_deref(), by_ms, budget, |key, expiry| {
+            key.clone_into(self.after.get_or_insert_default());
+            visit(key, expiry);
+            ControlFlow::Continue(())
+        })
     }
 }
 

@@ -5,7 +5,7 @@ use crate::message::Lsn;
 use crate::ring::PartitionId;
 use crate::storage::checkpoint::file::{BadFile, Header, corrupt};
 use crate::storage::checkpoint::global::decode_global_block;
-use crate::storage::checkpoint::manifest::{Manifest, ManifestCopies, ManifestEntry, Part, checkpoint_path};
+use crate::storage::checkpoint::manifest::{Manifest, ManifestCopies, ManifestEntry, Part};
 use crate::storage::checkpoint::reader::{read_part, read_partition, read_spare, retry_once};
 use crate::storage::checkpoint::{MANIFEST_PATHS, PartitionDecoder};
 use crate::storage::io::disk::{Call, Disk, DiskError, Reason};
@@ -149,14 +149,12 @@ impl LoadedCheckpoint {
         replay.reflects = manifest.entries.values().map(|entry| entry.reflects).collect();
 
         let actor = manifest.header.actor;
-        let read = |(partition, entry): (PartitionId, ManifestEntry)| {
-            (partition, entry.number, read_partition(disk, actor, partition, entry))
-        };
+        let read = |(partition, entry): (PartitionId, ManifestEntry)| (partition, read_partition(disk, actor, partition, entry));
         let mut rejected = None;
-        let mut put = |(partition, number, read): (PartitionId, u64, Result<PartitionDecoder, (String, BadFile)>)| {
+        let mut put = |(partition, read): (PartitionId, Result<PartitionDecoder, (String, BadFile)>)| {
             let index = replay.index.as_mut().expect("there are partitions");
-            match read.and_then(|decoder| decoder.finish(index).map_err(|bad| (checkpoint_path(number), bad))) {
-                Ok(()) => {}
+            match read {
+                Ok(decoder) => decoder.finish(index),
                 Err((path, bad @ BadFile::Corrupt(_))) => mark_lost(&mut replay, &mut corruption, partition, path, bad),
                 Err((path, BadFile::Disk(error))) if is_corruption(&error) => {
                     mark_lost(&mut replay, &mut corruption, partition, path, error.into());

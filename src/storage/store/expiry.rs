@@ -3,53 +3,87 @@
 use super::{Store, StoreError};
 use crate::broken::mutant;
 use crate::ring::PartitionId;
-use crate::storage::index::expiry::ExpiryCheck;
+use crate::storage::index::partition::Partition;
+use crate::storage::index::walk::KeyWalk;
 use crate::vclock::version::Version;
 use crate::vclock::{DotSet, Entry};
 use bytes::Bytes;
+use std::ops::ControlFlow;
 
 impl Store {
-    /// Up to `limit` keys with a version that expired at or before `by_ms` (Unix milliseconds).
+    /// Up to `limit` keys of loaded partitions with a version that expired at or before `by_ms` (Unix milliseconds), earliest
+    /// first. Linear in the number of keys.
     pub fn expired(&self, by_ms: u64, limit: usize) -> Vec<(PartitionId, Bytes)> {
-        let mut due: Vec<_> = self.index.expiries().checks().filter(|(_, first_ms)| *first_ms <= by_ms).collect();
-        due.sort_by_key(|((_, check_ms, _), _)| *check_ms);
-        due.into_iter().take(limit).map(|((partition, _, key), _)| (*partition, key.clone())).collect()
+        let mut due: Vec<_> = self.loaded_expiries().filter(|(first_ms, ..)| *first_ms <= by_ms).collect();
+        due.sort_unstable();
+        due.into_iter().take(limit).map(|(_, partition, key)| (partition, key)).collect()
     }
 
-    /// The next key to check for expired versions after `cursor`, in the order of partition, time and key.
-    pub(crate) fn expiry_check_after(&self, cursor: &ExpiryCheck) -> Option<&ExpiryCheck> {
-        self.index.expiries().check_after(cursor)
+    /// When the next version expires, in Unix milliseconds. For an unloaded partition it may be too early.
+    pub fn next_expiry(&self) -> Option<u64> {
+        let unloaded = self.index.partitions().iter().filter(|state| !state.is_loaded());
+        unloaded.filter_map(Partition::earliest_expiry_ms).chain(self.loaded_expiries().map(|(first_ms, ..)| first_ms)).min()
     }
 
-    /// If no version of the key has expired by `by_ms`, moves its check to when one will, and returns true.
-    pub(crate) fn postpone_expiry_check(&mut self, partition: PartitionId, key: &[u8], by_ms: u64) -> bool {
-        self.index.expiries_mut().postpone(partition, key, by_ms)
+    fn loaded_expiries(&self) -> impl Iterator<Item = (u64, PartitionId, Bytes)> {
+        let tries = self.index.partitions().iter().zip(0..).filter_map(|(state, id)| Some((state.loaded()?, PartitionId(id))));
+        tries.filter(|(trie, _)| trie.expiring() > 0).flat_map(|(trie, partition)| {
+            trie.scan(&[], None).filter_map(move |(key, _)| Some((trie.expiry(&key)?.first_ms, partition, key.into())))
+        })
+    }
+
+    /// A lower bound on [`Store::next_expiry`] that takes no search.
+    pub(crate) fn next_expiry_check(&self) -> Option<u64> {
+        self.index.earliest_expiry_ms()
     }
 
     /// Call after a sweep, so that the next waits until a key is due.
     pub(crate) fn update_next_expiry_check(&mut self) {
-        self.index.expiries_mut().update_next_check();
+        self.index.update_earliest_expiry();
     }
 
-    /// When a key's first version expires, in Unix milliseconds.
-    pub(crate) fn first_expiry(&self, partition: PartitionId, key: &[u8]) -> Option<u64> {
-        self.index.expiries().get(partition, key).map(|expiry| expiry.first_ms)
+    /// The first partition from `first` on that may have a key due at `by_ms`.
+    pub(crate) fn next_expiring_partition(&self, first: PartitionId, by_ms: u64) -> Option<PartitionId> {
+        (first.0..self.index.partitions().len() as u16).map(PartitionId).find(|partition| self.may_be_due(*partition, by_ms))
     }
 
-    /// The time of the earliest check, in Unix milliseconds. Unlike [`Store::next_expiry`], it takes no search.
-    pub(crate) fn next_expiry_check(&self) -> Option<u64> {
-        self.index.expiries().next_check_ms()
+    fn may_be_due(&self, partition: PartitionId, by_ms: u64) -> bool {
+        self.index.partition(partition).earliest_expiry_ms().is_some_and(|earliest_ms| earliest_ms <= by_ms)
     }
 
-    /// When the next version expires, in Unix milliseconds.
-    pub fn next_expiry(&self) -> Option<u64> {
-        self.index.expiries().checks().map(|(_, first_ms)| first_ms).min()
+    /// True if a version of the key is obsolete at `by_ms`. False if its partition is unloaded.
+    pub(crate) fn is_key_due(&self, partition: PartitionId, key: &[u8], by_ms: u64) -> bool {
+        self.may_be_due(partition, by_ms) && self.index.expiry(partition, key).is_some_and(|expiry| expiry.first_ms <= by_ms)
+    }
+
+    /// The next keys of a loaded partition that are due at `by_ms`, and whether they are the last.
+    pub(crate) fn due_keys(
+        &mut self,
+        partition: PartitionId,
+        walk: &mut KeyWalk,
+        by_ms: u64,
+        budget: &mut usize,
+    ) -> (Vec<Bytes>, bool) {
+        let mut keys = Vec::new();
+        let trie = self.index.partition_mut(partition).trie_mut();
+        let is_done = walk.advance_expiring(trie, by_ms, budget, |key, _| keys.push(Bytes::copy_from_slice(key)));
+        (keys, is_done)
+    }
+
+    /// Whether any key of a loaded partition is due at `by_ms`. `None` if the budget runs out first; another call then continues.
+    pub(crate) fn has_due_key(&mut self, partition: PartitionId, by_ms: u64, budget: &mut usize) -> Option<bool> {
+        let mut is_found = false;
+        let is_done = self.index.partition_mut(partition).trie_mut().search_expiring(None, by_ms, budget, |_, _| {
+            is_found = true;
+            ControlFlow::Break(())
+        });
+        (is_found || is_done).then_some(is_found)
     }
 
     /// Drops a key's versions that expired at or before `by_ms`. Causal history is preserved: their dots stay in the clock and the
     /// key's context is unchanged.
     pub fn expire(&mut self, partition: PartitionId, key: &Bytes, by_ms: u64) -> Result<(), StoreError> {
-        if self.first_expiry(partition, key).is_none_or(|first_ms| first_ms > by_ms) {
+        if !self.is_key_due(partition, key, by_ms) {
             return Ok(());
         }
         if let Some(gone) = self.expired_collection(partition, key, by_ms)? {
@@ -78,7 +112,7 @@ impl Store {
 
     /// The dots of a collection, if all of its versions may be reclaimed.
     fn expired_collection(&mut self, partition: PartitionId, key: &[u8], by_ms: u64) -> Result<Option<DotSet>, StoreError> {
-        if self.index.expiries().get(partition, key).is_none_or(|expiry| !(1..=by_ms).contains(&expiry.hidden_ms)) {
+        if self.index.expiry(partition, key).is_none_or(|expiry| !(1..=by_ms).contains(&expiry.hidden_ms)) {
             return Ok(None);
         }
 

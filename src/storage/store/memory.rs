@@ -25,8 +25,7 @@ impl Store {
     pub fn account_memory(&mut self, external_bytes: usize) {
         let sizes = self.index.partitions().iter().map(Partition::bytes);
         let (partitions, largest) = sizes.fold((0, 0), |(sum, largest), bytes| (sum + bytes, bytes.max(largest)));
-        let index =
-            partitions + self.index.expiries().bytes() + self.index.hints().memory_bytes() + self.index.registers().memory_bytes();
+        let index = partitions + self.index.hints().memory_bytes() + self.index.registers().memory_bytes();
         let waiting = self.log.buffer_bytes() + self.unsynced.bytes();
         let pinned = index + waiting + self.checkpoints.dedup_log().bytes() + external_bytes;
         self.budget.account(pinned, largest, self.log.appended_bytes());
@@ -94,8 +93,9 @@ impl Store {
             || self.index.hints().get(&(partition, key.clone())).is_some()
     }
 
-    /// True if any version of the key has an expiry time.
+    /// True if any version of the key has an expiry time. Also true if its partition is unloaded and has such keys.
     pub fn expires(&self, partition: PartitionId, key: &[u8]) -> bool {
-        self.index.expiries().get(partition, key).is_some()
+        let state = self.index.partition(partition);
+        state.earliest_expiry_ms().is_some() && state.loaded().is_none_or(|trie| trie.expiry(key).is_some())
     }
 }

@@ -532,7 +532,7 @@ impl Store {
 
     /// Keys with at least one version that has an expiry time, not counting internal ones.
     pub fn expiring_keys(&self) -> u64 {
-        self.index.expiries().user_keys()
+        self.index.partitions().iter().map(Partition::expiring_keys).sum()
     }
 
     /// Keys with an explicit context.

@@ -69,11 +69,16 @@ impl Store {
         descend_interleaved(&mut descents);
 
         let mut locations: SmallVec<[(Location, bool); INPUTS_PER_BATCH_MAX]> = SmallVec::new();
+        let may_expire = self.index.earliest_expiry_ms().is_some();
         let mut hints = Vec::with_capacity(descents.len());
-        for (descent, Lookup { partition, is_read, .. }) in descents.iter().zip(&keys) {
+        for (descent, Lookup { partition, trie, is_read, .. }) in descents.iter().zip(&keys) {
             let end = descent.end();
             hints.push(LookupHint { partition: *partition, leaf: end.and_then(|(_, leaf)| leaf) });
-            if let Some((slot, _)) = end {
+            if let Some((slot, leaf)) = end {
+                if let Some(leaf) = leaf.filter(|_| may_expire) {
+                    trie.prefetch_expiry(&leaf);
+                }
+
                 let location = location_of(slot);
                 self.cache.prefetch(location);
                 // Only a plain value is replaced without reading its record.
@@ -298,7 +303,7 @@ impl Store {
                 Some(following) => std::mem::replace(&mut *head, following),
                 None => PeekMut::pop(head),
             };
-            let hidden_ms = self.index.expiries().get(partitions[at], &key).map_or(0, |expiry| expiry.hidden_ms);
+            let hidden_ms = self.index.expiry(partitions[at], &key).map_or(0, |expiry| expiry.hidden_ms);
             listed.push(ListedKey { key, hash, hidden_ms });
         }
         (listed, !heads.is_empty())

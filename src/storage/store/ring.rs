@@ -83,7 +83,7 @@ impl Store {
             partition: partition.0,
             keys: state.user_keys(),
             disk_bytes: state.record_bytes(),
-            memory_bytes: (state.bytes() + self.index.expiries().bytes_of(partition)) as u64,
+            memory_bytes: state.bytes() as u64,
             is_complete: state.is_complete(),
         }
     }

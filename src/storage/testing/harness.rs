@@ -381,21 +381,20 @@ pub fn state(store: &Store) -> String {
                 (!context.is_empty()).then_some((key, context))
             })
             .collect();
-        let expiries: std::collections::BTreeMap<_, _> = store.index().expiries().in_partition(PartitionId(index as u16)).collect();
+        let expiries = partition.expiring_keys();
         writeln!(text, "{index}: {:?} {:?} {contexts:?} {expiries:?}", partition.clock(), partition.completeness())
             .expect("writing to a String cannot fail");
         for (key, slot) in partition.trie().scan(&[], None) {
             let located = store.index().locate_with_dot(PartitionId(index as u16), &key);
-            writeln!(text, "  {key:?} {:x} {located:?}", slot.hash).expect("writing to a String cannot fail");
+            let expiry = partition.trie().expiry(&key);
+            writeln!(text, "  {key:?} {:x} {located:?} {expiry:?}", slot.hash).expect("writing to a String cannot fail");
         }
     }
     let hints: Vec<_> = store.index().hints().iter().collect();
-    let mut due: Vec<_> = store.index().expiries().checks().map(|(check, first_ms)| (first_ms, check.0, &check.2)).collect();
-    due.sort_unstable();
     let members: Vec<_> = store.members().collect();
     let fences: Vec<_> = store.fences().map(|(actor, fence)| (actor, fence.member, fence.below)).collect();
     let backlogs: Vec<_> = store.hint_backlogs().collect();
-    writeln!(text, "{hints:?} {backlogs:?} {due:?} {members:?} {fences:?}").expect("writing to a String cannot fail");
+    writeln!(text, "{hints:?} {backlogs:?} {members:?} {fences:?}").expect("writing to a String cannot fail");
     let dedup: Vec<_> = store.checkpoints().dedup_log().encoded(0..u64::MAX).collect();
     writeln!(text, "{dedup:?} {:?} {}", store.repair().repaired(), store.digest()).expect("writing to a String cannot fail");
     text

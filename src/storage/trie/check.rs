@@ -89,6 +89,11 @@ impl Trie {
             return violation("dangling node handle");
         }
 
+        let bound_ms = self.slabs.times.first_ms(handle);
+        if self.earliest_below(handle).is_some_and(|earliest_ms| bound_ms.is_none_or(|bound_ms| earliest_ms < bound_ms)) {
+            return violation("a key expires before the bound of its node");
+        }
+
         let terminal = self.slabs.node_terminal(handle);
         if !terminal.is_null() {
             reached[terminal.kind().index()] += 1;

@@ -64,8 +64,7 @@ impl Slabs {
 
 /// Builds a trie from serialized chunks.
 pub(in crate::storage) struct TrieDecoder {
-    root: Handle,
-    slabs: Slabs,
+    trie: Trie,
     /// Per chunk, the allocated slots.
     used: Vec<Slots>,
     /// Per chunk, the slots that a validated handle references.
@@ -88,7 +87,7 @@ fn mark(slots: &mut Slots, slot: usize) -> bool {
 
 impl TrieDecoder {
     pub(in crate::storage) fn new() -> TrieDecoder {
-        TrieDecoder { root: Handle::NULL, slabs: Slabs::new(), used: Vec::new(), reached: Vec::new() }
+        TrieDecoder { trie: Trie::new(), used: Vec::new(), reached: Vec::new() }
     }
 
     /// Decodes the next chunk.
@@ -101,7 +100,7 @@ impl TrieDecoder {
         let mut used = [0; 4];
         let code = reader.u8().ok_or(SHORT)?;
         if code == 0 {
-            self.slabs.put_vacant();
+            self.trie.slabs.put_vacant();
         } else {
             let kind = Kind::from_code(code).ok_or(BadTrie("unknown chunk kind"))?;
             let mut number = || Some(u16::from_le_bytes(reader.take(2)?.try_into().ok()?));
@@ -119,7 +118,7 @@ impl TrieDecoder {
             }
             let header = ChunkHeader { kind, slots, live, high_water, free_head };
             self.check_free_list(&mut used, header, bytes)?;
-            if !self.slabs.put_chunk(header, bytes) {
+            if !self.trie.slabs.put_chunk(header, bytes) {
                 return Err(BadTrie("two chunks of a kind are small"));
             }
         }
@@ -150,7 +149,7 @@ impl TrieDecoder {
         chunk: usize,
         mut visit: impl FnMut(&mut TrieDecoder, Handle) -> Result<(), BadTrie>,
     ) -> Result<(), BadTrie> {
-        let Some(kind) = self.slabs.kind(chunk) else { return Ok(()) };
+        let Some(kind) = self.trie.slabs.kind(chunk) else { return Ok(()) };
         let used = self.used[chunk];
         for slot in 0..kind.slots() {
             if has(&used, slot) {
@@ -163,10 +162,10 @@ impl TrieDecoder {
     /// Verifies that every allocated slot is referenced exactly once and that counts and Merkle hashes are correct. Passes each
     /// leaf's value to `on_leaf`. Call after the last chunk.
     pub(in crate::storage) fn check(&mut self, root_bits: u32, mut on_leaf: impl FnMut(Slot)) -> Result<(), BadTrie> {
-        self.root = Handle::from_bits(root_bits);
-        if !self.root.is_null() {
-            self.reach(self.root)?;
-            if self.root.kind() == Kind::OVERFLOW {
+        self.trie.root = Handle::from_bits(root_bits);
+        if !self.trie.root.is_null() {
+            self.reach(self.trie.root)?;
+            if self.trie.root.kind() == Kind::OVERFLOW {
                 return Err(BadTrie("the root is an overflow slot"));
             }
         }
@@ -174,7 +173,7 @@ impl TrieDecoder {
         for chunk in 0..self.used.len() {
             self.each_used(chunk, |decoder, handle| {
                 if handle.kind().is_leaf() {
-                    on_leaf(decoder.slabs.leaf_slot(handle));
+                    on_leaf(decoder.trie.slabs.leaf_slot(handle));
                 }
                 decoder.check_slot(handle)
             })?;
@@ -188,7 +187,7 @@ impl TrieDecoder {
         for chunk in 0..self.used.len() {
             self.each_used(chunk, |decoder, handle| {
                 if handle.kind().is_leaf() {
-                    let bytes = decoder.slabs.get_mut(handle);
+                    let bytes = decoder.trie.slabs.get_mut(handle);
                     let old = leaf::read(bytes);
                     leaf::write(bytes, Slot { hash: old.hash, ..change(old) });
                 }
@@ -198,9 +197,14 @@ impl TrieDecoder {
         }
     }
 
+    /// The trie, for adding expiries. Requires a successful `check`.
+    pub(in crate::storage) fn trie_mut(&mut self) -> &mut Trie {
+        &mut self.trie
+    }
+
     /// Returns the trie. Requires a successful `check`.
     pub(in crate::storage) fn finish(self) -> Trie {
-        Trie { root: self.root, slabs: self.slabs, ..Trie::new() }
+        self.trie
     }
 
     /// Marks the handle's target as referenced. Fails if it is unallocated or already referenced.
@@ -208,7 +212,7 @@ impl TrieDecoder {
         let chunk = handle.chunk();
         let slot = handle.slot();
         let is_used = self.used.get(chunk).is_some_and(|used| has(used, slot));
-        if handle.is_null() || !is_used || self.slabs.kind(chunk) != Some(handle.kind()) {
+        if handle.is_null() || !is_used || self.trie.slabs.kind(chunk) != Some(handle.kind()) {
             return Err(BadTrie("dangling handle"));
         }
         if mark(&mut self.reached[chunk], slot) { Ok(()) } else { Err(BadTrie("two handles point to the same slot")) }
@@ -225,7 +229,7 @@ impl TrieDecoder {
             return if leaf::kind_for(label_bytes) == kind { Ok(()) } else { Err(BadTrie("a leaf is of the wrong kind")) };
         }
 
-        let bytes = self.slabs.get(handle);
+        let bytes = self.trie.slabs.get(handle);
         if !node::is_valid(kind, bytes) {
             return Err(BadTrie("a node is inconsistent"));
         }
@@ -236,15 +240,15 @@ impl TrieDecoder {
         for child in &children {
             self.reach(*child)?;
         }
-        black_box(children.iter().fold(0, |touched, child| touched ^ self.slabs.get(*child)[0]));
+        black_box(children.iter().fold(0, |touched, child| touched ^ self.trie.slabs.get(*child)[0]));
 
         let mut total = Summary::default();
         if !terminal.is_null() {
             self.reach(terminal)?;
-            if terminal.kind() != Kind::LEAF7 || self.slabs.label_length(terminal) != 0 {
+            if terminal.kind() != Kind::LEAF7 || self.trie.slabs.label_length(terminal) != 0 {
                 return Err(BadTrie("the leaf of a key that ends at a node has a label"));
             }
-            total = self.slabs.summary(terminal);
+            total = self.trie.slabs.summary(terminal);
         } else if children.len() < 2 {
             return Err(BadTrie("a node has fewer than two entries"));
         }
@@ -253,17 +257,17 @@ impl TrieDecoder {
             if child.kind() == Kind::OVERFLOW {
                 return Err(BadTrie("a node points to an overflow slot"));
             }
-            total = total.combine(self.slabs.summary(child));
+            total = total.combine(self.trie.slabs.summary(child));
         }
 
-        let is_consistent = total == self.slabs.node_summary(handle);
+        let is_consistent = total == self.trie.slabs.node_summary(handle);
         if is_consistent { Ok(()) } else { Err(BadTrie("the count or Merkle hash does not match the subtree")) }
     }
 
     /// Validates the label of a node or leaf and returns its length.
     fn check_label(&mut self, handle: Handle) -> Result<usize, BadTrie> {
         let (at, fits) = label::field(handle.kind());
-        let slot = self.slabs.get(handle);
+        let slot = self.trie.slabs.get(handle);
         if slot[at] != label::LONG {
             let length = usize::from(slot[at]);
             return if length <= fits { Ok(length) } else { Err(BadTrie("a label overflows its slot")) };
@@ -280,7 +284,7 @@ impl TrieDecoder {
             if piece.kind() != Kind::OVERFLOW {
                 return Err(BadTrie("a label continues in a slot that is not an overflow slot"));
             }
-            piece = Handle::from_bits(u32_at(self.slabs.get(piece), 0));
+            piece = Handle::from_bits(u32_at(self.trie.slabs.get(piece), 0));
         }
         if piece.is_null() { Ok(length) } else { Err(BadTrie("a label continues past its length")) }
     }

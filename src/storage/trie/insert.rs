@@ -105,6 +105,7 @@ impl Trie {
         let common = self.slabs.label_common(handle, rest);
         let summary = self.slabs.summary(handle).combine(Summary { count: 1, sum: slot.hash });
         let mut node = self.slabs.node_new(&label[..common], summary);
+        self.slabs.times.set_bound(node, self.slabs.times.first_ms(handle));
 
         match label[common..].split_first() {
             Some((byte, below)) => {

@@ -81,8 +81,12 @@ impl Slabs {
         }
 
         let slot = self.leaf_slot(leaf);
+        let expiry = self.times.get(leaf);
         self.leaf_free(leaf);
-        self.leaf_new(label, slot)
+
+        let moved = self.leaf_new(label, slot);
+        self.times.set(moved, expiry);
+        moved
     }
 
     /// Frees the leaf and its overflow pieces.

@@ -11,6 +11,7 @@
 //! | `label`, `leaf`, `node` | byte layouts of labels, leaves and inner nodes |
 //! | `insert`, `remove` | updates, each along a single path |
 //! | `scan` | ordered iteration from any key |
+//! | `column`, `expiry` | expiry times beside the chunks, and the search for keys that are due |
 //! | `nibbles`, `merkle` | 16-way descent for anti-entropy |
 //! | `check` | invariant checks |
 //! | `codec` | serialization for checkpoints |
@@ -19,6 +20,8 @@
 
 mod check;
 mod codec;
+mod column;
+pub(super) mod expiry;
 mod handle;
 mod insert;
 mod label;
@@ -97,6 +100,8 @@ pub struct Trie {
     label: Vec<u8>,
     /// Incremented on every structural change, invalidating each existing [`LeafRef`].
     version: u32,
+    /// Number of keys with an expiry.
+    expiring: u64,
 }
 
 /// A cached lookup: a key's leaf and its ancestors. Survives value updates, but not the insertion or removal of any key.
@@ -115,7 +120,7 @@ impl Trie {
     /// An empty trie.
     #[must_use]
     pub const fn new() -> Trie {
-        Trie { root: Handle::NULL, slabs: Slabs::new(), path: Vec::new(), label: Vec::new(), version: 0 }
+        Trie { root: Handle::NULL, slabs: Slabs::new(), path: Vec::new(), label: Vec::new(), version: 0, expiring: 0 }
     }
 
     /// Prepares this trie to replace `other`, invalidating every [`LeafRef`] obtained from `other`.

@@ -91,6 +91,12 @@ pub(super) fn each_child(kind: Kind, node: &[u8]) -> impl Iterator<Item = (u8, H
     })
 }
 
+/// The terminal leaf, which has no byte, and then the children.
+pub(super) fn each_entry(kind: Kind, node: &[u8]) -> impl Iterator<Item = (Option<u8>, Handle)> {
+    let terminal = Some((None, terminal(node))).filter(|(_, leaf)| !leaf.is_null());
+    terminal.into_iter().chain(each_child(kind, node).map(|(byte, child)| (Some(byte), child)))
+}
+
 /// Offset within the node of the child handle for `byte`, if there is one.
 #[inline(always)]
 fn child_offset(kind: Kind, node: &[u8], byte: u8) -> Option<usize> {
@@ -305,9 +311,11 @@ impl Slabs {
         let mut old = [0; Kind::NODE256.bytes()];
         let old = &mut old[..node.kind().bytes()];
         old.copy_from_slice(self.get(node));
+        let bound_ms = self.times.first_ms(node);
         self.free(node);
 
         let resized = self.allocate(kind);
+        self.times.set_bound(resized, bound_ms);
         let slot = self.get_mut(resized);
         slot[..BODY].copy_from_slice(&old[..BODY]);
         slot[CHILDREN] = 0;

@@ -16,6 +16,7 @@ impl Trie {
         let slot = self.slabs.leaf_slot(leaf);
         self.version = self.version.wrapping_add(1);
         let terminal = path.last().is_some_and(|(node, _)| self.slabs.node_terminal(*node) == leaf);
+        self.expiring -= u64::from(self.slabs.times.first_ms(leaf).is_some());
         self.slabs.leaf_free(leaf);
 
         for (node, _) in &path {
@@ -31,7 +32,7 @@ impl Trie {
     }
 
     /// Finds the key's leaf and records its ancestors in `path`.
-    fn find_path(&self, key: &[u8], path: &mut Vec<(Handle, u8)>) -> Option<Handle> {
+    pub(super) fn find_path(&self, key: &[u8], path: &mut Vec<(Handle, u8)>) -> Option<Handle> {
         let mut handle = self.root;
         let mut rest = key;
         loop {

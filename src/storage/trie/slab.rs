@@ -3,6 +3,7 @@
 //! Nodes are unaligned little-endian bytes, so a checkpoint can write chunks as is. There is no per-node allocation, and a chunk is
 //! deallocated as soon as its last slot is freed.
 
+use super::expiry::Times;
 use super::handle::{CHUNKS_MAX, Handle, KINDS, Kind};
 use crate::prefetch::prefetch;
 use bytes::BytesMut;
@@ -28,6 +29,8 @@ pub(super) struct Slabs {
     /// Bytes of all chunks.
     chunk_bytes: usize,
     snapshot: Option<Box<Snapshot>>,
+    /// Not part of the chunks, nor of their snapshot.
+    pub times: Times,
 }
 
 /// A copy-on-write snapshot of the chunks.
@@ -86,6 +89,7 @@ impl Slabs {
             occupied: 0,
             chunk_bytes: 0,
             snapshot: None,
+            times: Times::new(),
         }
     }
 
@@ -149,6 +153,8 @@ impl Slabs {
 
     /// Frees a slot, which must be unreferenced.
     pub(super) fn free(&mut self, handle: Handle) {
+        self.times.set(handle, None);
+
         let kind = handle.kind();
         let chunk = handle.chunk();
         let was_full = self.metadata[chunk].live as usize == self.chunks[chunk].len() / kind.bytes();
@@ -171,7 +177,8 @@ impl Slabs {
 
     /// Heap use in bytes, including unused slots but excluding allocator overhead.
     pub(super) fn bytes(&self) -> usize {
-        self.chunk_bytes + self.chunks.capacity() * size_of::<Box<[u8]>>() + self.metadata.capacity() * size_of::<ChunkMeta>()
+        let tables = self.chunks.capacity() * size_of::<Box<[u8]>>() + self.metadata.capacity() * size_of::<ChunkMeta>();
+        self.chunk_bytes + tables + self.times.bytes()
     }
 
     /// Slots in use of each kind.

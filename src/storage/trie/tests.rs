@@ -1,7 +1,9 @@
 //! Property tests of the trie, with a `BTreeMap` as the model.
 
+use super::expiry::Expiry;
 use super::handle::Handle;
 use super::{LeafRef, Nibbles, Slot, Summary, Trie, node};
+use crate::storage::index::walk::KeyWalk;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 use proptest::{collection::vec, prelude::*};
 use std::collections::BTreeMap;
@@ -411,6 +413,75 @@ fn check_detects_wrong_summaries_and_leaked_slots() {
     let mut wrong = trie;
     wrong.slabs.label_replace(child, b"longer");
     assert!(wrong.check().is_ok() && wrong.get(&[0, 7]).is_none(), "a changed label renames keys but violates no invariant");
+}
+
+/// Runs a search in steps of `budget`. Returns the keys and the number of steps.
+fn search(trie: &mut Trie, by_ms: u64, budget: usize) -> (Vec<(Vec<u8>, Expiry)>, usize) {
+    let mut walk = KeyWalk::default();
+    let mut found = Vec::new();
+    let mut steps = 1;
+    while !walk.advance_expiring(trie, by_ms, &mut { budget }, |key, expiry| found.push((key.to_vec(), expiry))) {
+        steps += 1;
+    }
+    (found, steps)
+}
+
+#[test]
+fn expiries_follow_their_keys_and_a_search_finds_exactly_those_that_are_due() {
+    for distribution in 0..5 {
+        let mut rng = SplitMix(distribution);
+        let mut trie = Trie::new();
+        let mut model = BTreeMap::new();
+        for step in 0..6_000 {
+            let key = rng.key(distribution);
+            if rng.below(10) < [8, 2][step / 1_000 % 2] {
+                let leaf_ref = trie.look_up(&key).and_then(|(_, leaf_ref)| leaf_ref);
+                trie.insert(&key, rng.slot());
+                let first_ms = 1 + rng.below(50);
+                let expiry = (rng.below(3) > 0).then(|| Expiry { first_ms, hidden_ms: first_ms * rng.below(3) });
+                assert_eq!(trie.set_expiry(&key, leaf_ref.as_ref(), expiry), model.remove(&key));
+                model.extend(expiry.map(|expiry| (key.clone(), expiry)));
+            } else {
+                trie.remove(&key);
+                model.remove(&key);
+            }
+            assert_eq!((trie.expiry(&key), trie.expiring()), (model.get(&key).copied(), model.len() as u64));
+
+            if step % 100 == 0 {
+                trie.check().unwrap();
+                let by_ms = rng.below(60);
+                let due: Vec<_> = model.clone().into_iter().filter(|(_, expiry)| expiry.first_ms <= by_ms).collect();
+                assert_eq!(search(&mut trie, by_ms, 1 + rng.below(9) as usize).0, due);
+            }
+        }
+    }
+}
+
+/// Keys like those of a session store, with their trie.
+fn sessions(count: usize) -> (Vec<Vec<u8>>, Trie) {
+    let mut rng = SplitMix(1);
+    let keys: Vec<_> = (0..count).map(|_| format!("session:{:016x}{:016x}", rng.next(), rng.next()).into_bytes()).collect();
+    let trie = build(&keys.iter().map(|key| (key.clone(), rng.slot())).collect());
+    (keys, trie)
+}
+
+#[test]
+fn extended_ttls_are_searched_once_in_steps_and_take_little_memory() {
+    let (keys, mut trie) = sessions(10_000);
+    let permanent_bytes = trie.bytes();
+    for expiry_ms in [10, 20] {
+        for key in &keys {
+            trie.set_expiry(key, None, Expiry::from_plain(expiry_ms));
+        }
+    }
+    assert!(trie.bytes() - permanent_bytes < 13 * keys.len(), "{} and {permanent_bytes}", trie.bytes());
+
+    let (found, steps) = search(&mut trie, 15, 100);
+    assert!(found.is_empty() && steps > 10);
+    assert_eq!(trie.earliest_ms(), Some(20));
+
+    trie.set_expiry(&keys[7], None, Expiry::from_plain(15));
+    assert_eq!(search(&mut trie, 15, 2), (vec![(keys[7].clone(), Expiry { first_ms: 15, hidden_ms: 15 })], 1));
 }
 
 /// Round-trips a trie through its checkpoint encoding.

@@ -97,7 +97,7 @@ fn a_store_with_deltas_equals_one_without() {
                 while let Some(due_ms) = harness.store.next_rehash() {
                     harness.store.rehash_idle_collection(due_ms);
                 }
-                let expiries = keys.each_ref().map(|key| harness.store.index().expiries().get(PARTITION, key.as_ref()));
+                let expiries = keys.each_ref().map(|key| harness.store.index().expiry(PARTITION, key.as_ref()));
                 (keys.each_ref().map(|key| read(harness, key)), harness.store.digest(), expiries)
             });
             proptest::prop_assert_eq!(&states[0], &states[1]);
@@ -128,7 +128,7 @@ fn a_replacement_in_steps_equals_a_merge() {
             }
             harness.store.set_step_budget(1_000);
             harness.store.rehash_idle_collection(u64::MAX);
-            let (live, expiry) = (harness.store.digest(), harness.store.index().expiries().get(PARTITION, &KEY));
+            let (live, expiry) = (harness.store.digest(), harness.store.index().expiry(PARTITION, &KEY));
             let context = harness.store.index().context(PARTITION, &KEY);
             harness.run_until_idle();
             harness.restart();

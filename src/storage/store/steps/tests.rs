@@ -117,9 +117,9 @@ fn a_dropped_partition_is_gone_at_once_and_accounted_for_in_steps() {
     harness.store.reset_partition(PARTITION);
     assert_eq!((harness.store.keys(), harness.store.expiring_keys(), harness.store.next_expiry()), (0, 0, None));
     assert!(harness.store.index.live_bytes() > live_bytes / 2);
-    // Keys that return keep their expiry checks.
+    // Keys that return keep their expiries.
     (0..KEYS).step_by(10).for_each(|number| put(&mut harness, number, WALL_MS + 1));
-    assert!(run_steps(&mut harness, |_, _| ()) >= KEYS / STEP_KEYS);
+    assert!(run_steps(&mut harness, |_, _| ()) >= KEYS / STEP_KEYS - 1, "the reset itself takes the first step");
     assert_eq!(harness.store.expired(u64::MAX, KEYS).len(), KEYS / 10);
     assert_eq!(harness.store.index.live_bytes(), harness.store.partition_usage(PARTITION).disk_bytes);
 }
@@ -137,7 +137,7 @@ fn a_partition_may_be_loaded_or_dropped_while_it_is_unloaded_in_steps() {
         }
         harness.store.reset_partition(PARTITION);
         harness.run_until_idle();
-        assert_eq!((harness.store.index.live_bytes(), harness.store.next_expiry_check()), (0, None));
+        assert_eq!((harness.store.index.live_bytes(), harness.store.next_expiry()), (0, None));
     }
 }
 
