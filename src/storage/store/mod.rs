@@ -50,8 +50,8 @@ use crate::storage::meta::identity::{Identity, IdentityState};
 use crate::storage::meta::members::Members;
 use crate::storage::trie::{LeafRef, Summary};
 use crate::vclock::{
-    Actor, Dot, DotSet, Entry, Generation, PackError, PlainHeader, Timestamp, WithoutContext, pack, plain_with_context, unpack,
-    without_context,
+    Actor, Dot, DotSet, Entry, Generation, Kind, PackError, PlainHeader, Timestamp, WithoutContext, pack, plain_with_context,
+    unpack, without_context,
 };
 use bytes::Bytes;
 use collections::Work;
@@ -347,7 +347,11 @@ impl Store {
         if !self.watches.is_empty() {
             self.watches.note_arrival(partition, key, &[plain.dot]);
         }
-        self.evict(old);
+
+        // The next increment reads a counter again.
+        if self.evict(old) && plain.kind == Kind::Amount {
+            self.cache.insert(location, &bare.pieces().concat());
+        }
         position
     }
 
@@ -459,7 +463,11 @@ impl Store {
 
         let old = self.index.update(partition, key, lookup.leaf.as_ref(), entry, location);
         self.collections.remove(partition, key);
-        self.evict(old);
+
+        // The next merge at each owner needs this record too, and would read it from disk once it has left the log's tail.
+        if self.evict(old) && !entry.live().is_empty() && packed.len() < self.collections.record_bytes_min {
+            self.cache.insert(location, &packed);
+        }
 
         if let Some(old) = old
             && entry.live().is_empty()
@@ -518,11 +526,9 @@ impl Store {
         (appended.position, appended.location)
     }
 
-    /// Evicts a superseded record from the cache.
-    fn evict(&mut self, old: Option<Location>) {
-        if let Some(old) = old {
-            self.cache.remove(old);
-        }
+    /// Evicts a superseded record from the cache. Returns true if it was there.
+    fn evict(&mut self, old: Option<Location>) -> bool {
+        old.is_some_and(|old| self.cache.remove(old).is_some())
     }
 
     /// Live keys, not counting internal ones.
@@ -561,3 +567,6 @@ fn key_state(entry: Entry) -> KeyState {
         _ => KeyState::Entry(Box::new(entry)),
     }
 }
+
+#[cfg(test)]
+mod tests;
