@@ -12,7 +12,7 @@
 //! | `index` | Partitions, hints, expiries, live bytes and pull watches |
 //! | `cache` | The caches of records and collections, and the memory budget |
 //! | `checkpoint` | Checkpoint files and their schedule |
-//! | `maintenance` | Compaction, scrubbing, repair, disk space, unloading |
+//! | `maintenance` | Compaction, scrubbing, repair, disk space, defragmentation, unloading |
 //! | `job` | Disk jobs and their executor |
 //! | `recovery` | Log scan, replay, salvage |
 //! | `check` | Offline verification and reading |

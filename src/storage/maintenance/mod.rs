@@ -1,7 +1,8 @@
-//! Background work: compaction, scrubbing, corruption repair, disk space monitoring and unloading of idle partitions.
+//! Background work: compaction, scrubbing, corruption repair, disk space monitoring, and defragmenting and unloading tries.
 
 pub(super) mod compaction;
 pub(super) mod context;
+pub(super) mod defragment;
 pub(super) mod repair;
 pub(super) mod scrub;
 pub(super) mod space;

@@ -29,6 +29,9 @@ impl Store {
         let waiting = self.log.buffer_bytes() + self.unsynced.bytes();
         let pinned = index + waiting + self.checkpoints.dedup_log().bytes() + external_bytes;
         self.budget.account(pinned, largest, self.log.appended_bytes());
+        if self.steps.defragmenter.plan(&self.index, self.budget.is_short()) {
+            self.is_idle = false;
+        }
 
         let hint_bytes_max = self.budget.hint_bytes_max(self.index.hints().memory_bytes());
         self.index.hints_mut().set_memory_bytes_max(hint_bytes_max);

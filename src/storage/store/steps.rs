@@ -1,4 +1,5 @@
-//! Background work that is too long for one step of the core: checkpoint files, dropped partitions and the search for corrupt keys.
+//! Background work that is too long for one step of the core: checkpoint files, dropped partitions, sparse tries and the
+//! search for corrupt keys.
 //!
 //! A step has a budget of keys. Work that has used it up continues a millisecond later, so requests run in between.
 
@@ -7,6 +8,7 @@ use crate::limits::{COMPACTION_STEP_BYTES, STEP_BYTES_PER_KEY};
 use crate::ring::PartitionId;
 use crate::storage::index::walk::KeySearch;
 use crate::storage::job::DiskJob;
+use crate::storage::maintenance::defragment::Defragmenter;
 use bytes::Bytes;
 
 #[derive(Debug)]
@@ -21,6 +23,7 @@ pub(super) struct Steps {
     search: Option<KeySearch>,
     /// The result of a search that took several steps.
     corrupt_keys: Vec<(PartitionId, Bytes)>,
+    pub defragmenter: Defragmenter,
 }
 
 impl Default for Steps {
@@ -31,6 +34,7 @@ impl Default for Steps {
             searches_in_steps: false,
             search: None,
             corrupt_keys: Vec::new(),
+            defragmenter: Defragmenter::default(),
         }
     }
 }
@@ -59,6 +63,9 @@ impl Store {
         let has_found_keys = !corrupt_keys.is_empty();
         self.steps.corrupt_keys.extend(corrupt_keys);
         let job = self.take_checkpoint_job(&mut budget);
+        if job.is_none() {
+            self.steps.defragmenter.advance(&mut self.index, &mut budget);
+        }
 
         let has_more = (budget == 0 && job.is_none()) || has_found_keys;
         self.steps.resume_ms = (has_more && self.log.is_running()).then_some(monotonic_ms + 1);

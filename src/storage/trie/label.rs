@@ -30,6 +30,11 @@ pub(super) fn offset(kind: Kind) -> usize {
     if kind.is_inner() { node::LABEL } else { leaf::LABEL }
 }
 
+/// Offset of the handle of a long label's first piece.
+pub(super) fn first_piece_offset(kind: Kind) -> usize {
+    offset(kind) + 3
+}
+
 impl Slabs {
     /// Length of the node's label in bytes.
     pub(super) fn label_length(&self, handle: Handle) -> usize {

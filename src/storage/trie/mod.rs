@@ -10,6 +10,7 @@
 //! | `handle`, `slab` | 8 KiB chunks of equal-sized slots and 32-bit handles; with no pointers, chunks serialize as is |
 //! | `label`, `leaf`, `node` | byte layouts of labels, leaves and inner nodes |
 //! | `insert`, `remove` | updates, each along a single path |
+//! | `defragment` | frees the chunks that removals have left sparse |
 //! | `scan` | ordered iteration from any key |
 //! | `column`, `expiry` | expiry times beside the chunks, and the search for keys that are due |
 //! | `nibbles`, `merkle` | 16-way descent for anti-entropy |
@@ -21,6 +22,7 @@
 mod check;
 mod codec;
 mod column;
+mod defragment;
 pub(super) mod expiry;
 mod handle;
 mod insert;

@@ -4,7 +4,7 @@
 //! deallocated as soon as its last slot is freed.
 
 use super::expiry::Times;
-use super::handle::{CHUNKS_MAX, Handle, KINDS, Kind};
+use super::handle::{CHUNK_BYTES, CHUNKS_MAX, Handle, KINDS, Kind};
 use crate::prefetch::prefetch;
 use bytes::BytesMut;
 use std::collections::BTreeMap;
@@ -76,11 +76,13 @@ struct Pool {
     /// The pool's first chunk, while it can still grow.
     growable: u32,
     chunks: u32,
+    /// Slots in use.
+    live: u32,
 }
 
 impl Slabs {
     pub(super) const fn new() -> Slabs {
-        let pool = Pool { non_full: NONE, growable: NONE, chunks: 0 };
+        let pool = Pool { non_full: NONE, growable: NONE, chunks: 0, live: 0 };
         Slabs {
             chunks: Vec::new(),
             metadata: Vec::new(),
@@ -144,6 +146,7 @@ impl Slabs {
             meta.high_water += 1;
         }
 
+        self.pools[kind.index()].live += 1;
         meta.live += 1;
         if meta.live as usize == slots {
             self.unlink(kind, chunk);
@@ -165,6 +168,7 @@ impl Slabs {
         let meta = &mut self.metadata[chunk];
         meta.free_head = handle.slot() as u16 + 1;
         meta.live -= 1;
+        self.pools[kind.index()].live -= 1;
         let empty = meta.live == 0;
 
         if was_full {
@@ -183,13 +187,23 @@ impl Slabs {
 
     /// Slots in use of each kind.
     pub(super) fn live(&self) -> [u64; KINDS] {
-        let mut live = [0; KINDS];
-        for (chunk, meta) in self.chunks.iter().zip(&self.metadata) {
-            if !chunk.is_empty() {
-                live[meta.kind.index()] += u64::from(meta.live);
-            }
-        }
-        live
+        self.pools.map(|pool| u64::from(pool.live))
+    }
+
+    /// The size of the chunks beyond the fewest that would hold all slots in use.
+    pub(super) fn reclaimable_bytes(&self) -> usize {
+        let surplus = |kind: Kind| {
+            let pool = self.pools[kind.index()];
+            pool.chunks as usize - (pool.live as usize).div_ceil(kind.slots())
+        };
+        (0..KINDS as u8).filter_map(Kind::from_code).map(surplus).sum::<usize>() * CHUNK_BYTES
+    }
+
+    /// True if the slot's chunk has gaps, and the next allocation goes to another.
+    pub(super) fn is_in_sparse_chunk(&self, handle: Handle) -> bool {
+        let chunk = handle.chunk();
+        let has_gaps = usize::from(self.metadata[chunk].live) * handle.kind().bytes() < self.chunks[chunk].len();
+        has_gaps && self.pools[handle.kind().index()].non_full as usize != chunk
     }
 
     pub(super) fn begin_snapshot(&mut self) {
@@ -258,6 +272,7 @@ impl Slabs {
         }
 
         pool.chunks += 1;
+        pool.live += u32::from(live);
         if is_growable {
             pool.growable = chunk as u32;
         }

@@ -381,7 +381,7 @@ fn partial_delete_frees_chunks_and_reuses_slots() {
 fn per_key_memory_overhead_is_bounded() {
     let mut rng = SplitMix(3);
     let mut trie = Trie::new();
-    assert!(trie.bytes() < 400, "an empty trie takes {} bytes", trie.bytes());
+    assert!(trie.bytes() < 500, "an empty trie takes {} bytes", trie.bytes());
     for bound in [10_u64, 1_000, 40_000] {
         while trie.len() < bound {
             trie.insert(&u128::from(rng.next()).rotate_left(64).to_be_bytes(), rng.slot());
@@ -482,6 +482,35 @@ fn extended_ttls_are_searched_once_in_steps_and_take_little_memory() {
 
     trie.set_expiry(&keys[7], None, Expiry::from_plain(15));
     assert_eq!(search(&mut trie, 15, 2), (vec![(keys[7].clone(), Expiry { first_ms: 15, hidden_ms: 15 })], 1));
+}
+
+#[test]
+fn one_pass_frees_the_memory_of_removed_keys_and_changes_no_other() {
+    for distribution in 0..5 {
+        let mut rng = SplitMix(distribution);
+        let mut trie = Trie::new();
+        let mut model = Model::new();
+        for _ in 0..6_000 {
+            let mut key = [vec![rng.below(40) as u8], rng.key(distribution)].concat();
+            key.truncate(200);
+            model.insert(key.clone(), rng.slot());
+            trie.insert(&key, model[&key]);
+            trie.set_expiry(&key, None, Some(Expiry { first_ms: 1 + rng.below(9), hidden_ms: rng.below(9) }));
+        }
+        model.retain(|key, _| rng.below(3) == 0 || trie.remove(key).is_none());
+
+        let mut before = trie.clone();
+        let leaf_ref = model.keys().find_map(|key| trie.look_up(key)?.1).unwrap();
+        for key in model.keys() {
+            trie.defragment(key);
+        }
+
+        trie.check().unwrap();
+        assert_eq!((trie.reclaimable_bytes(), trie.at(&leaf_ref)), (0, None));
+        assert!(trie.bytes() < before.bytes() * 3 / 4, "{} of {}", trie.bytes(), before.bytes());
+        assert!(round_trip(&trie).scan(&[], None).eq(model));
+        assert_eq!(search(&mut trie, 5, 100), search(&mut before, 5, 100));
+    }
 }
 
 /// Round-trips a trie through its checkpoint encoding.

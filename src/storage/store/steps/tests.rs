@@ -99,6 +99,33 @@ fn a_partition_may_be_emptied_or_dropped_at_any_step_of_its_checkpoint() {
 }
 
 #[test]
+fn a_full_store_has_room_again_after_scattered_deletes_whenever_a_checkpoint_begins() {
+    for checkpoint_at in [0, 7, 15] {
+        let mut harness = filled();
+        harness.store.account_memory(0);
+        harness.store.set_memory(harness.store.memory().held * 1_000);
+        (0..KEYS).filter(|number| number % 4 > 0).for_each(|number| delete(&mut harness, number));
+        harness.run_until_idle();
+
+        let mut external = harness.store.memory().bytes_max * 3 / 4;
+        while !harness.store.is_short_of_memory() {
+            external += 10_000;
+            harness.store.account_memory(external);
+        }
+
+        let sparse_bytes = harness.store.trie_bytes();
+        let count = run_steps(&mut harness, |harness, step| {
+            if step == checkpoint_at {
+                harness.store.checkpoints.expedite();
+            }
+        });
+        harness.store.account_memory(external);
+        assert!(count > 10 && harness.store.trie_bytes() < sparse_bytes / 2 && !harness.store.is_short_of_memory());
+        assert_recovers(&mut harness);
+    }
+}
+
+#[test]
 fn the_smallest_steps_lose_nothing() {
     check_property(20, &steps(200), |steps| {
         let mut harness = Harness::new(1);
