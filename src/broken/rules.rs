@@ -395,7 +395,7 @@ rules! {
 
     /// All versions of a key are dropped when the first one expires.
     ExpireAll("expire_all", "expiry", Gate),
-    /// A plain value is left out of the expiry index.
+    /// The expiry of a plain value is left out of the index.
     ExpiryUnindexed("expiry_unindexed", "expiry", Night),
     /// Expired versions are dropped immediately, with no allowance for clock skew.
     ExpiredEarly("expired_early", "expiry", Gate),

@@ -1,5 +1,5 @@
 //! A partition's checkpoint file: the state that replaying its records would produce. A large one is encoded in several
-//! steps, between which the partition changes. It then keeps the chunks and expiries that it overwrites.
+//! steps, between which the partition changes. Meanwhile the partition keeps the chunks and expiries that it overwrites.
 //!
 //! ```text
 //! facts     root of the trie u32 · completeness: flags u8 (1: incomplete), slice as in a Standing record · clock slice

@@ -165,7 +165,7 @@ impl Partition {
         self.summary().count - self.internal_keys()
     }
 
-    /// The number of those that have an expiry, available even while unloaded.
+    /// The number of keys with an expiry that clients can see, available even while unloaded.
     pub fn expiring_keys(&self) -> u64 {
         self.expiring_keys
     }

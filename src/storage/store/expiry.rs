@@ -19,7 +19,8 @@ impl Store {
         due.into_iter().take(limit).map(|(_, partition, key)| (partition, key)).collect()
     }
 
-    /// When the next version expires, in Unix milliseconds. For an unloaded partition it may be too early.
+    /// When the next version expires, in Unix milliseconds. For an unloaded partition it may be too early. Linear in the number
+    /// of keys.
     pub fn next_expiry(&self) -> Option<u64> {
         let unloaded = self.index.partitions().iter().filter(|state| !state.is_loaded());
         unloaded.filter_map(Partition::earliest_expiry_ms).chain(self.loaded_expiries().map(|(first_ms, ..)| first_ms)).min()
