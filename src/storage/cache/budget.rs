@@ -17,6 +17,8 @@ pub(in crate::storage) struct Budget {
     cache_bytes_max: usize,
     /// Non-evictable memory.
     pinned: usize,
+    /// The part of that which explicit contexts take.
+    contexts: usize,
     /// Cache limit that keeps the process's resident size within the budget.
     cache_bytes_fit: usize,
     /// The value of `Log::appended_bytes` at which the next accounting pass is due.
@@ -42,6 +44,7 @@ impl Budget {
             bytes_max: usize::MAX,
             cache_bytes_max,
             pinned: 0,
+            contexts: 0,
             cache_bytes_fit: usize::MAX,
             accounting_at: 0,
             largest_partition: 0,
@@ -81,8 +84,9 @@ impl Budget {
         self.pinned > self.pinned_max() || self.largest_partition > PARTITION_BYTES_MAX
     }
 
+    /// Contexts do not count. A replica that has refused keys keeps one for each later delete, until repair has brought those keys.
     pub fn is_exhausted(&self) -> bool {
-        self.pinned > self.usable_bytes()
+        self.pinned - self.contexts > self.usable_bytes()
             || self.largest_partition > PARTITION_BYTES_MAX.saturating_add(PARTITION_BYTES_MAX / REPAIR_SHARE)
     }
 
@@ -100,8 +104,9 @@ impl Budget {
     }
 
     /// Records the result of an accounting pass and schedules the next.
-    pub fn account(&mut self, pinned: usize, largest_partition: usize, appended_bytes: u64) {
+    pub fn account(&mut self, pinned: usize, contexts: usize, largest_partition: usize, appended_bytes: u64) {
         self.pinned = pinned;
+        self.contexts = contexts;
         self.largest_partition = largest_partition;
         self.accounting_at = appended_bytes + (self.bytes_max / ACCOUNTING_SHARE) as u64;
     }

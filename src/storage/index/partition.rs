@@ -356,6 +356,11 @@ impl Partition {
         self.unloaded.map_or_else(|| self.trie.bytes(), |trie| trie.bytes) + self.context_bytes
     }
 
+    /// Approximate memory of the explicit contexts.
+    pub fn context_bytes(&self) -> usize {
+        self.context_bytes
+    }
+
     /// Memory currently used by the trie.
     pub fn trie_bytes(&self) -> usize {
         self.trie.bytes()

@@ -28,7 +28,9 @@ impl Store {
         let index = partitions + self.index.hints().memory_bytes() + self.index.registers().memory_bytes();
         let waiting = self.log.buffer_bytes() + self.unsynced.bytes();
         let pinned = index + waiting + self.checkpoints.dedup_log().bytes() + external_bytes;
-        self.budget.account(pinned, largest, self.log.appended_bytes());
+        let contexts = self.index.partitions().iter().map(Partition::context_bytes).sum();
+        self.budget.account(pinned, contexts, largest, self.log.appended_bytes());
+
         if self.steps.defragmenter.plan(&self.index, self.budget.is_short()) {
             self.is_idle = false;
         }

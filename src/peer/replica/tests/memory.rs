@@ -58,6 +58,23 @@ fn replica_out_of_memory_rejects_new_keys_until_memory_is_freed() {
 }
 
 #[test]
+fn the_contexts_of_deletes_do_not_block_the_repair_that_frees_them() {
+    let mut cluster = TestCluster::new(3);
+    (0..2_000).for_each(|n| _ = cluster.put(0, &format!("old{n}"), "1", &NONE));
+    cluster.limit_memory(2, OVERHEAD_CRITICAL);
+    (0..100).for_each(|n| _ = cluster.put(0, &format!("new{n}"), "1", &NONE));
+    (0..2_000).for_each(|n| _ = written(cluster.request(0, remove(&format!("old{n}"), "", &NONE))));
+    cluster.wait(2_000);
+    assert_eq!(cluster.peer(2).store().contexts(), 2_000);
+
+    // Half of the contexts are above the limit.
+    let excess = cluster.peer(2).store().memory().held - MEMORY_BYTES / 8 * 7;
+    cluster.limit_memory(2, OVERHEAD_CRITICAL - excess + 300_000);
+    cluster.wait(70_000);
+    assert_eq!((cluster.peer(2).store().keys(), cluster.peer(2).store().contexts()), (100, 0));
+}
+
+#[test]
 fn write_is_forwarded_past_an_owner_without_memory() {
     let mut cluster = TestCluster::new(4);
     let nodes = cluster.owners("k");
