@@ -75,7 +75,7 @@ impl Store {
             let end = descent.end();
             hints.push(LookupHint { partition: *partition, leaf: end.and_then(|(_, leaf)| leaf) });
             if let Some((slot, leaf)) = end {
-                if let Some(leaf) = leaf.filter(|_| may_expire) {
+                if let Some(leaf) = leaf.filter(|_| may_expire && !is_read) {
                     trie.prefetch_expiry(&leaf);
                 }
 
