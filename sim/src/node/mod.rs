@@ -81,6 +81,8 @@ pub struct Node {
     pub start: Generation,
     /// Number of startups in this run, used to discard events addressed to an earlier process.
     pub incarnation: u64,
+    /// The last process of an earlier release, once the upgrade has begun.
+    pub old_incarnation: Option<u64>,
     /// Events queued for the next batch.
     pub inbox: Vec<Event>,
     /// Disk jobs in flight.
@@ -179,6 +181,7 @@ impl Node {
             actor: Actor(0),
             start: Generation(0),
             incarnation: 0,
+            old_incarnation: None,
             inbox: Vec::new(),
             jobs: BTreeMap::new(),
             held: Vec::new(),

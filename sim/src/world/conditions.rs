@@ -26,12 +26,15 @@ impl World {
 
     /// The protocol that two peers agree on.
     pub(super) fn negotiate(&self, a: usize, b: usize) -> u16 {
-        let has_old_end = self.plan.old_peers.iter().any(|old| [a, b].contains(&old.node));
+        // A process keeps its release while it drains.
+        let is_old_process = |n: &usize| self.nodes[*n].old_incarnation == Some(self.nodes[*n].incarnation);
+        let has_old_end = self.plan.old_peers.iter().any(|old| [a, b].contains(&old.node)) || [a, b].iter().any(is_old_process);
         if has_old_end { OLD_PROTOCOLS[self.plan.seed as usize % OLD_PROTOCOLS.len()] } else { PROTOCOL }
     }
 
     fn upgrade(&mut self, n: usize) {
         self.plan.old_peers.retain(|old| old.node != n);
+        self.nodes[n].old_incarnation = Some(self.nodes[n].incarnation);
         self.stats.count_fault("upgrade");
         self.trace.event(self.time, format_args!("upgrade {n}"), || format!("{} is upgraded", self.nodes[n].name));
         self.after(0, Event::Drain { node: n, incarnation: self.nodes[n].incarnation });
