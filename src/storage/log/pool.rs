@@ -11,12 +11,15 @@ use crate::storage::io::disk::{DiskError, Reason};
 use rand::rngs::ChaCha8Rng;
 use rand::{Rng, SeedableRng};
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 
 /// Tracks the log's segments and plans new ones.
 #[derive(Debug)]
 pub(super) struct SegmentPool {
     /// Existing and planned segments by ID.
     segments: BTreeMap<u32, SegmentInfo>,
+    /// Their total size.
+    bytes: u64,
     /// The first LSN of each segment that has been active.
     firsts: BTreeMap<u32, Lsn>,
     /// No segment above this ID has been dropped. Gaps in the IDs there are numbers that cold segments have taken.
@@ -57,6 +60,7 @@ impl SegmentPool {
         let next_size =
             upcoming.front().map_or(0, |current| current.size * 2).clamp(resume.segment_bytes_min, resume.segment_bytes_max);
         let mut pool = SegmentPool {
+            bytes: resume.segments.iter().map(|segment| segment.size).sum(),
             segments: resume.segments.into_iter().map(|segment| (segment.id, segment)).collect(),
             firsts: resume.firsts,
             contiguous_from: resume.newest,
@@ -87,9 +91,9 @@ impl SegmentPool {
         self.segments.range(id..).map(|(_, segment)| *segment)
     }
 
-    /// The segments before `id`, in order, each with the last LSN it may contain. Segment `id` must have a first LSN.
-    pub fn before(&self, id: u32) -> impl Iterator<Item = (SegmentInfo, Lsn)> {
-        self.segments.range(..id).map(|(id, segment)| {
+    /// The segments in a range, in order, each with the last LSN it may contain. The one that ends it must have a first LSN.
+    pub fn within(&self, ids: Range<u32>) -> impl DoubleEndedIterator<Item = (SegmentInfo, Lsn)> {
+        self.segments.range(ids).map(|(id, segment)| {
             let (_, next_first) = self.firsts.range(id + 1..).next().expect("a later segment has been started");
             (*segment, Lsn(next_first.0 - 1))
         })
@@ -114,7 +118,13 @@ impl SegmentPool {
 
     /// Total size of all segments, including spares.
     pub fn bytes(&self) -> u64 {
-        self.segments.values().chain(&self.spare).map(|segment| segment.size).sum()
+        self.bytes + self.spare.iter().map(|segment| segment.size).sum::<u64>()
+    }
+
+    /// The space for records in the segments before `id`, which must be one of the last.
+    pub fn capacity_before(&self, id: u32) -> u64 {
+        let later: u64 = self.starting_at(id).map(|segment| segment.size - HEADER_BYTES).sum();
+        self.bytes - HEADER_BYTES * self.segments.len() as u64 - later
     }
 
     /// The limit up to which segment sizes double.
@@ -170,6 +180,7 @@ impl SegmentPool {
 
         self.next = (id + 1, (segment.size * 2).min(self.bytes_max));
         self.segments.insert(id, segment);
+        self.bytes += segment.size;
         self.upcoming.push_back(segment);
         self.to_prepare.push_back(segment);
     }
@@ -227,6 +238,7 @@ impl SegmentPool {
     /// must delete its file.
     pub fn release(&mut self, id: u32, may_recycle: bool) -> bool {
         let segment = self.segments.remove(&id).expect("the segment exists");
+        self.bytes -= segment.size;
         self.firsts.remove(&id);
         self.contiguous_from = self.contiguous_from.max(id);
 

@@ -20,6 +20,9 @@ use crate::vclock::Generation;
 use bytes::{Bytes, BytesMut};
 use std::collections::{BTreeMap, VecDeque};
 
+/// A scan needs the next segment that has records. A restart leaves a few without any.
+const LATER_SEGMENTS_MAX: usize = 256;
+
 /// The WAL writer. Appends records and tracks the written and durable LSNs.
 #[derive(Debug)]
 pub struct Log {
@@ -275,10 +278,15 @@ impl Log {
         self.pool.take_prepare(monotonic_ms, wall_ms, is_half_full)
     }
 
-    /// The segments before the active one, in order, each with the last LSN it may contain. Includes never-used segments, since the
-    /// preceding seal may refer to them.
-    pub(in crate::storage) fn full_segments(&self) -> impl Iterator<Item = (SegmentInfo, Lsn)> {
-        self.pool.before(self.current.id)
+    /// The segments from `first` up to the active one, in order, each with the last LSN it may contain. Includes never-used
+    /// segments, since the preceding seal may refer to them.
+    pub(in crate::storage) fn full_segments(&self, first: u32) -> impl DoubleEndedIterator<Item = (SegmentInfo, Lsn)> {
+        self.pool.within(first.min(self.current.id)..self.current.id)
+    }
+
+    /// The space for records in all segments before the active one.
+    pub(in crate::storage) fn full_capacity(&self) -> u64 {
+        self.pool.capacity_before(self.current.id)
     }
 
     /// The existing or planned segment with this ID.
@@ -476,7 +484,7 @@ impl Log {
     /// The job that scans the durable part of a segment for corruption. `None` if the segment does not exist or the log is
     /// stopping.
     pub fn scan_job(&self, segment: u32) -> Option<ScanSegment> {
-        let later: Vec<_> = self.pool.starting_at(segment + 1).collect();
+        let later: Vec<_> = self.pool.starting_at(segment + 1).take(LATER_SEGMENTS_MAX).collect();
         let is_followed = self.pool.is_followed(segment);
         // A segment that is only planned has no file yet.
         let segment = self.pool.get(segment).filter(|segment| segment.id <= self.pool.ready())?;

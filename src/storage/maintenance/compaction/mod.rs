@@ -30,6 +30,7 @@ pub(in crate::storage) mod cold;
 mod job;
 mod picker;
 mod rate;
+mod survey;
 #[cfg(test)]
 mod tests;
 
@@ -56,11 +57,14 @@ use rand::{Rng, SeedableRng};
 use rate::{Due, Rate};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
+use survey::Survey;
 
 /// The state of compaction.
 #[derive(Debug)]
 pub(in crate::storage) struct Compaction {
     cold: BTreeMap<u32, ColdSegment>,
+    /// The size of their records.
+    cold_bytes: u64,
     /// The cold segment currently being filled.
     target: Option<u32>,
     victim: Option<Victim>,
@@ -79,13 +83,14 @@ pub(in crate::storage) struct Compaction {
     bytes_min: u64,
     /// Bytes per scan at full speed.
     piece_bytes: usize,
-    /// The rate chosen at the last evaluation of all segments.
+    /// The rate chosen at the last evaluation.
     rate: Rate,
     /// When the next piece is due.
     next: Due,
     /// The last copy failed because the disk was full.
     is_full: bool,
     evaluation: Option<Evaluation>,
+    survey: Survey,
     cleanup: Cleanup,
     copied_bytes: u64,
     rng: ChaCha8Rng,
@@ -166,6 +171,7 @@ impl Compaction {
         let unreadable = cold.iter().filter(|segment| segment.info.salt == 0).map(|segment| segment.info.id);
         Compaction {
             suspect: unreadable.collect(),
+            cold_bytes: cold.iter().map(|segment| segment.end - job::FIRST_RECORD_OFFSET).sum(),
             cold: cold.into_iter().map(|segment| (segment.info.id, segment)).collect(),
             target: None,
             victim: None,
@@ -180,6 +186,7 @@ impl Compaction {
             next: Due::default(),
             is_full: false,
             evaluation: None,
+            survey: Survey::default(),
             cleanup: Cleanup::default(),
             copied_bytes: 0,
             rng: ChaCha8Rng::seed_from_u64(seed),
@@ -224,9 +231,14 @@ impl Compaction {
         self.cold.range(id..).find(|(id, _)| is_match(id)).map(|(_, segment)| *segment)
     }
 
+    /// All cold segments, in order.
+    pub fn cold_segments(&self) -> impl Iterator<Item = &ColdSegment> {
+        self.cold.values()
+    }
+
     /// Bytes of all cold segments.
     pub fn bytes(&self) -> u64 {
-        self.cold.values().map(|segment| segment.end).sum()
+        self.cold_bytes + job::FIRST_RECORD_OFFSET * self.cold.len() as u64
     }
 
     /// Reports corruption in a cold segment. Its readable records will be moved and the rest repaired.
@@ -247,6 +259,7 @@ impl Compaction {
         let waits_for_quiet = self.evaluation.is_some_and(|evaluation| evaluation.waits_for_quiet());
         match self.stage {
             Stage::Idle if self.next_piece().is_some() => Some(self.next.ms),
+            Stage::Idle if let Some(resume_ms) = self.resume_ms() => Some(self.next.ms.max(resume_ms)),
             Stage::Idle if waits_for_quiet => Some(self.next.ms.max(quiet_from)),
             _ => None,
         }
@@ -305,7 +318,7 @@ impl Compaction {
             return Some(Job::Drop(job));
         }
 
-        if is_due && self.victim.is_none() && cx.is_full() {
+        if is_due && self.victim.is_none() && self.resume_ms().is_none() && cx.is_full() {
             self.next = Due::at(monotonic_ms + FULL_RETRY_MS);
         }
         let (Victim { info, to, last, .. }, at) = self.next_piece().filter(|_| is_due)?;
@@ -352,7 +365,9 @@ impl Compaction {
             cx.repair.forget(id);
 
             let is_kept = if is_cold(id) {
-                self.cold.remove(&id).is_none()
+                let removed = self.cold.remove(&id);
+                self.cold_bytes -= removed.map_or(0, |segment| segment.end - job::FIRST_RECORD_OFFSET);
+                removed.is_none()
             } else {
                 cx.log.release_segment(id, !is_corrupt && !cx.is_full())
             };
@@ -446,6 +461,7 @@ impl Compaction {
         let target = self.target.expect("the record was copied to the target segment");
         let cold = self.cold.get_mut(&target).expect("the target segment exists");
         self.copied_bytes += copied.end - cold.end;
+        self.cold_bytes += copied.end - cold.end;
         cold.end = copied.end;
 
         let mut moves = BytesMut::new();

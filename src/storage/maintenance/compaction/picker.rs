@@ -1,17 +1,17 @@
 //! Compaction policy: the garbage threshold and victim selection.
 
-use super::{Compaction, LiveRecords, Rate, Victim, job};
+use super::survey::Ranking;
+use super::{Compaction, LiveRecords, Rate, job};
 use crate::broken::mutant;
 use crate::limits::{COMPACTION_GARBAGE_DIVISOR, COMPACTION_GARBAGE_DIVISOR_IDLE, IDLE_COMPACTION_PERCENT};
 use crate::message::Lsn;
 use crate::storage::checkpoint::schedule::Checkpoints;
 use crate::storage::index::Index;
 use crate::storage::log::flush::FlushPolicy;
-use crate::storage::log::segment;
 use crate::storage::log::writer::Log;
 use crate::storage::maintenance::context::Cx;
 
-/// The conditions at the last evaluation of all segments.
+/// The conditions at the last evaluation.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Evaluation {
     /// Bytes appended to the WAL.
@@ -22,6 +22,8 @@ pub(super) struct Evaluation {
     is_quiet: bool,
     /// Garbage exceeded the threshold for an idle store.
     exceeds_threshold: bool,
+    /// When the next slice is ranked even without writes (monotonic milliseconds).
+    resume_ms: Option<u64>,
 }
 
 impl Evaluation {
@@ -34,10 +36,10 @@ impl Evaluation {
 /// Multiplier for the minimum garbage threshold under write load. If a few keys are overwritten repeatedly, the oldest segments are
 /// fully dead by then and need no scan.
 const UNDER_LOAD_FACTOR: u64 = 4;
-/// Segments with a higher live fraction are not worth compacting.
-const FULL_SHARE: f64 = 0.9;
 /// Segments are re-evaluated each time the WAL grows by the minimum garbage threshold divided by this.
 const EVALUATIONS_PER_THRESHOLD: u64 = 64;
+/// The pause between slices while only empty segments are sought.
+const SLICE_PAUSE_MS: u64 = 100;
 /// Time without writes after which the store is idle.
 const QUIET_MS: u64 = 1_000;
 /// Replaces `QUIET_MS` when write amplification is already high, so that short pauses do not trigger unprofitable work.
@@ -46,9 +48,7 @@ pub(super) const QUIET_MS_MAX: u64 = 5_000;
 impl Compaction {
     /// Dead bytes in full WAL segments and cold segments.
     pub fn garbage(&self, log: &Log, index: &Index) -> u64 {
-        let full: u64 = log.full_segments().map(|(segment, _)| segment.size - job::FIRST_RECORD_OFFSET).sum();
-        let cold: u64 = self.cold.values().map(|segment| segment.end - job::FIRST_RECORD_OFFSET).sum();
-        (full + cold).saturating_sub(index.live_bytes())
+        (log.full_capacity() + self.cold_bytes).saturating_sub(index.live_bytes())
     }
 
     /// The garbage threshold in bytes.
@@ -75,7 +75,13 @@ impl Compaction {
 
     /// True if an evaluation of the idle store, with the checkpoint at `lsn` or later, has left nothing to do.
     pub(super) fn has_caught_up(&self, lsn: Lsn) -> bool {
-        self.is_idle() && self.empty.is_empty() && self.evaluation.is_some_and(|last| last.is_quiet && last.reflected >= lsn)
+        let is_final = |last: Evaluation| last.is_quiet && last.reflected >= lsn && last.resume_ms.is_none();
+        self.is_idle() && self.empty.is_empty() && self.evaluation.is_some_and(is_final)
+    }
+
+    /// When an unfinished survey continues. The end of a victim continues it anyway.
+    pub(super) fn resume_ms(&self) -> Option<u64> {
+        self.evaluation?.resume_ms.filter(|_| self.victim.is_none())
     }
 
     /// True if checkpoints and compaction have written little enough, relative to the WAL, to allow optional work when idle.
@@ -104,51 +110,19 @@ impl Compaction {
             let is_unchanged = evaluation.reflected == reflected && evaluation.is_quiet == is_quiet;
             is_unchanged && appended - evaluation.appended < self.bytes_min / EVALUATIONS_PER_THRESHOLD
         };
-        if self.evaluation.is_some_and(is_current) && !cx.is_full() {
+        let resume_ms = self.resume_ms();
+        if !self.evaluation.is_some_and(is_current) || (cx.is_full() && resume_ms.is_none()) {
+            self.survey.invalidate();
+        } else if resume_ms.is_none_or(|resume_ms| monotonic_ms < resume_ms) {
             return;
         }
 
-        let current = cx.log.current_segment();
-        let in_log = cx.log.full_segments().filter(|(_, last)| cx.is_reflected(*last));
-        let in_log = in_log.map(|(info, last)| Victim { info, at: Some(job::FIRST_RECORD_OFFSET), to: info.size, last });
-        let cold = self.cold.values().filter(|segment| Some(segment.info.id) != self.target);
-        let cold =
-            cold.map(|cold| Victim { info: cold.info, at: Some(job::FIRST_RECORD_OFFSET), to: cold.end, last: cx.log.last() });
-
-        let mut empty = Vec::new();
-        let mut best = None;
+        let Ranking { empty, best } = self.rank_next_slice(cx);
+        let reclaimable = self.survey.reclaimable();
         let garbage = self.garbage(cx.log, cx.index);
         let allowed = self.garbage_threshold(cx, is_quiet);
-        // Garbage that can be reclaimed now.
-        let mut reclaimable = 0;
-        for victim in in_log.chain(cold) {
-            let id = victim.info.id;
-            let size = victim.to - job::FIRST_RECORD_OFFSET;
-            let used = cx.index.bytes_of(id);
-            if used == 0 {
-                empty.push(id);
-                continue;
-            }
 
-            reclaimable += size.saturating_sub(used);
-            let share = used as f64 / size as f64;
-            let age = f64::from(current.saturating_sub(segment::number(id)) + 1);
-            let score = if self.suspect.contains(&id) {
-                f64::INFINITY
-            } else if cx.is_full() {
-                1.0 / used as f64
-            } else {
-                (1.0 - share) * age / (1.0 + share)
-            };
-
-            let is_candidate = score.is_infinite() || share <= FULL_SHARE;
-            if is_candidate && !self.corrupt_segments.contains(&id) && best.is_none_or(|(known, _)| score > known) {
-                best = Some((score, victim));
-            }
-        }
-
-        let is_worth_it = |(score, _): &(f64, Victim)| *score == f64::INFINITY || reclaimable > allowed || cx.is_full();
-        let best = best.filter(is_worth_it);
+        let best = best.filter(|victim| self.suspect.contains(&victim.info.id) || reclaimable > allowed || cx.is_full());
         if garbage > allowed || cx.is_full() || self.cleanup.drops_empty_segments() {
             for id in empty {
                 self.note_empty(cx, id);
@@ -167,7 +141,11 @@ impl Compaction {
         }
 
         let exceeds_threshold = garbage > self.garbage_threshold(cx, true);
-        self.evaluation = Some(Evaluation { appended, reflected, is_quiet, exceeds_threshold });
+        let is_urgent = cx.is_full() || (is_quiet && (exceeds_threshold || self.cleanup.is_running()));
+        let pause_ms = if is_urgent { Some(1) } else { self.cleanup.drops_empty_segments().then_some(SLICE_PAUSE_MS) };
+        let resume_ms = pause_ms.filter(|_| !self.survey.is_current()).map(|pause_ms| monotonic_ms + pause_ms);
+        self.evaluation = Some(Evaluation { appended, reflected, is_quiet, exceeds_threshold, resume_ms });
+
         self.rate = if is_quiet || cx.is_full() {
             Rate::Full
         } else {
@@ -175,7 +153,7 @@ impl Compaction {
         };
 
         if self.victim.is_none_or(|victim| self.empty.contains_key(&victim.info.id)) {
-            self.victim = best.map(|(_, victim)| victim);
+            self.victim = best;
             self.live_records = LiveRecords::default();
         }
     }
@@ -184,12 +162,12 @@ impl Compaction {
 impl Cx<'_> {
     /// Dead bytes in segments that the checkpoint has not passed yet.
     fn garbage_awaiting_checkpoint(&self) -> u64 {
-        let unknown = self.log.full_segments().filter(|(_, last)| !self.is_reflected(*last));
+        let unknown = self.log.full_segments(0).rev().take_while(|(_, last)| !self.is_reflected(*last));
         unknown.map(|(segment, _)| (segment.size - job::FIRST_RECORD_OFFSET).saturating_sub(self.index.bytes_of(segment.id))).sum()
     }
 
     /// True if startup no longer needs the WAL up to `last`.
-    fn is_reflected(&self, last: Lsn) -> bool {
+    pub(super) fn is_reflected(&self, last: Lsn) -> bool {
         mutant!(FreedEarly, return true);
         let reflected = self.checkpoints.reflected();
         last <= reflected && self.repair.is_settled(reflected)

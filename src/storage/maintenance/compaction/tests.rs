@@ -29,7 +29,10 @@ fn assert_counted(store: &Store) {
     assert_eq!(store.index().live_bytes(), counted.bytes());
     let by_partition: u64 = store.index().partitions().iter().map(|partition| partition.record_bytes()).sum();
     assert_eq!(by_partition + store.index().hints().usage().bytes(), counted.bytes());
-    let ids = store.log().full_segments().map(|(segment, _)| segment.id).chain(store.compaction().cold.keys().copied());
+    let full: u64 = store.log().full_segments(0).map(|(segment, _)| segment.size - super::job::FIRST_RECORD_OFFSET).sum();
+    assert_eq!(store.log().full_capacity(), full);
+    assert_eq!(store.compaction().bytes(), store.compaction().cold_segments().map(|segment| segment.end).sum::<u64>());
+    let ids = store.log().full_segments(0).map(|(segment, _)| segment.id).chain(store.compaction().cold.keys().copied());
     ids.for_each(|id| assert_eq!(store.index().bytes_of(id), counted.segment_bytes(id), "segment {id:x}"));
 }
 
@@ -309,5 +312,33 @@ fn full_disk_accepts_deletes_and_recovers_space() {
         harness.restart();
         let remaining = keys[..written].iter().filter(|key| harness.store.may_contain(PARTITION, key)).count();
         assert_eq!(remaining, (0..written).filter(|number| number % 3 != round).count());
+    }
+}
+
+#[test]
+fn an_idle_store_of_many_slices_finds_the_garbage_in_any() {
+    let keys = Vec::from_iter((0..3 * 3 * super::survey::SLICE_SEGMENTS).map(|number| Bytes::from(format!("key {number}"))));
+    for third in keys.chunks(keys.len() / 3) {
+        let mut harness = Harness::new(4);
+        harness.compact_from(100_000);
+        harness.checkpoint_from(1 << 20);
+        for key in &keys {
+            put_value(&mut harness, key, Bytes::from(vec![0; 3_900]));
+            harness.run_until_idle();
+        }
+        for (_, key) in third.iter().enumerate().filter(|(number, _)| number % 3 != 0) {
+            remove(&mut harness, key);
+        }
+
+        let allowed = harness.store.index().live_bytes() / 100 * 21;
+        assert!(harness.store.garbage() > allowed / 4 * 5);
+        let end_ms = harness.ms + 30_000;
+        while harness.ms < end_ms {
+            harness.run_until_idle();
+            harness.ms = harness.store.next_wake().unwrap_or(end_ms).max(harness.ms + 1);
+            harness.store.on_wake();
+        }
+        assert!(harness.store.garbage() < allowed, "{} bytes of garbage, {allowed} allowed", harness.store.garbage());
+        assert_counted(&harness.store);
     }
 }
