@@ -333,7 +333,7 @@ pub const PROTOCOL_UNKNOWN_MS: u64 = 10_000;
 pub const CHECKPOINT_BYTES_MIN: u64 = 256 << 20;
 /// WAL bytes written per checkpoint byte, so that checkpoints add a quarter to the WAL's disk writes.
 pub const CHECKPOINT_LOG_RATIO: u64 = 4;
-/// Approximate cap on WAL records per checkpoint cycle, overriding that ratio: one or two seconds of replay.
+/// Approximate cap on WAL records per checkpoint cycle, which can lower that ratio to 1: one or two seconds of replay.
 pub const CHECKPOINT_RECORDS_MAX: u64 = 3_000_000;
 /// The manifest is updated after this many bytes of checkpoint files, which amortizes its syncs.
 pub const CHECKPOINT_BATCH_BYTES: u64 = 8 << 20;

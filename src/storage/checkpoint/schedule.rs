@@ -346,7 +346,9 @@ impl Checkpoints {
         let keys = index.partitions().iter().map(|partition| partition.summary().count).sum::<u64>().max(1);
         let replay_limit = (index.live_bytes() / keys).saturating_mul(CHECKPOINT_RECORDS_MAX);
         let amplification_target = self.file_bytes.saturating_mul(CHECKPOINT_LOG_RATIO);
-        self.round_bytes = amplification_target.min(replay_limit).max(self.round_bytes_min);
+
+        // However large the index, checkpoints write no more than the WAL. Replay then reads as much as loading them does.
+        self.round_bytes = amplification_target.min(replay_limit).max(self.file_bytes).max(self.round_bytes_min);
     }
 
     /// The part to write next, if one is due. Requests a sync when the batch ends.
