@@ -4,6 +4,8 @@
 //! A round covers the log segments, cold segments, checkpoint files and identity. Corruption in a segment is repaired as if a read
 //! had found it (`repair`); a corrupt checkpoint file or identity slot is rewritten from memory.
 //!
+//! After a restart, a large store continues where a scrub that had followed the wall clock would be, so nothing is stored.
+//!
 //! Concurrent writes cause no false positives: only the durable part of the log is scanned, and other files are renamed into place.
 //! Nor do deletions: a segment is removed from the log before it is freed or recycled, and results for segments no longer in the
 //! log are discarded.
@@ -21,6 +23,9 @@ use crate::storage::log::segment::{HEADER_BYTES, segment_path};
 use crate::storage::log::writer::Log;
 use crate::storage::meta::identity::slots;
 use std::ops::Bound;
+
+/// A round that takes no longer than this starts over after a restart.
+const SHORT_ROUND_MS: u64 = 3_600_000;
 
 /// A job that scrubs a slice of a file outside the log.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -75,6 +80,7 @@ enum Cursor {
 #[derive(Debug)]
 pub(in crate::storage) struct Scrub {
     next: Cursor,
+    has_started: bool,
     is_in_flight: bool,
     /// When the next slice is due, in monotonic milliseconds; `None` if not yet scheduled.
     due_ms: Option<u64>,
@@ -88,6 +94,7 @@ impl Default for Scrub {
     fn default() -> Scrub {
         Scrub {
             next: Cursor::Segment(0, None),
+            has_started: false,
             is_in_flight: false,
             due_ms: None,
             pause_ms_max: SCRUB_PAUSE_MS_MAX,
@@ -109,7 +116,7 @@ impl Scrub {
     }
 
     /// The next scrub job, if one is due.
-    pub fn take_job(&mut self, cx: &Cx<'_>, compaction: &Compaction, monotonic_ms: u64) -> Option<Slice> {
+    pub fn take_job(&mut self, cx: &Cx<'_>, compaction: &Compaction, monotonic_ms: u64, wall_ms: u64) -> Option<Slice> {
         if cx.repair.is_scanning() || self.is_in_flight || !cx.log.is_running() || cx.identity.current().cluster.is_none() {
             return None;
         }
@@ -122,6 +129,10 @@ impl Scrub {
         let due_ms = *self.due_ms.get_or_insert(monotonic_ms + pause_ms);
         if monotonic_ms < due_ms {
             return None;
+        }
+
+        if !std::mem::replace(&mut self.has_started, true) {
+            self.next = cursor_at(cx, compaction, scheduled_offset(bytes, pause_ms, wall_ms));
         }
 
         self.due_ms = Some(monotonic_ms + pause_ms);
@@ -273,6 +284,34 @@ impl Scrub {
     pub fn metrics(&self) -> ScrubMetrics {
         self.metrics
     }
+}
+
+/// How many of a store's `bytes` a round has covered at this time, with `pause_ms` between its slices.
+fn scheduled_offset(bytes: u64, pause_ms: u64, wall_ms: u64) -> u64 {
+    let round_ms = bytes.div_ceil(SCRUB_STEP_BYTES) * pause_ms;
+    if round_ms <= SHORT_ROUND_MS {
+        return 0;
+    }
+
+    // The period must not change with every write. Rounding it up makes a restart repeat some data instead of skipping it.
+    let period_ms = SCRUB_ROUND_MS >> (SCRUB_ROUND_MS / round_ms).max(1).ilog2();
+    (u128::from(bytes) * u128::from(wall_ms % period_ms) / u128::from(period_ms)) as u64
+}
+
+/// The start of the file that holds this offset of a round.
+fn cursor_at(cx: &Cx<'_>, compaction: &Compaction, mut offset: u64) -> Cursor {
+    let log = cx.log.segments_from(0).map(|segment| (Cursor::Segment(segment.id, None), segment.size));
+    let cold = compaction.cold_segments().map(|segment| (Cursor::Cold(segment.info.id, HEADER_BYTES), segment.end));
+    let files = cx.checkpoints.files().into_iter();
+    let files = files.map(|(name, part)| (Cursor::File(name, Some(BlockCursor::FIRST)), cx.checkpoints.entry(part).bytes));
+
+    for (cursor, bytes) in log.chain(cold).chain(files) {
+        if offset < bytes {
+            return cursor;
+        }
+        offset -= bytes;
+    }
+    Cursor::Identity
 }
 
 /// Scrubs one slice of a file outside the log.

@@ -119,7 +119,7 @@ impl Store {
             .or_else(|| self.take_step(monotonic_ms))
             .or_else(|| self.take_compaction_job(monotonic_ms))
             .or_else(|| self.space.take_measurement(&self.log, monotonic_ms).then_some(DiskJob::MeasureRoom))
-            .or_else(|| self.take_scrub(monotonic_ms))
+            .or_else(|| self.take_scrub(monotonic_ms, wall_ms))
     }
 
     /// The job that reads a record that is not in memory.

@@ -63,9 +63,9 @@ impl Store {
         self.checkpoints.begin_file(snapshot, part, budget).map(DiskJob::StoreImage)
     }
 
-    pub(super) fn take_scrub(&mut self, monotonic_ms: u64) -> Option<DiskJob> {
+    pub(super) fn take_scrub(&mut self, monotonic_ms: u64, wall_ms: u64) -> Option<DiskJob> {
         let (cx, compaction, scrub) = self.maintenance();
-        Some(match scrub.take_job(&cx, compaction, monotonic_ms)? {
+        Some(match scrub.take_job(&cx, compaction, monotonic_ms, wall_ms)? {
             Slice::Log(job) => DiskJob::Survey(job),
             Slice::File(job) => DiskJob::Scrub(job),
         })

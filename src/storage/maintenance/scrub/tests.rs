@@ -1,5 +1,7 @@
 //! A scrub round finds all corruption, repairs it from memory where possible, and reports no false positives.
 
+use super::scheduled_offset;
+use crate::limits::{SCRUB_PAUSE_MS_MAX, SCRUB_ROUND_MS, SCRUB_STEP_BYTES};
 use crate::ring::PartitionId;
 use crate::storage::checkpoint::verify_files;
 use crate::storage::log::corrupt_range::{SegmentFindings, scan_segment};
@@ -137,5 +139,22 @@ fn findings_do_not_depend_on_slice_size() {
     for bytes_max in [1, 8, 100, 1_000] {
         let (found, slices) = scan(bytes_max);
         assert!(found == ranges && slices > 3, "{bytes_max}: {found:?} in {slices} slices");
+    }
+}
+
+#[test]
+fn a_growing_store_that_restarts_every_hour_is_still_scrubbed_whole() {
+    const HOUR_MS: u64 = 3_600_000;
+    for size in [300u64 << 20, 5 << 30, 400 << 30] {
+        let mut is_covered = vec![false; (size / SCRUB_STEP_BYTES) as usize];
+        for hour in 0..2 * SCRUB_ROUND_MS / HOUR_MS {
+            let bytes = size + hour * 1_000;
+            let pause_ms = (SCRUB_ROUND_MS * SCRUB_STEP_BYTES / bytes).min(SCRUB_PAUSE_MS_MAX);
+            let first = scheduled_offset(bytes, pause_ms, 1_800_000_000_000 + hour * HOUR_MS) / SCRUB_STEP_BYTES;
+            for slice in first..=first + HOUR_MS / pause_ms {
+                is_covered[(slice % (size / SCRUB_STEP_BYTES)) as usize] = true;
+            }
+        }
+        assert!(!is_covered.contains(&false), "{size} bytes");
     }
 }
