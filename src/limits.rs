@@ -83,8 +83,12 @@ pub const BROADCAST_BYTES_MAX: usize = 1_200;
 /// Maximum bytes in a response to a gossip view comparison: a few hundred records. The next comparison carries the rest.
 pub const CATCH_UP_BYTES_MAX: usize = 32 << 10;
 
-/// Interval between a peer's heartbeats to each other member (milliseconds).
+/// Interval between a peer's heartbeats on a busy link (milliseconds).
 pub(crate) const HEARTBEAT_INTERVAL_MS: u64 = 100;
+/// The same on an idle link.
+pub(crate) const IDLE_HEARTBEAT_INTERVAL_MS: u64 = 1_000;
+/// A link is idle after this long without a request or response (milliseconds). By then no request waits for it.
+pub(crate) const LINK_IDLE_MS: u64 = REQUEST_DEADLINE_MS;
 /// Requests avoid a member after this long without a message from it, or if a round trip or a write to its log takes this long
 /// (milliseconds). Above a round trip between continents, and below the timeouts of Redis clients.
 pub(crate) const SILENCE_MS: u64 = 300;
@@ -92,7 +96,7 @@ pub(crate) const SILENCE_MS: u64 = 300;
 pub(crate) const ZONE_DELAY_MS_MAX: u64 = SILENCE_MS / 2 - 10;
 /// Members with a shorter round trip than this count as equally near (milliseconds). Above the jitter within a site.
 pub(crate) const NEARBY_ROUND_TRIP_MS: u64 = 10;
-/// A link's round trip is the least of one to two times this many heartbeats, so a longer path shows within ten seconds.
+/// A link's round trip is the least of one to two times this many heartbeats, which take ten seconds while it is busy.
 pub(crate) const ROUND_TRIP_SAMPLES: u32 = 50;
 /// Windows grow by their usual size for each `NEARBY_ROUND_TRIP_MS` of a round trip, up to this factor. Their byte limits stay.
 pub(crate) const WINDOW_FACTOR_MAX: usize = 8;

@@ -625,4 +625,10 @@ rules! {
     TransactionRewritesCounter("transaction_rewrites_counter", "coordinator", Gate),
     /// A transaction folds the amounts of plain increments.
     TransactionFoldsPlain("transaction_folds_plain", "coordinator", Gate),
+    /// A link without requests keeps its frequent heartbeats.
+    LinksNeverIdle("links_never_idle", "peer", Gate),
+    /// No heartbeat precedes a request on an idle link.
+    RequestLeavesLinkIdle("request_leaves_link_idle", "peer", Gate),
+    /// Every change of a peer's faults is sent to all members at once.
+    NewsUnlimited("news_unlimited", "peer", Gate),
 }

@@ -21,6 +21,9 @@ pub struct Heartbeat {
     /// Present on links of protocol 6.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stages: Option<StageReport>,
+    /// True if the sender has no recent request or response on this link. Requires `stages`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_idle: bool,
 }
 
 /// How far a process has got in taking over its locks, or in handing them on. It never goes back.

@@ -199,6 +199,26 @@ impl Event {
     }
 }
 
+impl PeerMessage {
+    /// True if no request waits for it.
+    #[inline]
+    pub(super) fn is_background(&self) -> bool {
+        matches!(
+            self,
+            PeerMessage::Heartbeat(_)
+                | PeerMessage::Control(_)
+                | PeerMessage::Data(
+                    Message::Gossip(_)
+                        | Message::Comparing(_)
+                        | Message::FenceAsk(_)
+                        | Message::FencePromise(_)
+                        | Message::ActorAsk(_)
+                        | Message::ActorDenial(_)
+                )
+        )
+    }
+}
+
 impl Effect {
     /// Sends a message to one member.
     #[inline]

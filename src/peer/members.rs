@@ -176,7 +176,10 @@ impl Peer {
             }
 
             self.env.cluster.stages.set_time(self.env.clock.next(now.wall_ms));
-            self.env.cluster.heartbeats.hurry(now.monotonic_ms);
+            match due {
+                Some((member, _)) if member != self.env.cluster.me() => self.env.cluster.heartbeats.hurry(member, now.monotonic_ms),
+                _ => self.env.cluster.heartbeats.hurry_all(now.monotonic_ms),
+            }
         }
     }
 

@@ -151,8 +151,8 @@ impl Peer {
         if self.state != State::Stopping && self.detect_pause(now, outbox) {
             self.state = State::DiscardingBatch;
         }
-        if let Event::Message { from, .. } = event {
-            self.env.cluster.heartbeats.on_message(*from, now.monotonic_ms);
+        if let Event::Message { from, message, .. } = event {
+            self.env.cluster.heartbeats.on_message(*from, message, now.monotonic_ms);
         }
 
         let is_running = self.state == State::Running;
@@ -204,6 +204,7 @@ impl Peer {
     pub fn finish_batch(&mut self, now: Now, outbox: &mut Vec<Effect>) {
         if self.state != State::Stopping {
             self.run_deferred(now, outbox);
+            self.env.cluster.wake_idle_links(now.monotonic_ms, outbox);
         }
         self.ring.release(self.durable_lsn(), outbox);
     }

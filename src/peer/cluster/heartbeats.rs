@@ -5,6 +5,7 @@
 //! They also outweigh a death that gossip reports, which may be the view from the other side of a cut that has just healed.
 
 use super::Cluster;
+use super::pulse::Pulse;
 use super::stages::Stages;
 use crate::broken::mutant;
 use crate::limits::{HEARTBEAT_INTERVAL_MS, SILENCE_MS, SLOW_DISK_MS};
@@ -17,20 +18,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The rate limit on heartbeats that news brings forward, in milliseconds per frame. In a healing cluster, each new link is news
 /// for all others.
-const FRAME_COST_MS: u64 = 1;
+const FRAME_COST_MS: u64 = 10;
 /// The burst that the limit allows. A small cluster stays within it.
-const BURST_MS: u64 = 100;
+const BURST_MS: u64 = 2_000;
 
 /// Times are monotonic milliseconds.
 #[derive(Default, Debug)]
 pub(in crate::peer) struct Heartbeats {
-    /// The time of the last message from each linked member that sends heartbeats.
-    received_ms: BTreeMap<MemberId, u64>,
-    /// The time in each member's last heartbeat, and when that arrived.
-    stamps: BTreeMap<MemberId, (u64, u64)>,
-    /// For each member that sends heartbeats, a lower bound on when its next message was sent, by this peer's clock. The echo in
-    /// a heartbeat provides the bound.
-    sent_after_ms: BTreeMap<MemberId, u64>,
+    /// The links to members that send heartbeats.
+    pulses: BTreeMap<MemberId, Pulse>,
+    /// False if no request needs a heartbeat before it.
+    has_idle_link: bool,
     silent: BTreeSet<MemberId>,
     /// The members whose last round trip was too long.
     late: BTreeSet<MemberId>,
@@ -40,10 +38,15 @@ pub(in crate::peer) struct Heartbeats {
     writing_since_ms: Option<u64>,
     /// The disk counts as stalled until this time, because its last write was slow.
     slow_until_ms: u64,
-    send_ms: u64,
+    /// The next regular heartbeats. The tick goes on while all links are idle, because a missed one reveals a pause.
+    tick_ms: u64,
+    /// When the rate limit lets pending news go to all members.
+    news_ms: Option<u64>,
     /// When the rate limit allows a whole burst again.
     refilled_ms: u64,
     wake_ms: u64,
+    /// A wake visits every link, so the news of one millisecond shares one.
+    woke_ms: u64,
     /// After this peer has missed a heartbeat, long round trips and reports of its silence are ignored until this time.
     excused_until_ms: u64,
     /// When contact with any member was last lost or regained.
@@ -53,7 +56,7 @@ pub(in crate::peer) struct Heartbeats {
 impl Heartbeats {
     #[inline]
     pub fn next_wake(&self) -> Option<u64> {
-        (!self.received_ms.is_empty()).then_some(self.wake_ms)
+        (!self.pulses.is_empty()).then_some(self.wake_ms.max(self.woke_ms + 1))
     }
 
     /// Records that a write to the log is in progress, or waits for space.
@@ -73,31 +76,42 @@ impl Heartbeats {
     pub fn on_link_up(&mut self, member: MemberId, protocol: u16, now_ms: u64) {
         self.on_link_down(member, now_ms);
         if protocol >= PROTOCOL_HEARTBEATS {
-            self.received_ms.insert(member, now_ms);
-            self.sent_after_ms.insert(member, now_ms);
+            if self.pulses.is_empty() {
+                self.tick_ms = now_ms;
+            }
+            self.pulses.insert(member, Pulse::new(now_ms));
         }
     }
 
     pub fn on_link_down(&mut self, member: MemberId, now_ms: u64) {
         self.discount_pause(now_ms);
 
-        self.received_ms.remove(&member);
-        self.stamps.remove(&member);
-        self.sent_after_ms.remove(&member);
+        self.pulses.remove(&member);
         self.silent.remove(&member);
         self.late.remove(&member);
         // Without a link that has heartbeats, nothing would update this peer's own entry.
-        self.faults.retain(|other, _| *other != member && !self.received_ms.is_empty());
+        self.faults.retain(|other, _| *other != member && !self.pulses.is_empty());
 
         self.changed_ms = now_ms;
-        self.hurry(now_ms);
+        self.wake_ms = now_ms;
     }
 
-    /// Makes the next heartbeat due as soon as the rate limit allows.
-    pub fn hurry(&mut self, now_ms: u64) {
+    /// Sends the next heartbeat to one member at once.
+    pub fn hurry(&mut self, member: MemberId, now_ms: u64) {
         self.discount_pause(now_ms);
-        self.send_ms = now_ms.max(self.refilled_ms.saturating_sub(BURST_MS));
-        self.wake_ms = self.wake_ms.clamp(now_ms, self.send_ms);
+        if let Some(pulse) = self.pulses.get_mut(&member) {
+            pulse.is_hurried = true;
+            self.wake_ms = now_ms;
+        }
+    }
+
+    /// Sends the next heartbeat to all members as soon as the rate limit allows.
+    pub fn hurry_all(&mut self, now_ms: u64) {
+        self.discount_pause(now_ms);
+        let mut news_ms = now_ms.max(self.refilled_ms.saturating_sub(BURST_MS));
+        mutant!(NewsUnlimited, news_ms = now_ms);
+        self.news_ms = Some(news_ms);
+        self.wake_ms = self.wake_ms.clamp(now_ms, news_ms);
     }
 
     /// How much longer than on a healthy link a message that arrives now may have been in transit, because this peer was paused
@@ -105,20 +119,23 @@ impl Heartbeats {
     #[inline]
     pub fn delay_ms(&self, from: MemberId, now_ms: u64) -> u64 {
         mutant!(LateForwardRuns, return 0);
-        self.sent_after_ms.get(&from).map_or(0, |after_ms| now_ms.saturating_sub(after_ms + HEARTBEAT_INTERVAL_MS + SILENCE_MS))
+        self.pulses.get(&from).map_or(0, |pulse| pulse.delay_ms(now_ms))
     }
 
     /// Any message ends a silence.
     #[inline]
-    pub fn on_message(&mut self, from: MemberId, now_ms: u64) {
+    pub fn on_message(&mut self, from: MemberId, message: &PeerMessage, now_ms: u64) {
         self.discount_pause(now_ms);
-        if let Some(received_ms) = self.received_ms.get_mut(&from) {
-            *received_ms = now_ms;
-            if self.silent.remove(&from) {
-                tracing::info!(member = %from, "a silent member responds again");
-                self.changed_ms = now_ms;
-                self.hurry(now_ms);
-            }
+        let Some(pulse) = self.pulses.get_mut(&from) else { return };
+        pulse.on_message(now_ms);
+        if !message.is_background() {
+            pulse.mark_busy(now_ms);
+        }
+
+        if self.silent.remove(&from) {
+            tracing::info!(member = %from, "a silent member responds again");
+            self.changed_ms = now_ms;
+            self.hurry(from, now_ms);
         }
     }
 
@@ -127,10 +144,12 @@ impl Heartbeats {
     fn discount_pause(&mut self, now_ms: u64) {
         if self.next_wake().is_some_and(|wake_ms| wake_ms < now_ms) {
             let late_ms = now_ms - std::mem::replace(&mut self.wake_ms, now_ms);
-            for time_ms in self.received_ms.values_mut().chain(&mut self.writing_since_ms) {
-                *time_ms = now_ms.min(*time_ms + late_ms);
+            for pulse in self.pulses.values_mut() {
+                pulse.discount_pause(late_ms, now_ms);
             }
-            if now_ms >= self.send_ms + HEARTBEAT_INTERVAL_MS {
+            self.writing_since_ms = self.writing_since_ms.map(|since_ms| now_ms.min(since_ms + late_ms));
+
+            if now_ms >= self.tick_ms + HEARTBEAT_INTERVAL_MS {
                 self.excused_until_ms = now_ms + SILENCE_MS;
                 self.changed_ms = now_ms;
             }
@@ -166,7 +185,7 @@ impl Heartbeats {
     /// True if a member's heartbeats arrive in time.
     fn is_prompt(&self, member: MemberId) -> bool {
         mutant!(DeathOutweighsHeartbeats, return false);
-        self.stamps.contains_key(&member) && !self.is_silent_or_late(member)
+        self.pulses.get(&member).is_some_and(Pulse::has_heartbeat) && !self.is_silent_or_late(member)
     }
 
     #[inline]
@@ -183,20 +202,29 @@ impl Heartbeats {
         }
     }
 
+    /// Sends the heartbeats that are due.
     fn send(&mut self, faults: &Faults, stages: &Stages, now_ms: u64, outbox: &mut Vec<Effect>) {
-        self.send_ms = now_ms + HEARTBEAT_INTERVAL_MS;
-
-        // The limit never delays a regular heartbeat.
-        let cost_ms = FRAME_COST_MS * self.received_ms.len() as u64;
-        self.refilled_ms = (self.refilled_ms.max(now_ms) + cost_ms).min(self.send_ms + BURST_MS);
-
-        for member in self.received_ms.keys() {
-            let echo_ms = self.stamps.get(member).map(|(time_ms, arrived_ms)| time_ms.saturating_add(now_ms - arrived_ms));
-            let heartbeat = Heartbeat { time_ms: now_ms, echo_ms, faults: faults.clone(), stages: stages.report_to(*member) };
-            let message = PeerMessage::Heartbeat(Box::new(heartbeat));
-            outbox.push(Effect::Send { to: smallvec![*member], message, after: Lsn(0) });
+        let is_tick = now_ms >= self.tick_ms;
+        if is_tick {
+            self.tick_ms = now_ms + HEARTBEAT_INTERVAL_MS;
         }
+
+        let has_news = self.news_ms.take_if(|news_ms| now_ms >= *news_ms).is_some();
+        if has_news {
+            self.refilled_ms = self.refilled_ms.max(now_ms) + FRAME_COST_MS * self.pulses.len() as u64;
+        }
+
+        for (member, pulse) in &mut self.pulses {
+            if has_news || pulse.is_hurried || (is_tick && pulse.is_due(now_ms)) {
+                outbox.push(send_to(*member, pulse.next_heartbeat(faults.clone(), stages.report_to(*member), now_ms)));
+            }
+        }
+        self.has_idle_link = self.pulses.values().any(Pulse::is_idle_here);
     }
+}
+
+fn send_to(member: MemberId, heartbeat: Heartbeat) -> Effect {
+    Effect::Send { to: smallvec![member], message: PeerMessage::Heartbeat(Box::new(heartbeat)), after: Lsn(0) }
 }
 
 impl Cluster {
@@ -209,22 +237,25 @@ impl Cluster {
     /// may only be paused, and until the deadline it would run the write after those that the client sends next.
     pub fn may_run_forwards(&self, member: MemberId) -> bool {
         mutant!(ForwardAbandonedEarly, return false);
-        self.heartbeats.sent_after_ms.contains_key(&member)
+        self.heartbeats.pulses.contains_key(&member)
     }
 
     /// Returns true if the sender's condition has changed.
-    pub fn on_heartbeat(&mut self, from: MemberId, Heartbeat { time_ms, echo_ms, mut faults, .. }: Heartbeat, now_ms: u64) -> bool {
-        let round_trip_ms = echo_ms.map(|echo_ms| now_ms.saturating_sub(echo_ms));
+    pub fn on_heartbeat(&mut self, from: MemberId, heartbeat: Heartbeat, now_ms: u64) -> bool {
+        let round_trip_ms = heartbeat.echo_ms.map(|echo_ms| now_ms.saturating_sub(echo_ms));
         if let Some(ms) = round_trip_ms {
             self.record_round_trip(from, ms);
         }
 
         let state = &mut self.heartbeats;
-        state.stamps.insert(from, (time_ms, now_ms));
-        if let Some(after_ms) = state.sent_after_ms.get_mut(&from) {
-            *after_ms = echo_ms.unwrap_or(0).max(*after_ms).min(now_ms);
+        if let Some(pulse) = state.pulses.get_mut(&from) {
+            pulse.on_heartbeat(&heartbeat, now_ms < state.excused_until_ms, now_ms);
+            if pulse.is_hurried {
+                state.wake_ms = now_ms;
+            }
         }
 
+        let mut faults = heartbeat.faults;
         let mut is_late = round_trip_ms.is_some_and(|ms| ms >= SILENCE_MS);
         mutant!(LateMemberTrusted, is_late = false);
         if now_ms < state.excused_until_ms {
@@ -249,8 +280,9 @@ impl Cluster {
         }
 
         state.discount_pause(now_ms);
+        state.woke_ms = now_ms;
         let is_overdue = |since_ms: u64| now_ms >= since_ms + SILENCE_MS;
-        for (member, _) in state.received_ms.iter().filter(|(_, received_ms)| is_overdue(**received_ms)) {
+        for (member, _) in state.pulses.iter().filter(|(_, pulse)| now_ms >= pulse.silent_ms) {
             if state.silent.insert(*member) {
                 tracing::info!(%member, "a member is silent; requests prefer other owners");
                 state.changed_ms = now_ms;
@@ -270,43 +302,40 @@ impl Cluster {
         let faults = Faults { is_stalled, unreachable };
         let has_news = state.record(self.me, &faults);
         if has_news {
-            state.hurry(now_ms);
+            state.hurry_all(now_ms);
         }
-        if now_ms >= state.send_ms {
-            state.send(&faults, &self.stages, now_ms, outbox);
-        }
+        state.send(&faults, &self.stages, now_ms, outbox);
 
-        let deadlines = state.received_ms.values().chain(&state.writing_since_ms).map(|since_ms| since_ms + SILENCE_MS);
-        state.wake_ms = deadlines.filter(|due_ms| *due_ms > now_ms).fold(state.send_ms, u64::min);
+        let stalled_ms = state.writing_since_ms.map(|since_ms| since_ms + SILENCE_MS);
+        let deadlines = state.pulses.values().map(|pulse| pulse.silent_ms).chain(stalled_ms).chain(state.news_ms);
+        state.wake_ms = deadlines.filter(|due_ms| *due_ms > now_ms).fold(state.tick_ms, u64::min);
         has_news
     }
-}
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::vclock::Generation;
-
-    /// The rounds of heartbeats in ten seconds, with news every millisecond.
-    fn rounds(links: usize) -> usize {
-        let mut heartbeats = Heartbeats::default();
-        let stages = Stages::new(MemberId(0), Generation(1));
-        for member in 1..=links {
-            heartbeats.on_link_up(MemberId(member as u128), PROTOCOL_HEARTBEATS, 0);
+    /// Puts a heartbeat before the first request on each idle link. It makes both ends expect frequent ones, and gives the
+    /// recipient a recent bound on when the request was sent.
+    #[inline]
+    pub fn wake_idle_links(&mut self, now_ms: u64, outbox: &mut Vec<Effect>) {
+        let state = &mut self.heartbeats;
+        mutant!(RequestLeavesLinkIdle, return);
+        if !state.has_idle_link {
+            return;
         }
 
-        let mut outbox = Vec::new();
-        for now_ms in 0..10_000 {
-            heartbeats.hurry(now_ms);
-            if heartbeats.send_ms <= now_ms {
-                heartbeats.send(&Faults::default(), &stages, now_ms, &mut outbox);
+        let mut heartbeats = Vec::new();
+        for (at, effect) in outbox.iter().enumerate() {
+            let Effect::Send { to, message, .. } = effect else { continue };
+            for member in to.iter().filter(|_| !message.is_background()) {
+                if let Some(pulse) = state.pulses.get_mut(member).filter(|pulse| pulse.is_idle_here()) {
+                    let faults = state.faults.get(&self.me).cloned().unwrap_or_default();
+                    pulse.mark_busy(now_ms);
+                    heartbeats.push((at, send_to(*member, pulse.next_heartbeat(faults, self.stages.report_to(*member), now_ms))));
+                }
             }
         }
-        outbox.len() / links
-    }
 
-    #[test]
-    fn news_is_limited_to_a_thousand_frames_a_second_but_delays_no_regular_heartbeat() {
-        assert_eq!([rounds(4), rounds(50), rounds(500)], [2_525, 202, 100]);
+        for (at, heartbeat) in heartbeats.into_iter().rev() {
+            outbox.insert(at, heartbeat);
+        }
     }
 }

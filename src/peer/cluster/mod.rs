@@ -8,6 +8,7 @@ pub(super) mod latency;
 mod liveness;
 pub(super) mod membership;
 pub(super) mod ownership;
+mod pulse;
 pub(super) mod reports;
 mod stages;
 #[cfg(test)]

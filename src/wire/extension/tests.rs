@@ -180,7 +180,13 @@ fn value_queries_and_answers_match_the_golden_file() {
 fn a_heartbeat_matches_the_golden_file() {
     let faults = Faults { is_stalled: true, unreachable: vec![crate::ring::MemberId(7)] };
     let report = StageReport { own: Stage::Stopping, acknowledged: Some(Stage::Serving), time: crate::vclock::Timestamp(3) };
-    let samples = [None, Some(report)].map(|stages| Heartbeat { time_ms: 1, echo_ms: Some(2), faults: faults.clone(), stages });
+    let samples = [(None, false), (Some(report), false), (Some(report), true)].map(|(stages, is_idle)| Heartbeat {
+        time_ms: 1,
+        echo_ms: Some(2),
+        faults: faults.clone(),
+        stages,
+        is_idle,
+    });
     assert_golden(ExtensionKind::Heartbeat, &samples, encode_heartbeat, decode_heartbeat);
 }
 
