@@ -631,4 +631,6 @@ rules! {
     RequestLeavesLinkIdle("request_leaves_link_idle", "peer", Gate),
     /// Every change of a peer's faults is sent to all members at once.
     NewsUnlimited("news_unlimited", "peer", Gate),
+    /// A folder is left out of a listing if a stale replica lists a deleted key for it.
+    DeletedKeyHidesFolder("deleted_key_hides_folder", "coordinator", Gate),
 }

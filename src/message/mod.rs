@@ -8,6 +8,7 @@ mod etag;
 mod exchange;
 mod extent;
 mod fence;
+pub(crate) mod folders;
 mod gossip;
 pub(crate) mod heartbeat;
 mod key_read;

@@ -1,6 +1,7 @@
 //! The interface between the operations and whatever runs them.
 
-use crate::message::{Failure, FailureKind, Reply, Request, Transaction, TransactionReply};
+use crate::message::{Failure, FailureKind, List, Reply, Request, Transaction, TransactionReply};
+use bytes::Bytes;
 use std::time::Duration;
 
 /// Access to a cluster. Large objects appear as their manifests.
@@ -10,6 +11,11 @@ pub trait Backend {
 
     /// Sends a request to a coordinator.
     fn call(&self, request: Request) -> impl Future<Output = Reply>;
+
+    /// Scans, and may leave out the keys that are equal to an earlier one up to the first delimiter after the prefix.
+    fn list_folders(&self, list: List, _delimiter: Bytes) -> impl Future<Output = Reply> {
+        self.call(Request::List(list))
+    }
 
     /// Runs a transaction.
     fn transact(&self, transaction: Transaction) -> impl Future<Output = TransactionReply>;

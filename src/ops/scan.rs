@@ -42,8 +42,22 @@ impl Scan {
 
     /// Fetches the page at this position. It may be repeated after a failure.
     pub async fn page(&self, backend: &impl Backend) -> Result<Page, ScanError> {
+        self.page_of(backend.call(Request::List(self.request())).await)
+    }
+
+    /// Like [`Scan::page`], but with [`Backend::list_folders`].
+    #[cfg(feature = "server")]
+    pub(crate) async fn folders(&self, backend: &impl Backend, delimiter: Bytes) -> Result<Page, ScanError> {
+        self.page_of(backend.list_folders(self.request(), delimiter).await)
+    }
+
+    fn request(&self) -> List {
         let Scan { prefix, after, page_keys: limit, r, deadline_ms } = self.clone();
-        match backend.call(Request::List(List { prefix, after, limit, r, deadline_ms })).await {
+        List { prefix, after, limit, r, deadline_ms }
+    }
+
+    fn page_of(&self, reply: Reply) -> Result<Page, ScanError> {
+        match reply {
             Reply::Listed(listed) if listed.more && listed.resume_after <= self.after => Err(ScanError::Stalled),
             Reply::Listed(listed) => {
                 let next = listed.more.then(|| Scan { after: listed.resume_after, ..self.clone() });

@@ -13,6 +13,7 @@ use super::request::operation::{ReplyTo, send_reply};
 use super::update::{Runners, Updates};
 use super::{Call, Effect, Now, Origin, Peer, PeerMessage, State};
 use crate::membership::AdminRequest;
+use crate::message::folders::FolderAsk;
 use crate::message::lock::LockedCall;
 use crate::message::{FailureKind, Forward, Lsn, Message, Reply, Request, Transaction};
 use crate::ring::{MemberId, PartitionId};
@@ -46,6 +47,13 @@ impl Peer {
             }
             Call::Reads(keys) => {
                 self.requests.read_values(&mut self.env.cx(now, outbox), &mut self.replica, from, std::mem::take(keys))
+            }
+            Call::Folders(list, delimiter) => {
+                let cx = &mut self.env.cx(now, outbox);
+                if let Err(rejection) = self.requests.start_scan(cx, &self.replica, ReplyTo::Client(from), list, delimiter.clone())
+                {
+                    send_reply(cx, ReplyTo::Client(from), rejection.into(), Lsn(0));
+                }
             }
             Call::Updates(call) => {
                 self.with_updates(now, outbox, |updates, cx, runners| updates.on_call(cx, runners, from, std::mem::take(call)))
@@ -97,7 +105,9 @@ impl Peer {
         outbox: &mut Vec<Effect>,
     ) {
         let is_accepted = match message {
-            PeerMessage::Data(_) | PeerMessage::PartialFetch(_) | PeerMessage::Values(_) => self.accepts_from(from, generation),
+            PeerMessage::Data(_) | PeerMessage::PartialFetch(_) | PeerMessage::Values(_) | PeerMessage::Folders(_) => {
+                self.accepts_from(from, generation)
+            }
             PeerMessage::Consensus(_) => self.env.cluster.is_linked(from, generation) && self.accepts_from(from, generation),
             PeerMessage::Control(_) | PeerMessage::Lock(_) | PeerMessage::Heartbeat(_) => {
                 self.env.cluster.is_linked(from, generation)
@@ -119,6 +129,7 @@ impl Peer {
                 let Peer { transactions, replica, requests, locks, .. } = self;
                 return transactions.on_message(cx, replica, requests, locks, from, *message);
             }
+            PeerMessage::Folders(request) => return self.replica.on_scan_request(cx, from, &request),
             PeerMessage::Control(message) => return self.on_control_message(now, from, *message),
             PeerMessage::Lock(message) => return self.locks.on_message(cx, &mut self.requests, from, *message),
             PeerMessage::Values(message) => return self.requests.on_value_message(cx, &mut self.replica, from, message),
@@ -131,7 +142,9 @@ impl Peer {
                 self.chunk_reads.on_request(from, fetch.operation, &fetch.key);
                 self.replica.on_fetch(cx, from, fetch, None)
             }
-            Message::ScanAsk(request) => self.replica.on_scan_request(cx, from, &request),
+            Message::ScanAsk(scan) => {
+                self.replica.on_scan_request(cx, from, &FolderAsk { scan, delimiter: Bytes::new(), wall_ms: now.wall_ms })
+            }
             Message::Forward(mut forward) => self.on_forward(now, from, &mut forward, LookupHint::default(), outbox),
             Message::Applied(applied) => {
                 cx.latency.on_applied(from);

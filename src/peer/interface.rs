@@ -2,11 +2,12 @@
 
 use crate::consensus::ConsensusMessage;
 use crate::membership::{AdminReply, AdminRequest, Control};
+use crate::message::folders::FolderAsk;
 use crate::message::heartbeat::Heartbeat;
 use crate::message::lock::{LockId, LockMessage, LockedCall};
 use crate::message::update::{UpdateCall, UpdateReply};
 use crate::message::values::{BriefReply, ValueMessage};
-use crate::message::{Failure, Lsn, Message, PartialFetch, Recipients, Reply, Request, Transaction, TransactionReply};
+use crate::message::{Failure, List, Lsn, Message, PartialFetch, Recipients, Reply, Request, Transaction, TransactionReply};
 use crate::ring::MemberId;
 use crate::storage::{DiskDone, DiskJob};
 use crate::vclock::{Actor, Generation};
@@ -147,6 +148,8 @@ pub enum Call {
     Reads(Vec<Bytes>),
     /// A local frontend's updates.
     Updates(UpdateCall),
+    /// A local frontend's scan with this delimiter, which may leave out all but the first key of a folder.
+    Folders(List, Bytes),
 }
 
 /// The response to the [`Call`] of the same name.
@@ -154,7 +157,7 @@ pub enum Call {
 #[non_exhaustive]
 #[allow(clippy::large_enum_variant, reason = "almost all are replies to requests")]
 pub enum Response {
-    /// To a plain request.
+    /// To a plain request, or a scan of folders.
     Request(Reply),
     /// To a transaction.
     Transaction(TransactionReply),
@@ -186,6 +189,8 @@ pub enum PeerMessage {
     Heartbeat(Box<Heartbeat>),
     /// A batch of reads or its answers, from protocol 5 on.
     Values(ValueMessage),
+    /// A scan with a delimiter, from protocol 6 on.
+    Folders(Box<FolderAsk>),
 }
 
 impl Event {
@@ -234,7 +239,7 @@ impl Call {
         match self {
             Call::Request(request) => Some(request),
             Call::Locked(call) => call.request(),
-            Call::Transaction(_) | Call::Admin(_) | Call::Reads(_) | Call::Updates(_) => None,
+            Call::Transaction(_) | Call::Admin(_) | Call::Reads(_) | Call::Updates(_) | Call::Folders(..) => None,
         }
     }
 
@@ -263,7 +268,7 @@ impl Call {
         match self {
             Call::Locked(_) if self.transaction().is_some() => Response::Transaction(Err(failure)),
             Call::Locked(call) if call.request().is_none() => Response::Locked,
-            Call::Request(_) | Call::Locked(_) => Response::Request(Reply::Failed(failure)),
+            Call::Request(_) | Call::Locked(_) | Call::Folders(..) => Response::Request(Reply::Failed(failure)),
             Call::Updates(_) => Response::Updates(vec![failure.into(); self.weight()]),
             Call::Reads(_) => Response::Values(vec![failure.into(); self.weight()]),
             Call::Transaction(_) => Response::Transaction(Err(failure)),

@@ -223,6 +223,7 @@ impl TestCluster {
                             | PeerMessage::Consensus(_)
                             | PeerMessage::Lock(_)
                             | PeerMessage::Values(_)
+                            | PeerMessage::Folders(_)
                             | PeerMessage::Heartbeat(_)),
                         ..
                     } => self.machines[node].extensions.push((to, message)),

@@ -14,7 +14,7 @@ use crate::membership::RingReport;
 use crate::message::lock::{LockId, LockNeed, LockRequest, LockedCall};
 use crate::message::update::{Locking, UpdateCall, UpdateReply};
 use crate::message::values::BriefReply;
-use crate::message::{Failure, Reply, Request, Transaction, TransactionReply};
+use crate::message::{Failure, List, Reply, Request, Transaction, TransactionReply};
 use crate::peer::Call;
 use bytes::Bytes;
 use std::future::{Future, poll_fn};
@@ -205,6 +205,11 @@ impl LocalClient {
     /// Like [`LocalClient::submit`], for a read or write under a lock that the caller has.
     pub(crate) fn submit_locked(&self, request: Request) -> PendingReply<'_> {
         self.submit_as(request, |request| Work::Locked(Box::new(LockedCall::Run(request))))
+    }
+
+    /// Like [`LocalClient::submit`], for a scan that needs only one key of each folder.
+    pub(crate) fn submit_folders(&self, list: List, delimiter: Bytes) -> PendingReply<'_> {
+        self.submit_as(Request::List(list.clone()), |_| Work::Call(Box::new(Call::Folders(list, delimiter))))
     }
 
     /// Submits reads as one call. If one is not allowed, all fail.

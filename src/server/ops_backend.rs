@@ -2,10 +2,11 @@
 
 use super::{LocalClient, PeerBackend};
 use crate::auth::Action;
-use crate::message::{Failure, Reply, Request, Transaction, TransactionReply};
+use crate::message::{Failure, List, Reply, Request, Transaction, TransactionReply};
 use crate::ops::Backend;
 use crate::ops::s3::S3Backend;
 use crate::system::SystemRuntime;
+use bytes::Bytes;
 
 impl Backend for LocalClient {
     type Runtime = SystemRuntime;
@@ -13,6 +14,10 @@ impl Backend for LocalClient {
     #[inline]
     fn call(&self, request: Request) -> impl Future<Output = Reply> {
         self.submit(request)
+    }
+
+    fn list_folders(&self, list: List, delimiter: Bytes) -> impl Future<Output = Reply> {
+        self.submit_folders(list, delimiter)
     }
 
     fn transact(&self, transaction: Transaction) -> impl Future<Output = TransactionReply> {

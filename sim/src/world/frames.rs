@@ -8,10 +8,10 @@ use henge::limits::FRAME_BYTES_MAX;
 use henge::message::{Message, PartialFetch, Reply, Request, Transaction, TransactionReply};
 use henge::unstable::{Event, PeerMessage};
 use henge::wire::{
-    ExtensionKind, Frame, WireError, decode_consensus, decode_control, decode_heartbeat, decode_lock, decode_message,
-    decode_partial_fetch, decode_reply, decode_request, decode_transaction, decode_transaction_reply, decode_values,
-    encode_consensus, encode_control, encode_heartbeat, encode_lock, encode_message, encode_partial_fetch, encode_reply,
-    encode_request, encode_transaction, encode_transaction_reply, encode_values, take_frame,
+    ExtensionKind, Frame, WireError, decode_consensus, decode_control, decode_folders, decode_heartbeat, decode_lock,
+    decode_message, decode_partial_fetch, decode_reply, decode_request, decode_transaction, decode_transaction_reply,
+    decode_values, encode_consensus, encode_control, encode_folders, encode_heartbeat, encode_lock, encode_message,
+    encode_partial_fetch, encode_reply, encode_request, encode_transaction, encode_transaction_reply, encode_values, take_frame,
 };
 
 /// The trace category of a message between peers.
@@ -56,6 +56,7 @@ pub(super) fn of_payload(payload: &PeerMessage) -> Result<Bytes, String> {
         PeerMessage::Lock(message) => encode_lock(message, out),
         PeerMessage::Values(message) => encode_values(message, out),
         PeerMessage::Heartbeat(heartbeat) => encode_heartbeat(heartbeat, out),
+        PeerMessage::Folders(message) => encode_folders(message, out),
         other => unreachable!("the simulated driver does not encode {other:?}"),
     })
 }
@@ -94,6 +95,9 @@ pub(super) fn payload(frame: Bytes, protocol: u16) -> Result<PeerMessage, String
     }
     if ExtensionKind::Values.matches(&frame, protocol) {
         return decode_values(&frame).map(PeerMessage::Values).map_err(|error| error.to_string());
+    }
+    if ExtensionKind::Folders.matches(&frame, protocol) {
+        return decode_folders(&frame).map(Box::new).map(PeerMessage::Folders).map_err(|error| error.to_string());
     }
     let as_control = |error| {
         decode_control(&frame)

@@ -1,17 +1,28 @@
 //! One page of a scan: R owners of every partition list their keys, and a quorum read resolves each key on which they differ.
 
+mod listing;
+#[cfg(test)]
+mod tests;
+
 use super::{Effects, Outcome};
+use crate::broken::mutant;
 use crate::limits::SCAN_PAGE_KEYS_MAX;
-use crate::message::{Message, OperationId, ScanAsk, ScanItem, ScanPage};
+use crate::message::folders::{FolderAsk, ScanRange};
+use crate::message::{Message, OperationId, ScanAsk, ScanPage};
 use crate::ring::MemberId;
 use bytes::Bytes;
+use listing::{Candidate, Listing, merge, share_of};
 use std::collections::{BTreeMap, BTreeSet};
+
+/// After this many further rounds a page ends short. An older member may need one for each folder.
+const REFILLS_MAX: u8 = 8;
 
 /// An in-flight scan.
 #[derive(Debug)]
 pub struct Scan {
-    prefix: Bytes,
-    after: Bytes,
+    range: ScanRange,
+    /// The time by which keys count as expired, in Unix milliseconds. It is that of the first response, unless it has been set.
+    wall_ms: Option<u64>,
     limit: usize,
     /// The partitions, each with its owners that were live at the beginning.
     partitions: Vec<(u16, Vec<MemberId>)>,
@@ -24,12 +35,11 @@ pub struct Scan {
     avoided: BTreeSet<MemberId>,
     /// Members that are farther away than this peer, each with a rank that is higher for a farther one.
     distances: BTreeMap<MemberId, u16>,
-    /// The partitions requested from each member, sorted.
-    assignments: BTreeMap<MemberId, Vec<u16>>,
-    pages: BTreeMap<MemberId, ScanPage>,
-    /// The page's keys once all members have responded: whether each is live, or `None` while it is being read.
-    visibility: BTreeMap<Bytes, Option<bool>>,
-    /// Cursor for the next page, if any. Set together with `visibility`.
+    listings: BTreeMap<MemberId, Listing>,
+    refills: u8,
+    /// The page's keys in order, once the listings are complete.
+    candidates: Vec<Candidate>,
+    /// Cursor for the next page, if any. Set together with `candidates`.
     resume_after: Option<Bytes>,
 }
 
@@ -67,8 +77,8 @@ impl Scan {
         me: MemberId,
     ) -> Result<Scan, (u16, usize)> {
         let mut scan = Scan {
-            prefix,
-            after,
+            range: ScanRange { prefix, after, delimiter: Bytes::new() },
+            wall_ms: None,
             limit,
             partitions: partitions.into_iter().collect(),
             needed,
@@ -76,9 +86,9 @@ impl Scan {
             excluded: BTreeSet::new(),
             avoided: BTreeSet::new(),
             distances: BTreeMap::new(),
-            assignments: BTreeMap::new(),
-            pages: BTreeMap::new(),
-            visibility: BTreeMap::new(),
+            listings: BTreeMap::new(),
+            refills: 0,
+            candidates: Vec::new(),
             resume_after: None,
         };
 
@@ -86,8 +96,24 @@ impl Scan {
         Ok(scan)
     }
 
-    /// Chooses the owners to query for each partition.
+    /// Lists only the first live key of each folder. Call this before the first [`Scan::send`].
+    pub(crate) fn set_delimiter(&mut self, delimiter: Bytes, wall_ms: u64) {
+        self.range.delimiter = delimiter;
+        self.wall_ms = Some(wall_ms);
+    }
+
+    /// Starts over with the best owners.
     fn assign(&mut self) -> Result<(), (u16, usize)> {
+        let begin = |(member, partitions): (MemberId, Vec<u16>)| {
+            let wanted = share_of(self.limit, partitions.len(), self.partitions.len());
+            (member, Listing::new(partitions, &self.range, wanted))
+        };
+        self.listings = self.choose_owners()?.into_iter().map(begin).collect();
+        Ok(())
+    }
+
+    /// The partitions to request from each member.
+    fn choose_owners(&self) -> Result<BTreeMap<MemberId, Vec<u16>>, (u16, usize)> {
         let mut assignments: BTreeMap<MemberId, Vec<u16>> = BTreeMap::new();
         for (partition, owners) in &self.partitions {
             let mut owners: Vec<MemberId> =
@@ -107,35 +133,41 @@ impl Scan {
             }
         }
 
-        self.assignments = assignments;
-        Ok(())
+        Ok(assignments)
     }
 
     /// Sends the request to all members that have not responded.
     pub fn send(&self, id: OperationId, effects: &mut Effects) {
-        for (member, partitions) in self.assignments.iter().filter(|(member, _)| !self.pages.contains_key(*member)) {
-            let request = ScanAsk {
-                operation: id,
-                partitions: partitions.clone(),
-                prefix: self.prefix.clone(),
-                after: self.after.clone(),
-                limit: self.limit as u32,
-            };
-            effects.send(*member, Message::ScanAsk(request));
+        for (member, request) in self.requests(id) {
+            effects.send(member, Message::ScanAsk(request.scan));
         }
+    }
+
+    /// The requests that have not been answered.
+    pub(crate) fn requests(&self, operation: OperationId) -> impl Iterator<Item = (MemberId, FolderAsk)> {
+        self.listings.iter().filter_map(move |(member, listing)| {
+            let scan = ScanAsk {
+                operation,
+                limit: listing.wanted? as u32,
+                after: listing.cursor.clone()?,
+                partitions: listing.partitions.clone(),
+                prefix: self.range.prefix.clone(),
+            };
+            Some((*member, FolderAsk { scan, delimiter: self.range.delimiter.clone(), wall_ms: self.wall_ms.unwrap_or(0) }))
+        })
     }
 
     /// True if this member's page is outstanding.
     pub fn waits_for(&self, member: MemberId) -> bool {
-        self.assignments.contains_key(&member) && !self.pages.contains_key(&member)
+        self.listings.get(&member).is_some_and(|listing| listing.wanted.is_some())
     }
 
-    /// Handles a member's page. `partition_of` maps a key to its partition. Keys expired at `wall_ms` are omitted.
+    /// Handles a member's page. Keys expired at `wall_ms` are omitted.
     pub fn on_page(
         &mut self,
         from: MemberId,
         page: ScanPage,
-        partition_of: &dyn Fn(&[u8]) -> u16,
+        _partition_of: &dyn Fn(&[u8]) -> u16,
         wall_ms: u64,
     ) -> Outcome<ScanStep> {
         if !self.waits_for(from) {
@@ -145,21 +177,38 @@ impl Scan {
             return self.exclude(from, &page.incomplete);
         }
 
-        self.pages.insert(from, page);
-        if self.pages.len() < self.assignments.len() {
+        let wall_ms = *self.wall_ms.get_or_insert(wall_ms);
+        self.listings.get_mut(&from).expect("the member was asked").extend(page, &self.range, wall_ms);
+        if self.is_listing() {
             return Outcome::Pending;
         }
 
-        self.compare(partition_of, wall_ms);
-        let divergent: Vec<Bytes> = self.visibility.iter().filter(|(_, live)| live.is_none()).map(|(key, _)| key.clone()).collect();
+        let candidates = merge(self.listings.values(), &self.range, self.needed, wall_ms);
+        if self.refills < REFILLS_MAX {
+            self.refills += 1;
+            for listing in self.listings.values_mut() {
+                listing.wanted = listing.shortfall(&candidates, self.limit);
+            }
+            if self.is_listing() {
+                return Outcome::Again;
+            }
+        }
+
+        self.fill_page(candidates);
+        let divergent = self.candidates.iter().filter(|candidate| candidate.is_live.is_none());
+        let divergent: Vec<Bytes> = divergent.map(|candidate| candidate.key.clone()).collect();
         if divergent.is_empty() { Outcome::Done(self.page()) } else { Outcome::Done(ScanStep::Read(divergent)) }
+    }
+
+    fn is_listing(&self) -> bool {
+        self.listings.values().any(|listing| listing.wanted.is_some())
     }
 
     /// Reassigns the partitions in which a member has lost data. All members are queried again under a new id, because a page has a
     /// single end position for all of its partitions.
     fn exclude(&mut self, member: MemberId, incomplete: &[u16]) -> Outcome<ScanStep> {
         let before = self.excluded.len();
-        let assignments = self.assignments.get(&member).map_or(&[][..], Vec::as_slice);
+        let assignments = self.listings.get(&member).map_or(&[][..], |listing| &listing.partitions);
         let lost = incomplete.iter().filter(|partition| assignments.binary_search(partition).is_ok());
         self.excluded.extend(lost.map(|partition| (member, *partition)));
 
@@ -169,7 +218,6 @@ impl Scan {
             return Outcome::Pending;
         }
 
-        self.pages.clear();
         Outcome::Again
     }
 
@@ -180,11 +228,7 @@ impl Scan {
             owners.retain(|owner| is_live(*owner));
         }
 
-        let is_assigned = self.assign().is_ok();
-        if is_assigned {
-            self.pages.clear();
-        }
-        is_assigned
+        self.assign().is_ok()
     }
 
     /// Prefers nearer members. Call this before the first [`Scan::send`].
@@ -203,69 +247,67 @@ impl Scan {
             return false;
         }
 
-        let before = self.assignments.clone();
-        let has_changed = self.assign().is_ok() && self.assignments != before;
-        if has_changed {
-            self.pages.clear();
-        }
-        has_changed
+        let Ok(chosen) = self.choose_owners() else { return false };
+        let current = self.listings.iter().map(|(member, listing)| (member, &listing.partitions));
+        chosen.iter().ne(current) && self.assign().is_ok()
     }
 
     /// Records the result of reading a key on which the owners disagreed.
     pub fn on_read(&mut self, key: &Bytes, is_live: bool) -> Outcome<ScanStep> {
-        if let Some(verdict) = self.visibility.get_mut(key) {
-            *verdict = Some(is_live);
+        if let Ok(at) = self.candidates.binary_search_by_key(&key, |candidate| &candidate.key) {
+            self.candidates[at].is_live = Some(is_live);
         }
-        if self.visibility.values().any(Option::is_none) { Outcome::Pending } else { Outcome::Done(self.page()) }
+        if self.candidates.iter().any(|candidate| candidate.is_live.is_none()) {
+            Outcome::Pending
+        } else {
+            Outcome::Done(self.page())
+        }
     }
 
     /// Returns (members that responded, members queried).
     pub fn progress(&self) -> (usize, usize) {
-        (self.pages.len(), self.assignments.len())
+        (self.listings.values().filter(|listing| listing.wanted.is_none()).count(), self.listings.len())
     }
 
-    fn compare(&mut self, partition_of: &dyn Fn(&[u8]) -> u16, wall_ms: u64) {
-        // The listings are comparable only up to the earliest end of a truncated page.
-        let cutoff = self.pages.values().filter(|page| page.more).filter_map(|page| page.items.last()).map(|item| &item.key).min();
-        let within = |key: &Bytes| cutoff.is_none_or(|cutoff| key <= cutoff);
+    fn fill_page(&mut self, candidates: Vec<Candidate>) {
+        // The listings are comparable only up to the earliest end of a truncated one.
+        let cutoff = self.listings.values().filter_map(|listing| listing.cursor.as_ref()).min();
+        let mut candidates = candidates.into_iter().take_while(|candidate| cutoff.is_none_or(|cutoff| candidate.key <= cutoff));
 
-        let mut listed: BTreeMap<&Bytes, Vec<(u64, u64)>> = BTreeMap::new();
-        let in_range = |item: &&ScanItem| within(&item.key) && item.key > self.after && item.key.starts_with(&self.prefix);
-        for item in self.pages.values().flat_map(|page| &page.items).filter(in_range) {
-            listed.entry(&item.key).or_default().push((item.hash, item.hidden_ms));
-        }
-
-        let mut listed = listed.into_iter();
-        let mut visibility = BTreeMap::new();
-        let mut visible = 0;
         // Expired keys do not count towards the limit.
+        let mut visible = 0;
         while visible < self.limit
-            && visibility.len() < SCAN_PAGE_KEYS_MAX
-            && let Some((key, states)) = listed.next()
+            && self.candidates.len() < SCAN_PAGE_KEYS_MAX
+            && let Some(candidate) = candidates.next()
         {
-            let partition = partition_of(key);
-            let owners = self.assignments.values().filter(|partitions| partitions.binary_search(&partition).is_ok()).count();
-            let agree = states.len() == owners && states.iter().all(|state| *state == states[0]);
-            let is_visible = states.iter().any(|(_, hidden_ms)| *hidden_ms == 0 || *hidden_ms > wall_ms);
-
-            visible += usize::from(is_visible);
-            visibility.insert(key.clone(), agree.then_some(is_visible));
+            visible += usize::from(candidate.is_visible);
+            self.candidates.push(candidate);
         }
 
-        let more = cutoff.is_some() || listed.next().is_some();
-        self.resume_after = more.then(|| visibility.keys().next_back().cloned().unwrap_or_default());
-        self.visibility = visibility;
+        let more = cutoff.is_some() || candidates.next().is_some();
+        self.resume_after = more.then(|| self.candidates.last().map(|last| last.key.clone()).unwrap_or_default());
     }
 
     fn page(&mut self) -> ScanStep {
-        let mut keys: Vec<Bytes> =
-            self.visibility.iter().filter(|(_, live)| **live == Some(true)).map(|(key, _)| key.clone()).collect();
+        let mut keys = Vec::new();
+        for Candidate { key, is_visible, is_live } in &self.candidates {
+            let mut hides_others = *is_visible && self.range.folder_of(key).is_some();
+            mutant!(DeletedKeyHidesFolder, hides_others = false);
+
+            if *is_live == Some(true) {
+                keys.push(key.clone());
+            } else if hides_others {
+                // The rest of its folder was skipped, so the next page starts there.
+                self.resume_after = Some(key.clone());
+                break;
+            }
+        }
+
         if keys.len() > self.limit {
             // A key that was listed as expired turned out to be live when it was read.
             keys.truncate(self.limit);
             self.resume_after = keys.last().cloned();
         }
-
         ScanStep::Page { keys, resume_after: self.resume_after.take() }
     }
 }

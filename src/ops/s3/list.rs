@@ -1,7 +1,6 @@
 //! Listings with delimiters, on top of scans.
 //!
-//! A scan that ends inside a common prefix continues behind it. A page thus takes at most one scan per entry, however many keys
-//! each prefix has. Folding at the replicas would save round trips, but a stale key there could hide or invent a prefix.
+//! The replicas list one key for each common prefix where they can, and a scan that ends inside one continues behind it.
 
 use super::backend::retry_read;
 use super::{Bucket, EntityTag, Error, S3Backend, UploadId};
@@ -9,12 +8,10 @@ use crate::auth::Action;
 use crate::concurrent::for_each_concurrent;
 use crate::limits::s3::{KEYS_IN_FLIGHT_MAX, PAGE_MS_MAX};
 use crate::limits::{KEY_BYTES_MAX, SCAN_PAGE_KEYS_MAX};
+use crate::message::folders::cursor_behind_folder;
 use crate::ops::{Backend, Consistency, Runtime, Scan};
 use bytes::Bytes;
 use std::time::Duration;
-
-/// The size of a scan that may end inside a common prefix. It doubles while the scans find other entries.
-const PROBE_KEYS: usize = 32;
 
 #[derive(Clone, Default, Debug)]
 pub struct ListQuery {
@@ -121,15 +118,16 @@ impl Walk<'_> {
         let deadline = backend.runtime().monotonic() + Duration::from_millis(PAGE_MS_MAX);
         let start = self.entry_of(after.clone());
         let mut entries = Vec::<Entry>::new();
-        let mut page_keys = if delimiter.is_empty() { SCAN_PAGE_KEYS_MAX } else { PROBE_KEYS };
         scan.after = self.cursor_behind(&start);
+
+        // The replicas can tell neither an upload's id from its name, nor its key from a foreign one.
+        let delimiter = if self.suffix_bytes == 0 { delimiter.clone() } else { Bytes::new() };
 
         loop {
             // One more than the limit shows whether the page is the last.
-            scan.page_keys = page_keys.min(limit + 1 - entries.len()) as u32;
-            let page = retry_read(backend, || async { Ok(scan.page(backend).await?) }).await?;
+            scan.page_keys = SCAN_PAGE_KEYS_MAX.min(limit + 1 - entries.len()) as u32;
+            let page = retry_read(backend, || async { Ok(scan.folders(backend, delimiter.clone()).await?) }).await?;
 
-            let before = entries.len();
             for key in &page.keys {
                 let name = key.slice(self.root.len()..);
                 // Among uploads, a key from another frontend would add a common prefix, or become a marker that skips some.
@@ -153,8 +151,6 @@ impl Walk<'_> {
             }
 
             scan.after = next.after.max(self.cursor_behind(entries.last().unwrap_or(&start)));
-            let is_productive = 2 * (entries.len() - before) >= page.keys.len();
-            page_keys = if is_productive { 2 * page_keys } else { page_keys / 2 }.clamp(PROBE_KEYS, SCAN_PAGE_KEYS_MAX);
         }
     }
 
@@ -167,11 +163,11 @@ impl Walk<'_> {
         }
     }
 
-    /// The cursor of a scan that skips an entry. UTF-8 never has the byte 0xff, and other keys that do are merely seen again.
+    /// The cursor of a scan that skips an entry.
     fn cursor_behind(&self, entry: &Entry) -> Bytes {
-        let mut cursor = [self.root, &entry.name, if entry.is_prefix { b"\xff" } else { b"" }].concat();
-        cursor.truncate(KEY_BYTES_MAX);
-        cursor.into()
+        let mut key = [self.root, &entry.name].concat();
+        key.truncate(KEY_BYTES_MAX);
+        if entry.is_prefix { cursor_behind_folder(&key) } else { key.into() }
     }
 }
 

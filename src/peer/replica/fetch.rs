@@ -3,9 +3,8 @@
 use super::{Replica, Task};
 use crate::broken::mutant;
 use crate::coordinator::LocalRead;
-use crate::message::{
-    Agreed, Fetch, FetchMode, Fetched, Lsn, Message, OperationId, ReplicaDiagnostics, ScanAsk, ScanItem, ScanPage,
-};
+use crate::message::folders::FolderAsk;
+use crate::message::{Agreed, Fetch, FetchMode, Fetched, Lsn, Message, OperationId, ReplicaDiagnostics, ScanItem, ScanPage};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::ring::{MemberId, PartitionId};
@@ -131,21 +130,21 @@ impl Replica {
     }
 
     /// Responds with a page of this replica's keys in the requested partitions.
-    pub fn on_scan_request(&mut self, cx: &mut Cx<'_>, from: MemberId, request: &ScanAsk) {
+    pub fn on_scan_request(&mut self, cx: &mut Cx<'_>, from: MemberId, request: &FolderAsk) {
         if !self.can_scan(from, request) {
             return;
         }
 
         let store = self.store();
-        let (items, more) = store.scan_page(request, cx.now.wall_ms);
+        let (items, more) = store.scan_page(request);
         let item = |ListedKey { key, hash, hidden_ms }: ListedKey| ScanItem { key: key.into(), hash, hidden_ms };
         let items = items.into_iter().map(item).collect();
 
         let is_complete = |partition| cx.cluster.is_writer(partition) && self.counts_as_complete(partition);
         let incomplete: Vec<u16> =
-            request.partitions.iter().copied().filter(|partition| !is_complete(PartitionId(*partition))).collect();
+            request.scan.partitions.iter().copied().filter(|partition| !is_complete(PartitionId(*partition))).collect();
 
-        let page = ScanPage { operation: request.operation, items, more, complete: incomplete.is_empty(), incomplete };
+        let page = ScanPage { operation: request.scan.operation, items, more, complete: incomplete.is_empty(), incomplete };
         let after = store.ack_barrier(store.appended());
         self.respond(cx, from, Message::ScanPage(page), after);
     }
@@ -224,8 +223,8 @@ impl Replica {
     }
 
     /// True if the scan's partitions are loaded. Otherwise defers the scan.
-    fn can_scan(&mut self, from: MemberId, request: &ScanAsk) -> bool {
-        let partitions = request.partitions.iter().map(|partition| PartitionId(*partition));
+    fn can_scan(&mut self, from: MemberId, request: &FolderAsk) -> bool {
+        let partitions = request.scan.partitions.iter().map(|partition| PartitionId(*partition));
         let is_loaded = self.store_mut().ensure_some_loaded(partitions);
         if !is_loaded {
             self.deferred_scans.push((from, request.clone()));

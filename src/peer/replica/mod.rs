@@ -16,7 +16,8 @@ use super::env::Cx;
 use super::{Effect, Now};
 use crate::anti_entropy::PulledItem;
 use crate::broken::mutant;
-use crate::message::{Apply, Fetch, Lsn, Message, OperationId, ScanAsk, is_internal_key};
+use crate::message::folders::FolderAsk;
+use crate::message::{Apply, Fetch, Lsn, Message, OperationId, is_internal_key};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{ApplyOutcome, DedupEntry, DiskJob, Location, Replacement, Store, StoreError};
 use crate::vclock::{DotSet, Selection};
@@ -41,7 +42,7 @@ pub(super) struct Replica {
     /// When the peer started (monotonic milliseconds).
     started_ms: u64,
     /// Scans waiting for a partition's index to load.
-    deferred_scans: Vec<(MemberId, ScanAsk)>,
+    deferred_scans: Vec<(MemberId, FolderAsk)>,
     pub expiry: ExpirySweep,
     /// The coordinators of declined deadlines, from which pulls have yet to be requested.
     pub declined: Vec<(PartitionId, MemberId)>,
@@ -244,7 +245,7 @@ impl Replica {
         Some((key_id, tasks))
     }
 
-    pub fn take_deferred_scans(&mut self) -> Vec<(MemberId, ScanAsk)> {
+    pub fn take_deferred_scans(&mut self) -> Vec<(MemberId, FolderAsk)> {
         std::mem::take(&mut self.deferred_scans)
     }
 

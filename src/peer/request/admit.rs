@@ -3,26 +3,25 @@
 use super::Requests;
 use super::local_read::reply_from_local;
 use super::locked::Locked;
-use super::operation::{Caller, Machine, Operation, PendingWrite, ReadParams, ReplyTo, send_reply};
+use super::operation::{Caller, PendingWrite, ReadParams, ReplyTo, send_reply};
 use super::prepare::rejection;
 use super::prior_read::PriorRead;
 use super::quorum::{read_quorum, write_quorum};
-use super::read::avoided_by_scans;
 use super::read_mode::ReadMode;
 use super::retry::WriteId;
 use crate::broken::mutant;
-use crate::coordinator::{Intent, PrepareError, Scan, WriteConcern};
+use crate::coordinator::{Intent, PrepareError, WriteConcern};
 use crate::limits::{
     CONTEXT_BYTES_MAX, KEY_BYTES_MAX, READ_FALLBACKS_MAX, REQUEST_DEADLINE_MS, REQUEST_DEADLINE_MS_MAX, REQUESTS_IN_FLIGHT_MAX,
-    RETRY_AFTER_MS, SCAN_PAGE_KEYS_MAX, STARTUP_LINKS_MS, TTL_MS_MAX,
+    RETRY_AFTER_MS, STARTUP_LINKS_MS, TTL_MS_MAX,
 };
-use crate::message::{Change, Failure, FailureKind, List, Lsn, PlainRead, PlainWrite, Quorum, Reply, Request, WriteExpiry};
+use crate::message::{Change, Failure, FailureKind, Lsn, PlainRead, PlainWrite, Quorum, Reply, Request, WriteExpiry};
 use crate::peer::Now;
 use crate::peer::cluster::Cluster;
 use crate::peer::cluster::health::Purpose;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
-use crate::ring::{MemberId, PartitionId, routing_key};
+use crate::ring::{MemberId, PartitionId};
 use crate::storage::LookupHint;
 use crate::vclock::{PROTOCOL_LIVES, Path, SignedContext};
 use bytes::Bytes;
@@ -56,7 +55,7 @@ impl Requests {
     ) {
         let admitted = match request {
             Request::Get(get) => self.admit_read(cx, replica, to, PlainRead::decode(get), lookup, locked),
-            Request::List(list) => self.check_serving(cx.cluster, replica).and_then(|()| self.start_scan(cx, replica, to, &list)),
+            Request::List(list) => self.start_scan(cx, replica, to, &list, Bytes::new()),
             Request::Why(why) => self.check_serving(cx.cluster, replica).and_then(|()| self.start_why(cx, replica, to, &why)),
             write => {
                 let write = PlainWrite::decode(write).expect("admin requests are handled by the peer");
@@ -71,7 +70,7 @@ impl Requests {
 
     /// Rejects data requests before the cluster is formed, when this peer leaves it, and under overload.
     #[inline]
-    fn check_serving(&self, cluster: &Cluster, replica: &Replica) -> Result<(), Rejection> {
+    pub(super) fn check_serving(&self, cluster: &Cluster, replica: &Replica) -> Result<(), Rejection> {
         match cluster.topology() {
             None => Err(not_formed(cluster)),
             Some(_) if cluster.is_departing() => Err(departing(cluster)),
@@ -264,56 +263,6 @@ impl Requests {
         self.read(cx, replica, params, lookup);
         Ok(())
     }
-
-    fn start_scan(&mut self, cx: &mut Cx<'_>, replica: &Replica, to: ReplyTo, list: &List) -> Result<(), Rejection> {
-        cx.stats.counts_mut().lists += 1;
-        let Some(placement) = cx.cluster.placement() else { return Err(not_formed(cx.cluster)) };
-        if !cx.cluster.is_confirmed() {
-            return Err(unconfirmed(cx.cluster));
-        }
-        // A cluster that uses no TTLs needs no clock to list its keys.
-        if cx.cluster.has_wrong_clock() && replica.store().expiring_keys() > 0 {
-            check_clock(cx, "tell which keys have expired")?;
-        }
-
-        if list.limit == 0 || list.limit as usize > SCAN_PAGE_KEYS_MAX {
-            let message = format!("the page size must be 1 to {SCAN_PAGE_KEYS_MAX} keys, got {}", list.limit);
-            return Err(Rejection(FailureKind::BadRequest, message, 0));
-        }
-        if list.prefix.len() > KEY_BYTES_MAX || list.after.len() > KEY_BYTES_MAX {
-            let message = format!("a scan's prefix and start key must each be at most {KEY_BYTES_MAX} bytes");
-            return Err(Rejection(FailureKind::TooLarge, message, 0));
-        }
-
-        // Keys with the same `{group}` hash tag share a partition, so a prefix with a complete tag scans only that partition.
-        let partitions = match routing_key(&list.prefix) {
-            whole if whole.len() == list.prefix.len() => 0..placement.partitions(),
-            _ => placement.partition(&list.prefix).0..placement.partition(&list.prefix).0 + 1,
-        };
-        let r = read_quorum(cx.cluster.route(PartitionId(partitions.start)), list.r)?;
-        let live_owners = partitions.map(|partition| {
-            let owners = cx.cluster.owners_of(PartitionId(partition)).iter().copied();
-            (partition, owners.filter(|owner| cx.cluster.is_live(*owner)).collect::<Vec<_>>())
-        });
-
-        let bounds = (list.prefix.clone(), list.after.clone(), list.limit as usize);
-        let mut scan = Scan::new(bounds, live_owners, r, cx.cluster.me()).map_err(|(partition, live)| {
-            too_few_replicas(cx.cluster, live, r, "owner", cx.cluster.owners_of(PartitionId(partition)))
-        })?;
-        scan.set_distances(cx.cluster.distance_ranks());
-        scan.avoid(avoided_by_scans(cx.health()));
-
-        let id = cx.next_operation_id();
-        scan.send(id, cx.outgoing.messages());
-        let operation = Operation {
-            to,
-            deadline_ms: deadline(cx.now, list.deadline_ms),
-            machine: Machine::Scan(Box::new(scan)),
-            wants_context: false,
-        };
-        self.begin(cx.now, id, operation);
-        Ok(())
-    }
 }
 
 /// Validates a read that this peer coordinates.
@@ -396,7 +345,7 @@ fn resolve_expiry(cx: &Cx<'_>, expiry: WriteExpiry) -> Result<u64, Rejection> {
     if expiry_ms > cx.now.wall_ms.saturating_add(TTL_MS_MAX) { Err(rejection(PrepareError::TtlTooLong)) } else { Ok(expiry_ms) }
 }
 
-fn check_clock(cx: &Cx<'_>, action: &str) -> Result<(), Rejection> {
+pub(super) fn check_clock(cx: &Cx<'_>, action: &str) -> Result<(), Rejection> {
     let Some(skew) = cx.cluster.clock_skew_warning(cx.now) else { return Ok(()) };
     let message = format!("{} cannot {action}: {skew}. Correct its clock, or use another peer", cx.cluster.config().name);
     Err(Rejection(FailureKind::Unavailable, message, RETRY_AFTER_MS))

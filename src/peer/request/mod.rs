@@ -25,6 +25,7 @@ mod read_mode;
 mod read_reply;
 mod retry;
 mod route;
+mod scan;
 pub(super) mod table;
 #[cfg(test)]
 mod tests;

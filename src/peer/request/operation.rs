@@ -7,6 +7,7 @@ use super::prior_read::PriorRead;
 use super::read::read_failure;
 use super::read_mode::ReadMode;
 use super::retry::WriteId;
+use super::scan::send_scan;
 use super::{Diverted, Requests};
 use crate::broken::mutant;
 use crate::coordinator::{Intent, PreferenceList, Read, RecordedWrite, Scan, WhyQuery, Write, WriteConcern};
@@ -235,7 +236,7 @@ impl Requests {
         match self.operations.get_mut(&id).map(|operation| &mut operation.machine) {
             Some(Machine::Write { write, .. }) => write.send(id, &preference_list, cx.outgoing.messages()),
             Some(Machine::Read { read, .. }) => read.resend(id, cx.now.monotonic_ms, cx.outgoing.messages()),
-            Some(Machine::Scan(scan)) => scan.send(id, cx.outgoing.messages()),
+            Some(Machine::Scan(scan)) => send_scan(cx, id, scan),
             Some(Machine::Why { query, .. }) => query.send(id, cx.outgoing.messages()),
             Some(Machine::PendingWrite(_) | Machine::Forward(_)) | None => {}
         }

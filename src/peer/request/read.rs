@@ -2,21 +2,19 @@
 
 use super::Requests;
 use super::hedge::{probe_slow_owners, read_targets, record_unanswered};
-use super::operation::{Machine, Operation, ReadParams, ReplyOptions, ReplyTo, send_reply};
+use super::operation::{Machine, Operation, ReadParams, ReplyOptions, ReplyTo};
 use super::read_mode::ReadMode;
 use super::read_reply::ReadReply;
 use crate::broken::mutant;
-use crate::coordinator::{Merged, Outcome, Read, ReadFailure, ReadFilter, ScanStep, repair};
+use crate::coordinator::{Merged, Outcome, Read, ReadFailure, ReadFilter, repair};
 use crate::limits::COLLECTION_REPAIR_MS;
-use crate::message::{Agreed, Apply, Fetched, Listed, Lsn, OperationId, Reply, ScanPage};
-use crate::peer::cluster::health::{Criterion, Health};
+use crate::message::{Agreed, Apply, Fetched, OperationId};
+use crate::peer::cluster::health::Criterion;
 use crate::peer::env::Cx;
 use crate::peer::replica::{LocalCardinality, Replica};
 use crate::ring::MemberId;
 use crate::storage::LookupHint;
 use crate::vclock::{Path, Selection, pack};
-use bytes::Bytes;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 impl Requests {
@@ -203,91 +201,6 @@ impl Requests {
         }
     }
 
-    /// Handles a replica's page of scan results.
-    pub fn on_scan_page(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, from: MemberId, page: ScanPage) {
-        let id = page.operation;
-        let Some(placement) = cx.cluster.placement() else { return };
-        let Some(operation) = self.operations.get_mut(&id) else { return };
-        let Machine::Scan(scan) = &mut operation.machine else { return };
-        let outcome = scan.on_page(from, page, &|key| placement.partition(key).0, cx.now.wall_ms);
-        self.advance_scan(cx, replica, id, outcome);
-    }
-
-    /// Continues a scan at other owners after a member that it waits for went down.
-    pub(super) fn fail_over_scan(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId) {
-        let Some(Machine::Scan(scan)) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) else {
-            return;
-        };
-        if scan.fail_over(|owner| owner == cx.cluster.me() || cx.cluster.gossip().is_reachable(owner)) {
-            self.advance_scan(cx, replica, id, Outcome::Again);
-        } else {
-            self.end_without_quorum(cx, replica, id);
-        }
-    }
-
-    /// Continues a scan at other owners, if it waits for one that is stuck.
-    pub(super) fn reassign_scan(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId) {
-        if let Some(Machine::Scan(scan)) = self.operations.get_mut(&id).map(|operation| &mut operation.machine)
-            && scan.avoid(avoided_by_scans(cx.health()))
-        {
-            self.advance_scan(cx, replica, id, Outcome::Again);
-        }
-    }
-
-    fn on_scan_key(&mut self, cx: &mut Cx<'_>, id: OperationId, key: &Bytes, is_live: bool) {
-        let Some(operation) = self.operations.get_mut(&id) else { return };
-        let Machine::Scan(scan) = &mut operation.machine else { return };
-        let outcome = scan.on_read(key, is_live);
-        if let Outcome::Done(ScanStep::Page { keys, resume_after }) = outcome {
-            self.finish_scan(cx, id, keys, resume_after);
-        }
-    }
-
-    fn advance_scan(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId, outcome: Outcome<ScanStep>) {
-        match outcome {
-            Outcome::Pending => {}
-            Outcome::Again => {
-                let Some(operation) = self.operations.remove(&id) else { return };
-                let new_id = self.renumber(cx, id);
-                if let Machine::Scan(scan) = &operation.machine {
-                    scan.send(new_id, cx.outgoing.messages());
-                }
-                self.begin(cx.now, new_id, operation);
-            }
-            Outcome::Done(ScanStep::Page { keys, resume_after }) => self.finish_scan(cx, id, keys, resume_after),
-            Outcome::Done(ScanStep::Read(keys)) => {
-                let Some(operation) = self.operations.get(&id) else { return };
-                let deadline_ms = operation.deadline_ms;
-                for key in keys {
-                    let partition = cx.cluster.partition_of(&key);
-                    let r = cx.cluster.owners_of(partition).len() / 2 + 1;
-                    let params = ReadParams {
-                        id: cx.next_operation_id(),
-                        to: ReplyTo::Scan(id),
-                        deadline_ms,
-                        partition,
-                        key,
-                        r,
-                        is_strict: false,
-                        must_see: None,
-                        path: Path::ROOT,
-                        mode: ReadMode::Value,
-                        last_writer_wins: false,
-                        wants_context: false,
-                        precedes_write: false,
-                    };
-                    self.begin_read(cx, replica, params);
-                }
-            }
-        }
-    }
-
-    fn finish_scan(&mut self, cx: &mut Cx<'_>, id: OperationId, keys: Vec<Bytes>, resume_after: Option<Bytes>) {
-        let Some(operation) = self.operations.remove(&id) else { return };
-        let listed = Listed { keys, more: resume_after.is_some(), resume_after: resume_after.unwrap_or_default() };
-        send_reply(cx, operation.to, Reply::Listed(listed), Lsn(0));
-    }
-
     /// Updates a read with the currently reachable replicas.
     pub(super) fn refresh_read_targets(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId) {
         let Some(Machine::Read { read, .. }) = self.operations.get(&id).map(|operation| &operation.machine) else {
@@ -312,11 +225,6 @@ impl Requests {
             self.end_without_quorum(cx, replica, id);
         }
     }
-}
-
-pub(super) fn avoided_by_scans(health: Health<'_>) -> BTreeSet<MemberId> {
-    mutant!(ScanAsksStuckOwner, return BTreeSet::new());
-    health.cluster.members().iter().map(|known| known.member).filter(|member| !health.meets(*member, Criterion::Serving)).collect()
 }
 
 pub(super) fn read_failure(failure: &ReadFailure) -> String {

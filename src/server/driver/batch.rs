@@ -105,7 +105,11 @@ impl Driver {
             PeerMessage::Data(message) => self.trace_data(from, message),
             PeerMessage::PartialFetch(partial) => self.trace_data(from, &Message::Fetch(partial.fetch.clone())),
             PeerMessage::Consensus(message) => self.trace_consensus(from, message),
-            PeerMessage::Control(_) | PeerMessage::Lock(_) | PeerMessage::Heartbeat(_) | PeerMessage::Values(_) => {}
+            PeerMessage::Control(_)
+            | PeerMessage::Lock(_)
+            | PeerMessage::Heartbeat(_)
+            | PeerMessage::Values(_)
+            | PeerMessage::Folders(_) => {}
         }
     }
 

@@ -34,7 +34,7 @@ impl Driver {
                 let (principal, address) = (state.principal.clone(), state.connection.address.clone());
                 self.authorize_admin(&principal, &address, request)
             }
-            Call::Locked(_) | Call::Reads(_) | Call::Updates(_) => unreachable!("no frame decodes to a frontend's call"),
+            Call::Locked(_) | Call::Reads(_) | Call::Updates(_) | Call::Folders(..) => unreachable!("no frame decodes to a frontend's call"),
         };
         match authorized {
             Ok(()) => self.admit(from, NATIVE, protocol, call),
@@ -70,7 +70,7 @@ impl Driver {
             Call::Request(request) if self.phase == Phase::Serving => {
                 return self.redirection(request, protocol).map_or(Ok(()), Err);
             }
-            Call::Request(_) | Call::Transaction(_) | Call::Locked(_) | Call::Reads(_) | Call::Updates(_) => {
+            Call::Request(_) | Call::Transaction(_) | Call::Locked(_) | Call::Reads(_) | Call::Updates(_) | Call::Folders(..) => {
                 return self.check_admission();
             }
             Call::Admin(request) => {

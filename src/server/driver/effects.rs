@@ -84,6 +84,9 @@ impl Driver {
             PeerMessage::Heartbeat(heartbeat) => {
                 self.send_extension(ExtensionKind::Heartbeat, to, &|out| wire::encode_heartbeat(heartbeat, out))
             }
+            PeerMessage::Folders(message) => {
+                self.send_extension(ExtensionKind::Folders, to, &|out| wire::encode_folders(message, out))
+            }
             PeerMessage::Control(message) => {
                 self.send_extension(ExtensionKind::Control, to, &|out| wire::encode_control(message, out))
             }

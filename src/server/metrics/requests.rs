@@ -238,6 +238,7 @@ impl RequestMetrics {
             Call::Updates(call) => {
                 call.updates.first().map_or(("other", Bytes::new()), |first| (first.update.request_kind(), first.key.clone()))
             }
+            Call::Folders(list, _) => ("list", list.prefix.clone()),
             Call::Admin(_) => return from,
         };
         let id = RequestId { member: self.me, operation };

@@ -48,6 +48,7 @@ fn kind_of(event: &Event) -> &'static str {
         Event::Call { call: Call::Transaction(_), .. } => "transaction",
         Event::Call { call: Call::Reads(_), .. } => "read",
         Event::Call { call: Call::Updates(_), .. } => "write",
+        Event::Call { call: Call::Folders(..), .. } | Event::Message { message: PeerMessage::Folders(_), .. } => "scan",
         Event::Call { call, .. } => match call.request() {
             Some(Request::Get(_)) => "read",
             Some(Request::Put(_) | Request::Remove(_) | Request::Update(_) | Request::Expire(_)) => "write",

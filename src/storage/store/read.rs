@@ -3,7 +3,8 @@
 use super::{ListedKey, Store, StoreError};
 use crate::broken::mutant;
 use crate::limits::{INPUTS_PER_BATCH_MAX, KEY_BYTES_MAX, SCAN_PAGE_KEYS_MAX};
-use crate::message::{INTERNAL_PREFIX, Lsn, ScanAsk, is_chunk_key, is_internal_key};
+use crate::message::folders::{FolderAsk, ScanRange, cursor_behind_folder};
+use crate::message::{INTERNAL_PREFIX, Lsn, is_chunk_key, is_internal_key};
 use crate::prefetch::{prefetch, prefetch_bytes};
 use crate::ring::PartitionId;
 use crate::storage::index::{PLAIN, location_of};
@@ -17,6 +18,9 @@ use smallvec::SmallVec;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::collections::binary_heap::PeekMut;
+
+/// Bounds the step of a listing of large folders, each of which takes a seek in every partition.
+const SEEKS_PER_PAGE_MAX: usize = 32_768;
 
 /// A lookup hint for a key. Safe to use even when stale; it speeds up access until a key is added to or removed from the partition.
 #[derive(Clone, Copy, Default, Debug)]
@@ -254,26 +258,34 @@ impl Store {
     /// Lists up to `limit` keys with `prefix` after `after`, in order across `partitions`, and whether more follow. Includes
     /// internal keys, and expired keys that have not been dropped yet.
     pub fn list(&self, partitions: &[u16], prefix: &[u8], after: &[u8], limit: usize) -> (Vec<ListedKey>, bool) {
-        self.list_while(partitions, prefix, after, InternalKeys::Listed, |listed| listed.len() < limit)
+        self.list_while(partitions, prefix, after, InternalKeys::Listed, |_| None, |listed| listed.len() < limit)
     }
 
     /// Like [`Store::list`], but without internal keys. Expired keys do not count towards `limit`, up to a full page. Otherwise a
     /// scan with a small limit would need a round trip for every few expired keys.
-    pub(crate) fn scan_page(&self, request: &ScanAsk, wall_ms: u64) -> (Vec<ListedKey>, bool) {
+    pub(crate) fn scan_page(&self, request: &FolderAsk) -> (Vec<ListedKey>, bool) {
+        let FolderAsk { scan: request, delimiter, wall_ms } = request;
+        let range = ScanRange { prefix: request.prefix.clone(), after: request.after.clone(), delimiter: delimiter.clone() };
+        let is_visible = |listed: &ListedKey| listed.hidden_ms == 0 || listed.hidden_ms > *wall_ms;
+        let skip_folder =
+            |listed: &ListedKey| range.folder_of(&listed.key).filter(|_| is_visible(listed)).map(cursor_behind_folder);
+
         let mut visible = 0;
-        self.list_while(&request.partitions, &request.prefix, &request.after, InternalKeys::Skipped, |listed| {
-            visible += u32::from(listed.last().is_some_and(|last| last.hidden_ms == 0 || last.hidden_ms > wall_ms));
+        self.list_while(&request.partitions, &request.prefix, &request.after, InternalKeys::Skipped, skip_folder, |listed| {
+            visible += u32::from(listed.last().is_some_and(is_visible));
             visible < request.limit.max(1) && listed.len() < SCAN_PAGE_KEYS_MAX
         })
     }
 
-    /// Merges the partitions' keys in order. `wants_more` is called once before each key, with the keys so far.
+    /// Merges the partitions' keys in order. `wants_more` is called once before each key, with the keys so far. `skip` is
+    /// called after it, and may return a cursor at which to continue.
     fn list_while(
         &self,
         partitions: &[u16],
         prefix: &[u8],
         after: &[u8],
         internal: InternalKeys,
+        skip: impl Fn(&ListedKey) -> Option<Bytes>,
         mut wants_more: impl FnMut(&[ListedKey]) -> bool,
     ) -> (Vec<ListedKey>, bool) {
         let after = (!after.is_empty()).then_some(after);
@@ -283,7 +295,11 @@ impl Store {
         let mut scans: Vec<_> = states.iter().map(|state| state.trie().scan(prefix, after)).collect();
 
         // A min-heap of each partition's next key.
-        let mut next = |at: usize| {
+        let mut next = |at: usize, cursor: Option<&[u8]>| {
+            if cursor.is_some() {
+                scans[at] = states[at].trie().scan(prefix, cursor);
+            }
+
             let (mut key, mut slot) = scans[at].next()?;
             if internal == InternalKeys::Skipped && is_internal_key(&key) {
                 let last_internal = [&INTERNAL_PREFIX[..], &[u8::MAX; KEY_BYTES_MAX]].concat();
@@ -292,19 +308,25 @@ impl Store {
             }
             Some(Reverse((key, at, slot.hash)))
         };
-        let mut heads: BinaryHeap<_> = (0..states.len()).filter_map(&mut next).collect();
+        let mut heads: BinaryHeap<_> = (0..states.len()).filter_map(|at| next(at, None)).collect();
 
         let mut listed = Vec::new();
+        let mut seeks = 0;
         while wants_more(&listed)
-            && let Some(mut head) = heads.peek_mut()
+            && seeks < SEEKS_PER_PAGE_MAX
+            && let Some(Reverse((key, at, hash))) = heads.pop()
         {
-            let Reverse((_, at, _)) = *head;
-            let Reverse((key, _, hash)) = match next(at) {
-                Some(following) => std::mem::replace(&mut *head, following),
-                None => PeekMut::pop(head),
-            };
+            heads.extend(next(at, None));
             let hidden_ms = self.index.expiry(partitions[at], &key).map_or(0, |expiry| expiry.hidden_ms);
-            listed.push(ListedKey { key, hash, hidden_ms });
+            let last = ListedKey { key, hash, hidden_ms };
+
+            if let Some(cursor) = skip(&last) {
+                while let Some(Reverse((_, at, _))) = heads.peek_mut().filter(|head| head.0.0 <= cursor).map(PeekMut::pop) {
+                    heads.extend(next(at, Some(&cursor)));
+                    seeks += 1;
+                }
+            }
+            listed.push(last);
         }
         (listed, !heads.is_empty())
     }

@@ -2,6 +2,7 @@
 
 pub(super) mod access;
 pub(super) mod batch;
+pub(super) mod folders;
 pub(super) mod fragment;
 pub(super) mod lock;
 pub(super) mod partial_fetch;
@@ -18,6 +19,7 @@ use crate::limits::{
 };
 use crate::membership::{AdminReply, AdminRequest, Control, PROTOCOL_RING_CHANGES};
 use crate::message::PROTOCOL_PARTIAL_READS;
+use crate::message::folders::PROTOCOL_FOLDERS;
 use crate::message::heartbeat::{Heartbeat, PROTOCOL_HEARTBEATS};
 use crate::message::lock::PROTOCOL_LOCKS;
 use crate::message::values::PROTOCOL_VALUES;
@@ -73,6 +75,8 @@ pub enum ExtensionKind {
     Batch = 104,
     /// A batch of reads for an owner, or its answers, on a link.
     Values = 105,
+    /// A scan with a delimiter, on a link.
+    Folders = 106,
 }
 
 impl ExtensionKind {
@@ -99,6 +103,7 @@ impl ExtensionKind {
         Self::Fragment,
         Self::Batch,
         Self::Values,
+        Self::Folders,
     ];
 
     /// Whether a connection with this negotiated version may carry the kind.
@@ -117,6 +122,7 @@ impl ExtensionKind {
                 protocol >= PROTOCOL_ACCESS
             }
             Self::PartialFetch => protocol >= PROTOCOL_PARTIAL_READS,
+            Self::Folders => protocol >= PROTOCOL_FOLDERS,
             Self::Lock => protocol >= PROTOCOL_LOCKS,
             Self::Values => protocol >= PROTOCOL_VALUES,
             Self::Heartbeat | Self::Fragment | Self::Batch => protocol >= PROTOCOL_HEARTBEATS,
@@ -135,7 +141,7 @@ impl ExtensionKind {
             Self::AccessReply | Self::TokenSync | Self::Heartbeat => MEMBERSHIP_BODY_BYTES_MAX,
             Self::Authenticate | Self::Authenticated | Self::AccessRequest | Self::Values => CREDENTIAL_BODY_BYTES_MAX,
             Self::StreamData | Self::Fragment | Self::Batch => 0,
-            Self::Transaction | Self::StreamRequest => REQUEST_FRAME_BYTES_MAX,
+            Self::Transaction | Self::StreamRequest | Self::Folders => REQUEST_FRAME_BYTES_MAX,
             Self::TransactionReply | Self::StreamReply | Self::Consensus | Self::PartialFetch | Self::Lock => FRAME_BYTES_MAX,
         }
     }

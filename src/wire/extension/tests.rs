@@ -6,15 +6,17 @@ use crate::membership::paxos::{Acceptor, Ballot};
 use crate::membership::{
     Command, Consent, MemberReport, PartitionUsage, Progress, Proposal, Resources, RingConfig, RingReport, Snapshot, Status,
 };
+use crate::message::folders::FolderAsk;
 use crate::message::heartbeat::{Faults, Stage, StageReport};
 use crate::message::lock::{Acquire, Delegation, Grant, LockId, LockMessage, LockMode, LockName, Offer, Precondition};
 use crate::message::values::{ValueAnswer, ValueMessage, ValueQuery};
-use crate::message::{Fetch, FetchMode, OperationId, PartialFetch};
+use crate::message::{Fetch, FetchMode, OperationId, PartialFetch, ScanAsk};
 use crate::ring::PartitionId;
 use crate::ring::{Change, ClusterId, Founder, MemberId};
 use crate::vclock::{Actor, Path, Selection, Timestamp};
 use crate::wire::{
-    Kind, decode_lock, decode_partial_fetch, decode_values, encode_lock, encode_partial_fetch, encode_values, take_frame,
+    Kind, decode_folders, decode_lock, decode_partial_fetch, decode_values, encode_folders, encode_lock, encode_partial_fetch,
+    encode_values, take_frame,
 };
 use std::fmt::Debug;
 
@@ -212,4 +214,10 @@ fn appended_fields_are_ignored_and_malformed_frames_rejected() {
     for body in [&b"\x90"[..], b"\x91\xa5Other", b"\x91\xa7Inspect\xc0", b"\x91\xdd\xff\xff\xff\xff", &deep, &oversized] {
         assert!(decode(27, body, b"").is_err(), "a body of {} bytes", body.len());
     }
+}
+
+#[test]
+fn a_scan_of_folders_matches_the_golden_file() {
+    let scan = ScanAsk { operation: OperationId(7), partitions: vec![3], prefix: "p".into(), after: "a".into(), limit: 2 };
+    assert_golden(ExtensionKind::Folders, &[FolderAsk { scan, delimiter: "/".into(), wall_ms: 9 }], encode_folders, decode_folders);
 }

@@ -6,7 +6,7 @@ use crate::world::calls::LOCAL_CLIENT;
 use crate::world::tasks::{Task, written_key};
 use bytes::Bytes;
 use henge::auth::Action;
-use henge::message::{Failure, Manifest, Reply, Request, Transaction, TransactionReply};
+use henge::message::{Failure, List, Manifest, Reply, Request, Transaction, TransactionReply};
 use henge::object::{Download, Publication, Upload};
 use henge::unstable::redis::{Authorizer, Feature, Policy, Quorums, RedisBackend, Shared, Uploaded};
 use henge::unstable::s3::{Buckets, UploadId};
@@ -110,6 +110,10 @@ impl Backend for Frontend {
     fn call(&self, request: Request) -> impl Future<Output = Reply> {
         let (key, reply) = (written_key(&request).cloned(), self.task.request_as(self.task.listener.client, request));
         async move { self.observe(key, reply.await) }
+    }
+
+    async fn list_folders(&self, list: List, delimiter: Bytes) -> Reply {
+        self.task.call_locally(Call::Folders(list, delimiter)).await.into_reply()
     }
 
     fn transact(&self, transaction: Transaction) -> impl Future<Output = TransactionReply> {

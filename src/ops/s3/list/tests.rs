@@ -73,9 +73,9 @@ fn the_pages_of_any_listing_are_full_and_have_each_entry_once() {
 }
 
 #[test]
-fn the_cost_of_a_common_prefix_does_not_depend_on_its_keys() {
+fn a_common_prefix_costs_one_scan_even_if_no_replica_skips_it() {
     let keys = keys((0..5).flat_map(|folder| (0..2_000).map(move |file| format!("{folder}/{file}").into_bytes())));
     let listing = page(&keys, &ListQuery { delimiter: "/".into(), limit: 1_000, ..ListQuery::default() });
     assert_eq!(listing.prefixes, ["0/", "1/", "2/", "3/", "4/"]);
-    assert_eq!(keys.1.get(), 5 * PROBE_KEYS);
+    assert!(keys.1.get() <= 5 * SCAN_PAGE_KEYS_MAX);
 }

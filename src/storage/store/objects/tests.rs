@@ -1,6 +1,7 @@
 //! Internal keys stay hidden, and chunks cost little to write, read and delete.
 
 use crate::limits::OBJECT_CHUNK_BYTES;
+use crate::message::folders::FolderAsk;
 use crate::message::{INTERNAL_PREFIX, Manifest, ObjectId, OperationId, ScanAsk, SyncMode};
 use crate::ring::PartitionId;
 use crate::storage::testing::harness::{Harness, WALL_MS, idle_for_a_minute, reopen_with_default_limits};
@@ -65,7 +66,7 @@ fn scans_skip_internal_keys_from_any_prefix_and_cursor() {
     for (prefix, after) in bounds.iter().flat_map(|prefix| bounds.iter().map(move |after| (prefix, after))) {
         let request =
             ScanAsk { operation: OperationId(1), partitions: vec![0, 1], prefix: prefix.clone(), after: after.clone(), limit: 2 };
-        let (page, more) = harness.store.scan_page(&request, WALL_MS);
+        let (page, more) = harness.store.scan_page(&FolderAsk { scan: request.clone(), delimiter: Bytes::new(), wall_ms: WALL_MS });
         let expected: Vec<&Bytes> = visible.iter().filter(|key| key.starts_with(prefix) && *key > after).collect();
         assert!(page.iter().map(|listed| &listed.key[..]).eq(expected.iter().take(2).map(|key| &key[..])), "{request:?}");
         assert_eq!(more, expected.len() > 2, "{request:?}");

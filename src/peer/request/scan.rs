@@ -1,0 +1,186 @@
+//! Starts scans, and drives them through their rounds and reads.
+
+use super::Requests;
+use super::admit::{Rejection, check_clock, deadline, not_formed, too_few_replicas, unconfirmed};
+use super::operation::{Machine, Operation, ReadParams, ReplyTo, send_reply};
+use super::quorum::read_quorum;
+use super::read_mode::ReadMode;
+use crate::broken::mutant;
+use crate::coordinator::{Outcome, Scan, ScanStep};
+use crate::limits::{KEY_BYTES_MAX, SCAN_PAGE_KEYS_MAX};
+use crate::message::folders::PROTOCOL_FOLDERS;
+use crate::message::{FailureKind, List, Listed, Lsn, Message, OperationId, Reply, ScanPage};
+use crate::peer::cluster::health::{Criterion, Health};
+use crate::peer::env::Cx;
+use crate::peer::replica::Replica;
+use crate::peer::{Effect, PeerMessage};
+use crate::ring::{MemberId, PartitionId, routing_key};
+use crate::vclock::Path;
+use bytes::Bytes;
+use smallvec::smallvec;
+use std::collections::BTreeSet;
+
+impl Requests {
+    /// `delimiter` is empty unless the caller needs only one key of each folder.
+    pub fn start_scan(
+        &mut self,
+        cx: &mut Cx<'_>,
+        replica: &Replica,
+        to: ReplyTo,
+        list: &List,
+        delimiter: Bytes,
+    ) -> Result<(), Rejection> {
+        self.check_serving(cx.cluster, replica)?;
+        cx.stats.counts_mut().lists += 1;
+        let Some(placement) = cx.cluster.placement() else { return Err(not_formed(cx.cluster)) };
+        if !cx.cluster.is_confirmed() {
+            return Err(unconfirmed(cx.cluster));
+        }
+        // A cluster that uses no TTLs needs no clock to list its keys.
+        if cx.cluster.has_wrong_clock() && replica.store().expiring_keys() > 0 {
+            check_clock(cx, "tell which keys have expired")?;
+        }
+
+        if list.limit == 0 || list.limit as usize > SCAN_PAGE_KEYS_MAX {
+            let message = format!("the page size must be 1 to {SCAN_PAGE_KEYS_MAX} keys, got {}", list.limit);
+            return Err(Rejection(FailureKind::BadRequest, message, 0));
+        }
+        if list.prefix.len() > KEY_BYTES_MAX || list.after.len() > KEY_BYTES_MAX {
+            let message = format!("a scan's prefix and start key must each be at most {KEY_BYTES_MAX} bytes");
+            return Err(Rejection(FailureKind::TooLarge, message, 0));
+        }
+
+        // Keys with the same `{group}` hash tag share a partition, so a prefix with a complete tag scans only that partition.
+        let partitions = match routing_key(&list.prefix) {
+            whole if whole.len() == list.prefix.len() => 0..placement.partitions(),
+            _ => placement.partition(&list.prefix).0..placement.partition(&list.prefix).0 + 1,
+        };
+        let r = read_quorum(cx.cluster.route(PartitionId(partitions.start)), list.r)?;
+        let live_owners = partitions.map(|partition| {
+            let owners = cx.cluster.owners_of(PartitionId(partition)).iter().copied();
+            (partition, owners.filter(|owner| cx.cluster.is_live(*owner)).collect::<Vec<_>>())
+        });
+
+        let bounds = (list.prefix.clone(), list.after.clone(), list.limit as usize);
+        let mut scan = Scan::new(bounds, live_owners, r, cx.cluster.me()).map_err(|(partition, live)| {
+            too_few_replicas(cx.cluster, live, r, "owner", cx.cluster.owners_of(PartitionId(partition)))
+        })?;
+        scan.set_delimiter(delimiter, cx.now.wall_ms);
+        scan.set_distances(cx.cluster.distance_ranks());
+        scan.avoid(avoided_by_scans(cx.health()));
+
+        let id = cx.next_operation_id();
+        send_scan(cx, id, &scan);
+        let operation = Operation {
+            to,
+            deadline_ms: deadline(cx.now, list.deadline_ms),
+            machine: Machine::Scan(Box::new(scan)),
+            wants_context: false,
+        };
+        self.begin(cx.now, id, operation);
+        Ok(())
+    }
+
+    /// Handles a replica's page of scan results.
+    pub fn on_scan_page(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, from: MemberId, page: ScanPage) {
+        let id = page.operation;
+        let Some(placement) = cx.cluster.placement() else { return };
+        let Some(operation) = self.operations.get_mut(&id) else { return };
+        let Machine::Scan(scan) = &mut operation.machine else { return };
+        let outcome = scan.on_page(from, page, &|key| placement.partition(key).0, cx.now.wall_ms);
+        self.advance_scan(cx, replica, id, outcome);
+    }
+
+    /// Continues a scan at other owners after a member that it waits for went down.
+    pub(super) fn fail_over_scan(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId) {
+        let Some(Machine::Scan(scan)) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) else {
+            return;
+        };
+        if scan.fail_over(|owner| owner == cx.cluster.me() || cx.cluster.gossip().is_reachable(owner)) {
+            self.advance_scan(cx, replica, id, Outcome::Again);
+        } else {
+            self.end_without_quorum(cx, replica, id);
+        }
+    }
+
+    /// Continues a scan at other owners, if it waits for one that is stuck.
+    pub(super) fn reassign_scan(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId) {
+        if let Some(Machine::Scan(scan)) = self.operations.get_mut(&id).map(|operation| &mut operation.machine)
+            && scan.avoid(avoided_by_scans(cx.health()))
+        {
+            self.advance_scan(cx, replica, id, Outcome::Again);
+        }
+    }
+
+    pub(super) fn on_scan_key(&mut self, cx: &mut Cx<'_>, id: OperationId, key: &Bytes, is_live: bool) {
+        let Some(operation) = self.operations.get_mut(&id) else { return };
+        let Machine::Scan(scan) = &mut operation.machine else { return };
+        let outcome = scan.on_read(key, is_live);
+        if let Outcome::Done(ScanStep::Page { keys, resume_after }) = outcome {
+            self.finish_scan(cx, id, keys, resume_after);
+        }
+    }
+
+    fn advance_scan(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId, outcome: Outcome<ScanStep>) {
+        match outcome {
+            Outcome::Pending => {}
+            Outcome::Again => {
+                let Some(operation) = self.operations.remove(&id) else { return };
+                let new_id = self.renumber(cx, id);
+                if let Machine::Scan(scan) = &operation.machine {
+                    send_scan(cx, new_id, scan);
+                }
+                self.begin(cx.now, new_id, operation);
+            }
+            Outcome::Done(ScanStep::Page { keys, resume_after }) => self.finish_scan(cx, id, keys, resume_after),
+            Outcome::Done(ScanStep::Read(keys)) => {
+                let Some(operation) = self.operations.get(&id) else { return };
+                let deadline_ms = operation.deadline_ms;
+                for key in keys {
+                    let partition = cx.cluster.partition_of(&key);
+                    let r = cx.cluster.owners_of(partition).len() / 2 + 1;
+                    let params = ReadParams {
+                        id: cx.next_operation_id(),
+                        to: ReplyTo::Scan(id),
+                        deadline_ms,
+                        partition,
+                        key,
+                        r,
+                        is_strict: false,
+                        must_see: None,
+                        path: Path::ROOT,
+                        mode: ReadMode::Value,
+                        last_writer_wins: false,
+                        wants_context: false,
+                        precedes_write: false,
+                    };
+                    self.begin_read(cx, replica, params);
+                }
+            }
+        }
+    }
+
+    fn finish_scan(&mut self, cx: &mut Cx<'_>, id: OperationId, keys: Vec<Bytes>, resume_after: Option<Bytes>) {
+        let Some(operation) = self.operations.remove(&id) else { return };
+        let listed = Listed { keys, more: resume_after.is_some(), resume_after: resume_after.unwrap_or_default() };
+        send_reply(cx, operation.to, Reply::Listed(listed), Lsn(0));
+    }
+}
+
+/// Sends a scan's outstanding requests. A member that predates folders lists all keys.
+pub(super) fn send_scan(cx: &mut Cx<'_>, id: OperationId, scan: &Scan) {
+    for (member, request) in scan.requests(id) {
+        if request.delimiter.is_empty() || cx.cluster.protocol_of(member) < Some(PROTOCOL_FOLDERS) {
+            cx.outgoing.messages().send(member, Message::ScanAsk(request.scan));
+        } else if member == cx.cluster.me() {
+            cx.outgoing.loopback.push_back(PeerMessage::Folders(Box::new(request)));
+        } else {
+            cx.outbox.push(Effect::Send { to: smallvec![member], message: PeerMessage::Folders(Box::new(request)), after: Lsn(0) });
+        }
+    }
+}
+
+fn avoided_by_scans(health: Health<'_>) -> BTreeSet<MemberId> {
+    mutant!(ScanAsksStuckOwner, return BTreeSet::new());
+    health.cluster.members().iter().map(|known| known.member).filter(|member| !health.meets(*member, Criterion::Serving)).collect()
+}
