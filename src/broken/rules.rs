@@ -633,4 +633,6 @@ rules! {
     NewsUnlimited("news_unlimited", "peer", Gate),
     /// A folder is left out of a listing if a stale replica lists a deleted key for it.
     DeletedKeyHidesFolder("deleted_key_hides_folder", "coordinator", Gate),
+    /// Chunks are spread while a member may run an older release.
+    SpreadUngated("spread_ungated", "peer", Gate),
 }

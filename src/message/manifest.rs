@@ -9,15 +9,14 @@
 //! The hash tag selects one of `PARTITIONS_MAX` *slots*, so the ring places these keys like any other, whatever its partition count.
 
 use super::extent::{Extent, deserialize_extents};
+use super::key_group::{KeyGroup, slot_of};
 use super::{Body, Failure, FailureKind, Found, KeySnapshot, Typed, Value};
 use crate::limits::{OBJECT_BYTES_MAX, PARTITIONS_MAX, VALUE_BYTES_MAX};
 use crate::msgpack;
-use crate::ring::partition_of;
 use crate::vclock::version::Version;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::fmt;
-use std::sync::LazyLock;
 
 /// The start of every internal key. Its last ten bytes were drawn at random, so no key stored by an earlier release has it.
 pub const INTERNAL_PREFIX: &[u8; 16] = b"\xffhenge\x9c\x41\xe7\x0b\xd2\x58\xa6\x13\xf4\x8e";
@@ -25,18 +24,10 @@ pub const INTERNAL_PREFIX: &[u8; 16] = b"\xffhenge\x9c\x41\xe7\x0b\xd2\x58\xa6\x
 const MANIFEST_TYPE: &str = "application/vnd.henge.object-9c41e70bd258a613f48e";
 /// The distance between the slots of consecutive stripes: odd, and near the golden section, which spreads any run evenly.
 const STRIPE_STRIDE: u64 = 2_531;
-
-/// For each slot, the least number whose decimal digits hash to it.
-static TAGS: LazyLock<Vec<u32>> = LazyLock::new(|| {
-    let mut tags = std::collections::BTreeMap::new();
-    for number in 0u32.. {
-        tags.entry(slot_of(number.to_string().as_bytes())).or_insert(number);
-        if tags.len() == usize::from(PARTITIONS_MAX) {
-            break;
-        }
-    }
-    tags.into_values().collect()
-});
+/// See [`Manifest::striping`].
+const SPREAD: u32 = 1 << 31;
+/// An older peer would look for the chunks of a spread object in the wrong partitions.
+pub(crate) const PROTOCOL_SPREAD: u16 = 6;
 
 /// True for a key that only the object layer may use.
 #[inline]
@@ -79,13 +70,9 @@ fn reserved() -> Failure {
     Failure::new(FailureKind::BadRequest, "this key prefix or content type is reserved for the parts of large values")
 }
 
-fn slot_of(key: &[u8]) -> u16 {
-    partition_of(key, PARTITIONS_MAX).0
-}
-
 /// Identifies one upload. The low 12 bits are the slot of the user's key, and the others are random.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
-pub struct ObjectId(u128);
+pub struct ObjectId(pub(super) u128);
 
 /// A parsed internal key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -107,11 +94,11 @@ impl ObjectId {
 
     /// The key of its control record.
     pub fn record_key(self) -> Bytes {
-        self.key(b'r', 0, &[])
+        self.home().key(b'r', &[])
     }
 
     pub(crate) fn table_key(self, page: u8) -> Bytes {
-        self.key(b't', 0, &[page])
+        self.home().key(b't', &[page])
     }
 
     pub(crate) fn bits(self) -> u128 {
@@ -123,10 +110,9 @@ impl ObjectId {
         u128::from_str_radix(digits, 16).ok().map(ObjectId).filter(|id| id.to_string() == digits)
     }
 
-    fn key(self, kind: u8, stripe: u32, suffix: &[u8]) -> Bytes {
-        let slot = (self.0 as u64).wrapping_add(u64::from(stripe) * STRIPE_STRIDE) % u64::from(PARTITIONS_MAX);
-        let tag = format!("{{{}}}", TAGS[slot as usize]);
-        [&INTERNAL_PREFIX[..], &[kind], tag.as_bytes(), &self.0.to_be_bytes(), suffix].concat().into()
+    /// The group of its record.
+    pub(crate) fn home(self) -> KeyGroup {
+        KeyGroup::new(self, (self.0 % u128::from(PARTITIONS_MAX)) as u16)
     }
 }
 
@@ -153,6 +139,7 @@ impl InternalKey {
 
 /// The value stored under the key of a large object. Its size depends only on the number of parts that were uploaded.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(from = "StoredManifest", into = "StoredManifest")]
 #[non_exhaustive]
 pub struct Manifest {
     /// Names the chunks.
@@ -161,25 +148,75 @@ pub struct Manifest {
     pub length: u64,
     /// The size of every chunk but the last of a part.
     pub chunk_bytes: u32,
-    /// The number of consecutive chunks that share a partition. The first stripe is in that of the user's key.
+    /// The number of consecutive chunks that share a partition.
     pub stripe_chunks: u32,
     /// The XXH3-64 hash of the object, as `xxhsum -H3` prints it. Of an object in several parts, it is a hash of their hashes.
     pub checksum: u64,
     /// Its content type; empty for none.
     pub content_type: String,
     /// The parts of a multipart upload; otherwise empty.
-    #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "deserialize_extents")]
     pub(crate) extents: Vec<Extent>,
     /// Those of the typed value that holds the manifest.
-    #[serde(skip)]
     pub(crate) attributes: Bytes,
+    /// True if the first stripe is in a random partition instead of that of the user's key.
+    pub(crate) is_spread: bool,
+}
+
+/// The encoding of a manifest. Released clients reject further fields, so `is_spread` is a bit of `striping`.
+#[derive(Serialize, Deserialize)]
+#[serde(rename = "Manifest")]
+struct StoredManifest {
+    id: ObjectId,
+    length: u64,
+    chunk_bytes: u32,
+    #[serde(rename = "stripe_chunks")]
+    striping: u32,
+    checksum: u64,
+    content_type: String,
+    #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "deserialize_extents")]
+    extents: Vec<Extent>,
+}
+
+impl From<StoredManifest> for Manifest {
+    fn from(StoredManifest { id, length, chunk_bytes, striping, checksum, content_type, extents }: StoredManifest) -> Manifest {
+        Manifest { length, checksum, content_type, extents, ..Manifest::empty(id, chunk_bytes, striping) }
+    }
+}
+
+impl From<Manifest> for StoredManifest {
+    fn from(manifest: Manifest) -> StoredManifest {
+        let Manifest { id, length, chunk_bytes, stripe_chunks, checksum, content_type, extents, is_spread, .. } = manifest;
+        StoredManifest {
+            id,
+            length,
+            chunk_bytes,
+            striping: Manifest::striping(stripe_chunks, is_spread),
+            checksum,
+            content_type,
+            extents,
+        }
+    }
 }
 
 impl Manifest {
     /// The manifest of an object that has no data yet.
-    pub(crate) fn empty(id: ObjectId, chunk_bytes: u32, stripe_chunks: u32) -> Manifest {
-        let (content_type, extents, attributes) = Default::default();
-        Manifest { id, length: 0, chunk_bytes, stripe_chunks, checksum: 0, content_type, extents, attributes }
+    pub(crate) fn empty(id: ObjectId, chunk_bytes: u32, striping: u32) -> Manifest {
+        Manifest {
+            id,
+            length: 0,
+            chunk_bytes,
+            stripe_chunks: striping & !SPREAD,
+            checksum: 0,
+            content_type: String::new(),
+            extents: Vec::new(),
+            attributes: Bytes::new(),
+            is_spread: striping & SPREAD != 0,
+        }
+    }
+
+    /// The stored form of the two fields that place the stripes.
+    pub(crate) fn striping(stripe_chunks: u32, is_spread: bool) -> u32 {
+        if is_spread { stripe_chunks | SPREAD } else { stripe_chunks }
     }
 
     /// The manifest that a value is, if any.
@@ -234,7 +271,9 @@ impl Manifest {
     }
 
     pub(crate) fn key_of_chunk(&self, index: u32) -> Bytes {
-        self.id.key(b'c', index / self.stripe_chunks, &index.to_be_bytes())
+        let first = if self.is_spread { self.id.0 >> u64::BITS } else { self.id.0 } as u64;
+        let slot = first.wrapping_add(u64::from(index / self.stripe_chunks) * STRIPE_STRIDE) % u64::from(PARTITIONS_MAX);
+        KeyGroup::new(self.id, slot as u16).key(b'c', &index.to_be_bytes())
     }
 }
 
@@ -260,7 +299,21 @@ impl Found {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ring::partition_of;
     use rand::{RngExt, SeedableRng};
+
+    #[test]
+    fn spread_objects_of_one_hash_tag_reach_every_partition_but_keep_their_records() {
+        let mut rng = rand::rngs::ChaCha8Rng::seed_from_u64(1);
+        let mut counts = [0; 16];
+        for _ in 0..1_600 {
+            let manifest = Manifest::empty(ObjectId::new(b"backup/{1}/a", rng.random()), 10, Manifest::striping(4, true));
+            counts[usize::from(partition_of(&manifest.key_of_chunk(0), 16).0)] += 1;
+            assert_eq!((manifest.stripe_chunks, slot_of(&manifest.id.record_key())), (4, slot_of(b"1")));
+            assert_eq!(Manifest::of(&Value::Typed(manifest.to_typed())), Some(manifest));
+        }
+        assert!(counts.iter().all(|count| (70..130).contains(count)), "{counts:?}");
+    }
 
     #[test]
     fn the_record_and_first_stripe_share_the_partition_of_any_key() {

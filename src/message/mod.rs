@@ -11,6 +11,7 @@ mod fence;
 pub(crate) mod folders;
 mod gossip;
 pub(crate) mod heartbeat;
+pub(crate) mod key_group;
 mod key_read;
 pub(crate) mod lock;
 mod manifest;
@@ -44,7 +45,7 @@ pub(crate) use key_read::KeyRead;
 #[doc(hidden)]
 pub use manifest::{INTERNAL_PREFIX, InternalKey, is_internal_key};
 pub use manifest::{Manifest, ObjectId};
-pub(crate) use manifest::{check_no_manifest, check_unreserved, is_chunk_key, is_record_key};
+pub(crate) use manifest::{PROTOCOL_SPREAD, check_no_manifest, check_unreserved, is_chunk_key, is_record_key};
 #[doc(hidden)]
 pub use peer::{
     Agreed, Applied, Apply, Confirm, Confirmed, DotFilter, DotReport, Fetch, FetchMode, Fetched, Forward, Forwarded, Lsn, Message,

@@ -6,11 +6,12 @@
 //!
 //! | Page | Contents |
 //! |---|---|
-//! | 0 | The chunk size and stripe length, with the future object's attributes |
+//! | 0 | The chunk size and striping, with the future object's attributes |
 //! | 1 | The next free chunk index. Each attempt at a part reserves its own chunks, so that they stay immutable |
 //! | 2 to 11 | A document with a field for each of up to 1,000 parts |
 
 use super::Backend;
+use super::backend::striping_for;
 use super::record::{ASSEMBLING, Record};
 use super::retry::Retry;
 use super::writer::ChunkWriter;
@@ -51,7 +52,7 @@ impl<B: Backend> Assembly<B> {
     /// Starts an upload to `key`. The backend is privileged, so the caller must have checked the key and the user's rights.
     pub async fn begin(backend: B, key: Bytes, attributes: &[u8]) -> Result<Assembly<B>, Failure> {
         let (settings, mut retry) = (backend.settings(), Retry::default());
-        let sizes = rmp_serde::to_vec(&(settings.chunk_bytes, settings.stripe_chunks)).expect("numbers serialize");
+        let sizes = rmp_serde::to_vec(&(settings.chunk_bytes, striping_for(&backend, &key).await)).expect("numbers serialize");
         let header = Typed::new("application/msgpack", &sizes).expect("the type is valid").with_attributes(attributes);
         loop {
             // Each attempt has its own id. A delayed one could otherwise create the record again after it was collected.
@@ -186,10 +187,9 @@ impl<B: Backend> Assembly<B> {
         let Some(Value::Typed(header)) = header.previous.as_ref().and_then(|found| found.value.as_ref()) else {
             return Err(corrupt());
         };
-        let (chunk_bytes @ 1.., stripe_chunks @ 1..) = msgpack::decode(&header.bytes()).unwrap_or_default() else {
-            return Err(corrupt());
-        };
-        Ok(Manifest { attributes: header.attributes(), ..Manifest::empty(self.id, chunk_bytes, stripe_chunks) })
+        let (chunk_bytes, striping) = msgpack::decode(&header.bytes()).unwrap_or_default();
+        let layout = Manifest { attributes: header.attributes(), ..Manifest::empty(self.id, chunk_bytes, striping) };
+        if layout.chunk_bytes > 0 && layout.stripe_chunks > 0 { Ok(layout) } else { Err(corrupt()) }
     }
 }
 

@@ -1,8 +1,8 @@
 //! The interface between the object layer and its driver.
 
 use crate::limits::{OBJECT_CHUNK_BYTES, OBJECT_LEASE_MS, OBJECT_STRIPE_CHUNKS, OBJECT_WINDOW_CHUNKS, UPLOAD_LIFETIME_MS};
-use crate::message::{Get, Quorum, Reply, Request, Transaction, TransactionReply};
-use crate::ring::PartitionId;
+use crate::message::{Get, Manifest, Quorum, Reply, Request, Transaction, TransactionReply};
+use crate::ring::{PartitionId, routing_key};
 use bytes::Bytes;
 
 /// Access to the local peer as `Origin::OBJECTS_CLIENT`, which may use internal keys.
@@ -24,6 +24,12 @@ pub trait Backend: Clone {
 
     /// See `Peer::list_internal`.
     fn list_internal(&self, partition: PartitionId, after: Bytes) -> impl Future<Output = Option<Vec<(Bytes, u64)>>>;
+
+    /// See `Peer::may_spread_chunks`.
+    #[doc(hidden)]
+    fn may_spread_chunks(&self) -> impl Future<Output = bool> {
+        async { false }
+    }
 
     /// Waits for this many milliseconds.
     fn sleep(&self, ms: u64) -> impl Future<Output = ()>;
@@ -64,6 +70,13 @@ impl Default for Settings {
             upload_lifetime_ms: UPLOAD_LIFETIME_MS,
         }
     }
+}
+
+/// The [striping](Manifest::striping) of a new object. Its first stripe stays with its key, unless that has a hash tag: names such
+/// as `backup/{GUID}/block` would put a whole data set into one partition.
+pub(super) async fn striping_for(backend: &impl Backend, key: &[u8]) -> u32 {
+    let is_spread = routing_key(key) != key && backend.may_spread_chunks().await;
+    Manifest::striping(backend.settings().stripe_chunks, is_spread)
 }
 
 /// A read of a whole key. A retried chunk may have siblings, but they are equal, and so read as one value.

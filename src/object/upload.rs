@@ -1,7 +1,7 @@
 //! Writes an object: its record, then its chunks, and then, in one transaction, the manifest and the record again.
 
 use super::Backend;
-use super::backend::get_in_session;
+use super::backend::{get_in_session, striping_for};
 use super::record::{Lease, Record};
 use super::retry::Retry;
 use super::writer::{ChunkWriter, lease_ended};
@@ -57,6 +57,7 @@ impl<B: Backend> Upload<B> {
         let restore = publication.take_restore()?;
         publication.validate(&backend).await?;
         let (settings, mut retry) = (backend.settings(), Retry::default());
+        let striping = striping_for(&backend, &publication.operation.key).await;
         let id = loop {
             // Each attempt has its own id. A delayed one could otherwise create the record again after it was collected.
             let id = ObjectId::new(&publication.operation.key, backend.random());
@@ -68,7 +69,7 @@ impl<B: Backend> Upload<B> {
                 Err(failure) => return Err(failure),
             }
         };
-        let layout = Manifest::empty(id, settings.chunk_bytes, settings.stripe_chunks);
+        let layout = Manifest::empty(id, settings.chunk_bytes, striping);
         let mut writer = ChunkWriter::new(backend.clone(), layout.clone(), 0, OBJECT_BYTES_MAX);
         writer.lease = Some(Lease::new(&backend, id));
         let mut manifest = Manifest { content_type: publication.content_type.clone(), ..layout };

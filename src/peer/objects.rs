@@ -8,7 +8,7 @@ use crate::broken::mutant;
 use crate::consensus::PROTOCOL_TRANSACTIONS;
 use crate::limits::SCAN_PAGE_KEYS_MAX;
 use crate::message::{
-    Expire, Failure, FailureKind, Get, KeyOperation, Mutation, PROTOCOL_ATTRIBUTES, Remove, Request, Update, Why,
+    Expire, Failure, FailureKind, Get, KeyOperation, Mutation, PROTOCOL_ATTRIBUTES, PROTOCOL_SPREAD, Remove, Request, Update, Why,
     check_no_manifest, check_unreserved,
 };
 use crate::ring::{MemberId, PartitionId};
@@ -41,6 +41,13 @@ impl Peer {
     pub fn list_internal(&mut self, partition: PartitionId, after: &[u8]) -> Option<Vec<(Bytes, u64)>> {
         let store = self.replica.store_mut();
         store.ensure_loaded(partition).then(|| store.list_internal(partition, after, SCAN_PAGE_KEYS_MAX))
+    }
+
+    /// True if every member finds the chunks of an object whose first stripe is not with its key. It may change in any release.
+    #[doc(hidden)]
+    pub fn may_spread_chunks(&self) -> bool {
+        mutant!(SpreadUngated, return true);
+        self.topology().is_some_and(|topology| topology.config().protocol >= PROTOCOL_SPREAD)
     }
 
     /// Refuses to write attributes while an older release may still run a member. Its collector would not recognize their

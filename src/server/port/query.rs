@@ -28,6 +28,8 @@ pub(in crate::server) enum Query {
     HttpAddressOfOwner(Bytes, Sender<Option<String>>),
     /// See `Peer::partitions_to_collect`.
     PartitionsToCollect(Sender<Vec<(PartitionId, bool)>>),
+    /// See `Peer::may_spread_chunks`.
+    MaySpreadChunks(Sender<bool>),
     /// See `Peer::list_internal`.
     ListInternal(PartitionId, Bytes, Sender<Option<Vec<(Bytes, u64)>>>),
 }

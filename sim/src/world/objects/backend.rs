@@ -35,6 +35,11 @@ impl Backend for Task {
         })
     }
 
+    fn may_spread_chunks(&self) -> impl Future<Output = bool> {
+        let n = self.node;
+        self.query(move |world| world.nodes[n].peer.as_ref().is_some_and(Peer::may_spread_chunks))
+    }
+
     fn sleep(&self, ms: u64) -> impl Future<Output = ()> {
         self.wait(ms * 1_000)
     }

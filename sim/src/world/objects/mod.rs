@@ -28,9 +28,9 @@ pub(super) struct Objects {
     is_collecting: bool,
 }
 
-/// The name of one of the workload's keys.
+/// The name of one of the workload's keys. Every other one has a hash tag, so its chunks are spread.
 pub(crate) fn object_key(number: u64) -> Bytes {
-    format!("{KEY_PREFIX}{number}").into()
+    if number % 2 == 1 { format!("{KEY_PREFIX}{{{number}}}") } else { format!("{KEY_PREFIX}{number}") }.into()
 }
 
 impl World {
