@@ -3,6 +3,7 @@
 pub use crate::consensus::receipts::reencode_receipts;
 pub use crate::message::folders::FolderAsk;
 pub use crate::message::heartbeat::{Faults, Heartbeat, Stage, StageReport};
+pub use crate::message::key_group::{KeyGroup, ObjectChanges};
 pub use crate::message::lock::{Acquire, Grant, LockId, LockMessage, LockMode, LockName, LockNeed, LockRequest, LockedCall};
 pub use crate::message::update::{KeyUpdate, Locking, Update, UpdateCall, UpdateEffect, UpdateError, UpdateReply};
 pub use crate::message::values::{BriefReply, ValueAnswer, ValueMessage, ValueQuery};

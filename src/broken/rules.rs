@@ -635,4 +635,8 @@ rules! {
     DeletedKeyHidesFolder("deleted_key_hides_folder", "coordinator", Gate),
     /// Chunks are spread while a member may run an older release.
     SpreadUngated("spread_ungated", "peer", Gate),
+    /// The collector does not learn that a manifest was replaced.
+    ManifestUnwatched("manifest_unwatched", "storage", Gate),
+    /// The owners of an object's other stripes do not learn that it was retired.
+    RetirementUnannounced("retirement_unannounced", "peer", Gate),
 }

@@ -1,10 +1,15 @@
 //! Places the internal keys of an object in the slots of the ring.
 
-use super::{INTERNAL_PREFIX, ObjectId};
+use super::{INTERNAL_PREFIX, InternalKey, ObjectId};
 use crate::limits::PARTITIONS_MAX;
-use crate::ring::partition_of;
+use crate::ring::{PartitionId, partition_of};
 use bytes::Bytes;
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::sync::LazyLock;
+
+/// The first protocol version in which collectors announce retired objects.
+pub(crate) const PROTOCOL_RETIRED: u16 = 6;
 
 /// For each slot, the least number whose decimal digits hash to it.
 static TAGS: LazyLock<Vec<u32>> = LazyLock::new(|| {
@@ -31,12 +36,46 @@ pub struct KeyGroup {
 }
 
 impl KeyGroup {
+    pub(crate) const MIN: KeyGroup = KeyGroup { id: [0; 16], slot: 0 };
+
     pub(super) fn new(id: ObjectId, slot: u16) -> KeyGroup {
         KeyGroup { id: id.0.to_be_bytes(), slot }
+    }
+
+    /// `None` unless the key is internal.
+    #[inline]
+    pub(crate) fn of(key: &[u8]) -> Option<KeyGroup> {
+        let (InternalKey::Record(id) | InternalKey::Chunk(id, _) | InternalKey::Table(id, _)) = InternalKey::parse(key)?;
+        Some(KeyGroup::new(id, slot_of(key)))
+    }
+
+    /// The range of an object's groups.
+    pub(crate) fn all_of(id: ObjectId) -> RangeInclusive<KeyGroup> {
+        KeyGroup::new(id, 0)..=KeyGroup::new(id, u16::MAX)
+    }
+
+    pub(crate) fn id(self) -> ObjectId {
+        ObjectId(u128::from_be_bytes(self.id))
+    }
+
+    /// The prefixes of its chunks and of the pages of its table.
+    pub(crate) fn data_prefixes(self) -> [Bytes; 2] {
+        [self.key(b'c', &[]), self.key(b't', &[])]
     }
 
     pub(super) fn key(self, kind: u8, suffix: &[u8]) -> Bytes {
         let tag = format!("{{{}}}", TAGS[usize::from(self.slot)]);
         [&INTERNAL_PREFIX[..], &[kind], tag.as_bytes(), &self.id, suffix].concat().into()
     }
+}
+
+/// What may have become garbage at a peer since its collector last asked.
+#[derive(Default, Debug)]
+pub struct ObjectChanges {
+    /// The groups in which a key, or the watched key of the manifest, was written.
+    pub(crate) groups: BTreeSet<(PartitionId, KeyGroup)>,
+    /// The objects that other collectors have announced.
+    pub(crate) retired: BTreeSet<ObjectId>,
+    /// True if others may have changed too.
+    pub(crate) is_incomplete: bool,
 }

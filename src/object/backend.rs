@@ -1,7 +1,8 @@
 //! The interface between the object layer and its driver.
 
 use crate::limits::{OBJECT_CHUNK_BYTES, OBJECT_LEASE_MS, OBJECT_STRIPE_CHUNKS, OBJECT_WINDOW_CHUNKS, UPLOAD_LIFETIME_MS};
-use crate::message::{Get, Manifest, Quorum, Reply, Request, Transaction, TransactionReply};
+use crate::message::key_group::{KeyGroup, ObjectChanges};
+use crate::message::{Get, Manifest, ObjectId, Quorum, Reply, Request, Transaction, TransactionReply};
 use crate::ring::{PartitionId, routing_key};
 use bytes::Bytes;
 
@@ -24,6 +25,31 @@ pub trait Backend: Clone {
 
     /// See `Peer::list_internal`.
     fn list_internal(&self, partition: PartitionId, after: Bytes) -> impl Future<Output = Option<Vec<(Bytes, u64)>>>;
+
+    /// See `Peer::list_group`.
+    #[doc(hidden)]
+    fn list_group(&self, partition: PartitionId, group: KeyGroup) -> impl Future<Output = Option<Vec<(Bytes, u64)>>> {
+        async move {
+            let mut listed = Vec::new();
+            for prefix in group.data_prefixes() {
+                let page = self.list_internal(partition, prefix.clone()).await?;
+                listed.extend(page.into_iter().take_while(|(key, _)| key.starts_with(&prefix)));
+            }
+            Some(listed)
+        }
+    }
+
+    /// See `Peer::watch_manifest`.
+    #[doc(hidden)]
+    fn watch_manifest(&self, _key: Bytes, _id: ObjectId) -> impl Future<Output = ()> {
+        async {}
+    }
+
+    /// See `Peer::exchange_object_changes`. By default the collector examines all objects in every pass.
+    #[doc(hidden)]
+    fn exchange_changes(&self, _retired: Vec<ObjectId>) -> impl Future<Output = ObjectChanges> {
+        async { ObjectChanges { is_incomplete: true, ..ObjectChanges::default() } }
+    }
 
     /// See `Peer::may_spread_chunks`.
     #[doc(hidden)]

@@ -109,7 +109,7 @@ impl Peer {
                 self.accepts_from(from, generation)
             }
             PeerMessage::Consensus(_) => self.env.cluster.is_linked(from, generation) && self.accepts_from(from, generation),
-            PeerMessage::Control(_) | PeerMessage::Lock(_) | PeerMessage::Heartbeat(_) => {
+            PeerMessage::Control(_) | PeerMessage::Lock(_) | PeerMessage::Heartbeat(_) | PeerMessage::Retired(_) => {
                 self.env.cluster.is_linked(from, generation)
             }
         };
@@ -130,6 +130,7 @@ impl Peer {
                 return transactions.on_message(cx, replica, requests, locks, from, *message);
             }
             PeerMessage::Folders(request) => return self.replica.on_scan_request(cx, from, &request),
+            PeerMessage::Retired(ids) => return self.replica.store_mut().note_retired(&ids),
             PeerMessage::Control(message) => return self.on_control_message(now, from, *message),
             PeerMessage::Lock(message) => return self.locks.on_message(cx, &mut self.requests, from, *message),
             PeerMessage::Values(message) => return self.requests.on_value_message(cx, &mut self.replica, from, message),

@@ -7,7 +7,9 @@ use crate::message::heartbeat::Heartbeat;
 use crate::message::lock::{LockId, LockMessage, LockedCall};
 use crate::message::update::{UpdateCall, UpdateReply};
 use crate::message::values::{BriefReply, ValueMessage};
-use crate::message::{Failure, List, Lsn, Message, PartialFetch, Recipients, Reply, Request, Transaction, TransactionReply};
+use crate::message::{
+    Failure, List, Lsn, Message, ObjectId, PartialFetch, Recipients, Reply, Request, Transaction, TransactionReply,
+};
 use crate::ring::MemberId;
 use crate::storage::{DiskDone, DiskJob};
 use crate::vclock::{Actor, Generation};
@@ -191,6 +193,8 @@ pub enum PeerMessage {
     Values(ValueMessage),
     /// A scan with a delimiter, from protocol 6 on.
     Folders(Box<FolderAsk>),
+    /// Objects whose chunks are becoming garbage, from protocol 6 on.
+    Retired(Vec<ObjectId>),
 }
 
 impl Event {
@@ -212,6 +216,7 @@ impl PeerMessage {
             self,
             PeerMessage::Heartbeat(_)
                 | PeerMessage::Control(_)
+                | PeerMessage::Retired(_)
                 | PeerMessage::Data(
                     Message::Gossip(_)
                         | Message::Comparing(_)

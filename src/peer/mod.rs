@@ -54,7 +54,7 @@ pub use transaction::TransactionStats;
 
 use crate::gossip::View;
 use crate::message::heartbeat::Stage;
-use crate::message::{Lsn, MemberRecord, Message, OperationId};
+use crate::message::{Lsn, MemberRecord, Message, ObjectId, OperationId};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{DiskDone, DiskEvent, DiskJob, Store};
 use bulk::ChunkReads;
@@ -96,6 +96,8 @@ pub struct Peer {
     updates: Updates,
     ring: RingControl,
     chunk_reads: ChunkReads,
+    /// Those that have yet to be announced.
+    retired_objects: Vec<ObjectId>,
     state: State,
     untaken: compat::Untaken,
 }
@@ -128,6 +130,7 @@ impl Peer {
             transactions: Transactions::default(),
             ring: RingControl::new(seed),
             chunk_reads: ChunkReads::default(),
+            retired_objects: Vec::new(),
             state: State::Running,
             untaken: compat::Untaken::default(),
         };
@@ -450,6 +453,7 @@ impl Peer {
         self.repair.anti_entropy.wake_gap_sealing(cx, &mut self.replica);
         self.with_updates(now, outbox, Updates::on_wake);
         self.wake_record_repairs(now, outbox);
+        self.announce_retired_objects(outbox);
         self.env.sequences.restart_if_low_on_dots(&self.env.cluster, self.replica.store(), outbox);
     }
 

@@ -3,16 +3,20 @@
 
 use super::cluster::Cluster;
 use super::cluster::health::Criterion;
-use super::{Call, Now, Origin, Peer};
+use super::{Call, Effect, Now, Origin, Peer, PeerMessage};
 use crate::broken::mutant;
 use crate::consensus::PROTOCOL_TRANSACTIONS;
 use crate::limits::SCAN_PAGE_KEYS_MAX;
+use crate::message::key_group::{KeyGroup, ObjectChanges, PROTOCOL_RETIRED};
 use crate::message::{
-    Expire, Failure, FailureKind, Get, KeyOperation, Mutation, PROTOCOL_ATTRIBUTES, PROTOCOL_SPREAD, Remove, Request, Update, Why,
-    check_no_manifest, check_unreserved,
+    Expire, Failure, FailureKind, Get, KeyOperation, Lsn, Mutation, ObjectId, PROTOCOL_ATTRIBUTES, PROTOCOL_SPREAD, Remove,
+    Request, Update, Why, check_no_manifest, check_unreserved,
 };
 use crate::ring::{MemberId, PartitionId};
 use bytes::Bytes;
+
+/// Keeps a message under 100 kB.
+const RETIRED_PER_MESSAGE: usize = 4_096;
 
 impl Peer {
     /// The owned partitions that have internal keys, and whether this peer is the first live owner of each.
@@ -41,6 +45,37 @@ impl Peer {
     pub fn list_internal(&mut self, partition: PartitionId, after: &[u8]) -> Option<Vec<(Bytes, u64)>> {
         let store = self.replica.store_mut();
         store.ensure_loaded(partition).then(|| store.list_internal(partition, after, SCAN_PAGE_KEYS_MAX))
+    }
+
+    /// Like [`Peer::list_internal`], for the chunks and table pages of a group. Like the next two, it may change in any release.
+    #[doc(hidden)]
+    pub fn list_group(&mut self, partition: PartitionId, group: KeyGroup) -> Option<Vec<(Bytes, u64)>> {
+        let store = self.replica.store_mut();
+        store.ensure_loaded(partition).then(|| store.list_group(partition, group))
+    }
+
+    /// Reports the next write of the key as a change of this object.
+    #[doc(hidden)]
+    pub fn watch_manifest(&mut self, key: &Bytes, id: ObjectId) {
+        self.replica.store_mut().watch_manifest(self.env.cluster.partition_of(key), key, id);
+    }
+
+    /// Returns the changes since the last call. The next timer announces the `retired` objects to the other collectors.
+    #[doc(hidden)]
+    pub fn exchange_object_changes(&mut self, retired: Vec<ObjectId>) -> ObjectChanges {
+        self.replica.store_mut().note_retired(&retired);
+        self.retired_objects.extend(retired);
+        self.replica.store_mut().take_object_changes()
+    }
+
+    /// Their stripes may be at any member. One that misses this finds them in its next walk.
+    pub(super) fn announce_retired_objects(&mut self, outbox: &mut Vec<Effect>) {
+        let cluster = &self.env.cluster;
+        for ids in std::mem::take(&mut self.retired_objects).chunks(RETIRED_PER_MESSAGE) {
+            mutant!(RetirementUnannounced, return);
+            let to = cluster.links().keys().copied().filter(|member| cluster.protocol_of(*member) >= Some(PROTOCOL_RETIRED));
+            outbox.push(Effect::Send { to: to.collect(), message: PeerMessage::Retired(ids.to_vec()), after: Lsn(0) });
+        }
     }
 
     /// True if every member finds the chunks of an object whose first stripe is not with its key. It may change in any release.

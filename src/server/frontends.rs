@@ -153,6 +153,16 @@ fn answer(driver: &mut Driver, query: Query) {
         Query::HttpAddressOfOwner(key, responder) => drop(responder.send(driver.http_address_of_owner(&key))),
         Query::PartitionsToCollect(responder) => drop(responder.send(driver.peer.partitions_to_collect())),
         Query::MaySpreadChunks(responder) => drop(responder.send(driver.peer.may_spread_chunks())),
-        Query::ListInternal(partition, after, responder) => drop(responder.send(driver.list_internal(partition, &after))),
+        Query::ListInternal(partition, after, responder) => {
+            drop(responder.send(driver.list_loading(|peer| peer.list_internal(partition, &after))))
+        }
+        Query::ListGroup(partition, group, responder) => {
+            drop(responder.send(driver.list_loading(|peer| peer.list_group(partition, group))))
+        }
+        Query::WatchManifest(key, id, responder) => {
+            driver.peer.watch_manifest(&key, id);
+            _ = responder.send(());
+        }
+        Query::ObjectChanges(retired, responder) => drop(responder.send(driver.peer.exchange_object_changes(retired))),
     }
 }

@@ -293,7 +293,11 @@ impl Untaken {
                 PeerMessage::Consensus(message) => self.transactions.push(TransactionOutput::Send { to, message: *message }),
                 PeerMessage::Control(message) => self.ring.push(RingOutput::Send { to: to[0], message: *message }),
                 // No call of this interface causes these, and its links have no heartbeats.
-                PeerMessage::Lock(_) | PeerMessage::Heartbeat(_) | PeerMessage::Values(_) | PeerMessage::Folders(_) => {}
+                PeerMessage::Lock(_)
+                | PeerMessage::Heartbeat(_)
+                | PeerMessage::Values(_)
+                | PeerMessage::Retired(_)
+                | PeerMessage::Folders(_) => {}
             },
             Effect::Respond { to, response, after } => match response {
                 Response::Request(reply) => outbox.push(Output::Reply { to, reply, after }),

@@ -87,6 +87,9 @@ impl Driver {
             PeerMessage::Folders(message) => {
                 self.send_extension(ExtensionKind::Folders, to, &|out| wire::encode_folders(message, out))
             }
+            PeerMessage::Retired(message) => {
+                self.send_extension(ExtensionKind::Retired, to, &|out| wire::encode_retired(message, out))
+            }
             PeerMessage::Control(message) => {
                 self.send_extension(ExtensionKind::Control, to, &|out| wire::encode_control(message, out))
             }

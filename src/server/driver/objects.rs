@@ -2,17 +2,16 @@
 
 use super::{Driver, NATIVE, slot_key};
 use crate::message::{Failure, FailureKind, Found, PROTOCOL_ATTRIBUTES};
-use crate::peer::Event;
-use crate::ring::{MemberId, PartitionId};
+use crate::peer::{Event, Peer};
+use crate::ring::MemberId;
 use crate::server::LocalClient;
 use crate::server::address::check_http_address;
 use crate::wire::{self, ExtensionKind};
-use bytes::Bytes;
 
 impl Driver {
-    /// `Peer::list_internal`, with the step that starts loading the partition's index.
-    pub(in crate::server) fn list_internal(&mut self, partition: PartitionId, after: &[u8]) -> Option<Vec<(Bytes, u64)>> {
-        let page = self.peer.list_internal(partition, after);
+    /// Lists internal keys, with the step that starts loading their partition's index.
+    pub(in crate::server) fn list_loading<T>(&mut self, list: impl FnOnce(&mut Peer) -> Option<T>) -> Option<T> {
+        let page = list(&mut self.peer);
         if page.is_none() {
             self.step(Event::Wake);
         }

@@ -73,6 +73,7 @@ fn kind_of(event: &Event) -> &'static str {
         Event::Message { message: PeerMessage::Control(_), .. } => "ring change",
         Event::Message { message: PeerMessage::Lock(_), .. } | Event::Unlock(_) => "lock",
         Event::Message { message: PeerMessage::Heartbeat(_), .. } => "heartbeat",
+        Event::Message { message: PeerMessage::Retired(_), .. } => "other message",
         Event::LinkUp { .. } | Event::LinkDown { .. } => "link change",
         Event::Disk(_) => "disk job",
         Event::Wake => "timer",

@@ -1,7 +1,8 @@
 //! Connects the object layer to the driver.
 
 use super::Objects;
-use crate::message::{Failure, InternalKey, Reply, Request, Transaction, TransactionReply};
+use crate::message::key_group::{KeyGroup, ObjectChanges};
+use crate::message::{Failure, InternalKey, ObjectId, Reply, Request, Transaction, TransactionReply};
 use crate::object::{Backend, Collector, Settings};
 use crate::peer::Call;
 use crate::ring::PartitionId;
@@ -75,6 +76,18 @@ impl Backend for PeerBackend {
 
     async fn list_internal(&self, partition: PartitionId, after: Bytes) -> Option<Vec<(Bytes, u64)>> {
         self.port.query(|responder| Query::ListInternal(partition, after, responder)).await?
+    }
+
+    async fn list_group(&self, partition: PartitionId, group: KeyGroup) -> Option<Vec<(Bytes, u64)>> {
+        self.port.query(|responder| Query::ListGroup(partition, group, responder)).await?
+    }
+
+    async fn watch_manifest(&self, key: Bytes, id: ObjectId) {
+        self.port.query(|responder| Query::WatchManifest(key, id, responder)).await;
+    }
+
+    async fn exchange_changes(&self, retired: Vec<ObjectId>) -> ObjectChanges {
+        self.port.query(|responder| Query::ObjectChanges(retired, responder)).await.unwrap_or_default()
     }
 
     async fn may_spread_chunks(&self) -> bool {

@@ -1,7 +1,8 @@
 //! Questions about the state of the server, which the driver answers at once, outside a batch.
 
 use crate::membership::RingReport;
-use crate::message::Failure;
+use crate::message::key_group::{KeyGroup, ObjectChanges};
+use crate::message::{Failure, ObjectId};
 use crate::object::ObjectUsage;
 use crate::ring::PartitionId;
 use crate::server::{Survey, Usage};
@@ -28,6 +29,12 @@ pub(in crate::server) enum Query {
     HttpAddressOfOwner(Bytes, Sender<Option<String>>),
     /// See `Peer::partitions_to_collect`.
     PartitionsToCollect(Sender<Vec<(PartitionId, bool)>>),
+    /// See `Peer::list_group`.
+    ListGroup(PartitionId, KeyGroup, Sender<Option<Vec<(Bytes, u64)>>>),
+    /// See `Peer::watch_manifest`.
+    WatchManifest(Bytes, ObjectId, Sender<()>),
+    /// See `Peer::exchange_object_changes`.
+    ObjectChanges(Vec<ObjectId>, Sender<ObjectChanges>),
     /// See `Peer::may_spread_chunks`.
     MaySpreadChunks(Sender<bool>),
     /// See `Peer::list_internal`.

@@ -4,6 +4,7 @@ mod aliases;
 mod detached;
 pub(super) mod expiry;
 pub(super) mod hints;
+pub(super) mod object_changes;
 pub(super) mod partition;
 pub(super) mod registers;
 pub(super) mod usage;

@@ -25,7 +25,8 @@ impl Store {
     pub fn account_memory(&mut self, external_bytes: usize) {
         let sizes = self.index.partitions().iter().map(Partition::bytes);
         let (partitions, largest) = sizes.fold((0, 0), |(sum, largest), bytes| (sum + bytes, bytes.max(largest)));
-        let index = partitions + self.index.hints().memory_bytes() + self.index.registers().memory_bytes();
+        let index =
+            partitions + self.index.hints().memory_bytes() + self.index.registers().memory_bytes() + self.objects.memory_bytes();
         let waiting = self.log.buffer_bytes() + self.unsynced.bytes();
         let pinned = index + waiting + self.checkpoints.dedup_log().bytes() + external_bytes;
         let contexts = self.index.partitions().iter().map(Partition::context_bytes).sum();

@@ -31,6 +31,7 @@ use crate::storage::cache::budget::Budget;
 use crate::storage::cache::collections::Collections;
 use crate::storage::checkpoint::schedule::Checkpoints;
 use crate::storage::index::Index;
+use crate::storage::index::object_changes::ObjectTracker;
 use crate::storage::index::partition::Partition;
 use crate::storage::index::watches::Watches;
 use crate::storage::log::fields::encode_dots;
@@ -75,6 +76,7 @@ pub struct Store {
     unsynced: Unsynced,
     /// Late-arrival tracking for running pulls.
     watches: Watches,
+    objects: ObjectTracker,
     /// The generations whose messages are rejected, by actor.
     fences: Fences,
     /// The members' persisted gossip records.
@@ -171,6 +173,7 @@ impl Store {
             dedup: Vec::new(),
             unsynced: Unsynced::default(),
             watches: Default::default(),
+            objects: ObjectTracker::default(),
             fences: Fences::default(),
             members: Members::default(),
             repair: Default::default(),
@@ -490,6 +493,8 @@ impl Store {
         gone: &DotSet,
         dedup_entry: Option<&DedupEntry>,
     ) -> (Lsn, Location) {
+        self.objects.on_write(partition, key);
+
         let gone = encode_dots(gone);
         let superseded = dedup_entry.map(|dedup_entry| encode_dots(&dedup_entry.covered)).unwrap_or_default();
         let dedup_entry = dedup_entry.map(|dedup_entry| dedup_entry.record(&superseded));
@@ -502,6 +507,7 @@ impl Store {
     /// Logs a plain entry without `gone` or `retry`.
     #[inline]
     fn append_plain(&mut self, partition: PartitionId, key: &[u8], entry: WithoutContext<'_>) -> (Lsn, Location) {
+        self.objects.on_write(partition, key);
         let appended = self.log.append_entry(partition.0, key, entry.pieces()).expect(BOUNDED);
         self.flush.note_activity();
         self.checkpoints.mark_dirty(usize::from(partition.0) + 1, appended.position);

@@ -6,6 +6,7 @@ pub(super) mod folders;
 pub(super) mod fragment;
 pub(super) mod lock;
 pub(super) mod partial_fetch;
+pub(super) mod retired;
 pub(super) mod stream;
 pub(super) mod transaction;
 pub(super) mod values;
@@ -21,6 +22,7 @@ use crate::membership::{AdminReply, AdminRequest, Control, PROTOCOL_RING_CHANGES
 use crate::message::PROTOCOL_PARTIAL_READS;
 use crate::message::folders::PROTOCOL_FOLDERS;
 use crate::message::heartbeat::{Heartbeat, PROTOCOL_HEARTBEATS};
+use crate::message::key_group::PROTOCOL_RETIRED;
 use crate::message::lock::PROTOCOL_LOCKS;
 use crate::message::values::PROTOCOL_VALUES;
 use crate::msgpack::skip_bounded;
@@ -77,6 +79,8 @@ pub enum ExtensionKind {
     Values = 105,
     /// A scan with a delimiter, on a link.
     Folders = 106,
+    /// Objects whose chunks are becoming garbage, on a link.
+    Retired = 107,
 }
 
 impl ExtensionKind {
@@ -104,6 +108,7 @@ impl ExtensionKind {
         Self::Batch,
         Self::Values,
         Self::Folders,
+        Self::Retired,
     ];
 
     /// Whether a connection with this negotiated version may carry the kind.
@@ -123,6 +128,7 @@ impl ExtensionKind {
             }
             Self::PartialFetch => protocol >= PROTOCOL_PARTIAL_READS,
             Self::Folders => protocol >= PROTOCOL_FOLDERS,
+            Self::Retired => protocol >= PROTOCOL_RETIRED,
             Self::Lock => protocol >= PROTOCOL_LOCKS,
             Self::Values => protocol >= PROTOCOL_VALUES,
             Self::Heartbeat | Self::Fragment | Self::Batch => protocol >= PROTOCOL_HEARTBEATS,
@@ -141,7 +147,7 @@ impl ExtensionKind {
             Self::AccessReply | Self::TokenSync | Self::Heartbeat => MEMBERSHIP_BODY_BYTES_MAX,
             Self::Authenticate | Self::Authenticated | Self::AccessRequest | Self::Values => CREDENTIAL_BODY_BYTES_MAX,
             Self::StreamData | Self::Fragment | Self::Batch => 0,
-            Self::Transaction | Self::StreamRequest | Self::Folders => REQUEST_FRAME_BYTES_MAX,
+            Self::Transaction | Self::StreamRequest | Self::Retired | Self::Folders => REQUEST_FRAME_BYTES_MAX,
             Self::TransactionReply | Self::StreamReply | Self::Consensus | Self::PartialFetch | Self::Lock => FRAME_BYTES_MAX,
         }
     }

@@ -10,13 +10,13 @@ use crate::message::folders::FolderAsk;
 use crate::message::heartbeat::{Faults, Stage, StageReport};
 use crate::message::lock::{Acquire, Delegation, Grant, LockId, LockMessage, LockMode, LockName, Offer, Precondition};
 use crate::message::values::{ValueAnswer, ValueMessage, ValueQuery};
-use crate::message::{Fetch, FetchMode, OperationId, PartialFetch, ScanAsk};
+use crate::message::{Fetch, FetchMode, ObjectId, OperationId, PartialFetch, ScanAsk};
 use crate::ring::PartitionId;
 use crate::ring::{Change, ClusterId, Founder, MemberId};
 use crate::vclock::{Actor, Path, Selection, Timestamp};
 use crate::wire::{
-    Kind, decode_folders, decode_lock, decode_partial_fetch, decode_values, encode_folders, encode_lock, encode_partial_fetch,
-    encode_values, take_frame,
+    Kind, decode_folders, decode_lock, decode_partial_fetch, decode_retired, decode_values, encode_folders, encode_lock,
+    encode_partial_fetch, encode_retired, encode_values, take_frame,
 };
 use std::fmt::Debug;
 
@@ -220,4 +220,10 @@ fn appended_fields_are_ignored_and_malformed_frames_rejected() {
 fn a_scan_of_folders_matches_the_golden_file() {
     let scan = ScanAsk { operation: OperationId(7), partitions: vec![3], prefix: "p".into(), after: "a".into(), limit: 2 };
     assert_golden(ExtensionKind::Folders, &[FolderAsk { scan, delimiter: "/".into(), wall_ms: 9 }], encode_folders, decode_folders);
+}
+
+#[test]
+fn retired_objects_match_the_golden_file() {
+    let ids = vec![ObjectId::parse(&format!("{:032x}", 7)).unwrap()];
+    assert_golden(ExtensionKind::Retired, &[ids], |ids, out| encode_retired(ids, out), decode_retired);
 }

@@ -2,11 +2,11 @@
 
 use crate::world::tasks::{Promise, Task};
 use bytes::Bytes;
-use henge::message::{Reply, Request, Transaction, TransactionReply};
+use henge::message::{ObjectId, Reply, Request, Transaction, TransactionReply};
 use henge::object::{Backend, Settings};
 use henge::peer::{Origin, Peer};
 use henge::ring::PartitionId;
-use henge::unstable::Event as PeerEvent;
+use henge::unstable::{Event as PeerEvent, KeyGroup, ObjectChanges};
 
 impl Backend for Task {
     type Call = Promise<Reply>;
@@ -25,14 +25,25 @@ impl Backend for Task {
     }
 
     fn list_internal(&self, partition: PartitionId, after: Bytes) -> impl Future<Output = Option<Vec<(Bytes, u64)>>> {
+        self.list_loading(move |peer| peer.list_internal(partition, &after))
+    }
+
+    fn list_group(&self, partition: PartitionId, group: KeyGroup) -> impl Future<Output = Option<Vec<(Bytes, u64)>>> {
+        self.list_loading(move |peer| peer.list_group(partition, group))
+    }
+
+    fn watch_manifest(&self, key: Bytes, id: ObjectId) -> impl Future<Output = ()> {
         let n = self.node;
         self.query(move |world| {
-            let page = world.nodes[n].peer.as_mut()?.list_internal(partition, &after);
-            if page.is_none() {
-                world.step(n, PeerEvent::Wake);
+            if let Some(peer) = &mut world.nodes[n].peer {
+                peer.watch_manifest(&key, id);
             }
-            page
         })
+    }
+
+    fn exchange_changes(&self, retired: Vec<ObjectId>) -> impl Future<Output = ObjectChanges> {
+        let n = self.node;
+        self.query(move |world| world.nodes[n].peer.as_mut().map(|peer| peer.exchange_object_changes(retired)).unwrap_or_default())
     }
 
     fn may_spread_chunks(&self) -> impl Future<Output = bool> {
@@ -55,5 +66,19 @@ impl Backend for Task {
 
     fn settings(&self) -> Settings {
         self.settings
+    }
+}
+
+impl Task {
+    /// Lists internal keys, with the step that starts loading their partition's index.
+    fn list_loading<T: 'static>(&self, list: impl FnOnce(&mut Peer) -> Option<T> + 'static) -> impl Future<Output = Option<T>> {
+        let n = self.node;
+        self.query(move |world| {
+            let page = list(world.nodes[n].peer.as_mut()?);
+            if page.is_none() {
+                world.step(n, PeerEvent::Wake);
+            }
+            page
+        })
     }
 }
