@@ -639,4 +639,6 @@ rules! {
     ManifestUnwatched("manifest_unwatched", "storage", Gate),
     /// The owners of an object's other stripes do not learn that it was retired.
     RetirementUnannounced("retirement_unannounced", "peer", Gate),
+    /// A fallback node in the zone of a live owner is chosen before one in another zone.
+    FallbacksIgnoreZones("fallbacks_ignore_zones", "peer", Gate),
 }

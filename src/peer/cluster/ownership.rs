@@ -1,9 +1,10 @@
 //! Partition ownership: the owners and fallback nodes of a key, and the role of this peer.
 
 use super::Cluster;
+use crate::broken::mutant;
 use crate::coordinator::PreferenceList;
-use crate::limits::KEY_BYTES_MAX;
-use crate::membership::Route;
+use crate::limits::{KEY_BYTES_MAX, READ_FALLBACKS_MAX};
+use crate::membership::{Route, Topology};
 use crate::ring::{MemberId, PartitionId};
 
 /// This peer's role in a partition, precomputed because every message needs it. Each includes the ones before.
@@ -115,8 +116,30 @@ impl Cluster {
         }
 
         let down: Vec<MemberId> = self.route(partition).all().filter(|owner| !self.is_live(*owner)).collect();
-        let fallbacks = if down.is_empty() { Vec::new() } else { self.live_fallbacks(partition).collect() };
+        let fallbacks = if down.is_empty() { Vec::new() } else { self.fallbacks_by_zone(partition) };
         PreferenceList { down, stand_ins: fallbacks }
+    }
+
+    /// The live fallback nodes, starting with one from each zone that has no live owner. Only those that reads query change places.
+    fn fallbacks_by_zone(&self, partition: PartitionId) -> Vec<MemberId> {
+        let mut fallbacks: Vec<MemberId> = self.live_fallbacks(partition).collect();
+        mutant!(FallbacksIgnoreZones, return fallbacks);
+        let Some(placement) = self.topology.as_ref().map(Topology::serving) else { return fallbacks };
+
+        let zone_of = |member: MemberId| placement.index_of(member).map(|index| &placement.member(index).zone);
+        let live_owners = self.owners_of(partition).iter().copied().filter(|owner| self.is_live(*owner));
+        let mut zones: Vec<_> = live_owners.map(zone_of).collect();
+
+        let mut preferred = 0;
+        for at in 0..fallbacks.len().min(READ_FALLBACKS_MAX) {
+            let zone = zone_of(fallbacks[at]);
+            if !zones.contains(&zone) {
+                zones.push(zone);
+                fallbacks[preferred..=at].rotate_right(1);
+                preferred += 1;
+            }
+        }
+        fallbacks
     }
 
     /// The live fallback nodes of a partition, in preference order.
