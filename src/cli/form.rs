@@ -37,6 +37,9 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
             "warning: several peers are named {name:?} (see `serve --name`); status and metrics show them like {display_name:?}"
         ));
     }
+    if let Some(warning) = too_few_partitions(*partitions, replicas, formed.members).filter(|_| formed.new) {
+        output::eprint_line(format!("warning: {warning}"));
+    }
     let is_split = formed.bootstrapped.is_empty() && has_missing_links(&args.founders, global.connector()?).await;
     if is_split {
         output::eprint_line(format!(
@@ -66,6 +69,22 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
         ))?,
     }
     Ok(())
+}
+
+/// With fewer, one partition more or less changes a peer's load by over a tenth.
+const PARTITIONS_PER_PEER_MIN: usize = 10;
+
+/// A warning if the partitions are too few to share evenly.
+pub(super) fn too_few_partitions(partitions: u16, replicas: u8, members: usize) -> Option<String> {
+    let needed =
+        (members * PARTITIONS_PER_PEER_MIN).div_ceil(replicas.into()).next_power_of_two().min(limits::PARTITIONS_MAX.into());
+    (members > usize::from(replicas) && usize::from(partitions) < needed).then(|| {
+        format!(
+            "with {}, the load of {members} peers will be uneven; a new cluster of this size needs --partitions {needed} or more, \
+             and can be filled from a backup",
+            plural(partitions, "partition")
+        )
+    })
 }
 
 /// True if two of these peers respond but have no link to each other.

@@ -4,6 +4,7 @@ use super::intent::has_majority;
 use super::refused;
 use super::survey::Survey;
 use crate::cli::Exit;
+use crate::cli::form::too_few_partitions;
 use crate::cli::layout::plural;
 use crate::cli::output::bytes_text;
 use crate::membership::{Command, Consent, Proposal, Resources, RingConfig, RingReport, Topology};
@@ -33,6 +34,7 @@ pub(super) struct Plan {
 #[derive(Serialize)]
 pub(super) struct Shape {
     pub(super) members: usize,
+    partitions: u16,
     /// The owners of each key: N, or the number of members if that is lower.
     pub(super) replicas: u8,
     /// N.
@@ -168,6 +170,9 @@ impl Plan {
         if after.replicas < configured_replicas {
             self.warnings.push(format!("each key will have only {} of {configured_replicas} replicas", after.replicas));
         }
+        if after.members > before.members {
+            self.warnings.extend(too_few_partitions(after.partitions, after.replicas, after.members));
+        }
         let replicas = after.replicas;
         if replicas > before.replicas {
             // The weakest quorums that overlap now.
@@ -200,6 +205,7 @@ impl Shape {
         Shape {
             members: placement.members().len(),
             replicas: placement.replicas(),
+            partitions: placement.partitions(),
             configured_replicas: placement.configured_replicas(),
             balance: placement.balance().max_over_mean,
             zone_spread: placement.partition_ids().map(zones).min().unwrap_or(0),

@@ -182,3 +182,15 @@ fn the_outcome_is_recognized_even_after_the_next_change_has_begun() {
         assert_eq!([outcome(&started, &config), outcome(&started, &reshape(&config, 6))], [Some(expected); 2]);
     }
 }
+
+#[test]
+fn too_few_partitions_get_a_warning_with_a_count_that_suffices() {
+    for (partitions, members, advice) in
+        [(1, 3, None), (256, 76, None), (256, 77, Some(512)), (256, 200, Some(1_024)), (8, 4, Some(16))]
+    {
+        let warning = crate::cli::form::too_few_partitions(partitions, 3, members);
+        let advised =
+            warning.map(|text| text.split(' ').skip_while(|word| *word != "--partitions").nth(1).unwrap().parse().unwrap());
+        assert_eq!(advised, advice, "{partitions} for {members}");
+    }
+}
