@@ -407,6 +407,8 @@ pub const PULL_REQUESTS_MAX: usize = 8;
 pub const PULL_THROTTLE_OPERATIONS: usize = 32;
 /// Anti-entropy's share on a busy peer, in bytes received per second: about a quarter of a gigabit link.
 pub const PULL_BYTES_PER_SECOND: u64 = 32 << 20;
+/// The lowest `--repair-rate`. Reclaiming expired keys depends on pulls too.
+pub(crate) const PULL_BYTES_PER_SECOND_MIN: u64 = 1 << 20;
 /// Each requested key or prefix also uses up this much of the share (microseconds), which bounds the CPU time spent on small
 /// values.
 pub const PULL_PAUSE_US_PER_ITEM: u64 = 25;

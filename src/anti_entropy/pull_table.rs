@@ -8,6 +8,7 @@ use crate::ring::{MemberId, PartitionId};
 use crate::storage::Store;
 use crate::vclock::Generation;
 use std::collections::{BTreeMap, VecDeque};
+use std::num::NonZeroU64;
 
 /// The responses that all pulls together may have outstanding.
 const WINDOW_BYTES: usize = PULL_REQUESTS_MAX * FETCH_RESPONSE_BYTES;
@@ -36,6 +37,10 @@ pub(crate) struct FinishedPull {
 }
 
 impl Pulls {
+    pub fn set_rate(&mut self, bytes_per_second: Option<NonZeroU64>) {
+        self.throttle.bytes_per_second = bytes_per_second;
+    }
+
     pub fn mark_ready(&mut self, pull: OperationId) {
         if !self.ready.contains(&pull) {
             self.ready.push_back(pull);

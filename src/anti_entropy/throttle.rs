@@ -1,12 +1,15 @@
 //! Rate limit for anti-entropy while the peer is busy with client requests.
 
 use crate::limits::{PULL_BYTES_PER_SECOND, PULL_PAUSE_US_PER_ITEM, TRANSFER_PAUSE_US_PER_ITEM_MAX};
+use std::num::NonZeroU64;
 
 /// Turns finished work into a delay before the next request. Only work done while busy is charged, so a repair that ran at full
 /// speed on an idle peer does not stall when clients arrive.
 #[derive(Default, Debug)]
 pub(crate) struct Throttle {
     is_busy: bool,
+    /// Replaces `PULL_BYTES_PER_SECOND`.
+    pub bytes_per_second: Option<NonZeroU64>,
     /// Monotonic microseconds.
     resume_us: u64,
 }
@@ -22,7 +25,9 @@ impl Throttle {
     /// Charges for `items` keys or prefixes requested and `bytes` received.
     pub fn charge(&mut self, now_ms: u64, items: u64, bytes: u64) {
         if self.is_busy {
-            let cost_us = items * PULL_PAUSE_US_PER_ITEM + bytes * 1_000_000 / PULL_BYTES_PER_SECOND;
+            // An item counts as a fixed number of bytes, so that the rate also applies to small values.
+            let rate = self.bytes_per_second.map_or(PULL_BYTES_PER_SECOND, NonZeroU64::get);
+            let cost_us = (items * PULL_PAUSE_US_PER_ITEM * PULL_BYTES_PER_SECOND + bytes * 1_000_000) / rate;
             self.resume_us = self.resume_us.max(now_ms * 1_000) + cost_us;
         }
     }
@@ -52,6 +57,17 @@ mod tests {
             throttle.resume_ms()
         };
         assert_eq!([0, 3, 60_000].map(pause_ms), [0, 6, TRANSFER_PAUSE_US_PER_ITEM_MAX / 10]);
+    }
+
+    #[test]
+    fn a_higher_rate_shortens_the_pause_for_bytes_and_for_items() {
+        let pause_ms = |factor| {
+            let mut throttle =
+                Throttle { bytes_per_second: NonZeroU64::new(factor * PULL_BYTES_PER_SECOND), is_busy: true, resume_us: 0 };
+            throttle.charge(0, 40_000, PULL_BYTES_PER_SECOND);
+            throttle.resume_ms()
+        };
+        assert_eq!([1, 4].map(pause_ms), [2_000, 500]);
     }
 
     #[test]

@@ -63,9 +63,13 @@ pub struct PeerOptions {
     /// Memory limit for the whole process, including the key index and value cache, for example 4GiB [default: 1GiB, less under a
     /// cgroup limit]
     #[arg(long, env = "HENGE_MEMORY", value_name = "SIZE", value_parser = parse_memory, help_heading = "Storage")]
-    #[serde(serialize_with = "serialize_memory", deserialize_with = "deserialize_memory")]
+    #[serde(serialize_with = "serialize_size", deserialize_with = "deserialize_memory")]
     pub memory: Option<u64>,
-    /// Evict a partition's keys from memory after it has been idle this long [default: 600]
+    /// Data per second that a busy peer fetches for a rebuild, a repair or a ring change [default: 32MiB]
+    #[arg(long, env = "HENGE_REPAIR_RATE", value_name = "SIZE", value_parser = parse_repair_rate, help_heading = "Storage")]
+    #[serde(serialize_with = "serialize_size", deserialize_with = "deserialize_repair_rate")]
+    pub repair_rate: Option<u64>,
+    /// Unload a partition's keys from memory after it has been idle this long [default: 600]
     #[arg(long, env = "HENGE_UNLOAD_AFTER", value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..))]
     #[arg(help_heading = "Storage")]
     #[serde(deserialize_with = "deserialize_seconds")]
@@ -224,6 +228,7 @@ impl PeerOptions {
             found: Some(false),
             sync: Some(SyncMode::Always),
             memory: Some(cgroup::default_memory(cgroup::memory_limit(), 1)),
+            repair_rate: Some(limits::PULL_BYTES_PER_SECOND),
             unload_after: Some((limits::UNLOAD_AFTER_MS / 1_000) as u32),
             object_lease: Some(limits::OBJECT_LEASE_MS),
             resp_r: Some(Quorum::Default),
@@ -386,13 +391,27 @@ pub fn parse_memory(text: &str) -> Result<u64, String> {
     }
 }
 
-fn serialize_memory<S: serde::Serializer>(memory: &Option<u64>, serializer: S) -> Result<S::Ok, S::Error> {
-    memory.map(format_size).serialize(serializer)
+fn serialize_size<S: serde::Serializer>(bytes: &Option<u64>, serializer: S) -> Result<S::Ok, S::Error> {
+    bytes.map(format_size).serialize(serializer)
 }
 
 fn deserialize_memory<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
     let text = Option::<String>::deserialize(deserializer)?;
     text.map(|text| parse_memory(&text).map_err(|reason| D::Error::custom(format!("invalid memory {text:?}: {reason}"))))
+        .transpose()
+}
+
+fn parse_repair_rate(text: &str) -> Result<u64, String> {
+    let bytes = parse_size(text.strip_suffix("/s").unwrap_or(text))?;
+    if bytes < limits::PULL_BYTES_PER_SECOND_MIN {
+        return Err(format!("the rate must be at least {}", format_size(limits::PULL_BYTES_PER_SECOND_MIN)));
+    }
+    Ok(bytes)
+}
+
+fn deserialize_repair_rate<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
+    let text = Option::<String>::deserialize(deserializer)?;
+    text.map(|text| parse_repair_rate(&text).map_err(|reason| D::Error::custom(format!("invalid rate {text:?}: {reason}"))))
         .transpose()
 }
 

@@ -14,6 +14,7 @@ use crate::server::{
 };
 use clap::ArgMatches;
 use std::collections::BTreeSet;
+use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -133,6 +134,7 @@ pub(super) fn prepare(options: &PeerOptions) -> Result<(Config, ServeOptions, Ve
         client_token: client_token.clone(),
         seeds: addresses("--seeds", &options.seeds)?,
         object_lease: options.object_lease.map(Duration::from_millis),
+        repair_rate: options.repair_rate.and_then(NonZeroU64::new),
         upload_lifetime_ms: options.s3_upload_lifetime,
         http_advertise: http_advertise.transpose()?,
         frontend_threads: options.frontend_threads,

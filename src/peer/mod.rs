@@ -66,6 +66,7 @@ use repair::Repair;
 use replica::Replica;
 use request::Requests;
 use ring::RingControl;
+use std::num::NonZeroU64;
 use transaction::Transactions;
 use update::Updates;
 
@@ -509,6 +510,11 @@ impl Peer {
     /// Sets the duration of a full anti-entropy round (milliseconds). `None` disables periodic rounds.
     pub fn set_anti_entropy_interval(&mut self, round_ms: Option<u64>) {
         self.repair.anti_entropy.set_round(round_ms);
+    }
+
+    /// Sets the rate at which this peer pulls while it is busy. `None` is the default.
+    pub(crate) fn set_repair_rate(&mut self, bytes_per_second: Option<NonZeroU64>) {
+        self.repair.anti_entropy.set_rate(bytes_per_second);
     }
 
     /// True if this peer is currently pulling `partition` from `partner`.

@@ -11,6 +11,7 @@ use crate::transport::{FrontendTls, ServerTls};
 use crate::vclock::Generation;
 use crate::wire::Secret;
 use std::net::SocketAddr;
+use std::num::NonZeroU64;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -81,6 +82,8 @@ pub struct ServeOptions {
     /// Threads for the built-in HTTP and Redis frontends and for streams, at most 16. With 0 they run on the peer's own thread. The
     /// default is two fewer than the cores that the process may use, up to 4 and to one per 256 MiB of memory.
     pub frontend_threads: Option<u8>,
+    /// The bytes per second that a busy peer pulls from others.
+    pub(crate) repair_rate: Option<NonZeroU64>,
     /// For experiments: how long the frames on links from other zones are held back.
     pub(crate) zone_delay: Option<Duration>,
     pub(crate) replace_in: Option<Snapshot>,

@@ -225,8 +225,8 @@ fn open_peer(config: &Config, options: &ServeOptions, address: String) -> Result
             None => replace(&*disk, &log, (*member, *last), changes).map_err(open_error)?,
         }
     }
-    let options = StoreOptions { sync: config.sync, cache_bytes: config.memory_bytes, log };
-    let (mut store, recovery) = Store::open(&*disk, &options).map_err(open_error)?;
+    let store_options = StoreOptions { sync: config.sync, cache_bytes: config.memory_bytes, log };
+    let (mut store, recovery) = Store::open(&*disk, &store_options).map_err(open_error)?;
     refusal::clear(&disk).map_err(OpenError::from).map_err(open_error)?;
     let unload_after_ms = config.unload_after.as_millis() as u64;
     store.set_bounds(StoreBounds { memory_bytes: config.memory_bytes, unload_after_ms, ..StoreBounds::default() });
@@ -241,7 +241,8 @@ fn open_peer(config: &Config, options: &ServeOptions, address: String) -> Result
     }
     let (name, zone, weight) = (config.name.clone(), config.zone.clone(), config.weight);
     let clock = Clock::start();
-    let peer = Peer::new(store, PeerConfig { name, address, zone, weight, hedges: config.hedges }, rand::random(), clock.now());
+    let mut peer = Peer::new(store, PeerConfig { name, address, zone, weight, hedges: config.hedges }, rand::random(), clock.now());
+    peer.set_repair_rate(options.repair_rate);
     if peer.is_removed() {
         let reason = format!(
             "the peer in {} has left or was removed from its cluster, and serves nothing; to add it again, start it with an empty \

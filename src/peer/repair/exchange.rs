@@ -13,11 +13,16 @@ use crate::storage::StoreError;
 use crate::vclock::{Entry, Generation, pack};
 use bytes::Bytes;
 use std::collections::BTreeSet;
+use std::num::NonZeroU64;
 
 impl AntiEntropy {
     /// See [`Peer::set_anti_entropy_interval`](crate::peer::Peer::set_anti_entropy_interval).
     pub fn set_round(&mut self, round_ms: Option<u64>) {
         self.scheduler.set_round(round_ms);
+    }
+
+    pub fn set_rate(&mut self, bytes_per_second: Option<NonZeroU64>) {
+        self.pulls.set_rate(bytes_per_second);
     }
 
     /// Handles an anti-entropy message sent in generation `generation`.
