@@ -9,7 +9,7 @@
 //! | below it | reads; deletes, which still get new log segments; any compaction that frees space |
 //! | too little for compaction | the same, but deletes only until the last log segment fills |
 //!
-//! Free space is measured after each new segment, and every second while the disk is full. A disk that does not report free space
+//! Free space is measured after each new or deleted segment, and every second while the disk is full. A disk that does not report free space
 //! counts as full when a write fails for lack of it.
 
 use crate::limits::LOG_PENDING_BYTES_FULL;

@@ -195,7 +195,10 @@ impl Store {
                 Err(error) => failed("records could not be copied", &error),
             },
             DiskDone::Dropped(result) => match self.compaction.on_dropped(result) {
-                Ok(()) => DiskEvent::Progress,
+                Ok(()) => {
+                    self.space.invalidate();
+                    DiskEvent::Progress
+                }
                 Err(error) => failed("an obsolete segment could not be deleted", &error),
             },
             DiskDone::RoomMeasured(free) => {

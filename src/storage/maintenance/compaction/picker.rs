@@ -65,7 +65,10 @@ impl Compaction {
         } else {
             self.bytes_min
         };
-        (cx.index.live_bytes() / share).max(floor)
+
+        // Otherwise garbage alone would fill a small disk, and writes would fail until it is compacted.
+        let ceiling = cx.space.available(cx.log).map_or(u64::MAX, |available| available / 2);
+        (cx.index.live_bytes() / share).max(floor).min(ceiling)
     }
 
     /// True if the store was idle at the last evaluation, and no victim has been finished since.
@@ -132,7 +135,8 @@ impl Compaction {
         // Garbage cannot be reclaimed until the checkpoint passes its segment. Under write load that happens anyway; an idle store
         // must force a round, at the cost of extra writes. Force only one at a time: moved records dirty their partitions again, so
         // the rounds would never end.
-        let needs_checkpoint = is_quiet && garbage > allowed && !cx.checkpoints.is_due() && {
+        let is_tight = cx.space.available(cx.log).is_some_and(|available| garbage > available);
+        let needs_checkpoint = (is_quiet || is_tight) && garbage > allowed && !cx.checkpoints.is_due() && {
             let is_worth_it = cx.garbage_awaiting_checkpoint() > cx.checkpoints.bytes() / 2;
             is_worth_it && (garbage / 2 > allowed || self.has_spare_io(cx.log, cx.checkpoints))
         };
