@@ -11,6 +11,7 @@ pub use crate::ops::patch::{Patch, PatchError};
 pub use crate::ops::{
     Backend, Change, Guard, Lookup, Page, Read, Runtime, Scan, ScanError, Swap, Verdict, Write, WriteOptions, Written, redis,
 };
+pub use crate::peer::eviction::EvictionPolicy;
 pub use crate::peer::interface::{Call, Effect, Event, PeerMessage, Response};
 
 /// The S3 operations, and the parsers of their frontend.

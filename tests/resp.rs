@@ -6,6 +6,7 @@ mod connections;
 mod counters;
 mod degraded;
 mod differential;
+mod eviction;
 mod expiry;
 mod hashes;
 mod hot_keys;

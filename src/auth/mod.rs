@@ -4,7 +4,6 @@
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
-mod bucket_key;
 mod grant;
 mod request;
 mod table;
@@ -13,8 +12,8 @@ mod tests;
 mod token;
 
 #[cfg(feature = "cli")]
-pub(crate) use bucket_key::is_bucket_key;
-pub(crate) use bucket_key::{BUCKETS_ROOT, BucketKey, Role, UPLOADS_ROOT, is_bucket_name};
+pub(crate) use crate::message::bucket_key::is_bucket_key;
+pub(crate) use crate::message::bucket_key::{BUCKETS_ROOT, BucketKey, Role, UPLOADS_ROOT, is_bucket_name};
 pub use grant::{Action, Grant, Rights};
 pub use request::{AccessReply, AccessRequest, SecurityReport, TlsReport, Validity};
 pub use table::{TokenRecord, TokenSync, TokenTable};

@@ -641,4 +641,10 @@ rules! {
     RetirementUnannounced("retirement_unannounced", "peer", Gate),
     /// A fallback node in the zone of a live owner is chosen before one in another zone.
     FallbacksIgnoreZones("fallbacks_ignore_zones", "peer", Gate),
+    /// A key is evicted on the word of a replica that has missed its PERSIST.
+    PermanentKeyEvicted("permanent_key_evicted", "coordinator", Gate),
+    /// PERSIST on a key of a cache is a plain write.
+    PersistRacesEviction("persist_races_eviction", "peer", Gate),
+    /// An object with a TTL is evicted from a bucket.
+    BucketEvicted("bucket_evicted", "peer", Gate),
 }

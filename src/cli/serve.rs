@@ -9,9 +9,11 @@ use super::{Exit, GlobalArgs, cgroup, logging, replace};
 use crate::client::{Connector, Options};
 use crate::gateway::{Token, http, resp, s3};
 use crate::limits;
+use crate::peer::EvictionPolicy;
 use crate::server::{
     Config, FrontendTls, Gateway, ServeError, ServeOptions, ServerTls, TlsFiles, check_dial_address, check_http_address, serve_with,
 };
+use bytes::Bytes;
 use clap::ArgMatches;
 use std::collections::BTreeSet;
 use std::num::NonZeroU64;
@@ -135,6 +137,11 @@ pub(super) fn prepare(options: &PeerOptions) -> Result<(Config, ServeOptions, Ve
         seeds: addresses("--seeds", &options.seeds)?,
         object_lease: options.object_lease.map(Duration::from_millis),
         repair_rate: options.repair_rate.and_then(NonZeroU64::new),
+        eviction: EvictionPolicy {
+            prefixes: prefixes(&options.evict),
+            exempt: prefixes(&options.resp_linearizable),
+            lease_ms: options.object_lease.unwrap_or(limits::OBJECT_LEASE_MS),
+        },
         upload_lifetime_ms: options.s3_upload_lifetime,
         http_advertise: http_advertise.transpose()?,
         frontend_threads: options.frontend_threads,
@@ -239,7 +246,7 @@ fn gateways(options: &PeerOptions, token: Option<Token>) -> Result<Vec<Gateway>,
         .map(|listen| http::gateway_with_hosts(listen, insecure, http::Options { token: token.clone() }, hosts));
     let feature = |name: &str| name.parse().map_err(|error| Exit::new(Exit::USAGE, format!("invalid --resp-allow: {error}")));
     let allowed = items(&options.resp_allow).map(feature).collect::<Result<Vec<resp::Feature>, Exit>>()?;
-    let linearizable = options.resp_linearizable.iter().flatten().map(|prefix| prefix.clone().into()).collect();
+    let linearizable = prefixes(&options.resp_linearizable);
     let quorums = resp::Quorums { r: options.resp_r.unwrap_or_default(), w: options.resp_w.unwrap_or_default() };
     let policy = resp::Policy { allowed, linearizable, quorums };
     let discovery = discovery(options)?;
@@ -301,4 +308,8 @@ fn label(flag: &str, text: &str, bytes_max: usize) -> Result<String, Exit> {
 fn dir_name(dir: &Path) -> String {
     let absolute = std::path::absolute(dir).unwrap_or_else(|_| dir.to_path_buf());
     absolute.file_name().map_or_else(|| "peer".to_string(), |name| name.to_string_lossy().into_owned())
+}
+
+fn prefixes(option: &Option<Vec<String>>) -> Vec<Bytes> {
+    option.iter().flatten().map(|prefix| prefix.clone().into()).collect()
 }

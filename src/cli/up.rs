@@ -67,6 +67,9 @@ pub struct Args {
     /// Memory limit per peer, for example 4GiB [default: 1GiB, less under a cgroup limit]
     #[arg(long, value_name = "SIZE", value_parser = parse_memory, help_heading = "Storage")]
     memory: Option<u64>,
+    /// Near the limit of memory or disk, delete the keys with this prefix whose TTL ends soonest. Repeatable; "" for all
+    #[arg(long, value_name = "PREFIX", help_heading = "Storage")]
+    evict: Vec<String>,
     /// How long the data of a replaced large value or an abandoned upload is kept after its last use [default: 2m]
     #[arg(long, value_name = "DURATION", value_parser = parse_lease, help_heading = "Storage")]
     object_lease: Option<u64>,
@@ -241,6 +244,7 @@ impl PeerSpec {
             arguments.push("--no-hedge".to_string());
         }
         arguments.extend(args.http_allowed_hosts.iter().map(|host| format!("--http-allowed-hosts={host}")));
+        arguments.extend(args.evict.iter().map(|prefix| format!("--evict={prefix}")));
         arguments.extend(args.s3_domain.iter().map(|domain| format!("--s3-domain={domain}")));
         arguments.extend(args.resp_master_names.iter().map(|name| format!("--resp-master-names={name}")));
         arguments.extend(args.resp_allow.iter().map(|feature| format!("--resp-allow={feature}")));

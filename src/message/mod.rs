@@ -2,6 +2,7 @@
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
+pub(crate) mod bucket_key;
 mod cardinality;
 mod compat;
 mod etag;

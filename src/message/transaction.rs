@@ -147,6 +147,10 @@ pub enum Mutation {
     Elements(String, Vec<Bytes>, Vec<Bytes>, Expiry),
     /// Like `Add`, for the number or the string of digits at a dotted path of a document. A missing one becomes a string.
     AddToField(String, i64),
+    /// Deletes the key if all of its values have an expiry. The result then has the size of their large objects as its number.
+    /// Only peers may send it.
+    #[doc(hidden)]
+    Evict,
 }
 
 /// When a value expires.
@@ -223,6 +227,11 @@ impl Transaction {
         self.operations.iter().all(|operation| is_restore(operation) && operation.conditions.is_empty())
     }
 
+    /// True if it only evicts keys, none of which depends on another.
+    pub(crate) fn is_eviction(&self) -> bool {
+        self.operations.iter().all(|operation| operation.is_eviction() && operation.conditions.is_empty())
+    }
+
     /// True if only a peer with `PROTOCOL_SNAPSHOTS` can decode it.
     pub(crate) fn uses_snapshots(&self) -> bool {
         self.operations.iter().any(KeyOperation::uses_snapshots)
@@ -283,10 +292,14 @@ impl KeyOperation {
         KeyOperation { wants_value: true, ..self }
     }
 
+    pub(crate) fn is_eviction(&self) -> bool {
+        matches!(self.mutation, Some(Mutation::Evict))
+    }
+
     /// True if the operation may need more space.
     pub(crate) fn adds_data(&self) -> bool {
         let only_removes = matches!(&self.mutation, Some(Mutation::Elements(_, add, ..)) if add.is_empty());
-        !matches!(self.mutation, None | Some(Mutation::Delete(_))) && !only_removes && !is_record_key(&self.key)
+        !matches!(self.mutation, None | Some(Mutation::Delete(_) | Mutation::Evict)) && !only_removes && !is_record_key(&self.key)
     }
 
     /// See [`Transaction::uses_attributes`].
@@ -323,7 +336,7 @@ impl KeyOperation {
             Some(Mutation::Elements(path, add, remove, _)) => {
                 path.len() + add.iter().chain(remove).map(|member| OVERHEAD + member.len()).sum::<usize>()
             }
-            Some(Mutation::Expire(_) | Mutation::Add(_)) | None => 0,
+            Some(Mutation::Expire(_) | Mutation::Add(_) | Mutation::Evict) | None => 0,
         };
         OVERHEAD + self.key.len() + self.path.len() + conditions.sum::<usize>() + mutation
     }

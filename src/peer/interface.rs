@@ -37,6 +37,8 @@ pub struct Origin {
 impl Origin {
     /// The `client` of the object layer, which alone may use internal keys and write manifests.
     pub const OBJECTS_CLIENT: u64 = u64::MAX - 3;
+    /// The `client` of eviction, whose responses never leave the peer.
+    pub(super) const EVICTION_CLIENT: u64 = u64::MAX / 2;
 }
 
 /// An event for the peer to handle.

@@ -8,7 +8,7 @@
 //! it. Replication and read requests are sent immediately.
 //!
 //! Each folder owns the state of one subsystem and imports only folders earlier in this list: `cluster`, `outgoing`, `replica`,
-//! `repair`, `request`, `lock`, `transaction`, `update`, `ring`. Their handlers borrow the shared services through a `Cx` (see
+//! `repair`, `eviction`, `request`, `lock`, `transaction`, `update`, `ring`. Their handlers borrow the shared services through a `Cx` (see
 //! `env`). `Peer` only routes: `dispatch` routes calls, messages and resumed tasks, `members` link and gossip events, and
 //! `reconfigure` ring changes.
 
@@ -20,6 +20,8 @@ mod cluster;
 mod compat;
 mod dispatch;
 mod env;
+mod evict;
+pub(crate) mod eviction;
 pub(crate) mod interface;
 mod lock;
 mod members;
@@ -45,6 +47,7 @@ mod update;
 pub use cluster::handshake::HandshakeVerdict;
 pub use cluster::membership::NodeIdentity;
 pub use compat::*;
+pub(crate) use eviction::EvictionPolicy;
 pub(crate) use interface::{Call, Effect, Event, PeerMessage, Response};
 pub use interface::{Now, Origin};
 pub(crate) use outgoing::DurabilityQueue;
@@ -61,6 +64,7 @@ use bulk::ChunkReads;
 use bytes::Bytes;
 use cluster::Link;
 use env::Env;
+use eviction::Eviction;
 use lock::Locks;
 use repair::Repair;
 use replica::Replica;
@@ -95,6 +99,7 @@ pub struct Peer {
     locks: Locks,
     transactions: Transactions,
     updates: Updates,
+    eviction: Eviction,
     ring: RingControl,
     chunk_reads: ChunkReads,
     /// Those that have yet to be announced.
@@ -129,6 +134,7 @@ impl Peer {
             locks: Locks::new(),
             updates: Updates::default(),
             transactions: Transactions::default(),
+            eviction: Eviction::default(),
             ring: RingControl::new(seed),
             chunk_reads: ChunkReads::default(),
             retired_objects: Vec::new(),
@@ -210,6 +216,7 @@ impl Peer {
             self.run_deferred(now, outbox);
             self.env.cluster.wake_idle_links(now.monotonic_ms, outbox);
         }
+        self.take_eviction_responses(outbox);
         self.ring.release(self.durable_lsn(), outbox);
     }
 
@@ -222,6 +229,7 @@ impl Peer {
             self.release_joint_writes(now, outbox);
         }
 
+        self.advance_eviction(now, outbox);
         self.advance_requests(now, outbox);
         // A write that has just ended may have had a lock for which another waits.
         while self.has_update_answers()
@@ -321,6 +329,7 @@ impl Peer {
             self.locks.next_wake(),
             self.updates.next_wake(),
             self.transactions.next_wake(),
+            self.eviction.next_wake(),
             self.ring.next_wake(),
             self.env.latency.next_wake(),
             store.next_wake(),

@@ -109,7 +109,7 @@ impl Peer {
 pub(super) fn check_access(cluster: &Cluster, from: Origin, call: &Call) -> Result<(), Failure> {
     match call {
         Call::Transaction(_) if from.client == Origin::OBJECTS_CLIENT => check_links_support_objects(cluster),
-        _ if from.client == Origin::OBJECTS_CLIENT => Ok(()),
+        _ if matches!(from.client, Origin::OBJECTS_CLIENT | Origin::EVICTION_CLIENT) => Ok(()),
         _ if let Some(transaction) = call.transaction() => transaction.operations.iter().try_for_each(check_operation),
         Call::Reads(keys) => keys.iter().try_for_each(|key| check_unreserved(key, None)),
         Call::Updates(call) => call.updates.iter().try_for_each(|update| check_unreserved(&update.key, None)),
@@ -131,6 +131,9 @@ fn check_request(request: &Request) -> Result<(), Failure> {
 }
 
 fn check_operation(operation: &KeyOperation) -> Result<(), Failure> {
+    if operation.is_eviction() {
+        return Err(Failure::new(FailureKind::BadRequest, "only peers evict keys; delete the key instead"));
+    }
     if let Some(Mutation::Restore(packed, _)) = &operation.mutation {
         check_no_manifest(packed)?;
     }

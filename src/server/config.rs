@@ -6,6 +6,7 @@ use crate::limits::{FRONTEND_THREADS_MAX, OBJECT_LEASE_MS, OBJECT_LEASE_MS_MAX, 
 use crate::membership::Snapshot;
 use crate::message::SyncMode;
 use crate::object::Settings;
+use crate::peer::EvictionPolicy;
 use crate::ring::{Change, MemberId};
 use crate::transport::{FrontendTls, ServerTls};
 use crate::vclock::Generation;
@@ -84,6 +85,7 @@ pub struct ServeOptions {
     pub frontend_threads: Option<u8>,
     /// The bytes per second that a busy peer pulls from others.
     pub(crate) repair_rate: Option<NonZeroU64>,
+    pub(crate) eviction: EvictionPolicy,
     /// For experiments: how long the frames on links from other zones are held back.
     pub(crate) zone_delay: Option<Duration>,
     pub(crate) replace_in: Option<Snapshot>,

@@ -104,6 +104,8 @@ pub struct Usage {
     pub keys: u64,
     /// How many of `keys` have an expiry time.
     pub expiring_keys: u64,
+    /// See `Peer::evicted_keys`.
+    pub(crate) evicted_keys: Option<u64>,
 }
 
 /// A frontend's name, listen address and server function.

@@ -243,6 +243,7 @@ fn open_peer(config: &Config, options: &ServeOptions, address: String) -> Result
     let clock = Clock::start();
     let mut peer = Peer::new(store, PeerConfig { name, address, zone, weight, hedges: config.hedges }, rand::random(), clock.now());
     peer.set_repair_rate(options.repair_rate);
+    peer.set_eviction_policy(options.eviction.clone());
     if peer.is_removed() {
         let reason = format!(
             "the peer in {} has left or was removed from its cluster, and serves nothing; to add it again, start it with an empty \

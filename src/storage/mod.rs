@@ -72,6 +72,7 @@ pub use recovery::rebuild::{REFUSED_FILE, replace, replace_in, store_refusal};
 pub use recovery::scan::Recovered;
 pub(crate) use store::collections::Slice;
 pub use store::collections::{Part, Work};
+pub(crate) use store::eviction::Excess;
 pub use store::exchange::clock_digest;
 pub use store::hints::{HintBacklog, LostHint, PendingHint};
 pub use store::jobs::{DiskEvent, ReadFailure};

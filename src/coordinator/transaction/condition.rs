@@ -141,6 +141,7 @@ impl Current {
                 number = Some(joined.len() as i64);
                 (Intent::put(&self.with_content_type(joined.into())), Expiry::Keep)
             }
+            Mutation::Evict => return Err(bad_request("an eviction cannot have conditions or other operations")),
             Mutation::Restore(..) => unreachable!("the evaluator handles restores"),
             Mutation::Add(amount) => {
                 let before = self.integer().ok_or_else(|| bad_request("value is not an integer or out of range"))?;

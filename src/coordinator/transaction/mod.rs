@@ -2,6 +2,7 @@
 
 mod condition;
 mod dry_run;
+mod evict;
 mod keys;
 mod restore;
 
@@ -114,6 +115,9 @@ impl<'a> Evaluator<'a> {
 
     /// Evaluates a transaction. Its reply, even a failure, holds only if the deltas are chosen. Its receipts list no acks yet.
     pub fn run(&mut self, transaction: &Transaction) -> TransactionReply {
+        if transaction.is_eviction() {
+            return self.evict(transaction);
+        }
         self.detail = transaction.detail;
 
         let mut entries: SmallVec<[(&Bytes, Entry); 1]> = SmallVec::new();

@@ -7,7 +7,7 @@ use crate::limits;
 use crate::message::{Reply, Request};
 use crate::ops::redis::glob::{Pattern, PatternTooLong};
 use crate::ops::redis::{self, Args, CommandResult, Quorums, Response, syntax_error};
-use crate::server::LocalClient;
+use crate::server::{LocalClient, Usage};
 use crate::system::wall_ms;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -43,7 +43,7 @@ pub(super) fn time() -> Response {
 /// `INFO [section …]`, on a connection with these quorums.
 pub(super) async fn info(client: LocalClient, shared: Arc<Shared>, quorums: Quorums, args: Args) -> CommandResult {
     let (Reply::Status(status), Some(usage)) = (client.call(Request::Status).await, client.usage().await) else {
-        return Err(Response::error("UNAVAILABLE this peer is stopping; try another peer"));
+        return Err(stopping());
     };
     let member = &status.member;
     let (_, port) = shared.address.rsplit_once(':').unwrap_or_default();
@@ -87,7 +87,7 @@ pub(super) async fn info(client: LocalClient, shared: Arc<Shared>, quorums: Quor
             ("used_memory_human", format!("{:.2}M", usage.resident_bytes as f64 / f64::from(1 << 20))),
             ("used_memory_rss", usage.resident_bytes.to_string()),
             ("maxmemory", member.memory_bytes_max.to_string()),
-            ("maxmemory_policy", "noeviction".into()),
+            ("maxmemory_policy", eviction_policy(&usage)),
             ("used_memory_buffers", shared.buffered_bytes().to_string()),
             ("used_memory_keys", member.trie_bytes.to_string()),
         ],
@@ -99,6 +99,7 @@ pub(super) async fn info(client: LocalClient, shared: Arc<Shared>, quorums: Quor
             ("total_connections_received", stats.connections.load(Relaxed).to_string()),
             ("total_commands_processed", stats.commands.load(Relaxed).to_string()),
             ("total_error_replies", stats.errors.load(Relaxed).to_string()),
+            ("evicted_keys", usage.evicted_keys.unwrap_or(0).to_string()),
             ("conflicts_resolved", shared.commands.resolved.load(Relaxed).to_string()),
             ("conflicts_hidden_siblings", shared.commands.hidden.load(Relaxed).to_string()),
         ],
@@ -117,19 +118,29 @@ pub(super) async fn info(client: LocalClient, shared: Arc<Shared>, quorums: Quor
     Ok(Response::Text(out))
 }
 
+fn stopping() -> Response {
+    Response::error("UNAVAILABLE this peer is stopping; try another peer")
+}
+
+/// Redis's name for it.
+fn eviction_policy(usage: &Usage) -> String {
+    if usage.evicted_keys.is_some() { "volatile-ttl" } else { "noeviction" }.into()
+}
+
 /// `CONFIG GET pattern …`.
-pub(super) fn config(shared: &Shared, args: &Args) -> CommandResult {
+pub(super) async fn config(client: LocalClient, shared: Arc<Shared>, args: Args) -> CommandResult {
     let [_, subcommand, patterns @ ..] = &args[..] else { return Err(syntax_error()) };
     if !subcommand.eq_ignore_ascii_case(b"GET") || patterns.is_empty() {
         return Err(Response::error("ERR only CONFIG GET is supported: options are set at startup, see `henge serve --help`"));
     }
+    let usage = client.usage().await.ok_or_else(stopping)?;
     let options: [(&'static str, String); 11] = [
         ("appendonly", "yes".into()),
         ("bind", shared.address.rsplit_once(':').map(|(host, _)| host.to_owned()).unwrap_or_default()),
         ("databases", "1".into()),
         ("maxclients", shared.connections_max.to_string()),
         ("maxmemory", "0".into()),
-        ("maxmemory-policy", "noeviction".into()),
+        ("maxmemory-policy", eviction_policy(&usage)),
         ("port", shared.address.rsplit_once(':').map(|(_, port)| port.to_owned()).unwrap_or_default()),
         ("proto-max-bulk-len", limits::RESP_COMMAND_BYTES_MAX.to_string()),
         ("save", String::new()),

@@ -64,7 +64,10 @@ impl Connection for Session {
             Local::Auth => self.auth(&args),
             Local::Client => self.client(&args),
             Local::Command => server_info::commands(&args),
-            Local::Config => server_info::config(&self.thread.shared, &args),
+            Local::Config => {
+                let config = server_info::config(self.local_client().clone(), self.thread.shared.clone(), args);
+                return Step::Async(Box::pin(config), KeyAccess::Nothing);
+            }
             Local::Echo => Ok(Response::Bulk(args[1].clone())),
             Local::Hello => self.hello(&args),
             Local::Info => {

@@ -37,6 +37,7 @@ pub(super) use drain::DRAIN_NOTICE;
 
 use super::Now;
 use super::env::Cx;
+use super::eviction::EvictionPolicy;
 use super::replica::Replica;
 use crate::coordinator::{CounterCompaction, DedupTable};
 use crate::hedging::Budget;
@@ -67,6 +68,7 @@ pub(super) struct Requests {
     dedup: DedupTable,
     counter_compaction: CounterCompaction,
     pub hashes: PartitionHashes,
+    pub eviction_policy: EvictionPolicy,
     batched_reads: BatchedReads,
     waiting_reads: WaitingReads,
     /// Random salt, drawn per batch, that selects the replicas its reads query.
@@ -108,6 +110,7 @@ impl Requests {
             dedup,
             counter_compaction: CounterCompaction::with_seed(seed),
             hashes: PartitionHashes::default(),
+            eviction_policy: EvictionPolicy::default(),
             batched_reads: BatchedReads::default(),
             waiting_reads: WaitingReads::default(),
             batch_salt: 0,

@@ -371,7 +371,10 @@ impl Requests {
 
             let mut has_object = entry.live().iter().any(|version| Manifest::stored_in(version).is_some());
             mutant!(ExpireRevives, has_object = false);
-            if has_object {
+            // An eviction that has already read the key would delete it in spite of a plain write.
+            let mut leaves_cache = pending.expiry_ms == 0 && cx.cluster.has_lives() && self.eviction_policy.covers(key);
+            mutant!(PersistRacesEviction, leaves_cache = false);
+            if has_object || leaves_cache {
                 return Err(NotPrepared::NeedsTransaction);
             }
 

@@ -34,12 +34,12 @@ pub(super) fn validate(
     }
 
     let partition = requests.admit_key(cluster, replica, &first.key, LookupHint::default())?;
-    let is_bulk_restore = transaction.is_bulk_restore();
+    let is_bulk = transaction.is_bulk_restore() || transaction.is_eviction();
     for other in others {
         let is_same_partition = requests.admit_key(cluster, replica, &other.key, LookupHint::default())? == partition;
         let is_related =
             routing_key(&other.key) == routing_key(&first.key) || is_record_key(&other.key) || is_record_key(&first.key);
-        if !(is_same_partition && (is_related || is_bulk_restore)) {
+        if !(is_same_partition && (is_related || is_bulk)) {
             return Err(Failure::new(
                 FailureKind::BadRequest,
                 "the keys of a transaction must share a hash tag, as {user:1}:a and {user:1}:b do",

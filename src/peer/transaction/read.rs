@@ -25,6 +25,8 @@ pub(super) struct QuorumRead {
     /// The keys that fitted into every response, in request order, each with its live dots at the local replica. `None`
     /// until the local replica has responded.
     merged: Option<Vec<(MergedKey, DotSet)>>,
+    /// False if the calls only evict.
+    writes_back: bool,
     votes: Votes,
     refusals: BTreeMap<MemberId, String>,
 }
@@ -43,7 +45,8 @@ impl QuorumRead {
 
         let adds_data = calls.iter().any(|call| call.transaction.adds_data());
         let request = ReadRequest { partition: partition.0, id, ballot, keys, adds_data };
-        QuorumRead { request, selections, merged: None, votes: Votes::default(), refusals: BTreeMap::new() }
+        let writes_back = !calls.iter().all(|call| call.transaction.is_eviction());
+        QuorumRead { request, selections, merged: None, writes_back, votes: Votes::default(), refusals: BTreeMap::new() }
     }
 
     /// Sends the request to the replicas that have yet to respond.
@@ -136,8 +139,9 @@ impl QuorumRead {
     /// majority cannot store would block the partition.
     pub fn restart_for_write_back(&mut self, cx: &mut Cx<'_>) -> bool {
         let mut keys = self.merged.iter().flatten().zip(&self.request.keys).filter(|(_, (key, _))| !is_record_key(key));
-        let restarts =
-            !self.request.adds_data && keys.any(|((merged, _), _)| merged.is_divergent && !merged.entry.live().is_empty());
+        let restarts = self.writes_back
+            && !self.request.adds_data
+            && keys.any(|((merged, _), _)| merged.is_divergent && !merged.entry.live().is_empty());
 
         if restarts {
             self.request.adds_data = true;

@@ -128,6 +128,7 @@ pub(in crate::server) fn render(
     transactions(&mut scrape, peer.transaction_stats());
     let help = "Redis writes that ran without the lock of their key's first owner, and may have merged with others";
     scrape.counter("resp_unordered_commands", help, peer.unordered_commands());
+    scrape.counter("evicted_keys", "Keys that this peer has evicted to make room", peer.evicted_keys().unwrap_or(0));
     objects(&mut scrape, object_usage, queues);
     contents(&mut scrape, &status);
     on_disk(&mut scrape, peer.store());

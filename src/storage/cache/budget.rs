@@ -19,6 +19,8 @@ pub(in crate::storage) struct Budget {
     pinned: usize,
     /// The part of that which explicit contexts take.
     contexts: usize,
+    /// The part that is free slots of the tries.
+    gaps: usize,
     /// Cache limit that keeps the process's resident size within the budget.
     cache_bytes_fit: usize,
     /// The value of `Log::appended_bytes` at which the next accounting pass is due.
@@ -45,6 +47,7 @@ impl Budget {
             cache_bytes_max,
             pinned: 0,
             contexts: 0,
+            gaps: 0,
             cache_bytes_fit: usize::MAX,
             accounting_at: 0,
             largest_partition: 0,
@@ -76,6 +79,16 @@ impl Budget {
         available.min(self.bytes_max / HINT_SHARE)
     }
 
+    /// The memory that eviction should free. Gaps and contexts are what deletes leave behind for a while, so they do not count.
+    pub fn excess_bytes(&self) -> usize {
+        (self.pinned - self.contexts - self.gaps).saturating_sub(self.pinned_max() - self.bytes_max / EVICTION_SHARE)
+    }
+
+    /// True if half of the headroom that eviction keeps is in use.
+    pub fn is_nearly_short(&self) -> bool {
+        self.is_short() || self.free_bytes() < self.bytes_max / EVICTION_SHARE / 2
+    }
+
     pub fn is_half_full(&self) -> bool {
         self.pinned > self.pinned_max() / 2
     }
@@ -96,6 +109,10 @@ impl Budget {
 
     pub fn set_bytes_max(&mut self, bytes_max: usize) {
         self.bytes_max = bytes_max;
+        self.invalidate();
+    }
+
+    pub fn invalidate(&mut self) {
         self.accounting_at = 0;
     }
 
@@ -104,9 +121,10 @@ impl Budget {
     }
 
     /// Records the result of an accounting pass and schedules the next.
-    pub fn account(&mut self, pinned: usize, contexts: usize, largest_partition: usize, appended_bytes: u64) {
+    pub fn account(&mut self, pinned: usize, contexts: usize, gaps: usize, largest_partition: usize, appended_bytes: u64) {
         self.pinned = pinned;
         self.contexts = contexts;
+        self.gaps = gaps;
         self.largest_partition = largest_partition;
         self.accounting_at = appended_bytes + (self.bytes_max / ACCOUNTING_SHARE) as u64;
     }
@@ -146,6 +164,8 @@ const TAIL_BYTES_MAX: usize = 64 << 20;
 const PENDING_SHARE: usize = 8;
 /// 1/n of the budget is headroom for data from other peers once clients' new keys are rejected.
 const REPAIR_SHARE: usize = 16;
+/// Eviction keeps 1/n of the budget for new keys. That also leaves some for hints.
+const EVICTION_SHARE: usize = 8;
 /// Hints take at most 1/n of the budget.
 const HINT_SHARE: usize = 8;
 /// Hints leave 1/n of the budget for new keys.

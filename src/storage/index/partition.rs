@@ -206,11 +206,17 @@ impl Partition {
     /// with the same times.
     pub fn walk_snapshot_expiries(&mut self, walk: &mut KeyWalk, budget: &mut usize, mut visit: impl FnMut(&[u8], Expiry)) -> bool {
         let Some(former) = &self.former_expiries else { return true };
-        let is_done = walk.advance_expiring(&mut self.trie, u64::MAX, budget, |key, expiry| {
-            if !former.contains_key(key) {
-                visit(key, expiry);
-            }
-        });
+        let is_done = walk.advance_expiring(
+            &mut self.trie,
+            u64::MAX,
+            |_| true,
+            budget,
+            |key, expiry| {
+                if !former.contains_key(key) {
+                    visit(key, expiry);
+                }
+            },
+        );
 
         for (key, expiry) in self.former_expiries.take_if(|_| is_done).unwrap_or_default() {
             if let Some(expiry) = expiry {

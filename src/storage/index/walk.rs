@@ -29,15 +29,16 @@ impl KeyWalk {
         false
     }
 
-    /// Like `advance`, but visits only the keys whose first expiry is at most `by_ms`.
+    /// Like `advance`, but visits only the keys whose first expiry is at most `by_ms`; see [`Trie::search_expiring`].
     pub(in crate::storage) fn advance_expiring(
         &mut self,
         trie: &mut Trie,
         by_ms: u64,
+        is_wanted: impl Fn(&[u8]) -> bool,
         budget: &mut usize,
         mut visit: impl FnMut(&[u8], Expiry),
     ) -> bool {
-        trie.search_expiring(self.after.clone().as_deref(), by_ms, budget, |key, expiry| {
+        trie.search_expiring(self.after.clone().as_deref(), by_ms, is_wanted, budget, |key, expiry| {
             key.clone_into(self.after.get_or_insert_default());
             visit(key, expiry);
             ControlFlow::Continue(())

@@ -6,7 +6,7 @@ use crate::storage::index::walk::KeyWalk;
 
 /// A trie is defragmented once that would free 1/n of it, so each removal pays for visiting n keys.
 const RECLAIMABLE_SHARE: usize = 8;
-/// Replaces that while new keys are refused.
+/// Replaces that while new keys are refused, or soon will be.
 const RECLAIMABLE_SHARE_WHEN_SHORT: usize = 64;
 /// Moving a key counts as this many keys of a step's budget.
 const KEY_COST: usize = 4;

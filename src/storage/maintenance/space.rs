@@ -22,6 +22,8 @@ pub(in crate::storage) struct DiskSpace {
     is_low: bool,
     /// Free bytes above the reserve at the last measurement, if the disk reports them.
     available: Option<u64>,
+    /// Those plus the size of all segments at that time.
+    capacity: Option<u64>,
     /// Forces a measurement.
     is_due: bool,
     is_measuring: bool,
@@ -36,6 +38,7 @@ impl Default for DiskSpace {
         DiskSpace {
             is_low: false,
             available: None,
+            capacity: None,
             is_due: true,
             is_measuring: false,
             next_ms: 0,
@@ -71,13 +74,19 @@ impl DiskSpace {
         self.is_due = true;
     }
 
-    /// Handles a measurement of `free` bytes.
-    pub fn on_measured(&mut self, free: u64, reserved: u64, segment_bytes: u64) {
+    /// Handles a measurement of `free` bytes, beside `used` bytes of segments.
+    pub fn on_measured(&mut self, free: u64, used: u64, reserved: u64, segment_bytes: u64) {
         // Hysteresis: leaving the full state requires space for one more log segment.
         let more = if self.is_low { segment_bytes } else { 0 };
         self.is_measuring = false;
         self.is_low = free < reserved + more;
         self.available = (free != u64::MAX).then(|| free.saturating_sub(reserved));
+        self.capacity = (free != u64::MAX).then(|| free.saturating_add(used).saturating_sub(reserved));
+    }
+
+    /// The size of all segments at which the disk counts as full, if known.
+    pub fn capacity(&self) -> Option<u64> {
+        self.capacity
     }
 
     /// Bytes that can be written before the disk counts as full, if known.

@@ -67,17 +67,23 @@ impl Store {
     ) -> (Vec<Bytes>, bool) {
         let mut keys = Vec::new();
         let trie = self.index.partition_mut(partition).trie_mut();
-        let is_done = walk.advance_expiring(trie, by_ms, budget, |key, _| keys.push(Bytes::copy_from_slice(key)));
+        let is_done = walk.advance_expiring(trie, by_ms, |_| true, budget, |key, _| keys.push(Bytes::copy_from_slice(key)));
         (keys, is_done)
     }
 
     /// Whether any key of a loaded partition is due at `by_ms`. `None` if the budget runs out first; another call then continues.
     pub(crate) fn has_due_key(&mut self, partition: PartitionId, by_ms: u64, budget: &mut usize) -> Option<bool> {
         let mut is_found = false;
-        let is_done = self.index.partition_mut(partition).trie_mut().search_expiring(None, by_ms, budget, |_, _| {
-            is_found = true;
-            ControlFlow::Break(())
-        });
+        let is_done = self.index.partition_mut(partition).trie_mut().search_expiring(
+            None,
+            by_ms,
+            |_| true,
+            budget,
+            |_, _| {
+                is_found = true;
+                ControlFlow::Break(())
+            },
+        );
         (is_found || is_done).then_some(is_found)
     }
 

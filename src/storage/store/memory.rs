@@ -5,6 +5,7 @@ use crate::limits::COLLECTION_CACHE_BYTES_MAX;
 use crate::ring::PartitionId;
 use crate::storage::cache::budget::Memory;
 use crate::storage::index::partition::Partition;
+use crate::storage::trie::Trie;
 
 /// Up to 1/n of the record cache's memory goes to collections.
 const COLLECTION_SHARE: usize = 2;
@@ -20,6 +21,11 @@ impl Store {
         self.budget.is_accounting_due(self.log.appended_bytes())
     }
 
+    /// Makes an accounting pass due.
+    pub(crate) fn request_memory_accounting(&mut self) {
+        self.budget.invalidate();
+    }
+
     /// Recomputes memory usage and gives the remainder to the cache. `external_bytes` is the process's usage outside the store, in
     /// bytes.
     pub fn account_memory(&mut self, external_bytes: usize) {
@@ -30,9 +36,10 @@ impl Store {
         let waiting = self.log.buffer_bytes() + self.unsynced.bytes();
         let pinned = index + waiting + self.checkpoints.dedup_log().bytes() + external_bytes;
         let contexts = self.index.partitions().iter().map(Partition::context_bytes).sum();
-        self.budget.account(pinned, contexts, largest, self.log.appended_bytes());
+        let gaps = self.index.partitions().iter().filter_map(Partition::loaded).map(Trie::reclaimable_bytes).sum();
+        self.budget.account(pinned, contexts, gaps, largest, self.log.appended_bytes());
 
-        if self.steps.defragmenter.plan(&self.index, self.budget.is_short()) {
+        if self.steps.defragmenter.plan(&self.index, self.budget.is_nearly_short()) {
             self.is_idle = false;
         }
 

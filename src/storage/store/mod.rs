@@ -2,6 +2,7 @@
 //! for. See [`read`] for the read path.
 
 pub(super) mod collections;
+pub(super) mod eviction;
 pub(super) mod exchange;
 pub(super) mod expiry;
 pub(super) mod hints;

@@ -65,7 +65,7 @@ impl Store {
     /// Handles a measurement of `free` bytes.
     pub(in crate::storage) fn on_space_measured(&mut self, free: u64) {
         let was_full = self.is_full();
-        self.space.on_measured(free, self.reserved_bytes(), self.segment_bytes());
+        self.space.on_measured(free, self.log_bytes(), self.reserved_bytes(), self.segment_bytes());
         if !self.has_space_to_write_back(0) {
             self.write_back(|_| true);
         }

@@ -145,10 +145,12 @@ impl Trie {
     /// Visits in order the keys beyond `after` whose first expiry is at most `by_ms`. Returns true if it has visited all.
     ///
     /// Each key costs one of `budget`, and so does each node that has no such key. A later search skips that node.
+    /// `is_wanted` gets prefixes of keys, and can rule out all keys that have one.
     pub(in crate::storage) fn search_expiring(
         &mut self,
         after: Option<&[u8]>,
         by_ms: u64,
+        is_wanted: impl Fn(&[u8]) -> bool,
         budget: &mut usize,
         mut visit: impl FnMut(&[u8], Expiry) -> ControlFlow<()>,
     ) -> bool {
@@ -166,6 +168,9 @@ impl Trie {
                     key.truncate(key_bytes);
                     key.extend(edge);
                     self.slabs.label_append(handle, 0, &mut key);
+                    if !is_wanted(&key) {
+                        continue;
+                    }
 
                     let is_beyond = after.is_none_or(|after| key[..] > *after);
                     if handle.kind().is_inner() {

@@ -420,7 +420,7 @@ fn search(trie: &mut Trie, by_ms: u64, budget: usize) -> (Vec<(Vec<u8>, Expiry)>
     let mut walk = KeyWalk::default();
     let mut found = Vec::new();
     let mut steps = 1;
-    while !walk.advance_expiring(trie, by_ms, &mut { budget }, |key, expiry| found.push((key.to_vec(), expiry))) {
+    while !walk.advance_expiring(trie, by_ms, |_| true, &mut { budget }, |key, expiry| found.push((key.to_vec(), expiry))) {
         steps += 1;
     }
     (found, steps)

@@ -1,5 +1,6 @@
 use super::*;
 use crate::message::FailureKind;
+use crate::peer::EvictionPolicy;
 use crate::storage::StoreBounds;
 
 const MEMORY_BYTES: usize = 128 << 20;
@@ -113,4 +114,32 @@ fn cache_shrinks_under_memory_pressure() {
     peer.set_resident_memory(MEMORY_BYTES);
     assert!(peer.store().memory().cached < 3_000, "resident memory exceeds the peer's own accounting");
     assert_eq!(cluster.found(0, "k3").value, json(&format!("\"{}\"", "x".repeat(1_000))), "read from the disk");
+}
+
+#[test]
+fn eviction_frees_the_excess_with_the_keys_that_expire_soonest() {
+    const KEYS: u64 = 4_000;
+    let mut cluster = TestCluster::upgraded(3);
+    let key = |rank: u64| format!("cache:{}", rank.wrapping_mul(2_654_435_761) % 1_000_003);
+    for rank in (0..KEYS).map(|number| number * 7 % KEYS) {
+        written(cluster.request(0, put_with_ttl(&key(rank), "1", (rank + 1) * 1_000_000)));
+    }
+    for other in ["cache", "other"] {
+        written(cluster.request(0, expiring_put(other)));
+    }
+
+    cluster.peer_mut(1).set_eviction_policy(EvictionPolicy { prefixes: vec!["cache:".into()], ..EvictionPolicy::default() });
+    cluster.limit_memory(1, 0);
+    cluster.wait(2_000);
+    assert_eq!(cluster.peer(1).evicted_keys(), Some(0));
+
+    let store = cluster.peer(1).store();
+    cluster.limit_memory(1, MEMORY_BYTES / 16 * 11 - store.memory().held + store.trie_bytes() / 5);
+    cluster.wait(5_000);
+    let evicted = cluster.peer(1).evicted_keys().unwrap();
+    assert!((KEYS / 8..KEYS * 3 / 4).contains(&evicted), "{evicted}");
+    assert_eq!([0, 1, 2].map(|node| cluster.peer(node).store().keys()), [KEYS + 2 - evicted; 3]);
+    for rank in 0..KEYS {
+        assert_eq!(matches!(cluster.get(2, &key(rank)), Reply::Missing(_)), rank < evicted, "{rank} of {evicted}");
+    }
 }

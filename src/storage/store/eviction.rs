@@ -1,0 +1,76 @@
+//! Tells how much a cache should shrink, and finds its keys.
+
+use super::Store;
+use crate::ring::PartitionId;
+use crate::storage::index::partition::Partition;
+use crate::storage::index::walk::KeyWalk;
+
+/// The segments that hold no live data yet: the active one, the next, and two spares.
+const SPARE_SEGMENTS: u64 = 4;
+/// Eviction leaves 1/n of the remaining space to garbage. With less, compaction would copy much to gain little.
+const GARBAGE_SHARE: u64 = 4;
+/// Each round frees 1/n of the keys or bytes beyond the excess, so that its transactions are large.
+const ROUND_SHARE: u64 = 64;
+
+/// What one round of eviction should free.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Excess {
+    /// An estimate from the average key.
+    pub keys: u64,
+    /// If only the disk is short: the size of records that suffices even with fewer keys.
+    pub record_bytes: Option<u64>,
+}
+
+impl Store {
+    /// `None` while memory and disk have enough room. `pending_bytes` of the live records are about to be deleted.
+    #[inline]
+    pub(crate) fn excess(&self, pending_bytes: u64) -> Option<Excess> {
+        let live_bytes = self.index.live_bytes().saturating_sub(pending_bytes);
+        let disk_bytes = live_bytes.saturating_sub(self.cache_disk_bytes());
+        let memory_bytes = self.budget.excess_bytes() as u64;
+        if disk_bytes == 0 && memory_bytes == 0 {
+            return None;
+        }
+
+        let keys = self.keys().max(1);
+        let index_bytes = self.index.partitions().iter().map(Partition::bytes).sum::<usize>() as u64;
+        let keys_for = |excess: u64, total: u64| excess.div_ceil((total / keys).max(1));
+        Some(Excess {
+            keys: keys_for(memory_bytes, index_bytes).max(keys_for(disk_bytes, live_bytes)) + self.expiring_keys() / ROUND_SHARE,
+            record_bytes: (memory_bytes == 0).then_some(disk_bytes + live_bytes / ROUND_SHARE),
+        })
+    }
+
+    /// The size of the live records above which keys are evicted.
+    #[inline]
+    fn cache_disk_bytes(&self) -> u64 {
+        let Some(capacity) = self.space.capacity() else { return u64::MAX };
+        let usable = capacity - (SPARE_SEGMENTS * self.log.segment_bytes_max()).min(capacity / 2);
+        usable - usable / GARBAGE_SHARE
+    }
+
+    /// Visits the next keys of a loaded partition that expire whole by `by_ms`, with that time. Returns true after the last.
+    /// `is_wanted` gets prefixes of keys, and can rule out all keys that have one.
+    pub(crate) fn walk_expiring(
+        &mut self,
+        partition: PartitionId,
+        walk: &mut KeyWalk,
+        by_ms: u64,
+        is_wanted: impl Fn(&[u8]) -> bool,
+        budget: &mut usize,
+        mut visit: impl FnMut(&[u8], u64),
+    ) -> bool {
+        walk.advance_expiring(self.index.partition_mut(partition).trie_mut(), by_ms, is_wanted, budget, |key, expiry| {
+            // A deadline without values has the time 1.
+            if (2..=by_ms).contains(&expiry.hidden_ms) {
+                visit(key, expiry.hidden_ms);
+            }
+        })
+    }
+
+    /// The approximate size of a key's record, if the key still expires at this time.
+    pub(crate) fn size_if_expiring(&self, partition: PartitionId, key: &[u8], expiry_ms: u64) -> Option<u64> {
+        self.index.expiry(partition, key).filter(|expiry| expiry.hidden_ms == expiry_ms)?;
+        Some(self.index.location(partition, key)?.bytes_max() as u64)
+    }
+}

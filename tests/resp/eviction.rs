@@ -1,0 +1,28 @@
+//! A cache that outgrows the memory of its peers.
+
+use super::{assert_replies, info_number};
+use crate::harness::{Cluster, Frontend, assert_contains};
+use crate::resp_client::Redis;
+
+#[tokio::test]
+async fn a_cache_takes_more_than_fits_and_loses_only_its_oldest_keys() {
+    let flags = ["--memory", "128MiB", "--sync", "never", "--evict", "cache:", "--resp-linearizable", "cache:lock"];
+    let cluster = Cluster::new("resp-eviction", 1).serving(&[Frontend::Resp]).flags(&flags).form().await;
+    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
+    for command in ["SET cache:a v", "SET cache:b v EX 900", "SET cache:lock v EX 900", "SET session v EX 900"] {
+        assert_eq!(redis.call(command).await, "+OK");
+    }
+    assert_eq!(redis.call("PERSIST cache:b").await, ":1");
+
+    const KEYS: u64 = 36_000;
+    let key = |number| format!("cache:{number}:{}", "x".repeat(4_000));
+    for number in 0..KEYS {
+        assert_eq!(redis.call(&format!("SET {} v EX {}", key(number), 1_000 + number)).await, "+OK", "key {number}");
+    }
+
+    assert_replies(&mut redis, &[("EXISTS cache:a cache:b cache:lock session", ":4"), ("INCR new", ":1")]).await;
+    assert_eq!(redis.call(&format!("EXISTS {}", key(0))).await, ":0");
+    assert_eq!(redis.call(&format!("EXISTS {}", key(KEYS - 1_000))).await, ":1");
+    assert!(info_number(&mut redis, "evicted_keys").await > KEYS / 3);
+    assert_contains(&redis.call("CONFIG GET maxmemory-policy").await, &["volatile-ttl"]);
+}
