@@ -32,7 +32,7 @@ pub(in crate::peer) struct ExpirySweep {
     cursor: Option<Cursor>,
     /// Expired keys that are waiting for a disk read.
     reading: Vec<(PartitionId, Bytes)>,
-    /// Partitions whose expired keys need pulls that have yet to be requested.
+    /// Partitions that need pulls to free memory, until those have been requested.
     pub lagging: BTreeSet<PartitionId>,
     /// The partitions with overdue keys that wait for pulls, and since when (monotonic milliseconds).
     blocked: BTreeMap<PartitionId, u64>,

@@ -35,6 +35,7 @@ impl Replica {
             // A hint in a corrupt range may have been delivered in the meantime.
             self.store.log_repaired_ranges();
             self.account_memory(dedup_bytes);
+            self.expiry.lagging.extend(self.store.partitions_with_costly_contexts());
         }
 
         let is_idle = !self.has_waiting() && !is_repairing;

@@ -84,6 +84,12 @@ impl Store {
         self.budget.is_short()
     }
 
+    /// While memory is scarce, the partitions in which a pull would free explicit contexts.
+    pub(crate) fn partitions_with_costly_contexts(&self) -> impl Iterator<Item = PartitionId> {
+        let partitions = if self.budget.is_nearly_short() && !self.budget.is_exhausted() { self.index.partitions() } else { &[] };
+        partitions.iter().zip(0..).filter(|(state, _)| !state.contexts().is_empty()).map(|(_, id)| PartitionId(id))
+    }
+
     /// True if less than half of the memory for keys is left.
     pub(crate) fn is_memory_half_full(&self) -> bool {
         self.budget.is_half_full()
