@@ -24,6 +24,15 @@ enum Command {
     Seeds(SeedCommand),
     /// Tests recovery of a small WAL after every possible power cut, I/O error and bit flip.
     Crash(CrashArguments),
+    /// Forms a large cluster, which serves clients while it loses a peer and takes a new one.
+    Large {
+        /// Cluster size.
+        #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u16).range(5..=250))]
+        peers: u16,
+        /// Seed.
+        #[arg(long, default_value_t = 0)]
+        seed: u64,
+    },
     /// Measures gossip bandwidth, failure detection time and false positives.
     Gossip {
         /// Cluster sizes.
@@ -80,6 +89,14 @@ fn main() -> ExitCode {
         Command::Fuzz(arguments) => fuzz::execute(arguments),
         Command::Chaos(arguments) => chaos::chaos(arguments),
         Command::Soak(arguments) => chaos::soak(arguments),
+        Command::Large { peers, seed } => {
+            let violations = sim::scenarios::large_cluster(seed, peers.into());
+            println!("{peers} peers: {} violations", violations.len());
+            for violation in &violations {
+                println!("{violation}");
+            }
+            if violations.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+        }
         Command::Gossip { peers, deaths, peer_hours, seed } => {
             print_table(&sim::gossip::Experiment { sizes: peers, deaths, peer_hours }, seed);
             ExitCode::SUCCESS

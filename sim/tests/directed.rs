@@ -2,7 +2,8 @@
 
 use sim::idioms::SKEWS_MS;
 use sim::scenarios::{
-    bucket_reaches_one_owner, everyday_idioms, first_zone_is_lost, full_disk, large_string, large_string_races, splits_with_skew,
+    bucket_reaches_one_owner, everyday_idioms, eviction_under_faults, first_zone_is_lost, full_disk, large_cluster, large_string,
+    large_string_races, splits_with_skew,
 };
 
 #[test]
@@ -44,4 +45,16 @@ fn deletes_and_expiries_hold_across_a_cut_with_clocks_a_minute_apart() {
     for offset_ms in [-59_000, -5_000, 5_000, 59_000] {
         assert_eq!(splits_with_skew(0, offset_ms), [], "the cut-off peer is {offset_ms} ms ahead");
     }
+}
+
+#[test]
+fn eviction_spares_every_acknowledged_persist_under_faults() {
+    for seed in 0..20 {
+        assert_eq!(eviction_under_faults(seed), [], "seed {seed}");
+    }
+}
+
+#[test]
+fn thirty_peers_form_serve_lose_a_peer_and_take_a_new_one() {
+    assert_eq!(large_cluster(0, 30), []);
 }

@@ -17,7 +17,7 @@ use henge::ring::{Founder, MemberId};
 use henge::storage::{
     CheckError, Disk, DiskDone, DiskJob, Finding, LogWrite, OpenFiles, OpenOptions, Store, StoreOptions, check, execute,
 };
-use henge::unstable::{Effect, Event};
+use henge::unstable::{Effect, Event, EvictionPolicy};
 use henge::vclock::{Actor, Generation};
 use requests::{PeerRequest, PendingRequests};
 use std::collections::BTreeMap;
@@ -153,6 +153,8 @@ pub struct Node {
     pub(crate) hides_faults: bool,
     /// Added to each disk job (microseconds). Used only by directed runs.
     pub(crate) disk_delay: u64,
+    /// The policy of its next processes.
+    pub eviction: EvictionPolicy,
     /// Added to each message from and to it (microseconds). Used only by directed runs.
     pub(crate) link_delay: u64,
     /// Its actor, if it last reported that it can vote.
@@ -217,6 +219,7 @@ impl Node {
             drops_control: false,
             hides_faults: false,
             disk_delay: 0,
+            eviction: EvictionPolicy::default(),
             link_delay: 0,
             voter: None,
             zone: format!("zone {}", index as u64 % zones),
@@ -328,6 +331,7 @@ impl Node {
         if self.tuning.anti_entropy_round_ms.is_some() {
             peer.set_anti_entropy_interval(self.tuning.anti_entropy_round_ms);
         }
+        peer.set_eviction_policy(self.eviction.clone());
         self.peer = Some(peer);
         Ok(Started::Up)
     }

@@ -3,6 +3,7 @@
 mod clocks;
 pub mod directed;
 mod distant_locks;
+mod eviction;
 mod extensions;
 mod failover;
 mod isolation;
@@ -13,19 +14,23 @@ mod prior_reads;
 mod redis;
 mod replica_repair;
 mod replication_factor;
+mod requests;
 mod restarts;
 mod rewrites;
 mod ring_changes;
 mod s3;
+mod scale;
 mod sites;
 mod transactions;
 
 pub use clocks::everyday_idioms;
+pub use eviction::eviction_under_faults;
 pub use isolation::full_disk;
 pub use lifetimes::splits_with_skew;
 pub use ordering::large_string_races;
 pub use redis::large_string;
 pub use s3::bucket_reaches_one_owner;
+pub use scale::large_cluster;
 pub use sites::first_zone_is_lost;
 
 use crate::network::CutShape;
@@ -39,10 +44,11 @@ use crate::world::World;
 pub type Scenario = (&'static str, fn(u64) -> Vec<Violation>);
 
 /// All scenarios.
-pub const SCENARIOS: [Scenario; 3] = [
+pub const SCENARIOS: [Scenario; 4] = [
     ("a thousand crashes under load leave one clock interval per actor and no trace of deleted keys", repeated_crashes),
     ("a peer that was down without hints catches up and resurrects nothing", outage_without_hints),
     ("writes and deletes on both sides of a network partition merge without loss or resurrection", network_partition),
+    ("eviction under crashes and cuts removes the cache, and no key that was made permanent", eviction_under_faults),
 ];
 
 const SECOND: u64 = 1_000_000;

@@ -220,3 +220,35 @@ pub(super) fn retired_in_the_future(seed: u64, print_trace: bool) -> Vec<Violati
     wait(&mut world, SECOND);
     finish(world)
 }
+
+/// Objects are deleted at different phases of the collectors' walks, and none waits for a walk.
+pub(super) fn garbage_needs_no_walk(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [a, ..]) = start_owners(plan(seed, 5), print_trace);
+    for phase in 1..=4 {
+        store(&mut world, a, object());
+        wait(&mut world, phase * LEASE / 4);
+        delete(&mut world, a);
+
+        wait(&mut world, LEASE / 6);
+        let stored = world.stored_object_bytes();
+        expect(&mut world, "object", stored == 0, &format!("the collectors still count {stored} bytes as stored"));
+        world.poll_until(LEASE + LEASE / 6, "object", "the garbage is gone", |world| world.internal_keys() == 0);
+    }
+    finish(world)
+}
+
+/// Small objects have one hash tag. Only a cluster that requires protocol 6 stores their chunks at other peers.
+pub(super) fn tagged_objects(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut violations = Vec::new();
+    for is_upgraded in [false, true] {
+        let mut world = start(Plan { is_upgraded, ..plan(seed, 5) }, print_trace);
+        for _ in 0..20 {
+            store(&mut world, 0, UploadSpec::new(object_key(1), 2 * CHUNK_BYTES));
+        }
+
+        let holders = (0..5).filter(|n| world.internal_keys_at(*n) > 0).count();
+        expect(&mut world, "object", (holders > 3) == is_upgraded, &format!("{holders} peers have chunks"));
+        violations.append(&mut world.violations);
+    }
+    violations
+}

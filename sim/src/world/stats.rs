@@ -14,6 +14,8 @@ pub struct Stats {
     pub requests_healed: u64,
     /// Requests in `requests_healed` that succeeded.
     pub answered_healed: u64,
+    /// Heartbeats sent.
+    pub heartbeats: u64,
     /// Writes acknowledged.
     pub acked: u64,
     /// Acknowledged writes with a TTL.

@@ -179,7 +179,7 @@ impl Task {
     }
 
     /// Unlike other calls, this one reaches the peer at once, so that a release cannot overtake it.
-    pub(super) fn call_locally(&self, call: PeerCall) -> Promise<Response> {
+    pub(crate) fn call_locally(&self, call: PeerCall) -> Promise<Response> {
         let node = self.node;
         self.promise(move |world, resolver| {
             match &call {

@@ -6,8 +6,8 @@ use super::{
     unreplicated_counter_compaction, write_from_ended_generation, writes_during_checkpoints,
 };
 use crate::scenarios::{
-    clocks, distant_locks, extensions, failover, isolation, lifetimes, objects, ordering, prior_reads, redis, replica_repair,
-    replication_factor, restarts, rewrites, ring_changes, s3, sites, transactions,
+    clocks, distant_locks, eviction, extensions, failover, isolation, lifetimes, objects, ordering, prior_reads, redis,
+    replica_repair, replication_factor, restarts, rewrites, ring_changes, s3, scale, sites, transactions,
 };
 use henge::broken::Rule;
 
@@ -563,4 +563,26 @@ pub const DIRECTED: &[Directed] = &[
         run: lifetimes::block_races_with_a_fold,
         detects: &[Rule::TransactionFoldsPlain],
     },
+    Directed { name: "a cache is full", run: eviction::only_the_cache_goes, detects: &[Rule::BucketEvicted] },
+    Directed {
+        name: "a full owner has missed a PERSIST",
+        run: eviction::full_owner_misses_persist,
+        detects: &[Rule::PermanentKeyEvicted],
+    },
+    Directed { name: "PERSIST races with an eviction", run: eviction::persist_races, detects: &[Rule::PersistRacesEviction] },
+    Directed { name: "links fall idle", run: scale::links_fall_idle, detects: &[Rule::LinksNeverIdle] },
+    Directed { name: "requests use idle links", run: scale::requests_on_idle_links, detects: &[Rule::RequestLeavesLinkIdle] },
+    Directed { name: "links flap", run: scale::links_flap, detects: &[Rule::NewsUnlimited] },
+    Directed {
+        name: "a stale owner lists folders",
+        run: scale::stale_owner_lists_folders,
+        detects: &[Rule::DeletedKeyHidesFolder],
+    },
+    Directed { name: "fallback nodes span zones", run: scale::fallbacks_span_zones, detects: &[Rule::FallbacksIgnoreZones] },
+    Directed {
+        name: "garbage needs no walk",
+        run: objects::garbage_needs_no_walk,
+        detects: &[Rule::ManifestUnwatched, Rule::RetirementUnannounced],
+    },
+    Directed { name: "objects share a hash tag", run: objects::tagged_objects, detects: &[Rule::SpreadUngated] },
 ];

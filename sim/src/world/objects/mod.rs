@@ -13,7 +13,10 @@ use crate::oracle::objects::Uploads;
 use crate::rng::SimRng;
 use bytes::Bytes;
 use henge::message::SyncMode;
-use henge::object::Collector;
+use henge::object::{Collector, ObjectUsage};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
 
 const KEY_PREFIX: &str = "object";
 /// The time between attempts to start a peer's collector (microseconds).
@@ -26,6 +29,8 @@ pub(super) struct Objects {
     /// The RNG of each client, until it stops.
     clients: Vec<Option<SimRng>>,
     is_collecting: bool,
+    /// The last report of each collector.
+    usage: Rc<RefCell<BTreeMap<usize, ObjectUsage>>>,
 }
 
 /// The name of one of the workload's keys. Every other one has a hash tag, so its chunks are spread.
@@ -40,11 +45,17 @@ impl World {
         (0..self.nodes.len()).for_each(|n| self.start_collector(n));
     }
 
+    pub(crate) fn stored_object_bytes(&self) -> u64 {
+        self.objects.usage.borrow().values().map(|usage| usage.stored_bytes).sum()
+    }
+
     fn start_collector(&mut self, n: usize) {
         if self.objects.is_collecting {
             let restart =
                 move |world: &mut World| world.after(RESTART_DELAY, Event::Resume { client: n, step: World::start_collector });
-            self.spawn_then(n, async |task| Collector::run(task, |_| {}).await, restart);
+            let reports = self.objects.usage.clone();
+            let report = move |usage| _ = reports.borrow_mut().insert(n, usage);
+            self.spawn_then(n, async |task| Collector::run(task, report).await, restart);
         }
     }
 

@@ -193,7 +193,7 @@ impl Task {
         Ok(())
     }
 
-    pub(super) async fn request(&self, request: Request) -> Result<Reply, Failure> {
+    pub(crate) async fn request(&self, request: Request) -> Result<Reply, Failure> {
         match self.request_as(USER, request).await {
             Reply::Failed(failure) => Err(failure),
             reply => Ok(reply),

@@ -1,0 +1,150 @@
+//! Directed runs in which a peer is so short of memory that it evicts all that it may.
+
+use super::directed::{SECOND, start, wait};
+use super::requests::{is_found, is_written, persist, put};
+use super::ring_changes::expect;
+use super::transactions::{self, MOMENT, X, block_applies, hold, owners};
+use crate::network::CutShape;
+use crate::node::Down;
+use crate::oracle::Violation;
+use crate::plan::Plan;
+use crate::rng::SimRng;
+use crate::world::{Action, World};
+use henge::consensus::ConsensusMessage;
+use henge::message::{Reply, Request};
+use henge::unstable::{Call, EvictionPolicy};
+
+const MEMORY_BYTES: usize = 128 << 20;
+const DAY_MS: u64 = 86_400_000;
+
+fn start_cache(seed: u64, print_trace: bool, peers: usize) -> World {
+    let mut plan = Plan { is_upgraded: true, ..transactions::plan(seed, peers) };
+    plan.tuning.bounds.memory_bytes = MEMORY_BYTES;
+    let mut world = start(plan, print_trace);
+
+    let policy = EvictionPolicy { prefixes: vec!["".into()], exempt: vec!["lock:".into()], lease_ms: 0 };
+    for node in &mut world.nodes {
+        node.eviction = policy.clone();
+        node.peer.as_mut().expect("the peer is up").set_eviction_policy(policy.clone());
+    }
+    world
+}
+
+/// Above the level at which eviction starts, but below that at which new keys are refused.
+fn fill(world: &mut World, peer: usize) {
+    if let Some(peer) = &mut world.nodes[peer].peer {
+        peer.set_memory_overhead(MEMORY_BYTES / 4 * 3);
+    }
+}
+
+fn write(world: &mut World, peer: usize, request: Request) {
+    let is_acked = is_written(world, peer, request);
+    expect(world, "scenario", is_acked, "a scripted write was not acknowledged");
+}
+
+fn expect_kept(world: &mut World, key: &str, is_kept: bool) {
+    let is_found = is_found(world, 0, key);
+    expect(world, "eviction", is_found == is_kept, &format!("{key} was {}", if is_found { "kept" } else { "evicted" }));
+}
+
+pub(super) fn only_the_cache_goes(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start_cache(seed, print_trace, 3);
+    let keys = [
+        ("page", DAY_MS, false),
+        ("pages/1", DAY_MS, false),
+        ("permanent", 0, true),
+        ("lock:1", DAY_MS, true),
+        (".buckets/photos", 0, true),
+        ("photos/1", DAY_MS, true),
+        (".uploads/photos/1", DAY_MS, true),
+    ];
+    for (key, ttl_ms, _) in keys {
+        write(&mut world, 0, Request::Put(put(key, ttl_ms)));
+    }
+
+    fill(&mut world, 1);
+    wait(&mut world, SECOND);
+    for (key, _, is_kept) in keys {
+        expect_kept(&mut world, key, is_kept);
+    }
+    world.violations
+}
+
+pub(super) fn full_owner_misses_persist(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start_cache(seed, print_trace, 3);
+    let [a, _, c] = owners(&world);
+    write(&mut world, a, Request::Put(put(X, DAY_MS)));
+    wait(&mut world, MOMENT);
+    block_applies(&mut world, move |_, to, _| to == c);
+    write(&mut world, a, persist(X));
+
+    fill(&mut world, c);
+    wait(&mut world, SECOND);
+    expect_kept(&mut world, X, true);
+    world.violations
+}
+
+/// PERSIST arrives between the read of an eviction and its commit.
+pub(super) fn persist_races(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start_cache(seed, print_trace, 3);
+    let [a, b, _] = owners(&world);
+    // The first round of a proposer has an `Accept` before its read.
+    transactions::run(&mut world, a, [transactions::delete(X)]);
+    write(&mut world, a, Request::Put(put(X, DAY_MS)));
+    hold(&mut world, |_, _, message| matches!(message, ConsensusMessage::Accept { .. }));
+    fill(&mut world, a);
+    wait(&mut world, 3 * MOMENT);
+
+    let reply = world.spawn(b, async |task| task.call_locally(Call::Request(persist(X))).await.into_reply());
+    wait(&mut world, MOMENT);
+    let held = world.take_held_messages();
+    expect(&mut world, "scenario", !held.is_empty(), "no eviction was held");
+    world.intercept_consensus(|_, _, _| Action::Send);
+    world.deliver_held(held);
+
+    let is_acked = matches!(world.join(reply), Some(Reply::Written(_)));
+    wait(&mut world, SECOND);
+    expect_kept(&mut world, X, is_acked);
+    world.violations
+}
+
+/// Keys are written, and half of them made permanent, while peers crash and links are cut.
+pub fn eviction_under_faults(seed: u64) -> Vec<Violation> {
+    const PEERS: u64 = 5;
+    let mut world = start_cache(seed, false, PEERS as usize);
+    let rng = &mut SimRng::new(seed, super::STREAM);
+    world.faults_active = true;
+
+    let mut expected = Vec::new();
+    for number in 0..200 {
+        let [full, writer, persister] = [(); 3].map(|()| rng.below(PEERS) as usize);
+        fill(&mut world, full);
+        if rng.chance(0.05) {
+            world.go_down(full, Down::PowerCut);
+        } else if rng.chance(0.02) {
+            let directions = world.network.draw_cut(CutShape::Halves, 0.0, rng);
+            world.cut_links(directions, SECOND, 0, SimRng::new(seed, number));
+        }
+
+        let key = format!("cache:{number}");
+        is_written(&mut world, writer, Request::Put(put(&key, DAY_MS)));
+        wait(&mut world, rng.below(MOMENT));
+        if number % 2 == 0 {
+            expected.push((key, false));
+        } else if is_written(&mut world, persister, persist(&key)) {
+            expected.push((key, true));
+        }
+    }
+
+    world.wait_until("all peers reconnect", World::is_fully_connected);
+    for peer in 0..PEERS {
+        fill(&mut world, peer as usize);
+    }
+    wait(&mut world, 20 * SECOND);
+
+    expect(&mut world, "scenario", expected.iter().any(|(_, is_kept)| *is_kept), "no PERSIST was acknowledged");
+    for (key, is_kept) in expected {
+        expect_kept(&mut world, &key, is_kept);
+    }
+    world.violations
+}
