@@ -62,9 +62,12 @@ impl BytesWritten {
 impl Engine {
     /// Opens a store with a value cache of `cache_bytes`, bootstrapping a one-member cluster if it is new.
     pub fn open(root: &FilePath, sync: SyncMode, cache_bytes: usize) -> Engine {
+        Engine::open_with(root, &StoreOptions { sync, cache_bytes, log: OpenOptions::new(wall_ms(), rand::random()) })
+    }
+
+    pub fn open_with(root: &FilePath, options: &StoreOptions) -> Engine {
         let disk = Arc::new(FileDisk::open(root).expect("the data directory opens"));
-        let log = OpenOptions::new(wall_ms(), rand::random());
-        let (mut store, _) = Store::open(&*disk, &StoreOptions { sync, cache_bytes, log }).expect("the store opens");
+        let (mut store, _) = Store::open(&*disk, options).expect("the store opens");
         if store.membership().is_empty() {
             let founder = Founder {
                 member: store.member(),

@@ -8,12 +8,14 @@
 //! cargo run --release -- cold --value 1000     # random uncached reads against raw reads at queue depth 16
 //! cargo run --release -- keys --count 10000000 # memory per key, scans and startup, before and after three overwrites
 //! cargo run --release -- churn --count 200000 --value 1000 # disk use and write amplification, 90% of writes to 10% of keys
+//! cargo run --release -- segments              # CPU time of the core per MiB written, beside 400 and 40,000 segments
 //! ```
 //! `--dir` selects the disk. That directory is deleted before and after the run.
 
 mod churn;
 mod cold;
 mod engine;
+mod segments;
 
 use bytes::Bytes;
 use clap::Parser;
@@ -62,6 +64,7 @@ enum Benchmark {
     Cold,
     Keys,
     Churn,
+    Segments,
 }
 
 #[derive(clap::ValueEnum, Clone, Copy, PartialEq, Eq)]
@@ -80,6 +83,7 @@ fn main() {
         Benchmark::Cold => cold::run(&args),
         Benchmark::Keys => keys(&args),
         Benchmark::Churn => churn::run(&args),
+        Benchmark::Segments => segments::run(&args),
     }
     let _ = std::fs::remove_dir_all(&args.dir);
 }
