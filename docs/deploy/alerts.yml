@@ -170,7 +170,7 @@ groups:
             Writes outrun compaction, and the disk will fill. Slow the writes, use a faster disk, or add peers.
 
       - alert: HengeMemoryHigh
-        expr: henge_memory_held_bytes / henge_memory_max_bytes > 0.7
+        expr: henge_memory_held_bytes / henge_memory_max_bytes > 0.75
         for: 15m
         labels: { severity: warning }
         annotations:
