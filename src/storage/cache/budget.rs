@@ -139,7 +139,7 @@ impl Budget {
     /// Limits the caches so that the process's resident size stays within the budget.
     pub fn fit_cache(&mut self, cached: usize, resident: usize) {
         let max = self.bytes_max - self.bytes_max / FREE_SHARE;
-        self.cache_bytes_fit = cached.saturating_add(max).saturating_sub(resident);
+        self.cache_bytes_fit = cached.saturating_add(max).saturating_sub(resident).max(self.bytes_max / CACHE_FLOOR_SHARE);
     }
 
     pub fn memory(&self, cached: usize) -> Memory {
@@ -156,6 +156,8 @@ impl Budget {
 const UNTRACKED_SHARE: usize = 8;
 /// Resident size is kept 1/n below the budget, because it is sampled only once a second.
 const FREE_SHARE: usize = 16;
+/// The resident size leaves the caches at least 1/n of the budget. In an empty one, each insert would sweep the whole table.
+const CACHE_FLOOR_SHARE: usize = 256;
 /// 1/n of the cache memory goes to the log tail cache.
 const TAIL_SHARE: usize = 4;
 /// Limit for the log tail cache. All writes cycle through its buffers, so a smaller one stays in the CPU cache better.

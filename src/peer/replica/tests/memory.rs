@@ -109,10 +109,11 @@ fn cache_shrinks_under_memory_pressure() {
     cluster.limit_memory(0, OVERHEAD_CRITICAL);
     assert!(cluster.peer(0).store().memory().cached < 3_000, "only the newest record is cached");
     cluster.limit_memory(0, 0);
-    (0..50).for_each(|n| drop(cluster.put(0, &format!("k{n}"), &format!("\"{}\"", "x".repeat(1_000)), &NONE)));
+    (0..1_500).for_each(|n| drop(cluster.put(0, &format!("k{n}"), &format!("\"{}\"", "x".repeat(1_000)), &NONE)));
     let peer = cluster.machines[0].peer.as_mut().expect("the peer is up");
+    assert!(peer.store().memory().cached > 1_500_000);
     peer.set_resident_memory(MEMORY_BYTES);
-    assert!(peer.store().memory().cached < 3_000, "resident memory exceeds the peer's own accounting");
+    assert!(peer.store().memory().cached < MEMORY_BYTES / 256 + 3_000, "resident memory exceeds the peer's own accounting");
     assert_eq!(cluster.found(0, "k3").value, json(&format!("\"{}\"", "x".repeat(1_000))), "read from the disk");
 }
 
