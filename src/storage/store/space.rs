@@ -1,7 +1,7 @@
 //! Disk-full handling; see [`DiskSpace`](crate::storage::maintenance::space::DiskSpace).
 
 use super::Store;
-use crate::limits::{DELETE_RESERVE_BYTES, DISK_RESERVE_DIVISOR};
+use crate::limits::{CHECKPOINT_BATCH_BYTES, DELETE_RESERVE_BYTES, DISK_RESERVE_DIVISOR};
 use crate::message::SyncMode;
 use crate::storage::io::disk::DiskError;
 use crate::storage::job::DiskJob;
@@ -23,10 +23,10 @@ impl Store {
         self.is_full() && self.space.is_queue_full(&self.log)
     }
 
-    /// Bytes reserved for deletes and compaction: one segment to compact into, one for the log, and a share of the stored data,
-    /// since deleting many small values writes many records.
+    /// Bytes reserved for deletes and compaction: one segment to compact into, one for the log, a batch of checkpoint files,
+    /// and a share of the stored data, since deleting many small values writes many records.
     fn reserved_bytes(&self) -> u64 {
-        2 * self.segment_bytes() + self.log_bytes() / DISK_RESERVE_DIVISOR
+        2 * self.segment_bytes() + self.checkpoints.bytes().min(CHECKPOINT_BATCH_BYTES) + self.log_bytes() / DISK_RESERVE_DIVISOR
     }
 
     /// True if the dirty collections, and `more_bytes`, can be written without the reserve. A measurement may be a segment old.
