@@ -7,7 +7,7 @@ use crate::message::{ExchangeMessage, Lsn, OperationId, SyncMode};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::Store;
 use crate::vclock::Generation;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::num::NonZeroU64;
 
 /// The responses that all pulls together may have outstanding.
@@ -23,6 +23,8 @@ pub(crate) struct Pulls {
     pending_sync: VecDeque<FinishedPull>,
     throttle: Throttle,
     has_remote_clients: bool,
+    /// See [`Pulls::expedite`].
+    urgent: BTreeSet<PartitionId>,
     /// While pulls yield to clients: the shortest response time of each source (milliseconds).
     best_ms: Option<BTreeMap<MemberId, u64>>,
 }
@@ -86,6 +88,7 @@ impl Pulls {
         }
         let partner_is_complete = pull.partner_is_complete();
         if partner_is_complete {
+            self.urgent.remove(&partition);
             rounds.record_complete_pull(partition, partner);
         }
         self.pending_sync.push_back(FinishedPull { after, partition, partner, began, partner_is_complete });
@@ -142,6 +145,15 @@ impl Pulls {
         self.has_remote_clients = is_yielding;
     }
 
+    /// Until the next pull of the partition has finished, only its bytes count against the rate limit.
+    ///
+    /// A replica that is late in reclaiming has to pull the removal of each key that the others have reclaimed. Those accrue as
+    /// fast as clients write, so pulls that yield to the clients would never catch up.
+    pub fn expedite(&mut self, partition: PartitionId) {
+        mutant!(OverduePullsYield, return);
+        self.urgent.insert(partition);
+    }
+
     /// Advances the next ready pull, if the limits allow. `outstanding` counts the bytes in flight.
     pub fn poll(&mut self, now_ms: u64, store: &mut Store, outstanding: &mut usize) -> Option<(OperationId, PullAction)> {
         while *outstanding < WINDOW_BYTES && self.throttle.resume_ms() <= now_ms {
@@ -150,7 +162,9 @@ impl Pulls {
             let next = pull.next(now_ms, store);
             if let PullAction::Ask(_, items) = next {
                 *outstanding += pull.window_bytes();
-                self.throttle.charge(now_ms, items, 0);
+                if !self.urgent.contains(&pull.partition()) {
+                    self.throttle.charge(now_ms, items, 0);
+                }
             }
             return Some((id, next));
         }
@@ -172,7 +186,9 @@ impl Pulls {
             return None;
         }
         self.throttle.charge(now_ms, 0, response.approx_bytes());
-        if let (Some(best_ms), Some((sent_ms, items))) = (&mut self.best_ms, pull.outstanding()) {
+        if let (Some(best_ms), Some((sent_ms, items))) = (&mut self.best_ms, pull.outstanding())
+            && !self.urgent.contains(&pull.partition())
+        {
             let elapsed_ms = now_ms.saturating_sub(sent_ms);
             let best_ms = best_ms.entry(from).and_modify(|best_ms| *best_ms = elapsed_ms.min(*best_ms)).or_insert(elapsed_ms);
             self.throttle.charge_delay(now_ms, items, elapsed_ms - *best_ms);

@@ -647,4 +647,6 @@ rules! {
     PersistRacesEviction("persist_races_eviction", "peer", Gate),
     /// An object with a TTL is evicted from a bucket.
     BucketEvicted("bucket_evicted", "peer", Gate),
+    /// The pulls that overdue keys wait for yield to clients, like other repairs.
+    OverduePullsYield("overdue_pulls_yield", "anti_entropy", Gate),
 }

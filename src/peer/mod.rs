@@ -245,9 +245,7 @@ impl Peer {
         let cx = &mut self.env.cx(now, outbox);
         let anti_entropy = &mut self.repair.anti_entropy;
         self.replica.reclaim_expired(cx, |cluster, store, partition| anti_entropy.caught_up_ms(now, cluster, store, partition));
-        while let Some(partition) = self.replica.expiry.lagging.pop_first() {
-            anti_entropy.catch_up(cx, partition);
-        }
+        anti_entropy.catch_up(cx, &mut self.replica);
         while let Some((partition, coordinator)) = self.replica.declined.pop() {
             anti_entropy.pull_declined(cx, partition, coordinator);
         }
@@ -521,8 +519,9 @@ impl Peer {
         self.repair.anti_entropy.set_round(round_ms);
     }
 
-    /// Sets the rate at which this peer pulls while it is busy. `None` is the default.
-    pub(crate) fn set_repair_rate(&mut self, bytes_per_second: Option<NonZeroU64>) {
+    /// Sets the rate at which this peer pulls while it is busy. `None` is the default. It may change in any release.
+    #[doc(hidden)]
+    pub fn set_repair_rate(&mut self, bytes_per_second: Option<NonZeroU64>) {
         self.repair.anti_entropy.set_rate(bytes_per_second);
     }
 

@@ -3,16 +3,18 @@
 use super::directed::{SECOND, quiet_plan, start, wait};
 use super::requests::{is_written, put, remove, send};
 use super::ring_changes::{commit, expect, finish, reshape};
-use super::transactions::{self, MOMENT, block_applies};
+use super::transactions::{self, MOMENT, block_applies, sever};
 use crate::node::Down;
 use crate::oracle::Violation;
 use crate::plan::Plan;
 use crate::plan::ring::RingPlan;
 use crate::world::World;
 use bytes::Bytes;
+use henge::limits::EXPIRY_GRACE_MS;
 use henge::membership::Command;
 use henge::message::{KeyOperation, List, Put, Quorum, Reply, Request, Transaction};
 use henge::unstable::Call;
+use std::num::NonZeroU64;
 
 /// Longer than a link stays busy.
 const IDLE: u64 = 7 * SECOND;
@@ -119,6 +121,37 @@ pub(super) fn fallbacks_span_zones(seed: u64, print_trace: bool) -> Vec<Violatio
         world.wait_until("all peers reconnect", World::is_fully_connected);
         wait(&mut world, 3 * SECOND);
     }
+    world.violations
+}
+
+/// A peer with clients and a low repair rate was cut off while the others reclaimed many keys.
+pub(super) fn busy_peer_reclaims_late(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start(quiet_plan(seed, 3, 1), print_trace);
+    world.nodes[0].peer.as_mut().expect("the peer is up").set_repair_rate(NonZeroU64::new(256 << 10));
+    world.run_task(0, async |task| {
+        for number in 0..2_000 {
+            _ = task.request(Request::Put(put(&format!("brief-{number}"), 1_000))).await;
+        }
+    });
+    let serve = |world: &mut World, time: u64| {
+        let end = world.time + time;
+        while world.time < end {
+            is_written(world, 0, Request::Put(Put { w: Quorum::Exactly(1), ..put("busy", 0) }));
+            wait(world, MOMENT / 10);
+        }
+        world.nodes[0].peer.as_ref().map_or(0, |peer| peer.store().keys())
+    };
+
+    sever(&mut world, 0, 1);
+    sever(&mut world, 0, 2);
+    wait(&mut world, (EXPIRY_GRACE_MS + 2_000) * 1_000);
+    let before = serve(&mut world, SECOND);
+
+    for (from, to) in [(0, 1), (1, 0), (0, 2), (2, 0)] {
+        world.network.set_cut(from, to, false);
+    }
+    let after = serve(&mut world, 4 * SECOND);
+    expect(&mut world, "liveness", before > 2_000 && after < 10, &format!("{after} of {before} keys remain"));
     world.violations
 }
 

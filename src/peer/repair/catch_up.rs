@@ -6,6 +6,7 @@ use crate::limits::{EXPIRY_GRACE_MS, EXPIRY_PULL_LEAD_MS, EXPIRY_SETTLE_MS};
 use crate::peer::Now;
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
+use crate::peer::replica::Replica;
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::Store;
 use smallvec::SmallVec;
@@ -30,8 +31,24 @@ impl AntiEntropy {
         times.get(times.len() / 2).copied().unwrap_or(0)
     }
 
-    /// Requests the pulls that a partition's expired keys wait for.
-    pub fn catch_up(&mut self, cx: &mut Cx<'_>, partition: PartitionId) {
+    /// Starts the pulls that expired keys wait for.
+    #[inline]
+    pub fn catch_up(&mut self, cx: &mut Cx<'_>, replica: &mut Replica) {
+        if replica.expiry.lagging.is_empty() {
+            return;
+        }
+
+        while let Some(partition) = replica.expiry.lagging.pop_first() {
+            self.request_due_pulls(cx, partition);
+            // A rebuild keeps its pace.
+            if replica.expiry.is_blocked(partition) && cx.cluster.is_owner(partition) && replica.store().is_complete(partition) {
+                self.pulls.expedite(partition);
+            }
+        }
+        self.begin_pulls(cx);
+    }
+
+    fn request_due_pulls(&mut self, cx: &Cx<'_>, partition: PartitionId) {
         // A future owner first copies the partition from one source.
         let has_copy =
             cx.cluster.other_owners(partition).any(|owner| self.scheduler.last_complete_pull(partition, owner).is_some());
@@ -50,8 +67,6 @@ impl AntiEntropy {
                 self.scheduler.request(partition, owner);
             }
         }
-
-        self.begin_pulls(cx);
     }
 
     /// Fetches a write that this replica has declined.

@@ -75,6 +75,11 @@ impl ExpirySweep {
         }
     }
 
+    /// True if overdue keys of the partition wait for pulls.
+    pub fn is_blocked(&self, partition: PartitionId) -> bool {
+        self.blocked.contains_key(&partition) || self.still_blocked.contains_key(&partition)
+    }
+
     /// Starts a sweep unless one is running or the last one was too recent.
     pub fn on_wake(&mut self, now: Now) {
         if self.cursor.is_none() && now.monotonic_ms >= self.last_sweep.monotonic_ms + SWEEP_INTERVAL_MS_MIN {

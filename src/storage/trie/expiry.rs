@@ -6,6 +6,7 @@
 use super::column::Column;
 use super::handle::Handle;
 use super::{LeafRef, Trie, node};
+use crate::prefetch::prefetch_bytes;
 use std::ops::ControlFlow;
 
 /// The expiry times of a key, in Unix milliseconds.
@@ -199,7 +200,10 @@ impl Trie {
 
         let first = stack.len();
         let due = node::each_entry(node.kind(), self.slabs.get(node)).filter(|(_, entry)| self.slabs.times.is_due(*entry, by_ms));
-        stack.extend(due.map(|(edge, handle)| Step::Enter { handle, key_bytes, edge }));
+        for (edge, handle) in due {
+            prefetch_bytes(self.slabs.get(handle));
+            stack.push(Step::Enter { handle, key_bytes, edge });
+        }
         stack[first..].reverse();
     }
 

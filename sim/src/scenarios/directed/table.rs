@@ -570,6 +570,7 @@ pub const DIRECTED: &[Directed] = &[
         detects: &[Rule::PermanentKeyEvicted],
     },
     Directed { name: "PERSIST races with an eviction", run: eviction::persist_races, detects: &[Rule::PersistRacesEviction] },
+    Directed { name: "a busy peer reclaims late", run: scale::busy_peer_reclaims_late, detects: &[Rule::OverduePullsYield] },
     Directed { name: "links fall idle", run: scale::links_fall_idle, detects: &[Rule::LinksNeverIdle] },
     Directed { name: "requests use idle links", run: scale::requests_on_idle_links, detects: &[Rule::RequestLeavesLinkIdle] },
     Directed { name: "links flap", run: scale::links_flap, detects: &[Rule::NewsUnlimited] },
