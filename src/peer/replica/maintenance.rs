@@ -14,13 +14,15 @@ pub(super) struct Maintenance {
     stripped_ms: u64,
     /// Process memory used outside this peer (bytes), as reported by the driver.
     overhead: usize,
-    /// The value of `overhead` at the last memory accounting.
+    /// Further such memory, for data in transit.
+    buffers: usize,
+    /// Their sum at the last memory accounting.
     overhead_accounted: usize,
 }
 
 impl Maintenance {
     pub fn new(now: Now) -> Maintenance {
-        Maintenance { stripped_ms: now.monotonic_ms, overhead: 0, overhead_accounted: 0 }
+        Maintenance { stripped_ms: now.monotonic_ms, overhead: 0, buffers: 0, overhead_accounted: 0 }
     }
 }
 
@@ -44,16 +46,18 @@ impl Replica {
     }
 
     /// Records the process memory used outside this peer (bytes).
-    pub fn set_overhead(&mut self, bytes: usize, dedup_bytes: usize) {
+    pub fn set_overhead(&mut self, bytes: usize, buffer_bytes: usize, dedup_bytes: usize) {
         self.maintenance.overhead = bytes;
-        if bytes.abs_diff(self.maintenance.overhead_accounted) > self.store.memory().bytes_max / OVERHEAD_SHARE {
+        self.maintenance.buffers = buffer_bytes;
+        if (bytes + buffer_bytes).abs_diff(self.maintenance.overhead_accounted) > self.store.memory().bytes_max / OVERHEAD_SHARE {
             self.account_memory(dedup_bytes);
         }
     }
 
     /// Recounts memory use, including the dedup table's, and assigns the rest of the budget to the cache.
     pub fn account_memory(&mut self, dedup_bytes: usize) {
-        self.maintenance.overhead_accounted = self.maintenance.overhead;
-        self.store.account_memory(self.maintenance.overhead + dedup_bytes);
+        let Maintenance { overhead, buffers, .. } = self.maintenance;
+        self.maintenance.overhead_accounted = overhead + buffers;
+        self.store.account_memory_with_buffers(overhead + dedup_bytes, buffers);
     }
 }

@@ -210,9 +210,9 @@ impl Driver {
         }
         self.frontends.completions.flush();
         let links: usize = self.links.values().map(|link| link.connection.queued_bytes()).sum();
-        let connections = self.clients.len() * CONNECTION_BYTES + self.unsent.bytes() + self.partial_frames.bytes() + links;
-        let streams = self.frontends.objects().fit_budget(self.peer.store().resources().memory_free as usize);
-        self.peer.set_memory_overhead(limits::MEMORY_BYTES_BASELINE + connections + streams);
+        let streams = self.frontends.objects().fit_budget(self.peer.store().spare_memory());
+        let buffers = self.unsent.bytes() + self.partial_frames.bytes() + links + streams;
+        self.peer.set_memory_overhead_with_buffers(limits::MEMORY_BYTES_BASELINE + self.clients.len() * CONNECTION_BYTES, buffers);
         if now_ms >= self.measured_ms + MEMORY_SAMPLE_INTERVAL_MS {
             self.measured_ms = now_ms;
             let window_factor = self.peer.window_factor();

@@ -15,18 +15,26 @@ pub(in crate::storage) struct Budget {
     bytes_max: usize,
     /// Cache limit, regardless of free memory.
     cache_bytes_max: usize,
-    /// Non-evictable memory.
-    pinned: usize,
-    /// The part of that which explicit contexts take.
-    contexts: usize,
-    /// The part that is free slots of the tries.
-    gaps: usize,
+    usage: Usage,
     /// Cache limit that keeps the process's resident size within the budget.
     cache_bytes_fit: usize,
     /// The value of `Log::appended_bytes` at which the next accounting pass is due.
     accounting_at: u64,
+}
+
+/// The result of an accounting pass, in bytes.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(in crate::storage) struct Usage {
+    /// Non-evictable memory that stays in use.
+    pub lasting: usize,
+    /// The part of that which explicit contexts take.
+    pub contexts: usize,
+    /// The part that is free slots of the tries.
+    pub gaps: usize,
+    /// Data on its way to the disk or a socket. It has its own limits and soon leaves, so it neither refuses nor evicts keys.
+    pub buffers: usize,
     /// Memory of the largest partition.
-    largest_partition: usize,
+    pub largest_partition: usize,
 }
 
 /// A peer's approximate memory usage at the last accounting pass, in bytes.
@@ -42,16 +50,7 @@ pub struct Memory {
 
 impl Budget {
     pub fn unbounded(cache_bytes_max: usize) -> Budget {
-        Budget {
-            bytes_max: usize::MAX,
-            cache_bytes_max,
-            pinned: 0,
-            contexts: 0,
-            gaps: 0,
-            cache_bytes_fit: usize::MAX,
-            accounting_at: 0,
-            largest_partition: 0,
-        }
+        Budget { bytes_max: usize::MAX, cache_bytes_max, usage: Usage::default(), cache_bytes_fit: usize::MAX, accounting_at: 0 }
     }
 
     /// Limit for non-evictable and cached memory combined.
@@ -59,8 +58,13 @@ impl Budget {
         self.bytes_max - self.bytes_max / UNTRACKED_SHARE
     }
 
+    /// All non-evictable memory.
+    fn pinned(&self) -> usize {
+        self.usage.lasting + self.usage.buffers
+    }
+
     fn cache_bytes(&self) -> usize {
-        self.usable_bytes().saturating_sub(self.pinned).min(self.cache_bytes_max).min(self.cache_bytes_fit)
+        self.usable_bytes().saturating_sub(self.pinned()).min(self.cache_bytes_max).min(self.cache_bytes_fit)
     }
 
     /// Non-evictable memory above which clients' new keys are rejected.
@@ -70,41 +74,47 @@ impl Budget {
 
     /// Memory left for new keys.
     pub fn free_bytes(&self) -> usize {
-        self.pinned_max().saturating_sub(self.pinned)
+        self.pinned_max().saturating_sub(self.usage.lasting)
+    }
+
+    /// The part of that which buffers do not take.
+    pub fn spare_bytes(&self) -> usize {
+        self.pinned_max().saturating_sub(self.pinned())
     }
 
     /// The memory that hints may take, given that they now take `held`. They stop well before clients' new keys are rejected.
     pub fn hint_bytes_max(&self, held: usize) -> usize {
-        let available = self.free_bytes().saturating_add(held).saturating_sub(self.bytes_max / HINT_MARGIN_SHARE);
+        let available = self.spare_bytes().saturating_add(held).saturating_sub(self.bytes_max / HINT_MARGIN_SHARE);
         available.min(self.bytes_max / HINT_SHARE)
     }
 
     /// The memory that eviction should free. Gaps and contexts are what deletes leave behind for a while, so they do not count.
     pub fn excess_bytes(&self) -> usize {
-        (self.pinned - self.contexts - self.gaps).saturating_sub(self.pinned_max() - self.bytes_max / EVICTION_SHARE)
+        (self.usage.lasting - self.usage.contexts - self.usage.gaps)
+            .saturating_sub(self.pinned_max() - self.bytes_max / EVICTION_SHARE)
     }
 
     /// True if half of the headroom that eviction keeps is in use.
     pub fn is_nearly_short(&self) -> bool {
-        self.is_short() || self.free_bytes() < self.bytes_max / EVICTION_SHARE / 2
+        self.is_short() || self.usage.lasting > self.pinned_max() - self.bytes_max / EVICTION_SHARE / 2
     }
 
     pub fn is_half_full(&self) -> bool {
-        self.pinned > self.pinned_max() / 2
+        self.pinned() > self.pinned_max() / 2
     }
 
     pub fn is_short(&self) -> bool {
-        self.pinned > self.pinned_max() || self.largest_partition > PARTITION_BYTES_MAX
+        self.usage.lasting > self.pinned_max() || self.usage.largest_partition > PARTITION_BYTES_MAX
     }
 
     /// Contexts do not count. A replica that has refused keys keeps one for each later delete, until repair has brought those keys.
     pub fn is_exhausted(&self) -> bool {
-        self.pinned - self.contexts > self.usable_bytes()
-            || self.largest_partition > PARTITION_BYTES_MAX.saturating_add(PARTITION_BYTES_MAX / REPAIR_SHARE)
+        self.usage.lasting - self.usage.contexts > self.usable_bytes()
+            || self.usage.largest_partition > PARTITION_BYTES_MAX.saturating_add(PARTITION_BYTES_MAX / REPAIR_SHARE)
     }
 
     pub fn has_oversized_partition(&self) -> bool {
-        self.largest_partition > PARTITION_BYTES_MAX
+        self.usage.largest_partition > PARTITION_BYTES_MAX
     }
 
     pub fn set_bytes_max(&mut self, bytes_max: usize) {
@@ -121,11 +131,8 @@ impl Budget {
     }
 
     /// Records the result of an accounting pass and schedules the next.
-    pub fn account(&mut self, pinned: usize, contexts: usize, gaps: usize, largest_partition: usize, appended_bytes: u64) {
-        self.pinned = pinned;
-        self.contexts = contexts;
-        self.gaps = gaps;
-        self.largest_partition = largest_partition;
+    pub fn account(&mut self, usage: Usage, appended_bytes: u64) {
+        self.usage = usage;
         self.accounting_at = appended_bytes + (self.bytes_max / ACCOUNTING_SHARE) as u64;
     }
 
@@ -143,7 +150,7 @@ impl Budget {
     }
 
     pub fn memory(&self, cached: usize) -> Memory {
-        Memory { bytes_max: self.bytes_max, held: self.pinned, cached }
+        Memory { bytes_max: self.bytes_max, held: self.pinned(), cached }
     }
 
     /// The limit of the log's write backlog.
@@ -181,7 +188,7 @@ mod tests {
 
     #[test]
     fn an_oversized_partition_stops_new_keys_before_its_trie_overflows() {
-        let with = |largest_partition| Budget { largest_partition, ..Budget::unbounded(0) };
+        let with = |largest_partition| Budget { usage: Usage { largest_partition, ..Usage::default() }, ..Budget::unbounded(0) };
         assert!(!with(PARTITION_BYTES_MAX).is_short());
         assert!(with(PARTITION_BYTES_MAX + 1).is_short() && !with(PARTITION_BYTES_MAX + 1).is_exhausted());
         assert!(with(7 << 30).is_exhausted());
@@ -189,10 +196,22 @@ mod tests {
 
     #[test]
     fn the_cache_shrinks_as_keys_grow_and_repair_keeps_headroom() {
-        let pinned = |pinned| Budget { bytes_max: 1_600, cache_bytes_max: 500, pinned, ..Budget::unbounded(0) };
+        let pinned = |lasting| using(lasting, 0);
         assert_eq!([0, 900, 1_000, 1_400, 1_500].map(|bytes| pinned(bytes).cache_bytes()), [500, 500, 400, 0, 0]);
         assert_eq!([1_300, 1_301, 1_400, 1_401].map(|bytes| pinned(bytes).is_short()), [false, true, true, true]);
         assert_eq!([1_300, 1_301, 1_400, 1_401].map(|bytes| pinned(bytes).is_exhausted()), [false, false, false, true]);
-        assert!(!Budget { pinned: 1 << 40, ..Budget::unbounded(500) }.is_short());
+        assert!(!Budget { bytes_max: usize::MAX, ..pinned(1 << 40) }.is_short());
+    }
+
+    #[test]
+    fn a_burst_of_buffers_shrinks_the_cache_but_costs_no_key() {
+        let budget = using(1_100, 400);
+        assert_eq!((budget.cache_bytes(), budget.excess_bytes()), (0, 0));
+        assert!(!budget.is_short() && !budget.is_exhausted());
+        assert_eq!(using(1_150, 0).excess_bytes(), 50);
+    }
+
+    fn using(lasting: usize, buffers: usize) -> Budget {
+        Budget { bytes_max: 1_600, usage: Usage { lasting, buffers, ..Usage::default() }, ..Budget::unbounded(500) }
     }
 }

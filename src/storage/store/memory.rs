@@ -3,7 +3,7 @@
 use super::Store;
 use crate::limits::COLLECTION_CACHE_BYTES_MAX;
 use crate::ring::PartitionId;
-use crate::storage::cache::budget::Memory;
+use crate::storage::cache::budget::{Memory, Usage};
 use crate::storage::index::partition::Partition;
 use crate::storage::trie::Trie;
 
@@ -29,15 +29,23 @@ impl Store {
     /// Recomputes memory usage and gives the remainder to the cache. `external_bytes` is the process's usage outside the store, in
     /// bytes.
     pub fn account_memory(&mut self, external_bytes: usize) {
+        self.account_memory_with_buffers(external_bytes, 0);
+    }
+
+    /// `buffer_bytes` is further usage outside the store, by data in transit.
+    pub(crate) fn account_memory_with_buffers(&mut self, external_bytes: usize, buffer_bytes: usize) {
         let sizes = self.index.partitions().iter().map(Partition::bytes);
         let (partitions, largest) = sizes.fold((0, 0), |(sum, largest), bytes| (sum + bytes, bytes.max(largest)));
         let index =
             partitions + self.index.hints().memory_bytes() + self.index.registers().memory_bytes() + self.objects.memory_bytes();
-        let waiting = self.log.buffer_bytes() + self.unsynced.bytes();
-        let pinned = index + waiting + self.checkpoints.dedup_log().bytes() + external_bytes;
-        let contexts = self.index.partitions().iter().map(Partition::context_bytes).sum();
-        let gaps = self.index.partitions().iter().filter_map(Partition::loaded).map(Trie::reclaimable_bytes).sum();
-        self.budget.account(pinned, contexts, gaps, largest, self.log.appended_bytes());
+        let usage = Usage {
+            lasting: index + self.checkpoints.dedup_log().bytes() + external_bytes,
+            contexts: self.index.partitions().iter().map(Partition::context_bytes).sum(),
+            gaps: self.index.partitions().iter().filter_map(Partition::loaded).map(Trie::reclaimable_bytes).sum(),
+            buffers: self.log.buffer_bytes() + self.unsynced.bytes() + buffer_bytes,
+            largest_partition: largest,
+        };
+        self.budget.account(usage, self.log.appended_bytes());
 
         if self.steps.defragmenter.plan(&self.index, self.budget.is_nearly_short()) {
             self.is_idle = false;
@@ -67,6 +75,11 @@ impl Store {
     pub fn fit_cache(&mut self, resident: usize) {
         self.budget.fit_cache(self.cached_bytes(), resident);
         self.resize_caches();
+    }
+
+    /// The memory that neither keys nor buffers take, in bytes.
+    pub(crate) fn spare_memory(&self) -> usize {
+        self.budget.spare_bytes()
     }
 
     /// Memory usage at the last accounting pass.
