@@ -649,4 +649,6 @@ rules! {
     BucketEvicted("bucket_evicted", "peer", Gate),
     /// The pulls that overdue keys wait for yield to clients, like other repairs.
     OverduePullsYield("overdue_pulls_yield", "anti_entropy", Gate),
+    /// The other peers do not learn that chunks will be freed, and evict further keys.
+    EvictionUnannounced("eviction_unannounced", "peer", Gate),
 }

@@ -287,9 +287,13 @@ impl EffectiveOptions {
         file: Option<&Path>,
     ) -> Result<EffectiveOptions, Exit> {
         let GlobalArgs { secret_file, tls_ca, tls_cert, tls_key, .. } = global.clone();
-        let from_args = PeerOptions { secret_file, tls_ca, tls_cert, tls_key, ..options };
+        let is_from_environment = |name: &str| matches.value_source(name) == Some(ValueSource::EnvVariable);
+        let mut from_args = PeerOptions { secret_file, tls_ca, tls_cert, tls_key, ..options };
+        // Compose expands an unset variable to the empty prefix, which would make a cache of all locks and sessions.
+        from_args.evict.take_if(|prefixes| *prefixes == [""] && is_from_environment("evict"));
+
         let from_file = file.map_or_else(|| Ok(PeerOptions::default()), PeerOptions::from_file)?;
-        EffectiveOptions::overlay(&from_args, &from_file, |name| matches.value_source(name) == Some(ValueSource::EnvVariable))
+        EffectiveOptions::overlay(&from_args, &from_file, is_from_environment)
     }
 
     fn overlay(

@@ -4,6 +4,7 @@ use super::{INTERNAL_PREFIX, InternalKey, ObjectId};
 use crate::limits::PARTITIONS_MAX;
 use crate::ring::{PartitionId, partition_of};
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::LazyLock;
@@ -78,4 +79,13 @@ pub struct ObjectChanges {
     pub(crate) retired: BTreeSet<ObjectId>,
     /// True if others may have changed too.
     pub(crate) is_incomplete: bool,
+}
+
+/// Announces chunks that are becoming garbage.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Retirements {
+    /// The objects that the sender's collector has found retired.
+    pub(crate) ids: Vec<ObjectId>,
+    /// The size of the objects that the sender has just evicted.
+    pub(crate) evicted_bytes: u64,
 }

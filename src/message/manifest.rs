@@ -229,6 +229,11 @@ impl Manifest {
         Manifest::stored_in(&version.to_stored())
     }
 
+    /// The size of all objects that these versions hold.
+    pub(crate) fn total_length(versions: &[Version]) -> u64 {
+        versions.iter().filter_map(Manifest::stored_in).map(|manifest| manifest.length).sum()
+    }
+
     pub(crate) fn stored_in(version: &Version) -> Option<Manifest> {
         Manifest::of_typed(&Typed::stored_in(version)?)
     }

@@ -130,7 +130,10 @@ impl Peer {
                 return transactions.on_message(cx, replica, requests, locks, from, *message);
             }
             PeerMessage::Folders(request) => return self.replica.on_scan_request(cx, from, &request),
-            PeerMessage::Retired(ids) => return self.replica.store_mut().note_retired(&ids),
+            PeerMessage::Retired(retirements) => {
+                self.eviction.credit_chunks(cx.health(), &self.requests.eviction_policy, retirements.evicted_bytes);
+                return self.replica.store_mut().note_retired(&retirements.ids);
+            }
             PeerMessage::Control(message) => return self.on_control_message(now, from, *message),
             PeerMessage::Lock(message) => return self.locks.on_message(cx, &mut self.requests, from, *message),
             PeerMessage::Values(message) => return self.requests.on_value_message(cx, &mut self.replica, from, message),
@@ -255,6 +258,7 @@ impl Peer {
             Task::DeliverHint(key, id) => self.repair.hints.deliver_hint(cx, &mut self.replica, partition, key, id),
             Task::Read(_, id) => self.requests.resume_read(cx, &mut self.replica, id),
             Task::ReadForRound(_, id) => self.transactions.resume_read(cx, &mut self.replica, id, Ok(())),
+            Task::MeasureObjects(key) => self.replica.measure_objects(cx, partition, key),
             Task::Expire(key, cutoff_ms) => self.replica.expire(cx, partition, key, cutoff_ms),
             Task::ApplyPulled(pull, item) => self.repair.anti_entropy.apply_pulled(cx, &mut self.replica, partition, pull, item),
             Task::Serve(key, response, slot) => {
@@ -308,7 +312,7 @@ impl Peer {
             Task::ReadForRound(_, id) => self.transactions.resume_read(cx, &mut self.replica, id, Err(reason.to_string())),
             Task::DeliverHint(_, id) => self.repair.hints.on_hint_unreadable(now, id, reason),
             // The expired version stays hidden, and a later sweep retries.
-            Task::Expire(..) => {}
+            Task::Expire(..) | Task::MeasureObjects(_) => {}
             Task::ApplyPulled(pull, _) => self.repair.anti_entropy.reject_pulled(pull, reason.to_string()),
             Task::Serve(_, response, slot) => self.repair.anti_entropy.reject_serve(cx, &self.replica, response, slot),
         }

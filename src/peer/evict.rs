@@ -1,6 +1,8 @@
 //! Runs eviction as a client of this peer.
 
 use super::{Effect, EvictionPolicy, Now, Origin, Peer};
+use crate::broken::mutant;
+use crate::message::key_group::Retirements;
 use crate::storage::LookupHint;
 
 impl Peer {
@@ -25,7 +27,8 @@ impl Peer {
             return;
         }
 
-        for (from, mut call) in self.eviction.advance(self.env.health(), self.replica.store_mut(), &self.requests.eviction_policy) {
+        let calls = self.eviction.advance(&mut self.env.cx(now, outbox), &mut self.replica, &self.requests.eviction_policy);
+        for (from, mut call) in calls {
             self.on_call(now, from, &mut call, LookupHint::default(), outbox);
         }
     }
@@ -37,10 +40,17 @@ impl Peer {
         }
 
         let is_own = |effect: &mut Effect| matches!(effect, Effect::Respond { to, .. } if to.client == Origin::EVICTION_CLIENT);
+        let mut evicted_bytes = 0;
         for effect in outbox.extract_if(.., is_own) {
             if let Effect::Respond { to, response, .. } = effect {
-                self.eviction.on_response(self.env.health(), &mut self.replica, &self.requests.eviction_policy, to, response);
+                evicted_bytes += self.eviction.on_response(self.env.health().now, &mut self.replica, to, response);
             }
+        }
+
+        if evicted_bytes > 0 {
+            self.eviction.credit_chunks(self.env.health(), &self.requests.eviction_policy, evicted_bytes);
+            mutant!(EvictionUnannounced, return);
+            self.announce_retirements(Retirements { ids: Vec::new(), evicted_bytes }, outbox);
         }
     }
 }

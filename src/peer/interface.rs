@@ -4,12 +4,11 @@ use crate::consensus::ConsensusMessage;
 use crate::membership::{AdminReply, AdminRequest, Control};
 use crate::message::folders::FolderAsk;
 use crate::message::heartbeat::Heartbeat;
+use crate::message::key_group::Retirements;
 use crate::message::lock::{LockId, LockMessage, LockedCall};
 use crate::message::update::{UpdateCall, UpdateReply};
 use crate::message::values::{BriefReply, ValueMessage};
-use crate::message::{
-    Failure, List, Lsn, Message, ObjectId, PartialFetch, Recipients, Reply, Request, Transaction, TransactionReply,
-};
+use crate::message::{Failure, List, Lsn, Message, PartialFetch, Recipients, Reply, Request, Transaction, TransactionReply};
 use crate::ring::MemberId;
 use crate::storage::{DiskDone, DiskJob};
 use crate::vclock::{Actor, Generation};
@@ -196,7 +195,7 @@ pub enum PeerMessage {
     /// A scan with a delimiter, from protocol 6 on.
     Folders(Box<FolderAsk>),
     /// Objects whose chunks are becoming garbage, from protocol 6 on.
-    Retired(Vec<ObjectId>),
+    Retired(Retirements),
 }
 
 impl Event {

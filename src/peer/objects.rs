@@ -7,7 +7,7 @@ use super::{Call, Effect, Now, Origin, Peer, PeerMessage};
 use crate::broken::mutant;
 use crate::consensus::PROTOCOL_TRANSACTIONS;
 use crate::limits::SCAN_PAGE_KEYS_MAX;
-use crate::message::key_group::{KeyGroup, ObjectChanges, PROTOCOL_RETIRED};
+use crate::message::key_group::{KeyGroup, ObjectChanges, PROTOCOL_RETIRED, Retirements};
 use crate::message::{
     Expire, Failure, FailureKind, Get, KeyOperation, Lsn, Mutation, ObjectId, PROTOCOL_ATTRIBUTES, PROTOCOL_SPREAD, Remove,
     Request, Update, Why, check_no_manifest, check_unreserved,
@@ -70,12 +70,16 @@ impl Peer {
 
     /// Their stripes may be at any member. One that misses this finds them in its next walk.
     pub(super) fn announce_retired_objects(&mut self, outbox: &mut Vec<Effect>) {
-        let cluster = &self.env.cluster;
         for ids in std::mem::take(&mut self.retired_objects).chunks(RETIRED_PER_MESSAGE) {
             mutant!(RetirementUnannounced, return);
-            let to = cluster.links().keys().copied().filter(|member| cluster.protocol_of(*member) >= Some(PROTOCOL_RETIRED));
-            outbox.push(Effect::Send { to: to.collect(), message: PeerMessage::Retired(ids.to_vec()), after: Lsn(0) });
+            self.announce_retirements(Retirements { ids: ids.to_vec(), evicted_bytes: 0 }, outbox);
         }
+    }
+
+    pub(super) fn announce_retirements(&self, retirements: Retirements, outbox: &mut Vec<Effect>) {
+        let cluster = &self.env.cluster;
+        let to = cluster.links().keys().copied().filter(|member| cluster.protocol_of(*member) >= Some(PROTOCOL_RETIRED));
+        outbox.push(Effect::Send { to: to.collect(), message: PeerMessage::Retired(retirements), after: Lsn(0) });
     }
 
     /// True if every member finds the chunks of an object whose first stripe is not with its key. It may change in any release.

@@ -1,6 +1,7 @@
-//! Directed runs in which a peer is so short of memory that it evicts all that it may.
+//! Directed runs in which a peer is short of memory or disk, and evicts keys.
 
 use super::directed::{SECOND, start, wait};
+use super::objects;
 use super::requests::{is_found, is_written, persist, put};
 use super::ring_changes::expect;
 use super::transactions::{self, MOMENT, X, block_applies, hold, owners};
@@ -9,20 +10,25 @@ use crate::node::Down;
 use crate::oracle::Violation;
 use crate::plan::Plan;
 use crate::rng::SimRng;
+use crate::world::objects::{UploadSpec, object_key};
 use crate::world::{Action, World};
 use henge::consensus::ConsensusMessage;
-use henge::message::{Reply, Request};
+use henge::message::{Body, Expiry, Put, Reply, Request};
 use henge::unstable::{Call, EvictionPolicy};
 
 const MEMORY_BYTES: usize = 128 << 20;
 const DAY_MS: u64 = 86_400_000;
 
 fn start_cache(seed: u64, print_trace: bool, peers: usize) -> World {
-    let mut plan = Plan { is_upgraded: true, ..transactions::plan(seed, peers) };
+    start_with(transactions::plan(seed, peers), print_trace)
+}
+
+fn start_with(mut plan: Plan, print_trace: bool) -> World {
+    plan.is_upgraded = true;
     plan.tuning.bounds.memory_bytes = MEMORY_BYTES;
     let mut world = start(plan, print_trace);
 
-    let policy = EvictionPolicy { prefixes: vec!["".into()], exempt: vec!["lock:".into()], lease_ms: 0 };
+    let policy = EvictionPolicy { prefixes: vec!["".into()], exempt: vec!["lock:".into()], lease_ms: DAY_MS };
     for node in &mut world.nodes {
         node.eviction = policy.clone();
         node.peer.as_mut().expect("the peer is up").set_eviction_policy(policy.clone());
@@ -105,6 +111,34 @@ pub(super) fn persist_races(seed: u64, print_trace: bool) -> Vec<Violation> {
     let is_acked = matches!(world.join(reply), Some(Reply::Written(_)));
     wait(&mut world, SECOND);
     expect_kept(&mut world, X, is_acked);
+    world.violations
+}
+
+/// The disks fill with small keys. Evicting one of two large objects, which expire sooner, makes enough room at all owners.
+pub(super) fn one_object_makes_room(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start_with(objects::plan(seed, 3), print_trace);
+    for (node, extra) in world.nodes.iter_mut().zip(0..) {
+        node.limit_free_space((4 << 20) + extra * (32 << 10));
+    }
+    for number in [0, 2] {
+        let spec = UploadSpec { expiry: Expiry::After(DAY_MS / 2), ..UploadSpec::new(object_key(number), 512 << 10) };
+        world.run_task(0, async |task| task.upload(spec).await);
+    }
+
+    let evicted = |world: &World| world.nodes.iter().filter_map(|node| node.peer.as_ref()?.evicted_keys()).sum::<u64>();
+    let mut further_writes = 0;
+    for number in 0..500 {
+        further_writes += u64::from(evicted(&world) > 0);
+        if further_writes < 20 {
+            let body = Body::Bytes(vec![0; 8 << 10].into());
+            write(&mut world, 0, Request::Put(Put { body, ..put(&format!("small:{number}"), DAY_MS) }));
+        }
+    }
+
+    wait(&mut world, SECOND);
+    let count = evicted(&world);
+    expect(&mut world, "eviction", count == 1, &format!("{count} keys were evicted"));
+    expect_kept(&mut world, "small:0", true);
     world.violations
 }
 

@@ -32,7 +32,7 @@ impl Evaluator<'_> {
         }
         self.changes.push(key, pack(&Entry::of(Vec::new(), gone.clone())))?;
 
-        let object_bytes: u64 = entry.live().iter().filter_map(Manifest::stored_in).map(|manifest| manifest.length).sum();
+        let object_bytes = Manifest::total_length(entry.live());
         entry.supersede(&gone);
         Ok(Some(object_bytes as i64))
     }

@@ -1,24 +1,28 @@
 //! Makes room near the limit of memory or disk, by deleting the keys of a cache that expire soonest.
 //!
 //! The local replica only proposes keys, since it may have missed a PERSIST. A transaction then deletes those that have a TTL on a
-//! majority. Eviction is a client of its own peer, and works in rounds: it lists the buckets, searches the tries, and deletes.
+//! majority. Eviction is a client of its own peer, and works in rounds with the stages of [`Stage`].
 
+mod buckets;
 mod policy;
 mod search;
+mod sizing;
 
 pub use policy::EvictionPolicy;
 
+use super::cluster::Cluster;
 use super::cluster::health::Health;
+use super::env::Cx;
 use super::replica::Replica;
-use super::{Call, Origin, Response};
-use crate::limits::{ROUND_BYTES_TARGET, SCAN_PAGE_KEYS_MAX, SILENCE_MS, TRANSACTION_OPERATIONS_MAX};
-use crate::message::bucket_key::BUCKETS_ROOT;
+use super::{Call, Now, Origin, Response};
+use crate::limits::{ROUND_BYTES_TARGET, SILENCE_MS, TRANSACTION_OPERATIONS_MAX};
 use crate::message::lock::{LockNeed, LockedCall};
-use crate::message::{KeyOperation, List, Mutation, Quorum, Reply, Request, Transaction, TransactionOutcome, heartbeat};
+use crate::message::{KeyOperation, Mutation, Transaction, heartbeat};
 use crate::ring::PartitionId;
-use crate::storage::Store;
-use bytes::Bytes;
+use crate::storage::{Excess, Store};
+use buckets::{BUCKET_MS, BucketCheck, KnownBuckets, UNREADABLE_MS};
 use search::{Search, Victim};
+use sizing::Sizing;
 use std::collections::{BTreeMap, VecDeque};
 
 /// Together they hold more keys than the clients have writes in flight, so eviction keeps up.
@@ -29,6 +33,8 @@ const IN_FLIGHT_SHARE: usize = 32;
 const KEY_OVERHEAD_BYTES: u64 = 1 << 10;
 /// The pause after a round that has evicted nothing.
 const RETRY_MS: u64 = 250;
+/// Credits for chunks end at multiples of this, so that there are few.
+const CREDIT_STEP_MS: u64 = 2_000;
 
 /// Times are monotonic milliseconds.
 #[derive(Default, Debug)]
@@ -36,6 +42,9 @@ pub(super) struct Eviction {
     stage: Stage,
     /// The transactions in flight by request id, each with its partition and its memory.
     in_flight: BTreeMap<u64, (PartitionId, u64)>,
+    /// The names of possible buckets that are being read, by request id.
+    questions: BTreeMap<u64, String>,
+    buckets: KnownBuckets,
     last_request: u64,
     /// When the next step is due without a response.
     due_ms: Option<u64>,
@@ -43,7 +52,7 @@ pub(super) struct Eviction {
     may_repeat: bool,
     /// See [`Search::next_horizon_ms`].
     horizon_ms: Option<u64>,
-    /// The sizes of evicted large objects, each with the time by which its chunks should be gone.
+    /// The sizes of the local chunks of evicted objects, each with the time by which they should be gone.
     pending_chunks: VecDeque<(u64, u64)>,
     evicted_keys: u64,
 }
@@ -52,11 +61,14 @@ pub(super) struct Eviction {
 enum Stage {
     #[default]
     Idle,
-    /// With the cursor of the next page, until that has been requested.
-    ListingBuckets(Search, Option<Bytes>),
     Searching(Search),
-    Deleting(VecDeque<(PartitionId, Vec<Victim>)>),
+    CheckingBuckets(BucketCheck),
+    Sizing(Sizing),
+    Deleting(Queue),
 }
+
+type Queue = VecDeque<(PartitionId, Vec<Victim>)>;
+type Calls = Vec<(Origin, Call)>;
 
 impl Eviction {
     pub fn evicted_keys(&self) -> u64 {
@@ -70,58 +82,51 @@ impl Eviction {
     /// True if the outbox may have a response for it.
     #[inline]
     pub fn is_waiting(&self) -> bool {
-        !self.in_flight.is_empty() || matches!(self.stage, Stage::ListingBuckets(..))
+        !self.in_flight.is_empty() || !self.questions.is_empty()
     }
 
     /// Takes a step, and returns the calls to start.
-    pub fn advance(&mut self, health: Health<'_>, store: &mut Store, policy: &EvictionPolicy) -> Vec<(Origin, Call)> {
-        let now_ms = health.now.monotonic_ms;
+    pub fn advance(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, policy: &EvictionPolicy) -> Calls {
+        let now_ms = cx.now.monotonic_ms;
         self.due_ms.take_if(|due_ms| *due_ms <= now_ms);
+        while self.pending_chunks.front().is_some_and(|(_, until_ms)| *until_ms <= now_ms) {
+            self.pending_chunks.pop_front();
+        }
 
         let mut calls = Vec::new();
         self.stage = match std::mem::take(&mut self.stage) {
             Stage::Idle if self.due_ms.is_some() => Stage::Idle,
-            Stage::Idle => self.begin_round(health, store, policy),
-            Stage::ListingBuckets(search, cursor) => {
-                calls.extend(cursor.map(|after| (self.next_origin(), list_buckets(after))));
-                Stage::ListingBuckets(search, None)
-            }
-            Stage::Searching(mut search) => {
-                self.due_ms = Some(now_ms + 1);
-                if search.advance(store, policy) {
-                    self.horizon_ms = search.next_horizon_ms();
-                    // A horizon that was too near is no reason to pause.
-                    self.may_repeat &= self.horizon_ms.is_none();
-
-                    // Owners that are equally full find the same keys, so each starts elsewhere.
-                    let mut victims = Vec::from_iter(search.finish(store));
-                    let me = health.cluster.me();
-                    victims
-                        .sort_by_key(|(partition, _)| health.cluster.owners_of(*partition).iter().position(|owner| *owner == me));
-                    Stage::Deleting(victims.into())
-                } else {
-                    Stage::Searching(search)
-                }
-            }
-            Stage::Deleting(mut victims) => {
-                calls = self.delete(store, &mut victims);
+            Stage::Idle => self.begin_round(cx.health(), replica.store()),
+            Stage::Searching(search) => self.search(search, replica.store_mut(), policy),
+            Stage::CheckingBuckets(check) => self.check_buckets(check, replica.store(), cx.cluster, &mut calls),
+            Stage::Sizing(sizing) => self.size(sizing, cx, replica),
+            Stage::Deleting(mut queue) => {
+                calls = self.delete(replica.store(), &mut queue);
                 if !calls.is_empty() {
                     self.due_ms = Some(now_ms + SILENCE_MS);
                 }
-                self.end_if_done(store, victims, now_ms)
+                self.stage = self.end_if_done(replica.store_mut(), queue, now_ms);
+                return calls;
             }
         };
+
+        if !matches!(self.stage, Stage::Idle) {
+            self.due_ms = self.questions.is_empty().then_some(now_ms + 1);
+        }
         calls
     }
 
-    fn begin_round(&mut self, health: Health<'_>, store: &Store, policy: &EvictionPolicy) -> Stage {
+    fn excess(&self, store: &Store) -> Option<Excess> {
+        store.excess(self.pending_chunks.iter().map(|(bytes, _)| bytes).sum())
+    }
+
+    fn begin_round(&mut self, health: Health<'_>, store: &Store) -> Stage {
         let cluster = health.cluster;
-        self.pending_chunks.retain(|(_, until_ms)| health.now.monotonic_ms < *until_ms);
         // An older proposer cannot decode an eviction.
         if !cluster.has_lives() || cluster.stages.own() > heartbeat::Stage::Serving {
             return Stage::Idle;
         }
-        let Some(excess) = store.excess(self.pending_chunks.iter().map(|(bytes, _)| bytes).sum()) else { return Stage::Idle };
+        let Some(excess) = self.excess(store) else { return Stage::Idle };
 
         let is_ready = |partition: &PartitionId| {
             cluster.is_writer(*partition)
@@ -129,14 +134,51 @@ impl Eviction {
                 && self.in_flight.values().all(|(busy, _)| busy != partition)
         };
         self.may_repeat = self.horizon_ms.is_some();
-        let search = Search::new(excess, self.horizon_ms.unwrap_or(u64::MAX), cluster.partitions().filter(is_ready).collect());
+        self.buckets.retain(|_, until_ms| health.now.monotonic_ms < *until_ms);
+        let partitions = cluster.partitions().filter(is_ready).collect();
+        Stage::Searching(Search::new(excess.keys, self.horizon_ms.unwrap_or(u64::MAX), partitions))
+    }
 
-        self.due_ms = Some(health.now.monotonic_ms + 1);
-        if policy.may_cover_buckets() { Stage::ListingBuckets(search, Some(Bytes::new())) } else { Stage::Searching(search) }
+    fn search(&mut self, mut search: Search, store: &mut Store, policy: &EvictionPolicy) -> Stage {
+        if !search.advance(store, policy, &self.buckets) {
+            return Stage::Searching(search);
+        }
+
+        self.horizon_ms = search.next_horizon_ms();
+        // A horizon that was too near is no reason to pause.
+        self.may_repeat &= self.horizon_ms.is_none();
+        Stage::CheckingBuckets(BucketCheck::new(search.finish()))
+    }
+
+    fn check_buckets(&mut self, mut check: BucketCheck, store: &Store, cluster: &Cluster, calls: &mut Calls) -> Stage {
+        while self.questions.len() < TRANSACTIONS_IN_FLIGHT_MAX
+            && let Some((name, transaction)) = check.next_question()
+        {
+            let origin = self.next_origin();
+            self.questions.insert(origin.request, name);
+            calls.push((origin, Call::Transaction(transaction)));
+        }
+
+        if !self.questions.is_empty() {
+            Stage::CheckingBuckets(check)
+        } else if self.excess(store).is_some_and(|excess| excess.record_bytes.is_none()) {
+            Stage::Deleting(queue_of(check.finish(), cluster))
+        } else {
+            Stage::Sizing(Sizing::new(check.finish()))
+        }
+    }
+
+    /// Other peers may have made room since the round began.
+    fn size(&self, mut sizing: Sizing, cx: &mut Cx<'_>, replica: &mut Replica) -> Stage {
+        let Some(needed_bytes) = self.excess(replica.store()).and_then(|excess| excess.record_bytes) else { return Stage::Idle };
+        match sizing.advance(cx, replica, needed_bytes) {
+            Some(victims) => Stage::Deleting(queue_of(victims, cx.cluster)),
+            None => Stage::Sizing(sizing),
+        }
     }
 
     /// The next transactions that the limits allow.
-    fn delete(&mut self, store: &Store, queue: &mut VecDeque<(PartitionId, Vec<Victim>)>) -> Vec<(Origin, Call)> {
+    fn delete(&mut self, store: &Store, queue: &mut Queue) -> Calls {
         let bytes_max = (store.memory().bytes_max / IN_FLIGHT_SHARE) as u64;
         let mut calls = Vec::new();
         while self.in_flight.len() < TRANSACTIONS_IN_FLIGHT_MAX
@@ -159,7 +201,7 @@ impl Eviction {
     }
 
     /// A transaction that is stuck does not hold up the next round.
-    fn end_if_done(&mut self, store: &mut Store, queue: VecDeque<(PartitionId, Vec<Victim>)>, now_ms: u64) -> Stage {
+    fn end_if_done(&mut self, store: &mut Store, queue: Queue, now_ms: u64) -> Stage {
         if !queue.is_empty() || (!self.in_flight.is_empty() && self.due_ms.is_some()) {
             return Stage::Deleting(queue);
         }
@@ -169,52 +211,54 @@ impl Eviction {
         Stage::Idle
     }
 
-    pub fn on_response(
-        &mut self,
-        health: Health<'_>,
-        replica: &mut Replica,
-        policy: &EvictionPolicy,
-        to: Origin,
-        response: Response,
-    ) {
-        let now_ms = health.now.monotonic_ms;
-        match (response, self.in_flight.remove(&to.request)) {
-            (Response::Request(reply), _) => self.on_buckets(reply, now_ms),
-            (Response::Transaction(Ok(outcome)), Some((partition, _))) => {
-                // The local replica may be stale, and would then propose the same keys again.
-                if outcome.results.iter().any(|result| result.number.is_none()) {
-                    replica.expiry.lagging.insert(partition);
-                }
-                self.count(health, policy, &outcome);
-            }
-            _ => {}
+    /// Returns the size of the large objects that were evicted.
+    pub fn on_response(&mut self, now: Now, replica: &mut Replica, to: Origin, response: Response) -> u64 {
+        let Response::Transaction(reply) = response else { return 0 };
+        if let Some(name) = self.questions.remove(&to.request) {
+            self.on_bucket(now, name, reply.ok().map(|outcome| !outcome.succeeded()));
+            return 0;
         }
 
+        let Some((partition, _)) = self.in_flight.remove(&to.request) else { return 0 };
         if matches!(self.stage, Stage::Deleting(_)) {
-            self.due_ms = Some(now_ms + if self.in_flight.is_empty() { 0 } else { SILENCE_MS });
+            self.due_ms = Some(now.monotonic_ms + if self.in_flight.is_empty() { 0 } else { SILENCE_MS });
+        }
+
+        let results = reply.map(|outcome| outcome.results).unwrap_or_default();
+        let sizes: Vec<u64> = results.iter().filter_map(|result| result.number).map(|bytes| bytes as u64).collect();
+        // The local replica may be stale, and would then propose the same keys again.
+        if sizes.len() < results.len() {
+            replica.expiry.lagging.insert(partition);
+        }
+        self.evicted_keys += sizes.len() as u64;
+        self.may_repeat |= !sizes.is_empty();
+        sizes.iter().sum()
+    }
+
+    fn on_bucket(&mut self, now: Now, name: String, is_bucket: Option<bool>) {
+        self.due_ms = Some(now.monotonic_ms);
+        match (&mut self.stage, is_bucket) {
+            (Stage::CheckingBuckets(check), Some(false)) => _ = check.cleared.insert(name),
+            _ => {
+                self.buckets.insert(name, now.monotonic_ms + if is_bucket.is_some() { BUCKET_MS } else { UNREADABLE_MS });
+                self.may_repeat = true;
+            }
         }
     }
 
-    fn on_buckets(&mut self, reply: Reply, now_ms: u64) {
-        let (Stage::ListingBuckets(mut search, _), Reply::Listed(listed)) = (std::mem::take(&mut self.stage), reply) else {
-            self.due_ms = Some(now_ms + RETRY_MS);
+    /// Counts the local share of evicted objects as free. Otherwise the rest of the cache would go while their lease lasts.
+    pub fn credit_chunks(&mut self, health: Health<'_>, policy: &EvictionPolicy, object_bytes: u64) {
+        if object_bytes == 0 || policy.prefixes.is_empty() {
             return;
-        };
+        }
 
-        search.buckets.extend(listed.keys.iter().map(|key| key.slice(BUCKETS_ROOT.len()..)));
-        self.stage = if listed.more { Stage::ListingBuckets(search, Some(listed.resume_after)) } else { Stage::Searching(search) };
-        self.due_ms = Some(now_ms);
-    }
-
-    fn count(&mut self, health: Health<'_>, policy: &EvictionPolicy, outcome: &TransactionOutcome) {
-        let sizes = || outcome.results.iter().filter_map(|result| result.number);
-        self.evicted_keys += sizes().count() as u64;
-        self.may_repeat |= sizes().next().is_some();
-
-        // Without this credit, the rest of the cache would be evicted while the chunks wait for their lease to end.
-        let object_bytes = sizes().sum::<i64>() as u64;
-        if object_bytes > 0 {
-            self.pending_chunks.push_back((object_bytes, health.now.monotonic_ms + policy.lease_ms + policy.lease_ms / 8));
+        let cluster = health.cluster;
+        let held = cluster.partitions().filter(|partition| cluster.is_writer(*partition)).count() as u64;
+        let bytes = object_bytes.saturating_mul(held) / cluster.partitions().count().max(1) as u64;
+        let until_ms = (health.now.monotonic_ms + policy.lease_ms + policy.lease_ms / 8).next_multiple_of(CREDIT_STEP_MS);
+        match self.pending_chunks.back_mut() {
+            Some((total, last_ms)) if *last_ms == until_ms => *total += bytes,
+            _ => self.pending_chunks.push_back((bytes, until_ms)),
         }
     }
 
@@ -224,9 +268,16 @@ impl Eviction {
     }
 }
 
-fn list_buckets(after: Bytes) -> Call {
-    let list = List { prefix: BUCKETS_ROOT.into(), after, limit: SCAN_PAGE_KEYS_MAX as u32, r: Quorum::Default, deadline_ms: 0 };
-    Call::Request(Request::List(list))
+/// Owners that are equally full find the same keys, so each starts elsewhere.
+fn queue_of(victims: Vec<Victim>, cluster: &Cluster) -> Queue {
+    let mut by_partition = BTreeMap::<PartitionId, Vec<Victim>>::new();
+    for victim in victims {
+        by_partition.entry(victim.partition).or_default().push(victim);
+    }
+
+    let mut queue = Vec::from_iter(by_partition);
+    queue.sort_by_key(|(partition, _)| cluster.owners_of(*partition).iter().position(|owner| *owner == cluster.me()));
+    queue.into()
 }
 
 /// A transaction for the next victims that have not changed since the search, and its memory.
@@ -235,11 +286,11 @@ fn take_transaction(store: &Store, victims: &mut Vec<Victim>) -> (Transaction, u
     let mut bytes = 0;
     while operations.len() < TRANSACTION_OPERATIONS_MAX
         && bytes < ROUND_BYTES_TARGET as u64
-        && let Some(Victim { expiry_ms, partition, key }) = victims.pop()
+        && let Some(victim) = victims.pop()
     {
-        if let Some(size) = store.size_if_expiring(partition, &key, expiry_ms) {
+        if let Some(size) = victim.record_bytes(store) {
             bytes += size + KEY_OVERHEAD_BYTES;
-            operations.push(KeyOperation::new(key).then(Mutation::Evict));
+            operations.push(KeyOperation::new(victim.key).then(Mutation::Evict));
         }
     }
     (Transaction::new(operations).accepting_abridged(), bytes)

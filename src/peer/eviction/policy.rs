@@ -1,10 +1,9 @@
 //! Which keys may be evicted.
 
-use crate::broken::mutant;
+use super::buckets::KnownBuckets;
 use crate::message::bucket_key::{BucketKey, Role};
 use crate::message::is_internal_key;
 use bytes::Bytes;
-use std::collections::BTreeSet;
 
 /// The keys that are a cache if they have a TTL. The default has none.
 #[derive(Clone, Default, Debug)]
@@ -23,21 +22,12 @@ impl EvictionPolicy {
     }
 
     /// False if no key that starts with these bytes may be evicted.
-    pub(super) fn may_allow(&self, start: &[u8], buckets: &BTreeSet<Bytes>) -> bool {
-        let is_in_bucket = |key: BucketKey<'_>| {
-            mutant!(BucketEvicted, return false);
-            key.role != Role::Object || buckets.contains(key.bucket.as_bytes())
-        };
+    pub(super) fn may_allow(&self, start: &[u8], buckets: &KnownBuckets) -> bool {
+        let is_in_bucket = |key: BucketKey<'_>| key.role != Role::Object || buckets.contains_key(key.bucket);
 
         self.prefixes.iter().any(|prefix| start.starts_with(prefix) || prefix.starts_with(start))
             && !self.exempt.iter().any(|prefix| start.starts_with(prefix))
             && !is_internal_key(start)
             && !BucketKey::of(start).is_some_and(is_in_bucket)
-    }
-
-    /// False if the prefixes rule out all objects, as `cache:` does.
-    pub(super) fn may_cover_buckets(&self) -> bool {
-        let is_of_name = |byte: &u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-.".contains(byte);
-        self.prefixes.iter().any(|prefix| prefix.iter().take_while(|byte| **byte != b'/').all(is_of_name))
     }
 }

@@ -1,11 +1,12 @@
 //! Finds the keys that expire soonest, in steps. Once it has enough, the latest of them prunes the rest of the search.
 
 use super::EvictionPolicy;
+use super::buckets::KnownBuckets;
 use crate::limits::TRANSACTION_OPERATIONS_MAX;
 use crate::ring::PartitionId;
-use crate::storage::{Excess, KeyWalk, Store};
+use crate::storage::{KeyWalk, Store};
 use bytes::Bytes;
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use std::collections::BinaryHeap;
 
 /// The most keys in a round: a full transaction for each of 256 partitions.
 const ROUND_KEYS_MAX: u64 = 256 * TRANSACTION_OPERATIONS_MAX as u64;
@@ -21,13 +22,18 @@ pub(super) struct Victim {
     pub key: Bytes,
 }
 
+impl Victim {
+    /// `None` if its expiry has changed since the search.
+    pub fn record_bytes(&self, store: &Store) -> Option<u64> {
+        store.size_if_expiring(self.partition, &self.key, self.expiry_ms)
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Search {
-    excess: Excess,
+    wanted: usize,
     /// No later key is considered.
     horizon_ms: u64,
-    /// The names of all buckets, if the policy may cover any.
-    pub buckets: BTreeSet<Bytes>,
     /// Those that remain, last first.
     partitions: Vec<PartitionId>,
     walk: KeyWalk,
@@ -35,13 +41,19 @@ pub(super) struct Search {
 }
 
 impl Search {
-    pub fn new(excess: Excess, horizon_ms: u64, partitions: Vec<PartitionId>) -> Search {
-        Search { excess, horizon_ms, buckets: BTreeSet::new(), partitions, walk: KeyWalk::default(), found: BinaryHeap::new() }
+    pub fn new(keys: u64, horizon_ms: u64, partitions: Vec<PartitionId>) -> Search {
+        Search {
+            wanted: keys.min(ROUND_KEYS_MAX) as usize,
+            horizon_ms,
+            partitions,
+            walk: KeyWalk::default(),
+            found: BinaryHeap::new(),
+        }
     }
 
     /// Takes a step. Returns true after the last.
-    pub fn advance(&mut self, store: &mut Store, policy: &EvictionPolicy) -> bool {
-        let wanted = self.wanted();
+    pub fn advance(&mut self, store: &mut Store, policy: &EvictionPolicy, buckets: &KnownBuckets) -> bool {
+        let wanted = self.wanted;
         for _ in 0..RUNS_PER_STEP {
             let Some(partition) = self.partitions.last().copied() else { return true };
             if !store.ensure_loaded(partition) {
@@ -50,7 +62,7 @@ impl Search {
 
             let by_ms =
                 self.found.peek().filter(|_| self.found.len() == wanted).map_or(self.horizon_ms, |latest| latest.expiry_ms - 1);
-            let is_wanted = |start: &[u8]| policy.may_allow(start, &self.buckets);
+            let is_wanted = |start: &[u8]| policy.may_allow(start, buckets);
             let visit = |key: &[u8], expiry_ms| {
                 if policy.covers(key) {
                     self.found.push(Victim { expiry_ms, partition, key: Bytes::copy_from_slice(key) });
@@ -68,34 +80,14 @@ impl Search {
         false
     }
 
-    fn wanted(&self) -> usize {
-        self.excess.keys.min(ROUND_KEYS_MAX) as usize
-    }
-
     /// A guess at how far the next round must look. Without one, a search visits about six times the keys that it returns.
     pub fn next_horizon_ms(&self) -> Option<u64> {
-        let latest_ms = self.found.peek().filter(|_| self.found.len() > self.wanted() / 2)?.expiry_ms;
+        let latest_ms = self.found.peek().filter(|_| self.found.len() > self.wanted / 2)?.expiry_ms;
         let earliest_ms = self.found.iter().map(|victim| victim.expiry_ms).min()?;
         latest_ms.checked_add((latest_ms - earliest_ms).checked_mul(2)?)
     }
 
-    pub fn finish(self, store: &Store) -> BTreeMap<PartitionId, Vec<Victim>> {
-        let mut victims = self.found.into_vec();
-        if let Some(needed) = self.excess.record_bytes {
-            // They may be far larger than the average key.
-            victims.sort_unstable();
-            let mut freed = 0;
-            let last = victims.iter().position(|victim| {
-                freed += store.size_if_expiring(victim.partition, &victim.key, victim.expiry_ms).unwrap_or(0);
-                freed >= needed
-            });
-            victims.truncate(last.map_or(usize::MAX, |last| last + 1));
-        }
-
-        let mut by_partition = BTreeMap::<PartitionId, Vec<Victim>>::new();
-        for victim in victims {
-            by_partition.entry(victim.partition).or_default().push(victim);
-        }
-        by_partition
+    pub fn finish(self) -> Vec<Victim> {
+        self.found.into_vec()
     }
 }

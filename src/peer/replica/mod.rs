@@ -5,6 +5,7 @@ mod expiry;
 mod fetch;
 mod losses;
 mod maintenance;
+mod object_sizes;
 mod steps;
 #[cfg(test)]
 mod tests;
@@ -46,6 +47,8 @@ pub(super) struct Replica {
     pub expiry: ExpirySweep,
     /// The coordinators of declined deadlines, from which pulls have yet to be requested.
     pub declined: Vec<(PartitionId, MemberId)>,
+    /// The results of [`Replica::measure_objects`], in bytes.
+    pub object_sizes: BTreeMap<Bytes, u64>,
     maintenance: Maintenance,
     losses: Losses,
     steps: Steps,
@@ -70,6 +73,7 @@ pub(super) enum Task {
     DeliverHint(Bytes, OperationId),
     /// Drop the versions that expired by this time (Unix milliseconds).
     Expire(Bytes, u64),
+    MeasureObjects(Bytes),
     /// Apply a pulled entry or context.
     ApplyPulled(OperationId, PulledItem),
     /// Read an entry for a pull: the key, the response id and the slot in the response.
@@ -101,6 +105,7 @@ impl Task {
             | Task::ReadForRound(key, _)
             | Task::DeliverHint(key, _)
             | Task::Expire(key, _)
+            | Task::MeasureObjects(key)
             | Task::Serve(key, ..) => key,
             Task::ApplyPulled(_, item) => item.key(),
         }
@@ -120,6 +125,7 @@ impl Replica {
             deferred_scans: Vec::new(),
             expiry: ExpirySweep::new(now),
             declined: Vec::new(),
+            object_sizes: BTreeMap::new(),
             maintenance: Maintenance::new(now),
             losses: Losses::default(),
             steps: Steps::default(),

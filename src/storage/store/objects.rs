@@ -42,6 +42,11 @@ impl Store {
     pub(crate) fn take_object_changes(&mut self) -> ObjectChanges {
         self.objects.take_changes(|partition| self.index.partition(partition).internal_keys() > 0)
     }
+
+    /// False if no key of the partition holds a large object, whose record would be there too.
+    pub(crate) fn may_have_objects(&self, partition: PartitionId) -> bool {
+        self.index.partition(partition).internal_keys() > 0
+    }
 }
 
 #[cfg(test)]

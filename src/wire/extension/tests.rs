@@ -8,6 +8,7 @@ use crate::membership::{
 };
 use crate::message::folders::FolderAsk;
 use crate::message::heartbeat::{Faults, Stage, StageReport};
+use crate::message::key_group::Retirements;
 use crate::message::lock::{Acquire, Delegation, Grant, LockId, LockMessage, LockMode, LockName, Offer, Precondition};
 use crate::message::values::{ValueAnswer, ValueMessage, ValueQuery};
 use crate::message::{Fetch, FetchMode, ObjectId, OperationId, PartialFetch, ScanAsk};
@@ -225,5 +226,5 @@ fn a_scan_of_folders_matches_the_golden_file() {
 #[test]
 fn retired_objects_match_the_golden_file() {
     let ids = vec![ObjectId::parse(&format!("{:032x}", 7)).unwrap()];
-    assert_golden(ExtensionKind::Retired, &[ids], |ids, out| encode_retired(ids, out), decode_retired);
+    assert_golden(ExtensionKind::Retired, &[Retirements { ids, evicted_bytes: 9 }], encode_retired, decode_retired);
 }

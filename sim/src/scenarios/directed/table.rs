@@ -569,6 +569,7 @@ pub const DIRECTED: &[Directed] = &[
         run: eviction::full_owner_misses_persist,
         detects: &[Rule::PermanentKeyEvicted],
     },
+    Directed { name: "one object makes room", run: eviction::one_object_makes_room, detects: &[Rule::EvictionUnannounced] },
     Directed { name: "PERSIST races with an eviction", run: eviction::persist_races, detects: &[Rule::PersistRacesEviction] },
     Directed { name: "a busy peer reclaims late", run: scale::busy_peer_reclaims_late, detects: &[Rule::OverduePullsYield] },
     Directed { name: "links fall idle", run: scale::links_fall_idle, detects: &[Rule::LinksNeverIdle] },
