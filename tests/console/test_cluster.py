@@ -36,10 +36,12 @@ def test_an_outage_hints_and_a_ring_change_are_visible(page: Page, start_peer: C
     expect(ring.locator(".tracks .down")).to_have_count(1)
     second.put_all(*({"key": f"key-{number}", "text": "x"} for number in range(100)))
 
-    # The serving peer holds only some of the hints.
+    # The hints stay in the zone of peer-4, so the second peer has to ask for them.
+    page.goto(second.url)
+
     def shows_all_hints() -> bool:
         held = [sum(debt["hints"] for debt in peer.get("/status").json()["debts"]) for peer in peers if peer is not fourth]
-        return sum(held) > held[0] and ring.locator(".badge").all_text_contents() == [f"{sum(held)} hints"]
+        return sum(held) > held[1] and ring.locator(".badge").all_text_contents() == [f"{sum(held)} hints"]
 
     wait_until("the badge to count all hints", shows_all_hints)
     assert ring.locator(".flow.warn").count() > 0
@@ -47,6 +49,7 @@ def test_an_outage_hints_and_a_ring_change_are_visible(page: Page, start_peer: C
     page.goto(f"{first.url}/#keys/{hinted}")
     expect(page.locator("#replicas")).to_contain_text(re.compile("peer-4ownerno reply.*fallback for peer-4hint"))
     page.get_by_role("link", name="Cluster").click()
+    expect(ring.locator(".badge")).to_have_count(1)
     fourth.start(fourth.program)
     expect(events).to_contain_text("No hints remain for peer-4")
     expect(ring.locator(".badge, .flow, .down")).to_have_count(0)

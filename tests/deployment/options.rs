@@ -54,6 +54,14 @@ async fn config_shows_lists_and_the_variables_they_came_from() {
 }
 
 #[tokio::test]
+async fn an_empty_variable_does_not_make_all_keys_a_cache() {
+    for (value, is_set) in [("", false), ("cache:", true)] {
+        let shown = run(command(PROGRAM).env("HENGE_EVICT", value).args(["config", "--json"])).await.stdout;
+        assert_eq!(shown.contains(r#""from":"HENGE_EVICT""#), is_set, "{shown}");
+    }
+}
+
+#[tokio::test]
 async fn a_listen_name_is_advertised_unresolved() {
     let folder = Folder::new("deploy-listen");
     let peer = single_peer(&folder, |peer| peer.address = peer.address.replace("127.0.0.1", "localhost")).await;
