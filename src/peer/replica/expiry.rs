@@ -25,6 +25,11 @@ const SWEEP_INTERVAL_MS_MIN: u64 = 250;
 /// Longest interval between sweeps: the wall clock may have been corrected in the meantime.
 const SWEEP_INTERVAL_MS_MAX: u64 = 60_000;
 
+/// Longest period of a partition; see [`Horizon::in_periods`].
+const PERIOD_MS_MAX: u64 = 8_192;
+/// The periods of consecutive partitions are this far apart. The golden ratio spreads any number of them evenly.
+const PERIOD_SHIFT_MS: u64 = PERIOD_MS_MAX * 618 / 1_000;
+
 #[derive(Debug)]
 pub(in crate::peer) struct ExpirySweep {
     last_sweep: Now,
@@ -61,6 +66,20 @@ struct Horizon {
     due_ms: u64,
     /// Their pulls should begin.
     soon_ms: u64,
+}
+
+impl Horizon {
+    /// Makes a partition reclaim once per period, and pull halfway between. Its replicas then differ only briefly and not during
+    /// the pulls, and one search finds many keys. A period is about a millisecond for each key with a TTL.
+    fn in_periods(self, partition: PartitionId, expiring_keys: u64) -> Horizon {
+        let period_ms = expiring_keys.next_power_of_two().min(PERIOD_MS_MAX);
+        let phase_ms = self.due_ms + u64::from(partition.0) * PERIOD_SHIFT_MS;
+        Horizon {
+            due_ms: self.due_ms.saturating_sub(phase_ms % period_ms),
+            soon_ms: self.soon_ms.saturating_sub((phase_ms + period_ms / 2) % period_ms),
+            ..self
+        }
+    }
 }
 
 impl ExpirySweep {
@@ -120,7 +139,7 @@ impl Replica {
             mutant!(ReclaimIgnoresSkew, settled_ms += CLOCK_AHEAD_MS_MAX);
             settled_ms = settled_ms.saturating_sub(EXPIRY_SETTLE_MS);
             mutant!(StaleCounterReclaimed, settled_ms = due_ms);
-            let horizon = Horizon { settled_ms, due_ms, soon_ms };
+            let horizon = Horizon { settled_ms, due_ms, soon_ms }.in_periods(partition, self.store.expiring_keys_in(partition));
 
             // The next sweep finds an unloaded partition loaded.
             let is_done = !self.store.ensure_loaded(partition)
@@ -204,5 +223,21 @@ impl Replica {
             // After a failure the expired version stays hidden, and a later sweep retries.
             let _ = self.defer(cx, partition, Task::Expire(key, cutoff_ms), blocked);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_partition_reclaims_once_per_period_and_pulls_halfway_between() {
+        let at = |due_ms, keys| Horizon { settled_ms: 0, due_ms, soon_ms: due_ms + 8_000 }.in_periods(PartitionId(0), keys);
+        let changes = |bound: fn(Horizon) -> u64| {
+            Vec::from_iter((10_000..30_000).filter(|ms| bound(at(*ms, 50_000)) != bound(at(ms - 1, 50_000))))
+        };
+        assert_eq!(changes(|horizon| horizon.due_ms), [16_384, 24_576]);
+        assert_eq!(changes(|horizon| horizon.soon_ms), [12_288, 20_480, 28_672]);
+        assert_eq!([0, 1, 1_000, 50_000].map(|keys| at(20_000, keys).due_ms), [20_000, 20_000, 19_456, 16_384]);
     }
 }

@@ -48,6 +48,10 @@ impl Store {
         (first.0..self.index.partitions().len() as u16).map(PartitionId).find(|partition| self.may_be_due(*partition, by_ms))
     }
 
+    pub(crate) fn expiring_keys_in(&self, partition: PartitionId) -> u64 {
+        self.index.partition(partition).expiring_keys()
+    }
+
     fn may_be_due(&self, partition: PartitionId, by_ms: u64) -> bool {
         self.index.partition(partition).earliest_expiry_ms().is_some_and(|earliest_ms| earliest_ms <= by_ms)
     }

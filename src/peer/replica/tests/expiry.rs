@@ -194,7 +194,8 @@ fn a_backlog_of_expired_keys_is_reclaimed_right_after_the_grace_period() {
         run_timers(&mut cluster, EXPIRY_GRACE_MS);
         assert_eq!((keys(&cluster), cluster.peer(0).store().expiring_keys()), (vec![10_000], 10_000));
         let bytes_before = cluster.peer(0).store().trie_bytes();
-        run_timers(&mut cluster, 2_000);
+        // The TTL, and the period of a partition with 1,250 keys.
+        run_timers(&mut cluster, 4_000);
         assert_eq!((keys(&cluster), cluster.peer(0).store().expiring_keys()), (vec![0], 0), "{value}");
         assert!(cluster.peer(0).store().trie_bytes() < bytes_before / 10);
     }
@@ -204,7 +205,7 @@ fn a_backlog_of_expired_keys_is_reclaimed_right_after_the_grace_period() {
 fn reclaiming_advances_with_requests_when_no_timer_fires() {
     let mut cluster = TestCluster::with_sync(1, SyncMode::Never);
     for n in 0..5_000 {
-        written(cluster.request(0, put_with_ttl(&format!("k{n}"), "1", 1_000)));
+        written(cluster.request(0, put_with_ttl(&format!("{{k}}{n}"), "1", 1_000)));
     }
     cluster.wait(EXPIRY_GRACE_MS);
     while keys(&cluster) == [5_000] {
