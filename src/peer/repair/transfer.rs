@@ -19,11 +19,11 @@ impl Repair {
     pub fn is_phase_finished(&self, cluster: &Cluster, replica: &Replica) -> bool {
         let (done, total) = self.anti_entropy.transfer_progress();
         let is_stranded = |partition| {
-            !cluster.is_fallback(partition)
-                && replica.store().has_hints_in(partition)
+            replica.store().has_hints_in(partition)
+                && !cluster.is_fallback(partition)
                 && cluster.member_writers(partition).next().is_some()
         };
-        let mut has_stranded_hints = cluster.partitions().any(is_stranded);
+        let mut has_stranded_hints = replica.store().hints() > 0 && cluster.partitions().any(is_stranded);
         mutant!(LeaverKeepsHints, has_stranded_hints = false);
 
         done == total && !has_stranded_hints && !self.anti_entropy.has_replicas_to_drop()
