@@ -32,6 +32,8 @@ pub struct MessageOrder {
     last_arrival: u64,
     last_barrier: u64,
     last_bulk_arrival: u64,
+    /// The flag of the last heartbeat.
+    is_idle: bool,
 }
 
 impl MessageOrder {
@@ -51,6 +53,14 @@ impl MessageOrder {
         }
         self.last_bulk_arrival = self.last_bulk_arrival.max(earliest);
         earliest.max(self.last_barrier)
+    }
+
+    /// No message passes the heartbeat that wakes an idle link: as over TCP, it dates the request that follows it.
+    pub fn add_heartbeat(&mut self, arrival: u64, is_idle: bool) {
+        if std::mem::replace(&mut self.is_idle, is_idle) && !is_idle {
+            self.last_arrival = self.last_arrival.max(arrival);
+            self.last_barrier = self.last_barrier.max(arrival);
+        }
     }
 }
 

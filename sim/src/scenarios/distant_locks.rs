@@ -77,6 +77,8 @@ pub(super) fn set_at_a_stale_owner(seed: u64, print_trace: bool) -> Vec<Violatio
 /// While a SET's acquire is on its way, an increment that the server misses reaches the SET's peer, and releases its lock.
 pub(super) fn write_overtakes_an_acquire(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, [first, second, third]) = start_with_delegate(seed, print_trace, 0);
+    // On an idle link, the acquire would be late together with a heartbeat.
+    race(&mut world, PLAIN, &[(third, "SET % 1")]);
     block_writes(&mut world, [second, third, first]);
     let slow = begin_stalling_increment(&mut world, PLAIN, second, SECOND);
     wait(&mut world, SECOND - SECOND / 10);

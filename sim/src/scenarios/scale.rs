@@ -13,6 +13,7 @@ use bytes::Bytes;
 use henge::limits::EXPIRY_GRACE_MS;
 use henge::membership::Command;
 use henge::message::{KeyOperation, List, Put, Quorum, Reply, Request, Transaction};
+use henge::object::Backend;
 use henge::unstable::Call;
 use std::num::NonZeroU64;
 
@@ -50,8 +51,8 @@ pub(super) fn requests_on_idle_links(seed: u64, print_trace: bool) -> Vec<Violat
         wait(&mut world, IDLE + phase * SECOND / 5);
         let began = world.time;
         world.nodes[owners[0]].paused_until = began + 2 * SECOND;
-        let read = Call::Transaction(Transaction::new([KeyOperation::new("idle")]));
-        let reply = world.run_task(peer, async |task| task.call_locally(read).await.into_transaction_reply());
+        let read = Transaction::new([KeyOperation::new("idle")]);
+        let reply = world.run_task(peer, async |task| task.transact(read).await);
         let time = world.time - began;
         expect(&mut world, "liveness", matches!(reply, Some(Ok(_))) && time < 4 * MOMENT, &format!("{reply:?} took {time} µs"));
     }

@@ -120,6 +120,8 @@ impl World {
         if self.nodes[from].hides_faults {
             heartbeat.faults = Default::default();
         }
+        self.stats.heartbeats += 1;
+        let is_idle = heartbeat.is_idle;
         let payload = PeerMessage::Heartbeat(Box::new(heartbeat));
         let frame = frames::of_payload(&payload).expect("a heartbeat is small");
         for member in to {
@@ -133,6 +135,7 @@ impl World {
             let start = self.nodes[from].start;
             let session = Some(self.network.link(from, to).session);
             let delay = self.plan.network.base_delay(self.link_rngs.link(from, to)) + self.path_delay(from, to);
+            self.network.link_mut(from, to).order[usize::from(from > to)].add_heartbeat(self.time + delay, is_idle);
             self.after(delay, Event::Deliver { from, start, to, session, frame: frame.clone() });
         }
     }

@@ -165,7 +165,6 @@ impl World {
                         self.fire_armed_disaster(n, to[0], message);
                         self.maybe_block_hint(n, to[0], message);
                     }
-                    PeerMessage::Heartbeat(_) => self.stats.heartbeats += 1,
                     PeerMessage::Consensus(message) => self.nodes[n].shadow.promises.record(message),
                     PeerMessage::Control(control) if let Control::Status(status) | Control::Probe(status) = &**control => {
                         self.nodes[n].voter = status.can_vote.then_some(self.nodes[n].actor);
