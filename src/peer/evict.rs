@@ -21,6 +21,12 @@ impl Peer {
         (!self.requests.eviction_policy.prefixes.is_empty()).then(|| self.eviction.evicted_keys())
     }
 
+    /// True if new keys will soon be refused, although eviction could make room for them.
+    #[inline]
+    pub(crate) fn is_eviction_behind(&self) -> bool {
+        self.eviction.is_productive() && self.replica.store().is_excess_large()
+    }
+
     #[inline]
     pub(super) fn advance_eviction(&mut self, now: Now, outbox: &mut Vec<Effect>) {
         if self.requests.eviction_policy.prefixes.is_empty() {

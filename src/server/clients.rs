@@ -4,6 +4,7 @@ use super::LocalClient;
 use super::access::{Principal, serve_access_request};
 use super::connection::Connection;
 use super::driver::{Driver, SharedDriver};
+use super::frontends::yield_to_eviction;
 use super::handshake::{Established, write_refused};
 use super::reader::FrameReader;
 use super::streams::{Transfer, serve_stream};
@@ -111,6 +112,7 @@ async fn serve_requests(driver: &SharedDriver, reader: &mut FrameReader, connect
     while !connection.is_closed() {
         match submit_frames(driver, reader, client, std::mem::take(&mut has_waited)) {
             NextAction::Read => {
+                yield_to_eviction(driver).await;
                 if !reader.read(connection).await {
                     break;
                 }

@@ -13,6 +13,7 @@ use crate::membership::PROTOCOL;
 use crate::peer::{Call, Event, Origin};
 use std::future::poll_fn;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::task::spawn_local;
 
 /// The driver's state for all frontends.
@@ -123,6 +124,20 @@ async fn serve_port(driver: SharedDriver, index: u8, calls: Calls) {
         }
         // Callers on other threads could otherwise keep this task from ever yielding.
         tokio::task::coop::consume_budget().await;
+        yield_to_eviction(&driver).await;
+    }
+}
+
+/// Backpressure: clients that write faster than a cache is evicted wait, instead of running out of memory.
+pub(super) async fn yield_to_eviction(driver: &SharedDriver) {
+    const PAUSE: Duration = Duration::from_millis(2);
+    const PAUSES_MAX: usize = 50;
+
+    for _ in 0..PAUSES_MAX {
+        if !driver.borrow().peer.is_eviction_behind() {
+            return;
+        }
+        Box::pin(tokio::time::sleep(PAUSE)).await;
     }
 }
 

@@ -16,8 +16,12 @@ async fn a_cache_takes_more_than_fits_and_loses_only_its_oldest_keys() {
 
     const KEYS: u64 = 36_000;
     let key = |number| format!("cache:{number}:{}", "x".repeat(4_000));
-    for number in 0..KEYS {
-        assert_eq!(redis.call(&format!("SET {} v EX {}", key(number), 1_000 + number)).await, "+OK", "key {number}");
+    // Pipelines bring keys faster than they are evicted.
+    for first in (0..KEYS).step_by(200) {
+        let commands = Vec::from_iter((first..first + 200).map(|number| format!("SET {} v EX {}", key(number), 1_000 + number)));
+        for reply in redis.pipeline(&commands).await {
+            assert_eq!(reply, "+OK", "after {first} keys");
+        }
     }
 
     assert_replies(&mut redis, &[("EXISTS cache:a cache:b cache:lock session", ":4"), ("INCR new", ":1")]).await;

@@ -50,6 +50,10 @@ pub(super) struct Eviction {
     due_ms: Option<u64>,
     /// False if another round like this one would be in vain.
     may_repeat: bool,
+    /// True if the last round has evicted a key.
+    was_productive: bool,
+    /// `evicted_keys` at the end of that round.
+    evicted_before: u64,
     /// See [`Search::next_horizon_ms`].
     horizon_ms: Option<u64>,
     /// The sizes of the local chunks of evicted objects, each with the time by which they should be gone.
@@ -77,6 +81,12 @@ impl Eviction {
 
     pub fn next_wake(&self) -> Option<u64> {
         self.due_ms
+    }
+
+    /// True if the last search found plenty of keys, and deleting them works.
+    #[inline]
+    pub fn is_productive(&self) -> bool {
+        self.was_productive && self.horizon_ms.is_some()
     }
 
     /// True if the outbox may have a response for it.
@@ -124,6 +134,7 @@ impl Eviction {
         let cluster = health.cluster;
         // An older proposer cannot decode an eviction.
         if !cluster.has_lives() || cluster.stages.own() > heartbeat::Stage::Serving {
+            self.was_productive = false;
             return Stage::Idle;
         }
         let Some(excess) = self.excess(store) else { return Stage::Idle };
@@ -206,6 +217,7 @@ impl Eviction {
             return Stage::Deleting(queue);
         }
 
+        self.was_productive = std::mem::replace(&mut self.evicted_before, self.evicted_keys) < self.evicted_keys;
         store.request_memory_accounting();
         self.due_ms = Some(now_ms + if self.may_repeat { 1 } else { RETRY_MS });
         Stage::Idle

@@ -94,6 +94,11 @@ impl Budget {
             .saturating_sub(self.pinned_max() - self.bytes_max / EVICTION_SHARE)
     }
 
+    /// True if keys take a third of the headroom that eviction keeps.
+    pub fn is_excess_large(&self) -> bool {
+        self.excess_bytes() > self.bytes_max / EVICTION_SHARE / 3
+    }
+
     /// True if half of the headroom that eviction keeps is in use.
     pub fn is_nearly_short(&self) -> bool {
         self.is_short() || self.usage.lasting > self.pinned_max() - self.bytes_max / EVICTION_SHARE / 2

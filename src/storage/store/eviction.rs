@@ -11,6 +11,8 @@ const SPARE_SEGMENTS: u64 = 4;
 const GARBAGE_SHARE: u64 = 4;
 /// Each round frees 1/n of the keys or bytes beyond the excess, so that its transactions are large.
 const ROUND_SHARE: u64 = 64;
+/// A round copies its keys, so they take at most 1/n of the memory.
+const ROUND_MEMORY_SHARE: u64 = 32;
 
 /// What one round of eviction should free.
 #[derive(Clone, Copy, Debug)]
@@ -35,10 +37,15 @@ impl Store {
         let keys = self.keys().max(1);
         let index_bytes = self.index.partitions().iter().map(Partition::bytes).sum::<usize>() as u64;
         let keys_for = |excess: u64, total: u64| excess.div_ceil((total / keys).max(1));
+        let wanted = keys_for(memory_bytes, index_bytes).max(keys_for(disk_bytes, live_bytes)) + self.expiring_keys() / ROUND_SHARE;
         Some(Excess {
-            keys: keys_for(memory_bytes, index_bytes).max(keys_for(disk_bytes, live_bytes)) + self.expiring_keys() / ROUND_SHARE,
+            keys: wanted.min(keys_for(self.memory().bytes_max as u64 / ROUND_MEMORY_SHARE, index_bytes)),
             record_bytes: (memory_bytes == 0).then_some(disk_bytes + live_bytes / ROUND_SHARE),
         })
+    }
+
+    pub(crate) fn is_excess_large(&self) -> bool {
+        self.budget.is_excess_large()
     }
 
     /// The size of the live records above which keys are evicted.
