@@ -22,6 +22,8 @@ pub(crate) struct Pulls {
     /// Finished pulls whose results are not yet durable.
     pending_sync: VecDeque<FinishedPull>,
     throttle: Throttle,
+    /// No request is sent before this time (monotonic milliseconds).
+    pub paused_until_ms: u64,
     has_remote_clients: bool,
     /// See [`Pulls::expedite`].
     urgent: BTreeSet<PartitionId>,
@@ -61,8 +63,12 @@ impl Pulls {
 
     /// The next timeout or end of throttling (monotonic milliseconds).
     pub fn next_wake(&self) -> Option<u64> {
-        let resume = (!self.ready.is_empty() && self.bytes_in_flight() < WINDOW_BYTES).then(|| self.throttle.resume_ms());
+        let resume = (!self.ready.is_empty() && self.bytes_in_flight() < WINDOW_BYTES).then(|| self.resume_ms());
         self.in_flight.values().filter_map(Pull::due_ms).chain(resume).min()
+    }
+
+    fn resume_ms(&self) -> u64 {
+        self.throttle.resume_ms().max(self.paused_until_ms)
     }
 
     pub fn bytes_in_flight(&self) -> usize {
@@ -156,7 +162,7 @@ impl Pulls {
 
     /// Advances the next ready pull, if the limits allow. `outstanding` counts the bytes in flight.
     pub fn poll(&mut self, now_ms: u64, store: &mut Store, outstanding: &mut usize) -> Option<(OperationId, PullAction)> {
-        while *outstanding < WINDOW_BYTES && self.throttle.resume_ms() <= now_ms {
+        while *outstanding < WINDOW_BYTES && self.resume_ms() <= now_ms {
             let id = self.ready.pop_front()?;
             let Some(pull) = self.in_flight.get_mut(&id) else { continue };
             let next = pull.next(now_ms, store);

@@ -651,4 +651,8 @@ rules! {
     OverduePullsYield("overdue_pulls_yield", "anti_entropy", Gate),
     /// The other peers do not learn that chunks will be freed, and evict further keys.
     EvictionUnannounced("eviction_unannounced", "peer", Gate),
+    /// The chunks of replaced objects count as live data, so other keys are evicted.
+    GarbageUnreported("garbage_unreported", "peer", Gate),
+    /// Uploads fill the disk while evicted chunks wait for their lease to end.
+    UploadsFillCache("uploads_fill_cache", "peer", Gate),
 }

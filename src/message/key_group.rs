@@ -88,4 +88,6 @@ pub struct Retirements {
     pub(crate) ids: Vec<ObjectId>,
     /// The size of the objects that the sender has just evicted.
     pub(crate) evicted_bytes: u64,
+    /// The size of all chunks that its collector waits to delete; 0 if it has no cache.
+    pub(crate) pending_bytes: u64,
 }

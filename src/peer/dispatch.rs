@@ -130,10 +130,7 @@ impl Peer {
                 return transactions.on_message(cx, replica, requests, locks, from, *message);
             }
             PeerMessage::Folders(request) => return self.replica.on_scan_request(cx, from, &request),
-            PeerMessage::Retired(retirements) => {
-                self.eviction.credit_chunks(cx.health(), &self.requests.eviction_policy, retirements.evicted_bytes);
-                return self.replica.store_mut().note_retired(&retirements.ids);
-            }
+            PeerMessage::Retired(retirements) => return self.on_retirements(now, from, &retirements),
             PeerMessage::Control(message) => return self.on_control_message(now, from, *message),
             PeerMessage::Lock(message) => return self.locks.on_message(cx, &mut self.requests, from, *message),
             PeerMessage::Values(message) => return self.requests.on_value_message(cx, &mut self.replica, from, message),

@@ -3,14 +3,22 @@
 use super::{Effect, EvictionPolicy, Now, Origin, Peer};
 use crate::broken::mutant;
 use crate::message::key_group::Retirements;
+use crate::ring::MemberId;
 use crate::storage::LookupHint;
 
+const PULL_PAUSE_MS: u64 = 10;
+
 impl Peer {
-    /// Makes keys a cache. Like the next method, it may change in any release.
+    /// Makes keys a cache. Like the next two methods, it may change in any release.
     #[doc(hidden)]
     pub fn set_eviction_policy(&mut self, policy: EvictionPolicy) {
         if !policy.prefixes.is_empty() && self.topology().is_some() && !self.env.cluster.has_lives() {
             tracing::warn!("no key is evicted until all peers run this release and `henge cluster upgrade` has ended");
+        }
+
+        // Until the collectors report, any of the stored chunks may be garbage.
+        if self.env.cluster.partitions().any(|partition| self.replica.store().may_have_objects(partition)) {
+            self.eviction.pending_chunks.credit(u64::MAX, policy.lease_ms, self.env.now.monotonic_ms);
         }
         self.requests.eviction_policy = policy;
     }
@@ -18,18 +26,43 @@ impl Peer {
     /// The number of keys that this peer has evicted since its start; `None` if no key is a cache.
     #[doc(hidden)]
     pub fn evicted_keys(&self) -> Option<u64> {
-        (!self.requests.eviction_policy.prefixes.is_empty()).then(|| self.eviction.evicted_keys())
+        self.has_cache().then(|| self.eviction.evicted_keys())
+    }
+
+    /// Takes the size of the garbage that the local collector waits to delete, after each of its passes.
+    #[doc(hidden)]
+    pub fn report_pending_chunks(&mut self, bytes: u64) {
+        let me = self.env.cluster.me();
+        mutant!(GarbageUnreported, return);
+        if self.has_cache() && (bytes > 0 || self.eviction.pending_chunks.reported_by(me) > 0) {
+            self.eviction.pending_chunks.on_report(me, bytes, self.requests.eviction_policy.lease_ms, self.env.now.monotonic_ms);
+            self.eviction.is_report_due = true;
+        }
+    }
+
+    pub(super) fn on_retirements(&mut self, now: Now, from: MemberId, retirements: &Retirements) {
+        self.replica.store_mut().note_retired(&retirements.ids);
+        if self.has_cache() {
+            let lease_ms = self.requests.eviction_policy.lease_ms;
+            self.eviction.pending_chunks.credit(retirements.evicted_bytes, lease_ms, now.monotonic_ms);
+            self.eviction.pending_chunks.on_report(from, retirements.pending_bytes, lease_ms, now.monotonic_ms);
+        }
+    }
+
+    #[inline]
+    fn has_cache(&self) -> bool {
+        !self.requests.eviction_policy.prefixes.is_empty()
     }
 
     /// True if new keys will soon be refused, although eviction could make room for them.
     #[inline]
     pub(crate) fn is_eviction_behind(&self) -> bool {
-        self.eviction.is_productive() && self.replica.store().is_excess_large()
+        self.has_cache() && self.eviction.is_productive() && self.replica.store().is_excess_large()
     }
 
     #[inline]
     pub(super) fn advance_eviction(&mut self, now: Now, outbox: &mut Vec<Effect>) {
-        if self.requests.eviction_policy.prefixes.is_empty() {
+        if !self.has_cache() {
             return;
         }
 
@@ -37,6 +70,16 @@ impl Peer {
         for (from, mut call) in calls {
             self.on_call(now, from, &mut call, LookupHint::default(), outbox);
         }
+        if std::mem::take(&mut self.eviction.is_report_due) {
+            self.announce_retirements(Vec::new(), 0, outbox);
+        }
+
+        // Neither repair nor uploads may take the last room, which locks and counters need.
+        if self.is_eviction_behind() {
+            self.repair.anti_entropy.pause_pulls(now.monotonic_ms + PULL_PAUSE_MS);
+        }
+        self.requests.defers_chunks = self.replica.store().needs_chunk_deletes(self.eviction.pending_chunks.local_bytes());
+        mutant!(UploadsFillCache, self.requests.defers_chunks = false);
     }
 
     #[inline]
@@ -49,14 +92,14 @@ impl Peer {
         let mut evicted_bytes = 0;
         for effect in outbox.extract_if(.., is_own) {
             if let Effect::Respond { to, response, .. } = effect {
-                evicted_bytes += self.eviction.on_response(self.env.health().now, &mut self.replica, to, response);
+                evicted_bytes += self.eviction.on_response(self.env.now, &mut self.replica, to, response);
             }
         }
 
         if evicted_bytes > 0 {
-            self.eviction.credit_chunks(self.env.health(), &self.requests.eviction_policy, evicted_bytes);
+            self.eviction.pending_chunks.credit(evicted_bytes, self.requests.eviction_policy.lease_ms, self.env.now.monotonic_ms);
             mutant!(EvictionUnannounced, return);
-            self.announce_retirements(Retirements { ids: Vec::new(), evicted_bytes }, outbox);
+            self.announce_retirements(Vec::new(), evicted_bytes, outbox);
         }
     }
 }

@@ -72,12 +72,13 @@ impl Peer {
     pub(super) fn announce_retired_objects(&mut self, outbox: &mut Vec<Effect>) {
         for ids in std::mem::take(&mut self.retired_objects).chunks(RETIRED_PER_MESSAGE) {
             mutant!(RetirementUnannounced, return);
-            self.announce_retirements(Retirements { ids: ids.to_vec(), evicted_bytes: 0 }, outbox);
+            self.announce_retirements(ids.to_vec(), 0, outbox);
         }
     }
 
-    pub(super) fn announce_retirements(&self, retirements: Retirements, outbox: &mut Vec<Effect>) {
+    pub(super) fn announce_retirements(&self, ids: Vec<ObjectId>, evicted_bytes: u64, outbox: &mut Vec<Effect>) {
         let cluster = &self.env.cluster;
+        let retirements = Retirements { ids, evicted_bytes, pending_bytes: self.eviction.pending_chunks.reported_by(cluster.me()) };
         let to = cluster.links().keys().copied().filter(|member| cluster.protocol_of(*member) >= Some(PROTOCOL_RETIRED));
         outbox.push(Effect::Send { to: to.collect(), message: PeerMessage::Retired(retirements), after: Lsn(0) });
     }

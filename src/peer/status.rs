@@ -209,7 +209,7 @@ impl Peer {
             me: self.description().founder,
             ring,
             members: cluster.members().iter().map(report).collect(),
-            resources: store.resources(),
+            resources: store.resources_with_cache(&self.requests.eviction_policy.prefixes),
             partitions: cluster.partitions().filter(|id| cluster.is_holder(*id)).map(|id| store.partition_usage(id)).collect(),
         }
     }

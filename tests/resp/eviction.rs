@@ -1,8 +1,24 @@
 //! A cache that outgrows the memory of its peers.
 
 use super::{assert_replies, info_number};
-use crate::harness::{Cluster, Frontend, assert_contains};
+use crate::harness::{Cluster, Frontend, assert_contains, henge};
 use crate::resp_client::Redis;
+
+const KEYS: u64 = 36_000;
+
+fn key(number: u64) -> String {
+    format!("cache:{number}:{}", "x".repeat(4_000))
+}
+
+async fn fill(redis: &mut Redis) {
+    // Pipelines bring keys faster than they are evicted.
+    for first in (0..KEYS).step_by(200) {
+        let commands = Vec::from_iter((first..first + 200).map(|number| format!("SET {} v EX {}", key(number), 1_000 + number)));
+        for reply in redis.pipeline(&commands).await {
+            assert_eq!(reply, "+OK", "after {first} keys");
+        }
+    }
+}
 
 #[tokio::test]
 async fn a_cache_takes_more_than_fits_and_loses_only_its_oldest_keys() {
@@ -14,19 +30,24 @@ async fn a_cache_takes_more_than_fits_and_loses_only_its_oldest_keys() {
     }
     assert_eq!(redis.call("PERSIST cache:b").await, ":1");
 
-    const KEYS: u64 = 36_000;
-    let key = |number| format!("cache:{number}:{}", "x".repeat(4_000));
-    // Pipelines bring keys faster than they are evicted.
-    for first in (0..KEYS).step_by(200) {
-        let commands = Vec::from_iter((first..first + 200).map(|number| format!("SET {} v EX {}", key(number), 1_000 + number)));
-        for reply in redis.pipeline(&commands).await {
-            assert_eq!(reply, "+OK", "after {first} keys");
-        }
-    }
-
+    fill(&mut redis).await;
     assert_replies(&mut redis, &[("EXISTS cache:a cache:b cache:lock session", ":4"), ("INCR new", ":1")]).await;
     assert_eq!(redis.call(&format!("EXISTS {}", key(0))).await, ":0");
     assert_eq!(redis.call(&format!("EXISTS {}", key(KEYS - 1_000))).await, ":1");
     assert!(info_number(&mut redis, "evicted_keys").await > KEYS / 3);
     assert_contains(&redis.call("CONFIG GET maxmemory-policy").await, &["volatile-ttl"]);
+}
+
+#[tokio::test]
+async fn a_full_cache_makes_room_for_the_keys_of_a_peer_that_leaves() {
+    let flags = ["--memory", "128MiB", "--sync", "never", "--evict", "cache:"];
+    let cluster = Cluster::new("resp-eviction-leave", 4).serving(&[Frontend::Resp]).flags(&flags).form().await;
+    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
+    assert_eq!(redis.call("SET session v EX 900").await, "+OK");
+    fill(&mut redis).await;
+
+    let output = henge(&["cluster", "leave", "peer-4", "--yes", "--wait", "--peer", &cluster.peers[0].address]).await;
+    assert_eq!(output.code, Some(0), "{output:?}");
+    assert_eq!(redis.call(&format!("EXISTS session {}", key(KEYS - 1))).await, ":2");
+    assert_eq!(redis.call("INCR new").await, ":1");
 }

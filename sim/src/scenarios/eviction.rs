@@ -142,6 +142,34 @@ pub(super) fn one_object_makes_room(seed: u64, print_trace: bool) -> Vec<Violati
     world.violations
 }
 
+/// One large value is replaced so often that its garbage would fill the disks within a lease.
+pub(super) fn garbage_outgrows_the_disk(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut plan = objects::plan(seed, 3);
+    plan.objects.as_mut().expect("the plan has objects").settings.lease_ms = 24_000;
+    let mut world = start_with(plan, print_trace);
+    world.start_collectors();
+    for node in &mut world.nodes {
+        node.limit_free_space(4 << 20);
+    }
+
+    write(&mut world, 0, Request::Put(put("page", DAY_MS)));
+    let uploads = world.spawn(1, async |task| {
+        for _ in 0..40 {
+            _ = task.upload(UploadSpec::new(object_key(0), 128 << 10)).await;
+            task.wait(SECOND / 3).await;
+        }
+    });
+    for _ in 0..30 {
+        wait(&mut world, SECOND);
+        let has_space = world.has_space();
+        expect(&mut world, "eviction", has_space, "a disk is full");
+    }
+
+    world.join(uploads);
+    expect_kept(&mut world, "page", true);
+    world.violations
+}
+
 /// Keys are written, and half of them made permanent, while peers crash and links are cut.
 pub fn eviction_under_faults(seed: u64) -> Vec<Violation> {
     const PEERS: u64 = 5;

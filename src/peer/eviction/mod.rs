@@ -4,6 +4,7 @@
 //! majority. Eviction is a client of its own peer, and works in rounds with the stages of [`Stage`].
 
 mod buckets;
+mod chunks;
 mod policy;
 mod search;
 mod sizing;
@@ -21,6 +22,7 @@ use crate::message::{KeyOperation, Mutation, Transaction, heartbeat};
 use crate::ring::PartitionId;
 use crate::storage::{Excess, Store};
 use buckets::{BUCKET_MS, BucketCheck, KnownBuckets, UNREADABLE_MS};
+use chunks::PendingChunks;
 use search::{Search, Victim};
 use sizing::Sizing;
 use std::collections::{BTreeMap, VecDeque};
@@ -33,8 +35,10 @@ const IN_FLIGHT_SHARE: usize = 32;
 const KEY_OVERHEAD_BYTES: u64 = 1 << 10;
 /// The pause after a round that has evicted nothing.
 const RETRY_MS: u64 = 250;
-/// Credits for chunks end at multiples of this, so that there are few.
-const CREDIT_STEP_MS: u64 = 2_000;
+/// A round is barren if it evicts less than 1/n of the keys that it wanted. The other owners take their shares too.
+const BARREN_SHARE: u64 = 16;
+/// After this many in a row, waiting for eviction is pointless.
+const BARREN_ROUNDS_MAX: u64 = 4;
 
 /// Times are monotonic milliseconds.
 #[derive(Default, Debug)]
@@ -50,14 +54,14 @@ pub(super) struct Eviction {
     due_ms: Option<u64>,
     /// False if another round like this one would be in vain.
     may_repeat: bool,
-    /// True if the last round has evicted a key.
-    was_productive: bool,
-    /// `evicted_keys` at the end of that round.
-    evicted_before: u64,
+    barren_rounds: u64,
+    /// The round is barren unless `evicted_keys` exceeds this.
+    quota: u64,
     /// See [`Search::next_horizon_ms`].
     horizon_ms: Option<u64>,
-    /// The sizes of the local chunks of evicted objects, each with the time by which they should be gone.
-    pending_chunks: VecDeque<(u64, u64)>,
+    pub pending_chunks: PendingChunks,
+    /// True if the other members have yet to get the local collector's last report.
+    pub is_report_due: bool,
     evicted_keys: u64,
 }
 
@@ -83,10 +87,10 @@ impl Eviction {
         self.due_ms
     }
 
-    /// True if the last search found plenty of keys, and deleting them works.
+    /// False if recent rounds have found few keys, or could not delete them.
     #[inline]
     pub fn is_productive(&self) -> bool {
-        self.was_productive && self.horizon_ms.is_some()
+        self.barren_rounds < BARREN_ROUNDS_MAX
     }
 
     /// True if the outbox may have a response for it.
@@ -99,9 +103,7 @@ impl Eviction {
     pub fn advance(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, policy: &EvictionPolicy) -> Calls {
         let now_ms = cx.now.monotonic_ms;
         self.due_ms.take_if(|due_ms| *due_ms <= now_ms);
-        while self.pending_chunks.front().is_some_and(|(_, until_ms)| *until_ms <= now_ms) {
-            self.pending_chunks.pop_front();
-        }
+        self.pending_chunks.update(cx.cluster, now_ms);
 
         let mut calls = Vec::new();
         self.stage = match std::mem::take(&mut self.stage) {
@@ -127,17 +129,20 @@ impl Eviction {
     }
 
     fn excess(&self, store: &Store) -> Option<Excess> {
-        store.excess(self.pending_chunks.iter().map(|(bytes, _)| bytes).sum())
+        store.excess(self.pending_chunks.local_bytes())
     }
 
     fn begin_round(&mut self, health: Health<'_>, store: &Store) -> Stage {
         let cluster = health.cluster;
         // An older proposer cannot decode an eviction.
         if !cluster.has_lives() || cluster.stages.own() > heartbeat::Stage::Serving {
-            self.was_productive = false;
+            self.barren_rounds = BARREN_ROUNDS_MAX;
             return Stage::Idle;
         }
-        let Some(excess) = self.excess(store) else { return Stage::Idle };
+        let Some(excess) = self.excess(store) else {
+            self.barren_rounds = 0;
+            return Stage::Idle;
+        };
 
         let is_ready = |partition: &PartitionId| {
             cluster.is_writer(*partition)
@@ -147,7 +152,9 @@ impl Eviction {
         self.may_repeat = self.horizon_ms.is_some();
         self.buckets.retain(|_, until_ms| health.now.monotonic_ms < *until_ms);
         let partitions = cluster.partitions().filter(is_ready).collect();
-        Stage::Searching(Search::new(excess.keys, self.horizon_ms.unwrap_or(u64::MAX), partitions))
+        let search = Search::new(excess.keys, self.horizon_ms.unwrap_or(u64::MAX), partitions);
+        self.quota = self.evicted_keys + search.wanted as u64 / BARREN_SHARE;
+        Stage::Searching(search)
     }
 
     fn search(&mut self, mut search: Search, store: &mut Store, policy: &EvictionPolicy) -> Stage {
@@ -217,7 +224,7 @@ impl Eviction {
             return Stage::Deleting(queue);
         }
 
-        self.was_productive = std::mem::replace(&mut self.evicted_before, self.evicted_keys) < self.evicted_keys;
+        self.barren_rounds = if self.evicted_keys > self.quota { 0 } else { self.barren_rounds + 1 };
         store.request_memory_accounting();
         self.due_ms = Some(now_ms + if self.may_repeat { 1 } else { RETRY_MS });
         Stage::Idle
@@ -255,22 +262,6 @@ impl Eviction {
                 self.buckets.insert(name, now.monotonic_ms + if is_bucket.is_some() { BUCKET_MS } else { UNREADABLE_MS });
                 self.may_repeat = true;
             }
-        }
-    }
-
-    /// Counts the local share of evicted objects as free. Otherwise the rest of the cache would go while their lease lasts.
-    pub fn credit_chunks(&mut self, health: Health<'_>, policy: &EvictionPolicy, object_bytes: u64) {
-        if object_bytes == 0 || policy.prefixes.is_empty() {
-            return;
-        }
-
-        let cluster = health.cluster;
-        let held = cluster.partitions().filter(|partition| cluster.is_writer(*partition)).count() as u64;
-        let bytes = object_bytes.saturating_mul(held) / cluster.partitions().count().max(1) as u64;
-        let until_ms = (health.now.monotonic_ms + policy.lease_ms + policy.lease_ms / 8).next_multiple_of(CREDIT_STEP_MS);
-        match self.pending_chunks.back_mut() {
-            Some((total, last_ms)) if *last_ms == until_ms => *total += bytes,
-            _ => self.pending_chunks.push_back((bytes, until_ms)),
         }
     }
 

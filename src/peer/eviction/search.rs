@@ -31,7 +31,7 @@ impl Victim {
 
 #[derive(Debug)]
 pub(super) struct Search {
-    wanted: usize,
+    pub wanted: usize,
     /// No later key is considered.
     horizon_ms: u64,
     /// Those that remain, last first.

@@ -25,6 +25,10 @@ impl AntiEntropy {
         self.pulls.set_rate(bytes_per_second);
     }
 
+    pub fn pause_pulls(&mut self, until_ms: u64) {
+        self.pulls.paused_until_ms = until_ms;
+    }
+
     /// Handles an anti-entropy message sent in generation `generation`.
     pub fn on_exchange(
         &mut self,

@@ -15,7 +15,7 @@ use crate::limits::{
     CONTEXT_BYTES_MAX, KEY_BYTES_MAX, READ_FALLBACKS_MAX, REQUEST_DEADLINE_MS, REQUEST_DEADLINE_MS_MAX, REQUESTS_IN_FLIGHT_MAX,
     RETRY_AFTER_MS, STARTUP_LINKS_MS, TTL_MS_MAX,
 };
-use crate::message::{Change, Failure, FailureKind, Lsn, PlainRead, PlainWrite, Quorum, Reply, Request, WriteExpiry};
+use crate::message::{Change, Failure, FailureKind, Lsn, PlainRead, PlainWrite, Quorum, Reply, Request, WriteExpiry, is_chunk_key};
 use crate::peer::Now;
 use crate::peer::cluster::Cluster;
 use crate::peer::cluster::health::Purpose;
@@ -183,6 +183,9 @@ impl Requests {
         // A retry issues no new dots, and its first attempt may already have taken effect.
         if first_attempt.is_none() {
             check_memory(cx.cluster, replica, partition, &write.key, write.expiry, &intent)?;
+            if self.defers_chunks && is_chunk_key(&write.key) && !intent.only_removes() {
+                return Err(awaits_lease(cx.cluster));
+            }
         }
 
         let mut expiry_ms = resolve_expiry(cx, write.expiry.without_read(is_increment))?;
@@ -294,6 +297,14 @@ pub(super) fn read_params(
         precedes_write: false,
         mode,
     })
+}
+
+#[cold]
+fn awaits_lease(cluster: &Cluster) -> Rejection {
+    let name = &cluster.config().name;
+    let message =
+        format!("the disk of {name} has no room for large values until earlier ones have outlived --object-lease: try later");
+    Rejection(FailureKind::Overloaded, message, RETRY_AFTER_MS)
 }
 
 /// Rejects a write that adds a key or an expiry entry while memory is low.

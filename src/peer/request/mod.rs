@@ -69,6 +69,8 @@ pub(super) struct Requests {
     counter_compaction: CounterCompaction,
     pub hashes: PartitionHashes,
     pub eviction_policy: EvictionPolicy,
+    /// True while uploads must wait for the chunks of evicted objects to be deleted.
+    pub defers_chunks: bool,
     batched_reads: BatchedReads,
     waiting_reads: WaitingReads,
     /// Random salt, drawn per batch, that selects the replicas its reads query.
@@ -111,6 +113,7 @@ impl Requests {
             counter_compaction: CounterCompaction::with_seed(seed),
             hashes: PartitionHashes::default(),
             eviction_policy: EvictionPolicy::default(),
+            defers_chunks: false,
             batched_reads: BatchedReads::default(),
             waiting_reads: WaitingReads::default(),
             batch_salt: 0,

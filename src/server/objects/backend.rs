@@ -3,7 +3,7 @@
 use super::Objects;
 use crate::message::key_group::{KeyGroup, ObjectChanges};
 use crate::message::{Failure, InternalKey, ObjectId, Reply, Request, Transaction, TransactionReply};
-use crate::object::{Backend, Collector, Settings};
+use crate::object::{Backend, Collector, ObjectUsage, Settings};
 use crate::peer::Call;
 use crate::ring::PartitionId;
 use crate::server::driver::{NATIVE, SharedDriver};
@@ -114,8 +114,13 @@ impl Backend for PeerBackend {
 /// Runs the garbage collector until the server stops.
 pub(in crate::server) async fn collect_garbage(driver: SharedDriver) {
     let Objects { backend, lifecycle, .. } = driver.borrow().frontends.objects().clone();
+    let report = |usage: ObjectUsage| {
+        let mut driver = driver.borrow_mut();
+        driver.peer.report_pending_chunks(usage.pending_bytes);
+        driver.object_usage = usage;
+    };
     tokio::select! {
         () = lifecycle.stopping() => {}
-        () = Collector::run(backend, |usage| driver.borrow_mut().object_usage = usage) => {}
+        () = Collector::run(backend, report) => {}
     }
 }

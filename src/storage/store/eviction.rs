@@ -1,9 +1,11 @@
 //! Tells how much a cache should shrink, and finds its keys.
 
 use super::Store;
+use crate::membership::Resources;
 use crate::ring::PartitionId;
 use crate::storage::index::partition::Partition;
 use crate::storage::index::walk::KeyWalk;
+use bytes::Bytes;
 
 /// The segments that hold no live data yet: the active one, the next, and two spares.
 const SPARE_SEGMENTS: u64 = 4;
@@ -46,6 +48,35 @@ impl Store {
 
     pub(crate) fn is_excess_large(&self) -> bool {
         self.budget.is_excess_large()
+    }
+
+    /// True if half of the room for garbage is taken, and deleting `pending_bytes` of the live records and compacting will end that.
+    #[inline]
+    pub(crate) fn needs_chunk_deletes(&self, pending_bytes: u64) -> bool {
+        let Some(available) = self.space.available(&self.log) else { return false };
+        let level = self.cache_disk_bytes();
+        let half_room = level / (GARBAGE_SHARE - 1) / 2;
+        let excess = self.index.live_bytes().saturating_sub(level);
+
+        let waits_for_leases = (1..=pending_bytes).contains(&excess.saturating_sub(half_room));
+        let waits_for_compaction = available < half_room && excess <= pending_bytes.saturating_add(half_room / 4);
+        waits_for_leases || waits_for_compaction
+    }
+
+    /// Like [`Store::resources`], with the estimated room of a cache that has these prefixes.
+    pub(crate) fn resources_with_cache(&self, prefixes: &[Bytes]) -> Resources {
+        let mut resources = self.resources();
+        for (state, id) in self.index.partitions().iter().zip(0..) {
+            let count = |prefix: &Bytes| state.loaded().map_or(state.user_keys(), |trie| trie.summary(prefix).count);
+            let cached = prefixes.iter().map(count).sum::<u64>().min(state.expiring_keys());
+            if cached > 0 {
+                let usage = self.partition_usage(PartitionId(id));
+                let share = |bytes: u64| bytes / state.user_keys().max(cached) * cached;
+                resources.memory_free += share(usage.memory_bytes);
+                resources.disk_free = resources.disk_free.map(|free| free + share(usage.disk_bytes));
+            }
+        }
+        resources
     }
 
     /// The size of the live records above which keys are evicted.

@@ -226,5 +226,10 @@ fn a_scan_of_folders_matches_the_golden_file() {
 #[test]
 fn retired_objects_match_the_golden_file() {
     let ids = vec![ObjectId::parse(&format!("{:032x}", 7)).unwrap()];
-    assert_golden(ExtensionKind::Retired, &[Retirements { ids, evicted_bytes: 9 }], encode_retired, decode_retired);
+    assert_golden(
+        ExtensionKind::Retired,
+        &[Retirements { ids, evicted_bytes: 9, pending_bytes: 10 }],
+        encode_retired,
+        decode_retired,
+    );
 }

@@ -570,6 +570,11 @@ pub const DIRECTED: &[Directed] = &[
         detects: &[Rule::PermanentKeyEvicted],
     },
     Directed { name: "one object makes room", run: eviction::one_object_makes_room, detects: &[Rule::EvictionUnannounced] },
+    Directed {
+        name: "garbage outgrows the disk of a cache",
+        run: eviction::garbage_outgrows_the_disk,
+        detects: &[Rule::GarbageUnreported, Rule::UploadsFillCache],
+    },
     Directed { name: "PERSIST races with an eviction", run: eviction::persist_races, detects: &[Rule::PersistRacesEviction] },
     Directed { name: "a busy peer reclaims late", run: scale::busy_peer_reclaims_late, detects: &[Rule::OverduePullsYield] },
     Directed { name: "links fall idle", run: scale::links_fall_idle, detects: &[Rule::LinksNeverIdle] },

@@ -8,6 +8,7 @@ mod operations;
 pub(crate) use operations::{DownloadSpec, UploadEnd, UploadSpec};
 
 use super::s3::UPLOADS_PREFIX;
+use super::tasks::Task;
 use super::{Event, World};
 use crate::oracle::objects::Uploads;
 use crate::rng::SimRng;
@@ -54,8 +55,18 @@ impl World {
             let restart =
                 move |world: &mut World| world.after(RESTART_DELAY, Event::Resume { client: n, step: World::start_collector });
             let reports = self.objects.usage.clone();
-            let report = move |usage| _ = reports.borrow_mut().insert(n, usage);
-            self.spawn_then(n, async |task| Collector::run(task, report).await, restart);
+            let collect = async move |task: Task| {
+                let report = |usage: ObjectUsage| {
+                    reports.borrow_mut().insert(n, usage);
+                    task.effect(move |world| {
+                        if let Some(peer) = &mut world.nodes[n].peer {
+                            peer.report_pending_chunks(usage.pending_bytes);
+                        }
+                    });
+                };
+                Collector::run(task.clone(), report).await
+            };
+            self.spawn_then(n, collect, restart);
         }
     }
 
