@@ -54,9 +54,13 @@ fn expect_value(world: &mut World, peer: usize, json: &str) {
 }
 
 /// Five peers, of which the key's first owner has missed the latest write. Returns the owners and another peer.
-fn with_stale_first_owner(seed: u64, print_trace: bool) -> (World, Vec<usize>, usize) {
+fn with_stale_first_owner(seed: u64, print_trace: bool, hides_faults: bool) -> (World, Vec<usize>, usize) {
     let mut world = start_cluster((seed, print_trace), 5, 4);
     let owners = world.owners_of(world.partition_of(&KEY));
+    for owner in &owners {
+        world.nodes[*owner].hides_faults = hides_faults;
+    }
+
     let (stale, other) = (owners[0], (0..5).find(|peer| !owners.contains(peer)).expect("two peers are no owners"));
     merge(&mut world, stale, r#"{"n":1}"#, 0);
     wait(&mut world, SECOND);
@@ -69,8 +73,7 @@ fn with_stale_first_owner(seed: u64, print_trace: bool) -> (World, Vec<usize>, u
 /// A peer that reaches all owners reads and writes while the first is cut off, and then while all are cut off from each other.
 /// The owners do not report that, like those of an older release.
 pub(crate) fn requests_through_another_peer(seed: u64, print_trace: bool) -> Vec<Violation> {
-    let (mut world, owners, other) = with_stale_first_owner(seed, print_trace);
-    owners.iter().for_each(|owner| world.nodes[*owner].hides_faults = true);
+    let (mut world, owners, other) = with_stale_first_owner(seed, print_trace, true);
     wait(&mut world, SECOND / 5);
     expect_value(&mut world, other, r#"{"n":2}"#);
     // A hint would make up for a write at the first owner.
@@ -87,7 +90,7 @@ pub(crate) fn requests_through_another_peer(seed: u64, print_trace: bool) -> Vec
 
 /// The stale owner restarts, and is asked before it has linked with the other owners.
 pub(crate) fn read_at_a_starting_owner(seed: u64, print_trace: bool) -> Vec<Violation> {
-    let (mut world, owners, other) = with_stale_first_owner(seed, print_trace);
+    let (mut world, owners, other) = with_stale_first_owner(seed, print_trace, false);
     world.go_down_for(owners[0], Down::Kill, SECOND / 2);
     world.wait_until("the owner links again", |world| {
         world.nodes[owners[0]].peer.is_some() && world.network.link(owners[0], other).is_up
