@@ -111,7 +111,7 @@ fn cache_shrinks_under_memory_pressure() {
     cluster.limit_memory(0, 0);
     (0..1_500).for_each(|n| drop(cluster.put(0, &format!("k{n}"), &format!("\"{}\"", "x".repeat(1_000)), &NONE)));
     let peer = cluster.machines[0].peer.as_mut().expect("the peer is up");
-    assert!(peer.store().memory().cached > 1_500_000);
+    assert!(peer.store().memory().cached > MEMORY_BYTES / 256 + 100_000);
     peer.set_resident_memory(MEMORY_BYTES);
     assert!(peer.store().memory().cached < MEMORY_BYTES / 256 + 3_000, "resident memory exceeds the peer's own accounting");
     assert_eq!(cluster.found(0, "k3").value, json(&format!("\"{}\"", "x".repeat(1_000))), "read from the disk");
