@@ -148,14 +148,15 @@ async fn maintain_link(driver: SharedDriver, member: MemberId, credentials: Cred
         wait_for_no_link(&driver, member).await;
         // Let the member with the smaller ID dial first: simultaneous dials would replace each other's link.
         let defers = me > member;
-        let delay = tokio::time::sleep(Duration::from_millis(limits::REVERSE_DIAL_DELAY_MS));
+        let own_turn = Instant::now() + Duration::from_millis(limits::REVERSE_DIAL_DELAY_MS);
         // A joiner cannot link before it is introduced, and nobody dials a peer that was removed while it was down.
         let is_changing = driver.borrow().peer.topology().is_some_and(|topology| topology.config().phase().is_some());
         if (std::mem::take(&mut is_first_round) && defers) || is_changing {
             introduce(&driver, member, &credentials).await;
         }
-        if defers {
-            delay.await;
+        // Each outage gets the whole delay. The rest of an earlier one could end just as a restarted member dials.
+        if defers && is_linked_by(own_turn, &driver, member).await {
+            continue;
         }
         if driver.borrow().wants_link(member) && !driver.borrow().has_link(member) {
             dialer.dial_round(&driver, &credentials).await;
@@ -174,6 +175,14 @@ async fn maintain_link(driver: SharedDriver, member: MemberId, credentials: Cred
         }
         backoff_ms = (backoff_ms * 2).min(limits::REDIAL_MS_MAX);
     }
+}
+
+/// Waits for a link to a member. False if there is none at the deadline.
+async fn is_linked_by(deadline: Instant, driver: &SharedDriver, member: MemberId) -> bool {
+    while !driver.borrow().has_link(member) && Instant::now() < deadline {
+        tokio::time::sleep(Duration::from_millis(limits::REDIAL_MS_MIN)).await;
+    }
+    driver.borrow().has_link(member)
 }
 
 /// Exchanges ring snapshots with a member at its likeliest address.
