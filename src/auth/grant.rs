@@ -3,7 +3,7 @@
 use super::{BucketKey, Role};
 use crate::limits::{TOKEN_PREFIX_BYTES_MAX, TOKEN_PREFIXES_MAX};
 use crate::membership::AdminRequest;
-use crate::message::{Expire, Get, KeyOperation, Put, Remove, Request, Update, Why};
+use crate::message::{Expire, Get, KeyOperation, Put, Remove, Request, Update, Why, database_suffix, key_name, prefix_covers};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -24,7 +24,7 @@ pub enum Rights {
 pub struct Grant {
     /// The level.
     pub rights: Rights,
-    /// A key must start with one of these. If there is none, all keys are allowed.
+    /// A key must start with one of these, and be in its database. If there is none, all keys are allowed.
     pub prefixes: Vec<Bytes>,
 }
 
@@ -42,6 +42,8 @@ pub enum Action<'a> {
     Locate(&'a [u8]),
     /// Writing or deleting a key.
     Write(&'a [u8]),
+    /// Doing this to the keys of all databases, or to state that all clients share.
+    Unlimited(Rights),
     /// Changing the membership, or listing or changing tokens.
     Admin,
     /// Receiving or installing the cluster's signing key. No grant allows it.
@@ -72,14 +74,15 @@ impl Grant {
     /// True if the grant covers the action. Writing a key that describes an S3 bucket or upload also needs the right to write
     /// that bucket or object.
     pub fn allows(&self, action: Action<'_>) -> bool {
-        let covers = |key: &[u8]| self.prefixes.is_empty() || self.prefixes.iter().any(|prefix| key.starts_with(prefix));
+        let covers = |key: &[u8]| self.prefixes.is_empty() || self.prefixes.iter().any(|prefix| prefix_covers(prefix, key));
         match action {
             Action::Status => true,
             Action::Read(key) | Action::Scan(key) => covers(key),
-            Action::Locate(start) => covers(start) || self.prefixes.iter().any(|prefix| prefix.starts_with(start)),
+            Action::Locate(start) => covers(start) || self.prefixes.iter().any(|prefix| prefix_covers(start, prefix)),
             Action::Write(key) => {
                 self.rights >= Rights::Write && covers(key) && governed_by(key).is_none_or(|other| covers(&other))
             }
+            Action::Unlimited(rights) => self.rights >= rights && self.prefixes.is_empty(),
             Action::Admin => self.rights == Rights::Admin,
             Action::Peer => false,
         }
@@ -168,6 +171,7 @@ impl fmt::Display for Action<'_> {
                 }
                 None => write!(f, "write {}", Quoted(key)),
             },
+            Action::Unlimited(rights) => write!(f, "{rights} all keys"),
             Action::Admin => f.write_str("manage members or tokens; use an admin token"),
             Action::Peer => f.write_str("act as a peer; use a peer's --tls-cert, --tls-key and --secret-file, without a token"),
         }
@@ -180,7 +184,8 @@ struct Quoted<'a>(&'a [u8]);
 impl fmt::Display for Quoted<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const BYTES_MAX: usize = 64;
-        let ellipsis = if self.0.len() > BYTES_MAX { "..." } else { "" };
-        write!(f, "\"{}{ellipsis}\"", self.0[..self.0.len().min(BYTES_MAX)].escape_ascii())
+        let name = key_name(self.0);
+        let ellipsis = if name.len() > BYTES_MAX { "..." } else { "" };
+        write!(f, "\"{}{ellipsis}\"{}", name[..name.len().min(BYTES_MAX)].escape_ascii(), database_suffix(self.0))
     }
 }

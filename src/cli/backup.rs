@@ -6,15 +6,12 @@ mod pace;
 mod sink;
 pub(super) mod summary;
 
+use super::key_filter::KeyFilterFlags;
 use super::output_file::STDOUT;
 use super::request_flags::parse_quorum;
 use super::{Exit, GlobalArgs, output};
-use crate::limits::KEY_BYTES_MAX;
 use crate::message::Quorum;
-use bytes::Bytes;
-use std::ffi::OsString;
 use std::io::IsTerminal;
-use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
@@ -28,9 +25,8 @@ use std::time::Instant;
 pub struct Args {
     /// The file to write; - writes to standard output
     dest: PathBuf,
-    /// Back up only the keys that start with this
-    #[arg(long, default_value = "", hide_default_value = true)]
-    prefix: OsString,
+    #[command(flatten)]
+    filter: KeyFilterFlags,
     /// Replace the file if it exists
     #[arg(long)]
     overwrite: bool,
@@ -50,7 +46,8 @@ pub struct Args {
 
 /// Writes the backup and prints its summary.
 pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
-    let (prefix, is_stdout) = (parse_prefix(args.prefix.clone())?, is_stdout(&args.dest));
+    let filter = args.filter.parse()?;
+    let is_stdout = is_stdout(&args.dest);
     if is_stdout && std::io::stdout().is_terminal() {
         return Err(Exit::new(Exit::USAGE, "a backup is binary and standard output is a terminal; redirect it, or name a file"));
     }
@@ -62,7 +59,7 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
     }
     let started = Instant::now();
     let (summary, bytes) =
-        if args.from_dir.is_empty() { online::run(&args, prefix, global).await? } else { offline::run(&args, prefix).await? };
+        if args.from_dir.is_empty() { online::run(&args, filter, global).await? } else { offline::run(&args, filter).await? };
     let seconds = started.elapsed().as_secs_f64();
     let line = match global.json {
         true => summary.json(serde_json::json!({ "bytes": bytes, "seconds": seconds })),
@@ -74,14 +71,6 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
         return Ok(());
     }
     output::print_line(line)
-}
-
-/// The bytes of a `--prefix`.
-pub(super) fn parse_prefix(prefix: OsString) -> Result<Bytes, Exit> {
-    match prefix.len() {
-        ..=KEY_BYTES_MAX => Ok(prefix.into_vec().into()),
-        length => Err(Exit::new(Exit::USAGE, format!("a prefix must be at most {KEY_BYTES_MAX} bytes, got {length}"))),
-    }
 }
 
 /// Also true for names such as `/dev/stdout`, where a summary would end up inside the backup.

@@ -4,6 +4,7 @@ mod fetch;
 mod line;
 mod loss;
 
+use super::key_filter::KeyFilterFlags;
 use super::layout::{nonzero, plural};
 use super::output_file::{OutputFile, STDOUT};
 use super::request_flags::parse_quorum;
@@ -11,7 +12,7 @@ use super::tally::Tally;
 use super::transfer::check_written;
 use super::{Exit, GlobalArgs, output};
 use crate::gateway::json::KeyJson;
-use crate::message::Quorum;
+use crate::message::{Quorum, database_suffix, key_name};
 use crate::wire::escaped;
 use bytes::Bytes;
 use fetch::{Exported, Fetcher, Scan};
@@ -19,7 +20,6 @@ use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use loss::Loss;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
-use std::ffi::OsString;
 use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -34,9 +34,8 @@ use std::time::{Duration, Instant};
                   output cannot be written; 5: the export is complete, but the listed keys were changed or omitted."
 )]
 pub struct Args {
-    /// Export only the keys that start with this
-    #[arg(long)]
-    prefix: Option<OsString>,
+    #[command(flatten)]
+    filter: KeyFilterFlags,
     /// Write to this file, which is replaced only when the export is complete
     #[arg(short, long, value_name = "FILE", default_value = STDOUT)]
     output: PathBuf,
@@ -74,8 +73,9 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
         Err(error) => return check_written(path, Err(error)),
     };
     let patience = Duration::from_secs(args.patience.into());
-    let fetcher = Fetcher { client: global.connect().await?, r: args.r, patience, inspects: !args.no_inspect };
-    let scan = Scan::start(fetcher, args.prefix.unwrap_or_default().into_encoded_bytes().into());
+    let fetcher =
+        Fetcher { filter: args.filter.parse()?, client: global.connect().await?, r: args.r, patience, inspects: !args.no_inspect };
+    let scan = Scan::start(fetcher);
     let (started, mut summary) = (Instant::now(), Summary::default());
     let progress = if is_stdout && io::stdout().is_terminal() { ProgressBar::hidden() } else { progress_bar() };
     let written = copy(scan, file, &mut summary, &progress).await;
@@ -138,7 +138,8 @@ impl Summary {
     /// Prints the warnings, and returns the summary line.
     fn print_findings(&self, elapsed: Duration) -> String {
         self.inexact.print("key", |(key, losses)| {
-            format!("key {}: {}", escaped(key), losses.iter().map(|loss| loss.consequence()).collect::<Vec<_>>().join("; "))
+            let consequences = Vec::from_iter(losses.iter().map(|loss| loss.consequence())).join("; ");
+            format!("key {}{}: {consequences}", escaped(key_name(key)), database_suffix(key))
         });
         if self.uninspected > 0 {
             let count = plural(self.uninspected, "value");

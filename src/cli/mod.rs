@@ -24,6 +24,7 @@ mod incr;
 mod indent;
 mod input_file;
 mod input_value;
+mod key_filter;
 mod key_path;
 mod layout;
 mod load;

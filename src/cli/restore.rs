@@ -7,8 +7,8 @@ mod input;
 mod parts;
 mod tally;
 
-use super::backup::parse_prefix;
 use super::backup::summary::{self, Summary, quoted};
+use super::key_filter::KeyFilterFlags;
 use super::output;
 use super::patience::Patience;
 use super::why::time_text;
@@ -21,7 +21,6 @@ use bookmark::FileCursor;
 use bytes::Bytes;
 use input::{Batch, Input, Item};
 use serde_json::json;
-use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, IsTerminal, Read, Seek};
 use std::os::fd::AsFd;
@@ -51,14 +50,13 @@ pub struct Args {
     /// The backup; - reads standard input
     src: PathBuf,
     /// Only check the backup, without a cluster
-    #[arg(long, conflicts_with_all = ["overwrite", "prefix", "patience"])]
+    #[arg(long, conflicts_with_all = ["overwrite", "prefix", "db", "patience"])]
     verify: bool,
     /// Replace keys that exist with other contents
     #[arg(long)]
     overwrite: bool,
-    /// Restore only the keys that start with this
-    #[arg(long, default_value = "", hide_default_value = true)]
-    prefix: OsString,
+    #[command(flatten)]
+    filter: KeyFilterFlags,
     /// Give up when a request has failed for this long
     #[arg(long, default_value_t = 120, value_name = "SECONDS")]
     patience: u32,
@@ -93,7 +91,8 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
     if args.verify {
         return report_verified(&name, verify(summary::progress(length).wrap_read(file)), global.json);
     }
-    let (prefix, started) = (parse_prefix(args.prefix)?, Instant::now());
+    let filter = args.filter.parse()?;
+    let started = Instant::now();
     let client = global.connect().await?;
     let partitions = u16::try_from(client.ring_table().await?.owners.len()).ok().filter(|count| count.is_power_of_two());
     let partitions = partitions.ok_or_else(|| Exit::new(Exit::REFUSED, "the peer sent an invalid ring"))?;
@@ -105,7 +104,7 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
     let target = Target { client, mode, latency_target, patience: Patience::new(args.patience, &progress) };
     let cursor = length.map(|_| FileCursor::new(&file)).transpose().map_err(|error| unreadable(&name, &error.into()))?;
     let mut input =
-        Input::start(progress.wrap_read(file), cursor, prefix, partitions).map_err(|error| unreadable(&name, &error.into()))?;
+        Input::start(progress.wrap_read(file), cursor, filter, partitions).map_err(|error| unreadable(&name, &error.into()))?;
     let mut tally = Tally::new(&progress);
     let ended = match target.restore_all(&mut input, &mut tally).await {
         Ok(read) => read.map_err(|error| append(unreadable(&name, &error), "only the keys before that were restored")),

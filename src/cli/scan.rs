@@ -4,7 +4,7 @@ use super::request_flags::ReadFlags;
 use super::{Exit, GlobalArgs, output};
 use crate::client::Client;
 use crate::limits::SCAN_PAGE_KEYS_MAX;
-use crate::message::{Manifest, Value};
+use crate::message::{DatabaseId, Manifest, Value, key_name};
 use crate::ops::{Lookup, Read, Retry, Scan};
 use crate::system::SystemRuntime;
 use crate::vclock::SignedContext;
@@ -27,6 +27,9 @@ pub struct Args {
     /// Key prefix; lists all keys if omitted
     #[arg(default_value = "")]
     prefix: String,
+    /// The Redis database
+    #[arg(long, value_name = "NUMBER", default_value = "0")]
+    db: DatabaseId,
     /// Stop after this many keys
     #[arg(short, long, value_name = "KEYS")]
     limit: Option<u64>,
@@ -48,8 +51,8 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
 /// Runs the command with an existing client.
 pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
     let (read, mut remaining) = (args.flags.read_of(Bytes::new())?, args.limit.unwrap_or(u64::MAX));
-    let (after, r, deadline_ms) = (args.after.clone().into(), read.r, read.deadline_ms);
-    let mut rest = Some(Scan { after, r, deadline_ms, ..Scan::of(args.prefix.clone().into()) });
+    let after = args.db.key(args.after.as_bytes());
+    let mut rest = Some(Scan { after, r: read.r, deadline_ms: read.deadline_ms, ..Scan::of(args.db.key(args.prefix.as_bytes())) });
     let mut patience = Duration::ZERO;
     while let Some(scan) = rest.filter(|_| remaining > 0) {
         let scan = Scan { page_keys: remaining.min(SCAN_PAGE_KEYS_MAX as u64) as u32, ..scan };
@@ -67,8 +70,8 @@ async fn show_page(args: &Args, keys: Vec<Bytes>, read: &Read, client: &Client, 
     if !args.values {
         for key in keys {
             match json {
-                true => out.extend(json!({ "key": output::key_text(&key) }).to_string().bytes()),
-                false => push_column(&mut out, &key),
+                true => out.extend(json!({ "key": output::key_text(key_name(&key)) }).to_string().bytes()),
+                false => push_column(&mut out, key_name(&key)),
             }
             out.push(b'\n');
         }
@@ -85,7 +88,7 @@ async fn show_page(args: &Args, keys: Vec<Bytes>, read: &Read, client: &Client, 
             .collect();
         for (key, response) in chunk.iter().zip(tasks) {
             let response = response.await.map_err(|error| Exit::new(Exit::UNAVAILABLE, error.to_string()))??;
-            show_value(key, response, &mut out, json);
+            show_value(key_name(key), response, &mut out, json);
         }
         output::print(&out)?;
         out.clear();

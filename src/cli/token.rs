@@ -6,12 +6,11 @@ use super::{Exit, GlobalArgs, output};
 use crate::auth::{AccessReply, AccessRequest, Grant, Rights, S3Secret, Token, TokenRecord};
 use crate::client::{Admin, ClientError};
 use crate::gateway::json::KeyJson;
-use crate::message::PROTOCOL_ATTRIBUTES;
+use crate::message::{DatabaseId, PROTOCOL_ATTRIBUTES, database_suffix, key_name};
 use crate::system::wall_ms;
 use bytes::Bytes;
 use serde_json::json;
 use std::ffi::OsString;
-use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
 /// The flags of `henge token`.
@@ -33,6 +32,9 @@ enum Command {
         /// Allow only keys that start with this; may be repeated
         #[arg(long = "prefix", value_name = "PREFIX")]
         prefixes: Vec<OsString>,
+        /// Allow only this Redis database; may be repeated [default: 0 with --prefix, otherwise all]
+        #[arg(long = "db", value_name = "NUMBER")]
+        databases: Vec<DatabaseId>,
         /// Write the token to this new file, readable only by you, instead of printing it
         #[arg(short, long, value_name = "FILE")]
         output: Option<PathBuf>,
@@ -66,8 +68,8 @@ pub(super) struct Spread {
 pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
     let admin = Admin::connect_to_any(&global.peer, &global.connector()?).await?;
     match args.command {
-        Command::Create { name, rights, prefixes, output, s3 } => {
-            let grant = Grant { rights, prefixes: prefixes.into_iter().map(|prefix| Bytes::from(prefix.into_vec())).collect() };
+        Command::Create { name, rights, prefixes, databases, output, s3 } => {
+            let grant = Grant { rights, prefixes: granted_prefixes(&prefixes, &databases) };
             let (created, spread) = NewToken::generate(name, grant, s3)?.create(&admin, output.as_deref()).await?;
             warn_of_open_listeners(&admin).await;
             show_created(&created, output.is_none(), &spread, global.json)
@@ -161,7 +163,7 @@ async fn list(admin: &Admin, json: bool) -> Result<(), Exit> {
     let mut table = layout::table();
     table.set_header(["name", "rights", "prefixes", "age", "s3"]);
     for TokenRecord { name, grant, created_ms, .. } in records {
-        let prefixes: Vec<String> = grant.prefixes.iter().map(|prefix| format!("\"{}\"", prefix.escape_ascii())).collect();
+        let prefixes: Vec<String> = grant.prefixes.iter().map(|prefix| prefix_text(prefix)).collect();
         let prefixes = if prefixes.is_empty() { "all keys".to_string() } else { prefixes.join(" ") };
         let (age, s3) = (output::duration_text(wall_ms().saturating_sub(created_ms)), if s3.contains(&name) { "yes" } else { "" });
         table.add_row([name, grant.rights.to_string(), prefixes, age, s3.to_string()]);
@@ -222,8 +224,12 @@ async fn warn_of_open_listeners(admin: &Admin) {
 }
 
 fn record_json(TokenRecord { name, grant, created_ms, .. }: &TokenRecord, has_s3_secret: bool) -> serde_json::Value {
-    let prefixes: Vec<_> = grant.prefixes.iter().map(|prefix| KeyJson::new(prefix)).collect();
-    json!({ "name": name, "rights": grant.rights.to_string(), "prefixes": prefixes, "created_ms": created_ms, "s3": has_s3_secret })
+    let prefixes: Vec<_> = grant.prefixes.iter().map(|prefix| KeyJson::new(key_name(prefix))).collect();
+    let databases: Vec<usize> = grant.prefixes.iter().map(|prefix| DatabaseId::of(prefix).index()).collect();
+    json!({
+        "name": name, "rights": grant.rights.to_string(), "prefixes": prefixes, "prefix_dbs": databases, "created_ms": created_ms,
+        "s3": has_s3_secret,
+    })
 }
 
 fn unexpected(reply: AccessReply) -> Exit {
@@ -238,4 +244,21 @@ fn parse_rights(text: &str) -> Result<Rights, &'static str> {
         .into_iter()
         .find(|rights| rights.to_string() == text)
         .ok_or("expected read, write or admin")
+}
+
+/// Each prefix in each database.
+fn granted_prefixes(names: &[OsString], databases: &[DatabaseId]) -> Vec<Bytes> {
+    if names.is_empty() {
+        return databases.iter().map(|database| database.whole()).collect();
+    }
+
+    let databases = if databases.is_empty() { &[DatabaseId::DEFAULT] } else { databases };
+    databases.iter().flat_map(|database| names.iter().map(|name| database.key(name.as_encoded_bytes()))).collect()
+}
+
+fn prefix_text(prefix: &[u8]) -> String {
+    match DatabaseId::split(prefix) {
+        (database, []) => format!("database {database}"),
+        (_, name) => format!("\"{}\"{}", name.escape_ascii(), database_suffix(prefix)),
+    }
 }

@@ -10,7 +10,7 @@
 
 use super::extent::{Extent, deserialize_extents};
 use super::key_group::{KeyGroup, slot_of};
-use super::{Body, Failure, FailureKind, Found, KeySnapshot, Typed, Value};
+use super::{Body, DatabaseId, Failure, FailureKind, Found, KeySnapshot, Typed, Value, key_name};
 use crate::limits::{OBJECT_BYTES_MAX, PARTITIONS_MAX, VALUE_BYTES_MAX};
 use crate::msgpack;
 use crate::vclock::version::Version;
@@ -32,7 +32,13 @@ pub(crate) const PROTOCOL_SPREAD: u16 = 6;
 /// True for a key that only the object layer may use.
 #[inline]
 pub fn is_internal_key(key: &[u8]) -> bool {
-    key.first_chunk() == Some(INTERNAL_PREFIX)
+    is_reserved_name(key) && DatabaseId::of(key).is_default()
+}
+
+/// True for an internal key, or one of a numbered database. No database has a key of that name.
+#[inline]
+pub(crate) fn is_reserved_name(name: &[u8]) -> bool {
+    name.first_chunk() == Some(INTERNAL_PREFIX)
 }
 
 #[inline]
@@ -51,7 +57,9 @@ pub(crate) fn check_unreserved(key: &[u8], body: Option<&Body>) -> Result<(), Fa
     if let Some(Body::Typed(typed)) = body {
         typed.check_writable().map_err(|error| Failure::new(FailureKind::BadRequest, error.to_string()))?;
     }
-    match is_internal_key(key) || matches!(body, Some(Body::Typed(typed)) if Manifest::is_reserved(typed)) {
+    let is_reserved_key =
+        is_reserved_name(key) && (is_internal_key(key) || key_name(key).is_empty() || is_reserved_name(key_name(key)));
+    match is_reserved_key || matches!(body, Some(Body::Typed(typed)) if Manifest::is_reserved(typed)) {
         true => Err(reserved()),
         false => Ok(()),
     }

@@ -28,6 +28,7 @@ pub(crate) mod update;
 pub(crate) mod values;
 mod why;
 
+pub(crate) use crate::ring::database::{DatabaseId, database_suffix, key_name, prefix_covers};
 pub(crate) use crate::vclock::PROTOCOL_ATTRIBUTES;
 #[doc(hidden)]
 pub use compat::*;
@@ -46,7 +47,7 @@ pub(crate) use key_read::KeyRead;
 #[doc(hidden)]
 pub use manifest::{INTERNAL_PREFIX, InternalKey, is_internal_key};
 pub use manifest::{Manifest, ObjectId};
-pub(crate) use manifest::{PROTOCOL_SPREAD, check_no_manifest, check_unreserved, is_chunk_key, is_record_key};
+pub(crate) use manifest::{PROTOCOL_SPREAD, check_no_manifest, check_unreserved, is_chunk_key, is_record_key, is_reserved_name};
 #[doc(hidden)]
 pub use peer::{
     Agreed, Applied, Apply, Confirm, Confirmed, DotFilter, DotReport, Fetch, FetchMode, Fetched, Forward, Forwarded, Lsn, Message,

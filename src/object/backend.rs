@@ -2,7 +2,7 @@
 
 use crate::limits::{OBJECT_CHUNK_BYTES, OBJECT_LEASE_MS, OBJECT_STRIPE_CHUNKS, OBJECT_WINDOW_CHUNKS, UPLOAD_LIFETIME_MS};
 use crate::message::key_group::{KeyGroup, ObjectChanges};
-use crate::message::{Get, Manifest, ObjectId, Quorum, Reply, Request, Transaction, TransactionReply};
+use crate::message::{Get, Manifest, ObjectId, Quorum, Reply, Request, Transaction, TransactionReply, key_name};
 use crate::ring::{PartitionId, routing_key};
 use bytes::Bytes;
 
@@ -101,7 +101,7 @@ impl Default for Settings {
 /// The [striping](Manifest::striping) of a new object. Its first stripe stays with its key, unless that has a hash tag: names such
 /// as `backup/{GUID}/block` would put a whole data set into one partition.
 pub(super) async fn striping_for(backend: &impl Backend, key: &[u8]) -> u32 {
-    let is_spread = routing_key(key) != key && backend.may_spread_chunks().await;
+    let is_spread = routing_key(key) != key_name(key) && backend.may_spread_chunks().await;
     Manifest::striping(backend.settings().stripe_chunks, is_spread)
 }
 

@@ -2,7 +2,7 @@
 
 use super::{Backend, unexpected};
 use crate::limits::SCAN_PAGE_KEYS_MAX;
-use crate::message::{Failure, FailureKind, List, Quorum, Reply, Request};
+use crate::message::{DatabaseId, Failure, FailureKind, List, Quorum, Reply, Request};
 use bytes::Bytes;
 
 /// The position of a scan. It is not a snapshot, but it lists every key that exists throughout.
@@ -65,6 +65,17 @@ impl Scan {
             }
             other => Err(ScanError::Failed(unexpected(other))),
         }
+    }
+}
+
+impl Page {
+    /// If `scan` has ended with this page, continues with all of the next database.
+    pub(crate) fn or_next_database(self, scan: &Scan) -> Page {
+        let following = || {
+            let database = DatabaseId::all().find(|database| *database > DatabaseId::of(&scan.prefix))?;
+            Some(Scan { prefix: database.key(b""), after: Bytes::new(), ..scan.clone() })
+        };
+        Page { next: self.next.or_else(following), ..self }
     }
 }
 

@@ -1,5 +1,6 @@
 //! Routes calls, messages and resumed per-key tasks to the components.
 
+use super::databases::check_databases;
 use super::env::Cx;
 use super::lock::choose_coordinator;
 use super::objects::check_access;
@@ -15,7 +16,7 @@ use super::{Call, Effect, Now, Origin, Peer, PeerMessage, State};
 use crate::membership::AdminRequest;
 use crate::message::folders::FolderAsk;
 use crate::message::lock::LockedCall;
-use crate::message::{FailureKind, Forward, Lsn, Message, Reply, Request, Transaction};
+use crate::message::{Failure, FailureKind, Forward, Lsn, Message, Reply, Request, Transaction};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{LookupHint, ReadFailure};
 use crate::vclock::Generation;
@@ -29,7 +30,7 @@ impl Peer {
         if self.state != State::Running && !matches!(call, Call::Admin(_)) {
             return;
         }
-        if let Err(failure) = check_access(&self.env.cluster, from, call).and_then(|()| self.check_attributes(now, call)) {
+        if let Err(failure) = self.check_call(now, from, call) {
             if call.transaction().is_some() {
                 self.transactions.count_refusal();
             }
@@ -64,6 +65,13 @@ impl Peer {
                 self.transactions.on_request(cx, &self.replica, &mut self.requests, from, transaction, None);
             }
         }
+    }
+
+    #[inline]
+    fn check_call(&mut self, now: Now, from: Origin, call: &Call) -> Result<(), Failure> {
+        check_access(&self.env.cluster, from, call)?;
+        check_databases(&self.env.cluster, call)?;
+        self.check_attributes(now, call)
     }
 
     /// Lends the updates the components that run their steps.

@@ -18,6 +18,7 @@ mod admin;
 mod bulk;
 mod cluster;
 mod compat;
+mod databases;
 mod dispatch;
 mod env;
 mod evict;

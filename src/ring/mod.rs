@@ -11,6 +11,7 @@
 mod balance;
 mod bounded_load;
 mod compat;
+pub(crate) mod database;
 mod member;
 mod partition;
 mod placement;

@@ -3,6 +3,7 @@
 //! The partition count is fixed when the cluster is formed, and peers own whole partitions. This is Dynamo's strategy 3 (SOSP 2007,
 //! §6.2), which decouples partitioning from placement.
 
+use super::database::key_name;
 use memchr::memchr;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -21,8 +22,9 @@ impl fmt::Display for PartitionId {
 /// The hashed part of a key: the bytes between its first `{` and the next `}` if there are any, otherwise the whole key.
 ///
 /// This is the Redis hash tag rule, so `{user7}:cart` and `{user7}:orders` share a partition. Only the first `{` counts, even if
-/// its tag is empty: `a{}{b}` is hashed whole.
+/// its tag is empty: `a{}{b}` is hashed whole. The prefix of a numbered database is not hashed.
 pub fn routing_key(key: &[u8]) -> &[u8] {
+    let key = key_name(key);
     let Some(open) = memchr(b'{', key) else { return key };
     let inside = &key[open + 1..];
     match memchr(b'}', inside) {

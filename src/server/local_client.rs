@@ -14,8 +14,9 @@ use crate::membership::RingReport;
 use crate::message::lock::{LockId, LockNeed, LockRequest, LockedCall};
 use crate::message::update::{Locking, UpdateCall, UpdateReply};
 use crate::message::values::BriefReply;
-use crate::message::{Failure, List, Reply, Request, Transaction, TransactionReply};
+use crate::message::{DatabaseId, Failure, List, Reply, Request, Transaction, TransactionReply};
 use crate::peer::Call;
+use crate::ring::database::DatabaseSize;
 use bytes::Bytes;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
@@ -106,6 +107,7 @@ pub struct Usage {
     pub expiring_keys: u64,
     /// See `Peer::evicted_keys`.
     pub(crate) evicted_keys: Option<u64>,
+    pub(crate) databases: [DatabaseSize; DatabaseId::COUNT],
 }
 
 /// A frontend's name, listen address and server function.

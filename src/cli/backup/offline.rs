@@ -5,6 +5,7 @@ use super::sink::Sink;
 use super::summary::{self, KEYS_LISTED, Summary, quoted};
 use crate::auth::{BUCKETS_ROOT, is_bucket_key};
 use crate::backup::{Copies, CopiesError, Coverage, Losses, Origin};
+use crate::cli::key_filter::KeyFilter;
 use crate::cli::{Exit, output};
 use crate::message::{KeySnapshot, Manifest, Verifier};
 use crate::server::file_disk::FileDisk;
@@ -15,7 +16,8 @@ use std::path::{Path, PathBuf};
 
 const PARTIAL_ADVICE: &str = "no backup was made: add the directories of the other peers, or accept the loss with --allow-partial";
 
-pub(super) async fn run(args: &Args, prefix: Bytes) -> Result<(Summary, u64), Exit> {
+pub(super) async fn run(args: &Args, filter: KeyFilter) -> Result<(Summary, u64), Exit> {
+    let prefix = filter.prefix();
     let mut copies = open_all(&args.from_dir)?;
     let (Coverage { missing, below_quorum }, partitions) = (copies.coverage(), copies.partitions().len());
     if missing > 0 && !args.allow_partial {
@@ -36,10 +38,10 @@ pub(super) async fn run(args: &Args, prefix: Bytes) -> Result<(Summary, u64), Ex
     // Buckets must precede their objects in the backup.
     let mut buckets: Vec<Bytes> =
         copies.partitions().flat_map(|partition| copies.keys(partition, BUCKETS_ROOT.as_bytes())).collect();
-    buckets.retain(|key| is_bucket_key(key) && key.starts_with(&prefix));
+    buckets.retain(|key| is_bucket_key(key) && filter.contains(key));
 
     for partition in copies.partitions() {
-        let others = copies.keys(partition, &prefix).into_iter().filter(|key| !is_bucket_key(key));
+        let others = copies.keys(partition, &prefix).into_iter().filter(|key| !is_bucket_key(key) && filter.contains(key));
         for key in buckets.drain(..).chain(others) {
             let (snapshot, is_corrupt) = copies.read(&key, started_ms)?;
             let damage = match write_key(&mut copies, &key, snapshot, &mut sink).await? {

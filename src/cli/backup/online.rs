@@ -6,6 +6,7 @@ use super::sink::Sink;
 use super::summary::{self, Summary, quoted};
 use crate::auth::is_bucket_key;
 use crate::backup::{Losses, Origin};
+use crate::cli::key_filter::KeyFilter;
 use crate::cli::patience::Patience;
 use crate::cli::{Exit, GlobalArgs};
 use crate::client::download::Download;
@@ -28,6 +29,7 @@ const LARGE_READS_IN_FLIGHT: usize = 6;
 
 struct Source {
     client: Client,
+    filter: KeyFilter,
     r: Quorum,
     patience: Patience,
     pace: Pace,
@@ -41,14 +43,15 @@ struct Fetched {
     _large_read: Option<OwnedSemaphorePermit>,
 }
 
-pub(super) async fn run(args: &Args, prefix: Bytes, global: &GlobalArgs) -> Result<(Summary, u64), Exit> {
+pub(super) async fn run(args: &Args, filter: KeyFilter, global: &GlobalArgs) -> Result<(Summary, u64), Exit> {
+    let prefix = filter.prefix();
     let client = global.connect().await?;
     let ring = client.ring_table().await?;
     let origin = Origin { cluster: ring.cluster, started_ms: wall_ms(), prefix: prefix.clone() };
     let progress = summary::progress(None);
     let mut sink = Sink::create(&args.dest, origin, allows_attributes(global).await.unwrap_or(true), &progress)?;
     let (patience, large_reads) = (Patience::new(args.patience, &progress), Arc::new(Semaphore::new(LARGE_READS_IN_FLIGHT)));
-    let source = Arc::new(Source { client, r: args.r, patience, pace: Pace::new(ring.members.len()), large_reads });
+    let source = Arc::new(Source { client, filter, r: args.r, patience, pace: Pace::new(ring.members.len()), large_reads });
     let list = |scan| tokio::spawn(source.clone().list(scan));
     let (mut next_page, mut reads) = (Some(list(Scan { r: args.r, ..Scan::of(prefix) })), JoinSet::new());
     while let Some(page) = next_page {
@@ -89,7 +92,8 @@ async fn allows_attributes(global: &GlobalArgs) -> Option<bool> {
 impl Source {
     async fn list(self: Arc<Self>, scan: Scan) -> Result<Page, Exit> {
         let page = self.patience.retry(|| async { Ok(scan.page(&self.client).await?) }).await;
-        page.map_err(|failure| failed("list the keys", failure))
+        let page = page.map_err(|failure| failed("list the keys", failure))?;
+        Ok(self.filter.continue_scan(&scan, page))
     }
 
     /// `None` if the key was deleted or has expired since it was listed.

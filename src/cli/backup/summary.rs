@@ -3,6 +3,7 @@
 use crate::backup::{Losses, Origin, Totals};
 use crate::cli::layout::plural;
 use crate::cli::output::{bytes_text, key_text};
+use crate::message::{database_suffix, key_name};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -22,7 +23,9 @@ impl Summary {
     /// `3 keys with prefix "a" and 1 large object (2.0 MiB)`
     pub fn contents(&self) -> String {
         let mut text = plural(self.totals.keys, "key");
-        if !self.origin.prefix.is_empty() {
+        if key_name(&self.origin.prefix).is_empty() {
+            text += &database_suffix(&self.origin.prefix);
+        } else {
             text += &format!(" with prefix {}", quoted(&self.origin.prefix));
         }
         if self.totals.objects > 0 {
@@ -49,7 +52,8 @@ impl Summary {
         let Summary { format, origin, totals, losses } = self;
         json!({
             "format": format, "cluster": origin.cluster.to_string(), "started_ms": origin.started_ms,
-            "prefix": key_text(&origin.prefix), "keys": totals.keys, "objects": totals.objects, "object_bytes": totals.object_bytes,
+            "prefix": key_text(key_name(&origin.prefix)),
+            "keys": totals.keys, "objects": totals.objects, "object_bytes": totals.object_bytes,
             "missing_partitions": losses.missing_partitions, "damaged_keys": losses.damaged_keys,
         })
     }
@@ -57,7 +61,9 @@ impl Summary {
 
 /// A key in quotes, with control characters escaped.
 pub(in crate::cli) fn quoted(key: &[u8]) -> String {
-    std::str::from_utf8(key).map_or_else(|_| format!("\"{}\"", key.escape_ascii()), |text| format!("{text:?}"))
+    let name = key_name(key);
+    let text = std::str::from_utf8(name).map_or_else(|_| format!("\"{}\"", name.escape_ascii()), |text| format!("{text:?}"));
+    text + &database_suffix(key)
 }
 
 /// Progress on standard error, if that is a terminal: a bar if `length` is known, and the message.

@@ -4,6 +4,7 @@ use super::super::Exit;
 use super::super::load_input::RECORD_BYTES_MAX;
 use super::line;
 use super::loss::{self, Inspection, Loss};
+use crate::cli::key_filter::KeyFilter;
 use crate::client::Client;
 use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENT_LEAVES_MAX};
 use crate::message::{Manifest, Quorum, Value};
@@ -41,8 +42,9 @@ pub(super) struct Scan {
 type Task<T> = JoinHandle<Result<T, Exit>>;
 
 impl Scan {
-    pub(super) fn start(fetcher: Fetcher, prefix: Bytes) -> Scan {
-        let next_page = Some(tokio::spawn(fetcher.clone().page(ops::Scan { r: fetcher.r, ..ops::Scan::of(prefix) })));
+    pub(super) fn start(fetcher: Fetcher) -> Scan {
+        let next_page =
+            Some(tokio::spawn(fetcher.clone().page(ops::Scan { r: fetcher.r, ..ops::Scan::of(fetcher.filter.prefix()) })));
         Scan { fetcher, next_page, keys: Default::default(), reads: VecDeque::new() }
     }
 
@@ -71,6 +73,7 @@ async fn join<T>(task: Task<T>) -> Result<T, Exit> {
 #[derive(Clone)]
 pub(super) struct Fetcher {
     pub(super) client: Client,
+    pub(super) filter: KeyFilter,
     pub(super) r: Quorum,
     /// How long to retry a request.
     pub(super) patience: Duration,
@@ -79,7 +82,8 @@ pub(super) struct Fetcher {
 
 impl Fetcher {
     async fn page(self, scan: ops::Scan) -> Result<Page, Exit> {
-        Ok(Retry::for_up_to(self.patience).run(&SystemRuntime, || async { Ok(scan.page(&self.client).await?) }).await?)
+        let page = Retry::for_up_to(self.patience).run(&SystemRuntime, || async { Ok(scan.page(&self.client).await?) }).await?;
+        Ok(self.filter.continue_scan(&scan, page))
     }
 
     async fn export(self, key: Bytes) -> Result<Exported, Exit> {

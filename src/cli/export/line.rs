@@ -1,7 +1,7 @@
 //! One line of an export. `load_input::envelope` is its inverse.
 
 use crate::gateway::json::KeyJson;
-use crate::message::Value;
+use crate::message::{DatabaseId, Value};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
@@ -9,7 +9,12 @@ use serde::Serialize;
 /// The line with its terminator. An `expiry_ms` of 0 means never.
 pub(super) fn encode(key: &[u8], value: &Value, expiry_ms: u64) -> Vec<u8> {
     let mut line = Vec::with_capacity(256);
-    push_member(&mut line, "key", &KeyJson::new(key));
+    let (database, name) = DatabaseId::split(key);
+    push_member(&mut line, "key", &KeyJson::new(name));
+    if !database.is_default() {
+        push_member(&mut line, "db", &database.index());
+    }
+
     match value {
         // Copied, to keep the spelling of numbers. Stored JSON has no line breaks.
         Value::Json(json) => push_name(&mut line, "value").extend(json),

@@ -1,8 +1,8 @@
-//! The objects that `export` writes: a key, one value, and optionally a content type and an expiry.
+//! The objects that `export` writes: a key, one value, and optionally a database, a content type and an expiry.
 
 use super::super::load_lines::{Failure, Object, check_key};
 use super::{Content, Record, quote};
-use crate::message::{Body, Typed};
+use crate::message::{Body, DatabaseId, Typed};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -14,6 +14,7 @@ const BINARY: &str = "a string, or {\"base64\": …}";
 
 pub(super) fn record(object: &Object, line: u64) -> Result<Record, Failure> {
     let (mut key, mut content, mut content_type, mut expiry_ms) = (None, None, None, 0);
+    let mut database = DatabaseId::DEFAULT;
     for member in &object.members {
         let json = &object.json[member.value.clone()];
         let expected = |what: &str| (member.at, format!("{:?} must be {what}", member.name));
@@ -28,6 +29,7 @@ pub(super) fn record(object: &Object, line: u64) -> Result<Record, Failure> {
                 check_key(&bytes, member.at)?;
                 key = Some(bytes);
             }
+            "db" => database = json.parse().map_err(|_| expected("a number from 0 to 15"))?,
             "value" => set_content(Some(Content::Body(Body::Json(json.to_owned().into()))), "JSON")?,
             "text" => set_content(parse::<String>(json).map(Bytes::from).map(bytes), "a string")?,
             "base64" => set_content(parse::<String>(json).and_then(decode).map(bytes), "a string in padded base64")?,
@@ -44,7 +46,10 @@ pub(super) fn record(object: &Object, line: u64) -> Result<Record, Failure> {
             }
         }
     }
-    let key = key.ok_or((0, "missing \"key\"".into()))?;
+
+    let key = database.key(&key.ok_or((0, "missing \"key\"".into()))?);
+    check_key(&key, 0)?;
+
     let content = match (content.ok_or((0, "missing \"value\"".into()))?, content_type) {
         (content, None) => content,
         (Content::Body(Body::Bytes(bytes)), Some((at, name))) => {

@@ -4,6 +4,7 @@ use super::bookmark::{Bookmark, FileCursor};
 use crate::auth::is_bucket_key;
 use crate::backup::{ReadError, Reader, Record};
 use crate::cli::backup::summary::Summary;
+use crate::cli::key_filter::KeyFilter;
 use crate::limits::{TRANSACTION_OPERATIONS_MAX, VALUE_BYTES_MAX};
 use crate::message::KeySnapshot;
 use crate::ring::partition_of;
@@ -68,13 +69,13 @@ impl Input {
     pub fn start(
         source: impl Read + Send + 'static,
         cursor: Option<FileCursor>,
-        prefix: Bytes,
+        filter: KeyFilter,
         partitions: u16,
     ) -> io::Result<Input> {
         let (sender, items) = mpsc::channel(2);
         let mut batcher = Batcher { sender, batches: vec![(Batch::new(), 0); partitions.into()], bytes: 0 };
         std::thread::Builder::new().name("henge-input".into()).spawn(move || {
-            let read = batcher.read_all(source, cursor, &prefix);
+            let read = batcher.read_all(source, cursor, &filter);
             (0..batcher.batches.len())
                 .try_for_each(|partition| batcher.flush(partition))
                 .and_then(|()| batcher.send(Item::End(read)))
@@ -158,12 +159,12 @@ struct Batcher {
 }
 
 impl Batcher {
-    fn read_all(&mut self, source: impl Read, cursor: Option<FileCursor>, prefix: &[u8]) -> Result<Summary, ReadError> {
+    fn read_all(&mut self, source: impl Read, cursor: Option<FileCursor>, filter: &KeyFilter) -> Result<Summary, ReadError> {
         let (mut reader, mut is_selected) = (Reader::open(source)?, false);
         loop {
             let record = reader.read()?;
             if let Record::Key { key, .. } = &record {
-                is_selected = key.starts_with(prefix);
+                is_selected = filter.contains(key);
             }
             match record {
                 Record::Key { .. } | Record::Data(_) | Record::Cancel if !is_selected => {}

@@ -4,7 +4,7 @@ use crate::auth::Action;
 use crate::message::lock::{LockId, LockNeed, LockRequest};
 use crate::message::update::{UpdateCall, UpdateReply};
 use crate::message::values::BriefReply;
-use crate::message::{Failure, Manifest, Reply, Request, Transaction, TransactionReply};
+use crate::message::{DatabaseId, Failure, Manifest, Reply, Request, Transaction, TransactionReply};
 use crate::object::{Publication, Published};
 use crate::ops::redis::{Authorizer, RedisBackend, Uploaded};
 use crate::ops::s3::{self, UploadId};
@@ -40,6 +40,10 @@ impl RedisBackend for LocalClient {
     #[inline]
     fn update_all(&self, call: UpdateCall) -> impl Future<Output = Vec<UpdateReply>> {
         self.submit_updates(call)
+    }
+
+    async fn local_keys(&self, database: DatabaseId) -> u64 {
+        self.usage().await.map_or(0, |usage| usage.databases[database.index()].keys)
     }
 
     fn hybrid_ms(&self) -> Option<u64> {

@@ -1,6 +1,7 @@
 //! A connection's entry in CLIENT LIST, which the connections of other threads read.
 
 use super::encoding::Protocol;
+use crate::message::DatabaseId;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::time::Instant;
 
@@ -21,14 +22,24 @@ pub(super) struct Details {
     pub(super) library: String,
     pub(super) library_version: String,
     pub(super) protocol: Protocol,
+    pub(super) database: DatabaseId,
     pub(super) last_command: &'static str,
     pub(super) last_at: Instant,
 }
 
 impl ClientInfo {
     pub(super) fn new(id: i64, address: String, local: String) -> ClientInfo {
-        let ((name, user, library, library_version, protocol), now) = (Default::default(), Instant::now());
-        let details = Details { name, user, library, library_version, protocol, last_command: "NULL", last_at: now };
+        let now = Instant::now();
+        let details = Details {
+            name: String::new(),
+            user: String::new(),
+            library: String::new(),
+            library_version: String::new(),
+            protocol: Protocol::Two,
+            database: DatabaseId::DEFAULT,
+            last_command: "NULL",
+            last_at: now,
+        };
         ClientInfo { id, address, local, since: now, details: Mutex::new(details) }
     }
 
@@ -38,9 +49,9 @@ impl ClientInfo {
 
     pub(super) fn line(&self) -> String {
         let ClientInfo { id, address, local, since, .. } = self;
-        let Details { name, user, library, library_version, protocol, last_command, last_at } = &*self.details();
+        let Details { name, user, library, library_version, protocol, database, last_command, last_at } = &*self.details();
         format!(
-            "id={id} addr={address} laddr={local} name={name} age={} idle={} flags=N db=0 cmd={last_command} user={} \
+            "id={id} addr={address} laddr={local} name={name} age={} idle={} flags=N db={database} cmd={last_command} user={} \
              lib-name={library} lib-ver={library_version} resp={}\n",
             since.elapsed().as_secs(),
             last_at.elapsed().as_secs(),

@@ -4,7 +4,7 @@ use super::frontend::Shared;
 use super::session::REDIS_VERSION;
 use crate::gateway::json::quorum_text;
 use crate::limits;
-use crate::message::{Reply, Request};
+use crate::message::{DatabaseId, Reply, Request};
 use crate::ops::redis::glob::{Pattern, PatternTooLong};
 use crate::ops::redis::{self, Args, CommandResult, Quorums, Response, syntax_error};
 use crate::server::{LocalClient, Usage};
@@ -114,7 +114,12 @@ pub(super) async fn info(client: LocalClient, shared: Arc<Shared>, quorums: Quor
         ],
     );
     section("Cluster", &[("cluster_enabled", "0".into())]);
-    section("Keyspace", &[("db0", format!("keys={},expires={},avg_ttl=0", usage.keys, usage.expiring_keys))]);
+    let names = Vec::from_iter(DatabaseId::all().map(|database| format!("db{database}")));
+    let used = names.iter().zip(usage.databases).filter(|(name, size)| *name == "db0" || size.keys > 0);
+    section(
+        "Keyspace",
+        &Vec::from_iter(used.map(|(name, size)| (&**name, format!("keys={},expires={},avg_ttl=0", size.keys, size.expiring_keys)))),
+    );
     Ok(Response::Text(out))
 }
 
@@ -137,7 +142,7 @@ pub(super) async fn config(client: LocalClient, shared: Arc<Shared>, args: Args)
     let options: [(&'static str, String); 11] = [
         ("appendonly", "yes".into()),
         ("bind", shared.address.rsplit_once(':').map(|(host, _)| host.to_owned()).unwrap_or_default()),
-        ("databases", "1".into()),
+        ("databases", DatabaseId::COUNT.to_string()),
         ("maxclients", shared.connections_max.to_string()),
         ("maxmemory", "0".into()),
         ("maxmemory-policy", eviction_policy(&usage)),

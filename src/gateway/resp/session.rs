@@ -90,7 +90,7 @@ impl Connection for Session {
             }
             Local::Reset => self.reset(),
             Local::Role => Ok(server_info::role()),
-            Local::Select => select(&args),
+            Local::Select => self.commands.select(&args[1]),
             Local::Sentinel => return self.sentinel.command(&args).unwrap_or_else(Step::Response),
             Local::Subscribe => self.sentinel.subscribe(Kind::Channel, &args[1..]),
             Local::Time => Ok(server_info::time()),
@@ -142,7 +142,9 @@ impl Session {
     /// Called after each batch of commands.
     pub(super) fn record_activity(&self) {
         let mut details = self.info.details();
-        (details.last_command, details.last_at) = (self.last_command.get(), Instant::now());
+        details.last_command = self.last_command.get();
+        details.last_at = Instant::now();
+        details.database = self.commands.selected();
     }
 
     /// `AUTH [user] password`.
@@ -236,6 +238,7 @@ impl Session {
         self.act_as(self.thread.authenticator.anonymous());
         self.commands.multi = Default::default();
         self.commands.reset_quorums();
+        self.commands.select(b"0")?;
         self.sentinel.reset();
         self.since = Instant::now();
         self.info.details().name.clear();
@@ -330,13 +333,5 @@ fn checked_name(name: &[u8]) -> Result<String, Response> {
         _ => Err(Response::error(format!(
             "ERR Client names cannot contain spaces, newlines or special characters, and have at most {NAME_BYTES_MAX} bytes"
         ))),
-    }
-}
-
-/// `SELECT 0`.
-fn select(args: &Args) -> CommandResult {
-    match parse_integer(&args[1])? {
-        0 => Ok(Response::OK),
-        _ => Err(Response::error("ERR DB index is out of range: there is one database, 0; prefix your keys instead")),
     }
 }

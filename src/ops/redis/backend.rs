@@ -4,7 +4,7 @@ use crate::auth::Action;
 use crate::message::lock::{LockId, LockNeed, LockRequest};
 use crate::message::update::{UpdateCall, UpdateReply};
 use crate::message::values::BriefReply;
-use crate::message::{Failure, Manifest, Reply, Request, Transaction, TransactionOutcome, TransactionReply};
+use crate::message::{DatabaseId, Failure, Manifest, Reply, Request, Transaction, TransactionOutcome, TransactionReply};
 use crate::object::Publication;
 use crate::ops::Backend;
 use crate::ops::s3::UploadId;
@@ -39,6 +39,11 @@ pub trait RedisBackend: Backend + Clone + 'static {
     /// The peer's hybrid clock at the last response or later, in Unix milliseconds. Locks carry it from each holder to the next.
     /// `None` while the peer has evidence that its clock is wrong.
     fn hybrid_ms(&self) -> Option<u64>;
+
+    /// The number of keys that the peer's replicas have in a database, for estimates; 0 if it is unknown.
+    fn local_keys(&self, _: DatabaseId) -> impl Future<Output = u64> {
+        async { 0 }
+    }
 
     /// An id that no other lock request of this process has.
     fn next_lock_id(&self) -> LockId;

@@ -7,10 +7,12 @@ use super::multi::Control;
 use super::property::{Flag, Group, Members, PlainForm, TypeGuard};
 use super::queue::{CommandFuture, KeyAccess};
 use super::script;
-use crate::auth::Action;
+use crate::auth::{Action, Rights};
 use crate::message::Failure;
 use bytes::Bytes;
 use smallvec::SmallVec;
+use std::iter::StepBy;
+use std::ops::Range;
 use std::rc::Rc;
 use std::sync::OnceLock;
 
@@ -213,10 +215,12 @@ impl<B: RedisBackend> Command<B> {
                 backend.authorize(Action::Status)?;
                 self.keys(args).try_for_each(|key| backend.authorize(Action::Read(key)))
             }
-            // Only a token for all keys covers the empty key.
             Handler::Flush(_) if db.shared.policy.allowed.contains(&Feature::Flush) => {
-                backend.authorize(Action::Write(b"")).map_err(|denied| Failure {
-                    message: format!("{}; a flush needs write rights on all keys", denied.message),
+                // Only a token for the whole database covers the empty name.
+                let whole = db.selected.key(b"");
+                let action = if self.has(Flag::AllDatabases) { Action::Unlimited(Rights::Write) } else { Action::Write(&whole) };
+                backend.authorize(action).map_err(|denied| Failure {
+                    message: format!("{}; a flush needs write rights on all keys that it deletes", denied.message),
                     ..denied
                 })
             }
@@ -236,14 +240,19 @@ impl<B: RedisBackend> Command<B> {
     }
 
     pub(super) fn keys<'a>(&self, args: &'a Args) -> impl ExactSizeIterator<Item = &'a [u8]> + use<'a, B> {
-        let keys = match self.keys {
-            Keys::None => &args[..0],
-            Keys::First => &args[1..2],
-            Keys::All | Keys::Pairs => &args[1..],
-            Keys::Counted => script::declared_keys(args).unwrap_or_default(),
-        };
-        let step = if matches!(self.keys, Keys::Pairs) { 2 } else { 1 };
-        keys.iter().step_by(step).map(|key| &key[..])
+        let args = args.as_slice();
+        self.key_indexes(args).map(|index| &args[index][..])
+    }
+
+    #[inline]
+    pub(super) fn key_indexes(&self, args: &[Bytes]) -> StepBy<Range<usize>> {
+        match self.keys {
+            Keys::None => (0..0).step_by(1),
+            Keys::First => (1..2).step_by(1),
+            Keys::All => (1..args.len()).step_by(1),
+            Keys::Pairs => (1..args.len()).step_by(2),
+            Keys::Counted => (3..3 + script::declared_keys(args).map_or(0, <[Bytes]>::len)).step_by(1),
+        }
     }
 }
 

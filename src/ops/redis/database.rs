@@ -9,8 +9,8 @@ use super::shared::Shared;
 use crate::broken::mutant;
 use crate::message::lock::LockNeed;
 use crate::message::{
-    Condition, Detail, Failure, Found, KeyOperation, PlainRead, Quorum, Reply, Request, Transaction, TransactionOutcome,
-    TransactionReply,
+    Condition, DatabaseId, Detail, Failure, Found, KeyOperation, PlainRead, Quorum, Reply, Request, Transaction,
+    TransactionOutcome, TransactionReply, key_name,
 };
 use crate::ops::{Backend, Consistency, Lookup, Part, Read, Runtime, unexpected_reply};
 use crate::vclock::PageRequest;
@@ -23,6 +23,8 @@ pub(crate) struct Database<B> {
     pub(super) backend: Rc<B>,
     pub(super) shared: Rc<Shared>,
     pub(super) mode: Mode,
+    /// For commands that name no keys. The keys of the others include their database.
+    pub(super) selected: DatabaseId,
     /// For plain requests.
     pub(super) quorums: Quorums,
     pub(super) script_host: Option<Rc<dyn Host>>,
@@ -86,7 +88,14 @@ impl<B: RedisBackend> Backend for Database<B> {
 
 impl<B: RedisBackend> Database<B> {
     pub(super) fn new(backend: B, shared: Rc<Shared>) -> Database<B> {
-        Database { backend: Rc::new(backend), quorums: shared.policy.quorums, shared, mode: Mode::Direct, script_host: None }
+        Database {
+            backend: Rc::new(backend),
+            quorums: shared.policy.quorums,
+            shared,
+            mode: Mode::Direct,
+            selected: DatabaseId::DEFAULT,
+            script_host: None,
+        }
     }
 
     #[inline]
@@ -95,6 +104,7 @@ impl<B: RedisBackend> Database<B> {
             backend: self.backend.clone(),
             shared: self.shared.clone(),
             mode,
+            selected: self.selected,
             quorums: self.quorums,
             script_host: self.script_host.clone(),
         }
@@ -103,7 +113,8 @@ impl<B: RedisBackend> Database<B> {
     /// True if every command on the key must be a conditional operation. False on a copy, whose commit is conditional already.
     #[inline]
     pub(super) fn is_linearizable(&self, key: &[u8]) -> bool {
-        self.shared.policy.linearizable.iter().any(|prefix| key.starts_with(prefix)) && !matches!(self.mode, Mode::Staged(_))
+        self.shared.policy.linearizable.iter().any(|prefix| key_name(key).starts_with(prefix))
+            && !matches!(self.mode, Mode::Staged(_))
     }
 
     /// True if the command runs on a copy of its keys.

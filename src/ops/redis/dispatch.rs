@@ -9,12 +9,13 @@ use super::plain::{Plain, Runner};
 use super::property::Flag;
 use super::queue::{CommandFuture, KeyAccess};
 use super::quorums::Quorums;
-use super::response::{Response, wrong_arity};
+use super::response::{CommandResult, Response, wrong_arity};
 use super::script::Host;
+use super::select::{parse_database, qualify_keys};
 use super::shared::Shared;
 use super::unsupported;
 use crate::limits::VALUE_BYTES_MAX;
-use crate::message::Quorum;
+use crate::message::{DatabaseId, Quorum};
 use bytes::Bytes;
 use std::rc::Rc;
 
@@ -87,6 +88,16 @@ impl<B: RedisBackend> Session<B> {
         self.db = Rc::new(Database { script_host: Some(host), ..self.db.in_mode(Mode::Direct) });
     }
 
+    /// `SELECT index`.
+    pub fn select(&mut self, index: &[u8]) -> CommandResult {
+        self.db = Rc::new(Database { selected: parse_database(index)?, ..self.db.in_mode(Mode::Direct) });
+        Ok(Response::OK)
+    }
+
+    pub(crate) fn selected(&self) -> DatabaseId {
+        self.db.selected
+    }
+
     /// The quorums of later commands.
     pub(crate) fn quorums(&self) -> Quorums {
         self.db.quorums
@@ -122,7 +133,7 @@ impl<B: RedisBackend> Session<B> {
 /// Dispatches a command. `args` must not be empty.
 pub fn dispatch<C: Connection>(connection: &mut C, mut args: Args) -> Step {
     let found = connection.session().find(&args[0]);
-    let command = match admit(connection, found, &args) {
+    let command = match admit(connection, found, &mut args) {
         Ok(command) => command,
         Err(error) => return Step::Response(connection.session().multi.refuse(found, error)),
     };
@@ -141,7 +152,7 @@ pub fn dispatch<C: Connection>(connection: &mut C, mut args: Args) -> Step {
 fn admit<C: Connection>(
     connection: &mut C,
     found: Option<&'static Command<C::Backend>>,
-    args: &Args,
+    args: &mut Args,
 ) -> Result<&'static Command<C::Backend>, Response> {
     if !connection.is_authenticated() && found.is_none_or(Command::needs_authentication) {
         return Err(Response::error("NOAUTH Authentication required."));
@@ -160,7 +171,9 @@ fn admit<C: Connection>(
         )));
     }
 
-    check(&connection.session().db, command, args)?;
+    let db = &connection.session().db;
+    qualify_keys(db.selected, command, args)?;
+    check(db, command, args)?;
     Ok(command)
 }
 

@@ -10,7 +10,7 @@ use super::strings::Failures;
 use crate::auth::{BucketKey, Role};
 use crate::concurrent::for_each_concurrent;
 use crate::limits::RESP_CONCURRENT_KEYS;
-use crate::message::Failure;
+use crate::message::{DatabaseId, Failure};
 use crate::ops::s3::{CACHE_WAIT, UploadId, bucket_exists, is_written_by_s3};
 use crate::ops::{Backend, Page, Runtime, Scan};
 use bytes::Bytes;
@@ -18,6 +18,7 @@ use std::collections::BTreeSet;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Scope {
+    /// In the selected database.
     OutsideBuckets,
     Everything,
 }
@@ -38,15 +39,16 @@ async fn flush(db: &Database<impl RedisBackend>, args: &[Bytes], scope: Scope) -
         [mode] if mode.eq_ignore_ascii_case(b"ASYNC") || mode.eq_ignore_ascii_case(b"SYNC") => {}
         _ => return Err(syntax_error()),
     }
-    tracing::info!(by = db.backend.user(), ?scope, "deleting all keys for a Redis client");
+    tracing::info!(by = db.backend.user(), ?scope, db = %db.selected, "deleting all keys for a Redis client");
 
     // Like the read inside any other write, the scan ignores READONLY.
     let reader = db.with_quorums(if db.writes_to_minority().await { db.shared.policy.quorums } else { Quorums::default() });
-    let mut scan = Scan::of(Bytes::new());
+    let first = if scope == Scope::Everything { DatabaseId::DEFAULT } else { db.selected };
+    let mut scan = Scan::of(first.key(b""));
     let mut failures = Failures::default();
     loop {
         let page = match page_to_delete(&reader, &scan, scope).await {
-            Err(Response::Error(error)) if !scan.after.is_empty() => {
+            Err(Response::Error(error)) if !scan.after.is_empty() || DatabaseId::of(&scan.prefix) != first => {
                 return Err(Response::error(format!("UNKNOWN the flush stopped halfway, so repeat it: {error}")));
             }
             page => page?,
@@ -68,7 +70,7 @@ async fn flush(db: &Database<impl RedisBackend>, args: &[Bytes], scope: Scope) -
 async fn page_to_delete(db: &Database<impl RedisBackend>, scan: &Scan, scope: Scope) -> Result<Page, Response> {
     let page = fetch_page(db, scan).await?;
     if scope == Scope::Everything {
-        return Ok(page);
+        return Ok(page.or_next_database(scan));
     }
 
     // Reading the buckets after each page also finds one that was created during the flush.

@@ -3,7 +3,6 @@
 use super::response::Response;
 use crate::limits::{KEY_BYTES_MAX, RESP_PATTERN_BYTES_MAX};
 use crate::ops::Runtime;
-use bytes::Bytes;
 use smallvec::{SmallVec, smallvec};
 use std::ops::RangeInclusive;
 
@@ -107,7 +106,7 @@ impl Pattern {
     }
 
     /// The items whose names match. Lets other clients run in between.
-    pub(super) async fn filter<T>(&self, runtime: &impl Runtime, items: Vec<T>, name: fn(&T) -> &Bytes) -> Vec<T> {
+    pub(super) async fn filter<T>(&self, runtime: &impl Runtime, items: Vec<T>, name: fn(&T) -> &[u8]) -> Vec<T> {
         let mut matching = Vec::new();
         let mut steps = 0;
         for item in items {
@@ -156,6 +155,7 @@ fn take_class(text: &mut &[u8]) -> impl Iterator<Item = u8> + use<> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use bytes::Bytes;
     use rand::rngs::ChaCha8Rng;
     use rand::{RngExt, SeedableRng};
     use std::task::{Context, Waker};

@@ -34,6 +34,7 @@ mod rename;
 mod response;
 mod scan;
 pub mod script;
+mod select;
 mod sets;
 mod shape;
 mod shared;

@@ -14,7 +14,7 @@ use super::text::{Text, text_reply};
 use crate::limits::VALUE_BYTES_MAX;
 use crate::message::update::{KeyUpdate, Update};
 use crate::message::values::BriefReply;
-use crate::message::{Expiry, Found, is_internal_key};
+use crate::message::{Expiry, Found};
 use bytes::Bytes;
 use std::mem::take;
 use std::rc::Rc;
@@ -78,8 +78,7 @@ impl Plain {
     pub(super) fn take<B: RedisBackend>(db: &Database<B>, command: &Command<B>, args: &mut Args) -> Option<Plain> {
         let form = command.plain?;
         let is_batched = if matches!(form, PlainForm::Get(_)) { db.batches_read(&args[1]) } else { db.batches_write(&args[1]) };
-        // A reserved key would fail its whole run.
-        if !is_batched || is_internal_key(&args[1]) {
+        if !is_batched {
             return None;
         }
 

@@ -43,6 +43,8 @@ pub(super) enum Flag {
     OneTransaction,
     /// Reads its key several times, and so needs a block to be linearizable.
     SeveralReads,
+    /// Is not limited to the selected database.
+    AllDatabases,
 }
 
 /// The syntax of a command that can be part of a [run](super::plain::Run).

@@ -5,11 +5,12 @@ use super::database::Database;
 use super::glob::Pattern;
 use super::keys::type_name;
 use super::response::{CommandResult, Response, syntax_error};
+use super::select::name_reply;
 use super::strings::{parse_integer, response_too_large};
 use crate::concurrent::for_each_concurrent;
-use crate::limits::RESP_CONCURRENT_KEYS;
+use crate::limits::{KEY_BYTES_MAX, RESP_CONCURRENT_KEYS};
 use crate::limits::{RESP_COUNTED_KEYS_MAX, RESP_RESPONSE_BYTES_MAX, SCAN_PAGE_KEYS_MAX};
-use crate::message::{Failure, Reply, Request};
+use crate::message::{DatabaseId, Failure, INTERNAL_PREFIX, Reply, Request, is_reserved_name, key_name};
 use crate::ops::Backend;
 use crate::ops::{Page, Runtime, Scan, unexpected};
 use bytes::Bytes;
@@ -43,13 +44,19 @@ impl ScanOptions {
         self.pattern.as_ref().map(|pattern| Bytes::copy_from_slice(pattern.literal_prefix())).unwrap_or_default()
     }
 
-    fn scan_after(&self, after: Bytes) -> Scan {
-        Scan { after, page_keys: self.count as u32, ..Scan::of(self.prefix()) }
+    fn scan_after(&self, database: DatabaseId, after: Bytes) -> Scan {
+        let name = self.prefix();
+        // The pattern still filters the keys of a shorter prefix. A reserved one would lead into another database.
+        let length = if is_reserved_name(&name) { INTERNAL_PREFIX.len() } else { name.len() };
+
+        let mut prefix = database.key(&name[..length]);
+        prefix.truncate(KEY_BYTES_MAX);
+        Scan { after, page_keys: self.count as u32, ..Scan::of(prefix) }
     }
 
     async fn filter(&self, runtime: &impl Runtime, keys: Vec<Bytes>) -> Vec<Bytes> {
         match &self.pattern {
-            Some(pattern) => pattern.filter(runtime, keys, |key| key).await,
+            Some(pattern) => pattern.filter(runtime, keys, |key| key_name(key)).await,
             None => keys,
         }
     }
@@ -80,7 +87,7 @@ pub(super) async fn scan(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Co
         })?,
     };
 
-    let page = fetch_page(db, &scan.scan_after(after)).await?;
+    let page = fetch_page(db, &scan.scan_after(db.selected, after)).await?;
     let next = if let Some(next) = page.next {
         db.shared.global.cursors().advance(cursor, next.after)
     } else {
@@ -93,7 +100,7 @@ pub(super) async fn scan(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Co
         keys = filter_by_type(db, keys, kind).await?;
     }
 
-    let keys = keys.into_iter().map(Response::Bulk).collect();
+    let keys = keys.iter().map(name_reply).collect();
     Ok(Response::Array(vec![Response::Bulk(next.to_string().into()), Response::Array(keys)]))
 }
 
@@ -122,14 +129,14 @@ pub(super) async fn keys(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Co
     let scan = ScanOptions { pattern: Some(Pattern::new(&args[1])?), count: SCAN_PAGE_KEYS_MAX, kind: None };
     let mut keys = Vec::new();
     let mut bytes = 0;
-    let mut rest = Some(scan.scan_after(Bytes::new()));
+    let mut rest = Some(scan.scan_after(db.selected, Bytes::new()));
 
     while let Some(position) = rest {
         let page = fetch_page(db, &position).await?;
         for key in scan.filter(db.runtime(), page.keys).await {
             // Include the per-element memory overhead.
             bytes += key.len() + size_of::<Response>();
-            keys.push(Response::Bulk(key));
+            keys.push(name_reply(&key));
         }
         if bytes > RESP_RESPONSE_BYTES_MAX {
             return Err(response_too_large("use SCAN"));
@@ -143,7 +150,7 @@ pub(super) async fn keys(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Co
 /// `DBSIZE`: counts up to `RESP_COUNTED_KEYS_MAX` keys, and beyond that estimates from this peer's key count.
 pub(super) async fn dbsize(db: &Database<impl RedisBackend>, _: &[Bytes]) -> CommandResult {
     let mut count = 0;
-    let mut scan = Scan::of(Bytes::new());
+    let mut scan = Scan::of(db.selected.key(b""));
     while count <= RESP_COUNTED_KEYS_MAX {
         let page = fetch_page(db, &scan).await?;
         count += page.keys.len();
@@ -159,7 +166,8 @@ pub(super) async fn dbsize(db: &Database<impl RedisBackend>, _: &[Bytes]) -> Com
         Reply::Ring(ring) => ring.owners.len(),
         other => return Err(unexpected(other).into()),
     };
-    Ok(Response::count(count.max(estimate(status.keys, status.partitions, partitions))))
+    let own_keys = db.backend.local_keys(db.selected).await;
+    Ok(Response::count(count.max(estimate(own_keys, status.partitions, partitions))))
 }
 
 /// Extrapolates the local key count to all partitions, assuming a uniform distribution.

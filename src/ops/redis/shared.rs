@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 pub struct Policy {
     /// The optional commands that are enabled.
     pub allowed: Vec<Feature>,
-    /// Commands on keys with one of these prefixes are conditional operations.
+    /// Commands on keys with one of these prefixes, in any database, are conditional operations.
     pub linearizable: Vec<Bytes>,
     /// The quorums of plain commands on other keys.
     pub quorums: Quorums,

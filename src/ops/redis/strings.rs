@@ -12,7 +12,7 @@ use crate::concurrent::for_each_concurrent;
 use crate::limits::{self, RESP_CONCURRENT_KEYS};
 use crate::message::update::{KeyUpdate, Update};
 use crate::message::values::BriefReply;
-use crate::message::{Expiry, Found, Reply, Value, is_internal_key};
+use crate::message::{Expiry, Found, Reply, Value};
 use crate::ops::Part;
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -156,8 +156,7 @@ async fn set_with_ttl(
 
 /// `MSET key value …`. Not atomic; for a duplicate key, the last value wins.
 pub(super) async fn mset(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    let is_plain =
-        |(key, value): &(&Bytes, &Bytes)| db.batches_write(key) && !is_internal_key(key) && value.len() <= limits::VALUE_BYTES_MAX;
+    let is_plain = |(key, value): &(&Bytes, &Bytes)| db.batches_write(key) && value.len() <= limits::VALUE_BYTES_MAX;
     let (plain, others): (Vec<_>, Vec<_>) = distinct_pairs(&args[1..], "mset")?.into_iter().partition(is_plain);
     let mut failures = Failures::default();
 

@@ -10,7 +10,8 @@ use super::command::{Command, Local};
 use super::multi::{self, Control};
 use super::plain::ReadAs;
 use super::property::Flag::{
-    self, Introspection, NoAuth, NoBlock, NotQueued, OneTransaction, ReadOnlyScript, ScriptByDigest, SeveralReads, WhileSubscribed,
+    self, AllDatabases, Introspection, NoAuth, NoBlock, NotQueued, OneTransaction, ReadOnlyScript, ScriptByDigest, SeveralReads,
+    WhileSubscribed,
 };
 use super::property::Group::{self, Connection, Generic, Hashes, Json, PubSub, Scripting, Server, Sets, Strings, Transactions};
 use super::property::{Members, PlainForm, TypeGuard};
@@ -172,14 +173,15 @@ impl<B: RedisBackend> Command<B> {
             Keys::None,
             Flush(run!(flush::flushall)),
             "Deletes all keys and S3 buckets, not atomically; needs --resp-allow flush.",
-        ),
+        )
+        .flags(&[AllDatabases]),
         command(
             "flushdb",
             Server,
             -1,
             Keys::None,
             Flush(run!(flush::flushdb)),
-            "Deletes all keys outside S3 buckets, not atomically; needs --resp-allow flush.",
+            "Deletes the database's keys outside S3 buckets, not atomically; needs --resp-allow flush.",
         ),
         refuse("function", unsupported::FUNCTION),
         refuse("geoadd", unsupported::SORTED),
@@ -379,7 +381,7 @@ impl<B: RedisBackend> Command<B> {
         command("script", Scripting, -2, Keys::None, Script(script::manage), "Loads, tests or forgets this peer's cached scripts."),
         refuse("sdiff", unsupported::SET),
         refuse("sdiffstore", unsupported::SET),
-        local("select", Server, 2, Local::Select, "Selects database 0, the only one."),
+        local("select", Server, 2, Local::Select, "Selects a database, from 0 to 15."),
         local("sentinel", Server, -2, Local::Sentinel, "Names this peer as the master, if it is ready.").flags(&[NoBlock]),
         command("set", Strings, -3, First, Write(run!(strings::set)), "Sets a value, with an optional condition and expiry.")
             .plain(PlainForm::Set)

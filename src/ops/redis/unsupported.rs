@@ -39,8 +39,10 @@ pub(super) const COPY: &str =
 /// FLUSHALL and FLUSHDB, unless they are allowed.
 pub(super) const FLUSH: &str = "ERR flushing is disabled, because it deletes every key of the cluster and is not atomic: start the \
      peer with --resp-allow flush, or find keys with SCAN and DEL them";
-/// Other databases.
-pub(super) const DATABASE: &str = "ERR there is one database, 0: prefix your keys instead";
+/// SWAPDB.
+pub(super) const DATABASE: &str = "ERR SWAPDB is not supported: let the clients SELECT the other database instead";
+/// SELECT in a block or script.
+pub(super) const SELECT_IN_BLOCK: &str = "ERR a block or script stays in one database: send SELECT before it";
 /// Bit and partial-string operations.
 pub(super) const BITS: &str = "ERR bit operations and LCS are not supported: GET the value and write it back with SET IFEQ, or \
      keep flags in a set (SADD)";

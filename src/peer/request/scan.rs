@@ -9,7 +9,7 @@ use crate::broken::mutant;
 use crate::coordinator::{Outcome, Scan, ScanStep};
 use crate::limits::{KEY_BYTES_MAX, SCAN_PAGE_KEYS_MAX};
 use crate::message::folders::PROTOCOL_FOLDERS;
-use crate::message::{FailureKind, List, Listed, Lsn, Message, OperationId, Reply, ScanPage};
+use crate::message::{FailureKind, List, Listed, Lsn, Message, OperationId, Reply, ScanPage, key_name};
 use crate::peer::cluster::health::{Criterion, Health};
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
@@ -52,7 +52,7 @@ impl Requests {
 
         // Keys with the same `{group}` hash tag share a partition, so a prefix with a complete tag scans only that partition.
         let partitions = match routing_key(&list.prefix) {
-            whole if whole.len() == list.prefix.len() => 0..placement.partitions(),
+            whole if whole == key_name(&list.prefix) => 0..placement.partitions(),
             _ => placement.partition(&list.prefix).0..placement.partition(&list.prefix).0 + 1,
         };
         let r = read_quorum(cx.cluster.route(PartitionId(partitions.start)), list.r)?;

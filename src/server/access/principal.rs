@@ -87,7 +87,7 @@ impl Principal {
 
     /// False for a token that is limited to some keys, since an alarm may name any.
     pub(crate) fn may_see_alarms(&self) -> bool {
-        self.may(Action::Scan(b""))
+        self.may(Action::Unlimited(Rights::Read))
     }
 
     pub(crate) fn redact_status(&self, status: &mut Status) {

@@ -6,8 +6,9 @@ use super::{Driver, NATIVE, Phase, slot_key};
 use crate::auth::Action;
 use crate::limits;
 use crate::membership::AdminRequest;
-use crate::message::{Failure, FailureKind, Reply, Request, TransactionReply};
+use crate::message::{Failure, FailureKind, Get, Reply, Request, TransactionReply};
 use crate::peer::{Call, Event, Origin, Response};
+use crate::ring::database::PROTOCOL_DATABASES;
 use crate::server::completions::Recipient;
 use crate::wire::{self, WireError};
 use bytes::BytesMut;
@@ -68,6 +69,7 @@ impl Driver {
             // Uploads must be published or aborted while the peer drains.
             _ if from.client == Origin::OBJECTS_CLIENT => self.is_running(),
             Call::Request(request) if self.phase == Phase::Serving => {
+                self.check_backup_client(request, protocol)?;
                 return self.redirection(request, protocol).map_or(Ok(()), Err);
             }
             Call::Request(_) | Call::Transaction(_) | Call::Locked(_) | Call::Reads(_) | Call::Updates(_) | Call::Folders(..) => {
@@ -78,6 +80,21 @@ impl Driver {
             }
         };
         if is_accepted { Ok(()) } else { Err(Failure::stopping()) }
+    }
+
+    /// The backup of an older release would omit all databases but the first, and report success.
+    fn check_backup_client(&self, request: &Request, protocol: u16) -> Result<(), Failure> {
+        if protocol < PROTOCOL_DATABASES
+            && matches!(request, Request::Get(get) if Get::parse_snapshot_path(&get.path).is_some())
+            && self.peer.store().database_sizes()[1..].iter().any(|size| size.keys > 0)
+        {
+            // That client would replace the message of a `BadRequest`.
+            return Err(Failure::new(
+                FailureKind::TooLarge,
+                "the cluster has several databases, which this client cannot back up; upgrade it",
+            ));
+        }
+        Ok(())
     }
 
     /// Fails a call, bypassing the peer.

@@ -288,7 +288,13 @@ impl Driver {
         let store = self.peer.store();
         let memory = store.memory();
         let resident_bytes = metrics::resident_bytes().map_or((memory.held + memory.cached) as u64, |bytes| bytes as u64);
-        Usage { resident_bytes, keys: store.keys(), expiring_keys: store.expiring_keys(), evicted_keys: self.peer.evicted_keys() }
+        Usage {
+            resident_bytes,
+            keys: store.keys(),
+            expiring_keys: store.expiring_keys(),
+            evicted_keys: self.peer.evicted_keys(),
+            databases: store.database_sizes(),
+        }
     }
 
     /// Backpressure: false while the client has too many requests in flight or is not reading its responses.

@@ -4,7 +4,8 @@ use super::expiry::{Expiry, FormerExpiries};
 use super::usage::Usage;
 use super::walk::KeyWalk;
 use crate::broken::mutant;
-use crate::message::{INTERNAL_PREFIX, Lsn, is_internal_key};
+use crate::message::{DatabaseId, INTERNAL_PREFIX, Lsn, is_internal_key};
+use crate::ring::database::DATABASES_PREFIX;
 use crate::storage::meta::completeness::ReplicaCompleteness;
 use crate::storage::trie::{LeafRef, Summary, Trie};
 use crate::vclock::{Actor, Dot, DotSet, Generation, Interval};
@@ -21,8 +22,8 @@ pub(in crate::storage) struct Partition {
     unloaded_usage: Usage,
     /// Size of the live keys' records, by their size classes.
     record_bytes: u64,
-    /// Keys with an expiry, not counting internal ones.
-    expiring_keys: u64,
+    /// Keys with an expiry, by database. Internal ones do not count.
+    expiring_keys: [u32; DatabaseId::COUNT],
     /// Present while a checkpoint walks the expiries.
     former_expiries: Option<FormerExpiries>,
     /// True if its keys were accessed since the last unload check.
@@ -49,6 +50,7 @@ pub(in crate::storage) struct Partition {
 struct UnloadedTrie {
     summary: Summary,
     internal_keys: u64,
+    database_keys: [u32; DatabaseId::COUNT],
     earliest_expiry_ms: Option<u64>,
     /// The memory reserved for reloading it.
     bytes: usize,
@@ -157,7 +159,35 @@ impl Partition {
 
     /// The number of chunks and control records, available even while unloaded. The trie counts the keys of every subtree.
     pub fn internal_keys(&self) -> u64 {
-        self.unloaded.map_or_else(|| self.trie.summary(INTERNAL_PREFIX).count, |trie| trie.internal_keys)
+        if let Some(trie) = &self.unloaded {
+            return trie.internal_keys;
+        }
+        match self.trie.summary(INTERNAL_PREFIX).count {
+            0 => 0,
+            reserved => reserved - self.trie.summary(DATABASES_PREFIX).count,
+        }
+    }
+
+    /// The number of live keys in each database, available even while unloaded.
+    pub fn keys_by_database(&self) -> [u32; DatabaseId::COUNT] {
+        if let Some(trie) = &self.unloaded {
+            return trie.database_keys;
+        }
+
+        let mut counts = [0; DatabaseId::COUNT];
+        let elsewhere = self.trie.summary(DATABASES_PREFIX).count;
+        if elsewhere > 0 {
+            for database in DatabaseId::all() {
+                counts[database.index()] = self.trie.summary(&database.whole()).count as u32;
+            }
+        }
+        counts[0] = (self.user_keys() - elsewhere) as u32;
+        counts
+    }
+
+    /// How many of those have an expiry.
+    pub fn expiring_keys_by_database(&self) -> [u32; DatabaseId::COUNT] {
+        self.expiring_keys
     }
 
     /// The number of live keys that clients can see.
@@ -167,13 +197,14 @@ impl Partition {
 
     /// The number of keys with an expiry that clients can see, available even while unloaded.
     pub fn expiring_keys(&self) -> u64 {
-        self.expiring_keys
+        self.expiring_keys.iter().copied().map(u64::from).sum()
     }
 
     /// Counts a key whose expiry has been added or removed.
     pub fn count_expiry(&mut self, key: &[u8], old: Option<Expiry>, new: Option<Expiry>) {
         if !is_internal_key(key) {
-            self.expiring_keys = self.expiring_keys + u64::from(new.is_some()) - u64::from(old.is_some());
+            let count = &mut self.expiring_keys[DatabaseId::of(key).index()];
+            *count = *count + u32::from(new.is_some()) - u32::from(old.is_some());
         }
     }
 
@@ -240,6 +271,7 @@ impl Partition {
         self.unloaded = Some(UnloadedTrie {
             summary: self.summary(),
             internal_keys: self.internal_keys(),
+            database_keys: self.keys_by_database(),
             earliest_expiry_ms: self.trie.earliest_ms(),
             bytes: self.trie.bytes(),
         });

@@ -2,6 +2,7 @@
 
 use super::Store;
 use crate::membership::Resources;
+use crate::message::DatabaseId;
 use crate::ring::PartitionId;
 use crate::storage::index::partition::Partition;
 use crate::storage::index::walk::KeyWalk;
@@ -67,7 +68,10 @@ impl Store {
     pub(crate) fn resources_with_cache(&self, prefixes: &[Bytes]) -> Resources {
         let mut resources = self.resources();
         for (state, id) in self.index.partitions().iter().zip(0..) {
-            let count = |prefix: &Bytes| state.loaded().map_or(state.user_keys(), |trie| trie.summary(prefix).count);
+            let count = |prefix: &Bytes| {
+                let expiring = u64::from(state.expiring_keys_by_database()[DatabaseId::of(prefix).index()]);
+                state.loaded().map_or(expiring, |trie| trie.summary(prefix).count.min(expiring))
+            };
             let cached = prefixes.iter().map(count).sum::<u64>().min(state.expiring_keys());
             if cached > 0 {
                 let usage = self.partition_usage(PartitionId(id));

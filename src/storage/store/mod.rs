@@ -25,7 +25,8 @@ mod unload;
 
 use crate::broken::mutant;
 use crate::limits::RECORD_BYTES_MAX;
-use crate::message::{Lsn, SyncMode, is_chunk_key};
+use crate::message::{DatabaseId, Lsn, SyncMode, is_chunk_key};
+use crate::ring::database::DatabaseSize;
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::cache::Cache;
 use crate::storage::cache::budget::Budget;
@@ -546,6 +547,18 @@ impl Store {
     /// Keys with at least one version that has an expiry time, not counting internal ones.
     pub fn expiring_keys(&self) -> u64 {
         self.index.partitions().iter().map(Partition::expiring_keys).sum()
+    }
+
+    pub(crate) fn database_sizes(&self) -> [DatabaseSize; DatabaseId::COUNT] {
+        let mut sizes = [DatabaseSize::default(); DatabaseId::COUNT];
+        for partition in self.index.partitions() {
+            let counts = partition.keys_by_database().into_iter().zip(partition.expiring_keys_by_database());
+            for (size, (keys, expiring_keys)) in sizes.iter_mut().zip(counts) {
+                size.keys += u64::from(keys);
+                size.expiring_keys += u64::from(expiring_keys);
+            }
+        }
+        sizes
     }
 
     /// Keys with an explicit context.

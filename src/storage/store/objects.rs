@@ -2,7 +2,7 @@
 
 use super::Store;
 use crate::message::key_group::{KeyGroup, ObjectChanges};
-use crate::message::{INTERNAL_PREFIX, ObjectId};
+use crate::message::{INTERNAL_PREFIX, ObjectId, is_internal_key};
 use crate::ring::PartitionId;
 use crate::storage::index::location_of;
 use bytes::Bytes;
@@ -16,7 +16,8 @@ impl Store {
     /// Up to `limit` internal keys after `after`, in order, each with the size of its record rounded up by at most an eighth. The
     /// partition must be loaded.
     pub fn list_internal(&self, partition: PartitionId, after: &[u8], limit: usize) -> Vec<(Bytes, u64)> {
-        let scan = self.index.partition(partition).trie().scan(INTERNAL_PREFIX, Some(after));
+        let scan =
+            self.index.partition(partition).trie().scan(INTERNAL_PREFIX, Some(after)).take_while(|(key, _)| is_internal_key(key));
         scan.take(limit).map(|(key, slot)| (key.into(), location_of(slot).bytes_max() as u64)).collect()
     }
 

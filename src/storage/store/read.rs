@@ -4,7 +4,7 @@ use super::{ListedKey, Store, StoreError};
 use crate::broken::mutant;
 use crate::limits::{INPUTS_PER_BATCH_MAX, KEY_BYTES_MAX, SCAN_PAGE_KEYS_MAX};
 use crate::message::folders::{FolderAsk, ScanRange, cursor_behind_folder};
-use crate::message::{INTERNAL_PREFIX, Lsn, is_chunk_key, is_internal_key};
+use crate::message::{DatabaseId, INTERNAL_PREFIX, Lsn, is_chunk_key, is_reserved_name};
 use crate::prefetch::{prefetch, prefetch_bytes};
 use crate::ring::PartitionId;
 use crate::storage::index::{PLAIN, location_of};
@@ -294,6 +294,9 @@ impl Store {
         let states: Vec<_> = partitions.iter().map(|partition| self.index.partition(*partition)).collect();
         let mut scans: Vec<_> = states.iter().map(|state| state.trie().scan(prefix, after)).collect();
 
+        // A scan stays in the database of its prefix.
+        let skips_reserved = internal == InternalKeys::Skipped && DatabaseId::of(prefix).is_default();
+
         // A min-heap of each partition's next key.
         let mut next = |at: usize, cursor: Option<&[u8]>| {
             if cursor.is_some() {
@@ -301,9 +304,9 @@ impl Store {
             }
 
             let (mut key, mut slot) = scans[at].next()?;
-            if internal == InternalKeys::Skipped && is_internal_key(&key) {
-                let last_internal = [&INTERNAL_PREFIX[..], &[u8::MAX; KEY_BYTES_MAX]].concat();
-                scans[at] = states[at].trie().scan(prefix, Some(&last_internal));
+            if skips_reserved && is_reserved_name(&key) {
+                let last_reserved = [&INTERNAL_PREFIX[..], &[u8::MAX; KEY_BYTES_MAX]].concat();
+                scans[at] = states[at].trie().scan(prefix, Some(&last_reserved));
                 (key, slot) = scans[at].next()?;
             }
             Some(Reverse((key, at, slot.hash)))

@@ -28,8 +28,8 @@ const ASSETS: &[(&str, &str)] = assets![
     "main.js" "api.js" "dialog.js" "dom.js" "format.js" "theme.js" "token.js"
     "change.js" "chart.js" "cluster.js" "events.js" "health.js" "history.js" "peers.js" "zones.js"
     "ring.js" "ring-flows.js" "ring-layout.js" "ring-peers.js" "ring-tracks.js"
-    "bytes.js" "editor.js" "entry.js" "json.js" "key-list.js" "key-view.js" "replicas.js" "siblings.js" "store.js" "transfer.js"
-    "value.js"
+    "bytes.js" "database.js" "editor.js" "entry.js" "json.js" "key-list.js" "key-view.js" "replicas.js" "siblings.js" "store.js"
+    "transfer.js" "value.js"
 ];
 
 pub(super) async fn page(request: Request) -> HandlerResult {

@@ -12,15 +12,17 @@ mod stage;
 mod watch;
 
 use super::backend::RedisBackend;
-use super::command::{Args, Command, Handler, Run};
+use super::command::{Args, Command, Handler, Local, Run};
 use super::database::{Database, Mode};
-use super::dispatch::{self, Connection, Step};
+use super::dispatch::{self, Connection, Session, Step};
 use super::feature::Feature;
 use super::keys::check_key;
 use super::property::Flag;
 use super::queue::{CommandFuture, KeyAccess};
 use super::response::{CommandResult, Response};
 use super::script::Script;
+use super::select::parse_database;
+use super::unsupported;
 use crate::broken::mutant;
 use crate::limits::{
     PARTIAL_FRAME_BYTES_EXEMPT, RESP_BLOCK_BYTES_MAX, RESP_BLOCK_INFO_BYTES_MAX, RESP_RESPONSE_BYTES_MAX, RESP_WATCHED_KEYS_MAX,
@@ -198,8 +200,12 @@ fn share_tag<'a>(keys: impl Iterator<Item = &'a Bytes>) -> bool {
 pub(super) fn enqueue<C: Connection>(connection: &mut C, command: &'static Command<C::Backend>, args: &Args) -> Response {
     let bytes = memory(args.iter());
     let has_spare_budget = connection.has_spare_budget();
-    let multi = &mut connection.session().multi;
+    let Session { db, multi, .. } = connection.session();
 
+    if matches!(command.handler, Handler::Local(Local::Select)) && parse_database(&args[1]).is_ok_and(|other| other != db.selected)
+    {
+        return multi.refuse(Some(command), Response::error(unsupported::SELECT_IN_BLOCK));
+    }
     if command.has(Flag::NoBlock) {
         return multi.refuse(Some(command), Response::error("ERR Command not allowed inside a transaction"));
     }

@@ -38,7 +38,7 @@ use super::property::Flag;
 use super::queue::CommandFuture;
 use super::response::{CommandResult, Response};
 use super::strings::parse_integer;
-use crate::auth::Action;
+use crate::auth::{Action, Rights};
 use crate::limits::TRANSACTION_OPERATIONS_MAX;
 use crate::ops::{Backend, Runtime};
 use bytes::Bytes;
@@ -170,8 +170,8 @@ fn manage_now(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult
             Ok(Response::Array(digests.iter().map(|sha1| Response::Integer(cache.get(sha1).is_some().into())).collect()))
         }
         (b"FLUSH", modes) if modes.len() <= 1 && modes.iter().all(is_mode) => {
-            // The cache is that of all clients. Only a token for all keys covers the empty one.
-            db.backend.authorize(Action::Write(b""))?;
+            // The cache is that of all clients.
+            db.backend.authorize(Action::Unlimited(Rights::Write))?;
             *db.shared.global.scripts() = Cache::default();
             Ok(Response::OK)
         }

@@ -3,11 +3,13 @@
 use super::random::Random;
 use super::{Abort, Detached, Meter, Script};
 use crate::limits::VALUE_BYTES_MAX;
+use crate::message::{DatabaseId, key_name};
 use crate::ops::redis::command::{Args, Command, Handler, Local};
 use crate::ops::redis::database::Database;
 use crate::ops::redis::expiry::WRONG_CLOCK;
 use crate::ops::redis::multi::Stage;
 use crate::ops::redis::response::{CommandResult, Response};
+use crate::ops::redis::select::{parse_database, qualify_keys};
 use crate::ops::redis::{dispatch, unsupported};
 use std::cell::Cell;
 use std::rc::Rc;
@@ -29,14 +31,17 @@ pub(super) struct Invocation {
 
 impl Invocation {
     /// `redis.call` or `redis.pcall`.
-    pub fn call(&self, args: Args, is_protected: bool) -> Result<CommandResult, Abort> {
+    pub fn call(&self, mut args: Args, is_protected: bool) -> Result<CommandResult, Abort> {
         let error = |text: &'static str| Ok(Err(Response::error(text)));
         let Some(name) = args.first() else { return error("ERR Please specify at least one argument for this redis lib call") };
         let Some(command) = Command::find(name) else { return error("ERR Unknown Redis command called from script") };
         if !command.accepts_count(args.len()) {
             return error("ERR Wrong number of args calling Redis command from script");
         }
-        if let Err(refusal) = dispatch::check(&self.db, command, &args) {
+
+        let database = self.keys.first().map(|key| DatabaseId::of(key));
+        let qualified = qualify_keys(database.unwrap_or_default(), command, &mut args);
+        if let Err(refusal) = qualified.and_then(|()| dispatch::check(&self.db, command, &args)) {
             return match command.handler {
                 // In Redis it would have succeeded, so the script is not prepared to keep its earlier writes.
                 Handler::Unsupported(reason) if !is_protected => Err(Abort::Unsupported(reason)),
@@ -56,14 +61,20 @@ impl Invocation {
             Handler::Local(Local::Ping | Local::Echo) => {
                 return Ok(Ok(args.get(1).cloned().map_or(Response::Simple("PONG"), Response::Bulk)));
             }
-            Handler::Local(Local::Select) if args[1] == "0" => return Ok(Ok(Response::OK)),
+            Handler::Local(Local::Select) => {
+                return match parse_database(&args[1]) {
+                    Ok(other) if database.is_some_and(|own| own != other) => Err(Abort::Unsupported(unsupported::SELECT_IN_BLOCK)),
+                    parsed => Ok(parsed.map(|_| Response::OK)),
+                };
+            }
             Handler::Local(Local::Info | Local::Command) if !is_protected => {
                 return Err(Abort::Unsupported(unsupported::INFO_IN_SCRIPT));
             }
             _ => return error("ERR This Redis command is not allowed from script"),
         };
         if let Some(key) = command.keys(&args).find(|key| !self.keys.iter().any(|declared| declared == key)) {
-            return Err(Abort::UndeclaredKey(key[..key.len().min(64)].escape_ascii().to_string()));
+            let name = key_name(key);
+            return Err(Abort::UndeclaredKey(name[..name.len().min(64)].escape_ascii().to_string()));
         }
 
         self.stage.begin_command(command.keys(&args));

@@ -5,6 +5,7 @@ use super::run::Invocation;
 use super::values::{Converter, FORMAT, line_of};
 use super::{Abort, Lane, Meter, brackets, library};
 use crate::limits::{RESP_LIGHT_SCRIPT_BYTES_MAX, RESP_LIGHT_SCRIPT_MEMORY_MAX, RESP_LIGHT_SCRIPT_RUN_MS_MAX};
+use crate::message::key_name;
 use crate::ops::redis::response::Response;
 use bytes::Bytes;
 use mlua::chunk::ChunkMode;
@@ -99,7 +100,7 @@ impl Vm {
         let meter = &invocation.meter;
 
         let mut converter = Converter::new(&self.lua, meter);
-        let keys = converter.list(&invocation.keys, |converter, key| converter.string(key))?;
+        let keys = converter.list(&invocation.keys, |converter, key| converter.string(key_name(key)))?;
         let args = converter.list(args, |converter, arg| converter.string(arg))?;
 
         self.lua.set_app_data(invocation.clone());

@@ -1,6 +1,7 @@
 // The forms that create and edit a value.
 
-import { fromHex, keyFromText, keyText, toHex, utf8 } from "./bytes.js";
+import { fromHex, toHex, utf8 } from "./bytes.js";
+import { keyIn, keyTitle } from "./database.js";
 import { confirm, field, input, openForm } from "./dialog.js";
 import { html, messageOf } from "./dom.js";
 import { commonExpiry, flatteningWarnings } from "./entry.js";
@@ -54,19 +55,19 @@ function valueFields(initial, expiry) {
   return { elements: [field("Value", text), row], read: readValue };
 }
 
-/** Returns the new key, or null if the user cancels. @param {string} prefix */
-export async function createKey(prefix) {
+/** Returns the new key, or null if the user cancels. @param {number} database @param {string} prefix */
+export async function createKey(database, prefix) {
   const name = input({ required: true, value: prefix });
   const expiry = expiryField(null);
   const value = valueFields({ format: "json", text: "", type: "" }, expiry.element);
   const action = async () => {
     const content = value.read();
-    const entry = await read(keyFromText(name.value));
+    const entry = await read(keyIn(database, name.value));
     if (exists(entry)) throw new Error("This key already exists. Open it to change it, or choose another name.");
     await put(entry, content, expiry.read());
   };
   const isCreated = await openForm({ title: "New key", body: [field("Key", name), ...value.elements], submit: "Create", action });
-  return isCreated ? keyFromText(name.value) : null;
+  return isCreated ? keyIn(database, name.value) : null;
 }
 
 /** Edits JSON or bytes without siblings. Returns true if it was saved. @param {Entry} entry @param {Why | null} why */
@@ -102,5 +103,5 @@ export function editValue(entry, why) {
       { class: "notice warn" },
       "Parts of this value may expire at different times. What you change gets the expiry below.",
     );
-  return openForm({ title: `Edit ${keyText(entry.key)}`, body: [note, ...value.elements], submit: "Save", action });
+  return openForm({ title: `Edit ${keyTitle(entry.key)}`, body: [note, ...value.elements], submit: "Save", action });
 }

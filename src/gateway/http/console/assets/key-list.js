@@ -1,7 +1,8 @@
 // The list of keys, searched by prefix and loaded a page at a time.
 
 import { getJson } from "./api.js";
-import { fromJson, keyFromText, keyLink, keyText, keyToUrl } from "./bytes.js";
+import { fromJson, keyLink, keyToUrl } from "./bytes.js";
+import { DATABASES, keyIn, keyName } from "./database.js";
 import { byId, html, messageOf, toast } from "./dom.js";
 import { createKey } from "./editor.js";
 import { plural } from "./format.js";
@@ -11,6 +12,7 @@ const PAGE_KEYS = 100;
 /** A listing asks every partition, so it waits for a pause in typing. */
 const TYPING_PAUSE_MS = 200;
 
+const database = /** @type {HTMLSelectElement} */ (byId("database"));
 const prefix = /** @type {HTMLInputElement} */ (byId("prefix"));
 const [list, status, more] = ["key-list", "key-status", "more"].map(byId);
 
@@ -28,7 +30,7 @@ async function load(url, isFirst) {
     /** @type {{keys: BytesJson[], next: string | null}} */
     const page = await getJson(url);
     if (number !== latest) return;
-    const links = page.keys.map(fromJson).map((key) => html("a", { href: keyLink(key), class: "data" }, keyText(key)));
+    const links = page.keys.map(fromJson).map((key) => html("a", { href: keyLink(key), class: "data" }, keyName(key)));
     if (isFirst) list.replaceChildren();
     list.append(...links.map((link) => html("li", {}, link)));
     if (!isFirst) links[0]?.focus();
@@ -47,7 +49,7 @@ async function load(url, isFirst) {
 
 export function search() {
   clearTimeout(typing);
-  return load(`/keys?prefix=${keyToUrl(keyFromText(prefix.value))}&limit=${PAGE_KEYS}`, true);
+  return load(`/keys?prefix=${keyToUrl(keyIn(database.selectedIndex, prefix.value))}&limit=${PAGE_KEYS}`, true);
 }
 
 function markCurrent() {
@@ -63,11 +65,14 @@ export function openKeyList() {
 /** @param {Bytes | null} key */
 function showNew(key) {
   if (!key) return;
-  toast(`Stored ${keyText(key)}`);
+  toast(`Stored ${keyName(key)}`);
   search();
   if (location.hash === keyLink(key)) dispatchEvent(new HashChangeEvent("hashchange"));
   else location.hash = keyLink(key);
 }
+
+database.append(...Array.from({ length: DATABASES }, (_, number) => html("option", {}, `Database ${number}`)));
+database.addEventListener("change", search);
 
 prefix.addEventListener("input", () => {
   clearTimeout(typing);
@@ -75,8 +80,8 @@ prefix.addEventListener("input", () => {
 });
 prefix.addEventListener("keydown", (event) => event.key === "Enter" && search());
 more.addEventListener("click", () => nextUrl && load(nextUrl, false));
-byId("create").addEventListener("click", async () => showNew(await createKey(prefix.value)));
-byId("upload").addEventListener("click", async () => showNew(await uploadFile(prefix.value)));
+byId("create").addEventListener("click", async () => showNew(await createKey(database.selectedIndex, prefix.value)));
+byId("upload").addEventListener("click", async () => showNew(await uploadFile(database.selectedIndex, prefix.value)));
 
 byId("key-browser").addEventListener("keydown", (event) => {
   const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];

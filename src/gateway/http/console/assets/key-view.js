@@ -1,6 +1,7 @@
 // One key: its value or siblings, and what can be done with them.
 
-import { keyLink, keyText } from "./bytes.js";
+import { keyLink } from "./bytes.js";
+import { keyTitle } from "./database.js";
 import { openForm } from "./dialog.js";
 import { button, byId, fill, html, messageOf, toast } from "./dom.js";
 import { editValue } from "./editor.js";
@@ -24,7 +25,7 @@ export async function openKey(key) {
   hideReplicas();
   if (!key) return fill(panel, ...introduction());
 
-  const title = html("h2", { class: "data" }, keyText(key));
+  const title = html("h2", { class: "data" }, keyTitle(key));
   const reload = button("Reload", () => openKey(key));
   fill(panel, html("header", {}, title), html("p", { class: "dim" }, "Loading…"));
   panel.focus({ preventScroll: true });
@@ -58,7 +59,7 @@ function show(entry, why, title, reload) {
   const edit = async () => (await editValue(entry, await why)) && done("Saved");
   const erase = async () => {
     const body = [
-      html("p", { class: "data" }, keyText(key)),
+      html("p", { class: "data" }, keyTitle(key)),
       html("p", { class: "dim" }, "A write made since you opened it is kept."),
     ];
     if (!(await openForm({ title: "Delete this key?", body, submit: "Delete", tone: "danger", action: () => remove(entry) })))

@@ -1,7 +1,8 @@
 // Uploads and downloads. Large values stream between the browser and the peer without passing through the page's memory.
 
 import { Problem, request } from "./api.js";
-import { keyFromText, keyText, textOf, toBase64 } from "./bytes.js";
+import { textOf, toBase64 } from "./bytes.js";
+import { keyIn, keyName } from "./database.js";
 import { confirm, field, input, openForm } from "./dialog.js";
 import { html, toast } from "./dom.js";
 import { expiryField } from "./editor.js";
@@ -45,8 +46,8 @@ function send(entry, blob, { type, expiresAt, progress, signal }) {
 
 const progressBar = () => html("progress", { hidden: true, "aria-label": "Upload progress" });
 
-/** Returns the key, or null if the user cancels. @param {string} prefix */
-export async function uploadFile(prefix) {
+/** Returns the key, or null if the user cancels. @param {number} database @param {string} prefix */
+export async function uploadFile(database, prefix) {
   const picker = html("input", { type: "file", required: true });
   const [name, type] = [input({ required: true, value: prefix }), input({ placeholder: "none" })];
   const [expiry, progress] = [expiryField(null), progressBar()];
@@ -58,7 +59,7 @@ export async function uploadFile(prefix) {
     type.value = file?.type === "application/json" ? "" : (file?.type ?? "");
   });
   const action = async (/** @type {AbortSignal} */ signal) => {
-    const [file, entry] = [picker.files?.[0], await read(keyFromText(name.value))];
+    const [file, entry] = [picker.files?.[0], await read(keyIn(database, name.value))];
     if (!file || (exists(entry) && !(await confirm("Replace the value?", [`${name.value} already exists.`], "Replace"))))
       return false;
     await send(entry, file, { type: type.value.trim(), expiresAt: expiry.read(), progress, signal });
@@ -71,7 +72,7 @@ export async function uploadFile(prefix) {
     html("p", { class: "dim" }, "The file is stored as it is. To store JSON as a document, set the type to application/json."),
     progress,
   ];
-  return (await openForm({ title: "Upload a file", body, submit: "Upload", action })) ? keyFromText(name.value) : null;
+  return (await openForm({ title: "Upload a file", body, submit: "Upload", action })) ? keyIn(database, name.value) : null;
 }
 
 /**
@@ -101,7 +102,7 @@ function saveBlob(data, name) {
 /** @param {Bytes} key @param {Value} value */
 export async function download(key, value) {
   const name =
-    keyText(key)
+    keyName(key)
       .split("/")
       .findLast(Boolean)
       ?.replace(/[\\:*?"<>|]/g, "_") ?? "value";

@@ -1,0 +1,60 @@
+//! The flags that limit a backup, a restore or an export to some keys.
+
+use super::Exit;
+use crate::limits::KEY_BYTES_MAX;
+use crate::message::{DatabaseId, prefix_covers};
+use crate::ops::{Page, Scan};
+use bytes::Bytes;
+use std::ffi::OsString;
+
+#[derive(clap::Args, Clone, Debug)]
+pub(super) struct KeyFilterFlags {
+    /// Only the keys that start with this
+    #[arg(long, default_value = "", hide_default_value = true)]
+    prefix: OsString,
+    /// Only this Redis database [default: 0 with --prefix, otherwise all]
+    #[arg(long, value_name = "NUMBER")]
+    db: Option<DatabaseId>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) enum KeyFilter {
+    AllDatabases,
+    Prefix(Bytes),
+}
+
+impl KeyFilterFlags {
+    pub(super) fn parse(&self) -> Result<KeyFilter, Exit> {
+        let prefix = self.db.unwrap_or_default().key(self.prefix.as_encoded_bytes());
+        match prefix.len() {
+            0 if self.db.is_none() => Ok(KeyFilter::AllDatabases),
+            ..=KEY_BYTES_MAX => Ok(KeyFilter::Prefix(prefix)),
+            length => Err(Exit::new(Exit::USAGE, format!("a prefix must be at most {KEY_BYTES_MAX} bytes, got {length}"))),
+        }
+    }
+}
+
+impl KeyFilter {
+    /// The bytes with which all of its keys start, and the prefix of its first scan.
+    pub(super) fn prefix(&self) -> Bytes {
+        match self {
+            KeyFilter::AllDatabases => Bytes::new(),
+            KeyFilter::Prefix(prefix) => prefix.clone(),
+        }
+    }
+
+    pub(super) fn contains(&self, key: &[u8]) -> bool {
+        match self {
+            KeyFilter::AllDatabases => true,
+            KeyFilter::Prefix(prefix) => prefix_covers(prefix, key),
+        }
+    }
+
+    /// Lets the last page of a database lead to the next one, if that is included.
+    pub(super) fn continue_scan(&self, scan: &Scan, page: Page) -> Page {
+        match self {
+            KeyFilter::AllDatabases => page.or_next_database(scan),
+            KeyFilter::Prefix(_) => page,
+        }
+    }
+}
