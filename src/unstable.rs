@@ -14,6 +14,7 @@ pub use crate::ops::{
 pub use crate::peer::eviction::EvictionPolicy;
 pub use crate::peer::interface::{Call, Effect, Event, PeerMessage, Response};
 pub use crate::ring::database::DatabaseId;
+pub use crate::vclock::sorted::{RankQuery, Score};
 
 /// The S3 operations, and the parsers of their frontend.
 pub mod s3 {

@@ -19,6 +19,7 @@ mod manifest;
 mod peer;
 mod plain_read;
 pub(crate) mod plain_write;
+pub(crate) mod ranks;
 mod reply;
 mod request;
 pub(crate) mod restart;

@@ -1,6 +1,7 @@
 //! A plain read as typed data, and its encoding as a [`Get`].
 
 use super::{Get, KeyOperation, Quorum, Request};
+use crate::vclock::sorted::RankQuery;
 use crate::vclock::{PageRequest, Path, Selection, element_text};
 use bytes::Bytes;
 
@@ -32,6 +33,8 @@ pub(crate) enum Part {
     /// A sample with a page of members and a [cardinality](super::Found::cardinality), or else the whole value. Only for plain
     /// reads.
     Cardinality(PageRequest),
+    /// The same, with [ranks](super::Found::ranks) of a sorted set.
+    Ranks(Box<RankQuery>),
 }
 
 impl PlainRead {
@@ -98,6 +101,7 @@ impl Part {
             Part::Path(path) => path.clone(),
             Part::Sample(paths) => Selection::sample_path(paths),
             Part::Cardinality(page) => page.to_path(),
+            Part::Ranks(query) => query.to_path(),
         }
     }
 }

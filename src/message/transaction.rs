@@ -92,7 +92,7 @@ pub enum Condition {
     LacksObject(ObjectId),
     /// The contents of the whole key do not have this digest, which is 0 for an absent key. See `docs/reference/protocol.md`.
     DigestDiffers(u128),
-    /// There is a value of this type.
+    /// There is a value of this type. A sorted set of the Redis frontend has none of them.
     HasType(ValueType),
 }
 

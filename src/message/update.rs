@@ -1,6 +1,7 @@
 //! A local frontend's updates: the plain writes of Redis commands, each with the read that decides it and its reply.
 
 use super::{Expiry, Failure, Part, Quorum};
+use crate::vclock::sorted::Score;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -57,6 +58,10 @@ pub enum Update {
     SetFields(BTreeMap<Bytes, Bytes>),
     /// Removes fields of a hash.
     RemoveFields(BTreeSet<Bytes>),
+    /// Adds members to a sorted set, or changes their scores.
+    SetScores(BTreeMap<Bytes, Score>),
+    /// Removes from a sorted set.
+    RemoveScores(BTreeSet<Bytes>),
     /// Deletes the key.
     Delete,
     /// Makes the key expire after this many milliseconds.
@@ -115,8 +120,12 @@ impl Update {
     /// The part of the key on which the result depends.
     pub(crate) fn sample(&self) -> Part {
         match self {
-            Update::AddMembers(names) | Update::RemoveMembers(names) | Update::RemoveFields(names) => Part::sample_of(names),
+            Update::AddMembers(names)
+            | Update::RemoveMembers(names)
+            | Update::RemoveFields(names)
+            | Update::RemoveScores(names) => Part::sample_of(names),
             Update::SetFields(fields) => Part::sample_of(fields.keys()),
+            Update::SetScores(scores) => Part::sample_of(scores.keys()),
             _ => Part::whole_sample(),
         }
     }

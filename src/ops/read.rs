@@ -77,7 +77,8 @@ impl Read {
             match result {
                 // The coordinator predates this kind of read.
                 Err(failure)
-                    if failure.kind == FailureKind::BadRequest && matches!(part, Part::Sample(_) | Part::Cardinality(_)) =>
+                    if failure.kind == FailureKind::BadRequest
+                        && matches!(part, Part::Sample(_) | Part::Cardinality(_) | Part::Ranks(_)) =>
                 {
                     part = &Part::Whole
                 }

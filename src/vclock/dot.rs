@@ -38,7 +38,7 @@ pub type Dots = SmallVec<[Dot; 1]>;
 
 impl Dot {
     /// Sorts before every other dot.
-    pub(super) const LOWEST: Dot = Dot { actor: Actor(0), counter: 0 };
+    pub(crate) const LOWEST: Dot = Dot { actor: Actor(0), counter: 0 };
 
     /// The generation in which this dot was issued.
     pub fn generation(self) -> Generation {

@@ -21,6 +21,7 @@ mod path;
 mod released;
 mod selection;
 mod signed_context;
+pub(crate) mod sorted;
 #[cfg(test)]
 pub(crate) mod testing;
 #[cfg(test)]
@@ -50,7 +51,7 @@ pub(crate) use entry::strip_context;
 pub(crate) use expiry::{Expiries, at_path, unused_ms};
 #[doc(hidden)]
 pub use indexed::PageRequest;
-pub(crate) use indexed::{Cardinality, IndexedEntry, Indexer, member_position};
+pub(crate) use indexed::{Cardinality, IndexedEntry, Indexer, MemberQuery, MemberReport, member_position};
 pub(crate) use inherited::{counter_ttl, extensions, tagged, without_markers};
 pub(crate) use leaf_hash::{LeafHasher, version_hash};
 pub use leaf_hash::{leaf_hash, plain_leaf_hash};

@@ -58,11 +58,14 @@ impl Current {
         let expiries = entry.expiries();
         let covered =
             tagged(entry.live()).filter(|version| sample.covers(&version.path) && !expiries.has_expired(version, wall_ms));
-        let dots: Vec<Dot> = covered.map(|version| version.dot).collect();
-        Current {
-            etags: [false, true].map(|lww| ETag::of(&dots, lww).into()),
-            ..Current::at(entry, &Path::ROOT, wall_ms, last_writer_wins)
+        let mut dots: Vec<Dot> = covered.map(|version| version.dot).collect();
+
+        // No condition requires a sorted set, so the tag of a part of one differs from that of any other type.
+        let whole = Current::at(entry, &Path::ROOT, wall_ms, last_writer_wins);
+        if !sample.is_whole() && whole.is_sorted_set() {
+            dots.push(Dot::LOWEST);
         }
+        Current { etags: [false, true].map(|lww| ETag::of(&dots, lww).into()), ..whole }
     }
 
     pub fn etag(&self, last_writer_wins: bool) -> Option<ETag> {
@@ -84,7 +87,7 @@ impl Current {
             Condition::NoneMatches(tags) => !has_tag(tags),
             Condition::Equals(bytes) => self.bytes().as_ref() == Some(bytes),
             Condition::Differs(bytes) => self.bytes().as_ref() != Some(bytes),
-            Condition::HasType(wanted) => self.value().map(ValueType::of) == Some(*wanted),
+            Condition::HasType(wanted) => self.value().map(ValueType::of) == Some(*wanted) && !self.is_sorted_set(),
             Condition::NotASet => !matches!(self.value(), Some(Value::Set(_))),
             Condition::NotACounter => !self.is_counter(),
             Condition::ExpiresBefore(expiry) => exists && end(Expiry::Keep) < end(*expiry),
@@ -173,6 +176,10 @@ impl Current {
 
     fn value(&self) -> Option<&Value> {
         self.rendered.as_ref()?.value.as_ref()
+    }
+
+    fn is_sorted_set(&self) -> bool {
+        self.value().is_some_and(Value::is_sorted_set)
     }
 
     fn is_counter(&self) -> bool {

@@ -56,6 +56,8 @@ impl UpdateMachine {
             Update::SetFields(fields) => write(self.kept_expiry(value)?, added(fields.keys(), fields_of(value)?)),
             Update::RemoveMembers(members) => remove(members, members_of(current(value)?)?),
             Update::RemoveFields(names) => remove(names, fields_of(current(value)?)?),
+            Update::SetScores(scores) => write(self.kept_expiry(value)?, added(scores.keys(), scored_of(value)?)),
+            Update::RemoveScores(names) => remove(names, scored_of(current(value)?)?),
             Update::Persist => self.persist(current(value)?),
             Update::Delete | Update::ExpireAfter(_) | Update::ExpireAt { .. } => unreachable!("{:?} has no such read", self.update),
         }
@@ -170,10 +172,10 @@ fn current(value: Option<&Observed>) -> Result<Option<&Observed>, Failure> {
     Ok(value)
 }
 
-/// A document that is no hash has the type `string`, since only GET shows it in full.
+/// A document that is no hash or sorted set has the type `string`, since only GET shows it in full.
 fn is_string(value: &Observed) -> bool {
     let contents = &value.outline.contents;
-    matches!(contents, Contents::Leaf | Contents::Map { .. }) && !contents.is_hash()
+    matches!(contents, Contents::Leaf | Contents::Map { .. }) && !contents.is_hash() && !contents.is_sorted_set()
 }
 
 fn members_of(value: Option<&Observed>) -> Result<&[Bytes], UpdateError> {
@@ -187,7 +189,16 @@ fn members_of(value: Option<&Observed>) -> Result<&[Bytes], UpdateError> {
 fn fields_of(value: Option<&Observed>) -> Result<&[Bytes], UpdateError> {
     match value.map(|value| &value.outline.contents) {
         None => Ok(&[]),
-        Some(Contents::Map { names, .. }) => Ok(names),
+        Some(contents @ Contents::Map { names, .. }) if !contents.is_sorted_set() => Ok(names),
+        Some(_) => Err(UpdateError::WrongType),
+    }
+}
+
+/// If a hash and a sorted set were created concurrently, the commands of both work on the result.
+fn scored_of(value: Option<&Observed>) -> Result<&[Bytes], UpdateError> {
+    match value.map(|value| &value.outline.contents) {
+        None => Ok(&[]),
+        Some(Contents::Map { names, scores, .. }) if *scores > 0 || names.is_empty() => Ok(names),
         Some(_) => Err(UpdateError::WrongType),
     }
 }

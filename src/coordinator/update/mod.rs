@@ -211,25 +211,30 @@ impl UpdateMachine {
             // Existing members are written again, so that they survive a concurrent removal.
             Update::AddMembers(members) => Change::Elements { path: String::new(), add: list(members), remove: Vec::new() },
             // Unlike the delete of a path, this leaves no empty object, so a hash disappears with its last field.
-            Update::RemoveMembers(named) | Update::RemoveFields(named) => {
+            Update::RemoveMembers(named) | Update::RemoveFields(named) | Update::RemoveScores(named) => {
                 let existing = if let UpdateEffect::Changed(existing) = effect { existing } else { named };
                 Change::Elements { path: String::new(), add: Vec::new(), remove: list(existing) }
             }
-            Update::SetFields(fields) => Change::Merge(patch_of(fields)),
+            Update::SetFields(fields) => {
+                Change::Merge(patch_of(fields, patch_bytes(fields), |value, json| write_string(&element_text(value), json)))
+            }
+            Update::SetScores(scores) => {
+                Change::Merge(patch_of(scores, 64 * scores.len(), |score, json| json.extend(score.to_json().bytes())))
+            }
             Update::Delete => Change::DELETE_KEY,
             Update::ExpireAfter(_) | Update::ExpireAt { .. } | Update::Persist => Change::Expire,
         }
     }
 }
 
-/// A hash is a JSON object with one string per field. Names and values that are not UTF-8 are escaped like set members.
-fn patch_of(fields: &BTreeMap<Bytes, Bytes>) -> Bytes {
-    let mut json = Vec::with_capacity(patch_bytes(fields));
+/// A hash or sorted set is a JSON object. Names and strings that are not UTF-8 are escaped like set members.
+fn patch_of<V>(fields: &BTreeMap<Bytes, V>, capacity: usize, write_value: impl Fn(&V, &mut Vec<u8>)) -> Bytes {
+    let mut json = Vec::with_capacity(capacity);
     for (name, value) in fields {
         json.push(if json.is_empty() { b'{' } else { b',' });
         write_string(&element_text(name), &mut json);
         json.push(b':');
-        write_string(&element_text(value), &mut json);
+        write_value(value, &mut json);
     }
     json.push(b'}');
     json.into()

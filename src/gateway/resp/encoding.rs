@@ -25,7 +25,7 @@ impl Response {
                     item.write_chunked(protocol, out);
                 }
             }
-            Response::Map(_) | Response::Set(_) => out.append(|chunk| {
+            Response::Map(_) | Response::Pairs(_) | Response::Set(_) => out.append(|chunk| {
                 chunk.reserve(self.bytes());
                 self.write(protocol, chunk);
             }),
@@ -40,6 +40,8 @@ impl Response {
             Response::Status(text) => put_text_line(out, b'+', text),
             Response::Error(text) => put_text_line(out, b'-', text),
             Response::Integer(number) => put_number(out, b':', *number),
+            Response::Double(score) if protocol == Protocol::Three => put_line(out, b',', score.to_string().as_bytes()),
+            Response::Double(score) => put_bulk(out, b'$', b"", score.to_string().as_bytes()),
             Response::Bulk(bytes) => put_bulk(out, b'$', b"", bytes),
             Response::Object(..) => unreachable!("objects are streamed"),
             Response::Text(text) if protocol == Protocol::Three => put_bulk(out, b'=', b"txt:", text.as_bytes()),
@@ -54,7 +56,15 @@ impl Response {
                     put_items(out, if protocol == Protocol::Three { b'>' } else { b'*' }, message, protocol);
                 }
             }
-            Response::Map(pairs) => {
+            Response::Pairs(pairs) if protocol == Protocol::Three => {
+                put_length(out, b'*', pairs.len());
+                for (first, second) in pairs {
+                    put_length(out, b'*', 2);
+                    first.write(protocol, out);
+                    second.write(protocol, out);
+                }
+            }
+            Response::Map(pairs) | Response::Pairs(pairs) => {
                 match protocol {
                     Protocol::Three => put_length(out, b'%', pairs.len()),
                     Protocol::Two => put_length(out, b'*', 2 * pairs.len()),

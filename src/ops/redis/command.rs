@@ -6,7 +6,7 @@ use super::feature::Feature;
 use super::multi::Control;
 use super::property::{Flag, Group, Members, PlainForm, TypeGuard};
 use super::queue::{CommandFuture, KeyAccess};
-use super::script;
+use super::{script, sorted_sets};
 use crate::auth::{Action, Rights};
 use crate::message::Failure;
 use bytes::Bytes;
@@ -56,6 +56,8 @@ pub(super) enum Keys {
     Pairs,
     /// The second argument is the number of keys that follow it.
     Counted,
+    /// The same, with the number as the first argument.
+    CountedFirst,
 }
 
 /// A command's category and handler.
@@ -179,7 +181,7 @@ impl<B: RedisBackend> Command<B> {
     /// Key positions as `(first, last, step)`. A negative `last` counts from the end.
     pub(crate) fn key_positions(&self) -> (i64, i64, i64) {
         match self.keys {
-            Keys::None | Keys::Counted => (0, 0, 0),
+            Keys::None | Keys::Counted | Keys::CountedFirst => (0, 0, 0),
             Keys::First => (1, 1, 1),
             Keys::All => (1, -1, 1),
             Keys::Pairs => (1, -1, 2),
@@ -189,6 +191,7 @@ impl<B: RedisBackend> Command<B> {
     /// The flags reported by `COMMAND INFO`.
     pub(crate) fn info_flags(&self) -> &'static [&'static str] {
         match self.handler {
+            Handler::Write(_) if matches!(self.keys, Keys::CountedFirst) => &["write", "movablekeys"],
             Handler::Write(_) | Handler::Flush(_) => &["write"],
             Handler::Read(_) | Handler::Scan(_) => &["readonly"],
             Handler::Script(_) if self.runs_script() => &["noscript", "movablekeys"],
@@ -251,6 +254,7 @@ impl<B: RedisBackend> Command<B> {
             Keys::First => (1..2).step_by(1),
             Keys::All => (1..args.len()).step_by(1),
             Keys::Pairs => (1..args.len()).step_by(2),
+            Keys::CountedFirst => (2..2 + sorted_sets::popped_keys(args).map_or(0, <[Bytes]>::len)).step_by(1),
             Keys::Counted => (3..3 + script::declared_keys(args).map_or(0, <[Bytes]>::len)).step_by(1),
         }
     }

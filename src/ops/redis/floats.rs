@@ -21,7 +21,7 @@ const TEXT_BYTES_MAX: usize = 5 << 10;
 /// `INCRBYFLOAT key amount`, on a copy of the key.
 pub(super) async fn incrbyfloat(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
     let found = db.get(&args[1]).await?;
-    if found.as_ref().and_then(|found| found.value.as_ref()).is_some_and(hashes::is_hash) {
+    if found.as_ref().and_then(|found| found.value.as_ref()).is_some_and(|value| hashes::is_hash(value) || value.is_sorted_set()) {
         return Err(wrong_type());
     }
 

@@ -29,7 +29,7 @@ pub(super) struct Hash {
 impl Hash {
     pub fn of(found: Option<Found>) -> Result<Hash, Response> {
         let Some(found) = found else { return Ok(Hash::default()) };
-        let Some(Value::Json(json)) = &found.value else { return Err(wrong_type()) };
+        let Some(Value::Json(json)) = found.value.as_ref().filter(|value| !value.is_sorted_set()) else { return Err(wrong_type()) };
         serde_json::Deserializer::from_slice(json).deserialize_map(Hash::default()).map_err(|_| wrong_type())
     }
 
@@ -72,9 +72,11 @@ pub(super) fn is_hash(value: &Value) -> bool {
     ValueType::of(value) == ValueType::Map && Contents::parse(value).is_some_and(|contents| contents.is_hash())
 }
 
-fn field_path(name: &[u8]) -> Result<Path, Response> {
+pub(super) fn field_path(name: &[u8]) -> Result<Path, Response> {
     let too_long = |_| {
-        Response::error(format!("ERR a field name must be under {PATH_BYTES_MAX} bytes, or about half that if it is not UTF-8"))
+        Response::error(format!(
+            "ERR a field or member must be under {PATH_BYTES_MAX} bytes, or about half that if it is not UTF-8"
+        ))
     };
     Path::ROOT.push(&element_text(name)).map_err(too_long)
 }

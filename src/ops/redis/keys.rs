@@ -78,6 +78,7 @@ pub(super) async fn type_name(db: &Database<impl RedisBackend>, key: &Bytes) -> 
         None => "none",
         Some(Some(Value::Set(_))) => "set",
         Some(Some(value)) if may_be_hash && is_hash(&value) => "hash",
+        Some(Some(value)) if value.is_sorted_set() => "zset",
         Some(_) => "string",
     })
 }

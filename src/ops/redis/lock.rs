@@ -48,6 +48,11 @@ impl<B: RedisBackend> Database<B> {
 }
 
 impl<B: RedisBackend> Locked<B> {
+    /// For a holder that only reads.
+    pub(super) fn set_read_quorum(&mut self, r: Quorum) {
+        self.db.quorums.r = r;
+    }
+
     /// Records that the holder runs this many commands as one.
     pub(super) fn count_commands(&mut self, commands: usize) {
         self.guard.commands = self.guard.commands.saturating_mul(u32::try_from(commands).unwrap_or(u32::MAX));

@@ -1,4 +1,4 @@
-//! The pages of HSCAN and SSCAN. Members are visited in the order of their hashes, and a cursor is the next hash.
+//! The pages of HSCAN, SSCAN and ZSCAN. Members are visited in the order of their hashes, and a cursor is the next hash.
 
 use super::backend::RedisBackend;
 use super::database::Database;
@@ -11,7 +11,7 @@ use crate::ops::Backend;
 use crate::vclock::{PageRequest, member_position};
 use bytes::Bytes;
 
-/// A member, with its value if it is the field of a hash.
+/// A member, with its value or score if it has one.
 pub(super) type Member = (Bytes, Option<Bytes>);
 
 struct Options {
@@ -36,7 +36,7 @@ impl Options {
     }
 }
 
-/// Runs `HSCAN` or `SSCAN`. `members_of` checks the type of a value and lists its members.
+/// Runs `HSCAN`, `SSCAN` or `ZSCAN`. `members_of` checks the type of a value and lists its members.
 pub(super) async fn scan(
     db: &Database<impl RedisBackend>,
     args: &[Bytes],

@@ -38,6 +38,7 @@ mod select;
 mod sets;
 mod shape;
 mod shared;
+mod sorted_sets;
 mod string_options;
 mod strings;
 mod table;

@@ -16,6 +16,7 @@ pub(super) enum Group {
     Scripting,
     Server,
     Sets,
+    SortedSets,
     Strings,
     Transactions,
     /// An unsupported command whose group the table does not record.
@@ -77,6 +78,8 @@ pub(super) enum Members {
     All,
     /// Alternating fields and values.
     Pairs,
+    /// Alternating scores and members, after any options.
+    Scored,
 }
 
 /// When the commit of a block may guard only the types of a command's keys, and not their values.
@@ -101,6 +104,7 @@ impl Group {
             Group::Scripting => "scripting",
             Group::Server => "server",
             Group::Sets => "set",
+            Group::SortedSets => "sorted-set",
             Group::Strings => "string",
             Group::Transactions => "transactions",
             Group::Other => "other",

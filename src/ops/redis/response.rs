@@ -1,6 +1,7 @@
 //! The responses of commands, and the errors that they share.
 
 use crate::message::{Failure, FailureKind, Manifest, ObjectId};
+use crate::vclock::sorted::Score;
 use bytes::Bytes;
 use std::borrow::Cow;
 use std::ops::Range;
@@ -19,6 +20,8 @@ pub enum Response {
     Error(Cow<'static, str>),
     /// An integer.
     Integer(i64),
+    /// A double; a bulk string in RESP 2.
+    Double(Score),
     /// A bulk string.
     Bulk(Bytes),
     /// A range of a large object, sent as a bulk string. It is a whole reply or inside arrays, at most two deep.
@@ -33,6 +36,8 @@ pub enum Response {
     Array(Vec<Response>),
     /// An ordered map; a flat array in RESP 2.
     Map(Vec<(Response, Response)>),
+    /// An array of arrays of two; a flat array in RESP 2.
+    Pairs(Vec<(Response, Response)>),
     /// A set; an array in RESP 2.
     Set(Vec<Response>),
     /// Consecutive push messages; arrays in RESP 2. It is never inside another response.
@@ -90,13 +95,14 @@ impl Response {
 
         let payload: usize = match self {
             Response::Simple(_) | Response::Integer(_) | Response::Null | Response::NullArray => 0,
+            Response::Double(_) => FRAME,
             Response::Error(text) => text.len(),
             Response::Bulk(bytes) => bytes.len(),
             Response::Object(manifest, _) => size_of::<Manifest>() + manifest.content_type.len(),
             Response::Text(text) | Response::Status(text) => text.len(),
             Response::Array(items) | Response::Set(items) => items.iter().map(Response::bytes).sum(),
             Response::Pushes(messages) => messages.iter().flatten().map(Response::bytes).sum(),
-            Response::Map(pairs) => pairs.iter().map(|(name, value)| name.bytes() + value.bytes()).sum(),
+            Response::Map(pairs) | Response::Pairs(pairs) => pairs.iter().map(|(name, value)| name.bytes() + value.bytes()).sum(),
         };
         FRAME + payload
     }

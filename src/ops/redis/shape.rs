@@ -35,6 +35,7 @@ impl Shape {
     pub(super) fn of(found: Option<&Found>) -> Result<Shape, Response> {
         match found.map(|found| found.value.as_ref()) {
             None => Ok(Shape::Missing),
+            Some(Some(value)) if value.is_sorted_set() => Err(wrong_type()),
             Some(Some(Value::Json(json))) => Ok(if json.starts_with(b"{") { Shape::Object } else { Shape::Leaf }),
             Some(_) => Err(wrong_type()),
         }

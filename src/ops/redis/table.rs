@@ -5,7 +5,7 @@
 
 use super::backend::RedisBackend;
 use super::command::Handler::{self, Flush, Read, Scan, Script, Transaction, Write};
-use super::command::Keys::{self, All, Counted, First, Pairs};
+use super::command::Keys::{self, All, Counted, CountedFirst, First, Pairs};
 use super::command::{Command, Local};
 use super::multi::{self, Control};
 use super::plain::ReadAs;
@@ -13,9 +13,14 @@ use super::property::Flag::{
     self, AllDatabases, Introspection, NoAuth, NoBlock, NotQueued, OneTransaction, ReadOnlyScript, ScriptByDigest, SeveralReads,
     WhileSubscribed,
 };
-use super::property::Group::{self, Connection, Generic, Hashes, Json, PubSub, Scripting, Server, Sets, Strings, Transactions};
+use super::property::Group::{
+    self, Connection, Generic, Hashes, Json, PubSub, Scripting, Server, Sets, SortedSets, Strings, Transactions,
+};
 use super::property::{Members, PlainForm, TypeGuard};
-use super::{atomic, counters, expiry, floats, flush, hashes, json, keys, rename, scan, script, sets, strings, unsupported};
+use super::{
+    atomic, counters, expiry, floats, flush, hashes, json, keys, rename, scan, script, sets, sorted_sets as zsets, strings,
+    unsupported,
+};
 
 /// Turns a handler into a function that returns a future which owns the arguments.
 macro_rules! run {
@@ -114,9 +119,9 @@ impl<B: RedisBackend> Command<B> {
         refuse("blpop", unsupported::LIST),
         refuse("brpop", unsupported::LIST),
         refuse("brpoplpush", unsupported::LIST),
-        refuse("bzmpop", unsupported::SORTED),
-        refuse("bzpopmax", unsupported::SORTED),
-        refuse("bzpopmin", unsupported::SORTED),
+        refuse("bzmpop", unsupported::BLOCKING),
+        refuse("bzpopmax", unsupported::BLOCKING),
+        refuse("bzpopmin", unsupported::BLOCKING),
         local("client", Server, -2, Local::Client, "Inspects and configures client connections.").flags(&[Introspection]),
         refuse("cluster", unsupported::CLUSTER),
         local("command", Server, -1, Local::Command, "Describes the supported commands.").flags(&[Introspection]),
@@ -184,14 +189,14 @@ impl<B: RedisBackend> Command<B> {
             "Deletes the database's keys outside S3 buckets, not atomically; needs --resp-allow flush.",
         ),
         refuse("function", unsupported::FUNCTION),
-        refuse("geoadd", unsupported::SORTED),
-        refuse("geodist", unsupported::SORTED),
-        refuse("geohash", unsupported::SORTED),
-        refuse("geopos", unsupported::SORTED),
-        refuse("georadius", unsupported::SORTED),
-        refuse("georadiusbymember", unsupported::SORTED),
-        refuse("geosearch", unsupported::SORTED),
-        refuse("geosearchstore", unsupported::SORTED),
+        refuse("geoadd", unsupported::KIND),
+        refuse("geodist", unsupported::KIND),
+        refuse("geohash", unsupported::KIND),
+        refuse("geopos", unsupported::KIND),
+        refuse("georadius", unsupported::KIND),
+        refuse("georadiusbymember", unsupported::KIND),
+        refuse("geosearch", unsupported::KIND),
+        refuse("geosearchstore", unsupported::KIND),
         command("get", Strings, 2, First, Read(run!(strings::get)), "Returns the value of a key.")
             .plain(PlainForm::Get(ReadAs::Text)),
         refuse("getbit", unsupported::BITS),
@@ -459,36 +464,50 @@ impl<B: RedisBackend> Command<B> {
         refuse("xrevrange", unsupported::LIST),
         refuse("xsetid", unsupported::LIST),
         refuse("xtrim", unsupported::LIST),
-        refuse("zadd", unsupported::SORTED),
-        refuse("zcard", unsupported::SORTED),
-        refuse("zcount", unsupported::SORTED),
+        command("zadd", SortedSets, -4, First, Write(run!(zsets::zadd)), "Adds members, or changes their scores.")
+            .plain(PlainForm::Update(zsets::plain_zadd))
+            .members(Members::Scored),
+        command("zcard", SortedSets, 2, First, Read(run!(zsets::zcard)), "Returns the size of a sorted set."),
+        command("zcount", SortedSets, 4, First, Read(run!(zsets::zcount)), "Counts the members in a range of scores."),
         refuse("zdiff", unsupported::SORTED),
         refuse("zdiffstore", unsupported::SORTED),
-        refuse("zincrby", unsupported::SORTED),
+        command("zincrby", SortedSets, 4, First, Write(run_staged!(zsets::zincrby)), "Adds to a score atomically.")
+            .members(Members::Scored),
         refuse("zinter", unsupported::SORTED),
         refuse("zintercard", unsupported::SORTED),
         refuse("zinterstore", unsupported::SORTED),
-        refuse("zlexcount", unsupported::SORTED),
-        refuse("zmpop", unsupported::SORTED),
-        refuse("zmscore", unsupported::SORTED),
-        refuse("zpopmax", unsupported::SORTED),
-        refuse("zpopmin", unsupported::SORTED),
+        command("zlexcount", SortedSets, 4, First, Read(run!(zsets::zlexcount)), "Counts the members in a range of names."),
+        command("zmpop", SortedSets, -4, CountedFirst, Write(run!(zsets::zmpop)), "Pops from the first key that has members."),
+        command("zmscore", SortedSets, -3, First, Read(run!(zsets::zmscore)), "Returns the scores of several members.")
+            .members(Members::All),
+        command("zpopmax", SortedSets, -2, First, Write(run!(zsets::zpopmax)), "Removes and returns the highest members."),
+        command("zpopmin", SortedSets, -2, First, Write(run!(zsets::zpopmin)), "Removes and returns the lowest members."),
         refuse("zrandmember", unsupported::SORTED),
-        refuse("zrange", unsupported::SORTED),
-        refuse("zrangebylex", unsupported::SORTED),
-        refuse("zrangebyscore", unsupported::SORTED),
+        command("zrange", SortedSets, -4, First, Read(run!(zsets::zrange)), "Returns a range by rank, score or name."),
+        command("zrangebylex", SortedSets, -4, First, Read(run!(zsets::zrangebylex)), "Returns a range of names."),
+        command("zrangebyscore", SortedSets, -4, First, Read(run!(zsets::zrangebyscore)), "Returns a range of scores."),
         refuse("zrangestore", unsupported::SORTED),
-        refuse("zrank", unsupported::SORTED),
-        refuse("zrem", unsupported::SORTED),
-        refuse("zremrangebylex", unsupported::SORTED),
-        refuse("zremrangebyrank", unsupported::SORTED),
-        refuse("zremrangebyscore", unsupported::SORTED),
-        refuse("zrevrange", unsupported::SORTED),
-        refuse("zrevrangebylex", unsupported::SORTED),
-        refuse("zrevrangebyscore", unsupported::SORTED),
-        refuse("zrevrank", unsupported::SORTED),
-        refuse("zscan", unsupported::SORTED),
-        refuse("zscore", unsupported::SORTED),
+        command("zrank", SortedSets, -3, First, Read(run!(zsets::zrank)), "Returns the rank of a member."),
+        command("zrem", SortedSets, -3, First, Write(update!(zsets::zrem)), "Removes members from a sorted set.")
+            .plain(PlainForm::Update(zsets::zrem))
+            .members(Members::All),
+        command("zremrangebylex", SortedSets, 4, First, Write(run!(zsets::zremrangebylex)), "Removes a range of names."),
+        command("zremrangebyrank", SortedSets, 4, First, Write(run!(zsets::zremrangebyrank)), "Removes a range of ranks."),
+        command("zremrangebyscore", SortedSets, 4, First, Write(run!(zsets::zremrangebyscore)), "Removes a range of scores."),
+        command("zrevrange", SortedSets, -4, First, Read(run!(zsets::zrevrange)), "ZRANGE in descending order."),
+        command("zrevrangebylex", SortedSets, -4, First, Read(run!(zsets::zrevrangebylex)), "ZRANGEBYLEX in descending order."),
+        command(
+            "zrevrangebyscore",
+            SortedSets,
+            -4,
+            First,
+            Read(run!(zsets::zrevrangebyscore)),
+            "ZRANGEBYSCORE in descending order.",
+        ),
+        command("zrevrank", SortedSets, -3, First, Read(run!(zsets::zrevrank)), "ZRANK in descending order."),
+        command("zscan", SortedSets, -3, First, Read(run!(zsets::zscan)), "Iterates over members and their scores."),
+        command("zscore", SortedSets, 3, First, Read(run!(zsets::zscore)), "Returns the score of a member.")
+            .members(Members::First),
         refuse("zunion", unsupported::SORTED),
         refuse("zunionstore", unsupported::SORTED),
     ];

@@ -16,7 +16,7 @@ pub(super) const INFO_IN_SCRIPT: &str = "ERR INFO and COMMAND are not supported 
 pub(super) const FUNCTION: &str = "ERR functions are not supported: use EVAL and EVALSHA, with --resp-allow scripts";
 /// Lists and streams, including blocking commands.
 pub(super) const LIST: &str = "ERR lists and streams are not supported: concurrent appends on different peers have no defined \
-     order. Use a set (SADD), or one key for each item and SCAN";
+     order. Use a sorted set (ZADD and ZPOPMIN), or one key for each item and SCAN";
 /// HRANDFIELD.
 pub(super) const RANDOM_FIELD: &str = "ERR HRANDFIELD is not supported: use HKEYS or HSCAN, and choose in the client";
 /// The expiry of hash fields.
@@ -25,9 +25,10 @@ pub(super) const FIELD_EXPIRY: &str = "ERR hash fields cannot expire separately:
 pub(super) const HASH: &str = "ERR not supported for hashes: use HGET, HSET, HDEL and EXPIRE between MULTI and EXEC";
 /// The other commands of RedisJSON.
 pub(super) const JSON: &str = "ERR not supported for documents: use JSON.GET, JSON.SET and JSON.DEL, with WATCH if needed";
-/// Sorted sets and geospatial indexes.
-pub(super) const SORTED: &str = "ERR sorted sets are not supported: use a set (SADD) and sort what SMEMBERS returns, or keys that \
-    are named in the order you want (SCAN returns keys in order)";
+/// Unsupported operations on sorted sets.
+pub(super) const SORTED: &str = "ERR not supported for sorted sets: use ZRANGE and ZADD, and combine or choose in the client";
+/// The blocking pops of sorted sets.
+pub(super) const BLOCKING: &str = "ERR blocking pops are not supported: poll with ZPOPMIN or ZPOPMAX, or PUBLISH after each ZADD";
 /// Unsupported set operations.
 pub(super) const SET: &str = "ERR not supported for sets: use SMEMBERS, SADD and SREM, and combine sets in the client";
 /// Pub/sub, apart from subscriptions to Sentinel's events.
@@ -58,7 +59,8 @@ pub(super) const CLUSTER: &str =
 /// MONITOR.
 pub(super) const MONITOR: &str = "ERR not supported: no peer sees the commands of all others. See `henge status`";
 /// Other value types.
-pub(super) const KIND: &str = "ERR this data type is not supported: use strings, counters, sets, hashes or JSON documents";
+pub(super) const KIND: &str =
+    "ERR this data type is not supported: use strings, counters, sets, sorted sets, hashes or JSON documents";
 /// RANDOMKEY.
 pub(super) const RANDOM: &str = "ERR not supported: no peer holds all keys. Use SCAN";
 /// Commands that use Redis's serialization format.

@@ -200,10 +200,12 @@ impl Job for Update {
 
     fn bytes(&self) -> usize {
         let data = match self {
-            Update::AddMembers(names) | Update::RemoveMembers(names) | Update::RemoveFields(names) => {
-                names.iter().map(|name| OVERHEAD_BYTES + name.len()).sum()
-            }
+            Update::AddMembers(names)
+            | Update::RemoveMembers(names)
+            | Update::RemoveFields(names)
+            | Update::RemoveScores(names) => names.iter().map(|name| OVERHEAD_BYTES + name.len()).sum(),
             Update::SetFields(fields) => fields.iter().map(|(name, value)| OVERHEAD_BYTES + name.len() + value.len()).sum(),
+            Update::SetScores(scores) => scores.keys().map(|name| OVERHEAD_BYTES + name.len()).sum(),
             _ => 0,
         };
         OVERHEAD_BYTES + data
@@ -253,6 +255,8 @@ impl Update {
             Update::ExpireAfter(_) | Update::ExpireAt { is_past: false, .. } => 10,
             Update::ExpireAt { is_past: true, .. } => 11,
             Update::Persist => 12,
+            Update::SetScores(_) => 13,
+            Update::RemoveScores(_) => 14,
             Update::AddAt(..) => unreachable!("its command holds the lock, so it joins no group"),
         }
     }
@@ -263,8 +267,10 @@ impl Update {
             (Update::Add(sum), Update::Add(amount)) => *sum = sum.checked_add(*amount)?,
             (Update::AddMembers(all), Update::AddMembers(names))
             | (Update::RemoveMembers(all), Update::RemoveMembers(names))
+            | (Update::RemoveScores(all), Update::RemoveScores(names))
             | (Update::RemoveFields(all), Update::RemoveFields(names)) => all.extend(names.iter().cloned()),
             (Update::SetFields(all), Update::SetFields(fields)) => all.extend(fields.clone()),
+            (Update::SetScores(all), Update::SetScores(scores)) => all.extend(scores.clone()),
             _ => return Some(next.clone()),
         }
         Some(self)
@@ -279,11 +285,17 @@ impl Update {
                 *sum += i128::from(*amount);
                 counters::reply(*sum)
             }
+            (Update::SetScores(scores), UpdateEffect::Changed(rest)) => {
+                Response::count(scores.keys().filter(|name| rest.remove(*name)).count())
+            }
             (Update::SetFields(fields), UpdateEffect::Changed(rest)) => {
                 Response::count(fields.keys().filter(|name| rest.remove(*name)).count())
             }
             (
-                Update::AddMembers(names) | Update::RemoveMembers(names) | Update::RemoveFields(names),
+                Update::AddMembers(names)
+                | Update::RemoveMembers(names)
+                | Update::RemoveFields(names)
+                | Update::RemoveScores(names),
                 UpdateEffect::Changed(rest),
             ) => Response::count(names.iter().filter(|name| rest.remove(*name)).count()),
             (Update::ExpireAfter(_) | Update::ExpireAt { is_past: false, .. }, UpdateEffect::Found(exists)) => {

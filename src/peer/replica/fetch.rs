@@ -9,14 +9,14 @@ use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{ListedKey, LookupHint, Part, StoreError};
-use crate::vclock::{Cardinality, PageRequest, PlainHeader, Selection, live_bytes, pack, pack_without_values};
+use crate::vclock::{MemberQuery, MemberReport, PlainHeader, Selection, live_bytes, pack, pack_without_values};
 use bytes::Bytes;
 use std::sync::Arc;
 
 /// A collection, as counted at this replica.
 #[derive(Debug)]
 pub(in crate::peer) struct LocalCardinality {
-    pub cardinality: Cardinality,
+    pub report: MemberReport,
     /// A sample with the requested page, and the digest of the whole collection.
     pub sample: LocalRead,
     /// The LSN that must be durable before responding.
@@ -91,12 +91,12 @@ impl Replica {
         cluster: &Cluster,
         partition: PartitionId,
         key: &Bytes,
-        page: PageRequest,
+        query: &MemberQuery,
     ) -> Option<LocalCardinality> {
         if !self.can_read_locally(cluster, partition, key) || !self.counts_as_complete(partition) {
             return None;
         }
-        let (cardinality, Part { mut entry, hash, position, .. }) = self.store.read_cardinality(partition, key, page)?;
+        let (report, Part { mut entry, hash, position, .. }) = self.store.read_cardinality(partition, key, query)?;
 
         // The other owners also compare this digest with that of their summary, which further members would not change.
         let mut is_own_summary = self.store.read_part(partition, key, Some(&Selection::summary())).ok()?.omitted.leaves == 0;
@@ -106,11 +106,7 @@ impl Replica {
         }
 
         entry.fill(self.store.clock(partition));
-        Some(LocalCardinality {
-            cardinality,
-            sample: LocalRead { entry, hash, complete: true },
-            after: self.read_barrier(position),
-        })
+        Some(LocalCardinality { report, sample: LocalRead { entry, hash, complete: true }, after: self.read_barrier(position) })
     }
 
     /// The hash of an owned key's state, 0 if it is absent. `None` unless this replica could serve it now, as a complete one.

@@ -1,4 +1,4 @@
-//! Counts the members of a collection at the local replica, and has the others confirm that they hold the same state.
+//! Counts or ranks the members of a collection at the local replica, and has the others confirm that they hold the same state.
 //!
 //! The request to them is a partial read with the digest of the whole collection. A mismatch is usually a write in flight, so the
 //! read is repeated a few times before it fetches and merges the whole key.
@@ -8,9 +8,10 @@ use super::operation::{ReadParams, ReplyTo, send_reply};
 use super::read_mode::ReadMode;
 use crate::broken::mutant;
 use crate::coordinator::{LocalRead, Merged, Read, Target, read_reply};
-use crate::message::Reply;
+use crate::message::{Found, Lsn, Reply};
 use crate::peer::env::Cx;
 use crate::peer::replica::{LocalCardinality, Replica};
+use crate::vclock::{MemberQuery, MemberReport};
 
 const ATTEMPTS_MAX: u8 = 3;
 
@@ -33,6 +34,9 @@ impl Requests {
                 self.resume_write(cx, replica, params.partition, params.key, write);
             }
             _ if is_confirmed => reply_with_cardinality(cx, &params, local, merged.answered),
+            ReadMode::Cardinality { query: MemberQuery::Ranks(query), .. } if query.may_decline => {
+                send_reply(cx, params.to, Reply::Found(Found::declining_ranks(merged.answered)), Lsn(0));
+            }
             ReadMode::Cardinality { attempts, .. } if *attempts + 1 < ATTEMPTS_MAX => {
                 *attempts += 1;
                 let id = self.renumber(cx, params.id);
@@ -45,11 +49,14 @@ impl Requests {
 
 /// Replies once the state that was counted is durable. `answered` owners are known to hold it.
 pub(super) fn reply_with_cardinality(cx: &mut Cx<'_>, params: &ReadParams, local: LocalCardinality, answered: u8) {
-    let LocalCardinality { cardinality, sample: LocalRead { entry, .. }, after } = local;
+    let LocalCardinality { report, sample: LocalRead { entry, .. }, after } = local;
     let merged = Merged { entry, answered, agreed: answered, stood_in: 0, behind: Vec::new() };
     let mut reply = read_reply(&merged, &params.key, Target::Sample(None), cx.now.wall_ms, params.last_writer_wins);
     if let Reply::Found(found) = &mut reply {
-        found.add_cardinality(cardinality);
+        match report {
+            MemberReport::Page(cardinality) => found.add_cardinality(cardinality),
+            MemberReport::Ranks(ranked) => found.add_ranks(&ranked),
+        }
     }
     send_reply(cx, params.to, reply, after);
 }

@@ -169,8 +169,8 @@ impl ReadParams {
     /// For a count of members, its result at the local replica.
     #[inline]
     pub fn count_locally(&self, cluster: &Cluster, replica: &mut Replica) -> Option<LocalCardinality> {
-        let ReadMode::Cardinality { page, .. } = self.mode else { return None };
-        replica.read_cardinality(cluster, self.partition, &self.key, page)
+        let ReadMode::Cardinality { query, .. } = &self.mode else { return None };
+        replica.read_cardinality(cluster, self.partition, &self.key, query)
     }
 }
 

@@ -11,7 +11,7 @@ use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
 use crate::ring::PartitionId;
-use crate::vclock::{PageRequest, Path};
+use crate::vclock::{MemberQuery, PageRequest, Path};
 
 /// The kind of read that precedes a write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -79,7 +79,7 @@ impl Requests {
             must_see: must_see.map(Box::new),
             path,
             // If the owners agree on a collection, the local replica is up to date without a read of all members.
-            mode: if is_expiry { ReadMode::Cardinality { page: PageRequest::default(), attempts: 0 } } else { ReadMode::Value },
+            mode: if is_expiry { ReadMode::querying(MemberQuery::Page(PageRequest::default())) } else { ReadMode::Value },
             last_writer_wins: false,
             wants_context: false,
             precedes_write: true,

@@ -1,7 +1,8 @@
 //! The kinds of read. On the wire they all share [`Get`], whose path tells them apart.
 
 use crate::message::{Get, Part};
-use crate::vclock::{PageRequest, Path, PathError, Selection};
+use crate::vclock::sorted::RankQuery;
+use crate::vclock::{MemberQuery, PageRequest, Path, PathError, Selection};
 use std::sync::Arc;
 
 /// The kind of result that a read returns.
@@ -11,8 +12,8 @@ pub(in crate::peer) enum ReadMode {
     Value,
     /// The whole value, except that the members of a collection outside this selection may be omitted.
     Sample(Arc<Selection>),
-    /// The cardinality of a collection and a page of its members, or else the whole value. `attempts` have failed so far.
-    Cardinality { page: PageRequest, attempts: u8 },
+    /// A count, a page or ranks of a collection's members, or else the whole value. `attempts` have failed so far.
+    Cardinality { query: MemberQuery, attempts: u8 },
     /// The key's encoded snapshot, or no value if that has more bytes.
     Snapshot { bytes_max: u32 },
 }
@@ -24,10 +25,15 @@ impl ReadMode {
         let mode = match part {
             Part::Whole => ReadMode::Value,
             Part::Sample(paths) => ReadMode::Sample(Arc::new(Selection::sample(paths.into_iter().collect()))),
-            Part::Cardinality(page) => ReadMode::Cardinality { page, attempts: 0 },
+            Part::Cardinality(page) => ReadMode::querying(MemberQuery::Page(page)),
+            Part::Ranks(query) => ReadMode::querying(MemberQuery::Ranks(query)),
             Part::Path(text) => return ReadMode::parse(&text),
         };
         Ok((mode, Path::ROOT))
+    }
+
+    pub fn querying(query: MemberQuery) -> ReadMode {
+        ReadMode::Cardinality { query, attempts: 0 }
     }
 
     fn parse(text: &str) -> Result<(ReadMode, Path), PathError> {
@@ -35,7 +41,10 @@ impl ReadMode {
             return Ok((ReadMode::Snapshot { bytes_max }, Path::ROOT));
         }
         if let Some(page) = PageRequest::parse(text) {
-            return Ok((ReadMode::Cardinality { page, attempts: 0 }, Path::ROOT));
+            return Ok((ReadMode::querying(MemberQuery::Page(page)), Path::ROOT));
+        }
+        if let Some(query) = RankQuery::parse(text) {
+            return Ok((ReadMode::querying(MemberQuery::Ranks(Box::new(query))), Path::ROOT));
         }
 
         let (path, sample) = Selection::parse_path(text)?;

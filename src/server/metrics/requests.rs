@@ -310,7 +310,7 @@ impl RequestMetrics {
     }
 
     fn count_siblings(&mut self, found: &Found) {
-        self.siblings += u64::from(!found.conflicts.is_empty());
+        self.siblings += u64::from(found.shows_siblings());
         self.hidden += u64::from(found.hidden);
     }
 

@@ -26,7 +26,7 @@ use crate::storage::log::record::Record;
 use crate::storage::meta::dedup::DedupEntry;
 use crate::vclock::version::Version;
 use crate::vclock::{
-    Cardinality, Dot, DotSet, EXPIRY_PATH, Entry, IndexedEntry, LeafHasher, Newest, PageRequest, Path, Selection, Size, pack,
+    Dot, DotSet, EXPIRY_PATH, Entry, IndexedEntry, LeafHasher, MemberQuery, MemberReport, Newest, Path, Selection, Size, pack,
     unpack, version_hash,
 };
 use bytes::Bytes;
@@ -147,22 +147,22 @@ impl Store {
         Ok(Part { entry, omitted: Size::default(), hash, position })
     }
 
-    /// The cardinality of a collection, and a sample with a page of its members. The hash is [`Store::collection_digest`]. `None`
+    /// Counts or ranks the members of a collection, and returns a sample of it. The hash is [`Store::collection_digest`]. `None`
     /// if the key has to be read whole instead.
     pub(crate) fn read_cardinality(
         &mut self,
         partition: PartitionId,
         key: &[u8],
-        page: PageRequest,
-    ) -> Option<(Cardinality, Part)> {
+        query: &MemberQuery,
+    ) -> Option<(MemberReport, Part)> {
         let (key, mut collection) = self.take_collection(partition, key).ok()??;
-        let counted = collection.versions.cardinality(page);
+        let counted = collection.versions.query_members(query);
         let hash = collection.hash_sum;
         self.keep_collection(partition, key.clone(), collection);
 
-        let (cardinality, versions) = counted?;
+        let (report, versions) = counted?;
         let entry = Entry::of(versions, self.index.context(partition, &key));
-        Some((cardinality, Part { entry, omitted: Size::default(), hash, position: self.key_barrier(partition, &key) }))
+        Some((report, Part { entry, omitted: Size::default(), hash, position: self.key_barrier(partition, &key) }))
     }
 
     /// What a deadline needs to know about a collection apart from its summary: a bound on its values, and its digest. `None` if

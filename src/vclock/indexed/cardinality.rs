@@ -6,6 +6,7 @@
 use super::{IndexedEntry, VALID};
 use crate::vclock::packed::VersionRef;
 use crate::vclock::path::segment_name;
+use crate::vclock::sorted::{RankQuery, Ranked};
 use crate::vclock::version::Version;
 use crate::vclock::{Dot, DotSet, Kind, Path, Selection, element_member};
 use std::collections::BTreeSet;
@@ -28,6 +29,20 @@ pub(crate) struct Cardinality {
     pub has_only_strings: bool,
     /// The last position of the requested page; `u64::MAX` if no member follows.
     pub page_end: u64,
+}
+
+/// A read that depends on all members of a collection, but returns few.
+#[derive(Clone, Debug)]
+pub(crate) enum MemberQuery {
+    Page(PageRequest),
+    Ranks(Box<RankQuery>),
+}
+
+/// The result of the [`MemberQuery`] of the same name.
+#[derive(Debug)]
+pub(crate) enum MemberReport {
+    Page(Cardinality),
+    Ranks(Ranked),
 }
 
 /// The versions below the root, by the position of their member.
@@ -65,6 +80,16 @@ impl Positions {
 }
 
 impl IndexedEntry {
+    /// The result, and a sample of the value. `None` if finding it needs the whole entry.
+    pub fn query_members(&mut self, query: &MemberQuery) -> Option<(MemberReport, Vec<Version>)> {
+        match query {
+            MemberQuery::Page(page) => {
+                self.cardinality(*page).map(|(cardinality, sample)| (MemberReport::Page(cardinality), sample))
+            }
+            MemberQuery::Ranks(query) => self.ranks(query).map(|(ranked, sample)| (MemberReport::Ranks(ranked), sample)),
+        }
+    }
+
     /// The cardinality, and a sample that has the members of the page. `None` if finding them needs the whole entry.
     pub fn cardinality(&mut self, page: PageRequest) -> Option<(Cardinality, Vec<Version>)> {
         let (mut versions, _) = self.select(&Selection::summary())?;

@@ -64,6 +64,7 @@ impl Indexer {
             nested_members: self.nested_members,
             totals: self.totals,
             positions: None,
+            ranking: None,
             decoded: AtomicU64::new(0),
         })
     }

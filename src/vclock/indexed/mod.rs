@@ -4,20 +4,23 @@
 
 mod cardinality;
 mod indexer;
+mod ranks;
 mod rebase;
 #[cfg(test)]
 mod tests;
 
 pub use cardinality::PageRequest;
-pub(crate) use cardinality::{Cardinality, member_position};
+pub(crate) use cardinality::{Cardinality, MemberQuery, MemberReport, member_position};
 pub(crate) use indexer::Indexer;
 
 use super::packed::{BLOCK_LEAVES, Blocks, Run};
+use super::sorted::Ranking;
 use super::version::Version;
 use super::{Dot, DotSet, EXPIRY_PATH, Entry, Kind, LiveDots, Path, Selection, Size, Totals, at_path, without_markers};
 use crate::broken::mutant;
 use bytes::Bytes;
 use cardinality::Positions;
+use ranks::scored_members;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -44,6 +47,8 @@ pub(crate) struct IndexedEntry {
     nested_members: usize,
     /// Built for the first page of members.
     positions: Option<Positions>,
+    /// Built for the first query of a sorted set.
+    ranking: Option<Ranking>,
     decoded: AtomicU64,
 }
 
@@ -70,6 +75,7 @@ impl IndexedEntry {
     pub fn memory_bytes(&self) -> usize {
         let index = size_of_val(&self.base_dots[..]) + size_of_val(&self.live[..]);
         let index = index + self.positions.as_ref().map_or(0, Positions::memory_bytes);
+        let index = index + self.ranking.as_ref().map_or(0, Ranking::memory_bytes);
         self.base.len() + index + self.path_bytes + (self.added.len() + self.totals.rows()) * NODE_BYTES
     }
 
@@ -193,6 +199,11 @@ impl IndexedEntry {
         for versions in at_paths.chunk_by(|a, b| a.path == b.path) {
             self.totals.subtract(versions);
         }
+        if let Some(ranking) = &mut self.ranking {
+            for member in scored_members(&at_paths) {
+                ranking.remove(&member);
+            }
+        }
 
         for Version { dot, .. } in removed {
             if let Some(path) = self.added_paths.remove(dot) {
@@ -213,6 +224,11 @@ impl IndexedEntry {
         at_paths.sort_by(|a, b| (&a.path, a.dot).cmp(&(&b.path, b.dot)));
         for versions in at_paths.chunk_by(|a, b| a.path == b.path) {
             self.totals.add(versions);
+        }
+        if let Some(ranking) = &mut self.ranking {
+            for member in scored_members(&at_paths) {
+                ranking.insert(member);
+            }
         }
         self.nested_members += self.count_nested(&paths);
 

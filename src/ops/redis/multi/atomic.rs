@@ -217,8 +217,9 @@ async fn commit(
         guard.wants_value = guards_types;
         guard.path = sample.to_wire();
 
-        let has_type = read.previous.as_ref().and_then(|found| found.value.as_ref()).map(ValueType::of).map(Condition::HasType);
-        // The tag of a sample does not cover the type.
+        let value = read.previous.as_ref().and_then(|found| found.value.as_ref());
+        let has_type = value.filter(|value| !value.is_sorted_set()).map(ValueType::of).map(Condition::HasType);
+        // The tag of a sample does not cover the type, except that of a sorted set.
         guard.conditions = match read.previous_etag {
             None => vec![Condition::Absent],
             Some(_) if guards_types && has_type.is_some() => Vec::from_iter(has_type),

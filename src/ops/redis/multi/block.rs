@@ -206,6 +206,8 @@ fn named_members<B: RedisBackend>(blocks: &[Block]) -> Option<Part> {
     for (command, args) in blocks.iter().flat_map(Block::commands::<B>) {
         match command.members? {
             Members::Pairs => members.extend(args[2..].iter().step_by(2).cloned()),
+            // An option that is taken for a member only enlarges the sample.
+            Members::Scored => members.extend(args[3..].iter().rev().step_by(2).cloned()),
             Members::First => members.push(args[2].clone()),
             Members::All => members.extend_from_slice(&args[2..]),
         }

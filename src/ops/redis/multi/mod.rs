@@ -451,6 +451,7 @@ impl Replies {
             Response::Bulk(_)
             | Response::Array(_)
             | Response::Map(_)
+            | Response::Pairs(_)
             | Response::Set(_)
             | Response::Text(_)
             | Response::Status(_)

@@ -186,7 +186,7 @@ impl Stage {
     pub(in crate::ops::redis) fn read(&self, key: &Bytes, part: &Part) -> Result<Option<Found>, Failure> {
         let path = match part {
             Part::Path(path) => Path::parse(path).map_err(|error| Failure::new(FailureKind::BadRequest, error.to_string()))?,
-            Part::Whole | Part::Sample(_) | Part::Cardinality(_) => Path::ROOT,
+            Part::Whole | Part::Sample(_) | Part::Cardinality(_) | Part::Ranks(_) => Path::ROOT,
         };
 
         if self.read_bytes.get() > RESP_STAGED_READ_BYTES_MAX {

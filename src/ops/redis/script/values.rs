@@ -64,13 +64,16 @@ impl<'a> Converter<'a> {
             Response::Status(text) => tagged("ok", text),
             Response::Error(text) => tagged("err", text),
             Response::Integer(number) => Ok(Value::Number(*number as f64)),
+            Response::Double(score) => self.string(score.to_string().as_bytes()),
             Response::Bulk(bytes) => self.string(bytes),
             Response::Text(text) => self.string(text.as_bytes()),
             Response::Object(..) => Err(Abort::LargeObject),
             Response::Pushes(_) => unreachable!("scripts cannot subscribe"),
             Response::Null | Response::NullArray => Ok(Value::Boolean(false)),
             Response::Array(items) | Response::Set(items) => self.list(items, Self::response_to_lua),
-            Response::Map(pairs) => self.list(pairs.iter().flat_map(|(name, value)| [name, value]), Self::response_to_lua),
+            Response::Map(pairs) | Response::Pairs(pairs) => {
+                self.list(pairs.iter().flat_map(|(name, value)| [name, value]), Self::response_to_lua)
+            }
         }
     }
 

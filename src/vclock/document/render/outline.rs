@@ -2,6 +2,7 @@
 
 use super::{ExpiryOf, Renderer, Shape, Value, candidates, distinct_paths, last_member, segment, single_leaf, sum, with_visible};
 use crate::vclock::path::segment_name;
+use crate::vclock::sorted::Score;
 use crate::vclock::version::Version;
 use crate::vclock::{Dots, Entry, Path, element_member};
 use bytes::Bytes;
@@ -27,6 +28,8 @@ pub(crate) enum Contents {
     Map {
         names: Vec<Bytes>,
         has_only_strings: bool,
+        /// The number of members that are scores.
+        scores: usize,
     },
 }
 
@@ -50,7 +53,8 @@ impl Contents {
             Value::Json(json) if json.starts_with(b"{") => {
                 let members: BTreeMap<String, &RawValue> = serde_json::from_slice(json).ok()?;
                 let names = members.keys().map(|name| element_member(name)).collect();
-                Contents::Map { names, has_only_strings: members.values().all(|json| json.get().starts_with('"')) }
+                let scores = members.values().filter(|json| is_score(json.get().as_bytes())).count();
+                Contents::Map { names, scores, has_only_strings: members.values().all(|json| json.get().starts_with('"')) }
             }
             Value::Bytes(_) | Value::Typed(_) | Value::Json(_) => Contents::Leaf,
         })
@@ -58,8 +62,26 @@ impl Contents {
 
     /// True for an object that HSET could have written.
     pub fn is_hash(&self) -> bool {
-        matches!(self, Contents::Map { names, has_only_strings: true } if !names.is_empty())
+        matches!(self, Contents::Map { names, has_only_strings: true, .. } if !names.is_empty())
     }
+
+    /// True for an object that ZADD could have written.
+    pub fn is_sorted_set(&self) -> bool {
+        matches!(self, Contents::Map { names, scores: scores @ 1.., .. } if *scores == names.len())
+    }
+}
+
+impl Value {
+    /// True for an object that ZADD could have written.
+    pub(crate) fn is_sorted_set(&self) -> bool {
+        // Most objects are hashes, and need not be parsed.
+        matches!(self, Value::Json(json) if matches!(json[..], [.., b'0' | b'9', b'}']))
+            && Contents::parse(self).is_some_and(|contents| contents.is_sorted_set())
+    }
+}
+
+fn is_score(json: &[u8]) -> bool {
+    Score::from_json(json).is_some()
 }
 
 impl Renderer {
@@ -81,6 +103,7 @@ impl Renderer {
     fn map_contents(&mut self, versions: &[&Version], depth: usize) -> Contents {
         let mut names = Vec::new();
         let mut has_only_strings = true;
+        let mut scores = 0;
 
         let members = versions.partition_point(|version| version.path.as_bytes().len() == depth);
         for member in versions[members..].chunk_by(|a, b| segment(a, depth) == segment(b, depth)) {
@@ -90,13 +113,15 @@ impl Renderer {
             let below = depth + segment.len();
             if let Some(leaf) = single_leaf(member, below) {
                 has_only_strings &= leaf.value.starts_with(b"\"");
+                scores += usize::from(is_score(&leaf.value));
             } else if let Some(candidate) = self.resolve(candidates(member, below), below, true) {
                 self.out.clear();
                 self.write(&candidate, below, true);
                 has_only_strings &= self.out.starts_with(b"\"");
+                scores += usize::from(is_score(&self.out));
             }
         }
-        Contents::Map { names, has_only_strings }
+        Contents::Map { names, has_only_strings, scores }
     }
 }
 

@@ -1,0 +1,105 @@
+//! Counts, ranks and ranges of a sorted set, which are all one kind of query.
+
+use super::{Ranking, Score, Scored};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use std::ops::Range;
+
+/// Locates consecutive members of a sorted set, and returns some of them.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct RankQuery {
+    pub(crate) span: Span,
+    /// Ranks and the offset count from the highest score.
+    pub(crate) is_reversed: bool,
+    /// The members of the span to skip.
+    pub(crate) offset: u32,
+    /// The most members to return.
+    pub(crate) limit: u32,
+    /// If the replicas differ, the coordinator reports that instead of reading the whole set.
+    pub(crate) may_decline: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) enum Span {
+    /// The first and the last rank. A negative one counts from the end.
+    Ranks(i64, i64),
+    /// The lower and the upper boundary, in either direction.
+    Between(Boundary, Boundary),
+    Member(Bytes),
+}
+
+/// A position between two members. One by name is meaningful only if all scores are equal.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) enum Boundary {
+    Start,
+    BeforeScore(Score),
+    AfterScore(Score),
+    BeforeName(Bytes),
+    AfterName(Bytes),
+    End,
+}
+
+/// The result of a [`RankQuery`], in its direction.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub(crate) struct Ranked {
+    /// The rank of the span's first member, if it has any.
+    pub rank: u32,
+    /// The number of members in the span.
+    pub count: u32,
+    pub members: Vec<Scored>,
+}
+
+impl Span {
+    pub const ALL: Span = Span::Ranks(0, -1);
+}
+
+impl RankQuery {
+    /// Returns all members of a span, in ascending order.
+    pub(crate) fn of(span: Span) -> RankQuery {
+        RankQuery { span, is_reversed: false, offset: 0, limit: u32::MAX, may_decline: false }
+    }
+
+    /// `score_of` looks up a member of the ranking by name.
+    pub(crate) fn evaluate(&self, ranking: &Ranking, score_of: impl Fn(&[u8]) -> Option<Score>) -> Ranked {
+        let len = ranking.len();
+        // Converts between ascending ranks and those of the query, either way.
+        let directed = |ranks: Range<usize>| if self.is_reversed { len - ranks.end..len - ranks.start } else { ranks };
+
+        let span = match &self.span {
+            Span::Ranks(first, last) => {
+                let from_start = |rank: i64| if rank < 0 { rank + len as i64 } else { rank };
+                let clamp = |rank: i64| rank.clamp(0, len as i64) as usize;
+                clamp(from_start(*first))..clamp(from_start(*last).saturating_add(1))
+            }
+            Span::Between(lower, upper) => directed(lower.rank_in(ranking)..upper.rank_in(ranking)),
+            Span::Member(name) => {
+                let Some(score) = score_of(name) else { return Ranked::default() };
+                let rank = ranking.rank(|other| (other.score, &other.name) < (score, name));
+                directed(rank..rank + 1)
+            }
+        };
+
+        let skipped = span.len().min(self.offset as usize);
+        let count = (span.len() - skipped).min(self.limit as usize);
+        let returned = directed(span.start + skipped..span.start + skipped + count);
+
+        let mut members = Vec::from_iter(ranking.starting_at(returned.start).take(count).cloned());
+        if self.is_reversed {
+            members.reverse();
+        }
+        Ranked { rank: span.start as u32, count: span.len() as u32, members }
+    }
+}
+
+impl Boundary {
+    fn rank_in(&self, ranking: &Ranking) -> usize {
+        ranking.rank(|member| match self {
+            Boundary::Start => false,
+            Boundary::BeforeScore(score) => member.score < *score,
+            Boundary::AfterScore(score) => member.score <= *score,
+            Boundary::BeforeName(name) => member.name < *name,
+            Boundary::AfterName(name) => member.name <= *name,
+            Boundary::End => true,
+        })
+    }
+}
