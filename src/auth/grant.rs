@@ -42,6 +42,10 @@ pub enum Action<'a> {
     Locate(&'a [u8]),
     /// Writing or deleting a key.
     Write(&'a [u8]),
+    /// Receiving the messages of the channels that start with this.
+    Subscribe(&'a [u8]),
+    /// Sending a message to a channel.
+    Publish(&'a [u8]),
     /// Doing this to the keys of all databases, or to state that all clients share.
     Unlimited(Rights),
     /// Changing the membership, or listing or changing tokens.
@@ -75,6 +79,10 @@ impl Grant {
     /// that bucket or object.
     pub fn allows(&self, action: Action<'_>) -> bool {
         let covers = |key: &[u8]| self.prefixes.is_empty() || self.prefixes.iter().any(|prefix| prefix_covers(prefix, key));
+        // As in Redis, channels belong to no database.
+        let covers_channel =
+            |name: &[u8]| self.prefixes.is_empty() || self.prefixes.iter().any(|prefix| name.starts_with(key_name(prefix)));
+
         match action {
             Action::Status => true,
             Action::Read(key) | Action::Scan(key) => covers(key),
@@ -82,6 +90,8 @@ impl Grant {
             Action::Write(key) => {
                 self.rights >= Rights::Write && covers(key) && governed_by(key).is_none_or(|other| covers(&other))
             }
+            Action::Subscribe(channel) => covers_channel(channel),
+            Action::Publish(channel) => self.rights >= Rights::Write && covers_channel(channel),
             Action::Unlimited(rights) => self.rights >= rights && self.prefixes.is_empty(),
             Action::Admin => self.rights == Rights::Admin,
             Action::Peer => false,
@@ -171,6 +181,8 @@ impl fmt::Display for Action<'_> {
                 }
                 None => write!(f, "write {}", Quoted(key)),
             },
+            Action::Subscribe(channel) => write!(f, "subscribe to the channels that start with {}", Quoted(channel)),
+            Action::Publish(channel) => write!(f, "publish to the channel {}", Quoted(channel)),
             Action::Unlimited(rights) => write!(f, "{rights} all keys"),
             Action::Admin => f.write_str("manage members or tokens; use an admin token"),
             Action::Peer => f.write_str("act as a peer; use a peer's --tls-cert, --tls-key and --secret-file, without a token"),

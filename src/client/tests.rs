@@ -306,12 +306,12 @@ async fn a_connection_numbers_requests_and_returns_responses_in_arrival_order() 
 }
 
 /// A channel to a peer that sends its hello and then neither reads nor writes, and the peer's end of it.
-async fn stalled_channel() -> (channel::Channel, TcpStream) {
+async fn stalled_channel() -> (super::channel::Channel, TcpStream) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (address, connector) = (listener.local_addr().unwrap().to_string(), Connector::default());
     let mut hello = BytesMut::new();
     three_peers().await[0].write_hello(&mut hello);
-    let (channel, stream) = tokio::join!(channel::Channel::open(&address, &connector), async {
+    let (channel, stream) = tokio::join!(super::channel::Channel::open(&address, &connector), async {
         let (mut stream, _) = listener.accept().await.unwrap();
         stream.write_all(&hello).await.unwrap();
         stream
@@ -323,7 +323,7 @@ const LONG: Duration = Duration::from_secs(60);
 const SHORT: Duration = Duration::from_millis(1);
 
 /// Starts and cancels more calls than the socket's buffers and the channel's queue hold.
-async fn saturate(channel: &channel::Channel) {
+async fn saturate(channel: &super::channel::Channel) {
     let large = Request::Put(Put { body: Body::Bytes(vec![0; 1 << 20].into()), ..put(0) });
     for _ in 0..100 {
         assert!(tokio::time::timeout(SHORT, channel.call(&large, LONG)).await.is_err());
@@ -336,7 +336,7 @@ async fn cancelled_calls_leave_nothing_behind_and_a_full_queue_respects_the_dead
     saturate(&channel).await;
     assert_eq!(channel.pending_calls(), 0);
     let result = tokio::time::timeout(LONG, channel.call(&Request::Status, SHORT)).await;
-    assert!(matches!(result, Ok(Err(channel::CallError::NotSent))), "{result:?}");
+    assert!(matches!(result, Ok(Err(super::channel::CallError::NotSent))), "{result:?}");
     assert!(!channel.is_open());
 }
 

@@ -97,14 +97,32 @@ pub(crate) const RESP_SCRIPT_LINE_BYTES_MAX: usize = 4 << 10;
 /// How long a listener whose W is a number above 1 relies on the number of replicas that it has looked up (milliseconds).
 pub(crate) const RESP_REPLICAS_CACHE_MS: u64 = 1_000;
 
-/// Maximum bytes in a Sentinel master name, a channel or a channel pattern. A connection keeps these outside the buffer budget.
+/// Maximum bytes in a Sentinel master name. A connection keeps it outside the buffer budget.
 pub(crate) const SENTINEL_NAME_BYTES_MAX: usize = 256;
-
-/// Maximum subscriptions per connection: enough for each of Sentinel's channels.
-pub(crate) const SENTINEL_SUBSCRIPTIONS_MAX: usize = 64;
 
 /// Interval at which a peer that has had Sentinel clients checks its readiness and its links.
 pub(crate) const SENTINEL_CHECK_MS: u64 = 250;
 
 /// Consecutive failed checks after which a peer closes its Redis connections. A link that is redialled at once must not cause that.
 pub(crate) const SENTINEL_FAILED_CHECKS: u32 = 4;
+
+/// Maximum bytes in a channel's name.
+pub(crate) const CHANNEL_BYTES_MAX: usize = 4 << 10;
+
+/// Maximum bytes in a pattern of channels. Every peer matches each message against it, in a time that grows with its length.
+pub(crate) const CHANNEL_PATTERN_BYTES_MAX: usize = 512;
+
+/// Maximum memory of one listener's subscriptions, in bytes. Every other peer stores their distinct names too.
+pub(crate) const SUBSCRIPTIONS_BYTES_MAX: usize = 64 << 20;
+
+/// A subscriber is disconnected when this many bytes of messages wait for it. Redis's default hard limit is the same.
+pub(crate) const SUBSCRIBER_BACKLOG_BYTES_MAX: usize = 32 << 20;
+
+/// Publishers wait while a responsive member has yet to acknowledge this many bytes of messages, which delay all else on its link.
+pub(crate) const CHANNEL_WINDOW_BYTES: u64 = 1 << 20;
+
+/// An unresponsive member gets no further messages beyond this many bytes. More could overflow its link, which would close it.
+pub(crate) const CHANNEL_UNACKNOWLEDGED_BYTES_MAX: u64 = 8 << 20;
+
+/// Maximum bytes of messages that wait for the commit of a block or script. They reach their subscribers all at once.
+pub(crate) const RESP_STAGED_MESSAGE_BYTES_MAX: usize = 4 << 20;

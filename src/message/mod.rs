@@ -4,12 +4,14 @@
 
 pub(crate) mod bucket_key;
 mod cardinality;
+pub(crate) mod channel;
 mod compat;
 mod etag;
 mod exchange;
 mod extent;
 mod fence;
 pub(crate) mod folders;
+pub(crate) mod glob;
 mod gossip;
 pub(crate) mod heartbeat;
 pub(crate) mod key_group;

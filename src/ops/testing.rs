@@ -5,6 +5,7 @@ use super::s3::UploadId;
 use super::{Backend, Runtime};
 use crate::auth::Action;
 use crate::coordinator::update::{Isolation, Step, UpdateMachine};
+use crate::message::channel::{ChannelCall, ChannelReply};
 use crate::message::lock::{LockId, LockNeed, LockRequest};
 use crate::message::update::{Locking, UpdateCall, UpdateReply};
 use crate::message::values::BriefReply;
@@ -140,6 +141,10 @@ impl RedisBackend for MockBackend {
 
     fn user(&self) -> &str {
         "default"
+    }
+
+    async fn call_channels(&self, call: ChannelCall) -> ChannelReply {
+        panic!("unexpected {call:?}")
     }
 
     async fn read_all(&self, keys: Vec<Bytes>) -> Vec<BriefReply> {

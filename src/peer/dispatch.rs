@@ -14,6 +14,7 @@ use super::request::operation::{ReplyTo, send_reply};
 use super::update::{Runners, Updates};
 use super::{Call, Effect, Now, Origin, Peer, PeerMessage, State};
 use crate::membership::AdminRequest;
+use crate::message::channel::ChannelCall;
 use crate::message::folders::FolderAsk;
 use crate::message::lock::LockedCall;
 use crate::message::{Failure, FailureKind, Forward, Lsn, Message, Reply, Request, Transaction};
@@ -55,6 +56,9 @@ impl Peer {
                 {
                     send_reply(cx, ReplyTo::Client(from), rejection.into(), Lsn(0));
                 }
+            }
+            Call::Channels(call) => {
+                self.channels.on_call(&mut self.env.cx(now, outbox), from, std::mem::replace(call, ChannelCall::ListTopics))
             }
             Call::Updates(call) => {
                 self.with_updates(now, outbox, |updates, cx, runners| updates.on_call(cx, runners, from, std::mem::take(call)))
@@ -117,9 +121,11 @@ impl Peer {
                 self.accepts_from(from, generation)
             }
             PeerMessage::Consensus(_) => self.env.cluster.is_linked(from, generation) && self.accepts_from(from, generation),
-            PeerMessage::Control(_) | PeerMessage::Lock(_) | PeerMessage::Heartbeat(_) | PeerMessage::Retired(_) => {
-                self.env.cluster.is_linked(from, generation)
-            }
+            PeerMessage::Control(_)
+            | PeerMessage::Lock(_)
+            | PeerMessage::Heartbeat(_)
+            | PeerMessage::Retired(_)
+            | PeerMessage::Channels(_) => self.env.cluster.is_linked(from, generation),
         };
         if is_accepted {
             self.on_message(now, from, generation, message, outbox);
@@ -139,6 +145,7 @@ impl Peer {
             }
             PeerMessage::Folders(request) => return self.replica.on_scan_request(cx, from, &request),
             PeerMessage::Retired(retirements) => return self.on_retirements(now, from, &retirements),
+            PeerMessage::Channels(message) => return self.channels.on_message(cx, from, message),
             PeerMessage::Control(message) => return self.on_control_message(now, from, *message),
             PeerMessage::Lock(message) => return self.locks.on_message(cx, &mut self.requests, from, *message),
             PeerMessage::Values(message) => return self.requests.on_value_message(cx, &mut self.replica, from, message),

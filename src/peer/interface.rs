@@ -2,6 +2,7 @@
 
 use crate::consensus::ConsensusMessage;
 use crate::membership::{AdminReply, AdminRequest, Control};
+use crate::message::channel::{ChannelCall, ChannelMessage, ChannelReply, Delivery, SubscriberId};
 use crate::message::folders::FolderAsk;
 use crate::message::heartbeat::Heartbeat;
 use crate::message::key_group::Retirements;
@@ -54,6 +55,8 @@ pub enum Event {
     /// Frontends release locks that they have requested, or stop waiting for them. Each comes with the number of commands that ran
     /// under it, for the count of unordered ones. There is no response.
     Unlock(Vec<(LockId, u32)>),
+    /// A subscriber has disconnected, after the last of its calls. There is no response.
+    SubscriberGone(SubscriberId),
     /// A message from another member.
     Message {
         /// The sender.
@@ -108,6 +111,8 @@ pub enum Effect {
         /// The LSN that must be durable first.
         after: Lsn,
     },
+    /// Pass published messages to local subscribers.
+    Deliver(Delivery),
     /// Run a disk job, in any order relative to other jobs, and report completion with [`Event::Disk`]. WAL writes come from
     /// [`Peer::take_log_write`](super::Peer::take_log_write) instead, so that several batches can share one.
     Disk(DiskJob),
@@ -153,6 +158,8 @@ pub enum Call {
     Updates(UpdateCall),
     /// A local frontend's scan with this delimiter, which may leave out all but the first key of a folder.
     Folders(List, Bytes),
+    /// A local frontend's publication or subscription.
+    Channels(ChannelCall),
 }
 
 /// The response to the [`Call`] of the same name.
@@ -172,6 +179,8 @@ pub enum Response {
     Values(Vec<BriefReply>),
     /// The same for updates.
     Updates(Vec<UpdateReply>),
+    /// To a call about channels.
+    Channels(ChannelReply),
 }
 
 /// A message between members. Rare kinds are boxed, so that they do not enlarge the others.
@@ -196,6 +205,8 @@ pub enum PeerMessage {
     Folders(Box<FolderAsk>),
     /// Objects whose chunks are becoming garbage, from protocol 6 on.
     Retired(Retirements),
+    /// Subscriptions and published messages, from protocol 6 on.
+    Channels(ChannelMessage),
 }
 
 impl Event {
@@ -245,7 +256,9 @@ impl Call {
         match self {
             Call::Request(request) => Some(request),
             Call::Locked(call) => call.request(),
-            Call::Transaction(_) | Call::Admin(_) | Call::Reads(_) | Call::Updates(_) | Call::Folders(..) => None,
+            Call::Transaction(_) | Call::Admin(_) | Call::Reads(_) | Call::Updates(_) | Call::Folders(..) | Call::Channels(_) => {
+                None
+            }
         }
     }
 
@@ -278,6 +291,7 @@ impl Call {
             Call::Updates(_) => Response::Updates(vec![failure.into(); self.weight()]),
             Call::Reads(_) => Response::Values(vec![failure.into(); self.weight()]),
             Call::Transaction(_) => Response::Transaction(Err(failure)),
+            Call::Channels(_) => Response::Channels(Err(failure)),
             Call::Admin(_) => Response::Admin(Box::new(AdminReply::Refused(failure.message))),
         }
     }

@@ -92,6 +92,7 @@ impl Peer {
         self.env.cluster.heartbeats.on_link_up(member, protocol, now.monotonic_ms);
         self.env.cluster.stages.on_link_up(member, link.generation, protocol);
 
+        self.channels.on_link_up(now, &self.env.cluster, member, link.generation);
         self.locks.on_link_change(&self.env.cluster, member);
         if let Some(agent) = self.ring.agent_mut(now) {
             agent.on_link_up(member, link.actor, protocol);

@@ -8,14 +8,15 @@
 //! it. Replication and read requests are sent immediately.
 //!
 //! Each folder owns the state of one subsystem and imports only folders earlier in this list: `cluster`, `outgoing`, `replica`,
-//! `repair`, `eviction`, `request`, `lock`, `transaction`, `update`, `ring`. Their handlers borrow the shared services through a `Cx` (see
-//! `env`). `Peer` only routes: `dispatch` routes calls, messages and resumed tasks, `members` link and gossip events, and
-//! `reconfigure` ring changes.
+//! `repair`, `eviction`, `request`, `lock`, `transaction`, `update`, `ring`, `channels`. Their handlers borrow the shared services
+//! through a `Cx` (see `env`). `Peer` only routes: `dispatch` routes calls, messages and resumed tasks, `members` link and gossip
+//! events, and `reconfigure` ring changes.
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod admin;
 mod bulk;
+mod channels;
 mod cluster;
 mod compat;
 mod databases;
@@ -63,6 +64,7 @@ use crate::ring::{MemberId, PartitionId};
 use crate::storage::{DiskDone, DiskEvent, DiskJob, Store};
 use bulk::ChunkReads;
 use bytes::Bytes;
+use channels::{ChannelStats, Channels};
 use cluster::Link;
 use env::Env;
 use eviction::Eviction;
@@ -102,6 +104,7 @@ pub struct Peer {
     updates: Updates,
     eviction: Eviction,
     ring: RingControl,
+    channels: Channels,
     chunk_reads: ChunkReads,
     /// Those that have yet to be announced.
     retired_objects: Vec<ObjectId>,
@@ -137,6 +140,7 @@ impl Peer {
             transactions: Transactions::default(),
             eviction: Eviction::default(),
             ring: RingControl::new(seed),
+            channels: Channels::new(now),
             chunk_reads: ChunkReads::default(),
             retired_objects: Vec::new(),
             state: State::Running,
@@ -206,6 +210,7 @@ impl Peer {
                     self.locks.unlock(cx, id, commands);
                 }
             }
+            Event::SubscriberGone(subscriber) => self.channels.on_subscriber_gone(now, subscriber),
             Event::Call { .. } => unreachable!("calls are handled in place"),
         }
     }
@@ -228,6 +233,10 @@ impl Peer {
         }
         if self.ring.take_durable_config(self.replica.store().durable()) {
             self.release_joint_writes(now, outbox);
+        }
+
+        if self.channels.next_wake().is_some() {
+            self.channels.finish_batch(&mut self.env.cx(now, outbox));
         }
 
         self.advance_eviction(now, outbox);
@@ -330,6 +339,7 @@ impl Peer {
             self.transactions.next_wake(),
             self.eviction.next_wake(),
             self.ring.next_wake(),
+            self.channels.next_wake(),
             self.env.latency.next_wake(),
             store.next_wake(),
             store.next_unload(),
@@ -383,6 +393,10 @@ impl Peer {
     /// This peer's gossip view of the other members, for the simulator's checkers.
     pub fn view(&self) -> &View {
         self.env.cluster.gossip().view()
+    }
+
+    pub(crate) fn channel_stats(&self) -> ChannelStats {
+        self.channels.stats()
     }
 
     /// The metrics of transactions.

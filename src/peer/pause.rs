@@ -32,6 +32,7 @@ impl Peer {
             self.updates.cancel_all(&mut self.env.cx(now, outbox));
             self.transactions.cancel_waiting(&mut self.env.cx(now, outbox));
             self.locks.cancel_waiting(&mut self.env.cx(now, outbox));
+            self.channels.cancel_waiting();
             outbox.push(Effect::DisconnectAll);
         }
         is_stale

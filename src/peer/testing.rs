@@ -223,6 +223,7 @@ impl TestCluster {
                             | PeerMessage::Consensus(_)
                             | PeerMessage::Lock(_)
                             | PeerMessage::Values(_)
+                            | PeerMessage::Channels(_)
                             | PeerMessage::Retired(_)
                             | PeerMessage::Folders(_)
                             | PeerMessage::Heartbeat(_)),

@@ -5,6 +5,7 @@ use super::completions::{Completions, Recipient};
 use super::driver::{Driver, SharedDriver};
 use super::lifecycle::Lifecycle;
 use super::local_client::LocalClient;
+use super::mailboxes::Mailboxes;
 use super::objects::Objects;
 use super::port::{Admitted, Batch, Port, Query, Work};
 use super::workers::Worker;
@@ -75,6 +76,10 @@ impl Frontends {
         &self.objects
     }
 
+    pub(super) fn mailboxes(&self) -> &Mailboxes {
+        self.template.mailboxes()
+    }
+
     pub(super) fn access(&self) -> &Arc<Access> {
         &self.access
     }
@@ -121,6 +126,9 @@ async fn serve_port(driver: SharedDriver, index: u8, calls: Calls) {
         }
         if !batch.unlocks.is_empty() {
             driver.borrow_mut().enqueue(Event::Unlock(std::mem::take(&mut batch.unlocks)));
+        }
+        for subscriber in batch.departures.drain(..) {
+            driver.borrow_mut().enqueue(Event::SubscriberGone(subscriber));
         }
         // Callers on other threads could otherwise keep this task from ever yielding.
         tokio::task::coop::consume_budget().await;

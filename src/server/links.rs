@@ -11,8 +11,9 @@ use crate::peer::{Event, NodeIdentity, PeerMessage};
 use crate::ring::MemberId;
 use crate::vclock::Generation;
 use crate::wire::{
-    ExtensionKind, Reassembly, RefusalCode, decode_batch, decode_consensus, decode_control, decode_folders, decode_heartbeat,
-    decode_http_address, decode_lock, decode_message, decode_partial_fetch, decode_retired, decode_token_sync, decode_values,
+    ExtensionKind, Reassembly, RefusalCode, decode_batch, decode_channels, decode_consensus, decode_control, decode_folders,
+    decode_heartbeat, decode_http_address, decode_lock, decode_message, decode_partial_fetch, decode_retired, decode_token_sync,
+    decode_values,
 };
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -102,6 +103,8 @@ fn submit_frames(
                 .enqueue(received(PeerMessage::Folders(decode_folders(&frame).map(Box::new).map_err(|error| error.to_string())?)));
         } else if ExtensionKind::Retired.matches(&frame, protocol) {
             driver.enqueue(received(PeerMessage::Retired(decode_retired(&frame).map_err(|error| error.to_string())?)));
+        } else if ExtensionKind::Channels.matches(&frame, protocol) {
+            driver.enqueue(received(PeerMessage::Channels(decode_channels(&frame).map_err(|error| error.to_string())?)));
         } else if ExtensionKind::Control.matches(&frame, protocol) {
             let message = decode_control(&frame).map_err(|error| error.to_string())?;
             driver.step_alone(received(PeerMessage::Control(Box::new(message))));

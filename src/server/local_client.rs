@@ -5,12 +5,14 @@
 
 use super::access::{Access, Principal};
 use super::lifecycle::LifecycleWatch;
+use super::mailboxes::{Mailboxes, Subscriber};
 use super::objects::Objects;
 use super::port::{Completion, LaneId, Port, Query, Ticket, Work};
 use super::survey::Survey;
 use super::workers::Worker;
 use crate::auth::Action;
 use crate::membership::RingReport;
+use crate::message::channel::{ChannelCall, ChannelReply};
 use crate::message::lock::{LockId, LockNeed, LockRequest, LockedCall};
 use crate::message::update::{Locking, UpdateCall, UpdateReply};
 use crate::message::values::BriefReply;
@@ -37,6 +39,8 @@ pub struct LocalClient {
     transaction_lane: LaneId,
     /// For those of them that write.
     commit_lane: LaneId,
+    /// For publishers, which wait for a slow link, and subscribers.
+    channel_lane: LaneId,
     lifecycle: LifecycleWatch,
     objects: Objects,
     open: Arc<AtomicUsize>,
@@ -48,6 +52,7 @@ pub struct LocalClient {
 struct Common {
     access: Arc<Access>,
     workers: Arc<[Worker]>,
+    mailboxes: Arc<Mailboxes>,
     last_lock_id: AtomicU64,
     bytes_max: usize,
 }
@@ -136,7 +141,8 @@ impl LocalClient {
         bytes_max: usize,
     ) -> LocalClient {
         let (lane, open) = (LaneId::DEFAULT, Arc::default());
-        let common = Arc::new(Common { access, workers, last_lock_id: AtomicU64::new(0), bytes_max });
+        let mailboxes = Arc::new(Mailboxes::new(bytes_max));
+        let common = Arc::new(Common { access, workers, mailboxes, last_lock_id: AtomicU64::new(0), bytes_max });
         LocalClient {
             name: "",
             port,
@@ -144,6 +150,7 @@ impl LocalClient {
             lock_lane: lane,
             transaction_lane: lane,
             commit_lane: lane,
+            channel_lane: lane,
             lifecycle,
             objects,
             open,
@@ -159,7 +166,15 @@ impl LocalClient {
     /// A client without limits, for use on a worker's thread.
     pub(crate) fn on(&self, worker: &Worker) -> LocalClient {
         let lane = LaneId::DEFAULT;
-        LocalClient { port: worker.port.clone(), lane, lock_lane: lane, transaction_lane: lane, commit_lane: lane, ..self.clone() }
+        LocalClient {
+            port: worker.port.clone(),
+            lane,
+            lock_lane: lane,
+            transaction_lane: lane,
+            commit_lane: lane,
+            channel_lane: lane,
+            ..self.clone()
+        }
     }
 
     /// A client for the frontend of this name, with its own count of connections.
@@ -168,10 +183,10 @@ impl LocalClient {
     }
 
     /// A client that, with its clones, has at most `count` requests in the peer, and as many transactions and calls that request
-    /// locks. Others wait, and are cancelled if they are dropped. Only such a client may request locks.
+    /// locks. Others wait, and are cancelled if they are dropped. Only such a client may request locks or subscribe.
     pub(crate) fn limited_to(self, count: usize) -> LocalClient {
-        let [lane, lock_lane, transaction_lane] = std::array::from_fn(|_| self.port.add_lane(count));
-        LocalClient { lane, lock_lane, transaction_lane, commit_lane: transaction_lane, ..self }
+        let [lane, lock_lane, transaction_lane, channel_lane] = std::array::from_fn(|_| self.port.add_lane(count));
+        LocalClient { lane, lock_lane, transaction_lane, commit_lane: transaction_lane, channel_lane, ..self }
     }
 
     /// Exempts the transactions that write from the limit.
@@ -260,6 +275,24 @@ impl LocalClient {
         let call = Box::new(LockedCall::Transact(transaction, need));
         let mut ticket = self.port.submit(self.lock_lane, self.name, Work::Locked(call));
         poll_fn(|context| ticket.poll(context)).await.into_transaction_reply(true)
+    }
+
+    /// The caller must have authorized it. Calls reach the peer in the order of their first polls.
+    pub(crate) async fn submit_channel_call(&self, call: ChannelCall) -> ChannelReply {
+        // The holder of a lock counts receivers, and must not wait behind publishers.
+        let lane = if matches!(call, ChannelCall::CountReceivers(_)) { self.lane } else { self.channel_lane };
+        let publishes = matches!(call, ChannelCall::Publish(_));
+
+        let mut ticket = self.port.submit(lane, self.name, Work::Call(Box::new(Call::Channels(call))));
+        poll_fn(|context| ticket.poll(context)).await.into_channel_reply(publishes)
+    }
+
+    pub(crate) fn new_subscriber(&self) -> Subscriber {
+        Subscriber::new(self.common.mailboxes.clone(), self.port.clone())
+    }
+
+    pub(super) fn mailboxes(&self) -> &Mailboxes {
+        &self.common.mailboxes
     }
 
     pub(crate) fn new_lock_id(&self) -> LockId {

@@ -45,6 +45,8 @@ pub use extension::access::{
 #[doc(hidden)]
 pub use extension::batch::{BatchRecord, OpenBatch, decode_batch};
 #[doc(hidden)]
+pub use extension::channels::{decode_channels, encode_channels};
+#[doc(hidden)]
 pub use extension::folders::{decode_folders, encode_folders};
 #[doc(hidden)]
 pub use extension::fragment::{Reassembly, encode_fragment};

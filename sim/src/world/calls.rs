@@ -7,7 +7,7 @@ use crate::trace::filter::Category;
 use bytes::Bytes;
 use henge::message::{Failure, FailureKind, Reply, Request, Transaction, TransactionReply};
 use henge::peer::Origin;
-use henge::unstable::{BriefReply, Call as PeerCall, Event as PeerEvent, LockId, LockedCall, UpdateReply};
+use henge::unstable::{BriefReply, Call as PeerCall, ChannelReply, Event as PeerEvent, LockId, LockedCall, UpdateReply};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How long a client waits beyond its deadline (microseconds).
@@ -32,6 +32,7 @@ pub(crate) enum Response {
     Locked,
     Values(Vec<BriefReply>),
     Updates(Vec<UpdateReply>),
+    Channels(ChannelReply),
     /// The connection was refused, so the call had no effect.
     Refused,
     /// The connection broke or the client timed out. The call may still take effect.
@@ -53,6 +54,10 @@ impl Response {
 
     pub fn into_update_replies(self, count: usize) -> Vec<UpdateReply> {
         if let Response::Updates(replies) = self { replies } else { vec![self.failure().into(); count] }
+    }
+
+    pub fn into_channel_reply(self) -> ChannelReply {
+        if let Response::Channels(reply) = self { reply } else { Err(self.failure()) }
     }
 
     fn failure(&self) -> Failure {

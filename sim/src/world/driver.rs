@@ -199,6 +199,9 @@ impl World {
                 self.maybe_cut_power_after_ack(n, replies.iter().any(|reply| reply.result.is_ok()));
                 self.end_call(to, calls::Response::Updates(replies));
             }
+            Effect::Respond { to, response: Response::Channels(reply), .. } => {
+                return self.end_call(to, calls::Response::Channels(reply));
+            }
             Effect::Respond { to, response: Response::Locked, .. } => return self.on_locked(to),
             Effect::Respond { to, response: Response::Admin(reply), .. } => return self.on_admin_reply(to, *reply),
             Effect::Removed => return self.on_removed(n),

@@ -8,10 +8,10 @@ use henge::limits::FRAME_BYTES_MAX;
 use henge::message::{Message, PartialFetch, Reply, Request, Transaction, TransactionReply};
 use henge::unstable::{Event, PeerMessage};
 use henge::wire::{
-    ExtensionKind, Frame, WireError, decode_consensus, decode_control, decode_folders, decode_heartbeat, decode_lock,
-    decode_message, decode_partial_fetch, decode_reply, decode_request, decode_retired, decode_transaction,
-    decode_transaction_reply, decode_values, encode_consensus, encode_control, encode_folders, encode_heartbeat, encode_lock,
-    encode_message, encode_partial_fetch, encode_reply, encode_request, encode_retired, encode_transaction,
+    ExtensionKind, Frame, WireError, decode_channels, decode_consensus, decode_control, decode_folders, decode_heartbeat,
+    decode_lock, decode_message, decode_partial_fetch, decode_reply, decode_request, decode_retired, decode_transaction,
+    decode_transaction_reply, decode_values, encode_channels, encode_consensus, encode_control, encode_folders, encode_heartbeat,
+    encode_lock, encode_message, encode_partial_fetch, encode_reply, encode_request, encode_retired, encode_transaction,
     encode_transaction_reply, encode_values, take_frame,
 };
 
@@ -59,6 +59,7 @@ pub(super) fn of_payload(payload: &PeerMessage) -> Result<Bytes, String> {
         PeerMessage::Heartbeat(heartbeat) => encode_heartbeat(heartbeat, out),
         PeerMessage::Folders(message) => encode_folders(message, out),
         PeerMessage::Retired(message) => encode_retired(message, out),
+        PeerMessage::Channels(message) => encode_channels(message, out),
         other => unreachable!("the simulated driver does not encode {other:?}"),
     })
 }
@@ -103,6 +104,9 @@ pub(super) fn payload(frame: Bytes, protocol: u16) -> Result<PeerMessage, String
     }
     if ExtensionKind::Retired.matches(&frame, protocol) {
         return decode_retired(&frame).map(PeerMessage::Retired).map_err(|error| error.to_string());
+    }
+    if ExtensionKind::Channels.matches(&frame, protocol) {
+        return decode_channels(&frame).map(PeerMessage::Channels).map_err(|error| error.to_string());
     }
     let as_control = |error| {
         decode_control(&frame)

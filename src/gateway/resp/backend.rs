@@ -1,6 +1,7 @@
 //! Runs Redis commands on the local peer.
 
 use crate::auth::Action;
+use crate::message::channel::{ChannelCall, ChannelReply};
 use crate::message::lock::{LockId, LockNeed, LockRequest};
 use crate::message::update::{UpdateCall, UpdateReply};
 use crate::message::values::BriefReply;
@@ -19,8 +20,8 @@ impl RedisBackend for LocalClient {
         self.principal().authorize(action)
     }
 
-    fn may_write(&self, key: &[u8]) -> bool {
-        self.principal().may(Action::Write(key))
+    fn may(&self, action: Action<'_>) -> bool {
+        self.principal().may(action)
     }
 
     fn authorizer(&self) -> Authorizer {
@@ -40,6 +41,10 @@ impl RedisBackend for LocalClient {
     #[inline]
     fn update_all(&self, call: UpdateCall) -> impl Future<Output = Vec<UpdateReply>> {
         self.submit_updates(call)
+    }
+
+    fn call_channels(&self, call: ChannelCall) -> impl Future<Output = ChannelReply> {
+        self.submit_channel_call(call)
     }
 
     async fn local_keys(&self, database: DatabaseId) -> u64 {

@@ -23,6 +23,9 @@ pub(super) struct Details {
     pub(super) library_version: String,
     pub(super) protocol: Protocol,
     pub(super) database: DatabaseId,
+    /// The number of its subscriptions of each kind.
+    pub(super) channels: usize,
+    pub(super) patterns: usize,
     pub(super) last_command: &'static str,
     pub(super) last_at: Instant,
 }
@@ -37,6 +40,8 @@ impl ClientInfo {
             library_version: String::new(),
             protocol: Protocol::Two,
             database: DatabaseId::DEFAULT,
+            channels: 0,
+            patterns: 0,
             last_command: "NULL",
             last_at: now,
         };
@@ -47,12 +52,19 @@ impl ClientInfo {
         self.details.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    pub(super) fn is_subscriber(&self) -> bool {
+        let details = self.details();
+        details.channels + details.patterns > 0
+    }
+
     pub(super) fn line(&self) -> String {
+        let flags = if self.is_subscriber() { "P" } else { "N" };
         let ClientInfo { id, address, local, since, .. } = self;
-        let Details { name, user, library, library_version, protocol, database, last_command, last_at } = &*self.details();
+        let Details { name, user, library, library_version, protocol, database, channels, patterns, last_command, last_at } =
+            &*self.details();
         format!(
-            "id={id} addr={address} laddr={local} name={name} age={} idle={} flags=N db={database} cmd={last_command} user={} \
-             lib-name={library} lib-ver={library_version} resp={}\n",
+            "id={id} addr={address} laddr={local} name={name} age={} idle={} flags={flags} db={database} sub={channels} \
+             psub={patterns} cmd={last_command} user={} lib-name={library} lib-ver={library_version} resp={}\n",
             since.elapsed().as_secs(),
             last_at.elapsed().as_secs(),
             if user.is_empty() || user.starts_with('(') { "default" } else { user },

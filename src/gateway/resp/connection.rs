@@ -13,11 +13,13 @@ use super::script_host::{Output, ScriptHost};
 use super::sentinel::Arrival;
 use super::session::Session;
 use super::streamed::StreamedReply;
+use super::subscriptions::PORTION_BYTES;
 use crate::limits;
 use crate::message::Failure;
 use crate::ops::redis::{self, Args, Connection as _, Queue, Response, Step};
-use crate::server::{LocalClient, limit_unsent, linger};
+use crate::server::{LocalClient, Overflowed, limit_unsent, linger};
 use crate::transport::Socket;
+use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::io::{ErrorKind, Result};
@@ -66,8 +68,10 @@ enum Event {
     Streamed(std::result::Result<(), Failure>),
     Readable,
     Writable,
-    /// Messages for a subscriber.
-    Published(Response),
+    /// A subscriber has messages, or has fallen too far behind.
+    Published(std::result::Result<(), Overflowed>),
+    /// The messages in which this peer offers itself to Sentinel clients.
+    Switched(Vec<Bytes>),
     /// Shutdown has begun, or the peer sends its clients elsewhere.
     Stopping,
     /// A timer has expired.
@@ -124,6 +128,8 @@ impl Connection {
         };
         tokio::pin!(stopping);
         loop {
+            // First, so that a client that keeps its pipeline full still gets messages.
+            self.queue_messages();
             let needs_input = self.dispatch_buffered();
             self.encode_responses();
             // Before the client has a reply, or its next command at another thread could find the memory still free.
@@ -156,7 +162,8 @@ impl Connection {
             let deadline = self.deadline(lacks_memory);
             let (is_streaming, client) = (self.streamed.is_active(), self.session.commands.backend());
             self.scripts.set_output(self.output());
-            let takes_messages = self.session.sentinel.is_subscribed() && has_capacity && self.rejected.is_none();
+            let takes_messages = self.takes_messages();
+            let follows_switches = takes_messages && self.session.subscriptions.follows_switches();
             let event = tokio::select! {
                 biased;
                 () = poll_fn(|context| poll_response(&mut self.queue, can_buffer && !is_streaming, context)),
@@ -167,8 +174,9 @@ impl Connection {
                 () = &mut stopping, if !self.closing => Event::Stopping,
                 ready = self.socket.reader.readable(), if reads => ready.map(|()| Event::Readable)?,
                 ready = self.socket.writer.writable(), if !self.out.is_empty() => ready.map(|()| Event::Writable)?,
-                messages = self.session.sentinel.next_messages(), if takes_messages => Event::Published(messages),
                 () = self.session.expulsion.as_mut() => return Ok(()),
+                payloads = self.session.sentinel.next_switch(), if follows_switches => Event::Switched(payloads),
+                ready = poll_fn(|context| self.session.subscriptions.poll(takes_messages, context)) => Event::Published(ready),
                 () = async { sleep_until(deadline.unwrap_or_else(Instant::now)).await }, if deadline.is_some() => Event::Timeout,
             };
             match event {
@@ -189,8 +197,18 @@ impl Connection {
                         tokio::task::yield_now().await;
                     }
                 }
-                Event::Published(messages) => self.queue.push_response(messages, self.session.protocol),
-                Event::Stopping => self.closing = true,
+                // Nothing else would make a subscriber that always has messages share the thread.
+                Event::Published(Ok(())) => tokio::task::yield_now().await,
+                Event::Published(Err(Overflowed)) => {
+                    add(&self.shared.stats.slow_subscribers, 1);
+                    tracing::warn!(address = %self.session.info.address, "closed a Redis subscriber that had fallen too far behind");
+                    return Ok(());
+                }
+                Event::Switched(payloads) => self.queue_notice(self.session.subscriptions.switch_messages(payloads)),
+                Event::Stopping => {
+                    self.queue_messages();
+                    self.closing = true;
+                }
                 Event::Timeout
                     if lacks_memory && self.rejected.is_none() && has_expired(self.blocked_since, limits::DRAIN_DEADLINE_MS) =>
                 {
@@ -204,6 +222,25 @@ impl Connection {
                 }
             }
         }
+    }
+
+    /// True if published messages may join the replies. Otherwise they wait in the mailbox, where their limit applies.
+    fn takes_messages(&self) -> bool {
+        let is_open = !self.session.subscriptions.is_empty() && !self.closing && self.rejected.is_none();
+        is_open && self.out.len() < PORTION_BYTES && self.has_capacity()
+    }
+
+    fn queue_messages(&mut self) {
+        if self.takes_messages()
+            && let Some(messages) = self.session.subscriptions.take_messages(self.session.local_client())
+        {
+            self.queue_notice(messages);
+        }
+    }
+
+    /// Queues a response that belongs to no command.
+    fn queue_notice(&mut self, response: Response) {
+        self.queue.push_response(response, self.session.protocol);
     }
 
     /// Keeps the objects of waiting replies. After GETDEL, nothing else refers to them.
@@ -271,7 +308,7 @@ impl Connection {
                 // A queued reply would overtake those of the rejected commands.
                 Err(_) if self.rejected.is_some() => self.closing = true,
                 Err(error) => {
-                    self.queue.push_response(Response::error(format!("ERR Protocol error: {error}")), self.session.protocol);
+                    self.queue_notice(Response::error(format!("ERR Protocol error: {error}")));
                     self.closing = true;
                 }
             }
@@ -292,7 +329,7 @@ impl Connection {
             }
             (Frame::Oversized(limit), None) => {
                 self.session.commands.multi.abort();
-                self.queue.push_response(Response::error(format!("ERR {limit}")), self.session.protocol)
+                self.queue_notice(Response::error(format!("ERR {limit}")))
             }
             (Frame::Command(args, bytes), None) => match redis::dispatch(&mut self.session, args) {
                 Step::Response(response) => self.queue.push_response(response, self.session.protocol),

@@ -27,6 +27,8 @@ pub(super) struct Shared {
     pub(super) budget: usize,
     /// Bytes buffered by all connections: partial and in-flight commands, and unsent responses.
     buffered_bytes: AtomicUsize,
+    /// The memory of all subscriptions. They last long, so they do not count towards the buffer budget.
+    pub(super) subscription_bytes: AtomicUsize,
     /// The one connection that may exceed the buffer budget to complete its current command, or 0.
     overdraft: AtomicI64,
     last_http_warning: Mutex<Option<Instant>>,
@@ -58,6 +60,8 @@ pub(super) struct Stats {
     pub(super) connections: AtomicU64,
     pub(super) commands: AtomicU64,
     pub(super) errors: AtomicU64,
+    /// Subscribers that were disconnected for falling behind.
+    pub(super) slow_subscribers: AtomicU64,
 }
 
 pub(super) fn add(count: &AtomicU64, amount: u64) {
@@ -91,6 +95,7 @@ impl Shared {
             address,
             budget: limits::UNSENT_BYTES_MAX.min(bytes_max),
             buffered_bytes: AtomicUsize::new(0),
+            subscription_bytes: AtomicUsize::new(0),
             overdraft: AtomicI64::new(0),
             last_http_warning: Mutex::new(None),
             last_client_id: AtomicI64::new(0),

@@ -1,7 +1,7 @@
 //! The Redis frontend (RESP 2 and 3). docs/use/redis.md lists the supported commands and how they differ from Redis.
 //!
 //! [`framing`] parses commands, `crate::ops::redis` runs them, and `encoding` encodes their responses. The commands that concern
-//! the connection or the server are in `session`, `server_info` and `sentinel`.
+//! the connection or the server are in `session`, `server_info`, `subscriptions` and `sentinel`.
 //!
 //! The codec is implemented here because the maintained crate, `redis-protocol`, recurses without limit on nested arrays and
 //! encodes some integers with an extra byte. `tests/resp.rs` uses that crate to decode our responses.
@@ -21,6 +21,7 @@ mod sentinel;
 mod server_info;
 mod session;
 mod streamed;
+mod subscriptions;
 
 use super::Token;
 use super::accept::{Refusals, serve_listener};

@@ -3,8 +3,9 @@
 use super::client_info::ClientInfo;
 use super::encoding::Protocol;
 use super::frontend::PerThread;
-use super::sentinel::{Arrival, Kind, SentinelSession};
+use super::sentinel::{Arrival, SentinelSession};
 use super::server_info;
+use super::subscriptions::{Kind, Subscriptions};
 use crate::auth::{Action, Token};
 use crate::ops::redis::{self, Args, CommandResult, Connection, KeyAccess, Local, Response, Step, parse_integer, syntax_error};
 use crate::server::LocalClient;
@@ -22,6 +23,7 @@ pub(super) struct Session {
     thread: Rc<PerThread>,
     pub(super) commands: redis::Session<LocalClient>,
     pub(super) sentinel: SentinelSession,
+    pub(super) subscriptions: Subscriptions,
     /// Completes if the connection must close because its token was revoked.
     pub(super) expulsion: Pin<Box<dyn Future<Output = ()>>>,
     pub(super) info: Arc<ClientInfo>,
@@ -48,7 +50,7 @@ impl Connection for Session {
     }
 
     fn is_subscriber_only(&self) -> bool {
-        self.sentinel.is_subscribed() && self.protocol == Protocol::Two
+        !self.subscriptions.is_empty() && self.protocol == Protocol::Two
     }
 
     fn has_spare_budget(&self) -> bool {
@@ -77,8 +79,8 @@ impl Connection for Session {
             }
             Local::Ping if self.is_subscriber_only() => server_info::subscriber_ping(&args),
             Local::Ping => server_info::ping(&args),
-            Local::Psubscribe => self.sentinel.subscribe(Kind::Pattern, &args[1..]),
-            Local::Punsubscribe => self.sentinel.unsubscribe(Kind::Pattern, &args[1..]),
+            Local::Psubscribe => return self.subscribe(Kind::Pattern, &args),
+            Local::Punsubscribe => return self.unsubscribe(Kind::Pattern, &args),
             Local::Quit => return Step::Close(Response::OK),
             Local::Readonly => {
                 self.commands.read_one_replica();
@@ -92,9 +94,9 @@ impl Connection for Session {
             Local::Role => Ok(server_info::role()),
             Local::Select => self.commands.select(&args[1]),
             Local::Sentinel => return self.sentinel.command(&args).unwrap_or_else(Step::Response),
-            Local::Subscribe => self.sentinel.subscribe(Kind::Channel, &args[1..]),
+            Local::Subscribe => return self.subscribe(Kind::Channel, &args),
             Local::Time => Ok(server_info::time()),
-            Local::Unsubscribe => self.sentinel.unsubscribe(Kind::Channel, &args[1..]),
+            Local::Unsubscribe => return self.unsubscribe(Kind::Channel, &args),
         };
         Step::Response(result.unwrap_or_else(|error| error))
     }
@@ -108,6 +110,7 @@ impl Session {
             thread: thread.clone(),
             commands: redis::Session::new(thread.authenticator.unrestricted().clone(), thread.commands.clone()),
             sentinel: SentinelSession::new(thread.clone(), arrival),
+            subscriptions: Subscriptions::new(thread.shared.clone()),
             last_command: Cell::new("NULL"),
             expulsion: Box::pin(std::future::pending()),
             info,
@@ -145,6 +148,16 @@ impl Session {
         details.last_command = self.last_command.get();
         details.last_at = Instant::now();
         details.database = self.commands.selected();
+        details.channels = self.subscriptions.count(Kind::Channel);
+        details.patterns = self.subscriptions.count(Kind::Pattern);
+    }
+
+    fn subscribe(&mut self, kind: Kind, args: &Args) -> Step {
+        self.subscriptions.subscribe(self.commands.backend(), kind, &args[1..]).unwrap_or_else(Step::Response)
+    }
+
+    fn unsubscribe(&mut self, kind: Kind, args: &Args) -> Step {
+        self.subscriptions.unsubscribe(self.commands.backend(), kind, &args[1..]).unwrap_or_else(Step::Response)
     }
 
     /// `AUTH [user] password`.
@@ -240,6 +253,7 @@ impl Session {
         self.commands.reset_quorums();
         self.commands.select(b"0")?;
         self.sentinel.reset();
+        self.subscriptions = Subscriptions::new(self.thread.shared.clone());
         self.since = Instant::now();
         self.info.details().name.clear();
         Ok(Response::Simple("RESET"))
@@ -251,8 +265,11 @@ impl Session {
         let ids: BTreeSet<i64> = match filter {
             [] => clients.keys().copied().collect(),
             [option, kind] if option.eq_ignore_ascii_case(b"TYPE") => match &kind.to_ascii_lowercase()[..] {
-                b"normal" => clients.keys().copied().collect(),
-                b"master" | b"replica" | b"slave" | b"pubsub" => BTreeSet::new(),
+                kind @ (b"normal" | b"pubsub") => {
+                    let of_kind = clients.values().filter(|client| client.is_subscriber() == (kind == b"pubsub"));
+                    of_kind.map(|client| client.id).collect()
+                }
+                b"master" | b"replica" | b"slave" => BTreeSet::new(),
                 _ => return Err(Response::error(format!("ERR Unknown client type '{}'", kind.escape_ascii()))),
             },
             [option, ids @ ..] if option.eq_ignore_ascii_case(b"ID") && !ids.is_empty() => ids

@@ -1,6 +1,7 @@
 //! The access to a cluster that Redis commands need, beyond that of other operations.
 
 use crate::auth::Action;
+use crate::message::channel::{ChannelCall, ChannelReply};
 use crate::message::lock::{LockId, LockNeed, LockRequest};
 use crate::message::update::{UpdateCall, UpdateReply};
 use crate::message::values::BriefReply;
@@ -19,9 +20,9 @@ pub trait RedisBackend: Backend + Clone + 'static {
     /// Fails unless the user may do this.
     fn authorize(&self, action: Action<'_>) -> Result<(), Failure>;
 
-    /// True if the user may write the key. A backend that counts refusals does not count this one.
-    fn may_write(&self, key: &[u8]) -> bool {
-        self.authorize(Action::Write(key)).is_ok()
+    /// True if the user may do this. A backend that counts refusals does not count this one.
+    fn may(&self, action: Action<'_>) -> bool {
+        self.authorize(action).is_ok()
     }
 
     /// The user's rights, for a script.
@@ -35,6 +36,9 @@ pub trait RedisBackend: Backend + Clone + 'static {
 
     /// Like [`RedisBackend::read_all`], for updates of distinct keys. They start at once.
     fn update_all(&self, call: UpdateCall) -> impl Future<Output = Vec<UpdateReply>>;
+
+    /// Runs a call that has been authorized. Calls take effect in the order of their first polls.
+    fn call_channels(&self, call: ChannelCall) -> impl Future<Output = ChannelReply>;
 
     /// The peer's hybrid clock at the last response or later, in Unix milliseconds. Locks carry it from each holder to the next.
     /// `None` while the peer has evidence that its clock is wrong.

@@ -70,6 +70,8 @@ pub(super) enum Handler<B> {
     Write(Run<B>),
     /// Runs or manages scripts, if [`Feature::Scripts`] is allowed. The commands of a script are authorized as it calls them.
     Script(Run<B>),
+    /// Publishes, or counts subscribers.
+    Channel(Run<B>),
     /// Scans the key space.
     Scan(Run<B>),
     /// Deletes all keys, if [`Feature::Flush`] is allowed.
@@ -169,7 +171,7 @@ impl<B: RedisBackend> Command<B> {
 
     /// True for a script that is not read-only, and has keys that the user may write.
     pub(super) fn is_writing_script(&self, db: &Database<B>, args: &Args) -> bool {
-        let may_write = |key| db.backend.may_write(key);
+        let may_write = |key| db.backend.may(Action::Write(key));
         self.runs_script() && !self.has(Flag::ReadOnlyScript) && self.keys(args).any(may_write)
     }
 
@@ -194,6 +196,7 @@ impl<B: RedisBackend> Command<B> {
             Handler::Write(_) if matches!(self.keys, Keys::CountedFirst) => &["write", "movablekeys"],
             Handler::Write(_) | Handler::Flush(_) => &["write"],
             Handler::Read(_) | Handler::Scan(_) => &["readonly"],
+            Handler::Channel(_) => &["pubsub"],
             Handler::Script(_) if self.runs_script() => &["noscript", "movablekeys"],
             Handler::Script(_) => &["noscript"],
             _ if !self.needs_authentication() => &["fast", "no_auth"],
@@ -227,12 +230,22 @@ impl<B: RedisBackend> Command<B> {
                     ..denied
                 })
             }
-            Handler::Local(_) | Handler::Scan(_) | Handler::Flush(_) | Handler::Unsupported(_) => backend.authorize(Action::Status),
+            Handler::Channel(_) if self.has(Flag::Publishes) => backend.authorize(Action::Publish(&args[1])),
+            Handler::Local(_) | Handler::Channel(_) | Handler::Scan(_) | Handler::Flush(_) | Handler::Unsupported(_) => {
+                backend.authorize(Action::Status)
+            }
         }
     }
 
-    pub(super) fn access(&self, args: &Args) -> KeyAccess {
+    /// True if it must keep its place among all of a connection's messages.
+    pub(super) fn may_publish(&self, db: &Database<B>, args: &Args) -> bool {
+        self.has(Flag::Publishes) || (self.runs_script() && script::may_publish(db, self, args))
+    }
+
+    pub(super) fn access(&self, db: &Database<B>, args: &Args) -> KeyAccess {
         match self.handler {
+            Handler::Channel(_) => KeyAccess::Channels,
+            Handler::Script(_) if self.may_publish(db, args) => KeyAccess::All { writes: true },
             Handler::Scan(_) => KeyAccess::All { writes: false },
             Handler::Flush(_) => KeyAccess::All { writes: true },
             Handler::Read(_) => KeyAccess::keys(self.keys(args), false),

@@ -199,15 +199,15 @@ pub(super) fn start<C: Connection>(connection: &mut C, command: &Command<C::Back
     match command.handler {
         Handler::Local(local) => connection.run(local, args),
         Handler::Transaction(control) => multi::control(connection, control, &args).unwrap_or_else(Step::Response),
-        Handler::Scan(run) | Handler::Flush(run) | Handler::Read(run) | Handler::Write(run) => {
+        Handler::Scan(run) | Handler::Flush(run) | Handler::Read(run) | Handler::Write(run) | Handler::Channel(run) => {
             let Session { db, multi, .. } = connection.session();
-            let access = command.access(&args);
+            let access = command.access(db, &args);
             let db = multi.attach_watches(db);
             Step::Async(multi::wrap_linearizable(&db, command, &args).unwrap_or_else(|| run(db, args)), access)
         }
         Handler::Script(run) => {
             let Session { db, multi, .. } = connection.session();
-            let access = command.access(&args);
+            let access = command.access(db, &args);
             Step::Async(run(multi.attach_watches(db), args), access)
         }
         Handler::Unsupported(reason) => Step::Response(Response::error(reason)),

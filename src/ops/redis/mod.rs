@@ -7,6 +7,7 @@
 
 mod atomic;
 mod backend;
+mod channels;
 mod combine;
 mod command;
 mod counters;
@@ -43,10 +44,11 @@ mod string_options;
 mod strings;
 mod table;
 mod text;
-pub(crate) mod unsupported;
+mod unsupported;
 mod update;
 
 pub use backend::{Authorizer, RedisBackend, Uploaded};
+pub(crate) use channels::SWITCH_MASTER;
 pub(crate) use command::Command;
 pub use command::{Args, Local};
 pub use dispatch::{Connection, Session, Step, dispatch};

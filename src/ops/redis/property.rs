@@ -46,6 +46,8 @@ pub(super) enum Flag {
     SeveralReads,
     /// Is not limited to the selected database.
     AllDatabases,
+    /// Sends a message to the channel in its first argument.
+    Publishes,
 }
 
 /// The syntax of a command that can be part of a [run](super::plain::Run).

@@ -25,6 +25,9 @@ pub type CommandFuture = Pin<Box<dyn Future<Output = CommandResult>>>;
 pub enum KeyAccess {
     /// No stored data.
     Nothing,
+    /// Channels. Such commands take effect in the order in which they start, so they need not wait for each other. They do wait for
+    /// writes, which a message often announces.
+    Channels,
     /// Specific keys.
     Keys {
         /// Key hashes. A collision only makes a command wait for another of its connection.
@@ -52,14 +55,14 @@ impl KeyAccess {
 
     fn weight(&self) -> usize {
         match self {
-            KeyAccess::Nothing => 1,
+            KeyAccess::Nothing | KeyAccess::Channels => 1,
             KeyAccess::Keys { hashes, .. } => hashes.len().max(1),
             KeyAccess::All { .. } => KEYS_MAX,
         }
     }
 
     fn writes(&self) -> bool {
-        matches!(self, KeyAccess::Keys { writes: true, .. } | KeyAccess::All { writes: true })
+        matches!(self, KeyAccess::Keys { writes: true, .. } | KeyAccess::All { writes: true } | KeyAccess::Channels)
     }
 
     /// True if a read may have to wait for this command.
@@ -67,11 +70,16 @@ impl KeyAccess {
         matches!(self, KeyAccess::Keys { writes: true, .. } | KeyAccess::All { .. })
     }
 
-    /// True if the two commands conflict and must run in order.
+    /// True if a later command must wait for this one.
     fn conflicts_with(&self, other: &KeyAccess) -> bool {
         match (self, other) {
             (KeyAccess::Nothing, _) | (_, KeyAccess::Nothing) => false,
             (KeyAccess::All { .. }, _) | (_, KeyAccess::All { .. }) => true,
+            (KeyAccess::Channels, _) => false,
+            (KeyAccess::Keys { writes, .. }, KeyAccess::Channels) => {
+                mutant!(MessageOvertakesWrite, return false);
+                *writes
+            }
             (KeyAccess::Keys { hashes, writes }, KeyAccess::Keys { hashes: others, writes: other_writes }) => {
                 (*writes || *other_writes) && hashes.iter().any(|hash| others.contains(hash))
             }
@@ -263,7 +271,7 @@ impl<T: Clone> Queue<T> {
         let mut kept = Queue { is_abandoned: true, ..Queue::default() };
         let is_running = |slot: &Slot<T>| matches!(slot.state, State::Running(_) | State::Gathering(..));
         for slot in self.slots.drain(..).filter(|slot| is_running(slot) && slot.access.writes()) {
-            kept.writers += 1;
+            kept.writers += usize::from(slot.access.may_block());
             kept.push_slot(slot);
         }
         *self = kept;

@@ -4,22 +4,22 @@
 //! Other modules read these columns instead of comparing names.
 
 use super::backend::RedisBackend;
-use super::command::Handler::{self, Flush, Read, Scan, Script, Transaction, Write};
+use super::command::Handler::{self, Channel, Flush, Read, Scan, Script, Transaction, Write};
 use super::command::Keys::{self, All, Counted, CountedFirst, First, Pairs};
 use super::command::{Command, Local};
 use super::multi::{self, Control};
 use super::plain::ReadAs;
 use super::property::Flag::{
-    self, AllDatabases, Introspection, NoAuth, NoBlock, NotQueued, OneTransaction, ReadOnlyScript, ScriptByDigest, SeveralReads,
-    WhileSubscribed,
+    self, AllDatabases, Introspection, NoAuth, NoBlock, NotQueued, OneTransaction, Publishes, ReadOnlyScript, ScriptByDigest,
+    SeveralReads, WhileSubscribed,
 };
 use super::property::Group::{
     self, Connection, Generic, Hashes, Json, PubSub, Scripting, Server, Sets, SortedSets, Strings, Transactions,
 };
 use super::property::{Members, PlainForm, TypeGuard};
 use super::{
-    atomic, counters, expiry, floats, flush, hashes, json, keys, rename, scan, script, sets, sorted_sets as zsets, strings,
-    unsupported,
+    atomic, channels, counters, expiry, floats, flush, hashes, json, keys, rename, scan, script, sets, sorted_sets as zsets,
+    strings, unsupported,
 };
 
 /// Turns a handler into a function that returns a future which owns the arguments.
@@ -354,12 +354,12 @@ impl<B: RedisBackend> Command<B> {
         command("psetex", Strings, 4, First, Write(run!(strings::psetex)), "Sets a value with a TTL in milliseconds.")
             .plain(PlainForm::SetMilliseconds)
             .type_guard(TypeGuard::Always),
-        local("psubscribe", PubSub, -2, Local::Psubscribe, "Subscribes to Sentinel events by pattern.")
-            .flags(&[NoBlock, WhileSubscribed]),
+        local("psubscribe", PubSub, -2, Local::Psubscribe, "Subscribes to channels by pattern.").flags(&[NoBlock, WhileSubscribed]),
         refuse("psync", unsupported::SERVER),
         command("pttl", Generic, 2, First, Read(run!(expiry::pttl)), "Returns a key's remaining TTL in milliseconds."),
-        refuse("publish", unsupported::CHANNEL),
-        refuse("pubsub", unsupported::CHANNEL),
+        command("publish", PubSub, 3, Keys::None, Channel(run!(channels::publish)), "Sends a message to a channel.")
+            .flags(&[Publishes]),
+        command("pubsub", PubSub, -2, Keys::None, Channel(run!(channels::pubsub)), "Lists or counts the cluster's subscriptions."),
         local("punsubscribe", PubSub, -1, Local::Punsubscribe, "Ends subscriptions to patterns.")
             .flags(&[NoBlock, WhileSubscribed]),
         local("quit", Connection, -1, Local::Quit, "Closes the connection.").flags(&[NoAuth, NotQueued, WhileSubscribed]),
@@ -429,7 +429,7 @@ impl<B: RedisBackend> Command<B> {
         command("sscan", Sets, -3, First, Read(run!(sets::sscan)), "Iterates over the members of a set."),
         refuse("ssubscribe", unsupported::CHANNEL),
         command("strlen", Strings, 2, First, Read(run!(strings::strlen)), "Returns the length of a value in bytes."),
-        local("subscribe", PubSub, -2, Local::Subscribe, "Subscribes to Sentinel events.").flags(&[NoBlock, WhileSubscribed]),
+        local("subscribe", PubSub, -2, Local::Subscribe, "Subscribes to channels.").flags(&[NoBlock, WhileSubscribed]),
         command("substr", Strings, 4, First, Read(run!(strings::getrange)), "Alias of GETRANGE."),
         refuse("sunion", unsupported::SET),
         refuse("sunionstore", unsupported::SET),

@@ -10,8 +10,8 @@ pub(super) const SETRANGE: &str = "ERR SETRANGE is not supported: use APPEND, or
 pub(super) const SCRIPT: &str = "ERR scripts are disabled: start the peer with --resp-allow scripts";
 /// Scans and flushes in a script.
 pub(super) const SCAN_IN_SCRIPT: &str = "ERR a script can access only the keys that it declares: run KEYS or SCAN outside of it";
-/// INFO and COMMAND in a script.
-pub(super) const INFO_IN_SCRIPT: &str = "ERR INFO and COMMAND are not supported in a script: run them outside of it";
+/// INFO, COMMAND and PUBSUB in a script.
+pub(super) const INFO_IN_SCRIPT: &str = "ERR INFO, COMMAND and PUBSUB are not supported in a script: run them outside of it";
 /// Redis functions.
 pub(super) const FUNCTION: &str = "ERR functions are not supported: use EVAL and EVALSHA, with --resp-allow scripts";
 /// Lists and streams, including blocking commands.
@@ -31,9 +31,8 @@ pub(super) const SORTED: &str = "ERR not supported for sorted sets: use ZRANGE a
 pub(super) const BLOCKING: &str = "ERR blocking pops are not supported: poll with ZPOPMIN or ZPOPMAX, or PUBLISH after each ZADD";
 /// Unsupported set operations.
 pub(super) const SET: &str = "ERR not supported for sets: use SMEMBERS, SADD and SREM, and combine sets in the client";
-/// Pub/sub, apart from subscriptions to Sentinel's events.
-pub(crate) const CHANNEL: &str =
-    "ERR publish and subscribe are not supported: henge replicates only stored data. Use a message broker";
+/// Sharded pub/sub.
+pub(super) const CHANNEL: &str = "ERR shard channels are not supported: use PUBLISH, which goes only to peers with subscribers";
 /// COPY and MOVE.
 pub(super) const COPY: &str =
     "ERR not supported: use RENAME within one {hash tag}, or GET the value and SET it under the other name";

@@ -296,6 +296,7 @@ impl Untaken {
                 PeerMessage::Lock(_)
                 | PeerMessage::Heartbeat(_)
                 | PeerMessage::Values(_)
+                | PeerMessage::Channels(_)
                 | PeerMessage::Retired(_)
                 | PeerMessage::Folders(_) => {}
             },
@@ -303,8 +304,9 @@ impl Untaken {
                 Response::Request(reply) => outbox.push(Output::Reply { to, reply, after }),
                 Response::Transaction(reply) => self.transactions.push(TransactionOutput::Reply { to, reply }),
                 Response::Admin(reply) => self.ring.push(RingOutput::Reply { to, reply: *reply }),
-                Response::Locked | Response::Values(_) | Response::Updates(_) => {}
+                Response::Locked | Response::Values(_) | Response::Updates(_) | Response::Channels(_) => {}
             },
+            Effect::Deliver(_) => unreachable!("this interface has no subscribers"),
             Effect::Disk(job) => outbox.push(Output::Disk(job)),
             Effect::MembersChanged => outbox.push(Output::Members),
             Effect::DisconnectAll => outbox.push(Output::HangUp),

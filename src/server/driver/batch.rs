@@ -109,6 +109,7 @@ impl Driver {
             | PeerMessage::Lock(_)
             | PeerMessage::Heartbeat(_)
             | PeerMessage::Values(_)
+            | PeerMessage::Channels(_)
             | PeerMessage::Retired(_)
             | PeerMessage::Folders(_) => {}
         }

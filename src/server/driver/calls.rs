@@ -35,7 +35,9 @@ impl Driver {
                 let (principal, address) = (state.principal.clone(), state.connection.address.clone());
                 self.authorize_admin(&principal, &address, request)
             }
-            Call::Locked(_) | Call::Reads(_) | Call::Updates(_) | Call::Folders(..) => unreachable!("no frame decodes to a frontend's call"),
+            Call::Locked(_) | Call::Reads(_) | Call::Updates(_) | Call::Folders(..) | Call::Channels(_) => {
+                unreachable!("no frame decodes to a frontend's call")
+            }
         };
         match authorized {
             Ok(()) => self.admit(from, NATIVE, protocol, call),
@@ -72,7 +74,13 @@ impl Driver {
                 self.check_backup_client(request, protocol)?;
                 return self.redirection(request, protocol).map_or(Ok(()), Err);
             }
-            Call::Request(_) | Call::Transaction(_) | Call::Locked(_) | Call::Reads(_) | Call::Updates(_) | Call::Folders(..) => {
+            Call::Request(_)
+            | Call::Transaction(_)
+            | Call::Locked(_)
+            | Call::Reads(_)
+            | Call::Updates(_)
+            | Call::Folders(..)
+            | Call::Channels(_) => {
                 return self.check_admission();
             }
             Call::Admin(request) => {
@@ -167,7 +175,9 @@ impl Driver {
                 }
                 self.end_request(to.client, |out| wire::encode_admin_reply(to.request, reply, out));
             }
-            Response::Locked | Response::Values(_) | Response::Updates(_) => unreachable!("only frontends make such calls"),
+            Response::Locked | Response::Values(_) | Response::Updates(_) | Response::Channels(_) => {
+                unreachable!("only frontends make such calls")
+            }
         }
     }
 

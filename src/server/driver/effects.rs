@@ -48,6 +48,7 @@ impl Driver {
                     self.signals.halt("a disk thread exited; restart the peer".to_string());
                 }
             }
+            Effect::Deliver(delivery) => self.frontends.mailboxes().deliver(delivery),
             Effect::MembersChanged => self.follow_members(),
             Effect::DisconnectAll => self.disconnect_all(),
             Effect::Removed => {
@@ -89,6 +90,9 @@ impl Driver {
             }
             PeerMessage::Retired(message) => {
                 self.send_extension(ExtensionKind::Retired, to, &|out| wire::encode_retired(message, out))
+            }
+            PeerMessage::Channels(message) => {
+                self.send_extension(ExtensionKind::Channels, to, &|out| wire::encode_channels(message, out))
             }
             PeerMessage::Control(message) => {
                 self.send_extension(ExtensionKind::Control, to, &|out| wire::encode_control(message, out))

@@ -211,8 +211,9 @@ impl Driver {
         self.frontends.completions.flush();
         let links: usize = self.links.values().map(|link| link.connection.queued_bytes()).sum();
         let streams = self.frontends.objects().fit_budget(self.peer.store().spare_memory());
-        let buffers = self.unsent.bytes() + self.partial_frames.bytes() + links + streams;
-        self.peer.set_memory_overhead_with_buffers(limits::MEMORY_BYTES_BASELINE + self.clients.len() * CONNECTION_BYTES, buffers);
+        let buffers = self.unsent.bytes() + self.partial_frames.bytes() + links + streams + self.frontends.mailboxes().bytes();
+        let connections = self.clients.len() * CONNECTION_BYTES + self.peer.channel_stats().memory_bytes;
+        self.peer.set_memory_overhead_with_buffers(limits::MEMORY_BYTES_BASELINE + connections, buffers);
         if now_ms >= self.measured_ms + MEMORY_SAMPLE_INTERVAL_MS {
             self.measured_ms = now_ms;
             let window_factor = self.peer.window_factor();

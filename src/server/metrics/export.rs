@@ -129,6 +129,9 @@ pub(in crate::server) fn render(
     let help = "Redis writes that ran without the lock of their key's first owner, and may have merged with others";
     scrape.counter("resp_unordered_commands", help, peer.unordered_commands());
     scrape.counter("evicted_keys", "Keys that this peer has evicted to make room", peer.evicted_keys().unwrap_or(0));
+    scrape.counter("pubsub_messages", "Messages that this peer's clients have published", peer.channel_stats().published);
+    let help = "Copies of those messages that were not sent, because a member with subscribers was unreachable";
+    scrape.counter("pubsub_skipped_messages", help, peer.channel_stats().skipped);
     objects(&mut scrape, object_usage, queues);
     contents(&mut scrape, &status);
     on_disk(&mut scrape, peer.store());

@@ -239,7 +239,7 @@ impl RequestMetrics {
                 call.updates.first().map_or(("other", Bytes::new()), |first| (first.update.request_kind(), first.key.clone()))
             }
             Call::Folders(list, _) => ("list", list.prefix.clone()),
-            Call::Admin(_) => return from,
+            Call::Admin(_) | Call::Channels(_) => return from,
         };
         let id = RequestId { member: self.me, operation };
         if !matches!(call, Call::Locked(call) if call.request().is_none()) {

@@ -49,6 +49,7 @@ fn kind_of(event: &Event) -> &'static str {
         Event::Call { call: Call::Reads(_), .. } => "read",
         Event::Call { call: Call::Updates(_), .. } => "write",
         Event::Call { call: Call::Folders(..), .. } | Event::Message { message: PeerMessage::Folders(_), .. } => "scan",
+        Event::Call { call: Call::Channels(_), .. } => "channels",
         Event::Call { call, .. } => match call.request() {
             Some(Request::Get(_)) => "read",
             Some(Request::Put(_) | Request::Remove(_) | Request::Update(_) | Request::Expire(_)) => "write",
@@ -74,6 +75,7 @@ fn kind_of(event: &Event) -> &'static str {
         Event::Message { message: PeerMessage::Lock(_), .. } | Event::Unlock(_) => "lock",
         Event::Message { message: PeerMessage::Heartbeat(_), .. } => "heartbeat",
         Event::Message { message: PeerMessage::Retired(_), .. } => "other message",
+        Event::Message { message: PeerMessage::Channels(_), .. } | Event::SubscriberGone(_) => "channels",
         Event::LinkUp { .. } | Event::LinkDown { .. } => "link change",
         Event::Disk(_) => "disk job",
         Event::Wake => "timer",

@@ -14,6 +14,7 @@ pub(super) use query::Query;
 pub(super) use ticket::Ticket;
 pub(super) use work::{Admitted, Batch, Completion, Work};
 
+use crate::message::channel::SubscriberId;
 use crate::message::lock::LockId;
 use congestion::CongestionWindow;
 use slotmap::{DefaultKey, Key, KeyData, SlotMap};
@@ -167,6 +168,15 @@ impl Port {
         let mut state = self.lock();
         if !state.is_closed {
             state.batch.unlocks.push((id, commands));
+        }
+        wake_relay(state);
+    }
+
+    /// Queues the end of all subscriptions of a subscriber. Its calls must meet the conditions of [`Port::unlock`].
+    pub(super) fn depart(&self, subscriber: SubscriberId) {
+        let mut state = self.lock();
+        if !state.is_closed {
+            state.batch.departures.push(subscriber);
         }
         wake_relay(state);
     }

@@ -1,6 +1,7 @@
 //! What crosses the port. These types are small, and box the rest, since thousands are in flight.
 
 use super::Query;
+use crate::message::channel::{ChannelReply, SubscriberId};
 use crate::message::lock::{LockId, LockedCall};
 use crate::message::update::UpdateReply;
 use crate::message::values::BriefReply;
@@ -39,12 +40,13 @@ pub(in crate::server) struct Admitted {
     pub work: Work,
 }
 
-/// All that a thread hands to the driver at once. The releases must be handled after the calls.
+/// All that a thread hands to the driver at once. Releases and departures must be handled after the calls.
 #[derive(Default, Debug)]
 pub(in crate::server) struct Batch {
     pub calls: Vec<Admitted>,
     /// Released locks, each with its number of commands.
     pub unlocks: Vec<(LockId, u32)>,
+    pub departures: Vec<SubscriberId>,
     pub queries: Vec<Query>,
 }
 
@@ -58,7 +60,7 @@ impl Work {
 
 impl Batch {
     pub(super) fn is_empty(&self) -> bool {
-        self.calls.is_empty() && self.unlocks.is_empty() && self.queries.is_empty()
+        self.calls.is_empty() && self.unlocks.is_empty() && self.departures.is_empty() && self.queries.is_empty()
     }
 }
 
@@ -86,6 +88,12 @@ impl Completion {
     pub fn into_update_replies(self, count: usize) -> Vec<UpdateReply> {
         let Completion::Response(response) = self else { return vec![self.failure(true).into(); count] };
         if let Response::Updates(replies) = *response { replies } else { vec![unexpected_reply().into(); count] }
+    }
+
+    /// Like `into_reply`, for a call about channels.
+    pub fn into_channel_reply(self, publishes: bool) -> ChannelReply {
+        let Completion::Response(response) = self else { return Err(self.failure(publishes)) };
+        if let Response::Channels(reply) = *response { reply } else { Err(unexpected_reply()) }
     }
 
     /// Describes a call that got no response.

@@ -2,6 +2,7 @@
 
 pub(super) mod access;
 pub(super) mod batch;
+pub(super) mod channels;
 pub(super) mod folders;
 pub(super) mod fragment;
 pub(super) mod lock;
@@ -20,6 +21,7 @@ use crate::limits::{
 };
 use crate::membership::{AdminReply, AdminRequest, Control, PROTOCOL_RING_CHANGES};
 use crate::message::PROTOCOL_PARTIAL_READS;
+use crate::message::channel::PROTOCOL_CHANNELS;
 use crate::message::folders::PROTOCOL_FOLDERS;
 use crate::message::heartbeat::{Heartbeat, PROTOCOL_HEARTBEATS};
 use crate::message::key_group::PROTOCOL_RETIRED;
@@ -81,6 +83,8 @@ pub enum ExtensionKind {
     Folders = 106,
     /// Objects whose chunks are becoming garbage, on a link.
     Retired = 107,
+    /// Subscriptions and published messages.
+    Channels = 108,
 }
 
 impl ExtensionKind {
@@ -109,6 +113,7 @@ impl ExtensionKind {
         Self::Values,
         Self::Folders,
         Self::Retired,
+        Self::Channels,
     ];
 
     /// Whether a connection with this negotiated version may carry the kind.
@@ -129,6 +134,7 @@ impl ExtensionKind {
             Self::PartialFetch => protocol >= PROTOCOL_PARTIAL_READS,
             Self::Folders => protocol >= PROTOCOL_FOLDERS,
             Self::Retired => protocol >= PROTOCOL_RETIRED,
+            Self::Channels => protocol >= PROTOCOL_CHANNELS,
             Self::Lock => protocol >= PROTOCOL_LOCKS,
             Self::Values => protocol >= PROTOCOL_VALUES,
             Self::Heartbeat | Self::Fragment | Self::Batch => protocol >= PROTOCOL_HEARTBEATS,
@@ -147,7 +153,7 @@ impl ExtensionKind {
             Self::AccessReply | Self::TokenSync | Self::Heartbeat => MEMBERSHIP_BODY_BYTES_MAX,
             Self::Authenticate | Self::Authenticated | Self::AccessRequest | Self::Values => CREDENTIAL_BODY_BYTES_MAX,
             Self::StreamData | Self::Fragment | Self::Batch => 0,
-            Self::Transaction | Self::StreamRequest | Self::Retired | Self::Folders => REQUEST_FRAME_BYTES_MAX,
+            Self::Transaction | Self::StreamRequest | Self::Channels | Self::Retired | Self::Folders => REQUEST_FRAME_BYTES_MAX,
             Self::TransactionReply | Self::StreamReply | Self::Consensus | Self::PartialFetch | Self::Lock => FRAME_BYTES_MAX,
         }
     }

@@ -6,6 +6,7 @@ use crate::membership::paxos::{Acceptor, Ballot};
 use crate::membership::{
     Command, Consent, MemberReport, PartitionUsage, Progress, Proposal, Resources, RingConfig, RingReport, Snapshot, Status,
 };
+use crate::message::channel::{ChannelMessage, Published, Topic};
 use crate::message::folders::FolderAsk;
 use crate::message::heartbeat::{Faults, Stage, StageReport};
 use crate::message::key_group::Retirements;
@@ -16,8 +17,8 @@ use crate::ring::PartitionId;
 use crate::ring::{Change, ClusterId, Founder, MemberId};
 use crate::vclock::{Actor, Path, Selection, Timestamp};
 use crate::wire::{
-    Kind, decode_folders, decode_lock, decode_partial_fetch, decode_retired, decode_values, encode_folders, encode_lock,
-    encode_partial_fetch, encode_retired, encode_values, take_frame,
+    Kind, decode_channels, decode_folders, decode_lock, decode_partial_fetch, decode_retired, decode_values, encode_channels,
+    encode_folders, encode_lock, encode_partial_fetch, encode_retired, encode_values, take_frame,
 };
 use std::fmt::Debug;
 
@@ -232,4 +233,16 @@ fn retired_objects_match_the_golden_file() {
         encode_retired,
         decode_retired,
     );
+}
+
+#[test]
+fn channel_messages_match_the_golden_file() {
+    let counts = vec![(Topic::Channel("a".into()), 2), (Topic::Pattern("*".into()), 0)];
+    let messages = [
+        ChannelMessage::Announce { number: 7, is_reset: true, counts },
+        ChannelMessage::Announced(7),
+        ChannelMessage::Publish { position: 9, messages: vec![Published { channel: "a".into(), payload: "b".into() }] },
+        ChannelMessage::Received(9),
+    ];
+    assert_golden(ExtensionKind::Channels, &messages, encode_channels, decode_channels);
 }

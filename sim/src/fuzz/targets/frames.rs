@@ -8,15 +8,15 @@ use henge::limits::{FRAME_BYTES_BEFORE_HELLO_MAX, FRAME_BYTES_MAX};
 use henge::message::{KeyResult, Message};
 use henge::wire::{
     BatchRecord, Frame, OpenBatch, Reassembly, WireError, decode_access_reply, decode_access_request, decode_admin_reply,
-    decode_admin_request, decode_authenticate, decode_authenticated, decode_batch, decode_consensus, decode_control,
-    decode_folders, decode_heartbeat, decode_hello, decode_http_address, decode_lock, decode_message, decode_partial_fetch,
-    decode_proof, decode_refused, decode_reply, decode_request, decode_retired, decode_stream_data, decode_stream_reply,
-    decode_stream_request, decode_token_sync, decode_transaction, decode_transaction_reply, decode_values, encode_access_reply,
-    encode_access_request, encode_admin_reply, encode_admin_request, encode_authenticate, encode_authenticated, encode_consensus,
-    encode_control, encode_folders, encode_fragment, encode_heartbeat, encode_hello, encode_http_address, encode_lock,
-    encode_message, encode_partial_fetch, encode_proof, encode_refused, encode_reply, encode_request, encode_retired,
-    encode_stream_data, encode_stream_reply, encode_stream_request, encode_token_sync, encode_transaction,
-    encode_transaction_reply, encode_values, take_frame, take_stream_data_header,
+    decode_admin_request, decode_authenticate, decode_authenticated, decode_batch, decode_channels, decode_consensus,
+    decode_control, decode_folders, decode_heartbeat, decode_hello, decode_http_address, decode_lock, decode_message,
+    decode_partial_fetch, decode_proof, decode_refused, decode_reply, decode_request, decode_retired, decode_stream_data,
+    decode_stream_reply, decode_stream_request, decode_token_sync, decode_transaction, decode_transaction_reply, decode_values,
+    encode_access_reply, encode_access_request, encode_admin_reply, encode_admin_request, encode_authenticate,
+    encode_authenticated, encode_channels, encode_consensus, encode_control, encode_folders, encode_fragment, encode_heartbeat,
+    encode_hello, encode_http_address, encode_lock, encode_message, encode_partial_fetch, encode_proof, encode_refused,
+    encode_reply, encode_request, encode_retired, encode_stream_data, encode_stream_reply, encode_stream_request,
+    encode_token_sync, encode_transaction, encode_transaction_reply, encode_values, take_frame, take_stream_data_header,
 };
 use std::fmt::{Debug, Display};
 use std::ops::RangeInclusive;
@@ -82,6 +82,7 @@ pub(super) fn targets() -> Vec<Target> {
         body("values", || frames_of_kinds(105..=105), check_values, list_memory_max),
         body("folders", || frames_of_kinds(106..=106), check_folders, list_memory_max),
         body("retired", || frames_of_kinds(107..=107), check_retired, list_memory_max),
+        body("channels", || frames_of_kinds(108..=108), check_channels, list_memory_max),
         body("locks", || frames_of_kinds(101..=101), check_lock, list_memory_max),
         body("heartbeats", || frames_of_kinds(102..=102), check_heartbeat, list_memory_max),
         Target {
@@ -403,6 +404,10 @@ fn check_folders(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
 
 fn check_retired(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     check_frame(input, probe, decode_retired, |_, message, out: &mut BytesMut| encode_retired(message, out))
+}
+
+fn check_channels(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
+    check_frame(input, probe, decode_channels, |_, message, out: &mut BytesMut| encode_channels(message, out))
 }
 
 fn check_transfer(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {

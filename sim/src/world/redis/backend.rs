@@ -10,7 +10,10 @@ use henge::message::{Failure, List, Manifest, Reply, Request, Transaction, Trans
 use henge::object::{Download, Publication, Upload};
 use henge::unstable::redis::{Authorizer, Feature, Policy, Quorums, RedisBackend, Shared, Uploaded};
 use henge::unstable::s3::{Buckets, UploadId};
-use henge::unstable::{Backend, BriefReply, Call, LockId, LockNeed, LockRequest, LockedCall, Runtime, UpdateCall, UpdateReply};
+use henge::unstable::{
+    Backend, BriefReply, Call, ChannelCall, ChannelReply, LockId, LockNeed, LockRequest, LockedCall, Runtime, UpdateCall,
+    UpdateReply,
+};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -181,6 +184,10 @@ impl RedisBackend for Frontend {
             }
             replies
         }
+    }
+
+    async fn call_channels(&self, call: ChannelCall) -> ChannelReply {
+        self.task.call_locally(Call::Channels(call)).await.into_channel_reply()
     }
 
     fn hybrid_ms(&self) -> Option<u64> {

@@ -5,8 +5,8 @@
 //! the client has just reached. `monitor` moves the clients that are already connected.
 
 mod discovery;
+mod events;
 mod monitor;
-mod subscriptions;
 
 use super::frontend::PerThread;
 use crate::limits::SENTINEL_NAME_BYTES_MAX;
@@ -15,11 +15,10 @@ use bytes::Bytes;
 pub(super) use discovery::Arrival;
 use discovery::{Address, Advertiser};
 pub(crate) use discovery::{Discovery, MasterName};
+pub(super) use events::CHANNELS;
 use monitor::Monitor;
 use std::rc::Rc;
 use std::sync::Arc;
-pub(super) use subscriptions::Kind;
-use subscriptions::{SWITCH_MASTER, Subscriptions};
 use tokio::sync::watch;
 
 /// The Sentinel state of a listener.
@@ -36,7 +35,6 @@ pub(super) struct SentinelSession {
     arrival: Arrival,
     /// The master name that the client last asked for. Clients ignore messages about other names.
     name: Option<Bytes>,
-    subscriptions: Subscriptions,
     switches: watch::Receiver<()>,
 }
 
@@ -61,12 +59,11 @@ impl Sentinel {
 impl SentinelSession {
     pub(super) fn new(thread: Rc<PerThread>, arrival: Arrival) -> SentinelSession {
         let switches = thread.shared.sentinel.monitor.switches();
-        SentinelSession { thread, arrival, name: None, subscriptions: Subscriptions::default(), switches }
+        SentinelSession { thread, arrival, name: None, switches }
     }
 
     pub(super) fn reset(&mut self) {
         self.name = None;
-        self.subscriptions = Subscriptions::default();
     }
 
     /// `SENTINEL subcommand [name]`.
@@ -90,24 +87,8 @@ impl SentinelSession {
         Ok(Step::Async(Box::pin(answer(self.thread.clone(), query, self.address())), KeyAccess::Nothing))
     }
 
-    pub(super) fn is_subscribed(&self) -> bool {
-        !self.subscriptions.is_empty()
-    }
-
-    /// `SUBSCRIBE` or `PSUBSCRIBE`.
-    pub(super) fn subscribe(&mut self, kind: Kind, names: &[Bytes]) -> CommandResult {
-        let confirmations = self.subscriptions.add(kind, names)?;
-        self.thread.shared.sentinel.monitor.start();
-        Ok(confirmations)
-    }
-
-    /// `UNSUBSCRIBE` or `PUNSUBSCRIBE`.
-    pub(super) fn unsubscribe(&mut self, kind: Kind, names: &[Bytes]) -> CommandResult {
-        self.subscriptions.remove(kind, names)
-    }
-
-    /// Waits until this peer offers itself as the new master, and returns the messages for the subscriptions. Cancel safe.
-    pub(super) async fn next_messages(&mut self) -> Response {
+    /// Waits until this peer offers itself as the new master, and returns the messages of `+switch-master`. Cancel safe.
+    pub(super) async fn next_switch(&mut self) -> Vec<Bytes> {
         self.switches.changed().await.expect("the session keeps the sender alive");
 
         // The old address is unknown, so the new one stands in for it. Clients read only the name and the new address.
@@ -115,8 +96,7 @@ impl SentinelSession {
         let addresses = format!(" {host} {port} {host} {port}");
 
         let names = if self.name.is_some() { self.name.as_slice() } else { &self.thread.shared.sentinel.names };
-        let payloads = names.iter().map(|name| Bytes::from([name, addresses.as_bytes()].concat()));
-        Response::Pushes(payloads.flat_map(|payload| self.subscriptions.messages(SWITCH_MASTER, payload)).collect())
+        names.iter().map(|name| Bytes::from([name, addresses.as_bytes()].concat())).collect()
     }
 
     fn record_name(&mut self, name: &[u8]) -> Result<Bytes, Response> {

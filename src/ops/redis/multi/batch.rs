@@ -21,7 +21,7 @@ pub(super) async fn run<B: RedisBackend>(db: &Rc<Database<B>>, items: Vec<Item<B
             match item {
                 Item::Done(response) => queue.push_response(response, ()),
                 Item::Pending(command, run, args) => {
-                    let access = command.access(&args);
+                    let access = command.access(db, &args);
                     let future = wrap_linearizable(db, command, &args).unwrap_or_else(|| run(db.clone(), args));
                     queue.push(future, access, (), 0);
                 }

@@ -9,11 +9,12 @@ use super::{Replies, Stage, offload};
 use crate::broken::mutant;
 use crate::limits::{RESP_COMBINED_BYTES_MAX, RESP_EXEC_ATTEMPTS_MAX, TRANSACTION_OPERATIONS_MAX};
 use crate::message::ETag;
+use crate::message::channel::ChannelCall;
 use crate::ops::redis::backend::{Authorizer, RedisBackend};
 use crate::ops::redis::combine::Job;
 use crate::ops::redis::command::{Args, Command, Handler};
 use crate::ops::redis::database::Database;
-use crate::ops::redis::property::{Members, TypeGuard};
+use crate::ops::redis::property::{Group, Members, TypeGuard};
 use crate::ops::redis::response::{CommandResult, Response};
 use crate::ops::redis::script::{Abort, Lane, Script};
 use crate::ops::{Backend, Part, Runtime};
@@ -27,7 +28,7 @@ use twox_hash::XxHash3_64;
 /// Each command counts as this much of a group, which leaves it two operations of the commit.
 const COMMAND_BYTES: usize = 2 * RESP_COMBINED_BYTES_MAX / TRANSACTION_OPERATIONS_MAX;
 
-/// The commands of a block that access keys.
+/// The commands of a block that access keys or channels.
 #[derive(Clone)]
 pub(in crate::ops::redis) struct Block {
     pub(super) commands: Arc<[Args]>,
@@ -64,13 +65,20 @@ impl Block {
 
     /// Returns an array of replies, or a null one if a watch has tripped. `keys` are sorted, and include the watched ones.
     pub(super) async fn run<B: RedisBackend>(self, db: &Database<B>, keys: &[Bytes], watched: &Watched<'_>) -> CommandResult {
-        let result = self.clone().run_in_lane(db, keys, watched).await;
-        if self.progress.take().failure.is_none() {
-            return result;
+        let progress = self.progress.clone();
+        let mut result = self.clone().run_in_lane(db, keys, watched).await;
+        if progress.borrow().failure.is_some() {
+            // The block was left out of the light lane's commit, so it is safe to run again whether or not that commit succeeded.
+            progress.take();
+            result = Box::pin(Block { lane: Lane::Heavy, ..self }.run_heavy(db, keys, watched)).await;
         }
 
-        // The block was left out of the light lane's commit, so it is safe to run again whether or not that commit succeeded.
-        Box::pin(Block { lane: Lane::Heavy, ..self }.run_heavy(db, keys, watched)).await
+        let messages = progress.take().messages;
+        if matches!(result, Ok(Response::Array(_))) && !messages.is_empty() {
+            // This fails only if the peer has stopped. The block has committed all the same, and delivery is at most once.
+            _ = Box::pin(db.backend.call_channels(ChannelCall::Publish(messages))).await;
+        }
+        result
     }
 
     async fn run_heavy<B: RedisBackend>(self, db: &Database<B>, keys: &[Bytes], watched: &Watched<'_>) -> CommandResult {
@@ -118,15 +126,19 @@ impl Block {
     async fn stage<B: RedisBackend>(&self, copy: &Rc<Database<B>>, stage: &Stage) -> Response {
         let mut replies = Replies::default();
         for (command, args) in self.commands::<B>().take_while(|_| stage.refusal().is_none()) {
-            let (Handler::Read(run) | Handler::Write(run)) = command.handler else { unreachable!("{} has no keys", command.name) };
+            let (Handler::Read(run) | Handler::Write(run) | Handler::Channel(run)) = command.handler else {
+                unreachable!("{} has no keys", command.name)
+            };
 
-            // Staged commands never wait, so without a yield they would starve the thread's other tasks.
+            // Staged commands on keys never wait, so without a yield they would starve the thread's other tasks.
             if stage.begin_command(command.keys(args)) {
                 copy.runtime().yield_now().await;
             }
             let result = run(copy.clone(), args.clone()).await;
             replies.push(result.unwrap_or_else(|error| stage.record_error(error)));
         }
+
+        self.progress.borrow_mut().messages = stage.take_messages();
         Response::Array(replies.items)
     }
 }
@@ -203,7 +215,7 @@ fn depends_only_on_types(command: &Command<impl RedisBackend>, args: &Args) -> b
 fn named_members<B: RedisBackend>(blocks: &[Block]) -> Option<Part> {
     let mut members = Vec::new();
     let mut group = None;
-    for (command, args) in blocks.iter().flat_map(Block::commands::<B>) {
+    for (command, args) in blocks.iter().flat_map(Block::commands::<B>).filter(|(command, _)| command.group != Group::PubSub) {
         match command.members? {
             Members::Pairs => members.extend(args[2..].iter().step_by(2).cloned()),
             // An option that is taken for a member only enlarges the sample.

@@ -6,13 +6,15 @@ use super::stage::{Effects, Origin, Stage};
 use crate::broken::mutant;
 use crate::limits::RESP_LIGHT_SCRIPT_RESULT_BYTES_MIN;
 use crate::message::Manifest;
+use crate::message::channel::Published;
 use crate::ops::redis::backend::Authorizer;
 use crate::ops::redis::command::{Args, Command, Handler};
 use crate::ops::redis::database::{Database, Mode};
 use crate::ops::redis::response::Response;
-use crate::ops::redis::script::{self, Abort, Clock, Detached, Lane, Meter, Objects, Script};
+use crate::ops::redis::script::{self, Abort, Clock, Detached, Fetched, Lane, Meter, Script};
 use crate::ops::redis::shared::Shared;
-use std::collections::BTreeMap;
+use bytes::Bytes;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -21,7 +23,7 @@ pub(crate) struct Job {
     pub(crate) lane: Lane,
     pub(super) origin: Origin,
     pub(super) programs: Vec<Program>,
-    pub(super) objects: Objects,
+    pub(super) fetched: Fetched,
     /// The limit on the results of each block's scripts together, in bytes.
     pub(super) result_bytes_max: usize,
     /// The memory that is left for the results of all blocks, in bytes. Small results are accepted even if none is left.
@@ -39,13 +41,15 @@ pub(super) struct Program {
     pub progress: Progress,
 }
 
-/// The limits that a block has exceeded, kept so that it does not run into them again if its commit starts over.
+/// What a block keeps between attempts. It does not run into the same limits again if its commit starts over.
 #[derive(Clone, Default)]
 pub(super) struct Progress {
     /// Why the whole block has no effect in this lane.
     pub failure: Option<Abort>,
     /// The scripts that have exhausted a limit, by the index of their command.
     exhausted: BTreeMap<usize, Abort>,
+    /// Those of the latest attempt.
+    pub messages: Vec<Published>,
     /// See [`Outcome::hold_until_committed`].
     _reservation: Option<Arc<dyn Send + Sync>>,
 }
@@ -58,12 +62,17 @@ pub(crate) struct Outcome {
     pub(super) effects: Effects,
     /// If set, the rest is void, and the job must run again with this object.
     pub(super) missing_object: Option<Manifest>,
+    /// The channels for which PUBLISH has replied 0, because their receivers had not been counted.
+    pub(super) uncounted: BTreeSet<Bytes>,
 }
 
 impl Outcome {
-    /// The size of its replies.
+    /// The size of its replies and messages.
     pub(crate) fn bytes(&self) -> usize {
-        self.replies.iter().map(|(reply, _)| reply.bytes()).sum()
+        self.replies
+            .iter()
+            .map(|(reply, progress)| reply.bytes() + progress.messages.iter().map(Published::bytes).sum::<usize>())
+            .sum()
     }
 
     /// Keeps a reservation of memory until the replies go to their connections, or are discarded.
@@ -81,7 +90,7 @@ impl Job {
         let mut outcome = Outcome::default();
 
         for mut program in std::mem::take(&mut self.programs) {
-            let backend = Detached::new(program.authorizer.clone(), program.seed, stage.wall_ms(), self.objects.clone());
+            let backend = Detached::new(program.authorizer.clone(), program.seed, stage.wall_ms(), self.fetched.clone());
             let db = Rc::new(Database::new(backend, shared.clone()).in_mode(Mode::Staged(stage.clone())));
 
             let savepoint = stage.savepoint();
@@ -95,6 +104,9 @@ impl Job {
                 stage.roll_back(savepoint);
                 program.progress.failure = Some(abort.clone());
             }
+
+            program.progress.messages = stage.take_messages();
+            outcome.uncounted.extend(db.backend.uncounted.take());
 
             let reply = result.unwrap_or_else(Response::from);
             self.room_bytes = self.room_bytes.saturating_sub(reply.bytes());
@@ -129,7 +141,7 @@ impl Job {
             meter.check()?;
 
             let command = Command::<Detached>::of(args);
-            if let Handler::Read(run) | Handler::Write(run) = command.handler {
+            if let Handler::Read(run) | Handler::Write(run) | Handler::Channel(run) = command.handler {
                 stage.begin_command(command.keys(args));
                 replies.push(Detached::complete(run(db.clone(), args.clone())).unwrap_or_else(|error| error));
                 continue;

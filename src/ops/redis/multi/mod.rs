@@ -292,7 +292,8 @@ fn exec(connection: &mut impl Connection) -> Result<Step, Response> {
         )));
     }
 
-    let access = if scans { KeyAccess::All { writes: true } } else { KeyAccess::keys(keys.iter().map(|key| &key[..]), true) };
+    let is_barrier = scans || commands.iter().any(|(command, args)| command.may_publish(&db, args));
+    let access = if is_barrier { KeyAccess::All { writes: true } } else { KeyAccess::keys(keys.iter().map(|key| &key[..]), true) };
     let mut info_bytes = 0;
     let items = commands.into_iter().map(|(command, args)| start(connection, command, args, &mut info_bytes)).collect();
     Ok(Step::Block(Box::pin(run(db, items, is_one_group.then_some(keys), watches)), access, bytes))
@@ -321,8 +322,12 @@ fn start<C: Connection>(
     args: Args,
     info_bytes: &mut usize,
 ) -> Started<C::Backend> {
-    if let Handler::Read(run) | Handler::Write(run) | Handler::Script(run) | Handler::Scan(run) | Handler::Flush(run) =
-        command.handler
+    if let Handler::Read(run)
+    | Handler::Write(run)
+    | Handler::Script(run)
+    | Handler::Scan(run)
+    | Handler::Flush(run)
+    | Handler::Channel(run) = command.handler
     {
         return Started::Item(Item::Pending(command, run, args));
     }

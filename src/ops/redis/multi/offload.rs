@@ -4,17 +4,18 @@ use super::job::{Job, Program};
 use super::{Block, Stage};
 use crate::limits::{RESP_LIGHT_SCRIPT_RESULT_BYTES_MAX, RESP_RESPONSE_BYTES_MAX, RESP_SCRIPT_VALUE_BYTES_MAX};
 use crate::message::Manifest;
+use crate::message::channel::ChannelCall;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::database::Database;
 use crate::ops::redis::response::Response;
-use crate::ops::redis::script::{Abort, CountingClock, Lane, Objects};
+use crate::ops::redis::script::{Abort, CountingClock, Fetched, Lane, Objects};
 use crate::ops::{Backend, Runtime};
 use bytes::Bytes;
 use std::rc::Rc;
 
 /// Runs blocks of one lane on a new stage, and returns a reply for each.
 pub(super) async fn stage_all(db: &Database<impl RedisBackend>, stage: &Stage, blocks: &[Block]) -> Vec<Response> {
-    let mut objects = Objects::new();
+    let mut fetched = Fetched::default();
     loop {
         // If every block has failed, do not wait for a script thread: none may be free.
         let failures = blocks.iter().map(|block| block.progress.borrow().failure.clone().map(Response::from));
@@ -22,7 +23,7 @@ pub(super) async fn stage_all(db: &Database<impl RedisBackend>, stage: &Stage, b
             return errors;
         }
 
-        let job = job_of(db, stage, blocks, objects.clone());
+        let job = job_of(db, stage, blocks, fetched.clone());
         let result = match &db.script_host {
             Some(host) => host.run(job).await.map_err(Abort::from),
             None => Ok(job.run(&db.shared, Rc::new(CountingClock::default()))),
@@ -38,9 +39,19 @@ pub(super) async fn stage_all(db: &Database<impl RedisBackend>, stage: &Stage, b
         };
 
         if let Some(object) = outcome.missing_object {
-            match fetch(db, object, &mut objects).await {
+            match fetch(db, object, &mut fetched.objects).await {
                 Ok(()) => continue,
                 Err(error) => return vec![error; blocks.len()],
+            }
+        }
+
+        // Only once, since a script may name other channels in each run.
+        if fetched.receivers.is_empty() && !outcome.uncounted.is_empty() {
+            let channels = Vec::from_iter(outcome.uncounted);
+            let report = db.backend.call_channels(ChannelCall::CountReceivers(channels.clone())).await.unwrap_or_default();
+            if report.counts.iter().any(|count| *count > 0) {
+                fetched.receivers = channels.into_iter().zip(report.counts).collect();
+                continue;
             }
         }
 
@@ -54,7 +65,7 @@ pub(super) async fn stage_all(db: &Database<impl RedisBackend>, stage: &Stage, b
     }
 }
 
-fn job_of(db: &Database<impl RedisBackend>, stage: &Stage, blocks: &[Block], objects: Objects) -> Job {
+fn job_of(db: &Database<impl RedisBackend>, stage: &Stage, blocks: &[Block], fetched: Fetched) -> Job {
     let lane = blocks[0].lane;
     let result_bytes_max = match lane {
         Lane::Light => RESP_LIGHT_SCRIPT_RESULT_BYTES_MAX,
@@ -69,7 +80,7 @@ fn job_of(db: &Database<impl RedisBackend>, stage: &Stage, blocks: &[Block], obj
         seed: db.runtime().random_fraction(),
         progress: block.progress.borrow().clone(),
     });
-    Job { lane, origin: stage.hand_over(), programs: programs.collect(), objects, result_bytes_max, room_bytes: usize::MAX }
+    Job { lane, origin: stage.hand_over(), programs: programs.collect(), fetched, result_bytes_max, room_bytes: usize::MAX }
 }
 
 async fn fetch(db: &Database<impl RedisBackend>, object: Manifest, objects: &mut Objects) -> Result<(), Response> {

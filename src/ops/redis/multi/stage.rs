@@ -3,7 +3,8 @@
 use super::atomic::operation;
 use crate::coordinator::DryRun;
 use crate::coordinator::update::{Answer, Isolation, Step, UpdateMachine};
-use crate::limits::{RESP_STAGED_READ_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
+use crate::limits::{RESP_STAGED_MESSAGE_BYTES_MAX, RESP_STAGED_READ_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
+use crate::message::channel::Published;
 use crate::message::update::{KeyUpdate, UpdateReply};
 use crate::message::{
     Condition, Detail, Expiry, Failure, FailureKind, Found, KeyOperation, Mutation, PlainWrite, Quorum, Reply, Transaction,
@@ -29,6 +30,10 @@ pub(in crate::ops::redis) struct Stage {
     values: Arc<[(Bytes, Option<Found>)]>,
     copy: RefCell<DryRun>,
     writes: RefCell<Vec<(Bytes, Mutation)>>,
+    /// The messages of the current block.
+    messages: RefCell<Vec<Published>>,
+    /// The size of the messages of all blocks.
+    message_bytes: Cell<usize>,
     /// Why the block cannot be one transaction.
     refusal: OnceCell<String>,
     /// The cost of the current command's reads.
@@ -56,8 +61,11 @@ pub(super) struct Effects {
     refusal: Option<String>,
 }
 
-/// The number of writes at some point.
-pub(in crate::ops::redis) struct Savepoint(usize);
+/// The number of writes and messages at some point.
+pub(in crate::ops::redis) struct Savepoint {
+    writes: usize,
+    messages: usize,
+}
 
 impl Origin {
     pub(super) fn stage(&self) -> Stage {
@@ -75,6 +83,8 @@ impl Stage {
             values,
             copy,
             writes: RefCell::default(),
+            messages: RefCell::default(),
+            message_bytes: Cell::new(0),
             refusal: OnceCell::new(),
             read_bytes: Cell::new(0),
             turn_bytes: Cell::new(0),
@@ -107,17 +117,19 @@ impl Stage {
     }
 
     pub(in crate::ops::redis) fn savepoint(&self) -> Savepoint {
-        Savepoint(self.writes.borrow().len())
+        Savepoint { writes: self.writes.borrow().len(), messages: self.messages.borrow().len() }
     }
 
     /// Undoes the writes since a savepoint, by replaying the earlier writes on a new copy. Rollbacks are too rare for an undo log.
-    pub(in crate::ops::redis) fn roll_back(&self, Savepoint(count): Savepoint) {
+    pub(in crate::ops::redis) fn roll_back(&self, savepoint: Savepoint) {
+        self.messages.borrow_mut().truncate(savepoint.messages);
+
         let mut writes = self.writes.borrow_mut();
-        if writes.len() == count {
+        if writes.len() == savepoint.writes {
             return;
         }
 
-        writes.truncate(count);
+        writes.truncate(savepoint.writes);
         let repeated = copy_of(&self.values, self.wall_ms).and_then(|mut copy| {
             for (key, mutation) in writes.iter().cloned() {
                 copy.run(&Transaction::new([operation(&key, &Part::SUMMARY).then(mutation)]))?;
@@ -196,6 +208,21 @@ impl Stage {
         self.read_bytes.set(self.read_bytes.get() + self.cost(key));
         let reply = self.copy.borrow().read(key, &path).ok_or_else(unexpected_reply)?;
         Ok(Lookup::of(reply)?.into_found())
+    }
+
+    /// Records a message to send after the commit.
+    pub(in crate::ops::redis) fn publish(&self, message: Published) -> Result<(), Failure> {
+        self.message_bytes.update(|bytes| bytes + message.bytes());
+        if self.message_bytes.get() > RESP_STAGED_MESSAGE_BYTES_MAX {
+            return Err(self.refuse(format!("it publishes more than {RESP_STAGED_MESSAGE_BYTES_MAX} bytes")));
+        }
+
+        self.messages.borrow_mut().push(message);
+        Ok(())
+    }
+
+    pub(super) fn take_messages(&self) -> Vec<Published> {
+        self.messages.take()
     }
 
     /// Runs an update on the copy.

@@ -21,6 +21,7 @@ pub(in crate::ops::redis) struct Script {
     pub compiles_quickly: AtomicBool,
     /// False if its first line has the flag `no-writes`.
     pub may_write: bool,
+    pub names_publish: bool,
 }
 
 /// Evicts the least recently used script.
@@ -39,6 +40,12 @@ pub(super) fn sha1_hex(bytes: &[u8]) -> String {
     digits.into_iter().map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)])).collect()
 }
 
+pub(super) fn names_publish(source: &[u8]) -> bool {
+    const NAME: &[u8] = b"publish";
+    memchr::memchr2_iter(b'p', b'P', source)
+        .any(|at| source.get(at..at + NAME.len()).is_some_and(|word| word.eq_ignore_ascii_case(NAME)))
+}
+
 impl Script {
     pub fn new(original: &[u8]) -> Result<Script, Response> {
         if original.len() > RESP_SCRIPT_BYTES_MAX {
@@ -52,6 +59,7 @@ impl Script {
             header,
             compiles_quickly: AtomicBool::new(false),
             may_write,
+            names_publish: names_publish(original),
         })
     }
 

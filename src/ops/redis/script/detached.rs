@@ -2,6 +2,7 @@
 
 use super::random::Random;
 use crate::auth::Action;
+use crate::message::channel::{ChannelCall, ChannelReply, ChannelReport};
 use crate::message::lock::{LockId, LockNeed, LockRequest};
 use crate::message::update::{UpdateCall, UpdateReply};
 use crate::message::values::BriefReply;
@@ -13,7 +14,7 @@ use crate::ops::redis::response::CommandResult;
 use crate::ops::s3::UploadId;
 use crate::ops::{Backend, Runtime};
 use bytes::Bytes;
-use std::cell::OnceCell;
+use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -21,20 +22,37 @@ use std::time::Duration;
 /// The data of the objects that a block compares, as with `SET IFEQ`. The copy of its keys has only their manifests.
 pub(in crate::ops::redis) type Objects = BTreeMap<ObjectId, Bytes>;
 
+/// What an earlier run of the same blocks has needed from the peer.
+#[derive(Clone, Default)]
+pub(in crate::ops::redis) struct Fetched {
+    pub objects: Objects,
+    /// By channel.
+    pub receivers: BTreeMap<Bytes, u64>,
+}
+
 #[derive(Clone)]
 pub(in crate::ops::redis) struct Detached {
     authorizer: Authorizer,
     random: Random,
     wall_ms: u64,
-    objects: Objects,
-    /// The first object that was needed and is not in `objects`. The block must start over with it.
+    fetched: Fetched,
+    /// The channels whose receivers were needed and are not in `fetched`.
+    pub uncounted: RefCell<Vec<Bytes>>,
+    /// The first object that was needed and is not in `fetched`. The block must start over with it.
     pub missing_object: OnceCell<Manifest>,
 }
 
 impl Detached {
     /// `seed` is from 0 to 1.
-    pub fn new(authorizer: Authorizer, seed: f64, wall_ms: u64, objects: Objects) -> Detached {
-        Detached { authorizer, random: Random::from_fraction(seed), wall_ms, objects, missing_object: OnceCell::new() }
+    pub fn new(authorizer: Authorizer, seed: f64, wall_ms: u64, fetched: Fetched) -> Detached {
+        Detached {
+            authorizer,
+            random: Random::from_fraction(seed),
+            wall_ms,
+            fetched,
+            uncounted: RefCell::default(),
+            missing_object: OnceCell::new(),
+        }
     }
 
     /// Runs a command on this backend, in which nothing waits.
@@ -107,6 +125,14 @@ impl RedisBackend for Detached {
         vec![no_peer().into(); call.updates.len()]
     }
 
+    async fn call_channels(&self, call: ChannelCall) -> ChannelReply {
+        let ChannelCall::CountReceivers(channels) = call else { return Err(no_peer()) };
+        let receivers = &self.fetched.receivers;
+
+        self.uncounted.borrow_mut().extend(channels.iter().filter(|channel| !receivers.contains_key(*channel)).cloned());
+        Ok(ChannelReport::of_counts(channels.iter().map(|channel| receivers.get(channel).copied().unwrap_or(0)).collect()))
+    }
+
     fn hybrid_ms(&self) -> Option<u64> {
         Some(self.wall_ms)
     }
@@ -136,7 +162,7 @@ impl RedisBackend for Detached {
     }
 
     async fn download(&self, object: Manifest, mut visit: impl FnMut(&[u8]) -> bool) -> Result<(), Failure> {
-        let Some(data) = self.objects.get(&object.id) else {
+        let Some(data) = self.fetched.objects.get(&object.id) else {
             self.missing_object.get_or_init(|| object);
             return Err(no_peer());
         };

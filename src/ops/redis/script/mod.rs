@@ -23,7 +23,7 @@ mod vm;
 pub(crate) use super::multi::{Job, Outcome};
 pub(super) use abort::Abort;
 pub(super) use cache::{Cache, Script};
-pub(super) use detached::{Detached, Objects};
+pub(super) use detached::{Detached, Fetched, Objects};
 pub(super) use host::CountingClock;
 pub(crate) use host::{Clock, Host, HostError, HostFuture, Lane};
 pub(super) use meter::Meter;
@@ -42,7 +42,7 @@ use crate::auth::{Action, Rights};
 use crate::limits::TRANSACTION_OPERATIONS_MAX;
 use crate::ops::{Backend, Runtime};
 use bytes::Bytes;
-use cache::sha1_hex;
+use cache::{names_publish, sha1_hex};
 use random::Random;
 use run::Invocation;
 use std::cell::Cell;
@@ -65,6 +65,18 @@ pub(super) fn eval<B: RedisBackend>(db: Rc<Database<B>>, mut args: Args) -> Comm
         }
         multi::run_script(&db, args, script).await
     })
+}
+
+/// True if a script or one of its arguments names PUBLISH.
+pub(super) fn may_publish<B: RedisBackend>(db: &Database<B>, command: &Command<B>, args: &[Bytes]) -> bool {
+    if args[3..].iter().any(|arg| arg.eq_ignore_ascii_case(b"publish")) {
+        return true;
+    }
+    if !command.has(Flag::ScriptByDigest) {
+        return names_publish(&args[1]);
+    }
+    // An earlier command of its block may load it.
+    db.shared.global.scripts().get(&args[1]).is_none_or(|script| script.names_publish)
 }
 
 /// `SCRIPT LOAD`, `EXISTS`, `FLUSH` and `KILL`. They take effect at once, like the lookup of [`eval`].

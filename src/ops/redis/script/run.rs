@@ -8,6 +8,7 @@ use crate::ops::redis::command::{Args, Command, Handler, Local};
 use crate::ops::redis::database::Database;
 use crate::ops::redis::expiry::WRONG_CLOCK;
 use crate::ops::redis::multi::Stage;
+use crate::ops::redis::property::Flag;
 use crate::ops::redis::response::{CommandResult, Response};
 use crate::ops::redis::select::{parse_database, qualify_keys};
 use crate::ops::redis::{dispatch, unsupported};
@@ -53,6 +54,7 @@ impl Invocation {
         let run = match command.handler {
             Handler::Write(_) if self.is_read_only => return error("ERR Write commands are not allowed from read-only scripts."),
             Handler::Read(run) | Handler::Write(run) => run,
+            Handler::Channel(run) if command.has(Flag::Publishes) => run,
             Handler::Scan(_) | Handler::Flush(_) => return Err(Abort::Unsupported(unsupported::SCAN_IN_SCRIPT)),
             Handler::Local(Local::Time) => {
                 let time_ms = self.stage.script_time_ms.ok_or(Abort::Unsupported(WRONG_CLOCK))?;
@@ -67,7 +69,7 @@ impl Invocation {
                     parsed => Ok(parsed.map(|_| Response::OK)),
                 };
             }
-            Handler::Local(Local::Info | Local::Command) if !is_protected => {
+            Handler::Local(Local::Info | Local::Command) | Handler::Channel(_) if !is_protected => {
                 return Err(Abort::Unsupported(unsupported::INFO_IN_SCRIPT));
             }
             _ => return error("ERR This Redis command is not allowed from script"),

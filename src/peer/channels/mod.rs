@@ -1,0 +1,267 @@
+//! Publish and subscribe across members. Nothing of it is stored.
+//!
+//! Every member knows the `topics` of all others, from their `announcer`. A message thus goes from its publisher's peer straight to
+//! the members with subscribers, once, on a `stream` that keeps its order. Counts need no message at all.
+
+mod announcer;
+mod publish;
+mod stream;
+mod topics;
+
+use super::cluster::Cluster;
+use super::cluster::health::Criterion;
+use super::env::Cx;
+use super::{Effect, Now, Origin, PeerMessage, Response};
+use crate::broken::mutant;
+use crate::message::Lsn;
+use crate::message::channel::{ChannelCall, ChannelMessage, ChannelReport, PROTOCOL_CHANNELS, SubscriberId, Topic};
+use crate::message::heartbeat::Stage;
+use crate::ring::MemberId;
+use crate::vclock::Generation;
+use announcer::Announcer;
+use publish::{Publisher, deliver};
+use smallvec::smallvec;
+use std::collections::{BTreeMap, VecDeque};
+use stream::{Inbound, Outbound};
+use topics::Topics;
+
+/// The longest that a subscription waits for other members, and that a new process waits for its links.
+const WAIT_MS_MAX: u64 = 2_000;
+/// While anything waits for a member, its health is checked at this interval.
+const POLL_MS: u64 = 50;
+
+#[derive(Debug)]
+pub(super) struct Channels {
+    topics: Topics,
+    /// Counts the changes of the local subscriptions.
+    version: u64,
+    /// A member stays while its link is down, so that delivery resumes with the link.
+    members: BTreeMap<MemberId, Member>,
+    unconfirmed: VecDeque<Unconfirmed>,
+    publishers: VecDeque<Publisher>,
+    started_ms: u64,
+    /// `None` if there is nothing to do at the end of a batch.
+    wake_ms: Option<u64>,
+    stats: ChannelStats,
+}
+
+/// One process of another member.
+#[derive(Debug)]
+struct Member {
+    generation: Generation,
+    announcer: Announcer,
+    /// The number of its latest announcement.
+    announced: u64,
+    outbound: Outbound,
+    inbound: Inbound,
+}
+
+/// A call that has changed subscriptions. Its client may next publish through any member, so it waits until they know.
+#[derive(Debug)]
+struct Unconfirmed {
+    origin: Origin,
+    version: u64,
+    deadline_ms: u64,
+}
+
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct ChannelStats {
+    /// Messages of this peer's clients.
+    pub published: u64,
+    /// Copies of those that were not sent, because their member was unreachable.
+    pub skipped: u64,
+    pub memory_bytes: usize,
+}
+
+impl Channels {
+    pub fn new(now: Now) -> Channels {
+        Channels {
+            topics: Topics::default(),
+            version: 0,
+            members: BTreeMap::new(),
+            unconfirmed: VecDeque::new(),
+            publishers: VecDeque::new(),
+            started_ms: now.monotonic_ms,
+            wake_ms: None,
+            stats: ChannelStats::default(),
+        }
+    }
+
+    pub fn next_wake(&self) -> Option<u64> {
+        self.wake_ms
+    }
+
+    pub fn stats(&self) -> ChannelStats {
+        ChannelStats { memory_bytes: self.topics.memory_bytes(), ..self.stats }
+    }
+
+    pub fn on_call(&mut self, cx: &mut Cx<'_>, origin: Origin, call: ChannelCall) {
+        let cluster = cx.cluster;
+        self.wake_ms = Some(cx.now.monotonic_ms);
+
+        match call {
+            ChannelCall::Subscribe(subscriber, topics) => {
+                self.change(subscriber, &topics, Topics::subscribe);
+                self.confirm_later(cx.now, origin);
+            }
+            ChannelCall::Unsubscribe(subscriber, topics) => {
+                self.change(subscriber, &topics, Topics::unsubscribe);
+                self.confirm_later(cx.now, origin);
+            }
+            ChannelCall::Publish(messages) => self.publishers.push_back(Publisher { origin, messages, counts: Vec::new() }),
+            ChannelCall::CountReceivers(channels) => {
+                let count = |channel| self.topics.matching(channel).map(|(_, audience)| audience.count(cluster)).sum();
+                respond(cx, origin, ChannelReport::of_counts(channels.iter().map(count).collect()));
+            }
+            ChannelCall::CountSubscribers(channels) => {
+                let count = |channel| self.topics.get(&Topic::Channel(channel)).map_or(0, |audience| audience.count(cluster));
+                respond(cx, origin, ChannelReport::of_counts(channels.into_iter().map(count).collect()));
+            }
+            ChannelCall::ListTopics => {
+                let topics = self.topics.select(|audience| audience.count(cluster) > 0);
+                respond(cx, origin, ChannelReport { topics, ..ChannelReport::default() });
+            }
+        }
+    }
+
+    pub fn on_subscriber_gone(&mut self, now: Now, subscriber: SubscriberId) {
+        self.wake_ms = Some(now.monotonic_ms);
+        self.change(subscriber, &self.topics.of_subscriber(subscriber), Topics::unsubscribe);
+    }
+
+    fn change(&mut self, subscriber: SubscriberId, topics: &[Topic], edit: fn(&mut Topics, SubscriberId, &Topic)) {
+        self.version += u64::from(!topics.is_empty());
+        for topic in topics {
+            edit(&mut self.topics, subscriber, topic);
+        }
+        for member in self.members.values_mut() {
+            member.announcer.on_change(topics, &self.topics);
+        }
+    }
+
+    fn confirm_later(&mut self, now: Now, origin: Origin) {
+        self.unconfirmed.push_back(Unconfirmed { origin, version: self.version, deadline_ms: now.monotonic_ms + WAIT_MS_MAX });
+    }
+
+    /// Their clients have been disconnected.
+    pub fn cancel_waiting(&mut self) {
+        self.publishers.clear();
+        self.unconfirmed.clear();
+    }
+
+    pub fn on_link_up(&mut self, now: Now, cluster: &Cluster, id: MemberId, generation: Generation) {
+        self.wake_ms = Some(now.monotonic_ms);
+        if let Some(member) = self.members.get_mut(&id).filter(|member| member.generation == generation) {
+            member.announcer.on_link_up();
+            member.outbound.on_link_up();
+            return;
+        }
+
+        self.forget(id);
+        if cluster.protocol_of(id) >= Some(PROTOCOL_CHANNELS) {
+            let mut announcer = Announcer::default();
+            let mut has_had_subscribers = self.version > 0;
+            mutant!(RestartedPeerUninformed, has_had_subscribers = false);
+            if has_had_subscribers {
+                announcer.reset(&self.topics);
+            }
+            let member = Member { generation, announcer, announced: 0, outbound: Outbound::default(), inbound: Inbound::default() };
+            self.members.insert(id, member);
+        }
+    }
+
+    fn forget(&mut self, member: MemberId) {
+        self.members.remove(&member);
+        self.topics.clear_remote(member);
+    }
+
+    pub fn on_message(&mut self, cx: &mut Cx<'_>, from: MemberId, message: ChannelMessage) {
+        let Some(member) = self.members.get_mut(&from) else { return };
+        match message {
+            ChannelMessage::Announce { number, is_reset, counts } => {
+                send(cx, from, Some(ChannelMessage::Announced(number)));
+                if number <= member.announced {
+                    return;
+                }
+
+                member.announced = number;
+                if is_reset {
+                    self.topics.clear_remote(from);
+                }
+                for (topic, count) in counts {
+                    self.topics.set_remote(from, &topic, count);
+                }
+            }
+            ChannelMessage::Announced(number) => member.announcer.on_acknowledged(number),
+            ChannelMessage::Publish { position, messages } => {
+                if !member.inbound.accept(position) {
+                    return;
+                }
+
+                send(cx, from, member.inbound.take_acknowledgement());
+                for message in &messages {
+                    for (topic, audience) in self.topics.matching(&message.channel) {
+                        deliver(cx.outbox, topic, audience, message);
+                    }
+                }
+            }
+            ChannelMessage::Received(position) => member.outbound.on_acknowledged(position),
+        }
+    }
+
+    /// Ends the calls that need wait no longer, and sends the batch's announcements and messages.
+    pub fn finish_batch(&mut self, cx: &mut Cx<'_>) {
+        let now_ms = cx.now.monotonic_ms;
+        let cluster = cx.cluster;
+
+        // Each member announces its subscriptions before it acknowledges this stage.
+        let mut is_starting = cluster.stages.own() == Stage::Starting && now_ms < self.started_ms + WAIT_MS_MAX;
+        mutant!(PublishedBeforeLinked, is_starting = false);
+        if !is_starting {
+            self.run_publishers(cx);
+            self.confirm(cx);
+        }
+
+        let mut is_waiting = !self.publishers.is_empty() || !self.unconfirmed.is_empty();
+        for (id, member) in self.members.iter_mut().filter(|(id, _)| cluster.links().contains_key(id)) {
+            send(cx, *id, member.outbound.take_frame());
+            send(cx, *id, member.announcer.take_next(&self.topics, self.version, now_ms));
+            // Repeats would pile up in the link to a frozen member.
+            if !member.announcer.is_idle() && cx.health().meets(*id, Criterion::Responsive) {
+                send(cx, *id, member.announcer.take_repeat(now_ms));
+            }
+            is_waiting |= !member.announcer.is_idle();
+        }
+        self.wake_ms = is_waiting.then_some(now_ms + POLL_MS);
+
+        let has_left = |id: &MemberId| !cluster.links().contains_key(id) && cluster.topology().is_some() && !cluster.is_member(*id);
+        if let Some(id) = self.members.keys().copied().find(has_left) {
+            self.forget(id);
+        }
+    }
+
+    fn confirm(&mut self, cx: &mut Cx<'_>) {
+        if self.unconfirmed.is_empty() {
+            return;
+        }
+
+        let responsive = self.members.iter().filter(|(id, _)| cx.health().meets(**id, Criterion::Responsive));
+        let mut known_version = responsive.map(|(_, member)| member.announcer.known_version).min().unwrap_or(u64::MAX);
+        mutant!(SubscriptionUnconfirmed, known_version = u64::MAX);
+
+        let now_ms = cx.now.monotonic_ms;
+        while let Some(call) = self.unconfirmed.pop_front_if(|call| call.version <= known_version || call.deadline_ms <= now_ms) {
+            respond(cx, call.origin, ChannelReport::default());
+        }
+    }
+}
+
+fn send(cx: &mut Cx<'_>, to: MemberId, message: Option<ChannelMessage>) {
+    if let Some(message) = message {
+        cx.outbox.push(Effect::Send { to: smallvec![to], message: PeerMessage::Channels(message), after: Lsn(0) });
+    }
+}
+
+fn respond(cx: &mut Cx<'_>, to: Origin, report: ChannelReport) {
+    cx.outbox.push(Effect::Respond { to, response: Response::Channels(Ok(report)), after: Lsn(0) });
+}

@@ -1,0 +1,103 @@
+//! The subscriptions of the whole cluster: local ones by subscriber, and the others as a count for each member.
+
+use crate::message::channel::{SubscriberId, Topic};
+use crate::message::glob::Pattern;
+use crate::peer::cluster::Cluster;
+use crate::ring::MemberId;
+use bytes::Bytes;
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Default, Debug)]
+pub(super) struct Topics {
+    /// None is empty.
+    audiences: BTreeMap<Topic, Audience>,
+    by_subscriber: BTreeSet<(SubscriberId, Topic)>,
+    memory_bytes: usize,
+}
+
+/// The subscribers of one topic.
+#[derive(Default, Debug)]
+pub(super) struct Audience {
+    pub local: BTreeSet<SubscriberId>,
+    pub remote: BTreeMap<MemberId, u32>,
+    pattern: Option<Box<Pattern>>,
+}
+
+impl Audience {
+    /// The subscribers here and at linked members.
+    pub fn count(&self, cluster: &Cluster) -> u64 {
+        let linked = self.remote.iter().filter(|(member, _)| cluster.links().contains_key(member));
+        self.local.len() as u64 + linked.map(|(_, count)| u64::from(*count)).sum::<u64>()
+    }
+}
+
+impl Topics {
+    pub fn len(&self) -> usize {
+        self.audiences.len()
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        self.memory_bytes
+    }
+
+    pub fn get(&self, topic: &Topic) -> Option<&Audience> {
+        self.audiences.get(topic)
+    }
+
+    /// The topics whose audience meets a condition.
+    pub fn select<T: FromIterator<Topic>>(&self, condition: impl Fn(&Audience) -> bool) -> T {
+        self.audiences.iter().filter(|(_, audience)| condition(audience)).map(|(topic, _)| topic.clone()).collect()
+    }
+
+    /// The channel itself if it has subscribers, and then the patterns that match it.
+    pub fn matching<'a>(&'a self, channel: &Bytes) -> impl Iterator<Item = (&'a Topic, &'a Audience)> {
+        let is_match = |pattern: &Pattern| channel.starts_with(pattern.literal_prefix()) && pattern.matches(channel);
+        let patterns = self.audiences.range(Topic::Pattern(Bytes::new())..);
+
+        let exact = self.audiences.get_key_value(&Topic::Channel(channel.clone()));
+        exact.into_iter().chain(patterns.filter(move |(_, audience)| audience.pattern.as_deref().is_some_and(is_match)))
+    }
+
+    pub fn of_subscriber(&self, subscriber: SubscriberId) -> Vec<Topic> {
+        let rows = self.by_subscriber.range((subscriber, Topic::Channel(Bytes::new()))..);
+        rows.take_while(|(other, _)| *other == subscriber).map(|(_, topic)| topic.clone()).collect()
+    }
+
+    pub fn subscribe(&mut self, subscriber: SubscriberId, topic: &Topic) {
+        self.by_subscriber.insert((subscriber, topic.clone()));
+        self.change(topic, |audience| audience.local.insert(subscriber));
+    }
+
+    pub fn unsubscribe(&mut self, subscriber: SubscriberId, topic: &Topic) {
+        if self.by_subscriber.remove(&(subscriber, topic.clone())) {
+            self.change(topic, |audience| audience.local.remove(&subscriber));
+        }
+    }
+
+    pub fn set_remote(&mut self, member: MemberId, topic: &Topic, count: u32) {
+        self.change(
+            topic,
+            |audience| if count == 0 { audience.remote.remove(&member) } else { audience.remote.insert(member, count) },
+        );
+    }
+
+    pub fn clear_remote(&mut self, member: MemberId) {
+        for topic in self.select::<Vec<Topic>>(|audience| audience.remote.contains_key(&member)) {
+            self.set_remote(member, &topic, 0);
+        }
+    }
+
+    fn change<T>(&mut self, topic: &Topic, edit: impl FnOnce(&mut Audience) -> T) {
+        let audience = self.audiences.entry(topic.clone()).or_insert_with(|| {
+            self.memory_bytes += topic.memory_bytes();
+            let pattern = if let Topic::Pattern(text) = topic { Pattern::new(text).ok().map(Box::new) } else { None };
+            Audience { pattern, ..Audience::default() }
+        });
+        edit(audience);
+
+        if audience.local.is_empty() && audience.remote.is_empty() {
+            self.audiences.remove(topic);
+            self.memory_bytes -= topic.memory_bytes();
+        }
+    }
+}
