@@ -77,6 +77,12 @@ impl Peer {
         self.env.cluster.clock_skew_warning(self.env.now)
     }
 
+    /// The wall clock at the last step, in Unix milliseconds, if the other members' clocks confirm it. It may change in any release.
+    #[doc(hidden)]
+    pub fn trusted_wall_ms(&self) -> Option<u64> {
+        self.env.cluster.is_clock_trusted(self.env.now).then_some(self.env.now.wall_ms)
+    }
+
     /// Whether messages from this generation of a member are accepted.
     pub(super) fn accepts_from(&self, from: MemberId, generation: Generation) -> bool {
         self.env.cluster.is_current(from, generation) && !is_fenced(&self.env.cluster, &self.replica, from, generation)
