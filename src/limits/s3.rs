@@ -12,6 +12,12 @@ pub const PAGE_ENTRIES_MAX: usize = 1_000;
 pub const METADATA_BYTES_MAX: usize = 2 << 10;
 /// Total size of all headers that are stored with an object, in bytes.
 pub const STORED_HEADERS_BYTES_MAX: usize = 8 << 10;
+/// Tags of an object.
+pub(crate) const TAGS_MAX: usize = 10;
+/// Length of a tag's key, in UTF-16 code units.
+pub(crate) const TAG_KEY_UNITS_MAX: usize = 128;
+/// Length of a tag's value, in UTF-16 code units.
+pub(crate) const TAG_VALUE_UNITS_MAX: usize = 256;
 /// Size of a bucket's CORS rules or policy, in bytes.
 pub const CONFIGURATION_BYTES_MAX: usize = 64 << 10;
 /// CORS rules of a bucket.

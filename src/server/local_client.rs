@@ -31,7 +31,7 @@ use tokio::net::TcpListener;
 #[derive(Clone, Debug)]
 pub struct LocalClient {
     name: &'static str,
-    port: Arc<Port>,
+    pub(super) port: Arc<Port>,
     lane: LaneId,
     /// For calls that wait for a lock. In the same lane, they could keep out the requests of its holder.
     lock_lane: LaneId,

@@ -1,5 +1,6 @@
 //! Runs operations on the local peer.
 
+use super::port::Query;
 use super::{LocalClient, PeerBackend};
 use crate::auth::Action;
 use crate::message::{Failure, List, Reply, Request, Transaction, TransactionReply};
@@ -46,5 +47,9 @@ impl S3Backend for LocalClient {
 
     fn object_layer(&self) -> PeerBackend {
         self.objects().backend().clone()
+    }
+
+    async fn cluster_protocol(&self) -> Option<u16> {
+        self.port.query(Query::ClusterProtocol).await?
     }
 }

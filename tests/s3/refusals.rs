@@ -102,7 +102,7 @@ async fn nothing_that_would_change_the_result_is_ignored() {
         for (name, value) in [
             ("x-amz-server-side-encryption", "AES256"),
             ("x-amz-object-lock-mode", "COMPLIANCE"),
-            ("x-amz-tagging", "a=b"),
+            ("x-amz-website-redirect-location", "/other"),
             ("x-amz-acl", "public-read"),
             ("x-amz-write-offset-bytes", "3"),
             ("x-amz-expected-bucket-owner", "1"),

@@ -127,6 +127,8 @@ const S3: &[(Need, &str, &str)] = &[
     (Need::Write, "PUT ", "PUT /aaa/k\nx"),
     (Need::Write, "PUT ", "PUT /aaa/k if-match:*\nx"),
     (Need::Write, "PUT ", "PUT /aaa/large expect:100-continue content-length:9000000\n"),
+    (Need::Write, "PUT tagging", "PUT /aaa/k?tagging=\n<Tagging><TagSet><Tag><Key>a</Key></Tag></TagSet></Tagging>"),
+    (Need::Write, "DELETE tagging", "DELETE /aaa/k?tagging=\n"),
     (Need::Write, "POST uploads", "POST /aaa/k?uploads=\n"),
     (Need::Write, "PUT uploadId", "PUT /aaa/k?uploadId=UPLOAD&partNumber=1\nx"),
     (Need::Write, "PUT uploadId", "PUT /aaa/k?uploadId=UPLOAD&partNumber=1 x-amz-copy-source:both/k\n"),

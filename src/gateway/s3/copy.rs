@@ -6,6 +6,7 @@ use super::multipart::take_part_number;
 use super::request::{check_version, invalid, parse_path};
 use super::response::{Answer, iso_time, slow_document};
 use super::routes::Call;
+use super::tags::take_tags;
 use super::xml::Xml;
 use crate::ops::s3::{Algorithm, Checksum, Code, Content, CopyOptions, CopySource, EntityTag, Error, Object, UploadId};
 use crate::server::{LocalClient, Source};
@@ -28,6 +29,11 @@ pub(super) async fn object(call: &mut Call<'_>) -> Answer {
         Some("REPLACE") => Some(given),
         Some(other) => return Err(invalid("x-amz-metadata-directive", other)),
     };
+    let tags = match call.request.take_header("x-amz-tagging-directive").map(|text| text.to_ascii_uppercase()).as_deref() {
+        None | Some("COPY" | "ACCESS") => None,
+        Some("REPLACE") => Some(take_tags(&mut call.request)?),
+        Some(other) => return Err(invalid("x-amz-tagging-directive", other)),
+    };
     call.request.finish()?;
 
     let reservation = call.app.budget.reserve_source();
@@ -37,7 +43,7 @@ pub(super) async fn object(call: &mut Call<'_>) -> Answer {
             reservation.fit_to(&object);
             data(bucket.backend(), 0..object.length(), object, algorithm)
         };
-        let attributes = bucket.copy(&name, &source, &CopyOptions { headers, algorithm, expected }, whole).await?;
+        let attributes = bucket.copy(&name, &source, &CopyOptions { headers, tags, algorithm, expected }, whole).await?;
         Ok(result("CopyObjectResult", attributes.etag, attributes.modified_ms, attributes.checksum))
     })
     .await

@@ -3,13 +3,19 @@
 use super::request::{Request, invalid, unsupported};
 use super::response::set_header;
 use super::signature::unix_ms;
+use super::tags::take_tags;
 use super::xml::Xml;
-use crate::ops::s3::{Algorithm, Checksum, ChecksumKind, Code, Configuration, Error, Expected, Headers, Preconditions};
+use crate::ops::s3::{Algorithm, Checksum, ChecksumKind, Code, Configuration, Error, Expected, Headers, Metadata, Preconditions};
 use axum::http::HeaderValue;
 use axum::response::Response;
 use std::collections::BTreeMap;
 
 const KINDS: [(&str, ChecksumKind); 2] = [("FULL_OBJECT", ChecksumKind::FullObject), ("COMPOSITE", ChecksumKind::Composite)];
+
+/// Takes the stored headers and the tags of a new object.
+pub(super) fn take_metadata(request: &mut Request, bucket: &Configuration) -> Result<Metadata, Error> {
+    Ok(Metadata { headers: take_stored(request, bucket)?, tags: take_tags(request)? })
+}
 
 /// Takes the headers that are stored with a new object, and a canned ACL that agrees with the bucket.
 pub(super) fn take_stored(request: &mut Request, bucket: &Configuration) -> Result<Headers, Error> {

@@ -22,6 +22,7 @@ mod response;
 mod routes;
 mod signature;
 mod signature_v2;
+mod tags;
 mod xml;
 
 /// Everything that reads a client's input, for the fuzzer.
@@ -32,6 +33,7 @@ pub(crate) mod parsers {
     pub use super::delete::parse_deletion;
     pub use super::multipart::parse_parts;
     pub use super::signature::check_request_head;
+    pub use super::tags::{parse_tag_header, parse_tagging, tag_header};
     pub use super::xml::{Element, Xml};
 }
 

@@ -1,7 +1,7 @@
 //! The requests of a multipart upload.
 
 use super::headers::{
-    checksum_field, kind_name, set_checksum, take_algorithm, take_checksum, take_checksum_kind, take_expected, take_stored,
+    checksum_field, kind_name, set_checksum, take_algorithm, take_checksum, take_checksum_kind, take_expected, take_metadata,
 };
 use super::list::take_limit;
 use super::request::{Request, invalid};
@@ -13,7 +13,7 @@ use crate::ops::s3::{Algorithm, Checksum, Code, Completion, EntityTag, Error, Pa
 
 pub(super) async fn create(call: &mut Call<'_>) -> Answer {
     let (bucket, request) = (call.bucket().await?, &mut call.request);
-    let headers = take_stored(request, bucket.configuration())?;
+    let metadata = take_metadata(request, bucket.configuration())?;
     let no_such_kind = || Code::InvalidRequest.because("x-amz-checksum-type needs an x-amz-checksum-algorithm that supports it");
     let checksum = match (take_algorithm(request)?, take_checksum_kind(request)?) {
         (None, None) => None,
@@ -22,7 +22,7 @@ pub(super) async fn create(call: &mut Call<'_>) -> Answer {
         }
     };
     request.finish()?;
-    let id = bucket.create_upload(&request.name, headers, checksum).await?;
+    let id = bucket.create_upload(&request.name, metadata, checksum).await?;
     let mut xml = identified("InitiateMultipartUploadResult", request);
     xml.field("UploadId", id);
     let mut response = document(xml);

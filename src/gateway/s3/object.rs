@@ -1,11 +1,11 @@
 //! Gets and puts objects.
 
 use super::budget::Budget;
-use super::headers::{set_checksum, take_checksum_kind, take_expected, take_preconditions, take_stored};
+use super::headers::{set_checksum, take_checksum_kind, take_expected, take_metadata, take_preconditions};
 use super::request::invalid;
-use super::response::{Answer, document, empty, http_time, invalid_range, set_header};
+use super::response::{Answer, empty, http_time, invalid_range, set_header};
 use super::routes::Call;
-use super::xml::Xml;
+use super::tags::tag_header;
 use crate::gateway::http::conditional::{RangeSelection, parse_range};
 use crate::gateway::http::connection::Streamed;
 use crate::gateway::http::download::start_body;
@@ -22,6 +22,8 @@ struct Get {
     if_range: Option<String>,
     part: Option<u16>,
     wants_checksum: bool,
+    /// An extension of MinIO, with which its client preserves tags.
+    wants_tags: bool,
     /// The headers that `response-` parameters replace.
     overrides: Vec<(&'static str, HeaderValue)>,
 }
@@ -29,11 +31,11 @@ struct Get {
 pub(super) async fn put(call: &mut Call<'_>) -> Answer {
     let bucket = call.bucket().await?;
     let (name, expected) = (call.request.name.clone(), take_expected(&mut call.request)?);
-    let headers = take_stored(&mut call.request, bucket.configuration())?;
+    let metadata = take_metadata(&mut call.request, bucket.configuration())?;
     if take_checksum_kind(&mut call.request)? == Some(ChecksumKind::Composite) {
         return Err(Code::InvalidRequest.because("only a multipart upload has a composite checksum"));
     }
-    let attributes = bucket.put(&name, headers, &expected, call.data()?).await?;
+    let attributes = bucket.put(&name, metadata, &expected, call.data()?).await?;
     let mut response = empty();
     set_header(&mut response, "etag", attributes.etag.to_string());
     set_checksum(&mut response, attributes.checksum.as_ref());
@@ -56,16 +58,6 @@ pub(super) async fn get(call: &mut Call<'_>) -> Answer {
     }
 }
 
-/// No object has tags. The AWS CLI asks for them before it copies one.
-pub(super) async fn get_tags(call: &mut Call<'_>) -> Answer {
-    call.request.take_version()?;
-    call.request.finish()?;
-    call.bucket().await?.get_undated(&call.request.name).await?;
-    let mut xml = Xml::new("Tagging");
-    xml.field("TagSet", "");
-    Ok(document(xml))
-}
-
 impl Get {
     fn take(call: &mut Call<'_>) -> Result<Get, Error> {
         let (request, mut overrides) = (&mut call.request, Vec::new());
@@ -85,6 +77,8 @@ impl Get {
             if_range: request.take_header("if-range"),
             part: request.take_number("partNumber")?,
             wants_checksum: request.take_header("x-amz-checksum-mode").is_some_and(|mode| mode.eq_ignore_ascii_case("ENABLED")),
+            wants_tags: request.take_header("x-amz-tagging-directive").is_some_and(|directive| directive == "ACCESS")
+                && !call.is_anonymous,
             overrides,
         };
         if get.range.is_some() && get.part.is_some() {
@@ -149,7 +143,8 @@ impl Get {
             .unwrap_or(RangeSelection::Whole))
     }
 
-    fn describe(&self, response: &mut Response, Attributes { etag, modified_ms, headers, .. }: &Attributes) {
+    fn describe(&self, response: &mut Response, attributes: &Attributes) {
+        let Attributes { etag, modified_ms, headers, .. } = attributes;
         set_header(response, "etag", etag.to_string());
         set_header(response, "last-modified", http_time(*modified_ms));
         set_header(response, "accept-ranges", "bytes");
@@ -158,6 +153,14 @@ impl Get {
         self.overrides.iter().for_each(|(name, value)| set_header(response, name, value));
         if self.part.is_some() && etag.parts > 0 {
             set_header(response, "x-amz-mp-parts-count", etag.parts.to_string());
+        }
+
+        let tags = attributes.tags();
+        if !tags.is_empty() {
+            set_header(response, "x-amz-tagging-count", tags.len().to_string());
+            if self.wants_tags {
+                set_header(response, "x-amz-tagging", tag_header(tags));
+            }
         }
     }
 }

@@ -36,7 +36,6 @@ const DEFAULTS: &[(&str, &str)] = &[
     ("x-amz-object-ownership", "BucketOwnerEnforced"),
     ("x-amz-storage-class", "STANDARD"),
     ("x-amz-tagging", ""),
-    // With this, MinIO's client asks a GET for the object's tags, of which there are none.
     ("x-amz-tagging-directive", "ACCESS"),
     ("x-amz-tagging-directive", "COPY"),
     ("x-amz-tagging-directive", "REPLACE"),
@@ -61,16 +60,7 @@ impl Request {
     /// Takes the bucket from the path.
     pub fn parse(Parts { method, uri, headers, .. }: Parts, is_tls: bool) -> Result<Request, Error> {
         let (bucket, name) = parse_path(uri.path());
-        let decode = |text: &str| match percent_decode_str(&text.replace('+', " ")).decode_utf8() {
-            Ok(decoded) => Ok(decoded.into_owned()),
-            Err(_) => Err(Code::InvalidURI.because("a query parameter is not UTF-8")),
-        };
-        let pairs = uri.query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
-        if pairs.clone().count() > PARAMETERS_MAX {
-            return Err(Code::InvalidURI.because(format!("a query may have at most {PARAMETERS_MAX} parameters")));
-        }
-        let pairs = pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")));
-        let parameters = pairs.map(|(name, value)| Ok((decode(name)?, decode(value)?))).collect::<Result<_, Error>>()?;
+        let parameters = parse_query(uri.query().unwrap_or_default())?;
         if !uri.path().starts_with('/') {
             return Err(Code::InvalidURI.because("a path must start with a slash"));
         }
@@ -184,6 +174,21 @@ impl Request {
         }
         Ok(())
     }
+}
+
+/// Decodes `NAME=VALUE&...`.
+pub(super) fn parse_query(query: &str) -> Result<Vec<(String, String)>, Error> {
+    let pairs = query.split('&').filter(|pair| !pair.is_empty());
+    if pairs.clone().count() > PARAMETERS_MAX {
+        return Err(Code::InvalidURI.because(format!("a query may have at most {PARAMETERS_MAX} parameters")));
+    }
+
+    let decode = |text: &str| match percent_decode_str(&text.replace('+', " ")).decode_utf8() {
+        Ok(decoded) => Ok(decoded.into_owned()),
+        Err(_) => Err(Code::InvalidURI.because("a query parameter is not UTF-8")),
+    };
+    let pairs = pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")));
+    pairs.map(|(name, value)| Ok((decode(name)?, decode(value)?))).collect()
 }
 
 /// Decodes `/BUCKET/NAME`.

@@ -122,6 +122,7 @@ fn status_of(code: Code) -> StatusCode {
         | InvalidPartOrder
         | InvalidRequest
         | InvalidStorageClass
+        | InvalidTag
         | InvalidToken
         | InvalidURI
         | KeyTooLongError

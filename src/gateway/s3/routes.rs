@@ -7,7 +7,7 @@ use super::host::{Domain, subdomain};
 use super::request::{Request, unsupported};
 use super::response::{self, Answer, set_header};
 use super::signature::{SignatureChain, authenticate};
-use super::{access, bucket, copy, cors, delete, list, multipart, object};
+use super::{access, bucket, copy, cors, delete, list, multipart, object, tags};
 use crate::auth::Action;
 use crate::limits::{LINGER_BYTES_MAX, LINGER_MS};
 use crate::membership::RingReport;
@@ -190,7 +190,9 @@ impl Call<'_> {
             ("PUT", "") => Box::pin(object::put(self)).await,
             ("DELETE", "") => Box::pin(delete::one(self)).await,
             ("GET", "acl") => Box::pin(access::get_acl(self)).await,
-            ("GET", "tagging") => Box::pin(object::get_tags(self)).await,
+            ("GET", "tagging") => Box::pin(tags::get(self)).await,
+            ("PUT", "tagging") => Box::pin(tags::put(self)).await,
+            ("DELETE", "tagging") => Box::pin(tags::delete(self)).await,
             ("POST", "uploads") => Box::pin(multipart::create(self)).await,
             ("PUT", "uploadId") if is_copy => Box::pin(copy::part(self, &value)).await,
             ("PUT", "uploadId") => Box::pin(multipart::upload_part(self, &value)).await,

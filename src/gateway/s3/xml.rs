@@ -88,11 +88,23 @@ impl Element {
 
     /// Removes the child with this name, if there is one, and returns its text.
     pub(super) fn take(&mut self, name: &str) -> Result<Option<String>, Error> {
+        self.take_child(name)?.map(Element::into_text).transpose()
+    }
+
+    /// Removes the child with this name, if there is one. It may hold only elements.
+    pub(super) fn take_group(&mut self, name: &str) -> Result<Option<Element>, Error> {
+        match self.take_child(name)? {
+            Some(child) if !child.text.trim().is_empty() => Err(malformed(format!("{name} may hold only elements"))),
+            child => Ok(child),
+        }
+    }
+
+    fn take_child(&mut self, name: &str) -> Result<Option<Element>, Error> {
         let mut children = self.take_all(name);
         if children.len() > 1 {
             return Err(malformed(format!("{} has more than one {name}", self.name)));
         }
-        children.pop().map(Element::into_text).transpose()
+        Ok(children.pop())
     }
 
     pub(super) fn require(&mut self, name: &str) -> Result<String, Error> {

@@ -1,6 +1,7 @@
 //! The metadata that S3 stores with an object. `docs/reference/storage-format.md` has the encoding.
 
-use super::{Checksum, Code, Digests, Error};
+use super::tags::Tagging;
+use super::{Checksum, Code, Digests, Error, Tags};
 use crate::limits::s3::{METADATA_BYTES_MAX, STORED_HEADERS_BYTES_MAX};
 use crate::message::{Body, Typed, check_unreserved};
 use crate::msgpack;
@@ -22,6 +23,16 @@ pub struct Attributes {
     pub modified_ms: u64,
     pub headers: Headers,
     pub checksum: Option<Checksum>,
+    /// Left out while unused, so that peers of protocol 5 can decode the rest.
+    #[serde(default, skip_serializing_if = "Tagging::is_unused")]
+    pub(super) tagging: Tagging,
+}
+
+/// The attributes that a client chooses.
+#[derive(Clone, Default, Debug)]
+pub struct Metadata {
+    pub headers: Headers,
+    pub tags: Tags,
 }
 
 /// The ETag of an object or part.
@@ -38,8 +49,19 @@ pub struct EntityTag {
 pub struct Headers(BTreeMap<String, Bytes>);
 
 impl Attributes {
-    pub(super) fn new(write_id: u128, modified_ms: u64, headers: Headers, digests: Digests) -> Attributes {
-        Attributes { write_id, etag: EntityTag::of_md5(digests.md5), modified_ms, headers, checksum: digests.checksum }
+    pub(super) fn new(write_id: u128, modified_ms: u64, metadata: Metadata, digests: Digests) -> Attributes {
+        Attributes {
+            write_id,
+            etag: EntityTag::of_md5(digests.md5),
+            modified_ms,
+            headers: metadata.headers,
+            checksum: digests.checksum,
+            tagging: Tagging::of(metadata.tags),
+        }
+    }
+
+    pub fn tags(&self) -> &Tags {
+        &self.tagging.tags
     }
 
     /// `None` if the attributes are malformed or exceed the limits, so that those of a copy always fit a value.
@@ -137,7 +159,17 @@ mod tests {
     fn attributes(headers: impl IntoIterator<Item = (String, usize)>, digest_bytes: usize) -> Attributes {
         let headers = Headers(headers.into_iter().map(|(name, bytes)| (name, vec![b'x'; bytes].into())).collect());
         let checksum = Some(Checksum { algorithm: Algorithm::Crc32, digest: vec![0; digest_bytes].into(), parts: 0 });
-        Attributes::new(0, 0, headers, Digests { md5: 0, checksum })
+        Attributes::new(0, 0, Metadata { headers, ..Metadata::default() }, Digests { md5: 0, checksum })
+    }
+
+    #[test]
+    fn only_tags_change_the_encoding_of_protocol_5() {
+        type Released = (u128, EntityTag, u64, Headers, Option<Checksum>);
+        let mut attributes = attributes([], 4);
+        assert!(msgpack::decode::<Released>(&attributes.encode()).is_ok());
+
+        attributes.tagging.tags.insert("state".into(), "draft".into()).unwrap();
+        assert_eq!(Attributes::decode(&attributes.encode()), Some(attributes));
     }
 
     #[test]

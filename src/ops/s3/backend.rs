@@ -10,6 +10,10 @@ use crate::ops::{Backend, Retry};
 use bytes::Bytes;
 use std::time::Duration;
 
+/// The first protocol whose peers know tags, lifecycle rules and policy conditions. An older peer would take a tagged object for
+/// one from another frontend, and would drop the new fields of a bucket whenever it changes another.
+pub(super) const PROTOCOL_TAGS: u16 = 6;
+
 /// A [`Backend`] with the rights of one user.
 pub trait S3Backend: Backend + Clone {
     type Objects: crate::object::Backend;
@@ -25,6 +29,9 @@ pub trait S3Backend: Backend + Clone {
 
     /// The backend of large objects, which checks no rights.
     fn object_layer(&self) -> Self::Objects;
+
+    /// The protocol that the cluster requires of its members. `None` if this peer is in no cluster, or is stopping.
+    fn cluster_protocol(&self) -> impl Future<Output = Option<u16>>;
 }
 
 /// The data of a write, which has yet to be read. Reading fails unless it has its length and all digests that came with it.
@@ -51,6 +58,17 @@ pub struct Sizes {
 impl Default for Sizes {
     fn default() -> Sizes {
         Sizes { inline_bytes_max: S3_INLINE_BYTES_MAX as u64, part_bytes_min: PART_BYTES_MIN }
+    }
+}
+
+/// Refuses a feature of [`PROTOCOL_TAGS`] while an older release may still run a member.
+pub(super) async fn require_upgrade(backend: &impl S3Backend, feature: &str) -> Result<(), Error> {
+    match backend.cluster_protocol().await {
+        Some(PROTOCOL_TAGS..) => Ok(()),
+        Some(_) => Err(Code::NotImplemented.because(format!(
+            "{feature} need a cluster of protocol {PROTOCOL_TAGS}; upgrade every peer, and then run `henge cluster upgrade`"
+        ))),
+        None => Err(Code::ServiceUnavailable.because("this peer is not serving its cluster; use another peer")),
     }
 }
 

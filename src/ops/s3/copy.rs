@@ -1,8 +1,12 @@
 //! Copies of objects. A copy onto itself reads and writes one key, so it commits only on the version that it read.
 
 use super::backend::retry_write;
+use super::tags::Tagging;
 use super::write::conflict;
-use super::{Algorithm, Attributes, Bucket, Code, Content, Error, Expected, Headers, Object, Payload, Preconditions, S3Backend};
+use super::{
+    Algorithm, Attributes, Bucket, Code, Content, Error, Expected, Headers, Metadata, Object, Payload, Preconditions, S3Backend,
+    Tags,
+};
 use crate::message::{Body, Condition, Expiry, KeyOperation, Manifest, Mutation, Transaction};
 use crate::object::Backend as _;
 use crate::ops::Runtime;
@@ -24,6 +28,7 @@ pub struct CopySource<B> {
 #[derive(Clone, Default, Debug)]
 pub struct CopyOptions {
     pub headers: Option<Headers>,
+    pub tags: Option<Tags>,
     pub algorithm: Option<Algorithm>,
     pub expected: Expected,
 }
@@ -49,25 +54,28 @@ impl<B: S3Backend> Bucket<B> {
         data: impl Fn(Object, Option<Algorithm>) -> P,
     ) -> Result<Attributes, Error> {
         let is_in_place = source.bucket.key(&source.name) == self.writable_key(name)?;
-        if is_in_place && options.headers.is_none() && options.algorithm.is_none() {
+        if is_in_place && options.headers.is_none() && options.tags.is_none() && options.algorithm.is_none() {
             return Err(Code::InvalidRequest.because("a copy of an object onto itself must replace its metadata"));
         }
 
-        let mut attempts = Attempts::new(IN_PLACE_ATTEMPTS, Backoff::ProportionalUpTo(PAUSE_MAX));
+        let mut attempts = in_place_attempts();
         while attempts.next(self.backend.runtime()).await {
             let object = source.read().await?;
-            let headers = options.headers.clone().unwrap_or_else(|| object.attributes.headers.clone());
+            let metadata = Metadata {
+                headers: options.headers.clone().unwrap_or_else(|| object.attributes.headers.clone()),
+                tags: options.tags.clone().unwrap_or_else(|| object.attributes.tags().clone()),
+            };
             let kept = object.attributes.checksum.as_ref().map(|checksum| checksum.algorithm);
             let algorithm = options.algorithm.or(kept);
             if !is_in_place {
-                return self.put(name, headers, &options.expected, data(object, algorithm)).await;
+                return self.put(name, metadata, &options.expected, data(object, algorithm)).await;
             }
 
             options.expected.check(&object)?;
             let copied = if object.is_foreign || algorithm != kept {
-                self.put(name, headers, &Expected::Version(object.version), data(object, algorithm)).await
+                self.put(name, metadata, &Expected::Version(object.version), data(object, algorithm)).await
             } else {
-                self.replace_headers(name, &object, headers).await
+                self.replace_metadata(name, &object, metadata).await
             };
             if !copied.as_ref().is_err_and(|error| error.code == Code::ConditionalRequestConflict) {
                 return copied;
@@ -77,14 +85,33 @@ impl<B: S3Backend> Bucket<B> {
         Err(conflict())
     }
 
-    /// Gives an object other headers without moving its data, unless it has changed since it was read from this key.
-    pub async fn replace_headers(&self, name: &[u8], object: &Object, headers: Headers) -> Result<Attributes, Error> {
+    /// Gives an object other metadata without moving its data, unless it has changed since it was read from this key.
+    pub async fn replace_metadata(&self, name: &[u8], object: &Object, metadata: Metadata) -> Result<Attributes, Error> {
         let key = self.writable_key(name)?;
-        let objects = self.backend.object_layer();
-        let write_id = objects.random();
-        let modified_ms = self.backend.runtime().wall_ms();
-        let attributes = Attributes { write_id, modified_ms, headers, ..object.attributes.clone() };
+        self.admit_tags(&metadata.tags).await?;
 
+        let write_id = self.backend.object_layer().random();
+        let attributes = Attributes {
+            write_id,
+            modified_ms: self.backend.runtime().wall_ms(),
+            headers: metadata.headers,
+            tagging: Tagging::of(metadata.tags),
+            ..object.attributes.clone()
+        };
+        match self.replace_attributes(&key, object, &attributes, Expiry::Never).await {
+            Ok(false) => Err(conflict()),
+            written => self.settle(&key, write_id, written.map(|_| attributes)).await,
+        }
+    }
+
+    /// Writes an object's content again with these attributes. Returns false if the key has another version by now.
+    pub(super) async fn replace_attributes(
+        &self,
+        key: &Bytes,
+        object: &Object,
+        attributes: &Attributes,
+        expiry: Expiry,
+    ) -> Result<bool, Error> {
         let value = match &object.content {
             Content::Inline(bytes) => attributes.with_data(bytes),
             Content::Chunked(manifest) => {
@@ -95,10 +122,13 @@ impl<B: S3Backend> Bucket<B> {
 
         // While this version exists, the collector cannot have retired its chunks.
         let unchanged = KeyOperation::new(key.clone()).when(Condition::Matches(vec![object.version]));
-        let transaction = Transaction::new([unchanged.then(Mutation::Put(Body::Typed(value), Expiry::Never))]);
-        match retry_write(&self.backend, || objects.transact(transaction.clone())).await {
-            Ok(outcome) if !outcome.succeeded() => Err(conflict()),
-            written => self.settle(&key, write_id, written.map(|_| attributes)).await,
-        }
+        let transaction = Transaction::new([unchanged.then(Mutation::Put(Body::Typed(value), expiry))]);
+        let objects = self.backend.object_layer();
+        Ok(retry_write(&self.backend, || objects.transact(transaction.clone())).await?.succeeded())
     }
+}
+
+/// The attempts to read an object and write it back, while other requests write it too.
+pub(super) fn in_place_attempts() -> Attempts {
+    Attempts::new(IN_PLACE_ATTEMPTS, Backoff::ProportionalUpTo(PAUSE_MAX))
 }

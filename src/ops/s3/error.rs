@@ -37,6 +37,7 @@ pub enum Code {
     InvalidRange,
     InvalidRequest,
     InvalidStorageClass,
+    InvalidTag,
     InvalidToken,
     InvalidURI,
     KeyTooLongError,

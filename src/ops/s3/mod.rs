@@ -14,9 +14,10 @@ mod error;
 mod list;
 mod multipart;
 mod read;
+mod tags;
 mod write;
 
-pub use attributes::{Attributes, EntityTag, Headers};
+pub use attributes::{Attributes, EntityTag, Headers, Metadata};
 pub use backend::{Payload, S3Backend, Sizes};
 pub use bucket::{Bucket, Buckets};
 pub(super) use bucket::{CACHE_WAIT, bucket_exists};
@@ -29,4 +30,5 @@ pub use list::{ListQuery, Listing, Summary};
 pub use multipart::{Part, UploadId};
 pub(super) use read::is_written_by_s3;
 pub use read::{Content, Object, Preconditions, Unmet};
+pub use tags::Tags;
 pub use write::Expected;

@@ -6,9 +6,11 @@
 use super::backend::{retry_read, retry_write};
 use super::completion::etag_of;
 use super::list::Walk;
+use super::tags::Tagging;
 use super::write::check_length;
 use super::{
-    Algorithm, Attributes, Bucket, ChecksumKind, Code, Completion, Digests, Error, Headers, ListQuery, Listing, Payload, S3Backend,
+    Algorithm, Attributes, Bucket, ChecksumKind, Code, Completion, Digests, Error, Headers, ListQuery, Listing, Metadata, Payload,
+    S3Backend, Tags,
 };
 use crate::auth::{Action, UPLOADS_ROOT};
 use crate::limits::OBJECT_PARTS_MAX;
@@ -40,6 +42,9 @@ pub struct UploadId {
 struct Initiation {
     headers: Headers,
     checksum: Option<(Algorithm, ChecksumKind)>,
+    /// Left out if empty, so that peers of protocol 5 can decode the rest.
+    #[serde(default, skip_serializing_if = "Tags::is_empty")]
+    tags: Tags,
 }
 
 /// A part that has been stored.
@@ -98,14 +103,15 @@ impl<B: S3Backend> Bucket<B> {
     pub async fn create_upload(
         &self,
         name: &[u8],
-        headers: Headers,
+        Metadata { headers, tags }: Metadata,
         checksum: Option<(Algorithm, ChecksumKind)>,
     ) -> Result<UploadId, Error> {
         let key = self.writable_key(name)?;
         let objects = self.backend.object_layer();
         let expiry = Expiry::After(objects.settings().upload_lifetime_ms);
+        self.admit_tags(&tags).await?;
 
-        let initiation = rmp_serde::to_vec(&Initiation { headers, checksum }).expect("headers are plain data");
+        let initiation = rmp_serde::to_vec(&Initiation { headers, checksum, tags }).expect("headers are plain data");
         let object = Assembly::begin(objects, key, &initiation).await?.id();
 
         let id = UploadId { initiated_ms: self.backend.runtime().wall_ms(), object };
@@ -201,7 +207,7 @@ impl<B: S3Backend> Bucket<B> {
 
     async fn assemble(&self, key: &Bytes, assembly: &Assembly<B::Objects>, completion: &Completion) -> Result<Attributes, Error> {
         let Table { layout, parts } = assembly.read().await?.ok_or_else(no_such_upload)?;
-        let Initiation { headers, checksum } = Initiation::decode(&layout.attributes)?;
+        let Initiation { headers, checksum, tags } = Initiation::decode(&layout.attributes)?;
         let parts = completion.select(&parts, self.sizes().part_bytes_min)?;
 
         let mut manifest = Manifest { content_type: headers.content_type().to_string(), ..layout };
@@ -222,6 +228,7 @@ impl<B: S3Backend> Bucket<B> {
             modified_ms: self.backend.runtime().wall_ms(),
             headers,
             checksum,
+            tagging: Tagging::of(tags),
         };
 
         let value = self.value_of(manifest, &attributes).await?;

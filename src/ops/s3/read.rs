@@ -2,6 +2,7 @@
 
 use super::attributes::OPAQUE;
 use super::backend::retry_read;
+use super::tags::Tagging;
 use super::{Attributes, Bucket, Code, EntityTag, Error, Headers, S3Backend};
 use crate::broken::mutant;
 use crate::message::{ETag, Failure, Manifest, Members, Quorum, Value};
@@ -136,8 +137,19 @@ impl<B: S3Backend> Bucket<B> {
         // Clients take a tag of 32 digits for the MD5 of the data, unless it has a number of parts.
         let etag = EntityTag { digest: version.bits(), parts: 1 };
         let headers = Headers::of_type(&content_type);
-        let attributes = Attributes { write_id: 0, etag, modified_ms: 0, headers, checksum: None };
+        let attributes = Attributes { write_id: 0, etag, modified_ms: 0, headers, checksum: None, tagging: Tagging::default() };
         Ok(Some(Object { content, attributes, version, is_foreign: true }))
+    }
+
+    /// When an object was stored, by the clock of a replica. Its own time is that of a frontend, whose clock nothing checks. `None`
+    /// if the key has just been deleted.
+    pub(super) async fn stored_ms(&self, key: &Bytes, object: &Object) -> Result<Option<u64>, Error> {
+        if let Some(stored_ms) = object.attributes.tagging.stored_ms {
+            return Ok(Some(stored_ms));
+        }
+
+        let written_ms = Box::pin(self.written_ms(key)).await?;
+        Ok((written_ms > 0).then_some(written_ms))
     }
 
     /// The time of a key's newest version, which only a snapshot shows. 0 if the key has just been deleted.

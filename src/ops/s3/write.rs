@@ -4,7 +4,7 @@
 
 use super::backend::retry_write;
 use super::read::no_such_key;
-use super::{Attributes, Bucket, Code, Error, Headers, Object, Payload, S3Backend};
+use super::{Attributes, Bucket, Code, Error, Metadata, Object, Payload, S3Backend};
 use crate::auth::Action;
 use crate::broken::mutant;
 use crate::limits::s3::PUT_BYTES_MAX;
@@ -49,21 +49,22 @@ impl<B: S3Backend> Bucket<B> {
     pub async fn put(
         &self,
         name: &[u8],
-        headers: Headers,
+        metadata: Metadata,
         expected: &Expected,
         data: impl Payload<B>,
     ) -> Result<Attributes, Error> {
         let key = self.writable_key(name)?;
         let write_id = self.backend.object_layer().random();
         check_length(data.length())?;
+        self.admit_tags(&metadata.tags).await?;
 
         let written = if data.length() <= self.sizes().inline_bytes_max {
             let (bytes, digests) = data.read_all().await?;
-            let attributes = Attributes::new(write_id, self.backend.runtime().wall_ms(), headers, digests);
+            let attributes = Attributes::new(write_id, self.backend.runtime().wall_ms(), metadata, digests);
             let put = Mutation::Put(Body::Typed(attributes.with_data(&bytes)), Expiry::Never);
             self.commit(&key, expected, async |guard| self.transact(guard.then(put.clone())).await).await.map(|()| attributes)
         } else {
-            Box::pin(self.upload(&key, write_id, headers, expected, data)).await
+            Box::pin(self.upload(&key, write_id, metadata, expected, data)).await
         };
 
         self.settle(&key, write_id, written).await
@@ -135,19 +136,19 @@ impl<B: S3Backend> Bucket<B> {
         &self,
         key: &Bytes,
         write_id: u128,
-        headers: Headers,
+        metadata: Metadata,
         expected: &Expected,
         data: impl Payload<B>,
     ) -> Result<Attributes, Error> {
         let operation = self.guard(key, expected).await?;
-        let content_type = headers.content_type().to_string();
+        let content_type = metadata.headers.content_type().to_string();
         let publication = Publication { operation, content_type, expiry: Expiry::Never, context: Bytes::new() };
 
         if let Ok(mut upload) =
             retry_write(&self.backend, || Upload::begin(self.backend.object_layer(), publication.clone())).await?
         {
             let digests = data.write_to(upload.as_mut()).await?;
-            let attributes = Attributes::new(write_id, self.backend.runtime().wall_ms(), headers, digests);
+            let attributes = Attributes::new(write_id, self.backend.runtime().wall_ms(), metadata, digests);
             upload.set_attributes(attributes.encode());
             if upload.finish(None).await?.outcome.succeeded() {
                 return Ok(attributes);

@@ -263,7 +263,6 @@ def test_an_aborted_upload_is_gone(s3, bucket):
         {"ObjectLockMode": "COMPLIANCE", "ObjectLockRetainUntilDate": datetime(2100, 1, 1, tzinfo=UTC)},
         {"SSECustomerAlgorithm": "AES256", "SSECustomerKey": "k" * 32},
         {"ServerSideEncryption": "AES256"},
-        {"Tagging": "a=b"},
         {"WriteOffsetBytes": 0},
     ],
     ids=lambda option: next(iter(option)),
@@ -279,7 +278,6 @@ def test_an_unsupported_operation_does_not_overwrite_the_object(s3, bucket):
     for operation, arguments in [
         (s3.put_object_acl, {"ACL": "public-read"}),
         (s3.put_object_legal_hold, {"LegalHold": {"Status": "ON"}}),
-        (s3.put_object_tagging, {"Tagging": {"TagSet": [{"Key": "a", "Value": "b"}]}}),
     ]:
         with fails(501, "NotImplemented"):
             operation(Bucket=bucket, Key="k", **arguments)

@@ -41,6 +41,11 @@ impl S3Backend for Frontend {
     fn object_layer(&self) -> Task {
         self.task.clone()
     }
+
+    async fn cluster_protocol(&self) -> Option<u16> {
+        let n = self.task.node;
+        self.task.query(move |world| Some(world.nodes[n].peer.as_ref()?.topology()?.config().protocol)).await
+    }
 }
 
 impl Payload<Frontend> for Incoming<'_> {

@@ -8,7 +8,9 @@ use crate::world::redis::Frontend;
 use crate::world::tasks::Task;
 use bytes::Bytes;
 use henge::object::Download;
-use henge::unstable::s3::{Attributes, Bucket, Code, Content, EntityTag, Error, Expected, Headers, ListQuery, Object};
+use henge::unstable::s3::{
+    Attributes, Bucket, Code, Content, EntityTag, Error, Expected, Headers, ListQuery, Metadata, Object, S3Backend,
+};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -27,8 +29,9 @@ pub(crate) struct Client {
     pub(super) records: Rc<RefCell<Records>>,
 }
 
-pub(super) fn headers(stamp: u64) -> Headers {
-    Headers::new([(STAMP_HEADER.to_string(), stamp.to_string().into())].into()).expect("a stamp is short")
+pub(super) fn metadata(stamp: u64) -> Metadata {
+    let headers = Headers::new([(STAMP_HEADER.to_string(), stamp.to_string().into())].into()).expect("a stamp is short");
+    Metadata { headers, ..Metadata::default() }
 }
 
 pub(super) fn etag_of(bytes: &[u8]) -> String {
@@ -54,10 +57,11 @@ fn version_of(attributes: &Attributes) -> Version {
 impl Client {
     /// Opens the bucket, and creates it first if it is missing.
     pub async fn connect(task: Task) -> Result<Client, Error> {
-        let (buckets, frontend, n) = (task.listener.buckets.clone(), Frontend::new(task.clone()), task.node);
+        let buckets = task.listener.buckets.clone();
+        let frontend = Frontend::new(task.clone());
         match buckets.create(&frontend, BUCKET, false).await {
             Ok(()) => {
-                let protocol = task.query(move |world| Some(world.nodes[n].peer.as_ref()?.topology()?.config().protocol)).await;
+                let protocol = frontend.cluster_protocol().await;
                 if protocol.is_some_and(|protocol| protocol < PROTOCOL_ATTRIBUTES) {
                     task.violate("attributes were written to a cluster that admits older releases".into());
                 }
@@ -119,7 +123,7 @@ impl Client {
         let version = Version { etag: etag_of(&data.bytes), stamp: self.new_stamp() };
         self.records.borrow_mut().contents.insert(version.etag.clone(), data.bytes.clone());
         let expected = expected(&condition);
-        let put = self.bucket.put(name.as_bytes(), headers(version.stamp), &expected, Incoming(&self.task, data));
+        let put = self.bucket.put(name.as_bytes(), metadata(version.stamp), &expected, Incoming(&self.task, data));
         self.write(name, Request::Put(condition, version), put).await.map(drop)
     }
 
@@ -133,8 +137,7 @@ impl Client {
         let Some(object) = self.head(name).await? else { return Ok(()) };
         self.task.wait(stall).await;
         let (Version { etag, stamp: source }, stamp) = (version_of(&object.attributes), self.new_stamp());
-        let headers = headers(stamp);
-        let copy = self.bucket.replace_headers(name.as_bytes(), &object, headers);
+        let copy = self.bucket.replace_metadata(name.as_bytes(), &object, metadata(stamp));
         self.write(name, Request::Put(Condition::Stamp(source), Version { etag, stamp }), copy).await.map(drop)
     }
 

@@ -1,7 +1,7 @@
 //! The steps of multipart uploads. Any client may take any step, also while others do.
 
 use super::backend::{Incoming, digests_of};
-use super::client::{etag_of, expected, headers};
+use super::client::{etag_of, expected, metadata};
 use super::{Client, Data};
 use crate::linearizability::register::{Condition, Request, Version};
 use bytes::Bytes;
@@ -39,7 +39,7 @@ impl Multipart {
 impl Client {
     pub async fn create_upload(&self, name: &str) -> Result<Rc<Multipart>, Error> {
         let (stamp, began_at) = (self.new_stamp(), self.task.query(|world| world.time).await);
-        let id = self.bucket.create_upload(name.as_bytes(), headers(stamp), None).await?;
+        let id = self.bucket.create_upload(name.as_bytes(), metadata(stamp), None).await?;
         let (parts, sent, endings) = Default::default();
         let upload = Rc::new(Multipart { name: name.to_string(), id, stamp, began_at, parts, sent, endings });
         self.records.borrow_mut().uploads.push(upload.clone());
