@@ -1,7 +1,8 @@
 //! Creates, lists, describes and deletes buckets.
 
-use super::access::{allows_location, take_public_acl};
+use super::access::take_public_acl;
 use super::list::take_limit;
+use super::policy::allows_location;
 use super::response::{Answer, document, empty, iso_time, no_content, owner, set_header};
 use super::routes::Call;
 use super::xml::{Element, Xml};
@@ -57,7 +58,7 @@ pub(super) async fn create(call: &mut Call<'_>) -> Answer {
 
 pub(super) async fn head(call: &mut Call<'_>) -> Answer {
     call.request.finish()?;
-    if !call.bucket().await?.configuration().is_publicly_listable() {
+    if !call.bucket().await?.configuration().is_publicly_listable(b"") {
         call.known_bucket().await?;
     }
     let mut response = empty();

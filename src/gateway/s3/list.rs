@@ -127,8 +127,8 @@ impl Page {
 
     async fn list(&self, call: &Call<'_>) -> Result<Listing<Summary>, Error> {
         let bucket = call.bucket().await?;
-        let is_public = bucket.configuration().is_publicly_listable();
-        call.with_public_rights(bucket, b"", is_public).list(&self.query).await
+        let is_public = bucket.configuration().is_publicly_listable(&self.query.prefix);
+        call.with_public_rights(bucket, &self.query.prefix, is_public).list(&self.query).await
     }
 
     fn text<'a>(&self, name: &'a [u8]) -> Cow<'a, str> {

@@ -17,6 +17,7 @@ mod host;
 mod list;
 mod multipart;
 mod object;
+mod policy;
 mod request;
 mod response;
 mod routes;
@@ -27,11 +28,11 @@ mod xml;
 
 /// Everything that reads a client's input, for the fuzzer.
 pub(crate) mod parsers {
-    pub use super::access::parse_policy;
     pub use super::chunked::ChunkDecoder;
     pub use super::cors::parse_cors;
     pub use super::delete::parse_deletion;
     pub use super::multipart::parse_parts;
+    pub use super::policy::parse_policy;
     pub use super::signature::check_request_head;
     pub use super::tags::{parse_tag_header, parse_tagging, tag_header};
     pub use super::xml::{Element, Xml};

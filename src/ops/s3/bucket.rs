@@ -8,9 +8,9 @@
 //! * A write reads the bucket *after* its commit. If the bucket has no mark, any deletion will find the object. If it has a mark,
 //!   the write removes the mark. If the bucket is gone, the write is undone.
 
-use super::backend::{retry_read, retry_write};
+use super::backend::{require_upgrade, retry_read, retry_write};
 use super::list::Walk;
-use super::{Code, Configuration, Error, ListQuery, S3Backend, Sizes};
+use super::{Code, Configuration, Error, ListQuery, Policy, S3Backend, Sizes};
 use crate::auth::{Action, BUCKETS_ROOT, is_bucket_name};
 use crate::broken::mutant;
 use crate::limits::KEY_BYTES_MAX;
@@ -155,6 +155,13 @@ impl<B: S3Backend> Bucket<B> {
         self.update(change).await?;
         self.backend.runtime().sleep(CACHE_WAIT).await;
         Ok(())
+    }
+
+    pub async fn set_policy(&self, policy: &Policy) -> Result<(), Error> {
+        if !policy.listable.is_empty() {
+            require_upgrade(&self.backend, "policy conditions").await?;
+        }
+        self.configure(|configuration| configuration.policy = Some(policy.clone())).await
     }
 
     /// Deletes the bucket if it has no objects, and aborts its uploads.

@@ -26,6 +26,17 @@ pub struct Policy {
     pub readable: Vec<String>,
     /// Whether anyone may list all names.
     pub is_listable: bool,
+    /// The prefixes with which anyone may list.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub listable: Vec<Pattern>,
+}
+
+/// A condition on a text.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Pattern {
+    Equals(String),
+    StartsWith(String),
 }
 
 /// Origins and headers may have one `*`.
@@ -45,7 +56,18 @@ impl Configuration {
         self.is_public || self.policy.iter().flat_map(|policy| &policy.readable).any(|prefix| name.starts_with(prefix.as_bytes()))
     }
 
-    pub fn is_publicly_listable(&self) -> bool {
-        self.is_public || self.policy.as_ref().is_some_and(|policy| policy.is_listable)
+    /// True if anyone may request a listing with this prefix.
+    pub fn is_publicly_listable(&self, prefix: &[u8]) -> bool {
+        let allows = |policy: &Policy| policy.is_listable || policy.listable.iter().any(|pattern| pattern.matches(prefix));
+        self.is_public || self.policy.as_ref().is_some_and(allows)
+    }
+}
+
+impl Pattern {
+    pub fn matches(&self, text: &[u8]) -> bool {
+        match self {
+            Pattern::Equals(expected) => text == expected.as_bytes(),
+            Pattern::StartsWith(prefix) => text.starts_with(prefix.as_bytes()),
+        }
     }
 }

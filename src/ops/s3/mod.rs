@@ -23,7 +23,7 @@ pub use bucket::{Bucket, Buckets};
 pub(super) use bucket::{CACHE_WAIT, bucket_exists};
 pub use checksum::{Algorithm, Checksum, ChecksumKind, Digester, Digests};
 pub use completion::{Completion, PartClaim};
-pub use configuration::{Configuration, CorsRule, Policy};
+pub use configuration::{Configuration, CorsRule, Pattern, Policy};
 pub use copy::{CopyOptions, CopySource};
 pub use error::{Code, Error};
 pub use list::{ListQuery, Listing, Summary};
