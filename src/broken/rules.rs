@@ -655,4 +655,18 @@ rules! {
     GarbageUnreported("garbage_unreported", "peer", Gate),
     /// Uploads fill the disk while evicted chunks wait for their lease to end.
     UploadsFillCache("uploads_fill_cache", "peer", Gate),
+    /// Tags and lifecycle rules are stored while older releases may run members.
+    LifecycleUngated("lifecycle_ungated", "ops", Gate),
+    /// A lifecycle pass deletes whichever version a key has by then.
+    LifecycleDeletesBlindly("lifecycle_deletes_blindly", "ops", Gate),
+    /// A lifecycle pass keeps the rules with which its page began.
+    LifecycleKeepsRules("lifecycle_keeps_rules", "ops", Gate),
+    /// A lifecycle pass uses a clock that the other members contradict.
+    LifecycleTrustsOwnClock("lifecycle_trusts_own_clock", "ops", Gate),
+    /// An object's age counts from the time at the frontend that received it.
+    LifecycleTrustsWriter("lifecycle_trusts_writer", "ops", Gate),
+    /// A peer takes over a lifecycle pass that is making progress.
+    LifecyclePassStolen("lifecycle_pass_stolen", "ops", Gate),
+    /// No peer takes over the lifecycle pass of one that has stopped.
+    LifecyclePassOrphaned("lifecycle_pass_orphaned", "ops", Gate),
 }

@@ -18,7 +18,7 @@ pub(crate) const TAGS_MAX: usize = 10;
 pub(crate) const TAG_KEY_UNITS_MAX: usize = 128;
 /// Length of a tag's value, in UTF-16 code units.
 pub(crate) const TAG_VALUE_UNITS_MAX: usize = 256;
-/// Size of a bucket's CORS rules or policy, in bytes.
+/// Size of a bucket's CORS rules, lifecycle rules or policy, in bytes.
 pub const CONFIGURATION_BYTES_MAX: usize = 64 << 10;
 /// CORS rules of a bucket.
 pub const CORS_RULES_MAX: usize = 100;
@@ -30,7 +30,7 @@ pub(crate) const PARAMETERS_MAX: usize = 1_100;
 pub const XML_BYTES_MAX: usize = 4 << 20;
 /// Elements in an XML body. Fits the same list.
 pub const XML_ELEMENTS_MAX: usize = 60_000;
-/// Nesting of an XML body. No supported document has more than four levels.
+/// Nesting of an XML body. No supported document has more than six levels.
 pub const XML_DEPTH_MAX: usize = 8;
 /// Difference between the time of a signature and the peer's clock, in milliseconds.
 pub const CLOCK_SKEW_MS_MAX: u64 = 15 * 60_000;
@@ -46,3 +46,11 @@ pub const PAGE_MS_MAX: u64 = 5_000;
 pub const KEYS_IN_FLIGHT_MAX: usize = 32;
 /// Interval between the spaces that keep a connection open during a long copy, in milliseconds.
 pub const KEEP_ALIVE_MS: u64 = 5_000;
+/// Length of a lifecycle rule's id, in characters.
+pub(crate) const RULE_ID_CHARS_MAX: usize = 255;
+/// Objects that a lifecycle pass examines at a time, and so the deletes that can be in flight when a rule is removed.
+pub(crate) const LIFECYCLE_BATCH_OBJECTS: usize = 8;
+/// The shortest pause after such a batch, in milliseconds. It allows 800 objects a second, or 69 million a day.
+pub(crate) const LIFECYCLE_PAUSE_MS_MIN: u64 = 10;
+/// Time without progress after which another peer takes a pass over, in milliseconds. A page is listed and examined in half of it.
+pub(crate) const LIFECYCLE_TAKEOVER_MS: u64 = 4 * PAGE_MS_MAX;

@@ -178,6 +178,7 @@ fn answer(driver: &mut Driver, query: Query) {
         Query::ClusterProtocol(responder) => {
             drop(responder.send(driver.peer.topology().map(|topology| topology.config().protocol)))
         }
+        Query::TrustedWallMs(responder) => drop(responder.send(driver.peer.trusted_wall_ms())),
         Query::MaySpreadChunks(responder) => drop(responder.send(driver.peer.may_spread_chunks())),
         Query::ListInternal(partition, after, responder) => {
             drop(responder.send(driver.list_loading(|peer| peer.list_internal(partition, &after))))

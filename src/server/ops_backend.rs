@@ -49,6 +49,10 @@ impl S3Backend for LocalClient {
         self.objects().backend().clone()
     }
 
+    async fn trusted_wall_ms(&self) -> Option<u64> {
+        self.port.query(Query::TrustedWallMs).await?
+    }
+
     async fn cluster_protocol(&self) -> Option<u16> {
         self.port.query(Query::ClusterProtocol).await?
     }

@@ -137,6 +137,14 @@ const S3: &[(Need, &str, &str)] = &[
     (Need::Write, "DELETE uploadId", "DELETE /aaa/k?uploadId=UPLOAD\n"),
     (Need::Write, "POST delete", "POST /aaa?delete=\n<Delete><Object><Key>k</Key></Object></Delete>"),
     (Need::Write, "DELETE ", "DELETE /aaa/k\n"),
+    (
+        Need::Write,
+        "PUT lifecycle",
+        "PUT /aaa?lifecycle=\n<LifecycleConfiguration><Rule><Status>Enabled</Status><Expiration><Days>1</Days></Expiration></Rule>\
+         </LifecycleConfiguration>",
+    ),
+    (Need::Read, "GET lifecycle", "GET /aaa?lifecycle=\n"),
+    (Need::Write, "DELETE lifecycle", "DELETE /aaa?lifecycle=\n"),
     (Need::Write, "PUT acl", "PUT /aaa?acl= x-amz-acl:public-read\n"),
     (Need::Write, "PUT policy", "PUT /aaa?policy=\n{\"Statement\":[]}"),
     (Need::Write, "DELETE policy", "DELETE /aaa?policy=\n"),

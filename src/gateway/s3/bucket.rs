@@ -95,7 +95,6 @@ pub(super) async fn get_fixed(call: &mut Call<'_>, subresource: &str) -> Answer 
     let absent = match subresource {
         "versioning" => return Ok(document(Xml::new("VersioningConfiguration"))),
         "tagging" => Code::NoSuchTagSet,
-        "lifecycle" => Code::NoSuchLifecycleConfiguration,
         "object-lock" => Code::ObjectLockConfigurationNotFoundError,
         _ => Code::ServerSideEncryptionConfigurationNotFoundError,
     };

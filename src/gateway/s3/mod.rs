@@ -12,8 +12,10 @@ mod copy;
 mod cors;
 mod data;
 mod delete;
+mod expiry;
 mod headers;
 mod host;
+mod lifecycle;
 mod list;
 mod multipart;
 mod object;
@@ -31,6 +33,7 @@ pub(crate) mod parsers {
     pub use super::chunked::ChunkDecoder;
     pub use super::cors::parse_cors;
     pub use super::delete::parse_deletion;
+    pub use super::lifecycle::{lifecycle_document, parse_lifecycle};
     pub use super::multipart::parse_parts;
     pub use super::policy::parse_policy;
     pub use super::signature::check_request_head;
@@ -46,6 +49,7 @@ use super::http::connection::serve_client;
 use crate::server::{Gateway, LocalClient};
 use crate::transport::{Socket, host_of};
 use budget::Budget;
+use expiry::{DueBuckets, expire_objects};
 use routes::App;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -64,12 +68,21 @@ pub(crate) fn gateway(listen: String, insecure: bool, mut domains: Vec<Domain>) 
         client.access().declare_listener(client.name(), &address, true);
         domains.extend(client.access().own_hosts.iter().filter_map(|host| host.parse::<Domain>().ok()));
 
+        let due_buckets = DueBuckets::default();
+        tokio::task::spawn_local(expire_objects(client.clone(), due_buckets.clone()));
+
         let budget = Arc::new(Budget::new(client.bytes_max()));
         let start_thread = move |client| {
             let listing_client = budget.limited_client(&client);
             let client = budget.limited_client(&client);
-            let app =
-                Rc::new(App { client, listing_client, buckets: Rc::default(), domains: domains.clone(), budget: budget.clone() });
+            let app = Rc::new(App {
+                client,
+                listing_client,
+                buckets: Rc::default(),
+                domains: domains.clone(),
+                budget: budget.clone(),
+                due_buckets: due_buckets.clone(),
+            });
             move |socket, _| serve_socket(app.clone(), socket, connections_max)
         };
         Box::pin(serve_listener(listener, client, connections_max, REFUSALS, start_thread)) as _

@@ -2,6 +2,7 @@
 
 use super::budget::Budget;
 use super::headers::{set_checksum, take_checksum_kind, take_expected, take_metadata, take_preconditions};
+use super::lifecycle::set_expiration;
 use super::request::invalid;
 use super::response::{Answer, empty, http_time, invalid_range, set_header};
 use super::routes::Call;
@@ -49,10 +50,10 @@ pub(super) async fn get(call: &mut Call<'_>) -> Answer {
     let bucket = call.with_public_rights(bucket, name, is_public);
 
     let budget = &call.app.budget;
-    match get.respond(&bucket, budget.read(&bucket, name).await?, budget).await {
+    match get.respond(&bucket, name, budget.read(&bucket, name).await?, budget).await {
         // The object may have been replaced and collected while this request waited for memory.
         Err(error) if error.code == Code::ServiceUnavailable => {
-            Box::pin(get.respond(&bucket, budget.read(&bucket, name).await?, budget)).await
+            Box::pin(get.respond(&bucket, name, budget.read(&bucket, name).await?, budget)).await
         }
         answer => answer,
     }
@@ -88,9 +89,10 @@ impl Get {
         request.finish().map(|()| get)
     }
 
-    async fn respond(&self, bucket: &Bucket<LocalClient>, object: Object, budget: &Budget) -> Answer {
+    async fn respond(&self, bucket: &Bucket<LocalClient>, name: &[u8], object: Object, budget: &Budget) -> Answer {
         let (mut response, length) = (empty(), object.length());
         self.describe(&mut response, &object.attributes);
+        set_expiration(&mut response, bucket.configuration(), name, &object);
         match self.preconditions.check(&object.attributes) {
             Err(Unmet::Modified) => return Err(Code::PreconditionFailed.because("the object has been modified")),
             Err(Unmet::NotModified) => {

@@ -3,11 +3,12 @@
 use super::body::RequestBody;
 use super::budget::Budget;
 use super::data::Data;
+use super::expiry::DueBuckets;
 use super::host::{Domain, subdomain};
 use super::request::{Request, unsupported};
 use super::response::{self, Answer, set_header};
 use super::signature::{SignatureChain, authenticate};
-use super::{access, bucket, copy, cors, delete, list, multipart, object, tags};
+use super::{access, bucket, copy, cors, delete, lifecycle, list, multipart, object, tags};
 use crate::auth::Action;
 use crate::limits::{LINGER_BYTES_MAX, LINGER_MS};
 use crate::membership::RingReport;
@@ -36,6 +37,7 @@ pub(super) struct App {
     pub buckets: Rc<Buckets>,
     pub domains: Vec<Domain>,
     pub budget: Arc<Budget>,
+    pub due_buckets: DueBuckets,
 }
 
 /// A request that has been authenticated.
@@ -121,6 +123,7 @@ impl App {
             && let Ok(bucket) = self.buckets.open(self.client.clone(), &bucket).await
         {
             cors::add_headers(&mut response, &bucket.configuration().cors, origin.as_ref(), &method);
+            self.due_buckets.observe(&bucket);
         }
         response
     }
@@ -213,9 +216,7 @@ impl Call<'_> {
             ("DELETE", "") => bucket::delete(self).await,
             ("POST", "delete") => delete::many(self).await,
             ("GET", "location") => bucket::get_location(self).await,
-            ("GET", name @ ("versioning" | "tagging" | "lifecycle" | "object-lock" | "encryption")) => {
-                bucket::get_fixed(self, name).await
-            }
+            ("GET", name @ ("versioning" | "tagging" | "object-lock" | "encryption")) => bucket::get_fixed(self, name).await,
             ("GET", "acl") => access::get_acl(self).await,
             ("PUT", "acl") => access::put_acl(self).await,
             ("GET", "policy") => access::get_policy(self).await,
@@ -224,6 +225,9 @@ impl Call<'_> {
             ("GET", "cors") => cors::get(self).await,
             ("PUT", "cors") => cors::put(self).await,
             ("DELETE", "cors") => bucket::configure(self, |configuration| configuration.cors.clear()).await,
+            ("GET", "lifecycle") => lifecycle::get(self).await,
+            ("PUT", "lifecycle") => lifecycle::put(self).await,
+            ("DELETE", "lifecycle") => bucket::configure(self, |configuration| configuration.lifecycle = None).await,
             _ => return None,
         })
     }

@@ -258,5 +258,10 @@ fn parse_time(text: &str) -> Option<u64> {
     let part =
         |range: std::ops::Range<usize>| Some(text).filter(|text| text.len() == 16 && text.is_ascii()).map(|text| &text[range]);
     let extended = format!("{}-{}-{}:{}:{}", part(0..4)?, part(4..6)?, part(6..11)?, part(11..13)?, part(13..16)?);
-    humantime::parse_rfc3339(&extended).ok().map(unix_ms)
+    parse_iso_time(&extended)
+}
+
+/// Parses a time of RFC 3339 in UTC into Unix milliseconds.
+pub(super) fn parse_iso_time(text: &str) -> Option<u64> {
+    humantime::parse_rfc3339(text).ok().map(unix_ms)
 }

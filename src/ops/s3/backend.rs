@@ -2,6 +2,7 @@
 
 use super::{Algorithm, Code, Digests, Error};
 use crate::auth::Action;
+use crate::broken::mutant;
 use crate::limits::S3_INLINE_BYTES_MAX;
 use crate::limits::s3::{PART_BYTES_MIN, RETRY_MS};
 use crate::message::{Failure, FailureKind};
@@ -29,6 +30,9 @@ pub trait S3Backend: Backend + Clone {
 
     /// The backend of large objects, which checks no rights.
     fn object_layer(&self) -> Self::Objects;
+
+    /// See `Peer::trusted_wall_ms`.
+    fn trusted_wall_ms(&self) -> impl Future<Output = Option<u64>>;
 
     /// The protocol that the cluster requires of its members. `None` if this peer is in no cluster, or is stopping.
     fn cluster_protocol(&self) -> impl Future<Output = Option<u16>>;
@@ -63,6 +67,7 @@ impl Default for Sizes {
 
 /// Refuses a feature of [`PROTOCOL_TAGS`] while an older release may still run a member.
 pub(super) async fn require_upgrade(backend: &impl S3Backend, feature: &str) -> Result<(), Error> {
+    mutant!(LifecycleUngated, return Ok(()));
     match backend.cluster_protocol().await {
         Some(PROTOCOL_TAGS..) => Ok(()),
         Some(_) => Err(Code::NotImplemented.because(format!(

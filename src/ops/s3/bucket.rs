@@ -58,6 +58,12 @@ impl Buckets {
         Ok(Bucket { backend, buckets: self.clone(), name: name.to_string(), configuration })
     }
 
+    /// Like [`Buckets::open`], but bypasses the cache, and also returns the version of the configuration.
+    pub(super) async fn open_versioned<B: S3Backend>(self: &Rc<Self>, backend: B, name: &str) -> Result<(Bucket<B>, ETag), Error> {
+        let (configuration, version) = read(&backend, name, Consistency::Strict).await?.ok_or_else(|| no_such_bucket(name))?;
+        Ok((Bucket { backend, buckets: self.clone(), name: name.to_string(), configuration: configuration.into() }, version))
+    }
+
     pub async fn create(&self, backend: &impl S3Backend, name: &str, is_public: bool) -> Result<(), Error> {
         if !is_bucket_name(name) {
             let rule =
@@ -190,6 +196,16 @@ impl<B: S3Backend> Bucket<B> {
         self.abort_uploads().await;
         self.backend.runtime().sleep(wait).await;
         Ok(())
+    }
+
+    /// The configuration with every change that has been acknowledged by now.
+    pub(super) async fn current_configuration(&self) -> Result<Rc<Configuration>, Error> {
+        self.buckets.cached(&self.backend, &self.name).await?.ok_or_else(|| no_such_bucket(&self.name))
+    }
+
+    /// Replaces the configuration, unless it has another version by now.
+    pub(super) async fn swap_configuration(&self, version: ETag, new: &Configuration) -> Result<(), Error> {
+        swap(&self.backend, &self.name, unchanged(Some(version)), Some(new)).await.map(drop)
     }
 
     pub(super) fn sizes(&self) -> Sizes {

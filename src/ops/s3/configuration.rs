@@ -1,5 +1,6 @@
 //! The configuration of a bucket, which is stored as JSON.
 
+use super::Lifecycle;
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
@@ -15,6 +16,8 @@ pub struct Configuration {
     pub is_public: bool,
     pub policy: Option<Policy>,
     pub cors: Vec<CorsRule>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lifecycle: Option<Lifecycle>,
 }
 
 /// A bucket policy, which can only allow anyone to read.

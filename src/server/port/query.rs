@@ -37,6 +37,8 @@ pub(in crate::server) enum Query {
     ObjectChanges(Vec<ObjectId>, Sender<ObjectChanges>),
     /// The protocol that the cluster requires of its members.
     ClusterProtocol(Sender<Option<u16>>),
+    /// See `Peer::trusted_wall_ms`.
+    TrustedWallMs(Sender<Option<u64>>),
     /// See `Peer::may_spread_chunks`.
     MaySpreadChunks(Sender<bool>),
     /// See `Peer::list_internal`.

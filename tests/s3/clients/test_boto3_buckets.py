@@ -109,11 +109,9 @@ def test_a_quiet_batch_delete_lists_nothing(s3, bucket):
 
 
 def test_unsupported_configurations_are_refused(s3, bucket):
-    expiry = {"Status": "Enabled", "Filter": {}, "Expiration": {"Days": 1}}
     encryption = {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}
     for operation, arguments in [
         (s3.put_bucket_encryption, {"ServerSideEncryptionConfiguration": {"Rules": [encryption]}}),
-        (s3.put_bucket_lifecycle_configuration, {"LifecycleConfiguration": {"Rules": [expiry]}}),
         (s3.put_bucket_tagging, {"Tagging": {"TagSet": [{"Key": "a", "Value": "b"}]}}),
         (s3.put_bucket_versioning, {"VersioningConfiguration": {"Status": "Enabled"}}),
         (s3.put_object_lock_configuration, {"ObjectLockConfiguration": {"ObjectLockEnabled": "Enabled"}}),

@@ -1,0 +1,121 @@
+//! Lifecycle rules, which delete objects by age or by date.
+//!
+//! They are not TTLs, since removing a rule must save its objects. Instead a *pass* examines the bucket after each change of the
+//! rules, and then daily. Its progress is stored beside the rules and changes by compare-and-swap, so one peer runs it at a time,
+//! and any other can continue it. Safety does not depend on that: each delete checks the rules, the clock and the version itself.
+
+mod expirer;
+mod pass;
+mod rule;
+
+pub use expirer::Expirer;
+pub use pass::PageReport;
+pub use rule::{Expiration, Filter, LifecycleRule};
+
+use super::backend::require_upgrade;
+use super::{Bucket, Code, Error, Object, S3Backend};
+use crate::broken::mutant;
+use crate::limits::CLOCK_AHEAD_MS_MAX;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+pub const DAY_MS: u64 = 86_400_000;
+/// Rules act this long after their time: the clock that dated an object may be behind, and the one that expires it ahead.
+const SKEW_MARGIN_MS: u64 = 2 * CLOCK_AHEAD_MS_MAX;
+
+/// The rules of a bucket, and the state of their latest pass.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Lifecycle {
+    pub rules: Vec<LifecycleRule>,
+    pass: Pass,
+}
+
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+struct Pass {
+    /// The day on which it began; 0 if these rules have had none.
+    day: u64,
+    /// The id of the [`Expirer`] that runs it, until it is complete.
+    runner: Option<u32>,
+    /// Its position: an index into [`Lifecycle::prefixes`], and the last name that was examined there.
+    prefix: usize,
+    after: Bytes,
+    /// How often the page at this position has had failures.
+    repeats: u8,
+}
+
+impl Lifecycle {
+    /// The earliest time at which a rule expires this object, in Unix milliseconds, and that rule.
+    pub fn expiry(&self, name: &[u8], object: &Object) -> Option<(u64, &LifecycleRule)> {
+        let applicable = self.rules.iter().filter(|rule| rule.is_enabled && rule.filter.matches(name, object));
+        applicable.map(|rule| (rule.expiration.time_ms(object.attributes.modified_ms), rule)).min_by_key(|(time_ms, _)| *time_ms)
+    }
+
+    /// True unless the pass of this day is complete.
+    pub fn needs_pass(&self, wall_ms: u64) -> bool {
+        // Around midnight, another peer may be a day ahead. Any later day comes from clocks that were wrong.
+        let today = day_of(wall_ms);
+        self.pass.runner.is_some() || !(today..=today + 1).contains(&self.pass.day)
+    }
+
+    /// Disjoint prefixes that cover the enabled rules.
+    fn prefixes(&self) -> Vec<&str> {
+        let mut prefixes: Vec<&str> = self.rules.iter().filter(|rule| rule.is_enabled).map(|rule| &*rule.filter.prefix).collect();
+        prefixes.sort_unstable();
+        prefixes.dedup_by(|later, earlier| later.starts_with(*earlier));
+        prefixes
+    }
+}
+
+impl<B: S3Backend> Bucket<B> {
+    /// Replaces the lifecycle rules, which makes a new pass due.
+    pub async fn set_lifecycle(&self, rules: Vec<LifecycleRule>) -> Result<(), Error> {
+        require_upgrade(&self.backend, "lifecycle rules").await?;
+
+        let lifecycle = Lifecycle { rules, pass: Pass::default() };
+        self.configure(|configuration| configuration.lifecycle = Some(lifecycle.clone())).await
+    }
+}
+
+/// The days since 1970 that have certainly ended.
+fn day_of(wall_ms: u64) -> u64 {
+    wall_ms.saturating_sub(SKEW_MARGIN_MS) / DAY_MS
+}
+
+/// The only time by which objects may be deleted.
+async fn trusted_wall_ms(backend: &impl S3Backend) -> Result<u64, Error> {
+    mutant!(LifecycleTrustsOwnClock, return Ok(crate::ops::Runtime::wall_ms(backend.runtime())));
+    let unconfirmed = || Code::ServiceUnavailable.because("the other members' clocks do not confirm this one; see `henge status`");
+    backend.trusted_wall_ms().await.ok_or_else(unconfirmed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pass_visits_each_name_once() {
+        let rule = |prefix: &str| LifecycleRule {
+            id: prefix.into(),
+            is_enabled: !prefix.is_empty(),
+            filter: Filter { prefix: prefix.into(), ..Filter::default() },
+            expiration: Expiration::Days(1),
+        };
+        let rules = ["tmp/a", "logs/", "", "tmp/", "tmp/b", "logs/"].map(rule).into();
+        assert_eq!(Lifecycle { rules, pass: Pass::default() }.prefixes(), ["logs/", "tmp/"]);
+    }
+
+    #[test]
+    fn the_next_pass_is_due_once_midnight_is_certain_or_a_wrong_date_is_corrected() {
+        let lifecycle = Lifecycle { rules: Vec::new(), pass: Pass { day: 100, ..Pass::default() } };
+        assert!(!lifecycle.needs_pass(100 * DAY_MS));
+        assert!(!lifecycle.needs_pass(101 * DAY_MS + SKEW_MARGIN_MS - 1));
+        assert!(lifecycle.needs_pass(101 * DAY_MS + SKEW_MARGIN_MS));
+        assert!(lifecycle.needs_pass(50 * DAY_MS));
+    }
+
+    #[test]
+    fn an_age_is_rounded_up_to_midnight() {
+        assert_eq!(Expiration::Days(3).time_ms(DAY_MS + 1), 5 * DAY_MS);
+        assert_eq!(Expiration::Days(u32::MAX).time_ms(u64::MAX), u64::MAX);
+    }
+}

@@ -1,0 +1,111 @@
+//! Examines the objects of a bucket page by page, and deletes those that have expired.
+
+use super::{Lifecycle, Pass, SKEW_MARGIN_MS, trusted_wall_ms};
+use crate::broken::mutant;
+use crate::concurrent::for_each_concurrent;
+use crate::limits::s3::{LIFECYCLE_BATCH_OBJECTS, LIFECYCLE_PAUSE_MS_MIN, PAGE_ENTRIES_MAX, PAGE_MS_MAX};
+use crate::message::{Condition, KeyOperation, Mutation, Transaction};
+use crate::ops::s3::list::Walk;
+use crate::ops::s3::{Bucket, Configuration, Error, ListQuery, Object, S3Backend};
+use crate::ops::{Consistency, Runtime};
+use bytes::Bytes;
+use std::time::Duration;
+
+/// How often a page with failures is repeated, before its remaining objects are left to the next pass.
+const PAGE_REPEATS_MAX: u8 = 3;
+
+/// The result of one page of a pass.
+#[derive(Default, Debug)]
+pub struct PageReport {
+    pub examined: usize,
+    pub deleted: usize,
+    /// The last one, if there were several.
+    pub failure: Option<Error>,
+}
+
+impl<B: S3Backend> Bucket<B> {
+    /// Runs the next page of a pass, and returns the state after it.
+    pub(super) async fn expire_page(&self, lifecycle: &Lifecycle) -> Result<(Pass, PageReport), Error> {
+        let pass = lifecycle.pass.clone();
+        let mut report = PageReport::default();
+        let Some(prefix) = lifecycle.prefixes().get(pass.prefix).map(|prefix| Bytes::from(prefix.to_string())) else {
+            return Ok((Pass { day: pass.day, ..Pass::default() }, report));
+        };
+
+        let query = ListQuery { prefix, after: pass.after.clone(), limit: PAGE_ENTRIES_MAX, ..ListQuery::default() };
+        let walk = Walk { root: &self.key(b""), suffix_bytes: 0, query: &query };
+        let listing = walk.run(&self.backend, async |_| Ok(Some(()))).await?;
+        let names: Vec<Bytes> = listing.entries.into_iter().map(|(name, ())| name).collect();
+
+        let runtime = self.backend.runtime();
+        let deadline = runtime.monotonic() + Duration::from_millis(PAGE_MS_MAX);
+        let mut next = listing.next;
+        for batch in names.chunks(LIFECYCLE_BATCH_OBJECTS) {
+            let began = runtime.monotonic();
+            self.expire_batch(batch, &mut report).await;
+
+            // Rest for as long as the batch took, so that the pass slows down in a busy cluster.
+            let elapsed = runtime.monotonic().saturating_sub(began);
+            runtime.sleep(elapsed.clamp(Duration::from_millis(LIFECYCLE_PAUSE_MS_MIN), Duration::from_millis(PAGE_MS_MAX))).await;
+            if runtime.monotonic() >= deadline {
+                next = batch.last().cloned();
+                break;
+            }
+        }
+
+        let pass = match next {
+            // Most failures are brief, but one damaged key must not stop the pass for good.
+            _ if report.failure.is_some() && pass.repeats < PAGE_REPEATS_MAX => Pass { repeats: pass.repeats + 1, ..pass },
+            Some(after) => Pass { after, repeats: 0, ..pass },
+            None => Pass { prefix: pass.prefix + 1, after: Bytes::new(), repeats: 0, ..pass },
+        };
+        Ok((pass, report))
+    }
+
+    async fn expire_batch(&self, names: &[Bytes], report: &mut PageReport) {
+        report.examined += names.len();
+        let count = |_, result| {
+            match result {
+                Ok(true) => report.deleted += 1,
+                Ok(false) => {}
+                Err(error) => report.failure = Some(error),
+            }
+            true
+        };
+        for_each_concurrent(names.len(), names.iter().map(|name| self.expire(name)), count).await;
+    }
+
+    /// Deletes an object if the current rules have expired it, and returns whether it did.
+    pub async fn expire(&self, name: &[u8]) -> Result<bool, Error> {
+        // Most objects are not due, which a plain read shows.
+        let key = self.key(name);
+        let is_due = |object: Object| has_expired(self.configuration(), name, &object, self.backend.runtime().wall_ms());
+        if !self.read(&key, Consistency::Strict).await?.is_some_and(is_due) {
+            return Ok(false);
+        }
+
+        // A plain read can return a write in flight, which the read of its time may then miss.
+        let Some(mut object) = self.read_undated(&key, Consistency::Linearizable).await? else { return Ok(false) };
+        let Some(mut stored_ms) = self.stored_ms(&key, &object).await? else { return Ok(false) };
+        mutant!(LifecycleTrustsWriter, stored_ms = 0);
+        object.attributes.modified_ms = object.attributes.modified_ms.max(stored_ms);
+
+        // The rules are read last, and the delete is not retried, so none starts long after its rule was removed.
+        let wall_ms = trusted_wall_ms(&self.backend).await?;
+        let mut configuration = self.current_configuration().await?;
+        mutant!(LifecycleKeepsRules, configuration = self.configuration().clone().into());
+        if !has_expired(&configuration, name, &object, wall_ms) {
+            return Ok(false);
+        }
+
+        let mut unchanged = Condition::Matches(vec![object.version]);
+        mutant!(LifecycleDeletesBlindly, unchanged = Condition::Present);
+        let delete = KeyOperation::new(key).when(unchanged).then(Mutation::Delete(String::new()));
+        Ok(self.backend.transact(Transaction::new([delete])).await?.succeeded())
+    }
+}
+
+fn has_expired(configuration: &Configuration, name: &[u8], object: &Object, wall_ms: u64) -> bool {
+    let expiry = configuration.lifecycle.as_ref().and_then(|lifecycle| lifecycle.expiry(name, object));
+    expiry.is_some_and(|(time_ms, _)| time_ms.saturating_add(SKEW_MARGIN_MS) <= wall_ms)
+}
