@@ -14,6 +14,7 @@ mod data;
 mod delete;
 mod expiry;
 mod headers;
+mod health;
 mod host;
 mod lifecycle;
 mod list;

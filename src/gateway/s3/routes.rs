@@ -4,6 +4,7 @@ use super::body::RequestBody;
 use super::budget::Budget;
 use super::data::Data;
 use super::expiry::DueBuckets;
+use super::health::Probe;
 use super::host::{Domain, subdomain};
 use super::request::{Request, unsupported};
 use super::response::{self, Answer, set_header};
@@ -60,6 +61,7 @@ impl App {
         let awaits_continue = parts.headers.contains_key(EXPECT);
         let mut response = match self.resolve(parts, is_tls).await {
             Ok(request) if request.method == Method::OPTIONS => cors::preflight(self, request).await,
+            Ok(request) if let Some(probe) = Probe::of(&request) => Box::pin(probe.answer(&self.client)).await,
             Ok(request) => Ok(self.serve(request, &mut incoming).await),
             Err(error) => Err(error),
         }
