@@ -93,7 +93,7 @@ pub(super) fn client_tls(ca: &Path, identity: Option<(&Path, &Path)>) -> Result<
 }
 
 /// Reads a bounded prefix of a secret file. The bound leaves room for surrounding whitespace and guards against endless devices.
-fn read_credential(file: &Path) -> std::io::Result<Vec<u8>> {
+pub(super) fn read_credential(file: &Path) -> std::io::Result<Vec<u8>> {
     use std::io::Read;
     let mut contents = Vec::new();
     let explain = |error: std::io::Error| match error.kind() {

@@ -119,9 +119,18 @@ pub struct PeerOptions {
     #[arg(long, env = "HENGE_RESP_W", value_name = "W", value_parser = parse_quorum, help_heading = "Frontends")]
     #[serde(serialize_with = "serialize_quorum", deserialize_with = "deserialize_quorum")]
     pub resp_w: Option<Quorum>,
-    /// Address of the S3 listener; its clients need credentials from `henge token create --s3`
+    /// Address of the S3 listener; its clients need credentials from `henge token create --s3`, or --s3-access-key
     #[arg(long, env = "HENGE_S3", value_name = "HOST:PORT", help_heading = "Frontends")]
     pub s3: Option<String>,
+    /// An access key with write rights in all buckets, which needs no token; use the same on all peers
+    #[arg(long, env = "HENGE_S3_ACCESS_KEY", value_name = "NAME", help_heading = "Frontends")]
+    pub s3_access_key: Option<String>,
+    /// The secret key of --s3-access-key; prefer the variable or a file, since other users can see a flag
+    #[arg(long, env = "HENGE_S3_SECRET_KEY", hide_env_values = true, value_name = "SECRET", help_heading = "Frontends")]
+    pub s3_secret_key: Option<String>,
+    /// File containing the secret key of --s3-access-key
+    #[arg(long, env = "HENGE_S3_SECRET_KEY_FILE", value_name = "FILE", help_heading = "Frontends")]
+    pub s3_secret_key_file: Option<PathBuf>,
     /// Host names of the S3 listener besides its own and localhost; clients may then address a bucket as BUCKET.NAME
     #[arg(long, env = "HENGE_S3_DOMAIN", value_name = "NAME,...", value_delimiter = ',', help_heading = "Frontends")]
     #[serde(deserialize_with = "deserialize_list")]
@@ -328,7 +337,8 @@ impl EffectiveOptions {
 
     /// The name, value (if set) and source of each option.
     pub fn rows(&self) -> Result<Vec<(String, Option<String>, Source)>, Exit> {
-        let map = self.options.map()?;
+        let s3_secret_key = self.options.s3_secret_key.as_ref().map(|_| "(not shown)".to_string());
+        let map = PeerOptions { s3_secret_key, ..self.options.clone() }.map()?;
         let render = |value: &Value| match value {
             Value::Null => None,
             Value::String(text) => Some(text.clone()),

@@ -1,7 +1,7 @@
 //! `henge serve`: runs one peer.
 
 use super::cluster::auto_join;
-use super::global::{read_secret, read_token};
+use super::global::{read_credential, read_secret, read_token};
 use super::options::{EffectiveOptions, PeerOptions};
 use super::reexec::{Reexec, is_restart};
 use super::signals::{StartupGuard, ignored, on_reload_signals};
@@ -11,7 +11,8 @@ use crate::gateway::{Token, http, resp, s3};
 use crate::limits;
 use crate::peer::EvictionPolicy;
 use crate::server::{
-    Config, FrontendTls, Gateway, ServeError, ServeOptions, ServerTls, TlsFiles, check_dial_address, check_http_address, serve_with,
+    Config, FrontendTls, Gateway, S3Credentials, ServeError, ServeOptions, ServerTls, TlsFiles, check_dial_address,
+    check_http_address, serve_with,
 };
 use bytes::Bytes;
 use clap::ArgMatches;
@@ -134,6 +135,7 @@ pub(super) fn prepare(options: &PeerOptions) -> Result<(Config, ServeOptions, Ve
         old_secret: options.old_secret_file.as_deref().map(read_secret).transpose()?,
         require_token: options.require_token,
         client_token: client_token.clone(),
+        s3_credentials: s3_credentials(options)?,
         seeds: addresses("--seeds", &options.seeds)?,
         object_lease: options.object_lease.map(Duration::from_millis),
         repair_rate: options.repair_rate.and_then(NonZeroU64::new),
@@ -149,6 +151,25 @@ pub(super) fn prepare(options: &PeerOptions) -> Result<(Config, ServeOptions, Ve
         ..ServeOptions::default()
     };
     Ok((config, serve_options, gateways(options, client_token)?))
+}
+
+fn s3_credentials(options: &PeerOptions) -> Result<Option<S3Credentials>, Exit> {
+    // Compose expands an unset variable to the empty string.
+    let access_key = options.s3_access_key.as_deref().filter(|key| !key.is_empty());
+    let secret_key = options.s3_secret_key.as_deref().filter(|key| !key.is_empty());
+
+    let credentials = match (access_key, secret_key, &options.s3_secret_key_file) {
+        (None, None, None) => return Ok(None),
+        (Some(access_key), Some(secret_key), None) => S3Credentials::new(access_key, secret_key),
+        (Some(access_key), None, Some(file)) => {
+            let unreadable = |error| Exit::new(Exit::USAGE, format!("cannot use --s3-secret-key-file {}: {error}", file.display()));
+            S3Credentials::new(access_key, String::from_utf8_lossy(&read_credential(file).map_err(unreadable)?).trim())
+        }
+        _ => {
+            return Err(Exit::new(Exit::USAGE, "set --s3-access-key together with one of --s3-secret-key and --s3-secret-key-file"));
+        }
+    };
+    credentials.map(Some).map_err(|error| Exit::new(Exit::USAGE, error.to_string()))
 }
 
 /// Loads the TLS files of the peer that advertises `address`.

@@ -1,5 +1,6 @@
 //! Server configuration and errors.
 
+use super::S3Credentials;
 use super::workers::{available_cores, default_frontend_threads};
 use crate::auth::Token;
 use crate::limits::{FRONTEND_THREADS_MAX, OBJECT_LEASE_MS, OBJECT_LEASE_MS_MAX, OBJECT_LEASE_MS_MIN};
@@ -80,6 +81,8 @@ pub struct ServeOptions {
     pub require_token: Option<bool>,
     /// A token with write rights that native clients may present.
     pub client_token: Option<Token>,
+    /// Credentials with write rights that S3 clients may sign with.
+    pub(crate) s3_credentials: Option<S3Credentials>,
     /// Threads for the built-in HTTP and Redis frontends and for streams, at most 16. With 0 they run on the peer's own thread. The
     /// default is two fewer than the cores that the process may use, up to 4 and to one per 256 MiB of memory.
     pub frontend_threads: Option<u8>,

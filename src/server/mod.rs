@@ -46,7 +46,7 @@ mod survey;
 mod workers;
 
 pub use crate::transport::{FrontendTls, ServerTls, TlsFiles, linger};
-pub(crate) use access::Principal;
+pub(crate) use access::{Principal, S3Credentials};
 pub use address::{check_dial_address, check_http_address};
 #[allow(deprecated)]
 pub use compat::{Door, Seat};

@@ -138,8 +138,7 @@ impl App {
 
     fn authenticate<'a>(&'a self, mut request: Request, incoming: &'a mut Incoming) -> Result<Call<'a>, Error> {
         let access = self.client.access();
-        let secrets =
-            |key: &str| access.s3_secrets(key).into_iter().map(|(secret, principal)| (secret.expose(), principal)).collect();
+        let secrets = |key: &str| access.s3_secrets(key);
         let found = authenticate(&mut request, wall_ms(), secrets).inspect_err(|_| access.count_failed_authentication())?;
         let is_anonymous = found.identity.is_none();
         let client = self.client.acting_as(found.identity.unwrap_or_else(|| access.anonymous(None)));

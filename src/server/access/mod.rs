@@ -4,11 +4,13 @@ mod principal;
 mod renewal;
 mod replica;
 mod requests;
+mod s3_credentials;
 
 pub(crate) use principal::Principal;
 pub(super) use renewal::RenewalWatch;
 pub(super) use replica::{TokenReplica, store_tokens};
 pub(super) use requests::serve_access_request;
+pub(crate) use s3_credentials::S3Credentials;
 
 use super::{Config, ServeOptions};
 use crate::auth::{Grant, Rights, S3Secret, SecurityReport, Token, TokenHash, TokenTable};
@@ -37,10 +39,12 @@ pub(crate) struct Access {
     /// Whether frontends need a token even without `--client-token-file`.
     requires_token: bool,
     client_token: Option<Token>,
+    s3_credentials: Option<S3Credentials>,
     /// The principals that exist without a token. `guest` is an unverifiable token at a peer that is in no cluster.
     peer: Principal,
     secret_holder: Principal,
     client_token_holder: Principal,
+    s3_key_holder: Principal,
     guest: Principal,
     tokens: Mutex<HashMap<TokenHash, Principal>>,
     /// By the name of their token. Both sides of a network partition may have created one.
@@ -78,9 +82,11 @@ impl Access {
             secrets: config.secret.iter().flat_map(|secret| std::iter::once(secret).chain(&options.old_secret)).cloned().collect(),
             requires_token: options.requires_token(),
             client_token: options.client_token.clone(),
+            s3_credentials: options.s3_credentials.clone(),
             peer: principal("(peer)", Authority::Peer),
             secret_holder: principal("(cluster secret)", Authority::Granted(Grant::of(Rights::Admin))),
             client_token_holder: principal("(client token file)", Authority::Granted(Grant::of(Rights::Write))),
+            s3_key_holder: principal("(S3 access key)", Authority::Granted(Grant::of(Rights::Write))),
             guest: principal("(unverified)", Authority::Guest),
             tokens: Mutex::default(),
             s3_secrets: Mutex::default(),
@@ -123,8 +129,14 @@ impl Access {
     }
 
     /// The secrets with which an S3 client may sign as this access key, each with its principal.
-    pub(crate) fn s3_secrets(&self, access_key: &str) -> Vec<(S3Secret, Principal)> {
-        lock(&self.s3_secrets).get(access_key).cloned().unwrap_or_default()
+    pub(crate) fn s3_secrets(&self, access_key: &str) -> Vec<(String, Principal)> {
+        let of_tokens = lock(&self.s3_secrets).get(access_key).cloned().unwrap_or_default();
+        let mut secrets: Vec<_> = of_tokens.into_iter().map(|(secret, principal)| (secret.expose(), principal)).collect();
+
+        if let Some(fixed) = self.s3_credentials.as_ref().filter(|fixed| fixed.access_key == access_key) {
+            secrets.push((fixed.secret_key.clone(), self.s3_key_holder.clone()));
+        }
+        secrets
     }
 
     /// The principal of an S3 request without credentials: it may read the keys with this prefix, or nothing.
