@@ -54,3 +54,7 @@ pub(crate) const LIFECYCLE_BATCH_OBJECTS: usize = 8;
 pub(crate) const LIFECYCLE_PAUSE_MS_MIN: u64 = 10;
 /// Time without progress after which another peer takes a pass over, in milliseconds. A page is listed and examined in half of it.
 pub(crate) const LIFECYCLE_TAKEOVER_MS: u64 = 4 * PAGE_MS_MAX;
+/// Size of a form before its file, in bytes. It is read before authentication. Amazon allows 20 kB.
+pub(crate) const FORM_HEAD_BYTES_MAX: usize = 32 << 10;
+/// Fields of a form before its file. Most become headers, of which a request has as many.
+pub(crate) const FORM_FIELDS_MAX: usize = 100;

@@ -26,9 +26,34 @@ pub(super) struct RequestBody<'a> {
     undecoded: Bytes,
     /// The signed hash of the whole body, in hex.
     sha256: Option<(String, Box<Context>)>,
-    md5: Option<u128>,
-    checksum: Option<Checksum>,
+    pub declared: DeclaredDigests,
     needs_trailer: bool,
+}
+
+/// The digests that a client has given for its data.
+pub(super) struct DeclaredDigests {
+    md5: Option<u128>,
+    pub checksum: Option<Checksum>,
+}
+
+impl DeclaredDigests {
+    pub fn take(request: &mut Request) -> Result<DeclaredDigests, Error> {
+        let md5 = request.take_header("content-md5").map(|text| {
+            let digest = STANDARD.decode(text).ok().and_then(|digest| digest.try_into().ok());
+            digest.map(u128::from_be_bytes).ok_or_else(|| Code::InvalidDigest.because("Content-MD5 must be 16 bytes in base64"))
+        });
+        Ok(DeclaredDigests { md5: md5.transpose()?, checksum: take_checksum(request)? })
+    }
+
+    /// Compares the digests of all data with those that the client has declared.
+    pub fn verify(&self, actual: &Digests) -> Result<(), Error> {
+        let name = match &self.checksum {
+            _ if self.md5.is_some_and(|md5| md5 != actual.md5) => "Content-MD5",
+            Some(declared) if Some(declared) != actual.checksum.as_ref() => declared.algorithm.name(),
+            _ => return Ok(()),
+        };
+        Err(Code::BadDigest.because(format!("the data does not match its {name}; nothing was written")))
+    }
 }
 
 impl<'a> RequestBody<'a> {
@@ -57,32 +82,21 @@ impl<'a> RequestBody<'a> {
         let decoded_length = request.take_header("x-amz-decoded-content-length").and_then(|digits| digits.parse().ok());
         let length = decoded_length.or(incoming.size_hint().exact().filter(|_| decoder.is_none()));
         let length = length.ok_or_else(|| Code::MissingContentLength.because("the length of the data must be declared"))?;
-        let md5 = request.take_header("content-md5").map(|text| {
-            let digest = STANDARD.decode(text).ok().and_then(|digest| digest.try_into().ok());
-            digest.map(u128::from_be_bytes).ok_or_else(|| Code::InvalidDigest.because("Content-MD5 must be 16 bytes in base64"))
-        });
+        let declared = DeclaredDigests::take(request)?;
         let trailer = request.take_header("x-amz-trailer").map(|name| {
             let algorithm = Algorithm::ALL.into_iter().find(|algorithm| checksum_header(*algorithm).eq_ignore_ascii_case(&name));
             algorithm.filter(|_| decoder.is_some()).ok_or_else(|| unsupported(format_args!("the trailer {name}")))
         });
-        let (trailer, checksum) = (trailer.transpose()?, take_checksum(request)?);
+        let trailer = trailer.transpose()?;
+        let checksum = &declared.checksum;
         let named = [trailer, checksum.as_ref().map(|checksum| checksum.algorithm), take_algorithm(request)?];
         let algorithm = named.into_iter().flatten().next();
         if named.into_iter().flatten().any(|other| Some(other) != algorithm) || (trailer.is_some() && checksum.is_some()) {
             return Err(Code::InvalidRequest.because("a request may have only one checksum"));
         }
-        let (decoder, md5, needs_trailer) = (decoder.map(Box::new), md5.transpose()?, trailer.is_some());
-        Ok(RequestBody { incoming, length, algorithm, decoder, undecoded: Bytes::new(), sha256, md5, checksum, needs_trailer })
-    }
-
-    /// Compares the digests of all data with those that the client has declared.
-    pub fn verify(&self, actual: &Digests) -> Result<(), Error> {
-        let name = match &self.checksum {
-            _ if self.md5.is_some_and(|md5| md5 != actual.md5) => "Content-MD5",
-            Some(declared) if Some(declared) != actual.checksum.as_ref() => declared.algorithm.name(),
-            _ => return Ok(()),
-        };
-        Err(Code::BadDigest.because(format!("the data does not match its {name}; nothing was written")))
+        let decoder = decoder.map(Box::new);
+        let needs_trailer = trailer.is_some();
+        Ok(RequestBody { incoming, length, algorithm, decoder, undecoded: Bytes::new(), sha256, declared, needs_trailer })
     }
 
     async fn read(&mut self) -> Result<Option<Bytes>, Error> {
@@ -97,9 +111,8 @@ impl<'a> RequestBody<'a> {
             if piece.is_some() {
                 return Ok(piece);
             }
-            let Some(frame) = self.incoming.frame().await else { return self.end().map(|()| None) };
-            let frame = frame.map_err(|error| Code::IncompleteBody.because(format!("the body is truncated: {error}")))?;
-            self.undecoded = frame.into_data().map_err(|_| unsupported("an HTTP trailer"))?;
+            let Some(data) = next_data(self.incoming).await? else { return self.end().map(|()| None) };
+            self.undecoded = data;
             if let Some((_, hasher)) = &mut self.sha256 {
                 hasher.update(&self.undecoded);
             }
@@ -116,7 +129,7 @@ impl<'a> RequestBody<'a> {
         match (&decoder.finish()?[..], self.algorithm.filter(|_| self.needs_trailer)) {
             ([], None) => Ok(()),
             ([(name, value)], Some(algorithm)) if *name == checksum_header(algorithm) => {
-                self.checksum = Some(Checksum::parse(algorithm, value).ok_or_else(|| invalid(name, value))?);
+                self.declared.checksum = Some(Checksum::parse(algorithm, value).ok_or_else(|| invalid(name, value))?);
                 Ok(())
             }
             _ => Err(Code::InvalidRequest.because("the trailers are not those that x-amz-trailer announces")),
@@ -133,4 +146,19 @@ impl Source for RequestBody<'_> {
     fn piece_bytes_max(&self) -> usize {
         HTTP_HEAD_BYTES_MAX
     }
+}
+
+/// A body that has no encoding or signature of S3.
+pub(super) struct PlainBody<'a>(pub &'a mut Incoming);
+
+impl Source for PlainBody<'_> {
+    async fn next(&mut self) -> io::Result<Option<Bytes>> {
+        next_data(self.0).await.map_err(io::Error::other)
+    }
+}
+
+async fn next_data(incoming: &mut Incoming) -> Result<Option<Bytes>, Error> {
+    let Some(frame) = incoming.frame().await else { return Ok(None) };
+    let frame = frame.map_err(|error| Code::IncompleteBody.because(format!("the body is truncated: {error}")))?;
+    frame.into_data().map(Some).map_err(|_| unsupported("an HTTP trailer"))
 }

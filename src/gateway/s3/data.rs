@@ -1,6 +1,7 @@
 //! The data of a write, from a request's body or from another object.
 
 use super::body::RequestBody;
+use super::form::File;
 use crate::limits::{HTTP_BODY_DEADLINE_MS, STREAM_PIECE_BYTES};
 use crate::object::writer::ChunkWriter;
 use crate::ops::s3::{Algorithm, Code, Digester, Digests, Error, Payload};
@@ -15,6 +16,8 @@ pub(super) struct Data<S> {
     objects: Objects,
     source: S,
     length: u64,
+    /// False if the source may be longer.
+    is_length_exact: bool,
     digester: Digester,
     /// Bytes hashed since other tasks last had a turn.
     unyielded: usize,
@@ -24,13 +27,33 @@ pub(super) struct Data<S> {
 impl<'a> Data<RequestBody<'a>> {
     pub fn of_body(objects: Objects, body: RequestBody<'a>) -> Self {
         let (length, algorithm) = (body.length, body.algorithm);
-        Data { verify: RequestBody::verify, ..Data::new(objects, body, length, algorithm) }
+        Data { verify: |body, digests| body.declared.verify(digests), ..Data::new(objects, body, length, algorithm) }
+    }
+}
+
+impl<S: Source> Data<File<S>> {
+    pub fn of_file(objects: Objects, file: File<S>) -> Self {
+        let length = file.bytes_read;
+        let algorithm = file.declared.checksum.as_ref().map(|checksum| checksum.algorithm);
+        Data {
+            is_length_exact: file.has_ended,
+            verify: |file, digests| file.declared.verify(digests),
+            ..Data::new(objects, file, length, algorithm)
+        }
     }
 }
 
 impl<S: Source> Data<S> {
     pub fn new(objects: Objects, source: S, length: u64, algorithm: Option<Algorithm>) -> Data<S> {
-        Data { objects, source, length, digester: Digester::new(algorithm), unyielded: 0, verify: |_, _| Ok(()) }
+        Data {
+            objects,
+            source,
+            length,
+            is_length_exact: true,
+            digester: Digester::new(algorithm),
+            unyielded: 0,
+            verify: |_, _| Ok(()),
+        }
     }
 
     async fn gather(&mut self) -> Result<Bytes, Error> {
@@ -91,7 +114,7 @@ impl<S: Source> Payload<LocalClient> for Data<S> {
     }
 
     async fn write_to(mut self, writer: &mut ChunkWriter<PeerBackend>) -> Result<Digests, Error> {
-        match self.objects.clone().receive(writer, self.length, &mut self).await {
+        match self.objects.clone().receive(writer, self.is_length_exact.then_some(self.length), &mut self).await {
             Ok(()) => self.finish(),
             Err(UploadError::Source(error)) => Err(source_error(error)),
             Err(UploadError::Stalled) => Err(stalled()),
@@ -101,13 +124,13 @@ impl<S: Source> Payload<LocalClient> for Data<S> {
 }
 
 /// Any error but that of a body or a wrong length comes from the source of a copy.
-fn source_error(error: io::Error) -> Error {
+pub(super) fn source_error(error: io::Error) -> Error {
     error.downcast().unwrap_or_else(|error| {
         let code = if error.kind() == io::ErrorKind::InvalidData { Code::IncompleteBody } else { Code::ServiceUnavailable };
         code.because(format!("{error}; nothing was written"))
     })
 }
 
-fn stalled() -> Error {
+pub(super) fn stalled() -> Error {
     Code::RequestTimeout.because("the data arrived too slowly; nothing was written")
 }

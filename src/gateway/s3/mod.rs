@@ -13,6 +13,7 @@ mod cors;
 mod data;
 mod delete;
 mod expiry;
+mod form;
 mod headers;
 mod health;
 mod host;
@@ -34,6 +35,7 @@ pub(crate) mod parsers {
     pub use super::chunked::ChunkDecoder;
     pub use super::cors::parse_cors;
     pub use super::delete::parse_deletion;
+    pub use super::form::{Fields, FormPolicy, FormReader};
     pub use super::lifecycle::{lifecycle_document, parse_lifecycle};
     pub use super::multipart::parse_parts;
     pub use super::policy::parse_policy;

@@ -113,7 +113,7 @@ pub fn parse_parts(body: &[u8]) -> Result<Vec<PartClaim>, Error> {
 }
 
 /// Starts a document about the request's object. Its name is informative, and must not make the document unreadable.
-fn identified(root: &'static str, request: &Request) -> Xml {
+pub(super) fn identified(root: &'static str, request: &Request) -> Xml {
     let is_forbidden = |character: char| matches!(character, '\0'..' ' | '\u{fffe}' | '\u{ffff}') && !"\t\n\r".contains(character);
     let mut xml = Xml::new(root);
     xml.field("Bucket", &request.bucket).field("Key", String::from_utf8_lossy(&request.name).replace(is_forbidden, "\u{fffd}"));

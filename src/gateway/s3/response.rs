@@ -120,15 +120,18 @@ fn status_of(code: Code) -> StatusCode {
         | InvalidDigest
         | InvalidPart
         | InvalidPartOrder
+        | InvalidPolicyDocument
         | InvalidRequest
         | InvalidStorageClass
         | InvalidTag
         | InvalidToken
         | InvalidURI
         | KeyTooLongError
+        | MalformedPOSTRequest
         | MalformedPolicy
         | MalformedXML
         | MaxMessageLengthExceeded
+        | MaxPostPreDataLengthExceededError
         | MetadataTooLarge
         | RequestTimeout
         | XAmzContentSHA256Mismatch => 400,

@@ -9,7 +9,7 @@ use super::host::{Domain, subdomain};
 use super::request::{Request, unsupported};
 use super::response::{self, Answer, set_header};
 use super::signature::{SignatureChain, authenticate};
-use super::{access, bucket, copy, cors, delete, lifecycle, list, multipart, object, tags};
+use super::{access, bucket, copy, cors, delete, form, lifecycle, list, multipart, object, tags};
 use crate::auth::Action;
 use crate::limits::{LINGER_BYTES_MAX, LINGER_MS};
 use crate::membership::RingReport;
@@ -109,13 +109,12 @@ impl App {
     async fn serve(&self, request: Request, incoming: &mut Incoming) -> Response {
         let origin = request.headers.get(ORIGIN).cloned();
         let (bucket, method) = (request.bucket.clone(), request.method.clone());
-        let answer = match self.authenticate(request, incoming) {
-            Ok(mut call) => call.route_within_budget().await,
+        let answer = match self.dispatch(request, incoming).await {
             // Clients do not retry after a 403.
             Err(error) if error.code == Code::InvalidAccessKeyId && self.may_lack_tokens().await => {
                 Err(Code::ServiceUnavailable.because("this peer has yet to receive the tokens of its cluster; use another peer"))
             }
-            Err(error) => Err(error),
+            answer => answer,
         };
         let mut response = answer.unwrap_or_else(|error| {
             tracing::debug!(%method, ?bucket, %error, "an S3 request failed");
@@ -128,6 +127,14 @@ impl App {
             self.due_buckets.observe(&bucket);
         }
         response
+    }
+
+    async fn dispatch(&self, request: Request, incoming: &mut Incoming) -> Answer {
+        // A form has its credentials in its body.
+        if form::is_upload(&request) {
+            return Box::pin(form::upload(self, request, incoming)).await;
+        }
+        self.authenticate(request, incoming)?.route_within_budget().await
     }
 
     /// True for a new or replaced peer until it has its links.

@@ -1,5 +1,6 @@
-//! Authenticates a request by AWS Signature Version 4, in its `Authorization` header or in a presigned URL.
+//! Authenticates a request by AWS Signature Version 4, in its `Authorization` header, a presigned URL or a form.
 
+use super::form::Fields;
 use super::host::{Domain, subdomain};
 use super::request::{IN_PATH, IN_QUERY, Request};
 use super::signature_v2;
@@ -17,7 +18,7 @@ const CONTENT_HASH: &str = "x-amz-content-sha256";
 pub(super) const UNSIGNED_PAYLOAD: &str = "UNSIGNED-PAYLOAD";
 pub(super) const EMPTY_SHA256: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 /// The parameters of a presigned URL, once they have become headers, and the headers that only serve the signature.
-const SIGNATURE_HEADERS: [&str; 6] =
+pub(super) const SIGNATURE_HEADERS: [&str; 6] =
     ["x-amz-algorithm", "x-amz-credential", "x-amz-date", "x-amz-expires", "x-amz-signature", "x-amz-signedheaders"];
 
 /// The result of authentication. `T` is what belongs to the secret that has signed.
@@ -57,12 +58,7 @@ pub(super) fn authenticate<T>(
     now_ms: u64,
     secrets: impl FnOnce(&str) -> Vec<(String, T)>,
 ) -> Result<Authenticated<T>, Error> {
-    let secrets = |access_key: &str| match secrets(access_key) {
-        none if none.is_empty() => {
-            Err(Code::InvalidAccessKeyId.because("the access key is unknown or revoked; see `henge token create --s3`"))
-        }
-        secrets => Ok(secrets),
-    };
+    let secrets = |access_key: &str| known(secrets(access_key));
     let presigned = ["X-Amz-Algorithm", "AWSAccessKeyId"].map(|name| request.parameter(name).is_some());
     let claim = match (request.take_header("authorization"), presigned) {
         (Some(header), [false, false]) => Some(Claim::of_header(&header, request)?),
@@ -93,6 +89,36 @@ pub(super) fn authenticate<T>(
         request.headers.remove(name);
     }
     Ok(Authenticated { identity, content_hash, chain })
+}
+
+/// Verifies the signature of a form's policy, which may have either version.
+pub(super) fn authenticate_form<T>(fields: &Fields, secrets: impl FnOnce(&str) -> Vec<(String, T)>) -> Result<T, Error> {
+    let field = |name: &str| fields.get(name).map(String::as_str);
+    let unsigned = || Code::AccessDenied.because("a form needs a policy, an access key and a signature before its file");
+    let policy = field("policy").ok_or_else(unsigned)?;
+
+    let signer = match (field("x-amz-algorithm"), field("awsaccesskeyid").zip(field("signature"))) {
+        (Some(ALGORITHM), None) => {
+            let signature = field("x-amz-signature").ok_or_else(unsigned)?;
+            let claim = Claim::new([field("x-amz-credential"), field("x-amz-date"), Some(""), Some(signature)], None)
+                .map_err(|reason| Code::InvalidArgument.because(reason))?;
+            known(secrets(&claim.access_key))?.into_iter().find(|(secret, _)| claim.chain(secret).advance(policy, signature))
+        }
+        (None, Some((access_key, signature))) => {
+            known(secrets(access_key))?.into_iter().find(|(secret, _)| signature_v2::signs(secret, policy.as_bytes(), signature))
+        }
+        (None, None) => return Err(unsigned()),
+        _ => return Err(Code::InvalidArgument.because(format!("a form has one signature, by {ALGORITHM} or of version 2"))),
+    };
+    signer.map(|(_, identity)| identity).ok_or_else(mismatch)
+}
+
+/// Fails if an access key has no secrets.
+fn known<T>(secrets: Vec<T>) -> Result<Vec<T>, Error> {
+    if secrets.is_empty() {
+        return Err(Code::InvalidAccessKeyId.because("the access key is unknown or revoked; see `henge token create --s3`"));
+    }
+    Ok(secrets)
 }
 
 /// Parses and authenticates the head of a GET, for a peer that knows one secret. Returns whether that has signed it.
@@ -170,12 +196,7 @@ impl Claim {
         // Some clients sign the path as they have escaped it. Both forms name the same key.
         let paths = [Some(&normalized[..]), Some(request.uri.path()).filter(|path| *path != normalized)];
         for (secret, identity) in secrets {
-            let first = hmac::Key::new(HMAC_SHA256, format!("AWS4{secret}").as_bytes());
-            let key = self
-                .scope
-                .split('/')
-                .fold(first, |key, part| hmac::Key::new(HMAC_SHA256, hmac::sign(&key, part.as_bytes()).as_ref()));
-            let mut chain = SignatureChain { key, context: format!("{}\n{}", self.time, self.scope), previous: String::new() };
+            let mut chain = self.chain(&secret);
             let is_signed = paths.into_iter().flatten().any(|path| {
                 let canonical = [request.method.as_str().as_bytes(), b"\n", path.as_bytes(), b"\n", &rest].concat();
                 chain.advance(&format!("{ALGORITHM}\n{}\n{}", chain.context, hex(digest(&SHA256, &canonical))), &self.signature)
@@ -185,6 +206,15 @@ impl Claim {
             }
         }
         Err(mismatch())
+    }
+
+    /// Derives the signing key of this scope.
+    fn chain(&self, secret: &str) -> SignatureChain {
+        let mut key = hmac::Key::new(HMAC_SHA256, format!("AWS4{secret}").as_bytes());
+        for part in self.scope.split('/') {
+            key = hmac::Key::new(HMAC_SHA256, hmac::sign(&key, part.as_bytes()).as_ref());
+        }
+        SignatureChain { key, context: format!("{}\n{}", self.time, self.scope), previous: String::new() }
     }
 
     /// The canonical request, from its query on.

@@ -41,14 +41,18 @@ pub(super) fn verify<T>(
     let query = signed_query(request);
     // Clients differ on whether a bucket's path ends with a slash.
     let slashes: &[&str] = if request.name.is_empty() { &["", "/"] } else { &[""] };
-    let signature = STANDARD.decode(signature).unwrap_or_default();
     let has_signed = |(secret, _): &(String, T)| {
-        let key = hmac::Key::new(HMAC_SHA1_FOR_LEGACY_USE_ONLY, secret.as_bytes());
         let text = |slash: &str| [&head[..], request.uri.path().as_bytes(), slash.as_bytes(), query.as_bytes()].concat();
-        slashes.iter().any(|slash| hmac::verify(&key, &text(slash), &signature).is_ok())
+        slashes.iter().any(|slash| signs(secret, &text(slash), &signature))
     };
     let (_, identity) = secrets(&access_key)?.into_iter().find(has_signed).ok_or_else(mismatch)?;
     if expires.parse().is_ok_and(|seconds: u64| now_ms / 1_000 < seconds) { Ok(identity) } else { Err(expired()) }
+}
+
+/// True if the signature, in base64, is that of this text with this secret.
+pub(super) fn signs(secret: &str, text: &[u8], signature: &str) -> bool {
+    let key = hmac::Key::new(HMAC_SHA1_FOR_LEGACY_USE_ONLY, secret.as_bytes());
+    STANDARD.decode(signature).is_ok_and(|signature| hmac::verify(&key, text, &signature).is_ok())
 }
 
 /// Empty, or with its question mark.

@@ -40,6 +40,7 @@ pub trait S3Backend: Backend + Clone {
 
 /// The data of a write, which has yet to be read. Reading fails unless it has its length and all digests that came with it.
 pub trait Payload<B: S3Backend> {
+    /// For a put that is too large to be stored inline, any lower bound that shows this will do.
     fn length(&self) -> u64;
 
     /// Makes the digests include a checksum with this algorithm. Fails if the data comes with another one.

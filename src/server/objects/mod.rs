@@ -71,11 +71,11 @@ impl Objects {
         upload::run(self, publication, declared_length, source).await
     }
 
-    /// Passes exactly `length` bytes to a writer that the caller has begun, within the memory budget.
+    /// Passes data to a writer that the caller has begun, within the memory budget. It must have `length` bytes, if that is known.
     pub(crate) async fn receive(
         &self,
         writer: &mut ChunkWriter<PeerBackend>,
-        length: u64,
+        length: Option<u64>,
         source: impl Source,
     ) -> Result<(), UploadError> {
         upload::receive(self, writer, length, source).await

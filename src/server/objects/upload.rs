@@ -90,13 +90,13 @@ pub(super) async fn run(
 pub(super) async fn receive(
     objects: &Objects,
     writer: &mut ChunkWriter<PeerBackend>,
-    length: u64,
+    length: Option<u64>,
     source: impl Source,
 ) -> Result<(), UploadError> {
     let receive = async {
         objects.backend.check_admission().await?;
         let reservation = objects.budget.reserve(Direction::Upload, CHUNK_BYTES + source.piece_bytes_max()).await?;
-        let mut receiver = Receiver::new(source, Some(length), &reservation, Some(&mut *writer));
+        let mut receiver = Receiver::new(source, length, &reservation, Some(&mut *writer));
         receiver.stream().await?;
         let rest = receiver.buffer;
         writer.write(rest.into_boxed_slice().into()).await?;

@@ -1,0 +1,78 @@
+//! The file of a form, whose length is known only at its end.
+
+use super::FormReader;
+use crate::gateway::s3::body::DeclaredDigests;
+use crate::limits::s3::FORM_HEAD_BYTES_MAX;
+use crate::limits::{HTTP_HEAD_BYTES_MAX, S3_INLINE_BYTES_MAX};
+use crate::ops::s3::{Code, Error};
+use crate::server::Source;
+use bytes::Bytes;
+use std::io;
+use std::ops::RangeInclusive;
+
+/// A source that fails unless its length is one that the policy allows.
+pub(in crate::gateway::s3) struct File<S> {
+    reader: FormReader<S>,
+    lengths: RangeInclusive<u64>,
+    /// The data that was read ahead.
+    start: Vec<u8>,
+    pub bytes_read: u64,
+    pub has_ended: bool,
+    pub declared: DeclaredDigests,
+}
+
+impl<S: Source> File<S> {
+    /// Reads far enough to tell whether the file is stored inline. The whole form has at least `form_bytes`.
+    pub(super) async fn open(
+        reader: FormReader<S>,
+        form_bytes: u64,
+        lengths: RangeInclusive<u64>,
+        declared: DeclaredDigests,
+    ) -> Result<File<S>, Error> {
+        let mut file = File { reader, lengths, start: Vec::new(), bytes_read: 0, has_ended: false, declared };
+        // There may be fields on both sides of the file.
+        file.check_fits(form_bytes.saturating_sub(2 * FORM_HEAD_BYTES_MAX as u64))?;
+
+        while file.start.len() <= S3_INLINE_BYTES_MAX
+            && let Some(piece) = file.read().await?
+        {
+            file.start.extend_from_slice(&piece);
+        }
+        Ok(file)
+    }
+
+    async fn read(&mut self) -> Result<Option<Bytes>, Error> {
+        let piece = self.reader.next_piece().await?;
+        self.bytes_read += piece.as_ref().map_or(0, Bytes::len) as u64;
+        self.has_ended = piece.is_none();
+
+        self.check_fits(self.bytes_read)?;
+        let bytes_min = *self.lengths.start();
+        if self.has_ended && self.bytes_read < bytes_min {
+            return Err(Code::EntityTooSmall.because(format!("this form takes a file of at least {bytes_min} bytes")));
+        }
+        Ok(piece)
+    }
+
+    fn check_fits(&self, bytes: u64) -> Result<(), Error> {
+        let bytes_max = *self.lengths.end();
+        if bytes > bytes_max {
+            return Err(Code::EntityTooLarge.because(format!("this form takes a file of at most {bytes_max} bytes")));
+        }
+        Ok(())
+    }
+}
+
+impl<S: Source> Source for File<S> {
+    async fn next(&mut self) -> io::Result<Option<Bytes>> {
+        if !self.start.is_empty() {
+            return Ok(Some(std::mem::take(&mut self.start).into()));
+        }
+        self.read().await.map_err(io::Error::other)
+    }
+
+    /// hyper's read buffer, and the parser's copy of it.
+    fn piece_bytes_max(&self) -> usize {
+        2 * HTTP_HEAD_BYTES_MAX
+    }
+}

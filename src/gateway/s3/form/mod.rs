@@ -1,0 +1,99 @@
+//! Uploads through an HTML form. Its fields stand for the headers of a PUT, and a signed policy limits their values.
+
+mod file;
+mod policy;
+mod reader;
+mod success;
+
+pub(super) use file::File;
+pub use policy::FormPolicy;
+pub use reader::{Fields, FormReader};
+
+use super::body::{DeclaredDigests, PlainBody};
+use super::data::{Data, stalled};
+use super::headers::{take_algorithm, take_expected, take_metadata};
+use super::request::Request;
+use super::response::Answer;
+use super::routes::App;
+use super::signature::{SIGNATURE_HEADERS, authenticate_form};
+use super::tags::{parse_tagging, tag_header};
+use crate::limits::HTTP_BODY_DEADLINE_MS;
+use crate::ops::s3::{Code, Error, Headers};
+use crate::system::wall_ms;
+use axum::http::Method;
+use axum::http::header::AUTHORIZATION;
+use hyper::body::{Body, Incoming};
+use std::time::Duration;
+use success::Success;
+use tokio::time::timeout;
+
+/// The time for the fields, and again for the start of the file. The rest has the timeouts of a stream.
+const READ_TIMEOUT: Duration = Duration::from_millis(HTTP_BODY_DEADLINE_MS);
+
+pub(super) fn is_upload(request: &Request) -> bool {
+    let is_for_bucket = !request.bucket.is_empty() && request.name.is_empty() && request.parameters.is_empty();
+    request.method == Method::POST && is_for_bucket && !request.headers.contains_key(AUTHORIZATION)
+}
+
+pub(super) async fn upload(app: &App, mut request: Request, incoming: &mut Incoming) -> Answer {
+    let content_type = request.take_header("content-type").unwrap_or_default();
+    let body_bytes = incoming.size_hint().lower();
+    request.finish()?;
+
+    let opening = FormReader::open(&content_type, PlainBody(incoming));
+    let (fields, reader) = timeout(READ_TIMEOUT, opening).await.map_err(|_| stalled())??;
+
+    let access = app.client.access();
+    let signer = authenticate_form(&fields, |key| access.s3_secrets(key)).inspect_err(|_| access.count_failed_authentication())?;
+    let name = fields.get("key").filter(|name| !name.is_empty());
+    request.name = name.ok_or_else(|| Code::InvalidArgument.because("a form needs a key before its file"))?.clone().into();
+    let policy = FormPolicy::of(&fields)?;
+    policy.check(&fields, &request.bucket, wall_ms())?;
+
+    let success = Success::of(&fields, &request)?;
+    let bucket = app.buckets.open(app.client.acting_as(signer), &request.bucket).await?;
+    replace_headers(&mut request, fields)?;
+    let metadata = take_metadata(&mut request, bucket.configuration())?;
+    let expected = take_expected(&mut request)?;
+    let declared = take_digests(&mut request)?;
+    request.finish()?;
+
+    let opening = File::open(reader, body_bytes, policy.lengths, declared);
+    let file = timeout(READ_TIMEOUT, opening).await.map_err(|_| stalled())??;
+    let attributes = bucket.put(&request.name, metadata, &expected, Data::of_file(bucket.backend().objects(), file)).await?;
+    Ok(success.response(&request, &attributes))
+}
+
+/// Gives the request the headers of the equivalent PUT. Its own must go, since the policy does not cover them.
+fn replace_headers(request: &mut Request, fields: Fields) -> Result<(), Error> {
+    if fields.contains_key("tagging") && fields.contains_key("x-amz-tagging") {
+        return Err(Code::InvalidArgument.because("a form may have tagging or x-amz-tagging, but not both"));
+    }
+
+    for (name, value) in fields {
+        let header = match name.as_str() {
+            "acl" => ("x-amz-acl".to_string(), value),
+            "tagging" if !value.is_empty() => ("x-amz-tagging".to_string(), tag_header(&parse_tagging(value.as_bytes())?)),
+            other if is_header(other) => (name, value),
+            _ => continue,
+        };
+        request.parameters.push(header);
+    }
+
+    request.headers.clear();
+    request.hoist(|_| true)
+}
+
+fn is_header(field: &str) -> bool {
+    let is_option = field.starts_with("x-amz-") && !SIGNATURE_HEADERS.contains(&field);
+    is_option || Headers::is_stored(field) || field.starts_with("if-") || field == "content-md5"
+}
+
+fn take_digests(request: &mut Request) -> Result<DeclaredDigests, Error> {
+    let declared = DeclaredDigests::take(request)?;
+    let given = declared.checksum.as_ref().map(|checksum| checksum.algorithm);
+    if take_algorithm(request)?.is_some_and(|named| Some(named) != given) {
+        return Err(Code::InvalidRequest.because("a form with x-amz-checksum-algorithm needs a checksum of that algorithm"));
+    }
+    Ok(declared)
+}
