@@ -77,7 +77,7 @@ impl Peer {
         self.env.cluster.clock_skew_warning(self.env.now)
     }
 
-    /// The wall clock at the last step, in Unix milliseconds, if the other members' clocks confirm it. It may change in any release.
+    /// The wall clock at the last step, in Unix milliseconds, if the other members confirm it. It may change in any release.
     #[doc(hidden)]
     pub fn trusted_wall_ms(&self) -> Option<u64> {
         self.env.cluster.is_clock_trusted(self.env.now).then_some(self.env.now.wall_ms)
