@@ -7,7 +7,7 @@ use super::signature::parse_iso_time;
 use super::tags::{tag_elements, take_tag_elements};
 use super::xml::{Element, Xml, malformed};
 use crate::limits::s3::{CONFIGURATION_BYTES_MAX, NAME_BYTES_MAX, RULE_ID_CHARS_MAX};
-use crate::ops::s3::{Code, Configuration, DAY_MS, Error, Expiration, Filter, LifecycleRule, Object};
+use crate::ops::s3::{Attributes, Code, Configuration, DAY_MS, Error, Expiration, Filter, LifecycleRule};
 use axum::response::Response;
 use percent_encoding::utf8_percent_encode;
 use std::collections::BTreeSet;
@@ -32,8 +32,8 @@ pub(super) async fn get(call: &mut Call<'_>) -> Answer {
 }
 
 /// Adds the header that tells when an object expires, if a rule applies to it.
-pub(super) fn set_expiration(response: &mut Response, bucket: &Configuration, name: &[u8], object: &Object) {
-    if let Some((time_ms, rule)) = bucket.lifecycle.as_ref().and_then(|lifecycle| lifecycle.expiry(name, object)) {
+pub(super) fn set_expiration(response: &mut Response, bucket: &Configuration, name: &[u8], length: u64, attributes: &Attributes) {
+    if let Some((time_ms, rule)) = bucket.lifecycle.as_ref().and_then(|lifecycle| lifecycle.expiry(name, length, attributes)) {
         let id = utf8_percent_encode(&rule.id, IN_QUERY);
         set_header(response, "x-amz-expiration", format!("expiry-date=\"{}\", rule-id=\"{id}\"", http_time(time_ms)));
     }
@@ -82,7 +82,7 @@ fn parse_rule(mut rule: Element) -> Result<LifecycleRule, Error> {
         if filter != Filter::default() {
             return Err(malformed("a rule has a Prefix or a Filter, but not both"));
         }
-        filter.prefix = prefix;
+        filter = Filter { prefix, is_bare: true, ..filter };
     }
     if filter.prefix.len() > NAME_BYTES_MAX {
         return Err(Code::InvalidArgument.because(format!("a rule's Prefix has at most {NAME_BYTES_MAX} bytes")));
@@ -102,6 +102,7 @@ fn parse_filter(mut element: Element) -> Result<Filter, Error> {
 
     let filter = Filter {
         prefix: element.take("Prefix")?.unwrap_or_default(),
+        is_bare: false,
         tags: take_tag_elements(&mut element)?,
         larger_than: take_value(&mut element, "ObjectSizeGreaterThan")?,
         smaller_than: take_value(&mut element, "ObjectSizeLessThan")?,
@@ -150,7 +151,11 @@ pub fn lifecycle_document(rules: &[LifecycleRule]) -> Xml {
     for LifecycleRule { id, is_enabled, filter, expiration } in rules {
         xml.group("Rule", |xml| {
             xml.field("ID", id).field("Status", if *is_enabled { "Enabled" } else { "Disabled" });
-            xml.group("Filter", |xml| filter_elements(xml, filter));
+            if filter.is_bare {
+                xml.field("Prefix", &filter.prefix);
+            } else {
+                xml.group("Filter", |xml| filter_elements(xml, filter));
+            }
             xml.group("Expiration", |xml| match *expiration {
                 Expiration::Days(days) => xml.field("Days", days),
                 Expiration::Date(time_ms) => xml.field("Date", iso_time(time_ms)),
@@ -169,7 +174,7 @@ fn filter_elements<'a>(xml: &'a mut Xml, filter: &Filter) -> &'a mut Xml {
     }
 }
 
-fn condition_elements<'a>(xml: &'a mut Xml, Filter { prefix, tags, larger_than, smaller_than }: &Filter) -> &'a mut Xml {
+fn condition_elements<'a>(xml: &'a mut Xml, Filter { prefix, tags, larger_than, smaller_than, .. }: &Filter) -> &'a mut Xml {
     xml.optional("Prefix", (!prefix.is_empty()).then_some(prefix));
     tag_elements(xml, tags).optional("ObjectSizeGreaterThan", *larger_than).optional("ObjectSizeLessThan", *smaller_than)
 }

@@ -10,7 +10,7 @@ use super::tags::tag_header;
 use crate::gateway::http::conditional::{RangeSelection, parse_range};
 use crate::gateway::http::connection::Streamed;
 use crate::gateway::http::download::start_body;
-use crate::ops::s3::{Attributes, Bucket, ChecksumKind, Code, Content, Error, Headers, Object, Preconditions, Unmet};
+use crate::ops::s3::{Attributes, Bucket, ChecksumKind, Code, Content, Error, Headers, Object, Payload, Preconditions, Unmet};
 use crate::server::LocalClient;
 use axum::http::{HeaderValue, Method, StatusCode};
 use axum::response::Response;
@@ -36,10 +36,15 @@ pub(super) async fn put(call: &mut Call<'_>) -> Answer {
     if take_checksum_kind(&mut call.request)? == Some(ChecksumKind::Composite) {
         return Err(Code::InvalidRequest.because("only a multipart upload has a composite checksum"));
     }
-    let attributes = bucket.put(&name, metadata, &expected, call.data()?).await?;
+
+    let data = call.data()?;
+    let length = data.length();
+    let attributes = bucket.put(&name, metadata, &expected, data).await?;
+
     let mut response = empty();
     set_header(&mut response, "etag", attributes.etag.to_string());
     set_checksum(&mut response, attributes.checksum.as_ref());
+    set_expiration(&mut response, bucket.configuration(), &name, length, &attributes);
     Ok(response)
 }
 
@@ -92,7 +97,7 @@ impl Get {
     async fn respond(&self, bucket: &Bucket<LocalClient>, name: &[u8], object: Object, budget: &Budget) -> Answer {
         let (mut response, length) = (empty(), object.length());
         self.describe(&mut response, &object.attributes);
-        set_expiration(&mut response, bucket.configuration(), name, &object);
+        set_expiration(&mut response, bucket.configuration(), name, length, &object.attributes);
         match self.preconditions.check(&object.attributes) {
             Err(Unmet::Modified) => return Err(Code::PreconditionFailed.because("the object has been modified")),
             Err(Unmet::NotModified) => {

@@ -11,8 +11,10 @@ use serde_json::Value;
 use std::fmt::Display;
 use std::ops::RangeInclusive;
 
-/// The fields that need no condition, beside those that start with `x-ignore-`.
+/// The fields that need no condition.
 const EXEMPT_FIELDS: [&str; 4] = ["awsaccesskeyid", "policy", "signature", "x-amz-signature"];
+/// The prefixes of further ones. A checksum can only make an upload fail.
+const EXEMPT_PREFIXES: [&str; 2] = ["x-amz-checksum-", "x-ignore-"];
 
 /// A parsed policy.
 #[derive(Debug)]
@@ -71,7 +73,7 @@ impl FormPolicy {
         }
 
         for name in fields.keys().map(String::as_str).chain(["bucket"]) {
-            let is_exempt = EXEMPT_FIELDS.contains(&name) || name.starts_with("x-ignore-");
+            let is_exempt = EXEMPT_FIELDS.contains(&name) || EXEMPT_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
             if !is_exempt && self.conditions.iter().all(|(covered, _)| covered != name) {
                 return denied(format!("has no condition on {name:?}"));
             }

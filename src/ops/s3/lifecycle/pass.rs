@@ -6,13 +6,15 @@ use crate::concurrent::for_each_concurrent;
 use crate::limits::s3::{LIFECYCLE_BATCH_OBJECTS, LIFECYCLE_PAUSE_MS_MIN, PAGE_ENTRIES_MAX, PAGE_MS_MAX};
 use crate::message::{Condition, KeyOperation, Mutation, Transaction};
 use crate::ops::s3::list::Walk;
-use crate::ops::s3::{Bucket, Configuration, Error, ListQuery, Object, S3Backend};
+use crate::ops::s3::{Bucket, Code, Configuration, Error, ListQuery, Object, S3Backend};
 use crate::ops::{Consistency, Runtime};
 use bytes::Bytes;
 use std::time::Duration;
 
 /// How often a page with failures is repeated, before its remaining objects are left to the next pass.
 const PAGE_REPEATS_MAX: u8 = 3;
+/// No delete starts on older rules, such as those that a peer read before it was frozen.
+const RULES_AGE_MAX: Duration = Duration::from_secs(2);
 
 /// The result of one page of a pass.
 #[derive(Default, Debug)]
@@ -92,10 +94,14 @@ impl<B: S3Backend> Bucket<B> {
 
         // The rules are read last, and the delete is not retried, so none starts long after its rule was removed.
         let wall_ms = trusted_wall_ms(&self.backend).await?;
+        let rules_read_at = self.backend.runtime().monotonic();
         let mut configuration = self.current_configuration().await?;
         mutant!(LifecycleKeepsRules, configuration = self.configuration().clone().into());
         if !has_expired(&configuration, name, &object, wall_ms) {
             return Ok(false);
+        }
+        if self.backend.runtime().monotonic() > rules_read_at + RULES_AGE_MAX {
+            return Err(Code::SlowDown.because("reading the lifecycle rules took so long that they may have changed"));
         }
 
         let mut unchanged = Condition::Matches(vec![object.version]);
@@ -106,6 +112,6 @@ impl<B: S3Backend> Bucket<B> {
 }
 
 fn has_expired(configuration: &Configuration, name: &[u8], object: &Object, wall_ms: u64) -> bool {
-    let expiry = configuration.lifecycle.as_ref().and_then(|lifecycle| lifecycle.expiry(name, object));
+    let expiry = configuration.lifecycle.as_ref().and_then(|lifecycle| lifecycle.expiry(name, object.length(), &object.attributes));
     expiry.is_some_and(|(time_ms, _)| time_ms.saturating_add(SKEW_MARGIN_MS) <= wall_ms)
 }

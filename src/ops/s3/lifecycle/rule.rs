@@ -1,7 +1,7 @@
 //! One lifecycle rule: which objects expire, and when.
 
 use super::DAY_MS;
-use crate::ops::s3::{Object, Tags};
+use crate::ops::s3::{Attributes, Tags};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -16,6 +16,8 @@ pub struct LifecycleRule {
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Filter {
     pub prefix: String,
+    /// The rule has the original form, a prefix without a filter around it. Its client expects that form back.
+    pub is_bare: bool,
     pub tags: Tags,
     /// Exclusive bounds on the object's length, in bytes.
     pub larger_than: Option<u64>,
@@ -32,11 +34,11 @@ pub enum Expiration {
 }
 
 impl Filter {
-    pub(super) fn matches(&self, name: &[u8], object: &Object) -> bool {
+    pub(super) fn matches(&self, name: &[u8], length: u64, attributes: &Attributes) -> bool {
         name.starts_with(self.prefix.as_bytes())
-            && self.tags.is_subset(object.attributes.tags())
-            && self.larger_than.is_none_or(|bytes| object.length() > bytes)
-            && self.smaller_than.is_none_or(|bytes| object.length() < bytes)
+            && self.tags.is_subset(attributes.tags())
+            && self.larger_than.is_none_or(|bytes| length > bytes)
+            && self.smaller_than.is_none_or(|bytes| length < bytes)
     }
 }
 
