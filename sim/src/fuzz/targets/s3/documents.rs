@@ -1,10 +1,13 @@
-//! XML bodies: any document, CORS rules, batch deletes and lists of parts.
+//! XML bodies: any document, CORS and lifecycle rules, tags, batch deletes and lists of parts.
 
 use super::super::{lines, no_fix_up};
 use super::rejected;
 use crate::fuzz::{Outcome, Probe, Target, outcome_class};
 use crate::rng::SimRng;
-use henge::unstable::s3::{CorsRule, Element, PartClaim, Xml, parse_cors, parse_deletion, parse_parts};
+use henge::unstable::s3::{
+    CorsRule, Element, PartClaim, Xml, lifecycle_document, parse_cors, parse_deletion, parse_lifecycle, parse_parts,
+    parse_tag_header, parse_tagging, tag_header,
+};
 use std::ops::Range;
 
 const DEPTH_MAX: usize = 8;
@@ -35,6 +38,19 @@ const PARTS: &str = "<CompleteMultipartUpload/>
 <Part><ETag>a</ETag><PartNumber>10000</PartNumber><ChecksumCRC32>y/Q5Jg==</ChecksumCRC32><ChecksumCRC32C/>\
 <ChecksumSHA1>98O8HYCOBHMq32eZZczDTKeuNEE=</ChecksumSHA1></Part></CompleteMultipartUpload>";
 
+const LIFECYCLES: &str = "\
+<LifecycleConfiguration><Rule><ID>a name that a person has chosen for this rule</ID>\
+<Prefix>uploads/that/nobody/has/confirmed/</Prefix>\
+<Status>Enabled</Status><Expiration><Days>30</Days></Expiration></Rule></LifecycleConfiguration>
+<LifecycleConfiguration><Rule><Status>Disabled</Status><Filter><And><Prefix>a &amp; b/</Prefix>\
+<Tag><Key>k</Key><Value>v</Value></Tag>\
+<ObjectSizeGreaterThan>1</ObjectSizeGreaterThan><ObjectSizeLessThan>500</ObjectSizeLessThan></And></Filter>\
+<Expiration><Date>2030-01-31T00:00:00.000Z</Date></Expiration></Rule></LifecycleConfiguration>";
+
+const TAGGINGS: &str = "<Tagging><TagSet/></Tagging>
+<Tagging><TagSet><Tag><Key>größe &amp; gewicht</Key><Value>a+b=c, or any other text of a user</Value></Tag>\
+<Tag><Key>a key without a value</Key><Value/></Tag></TagSet></Tagging>";
+
 pub(super) fn targets() -> Vec<Target> {
     let target = |name, seeds, check| Target {
         name,
@@ -51,6 +67,8 @@ pub(super) fn targets() -> Vec<Target> {
         target("s3-cors", || lines(CORS), check_cors),
         target("s3-deletions", || lines(DELETIONS), check_deletion),
         target("s3-parts", || lines(PARTS), check_parts),
+        target("s3-lifecycles", || lines(LIFECYCLES), check_lifecycle),
+        target("s3-taggings", || lines(TAGGINGS), check_tagging),
     ]
 }
 
@@ -182,4 +200,43 @@ fn check_parts(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
         return Err(format!("{parts:?} do not round-trip"));
     }
     Ok(Outcome::Accepted(outcome_class("parts", &[parts.len(), parts.iter().map(|part| part.checksums.len()).sum()])))
+}
+
+/// The elements of this name at any depth that have text.
+fn count_filled(element: &Element, name: &str) -> usize {
+    let within: usize = element.children.iter().map(|child| count_filled(child, name)).sum();
+    within + usize::from(element.name == name && !element.text.is_empty())
+}
+
+/// Accepted rules round-trip, and no condition is lost, since a rule would then delete more.
+fn check_lifecycle(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
+    let rules = match probe.decode(|| parse_lifecycle(input)) {
+        Ok(rules) => rules,
+        Err(error) => return Ok(rejected(&error)),
+    };
+
+    let written = lifecycle_document(&rules).finish();
+    let conditions = |document| {
+        let root = Element::parse(document, "LifecycleConfiguration").unwrap_or_default();
+        ["Prefix", "Key", "Value", "ObjectSizeGreaterThan", "ObjectSizeLessThan", "Days", "Date"]
+            .map(|name| count_filled(&root, name))
+    };
+    if parse_lifecycle(written.as_bytes()).as_ref() != Ok(&rules) || conditions(input) != conditions(written.as_bytes()) {
+        return Err(format!("{rules:?} do not round-trip"));
+    }
+    Ok(Outcome::Accepted(outcome_class("lifecycle", &[rules.len(), rules[0].filter.prefix.len(), rules[0].filter.tags.len()])))
+}
+
+/// No tag is lost, and all survive a header, as which a form passes them on.
+fn check_tagging(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
+    let tags = match probe.decode(|| parse_tagging(input)) {
+        Ok(tags) => tags,
+        Err(error) => return Ok(rejected(&error)),
+    };
+
+    let listed = Element::parse(input, "Tagging").map(|root| count_filled(&root, "Key"));
+    if listed != Ok(tags.len()) || parse_tag_header(tag_header(&tags).as_bytes()).as_ref() != Ok(&tags) {
+        return Err(format!("{tags:?} do not round-trip"));
+    }
+    Ok(Outcome::Accepted(outcome_class("tagging", &[tags.len()])))
 }

@@ -2,6 +2,7 @@
 
 mod chunks;
 mod documents;
+mod forms;
 mod heads;
 mod policies;
 mod values;
@@ -10,7 +11,7 @@ use super::super::{Outcome, Target, outcome_class};
 use henge::unstable::s3::Error;
 
 pub(super) fn targets() -> Vec<Target> {
-    [chunks::targets(), documents::targets(), heads::targets(), policies::targets(), values::targets()].concat()
+    [chunks::targets(), documents::targets(), forms::targets(), heads::targets(), policies::targets(), values::targets()].concat()
 }
 
 fn rejected(error: &Error) -> Outcome {

@@ -1,14 +1,17 @@
-//! The stored attributes of an object, and the text forms of checksums and upload ids.
+//! The stored attributes of an object, and the text forms of checksums, tags and upload ids.
 
 use super::super::frames::DICTIONARY;
 use super::super::typed::ATTRIBUTES;
 use super::super::{lines, msgpack, no_fix_up, no_structure};
+use super::rejected;
 use crate::fuzz::{Outcome, Probe, Target, outcome_class};
 use bytes::Bytes;
-use henge::unstable::s3::{Algorithm, Attributes, Checksum, Digester, Headers, UploadId};
+use henge::unstable::s3::{Algorithm, Attributes, Checksum, Digester, Headers, UploadId, parse_tag_header, tag_header};
 
 /// Those of an object with neither headers nor a checksum.
 const BARE_ATTRIBUTES: &[u8] = b"\x95\xc4\x10sixteen id bytes\x92\xc4\x10sixteen md5bytes\x00\x00\x80\xc0";
+/// The same, after it was tagged.
+const TAGGED_ATTRIBUTES: &[u8] = b"\x96\xc4\x10sixteen id bytes\x92\xc4\x10sixteen md5bytes\x00\x00\x80\xc0\x92\x81\xa1k\xa1v\x07";
 
 pub(super) fn targets() -> Vec<Target> {
     let text = |name, seeds, check| Target {
@@ -24,13 +27,19 @@ pub(super) fn targets() -> Vec<Target> {
     vec![
         Target {
             name: "s3-attributes",
-            seeds: || vec![ATTRIBUTES.to_vec(), BARE_ATTRIBUTES.to_vec()],
+            seeds: || vec![ATTRIBUTES.to_vec(), BARE_ATTRIBUTES.to_vec(), TAGGED_ATTRIBUTES.to_vec()],
             dictionary: DICTIONARY,
             fix_up: no_fix_up,
             mutate_structure: msgpack::mutate_structure,
             check: check_attributes,
             // `Bytes` reserves up to 4 KiB on the word of an array's header.
             memory_max: |bytes| 6_144 + 64 * bytes,
+        },
+        Target {
+            dictionary: &[b"=", b"&", b"+", b"%", b"%00", b"%ff", b"%c3%a4"],
+            // Two bytes make a pair of strings, in a vector that grows.
+            memory_max: |bytes| 2_048 + 96 * bytes,
+            ..text("s3-tag-headers", || lines("state=draft\na+b=c%26d&empty=&bare"), check_tag_header)
         },
         text("s3-checksums", checksums, check_checksum),
         text(
@@ -91,4 +100,18 @@ fn check_upload_id(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     let name = Bytes::from_static(b"a\0b");
     let is_sound = id.to_string() == text && UploadId::split(&UploadId::marker(&name, Some(id))) == Some((name, id));
     if is_sound { Ok(Outcome::Accepted(class)) } else { Err(format!("{text:?} was accepted as {id}")) }
+}
+
+/// Accepted tags round-trip, through a text that is safe in a header.
+fn check_tag_header(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
+    let tags = match probe.decode(|| parse_tag_header(input)) {
+        Ok(tags) => tags,
+        Err(error) => return Ok(rejected(&error)),
+    };
+
+    let written = tag_header(&tags);
+    if !written.bytes().all(|byte| byte.is_ascii_graphic()) || parse_tag_header(written.as_bytes()).as_ref() != Ok(&tags) {
+        return Err(format!("{tags:?} do not round-trip"));
+    }
+    Ok(Outcome::Accepted(outcome_class("tags", &[tags.len(), written.len()])))
 }
