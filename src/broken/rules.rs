@@ -669,4 +669,6 @@ rules! {
     LifecyclePassStolen("lifecycle_pass_stolen", "ops", Gate),
     /// No peer takes over the lifecycle pass of one that has stopped.
     LifecyclePassOrphaned("lifecycle_pass_orphaned", "ops", Gate),
+    /// Only requests start lifecycle passes, so an idle bucket keeps its objects.
+    LifecycleRunsOnce("lifecycle_runs_once", "ops", Gate),
 }

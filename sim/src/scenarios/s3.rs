@@ -1,6 +1,8 @@
 //! Directed runs for S3 requests on one object. Its owners are a, b and c, in the order of preference. The object oracle judges its
 //! history.
 
+pub(super) mod lifecycle;
+
 use super::directed::{SECOND, start, wait};
 use super::ring_changes::{expect, finish};
 use super::transactions::{self, MOMENT, block_applies, sever};
@@ -21,18 +23,18 @@ const LEASE: u64 = 2 * SECOND;
 const CHUNK_BYTES: usize = 8;
 
 fn start_owners(seed: u64, print_trace: bool) -> (World, [usize; 3]) {
-    start_peers(seed, print_trace, 3)
+    start_peers(transactions::plan(seed, 3), print_trace)
 }
 
 /// Starts a cluster and creates the bucket. Also returns the object's owners.
-fn start_peers(seed: u64, print_trace: bool, peers: usize) -> (World, [usize; 3]) {
+fn start_peers(plan: Plan, print_trace: bool) -> (World, [usize; 3]) {
     let mut settings = Settings::default();
     (settings.chunk_bytes, settings.lease_ms, settings.upload_lifetime_ms) =
         (CHUNK_BYTES as u32, LEASE / 1_000, 10 * LEASE / 1_000);
     let objects = Some(ObjectPlan { clients: 0, keys: 0, think_time: 0, settings });
     let sizes = Sizes { inline_bytes_max: CHUNK_BYTES as u64, part_bytes_min: 1 };
     let s3 = Some(S3Plan { clients: 0, keys: 1, think_time: 0, starts_with_bucket: true, sizes });
-    let mut world = start(Plan { objects, s3, ..transactions::plan(seed, peers) }, print_trace);
+    let mut world = start(Plan { objects, s3, ..plan }, print_trace);
     world.start_collectors();
     world.create_bucket();
     wait(&mut world, SECOND);
@@ -181,7 +183,7 @@ pub(super) fn put_into_deleted_bucket(seed: u64, print_trace: bool) -> Vec<Viola
 /// commit, and not afterwards. Undoing it would delete the acknowledged object that it replaced.
 pub fn bucket_reaches_one_owner(seed: u64) -> Vec<Violation> {
     const KEY: &[u8] = b".buckets/bucket";
-    let (mut world, _) = start_peers(seed, false, 4);
+    let (mut world, _) = start_peers(transactions::plan(seed, 4), false);
     run(&mut world, 0, async |client| client.bucket.delete().await);
     let owners = world.owners_of(world.partition_of(KEY));
     let (first, other) = (owners[0], (0..4).find(|n| !owners.contains(n)).expect("one of four peers is no owner"));

@@ -503,6 +503,34 @@ pub const DIRECTED: &[Directed] = &[
     Directed { name: "a PUT reaches one owner", run: s3::put_reaches_one_owner, detects: &[Rule::ObjectReadPlain] },
     Directed { name: "a writer has a bucket cached", run: s3::put_into_cached_bucket, detects: &[Rule::BucketDeletedEarly] },
     Directed { name: "a PUT outlasts its bucket", run: s3::put_into_deleted_bucket, detects: &[Rule::BucketUnconfirmed] },
+    Directed { name: "rules precede the upgrade", run: s3::lifecycle::cluster_is_not_upgraded, detects: &[Rule::LifecycleUngated] },
+    Directed {
+        name: "peers compete for a lifecycle pass",
+        run: s3::lifecycle::peers_compete,
+        detects: &[Rule::LifecyclePassStolen],
+    },
+    Directed { name: "a lifecycle pass loses its peer", run: s3::lifecycle::runner_dies, detects: &[Rule::LifecyclePassOrphaned] },
+    Directed {
+        name: "a PUT races with a lifecycle pass",
+        run: s3::lifecycle::put_races_with_expiry,
+        detects: &[Rule::LifecycleDeletesBlindly],
+    },
+    Directed {
+        name: "a rule is removed during its pass",
+        run: s3::lifecycle::rule_is_removed,
+        detects: &[Rule::LifecycleKeepsRules],
+    },
+    Directed {
+        name: "a lifecycle pass is days ahead",
+        run: s3::lifecycle::runner_is_days_ahead,
+        detects: &[Rule::LifecycleTrustsOwnClock],
+    },
+    Directed {
+        name: "an object is dated days back",
+        run: s3::lifecycle::writer_is_days_behind,
+        detects: &[Rule::LifecycleTrustsWriter],
+    },
+    Directed { name: "an object grows old", run: s3::lifecycle::days_pass, detects: &[Rule::LifecycleRunsOnce] },
     Directed {
         name: "a brief cut separates changes of expiry from writes",
         run: lifetimes::splits::<true>,

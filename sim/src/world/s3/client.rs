@@ -132,6 +132,14 @@ impl Client {
         self.write(name, Request::Delete(condition), self.bucket.delete_object(name.as_bytes(), &expected)).await
     }
 
+    /// Records that a lifecycle pass may delete the current version of an object at any time. It may delete no other.
+    pub async fn allow_expiry(&self, name: &str) -> Result<(), Error> {
+        if let Some(object) = self.head(name).await? {
+            self.invoke(name, Request::Delete(Condition::Stamp(version_of(&object.attributes).stamp)));
+        }
+        Ok(())
+    }
+
     /// Gives an object new headers, `stall` microseconds after reading it.
     pub async fn copy_onto_itself(&self, name: &str, stall: u64) -> Result<(), Error> {
         let Some(object) = self.head(name).await? else { return Ok(()) };

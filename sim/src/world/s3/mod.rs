@@ -17,7 +17,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-const BUCKET: &str = "bucket";
+pub(crate) const BUCKET: &str = "bucket";
 /// The prefix of the keys that list uploads. They are the only ones with plain writes.
 pub(super) const UPLOADS_PREFIX: &str = ".uploads/";
 

@@ -75,6 +75,7 @@ impl<B: S3Backend> Expirer<B> {
 
     /// Puts all buckets on the agenda, once a day. Listing them more often would keep idle partitions in memory.
     async fn survey(&mut self) -> Result<(), Error> {
+        mutant!(LifecycleRunsOnce, return Ok(()));
         let today = day_of(self.backend.runtime().wall_ms());
         if self.surveyed_day == Some(today) || !self.is_upgraded().await {
             return Ok(());
