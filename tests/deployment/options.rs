@@ -54,6 +54,14 @@ async fn config_shows_lists_and_the_variables_they_came_from() {
 }
 
 #[tokio::test]
+async fn the_s3_secret_key_is_never_shown() {
+    for arguments in [["config", "--json"], ["serve", "--help"]] {
+        let shown = run(command(PROGRAM).env("HENGE_S3_SECRET_KEY", "chosen-in-advance").args(arguments)).await.stdout;
+        assert!(shown.contains("HENGE_S3_SECRET_KEY") && !shown.contains("chosen-in-advance"), "{shown}");
+    }
+}
+
+#[tokio::test]
 async fn an_empty_variable_does_not_make_all_keys_a_cache() {
     for (value, is_set) in [("", false), ("cache:", true)] {
         let shown = run(command(PROGRAM).env("HENGE_EVICT", value).args(["config", "--json"])).await.stdout;

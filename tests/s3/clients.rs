@@ -10,9 +10,10 @@ const PORTS: u16 = 307;
 /// Each command has its own, shorter timeout.
 const TIMEOUT: Duration = Duration::from_secs(900);
 /// Commands that succeed if the tests have what they need.
-const TOOLS: [(&str, &[&str]); 8] = [
-    ("python3", &["-c", "import boto3, deltalake, pyarrow, pytest, requests"]),
+const TOOLS: [(&str, &[&str]); 9] = [
+    ("python3", &["-c", "import boto3, deltalake, playwright, pyarrow, pytest, requests"]),
     ("aws", &["--version"]),
+    ("chromium", &["--version"]),
     ("mcli", &["--version"]),
     ("nginx", &["-v"]),
     ("node", &["-e", "require.resolve('./target/node/node_modules/@aws-sdk/client-s3')"]),

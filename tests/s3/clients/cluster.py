@@ -1,5 +1,6 @@
 """A cluster of `henge up` on loopback, and helpers for its clients."""
 
+import json
 import os
 import random
 import shlex
@@ -58,10 +59,13 @@ class Cluster(Up):
 
     def client_with_token(self, name: str, *options: str) -> Any:
         """A client with the credentials from `henge token create NAME --s3 OPTIONS...`."""
-        command = [self.program, "token", "create", name, "--s3", "--peer", self.peers[0]["address"], *options]
-        if self.ca:
-            command += ["--tls-ca", self.ca, "--token-file", self.directory / "admin.token"]
-        return self.client(**{name.lower(): value for name, value in parse_variables(run(*command)).items()})
+        created = self.henge("token", "create", name, "--s3", *options)
+        return self.client(**{name.lower(): value for name, value in parse_variables(created).items()})
+
+    def henge(self, *arguments: str | Path) -> str:
+        """Runs a command as an admin."""
+        credentials = ["--tls-ca", self.ca, "--token-file", self.directory / "admin.token"] if self.ca else []
+        return run(self.program, *arguments, "--peer", self.peers[0]["address"], *credentials)
 
     def request(self, method: str, url: str, **options: Any) -> requests.Response:
         """Sends a request without signing it. A `url` that is only a path goes to the first peer."""
@@ -74,11 +78,11 @@ def parse_variables(text: str) -> dict[str, str]:
     return dict(word.split("=", 1) for word in shlex.split(text))
 
 
-def run(*command: str | Path, variables: dict[str, str] | None = None, succeeds: bool = True) -> str:
+def run(*command: str | Path, variables: dict[str, str] | None = None, succeeds: bool = True, stdin: str = "") -> str:
     """Returns the command's standard output, or its standard error if it is expected to fail."""
     environment = os.environ | (variables or {})
     result = subprocess.run(
-        command, env=environment, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=TIMEOUT_SECONDS, check=False
+        command, env=environment, input=stdin, capture_output=True, text=True, timeout=TIMEOUT_SECONDS, check=False
     )
     assert (result.returncode == 0) == succeeds, f"{command} exited with {result.returncode}:\n{result.stdout}{result.stderr}"
     return result.stdout if succeeds else result.stderr
@@ -104,6 +108,16 @@ def read(s3: Any, bucket: str, key: str, **options: Any) -> bytes:
 def keys(s3: Any, bucket: str) -> list[str]:
     pages = s3.get_paginator("list_objects_v2").paginate(Bucket=bucket)
     return [entry["Key"] for page in pages for entry in page.get("Contents", [])]
+
+
+def tags(s3: Any, bucket: str, key: str) -> dict[str, str]:
+    return {tag["Key"]: tag["Value"] for tag in s3.get_object_tagging(Bucket=bucket, Key=key)["TagSet"]}
+
+
+def overdue_rule(prefix: str) -> str:
+    """Input for `mc ilm rule import`, which unlike `add` takes a date in the past."""
+    rule = {"Status": "Enabled", "Filter": {"Prefix": prefix}, "Expiration": {"Date": "2020-01-01T00:00:00Z"}}
+    return json.dumps({"Rules": [rule]})
 
 
 def read_tree(directory: Path) -> dict[str, bytes]:

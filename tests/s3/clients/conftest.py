@@ -2,7 +2,8 @@
 
 import itertools
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -11,7 +12,7 @@ import pytest
 
 pytest.register_assert_rewrite("cluster")
 
-from cluster import CHUNKED_BYTES, PEERS, TIMEOUT_SECONDS, Cluster, data
+from cluster import CHUNKED_BYTES, PEERS, TIMEOUT_SECONDS, Cluster, data, run
 
 SCHEMES = ["http", "https"]
 BUCKET_NUMBERS = itertools.count()
@@ -65,6 +66,16 @@ def bucket_name() -> str:
 def bucket(s3: Any, bucket_name: str) -> str:
     s3.create_bucket(Bucket=bucket_name)
     return bucket_name
+
+
+@pytest.fixture
+def mc(cluster: Cluster) -> Callable[..., str]:
+    """Has the alias `henge` for the first peer, and `second` and `third` for the others."""
+    variables = {"MC_UPDATE": "off", "MINIO_UPDATE": "off"} | ({"SSL_CERT_FILE": cluster.ca} if cluster.ca else {})
+    command = partial(run, "mcli", variables=variables)
+    for alias, endpoint in zip(["henge", "second", "third"], cluster.endpoints, strict=True):
+        command("alias", "set", alias, endpoint, cluster.access_key, cluster.secret_key)
+    return command
 
 
 @pytest.fixture

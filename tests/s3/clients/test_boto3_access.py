@@ -138,3 +138,16 @@ def test_cors(cluster, s3, bucket):
     assert preflight(ORIGIN, "PUT").status_code == 403
     with fails(404, "NoSuchCORSConfiguration"):
         s3.get_bucket_cors(Bucket=bucket)
+
+
+@pytest.mark.parametrize(("operator", "allowed"), [("StringEquals", ["a/*", "b/"]), ("StringLike", ["a/", "a/*", "a/x", "b/"])])
+def test_a_condition_limits_the_prefixes_of_public_listings(cluster, s3, bucket, operator, allowed):
+    statement = {"Effect": "Allow", "Principal": "*", "Action": "s3:ListBucket", "Resource": f"arn:aws:s3:::{bucket}"}
+    statement["Condition"] = {operator: {"s3:prefix": ["a/*", "b/"]}}
+    s3.put_bucket_policy(Bucket=bucket, Policy=json.dumps({"Statement": [statement]}))
+    s3.put_object(Bucket=bucket, Key="a/x")
+
+    for prefix in ["", "a", "a/", "a/*", "a/x", "b/", "b/x"]:
+        status = cluster.request("GET", f"/{bucket}", params={"prefix": prefix}).status_code
+        assert status == (200 if prefix in allowed else 403), prefix
+    assert cluster.request("GET", f"/{bucket}/a/x").status_code == 403

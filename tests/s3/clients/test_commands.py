@@ -2,25 +2,29 @@
 
 import json
 import os
+import shlex
 from functools import partial
 
 import pytest
-from cluster import MULTIPART_BYTES, data, fails, keys, read_bucket, read_tree, run
+from cluster import (
+    MULTIPART_BYTES,
+    data,
+    fails,
+    keys,
+    overdue_rule,
+    read,
+    read_bucket,
+    read_tree,
+    run,
+    tags,
+)
+from peers import wait_until
 
 
 @pytest.fixture
 def aws(cluster):
     """Configured by `s3.env` alone."""
     return partial(run, "aws", "s3", variables=cluster.variables)
-
-
-@pytest.fixture
-def mc(cluster):
-    """Has the alias `henge`."""
-    variables = {"MC_UPDATE": "off", "MINIO_UPDATE": "off"} | ({"SSL_CERT_FILE": cluster.ca} if cluster.ca else {})
-    command = partial(run, "mcli", variables=variables)
-    command("alias", "set", "henge", cluster.endpoints[0], cluster.access_key, cluster.secret_key)
-    return command
 
 
 @pytest.fixture
@@ -82,6 +86,67 @@ def test_mc_mirrors_a_tree_with_its_attributes(mc, s3, bucket, tree, tmp_path):
     assert read_tree(tmp_path / "down") == read_tree(tree)
     restored = (tmp_path / "down/plain.txt").stat()
     assert (restored.st_mode & 0o777, restored.st_mtime) == (0o751, (tree / "plain.txt").stat().st_mtime)
+
+
+def test_mc_tags_objects(mc, s3, bucket, tree):
+    mc("cp", "--tags", "state=draft&owner=ada", tree / "plain.txt", f"henge/{bucket}/a")
+    mc("cp", f"second/{bucket}/a", f"second/{bucket}/copy")
+    assert tags(s3, bucket, "copy") == {"state": "draft", "owner": "ada"}
+
+    mc("tag", "set", f"second/{bucket}/a", "state=final&empty=")
+    assert json.loads(mc("tag", "list", "--json", f"third/{bucket}/a"))["tagset"] == {"state": "final", "empty": ""}
+    mc("tag", "remove", f"third/{bucket}/a")
+    assert tags(s3, bucket, "a") == {}
+
+
+def test_mc_manages_lifecycle_rules(mc, s3, bucket):
+    for name in ["logs/a", "tmp/a"]:
+        s3.put_object(Bucket=bucket, Key=name)
+    mc("ilm", "rule", "add", "--expire-days", "365", f"henge/{bucket}")
+    mc("ilm", "rule", "add", "--expire-days", "7", "--prefix", "logs/", f"second/{bucket}")
+    mc("ilm", "rule", "add", "--expire-days", "1", "--prefix", "a/", "--tags", "a=1&b=2", "--size-gt", "1KiB", f"third/{bucket}")
+    rules = json.loads(mc("ilm", "rule", "export", f"henge/{bucket}"))["Rules"]
+    assert [rule["Expiration"]["Days"] for rule in rules] == [365, 7, 1]
+    assert rules[1]["ID"] in mc("stat", f"third/{bucket}/logs/a")
+    assert "logs/" in mc("ilm", "rule", "ls", f"second/{bucket}")
+    assert "not supported" in mc("ilm", "rule", "add", "--noncurrent-expire-days", "1", f"henge/{bucket}", succeeds=False)
+
+    mc("ilm", "rule", "import", f"third/{bucket}", stdin=overdue_rule("tmp/"))
+    wait_until("tmp/ to expire", lambda: keys(s3, bucket) == ["logs/a"])
+    mc("ilm", "rule", "rm", "--all", "--force", f"second/{bucket}")
+    with fails(404, "NoSuchLifecycleConfiguration"):
+        s3.get_bucket_lifecycle_configuration(Bucket=bucket)
+
+
+def test_mc_publishes_folders(cluster, mc, s3, bucket):
+    for name in ["public/a", "static/a", "secret/a"]:
+        s3.put_object(Bucket=bucket, Key=name)
+    mc("anonymous", "set", "download", f"second/{bucket}/public/")
+    mc("anonymous", "set", "download", f"third/{bucket}/static/")
+    assert "download" in mc("anonymous", "get", f"henge/{bucket}/public/")
+
+    for target in ["/public/a", "/static/a", "?prefix=public/", "?list-type=2&prefix=static/"]:
+        response = cluster.request("GET", f"/{bucket}{target}")
+        assert response.status_code == 200 and "secret" not in response.text, target
+    for target in ["/secret/a", "", "?prefix=", "?prefix=s", "?prefix=secret/", "?uploads&prefix=public/"]:
+        assert cluster.request("GET", f"/{bucket}{target}").status_code == 403, target
+
+
+def test_mc_shares_an_upload_form(cluster, mc, s3, bucket):
+    shared = json.loads(mc("share", "upload", "--json", f"second/{bucket}/inbox"))
+    _curl, url, *options = shlex.split(shared["share"])
+    fields = dict(option.split("=", 1) for option in options[1::2])
+    del fields["file"]
+    assert cluster.request("POST", url, data=fields, files={"file": b"shared"}).status_code == 204
+    assert read(s3, bucket, "inbox") == b"shared"
+
+
+def test_mc_finds_the_cluster_ready_beside_a_bucket_named_minio(mc, s3):
+    s3.create_bucket(Bucket="minio")
+    s3.put_object(Bucket="minio", Key="health/cluster", Body=b"object")
+    for arguments in [["henge"], ["second", "--cluster-read"], ["third", "--maintenance"]]:
+        assert "is ready" in mc("ready", *arguments)
+    assert read(s3, "minio", "health/cluster") == b"object"
 
 
 def test_rclone_syncs_and_checks_a_tree(rclone, s3, bucket_name, tree, tmp_path):

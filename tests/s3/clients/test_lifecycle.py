@@ -1,0 +1,98 @@
+"""Lifecycle rules. The simulator covers the passing of days, wrong clocks and races."""
+
+import json
+from datetime import UTC, datetime, timedelta
+from email.utils import parsedate_to_datetime
+
+import pytest
+from cluster import CHUNKED_BYTES, data, fails, keys
+from peers import wait_until
+
+PAST = datetime(2020, 1, 1, tzinfo=UTC)
+
+
+def rule(name, **fields):
+    return {"ID": name, "Status": "Enabled", "Filter": {"Prefix": f"{name}/"}, "Expiration": {"Date": PAST}} | fields
+
+
+def set_rules(s3, bucket, *rules):
+    s3.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration={"Rules": rules})
+
+
+def wait_for_pass(cluster, bucket):
+    def is_complete():
+        state = json.loads(cluster.henge("get", f".buckets/{bucket}"))["lifecycle"]["pass"]
+        return state["day"] > 0 and state["runner"] is None
+
+    wait_until("the pass", is_complete)
+
+
+def test_rules_expire_exactly_the_existing_objects_that_they_select(cluster, clients, bucket):
+    first, second, third = clients
+    kept = ["disabled/a", "future/a", "sized/empty", "tagged/plain", "tmp", "young/a"]
+    for name in [*kept, "tmp/a", "tmp/a & <b>/ü"]:
+        first.put_object(Bucket=bucket, Key=name)
+    first.put_object(Bucket=bucket, Key="sized/large", Body=data(CHUNKED_BYTES))
+    first.put_object(Bucket=bucket, Key="tagged/draft", Tagging="state=draft&owner=ada")
+    for name in ["tmp/counter", "young/counter"]:
+        cluster.henge("incr", f"{bucket}/{name}")
+
+    rules = [
+        {"ID": "tmp", "Status": "Enabled", "Prefix": "tmp/", "Expiration": {"Date": PAST}},
+        rule("disabled", Status="Disabled"),
+        rule("future", Expiration={"Date": datetime(2200, 1, 1, tzinfo=UTC)}),
+        rule("young", Expiration={"Days": 1}),
+        rule("sized", Filter={"And": {"Prefix": "sized/", "ObjectSizeGreaterThan": 0}}),
+        rule("tagged", Filter={"Tag": {"Key": "state", "Value": "draft"}}),
+    ]
+    set_rules(second, bucket, *rules)
+    assert third.get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"] == rules
+    wait_for_pass(cluster, bucket)
+    assert keys(third, bucket) == [*kept, "young/counter"]
+
+
+def test_an_object_shows_its_earliest_expiry_while_the_rule_exists(s3, bucket):
+    set_rules(s3, bucket, rule("logs", Expiration={"Days": 30}), rule('"a"\nb', Filter={}, Expiration={"Days": 3}))
+    put = s3.put_object(Bucket=bucket, Key="logs/a")
+    head = s3.head_object(Bucket=bucket, Key="logs/a")
+    assert put["Expiration"] == head["Expiration"]
+    _, date, _, name, _ = head["Expiration"].split('"')
+    assert name == "%22a%22%0Ab" and date.endswith("00:00:00 GMT")
+    assert timedelta(days=3) <= parsedate_to_datetime(date) - head["LastModified"] <= timedelta(days=4)
+
+    s3.delete_bucket_lifecycle(Bucket=bucket)
+    assert "Expiration" not in s3.head_object(Bucket=bucket, Key="logs/a")
+
+
+@pytest.mark.parametrize(
+    ("fields", "status", "code"),
+    [
+        ({"Transitions": [{"Days": 30, "StorageClass": "GLACIER"}]}, 501, "NotImplemented"),
+        ({"NoncurrentVersionExpiration": {"NoncurrentDays": 1}}, 501, "NotImplemented"),
+        ({"AbortIncompleteMultipartUpload": {"DaysAfterInitiation": 1}}, 501, "NotImplemented"),
+        ({"Expiration": {"ExpiredObjectDeleteMarker": True}}, 501, "NotImplemented"),
+        ({"Expiration": {"Days": 0}}, 400, "InvalidArgument"),
+        ({"Expiration": {"Days": -1}}, 400, "InvalidArgument"),
+        ({"Expiration": {"Date": PAST + timedelta(hours=1)}}, 400, "InvalidArgument"),
+        ({"Expiration": {"Days": 1, "Date": PAST}}, 400, "MalformedXML"),
+        ({"ID": "valid"}, 400, "InvalidArgument"),
+        ({"Status": "disabled"}, 400, "MalformedXML"),
+        ({"Prefix": "other/"}, 400, "MalformedXML"),
+    ],
+)
+def test_one_bad_rule_refuses_all(s3, bucket, fields, status, code):
+    with fails(status, code):
+        set_rules(s3, bucket, rule("valid"), rule("other", **fields))
+    with fails(404, "NoSuchLifecycleConfiguration"):
+        s3.get_bucket_lifecycle_configuration(Bucket=bucket)
+
+
+def test_rules_need_rights_on_the_whole_bucket_and_end_with_it(cluster, s3, bucket):
+    with fails(403, "AccessDenied"):
+        set_rules(cluster.client_with_token(bucket, "--rights", "write", "--prefix", f"{bucket}/tmp/"), bucket, rule("tmp"))
+
+    set_rules(s3, bucket, rule("tmp"))
+    s3.delete_bucket(Bucket=bucket)
+    s3.create_bucket(Bucket=bucket)
+    with fails(404, "NoSuchLifecycleConfiguration"):
+        s3.get_bucket_lifecycle_configuration(Bucket=bucket)

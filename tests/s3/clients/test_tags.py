@@ -1,0 +1,86 @@
+"""The tags of objects."""
+
+from concurrent.futures import ThreadPoolExecutor
+from urllib.parse import urlencode
+
+import pytest
+from cluster import CHUNKED_BYTES, data, fails, read, tags
+
+AWKWARD = {"größe & <b>": "a+b=c/%41 ", "empty": ""}
+
+
+def set_tags(s3, bucket, key, pairs):
+    s3.put_object_tagging(Bucket=bucket, Key=key, Tagging={"TagSet": [{"Key": name, "Value": value} for name, value in pairs]})
+
+
+@pytest.mark.parametrize("size", [5, CHUNKED_BYTES])
+def test_tags_change_without_their_object(clients, bucket, size):
+    first, second, third = clients
+    first.put_object(Bucket=bucket, Key="k", Body=data(size), Metadata={"a": "b"}, Tagging=urlencode(AWKWARD))
+    before = first.head_object(Bucket=bucket, Key="k")
+    assert tags(second, bucket, "k") == AWKWARD
+
+    largest = {f"{number}" + "語" * 127: "語" * 256 for number in range(10)}
+    set_tags(second, bucket, "k", largest.items())
+    after = third.get_object(Bucket=bucket, Key="k")
+    assert (tags(third, bucket, "k"), after["TagCount"], after["Body"].read()) == (largest, 10, data(size))
+    assert all(after[field] == before[field] for field in ["ETag", "LastModified", "Metadata"])
+
+    third.delete_object_tagging(Bucket=bucket, Key="k")
+    assert tags(first, bucket, "k") == {}
+
+
+def test_tags_follow_uploads_copies_and_backups_but_not_overwrites(cluster, s3, bucket, tmp_path):
+    upload = {"Bucket": bucket, "Key": "k"}
+    upload["UploadId"] = s3.create_multipart_upload(**upload, Tagging="a=1")["UploadId"]
+    etag = s3.upload_part(**upload, PartNumber=1, Body=data(CHUNKED_BYTES))["ETag"]
+    s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": [{"PartNumber": 1, "ETag": etag}]})
+
+    for key, options, expected in [
+        ("copy", {}, {"a": "1"}),
+        ("copy", {"TaggingDirective": "REPLACE"}, {}),
+        ("k", {"MetadataDirective": "REPLACE"}, {"a": "1"}),
+        ("k", {"TaggingDirective": "REPLACE", "Tagging": "b=2"}, {"b": "2"}),
+    ]:
+        s3.copy_object(Bucket=bucket, Key=key, CopySource=f"{bucket}/k", **options)
+        assert tags(s3, bucket, key) == expected, options
+
+    cluster.henge("backup", tmp_path / "backup", "--prefix", f"{bucket}/")
+    s3.delete_object(Bucket=bucket, Key="k")
+    cluster.henge("restore", tmp_path / "backup")
+    assert tags(s3, bucket, "k") == {"b": "2"}
+
+    s3.put_object(Bucket=bucket, Key="k")
+    assert tags(s3, bucket, "k") == {}
+
+
+def test_tagging_never_undoes_a_racing_put(clients, bucket):
+    first, second, third = clients
+    first.put_object(Bucket=bucket, Key="k")
+    with ThreadPoolExecutor(1) as pool:
+        for number in range(20):
+            tagging = pool.submit(set_tags, second, bucket, "k", [("round", str(number))])
+            first.put_object(Bucket=bucket, Key="k", Body=data(8, number))
+            tagging.result()
+            assert read(third, bucket, "k") == data(8, number)
+
+
+def test_invalid_tags_change_nothing(s3, bucket):
+    s3.put_object(Bucket=bucket, Key="k", Body=b"value", Tagging="a=1")
+    too_many = [(str(number), "") for number in range(11)]
+    for pairs in [[("a", "1"), ("a", "2")], [("k" * 129, "")], [("k", "v" * 257)], [("k", "a\nb")], too_many]:
+        with fails(400, "InvalidTag"):
+            set_tags(s3, bucket, "k", pairs)
+        with fails(400, "InvalidTag"):
+            s3.put_object(Bucket=bucket, Key="k", Tagging=urlencode(pairs))
+    with fails(404, "NoSuchKey"):
+        set_tags(s3, bucket, "missing", [("a", "1")])
+    assert (tags(s3, bucket, "k"), read(s3, bucket, "k")) == ({"a": "1"}, b"value")
+
+
+def test_a_counter_is_not_turned_into_bytes(cluster, s3, bucket):
+    cluster.henge("incr", f"{bucket}/visits")
+    with fails(400, "InvalidRequest"):
+        set_tags(s3, bucket, "visits", [("a", "1")])
+    cluster.henge("incr", f"{bucket}/visits")
+    assert read(s3, bucket, "visits") == b"2"
