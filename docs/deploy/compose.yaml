@@ -25,6 +25,9 @@ x-environment: &environment
   HENGE_HTTP: 0.0.0.0:7501
   HENGE_RESP: 0.0.0.0:7601
   HENGE_S3: 0.0.0.0:7701
+  # For S3 credentials that other services know in advance, uncomment these and set them in .env. `mc ready` waits for a peer.
+  # HENGE_S3_ACCESS_KEY: ${S3_ACCESS_KEY}
+  # HENGE_S3_SECRET_KEY: ${S3_SECRET_KEY}
   # Unencrypted, so the ports are on loopback only. Set up TLS (docs/operate/security.md) before publishing them elsewhere.
   HENGE_INSECURE: "true"
   # Other containers, the host's other users and web pages can all reach these ports.
