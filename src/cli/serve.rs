@@ -166,7 +166,10 @@ fn s3_credentials(options: &PeerOptions) -> Result<Option<S3Credentials>, Exit> 
             S3Credentials::new(access_key, String::from_utf8_lossy(&read_credential(file).map_err(unreadable)?).trim())
         }
         _ => {
-            return Err(Exit::new(Exit::USAGE, "set --s3-access-key together with one of --s3-secret-key and --s3-secret-key-file"));
+            return Err(Exit::new(
+                Exit::USAGE,
+                "set --s3-access-key together with one of --s3-secret-key and --s3-secret-key-file",
+            ));
         }
     };
     credentials.map(Some).map_err(|error| Exit::new(Exit::USAGE, error.to_string()))
