@@ -671,4 +671,26 @@ rules! {
     LifecyclePassOrphaned("lifecycle_pass_orphaned", "ops", Gate),
     /// Only requests start lifecycle passes, so an idle bucket keeps its objects.
     LifecycleRunsOnce("lifecycle_runs_once", "ops", Gate),
+    /// Keys are written to numbered databases while an older peer may run.
+    DatabasesUngated("databases_ungated", "peer", Gate),
+    /// A pop removes the members that it has read with a plain write.
+    PopUnconditional("pop_unconditional", "ops", Gate),
+    /// A subscription is confirmed before the other members know of it.
+    SubscriptionUnconfirmed("subscription_unconfirmed", "peer", Gate),
+    /// An announcement of subscriptions that is lost with its link is not sent again.
+    AnnouncementSentOnce("announcement_sent_once", "peer", Gate),
+    /// A member that has restarted does not learn of existing subscriptions.
+    RestartedPeerUninformed("restarted_peer_uninformed", "peer", Gate),
+    /// A peer that has just started publishes before it knows the subscribers.
+    PublishedBeforeLinked("published_before_linked", "peer", Gate),
+    /// A message also goes to members without subscribers.
+    MessageBroadcast("message_broadcast", "peer", Gate),
+    /// A message that a later one has overtaken is still delivered.
+    LateMessageDelivered("late_message_delivered", "peer", Gate),
+    /// Publishers wait for a member that does not respond.
+    PublisherAwaitsFrozenPeer("publisher_awaits_frozen_peer", "peer", Gate),
+    /// A block publishes in each attempt, whether or not that commits.
+    PublishedBeforeCommit("published_before_commit", "ops", Gate),
+    /// A pipelined message does not wait for the writes before it.
+    MessageOvertakesWrite("message_overtakes_write", "ops", Gate),
 }

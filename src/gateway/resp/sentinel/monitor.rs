@@ -50,7 +50,7 @@ impl Monitor {
         self.switches.subscribe()
     }
 
-    pub(super) fn start(&self) {
+    pub(in crate::gateway::resp) fn start(&self) {
         self.started.notify_one();
     }
 
