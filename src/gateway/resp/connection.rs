@@ -5,6 +5,7 @@
 //! blocked, the connection reads ahead within the buffer budget. If that is not enough, it rejects the rest of the pipeline.
 
 use super::buffer::ChunkedBuffer;
+use super::command_stats::Unanswered;
 use super::encoding::Protocol;
 use super::framing::{Bounds, Frame};
 use super::frontend::{PerThread, Shared, add};
@@ -43,6 +44,8 @@ struct Connection {
     session: Session,
     input: Input,
     queue: Queue<Protocol>,
+    /// One for each response of `queue`.
+    unanswered: Unanswered,
     scripts: Rc<ScriptHost>,
     /// The reply that follows `out` and precedes those in `queue`.
     streamed: StreamedReply,
@@ -96,6 +99,7 @@ pub(super) async fn serve(thread: Rc<PerThread>, socket: Socket, address: Socket
         socket,
         input: Input::default(),
         queue,
+        unanswered: Unanswered::default(),
         scripts,
         streamed: StreamedReply::default(),
         out: ChunkedBuffer::default(),
@@ -240,6 +244,7 @@ impl Connection {
 
     /// Queues a response that belongs to no command.
     fn queue_notice(&mut self, response: Response) {
+        self.unanswered.push(None);
         self.queue.push_response(response, self.session.protocol);
     }
 
@@ -278,6 +283,7 @@ impl Connection {
     fn dispatch_buffered(&mut self) -> bool {
         let mut dispatched = 0;
         let needs_input = self.dispatch_frames(&mut dispatched);
+        self.unanswered.end_batch();
         if dispatched > 0 {
             add(&self.shared.stats.commands, dispatched as u64);
             self.session.record_activity();
@@ -331,16 +337,29 @@ impl Connection {
                 self.session.commands.multi.abort();
                 self.queue_notice(Response::error(format!("ERR {limit}")))
             }
-            (Frame::Command(args, bytes), None) => match redis::dispatch(&mut self.session, args) {
-                Step::Response(response) => self.queue.push_response(response, self.session.protocol),
-                Step::Async(future, access) => self.queue.push(future, access, self.session.protocol, bytes),
-                Step::Plain(command, runner) => self.queue.push_plain(command, runner, self.session.protocol, bytes),
-                Step::Block(future, access, held) => self.queue.push(future, access, self.session.protocol, bytes + held),
-                Step::Close(response) => {
-                    self.queue.push_response(response, self.session.protocol);
-                    self.closing = true;
-                }
-            },
+            (Frame::Command(args, bytes), None) => self.start(args, bytes),
+        }
+    }
+
+    #[inline]
+    fn start(&mut self, args: Args, bytes: usize) {
+        let step = redis::dispatch(&mut self.session, args);
+
+        let mut name = self.session.commands.last_command();
+        if let Some(rejected) = name.take_if(|_| matches!(step, Step::Response(Response::Error(_)))) {
+            self.shared.command_stats.count_rejected(rejected);
+        }
+        self.unanswered.push(name);
+
+        match step {
+            Step::Response(response) => self.queue.push_response(response, self.session.protocol),
+            Step::Async(future, access) => self.queue.push(future, access, self.session.protocol, bytes),
+            Step::Plain(command, runner) => self.queue.push_plain(command, runner, self.session.protocol, bytes),
+            Step::Block(future, access, held) => self.queue.push(future, access, self.session.protocol, bytes + held),
+            Step::Close(response) => {
+                self.queue.push_response(response, self.session.protocol);
+                self.closing = true;
+            }
         }
     }
 
@@ -405,7 +424,9 @@ impl Connection {
             && let Some((response, protocol)) = self.next_response()
         {
             self.scripts.on_reply();
-            if matches!(response, Response::Error(_)) {
+            let is_error = matches!(response, Response::Error(_));
+            self.unanswered.on_reply(is_error, &self.shared.command_stats);
+            if is_error {
                 add(&self.shared.stats.errors, 1);
             }
             if response.has_object() {

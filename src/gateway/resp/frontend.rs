@@ -1,6 +1,7 @@
 //! The state that all RESP connections share.
 
 use super::client_info::ClientInfo;
+use super::command_stats::CommandStats;
 use super::script_host::ScriptLanes;
 use super::sentinel::Sentinel;
 use crate::gateway::authenticator::Authenticator;
@@ -20,6 +21,7 @@ pub(super) struct Shared {
     pub(super) sentinel: Sentinel,
     clients: Mutex<BTreeMap<i64, Arc<ClientInfo>>>,
     pub(super) stats: Stats,
+    pub(super) command_stats: CommandStats,
     pub(super) connections_max: usize,
     /// The listener's `HOST:PORT`.
     pub(super) address: String,
@@ -91,6 +93,7 @@ impl Shared {
             sentinel,
             clients: Mutex::default(),
             stats: Stats::default(),
+            command_stats: CommandStats::new(),
             connections_max,
             address,
             budget: limits::UNSENT_BYTES_MAX.min(bytes_max),

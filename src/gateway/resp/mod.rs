@@ -1,7 +1,7 @@
 //! The Redis frontend (RESP 2 and 3). docs/use/redis.md lists the supported commands and how they differ from Redis.
 //!
 //! [`framing`] parses commands, `crate::ops::redis` runs them, and `encoding` encodes their responses. The commands that concern
-//! the connection or the server are in `session`, `server_info`, `subscriptions` and `sentinel`.
+//! the connection or the server are in `session`, `info`, `server_info`, `subscriptions` and `sentinel`.
 //!
 //! The codec is implemented here because the maintained crate, `redis-protocol`, recurses without limit on nested arrays and
 //! encodes some integers with an extra byte. `tests/resp.rs` uses that crate to decode our responses.
@@ -9,10 +9,12 @@
 mod backend;
 mod buffer;
 mod client_info;
+mod command_stats;
 mod connection;
 mod encoding;
 pub mod framing;
 mod frontend;
+mod info;
 mod inline;
 mod input;
 mod script_host;

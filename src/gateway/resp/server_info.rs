@@ -1,17 +1,14 @@
-//! Server information commands, which clients often send on connect: INFO, COMMAND, CONFIG, TIME.
+//! Server information commands, which clients often send on connect: COMMAND, CONFIG, TIME.
 
 use super::frontend::Shared;
-use super::session::REDIS_VERSION;
-use crate::gateway::json::quorum_text;
 use crate::limits;
-use crate::message::{DatabaseId, Reply, Request};
+use crate::message::DatabaseId;
 use crate::ops::redis::glob::{Pattern, PatternTooLong};
-use crate::ops::redis::{self, Args, CommandResult, Quorums, Response, syntax_error};
+use crate::ops::redis::{self, Args, CommandResult, Response, syntax_error};
 use crate::server::{LocalClient, Usage};
 use crate::system::wall_ms;
 use bytes::Bytes;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
 type Command = redis::Command<LocalClient>;
 
@@ -40,95 +37,12 @@ pub(super) fn time() -> Response {
     Response::time(wall_ms())
 }
 
-/// `INFO [section …]`, on a connection with these quorums.
-pub(super) async fn info(client: LocalClient, shared: Arc<Shared>, quorums: Quorums, args: Args) -> CommandResult {
-    let (Reply::Status(status), Some(usage)) = (client.call(Request::Status).await, client.usage().await) else {
-        return Err(stopping());
-    };
-    let member = &status.member;
-    let (_, port) = shared.address.rsplit_once(':').unwrap_or_default();
-    let stats = &shared.stats;
-    let wanted: Vec<Vec<u8>> = args[1..].iter().map(|arg| arg.to_ascii_lowercase()).collect();
-    let mut out = String::new();
-    let mut section = |name: &str, lines: &[(&str, String)]| {
-        let all = wanted.is_empty() || wanted.iter().any(|wanted| [&b"all"[..], b"default", b"everything"].contains(&&wanted[..]));
-        if all || wanted.iter().any(|wanted| name.to_ascii_lowercase().as_bytes() == &wanted[..]) {
-            let separator = if out.is_empty() { "" } else { "\r\n" };
-            out.push_str(&format!("{separator}# {name}\r\n"));
-            lines.iter().for_each(|(name, value)| out.push_str(&format!("{name}:{value}\r\n")));
-        }
-    };
-    section(
-        "Server",
-        &[
-            ("redis_version", REDIS_VERSION.into()),
-            ("redis_mode", "standalone".into()),
-            ("arch_bits", usize::BITS.to_string()),
-            ("henge_version", member.version.clone()),
-            ("henge_member", member.member.to_string()),
-            ("henge_name", member.name.replace(char::is_control, " ")),
-            ("process_id", std::process::id().to_string()),
-            ("tcp_port", port.into()),
-            ("uptime_in_seconds", (member.uptime_ms / 1_000).to_string()),
-        ],
-    );
-    section(
-        "Clients",
-        &[
-            ("connected_clients", shared.clients().len().to_string()),
-            ("maxclients", shared.connections_max.to_string()),
-            ("scan_cursors", shared.commands.cursors().len().to_string()),
-        ],
-    );
-    section(
-        "Memory",
-        &[
-            ("used_memory", usage.resident_bytes.to_string()),
-            ("used_memory_human", format!("{:.2}M", usage.resident_bytes as f64 / f64::from(1 << 20))),
-            ("used_memory_rss", usage.resident_bytes.to_string()),
-            ("maxmemory", member.memory_bytes_max.to_string()),
-            ("maxmemory_policy", eviction_policy(&usage)),
-            ("used_memory_buffers", shared.buffered_bytes().to_string()),
-            ("used_memory_keys", member.trie_bytes.to_string()),
-        ],
-    );
-    section("Persistence", &[("loading", "0".into()), ("log_bytes", member.log_bytes.to_string())]);
-    section(
-        "Stats",
-        &[
-            ("total_connections_received", stats.connections.load(Relaxed).to_string()),
-            ("total_commands_processed", stats.commands.load(Relaxed).to_string()),
-            ("total_error_replies", stats.errors.load(Relaxed).to_string()),
-            ("evicted_keys", usage.evicted_keys.unwrap_or(0).to_string()),
-            ("conflicts_resolved", shared.commands.resolved.load(Relaxed).to_string()),
-            ("conflicts_hidden_siblings", shared.commands.hidden.load(Relaxed).to_string()),
-        ],
-    );
-    section(
-        "Replication",
-        &[
-            ("role", "master".into()),
-            ("connected_slaves", "0".into()),
-            ("henge_read_quorum", quorum_text(quorums.r)),
-            ("henge_write_quorum", quorum_text(quorums.w)),
-        ],
-    );
-    section("Cluster", &[("cluster_enabled", "0".into())]);
-    let names = Vec::from_iter(DatabaseId::all().map(|database| format!("db{database}")));
-    let used = names.iter().zip(usage.databases).filter(|(name, size)| *name == "db0" || size.keys > 0);
-    section(
-        "Keyspace",
-        &Vec::from_iter(used.map(|(name, size)| (&**name, format!("keys={},expires={},avg_ttl=0", size.keys, size.expiring_keys)))),
-    );
-    Ok(Response::Text(out))
-}
-
-fn stopping() -> Response {
+pub(super) fn stopping() -> Response {
     Response::error("UNAVAILABLE this peer is stopping; try another peer")
 }
 
 /// Redis's name for it.
-fn eviction_policy(usage: &Usage) -> String {
+pub(super) fn eviction_policy(usage: &Usage) -> String {
     if usage.evicted_keys.is_some() { "volatile-ttl" } else { "noeviction" }.into()
 }
 

@@ -4,8 +4,8 @@ use super::client_info::ClientInfo;
 use super::encoding::Protocol;
 use super::frontend::PerThread;
 use super::sentinel::{Arrival, SentinelSession};
-use super::server_info;
 use super::subscriptions::{Kind, Subscriptions};
+use super::{info, server_info};
 use crate::auth::{Action, Token};
 use crate::ops::redis::{self, Args, CommandResult, Connection, KeyAccess, Local, Response, Step, parse_integer, syntax_error};
 use crate::server::LocalClient;
@@ -73,8 +73,7 @@ impl Connection for Session {
             Local::Echo => Ok(Response::Bulk(args[1].clone())),
             Local::Hello => self.hello(&args),
             Local::Info => {
-                let info =
-                    server_info::info(self.local_client().clone(), self.thread.shared.clone(), self.commands.quorums(), args);
+                let info = info::info(self.local_client().clone(), self.thread.shared.clone(), self.commands.quorums(), args);
                 return Step::Async(Box::pin(info), KeyAccess::Nothing);
             }
             Local::Ping if self.is_subscriber_only() => server_info::subscriber_ping(&args),

@@ -34,7 +34,9 @@ fn on_string(key: &Bytes) -> KeyOperation {
 async fn exchange(db: &Database<impl RedisBackend>, mut operation: KeyOperation) -> CommandResult {
     // A value that is too large to return must not be changed.
     operation.conditions.insert(0, Condition::NoObjectAbove(TEXT_BYTES_MAX));
-    text_reply(execute(db, operation.returning_value()).await?.check_type()?.previous)
+    let previous = execute(db, operation.returning_value()).await?.check_type()?.previous;
+    db.count_lookup(previous.is_some());
+    text_reply(previous)
 }
 
 /// SET with a condition, `GET` or a large value.

@@ -131,6 +131,10 @@ impl<B: RedisBackend> Command<B> {
         Self::find(&args[0]).expect("the command has been admitted")
     }
 
+    pub(crate) fn names() -> impl Iterator<Item = &'static str> {
+        Self::ALL.iter().map(|command| command.name)
+    }
+
     pub(crate) fn supported() -> impl Iterator<Item = &'static Command<B>> {
         Self::ALL.iter().filter(|command| command.is_supported())
     }

@@ -8,6 +8,7 @@ use super::script::Host;
 use super::shared::Shared;
 use crate::broken::mutant;
 use crate::message::lock::LockNeed;
+use crate::message::values::BriefReply;
 use crate::message::{
     Condition, DatabaseId, Detail, Failure, Found, KeyOperation, PlainRead, Quorum, Reply, Request, Transaction,
     TransactionOutcome, TransactionReply, key_name,
@@ -150,6 +151,7 @@ impl<B: RedisBackend> Database<B> {
             _ => self.peek(key, part).await?,
         };
         self.record_hidden(found.as_ref());
+        self.count_lookup(found.is_some());
         Ok(found)
     }
 
@@ -199,7 +201,10 @@ impl<B: RedisBackend> Database<B> {
             // Boxed, so that the future of a plain read stays small.
             return Box::pin(self.read(key, Part::Whole)).await;
         }
-        self.finish_get(self.call(PlainRead::of_value(key.clone()).encode()).await)
+
+        let found = self.finish_get(self.call(PlainRead::of_value(key.clone()).encode()).await)?;
+        self.count_lookup(found.is_some());
+        Ok(found)
     }
 
     /// True if a read of the key is one quorum read.
@@ -255,6 +260,31 @@ impl<B: RedisBackend> Database<B> {
     #[inline]
     fn record_hidden(&self, found: Option<&Found>) {
         self.count_hidden(found.map_or(0, |found| found.hidden));
+    }
+
+    /// Counts a hit or a miss. A copy does not, since its commands may run several times.
+    pub(super) fn count_lookup(&self, is_hit: bool) {
+        let global = &self.shared.global;
+        if !self.is_staged() {
+            if is_hit { &global.hits } else { &global.misses }.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Counts the hits and misses of a batch.
+    pub(super) fn counted(&self, replies: Vec<BriefReply>) -> Vec<BriefReply> {
+        let mut hits = 0;
+        let mut misses = 0;
+        for reply in &replies {
+            match reply {
+                BriefReply::Bytes(_) => hits += 1,
+                BriefReply::Missing => misses += 1,
+                BriefReply::Other(other) => hits += u64::from(matches!(**other, Reply::Found(_))),
+            }
+        }
+
+        self.shared.global.hits.fetch_add(hits, Ordering::Relaxed);
+        self.shared.global.misses.fetch_add(misses, Ordering::Relaxed);
+        replies
     }
 
     /// Counts the siblings that last-writer-wins has hidden from a command.

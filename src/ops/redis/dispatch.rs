@@ -94,6 +94,11 @@ impl<B: RedisBackend> Session<B> {
         Ok(Response::OK)
     }
 
+    /// The name of the command that was dispatched last; `None` if it is unknown.
+    pub(crate) fn last_command(&self) -> Option<&'static str> {
+        self.last_command.map(|command| command.name)
+    }
+
     pub(crate) fn selected(&self) -> DatabaseId {
         self.db.selected
     }

@@ -149,7 +149,7 @@ impl<B: RedisBackend> Runner for Database<B> {
                     BriefReply::Missing => read_as.reply(None),
                 };
 
-                let replies = self.backend.read_all(keys).await.into_iter();
+                let replies = self.counted(self.backend.read_all(keys).await).into_iter();
                 Ok(Response::Array(replies.map(|reply| respond(reply).unwrap_or_else(|error| error)).collect()))
             }),
             Run::Updates(updates) => Box::pin(async move { Ok(Response::Array(self.update_all(updates).await)) }),

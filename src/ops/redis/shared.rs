@@ -40,6 +40,10 @@ pub(crate) struct Global {
     /// A client with a pool continues its scan on any connection.
     cursors: Mutex<Cursors>,
     scripts: Mutex<Cache>,
+    /// Reads that have found their key.
+    pub(crate) hits: AtomicU64,
+    /// Reads of missing keys.
+    pub(crate) misses: AtomicU64,
     /// Reads resolved by last-writer-wins.
     pub(crate) resolved: AtomicU64,
     /// Siblings hidden by those reads.
@@ -70,6 +74,8 @@ impl Global {
         Global {
             cursors: Mutex::new(Cursors::new(random)),
             scripts: Mutex::default(),
+            hits: AtomicU64::new(0),
+            misses: AtomicU64::new(0),
             resolved: AtomicU64::new(0),
             hidden: AtomicU64::new(0),
         }

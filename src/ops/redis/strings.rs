@@ -33,7 +33,7 @@ pub(super) async fn mget(db: Rc<Database<impl RedisBackend>>, mut keys: Vec<Byte
     let mut values = Values { texts: Vec::with_capacity(keys.len()), bytes: 0 };
 
     if keys.len() <= RESP_CONCURRENT_KEYS && keys.iter().all(|key| db.batches_read(key)) {
-        for reply in db.backend.read_all(keys).await {
+        for reply in db.counted(db.backend.read_all(keys).await) {
             values.push_reply(&db, reply)?;
         }
     } else {
@@ -54,7 +54,7 @@ impl Values {
     async fn read_in_parts(&mut self, db: &Database<impl RedisBackend>, keys: &[Bytes]) -> Result<(), Response> {
         for keys in keys.chunks(RESP_CONCURRENT_KEYS) {
             let plain = Vec::from_iter(keys.iter().filter(|key| db.reads_plainly(key)).cloned());
-            let mut replies = read_plain_keys(db, plain).await.into_iter();
+            let mut replies = db.counted(read_plain_keys(db, plain).await).into_iter();
 
             for key in keys {
                 let reply = if db.reads_plainly(key) { replies.next() } else { None };

@@ -1,0 +1,119 @@
+//! INFO, with the names that Redis's monitoring tools read.
+
+use super::frontend::Shared;
+use super::server_info::{eviction_policy, stopping};
+use super::session::REDIS_VERSION;
+use crate::gateway::json::quorum_text;
+use crate::message::{DatabaseId, MemberStatus, Reply, Request};
+use crate::ops::redis::{Args, CommandResult, Quorums, Response};
+use crate::server::{LocalClient, Usage};
+use bytes::Bytes;
+use std::fmt::Display;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// The one section that is not among the default ones.
+const COMMANDS: &str = "Commandstats";
+
+/// Collects the sections that the client has asked for.
+struct Report<'a> {
+    wanted: &'a [Bytes],
+    text: String,
+    is_section_wanted: bool,
+}
+
+impl Report<'_> {
+    fn section(&mut self, name: &str) {
+        let names = |word: &str| self.wanted.iter().any(|arg| arg.eq_ignore_ascii_case(word.as_bytes()));
+        let is_default = name != COMMANDS && (self.wanted.is_empty() || names("default"));
+        self.is_section_wanted = is_default || names(name) || names("all") || names("everything");
+
+        if self.is_section_wanted {
+            let separator = if self.text.is_empty() { "" } else { "\r\n" };
+            self.text += &format!("{separator}# {name}\r\n");
+        }
+    }
+
+    fn line(&mut self, name: &str, value: impl Display) {
+        if self.is_section_wanted {
+            self.text += &format!("{name}:{value}\r\n");
+        }
+    }
+}
+
+/// `INFO [section …]`, on a connection with these quorums.
+pub(super) async fn info(client: LocalClient, shared: Arc<Shared>, quorums: Quorums, args: Args) -> CommandResult {
+    let (Reply::Status(status), Some(usage)) = (client.call(Request::Status).await, client.usage().await) else {
+        return Err(stopping());
+    };
+
+    let mut report = Report { wanted: &args[1..], text: String::new(), is_section_wanted: false };
+    describe_process(&mut report, &shared, &status.member, &usage);
+    describe_activity(&mut report, &shared, &usage);
+
+    report.section("Replication");
+    report.line("role", "master");
+    report.line("connected_slaves", 0);
+    report.line("henge_read_quorum", quorum_text(quorums.r));
+    report.line("henge_write_quorum", quorum_text(quorums.w));
+
+    report.section("Cluster");
+    report.line("cluster_enabled", 0);
+
+    report.section("Keyspace");
+    for (database, size) in DatabaseId::all().zip(usage.databases).filter(|(database, size)| database.is_default() || size.keys > 0)
+    {
+        report.line(&format!("db{database}"), format!("keys={},expires={},avg_ttl=0", size.keys, size.expiring_keys));
+    }
+    Ok(Response::Text(report.text))
+}
+
+fn describe_process(report: &mut Report<'_>, shared: &Shared, member: &MemberStatus, usage: &Usage) {
+    report.section("Server");
+    report.line("redis_version", REDIS_VERSION);
+    report.line("redis_mode", "standalone");
+    report.line("arch_bits", usize::BITS);
+    report.line("henge_version", &member.version);
+    report.line("henge_member", member.member);
+    report.line("henge_name", member.name.replace(char::is_control, " "));
+    report.line("process_id", std::process::id());
+    report.line("tcp_port", shared.address.rsplit_once(':').unwrap_or_default().1);
+    report.line("uptime_in_seconds", member.uptime_ms / 1_000);
+
+    report.section("Clients");
+    report.line("connected_clients", shared.clients().len());
+    report.line("maxclients", shared.connections_max);
+    report.line("pubsub_clients", shared.clients().values().filter(|client| client.is_subscriber()).count());
+    report.line("scan_cursors", shared.commands.cursors().len());
+
+    report.section("Memory");
+    report.line("used_memory", usage.resident_bytes);
+    report.line("used_memory_human", format!("{:.2}M", usage.resident_bytes as f64 / f64::from(1 << 20)));
+    report.line("used_memory_rss", usage.resident_bytes);
+    report.line("maxmemory", member.memory_bytes_max);
+    report.line("maxmemory_policy", eviction_policy(usage));
+    report.line("used_memory_buffers", shared.buffered_bytes());
+    report.line("used_memory_keys", member.trie_bytes);
+
+    report.section("Persistence");
+    report.line("loading", 0);
+    report.line("log_bytes", member.log_bytes);
+}
+
+fn describe_activity(report: &mut Report<'_>, shared: &Shared, usage: &Usage) {
+    report.section("Stats");
+    report.line("total_connections_received", shared.stats.connections.load(Relaxed));
+    report.line("total_commands_processed", shared.stats.commands.load(Relaxed));
+    report.line("total_error_replies", shared.stats.errors.load(Relaxed));
+    report.line("keyspace_hits", shared.commands.hits.load(Relaxed));
+    report.line("keyspace_misses", shared.commands.misses.load(Relaxed));
+    report.line("client_output_buffer_limit_disconnections", shared.stats.slow_subscribers.load(Relaxed));
+    report.line("conflicts_resolved", shared.commands.resolved.load(Relaxed));
+    report.line("conflicts_hidden_siblings", shared.commands.hidden.load(Relaxed));
+    report.line("evicted_keys", usage.evicted_keys.unwrap_or(0));
+
+    report.section(COMMANDS);
+    for (name, value) in shared.command_stats.lines() {
+        report.line(&name, value);
+    }
+}
