@@ -9,6 +9,7 @@ use super::{Exit, GlobalArgs, cgroup, logging, replace};
 use crate::client::{Connector, Options};
 use crate::gateway::{Token, http, resp, s3};
 use crate::limits;
+use crate::message::DatabaseId;
 use crate::peer::EvictionPolicy;
 use crate::server::{
     Config, FrontendTls, Gateway, S3Credentials, ServeError, ServeOptions, ServerTls, TlsFiles, check_dial_address,
@@ -140,7 +141,7 @@ pub(super) fn prepare(options: &PeerOptions) -> Result<(Config, ServeOptions, Ve
         object_lease: options.object_lease.map(Duration::from_millis),
         repair_rate: options.repair_rate.and_then(NonZeroU64::new),
         eviction: EvictionPolicy {
-            prefixes: prefixes(&options.evict),
+            prefixes: cache_prefixes(options)?,
             exempt: prefixes(&options.resp_linearizable),
             lease_ms: options.object_lease.unwrap_or(limits::OBJECT_LEASE_MS),
         },
@@ -336,4 +337,16 @@ fn dir_name(dir: &Path) -> String {
 
 fn prefixes(option: &Option<Vec<String>>) -> Vec<Bytes> {
     option.iter().flatten().map(|prefix| prefix.clone().into()).collect()
+}
+
+fn cache_prefixes(options: &PeerOptions) -> Result<Vec<Bytes>, Exit> {
+    let mut all = prefixes(&options.evict);
+    // Compose expands an unset variable to an empty value.
+    for text in options.evict_db.iter().flatten().filter(|text| !text.is_empty()) {
+        let (number, name) = text.split_once(':').unwrap_or((text, ""));
+        let database: DatabaseId =
+            number.parse().map_err(|error| Exit::new(Exit::USAGE, format!("--evict-db {text:?}: {error}")))?;
+        all.push(database.key(name.as_bytes()));
+    }
+    Ok(all)
 }

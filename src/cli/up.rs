@@ -67,9 +67,12 @@ pub struct Args {
     /// Memory limit per peer, for example 4GiB [default: 1GiB, less under a cgroup limit]
     #[arg(long, value_name = "SIZE", value_parser = parse_memory, help_heading = "Storage")]
     memory: Option<u64>,
-    /// Near the limit of memory or disk, delete the keys with this prefix whose TTL ends soonest. Repeatable; "" for all
+    /// Near the limit of memory or disk, delete the keys with this prefix whose TTL ends soonest. Repeatable; "" for all of database 0
     #[arg(long, value_name = "PREFIX", help_heading = "Storage")]
     evict: Vec<String>,
+    /// Like --evict, in this Redis database: all of it, or the keys with a prefix. Repeatable
+    #[arg(long, value_name = "NUMBER[:PREFIX]", help_heading = "Storage")]
+    evict_db: Vec<String>,
     /// How long the data of a replaced large value or an abandoned upload is kept after its last use [default: 2m]
     #[arg(long, value_name = "DURATION", value_parser = parse_lease, help_heading = "Storage")]
     object_lease: Option<u64>,
@@ -245,6 +248,7 @@ impl PeerSpec {
         }
         arguments.extend(args.http_allowed_hosts.iter().map(|host| format!("--http-allowed-hosts={host}")));
         arguments.extend(args.evict.iter().map(|prefix| format!("--evict={prefix}")));
+        arguments.extend(args.evict_db.iter().map(|range| format!("--evict-db={range}")));
         arguments.extend(args.s3_domain.iter().map(|domain| format!("--s3-domain={domain}")));
         arguments.extend(args.resp_master_names.iter().map(|name| format!("--resp-master-names={name}")));
         arguments.extend(args.resp_allow.iter().map(|feature| format!("--resp-allow={feature}")));
