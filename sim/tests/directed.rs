@@ -2,8 +2,8 @@
 
 use sim::idioms::SKEWS_MS;
 use sim::scenarios::{
-    bucket_reaches_one_owner, everyday_idioms, eviction_under_faults, first_zone_is_lost, full_disk, large_cluster, large_string,
-    large_string_races, splits_with_skew,
+    bucket_reaches_one_owner, channels_under_faults, everyday_idioms, eviction_under_faults, first_zone_is_lost, full_disk,
+    large_cluster, large_string, large_string_races, splits_with_skew,
 };
 
 #[test]
@@ -57,4 +57,11 @@ fn eviction_spares_every_acknowledged_persist_under_faults() {
 #[test]
 fn thirty_peers_form_serve_lose_a_peer_and_take_a_new_one() {
     assert_eq!(large_cluster(0, 30), []);
+}
+
+#[test]
+fn messages_arrive_at_most_once_and_in_order_under_faults() {
+    for seed in 0..20 {
+        assert_eq!(channels_under_faults(seed), [], "seed {seed}");
+    }
 }

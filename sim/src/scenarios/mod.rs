@@ -1,5 +1,6 @@
 //! Scripted scenarios without random faults. The oracles check the final state as for any seed.
 
+mod channels;
 mod clocks;
 pub mod directed;
 mod distant_locks;
@@ -23,6 +24,7 @@ mod scale;
 mod sites;
 mod transactions;
 
+pub use channels::channels_under_faults;
 pub use clocks::everyday_idioms;
 pub use eviction::eviction_under_faults;
 pub use isolation::full_disk;
@@ -44,11 +46,12 @@ use crate::world::World;
 pub type Scenario = (&'static str, fn(u64) -> Vec<Violation>);
 
 /// All scenarios.
-pub const SCENARIOS: [Scenario; 4] = [
+pub const SCENARIOS: [Scenario; 5] = [
     ("a thousand crashes under load leave one clock interval per actor and no trace of deleted keys", repeated_crashes),
     ("a peer that was down without hints catches up and resurrects nothing", outage_without_hints),
     ("writes and deletes on both sides of a network partition merge without loss or resurrection", network_partition),
     ("eviction under crashes and cuts removes the cache, and no key that was made permanent", eviction_under_faults),
+    ("under crashes and broken links, messages arrive at most once and in order", channels_under_faults),
 ];
 
 const SECOND: u64 = 1_000_000;

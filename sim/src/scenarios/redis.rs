@@ -13,8 +13,8 @@ use crate::plan::redis::RedisPlan;
 use crate::workload::redis::Request;
 use crate::workload::redis::atomic::{Watched, tag};
 use crate::workload::redis::expiry::{KeyType, Step};
-use crate::world::World;
 use crate::world::redis::{Connection, Form, Frontend};
+use crate::world::{Action, World};
 use henge::limits::VALUE_BYTES_MAX;
 use henge::object::Settings;
 use henge::unstable::redis::Response;
@@ -217,4 +217,67 @@ pub fn large_string(seed: u64) -> Vec<Violation> {
         expect(&mut world, "redis", response == Some(expected), &format!("{what} on a large string got the reply {response:?}"));
     }
     finish(world)
+}
+
+fn send_all(world: &mut World, peer: usize, script: &str) -> Vec<Response> {
+    let commands = script.replace('$', &key("sorted")).split("; ").map(String::from).collect();
+    world.run_task(peer, async |task| Connection::new(&Frontend::new(task)).send_all(commands).await).unwrap_or_default()
+}
+
+/// Both sides of a cut add members, and one pops.
+pub(super) fn sorted_set_is_split(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, owners @ [first, _, stale]) = start_owners(seed, print_trace);
+    send_all(&mut world, first, "ZADD $ 1 popped 2 moved");
+    wait(&mut world, SECOND);
+    cut_off(&mut world, owners);
+    wait(&mut world, SECOND);
+
+    send_all(&mut world, first, "ZADD $ 3 left 9 moved; ZPOPMIN $");
+    wait(&mut world, SECOND);
+    send_all(&mut world, stale, "ZADD $ 5 right 4 moved");
+    world.heal_and_check();
+
+    let merged = send_all(&mut world, stale, "ZRANGE $ 0 -1");
+    let expected = Response::Array(["left", "moved", "right"].map(|name| Response::Bulk(name.into())).into());
+    expect(&mut world, "redis", merged == [expected], &format!("the sorted set merged into {merged:?}"));
+    world.violations
+}
+
+/// The first pop loses its lock between its read and its write, since its peer freezes.
+pub(super) fn pops_lose_their_lock(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [first, second, _]) = start_owners(seed, print_trace);
+    send_all(&mut world, first, "ZADD $ 1 a 2 b");
+    wait(&mut world, SECOND);
+
+    let slow = world.spawn(first, async |task| {
+        Connection::new(&Frontend::new(task).stalling(MOMENT)).send(format!("ZPOPMIN {}", key("sorted"))).await
+    });
+    world.intercept_consensus(|_, _, _| Action::Drop);
+    wait(&mut world, MOMENT + MOMENT / 2);
+    world.stop_intercepting();
+    world.nodes[first].paused_until = world.time + 9 * MOMENT;
+
+    let other = send_all(&mut world, second, "ZPOPMIN $").pop();
+    let slow = world.join(slow);
+    expect(
+        &mut world,
+        "redis",
+        matches!(other, Some(Response::Array(_))) && slow != other,
+        &format!("popped {slow:?} and {other:?}"),
+    );
+    finish(world)
+}
+
+pub(super) fn databases_await_the_upgrade(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut violations = Vec::new();
+    for is_upgraded in [false, true] {
+        let mut world = start(Plan { is_upgraded, redis: Some(RedisPlan::default()), ..transactions::plan(seed, 5) }, print_trace);
+        let replies = send_all(&mut world, 0, "SELECT 1; SET $ v; SELECT 2; DBSIZE; SELECT 0; EXISTS $");
+
+        let is_right =
+            matches!(&replies[..], [_, set, _, Response::Integer(0), _, Response::Integer(0)] if (*set == OK) == is_upgraded);
+        expect(&mut world, "redis", is_right, &format!("upgraded: {is_upgraded}; replies: {replies:?}"));
+        violations.extend(world.violations);
+    }
+    violations
 }

@@ -4,7 +4,7 @@ use super::{Event, World};
 use bytes::Bytes;
 use henge::consensus::ConsensusMessage;
 use henge::message::Message;
-use henge::unstable::PeerMessage;
+use henge::unstable::{ChannelMessage, PeerMessage};
 use henge::vclock::Generation;
 
 /// The interceptor's action for a message.
@@ -43,16 +43,26 @@ impl World {
         self.consensus_interceptor = Some(Box::new(interceptor));
     }
 
+    /// Installs a filter for subscriptions and published messages.
+    pub(crate) fn intercept_channels(&mut self, interceptor: impl Fn(usize, usize, &ChannelMessage) -> Action + 'static) {
+        self.channel_interceptor = Some(Box::new(interceptor));
+    }
+
     /// Removes the filters without releasing held messages.
     pub(crate) fn stop_intercepting(&mut self) {
-        (self.interceptor, self.consensus_interceptor) = (None, None);
+        self.interceptor = None;
+        self.consensus_interceptor = None;
+        self.channel_interceptor = None;
     }
 
     /// Applies the filter and returns whether to send the message.
     pub(super) fn passes_interceptor(&mut self, from: usize, to: usize, payload: &PeerMessage, frame: &Bytes) -> bool {
-        let action = match (payload, &self.interceptor, &self.consensus_interceptor) {
-            (PeerMessage::Data(message), Some(interceptor), _) => interceptor(from, to, message),
-            (PeerMessage::Consensus(message), _, Some(interceptor)) => interceptor(from, to, message),
+        let action = match payload {
+            PeerMessage::Data(message) if let Some(interceptor) = &self.interceptor => interceptor(from, to, message),
+            PeerMessage::Consensus(message) if let Some(interceptor) = &self.consensus_interceptor => {
+                interceptor(from, to, message)
+            }
+            PeerMessage::Channels(message) if let Some(interceptor) = &self.channel_interceptor => interceptor(from, to, message),
             _ => Action::Send,
         };
         if matches!(action, Action::Hold | Action::SendAndHold) {

@@ -66,7 +66,7 @@ use henge::message::Message;
 use henge::peer::Origin;
 use henge::ring::{Change, MemberId, PartitionId, Placement};
 use henge::storage::DiskJob;
-use henge::unstable::{Effect, Event as PeerEvent};
+use henge::unstable::{ChannelMessage, Effect, Event as PeerEvent, SubscriberId};
 use henge::vclock::{Actor, DotSet, Generation};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -215,6 +215,9 @@ pub struct World {
     /// Used only by directed runs.
     interceptor: Option<interceptor::Interceptor<Message>>,
     consensus_interceptor: Option<interceptor::Interceptor<ConsensusMessage>>,
+    channel_interceptor: Option<interceptor::Interceptor<ChannelMessage>>,
+    /// The payloads that each subscriber has received, in order.
+    pub(crate) deliveries: BTreeMap<SubscriberId, Vec<Bytes>>,
     pub(crate) held_messages: Vec<interceptor::HeldMessage>,
     jobs: u64,
     /// The number of the last disk job started during the fault phase.
@@ -288,6 +291,8 @@ impl World {
             latest_wall_ms: 0,
             interceptor: None,
             consensus_interceptor: None,
+            channel_interceptor: None,
+            deliveries: BTreeMap::new(),
             held_messages: Vec::new(),
             jobs: 0,
             slow_jobs: 0,

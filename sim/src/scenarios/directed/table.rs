@@ -6,7 +6,7 @@ use super::{
     unreplicated_counter_compaction, write_from_ended_generation, writes_during_checkpoints,
 };
 use crate::scenarios::{
-    clocks, distant_locks, eviction, extensions, failover, isolation, lifetimes, objects, ordering, prior_reads, redis,
+    channels, clocks, distant_locks, eviction, extensions, failover, isolation, lifetimes, objects, ordering, prior_reads, redis,
     replica_repair, replication_factor, restarts, rewrites, ring_changes, s3, scale, sites, transactions,
 };
 use henge::broken::Rule;
@@ -620,4 +620,28 @@ pub const DIRECTED: &[Directed] = &[
         detects: &[Rule::ManifestUnwatched, Rule::RetirementUnannounced],
     },
     Directed { name: "objects share a hash tag", run: objects::tagged_objects, detects: &[Rule::SpreadUngated] },
+    Directed {
+        name: "an announcement is lost",
+        run: channels::message_follows_subscription,
+        detects: &[Rule::SubscriptionUnconfirmed, Rule::AnnouncementSentOnce, Rule::MessageBroadcast],
+    },
+    Directed { name: "a message is overtaken", run: channels::message_is_overtaken, detects: &[Rule::LateMessageDelivered] },
+    Directed {
+        name: "a publisher restarts",
+        run: channels::publisher_restarts,
+        detects: &[Rule::RestartedPeerUninformed, Rule::PublishedBeforeLinked],
+    },
+    Directed {
+        name: "a subscriber's peer freezes",
+        run: channels::subscriber_freezes,
+        detects: &[Rule::PublisherAwaitsFrozenPeer],
+    },
+    Directed {
+        name: "messages follow writes",
+        run: channels::messages_follow_writes,
+        detects: &[Rule::PublishedBeforeCommit, Rule::MessageOvertakesWrite],
+    },
+    Directed { name: "a sorted set is split", run: redis::sorted_set_is_split, detects: &[] },
+    Directed { name: "a pop loses its lock", run: redis::pops_lose_their_lock, detects: &[Rule::PopUnconditional] },
+    Directed { name: "databases precede the upgrade", run: redis::databases_await_the_upgrade, detects: &[Rule::DatabasesUngated] },
 ];

@@ -44,13 +44,14 @@ pub fn keys_of<'a>(command: &[&'a str]) -> Vec<&'a str> {
         "MSET" | "MSETNX" => command[1..].iter().step_by(2).copied().collect(),
         "DEL" | "UNLINK" | "EXISTS" | "MGET" | "RENAME" | "RENAMENX" => command[1..].to_vec(),
         "EVAL" => command[3..][..command[2].parse().expect("a number of keys")].to_vec(),
+        "ZMPOP" => vec![command[2]],
         _ => vec![command[1]],
     }
 }
 
 /// Whether a command may change a key.
 pub fn is_write(command: &str) -> bool {
-    let reads =
-        "EXISTS EXPIRETIME GET HGET HGETALL HLEN JSON.GET MGET PEXPIRETIME PTTL SCARD SISMEMBER SMEMBERS STRLEN TTL TYPE WATCH";
+    let reads = "EXISTS EXPIRETIME GET HGET HGETALL HLEN JSON.GET MGET PEXPIRETIME PTTL SCARD SISMEMBER SMEMBERS STRLEN TTL TYPE WATCH \
+         ZCARD ZCOUNT ZRANGE ZRANK ZSCORE";
     !reads.split(' ').any(|read| command.split(' ').next() == Some(read))
 }

@@ -28,9 +28,10 @@ enum Family {
     Counter,
     Set,
     Hash,
+    SortedSet,
 }
 
-const FAMILIES: [Family; 4] = [Family::String, Family::Counter, Family::Set, Family::Hash];
+const FAMILIES: [Family; 5] = [Family::String, Family::Counter, Family::Set, Family::Hash, Family::SortedSet];
 
 /// The generator that all clients share, for one kind of group.
 #[derive(Debug)]
@@ -126,6 +127,7 @@ impl Workload {
             Family::String | Family::Counter => &["GET $", "GET $", "STRLEN $"],
             Family::Set => &["SMEMBERS $", "SISMEMBER $ x", "SCARD $"],
             Family::Hash => &["HGETALL $", "HGET $ x", "HLEN $", "JSON.GET $"],
+            Family::SortedSet => &["ZRANGE $ 0 -1", "ZSCORE $ x", "ZCARD $", "ZRANK $ y", "ZCOUNT $ 2 5"],
         };
         choices.pick(templates).replace('$', &key)
     }
@@ -142,6 +144,7 @@ impl Workload {
             },
             (0, Family::Set) => format!("{} {key} {members}", choices.pick(&["SADD", "SADD", "SREM"])),
             (0, Family::Hash) => write_hash(key, members, value, choices),
+            (0, Family::SortedSet) => write_sorted_set(key, members, rng.between(1, 8), choices),
             (1, _) => format!("{} {key}", choices.pick(&["DEL", "DEL", "UNLINK", "DELEX"])),
             (2, _) if choices.chance(0.25) => format!("PERSIST {key}"),
             (2, _) => {
@@ -230,6 +233,21 @@ fn write_hash(key: &str, fields: &str, value: u64, choices: &mut SimRng) -> Stri
         6 => format!("JSON.SET {key} $ {{\"{field}\":\"{value}\"}}{option}"),
         _ if choices.chance(0.3) => format!("JSON.DEL {key}"),
         _ => format!("JSON.DEL {key} $.{field}"),
+    }
+}
+
+fn write_sorted_set(key: &str, members: &str, score: u64, choices: &mut SimRng) -> String {
+    let pairs = Vec::from_iter(members.split(' ').map(|member| format!("{score} {member}"))).join(" ");
+    match choices.weighted(&[8, 3, 3, 2, 3, 1, 1, 1, 1]) {
+        0 => format!("ZADD {key} {pairs}"),
+        1 => format!("ZADD {key} {} CH {pairs}", choices.pick(&["NX", "XX", "GT", "LT"])),
+        2 => format!("ZINCRBY {key} 1 {}", &members[..1]),
+        3 => format!("ZREM {key} {members}"),
+        4 => format!("{} {key}", choices.pick(&["ZPOPMIN", "ZPOPMAX"])),
+        5 => format!("ZMPOP 1 {key} MIN"),
+        6 => format!("ZREMRANGEBYSCORE {key} 0 {score}"),
+        7 => format!("ZREMRANGEBYRANK {key} 1 -1"),
+        _ => format!("ZREMRANGEBYLEX {key} - +"),
     }
 }
 

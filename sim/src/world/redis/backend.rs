@@ -79,6 +79,11 @@ impl Frontend {
         Frontend { task, fallbacks: Rc::default(), stall: 0 }
     }
 
+    /// Delays the requests under a lock by this many microseconds.
+    pub fn stalling(self, stall: u64) -> Frontend {
+        Frontend { stall, ..self }
+    }
+
     /// Notes the part of fallback nodes in the reply to a request that writes `key`, or reads.
     fn observe(&self, key: Option<Bytes>, reply: Reply) -> Reply {
         match &reply {

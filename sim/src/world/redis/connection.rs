@@ -72,10 +72,11 @@ impl redis::Connection for Connection {
 
     fn record_command(&self, _: &'static str) {}
 
-    fn run(&mut self, command: Local, _: Args) -> Step {
+    fn run(&mut self, command: Local, args: Args) -> Step {
         match command {
             Local::Readonly => self.session.read_one_replica(),
             Local::Readwrite => self.session.reset_quorums(),
+            Local::Select => return Step::Response(self.session.select(&args[1]).unwrap_or_else(|error| error)),
             _ => unreachable!("no simulated client sends {command:?}"),
         }
         Step::Response(OK)
@@ -97,6 +98,11 @@ impl Connection {
     /// Sends one request.
     pub async fn send(&mut self, request: impl Into<Request>) -> Response {
         self.pipeline(&[request.into()], |_, _| {}).await.remove(0)
+    }
+
+    /// Sends commands as a pipeline.
+    pub async fn send_all(&mut self, commands: Vec<String>) -> Vec<Response> {
+        self.pipeline(&Vec::from_iter(commands.into_iter().map(Request::from)), |_, _| {}).await
     }
 
     /// Sends requests without waiting for their replies. `observe` runs the progress of each, by index.

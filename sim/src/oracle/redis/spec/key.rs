@@ -1,8 +1,9 @@
-//! The commands on one key. As `docs/use/redis.md` says, string commands treat a hash as its JSON text.
+//! The commands on one key. As `docs/use/redis.md` says, string commands treat a hash or sorted set as its JSON text.
+
+mod sorted_set;
 
 use crate::oracle::redis::OK;
 use crate::plan::EPOCH_MS;
-use crate::workload::redis::expiry::KeyType;
 use henge::unstable::redis::Response;
 use std::collections::BTreeMap;
 
@@ -11,6 +12,14 @@ const STRING: &str = "";
 
 /// A reply, or the code of an error.
 type Reply<T = Response> = Result<T, &'static str>;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum KeyType {
+    String,
+    Hash,
+    Set,
+    SortedSet,
+}
 
 /// The default is a missing key.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,6 +52,7 @@ impl Key {
         let (name, args) = (command[0], &command[2..]);
         let reply = match name {
             "SADD" | "SREM" | "SISMEMBER" | "SMEMBERS" | "SCARD" => self.run_on_set(name, args, writer),
+            _ if name.starts_with('Z') => self.run_on_sorted_set(name, args, writer),
             _ if name.starts_with('H') || name.starts_with("JSON.") => self.run_on_hash(name, args, writer),
             _ if name.contains("EXPIRE") || name.ends_with("TTL") || name == "PERSIST" => Ok(self.run_on_expiry(name, args)),
             _ => self.run_on_string(name, args, writer),
@@ -101,6 +111,10 @@ impl Key {
                 let fields = self.members.iter().map(|(name, version)| (name.clone(), version.value.clone()));
                 Ok(Some(serde_json::Value::from_iter(fields).to_string()))
             }
+            Some(KeyType::SortedSet) => {
+                let members = Vec::from_iter(self.members.iter().map(|(name, version)| format!("\"{name}\":{}E-0", version.value)));
+                Ok(Some(format!("{{{}}}", members.join(","))))
+            }
             Some(KeyType::String) | None => Ok(self.member(STRING).map(String::from)),
         }
     }
@@ -140,6 +154,7 @@ impl Key {
                 Some(KeyType::String) => "string",
                 Some(KeyType::Hash) => "hash",
                 Some(KeyType::Set) => "set",
+                Some(KeyType::SortedSet) => "zset",
             }),
             ("DEL", []) => self.delete_if(true),
             ("DELEX", options) => self.delete_if(self.allows(options).or(Err("ERR"))?),

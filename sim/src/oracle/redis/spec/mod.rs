@@ -133,6 +133,13 @@ impl State {
                 let values = keys.map(|key| self.run_on_key(&["GET", key], writer));
                 Response::Array(values.map(|value| if let Response::Error(_) = value { Response::Null } else { value }).collect())
             }
+            "ZMPOP" => match self.run_on_key(&["ZPOPMIN", command[2]], writer) {
+                Response::Array(popped) if popped.is_empty() => Response::NullArray,
+                popped @ Response::Array(_) => {
+                    Response::Array(vec![Response::Bulk(command[2].to_string().into()), Response::Array(vec![popped])])
+                }
+                error => error,
+            },
             "EVAL" => self.run_script(command[1], &command[3..], writer),
             "RENAME" | "RENAMENX" => self.rename(command, writer),
             _ => self.run_on_key(command, writer),

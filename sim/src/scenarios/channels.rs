@@ -1,0 +1,171 @@
+//! Publish and subscribe: messages arrive at most once and in their publisher's order, and all of them while the peers are linked.
+
+use super::directed::{SECOND, quiet_plan, start, wait};
+use super::ring_changes::expect;
+use super::transactions::{MOMENT, block_applies};
+use crate::node::Down;
+use crate::oracle::Violation;
+use crate::rng::SimRng;
+use crate::workload::redis::Request;
+use crate::world::redis::{Connection, Frontend};
+use crate::world::{Action, World};
+use henge::unstable::redis::Response;
+use henge::unstable::{Call, ChannelCall, ChannelMessage, SubscriberId, Topic};
+use std::collections::BTreeMap;
+
+/// Each peer has at most one subscriber, and every other one uses a pattern.
+fn subscribe(world: &mut World, peer: usize) {
+    let topic = if peer.is_multiple_of(2) { Topic::Channel("news".into()) } else { Topic::Pattern("n*".into()) };
+    let call = Call::Channels(ChannelCall::Subscribe(SubscriberId(peer as u64), vec![topic]));
+    world.run_task(peer, async |task| task.call_locally(call).await);
+}
+
+fn send(world: &mut World, peer: usize, request: impl Into<Request>) -> Option<Response> {
+    let request = request.into();
+    world.run_task(peer, async |task| Connection::new(&Frontend::new(task)).send(request).await)
+}
+
+fn publish(world: &mut World, peer: usize, payload: &str, receivers: i64) {
+    let reply = send(world, peer, format!("PUBLISH news {payload}"));
+    expect(world, "channels", reply == Some(Response::Integer(receivers)), &format!("PUBLISH to {receivers} replied {reply:?}"));
+}
+
+fn take_received(world: &mut World, peer: usize) -> Vec<String> {
+    let payloads = world.deliveries.remove(&SubscriberId(peer as u64)).unwrap_or_default();
+    payloads.iter().map(|payload| String::from_utf8_lossy(payload).into_owned()).collect()
+}
+
+fn expect_received(world: &mut World, peer: usize, expected: &[&str]) {
+    wait(world, MOMENT);
+    let received = take_received(world, peer);
+    expect(world, "channels", received == expected, &format!("peer {peer} received {received:?} instead of {expected:?}"));
+}
+
+/// Three peers, of which the first has a subscriber.
+fn start_subscribed(seed: u64, print_trace: bool) -> World {
+    let mut world = start(quiet_plan(seed, 3, 1), print_trace);
+    subscribe(&mut world, 0);
+    world
+}
+
+pub(super) fn message_follows_subscription(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start(quiet_plan(seed, 3, 1), print_trace);
+    let is_first = std::cell::Cell::new(true);
+    world.intercept_channels(move |_, to, message| match message {
+        ChannelMessage::Announce { .. } if to == 1 && is_first.take() => Action::Drop,
+        ChannelMessage::Publish { .. } if to == 2 => Action::Hold,
+        _ => Action::Send,
+    });
+
+    subscribe(&mut world, 0);
+    publish(&mut world, 1, "a", 1);
+    expect_received(&mut world, 0, &["a"]);
+
+    let is_spared = world.take_held_messages().is_empty();
+    expect(&mut world, "channels", is_spared, "a message went to a peer without subscribers");
+    world.violations
+}
+
+pub(super) fn message_is_overtaken(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start_subscribed(seed, print_trace);
+    world.intercept_channels(|_, _, _| Action::Hold);
+    publish(&mut world, 1, "a", 1);
+    world.intercept_channels(|_, _, _| Action::SendAndHold);
+    publish(&mut world, 1, "b", 1);
+    wait(&mut world, MOMENT);
+
+    let held = world.take_held_messages();
+    world.deliver_held(held);
+    expect_received(&mut world, 0, &["b"]);
+    world.violations
+}
+
+/// The client publishes before its peer has a link.
+pub(super) fn publisher_restarts(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start_subscribed(seed, print_trace);
+    publish(&mut world, 1, "a", 1);
+    wait(&mut world, MOMENT);
+
+    world.go_down_for(1, Down::Kill, 60 * SECOND);
+    wait(&mut world, SECOND);
+    world.start_node(1);
+    publish(&mut world, 1, "b", 1);
+    expect_received(&mut world, 0, &["a", "b"]);
+    world.violations
+}
+
+/// More than a window of messages is due to a frozen peer, which gets them when it resumes.
+pub(super) fn subscriber_freezes(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start_subscribed(seed, print_trace);
+    subscribe(&mut world, 1);
+
+    let began = world.time;
+    world.nodes[0].paused_until = began + 3 * SECOND;
+    for _ in 0..4 {
+        publish(&mut world, 1, &"x".repeat(600_000), 2);
+    }
+    let time = world.time - began;
+    expect(&mut world, "liveness", time < SECOND, &format!("publishing took {time} µs"));
+
+    wait(&mut world, 4 * SECOND);
+    let counts = [0, 1].map(|peer| take_received(&mut world, peer).len());
+    expect(&mut world, "channels", counts == [4, 4], &format!("the subscribers received {counts:?} of 4 messages"));
+    world.violations
+}
+
+/// Neither a pipeline nor a block announces a write that is still in flight, and an aborted script announces nothing.
+pub(super) fn messages_follow_writes(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start_subscribed(seed, print_trace);
+    let commands = || vec!["SET key 1".to_string(), "PUBLISH news a".to_string()];
+
+    send(&mut world, 1, Request::Block(commands()));
+    send(&mut world, 1, "EVAL redis.call('PUBLISH','news','b');redis.call('GET','undeclared') 0".to_string());
+    let reply = send(&mut world, 1, "EVAL return(redis.call('PUBLISH','news','c')) 0".to_string());
+    expect(&mut world, "channels", reply == Some(Response::Integer(1)), &format!("a script counted {reply:?} receivers"));
+    expect_received(&mut world, 0, &["a", "c"]);
+
+    block_applies(&mut world, |_, _, _| true);
+    world.intercept_consensus(|_, _, _| Action::Drop);
+    world.spawn(1, async move |task| Connection::new(&Frontend::new(task)).send(Request::Block(commands())).await);
+    world.spawn(2, async move |task| Connection::new(&Frontend::new(task)).send_all(commands()).await);
+    expect_received(&mut world, 0, &[]);
+    world.violations
+}
+
+/// All peers publish numbered messages while links break and peers crash. Afterwards every message reaches every subscriber.
+pub fn channels_under_faults(seed: u64) -> Vec<Violation> {
+    const PEERS: usize = 4;
+    let mut world = start(quiet_plan(seed, PEERS, 1), false);
+    let rng = &mut SimRng::new(seed, super::STREAM);
+
+    for number in 0..600 {
+        let peer = rng.below(PEERS as u64) as usize;
+        match rng.weighted(&[40, 6, 3, 1]) {
+            0 => drop(send(&mut world, peer, format!("PUBLISH news {peer}:{number}"))),
+            1 => subscribe(&mut world, peer),
+            2 => world.break_link(peer, (peer + 1) % PEERS, 1_000),
+            _ => world.go_down_for(peer, Down::Kill, MOMENT),
+        }
+        wait(&mut world, rng.log_uniform(10, MOMENT));
+    }
+    wait(&mut world, 10 * SECOND);
+
+    for peer in 0..PEERS {
+        let mut latest = BTreeMap::new();
+        let received = take_received(&mut world, peer);
+        let is_ordered = received.iter().filter_map(|text| text.split_once(':')).all(|(publisher, number)| {
+            let number: u64 = number.parse().expect("a message has a number");
+            latest.insert(publisher, number) < Some(number)
+        });
+        expect(&mut world, "channels", is_ordered && !received.is_empty(), &format!("peer {peer} received {received:?}"));
+        subscribe(&mut world, peer);
+    }
+
+    for publisher in 0..PEERS {
+        publish(&mut world, publisher, "last", PEERS as i64);
+    }
+    for peer in 0..PEERS {
+        expect_received(&mut world, peer, &["last"; PEERS]);
+    }
+    world.violations
+}
