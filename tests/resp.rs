@@ -1,9 +1,11 @@
 //! Tests of the RESP frontend: Redis compatibility, unsupported commands and peer failures.
 
 mod atomic;
+mod channels;
 mod collections;
 mod connections;
 mod counters;
+mod databases;
 mod degraded;
 mod differential;
 mod eviction;
@@ -24,7 +26,9 @@ mod restarts;
 mod samples;
 mod scripts;
 mod sentinel;
+mod sorted_sets;
 mod threads;
+mod web_application;
 
 use crate::harness;
 use crate::harness::{Cluster, Folder, Frontend, json, put, tools, until};
@@ -65,7 +69,7 @@ async fn strings_keys_and_scans_work_as_in_redis() {
             ("PING", "+PONG"),
             ("ECHO hello", "hello"),
             ("SELECT 0", "+OK"),
-            ("SELECT 1", "-ERR DB index is out of range: there is one database, 0; prefix your keys instead"),
+            ("SELECT 16", "-ERR DB index is out of range"),
             ("GET nothing", "nil"),
             ("SET a 1", "+OK"),
             ("get a", "1"),
@@ -157,9 +161,9 @@ async fn check_unsupported_commands(address: &str) {
         ("HEXPIRE a 1 FIELDS 1 b", "EXPIRE the hash"),
         ("JSON.ARRAPPEND a $ 1", "JSON.SET"),
         ("XADD a * b c", "lists and streams"),
-        ("ZADD a 1 b", "sorted sets"),
+        ("ZUNION 1 a", "sorted sets"),
         ("COPY a b", "GET the value"),
-        ("SUBSCRIBE a", "message broker"),
+        ("SSUBSCRIBE a", "use PUBLISH"),
         ("FLUSHALL", "--resp-allow flush"),
         ("CLUSTER SLOTS", "cluster support disabled"),
         ("CONFIG SET save x", "only CONFIG GET"),

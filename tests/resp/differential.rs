@@ -33,7 +33,7 @@ const INTENDED: &[(&str, &str, &str, &str)] = &[
     ("hashes are documents", "HSET a f v; GET a", "-WRONGTYPE", "{\"f\":\"v\"}"),
     ("hashes are documents", "HSET a f v; APPEND a x", "-WRONGTYPE", ":10"),
     ("accepted for newer client libraries", "HSET a f v; HSCAN a 0 NOVALUES", "-ERR syntax", "[0 [f]]"),
-    ("size limits", "HSET a x#4096 v", ":1", "-ERR a field name must be"),
+    ("size limits", "HSET a x#4096 v", ":1", "-ERR a field or member must be"),
     ("size limits", "HSET a f x#600000; HSET a g x#600000", ":1", "-ERR the document would have"),
     ("size limits", "SET a x#1048576; APPEND a x#15728641", ":16777217", "-ERR string exceeds"),
     ("size limits", "GET ''", "nil", "-ERR a key must be 1 to 4096 bytes"),
@@ -46,7 +46,11 @@ const INTENDED: &[(&str, &str, &str, &str)] = &[
     ("expiry within 100 years", "SET a v EXAT 99999999999; TTL a", ":9", ":3153"),
     ("cursors are issued by a peer", "SCAN 12345", "[0 ", "-ERR invalid cursor"),
     ("cursors are issued by a peer", "SSCAN a -1", "[0 ", "-ERR invalid cursor"),
-    ("one database", "SELECT 1", "+OK", "-ERR DB index is out of range"),
+    ("a block has one database", "MULTI; SELECT 1", "+QUEUED", "-ERR a block or script stays in one database"),
+    ("sorted sets are documents", "ZADD a 1 m; GET a", "-WRONGTYPE", "{\"m\":1E-0}"),
+    ("scores have their shortest digits, as in Redis 7.2", "ZINCRBY a 1.1 m", "1.1000000000000001", "1.1"),
+    ("accepted for newer client libraries", "ZRANK a a a", "-ERR wrong number of arguments for 'zrank'", "-ERR syntax"),
+    ("accepted for newer client libraries", "ZREVRANK a a a", "-ERR wrong number of arguments for 'zrevrank'", "-ERR syntax"),
     ("every peer is a replica", "READONLY", "-ERR This instance has cluster support disabled", "+OK"),
     ("every peer is a replica", "READWRITE", "-ERR This instance has cluster support disabled", "+OK"),
     ("no runtime configuration", "CONFIG SET timeout 0", "+OK", "-ERR only CONFIG GET"),
@@ -62,7 +66,7 @@ const INTENDED: &[(&str, &str, &str, &str)] = &[
 
 /// Commands that Redis 7.0 lacks. `atomic.rs` tests them, and SET's IFEQ and IFNE; `json.rs` tests those of the RedisJSON module.
 const NEWER: [&str; 5] = ["delex", "delifeq", "json.del", "json.get", "json.set"];
-/// Commands that henge runs as Redis Sentinel does, not as a server. `sentinel.rs` tests them.
+/// A command of Redis Sentinel, and those with several replies. `sentinel.rs` and `channels.rs` test them.
 const SENTINEL: [&str; 5] = ["psubscribe", "punsubscribe", "sentinel", "subscribe", "unsubscribe"];
 /// Commands that Redis runs only in a cluster. `quorums.rs` tests them.
 const CLUSTER_ONLY: [&str; 2] = ["readonly", "readwrite"];
@@ -99,6 +103,20 @@ const HASH_TEMPLATES: &[&str] = &[
     "EXPIREAT $key $seconds NX|GT", "HINCRBYFLOAT $key m $float", "RENAME {g}h|{g}i {g}h|{g}i",
 ];
 
+/// Commands on sorted sets. Their scores have exact sums, and few digits.
+#[rustfmt::skip]
+const SORTED_TEMPLATES: &[&str] = &[
+    "ZADD $key $score $member", "ZADD $key 1|2|3 $member 1|2.5|-4 $member 0|2|7 $member", "ZADD $key 1|2 $member 3|-1 $member",
+    "ZADD $key NX|xx|GT|LT|CH|INCR $score $member", "ZADD $key NX|XX|GT|CH XX|LT|CH|INCR $score $member", "ZINCRBY $key $score $member",
+    "ZADD $key CH|GT|INCR 1|2 m 1|3 m|0", "ZREM|ZMSCORE $key $member $member", "ZSCORE|ZRANK|ZREVRANK $key $member",
+    "ZCARD|ZPOPMIN|ZPOPMAX|TYPE $key", "ZPOPMIN|ZPOPMAX $key 0|1|2|-1|x", "ZMPOP 2|2|1|0 $key $key MIN|max COUNT 1|2|0",
+    "ZRANGE|ZREVRANGE|ZREMRANGEBYRANK $key $integer $integer", "ZRANGE|ZREVRANGE $key 0|1|-2 -1|1|100 WITHSCORES|REV",
+    "ZCOUNT|ZRANGEBYSCORE|ZREVRANGEBYSCORE|ZREMRANGEBYSCORE $key $bound $bound", "ZSCAN $key 0 MATCH $pattern",
+    "ZRANGE $key $bound $bound BYSCORE REV|WITHSCORES LIMIT 0|1|-1 -1|0|2", "ZRANGEBYSCORE $key -inf $bound WITHSCORES LIMIT 0|1 1|-2",
+    "HSET|HSETNX|HINCRBY $key m 1", "HGET|HDEL|SISMEMBER $key m", "DEL|HLEN|PERSIST $key", "PEXPIREAT $key $millis",
+    "RENAME {g}h|{g}i {g}h|{g}i",
+];
+
 /// Parts of the templates whose replies are not exact, and so cannot be compared inside the reply of EXEC.
 const INEXACT: [&str; 5] = ["TTL|PTTL", "SCAN", "KEYS", "SMEMBERS", "HGETALL"];
 
@@ -109,6 +127,8 @@ fn choices(word: &'static str) -> Vec<&'static str> {
         "$member" => "m|''|0|00|a.b|a/b|*|\\|\"|é\0",
         "$integer" => "0|1|2|-1|-2|-100|-200|100|9223372036854775807|-9223372036854775808|9223372036854775808|01|-0|+1|1.0|''",
         "$float" => "1|-1|0.1|0.2|-0.7|1e3|2.5E-3|.5|+1.|1e18|123456789.123456789|inf|nan|1e|x|''",
+        "$score" => "0|1|2|-1|2.5|-0.25|1e3|+3|inf|-inf|nan|1e999|x|''",
+        "$bound" => "-inf|+inf|-inf|inf|0|1|(1|2|(2|(2.5|(-inf|x|nan",
         "$duration" => "5000000|7000001|9000500|0|-1|-5000|05000000|+5000000|1e9|''|9223372036854775807|-9223372036854775808",
         "$seconds" => "4000000000|4000000001|4100000000|1|1000000000|0|-1|04000000000|9223372036854776|-9223372036854776",
         "$millis" => "4000000000001|4000000000499|4000000000500|1|1000000000000|0|-1|-0|9223372036854775808|-9223372036854775808",
@@ -162,6 +182,12 @@ const SCRIPTS: &[&str] = &[
     "INCRBYFLOAT a 0.1; INCRBYFLOAT a 0.2; PEXPIREAT a 4000000000001; INCRBYFLOAT a -0.3; INCR a; HINCRBYFLOAT {g}h f 1e2",
     "INCR {g}h; PEXPIREAT {g}h 4000000000001; SADD {g}i m; RENAMENX {g}h {g}i; RENAME {g}h {g}i; RENAMENX {g}i {g}h; INCR {g}h",
     "SADD {g}h m n; SADD {g}i o; PEXPIREAT {g}i 4000000000001; RENAME {g}h {g}i; HSET {g}h f v; RENAME {g}h {g}i; RENAME {g}h {g}i",
+    "ZADD a 0 b 0 c 0 d; ZRANGEBYLEX a (b +; ZREVRANGEBYLEX a [c - LIMIT 1 1; ZLEXCOUNT a [b (d; ZLEXCOUNT a b d; ZREMRANGEBYLEX a - [b",
+    "ZADD a 1 b 2 c 3 d 4 e; ZCARD a; ZCOUNT a 2 3; ZRANK a c; ZREVRANK a c; ZSCORE a c; ZMSCORE a c x; ZSCAN a 0; INCR a; ZREM a b",
+    "ZADD a 1 b 2 c 3 d 4 e; ZREVRANGE a 0 1; ZREVRANGEBYSCORE a 3 (1; ZREMRANGEBYRANK a 0 0; ZREMRANGEBYSCORE a 2 2; ZMPOP 1 a MAX",
+    "ZINCRBY a inf m; ZINCRBY a -inf m; ZRANGE a 0 1 LIMIT 0 1; ZRANGE a - + BYLEX WITHSCORES; ZADD a NX 1; ZPOPMIN a; ZPOPMAX a",
+    "SET a v; SELECT 15; SADD a m; KEYS *; DBSIZE; EVAL return(KEYS[1]) 1 a; FLUSHDB; GET a; SELECT 0; GET a; SELECT 16",
+    "PUBLISH c m; PUBSUB CHANNELS; PUBSUB NUMSUB c d; PUBSUB NUMPAT; MULTI; PUBLISH c m; INCR a; PUBSUB NUMPAT; EXEC",
     "INCRBY a 9223372036854775807; INCR a; DECR a; DECRBY a -9223372036854775808; DEL a; INCRBY a -9223372036854775808; DECR a",
 ];
 
@@ -252,7 +278,7 @@ impl Pair {
                 henge.starts_with(redis.trim_end_matches('.'))
                     || INTENDED.iter().any(|(_, _, theirs, ours)| redis.starts_with(theirs) && henge.starts_with(ours))
             }
-            "keys" | "scan" | "smembers" | "sscan" | "hgetall" | "hkeys" | "hvals" | "hscan" => {
+            "keys" | "scan" | "smembers" | "sscan" | "hgetall" | "hkeys" | "hvals" | "hscan" | "zscan" => {
                 unordered(&redis) == unordered(&henge)
             }
             "ttl" => are_close(&redis, &henge, started.elapsed().as_secs() + 1),
@@ -291,10 +317,11 @@ impl Pair {
                 }
             }
             let read = match self.redis.call(&format!("TYPE {key}")).await.as_str() {
-                "+hash" => "HGETALL",
-                _ => "GET",
+                "+hash" => format!("HGETALL {key}"),
+                "+zset" => format!("ZRANGE {key} 0 -1 WITHSCORES"),
+                _ => format!("GET {key}"),
             };
-            for probe in [expiry, format!("{read} {key}"), format!("SMEMBERS {key}")] {
+            for probe in [expiry, read, format!("SMEMBERS {key}")] {
                 self.compare(&probe).await;
             }
         }
@@ -378,10 +405,10 @@ impl Pair {
     }
 }
 
-/// Whether a case meets the difference "hashes are documents" of [`INTENDED`].
+/// Whether a case meets the difference "hashes are documents" or "sorted sets are documents" of [`INTENDED`].
 fn reads_a_hash_as_a_string(case: &Case, first: usize, redis: &Outcome) -> bool {
     let has = |script: &str, names: &[&str]| script.split(' ').any(|word| names.contains(&word));
-    let makes_a_hash = |script| has(script, &["HSET", "HMSET", "HSETNX", "HINCRBY", "HINCRBYFLOAT"]);
+    let makes_a_hash = |script| has(script, &["HSET", "HMSET", "HSETNX", "HINCRBY", "HINCRBYFLOAT", "ZADD", "ZINCRBY"]);
     (0..2).any(|side| {
         let may_be_a_hash = makes_a_hash(case.start) || (side != first && makes_a_hash(case.writes[first]));
         let reads_a_string = has(case.writes[side], &["GET", "GETSET", "GETDEL", "GETEX", "APPEND"]);
@@ -498,6 +525,10 @@ async fn check_every_command(mut pair: Pair) {
         // Blocks are atomic on the keys with a hash tag, and batches otherwise.
         let keys = if round < 14 { &KEYS[3..] } else { &KEYS[..] };
         pair.run_random(&mut rng, [TEMPLATES, HASH_TEMPLATES][round % 2], keys, [2, 3, 6][round % 3]).await;
+    }
+    for round in 0..20 {
+        pair.reset(round % 3 == 1).await;
+        pair.run_random(&mut rng, SORTED_TEMPLATES, &KEYS[3..], [0, 0, 0, 3][round % 4]).await;
     }
     pair.compare("QUIT").await;
     assert!(pair.mismatches.is_empty(), "seed {seed}:\n{}", pair.mismatches.join("\n"));

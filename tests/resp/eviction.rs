@@ -51,3 +51,20 @@ async fn a_full_cache_makes_room_for_the_keys_of_a_peer_that_leaves() {
     assert_eq!(redis.call(&format!("EXISTS session {}", key(KEYS - 1))).await, ":2");
     assert_eq!(redis.call("INCR new").await, ":1");
 }
+
+#[tokio::test]
+async fn one_database_can_be_a_cache() {
+    let flags = ["--memory", "128MiB", "--sync", "never", "--evict-db", "1", "--resp-linearizable", "lock"];
+    let cluster = Cluster::new("resp-eviction-database", 1).serving(&[Frontend::Resp]).flags(&flags).form().await;
+    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
+    for command in ["SET a v EX 900", "SELECT 2", "SET a v EX 900", "SELECT 1", "SET a v EX 900", "SET lock v EX 900"] {
+        assert_eq!(redis.call(command).await, "+OK");
+    }
+
+    fill(&mut redis).await;
+    assert_replies(
+        &mut redis,
+        &[("MGET a lock", "[nil v]"), ("SELECT 2", "+OK"), ("GET a", "v"), ("SELECT 0", "+OK"), ("GET a", "v")],
+    )
+    .await;
+}

@@ -26,3 +26,22 @@ async fn info_reports_memory_and_expiring_keys() {
         .await;
     }
 }
+
+#[tokio::test]
+async fn info_counts_hits_misses_and_commands() {
+    let cluster = Cluster::new("resp-info-commands", 1).serving(&[Frontend::Resp]).form().await;
+    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
+    let commands =
+        ["SET a v", "SETEX b 99 v", "GET a", "GET x", "GET", "nothing", "MGET a b x", "HGETALL x", "INCR a", "HSET h f v"];
+    redis.pipeline(&commands.map(String::from)).await;
+
+    assert_eq!(info_number(&mut redis, "keyspace_hits").await, 3);
+    assert_eq!(info_number(&mut redis, "keyspace_misses").await, 3);
+    assert!(!redis.call("INFO").await.contains("cmdstat"));
+
+    let all = redis.call("INFO ALL").await;
+    for (name, calls, rejected, failed) in [("set", 1, 0, 0), ("setex", 1, 0, 0), ("get", 2, 1, 0), ("incr", 1, 0, 1)] {
+        let line = all.lines().find(|line| line.starts_with(&format!("cmdstat_{name}:calls={calls},usec="))).expect(&all);
+        assert!(line.ends_with(&format!(",rejected_calls={rejected},failed_calls={failed}")), "{line}");
+    }
+}

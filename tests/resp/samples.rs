@@ -20,6 +20,7 @@ const STARTS: &[&str] = &[
     "SADD # old; SADD # other; EXPIREAT # 4000000000",
     "HSET # old 100",
     "HSET # old 100; HSET # other v; EXPIREAT # 4000000000",
+    "ZADD # 100 old; ZADD # 200 other; EXPIREAT # 4000000000",
     r#"JSON.SET # $ {"old":100,"other":{"a":1}}"#,
 ];
 
@@ -37,6 +38,8 @@ const WRITES: &[&str] = &[
     "SADD # new own@", "SADD # old", "SREM # old new",
     "HSET # old @ new @", "HMSET # own@ v", "HSETNX # new 1@", "HINCRBY # old @000", "HDEL # old new",
     r#"JSON.SET # $ {"old":@}"#, "JSON.SET # $.new @ NX", "JSON.DEL # $.old", "JSON.DEL #",
+    "ZADD # @ old @ new", "ZADD # GT CH @50 old", "ZINCRBY # @000 old", "ZREM # old new", "ZPOPMIN #", "ZPOPMAX # 2",
+    "ZMPOP 1 # MIN", "ZREMRANGEBYSCORE # 0 @50", "ZREMRANGEBYRANK # 0 0", "ZREMRANGEBYLEX # - +",
     "INCRBYFLOAT # @.5", "HINCRBYFLOAT # old @.5", "RENAME # {#}@", "RENAMENX # {#}n",
     "MULTI; INCR #; EXPIRE # 8@00000 NX; EXEC", "MULTI; INCR #; EXPIRE # 9@00000; EXEC", "MULTI; DEL #; SADD # block@; EXEC",
     "MULTI; HSET # old 2@; PERSIST #; EXEC", "MULTI; INCR {#}n; TYPE #; SET # g@; EXEC",
@@ -172,7 +175,10 @@ impl Runner {
         }
 
         let states = states(&mut self.connections[0][batch / 5 % servers], &keys).await;
-        let [left, right] = replies;
+        // ZMPOP replies with its key, which differs between runs.
+        let anonymous =
+            |replies: Vec<String>| Vec::from_iter(replies.iter().zip(&keys).map(|(reply, key)| reply.replace(key, "#")));
+        let [left, right] = replies.map(anonymous);
         left.into_iter().zip(right).zip(states).map(|(replies, state)| Outcome { replies: replies.into(), state }).collect()
     }
 }
@@ -215,11 +221,12 @@ async fn states(redis: &mut Redis, keys: &[String]) -> Vec<String> {
     let kinds = redis.pipeline(&keys.iter().map(|key| format!("TYPE {key}")).collect::<Vec<_>>()).await;
     let reads = keys.iter().zip(&kinds).flat_map(|(key, kind)| {
         let read = match kind.as_str() {
-            "+set" => "SMEMBERS",
-            "+hash" => "HGETALL",
-            _ => "GET",
+            "+set" => "SMEMBERS #",
+            "+hash" => "HGETALL #",
+            "+zset" => "ZRANGE # 0 -1 WITHSCORES",
+            _ => "GET #",
         };
-        [format!("{read} {key}"), format!("PEXPIRETIME {key}")]
+        [read.replace('#', key), format!("PEXPIRETIME {key}")]
     });
     let replies = redis.pipeline(&reads.collect::<Vec<_>>()).await;
     kinds
@@ -234,7 +241,8 @@ fn canonical(kind: &str, value: &str) -> String {
         return format!("LARGE{rest}");
     }
     let words: Vec<&str> = value.trim_matches(['[', ']']).split(' ').collect();
-    let mut members: Vec<String> = words.chunks(if kind == "+hash" { 2 } else { 1 }).map(|member| member.join("=")).collect();
+    let mut members: Vec<String> =
+        words.chunks(if matches!(kind, "+hash" | "+zset") { 2 } else { 1 }).map(|member| member.join("=")).collect();
     members.sort();
     members.join(",")
 }

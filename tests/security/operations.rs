@@ -88,6 +88,13 @@ const RESP: &[(Need, &str)] = &[
     (Need::Read, "ttl a:k, pttl a:k, expiretime a:k, pexpiretime a:k, scan 0 match a:*, keys a:*"),
     (Need::Read, "scard a:s, sismember a:s x, smismember a:s x, smembers a:s, sscan a:s 0"),
     (Need::Read, "hget a:h f, hmget a:h f, hexists a:h f, hstrlen a:h f, hgetall a:h, hkeys a:h, hvals a:h, hlen a:h, hscan a:h 0"),
+    (Need::AnyToken, "pubsub channels"),
+    (Need::Read, "subscribe a:c, psubscribe a:*, pubsub numsub a:c"),
+    (Need::Read, "zcard a:z, zcount a:z 0 1, zlexcount a:z - +, zscore a:z x, zmscore a:z x, zrank a:z x, zrevrank a:z x"),
+    (Need::Read, "zrange a:z 0 1, zrangebyscore a:z 0 1, zrangebylex a:z - +, zscan a:z 0"),
+    (Need::Read, "zrevrange a:z 0 1, zrevrangebyscore a:z 1 0, zrevrangebylex a:z + -"),
+    (Need::Write, "publish a:c x, zadd a:z 1 x, zincrby a:z 1 x, zrem a:z x, zpopmin a:z, zpopmax a:z, zmpop 2 both:z a:z min"),
+    (Need::Write, "zremrangebyrank a:z 0 1, zremrangebyscore a:z 0 1, zremrangebylex a:z - +"),
     (Need::Read, "json.get a:d, watch a:k"),
     // These peers do not allow flushing. tests/resp/multi.rs checks its rights, and those of queued commands.
     (Need::AnyToken, "multi, exec, discard, unwatch, flushdb, flushall"),

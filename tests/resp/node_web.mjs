@@ -1,0 +1,47 @@
+// socket.io's Redis adapter, and a sliding-window limiter. Arguments: the addresses of the peers. See web_application.rs.
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createServer } from "node:http";
+import { createRequire } from "node:module";
+import { argv } from "node:process";
+import { setTimeout } from "node:timers/promises";
+
+const require = createRequire(new URL("../../target/node/", import.meta.url));
+const Redis = require("ioredis");
+const { Server } = require("socket.io");
+const { io } = require("socket.io-client");
+const { createAdapter } = require("@socket.io/redis-adapter");
+const { RedisRateLimiter } = require("rolling-rate-limiter");
+
+const LIMIT = 10;
+
+/** A web server at one peer, with one browser. `latest` has the last number that it got from each server. */
+async function start(address) {
+  const [publisher, subscriber] = [0, 1].map(() => new Redis(`redis://${address}`).on("error", () => {}));
+  const http = createServer().listen(0, "127.0.0.1");
+  const server = new Server(http, { adapter: createAdapter(publisher, subscriber) });
+  await once(http, "listening");
+
+  const latest = [0, 0, 0];
+  const browser = io(`http://127.0.0.1:${http.address().port}`).on("tick", (from, number) => {
+    assert.ok(number > latest[from], `${number} came after ${latest[from]}`);
+    latest[from] = number;
+  });
+  await once(browser, "connect");
+
+  const limiter = new RedisRateLimiter({ client: publisher, namespace: "limit:", interval: 600_000, maxInInterval: LIMIT });
+  return { server, latest, limiter };
+}
+
+const sites = await Promise.all(argv.slice(2).map(start));
+for (let number = 1; ; number++) {
+  sites.forEach(({ server }, index) => server.emit("tick", index, number));
+
+  const blocked = await Promise.all(Array.from({ length: 3 * LIMIT }, (_, index) => sites[index % 3].limiter.limit(number)));
+  assert.equal(blocked.filter((isBlocked) => !isBlocked).length, LIMIT);
+
+  // A subscriber misses what is published while its own peer restarts.
+  await setTimeout(50);
+  const sockets = await sites[number % 3].server.fetchSockets().catch(() => []);
+  if (sockets.length === 3 && sites.every(({ latest }) => latest.every((last) => last === number))) console.log("round");
+}
