@@ -14,11 +14,16 @@ pub struct Epochs {
 }
 
 impl Epochs {
+    /// Records only that a member has entered an epoch, whose configuration is not final yet.
+    pub fn enter(&mut self, member: MemberId, epoch: u64) {
+        let reached = self.reached.entry(member).or_default();
+        *reached = epoch.max(*reached);
+    }
+
     /// Records that a member uses this topology.
     pub fn record(&mut self, member: MemberId, topology: &Topology) -> Option<Violation> {
         let config = topology.config();
-        let reached = self.reached.entry(member).or_default();
-        *reached = config.epoch.max(*reached);
+        self.enter(member, config.epoch);
         let known = self.topologies.entry(config.epoch).or_insert_with(|| topology.clone()).config();
         if known != config {
             return Some(Violation::new(

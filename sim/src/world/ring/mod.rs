@@ -15,7 +15,7 @@ use henge::membership::{RingConfig, Route, Topology};
 use henge::message::SyncMode;
 use henge::ring::{Founder, PartitionId};
 use operators::PendingCommand;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) use driver::RingEvent;
 
@@ -30,6 +30,8 @@ pub(crate) struct Ring {
     pub epochs: Epochs,
     /// Topologies that a sole voter used before they were durable. Requests may have run in them.
     tentative: Vec<Topology>,
+    /// The epochs that a peer has lost in a crash before it had synced them.
+    reverted: BTreeSet<u64>,
     /// The handover of the current phase.
     handover: Option<Handover>,
     /// Unanswered commands, by request id.
@@ -64,6 +66,8 @@ impl World {
         let Some(topology) = topology.filter(|topology| Some(topology.config().epoch) != node.epoch).cloned() else { return };
         let config = topology.config();
         if self.is_tentative(n, config.epoch) {
+            // It may go on to the next epoch before this one is durable.
+            self.ring.epochs.enter(self.nodes[n].member, config.epoch);
             if self.ring.tentative.iter().all(|known| known.config() != config) {
                 self.ring.tentative.push(topology);
             }
@@ -74,7 +78,9 @@ impl World {
         self.violations.extend(self.ring.epochs.record(node.member, &topology));
         self.trace
             .event(self.time, format_args!("epoch {n} {}", config.epoch), || format!("{} enters {}", node.name, describe(config)));
-        self.nodes[n].epoch = Some(config.epoch);
+        if let Some(lost) = self.nodes[n].epoch.replace(config.epoch).filter(|lost| *lost == config.epoch + 1) {
+            self.ring.reverted.insert(lost);
+        }
         if config.epoch == 0 {
             return;
         }

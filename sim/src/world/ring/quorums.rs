@@ -20,6 +20,8 @@ impl World {
 
     /// The key's routes from `epoch` on.
     pub(in crate::world) fn routes_since(&self, epoch: u64, key: KeyId) -> impl Iterator<Item = &Route> {
+        // A request can begin in an epoch that its coordinator then loses. That phase cannot have ended.
+        let epoch = epoch - u64::from(self.ring.reverted.contains(&epoch));
         let tentative = self.ring.tentative.iter().filter(move |topology| topology.config().epoch >= epoch);
         self.ring.epochs.since(epoch).chain(tentative).map(move |topology| self.route_in(topology, key))
     }
