@@ -22,6 +22,8 @@ from report import print_report
 from runner import run
 
 OPTION_HELP = {
+    "messages": "published in each run",
+    "subscribers": "connections that receive each message",
     "rounds": "runs of each workload at each system",
     "requests": "size of a run of redis-benchmark",
     "seconds": "length of a timed run",

@@ -8,6 +8,7 @@ from dataclasses import replace
 
 from callgrind import Instructions, UnderCallgrind
 from common_commands import COMMANDS, MIXES, RATE_LIMITER, Row
+from fan_out import FanOut
 from generators import CpuTime, Fill, HengeBench, RedisBenchmark, RespLoad
 from programs import OTHER_BUILD, REDIS_SERVER
 from runner import Comparison, Workload
@@ -166,4 +167,39 @@ def tls(rounds: int = 6, requests: int = 500_000, seconds: float = 3.0, keys: in
     return Comparison([plaintext, secured], workloads, rounds, ratios=[(secured, plaintext)])
 
 
-COMPARISONS: list[Callable[..., Comparison]] = [commands, valkey, instructions, baseline, scripts, cpu, native, client, tls]
+def zsets(rounds: int = 3, seconds: float = 1.0, keys: int = 50_000) -> Comparison:
+    """ZADD beside HSET, and commands on one sorted set of 200 and of 20,000 members, beside Valkey."""
+    workloads = [
+        Workload("HSET", RespLoad("HSET hash:# field #", keys, seconds)),
+        Workload("ZADD", RespLoad("ZADD zset:# # member", keys, seconds), relative_to="HSET"),
+    ]
+
+    scripts = {"ZADD": "ZADD $ # m#", "ZRANK": "ZRANK $ m#", "Range of ten": "ZRANGE $ # +inf BYSCORE LIMIT 0 10"}
+    for name, script in scripts.items():
+        for members in (200, 20_000):
+            key = f"{{board}}{members}"
+            load = RespLoad(script.replace("$", key), members, seconds, pipeline=1, order="uniform")
+            smaller = f"{name} among 200" if members > 200 else None
+            workloads.append(Workload(f"{name} among {members}", load, [Fill(f"ZADD {key} # m#", members)], relative_to=smaller))
+    return Comparison([HENGE, VALKEY], workloads, rounds, ratios=[(HENGE, VALKEY)], waits_for_idle=True)
+
+
+def channels(rounds: int = 3, subscribers: int = 100, messages: int = 32_000) -> Comparison:
+    """Deliveries of one channel from 50 publishers, over three peers, beside Valkey."""
+    workloads = [Workload(f"Pipeline of {pipeline}", FanOut(subscribers, messages, pipeline)) for pipeline in (1, 16)]
+    return Comparison([HENGE, VALKEY], workloads, rounds, ratios=[(HENGE, VALKEY)], waits_for_idle=True)
+
+
+COMPARISONS: list[Callable[..., Comparison]] = [
+    commands,
+    valkey,
+    instructions,
+    baseline,
+    scripts,
+    zsets,
+    channels,
+    cpu,
+    native,
+    client,
+    tls,
+]
