@@ -159,6 +159,16 @@ impl Entry {
         self.context.union_with(context);
         superseded
     }
+
+    /// Its versions that `other` lacks.
+    pub(crate) fn difference(&self, other: &Entry) -> Vec<Version> {
+        let others = other.live();
+        let is_shared = |version: &Version| {
+            let at = others.binary_search_by(|other| (&other.path, other.dot).cmp(&(&version.path, version.dot)));
+            at.is_ok_and(|at| others[at] == *version)
+        };
+        self.live().iter().filter(|version| !is_shared(version)).cloned().collect()
+    }
 }
 
 /// Reduces an explicit context to what an owner stores beside its clock and the `live` dots.

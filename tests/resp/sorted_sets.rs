@@ -1,6 +1,6 @@
 //! Sorted sets that are large enough to be indexed. `differential.rs` compares small ones with Redis.
 
-use super::assert_replies;
+use super::{assert_replies, last_reply};
 use crate::harness::{Cluster, Frontend};
 use crate::resp_client::Redis;
 
@@ -36,4 +36,28 @@ async fn a_large_set_keeps_its_order_while_clients_pop_and_after_a_restart() {
         ];
         assert_replies(&mut Redis::connect(peer.resp()).await, &expected).await;
     }
+}
+
+#[tokio::test]
+async fn scripts_blocks_and_trims_work_on_a_set_near_its_limits() {
+    let cluster = Cluster::new("resp-sorted-limits", 1).serving(&[Frontend::Resp]).flags(&["--resp-allow", "scripts"]).form().await;
+    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
+    let mut fill = async |key: &str, thousands: usize| {
+        for first in (0..thousands).map(|index| index * 1_000) {
+            let pairs = String::from_iter((first..first + 1_000).map(|number| format!(" {number} member{number}")));
+            assert_eq!(redis.call(&format!("ZADD {key}{pairs}")).await, ":1000");
+        }
+    };
+    fill("jobs", 7).await;
+    fill("full", 50).await;
+
+    let take = "local due = redis.call('ZRANGE', KEYS[1], 0, 99) for _, job in ipairs(due) do redis.call('ZREM', KEYS[1], job) end
+                return redis.call('ZRANGE', KEYS[1], 0, 0)";
+    assert_eq!(redis.call_args(&["EVAL", take, "1", "jobs"]).await, "[member100]");
+
+    let block = format!("MULTI; EXPIREAT jobs 4000000000; {}ZCARD jobs; EXEC", "ZINCRBY jobs 1 new; ".repeat(200));
+    assert!(last_reply(&mut redis, &block).await.ends_with(" 199 200 :6901]"));
+    assert_replies(&mut redis, &[("ZSCORE jobs new", "200"), ("EXPIRETIME jobs", ":4000000000")]).await;
+
+    assert_replies(&mut redis, &[("ZREMRANGEBYRANK full 0 -2", ":49999"), ("ZRANGE full 0 -1", "[member49999]")]).await;
 }

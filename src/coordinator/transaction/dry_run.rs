@@ -4,17 +4,26 @@ use super::{Environment, Evaluator, MergedKey, MergedKeys};
 use crate::coordinator::PrepareError;
 use crate::coordinator::draft::DraftError;
 use crate::coordinator::reply::{ReplicaCounts, Target, render_reply};
-use crate::message::{Attempt, Failure, Found, Reply, Transaction, TransactionReply};
+use crate::coordinator::selection::select_operation;
+use crate::limits::DOCUMENT_BYTES_MAX;
+use crate::message::{Attempt, Failure, Found, Part, Reply, Transaction, TransactionReply};
 use crate::ring::MemberId;
 use crate::vclock::{
-    Actor, Dot, DotSet, Entry, Generation, HybridClock, Kind, Leaf, Path, SigningKey, SigningKeys, Size, Timestamp, Value,
-    element_name, leaves_from_json,
+    Actor, DocumentError, Dot, DotSet, Entry, Generation, HybridClock, IndexedEntry, Kind, Leaf, Path, Selection, SigningKey,
+    SigningKeys, Size, Timestamp, Value, element_name, leaves_from_json, pack,
 };
 use bytes::Bytes;
+use serde_json::value::RawValue;
+use std::collections::BTreeMap;
+
+/// A copy with more versions is indexed, so that a command costs only the members that it names.
+const INDEXED_LEAVES_MIN: usize = 128;
 
 /// Values as a last-writer-wins read shows them, at a fixed time. Their dots, tags and contexts mean nothing elsewhere.
 pub(crate) struct DryRun {
     keys: MergedKeys,
+    /// The versions of the large keys. In `keys`, those have only the part that the last transaction needed.
+    indexed: BTreeMap<Bytes, IndexedEntry>,
     clock: HybridClock,
     wall_ms: u64,
     /// The number of dots used.
@@ -24,7 +33,8 @@ pub(crate) struct DryRun {
 impl DryRun {
     /// Copies the results of sample reads. Every member gets the expiry of its key. Fails if a document exceeds the limits.
     pub fn new<'a>(values: impl Iterator<Item = (&'a Bytes, Option<&'a Found>)>, wall_ms: u64) -> Result<DryRun, Failure> {
-        let mut run = DryRun { keys: MergedKeys::default(), clock: HybridClock::default(), wall_ms, dots: 0 };
+        let mut run =
+            DryRun { keys: MergedKeys::default(), indexed: BTreeMap::new(), clock: HybridClock::default(), wall_ms, dots: 0 };
         let mut keys = Vec::with_capacity(values.size_hint().0);
         for (key, found) in values {
             let expiry_ms = found.map_or(0, |found| found.expiry_ms);
@@ -36,6 +46,7 @@ impl DryRun {
             let leaves = found.and_then(|found| found.value.as_ref()).map_or(Ok(Vec::new()), leaves).map_err(PrepareError::from)?;
             let versions: Vec<_> = leaves.into_iter().map(|leaf| leaf.stamp(run.take_dots(1), Timestamp(0), expiry_ms)).collect();
             let entry = Entry::of(versions, DotSet::new());
+            run.indexed.extend(index(&entry).map(|indexed| (key.clone(), indexed)));
             keys.push((key.clone(), MergedKey { entry, is_divergent: false, omitted: Size::default() }));
         }
         Ok(DryRun { keys: keys.into_iter().collect(), ..run })
@@ -46,19 +57,53 @@ impl DryRun {
         self.wall_ms
     }
 
-    /// The reply to a last-writer-wins read. `None` for a key that was not copied.
-    pub fn read(&self, key: &Bytes, path: &Path) -> Option<Reply> {
-        let entry = &self.keys.get(key)?.entry;
+    /// The reply to a last-writer-wins read, which needs only `sample` if there is one. `None` for a key that was not copied.
+    pub fn read(&self, key: &Bytes, path: &Path, sample: Option<&[Path]>) -> Option<Reply> {
+        let part = self.indexed.get(key).map(|indexed| {
+            let selection = sample.map_or_else(|| Selection::of(path), |paths| Selection::sample(paths.iter().cloned().collect()));
+            part_of(indexed, Some(&selection)).entry
+        });
+
+        let entry = part.as_ref().unwrap_or(&self.keys.get(key)?.entry);
         Some(render_reply(entry, ReplicaCounts::default(), key, Target::Path(path, None), self.wall_ms, true))
     }
 
     /// The size of a key's copy, on which the cost of reading it depends.
     pub fn size(&self, key: &[u8]) -> Size {
+        if let Some(indexed) = self.indexed.get(key) {
+            return indexed.totals().size();
+        }
         self.keys.get(key).map(|merged| Size::measure(merged.entry.live())).unwrap_or_default()
     }
 
     /// Evaluates a transaction, whose writes later calls see.
     pub fn run(&mut self, transaction: &Transaction) -> TransactionReply {
+        let mut parts = Vec::new();
+        for (key, indexed) in
+            self.indexed.iter().filter(|(key, _)| transaction.operations.iter().any(|operation| operation.key == key))
+        {
+            let part = part_of(indexed, selection_of(key, transaction).as_ref());
+            parts.push((key.clone(), part.entry.clone()));
+            *self.keys.get_mut(key).expect("it was copied") = part;
+        }
+
+        let reply = self.evaluate(transaction);
+
+        for (key, before) in parts {
+            let after = self.keys.get(&key).expect("it was copied");
+            let mut indexed = self.indexed.remove(&key);
+            match &mut indexed {
+                Some(indexed) if after.omitted.leaves > 0 => {
+                    indexed.change(&before.difference(&after.entry), &after.entry.difference(&before))
+                }
+                _ => indexed = index(&after.entry),
+            }
+            self.indexed.extend(indexed.map(|indexed| (key, indexed)));
+        }
+        reply
+    }
+
+    fn evaluate(&mut self, transaction: &Transaction) -> TransactionReply {
         let environment = Environment {
             wall_ms: self.wall_ms,
             first_dot: self.take_dots(0),
@@ -85,6 +130,43 @@ impl DryRun {
     }
 }
 
+fn index(entry: &Entry) -> Option<IndexedEntry> {
+    if entry.live().len() < INDEXED_LEAVES_MIN { None } else { IndexedEntry::new(pack(entry), entry) }
+}
+
+/// At least the selected versions, or all without a selection.
+fn part_of(indexed: &IndexedEntry, selection: Option<&Selection>) -> MergedKey {
+    let (entry, omitted) = match selection.and_then(|selection| indexed.select(selection)).filter(|(_, omitted)| omitted.leaves > 0)
+    {
+        Some((versions, omitted)) => (Entry::of(versions, DotSet::new()), omitted),
+        None => (indexed.to_entry(DotSet::new()), Size::default()),
+    };
+    MergedKey { entry, is_divergent: false, omitted }
+}
+
+/// `None` if the transaction needs the whole key.
+fn selection_of(key: &Bytes, transaction: &Transaction) -> Option<Selection> {
+    let mut selection = Selection::default();
+    for operation in transaction.operations.iter().filter(|operation| operation.key == key) {
+        // Without a condition or a value to return, its path concerns only its tag.
+        let only_writes = operation.conditions.is_empty() && !operation.wants_value && operation.mutation.is_some();
+        let path = if only_writes { Part::SUMMARY.to_wire() } else { operation.path.clone() };
+        select_operation(&operation.clone().at(path), &mut selection)?;
+    }
+    Some(selection)
+}
+
+/// A stored object can be within the limits although its text, with all its punctuation, is not.
+fn leaves_of_members(json: &[u8]) -> Result<Vec<Leaf>, DraftError> {
+    let members: BTreeMap<String, &RawValue> =
+        serde_json::from_slice(json).map_err(|_| DocumentError::TooLarge { bytes: json.len() })?;
+    let mut leaves = Vec::with_capacity(members.len());
+    for (name, value) in members {
+        leaves.extend(leaves_from_json(value.get().as_bytes(), &Path::ROOT.push(&name)?)?);
+    }
+    Ok(leaves)
+}
+
 /// A counter becomes its digits, which gives every command the same result.
 fn leaves(value: &Value) -> Result<Vec<Leaf>, DraftError> {
     let element =
@@ -92,6 +174,7 @@ fn leaves(value: &Value) -> Result<Vec<Leaf>, DraftError> {
     match value {
         Value::Bytes(bytes) | Value::Counter(bytes) => Ok(vec![Leaf::bytes(bytes.clone())]),
         Value::Typed(typed) => Ok(vec![Leaf { kind: Kind::Typed, ..Leaf::bytes(typed.as_packed().clone()) }]),
+        Value::Json(json) if json.len() > DOCUMENT_BYTES_MAX => leaves_of_members(json),
         Value::Json(json) => Ok(leaves_from_json(json, &Path::ROOT)?),
         Value::Set(members) => members.iter().map(element).collect(),
     }

@@ -258,8 +258,8 @@ impl Store {
         let before = Entry::of(collection.versions.with_dots(&seen), self.index.context(partition, key));
         let mut after = before.clone();
         let mut gone: Vec<Dot> = after.apply(patch, self.index.partition_mut(partition).clock_mut());
-        let removed = difference(&before, &after);
-        let added = difference(&after, &before);
+        let removed = before.difference(&after);
+        let added = after.difference(&before);
         gone.extend(removed.iter().map(|version| version.dot));
 
         // Repacking copies the versions out of the receive buffer, which they would otherwise keep alive.
@@ -469,16 +469,6 @@ struct Delta {
 
 pub(super) fn expiry_of(collection: &Collection) -> Option<Expiry> {
     collection.versions.totals().lifetimes.expiry_ms().map(|(first_ms, hidden_ms)| Expiry { first_ms, hidden_ms })
-}
-
-/// The versions of `entry` that `other` lacks.
-fn difference(entry: &Entry, other: &Entry) -> Vec<Version> {
-    let others = other.live();
-    let is_shared = |version: &Version| {
-        let at = others.binary_search_by(|other| (&other.path, other.dot).cmp(&(&version.path, version.dot)));
-        at.is_ok_and(|at| others[at] == *version)
-    };
-    entry.live().iter().filter(|version| !is_shared(version)).cloned().collect()
 }
 
 #[cfg(test)]

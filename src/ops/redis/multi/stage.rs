@@ -22,6 +22,8 @@ use std::sync::Arc;
 const MEMBER_BYTES: usize = 64;
 /// Running a command costs about as much as copying this many bytes.
 const COMMAND_BYTES: usize = 1 << 10;
+/// Merging a patch copies the earlier ones.
+const MERGED_BYTES_MAX: usize = 64 << 10;
 /// The work after which other tasks get a turn. Each turn extends the hold on the locks.
 const TURN_BYTES: usize = 64 << 10;
 
@@ -170,18 +172,10 @@ impl Stage {
         self.has_error.get()
     }
 
-    /// The mutations to commit. Consecutive increments are merged, since each would be logged and replicated.
+    /// The mutations to commit. Consecutive ones of one kind are merged, since each would be evaluated, logged and replicated.
     pub(super) fn take_writes(&self) -> Vec<(Bytes, Mutation)> {
         let mut writes = self.writes.take();
-        writes.dedup_by(|next, last| match (&next.1, &mut last.1) {
-            // With one sign, the sum overflows a value only if a step does.
-            (Mutation::Add(amount), Mutation::Add(sum)) if next.0 == last.0 && amount.signum() == sum.signum() => {
-                let Some(total) = sum.checked_add(*amount) else { return false };
-                *sum = total;
-                true
-            }
-            _ => false,
-        });
+        writes.dedup_by(|next, last| next.0 == last.0 && absorb(&mut last.1, &next.1));
         writes
     }
 
@@ -194,7 +188,7 @@ impl Stage {
         Failure::new(FailureKind::Unavailable, self.refusal.get_or_init(|| reason).clone())
     }
 
-    /// Reads the copy. A sample returns the copy's whole value.
+    /// Reads the copy. A count or a query of ranks returns its whole value.
     pub(in crate::ops::redis) fn read(&self, key: &Bytes, part: &Part) -> Result<Option<Found>, Failure> {
         let path = match part {
             Part::Path(path) => Path::parse(path).map_err(|error| Failure::new(FailureKind::BadRequest, error.to_string()))?,
@@ -206,7 +200,8 @@ impl Stage {
         }
 
         self.read_bytes.set(self.read_bytes.get() + self.cost(key));
-        let reply = self.copy.borrow().read(key, &path).ok_or_else(unexpected_reply)?;
+        let sample = if let Part::Sample(paths) = part { Some(&paths[..]) } else { None };
+        let reply = self.copy.borrow().read(key, &path, sample).ok_or_else(unexpected_reply)?;
         Ok(Lookup::of(reply)?.into_found())
     }
 
@@ -287,7 +282,7 @@ impl Stage {
         use Mutation::{Elements, Merge, Put, Set};
         if let Some(Put(_, expiry) | Set(.., expiry) | Merge(_, expiry) | Elements(.., expiry)) = &mut operation.mutation
             && *expiry == Expiry::Keep
-            && let Some(Reply::Found(found)) = self.copy.borrow().read(&operation.key, &Path::ROOT)
+            && let Some(Reply::Found(found)) = self.copy.borrow().read(&operation.key, &Path::ROOT, Some(&[]))
         {
             *expiry = if found.expiry_ms == 0 { Expiry::Never } else { clamp(Expiry::At(found.expiry_ms), self.wall_ms) };
         }
@@ -304,4 +299,29 @@ fn removes_members(mutation: &Mutation) -> bool {
         Mutation::Elements(_, _, remove, _) => !remove.is_empty(),
         _ => false,
     }
+}
+
+/// Makes `last` also have the effect of `next`, if one mutation can.
+fn absorb(last: &mut Mutation, next: &Mutation) -> bool {
+    match (last, next) {
+        // With one sign, the sum overflows a value only if a step does.
+        (Mutation::Add(sum), Mutation::Add(amount)) if amount.signum() == sum.signum() => {
+            let Some(total) = sum.checked_add(*amount) else { return false };
+            *sum = total;
+        }
+        // Commands merge only objects of scalars, in which the last duplicate of a name wins.
+        (Mutation::Merge(patch, expiry), Mutation::Merge(more, other))
+            if expiry == other && patch.len() + more.len() <= MERGED_BYTES_MAX =>
+        {
+            *patch = [&patch[..patch.len() - 1], b",", &more[1..]].concat().into();
+        }
+        // Commands change only the members of the root, and a removal writes nothing that could expire.
+        (Mutation::Elements(_, added, removed, _), Mutation::Elements(_, more_added, more_removed, _))
+            if added.is_empty() && more_added.is_empty() =>
+        {
+            removed.extend_from_slice(more_removed);
+        }
+        _ => return false,
+    }
+    true
 }

@@ -107,7 +107,8 @@ impl Addition {
 
     /// Requires: `copy` is a copy of the key.
     async fn run(self, copy: &Database<impl RedisBackend>, key: &Bytes) -> CommandResult {
-        let mut scores = scores_of(copy.peek(key, Part::Whole).await?)?;
+        let sample = Part::sample_of(self.members.iter().map(|member| &member.name));
+        let mut scores = scores_of(copy.peek(key, sample).await?)?;
         let mut changed = Scores::new();
         let mut count = 0;
         let mut decided = None;

@@ -18,6 +18,9 @@ use crate::ops::redis::strings::parse_integer;
 use crate::vclock::sorted::{RankQuery, Scored, Span};
 use bytes::Bytes;
 
+/// A transaction can remove this many members, whatever their names.
+const WRITE_MEMBERS_MAX: usize = 16_000;
+
 /// Removes and returns the members that a query returns.
 async fn take<B: RedisBackend>(db: &Database<B>, key: &Bytes, query: &RankQuery) -> Result<Vec<Scored>, Response> {
     if db.is_staged() {
@@ -30,7 +33,7 @@ async fn take<B: RedisBackend>(db: &Database<B>, key: &Bytes, query: &RankQuery)
         let may_be_stale = found.as_ref().is_some_and(|found| found.stood_in > 0);
         let members = ranked_in(found, query)?.members;
 
-        if !may_be_stale && (members.is_empty() || remove_if_unchanged(&db, key, &members).await?) {
+        if !may_be_stale && remove_in_parts(&db, key, &members).await? {
             return Ok(members);
         }
     }
@@ -41,6 +44,18 @@ async fn take_from_copy(copy: &Database<impl RedisBackend>, key: &Bytes, query: 
     let members = ranked_in(copy.peek(key, Part::Whole).await?, query)?.members;
     remove(copy, key, &members).await?;
     Ok(members)
+}
+
+/// Like [`remove_if_unchanged`], for any number of members. The lock keeps other writes from coming between the parts.
+async fn remove_in_parts(db: &Database<impl RedisBackend>, key: &Bytes, members: &[Scored]) -> Result<bool, Response> {
+    for (index, part) in members.chunks(WRITE_MEMBERS_MAX).enumerate() {
+        match remove_if_unchanged(db, key, part).await {
+            Ok(true) => {}
+            result if index == 0 => return result,
+            _ => return Err(Response::error("UNKNOWN the command was interrupted after it had removed some of the members")),
+        }
+    }
+    Ok(true)
 }
 
 /// Returns false, and removes nothing, if a member is gone or has another score.
