@@ -1,6 +1,7 @@
 //! Facts about a whole entry that can be kept up to date one path at a time.
 
 use super::lifetimes::Lifetimes;
+use super::sorted::Score;
 use super::version::Version;
 use super::{EXPIRY_PATH, Entry, Kind, Path, at_path, without_markers};
 use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENT_LEAVES_MAX};
@@ -48,6 +49,8 @@ pub(super) struct MemberCounts {
     pub flat: usize,
     /// Flat members whose newest value is a string.
     pub strings: usize,
+    /// Flat members whose newest value is a score.
+    scores: usize,
     /// Values below the children of the root.
     pub nested_versions: usize,
 }
@@ -110,6 +113,7 @@ impl Totals {
                     || (newest.kind == Kind::Scalar && newest.value.starts_with(b"\""));
                 self.members.flat = step(self.members.flat, 1);
                 self.members.strings = step(self.members.strings, usize::from(is_string));
+                self.members.scores = step(self.members.scores, usize::from(Score::from_json(&newest.value).is_some()));
             }
             Some(_) => self.members.nested_versions = step(self.members.nested_versions, values().count()),
         }
@@ -151,10 +155,13 @@ impl Totals {
         self.sets.contains_key(path)
     }
 
-    /// True for one set or one object, all of which expires at once. Any of its members then shows its type and expiry.
+    /// True for one set, sorted set or object, all of which expires at once. Any of its members then shows its type and expiry.
     pub fn is_uniform(&self) -> bool {
         let has_one_type = self.sets.get(&Path::ROOT).map_or(self.root_values == 0, |elements| *elements == self.data_size.leaves);
-        has_one_type && self.lifetimes.is_uniform()
+        let MemberCounts { flat, scores, nested_versions, .. } = self.members;
+        let is_partly_sorted = scores > 0 && scores < flat + nested_versions;
+
+        has_one_type && !is_partly_sorted && self.lifetimes.is_uniform()
     }
 
     /// The number of map entries, for memory accounting.

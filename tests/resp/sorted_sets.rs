@@ -1,7 +1,7 @@
 //! Sorted sets that are large enough to be indexed. `differential.rs` compares small ones with Redis.
 
 use super::{assert_replies, last_reply};
-use crate::harness::{Cluster, Frontend};
+use crate::harness::{Cluster, Frontend, henge};
 use crate::resp_client::Redis;
 
 #[tokio::test]
@@ -60,4 +60,15 @@ async fn scripts_blocks_and_trims_work_on_a_set_near_its_limits() {
     assert_replies(&mut redis, &[("ZSCORE jobs new", "200"), ("EXPIRETIME jobs", ":4000000000")]).await;
 
     assert_replies(&mut redis, &[("ZREMRANGEBYRANK full 0 -2", ":49999"), ("ZRANGE full 0 -1", "[member49999]")]).await;
+}
+
+#[tokio::test]
+async fn a_set_into_which_a_field_has_merged_takes_the_commands_of_both_types() {
+    let cluster = Cluster::new("resp-sorted-mixed", 1).serving(&[Frontend::Resp]).form().await;
+    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
+    redis.call(&format!("ZADD z{}", String::from_iter((0..1_000).map(|number| format!(" {number} m{number}"))))).await;
+    henge(&["patch", "z.field", "text", "--peer", &cluster.peers[0].address]).await;
+
+    assert_replies(&mut redis, &[("ZADD z 1 new", ":1"), ("ZINCRBY z 2 other", "2"), ("ZCARD z", ":1002"), ("HDEL z field", ":1")])
+        .await;
 }

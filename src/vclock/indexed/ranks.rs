@@ -9,10 +9,8 @@ impl IndexedEntry {
     /// The result, and a sample that shows the key's expiry. `None` if finding it needs the whole entry.
     pub fn ranks(&mut self, query: &RankQuery) -> Option<(Ranked, Vec<Version>)> {
         let (sample, _) = self.select(&Selection::summary())?;
-        // A nested value could hide the score of its member.
-        if self.totals.members().nested_versions > 0 || scored_members(&sample).next().is_none() {
-            return None;
-        }
+        // Any other type of value is reported from the whole entry.
+        scored_members(&sample).next()?;
 
         if self.ranking.is_none() {
             let versions = Vec::from_iter(self.below(&Path::ROOT));
