@@ -92,8 +92,10 @@ pub struct Delivery {
     pub topic: Topic,
     /// The messages.
     pub messages: Vec<Published>,
-    /// Their approximate memory.
+    /// Their approximate size.
     pub bytes: usize,
+    /// Its share of their memory. The deliveries of one message to several topics have one copy.
+    pub memory_bytes: usize,
 }
 
 impl Topic {

@@ -10,6 +10,8 @@ use std::ops::RangeInclusive;
 #[derive(Debug)]
 pub struct Pattern {
     prefix: Vec<u8>,
+    /// A long run of literal bytes. A search for it rules out most texts, far faster than the automaton.
+    needle: Vec<u8>,
     elements: usize,
     /// The states at a `*`, which any byte keeps.
     loops: Vec<u64>,
@@ -33,8 +35,11 @@ impl Pattern {
         }
 
         let prefix = text.iter().copied().take_while(|byte| !b"*?[\\".contains(byte)).take(KEY_BYTES_MAX).collect();
+        let before_escapes = text.split(|byte| b"[\\".contains(byte)).next().unwrap_or_default();
+        let needle = before_escapes.split(|byte| b"*?".contains(byte)).max_by_key(|run| run.len()).unwrap_or_default().to_vec();
+
         let words = text.len() / 64 + 1;
-        let mut pattern = Pattern { prefix, elements: 0, loops: vec![0; words], steps: vec![0; 256 * words] };
+        let mut pattern = Pattern { prefix, needle, elements: 0, loops: vec![0; words], steps: vec![0; 256 * words] };
 
         while let Some(first) = text.split_off_first() {
             let word = pattern.elements / 64;
@@ -67,7 +72,7 @@ impl Pattern {
 
     /// True if the pattern matches the whole text.
     pub fn matches(&self, text: &[u8]) -> bool {
-        if text.len() < self.elements {
+        if text.len() < self.elements || memchr::memmem::find(text, &self.needle).is_none() {
             return false;
         }
 

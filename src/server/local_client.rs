@@ -11,6 +11,7 @@ use super::port::{Completion, LaneId, Port, Query, Ticket, Work};
 use super::survey::Survey;
 use super::workers::Worker;
 use crate::auth::Action;
+use crate::limits::CHANNEL_WINDOW_BYTES;
 use crate::membership::RingReport;
 use crate::message::channel::{ChannelCall, ChannelReply};
 use crate::message::lock::{LockId, LockNeed, LockRequest, LockedCall};
@@ -284,7 +285,15 @@ impl LocalClient {
         let publishes = matches!(call, ChannelCall::Publish(_));
 
         let mut ticket = self.port.submit(lane, self.name, Work::Call(Box::new(Call::Channels(call))));
-        poll_fn(|context| ticket.poll(context)).await.into_channel_reply(publishes)
+        let completion = poll_fn(|context| ticket.poll(context)).await;
+        if publishes {
+            self.mailboxes().catch_up().await;
+        }
+        completion.into_channel_reply(publishes)
+    }
+
+    pub(crate) fn has_message_backlog(&self) -> bool {
+        self.mailboxes().bytes() as u64 > CHANNEL_WINDOW_BYTES
     }
 
     pub(crate) fn new_subscriber(&self) -> Subscriber {

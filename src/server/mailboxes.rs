@@ -1,17 +1,20 @@
 //! Hands published messages from the core's thread to the connections of their subscribers. The core never waits for one.
 
 use super::port::Port;
-use crate::limits::SUBSCRIBER_BACKLOG_BYTES_MAX;
+use crate::limits::{CHANNEL_WINDOW_BYTES, SUBSCRIBER_BACKLOG_BYTES_MAX};
 use crate::message::channel::{Delivery, SubscriberId};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 #[derive(Debug)]
 pub(super) struct Mailboxes {
     by_subscriber: Mutex<BTreeMap<SubscriberId, Arc<Mutex<Mailbox>>>>,
+    /// The latest mailbox that was found [lagging](Mailbox::is_lagging).
+    lagging: Mutex<Weak<Mutex<Mailbox>>>,
     last_id: AtomicU64,
     /// The size of all waiting deliveries. Each counts once, however many subscribers it has.
     bytes: Arc<AtomicUsize>,
@@ -53,21 +56,45 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Mailboxes {
     pub fn new(bytes_max: usize) -> Mailboxes {
-        Mailboxes { by_subscriber: Mutex::default(), last_id: AtomicU64::new(0), bytes: Arc::default(), bytes_max }
+        Mailboxes {
+            by_subscriber: Mutex::default(),
+            lagging: Mutex::default(),
+            last_id: AtomicU64::new(0),
+            bytes: Arc::default(),
+            bytes_max,
+        }
     }
 
     pub fn bytes(&self) -> usize {
         self.bytes.load(Relaxed)
     }
 
+    /// Backpressure for local publishers, which could otherwise fill a mailbox before its connection has had a turn.
+    pub async fn catch_up(&self) {
+        const PAUSE: Duration = Duration::from_millis(1);
+        const PAUSES_MAX: usize = 100;
+
+        for _ in 0..PAUSES_MAX {
+            let latest = lock(&self.lagging).upgrade();
+            if !latest.is_some_and(|mailbox| lock(&mailbox).is_lagging()) {
+                return;
+            }
+            Box::pin(tokio::time::sleep(PAUSE)).await;
+        }
+    }
+
     pub fn deliver(&self, mut delivery: Delivery) {
         let to = std::mem::take(&mut delivery.to);
         let mailboxes = lock(&self.by_subscriber);
 
-        self.bytes.fetch_add(delivery.bytes, Relaxed);
+        self.bytes.fetch_add(delivery.memory_bytes, Relaxed);
         let charged = Arc::new(Charged { delivery, total: self.bytes.clone() });
         for mailbox in to.iter().filter_map(|subscriber| mailboxes.get(subscriber)) {
-            lock(mailbox).push(&charged);
+            let mut locked = lock(mailbox);
+            locked.push(&charged);
+            if locked.is_lagging() {
+                *lock(&self.lagging) = Arc::downgrade(mailbox);
+            }
         }
 
         while self.bytes() > self.bytes_max
@@ -80,6 +107,11 @@ impl Mailboxes {
 }
 
 impl Mailbox {
+    /// True if many messages wait for the connection's task, and not for its client.
+    fn is_lagging(&self) -> bool {
+        self.bytes as u64 > CHANNEL_WINDOW_BYTES && self.waiter.is_none()
+    }
+
     fn push(&mut self, charged: &Arc<Charged>) {
         if self.has_overflowed || self.bytes > SUBSCRIBER_BACKLOG_BYTES_MAX {
             return self.overflow();
@@ -102,7 +134,7 @@ impl Mailbox {
 
 impl Drop for Charged {
     fn drop(&mut self) {
-        self.total.fetch_sub(self.delivery.bytes, Relaxed);
+        self.total.fetch_sub(self.delivery.memory_bytes, Relaxed);
     }
 }
 
@@ -124,6 +156,7 @@ impl Subscriber {
             return Poll::Ready(Err(Overflowed));
         }
         if wants_messages && !mailbox.backlog.is_empty() {
+            mailbox.waiter = None;
             return Poll::Ready(Ok(()));
         }
 
@@ -173,7 +206,13 @@ mod tests {
             let mut received = 0;
             for sent in 1..40 {
                 let to = vec![slow.id(), fast.id()];
-                all.deliver(Delivery { to, topic: Topic::Channel("a".into()), messages: Vec::new(), bytes: BYTES });
+                all.deliver(Delivery {
+                    to,
+                    topic: Topic::Channel("a".into()),
+                    messages: Vec::new(),
+                    bytes: BYTES,
+                    memory_bytes: BYTES,
+                });
                 fast.take(usize::MAX, |_| received += 1);
                 assert_eq!((received, slow.poll(false, &context).is_ready()), (sent, sent > tolerated));
             }

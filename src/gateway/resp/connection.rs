@@ -184,6 +184,8 @@ impl Connection {
                 () = async { sleep_until(deadline.unwrap_or_else(Instant::now)).await }, if deadline.is_some() => Event::Timeout,
             };
             match event {
+                // Until this thread polls its sockets, a subscriber cannot tell that its own has room again.
+                Event::Completed if self.session.local_client().has_message_backlog() => tokio::task::yield_now().await,
                 Event::Completed | Event::Writable => {}
                 Event::Streamed(Ok(())) => self.blocked_since = None,
                 Event::Streamed(Err(failure)) => self.abandon_reply(&failure),
@@ -202,7 +204,7 @@ impl Connection {
                     }
                 }
                 // Nothing else would make a subscriber that always has messages share the thread.
-                Event::Published(Ok(())) => tokio::task::yield_now().await,
+                Event::Published(Ok(())) => tokio::task::coop::consume_budget().await,
                 Event::Published(Err(Overflowed)) => {
                     add(&self.shared.stats.slow_subscribers, 1);
                     tracing::warn!(address = %self.session.info.address, "closed a Redis subscriber that had fallen too far behind");

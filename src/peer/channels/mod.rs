@@ -200,9 +200,7 @@ impl Channels {
 
                 send(cx, from, member.inbound.take_acknowledgement());
                 for message in &messages {
-                    for (topic, audience) in self.topics.matching(&message.channel) {
-                        deliver(cx.outbox, topic, audience, message);
-                    }
+                    deliver(cx.outbox, self.topics.matching(&message.channel).collect(), message);
                 }
             }
             ChannelMessage::Received(position) => member.outbound.on_acknowledged(position),

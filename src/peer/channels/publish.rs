@@ -15,6 +15,8 @@ use std::collections::BTreeMap;
 /// A delivery takes no further message once it has this many bytes, since each subscriber encodes it at once.
 const DELIVERY_BYTES: usize = 32 << 10;
 
+type Audiences<'a> = SmallVec<[(&'a Topic, &'a Audience); 2]>;
+
 /// A call that publishes messages.
 #[derive(Debug)]
 pub(super) struct Publisher {
@@ -48,7 +50,7 @@ impl Channels {
 
     /// Returns the number of receivers, or `None` if a member must catch up first.
     fn publish(&mut self, cx: &mut Cx<'_>, message: &Published) -> Option<u64> {
-        let audiences: SmallVec<[(&Topic, &Audience); 2]> = self.topics.matching(&message.channel).collect();
+        let audiences: Audiences<'_> = self.topics.matching(&message.channel).collect();
 
         let mut recipients: BTreeMap<MemberId, u64> = BTreeMap::new();
         for (member, count) in audiences.iter().flat_map(|(_, audience)| &audience.remote) {
@@ -79,26 +81,28 @@ impl Channels {
             }
         }
 
-        for (topic, audience) in audiences {
-            receivers += audience.local.len() as u64;
-            deliver(cx.outbox, topic, audience, message);
-        }
+        receivers += deliver(cx.outbox, audiences, message);
         self.stats.published += 1;
         Some(receivers)
     }
 }
 
-/// Passes a message to the local subscribers of a topic.
-pub(super) fn deliver(outbox: &mut Vec<Effect>, topic: &Topic, audience: &Audience, message: &Published) {
-    if audience.local.is_empty() {
-        return;
+/// Passes a message to the local subscribers of its topics, and returns their number.
+pub(super) fn deliver(outbox: &mut Vec<Effect>, mut audiences: Audiences<'_>, message: &Published) -> u64 {
+    audiences.retain(|(_, audience)| !audience.local.is_empty());
+    for (topic, audience) in &audiences {
+        add_delivery(outbox, topic, audience, message, message.bytes().div_ceil(audiences.len()).max(size_of::<Delivery>()));
     }
+    audiences.iter().map(|(_, audience)| audience.local.len() as u64).sum()
+}
 
+fn add_delivery(outbox: &mut Vec<Effect>, topic: &Topic, audience: &Audience, message: &Published, memory_bytes: usize) {
     match outbox.last_mut() {
         Some(Effect::Deliver(last))
             if last.topic == *topic && last.bytes < DELIVERY_BYTES && last.to.iter().eq(&audience.local) =>
         {
             last.bytes += message.bytes();
+            last.memory_bytes += memory_bytes;
             last.messages.push(message.clone());
         }
         _ => outbox.push(Effect::Deliver(Delivery {
@@ -106,6 +110,7 @@ pub(super) fn deliver(outbox: &mut Vec<Effect>, topic: &Topic, audience: &Audien
             topic: topic.clone(),
             messages: vec![message.clone()],
             bytes: message.bytes(),
+            memory_bytes,
         })),
     }
 }
