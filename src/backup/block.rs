@@ -9,6 +9,8 @@ use twox_hash::XxHash3_64;
 pub const FORMAT: u32 = 1;
 /// The same, except that values may have attributes. An older release would not recognize the manifests among them.
 pub(crate) const FORMAT_ATTRIBUTES: u32 = 2;
+/// The same, with keys of numbered databases, which an earlier release would report as damage.
+pub(crate) const FORMAT_DATABASES: u32 = 3;
 /// The most that a block may hold, before compression.
 pub const BLOCK_BYTES: usize = 1 << 20;
 
@@ -91,7 +93,7 @@ impl<R: Read> BlockReader<R> {
         match blocks.read_header() {
             Err(ReadError::Io(error)) => Err(error.into()),
             _ if blocks.buffer.iter().zip(MAGIC).any(|(byte, expected)| *byte != expected) => Err(ReadError::NotABackup),
-            Ok((_, format @ (FORMAT | FORMAT_ATTRIBUTES))) => Ok(BlockReader { format, ..blocks }),
+            Ok((_, format @ FORMAT..=FORMAT_DATABASES)) => Ok(BlockReader { format, ..blocks }),
             Ok((_, format)) => Err(ReadError::Newer(format)),
             Err(error) => Err(error),
         }

@@ -95,3 +95,14 @@ async fn backups_and_exports_hold_all_databases_or_the_one_named() {
         assert_eq!(values(&mut redis).await, expected, "{command}");
     }
 }
+
+/// The fixture has the keys of `start`, and in database 1 the sorted set `z`.
+#[tokio::test]
+async fn a_backup_of_format_3_is_restored() {
+    let (cluster, mut redis) = start("resp-databases-format3", 1).await;
+    assert_eq!(redis.call("FLUSHALL").await, "+OK");
+
+    assert_contains(&run(&cluster, "restore tests/fixtures/backup-3/backup.henge --json").await, &["\"format\":3"]);
+    assert_eq!(values(&mut redis).await, ["0", "1", "15"]);
+    assert_eq!(last_reply(&mut redis, "SELECT 1; ZRANGE z 0 -1 WITHSCORES").await, "[a -1.5 b inf]");
+}

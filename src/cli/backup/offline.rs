@@ -8,6 +8,7 @@ use crate::backup::{Copies, CopiesError, Coverage, Losses, Origin};
 use crate::cli::key_filter::KeyFilter;
 use crate::cli::{Exit, output};
 use crate::message::{KeySnapshot, Manifest, Verifier};
+use crate::ring::database::DATABASES_PREFIX;
 use crate::server::file_disk::FileDisk;
 use crate::storage::{StoppedStore, StoppedStoreError};
 use crate::system::wall_ms;
@@ -16,7 +17,7 @@ use std::path::{Path, PathBuf};
 
 const PARTIAL_ADVICE: &str = "no backup was made: add the directories of the other peers, or accept the loss with --allow-partial";
 
-pub(super) async fn run(args: &Args, filter: KeyFilter) -> Result<(Summary, u64), Exit> {
+pub(super) async fn run(args: &Args, mut filter: KeyFilter) -> Result<(Summary, u64), Exit> {
     let prefix = filter.prefix();
     let mut copies = open_all(&args.from_dir)?;
     let (Coverage { missing, below_quorum }, partitions) = (copies.coverage(), copies.partitions().len());
@@ -30,9 +31,15 @@ pub(super) async fn run(args: &Args, filter: KeyFilter) -> Result<(Summary, u64)
              so writes that those replicas missed are not in the backup"
         ));
     }
+
+    if filter == KeyFilter::AllDatabases && copies.partitions().all(|partition| copies.keys(partition, DATABASES_PREFIX).is_empty())
+    {
+        filter = KeyFilter::DEFAULT_DATABASE;
+    }
+
     let (progress, started_ms) = (summary::progress(Some(partitions as u64)), wall_ms());
     let origin = Origin { cluster: copies.cluster(), started_ms, prefix: prefix.clone() };
-    let mut sink = Sink::create(&args.dest, origin, copies.allows_attributes(), &progress)?;
+    let mut sink = Sink::create(&args.dest, origin, &filter, copies.allows_attributes(), &progress)?;
     let mut losses = Losses { missing_partitions: missing, damaged_keys: 0 };
 
     // Buckets must precede their objects in the backup.

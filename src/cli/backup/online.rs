@@ -12,7 +12,7 @@ use crate::cli::{Exit, GlobalArgs};
 use crate::client::download::Download;
 use crate::client::{Admin, Client};
 use crate::membership::{AdminReply, AdminRequest};
-use crate::message::{Failure, KeySnapshot, PROTOCOL_ATTRIBUTES, Quorum};
+use crate::message::{DatabaseId, Failure, KeySnapshot, PROTOCOL_ATTRIBUTES, Quorum};
 use crate::ops::snapshot::{self, SnapshotRead};
 use crate::ops::{Page, Scan};
 use crate::system::wall_ms;
@@ -49,10 +49,20 @@ pub(super) async fn run(args: &Args, filter: KeyFilter, global: &GlobalArgs) -> 
     let ring = client.ring_table().await?;
     let origin = Origin { cluster: ring.cluster, started_ms: wall_ms(), prefix: prefix.clone() };
     let progress = summary::progress(None);
-    let mut sink = Sink::create(&args.dest, origin, allows_attributes(global).await.unwrap_or(true), &progress)?;
     let (patience, large_reads) = (Patience::new(args.patience, &progress), Arc::new(Semaphore::new(LARGE_READS_IN_FLIGHT)));
-    let source = Arc::new(Source { client, filter, r: args.r, patience, pace: Pace::new(ring.members.len()), large_reads });
-    let list = |scan| tokio::spawn(source.clone().list(scan));
+    let mut source = Source { client, filter, r: args.r, patience, pace: Pace::new(ring.members.len()), large_reads };
+
+    // The format is fixed at the start, and a backup need not have the keys that are created later.
+    if source.filter == KeyFilter::AllDatabases && !source.has_other_databases().await? {
+        source.filter = KeyFilter::DEFAULT_DATABASE;
+    }
+    let source = Arc::new(source);
+    let mut sink = Sink::create(&args.dest, origin, &source.filter, allows_attributes(global).await.unwrap_or(true), &progress)?;
+
+    let list = |scan| {
+        let source = source.clone();
+        tokio::spawn(async move { source.list(scan).await })
+    };
     let (mut next_page, mut reads) = (Some(list(Scan { r: args.r, ..Scan::of(prefix) })), JoinSet::new());
     while let Some(page) = next_page {
         let Page { keys, next } = page.await.map_err(aborted)??;
@@ -90,7 +100,19 @@ async fn allows_attributes(global: &GlobalArgs) -> Option<bool> {
 }
 
 impl Source {
-    async fn list(self: Arc<Self>, scan: Scan) -> Result<Page, Exit> {
+    async fn has_other_databases(&self) -> Result<bool, Exit> {
+        let mut next = DatabaseId::all().nth(1).map(|first| Scan { r: self.r, ..Scan::of(first.key(b"")) });
+        while let Some(scan) = next {
+            let page = self.list(scan).await?;
+            if !page.keys.is_empty() {
+                return Ok(true);
+            }
+            next = page.next;
+        }
+        Ok(false)
+    }
+
+    async fn list(&self, scan: Scan) -> Result<Page, Exit> {
         let page = self.patience.retry(|| async { Ok(scan.page(&self.client).await?) }).await;
         let page = page.map_err(|failure| failed("list the keys", failure))?;
         Ok(self.filter.continue_scan(&scan, page))

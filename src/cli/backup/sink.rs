@@ -1,8 +1,9 @@
 //! The destination of a backup. Another thread compresses and writes, so that a slow disk or pipe does not stall the connections.
 
 use super::summary::{Summary, is_milestone};
-use crate::backup::{BLOCK_BYTES, BlockWriter, Encoder, FORMAT, FORMAT_ATTRIBUTES, Losses, Origin};
+use crate::backup::{BLOCK_BYTES, BlockWriter, Encoder, FORMAT, FORMAT_ATTRIBUTES, FORMAT_DATABASES, Losses, Origin};
 use crate::cli::Exit;
+use crate::cli::key_filter::KeyFilter;
 use crate::cli::layout::plural;
 use crate::cli::output::bytes_text;
 use crate::cli::output_file::{CommitError, OutputFile, STDOUT};
@@ -29,8 +30,20 @@ pub(super) struct Sink {
 
 impl Sink {
     /// Uses the oldest format that can hold the cluster's values, so that a backup can be restored after a rollback.
-    pub fn create(path: &Path, origin: Origin, allows_attributes: bool, progress: &ProgressBar) -> Result<Sink, Exit> {
-        let format = if allows_attributes { FORMAT_ATTRIBUTES } else { FORMAT };
+    pub fn create(
+        path: &Path,
+        origin: Origin,
+        filter: &KeyFilter,
+        allows_attributes: bool,
+        progress: &ProgressBar,
+    ) -> Result<Sink, Exit> {
+        let format = if filter.leaves_default() {
+            FORMAT_DATABASES
+        } else if allows_attributes {
+            FORMAT_ATTRIBUTES
+        } else {
+            FORMAT
+        };
         let output = OutputFile::create_private(path).map_err(|error| unwritable(path, &error))?;
         let (sender, receiver) = mpsc::channel(2);
         let thread = tokio::task::spawn_blocking(move || write_blocks(output, format, receiver));
