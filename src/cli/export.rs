@@ -12,7 +12,7 @@ use super::tally::Tally;
 use super::transfer::check_written;
 use super::{Exit, GlobalArgs, output};
 use crate::gateway::json::KeyJson;
-use crate::message::{Quorum, database_suffix, key_name};
+use crate::message::{DatabaseId, Quorum, database_suffix, key_name};
 use crate::wire::escaped;
 use bytes::Bytes;
 use fetch::{Exported, Fetcher, Scan};
@@ -153,8 +153,11 @@ impl Summary {
     }
 
     fn json(&self, elapsed: Duration) -> Json {
-        let listed: Json =
-            self.inexact.first.iter().map(|(key, losses)| json!({ "key": KeyJson::new(key), "losses": losses })).collect();
+        let describe = |(key, losses): &(Bytes, Vec<Loss>)| match DatabaseId::split(key) {
+            (DatabaseId::DEFAULT, name) => json!({ "key": KeyJson::new(name), "losses": losses }),
+            (database, name) => json!({ "key": KeyJson::new(name), "db": database.index(), "losses": losses }),
+        };
+        let listed: Json = self.inexact.first.iter().map(describe).collect();
         json!({
             "keys": self.keys, "bytes": self.bytes, "inexact": self.inexact.count, "inexact_keys": listed, "losses": self.losses,
             "uninspected": self.uninspected, "seconds": elapsed.as_secs_f64(),

@@ -87,6 +87,10 @@ pub(super) async fn scan(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Co
         })?,
     };
 
+    if cursor != 0 && DatabaseId::of(&after) != db.selected {
+        return Err(Response::error("ERR invalid cursor: it belongs to another database"));
+    }
+
     let page = fetch_page(db, &scan.scan_after(db.selected, after)).await?;
     let next = if let Some(next) = page.next {
         db.shared.global.cursors().advance(cursor, next.after)
