@@ -693,4 +693,8 @@ rules! {
     PublishedBeforeCommit("published_before_commit", "ops", Gate),
     /// A pipelined message does not wait for the writes before it.
     MessageOvertakesWrite("message_overtakes_write", "ops", Gate),
+    /// A collection's age is that of its newest member, even if another has just been removed.
+    LifecycleAgesCollections("lifecycle_ages_collections", "ops", Gate),
+    /// A lifecycle pass that only a dead peer knew of waits for the next day.
+    LifecycleIgnoresDeaths("lifecycle_ignores_deaths", "ops", Gate),
 }

@@ -7,7 +7,7 @@ use super::signature::parse_iso_time;
 use super::tags::{tag_elements, take_tag_elements};
 use super::xml::{Element, Xml, malformed};
 use crate::limits::s3::{CONFIGURATION_BYTES_MAX, NAME_BYTES_MAX, RULE_ID_CHARS_MAX};
-use crate::ops::s3::{Attributes, Code, Configuration, DAY_MS, Error, Expiration, Filter, LifecycleRule};
+use crate::ops::s3::{Candidate, Code, Configuration, DAY_MS, Error, Expiration, Filter, LifecycleRule};
 use axum::response::Response;
 use percent_encoding::utf8_percent_encode;
 use std::collections::BTreeSet;
@@ -32,8 +32,8 @@ pub(super) async fn get(call: &mut Call<'_>) -> Answer {
 }
 
 /// Adds the header that tells when an object expires, if a rule applies to it.
-pub(super) fn set_expiration(response: &mut Response, bucket: &Configuration, name: &[u8], length: u64, attributes: &Attributes) {
-    if let Some((time_ms, rule)) = bucket.lifecycle.as_ref().and_then(|lifecycle| lifecycle.expiry(name, length, attributes)) {
+pub(super) fn set_expiration(response: &mut Response, bucket: &Configuration, object: Candidate<'_>) {
+    if let Some((time_ms, rule)) = bucket.lifecycle.as_ref().and_then(|lifecycle| lifecycle.expiry(object)) {
         let id = utf8_percent_encode(&rule.id, IN_QUERY);
         set_header(response, "x-amz-expiration", format!("expiry-date=\"{}\", rule-id=\"{id}\"", http_time(time_ms)));
     }

@@ -10,7 +10,9 @@ use super::tags::tag_header;
 use crate::gateway::http::conditional::{RangeSelection, parse_range};
 use crate::gateway::http::connection::Streamed;
 use crate::gateway::http::download::start_body;
-use crate::ops::s3::{Attributes, Bucket, ChecksumKind, Code, Content, Error, Headers, Object, Payload, Preconditions, Unmet};
+use crate::ops::s3::{
+    Attributes, Bucket, Candidate, ChecksumKind, Code, Content, Error, Headers, Object, Payload, Preconditions, Unmet,
+};
 use crate::server::LocalClient;
 use axum::http::{HeaderValue, Method, StatusCode};
 use axum::response::Response;
@@ -18,6 +20,7 @@ use axum::response::Response;
 /// A GET or HEAD.
 struct Get {
     is_head: bool,
+    is_anonymous: bool,
     preconditions: Preconditions,
     range: Option<String>,
     if_range: Option<String>,
@@ -44,7 +47,7 @@ pub(super) async fn put(call: &mut Call<'_>) -> Answer {
     let mut response = empty();
     set_header(&mut response, "etag", attributes.etag.to_string());
     set_checksum(&mut response, attributes.checksum.as_ref());
-    set_expiration(&mut response, bucket.configuration(), &name, length, &attributes);
+    set_expiration(&mut response, bucket.configuration(), Candidate::of_put(&name, length, &attributes));
     Ok(response)
 }
 
@@ -78,13 +81,13 @@ impl Get {
         }
         let get = Get {
             is_head: request.method == Method::HEAD,
+            is_anonymous: call.is_anonymous,
             preconditions: take_preconditions(request, "")?,
             range: request.take_header("range"),
             if_range: request.take_header("if-range"),
             part: request.take_number("partNumber")?,
             wants_checksum: request.take_header("x-amz-checksum-mode").is_some_and(|mode| mode.eq_ignore_ascii_case("ENABLED")),
-            wants_tags: request.take_header("x-amz-tagging-directive").is_some_and(|directive| directive == "ACCESS")
-                && !call.is_anonymous,
+            wants_tags: request.take_header("x-amz-tagging-directive").is_some_and(|directive| directive == "ACCESS"),
             overrides,
         };
         if get.range.is_some() && get.part.is_some() {
@@ -97,7 +100,7 @@ impl Get {
     async fn respond(&self, bucket: &Bucket<LocalClient>, name: &[u8], object: Object, budget: &Budget) -> Answer {
         let (mut response, length) = (empty(), object.length());
         self.describe(&mut response, &object.attributes);
-        set_expiration(&mut response, bucket.configuration(), name, length, &object.attributes);
+        set_expiration(&mut response, bucket.configuration(), Candidate::of(name, &object));
         match self.preconditions.check(&object.attributes) {
             Err(Unmet::Modified) => return Err(Code::PreconditionFailed.because("the object has been modified")),
             Err(Unmet::NotModified) => {
@@ -163,7 +166,7 @@ impl Get {
         }
 
         let tags = attributes.tags();
-        if !tags.is_empty() {
+        if !tags.is_empty() && !self.is_anonymous {
             set_header(response, "x-amz-tagging-count", tags.len().to_string());
             if self.wants_tags {
                 set_header(response, "x-amz-tagging", tag_header(tags));

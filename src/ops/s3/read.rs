@@ -23,6 +23,10 @@ pub struct Object {
     pub(super) version: ETag,
     /// It was written through another frontend, so its attributes are derived.
     pub(super) is_foreign: bool,
+    /// It is a document or a collection.
+    pub(super) has_members: bool,
+    /// Its key has concurrent values, of which this is the last writer's.
+    pub(super) has_siblings: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -129,16 +133,11 @@ impl<B: S3Backend> Bucket<B> {
         let Some(value) = found.value else { return Ok(None) };
 
         let stored = attributes_of(&value);
+        let is_foreign = stored.is_none();
+        let has_members = has_members(&value);
         let (content, content_type) = content_of(value);
-        if let Some(attributes) = stored {
-            return Ok(Some(Object { content, attributes, version, is_foreign: false }));
-        }
-
-        // Clients take a tag of 32 digits for the MD5 of the data, unless it has a number of parts.
-        let etag = EntityTag { digest: version.bits(), parts: 1 };
-        let headers = Headers::of_type(&content_type);
-        let attributes = Attributes { write_id: 0, etag, modified_ms: 0, headers, checksum: None, tagging: Tagging::default() };
-        Ok(Some(Object { content, attributes, version, is_foreign: true }))
+        let attributes = stored.unwrap_or_else(|| derived_attributes(version, &content_type));
+        Ok(Some(Object { content, attributes, version, is_foreign, has_members, has_siblings: found.hidden > 0 }))
     }
 
     /// When an object was stored, by the clock of a replica. Its own time is that of a frontend, whose clock nothing checks. `None`
@@ -176,6 +175,22 @@ pub(in crate::ops) async fn is_written_by_s3(backend: &impl Backend, key: &Bytes
 fn attributes_of(value: &Value) -> Option<Attributes> {
     let Value::Typed(typed) = value else { return None };
     Attributes::decode(&typed.attributes())
+}
+
+/// The attributes of a value from another frontend, without its time.
+fn derived_attributes(version: ETag, content_type: &str) -> Attributes {
+    // Clients take a tag of 32 digits for the MD5 of the data, unless it has a number of parts.
+    let etag = EntityTag { digest: version.bits(), parts: 1 };
+    let headers = Headers::of_type(content_type);
+    Attributes { write_id: 0, etag, modified_ms: 0, headers, checksum: None, tagging: Tagging::default() }
+}
+
+fn has_members(value: &Value) -> bool {
+    match value {
+        Value::Set(_) => true,
+        Value::Json(json) => json.starts_with(b"{"),
+        Value::Bytes(_) | Value::Typed(_) | Value::Counter(_) => false,
+    }
 }
 
 /// A value's bytes and their type.

@@ -51,6 +51,18 @@ def test_rules_expire_exactly_the_existing_objects_that_they_select(cluster, cli
     assert keys(third, bucket) == [*kept, "young/counter"]
 
 
+def test_a_rule_on_sizes_spares_siblings(cluster, s3, bucket):
+    for key in [f"{bucket}/sized/a", f"{bucket}/tmp/a"]:
+        cluster.henge("put", key, "0")
+        context = cluster.henge("get", key, "--print-context").splitlines()[-1]
+        for value in ["1", "1" * 10]:
+            cluster.henge("put", key, value, "--context", context)
+
+    set_rules(s3, bucket, rule("sized", Filter={"ObjectSizeGreaterThan": 5}), rule("tmp"))
+    wait_for_pass(cluster, bucket)
+    assert keys(s3, bucket) == ["sized/a"]
+
+
 def test_an_object_shows_its_earliest_expiry_while_the_rule_exists(s3, bucket):
     set_rules(s3, bucket, rule("logs", Expiration={"Days": 30}), rule('"a"\nb', Filter={}, Expiration={"Days": 3}))
     put = s3.put_object(Bucket=bucket, Key="logs/a")

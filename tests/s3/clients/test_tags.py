@@ -84,3 +84,11 @@ def test_a_counter_is_not_turned_into_bytes(cluster, s3, bucket):
         set_tags(s3, bucket, "visits", [("a", "1")])
     cluster.henge("incr", f"{bucket}/visits")
     assert read(s3, bucket, "visits") == b"2"
+
+
+def test_the_public_does_not_see_tags(cluster, s3, bucket):
+    s3.put_bucket_acl(Bucket=bucket, ACL="public-read")
+    s3.put_object(Bucket=bucket, Key="k", Body=b"value", Tagging="a=1")
+    response = cluster.request("GET", f"{s3.meta.endpoint_url}/{bucket}/k", headers={"x-amz-tagging-directive": "ACCESS"})
+    assert response.content == b"value"
+    assert not [name for name in response.headers if "tagging" in name]

@@ -509,7 +509,16 @@ pub const DIRECTED: &[Directed] = &[
         run: s3::lifecycle::peers_compete,
         detects: &[Rule::LifecyclePassStolen],
     },
-    Directed { name: "a lifecycle pass loses its peer", run: s3::lifecycle::runner_dies, detects: &[Rule::LifecyclePassOrphaned] },
+    Directed {
+        name: "a lifecycle pass loses its peer",
+        run: s3::lifecycle::runner_dies,
+        detects: &[Rule::LifecyclePassOrphaned, Rule::LifecycleIgnoresDeaths],
+    },
+    Directed {
+        name: "an old hash loses a field",
+        run: s3::lifecycle::field_is_removed,
+        detects: &[Rule::LifecycleAgesCollections],
+    },
     Directed {
         name: "a PUT races with a lifecycle pass",
         run: s3::lifecycle::put_races_with_expiry,

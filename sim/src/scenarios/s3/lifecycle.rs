@@ -9,7 +9,7 @@ use crate::scenarios::directed::{SECOND, wait};
 use crate::scenarios::ring_changes::{expect, finish};
 use crate::scenarios::transactions;
 use crate::world::World;
-use crate::world::redis::Frontend;
+use crate::world::redis::{Connection, Frontend};
 use crate::world::s3::{BUCKET, Data};
 use henge::unstable::s3::{Code, DAY_MS, Expiration, Expirer, Filter, LifecycleRule, PageReport, Tags};
 use std::cell::RefCell;
@@ -116,18 +116,20 @@ pub(in crate::scenarios) fn peers_compete(seed: u64, print_trace: bool) -> Vec<V
     finish(world)
 }
 
-/// A peer is killed just after it has claimed the pass.
+/// A peer is killed just after it has claimed the pass, of which no request tells the others.
 pub(in crate::scenarios) fn runner_dies(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, _) = start_with_rule(seed, print_trace, OVERDUE);
-    put_expiring(&mut world, NAME);
+    start_expirer(&mut world, 2, &Steps::default());
+    wait(&mut world, 125 * SECOND);
 
+    put_expiring(&mut world, NAME);
+    run(&mut world, 1, async |client| client.bucket.set_lifecycle(rules(OVERDUE)).await);
     let steps = Steps::default();
     start_expirer(&mut world, 1, &steps);
     world.wait_until("the pass is claimed", |_| !steps.borrow().is_empty());
-    world.go_down_for(1, Down::Kill, 5 * SECOND);
+    world.go_down_for(1, Down::Kill, 200 * SECOND);
 
-    start_expirer(&mut world, 2, &steps);
-    wait(&mut world, 40 * SECOND);
+    wait(&mut world, 190 * SECOND);
     expect_presence(&mut world, NAME, false);
     finish(world)
 }
@@ -218,5 +220,26 @@ pub(in crate::scenarios) fn days_pass(seed: u64, print_trace: bool) -> Vec<Viola
     expect_presence(&mut world, NAME, false);
 
     // Healing would set the clocks back.
+    world.violations
+}
+
+/// A hash is older than the rule's age, but one of its fields has just been removed.
+pub(in crate::scenarios) fn field_is_removed(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, _) = start_with_rule(seed, print_trace, OVERDUE);
+    let rule = LifecycleRule { filter: Filter::default(), ..rules(Expiration::Days(1)).remove(0) };
+    run(&mut world, 0, async move |client| client.bucket.set_lifecycle(vec![rule]).await);
+    let send = |world: &mut World, command: String| {
+        world.run_task(0, async |task| Connection::new(&Frontend::new(task)).send(command).await)
+    };
+    send(&mut world, format!("HSET {BUCKET}/hash a 1 b 2"));
+
+    for peer in 0..PEERS {
+        world.set_clock_offset(peer, THREE_DAYS_MS);
+    }
+    wait(&mut world, 30 * SECOND);
+    send(&mut world, format!("HDEL {BUCKET}/hash a"));
+
+    let was_deleted = run(&mut world, 1, async |client| client.bucket.expire(b"hash").await);
+    expect(&mut world, "object", was_deleted == Some(false), "a hash expired just after a write");
     world.violations
 }

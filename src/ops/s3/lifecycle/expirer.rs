@@ -3,11 +3,13 @@
 use super::{Lifecycle, PageReport, Pass, day_of, trusted_wall_ms};
 use crate::broken::mutant;
 use crate::limits::s3::{LIFECYCLE_TAKEOVER_MS, PAGE_ENTRIES_MAX};
-use crate::message::ETag;
+use crate::message::{ETag, Reply, Request, ViewState};
 use crate::object::Backend as _;
 use crate::ops::Runtime;
 use crate::ops::s3::backend::PROTOCOL_TAGS;
 use crate::ops::s3::{Buckets, Code, Configuration, Error, ListQuery, S3Backend};
+use crate::ring::MemberId;
+use crate::vclock::Generation;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
@@ -16,7 +18,7 @@ use std::time::Duration;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a failure. Long enough to detect an impaired peer.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
-/// The date is checked after one to two of these, so that peers list the buckets neither together nor during their start.
+/// The [`Survey`] is checked after one to two of these, so that peers list the buckets neither together nor during their start.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// One peer's part in the lifecycle passes.
@@ -26,8 +28,16 @@ pub struct Expirer<B> {
     id: u32,
     /// The buckets whose pass may be incomplete.
     agenda: BTreeMap<String, Watch>,
-    /// The last day on which all buckets were put on the agenda.
-    surveyed_day: Option<u64>,
+    /// When all buckets were last put on the agenda.
+    surveyed: Option<Survey>,
+}
+
+/// The state whose change can leave a pass without a peer to run it.
+#[derive(PartialEq)]
+struct Survey {
+    day: u64,
+    /// The other members that are not dead. One that stops may be the only one that knows of a pass.
+    members: Vec<(MemberId, Generation)>,
 }
 
 /// The state of a bucket on the agenda. Its times are monotonic.
@@ -50,7 +60,7 @@ impl<B: S3Backend> Expirer<B> {
     /// The backend needs all rights.
     pub fn new(backend: B) -> Expirer<B> {
         let id = backend.object_layer().random() as u32;
-        Expirer { backend, buckets: Rc::default(), id, agenda: BTreeMap::new(), surveyed_day: None }
+        Expirer { backend, buckets: Rc::default(), id, agenda: BTreeMap::new(), surveyed: None }
     }
 
     /// Never returns. `take_due` gives the buckets in which requests have seen [`Lifecycle::needs_pass`] since its last call.
@@ -73,11 +83,16 @@ impl<B: S3Backend> Expirer<B> {
         }
     }
 
-    /// Puts all buckets on the agenda, once a day. Listing them more often would keep idle partitions in memory.
+    /// Puts all buckets on the agenda, each day and when the members change. More listings would keep idle partitions in memory.
     async fn survey(&mut self) -> Result<(), Error> {
         mutant!(LifecycleRunsOnce, return Ok(()));
-        let today = day_of(self.backend.runtime().wall_ms());
-        if self.surveyed_day == Some(today) || !self.is_upgraded().await {
+        let Reply::Status(status) = self.backend.call(Request::Status).await else { return Ok(()) };
+        let running = status.gossip.others.iter().filter(|view| view.state != ViewState::Dead);
+        let mut members = Vec::from_iter(running.map(|view| (view.member, view.start)));
+        mutant!(LifecycleIgnoresDeaths, members.clear());
+
+        let survey = Some(Survey { day: day_of(self.backend.runtime().wall_ms()), members });
+        if self.surveyed == survey || !self.is_upgraded().await {
             return Ok(());
         }
 
@@ -91,7 +106,7 @@ impl<B: S3Backend> Expirer<B> {
             query.after = next;
         }
 
-        self.surveyed_day = Some(today);
+        self.surveyed = survey;
         Ok(())
     }
 

@@ -10,10 +10,10 @@ mod rule;
 
 pub use expirer::Expirer;
 pub use pass::PageReport;
-pub use rule::{Expiration, Filter, LifecycleRule};
+pub use rule::{Candidate, Expiration, Filter, LifecycleRule};
 
 use super::backend::require_upgrade;
-use super::{Attributes, Bucket, Code, Error, S3Backend};
+use super::{Bucket, Code, Error, S3Backend};
 use crate::broken::mutant;
 use crate::limits::CLOCK_AHEAD_MS_MAX;
 use bytes::Bytes;
@@ -45,9 +45,8 @@ struct Pass {
 
 impl Lifecycle {
     /// The earliest time at which a rule expires this object, in Unix milliseconds, and that rule.
-    pub fn expiry(&self, name: &[u8], length: u64, attributes: &Attributes) -> Option<(u64, &LifecycleRule)> {
-        let applicable = self.rules.iter().filter(|rule| rule.is_enabled && rule.filter.matches(name, length, attributes));
-        applicable.map(|rule| (rule.expiration.time_ms(attributes.modified_ms), rule)).min_by_key(|(time_ms, _)| *time_ms)
+    pub fn expiry(&self, object: Candidate<'_>) -> Option<(u64, &LifecycleRule)> {
+        self.rules.iter().filter_map(|rule| Some((rule.expiry_ms(object)?, rule))).min_by_key(|(time_ms, _)| *time_ms)
     }
 
     /// True unless the pass of this day is complete.

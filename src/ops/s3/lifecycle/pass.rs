@@ -1,6 +1,6 @@
 //! Examines the objects of a bucket page by page, and deletes those that have expired.
 
-use super::{Lifecycle, Pass, SKEW_MARGIN_MS, trusted_wall_ms};
+use super::{Candidate, Lifecycle, Pass, SKEW_MARGIN_MS, trusted_wall_ms};
 use crate::broken::mutant;
 use crate::concurrent::for_each_concurrent;
 use crate::limits::s3::{LIFECYCLE_BATCH_OBJECTS, LIFECYCLE_PAUSE_MS_MIN, PAGE_ENTRIES_MAX, PAGE_MS_MAX};
@@ -112,6 +112,6 @@ impl<B: S3Backend> Bucket<B> {
 }
 
 fn has_expired(configuration: &Configuration, name: &[u8], object: &Object, wall_ms: u64) -> bool {
-    let expiry = configuration.lifecycle.as_ref().and_then(|lifecycle| lifecycle.expiry(name, object.length(), &object.attributes));
+    let expiry = configuration.lifecycle.as_ref().and_then(|lifecycle| lifecycle.expiry(Candidate::of(name, object)));
     expiry.is_some_and(|(time_ms, _)| time_ms.saturating_add(SKEW_MARGIN_MS) <= wall_ms)
 }

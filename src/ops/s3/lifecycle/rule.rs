@@ -1,7 +1,8 @@
 //! One lifecycle rule: which objects expire, and when.
 
 use super::DAY_MS;
-use crate::ops::s3::{Attributes, Tags};
+use crate::broken::mutant;
+use crate::ops::s3::{Attributes, Object, Tags};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -33,12 +34,53 @@ pub enum Expiration {
     Date(u64),
 }
 
+/// The properties of an object that rules depend on.
+#[derive(Clone, Copy, Debug)]
+pub struct Candidate<'a> {
+    name: &'a [u8],
+    length: u64,
+    attributes: &'a Attributes,
+    has_members: bool,
+    has_siblings: bool,
+}
+
+impl<'a> Candidate<'a> {
+    pub fn of(name: &'a [u8], object: &'a Object) -> Candidate<'a> {
+        let Object { has_members, has_siblings, .. } = *object;
+        Candidate { name, length: object.length(), attributes: &object.attributes, has_members, has_siblings }
+    }
+
+    /// An object that has just been put.
+    pub fn of_put(name: &'a [u8], length: u64, attributes: &'a Attributes) -> Candidate<'a> {
+        Candidate { name, length, attributes, has_members: false, has_siblings: false }
+    }
+}
+
+impl LifecycleRule {
+    /// When it expires this object, in Unix milliseconds.
+    pub(super) fn expiry_ms(&self, object: Candidate<'_>) -> Option<u64> {
+        // The removal of a member leaves no timestamp, so the last write of its key may be later than any that shows.
+        let mut is_age_known = !object.has_members;
+        mutant!(LifecycleAgesCollections, is_age_known = true);
+
+        let is_decidable = is_age_known || matches!(self.expiration, Expiration::Date(_));
+        let applies = self.is_enabled && is_decidable && self.filter.matches(object);
+        applies.then(|| self.expiration.time_ms(object.attributes.modified_ms))
+    }
+}
+
 impl Filter {
-    pub(super) fn matches(&self, name: &[u8], length: u64, attributes: &Attributes) -> bool {
-        name.starts_with(self.prefix.as_bytes())
-            && self.tags.is_subset(attributes.tags())
-            && self.larger_than.is_none_or(|bytes| length > bytes)
-            && self.smaller_than.is_none_or(|bytes| length < bytes)
+    fn matches(&self, object: Candidate<'_>) -> bool {
+        // A delete would also remove the siblings, whose tags and lengths may differ.
+        let tests_value = !self.tags.is_empty() || self.larger_than.is_some() || self.smaller_than.is_some();
+        if tests_value && object.has_siblings {
+            return false;
+        }
+
+        object.name.starts_with(self.prefix.as_bytes())
+            && self.tags.is_subset(object.attributes.tags())
+            && self.larger_than.is_none_or(|bytes| object.length > bytes)
+            && self.smaller_than.is_none_or(|bytes| object.length < bytes)
     }
 }
 
