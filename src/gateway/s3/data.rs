@@ -33,7 +33,7 @@ impl<'a> Data<RequestBody<'a>> {
 
 impl<S: Source> Data<File<S>> {
     pub fn of_file(objects: Objects, file: File<S>) -> Self {
-        let length = file.bytes_read;
+        let length = file.bytes_min;
         let algorithm = file.declared.checksum.as_ref().map(|checksum| checksum.algorithm);
         Data {
             is_length_exact: file.has_ended,

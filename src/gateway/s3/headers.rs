@@ -21,6 +21,7 @@ pub(super) fn take_metadata(request: &mut Request, bucket: &Configuration) -> Re
 pub(super) fn take_stored(request: &mut Request, bucket: &Configuration) -> Result<Headers, Error> {
     match request.headers.get("x-amz-acl").map(HeaderValue::as_bytes) {
         Some(b"public-read") if bucket.is_publicly_readable(&request.name) => drop(request.headers.remove("x-amz-acl")),
+        Some(b"public-read") => return Err(unsupported("the ACL public-read for an object that its bucket does not make public")),
         // A policy overrides an object's ACL on Amazon S3 too, but a bucket's ACL does not.
         Some(b"private") if bucket.is_public => return Err(unsupported("a private object in a bucket with the ACL public-read")),
         _ => {}

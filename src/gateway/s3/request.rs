@@ -97,6 +97,10 @@ impl Request {
         format!("{}://{host}{path}", if is_tls { "https" } else { "http" })
     }
 
+    pub fn has_subresource(&self) -> bool {
+        self.parameters.iter().any(|(name, _)| SUBRESOURCES.contains(&name.as_str()))
+    }
+
     /// Takes the parameter that selects the operation, with its value. Both are empty if there is none.
     pub fn take_subresource(&mut self) -> (String, String) {
         let position = self.parameters.iter().position(|(name, _)| SUBRESOURCES.contains(&name.as_str()));

@@ -77,9 +77,13 @@ def test_only_what_the_policy_allows_is_stored(cluster, s3, bucket):
     assert (head["Metadata"], head.get("CacheControl")) == ({"user": "ada"}, None)
 
 
-@pytest.mark.parametrize("size", [10, CHUNKED_BYTES])
-def test_the_range_of_lengths_is_exact(cluster, s3, bucket, size):
-    form = sign(s3, bucket, conditions=[["content-length-range", size, size]])
+@pytest.mark.parametrize("is_range", [True, False])
+@pytest.mark.parametrize("size", [10, 64 * KIB, 150 * KIB, CHUNKED_BYTES])
+def test_the_allowed_lengths_are_exact(cluster, s3, bucket, size, is_range):
+    if is_range:
+        form = sign(s3, bucket, conditions=[["content-length-range", size, float(size)]])
+    else:
+        form = sign(s3, bucket, {"Content-Length": str(size)})
     assert submit(cluster, form, content=data(size)).status_code == 204
     assert refusal(submit(cluster, form, content=data(size - 1))) == "400 EntityTooSmall"
     assert refusal(submit(cluster, form, content=data(size + 1))) == "400 EntityTooLarge"

@@ -1,8 +1,7 @@
 //! The file of a form, whose length is known only at its end.
 
-use super::FormReader;
+use super::reader::{FormReader, OVERHEAD_BYTES_MAX};
 use crate::gateway::s3::body::DeclaredDigests;
-use crate::limits::s3::FORM_HEAD_BYTES_MAX;
 use crate::limits::{HTTP_HEAD_BYTES_MAX, S3_INLINE_BYTES_MAX};
 use crate::ops::s3::{Code, Error};
 use crate::server::Source;
@@ -16,7 +15,9 @@ pub(in crate::gateway::s3) struct File<S> {
     lengths: RangeInclusive<u64>,
     /// The data that was read ahead.
     start: Vec<u8>,
-    pub bytes_read: u64,
+    /// A lower bound on its length, which is exact once it has ended.
+    pub bytes_min: u64,
+    bytes_read: u64,
     pub has_ended: bool,
     pub declared: DeclaredDigests,
 }
@@ -29,11 +30,12 @@ impl<S: Source> File<S> {
         lengths: RangeInclusive<u64>,
         declared: DeclaredDigests,
     ) -> Result<File<S>, Error> {
-        let mut file = File { reader, lengths, start: Vec::new(), bytes_read: 0, has_ended: false, declared };
-        // There may be fields on both sides of the file.
-        file.check_fits(form_bytes.saturating_sub(2 * FORM_HEAD_BYTES_MAX as u64))?;
+        let bytes_min = form_bytes.saturating_sub(OVERHEAD_BYTES_MAX as u64);
+        let mut file = File { reader, lengths, start: Vec::new(), bytes_min, bytes_read: 0, has_ended: false, declared };
+        file.check_fits(bytes_min)?;
 
-        while file.start.len() <= S3_INLINE_BYTES_MAX
+        // A file that is certainly larger stays in the socket until its upload has reserved memory.
+        while file.bytes_min <= S3_INLINE_BYTES_MAX as u64
             && let Some(piece) = file.read().await?
         {
             file.start.extend_from_slice(&piece);
@@ -44,6 +46,7 @@ impl<S: Source> File<S> {
     async fn read(&mut self) -> Result<Option<Bytes>, Error> {
         let piece = self.reader.next_piece().await?;
         self.bytes_read += piece.as_ref().map_or(0, Bytes::len) as u64;
+        self.bytes_min = self.bytes_min.max(self.bytes_read);
         self.has_ended = piece.is_none();
 
         self.check_fits(self.bytes_read)?;
@@ -71,7 +74,7 @@ impl<S: Source> Source for File<S> {
         self.read().await.map_err(io::Error::other)
     }
 
-    /// hyper's read buffer, and the parser's copy of it.
+    /// hyper's read buffer, the parser's, and the data that was read ahead.
     fn piece_bytes_max(&self) -> usize {
         2 * HTTP_HEAD_BYTES_MAX
     }

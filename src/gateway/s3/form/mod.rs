@@ -12,7 +12,7 @@ pub use reader::{Fields, FormReader};
 use super::body::{DeclaredDigests, PlainBody};
 use super::data::{Data, stalled};
 use super::headers::{take_algorithm, take_expected, take_metadata};
-use super::request::Request;
+use super::request::{Request, invalid};
 use super::response::Answer;
 use super::routes::App;
 use super::signature::{SIGNATURE_HEADERS, authenticate_form};
@@ -31,7 +31,7 @@ use tokio::time::timeout;
 const READ_TIMEOUT: Duration = Duration::from_millis(HTTP_BODY_DEADLINE_MS);
 
 pub(super) fn is_upload(request: &Request) -> bool {
-    let is_for_bucket = !request.bucket.is_empty() && request.name.is_empty() && request.parameters.is_empty();
+    let is_for_bucket = !request.bucket.is_empty() && request.name.is_empty() && !request.has_subresource();
     request.method == Method::POST && is_for_bucket && !request.headers.contains_key(AUTHORIZATION)
 }
 
@@ -47,8 +47,12 @@ pub(super) async fn upload(app: &App, mut request: Request, incoming: &mut Incom
     let signer = authenticate_form(&fields, |key| access.s3_secrets(key)).inspect_err(|_| access.count_failed_authentication())?;
     let name = fields.get("key").filter(|name| !name.is_empty());
     request.name = name.ok_or_else(|| Code::InvalidArgument.because("a form needs a key before its file"))?.clone().into();
-    let policy = FormPolicy::of(&fields)?;
+    let mut policy = FormPolicy::of(&fields)?;
     policy.check(&fields, &request.bucket, wall_ms())?;
+    if let Some(text) = fields.get("content-length") {
+        let length = text.parse().map_err(|_| invalid("content-length", text))?;
+        policy.narrow(length..=length);
+    }
 
     let success = Success::of(&fields, &request)?;
     let bucket = app.buckets.open(app.client.acting_as(signer), &request.bucket).await?;

@@ -81,6 +81,11 @@ impl FormPolicy {
         Ok(())
     }
 
+    /// Allows only those of its lengths that are also in this range.
+    pub(super) fn narrow(&mut self, lengths: RangeInclusive<u64>) {
+        self.lengths = *lengths.start().max(self.lengths.start())..=*lengths.end().min(self.lengths.end());
+    }
+
     /// `None` if the condition is malformed.
     fn add(&mut self, condition: &Value) -> Option<()> {
         if let Some(pairs) = condition.as_object().filter(|pairs| !pairs.is_empty()) {
@@ -95,11 +100,7 @@ impl FormPolicy {
         match operator.as_str()?.to_ascii_lowercase().as_str() {
             "eq" => self.conditions.push((field()?, Pattern::Equals(text_of(second)?))),
             "starts-with" => self.conditions.push((field()?, Pattern::StartsWith(text_of(second)?))),
-            "content-length-range" => {
-                let bytes_min: u64 = text_of(first)?.parse().ok()?;
-                let bytes_max: u64 = text_of(second)?.parse().ok()?;
-                self.lengths = bytes_min.max(*self.lengths.start())..=bytes_max.min(*self.lengths.end());
-            }
+            "content-length-range" => self.narrow(length_of(first)?..=length_of(second)?),
             _ => return None,
         }
         Some(())
@@ -121,6 +122,12 @@ fn text_of(value: &Value) -> Option<String> {
         Value::Number(number) => Some(number.to_string()),
         _ => None,
     }
+}
+
+/// Python computes a length such as `2.5 * 1024 * 1024` as a float.
+fn length_of(value: &Value) -> Option<u64> {
+    let text = text_of(value)?;
+    text.strip_suffix(".0").unwrap_or(&text).parse().ok()
 }
 
 fn invalid(reason: impl Display) -> Error {

@@ -16,6 +16,10 @@ use std::task::Poll;
 
 /// The limit of RFC 2046, section 5.1.1.
 const BOUNDARY_BYTES_MAX: usize = 70;
+/// The parser copies what it is fed, so this bounds its buffer.
+const FEED_BYTES_MAX: usize = 16 << 10;
+/// The bytes of a form beside its file: the fields on both sides, and what the parser already holds at the file's end.
+pub(super) const OVERHEAD_BYTES_MAX: usize = 2 * (FORM_HEAD_BYTES_MAX + FEED_BYTES_MAX);
 const FILE_NAME_VARIABLE: &str = "${filename}";
 
 /// The fields before a form's file, by their lowercase names.
@@ -122,7 +126,7 @@ impl<S: Source> Input<S> {
             return Err(too_large());
         }
 
-        let piece = self.unfed.split_to(self.unfed.len().min(self.allowance));
+        let piece = self.unfed.split_to(self.unfed.len().min(self.allowance).min(FEED_BYTES_MAX));
         self.allowance -= piece.len();
         self.parser.send(piece).expect("the parser lives as long as its input");
         Ok(true)
