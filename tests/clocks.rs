@@ -1,5 +1,6 @@
 //! A peer whose clock is an hour off. `sim/` runs applications under smaller skews.
 
+use crate::harness::http::Endpoint;
 use crate::harness::{Cluster, Frontend, Peer, assert_contains, tools, until};
 use crate::resp_client::Redis;
 
@@ -11,7 +12,8 @@ async fn cluster_with_offset(size: usize, offset: &str) -> Option<Cluster> {
         return None;
     };
 
-    let mut cluster = Cluster::new(&format!("clocks-{size}{offset}"), size).serving(&[Frontend::Resp, Frontend::Http]);
+    let mut cluster =
+        Cluster::new(&format!("clocks-{size}{offset}"), size).serving(&[Frontend::Resp, Frontend::Http, Frontend::S3]);
     let preload = format!("LD_PRELOAD={}", library.display());
     cluster.peers[0].wrapper = vec!["env".into(), preload, format!("FAKETIME={offset}"), "FAKETIME_DONT_FAKE_MONOTONIC=1".into()];
 
@@ -34,6 +36,11 @@ async fn assert_wrong_clock_does_no_harm(offset: &str) {
     for other in &cluster.peers[1..] {
         assert_ready(other).await;
     }
+
+    // Without the second peer, S3 would depend on the first.
+    let s3 = Endpoint(cluster.peers[1].address_of(Frontend::S3).to_string());
+    s3.get("/minio/health/cluster").await.assert_status(200, "");
+    assert_eq!(s3.get("/minio/health/cluster?maintenance=true").await.status, 412);
 
     let mut wrong = Redis::connect(cluster.peers[0].resp()).await;
     let mut right = Redis::connect(cluster.peers[1].resp()).await;

@@ -1,5 +1,6 @@
 //! Whether clients should be sent to this peer.
 
+use crate::limits::CLOCK_AHEAD_MS_MAX;
 use crate::membership::{Phase, RingConfig};
 use crate::message::{Failure, Quorum, Reply, Request, RingTable, Status, ViewState};
 use crate::ring::MemberId;
@@ -28,6 +29,8 @@ pub(super) enum NotReady {
 pub(super) struct Reach {
     /// The reachable members, including this peer.
     pub(super) members: BTreeSet<MemberId>,
+    /// The members whose clocks are too far from this peer's.
+    pub(super) skewed: BTreeSet<MemberId>,
     table: RingTable,
 }
 
@@ -53,7 +56,7 @@ impl Reach {
         }
 
         let Reply::Ring(table) = query(client, Request::Ring).await? else { unreachable!("a reply matches its request") };
-        Ok(Reach { members: reachable_members(&status), table })
+        Ok(Reach { members: reachable_members(&status), skewed: skewed_members(&status), table })
     }
 
     /// The number of partitions in the cluster.
@@ -88,6 +91,11 @@ fn reachable_members(status: &Status) -> BTreeSet<MemberId> {
         status.gossip.others.iter().filter(|view| view.state == ViewState::Dead).map(|view| view.member).collect();
     let linked = status.links.iter().filter(|link| link.up && !dead.contains(&link.member)).map(|link| link.member);
     linked.chain([status.member.member]).collect()
+}
+
+fn skewed_members(status: &Status) -> BTreeSet<MemberId> {
+    let is_skewed = |offset_ms: i64| offset_ms.unsigned_abs() > CLOCK_AHEAD_MS_MAX;
+    status.gossip.others.iter().filter(|view| view.wall_offset_ms.is_some_and(is_skewed)).map(|view| view.member).collect()
 }
 
 #[cfg(test)]

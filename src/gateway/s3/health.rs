@@ -49,8 +49,13 @@ impl Probe {
     async fn check_majorities(self, client: &LocalClient) -> Result<(), Error> {
         let not_ready = |reason: NotReady| Code::ServiceUnavailable.because(reason.to_string());
         let mut reach = Reach::check(client).await.map_err(not_ready)?;
+
+        // Every S3 request is a conditional operation, which an owner with a wrong clock refuses.
+        reach.members.retain(|member| !reach.skewed.contains(member));
         if reach.partitions_without(Quorum::Default) > 0 {
-            return Err(Code::ServiceUnavailable.because("some partitions have no majority of owners that this peer can reach"));
+            return Err(
+                Code::ServiceUnavailable.because("some partitions have no majority of reachable owners with correct clocks")
+            );
         }
 
         if self == Probe::Maintenance {
