@@ -271,6 +271,13 @@ impl PeerOptions {
             let offset = error.span().map_or(0, |span| span.start);
             let index = text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
             let line = text.lines().nth(index).unwrap_or_default().trim();
+            if line.replace('_', "-").contains("secret-key") {
+                // The parser's message can quote the value too.
+                return invalid(format!(
+                    "line {}: expected s3-secret-key or s3-secret-key-file, once, with a quoted value",
+                    index + 1
+                ));
+            }
             invalid(format!("line {} ({line}): {}", index + 1, error.message().trim_end()))
         })
     }

@@ -104,3 +104,13 @@ fn sync_modes_round_trip_and_invalid_ones_are_rejected() {
         assert!(parse_sync(invalid).is_err(), "{invalid}");
     }
 }
+
+#[test]
+fn file_errors_do_not_show_the_s3_secret() {
+    for line in ["s3-secret-key = top31415926", "s3-secret-key = 31415926", "s3_secret_key = '31415926'"] {
+        let file = write_config(line, "secret");
+        let message = PeerOptions::from_file(&file).expect_err("the line is invalid").message.unwrap();
+        std::fs::remove_file(file).unwrap();
+        assert!(message.contains("line 1") && !message.contains("31415926"), "{message}");
+    }
+}
