@@ -103,9 +103,9 @@ impl World {
             _ => false,
         };
         for delay in duplicate.map(|_| duplicate_delay).into_iter().chain([delay]) {
-            // Consensus, locks and draining rely on the order of a connection; the other protocols do not.
+            // Consensus, locks, channels and draining rely on the order of a connection; the other protocols do not.
             let order = &mut self.network.link_mut(from, to).order[usize::from(from > to)];
-            let is_barrier = matches!(payload, PeerMessage::Consensus(_) | PeerMessage::Lock(_));
+            let is_barrier = matches!(payload, PeerMessage::Consensus(_) | PeerMessage::Lock(_) | PeerMessage::Channels(_));
             let arrival = if is_bulk {
                 order.bulk_arrival(self.time + delay, is_drain_notice)
             } else {
