@@ -250,3 +250,22 @@ def test_a_refusal_is_shown_and_the_rest_keeps_working(page: Page, cluster: list
     expect(page.get_by_role("alert")).to_contain_text("Not allowed")
     expect(page.locator("textarea")).to_have_value("typed")
     expect(page.locator("#served-by")).to_contain_text("peer-3")
+
+
+def test_each_database_has_its_own_keys(page: Page, peer: HttpPeer, redis: Redis, resp_port: int) -> None:
+    third = Redis("127.0.0.1", resp_port, db=3)
+    redis.set("numbered", "zero")
+    third.set("numbered", "three")
+
+    page.goto(f"{peer.url}/#keys")
+    page.get_by_label("Redis database").select_option("Database 3")
+    expect(page.locator("#key-list a")).to_have_text(["numbered"])
+    page.locator("#key-list a").click()
+    expect(page.locator("#entry h2")).to_have_text("numbered (database 3)")
+    expect(page.locator("#entry")).to_contain_text("three")
+
+    click(page, "New key")
+    page.get_by_label("Key", exact=True).fill("created")
+    page.locator("textarea").fill("1")
+    submit(page, "Create")
+    assert [client.get("created") for client in (redis, third)] == [None, b"1"]
