@@ -109,7 +109,13 @@ fn cache_shrinks_under_memory_pressure() {
     cluster.limit_memory(0, OVERHEAD_CRITICAL);
     assert!(cluster.peer(0).store().memory().cached < 3_000, "only the newest record is cached");
     cluster.limit_memory(0, 0);
-    (0..1_500).for_each(|n| drop(cluster.put(0, &format!("k{n}"), &format!("\"{}\"", "x".repeat(1_000)), &NONE)));
+
+    for key in (0..1_000).map(|n| format!("k{n}")) {
+        cluster.put(0, &key, &format!("\"{}\"", "x".repeat(1_000)), &NONE);
+    }
+    for n in 0..1_000 {
+        cluster.found(0, &format!("k{n}"));
+    }
     let peer = cluster.machines[0].peer.as_mut().expect("the peer is up");
     assert!(peer.store().memory().cached > MEMORY_BYTES / 256 + 100_000);
     peer.set_resident_memory(MEMORY_BYTES);
