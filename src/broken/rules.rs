@@ -697,4 +697,6 @@ rules! {
     LifecycleAgesCollections("lifecycle_ages_collections", "ops", Gate),
     /// A lifecycle pass that only a dead peer knew of waits for the next day.
     LifecycleIgnoresDeaths("lifecycle_ignores_deaths", "ops", Gate),
+    /// A new process publishes while the subscriptions of other members are still on their way.
+    ServesBeforeInformed("serves_before_informed", "peer", Gate),
 }

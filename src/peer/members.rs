@@ -171,7 +171,9 @@ impl Peer {
     pub(super) fn advance_stages(&mut self, now: Now) {
         loop {
             let cluster = &self.env.cluster;
-            let is_due = |(member, version): &(MemberId, u64)| !self.locks.has_claims_before(cluster, *member, *version);
+            let is_due = |(member, version): &(MemberId, u64)| {
+                !self.locks.has_claims_before(cluster, *member, *version) && !self.channels.is_uninformed(*member)
+            };
             let due = cluster.stages.unacknowledged().find(is_due);
 
             if let Some((member, _)) = due {

@@ -11,6 +11,7 @@ use crate::world::redis::{Connection, Frontend};
 use crate::world::{Action, World};
 use henge::unstable::redis::Response;
 use henge::unstable::{Call, ChannelCall, ChannelMessage, SubscriberId, Topic};
+use std::cell::Cell;
 use std::collections::BTreeMap;
 
 /// Each peer has at most one subscriber, and every other one uses a pattern.
@@ -50,7 +51,7 @@ fn start_subscribed(seed: u64, print_trace: bool) -> World {
 
 pub(super) fn message_follows_subscription(seed: u64, print_trace: bool) -> Vec<Violation> {
     let mut world = start(quiet_plan(seed, 3, 1), print_trace);
-    let is_first = std::cell::Cell::new(true);
+    let is_first = Cell::new(true);
     world.intercept_channels(move |_, to, message| match message {
         ChannelMessage::Announce { .. } if to == 1 && is_first.take() => Action::Drop,
         ChannelMessage::Publish { .. } if to == 2 => Action::Hold,
@@ -80,7 +81,7 @@ pub(super) fn message_is_overtaken(seed: u64, print_trace: bool) -> Vec<Violatio
     world.violations
 }
 
-/// The client publishes before its peer has a link.
+/// The client publishes before its peer has a link, and the subscriptions then arrive late.
 pub(super) fn publisher_restarts(seed: u64, print_trace: bool) -> Vec<Violation> {
     let mut world = start_subscribed(seed, print_trace);
     publish(&mut world, 1, "a", 1);
@@ -88,6 +89,12 @@ pub(super) fn publisher_restarts(seed: u64, print_trace: bool) -> Vec<Violation>
 
     world.go_down_for(1, Down::Kill, 60 * SECOND);
     wait(&mut world, SECOND);
+    let is_first = Cell::new(true);
+    world.intercept_channels(move |_, _, message| match message {
+        ChannelMessage::Announce { .. } if is_first.take() => Action::Drop,
+        _ => Action::Send,
+    });
+
     world.start_node(1);
     publish(&mut world, 1, "b", 1);
     expect_received(&mut world, 0, &["a", "b"]);

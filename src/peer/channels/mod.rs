@@ -50,6 +50,8 @@ pub(super) struct Channels {
 struct Member {
     generation: Generation,
     announcer: Announcer,
+    /// The version of the local subscriptions when it first linked.
+    first_version: u64,
     /// The number of its latest announcement.
     announced: u64,
     outbound: Outbound,
@@ -160,14 +162,27 @@ impl Channels {
         self.forget(id);
         if cluster.protocol_of(id) >= Some(PROTOCOL_CHANNELS) {
             let mut announcer = Announcer::default();
-            let mut has_had_subscribers = self.version > 0;
-            mutant!(RestartedPeerUninformed, has_had_subscribers = false);
-            if has_had_subscribers {
+            let mut first_version = self.version;
+            mutant!(RestartedPeerUninformed, first_version = 0);
+            if first_version > 0 {
                 announcer.reset(&self.topics);
             }
-            let member = Member { generation, announcer, announced: 0, outbound: Outbound::default(), inbound: Inbound::default() };
+            let member = Member {
+                generation,
+                announcer,
+                first_version,
+                announced: 0,
+                outbound: Outbound::default(),
+                inbound: Inbound::default(),
+            };
             self.members.insert(id, member);
         }
+    }
+
+    /// True while a new process has yet to receive the subscriptions that are older than its link.
+    pub fn is_uninformed(&self, id: MemberId) -> bool {
+        mutant!(ServesBeforeInformed, return false);
+        self.members.get(&id).is_some_and(|member| member.announcer.known_version < member.first_version)
     }
 
     fn forget(&mut self, member: MemberId) {
@@ -212,7 +227,7 @@ impl Channels {
         let now_ms = cx.now.monotonic_ms;
         let cluster = cx.cluster;
 
-        // Each member announces its subscriptions before it acknowledges this stage.
+        // A member acknowledges this stage only once this peer has all its subscriptions.
         let mut is_starting = cluster.stages.own() == Stage::Starting && now_ms < self.started_ms + WAIT_MS_MAX;
         mutant!(PublishedBeforeLinked, is_starting = false);
         if !is_starting {

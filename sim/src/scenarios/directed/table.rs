@@ -638,7 +638,7 @@ pub const DIRECTED: &[Directed] = &[
     Directed {
         name: "a publisher restarts",
         run: channels::publisher_restarts,
-        detects: &[Rule::RestartedPeerUninformed, Rule::PublishedBeforeLinked],
+        detects: &[Rule::RestartedPeerUninformed, Rule::ServesBeforeInformed, Rule::PublishedBeforeLinked],
     },
     Directed {
         name: "a subscriber's peer freezes",
