@@ -699,4 +699,6 @@ rules! {
     LifecycleIgnoresDeaths("lifecycle_ignores_deaths", "ops", Gate),
     /// A new process publishes while the subscriptions of other members are still on their way.
     ServesBeforeInformed("serves_before_informed", "peer", Gate),
+    /// Sorted sets are written before the cluster requires a protocol that knows them.
+    SortedSetsUngated("sorted_sets_ungated", "ops", Gate),
 }

@@ -173,6 +173,10 @@ impl RedisBackend for MockBackend {
         replies
     }
 
+    fn cluster_protocol(&self) -> Option<u16> {
+        None
+    }
+
     fn hybrid_ms(&self) -> Option<u64> {
         Some(self.runtime().wall_ms())
     }

@@ -83,6 +83,12 @@ impl Peer {
         self.env.cluster.is_clock_trusted(self.env.now).then_some(self.env.now.wall_ms)
     }
 
+    /// The protocol that the cluster requires of its members; `None` outside a cluster. It may change in any release.
+    #[doc(hidden)]
+    pub fn cluster_protocol(&self) -> Option<u16> {
+        self.topology().map(|topology| topology.config().protocol)
+    }
+
     /// Whether messages from this generation of a member are accepted.
     pub(super) fn accepts_from(&self, from: MemberId, generation: Generation) -> bool {
         self.env.cluster.is_current(from, generation) && !is_fenced(&self.env.cluster, &self.replica, from, generation)

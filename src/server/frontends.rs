@@ -175,7 +175,6 @@ fn answer(driver: &mut Driver, query: Query) {
         Query::ObjectUsage(responder) => drop(responder.send(driver.object_usage)),
         Query::HttpAddressOfOwner(key, responder) => drop(responder.send(driver.http_address_of_owner(&key))),
         Query::PartitionsToCollect(responder) => drop(responder.send(driver.peer.partitions_to_collect())),
-        Query::ClusterProtocol(responder) => _ = responder.send(driver.peer.topology().map(|topology| topology.config().protocol)),
         Query::TrustedWallMs(responder) => drop(responder.send(driver.peer.trusted_wall_ms())),
         Query::MaySpreadChunks(responder) => drop(responder.send(driver.peer.may_spread_chunks())),
         Query::ListInternal(partition, after, responder) => {

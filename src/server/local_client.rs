@@ -206,6 +206,11 @@ impl LocalClient {
         self.port.hybrid_ms()
     }
 
+    /// See `Peer::cluster_protocol`.
+    pub(crate) fn peer_cluster_protocol(&self) -> Option<u16> {
+        self.port.cluster_protocol()
+    }
+
     pub(crate) fn connections(&self) -> usize {
         self.open.load(Ordering::Relaxed)
     }

@@ -53,7 +53,7 @@ impl S3Backend for LocalClient {
         self.port.query(Query::TrustedWallMs).await?
     }
 
-    async fn cluster_protocol(&self) -> Option<u16> {
-        self.port.query(Query::ClusterProtocol).await?
+    fn cluster_protocol(&self) -> Option<u16> {
+        self.peer_cluster_protocol()
     }
 }

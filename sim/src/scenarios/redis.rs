@@ -30,7 +30,15 @@ fn key(name: &str) -> String {
 }
 
 fn start_owners(seed: u64, print_trace: bool) -> (World, [usize; 3]) {
-    let world = start(Plan { redis: Some(RedisPlan::default()), ..transactions::plan(seed, 5) }, print_trace);
+    start_owners_with(transactions::plan(seed, 5), print_trace)
+}
+
+fn start_upgraded_owners(seed: u64, print_trace: bool) -> (World, [usize; 3]) {
+    start_owners_with(Plan { is_upgraded: true, ..transactions::plan(seed, 5) }, print_trace)
+}
+
+fn start_owners_with(plan: Plan, print_trace: bool) -> (World, [usize; 3]) {
+    let world = start(Plan { redis: Some(RedisPlan::default()), ..plan }, print_trace);
     let owners = world.owners_of(world.partition_of(tag(GROUP).as_bytes())).try_into().expect("there are three owners");
     (world, owners)
 }
@@ -226,7 +234,7 @@ fn send_all(world: &mut World, peer: usize, script: &str) -> Vec<Response> {
 
 /// Both sides of a cut add members, and one pops.
 pub(super) fn sorted_set_is_split(seed: u64, print_trace: bool) -> Vec<Violation> {
-    let (mut world, owners @ [first, _, stale]) = start_owners(seed, print_trace);
+    let (mut world, owners @ [first, _, stale]) = start_upgraded_owners(seed, print_trace);
     send_all(&mut world, first, "ZADD $ 1 popped 2 moved");
     wait(&mut world, SECOND);
     cut_off(&mut world, owners);
@@ -245,7 +253,7 @@ pub(super) fn sorted_set_is_split(seed: u64, print_trace: bool) -> Vec<Violation
 
 /// The first pop loses its lock between its read and its write, since its peer freezes.
 pub(super) fn pops_lose_their_lock(seed: u64, print_trace: bool) -> Vec<Violation> {
-    let (mut world, [first, second, _]) = start_owners(seed, print_trace);
+    let (mut world, [first, second, _]) = start_upgraded_owners(seed, print_trace);
     send_all(&mut world, first, "ZADD $ 1 a 2 b");
     wait(&mut world, SECOND);
 
@@ -268,7 +276,7 @@ pub(super) fn pops_lose_their_lock(seed: u64, print_trace: bool) -> Vec<Violatio
     finish(world)
 }
 
-pub(super) fn databases_await_the_upgrade(seed: u64, print_trace: bool) -> Vec<Violation> {
+pub(super) fn new_data_awaits_the_upgrade(seed: u64, print_trace: bool) -> Vec<Violation> {
     let mut violations = Vec::new();
     for is_upgraded in [false, true] {
         let mut world = start(Plan { is_upgraded, redis: Some(RedisPlan::default()), ..transactions::plan(seed, 5) }, print_trace);
@@ -276,6 +284,11 @@ pub(super) fn databases_await_the_upgrade(seed: u64, print_trace: bool) -> Vec<V
 
         let is_right =
             matches!(&replies[..], [_, set, _, Response::Integer(0), _, Response::Integer(0)] if (*set == OK) == is_upgraded);
+        expect(&mut world, "redis", is_right, &format!("upgraded: {is_upgraded}; replies: {replies:?}"));
+
+        let script = "ZADD $ 1 a; ZINCRBY $ 1 b; EVAL redis.call('ZADD',KEYS[1],1,'c') 1 $; ZCARD $";
+        let replies = send_all(&mut world, 0, script);
+        let is_right = replies.last() == Some(&Response::Integer(if is_upgraded { 3 } else { 0 }));
         expect(&mut world, "redis", is_right, &format!("upgraded: {is_upgraded}; replies: {replies:?}"));
         violations.extend(world.violations);
     }

@@ -85,6 +85,7 @@ struct Shared {
     now: Cell<Now>,
     /// The hybrid clock of its peer.
     hybrid_ms: Cell<Option<u64>>,
+    cluster_protocol: Cell<Option<u16>>,
 }
 
 /// A value that a later event provides.
@@ -159,6 +160,10 @@ impl Task {
     /// In microseconds.
     pub(super) fn true_time(&self) -> u64 {
         self.shared.time.get()
+    }
+
+    pub(super) fn cluster_protocol(&self) -> Option<u16> {
+        self.shared.cluster_protocol.get()
     }
 
     pub(super) fn hybrid_ms(&self) -> Option<u64> {
@@ -238,7 +243,14 @@ impl World {
         let (id, settings) = (tasks.spawned, self.plan.objects.map(|plan| plan.settings).unwrap_or_default());
         let rng = RefCell::new(SimRng::new(self.plan.seed, STREAM + id as u64));
         let now = Cell::new(self.nodes[node].now(self.time));
-        let shared = Rc::new(Shared { effects: RefCell::default(), rng, time: Cell::new(0), now, hybrid_ms: Cell::new(None) });
+        let shared = Rc::new(Shared {
+            effects: RefCell::default(),
+            rng,
+            time: Cell::new(0),
+            now,
+            hybrid_ms: Cell::new(None),
+            cluster_protocol: Cell::new(None),
+        });
         let task = Task { id, node, settings, listener, shared };
         let future = Box::pin(body(task.clone()));
         let waker = Waker::from(Arc::new(TaskWaker { task: id, woken: tasks.woken.0.clone() }));
@@ -296,6 +308,7 @@ impl World {
             task.shared.time.set(self.time);
             task.shared.now.set(node.now(self.time));
             task.shared.hybrid_ms.set(peer.hybrid_ms());
+            task.shared.cluster_protocol.set(peer.cluster_protocol());
             let poll = future.as_mut().poll(&mut Context::from_waker(waker));
             task.shared.effects.take().into_iter().for_each(|effect| effect(self));
             if poll.is_pending() {

@@ -51,6 +51,10 @@ impl RedisBackend for LocalClient {
         self.usage().await.map_or(0, |usage| usage.databases[database.index()].keys)
     }
 
+    fn cluster_protocol(&self) -> Option<u16> {
+        self.peer_cluster_protocol()
+    }
+
     fn hybrid_ms(&self) -> Option<u64> {
         self.peer_hybrid_ms()
     }

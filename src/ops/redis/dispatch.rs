@@ -6,14 +6,14 @@ use super::database::{Database, Mode};
 use super::feature::Feature;
 use super::multi::{self, Multi};
 use super::plain::{Plain, Runner};
-use super::property::Flag;
+use super::property::{Flag, Group};
 use super::queue::{CommandFuture, KeyAccess};
 use super::quorums::Quorums;
 use super::response::{CommandResult, Response, wrong_arity};
 use super::script::Host;
 use super::select::{parse_database, qualify_keys};
 use super::shared::Shared;
-use super::unsupported;
+use super::{sorted_sets, unsupported};
 use crate::limits::VALUE_BYTES_MAX;
 use crate::message::{DatabaseId, Quorum};
 use bytes::Bytes;
@@ -195,6 +195,7 @@ pub(super) fn check<B: RedisBackend>(db: &Database<B>, command: &Command<B>, arg
         Handler::Unsupported(reason) => Err(Response::error(reason)),
         Handler::Flush(_) if !db.shared.policy.allowed.contains(&Feature::Flush) => Err(Response::error(unsupported::FLUSH)),
         Handler::Script(_) if !db.shared.policy.allowed.contains(&Feature::Scripts) => Err(Response::error(unsupported::SCRIPT)),
+        Handler::Write(_) if matches!(command.group, Group::SortedSets) => sorted_sets::require_upgrade(db.backend.as_ref()),
         _ => Ok(()),
     }
 }

@@ -34,8 +34,8 @@ pub trait S3Backend: Backend + Clone {
     /// See `Peer::trusted_wall_ms`.
     fn trusted_wall_ms(&self) -> impl Future<Output = Option<u64>>;
 
-    /// The protocol that the cluster requires of its members. `None` if this peer is in no cluster, or is stopping.
-    fn cluster_protocol(&self) -> impl Future<Output = Option<u16>>;
+    /// The protocol that the cluster requires of its members. `None` if this peer is in no cluster.
+    fn cluster_protocol(&self) -> Option<u16>;
 }
 
 /// The data of a write, which has yet to be read. Reading fails unless it has its length and all digests that came with it.
@@ -67,9 +67,9 @@ impl Default for Sizes {
 }
 
 /// Refuses a feature of [`PROTOCOL_TAGS`] while an older release may still run a member.
-pub(super) async fn require_upgrade(backend: &impl S3Backend, feature: &str) -> Result<(), Error> {
+pub(super) fn require_upgrade(backend: &impl S3Backend, feature: &str) -> Result<(), Error> {
     mutant!(LifecycleUngated, return Ok(()));
-    match backend.cluster_protocol().await {
+    match backend.cluster_protocol() {
         Some(PROTOCOL_TAGS..) => Ok(()),
         Some(_) => Err(Code::NotImplemented.because(format!(
             "{feature} need a cluster of protocol {PROTOCOL_TAGS}; upgrade every peer, and then run `henge cluster upgrade`"

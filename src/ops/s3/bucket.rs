@@ -165,7 +165,7 @@ impl<B: S3Backend> Bucket<B> {
 
     pub async fn set_policy(&self, policy: &Policy) -> Result<(), Error> {
         if !policy.listable.is_empty() {
-            require_upgrade(&self.backend, "policy conditions").await?;
+            require_upgrade(&self.backend, "policy conditions")?;
         }
         self.configure(|configuration| configuration.policy = Some(policy.clone())).await
     }

@@ -109,7 +109,7 @@ impl<B: S3Backend> Bucket<B> {
         let key = self.writable_key(name)?;
         let objects = self.backend.object_layer();
         let expiry = Expiry::After(objects.settings().upload_lifetime_ms);
-        self.admit_tags(&tags).await?;
+        self.admit_tags(&tags)?;
 
         let initiation = rmp_serde::to_vec(&Initiation { headers, checksum, tags }).expect("headers are plain data");
         let object = Assembly::begin(objects, key, &initiation).await?.id();

@@ -93,7 +93,7 @@ impl<B: S3Backend> Bucket<B> {
     pub async fn set_tags(&self, name: &[u8], tags: &Tags) -> Result<(), Error> {
         let key = self.existing_key(name)?;
         self.backend.authorize(Action::Write(&key))?;
-        self.admit_tags(tags).await?;
+        self.admit_tags(tags)?;
 
         let mut attempts = in_place_attempts();
         while attempts.next(self.backend.runtime()).await {
@@ -118,7 +118,7 @@ impl<B: S3Backend> Bucket<B> {
     }
 
     /// Fails if a member might be unable to read these tags.
-    pub(super) async fn admit_tags(&self, tags: &Tags) -> Result<(), Error> {
-        if tags.is_empty() { Ok(()) } else { require_upgrade(&self.backend, "tags").await }
+    pub(super) fn admit_tags(&self, tags: &Tags) -> Result<(), Error> {
+        if tags.is_empty() { Ok(()) } else { require_upgrade(&self.backend, "tags") }
     }
 }

@@ -207,6 +207,7 @@ impl Driver {
         // Before the completions, so that the next holder of a lock sees the time that came with its grant.
         for port in self.frontends.completions.ports() {
             port.set_hybrid_ms(self.peer.hybrid_ms());
+            port.set_cluster_protocol(self.peer.cluster_protocol());
         }
         self.frontends.completions.flush();
         let links: usize = self.links.values().map(|link| link.connection.queued_bytes()).sum();

@@ -20,7 +20,7 @@ use congestion::CongestionWindow;
 use slotmap::{DefaultKey, Key, KeyData, SlotMap};
 use std::collections::VecDeque;
 use std::future::poll_fn;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU16, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use tokio::sync::oneshot;
@@ -52,6 +52,8 @@ pub(super) struct Port {
     window_factor: AtomicUsize,
     /// See `Peer::hybrid_ms`. `u64::MAX` stands for `None`.
     hybrid_ms: AtomicU64,
+    /// See `Peer::cluster_protocol`. 0 stands for `None`.
+    cluster_protocol: AtomicU16,
 }
 
 #[derive(Default, Debug)]
@@ -124,7 +126,12 @@ impl Lane {
 impl Default for Port {
     fn default() -> Port {
         let state = State { lanes: vec![Lane::new(usize::MAX), Lane::for_chunks(), Lane::for_chunks()], ..State::default() };
-        Port { state: Mutex::new(state), window_factor: AtomicUsize::new(1), hybrid_ms: AtomicU64::new(0) }
+        Port {
+            state: Mutex::new(state),
+            window_factor: AtomicUsize::new(1),
+            hybrid_ms: AtomicU64::new(0),
+            cluster_protocol: AtomicU16::new(0),
+        }
     }
 }
 
@@ -145,6 +152,10 @@ impl Port {
 
     pub(super) fn hybrid_ms(&self) -> Option<u64> {
         Some(self.hybrid_ms.load(Ordering::Relaxed)).filter(|ms| *ms != u64::MAX)
+    }
+
+    pub(super) fn cluster_protocol(&self) -> Option<u16> {
+        Some(self.cluster_protocol.load(Ordering::Relaxed)).filter(|protocol| *protocol != 0)
     }
 
     /// Queues work, which metrics count under the name of its frontend.
@@ -248,6 +259,10 @@ impl Port {
 
     pub(super) fn set_hybrid_ms(&self, hybrid_ms: Option<u64>) {
         self.hybrid_ms.store(hybrid_ms.unwrap_or(u64::MAX), Ordering::Relaxed);
+    }
+
+    pub(super) fn set_cluster_protocol(&self, protocol: Option<u16>) {
+        self.cluster_protocol.store(protocol.unwrap_or(0), Ordering::Relaxed);
     }
 
     pub(super) fn set_window_factor(&self, factor: usize) {

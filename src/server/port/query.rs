@@ -35,8 +35,6 @@ pub(in crate::server) enum Query {
     WatchManifest(Bytes, ObjectId, Sender<()>),
     /// See `Peer::exchange_object_changes`.
     ObjectChanges(Vec<ObjectId>, Sender<ObjectChanges>),
-    /// The protocol that the cluster requires of its members.
-    ClusterProtocol(Sender<Option<u16>>),
     /// See `Peer::trusted_wall_ms`.
     TrustedWallMs(Sender<Option<u64>>),
     /// See `Peer::may_spread_chunks`.

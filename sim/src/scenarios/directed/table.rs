@@ -652,5 +652,9 @@ pub const DIRECTED: &[Directed] = &[
     },
     Directed { name: "a sorted set is split", run: redis::sorted_set_is_split, detects: &[] },
     Directed { name: "a pop loses its lock", run: redis::pops_lose_their_lock, detects: &[Rule::PopUnconditional] },
-    Directed { name: "databases precede the upgrade", run: redis::databases_await_the_upgrade, detects: &[Rule::DatabasesUngated] },
+    Directed {
+        name: "databases and sorted sets precede the upgrade",
+        run: redis::new_data_awaits_the_upgrade,
+        detects: &[Rule::DatabasesUngated, Rule::SortedSetsUngated],
+    },
 ];

@@ -31,6 +31,7 @@ enum Family {
     SortedSet,
 }
 
+/// The last needs a cluster of protocol 6.
 const FAMILIES: [Family; 5] = [Family::String, Family::Counter, Family::Set, Family::Hash, Family::SortedSet];
 
 /// The generator that all clients share, for one kind of group.
@@ -41,6 +42,8 @@ pub struct Workload {
     connections: u64,
     /// Most commands on a group are of one family, since the others would mostly fail.
     family: Family,
+    /// Those that the cluster accepts.
+    families: &'static [Family],
     /// Whether times may be relative. That needs clocks that are less than hours off.
     has_relative_times: bool,
     /// The last value in a command. Values are unique, and far enough apart for increments.
@@ -72,13 +75,27 @@ impl Workload {
     /// A generator whose first group has the number 0.
     pub fn new(is_linearizable: bool, has_relative_times: bool) -> Workload {
         let group = Group { is_linearizable, number: 0 };
-        Workload { group, connections: 0, family: Family::Counter, has_relative_times, value: 0, last_string: 0, expiries: 0 }
+        Workload {
+            group,
+            connections: 0,
+            family: Family::Counter,
+            families: &FAMILIES,
+            has_relative_times,
+            value: 0,
+            last_string: 0,
+            expiries: 0,
+        }
+    }
+
+    /// For a cluster that does not yet accept them.
+    pub fn without_sorted_sets(self) -> Workload {
+        Workload { families: &FAMILIES[..FAMILIES.len() - 1], ..self }
     }
 
     /// The rounds of up to `connections_max` connections that start together at one peer, and their group.
     pub fn next_burst(&mut self, connections_max: u64, rng: &mut SimRng) -> (Group, Vec<Round>) {
         if self.connections >= GROUP_CONNECTIONS {
-            (self.group.number, self.connections, self.family) = (self.group.number + 1, 0, *rng.pick(&FAMILIES));
+            (self.group.number, self.connections, self.family) = (self.group.number + 1, 0, *rng.pick(self.families));
         }
         let count = if rng.chance(0.6) { 1 } else { rng.between(2, connections_max) };
         self.connections += count;
@@ -115,7 +132,7 @@ impl Workload {
     }
 
     fn family(&self, choices: &mut SimRng) -> Family {
-        if choices.chance(0.8) { self.family } else { *choices.pick(&FAMILIES) }
+        if choices.chance(0.8) { self.family } else { *choices.pick(self.families) }
     }
 
     fn read(&self, choices: &mut SimRng) -> String {

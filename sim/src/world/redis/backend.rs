@@ -195,6 +195,10 @@ impl RedisBackend for Frontend {
         self.task.call_locally(Call::Channels(call)).await.into_channel_reply()
     }
 
+    fn cluster_protocol(&self) -> Option<u16> {
+        self.task.cluster_protocol()
+    }
+
     fn hybrid_ms(&self) -> Option<u64> {
         self.task.hybrid_ms()
     }

@@ -47,7 +47,10 @@ impl World {
         let is_linearizable = SimRng::new(self.plan.seed, STREAM + self.time / plan.racing_period).chance(plan.linearizable_share);
         let has_relative_times = !plan.has_clock_faults;
         let workloads = &mut self.redis.races.workloads;
-        let workload = workloads.entry(is_linearizable).or_insert_with(|| Workload::new(is_linearizable, has_relative_times));
+        let workload = workloads.entry(is_linearizable).or_insert_with(|| {
+            let workload = Workload::new(is_linearizable, has_relative_times);
+            if self.plan.is_upgraded { workload } else { workload.without_sorted_sets() }
+        });
         let (group, rounds) = workload.next_burst(plan.burst_max, rng);
         // The connection that ends last holds the only reference.
         let on_end = Rc::new(on_end);

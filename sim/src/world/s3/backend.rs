@@ -47,9 +47,8 @@ impl S3Backend for Frontend {
         self.task.query(move |world| world.nodes[n].peer.as_ref()?.trusted_wall_ms()).await
     }
 
-    async fn cluster_protocol(&self) -> Option<u16> {
-        let n = self.task.node;
-        self.task.query(move |world| Some(world.nodes[n].peer.as_ref()?.topology()?.config().protocol)).await
+    fn cluster_protocol(&self) -> Option<u16> {
+        self.task.cluster_protocol()
     }
 }
 

@@ -61,7 +61,7 @@ impl Client {
         let frontend = Frontend::new(task.clone());
         match buckets.create(&frontend, BUCKET, false).await {
             Ok(()) => {
-                let protocol = frontend.cluster_protocol().await;
+                let protocol = frontend.cluster_protocol();
                 if protocol.is_some_and(|protocol| protocol < PROTOCOL_ATTRIBUTES) {
                     task.violate("attributes were written to a cluster that admits older releases".into());
                 }

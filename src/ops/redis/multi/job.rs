@@ -24,6 +24,7 @@ pub(crate) struct Job {
     pub(super) origin: Origin,
     pub(super) programs: Vec<Program>,
     pub(super) fetched: Fetched,
+    pub(super) cluster_protocol: Option<u16>,
     /// The limit on the results of each block's scripts together, in bytes.
     pub(super) result_bytes_max: usize,
     /// The memory that is left for the results of all blocks, in bytes. Small results are accepted even if none is left.
@@ -90,7 +91,13 @@ impl Job {
         let mut outcome = Outcome::default();
 
         for mut program in std::mem::take(&mut self.programs) {
-            let backend = Detached::new(program.authorizer.clone(), program.seed, stage.wall_ms(), self.fetched.clone());
+            let backend = Detached::new(
+                program.authorizer.clone(),
+                program.seed,
+                stage.wall_ms(),
+                self.cluster_protocol,
+                self.fetched.clone(),
+            );
             let db = Rc::new(Database::new(backend, shared.clone()).in_mode(Mode::Staged(stage.clone())));
 
             let savepoint = stage.savepoint();

@@ -80,7 +80,15 @@ fn job_of(db: &Database<impl RedisBackend>, stage: &Stage, blocks: &[Block], fet
         seed: db.runtime().random_fraction(),
         progress: block.progress.borrow().clone(),
     });
-    Job { lane, origin: stage.hand_over(), programs: programs.collect(), fetched, result_bytes_max, room_bytes: usize::MAX }
+    Job {
+        lane,
+        cluster_protocol: db.backend.cluster_protocol(),
+        origin: stage.hand_over(),
+        programs: programs.collect(),
+        fetched,
+        result_bytes_max,
+        room_bytes: usize::MAX,
+    }
 }
 
 async fn fetch(db: &Database<impl RedisBackend>, object: Manifest, objects: &mut Objects) -> Result<(), Response> {

@@ -15,3 +15,21 @@ pub(super) use ranges::{
     zcard, zcount, zlexcount, zrange, zrangebylex, zrangebyscore, zrank, zrevrange, zrevrangebylex, zrevrangebyscore, zrevrank,
 };
 pub(super) use read::{zmscore, zscan, zscore};
+
+use super::backend::RedisBackend;
+use super::response::Response;
+use crate::broken::mutant;
+
+/// The first protocol whose peers tell a sorted set from a hash. An older one would let HSETNX add a field to it.
+const PROTOCOL_SORTED_SETS: u16 = 6;
+
+/// Refuses a write while an older release may still run a member.
+pub(super) fn require_upgrade(backend: &impl RedisBackend) -> Result<(), Response> {
+    mutant!(SortedSetsUngated, return Ok(()));
+    if backend.cluster_protocol().is_some_and(|protocol| protocol < PROTOCOL_SORTED_SETS) {
+        return Err(Response::error(format!(
+            "ERR sorted sets need a cluster of protocol {PROTOCOL_SORTED_SETS}: upgrade every peer, and run `henge cluster upgrade`"
+        )));
+    }
+    Ok(())
+}

@@ -92,7 +92,7 @@ impl<B: S3Backend> Expirer<B> {
         mutant!(LifecycleIgnoresDeaths, members.clear());
 
         let survey = Some(Survey { day: day_of(self.backend.runtime().wall_ms()), members });
-        if self.surveyed == survey || !self.is_upgraded().await {
+        if self.surveyed == survey || !self.is_upgraded() {
             return Ok(());
         }
 
@@ -141,7 +141,7 @@ impl<B: S3Backend> Expirer<B> {
 
         // A restore can bring rules into a cluster whose older peers could neither show nor remove them.
         let wall_ms = trusted_wall_ms(&self.backend).await?;
-        if !lifecycle.needs_pass(wall_ms) || !self.is_upgraded().await {
+        if !lifecycle.needs_pass(wall_ms) || !self.is_upgraded() {
             return Ok(Step::Done);
         }
 
@@ -164,8 +164,8 @@ impl<B: S3Backend> Expirer<B> {
         Ok(Step::Advanced(report))
     }
 
-    async fn is_upgraded(&self) -> bool {
-        self.backend.cluster_protocol().await >= Some(PROTOCOL_TAGS)
+    fn is_upgraded(&self) -> bool {
+        self.backend.cluster_protocol() >= Some(PROTOCOL_TAGS)
     }
 
     fn next_survey_at(&self) -> Duration {

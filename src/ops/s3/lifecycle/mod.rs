@@ -68,7 +68,7 @@ impl Lifecycle {
 impl<B: S3Backend> Bucket<B> {
     /// Replaces the lifecycle rules, which makes a new pass due.
     pub async fn set_lifecycle(&self, rules: Vec<LifecycleRule>) -> Result<(), Error> {
-        require_upgrade(&self.backend, "lifecycle rules").await?;
+        require_upgrade(&self.backend, "lifecycle rules")?;
 
         let lifecycle = Lifecycle { rules, pass: Pass::default() };
         self.configure(|configuration| configuration.lifecycle = Some(lifecycle.clone())).await
