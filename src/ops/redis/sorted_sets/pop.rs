@@ -33,8 +33,8 @@ async fn take<B: RedisBackend>(db: &Database<B>, key: &Bytes, query: &RankQuery)
         let may_be_stale = found.as_ref().is_some_and(|found| found.stood_in > 0);
         let members = ranked_in(found, query)?.members;
 
-        if !may_be_stale && remove_in_parts(&db, key, &members).await? {
-            return Ok(members);
+        if !may_be_stale && let Some(removed) = remove_in_parts(&db, key, &members).await? {
+            return Ok(removed);
         }
     }
     run_on_copy(&db, key, Part::whole_sample(), async |copy: &Database<B>| take_from_copy(copy, key, query).await).await
@@ -46,29 +46,44 @@ async fn take_from_copy(copy: &Database<impl RedisBackend>, key: &Bytes, query: 
     Ok(members)
 }
 
-/// Like [`remove_if_unchanged`], for any number of members. The lock keeps other writes from coming between the parts.
-async fn remove_in_parts(db: &Database<impl RedisBackend>, key: &Bytes, members: &[Scored]) -> Result<bool, Response> {
-    for (index, part) in members.chunks(WRITE_MEMBERS_MAX).enumerate() {
-        match remove_if_unchanged(db, key, part).await {
-            Ok(true) => {}
-            result if index == 0 => return result,
-            _ => return Err(Response::error("UNKNOWN the command was interrupted after it had removed some of the members")),
+/// Returns the members that it has removed. `None` if it removed nothing, because the set has changed since the query.
+async fn remove_in_parts(
+    db: &Database<impl RedisBackend>,
+    key: &Bytes,
+    members: &[Scored],
+) -> Result<Option<Vec<Scored>>, Response> {
+    // Only a single write can start over. Several pass over the members that have changed.
+    let needs_all = members.len() <= WRITE_MEMBERS_MAX;
+
+    let mut removed = Vec::new();
+    for part in members.chunks(WRITE_MEMBERS_MAX) {
+        match remove_unchanged(db, key, part, needs_all).await {
+            Ok(members) => removed.extend(members),
+            Err(error) if removed.is_empty() => return Err(error),
+            Err(_) => return Err(Response::error("UNKNOWN the command was interrupted after it had removed some of the members")),
         }
     }
-    Ok(true)
+    Ok((members.is_empty() || !removed.is_empty()).then_some(removed))
 }
 
-/// Returns false, and removes nothing, if a member is gone or has another score.
-async fn remove_if_unchanged<B: RedisBackend>(db: &Database<B>, key: &Bytes, members: &[Scored]) -> Result<bool, Response> {
-    mutant!(PopUnconditional, return remove(db, key, members).await.map(|()| true));
+/// Removes and returns the members that still have their scores. With `needs_all`, it removes all or none.
+async fn remove_unchanged<B: RedisBackend>(
+    db: &Database<B>,
+    key: &Bytes,
+    members: &[Scored],
+    needs_all: bool,
+) -> Result<Vec<Scored>, Response> {
+    mutant!(PopUnconditional, return remove(db, key, members).await.map(|()| members.to_vec()));
 
     let on_copy = async |copy: &Database<B>| {
         let scores = scores_of(copy.peek(key, Part::Whole).await?)?;
-        let is_unchanged = members.iter().all(|member| scores.get(&member.name) == Some(&member.score));
-        if is_unchanged {
-            remove(copy, key, members).await?;
+        let unchanged = Vec::from_iter(members.iter().filter(|member| scores.get(&member.name) == Some(&member.score)).cloned());
+        if needs_all && unchanged.len() < members.len() {
+            return Ok(Vec::new());
         }
-        Ok(is_unchanged)
+
+        remove(copy, key, &unchanged).await?;
+        Ok(unchanged)
     };
     run_on_copy(db, key, Part::sample_of(members.iter().map(|member| &member.name)), on_copy).await
 }
