@@ -1,7 +1,7 @@
 //! Sorted sets that are large enough to be indexed. `differential.rs` compares small ones with Redis.
 
 use super::{assert_replies, last_reply};
-use crate::harness::{Cluster, Frontend, henge};
+use crate::harness::{Cluster, Frontend, henge, until};
 use crate::resp_client::Redis;
 
 #[tokio::test]
@@ -51,9 +51,12 @@ async fn scripts_blocks_and_trims_work_on_a_set_near_its_limits() {
     fill("jobs", 7).await;
     fill("full", 50).await;
 
-    let take = "local due = redis.call('ZRANGE', KEYS[1], 0, 99) for _, job in ipairs(due) do redis.call('ZREM', KEYS[1], job) end
+    let take = "local due = redis.call('ZRANGE', KEYS[1], 0, 99) for _, job in ipairs(due) do
+                    redis.call('ZREM', KEYS[1], job) redis.call('SADD', KEYS[2], job)
+                end
                 return redis.call('ZRANGE', KEYS[1], 0, 0)";
-    assert_eq!(redis.call_args(&["EVAL", take, "1", "jobs"]).await, "[member100]");
+    assert_eq!(redis.call_args(&["EVAL", take, "2", "jobs", "{jobs}:taken"]).await, "[member100]");
+    assert_eq!(redis.call("SCARD {jobs}:taken").await, ":100");
 
     let block = format!("MULTI; EXPIREAT jobs 4000000000; {}ZCARD jobs; EXEC", "ZINCRBY jobs 1 new; ".repeat(200));
     assert!(last_reply(&mut redis, &block).await.ends_with(" 199 200 :6901]"));
@@ -71,4 +74,24 @@ async fn a_set_into_which_a_field_has_merged_takes_the_commands_of_both_types() 
 
     assert_replies(&mut redis, &[("ZADD z 1 new", ":1"), ("ZINCRBY z 2 other", "2"), ("ZCARD z", ":1002"), ("HDEL z field", ":1")])
         .await;
+}
+
+#[tokio::test]
+async fn a_pop_of_several_writes_returns_its_members_despite_a_racing_delete() {
+    let cluster = Cluster::new("resp-sorted-parts", 1).serving(&[Frontend::Resp, Frontend::Http]).form().await;
+    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
+    for first in [0, 20_000] {
+        let pairs = String::from_iter((first..first + 20_000).map(|number| format!(" {number} m{number}")));
+        assert_eq!(redis.call(&format!("ZADD z{pairs}")).await, ":20000");
+    }
+
+    let http = cluster.peers[0].http();
+    let delete_last = async {
+        until("the first member is gone", async || (http.get("/doc/z/m0").await.status == 404).then_some(())).await;
+        http.request("DELETE", "/doc/z/m39999", &[], None).await;
+    };
+    let (popped, ()) = tokio::join!(redis.call("ZPOPMIN z 40000"), delete_last);
+
+    assert!((39_999..=40_000).contains(&popped.matches('m').count()), "{popped:.100}");
+    assert_eq!(redis.call("ZCARD z").await, ":0");
 }

@@ -357,6 +357,8 @@ fn superseded_in(entry: &Entry) -> DotSet {
 fn too_large() -> Failure {
     Failure::new(
         FailureKind::TooLarge,
-        format!("the transaction would read or write more than {ROUND_BYTES_MAX} bytes: use fewer keys"),
+        format!(
+            "the transaction would read or write more than {ROUND_BYTES_MAX} bytes: use fewer keys, or fewer operations on large ones"
+        ),
     )
 }

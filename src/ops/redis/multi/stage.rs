@@ -172,9 +172,10 @@ impl Stage {
         self.has_error.get()
     }
 
-    /// The mutations to commit. Consecutive ones of one kind are merged, since each would be evaluated, logged and replicated.
+    /// The mutations to commit. A key's consecutive ones of one kind are merged, since each would be evaluated and replicated.
     pub(super) fn take_writes(&self) -> Vec<(Bytes, Mutation)> {
         let mut writes = self.writes.take();
+        writes.sort_by(|left, right| left.0.cmp(&right.0));
         writes.dedup_by(|next, last| next.0 == last.0 && absorb(&mut last.1, &next.1));
         writes
     }
@@ -320,6 +321,11 @@ fn absorb(last: &mut Mutation, next: &Mutation) -> bool {
             if added.is_empty() && more_added.is_empty() =>
         {
             removed.extend_from_slice(more_removed);
+        }
+        (Mutation::Elements(_, added, removed, expiry), Mutation::Elements(_, more_added, more_removed, other))
+            if expiry == other && removed.is_empty() && more_removed.is_empty() =>
+        {
+            added.extend_from_slice(more_added);
         }
         _ => return false,
     }
