@@ -183,9 +183,14 @@ impl Connection {
                 ready = poll_fn(|context| self.session.subscriptions.poll(takes_messages, context)) => Event::Published(ready),
                 () = async { sleep_until(deadline.unwrap_or_else(Instant::now)).await }, if deadline.is_some() => Event::Timeout,
             };
+
+            // Until this thread polls its sockets, a subscriber cannot tell that its own has room again. A publisher could read
+            // many times as much in one turn.
+            if matches!(event, Event::Completed | Event::Readable) && self.session.local_client().has_message_backlog() {
+                tokio::task::yield_now().await;
+            }
+
             match event {
-                // Until this thread polls its sockets, a subscriber cannot tell that its own has room again.
-                Event::Completed if self.session.local_client().has_message_backlog() => tokio::task::yield_now().await,
                 Event::Completed | Event::Writable => {}
                 Event::Streamed(Ok(())) => self.blocked_since = None,
                 Event::Streamed(Err(failure)) => self.abandon_reply(&failure),
