@@ -275,16 +275,23 @@ fn find_line(bytes: &[u8], bytes_max: usize) -> Line {
 }
 
 /// Parses the number after the type byte and returns it with the next line's offset. `None` until the line is complete.
+#[inline]
 fn length(bytes: &[u8], error: &FramingError) -> Result<Option<(i64, usize)>, FramingError> {
     // The usual form: a few digits and CRLF.
     let mut number = 0;
-    for (at, byte) in bytes.iter().enumerate().take(10).skip(1) {
-        match byte {
-            b'0'..=b'9' => number = number * 10 + i64::from(byte - b'0'),
-            b'\r' if at > 1 && bytes.get(at + 1) == Some(&b'\n') => return Ok(Some((number, at + 2))),
-            _ => break,
-        }
+    let mut end = 1;
+    while end < 10
+        && let Some(digit @ b'0'..=b'9') = bytes.get(end)
+    {
+        number = number * 10 + i64::from(digit - b'0');
+        end += 1;
     }
+
+    if end > 1 && bytes[end..].starts_with(b"\r\n") { Ok(Some((number, end + 2))) } else { unusual_length(bytes, error) }
+}
+
+#[cold]
+fn unusual_length(bytes: &[u8], error: &FramingError) -> Result<Option<(i64, usize)>, FramingError> {
     match find_line(bytes, LENGTH_LINE_BYTES_MAX) {
         Line::Unfinished => Ok(None),
         Line::TooLong => Err(error.clone()),
