@@ -182,7 +182,8 @@ fn unreadable(key: &[u8], failure: Failure) -> Exit {
 }
 
 fn failed(action: &str, failure: Failure) -> Exit {
-    Failure { message: format!("no backup was made: cannot {action}: {failure}"), ..failure }.into()
+    let advice = if failure.is_permission_denied() { "; select the token's keys with --db or --prefix" } else { "" };
+    Failure { message: format!("no backup was made: cannot {action}: {failure}{advice}"), ..failure }.into()
 }
 
 fn aborted(error: JoinError) -> Exit {
