@@ -101,6 +101,9 @@ async fn allows_attributes(global: &GlobalArgs) -> Option<bool> {
 
 impl Source {
     async fn has_other_databases(&self) -> Result<bool, Exit> {
+        // A token with a prefix should be refused for database 0, which its user knows.
+        self.list(Scan { r: self.r, page_keys: 1, ..Scan::of(Bytes::new()) }).await?;
+
         let mut next = DatabaseId::all().nth(1).map(|first| Scan { r: self.r, ..Scan::of(first.key(b"")) });
         while let Some(scan) = next {
             let page = self.list(scan).await?;
