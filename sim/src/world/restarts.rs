@@ -37,10 +37,17 @@ impl World {
 
     /// Whether a peer is a member without which every partition has a majority.
     fn can_spare(&self, n: usize) -> bool {
+        self.nodes[n].is_member && self.has_spare_owners() && self.is_fully_connected()
+    }
+
+    fn has_spare_owners(&self) -> bool {
         let mut routes = self.ring.epochs.since(self.oldest_epoch()).flat_map(|topology| topology.routes());
-        self.nodes[n].is_member
-            && routes.all(|route| route.old().len() >= 3 && route.target().len() >= 3)
-            && self.is_fully_connected()
+        routes.all(|route| route.old().len() >= 3 && route.target().len() >= 3)
+    }
+
+    /// Whether a peer is away for a restart, during which the operator has shrunk the ring until a majority needs every owner.
+    pub(super) fn restart_takes_majority(&self) -> bool {
+        self.restarting.is_some() && !self.is_fully_connected() && !self.has_spare_owners()
     }
 
     fn restart_when_idle(&mut self, n: usize) {

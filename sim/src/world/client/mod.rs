@@ -496,6 +496,7 @@ impl World {
             && let Some(pending @ Pending { operation, origin, .. }) = &self.clients[c].pending
             && !pending.is_outrun_by_deadline(self.time, self.plan.longest_delay())
             && !(self.plan.has_rolling_restarts && operation.quorum == Quorum::All)
+            && !self.restart_takes_majority()
         {
             let what = format!("a request of client {} for key {} failed in a run without faults", origin.client, operation.key.0);
             self.violations.push(Violation::new("ring", what));
