@@ -106,7 +106,7 @@ pub(crate) const SENTINEL_CHECK_MS: u64 = 250;
 /// Consecutive failed checks after which a peer closes its Redis connections. A link that is redialled at once must not cause that.
 pub(crate) const SENTINEL_FAILED_CHECKS: u32 = 4;
 
-/// Maximum bytes in a channel's name, which is matched against every pattern.
+/// Maximum bytes in a channel's name, which may be matched against every pattern.
 pub(crate) const CHANNEL_BYTES_MAX: usize = 1 << 10;
 
 /// Maximum bytes in a pattern of channels. A peer matches each message against it, in a time that grows with its length.

@@ -34,7 +34,7 @@ impl Pattern {
             return Err(PatternTooLong);
         }
 
-        let prefix = text.iter().copied().take_while(|byte| !b"*?[\\".contains(byte)).take(KEY_BYTES_MAX).collect();
+        let prefix = Pattern::prefix_of(text).to_vec();
         let before_escapes = text.split(|byte| b"[\\".contains(byte)).next().unwrap_or_default();
         let needle = before_escapes.split(|byte| b"*?".contains(byte)).max_by_key(|run| run.len()).unwrap_or_default().to_vec();
 
@@ -97,6 +97,11 @@ impl Pattern {
     /// A prefix that all matches share.
     pub fn literal_prefix(&self) -> &[u8] {
         &self.prefix
+    }
+
+    /// The [literal prefix](Pattern::literal_prefix) of a pattern that has not been compiled.
+    pub(crate) fn prefix_of(text: &[u8]) -> &[u8] {
+        &text[..text.iter().take(KEY_BYTES_MAX).take_while(|byte| !b"*?[\\".contains(byte)).count()]
     }
 
     /// The steps for each byte of a text.

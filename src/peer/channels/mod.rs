@@ -4,6 +4,7 @@
 //! the members with subscribers, once, on a `stream` that keeps its order. Counts need no message at all.
 
 mod announcer;
+mod patterns;
 mod publish;
 mod stream;
 mod topics;

@@ -1,7 +1,7 @@
 //! The subscriptions of the whole cluster: local ones by subscriber, and the others as a count for each member.
 
+use super::patterns::Patterns;
 use crate::message::channel::{SubscriberId, Topic};
-use crate::message::glob::Pattern;
 use crate::peer::cluster::Cluster;
 use crate::ring::MemberId;
 use bytes::Bytes;
@@ -12,6 +12,7 @@ pub(super) struct Topics {
     /// None is empty.
     audiences: BTreeMap<Topic, Audience>,
     by_subscriber: BTreeSet<(SubscriberId, Topic)>,
+    patterns: Patterns,
     memory_bytes: usize,
 }
 
@@ -20,7 +21,6 @@ pub(super) struct Topics {
 pub(super) struct Audience {
     pub local: BTreeSet<SubscriberId>,
     pub remote: BTreeMap<MemberId, u32>,
-    pattern: Option<Box<Pattern>>,
 }
 
 impl Audience {
@@ -51,11 +51,8 @@ impl Topics {
 
     /// The channel itself if it has subscribers, and then the patterns that match it.
     pub fn matching<'a>(&'a self, channel: &Bytes) -> impl Iterator<Item = (&'a Topic, &'a Audience)> {
-        let is_match = |pattern: &Pattern| channel.starts_with(pattern.literal_prefix()) && pattern.matches(channel);
-        let patterns = self.audiences.range(Topic::Pattern(Bytes::new())..);
-
-        let exact = self.audiences.get_key_value(&Topic::Channel(channel.clone()));
-        exact.into_iter().chain(patterns.filter(move |(_, audience)| audience.pattern.as_deref().is_some_and(is_match)))
+        let patterns = self.patterns.matching(channel).cloned().map(Topic::Pattern);
+        [Topic::Channel(channel.clone())].into_iter().chain(patterns).filter_map(|topic| self.audiences.get_key_value(&topic))
     }
 
     pub fn of_subscriber(&self, subscriber: SubscriberId) -> Vec<Topic> {
@@ -90,14 +87,19 @@ impl Topics {
     fn change<T>(&mut self, topic: &Topic, edit: impl FnOnce(&mut Audience) -> T) {
         let audience = self.audiences.entry(topic.clone()).or_insert_with(|| {
             self.memory_bytes += topic.memory_bytes();
-            let pattern = if let Topic::Pattern(text) = topic { Pattern::new(text).ok().map(Box::new) } else { None };
-            Audience { pattern, ..Audience::default() }
+            if let Topic::Pattern(text) = topic {
+                self.patterns.insert(text);
+            }
+            Audience::default()
         });
         edit(audience);
 
         if audience.local.is_empty() && audience.remote.is_empty() {
             self.audiences.remove(topic);
             self.memory_bytes -= topic.memory_bytes();
+            if let Topic::Pattern(text) = topic {
+                self.patterns.remove(text);
+            }
         }
     }
 }
