@@ -62,6 +62,10 @@ async fn scripts_blocks_and_trims_work_on_a_set_near_its_limits() {
     assert!(last_reply(&mut redis, &block).await.ends_with(" 199 200 :6901]"));
     assert_replies(&mut redis, &[("ZSCORE jobs new", "200"), ("EXPIRETIME jobs", ":4000000000")]).await;
 
+    let renames = "EXPIREAT full 4000000000; ZADD {full}:old 0 stale; RENAME full {full}:old; RENAMENX {full}:old full";
+    assert_eq!(last_reply(&mut redis, renames).await, ":1");
+    assert_replies(&mut redis, &[("ZCARD full", ":50000"), ("EXPIRETIME full", ":4000000000"), ("EXISTS {full}:old", ":0")]).await;
+
     assert_replies(&mut redis, &[("ZREMRANGEBYRANK full 0 -2", ":49999"), ("ZRANGE full 0 -1", "[member49999]")]).await;
 }
 

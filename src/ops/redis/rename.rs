@@ -4,9 +4,11 @@ use super::backend::RedisBackend;
 use super::database::Database;
 use super::keys::check_key;
 use super::response::{CommandResult, Response};
-use crate::limits::VALUE_BYTES_MAX;
+use crate::limits::{DOCUMENT_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::message::{Body, Expiry, KeyOperation, Manifest, Mutation, Value};
 use bytes::Bytes;
+use serde_json::value::RawValue;
+use std::collections::BTreeMap;
 
 /// `RENAME key newkey`, on a copy of the keys.
 pub(super) async fn rename(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
@@ -36,9 +38,14 @@ async fn move_value(db: &Database<impl RedisBackend>, from: &Bytes, to: &Bytes, 
     }
 
     let delete = |key: &Bytes| KeyOperation::new(key.clone()).then(Mutation::Delete(String::new()));
+    let mut remainder = None;
     let write = match value {
         Value::Bytes(bytes) | Value::Counter(bytes) => Mutation::Put(Body::Bytes(bytes), expiry),
         Value::Typed(typed) => Mutation::Put(Body::Typed(typed), expiry),
+        Value::Json(json) if let Some((first, patch)) = split_oversized(&json) => {
+            remainder = Some(Mutation::Merge(patch, Expiry::Keep));
+            Mutation::Put(Body::Json(first), expiry)
+        }
         Value::Json(json) => Mutation::Put(Body::Json(json), expiry),
         Value::Set(members) => {
             // Unlike a put, adding members would keep those that the target already has.
@@ -47,7 +54,34 @@ async fn move_value(db: &Database<impl RedisBackend>, from: &Bytes, to: &Bytes, 
         }
     };
 
-    db.apply(KeyOperation::new(to.clone()).then(write)).await?;
+    for mutation in [write].into_iter().chain(remainder) {
+        db.apply(KeyOperation::new(to.clone()).then(mutation)).await?;
+    }
     db.apply(delete(from)).await?;
     Ok(true)
+}
+
+/// A hash or sorted set can be within its limits although its text, with all its punctuation, exceeds that of one write. Splits
+/// such an object into a smaller one and a merge patch.
+fn split_oversized(json: &[u8]) -> Option<(Bytes, Bytes)> {
+    if json.len() <= DOCUMENT_BYTES_MAX {
+        return None;
+    }
+
+    let mut members: BTreeMap<String, &RawValue> = serde_json::from_slice(json).ok()?;
+    let mut room = DOCUMENT_BYTES_MAX - "{}".len();
+    let patch = BTreeMap::from_iter(members.extract_if(.., |name, value| {
+        let bytes = encode(name).len() + value.get().len() + ":,".len();
+        // A patch would drop a null, also one inside an object.
+        let is_taken = bytes <= room && !value.get().starts_with(['n', '{']);
+        if is_taken {
+            room -= bytes;
+        }
+        is_taken
+    }));
+    Some((encode(&members), encode(&patch)))
+}
+
+fn encode(value: &impl serde::Serialize) -> Bytes {
+    serde_json::to_vec(value).expect("it was parsed from JSON").into()
 }
