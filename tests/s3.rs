@@ -8,3 +8,4 @@ mod frontends;
 mod limits;
 mod refusals;
 mod space;
+mod upgrade;

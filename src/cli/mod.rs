@@ -5,6 +5,7 @@ mod bench;
 mod cgroup;
 mod check;
 mod cluster;
+mod cluster_protocol;
 mod compat;
 mod completions;
 mod condition;

@@ -3,11 +3,13 @@
 //! Every write is a transaction that compares the key with the backup first, so that any part of a restore can be repeated.
 
 mod bookmark;
+mod compatibility;
 mod input;
 mod parts;
 mod tally;
 
 use super::backup::summary::{self, Summary, quoted};
+use super::cluster_protocol::cluster_protocol;
 use super::key_filter::KeyFilterFlags;
 use super::output;
 use super::patience::Patience;
@@ -19,7 +21,7 @@ use crate::message::{Failure, FailureKind, RestoreMode, Restored};
 use crate::ops::snapshot;
 use bookmark::FileCursor;
 use bytes::Bytes;
-use input::{Batch, Input, Item};
+use input::{Batch, Destination, Input, Item};
 use serde_json::json;
 use std::fs::File;
 use std::io::{self, IsTerminal, Read, Seek};
@@ -96,6 +98,7 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
     let client = global.connect().await?;
     let partitions = u16::try_from(client.ring_table().await?.owners.len()).ok().filter(|count| count.is_power_of_two());
     let partitions = partitions.ok_or_else(|| Exit::new(Exit::REFUSED, "the peer sent an invalid ring"))?;
+    let destination = Destination { partitions, protocol: cluster_protocol(global).await };
     let file = if length.is_some() && !is_stdin { check_first(file, length, &name).await? } else { file };
     let progress = summary::progress(length);
     let mode = if args.overwrite { RestoreMode::Replace } else { RestoreMode::Keep };
@@ -104,7 +107,7 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
     let target = Target { client, mode, latency_target, patience: Patience::new(args.patience, &progress) };
     let cursor = length.map(|_| FileCursor::new(&file)).transpose().map_err(|error| unreadable(&name, &error.into()))?;
     let mut input =
-        Input::start(progress.wrap_read(file), cursor, filter, partitions).map_err(|error| unreadable(&name, &error.into()))?;
+        Input::start(progress.wrap_read(file), cursor, filter, destination).map_err(|error| unreadable(&name, &error.into()))?;
     let mut tally = Tally::new(&progress);
     let ended = match target.restore_all(&mut input, &mut tally).await {
         Ok(read) => read.map_err(|error| append(unreadable(&name, &error), "only the keys before that were restored")),
@@ -138,6 +141,7 @@ impl Target {
                         Err(failure) if !is_rejection(&failure) => return Err(failure),
                         result => result.transpose().into_iter().for_each(|result| tally.add(&large.key, result)),
                     },
+                    Item::Rejected(key, failure) => tally.add(&key, Err(failure)),
                     Item::End(read) => end = Some(read),
                     Item::Data(_) | Item::Cancel => unreachable!("they are consumed with their key"),
                 },

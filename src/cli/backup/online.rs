@@ -6,12 +6,12 @@ use super::sink::Sink;
 use super::summary::{self, Summary, quoted};
 use crate::auth::is_bucket_key;
 use crate::backup::{Losses, Origin};
+use crate::cli::cluster_protocol::cluster_protocol;
 use crate::cli::key_filter::KeyFilter;
 use crate::cli::patience::Patience;
 use crate::cli::{Exit, GlobalArgs};
+use crate::client::Client;
 use crate::client::download::Download;
-use crate::client::{Admin, Client};
-use crate::membership::{AdminReply, AdminRequest};
 use crate::message::{DatabaseId, Failure, KeySnapshot, PROTOCOL_ATTRIBUTES, Quorum};
 use crate::ops::snapshot::{self, SnapshotRead};
 use crate::ops::{Page, Scan};
@@ -57,7 +57,8 @@ pub(super) async fn run(args: &Args, filter: KeyFilter, global: &GlobalArgs) -> 
         source.filter = KeyFilter::DEFAULT_DATABASE;
     }
     let source = Arc::new(source);
-    let mut sink = Sink::create(&args.dest, origin, &source.filter, allows_attributes(global).await.unwrap_or(true), &progress)?;
+    let allows_attributes = cluster_protocol(global).await.is_none_or(|protocol| protocol >= PROTOCOL_ATTRIBUTES);
+    let mut sink = Sink::create(&args.dest, origin, &source.filter, allows_attributes, &progress)?;
 
     let list = |scan| {
         let source = source.clone();
@@ -87,16 +88,6 @@ pub(super) async fn run(args: &Args, filter: KeyFilter, global: &GlobalArgs) -> 
         source.write_next(&mut reads, &mut sink).await?;
     }
     sink.finish(Losses::default()).await
-}
-
-/// Whether the cluster's values may have attributes; `None` if no peer tells.
-async fn allows_attributes(global: &GlobalArgs) -> Option<bool> {
-    let admin = Admin::connect_to_any(&global.peer, &global.connector().ok()?).await.ok()?;
-    if admin.protocol() < PROTOCOL_ATTRIBUTES {
-        return Some(false);
-    }
-    let AdminReply::Report(report) = admin.request(AdminRequest::Inspect).await.ok()? else { return None };
-    Some(report.ring?.config.allows_attributes())
 }
 
 impl Source {

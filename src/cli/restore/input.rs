@@ -1,12 +1,13 @@
 //! Reads a backup on another thread, and groups its keys by their partitions in the cluster that is written to.
 
 use super::bookmark::{Bookmark, FileCursor};
+use super::compatibility;
 use crate::auth::is_bucket_key;
 use crate::backup::{ReadError, Reader, Record};
 use crate::cli::backup::summary::Summary;
 use crate::cli::key_filter::KeyFilter;
 use crate::limits::{TRANSACTION_OPERATIONS_MAX, VALUE_BYTES_MAX};
-use crate::message::KeySnapshot;
+use crate::message::{Failure, KeySnapshot};
 use crate::ring::partition_of;
 use bytes::Bytes;
 use std::io::{self, Read};
@@ -27,11 +28,20 @@ const KEY_OVERHEAD_BYTES: usize = 128;
 /// Keys of one partition, with their encoded snapshots.
 pub(super) type Batch = Vec<(Bytes, Bytes)>;
 
+/// The cluster that is written to.
+pub(super) struct Destination {
+    pub partitions: u16,
+    /// The protocol that it requires of its members, if known.
+    pub protocol: Option<u16>,
+}
+
 pub(super) enum Item {
     Batch(Batch),
     /// The key of an S3 bucket.
     Bucket(Batch),
     Large(Box<LargeKey>),
+    /// A key that the cluster cannot hold. Its data is skipped.
+    Rejected(Bytes, Failure),
     /// See [`Record::Data`].
     Data(Bytes),
     /// See [`Record::Cancel`].
@@ -70,10 +80,10 @@ impl Input {
         source: impl Read + Send + 'static,
         cursor: Option<FileCursor>,
         filter: KeyFilter,
-        partitions: u16,
+        Destination { partitions, protocol }: Destination,
     ) -> io::Result<Input> {
         let (sender, items) = mpsc::channel(2);
-        let mut batcher = Batcher { sender, batches: vec![(Batch::new(), 0); partitions.into()], bytes: 0 };
+        let mut batcher = Batcher { sender, protocol, batches: vec![(Batch::new(), 0); partitions.into()], bytes: 0 };
         std::thread::Builder::new().name("henge-input".into()).spawn(move || {
             let read = batcher.read_all(source, cursor, &filter);
             (0..batcher.batches.len())
@@ -153,6 +163,7 @@ impl AsyncRead for ObjectData<'_> {
 
 struct Batcher {
     sender: mpsc::Sender<Item>,
+    protocol: Option<u16>,
     /// The unfinished batch of each partition, and its memory.
     batches: Vec<(Batch, usize)>,
     bytes: usize,
@@ -163,8 +174,8 @@ impl Batcher {
         let (mut reader, mut is_selected) = (Reader::open(source)?, false);
         loop {
             let record = reader.read()?;
-            if let Record::Key { key, .. } = &record {
-                is_selected = filter.contains(key);
+            if let Record::Key { key, snapshot, .. } = &record {
+                is_selected = filter.contains(key) && self.admit(key, snapshot)?;
             }
             match record {
                 Record::Key { .. } | Record::Data(_) | Record::Cancel if !is_selected => {}
@@ -180,6 +191,14 @@ impl Batcher {
                     return Ok(Summary { format: reader.format(), origin: reader.origin().clone(), totals, losses });
                 }
             }
+        }
+    }
+
+    /// Returns whether the cluster can hold a key, and reports it if not.
+    fn admit(&self, key: &Bytes, snapshot: &KeySnapshot) -> io::Result<bool> {
+        match self.protocol.map_or(Ok(()), |protocol| compatibility::check(key, snapshot, protocol)) {
+            Ok(()) => Ok(true),
+            Err(failure) => self.send(Item::Rejected(key.clone(), failure)).map(|()| false),
         }
     }
 

@@ -64,6 +64,11 @@ impl Attributes {
         &self.tagging.tags
     }
 
+    /// True if the object has or had tags. Peers of protocol 5 then cannot decode its attributes.
+    pub fn was_tagged(&self) -> bool {
+        !self.tagging.is_unused()
+    }
+
     /// `None` if the attributes are malformed or exceed the limits, so that those of a copy always fit a value.
     pub fn decode(encoded: &[u8]) -> Option<Attributes> {
         let attributes: Attributes = msgpack::decode(encoded).ok()?;

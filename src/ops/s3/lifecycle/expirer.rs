@@ -139,7 +139,7 @@ impl<B: S3Backend> Expirer<B> {
         let configuration = bucket.configuration();
         let Some(lifecycle) = &configuration.lifecycle else { return Ok(Step::Done) };
 
-        // A restore can bring rules into a cluster whose older peers could neither show nor remove them.
+        // An older release's restore can bring rules into a cluster whose older peers could neither show nor remove them.
         let wall_ms = trusted_wall_ms(&self.backend).await?;
         if !lifecycle.needs_pass(wall_ms) || !self.is_upgraded() {
             return Ok(Step::Done);
