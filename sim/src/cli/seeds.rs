@@ -159,6 +159,9 @@ struct ForcedFeatures {
     /// Restarts the peers gracefully in every seed.
     #[arg(long)]
     restarts: bool,
+    /// Adds channels and databases to every Redis workload, and tags and lifecycle rules to every S3 workload.
+    #[arg(long)]
+    web: bool,
 }
 
 impl ForcedFeatures {
@@ -175,6 +178,7 @@ impl ForcedFeatures {
             (self.heartbeat_loss, Feature::HeartbeatLoss),
             (self.old_links, Feature::OldLinks),
             (self.restarts, Feature::Restarts),
+            (self.web, Feature::Web),
         ];
         flags.into_iter().filter(|(is_set, _)| *is_set).map(|(_, feature)| feature).collect()
     }

@@ -18,10 +18,12 @@
 //! | object | a download returns the bytes of one upload or an error; a failed upload is never visible; visible objects are whole; garbage is collected; scans and key counts omit internal keys; each S3 key is a linearizable register with conditions, and listings are regular reads | for every operation (`objects`) and after healing (`world::objects`, `world::s3`) |
 //! | ring | one ring configuration per epoch; peers are at most one phase apart; new owners hold the data before reads switch and before replicas are dropped; changes end, removed peers stop and former owners hold nothing; without faults no request fails | at every epoch (`epochs`) and after healing (`world::ring`) |
 //! | redis | atomic Redis commands, blocks and reads under WATCH are linearizable; pipelines keep their order on a key; no acknowledged INCRBY, SADD, HSET, compare-and-swap or patch of an array element is lost; scans list their keys; a key with one client has exactly the members and expiries that were acknowledged | for every reply and after healing (`redis`) |
+//! | channels | a subscriber gets only its topic's messages, at most once and in each publisher's order, and none of a block that had no effect; without faults, and after healing, it gets all of them; after healing every member counts exactly the remaining subscribers | two seconds after a message, and after healing (`channels`, `world::redis::channels`) |
 //! | transaction | transactions are linearizable and their fencing tokens rise; none fails in a healthy cluster, and they resume after healing; every register recovers and settles | after healing (`transactions`, `world::transactions`, `world::consensus`) |
 //! | expiry | all copies of a value share one expiry time; it is never returned after that, and is purged everywhere a minute later but not earlier | in every message and response, and at the end (`expiry`); the lost-write and sibling oracles check the effect on other values |
 //! | site | with distant zones, a site with an owner answers plain Redis commands at R = W = 1 without a round trip to another, also when cut off; none of their additions is lost; majority commands succeed a second after one of three zones is lost | for every reply and after healing (`world::sites`) |
 
+pub mod channels;
 pub mod collections;
 pub mod crdts;
 pub mod dots;

@@ -32,10 +32,12 @@ pub enum Feature {
     OldLinks,
     /// The peers restart gracefully, one after the other. A healthy run stays one.
     Restarts,
+    /// Redis clients also use channels and numbered databases, and S3 clients tags and lifecycle rules.
+    Web,
 }
 
 /// Each feature with its name and its share of the seeds. Even the rarest two must meet among the seeds of the gate.
-const TABLE: [(Feature, &str, f64); 11] = [
+const TABLE: [(Feature, &str, f64); 12] = [
     (Feature::Ring, "ring", 0.11),
     (Feature::Replicas, "replicas", 0.06),
     (Feature::Transactions, "transactions", 0.15),
@@ -47,6 +49,7 @@ const TABLE: [(Feature, &str, f64); 11] = [
     (Feature::HeartbeatLoss, "heartbeat-loss", 0.4),
     (Feature::OldLinks, "old-links", 0.15),
     (Feature::Restarts, "restarts", 0.25),
+    (Feature::Web, "web", 0.5),
 ];
 
 /// A set of features, written as `ring,s3` or `none`.

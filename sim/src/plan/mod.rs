@@ -134,6 +134,8 @@ pub struct Plan {
     pub old_peers: Vec<OldPeer>,
     /// See [`Feature::Restarts`].
     pub has_rolling_restarts: bool,
+    /// See [`Feature::Web`].
+    pub has_web_clients: bool,
     /// Whether the cluster requires the current protocol from its start.
     pub is_upgraded: bool,
 }
@@ -395,6 +397,7 @@ impl Plan {
         if features.has(Feature::OldLinks) && !plan.is_healthy_or_calm() {
             plan.add_old_peers(features);
         }
+        plan.has_web_clients = features.has(Feature::Web);
         // A calm run loses a zone, and relies on all peers of the others.
         plan.has_rolling_restarts = features.has(Feature::Restarts) && (plan.is_fault_free() || !plan.is_healthy_or_calm());
         plan
@@ -484,6 +487,7 @@ impl Plan {
             skew_ms_max: 0,
             old_peers: Vec::new(),
             has_rolling_restarts: false,
+            has_web_clients: false,
             is_upgraded: true,
         }
     }

@@ -230,6 +230,7 @@ impl Summary {
         row("large objects", format!("{} uploaded, {} downloaded", stats.uploads, stats.downloads));
         let Stats { s3_writes, s3_completions, s3_reads, s3_listings, .. } = stats;
         row("S3", format!("{s3_writes} writes ({s3_completions} completions), {s3_reads} downloads, {s3_listings} listings"));
+        row("S3 lifecycle", format!("{} objects tagged, {} expired", stats.s3_taggings, stats.s3_expiries));
         row("collections", format!("{} reads checked, {} expiry changes", stats.collection_reads, stats.expiry_changes));
         row("commands checked within a site", format!("{}, {} while it was cut off", stats.local_commands, stats.cut_off_commands));
         row("commands checked beside a lost zone", stats.surviving_commands.to_string());
@@ -238,6 +239,7 @@ impl Summary {
             "Redis races checked",
             format!("{} on plain keys, {} on linearizable ones", stats.ordered_histories, stats.linearizable_histories),
         );
+        row("messages to subscribers", stats.deliveries.to_string());
         row("other operations", format!("{} swaps and patches, {} scans", stats.swaps_and_patches, stats.scans));
         row("ring changes ended", stats.ring_changes.to_string());
         row("retries", format!("{}; {} writes acknowledged on a retry", stats.retries, stats.retried));
@@ -276,6 +278,9 @@ impl Stats {
         self.cut_off_commands += other.cut_off_commands;
         self.surviving_commands += other.surviving_commands;
         self.redis_replies += other.redis_replies;
+        self.deliveries += other.deliveries;
+        self.s3_taggings += other.s3_taggings;
+        self.s3_expiries += other.s3_expiries;
         self.ordered_histories += other.ordered_histories;
         self.linearizable_histories += other.linearizable_histories;
         self.swaps_and_patches += other.swaps_and_patches;

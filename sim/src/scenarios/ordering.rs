@@ -21,12 +21,13 @@ use crate::world::redis::{Connection, Frontend};
 use crate::world::tasks::Promise;
 use henge::limits::VALUE_BYTES_MAX;
 use henge::object::Settings;
+use henge::unstable::DatabaseId;
 use henge::unstable::redis::Response;
 use std::cell::Cell;
 use std::rc::Rc;
 
-pub(super) const PLAIN: Group = Group { is_linearizable: false, number: 0 };
-const LINEARIZABLE: Group = Group { is_linearizable: true, number: 0 };
+pub(super) const PLAIN: Group = Group { is_linearizable: false, number: 0, database: DatabaseId::DEFAULT };
+const LINEARIZABLE: Group = Group { is_linearizable: true, ..PLAIN };
 /// The time until a peer counts as silent, and some round trips (microseconds).
 const FAILOVER: u64 = 320_000;
 /// Some round trips (microseconds).

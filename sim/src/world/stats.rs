@@ -64,6 +64,12 @@ pub struct Stats {
     pub ordered_histories: u64,
     /// The same for keys with a linearizable prefix.
     pub linearizable_histories: u64,
+    /// Messages that subscribers have received.
+    pub deliveries: u64,
+    /// S3 objects whose tags were replaced.
+    pub s3_taggings: u64,
+    /// S3 objects that a lifecycle rule has deleted.
+    pub s3_expiries: u64,
     /// Acknowledged compare-and-swaps and patches of array elements.
     pub swaps_and_patches: u64,
     /// Scans that the Redis oracle checked.

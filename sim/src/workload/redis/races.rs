@@ -4,6 +4,7 @@ use super::atomic::{Round, Watched};
 use super::{DAY_MS, Request, scripts};
 use crate::plan::EPOCH_MS;
 use crate::rng::SimRng;
+use henge::unstable::DatabaseId;
 
 /// Every peer treats the keys with this prefix as linearizable.
 pub const LINEARIZABLE_PREFIX: &str = "linearizable:";
@@ -19,6 +20,8 @@ pub struct Group {
     pub is_linearizable: bool,
     /// Distinguishes the groups of one kind.
     pub number: u64,
+    /// Groups that differ only in this have keys of the same names.
+    pub database: DatabaseId,
 }
 
 /// The commands that suit a type of value.
@@ -44,6 +47,8 @@ pub struct Workload {
     family: Family,
     /// Those that the cluster accepts.
     families: &'static [Family],
+    /// The databases in use, from 0 on.
+    databases: usize,
     /// Whether times may be relative. That needs clocks that are less than hours off.
     has_relative_times: bool,
     /// The last value in a command. Values are unique, and far enough apart for increments.
@@ -60,6 +65,11 @@ impl Group {
         format!("{}{{race{}}}", if self.is_linearizable { LINEARIZABLE_PREFIX } else { "" }, self.number)
     }
 
+    /// Identifies the group. It has the hash tag too.
+    pub fn name(self) -> String {
+        if self.database.is_default() { self.prefix() } else { format!("{} in database {}", self.prefix(), self.database) }
+    }
+
     /// The keys.
     pub fn keys(self) -> [String; 2] {
         ["a", "b"].map(|name| self.prefix() + name)
@@ -74,12 +84,13 @@ impl Group {
 impl Workload {
     /// A generator whose first group has the number 0.
     pub fn new(is_linearizable: bool, has_relative_times: bool) -> Workload {
-        let group = Group { is_linearizable, number: 0 };
+        let group = Group { is_linearizable, number: 0, database: DatabaseId::DEFAULT };
         Workload {
             group,
             connections: 0,
             family: Family::Counter,
             families: &FAMILIES,
+            databases: 1,
             has_relative_times,
             value: 0,
             last_string: 0,
@@ -92,10 +103,24 @@ impl Workload {
         Workload { families: &FAMILIES[..FAMILIES.len() - 1], ..self }
     }
 
+    /// Uses the names of each group in this many databases, one after the other.
+    pub fn in_databases(self, databases: usize) -> Workload {
+        Workload { databases, ..self }
+    }
+
+    fn next_group(&self) -> Group {
+        match DatabaseId::all().take(self.databases).find(|database| *database > self.group.database) {
+            Some(database) => Group { database, ..self.group },
+            None => Group { number: self.group.number + 1, database: DatabaseId::DEFAULT, ..self.group },
+        }
+    }
+
     /// The rounds of up to `connections_max` connections that start together at one peer, and their group.
     pub fn next_burst(&mut self, connections_max: u64, rng: &mut SimRng) -> (Group, Vec<Round>) {
         if self.connections >= GROUP_CONNECTIONS {
-            (self.group.number, self.connections, self.family) = (self.group.number + 1, 0, *rng.pick(self.families));
+            self.group = self.next_group();
+            self.connections = 0;
+            self.family = *rng.pick(self.families);
         }
         let count = if rng.chance(0.6) { 1 } else { rng.between(2, connections_max) };
         self.connections += count;

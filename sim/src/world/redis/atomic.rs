@@ -10,6 +10,7 @@ use crate::workload::redis::atomic::{Round, Watched, Workload, read_all, tag};
 use crate::world::World;
 use crate::world::tasks::Task;
 use henge::ring::PartitionId;
+use henge::unstable::DatabaseId;
 use henge::unstable::redis::Response;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +22,7 @@ pub(super) struct Groups {
     workload: Workload,
     /// The groups of the atomic clients.
     numbers: BTreeSet<u64>,
-    /// By the prefix of their keys.
+    /// By a name that has the hash tag of their keys.
     histories: BTreeMap<String, Rc<RefCell<History>>>,
     connections: u64,
 }
@@ -31,6 +32,7 @@ pub(super) struct Groups {
 pub(crate) struct Recording {
     history: Rc<RefCell<History>>,
     connection: u64,
+    database: DatabaseId,
 }
 
 /// A connection that records its requests.
@@ -40,13 +42,19 @@ pub(crate) struct Client {
 }
 
 impl Recording {
+    pub(super) fn in_database(self, database: DatabaseId) -> Recording {
+        Recording { database, ..self }
+    }
+
     pub fn connect(self, task: &Task) -> Client {
         self.connect_stalling(task, 0)
     }
 
     /// A connection whose commands stall for this many microseconds between their read and their write.
     pub fn connect_stalling(self, task: &Task, stall: u64) -> Client {
-        Client { connection: Connection::new(&Frontend { stall, ..Frontend::new(task.clone()) }), recording: self }
+        let mut connection = Connection::new(&Frontend { stall, ..Frontend::new(task.clone()) });
+        connection.select(self.database);
+        Client { connection, recording: self }
     }
 
     pub async fn run(self, task: &Task, round: Round) {
@@ -63,7 +71,7 @@ impl Client {
     }
 
     pub async fn pipeline(&mut self, requests: &[Request]) -> Vec<Response> {
-        let Recording { history, connection } = self.recording.clone();
+        let Recording { history, connection, .. } = self.recording.clone();
         let ids: Vec<usize> = requests.iter().map(|request| history.borrow_mut().receive(connection, request.clone())).collect();
         let record = move |index: usize, progress| match progress {
             Progress::Started => history.borrow_mut().start(ids[index]),
@@ -105,7 +113,7 @@ impl World {
         let groups = &mut self.redis.groups;
         groups.connections += 1;
         let history = groups.histories.entry(prefix).or_insert_with(|| Rc::new(RefCell::new(History::new(guarantee))));
-        Recording { history: history.clone(), connection: groups.connections }
+        Recording { history: history.clone(), connection: groups.connections, database: DatabaseId::DEFAULT }
     }
 
     pub(super) fn start_atomic_round(&mut self, node: usize, rng: &mut SimRng, on_end: impl FnOnce(&mut World) + 'static) {

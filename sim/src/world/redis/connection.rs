@@ -5,6 +5,7 @@ use crate::oracle::Violation;
 use crate::oracle::redis::{OK, Outcome};
 use crate::workload::redis::{Request, words};
 use bytes::Bytes;
+use henge::unstable::DatabaseId;
 use henge::unstable::redis::{
     self, Args, CommandFuture, KeyAccess, Local, Queue, Quorums, Response, Run, Runner, Session, Shared, Step,
 };
@@ -93,6 +94,10 @@ impl Connection {
     pub fn with_quorums(frontend: &Frontend, quorums: Quorums) -> Connection {
         let session = Session::new(frontend.clone(), Rc::new(Shared::new(policy(quorums), 0)));
         Connection { frontend: frontend.clone(), session, has_watched: false }
+    }
+
+    pub(super) fn select(&mut self, database: DatabaseId) {
+        self.session.select(database.to_string().as_bytes()).expect("the database exists");
     }
 
     /// Sends one request.

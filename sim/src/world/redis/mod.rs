@@ -4,6 +4,7 @@
 mod additions;
 mod atomic;
 mod backend;
+mod channels;
 mod connection;
 mod expiry;
 mod idioms;
@@ -24,6 +25,7 @@ use crate::rng::SimRng;
 use crate::workload::redis::expiry::{KeyType, Step};
 use additions::SharedKey;
 use atomic::Groups;
+use channels::Channels;
 use henge::unstable::redis::Response;
 use races::Races;
 use std::collections::BTreeMap;
@@ -55,6 +57,7 @@ pub(super) struct Redis {
     listeners: BTreeMap<(usize, u64), Rc<Listener>>,
     groups: Groups,
     races: Races,
+    channels: Channels,
     ledger: Ledger,
     shared_keys: Vec<Rc<SharedKey>>,
     models: Vec<Model>,
@@ -69,6 +72,7 @@ enum Role {
     Expiry,
     Racing,
     Idioms,
+    Channels,
 }
 
 fn violation(key: &str, result: Result<(), String>) -> Option<Violation> {
@@ -94,6 +98,7 @@ impl World {
             (Role::Racing, plan.racing_clients),
             // Their guarantees begin with the upgrade, and need clocks within the tolerated minute.
             (Role::Idioms, if self.plan.is_upgraded && !plan.has_clock_faults { 2 * plan.adding_clients } else { 0 }),
+            (Role::Channels, if self.plan.has_web_clients && plan.racing_clients > 0 { 2 } else { 0 }),
         ];
         for role in counts.into_iter().flat_map(|(role, count)| (0..count).map(move |_| role)) {
             if let Some(injection) = self.schedule.next_injection(Kind::Client) {
@@ -111,6 +116,7 @@ impl World {
             _ if self.time < self.idle_until => IDLE_PAUSE.min(self.idle_until - self.time + PAUSE_MIN),
             Role::Atomic | Role::Adding | Role::Idioms => plan.period - self.time % plan.period + rng.log_uniform(1, JITTER_MAX),
             Role::Expiry => rng.log_uniform(PAUSE_MIN, 3 * plan.period),
+            Role::Channels => rng.log_uniform(PAUSE_MIN, 2 * plan.period),
             Role::Racing => {
                 plan.racing_period - self.time % plan.racing_period + rng.log_uniform(1, 8 * self.plan.network.delay_max)
             }
@@ -135,6 +141,7 @@ impl World {
             Role::Adding => self.start_additions(node, rng, on_end),
             Role::Expiry => self.start_random_expiry_step(client, node, rng, on_end),
             Role::Racing => self.start_burst(node, rng, on_end),
+            Role::Channels => self.start_channel_turn(node, rng, on_end),
             Role::Idioms => self.start_ledger_request(node, rng, on_end),
         }
     }
@@ -144,6 +151,7 @@ impl World {
         self.wait_until("every Redis command has ended", |world| world.redis.busy_clients == 0);
         self.audit_atomic_groups();
         self.await_released_locks();
+        self.audit_channels();
     }
 
     /// Checks the keys with plain writes. The replicas must have converged.

@@ -95,8 +95,15 @@ pub(super) async fn write_until(frontend: &Frontend, key: &str, change: Change, 
 }
 
 /// Reads a whole key, with siblings resolved as for Redis commands.
-pub(super) async fn read_latest(frontend: &Frontend, key: &str) -> Reply {
-    let (key, path, session) = (bytes(key), String::new(), Bytes::new());
-    let get = Get { key, path, r: Quorum::All, session, last_writer_wins: true, deadline_ms: 0, wants_context: false };
+pub(super) async fn read_latest(frontend: &Frontend, key: Bytes) -> Reply {
+    let get = Get {
+        key,
+        path: String::new(),
+        r: Quorum::All,
+        session: Bytes::new(),
+        last_writer_wins: true,
+        deadline_ms: 0,
+        wants_context: false,
+    };
     frontend.call(Request::Get(get)).await
 }

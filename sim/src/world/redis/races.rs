@@ -38,7 +38,7 @@ impl World {
     /// Reserves a connection that uses the keys of a group.
     pub(crate) fn record_racing_connection(&mut self, group: Group) -> Recording {
         self.redis.races.groups.insert(group);
-        self.record_connection(group.prefix(), self.guarantee_for(group))
+        self.record_connection(group.name(), self.guarantee_for(group)).in_database(group.database)
     }
 
     pub(super) fn start_burst(&mut self, node: usize, rng: &mut SimRng, on_end: impl FnOnce(&mut World) + 'static) {
@@ -49,7 +49,8 @@ impl World {
         let workloads = &mut self.redis.races.workloads;
         let workload = workloads.entry(is_linearizable).or_insert_with(|| {
             let workload = Workload::new(is_linearizable, has_relative_times);
-            if self.plan.is_upgraded { workload } else { workload.without_sorted_sets() }
+            let databases = if self.plan.has_web_clients { 3 } else { 1 };
+            if self.plan.is_upgraded { workload.in_databases(databases) } else { workload.without_sorted_sets() }
         });
         let (group, rounds) = workload.next_burst(plan.burst_max, rng);
         // The connection that ends last holds the only reference.
@@ -76,7 +77,7 @@ impl World {
                 continue;
             }
             let expiries = group.keys().map(|key| self.read_finally(group, &key));
-            self.check_history(&prefix);
+            self.check_history(&group.name());
             self.stats.ordered_histories += u64::from(!group.is_linearizable);
             self.stats.linearizable_histories += u64::from(group.is_linearizable);
             // A lost disk may have held the only record that a version was replaced.
@@ -100,14 +101,14 @@ impl World {
     /// Redis oracle: Redis commands hide no sibling of the key, and none of its members expires before it.
     fn check_single_value(&mut self, group: Group, key: &str, expiry: Option<Response>) {
         let reply = self.repeat_after_healing(&format!("a read of {key}"), |world, node| {
-            let key = key.to_string();
-            let reply = world.run_task(node, async move |task| native::read_latest(&Frontend::new(task), &key).await)?;
+            let key = group.database.key(key.as_bytes());
+            let reply = world.run_task(node, async move |task| native::read_latest(&Frontend::new(task), key).await)?;
             (!matches!(reply, Reply::Failed(_))).then_some(reply)
         });
         let Some(Reply::Found(found)) = reply else { return };
         let earliest = if found.expiry_ms == 0 { -1 } else { found.expiry_ms as i64 };
         if found.hidden > 0 || expiry != Some(Response::Integer(earliest)) {
-            let history = self.describe_history(&group.prefix());
+            let history = self.describe_history(&group.name());
             let what = format!("{key} has a sibling, or a member whose expiry is not {expiry:?}: {found:?}\n{history}");
             self.violations.push(Violation::new("redis", what));
         }

@@ -203,11 +203,11 @@ impl Client {
         records.last_stamp
     }
 
-    fn invoke(&self, name: &str, request: Request) -> CallId {
+    pub(super) fn invoke(&self, name: &str, request: Request) -> CallId {
         self.records.borrow_mut().histories.entry(name.to_string()).or_default().invoke(request)
     }
 
-    fn reply(&self, name: &str, call: CallId, outcome: Outcome) {
+    pub(super) fn reply(&self, name: &str, call: CallId, outcome: Outcome) {
         self.records.borrow_mut().histories.get_mut(name).expect("the call was invoked").reply(call, outcome);
     }
 }

@@ -3,6 +3,7 @@
 mod audit;
 mod backend;
 mod client;
+mod lifecycle;
 mod multipart;
 mod random;
 

@@ -26,6 +26,7 @@ struct Round {
     prefix: String,
     /// How long its data or copy stalls (microseconds).
     stall: u64,
+    has_lifecycle: bool,
 }
 
 impl World {
@@ -55,11 +56,12 @@ impl World {
         let prefix = format!("{}/", self.s3.operations / OPERATIONS_PER_PREFIX);
         self.s3.operations += 1;
         let is_healthy = self.plan.transactions.is_some_and(|plan| plan.is_healthy);
+        let has_lifecycle = self.plan.has_web_clients && self.plan.is_upgraded;
         let operation = async move |task: Task| {
             let lease = 1_000 * task.settings.lease_ms;
             let stall = if rng.chance(0.01) { rng.below(2 * lease) } else { rng.log_uniform(1, 100_000) };
             let result = match Client::connect(task.clone()).await {
-                Ok(client) => Round { client, plan, rng, prefix, stall }.run().await,
+                Ok(client) => Round { client, plan, rng, prefix, stall, has_lifecycle }.run().await,
                 Err(error) => Err(error),
             };
             let Err(error) = result else { return };
@@ -92,6 +94,10 @@ impl Round {
     async fn run(mut self) -> Result<(), Error> {
         let names: Vec<String> = (0..self.plan.keys).map(|number| format!("{}{number}", self.prefix)).collect();
         let name = self.rng.pick(&names).clone();
+        if self.has_lifecycle && self.rng.chance(0.2) {
+            return self.tag_or_expire(&name).await;
+        }
+
         let length_max = CHUNKS_MAX * u64::from(self.client.task.settings.chunk_bytes);
         match self.rng.weighted(&[5, 6, 2, 1, 2, 10]) {
             0 => {
@@ -118,6 +124,14 @@ impl Round {
             3 => excuse(self.client.copy_onto_itself(&name, self.stall).await, Code::ConditionalRequestConflict, true),
             4 => self.client.list(&self.prefix, &names, self.rng.between(1, 3) as usize).await,
             _ => self.continue_upload(&name).await,
+        }
+    }
+
+    async fn tag_or_expire(&mut self, name: &str) -> Result<(), Error> {
+        if self.rng.chance(0.5) {
+            excuse(self.client.tag(name, self.rng.chance(0.8)).await, Code::ConditionalRequestConflict, true)
+        } else {
+            self.client.expire(name).await
         }
     }
 
