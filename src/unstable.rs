@@ -1,7 +1,9 @@
 //! Internals for the simulator. They may change in any release.
 
 pub use crate::consensus::receipts::reencode_receipts;
-pub use crate::message::channel::{ChannelCall, ChannelMessage, ChannelReply, Delivery, Published, SubscriberId, Topic};
+pub use crate::message::channel::{
+    ChannelCall, ChannelEnvelope, ChannelMessage, ChannelReply, Delivery, Published, SubscriberId, Topic,
+};
 pub use crate::message::folders::FolderAsk;
 pub use crate::message::heartbeat::{Faults, Heartbeat, Stage, StageReport};
 pub use crate::message::key_group::{KeyGroup, ObjectChanges};

@@ -687,6 +687,8 @@ rules! {
     MessageBroadcast("message_broadcast", "peer", Gate),
     /// A message that a later one has overtaken is still delivered.
     LateMessageDelivered("late_message_delivered", "peer", Gate),
+    /// A new process applies an announcement that was sent to the one before it.
+    EarlierProcessAnnouncementApplied("earlier_process_announcement_applied", "peer", Gate),
     /// Publishers wait for a member that does not respond.
     PublisherAwaitsFrozenPeer("publisher_awaits_frozen_peer", "peer", Gate),
     /// A block publishes in each attempt, whether or not that commits.

@@ -1,6 +1,7 @@
 //! Publish and subscribe: a local frontend's calls, the messages between members, and deliveries to subscribers.
 
 use super::Failure;
+use crate::vclock::Generation;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -57,6 +58,15 @@ pub struct ChannelReport {
 
 /// The response to a [`ChannelCall`].
 pub type ChannelReply = Result<ChannelReport, Failure>;
+
+/// A message for one process of a member. Numbers and positions start again with each, so another one must ignore it.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ChannelEnvelope {
+    /// The generation of that process.
+    pub recipient: Generation,
+    /// The message.
+    pub message: ChannelMessage,
+}
 
 /// A message between members.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -2,7 +2,7 @@
 
 use crate::consensus::ConsensusMessage;
 use crate::membership::{AdminReply, AdminRequest, Control};
-use crate::message::channel::{ChannelCall, ChannelMessage, ChannelReply, Delivery, SubscriberId};
+use crate::message::channel::{ChannelCall, ChannelEnvelope, ChannelReply, Delivery, SubscriberId};
 use crate::message::folders::FolderAsk;
 use crate::message::heartbeat::Heartbeat;
 use crate::message::key_group::Retirements;
@@ -206,7 +206,7 @@ pub enum PeerMessage {
     /// Objects whose chunks are becoming garbage, from protocol 6 on.
     Retired(Retirements),
     /// Subscriptions and published messages, from protocol 6 on.
-    Channels(ChannelMessage),
+    Channels(ChannelEnvelope),
 }
 
 impl Event {

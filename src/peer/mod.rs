@@ -129,6 +129,7 @@ impl Peer {
     /// Creates a peer over an open store. All of its randomness derives from `seed`.
     pub fn new(mut store: Store, config: PeerConfig, seed: u64, now: Now) -> Peer {
         let env = Env::new(&store, config, seed, now);
+        let channels = Channels::new(now, store.generation());
         let requests = Requests::new(store.take_dedup_entries(), seed, now);
         let mut peer = Peer {
             env,
@@ -140,7 +141,7 @@ impl Peer {
             transactions: Transactions::default(),
             eviction: Eviction::default(),
             ring: RingControl::new(seed),
-            channels: Channels::new(now),
+            channels,
             chunk_reads: ChunkReads::default(),
             retired_objects: Vec::new(),
             state: State::Running,

@@ -10,7 +10,7 @@ use crate::workload::redis::Request;
 use crate::world::redis::{Connection, Frontend};
 use crate::world::{Action, World};
 use henge::unstable::redis::Response;
-use henge::unstable::{Call, ChannelCall, ChannelMessage, SubscriberId, Topic};
+use henge::unstable::{Call, ChannelCall, ChannelMessage, Event, SubscriberId, Topic};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
@@ -98,6 +98,26 @@ pub(super) fn publisher_restarts(seed: u64, print_trace: bool) -> Vec<Violation>
     world.start_node(1);
     publish(&mut world, 1, "b", 1);
     expect_received(&mut world, 0, &["a", "b"]);
+    world.violations
+}
+
+/// The withdrawal of a subscription reaches the next process of its recipient, long after the client has subscribed again.
+pub(super) fn announcement_outlives_recipient(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start_subscribed(seed, print_trace);
+    world.intercept_channels(|_, _, _| Action::SendAndHold);
+    world.step(0, Event::SubscriberGone(SubscriberId(0)));
+    wait(&mut world, MOMENT);
+    world.stop_intercepting();
+    subscribe(&mut world, 0);
+
+    world.go_down_for(1, Down::Kill, MOMENT);
+    wait(&mut world, 5 * SECOND);
+    let held = world.take_held_messages();
+    world.deliver_held(held);
+    wait(&mut world, MOMENT);
+
+    publish(&mut world, 1, "a", 1);
+    expect_received(&mut world, 0, &["a"]);
     world.violations
 }
 

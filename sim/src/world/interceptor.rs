@@ -62,7 +62,9 @@ impl World {
             PeerMessage::Consensus(message) if let Some(interceptor) = &self.consensus_interceptor => {
                 interceptor(from, to, message)
             }
-            PeerMessage::Channels(message) if let Some(interceptor) = &self.channel_interceptor => interceptor(from, to, message),
+            PeerMessage::Channels(envelope) if let Some(interceptor) = &self.channel_interceptor => {
+                interceptor(from, to, &envelope.message)
+            }
             _ => Action::Send,
         };
         if matches!(action, Action::Hold | Action::SendAndHold) {

@@ -15,7 +15,9 @@ use super::env::Cx;
 use super::{Effect, Now, Origin, PeerMessage, Response};
 use crate::broken::mutant;
 use crate::message::Lsn;
-use crate::message::channel::{ChannelCall, ChannelMessage, ChannelReport, PROTOCOL_CHANNELS, SubscriberId, Topic};
+use crate::message::channel::{
+    ChannelCall, ChannelEnvelope, ChannelMessage, ChannelReport, PROTOCOL_CHANNELS, SubscriberId, Topic,
+};
 use crate::message::heartbeat::Stage;
 use crate::ring::MemberId;
 use crate::vclock::Generation;
@@ -33,6 +35,8 @@ const POLL_MS: u64 = 50;
 
 #[derive(Debug)]
 pub(super) struct Channels {
+    /// That of this process.
+    generation: Generation,
     topics: Topics,
     /// Counts the changes of the local subscriptions.
     version: u64,
@@ -77,8 +81,9 @@ pub(crate) struct ChannelStats {
 }
 
 impl Channels {
-    pub fn new(now: Now) -> Channels {
+    pub fn new(now: Now, generation: Generation) -> Channels {
         Channels {
+            generation,
             topics: Topics::default(),
             version: 0,
             members: BTreeMap::new(),
@@ -191,9 +196,12 @@ impl Channels {
         self.topics.clear_remote(member);
     }
 
-    pub fn on_message(&mut self, cx: &mut Cx<'_>, from: MemberId, message: ChannelMessage) {
-        let Some(member) = self.members.get_mut(&from) else { return };
-        match message {
+    pub fn on_message(&mut self, cx: &mut Cx<'_>, from: MemberId, envelope: ChannelEnvelope) {
+        let mut is_recipient = envelope.recipient == self.generation;
+        mutant!(EarlierProcessAnnouncementApplied, is_recipient = true);
+        let Some(member) = self.members.get_mut(&from).filter(|_| is_recipient) else { return };
+
+        match envelope.message {
             ChannelMessage::Announce { number, is_reset, counts } => {
                 send(cx, from, Some(ChannelMessage::Announced(number)));
                 if number <= member.announced {
@@ -271,8 +279,11 @@ impl Channels {
 }
 
 fn send(cx: &mut Cx<'_>, to: MemberId, message: Option<ChannelMessage>) {
-    if let Some(message) = message {
-        cx.outbox.push(Effect::Send { to: smallvec![to], message: PeerMessage::Channels(message), after: Lsn(0) });
+    if let Some(message) = message
+        && let Some(link) = cx.cluster.links().get(&to)
+    {
+        let envelope = ChannelEnvelope { recipient: link.generation, message };
+        cx.outbox.push(Effect::Send { to: smallvec![to], message: PeerMessage::Channels(envelope), after: Lsn(0) });
     }
 }
 

@@ -6,7 +6,7 @@ use crate::membership::paxos::{Acceptor, Ballot};
 use crate::membership::{
     Command, Consent, MemberReport, PartitionUsage, Progress, Proposal, Resources, RingConfig, RingReport, Snapshot, Status,
 };
-use crate::message::channel::{ChannelMessage, Published, Topic};
+use crate::message::channel::{ChannelEnvelope, ChannelMessage, Published, Topic};
 use crate::message::folders::FolderAsk;
 use crate::message::heartbeat::{Faults, Stage, StageReport};
 use crate::message::key_group::Retirements;
@@ -244,5 +244,6 @@ fn channel_messages_match_the_golden_file() {
         ChannelMessage::Publish { position: 9, messages: vec![Published { channel: "a".into(), payload: "b".into() }] },
         ChannelMessage::Received(9),
     ];
-    assert_golden(ExtensionKind::Channels, &messages, encode_channels, decode_channels);
+    let envelopes = messages.map(|message| ChannelEnvelope { recipient: crate::vclock::Generation(3), message });
+    assert_golden(ExtensionKind::Channels, &envelopes, encode_channels, decode_channels);
 }

@@ -634,6 +634,11 @@ pub const DIRECTED: &[Directed] = &[
         run: channels::message_follows_subscription,
         detects: &[Rule::SubscriptionUnconfirmed, Rule::AnnouncementSentOnce, Rule::MessageBroadcast],
     },
+    Directed {
+        name: "an announcement outlives its recipient",
+        run: channels::announcement_outlives_recipient,
+        detects: &[Rule::EarlierProcessAnnouncementApplied],
+    },
     Directed { name: "a message is overtaken", run: channels::message_is_overtaken, detects: &[Rule::LateMessageDelivered] },
     Directed {
         name: "a publisher restarts",
