@@ -689,6 +689,8 @@ rules! {
     LateMessageDelivered("late_message_delivered", "peer", Gate),
     /// A new process applies an announcement that was sent to the one before it.
     EarlierProcessAnnouncementApplied("earlier_process_announcement_applied", "peer", Gate),
+    /// A block, script or pop that has lost its lock makes its other attempts without it.
+    LostLockNotRetaken("lost_lock_not_retaken", "ops", Gate),
     /// Publishers wait for a member that does not respond.
     PublisherAwaitsFrozenPeer("publisher_awaits_frozen_peer", "peer", Gate),
     /// A block publishes in each attempt, whether or not that commits.

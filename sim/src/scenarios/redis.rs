@@ -276,6 +276,34 @@ pub(super) fn pops_lose_their_lock(seed: u64, print_trace: bool) -> Vec<Violatio
     finish(world)
 }
 
+/// A pop loses its lock while its peer is frozen. When it resumes, another client keeps rewriting the member.
+pub(super) fn pop_resumes_beside_a_writer(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [first, second, _]) = start_upgraded_owners(seed, print_trace);
+    send_all(&mut world, first, "ZADD $ 1 a 2 b");
+    wait(&mut world, SECOND);
+
+    let pop = world.spawn(second, async |task| {
+        Connection::new(&Frontend::new(task).stalling(MOMENT)).send(format!("ZPOPMIN {}", key("sorted"))).await
+    });
+    wait(&mut world, MOMENT / 2);
+    world.nodes[second].paused_until = world.time + SECOND;
+
+    let has_popped = Rc::new(Cell::new(false));
+    let stops = has_popped.clone();
+    let writer = world.spawn(first, async move |task| {
+        let mut connection = Connection::new(&Frontend::new(task));
+        while !stops.get() {
+            connection.send(format!("ZADD {} 1 a", key("sorted"))).await;
+        }
+    });
+
+    let reply = world.join(pop);
+    has_popped.set(true);
+    world.join(writer);
+    expect(&mut world, "liveness", matches!(reply, Some(Response::Array(_))), &format!("the pop replied {reply:?}"));
+    finish(world)
+}
+
 pub(super) fn new_data_awaits_the_upgrade(seed: u64, print_trace: bool) -> Vec<Violation> {
     let mut violations = Vec::new();
     for is_upgraded in [false, true] {

@@ -1,6 +1,7 @@
 //! A command's access to the keys. Every read resolves siblings by last-writer-wins.
 
 use super::backend::RedisBackend;
+use super::lock::Hold;
 use super::multi::{self, Stage, Watches};
 use super::quorums::Quorums;
 use super::response::{CommandResult, Response, wrong_type};
@@ -38,7 +39,7 @@ pub(super) enum Mode {
     /// Like `Direct`, but reads of the keys that EXEC could write are ordered with these watches.
     Watching(Rc<Watches>),
     /// To the backend, under the locks of their keys.
-    Locked,
+    Locked(Hold),
     /// To a copy of the keys, while EXEC prepares its write.
     Staged(Rc<Stage>),
 }
@@ -55,7 +56,7 @@ impl<B: RedisBackend> Backend for Database<B> {
         }
 
         let started = match &self.mode {
-            Mode::Locked => Started::Locked(self.backend.call_locked(request)),
+            Mode::Locked(_) => Started::Locked(self.backend.call_locked(request)),
             _ => Started::Unlocked(self.backend.call(request)),
         };
 
@@ -125,7 +126,7 @@ impl<B: RedisBackend> Database<B> {
 
     /// True if no other Redis command writes between this one's requests.
     pub(super) fn is_exclusive(&self) -> bool {
-        matches!(self.mode, Mode::Locked | Mode::Staged(_))
+        matches!(self.mode, Mode::Locked(_) | Mode::Staged(_))
     }
 
     /// The local Unix time in milliseconds. It stands still for the commands on a copy.
@@ -196,7 +197,7 @@ impl<B: RedisBackend> Database<B> {
     /// Reads a whole key.
     #[inline]
     pub(super) async fn get(&self, key: &Bytes) -> Result<Option<Found>, Response> {
-        let is_locked_read = matches!(self.mode, Mode::Locked) && !self.is_linearizable(key);
+        let is_locked_read = matches!(self.mode, Mode::Locked(_)) && !self.is_linearizable(key);
         if !(is_locked_read || self.batches_read(key)) {
             // Boxed, so that the future of a plain read stays small.
             return Box::pin(self.read(key, Part::Whole)).await;
@@ -213,7 +214,7 @@ impl<B: RedisBackend> Database<B> {
         let is_plain = match &self.mode {
             Mode::Direct => true,
             Mode::Watching(watches) => !watches.shares_tag_with(key),
-            Mode::Locked | Mode::Staged(_) => false,
+            Mode::Locked(_) | Mode::Staged(_) => false,
         };
         is_plain && !self.is_linearizable(key)
     }

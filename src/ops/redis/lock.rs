@@ -3,17 +3,22 @@
 use super::backend::RedisBackend;
 use super::database::{Database, Mode};
 use super::response::Response;
+use crate::broken::mutant;
 use crate::limits::RESP_SWAP_ATTEMPTS_MAX;
 use crate::message::Quorum;
-use crate::message::lock::{LockId, LockMode, LockRequest};
+use crate::message::lock::{LockMode, LockRequest};
 use bytes::Bytes;
+use std::cell::RefCell;
 use std::ops::Deref;
 use std::rc::Rc;
+
+/// The latest request for a command's locks.
+pub(super) type Hold = Rc<RefCell<LockRequest>>;
 
 /// Releases locks when dropped. It must outlive the requests that run under them.
 struct LockGuard<B: RedisBackend> {
     backend: Rc<B>,
-    id: LockId,
+    hold: Hold,
     /// The commands that depend on the locks for their order.
     commands: u32,
 }
@@ -29,7 +34,8 @@ impl<B: RedisBackend> Database<B> {
     pub(super) async fn lock(&self, keys: impl IntoIterator<Item = Bytes>, mode: LockMode) -> Locked<B> {
         let request = LockRequest { id: self.backend.next_lock_id(), mode, keys: keys.into_iter().collect() };
         let commands = u32::from(!request.keys.iter().all(|key| self.is_linearizable(key)));
-        let guard = LockGuard { backend: self.backend.clone(), id: request.id, commands };
+        let hold = Rc::new(RefCell::new(request.clone()));
+        let guard = LockGuard { backend: self.backend.clone(), hold: hold.clone(), commands };
 
         // The next holder's read would miss a write to a minority.
         let mut quorums = self.locked_quorums();
@@ -38,7 +44,17 @@ impl<B: RedisBackend> Database<B> {
         }
 
         self.backend.lock(request).await;
-        Locked { db: Database { quorums, ..self.in_mode(Mode::Locked) }, guard }
+        Locked { db: Database { quorums, ..self.in_mode(Mode::Locked(hold)) }, guard }
+    }
+
+    /// Releases the command's locks, if it has any, and waits for them again.
+    pub(super) async fn lock_again(&self) {
+        mutant!(LostLockNotRetaken, return);
+        let Mode::Locked(hold) = &self.mode else { return };
+
+        let request = LockRequest { id: self.backend.next_lock_id(), ..hold.borrow().clone() };
+        self.backend.unlock(hold.replace(request.clone()).id, 0);
+        self.backend.lock(request).await;
     }
 
     /// Waits for a key's exclusive lock, unless the command has it or runs on a copy.
@@ -71,7 +87,7 @@ impl<B: RedisBackend> Deref for Locked<B> {
 impl<B: RedisBackend> Drop for LockGuard<B> {
     #[inline]
     fn drop(&mut self) {
-        self.backend.unlock(self.id, self.commands);
+        self.backend.unlock(self.hold.borrow().id, self.commands);
     }
 }
 

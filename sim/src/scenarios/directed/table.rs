@@ -655,6 +655,11 @@ pub const DIRECTED: &[Directed] = &[
         run: channels::messages_follow_writes,
         detects: &[Rule::PublishedBeforeCommit, Rule::MessageOvertakesWrite],
     },
+    Directed {
+        name: "a pop resumes beside a busy writer",
+        run: redis::pop_resumes_beside_a_writer,
+        detects: &[Rule::LostLockNotRetaken],
+    },
     Directed { name: "a sorted set is split", run: redis::sorted_set_is_split, detects: &[] },
     Directed { name: "a pop loses its lock", run: redis::pops_lose_their_lock, detects: &[Rule::PopUnconditional] },
     Directed {

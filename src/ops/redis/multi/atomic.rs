@@ -143,6 +143,8 @@ pub(super) async fn run<B: RedisBackend, T>(
                     |_| NotRun::Failed(Response::error("UNKNOWN the block ran, but its keys are too large to compute its replies"));
                 return Ok(stage(db, &found, &program).await.map_err(lost)?.output);
             }
+            // A holder is not notified when it loses its locks. Without them, a busy writer would defeat every further attempt.
+            Ok(None) if is_confirmed => Box::pin(db.lock_again()).await,
             Ok(None) => {}
             // One command may have failed on a newer value, which must not fail the others.
             Err(failure) if guards_types && matches!(failure.kind, FailureKind::BadRequest | FailureKind::TooLarge) => {
