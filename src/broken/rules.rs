@@ -691,6 +691,8 @@ rules! {
     EarlierProcessAnnouncementApplied("earlier_process_announcement_applied", "peer", Gate),
     /// A block, script or pop that has lost its lock makes its other attempts without it.
     LostLockNotRetaken("lost_lock_not_retaken", "ops", Gate),
+    /// A peer that has just joined publishes before it knows the subscribers.
+    JoinerPublishesUninformed("joiner_publishes_uninformed", "peer", Gate),
     /// Publishers wait for a member that does not respond.
     PublisherAwaitsFrozenPeer("publisher_awaits_frozen_peer", "peer", Gate),
     /// A block publishes in each attempt, whether or not that commits.

@@ -1,7 +1,7 @@
 //! Publish and subscribe: messages arrive at most once and in their publisher's order, and all of them while the peers are linked.
 
 use super::directed::{SECOND, quiet_plan, start, wait};
-use super::ring_changes::expect;
+use super::ring_changes::{begin_change, expect, start_ring};
 use super::transactions::{MOMENT, block_applies};
 use crate::node::Down;
 use crate::oracle::Violation;
@@ -40,6 +40,14 @@ fn expect_received(world: &mut World, peer: usize, expected: &[&str]) {
     wait(world, MOMENT);
     let received = take_received(world, peer);
     expect(world, "channels", received == expected, &format!("peer {peer} received {received:?} instead of {expected:?}"));
+}
+
+fn drop_next_announcement(world: &mut World) {
+    let is_first = Cell::new(true);
+    world.intercept_channels(move |_, _, message| match message {
+        ChannelMessage::Announce { .. } if is_first.take() => Action::Drop,
+        _ => Action::Send,
+    });
 }
 
 /// Three peers, of which the first has a subscriber.
@@ -89,15 +97,28 @@ pub(super) fn publisher_restarts(seed: u64, print_trace: bool) -> Vec<Violation>
 
     world.go_down_for(1, Down::Kill, 60 * SECOND);
     wait(&mut world, SECOND);
-    let is_first = Cell::new(true);
-    world.intercept_channels(move |_, _, message| match message {
-        ChannelMessage::Announce { .. } if is_first.take() => Action::Drop,
-        _ => Action::Send,
-    });
+    drop_next_announcement(&mut world);
 
     world.start_node(1);
     publish(&mut world, 1, "b", 1);
     expect_received(&mut world, 0, &["a", "b"]);
+    world.violations
+}
+
+/// The same at a peer that has long been running outside the cluster.
+pub(super) fn publisher_joins(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start_ring(seed, print_trace, 3);
+    subscribe(&mut world, 0);
+    wait(&mut world, 3 * SECOND);
+
+    let reply = send(&mut world, 3, "PUBLISH news early".to_string());
+    expect(&mut world, "channels", matches!(reply, Some(Response::Error(_))), &format!("a peer in no cluster replied {reply:?}"));
+
+    drop_next_announcement(&mut world);
+    begin_change(&mut world, &[0, 1, 2, 3]);
+    world.wait_until("the peer has joined", |world| world.nodes[3].peer.as_ref().is_some_and(|peer| peer.topology().is_some()));
+    publish(&mut world, 3, "a", 1);
+    expect_received(&mut world, 0, &["a"]);
     world.violations
 }
 

@@ -15,7 +15,7 @@ use henge::membership::{Command, Phase};
 use henge::message::{FetchMode, Message, Quorum};
 use henge::ring::MemberId;
 
-fn start_ring(seed: u64, print_trace: bool, founders: usize) -> World {
+pub(super) fn start_ring(seed: u64, print_trace: bool, founders: usize) -> World {
     let ring = Some(RingPlan::scripted(founders));
     start(Plan { ring, partitions: 32, idles_after_healing: false, ..quiet_plan(seed, 8, 40) }, print_trace)
 }

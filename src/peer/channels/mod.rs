@@ -12,13 +12,13 @@ mod topics;
 use super::cluster::Cluster;
 use super::cluster::health::Criterion;
 use super::env::Cx;
+use super::request::admit::not_formed;
 use super::{Effect, Now, Origin, PeerMessage, Response};
 use crate::broken::mutant;
 use crate::message::Lsn;
 use crate::message::channel::{
     ChannelCall, ChannelEnvelope, ChannelMessage, ChannelReport, PROTOCOL_CHANNELS, SubscriberId, Topic,
 };
-use crate::message::heartbeat::Stage;
 use crate::ring::MemberId;
 use crate::vclock::Generation;
 use announcer::Announcer;
@@ -28,7 +28,7 @@ use std::collections::{BTreeMap, VecDeque};
 use stream::{Inbound, Outbound};
 use topics::Topics;
 
-/// The longest that a subscription waits for other members, and that a new process waits for its links.
+/// The longest that a subscription waits for other members, and that a new process or member waits for its links.
 const WAIT_MS_MAX: u64 = 2_000;
 /// While anything waits for a member, its health is checked at this interval.
 const POLL_MS: u64 = 50;
@@ -44,7 +44,8 @@ pub(super) struct Channels {
     members: BTreeMap<MemberId, Member>,
     unconfirmed: VecDeque<Unconfirmed>,
     publishers: VecDeque<Publisher>,
-    started_ms: u64,
+    /// Calls wait for the subscriptions of other members until then, at most. `None` before this peer is in a cluster.
+    startup_deadline_ms: Option<u64>,
     /// `None` if there is nothing to do at the end of a batch.
     wake_ms: Option<u64>,
     stats: ChannelStats,
@@ -81,7 +82,7 @@ pub(crate) struct ChannelStats {
 }
 
 impl Channels {
-    pub fn new(now: Now, generation: Generation) -> Channels {
+    pub fn new(now: Now, cluster: &Cluster, generation: Generation) -> Channels {
         Channels {
             generation,
             topics: Topics::default(),
@@ -89,7 +90,7 @@ impl Channels {
             members: BTreeMap::new(),
             unconfirmed: VecDeque::new(),
             publishers: VecDeque::new(),
-            started_ms: now.monotonic_ms,
+            startup_deadline_ms: cluster.topology().map(|_| now.monotonic_ms + WAIT_MS_MAX),
             wake_ms: None,
             stats: ChannelStats::default(),
         }
@@ -115,6 +116,11 @@ impl Channels {
             ChannelCall::Unsubscribe(subscriber, topics) => {
                 self.change(subscriber, &topics, Topics::unsubscribe);
                 self.confirm_later(cx.now, origin);
+            }
+            // The count 0 would hide that the message has missed the cluster's subscribers.
+            ChannelCall::Publish(_) | ChannelCall::CountReceivers(_) if cluster.topology().is_none() => {
+                let response = Response::Channels(Err(not_formed(cluster).into()));
+                cx.outbox.push(Effect::Respond { to: origin, response, after: Lsn(0) });
             }
             ChannelCall::Publish(messages) => self.publishers.push_back(Publisher { origin, messages, counts: Vec::new() }),
             ChannelCall::CountReceivers(channels) => {
@@ -236,8 +242,13 @@ impl Channels {
         let now_ms = cx.now.monotonic_ms;
         let cluster = cx.cluster;
 
-        // A member acknowledges this stage only once this peer has all its subscriptions.
-        let mut is_starting = cluster.stages.own() == Stage::Starting && now_ms < self.started_ms + WAIT_MS_MAX;
+        if cluster.topology().is_some() {
+            mutant!(JoinerPublishesUninformed, self.startup_deadline_ms = self.startup_deadline_ms.or(Some(0)));
+            self.startup_deadline_ms.get_or_insert(now_ms + WAIT_MS_MAX);
+        }
+
+        // A member acknowledges no stage of this peer before it has passed on all its subscriptions.
+        let mut is_starting = Some(now_ms) < self.startup_deadline_ms && cx.health().lacks_first_acknowledgements();
         mutant!(PublishedBeforeLinked, is_starting = false);
         if !is_starting {
             self.run_publishers(cx);

@@ -154,6 +154,14 @@ impl Health<'_> {
         }
     }
 
+    /// True if a member is about to link, or has yet to acknowledge any stage of this peer.
+    pub fn lacks_first_acknowledgements(self) -> bool {
+        self.cluster.members().iter().any(|known| {
+            let is_behind = self.cluster.stages.members.get(&known.member).is_some_and(|progress| progress.received.is_none());
+            self.is_about_to_link(known.member) || (is_behind && self.meets(known.member, Criterion::Responsive))
+        })
+    }
+
     /// True if a stopping peer has done all that it can for its locks.
     pub fn has_handed_over(self) -> bool {
         mutant!(StopsBeforeRelieved, return true);

@@ -660,6 +660,7 @@ pub const DIRECTED: &[Directed] = &[
         run: redis::pop_resumes_beside_a_writer,
         detects: &[Rule::LostLockNotRetaken],
     },
+    Directed { name: "a publisher joins", run: channels::publisher_joins, detects: &[Rule::JoinerPublishesUninformed] },
     Directed { name: "a sorted set is split", run: redis::sorted_set_is_split, detects: &[] },
     Directed { name: "a pop loses its lock", run: redis::pops_lose_their_lock, detects: &[Rule::PopUnconditional] },
     Directed {
