@@ -7,6 +7,7 @@ mod source;
 mod verify;
 mod write;
 
+use super::compatibility::Compatibility;
 use super::load_input::{self, Record};
 use super::request_flags::parse_quorum;
 use super::{Exit, GlobalArgs, round_trips};
@@ -77,7 +78,7 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
         report::verification(&verify, started.elapsed(), global.json)
     } else {
         let retry_timeout = Duration::from_secs(args.patience.into());
-        let load = Arc::new(Load::new(client, source, args.w, retry_timeout));
+        let load = Arc::new(Load::new(client, Compatibility::of_cluster(global).await, source, args.w, retry_timeout));
         run_workers(workers, |_| load_records(load.clone())).await?;
         bar.finish_and_clear();
         report::load(&load, started.elapsed(), global.json)

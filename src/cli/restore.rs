@@ -3,13 +3,12 @@
 //! Every write is a transaction that compares the key with the backup first, so that any part of a restore can be repeated.
 
 mod bookmark;
-mod compatibility;
 mod input;
 mod parts;
 mod tally;
 
 use super::backup::summary::{self, Summary, quoted};
-use super::cluster_protocol::cluster_protocol;
+use super::compatibility::Compatibility;
 use super::key_filter::KeyFilterFlags;
 use super::output;
 use super::patience::Patience;
@@ -98,7 +97,7 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
     let client = global.connect().await?;
     let partitions = u16::try_from(client.ring_table().await?.owners.len()).ok().filter(|count| count.is_power_of_two());
     let partitions = partitions.ok_or_else(|| Exit::new(Exit::REFUSED, "the peer sent an invalid ring"))?;
-    let destination = Destination { partitions, protocol: cluster_protocol(global).await };
+    let destination = Destination { partitions, compatibility: Compatibility::of_cluster(global).await };
     let file = if length.is_some() && !is_stdin { check_first(file, length, &name).await? } else { file };
     let progress = summary::progress(length);
     let mode = if args.overwrite { RestoreMode::Replace } else { RestoreMode::Keep };
@@ -141,7 +140,7 @@ impl Target {
                         Err(failure) if !is_rejection(&failure) => return Err(failure),
                         result => result.transpose().into_iter().for_each(|result| tally.add(&large.key, result)),
                     },
-                    Item::Rejected(key, failure) => tally.add(&key, Err(failure)),
+                    Item::Skipped(key, result) => tally.add(&key, result),
                     Item::End(read) => end = Some(read),
                     Item::Data(_) | Item::Cancel => unreachable!("they are consumed with their key"),
                 },

@@ -1,7 +1,7 @@
 //! Data that only an upgraded cluster may hold.
 
 use crate::harness::s3::{Request, S3, pattern};
-use crate::harness::{Cluster, Frontend, assert_contains, henge};
+use crate::harness::{Cluster, Frontend, Peer, assert_contains, henge};
 use crate::resp_client::Redis;
 
 const RULES: &str = "<LifecycleConfiguration><Rule><Status>Enabled</Status><Filter/><Expiration><Days>9</Days></Expiration></Rule>\
@@ -31,10 +31,18 @@ async fn a_restore_rejects_what_an_older_peer_would_misread_and_adds_it_after_th
 
     let target = Cluster::new("s3-upgrade-target", 1).serving(&frontends).form_at_protocol_1().await;
     let peer = &target.peers[0].address;
-    let first = henge(&["restore", &file, "--peer", peer]).await;
+    let mut outsider = Peer::new(target.folder.path(), "outsider");
+    outsider.start().await;
+    let first = henge(&["restore", &file, "--peer", &format!("{},{peer}", outsider.address)]).await;
     assert_eq!(first.code, Some(4), "{first:?}");
     assert_contains(&first.stdout, &["3 created", "5 rejected"]);
     assert_contains(&first.stderr, &["sorted sets", "object tags", "lifecycle rules", "databases", "henge cluster upgrade"]);
+
+    let export = format!("{file}.jsonl");
+    for (prefix, feature) in [("scores", "sorted sets"), (".buckets/ruled", "lifecycle rules")] {
+        henge(&["export", "--prefix", prefix, "-o", &export, "--peer", &source.peers[0].address]).await;
+        assert_contains(&henge(&["load", &export, "--peer", peer]).await.stderr, &[feature, "1 line not loaded"]);
+    }
 
     assert_eq!(henge(&["cluster", "upgrade", "--yes", "--peer", peer]).await.code, Some(0));
     assert_contains(&henge(&["restore", &file, "--peer", peer]).await.stdout, &["5 created", "3 already matching"]);

@@ -6,13 +6,13 @@ use super::sink::Sink;
 use super::summary::{self, Summary, quoted};
 use crate::auth::is_bucket_key;
 use crate::backup::{Losses, Origin};
-use crate::cli::cluster_protocol::cluster_protocol;
+use crate::cli::compatibility::Compatibility;
 use crate::cli::key_filter::KeyFilter;
 use crate::cli::patience::Patience;
 use crate::cli::{Exit, GlobalArgs};
 use crate::client::Client;
 use crate::client::download::Download;
-use crate::message::{DatabaseId, Failure, KeySnapshot, PROTOCOL_ATTRIBUTES, Quorum};
+use crate::message::{DatabaseId, Failure, KeySnapshot, Quorum};
 use crate::ops::snapshot::{self, SnapshotRead};
 use crate::ops::{Page, Scan};
 use crate::system::wall_ms;
@@ -57,7 +57,7 @@ pub(super) async fn run(args: &Args, filter: KeyFilter, global: &GlobalArgs) -> 
         source.filter = KeyFilter::DEFAULT_DATABASE;
     }
     let source = Arc::new(source);
-    let allows_attributes = cluster_protocol(global).await.is_none_or(|protocol| protocol >= PROTOCOL_ATTRIBUTES);
+    let allows_attributes = Compatibility::of_cluster(global).await.may_have_attributes();
     let mut sink = Sink::create(&args.dest, origin, &source.filter, allows_attributes, &progress)?;
 
     let list = |scan| {

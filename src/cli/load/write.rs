@@ -4,6 +4,7 @@ use super::super::load_input::{Content, Record};
 use super::super::tally::Tally;
 use super::source::Source;
 use super::{is_expired, lock};
+use crate::cli::compatibility::Compatibility;
 use crate::client::Client;
 use crate::message::{Expiry, Failure, FailureKind, Quorum};
 use crate::ops::{Change, Retry, Write, WriteOptions, is_transient, replace};
@@ -16,6 +17,7 @@ use std::time::{Duration, Instant};
 /// State shared by the load workers.
 pub(super) struct Load {
     pub(super) client: Client,
+    compatibility: Compatibility,
     pub(super) source: Arc<Source>,
     pub(super) w: Quorum,
     /// Retry timeout per record. The whole load aborts if no write succeeds for this long.
@@ -51,9 +53,24 @@ pub(super) struct RejectedRecord {
 }
 
 impl Load {
-    pub(super) fn new(client: Client, source: Arc<Source>, w: Quorum, retry_timeout: Duration) -> Load {
-        let (rejected, last_ack) = (Mutex::default(), Mutex::new(Instant::now()));
-        Load { client, source, w, retry_timeout, counts: Counts::default(), rejected, last_ack, aborted: AtomicBool::new(false) }
+    pub(super) fn new(
+        client: Client,
+        compatibility: Compatibility,
+        source: Arc<Source>,
+        w: Quorum,
+        retry_timeout: Duration,
+    ) -> Load {
+        Load {
+            client,
+            compatibility,
+            source,
+            w,
+            retry_timeout,
+            counts: Counts::default(),
+            rejected: Mutex::default(),
+            last_ack: Mutex::new(Instant::now()),
+            aborted: AtomicBool::new(false),
+        }
     }
 
     /// Worker loop: writes records until the input ends or the load aborts.
@@ -111,6 +128,7 @@ impl Load {
         let (client, key, options) = (&self.client, &record.key, WriteOptions { w: self.w, expiry, ..WriteOptions::default() });
         match &record.content {
             Content::Body(body) => {
+                self.compatibility.check_body(key, body)?;
                 Write { key: key.clone(), change: Change::Put(body.clone()), options }.send(client).await.map(drop)
             }
             // Boxed, so that they do not enlarge the future of every put.

@@ -1,14 +1,15 @@
 //! Reads a backup on another thread, and groups its keys by their partitions in the cluster that is written to.
 
 use super::bookmark::{Bookmark, FileCursor};
-use super::compatibility;
 use crate::auth::is_bucket_key;
 use crate::backup::{ReadError, Reader, Record};
 use crate::cli::backup::summary::Summary;
+use crate::cli::compatibility::Compatibility;
 use crate::cli::key_filter::KeyFilter;
 use crate::limits::{TRANSACTION_OPERATIONS_MAX, VALUE_BYTES_MAX};
-use crate::message::{Failure, KeySnapshot};
+use crate::message::{Failure, KeySnapshot, Restored};
 use crate::ring::partition_of;
+use crate::system::wall_ms;
 use bytes::Bytes;
 use std::io::{self, Read};
 use std::pin::Pin;
@@ -31,8 +32,7 @@ pub(super) type Batch = Vec<(Bytes, Bytes)>;
 /// The cluster that is written to.
 pub(super) struct Destination {
     pub partitions: u16,
-    /// The protocol that it requires of its members, if known.
-    pub protocol: Option<u16>,
+    pub compatibility: Compatibility,
 }
 
 pub(super) enum Item {
@@ -40,8 +40,8 @@ pub(super) enum Item {
     /// The key of an S3 bucket.
     Bucket(Batch),
     Large(Box<LargeKey>),
-    /// A key that the cluster cannot hold. Its data is skipped.
-    Rejected(Bytes, Failure),
+    /// A key that the cluster cannot hold. No data follows.
+    Skipped(Bytes, Result<Restored, Failure>),
     /// See [`Record::Data`].
     Data(Bytes),
     /// See [`Record::Cancel`].
@@ -80,10 +80,10 @@ impl Input {
         source: impl Read + Send + 'static,
         cursor: Option<FileCursor>,
         filter: KeyFilter,
-        Destination { partitions, protocol }: Destination,
+        Destination { partitions, compatibility }: Destination,
     ) -> io::Result<Input> {
         let (sender, items) = mpsc::channel(2);
-        let mut batcher = Batcher { sender, protocol, batches: vec![(Batch::new(), 0); partitions.into()], bytes: 0 };
+        let mut batcher = Batcher { sender, compatibility, batches: vec![(Batch::new(), 0); partitions.into()], bytes: 0 };
         std::thread::Builder::new().name("henge-input".into()).spawn(move || {
             let read = batcher.read_all(source, cursor, &filter);
             (0..batcher.batches.len())
@@ -163,7 +163,7 @@ impl AsyncRead for ObjectData<'_> {
 
 struct Batcher {
     sender: mpsc::Sender<Item>,
-    protocol: Option<u16>,
+    compatibility: Compatibility,
     /// The unfinished batch of each partition, and its memory.
     batches: Vec<(Batch, usize)>,
     bytes: usize,
@@ -196,10 +196,11 @@ impl Batcher {
 
     /// Returns whether the cluster can hold a key, and reports it if not.
     fn admit(&self, key: &Bytes, snapshot: &KeySnapshot) -> io::Result<bool> {
-        match self.protocol.map_or(Ok(()), |protocol| compatibility::check(key, snapshot, protocol)) {
-            Ok(()) => Ok(true),
-            Err(failure) => self.send(Item::Rejected(key.clone(), failure)).map(|()| false),
-        }
+        let Err(failure) = self.compatibility.check_snapshot(key, snapshot) else { return Ok(true) };
+
+        let has_expired = KeySnapshot::of(snapshot.entry(), wall_ms()).is_empty();
+        self.send(Item::Skipped(key.clone(), if has_expired { Ok(Restored::Expired) } else { Err(failure) }))?;
+        Ok(false)
     }
 
     fn add(&mut self, key: Bytes, packed: Bytes) -> io::Result<()> {
