@@ -12,8 +12,7 @@ use super::tally::Tally;
 use super::transfer::check_written;
 use super::{Exit, GlobalArgs, output};
 use crate::gateway::json::KeyJson;
-use crate::message::{DatabaseId, Quorum, database_suffix, key_name};
-use crate::wire::escaped;
+use crate::message::{DatabaseId, Quorum};
 use bytes::Bytes;
 use fetch::{Exported, Fetcher, Scan};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
@@ -139,7 +138,7 @@ impl Summary {
     fn print_findings(&self, elapsed: Duration) -> String {
         self.inexact.print("key", |(key, losses)| {
             let consequences = Vec::from_iter(losses.iter().map(|loss| loss.consequence())).join("; ");
-            format!("key {}{}: {consequences}", escaped(key_name(key)), database_suffix(key))
+            format!("key {}: {consequences}", output::key_label(key))
         });
         if self.uninspected > 0 {
             let count = plural(self.uninspected, "value");

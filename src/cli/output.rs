@@ -4,7 +4,7 @@ use super::Exit;
 use super::indent::indent;
 use crate::gateway::json::{ValueJson, checksum_text};
 pub(super) use crate::gateway::text::{bytes_text, duration_text};
-use crate::message::{Manifest, Value};
+use crate::message::{DatabaseId, Manifest, Value, database_suffix, key_name};
 use crate::wire::{escaped, escaped_except};
 use serde_json::value::{RawValue, to_raw_value};
 use std::collections::BTreeMap;
@@ -100,9 +100,23 @@ pub(super) fn raw_json(value: &impl serde::Serialize) -> Box<RawValue> {
     to_raw_value(value).expect("maps with string keys serialize")
 }
 
-/// Decodes a key for JSON or a diagnostic, replacing invalid UTF-8.
+/// Decodes the name of a key for JSON or a diagnostic, replacing invalid UTF-8.
 pub(super) fn key_text(key: &[u8]) -> String {
-    String::from_utf8_lossy(key).into_owned()
+    String::from_utf8_lossy(key_name(key)).into_owned()
+}
+
+/// Adds `key` to a JSON object, and `db` unless that is 0.
+pub(super) fn with_key(mut object: serde_json::Value, key: &[u8]) -> serde_json::Value {
+    object["key"] = key_text(key).into();
+    if let database @ 1.. = DatabaseId::of(key).index() {
+        object["db"] = database.into();
+    }
+    object
+}
+
+/// The name of a key for a terminal, and its database unless that is 0.
+pub(super) fn key_label(key: &[u8]) -> String {
+    escaped(key_name(key)) + &database_suffix(key)
 }
 
 #[cfg(test)]

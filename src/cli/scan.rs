@@ -70,7 +70,7 @@ async fn show_page(args: &Args, keys: Vec<Bytes>, read: &Read, client: &Client, 
     if !args.values {
         for key in keys {
             match json {
-                true => out.extend(json!({ "key": output::key_text(key_name(&key)) }).to_string().bytes()),
+                true => out.extend(json!({ "key": output::key_text(&key) }).to_string().bytes()),
                 false => push_column(&mut out, key_name(&key)),
             }
             out.push(b'\n');

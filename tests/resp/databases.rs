@@ -94,6 +94,13 @@ async fn backups_and_exports_hold_all_databases_or_the_one_named() {
         run(&cluster, &command.replace('$', &folder)).await;
         assert_eq!(values(&mut redis).await, expected, "{command}");
     }
+
+    assert_eq!(redis.call("SET k other").await, "+OK");
+    let conflict = henge(&["restore", &format!("{folder}/all"), "--json", "--peer", &cluster.peers[0].address]).await;
+    assert_contains(&conflict.stdout, &[r#""conflicting_keys":["k"]"#, r#""conflicting_dbs":[15]"#]);
+
+    std::fs::write(format!("{folder}/twice"), run(&cluster, "export --db 1").await.repeat(2)).unwrap();
+    assert_contains(&run(&cluster, &format!("load {folder}/twice --json")).await, &[r#""db":1,"key":"k""#]);
 }
 
 /// The fixture has the keys of `start`, and in database 1 the sorted set `z`.

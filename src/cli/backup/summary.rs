@@ -52,7 +52,7 @@ impl Summary {
         let Summary { format, origin, totals, losses } = self;
         json!({
             "format": format, "cluster": origin.cluster.to_string(), "started_ms": origin.started_ms,
-            "prefix": key_text(key_name(&origin.prefix)),
+            "prefix": key_text(&origin.prefix),
             "keys": totals.keys, "objects": totals.objects, "object_bytes": totals.object_bytes,
             "missing_partitions": losses.missing_partitions, "damaged_keys": losses.damaged_keys,
         })

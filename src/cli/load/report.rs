@@ -2,12 +2,11 @@
 
 use super::super::layout::{nonzero, plural};
 use super::super::load_input::{InputError, Malformed};
-use super::super::output::{eprint_line, key_text, print_line};
+use super::super::output::{eprint_line, key_label, print_line, with_key};
 use super::Exit;
 use super::source::Summary;
 use super::verify::Verify;
 use super::write::Load;
-use crate::wire::escaped;
 use serde_json::{Value as Json, json};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -20,7 +19,7 @@ pub(super) fn load(load: &Load, elapsed: Duration, json: bool) -> Result<(), Exi
         let rejections: Json = rejected
             .first
             .iter()
-            .map(|record| json!({ "line": record.line, "key": key_text(&record.key), "reason": record.reason }))
+            .map(|record| with_key(json!({ "line": record.line, "reason": record.reason }), &record.key))
             .collect();
         let fields = json!({
             "acked": acked, "issued_again": resent, "retried": retried, "refused": rejected.count, "refused_lines": rejections,
@@ -40,7 +39,7 @@ pub(super) fn load(load: &Load, elapsed: Duration, json: bool) -> Result<(), Exi
         ];
         print_findings(&input);
         rejected
-            .print("rejected record", |record| format!("line {}, key {}: {}", record.line, escaped(&record.key), record.reason));
+            .print("rejected record", |record| format!("line {}, key {}: {}", record.line, key_label(&record.key), record.reason));
         print_summary(&input, &counts, elapsed, &format!(", {:.0}/s", acked as f64 / elapsed.as_secs_f64().max(0.001)))?;
     }
     let not_loaded = input.malformed.count + rejected.count;
@@ -100,7 +99,7 @@ fn print_findings(input: &Summary) {
     input.notes.iter().for_each(|note| eprint_line(format!("note: {note}")));
     let malformed = format!("malformed {}", noun(input));
     input.malformed.print(&malformed, |Malformed { line, column, reason }| format!("line {line}, column {column}: {reason}"));
-    input.repeated.print("repeat", |(line, key)| format!("line {line}, key {}: repeated; the last record wins", escaped(key)));
+    input.repeated.print("repeat", |(line, key)| format!("line {line}, key {}: repeated; the last record wins", key_label(key)));
 }
 
 fn print_summary(input: &Summary, counts: &[(u64, &str)], elapsed: Duration, rate: &str) -> Result<(), Exit> {
@@ -115,7 +114,7 @@ fn print_summary(input: &Summary, counts: &[(u64, &str)], elapsed: Duration, rat
 fn print_json(mut fields: Json, input: &Summary, elapsed: Duration) -> Result<(), Exit> {
     let Summary { lines, records, malformed, repeated, notes, error, .. } = input;
     let bad_lines = malformed.first.iter().map(|bad| json!({ "line": bad.line, "column": bad.column, "reason": bad.reason }));
-    let repeated_lines = repeated.first.iter().map(|(line, key)| json!({ "line": line, "key": key_text(key) }));
+    let repeated_lines = repeated.first.iter().map(|(line, key)| with_key(json!({ "line": line }), key));
     for (name, value) in [
         ("lines", json!(lines)),
         ("records", json!(records)),

@@ -6,6 +6,7 @@ use super::key_set::{KEYS_MAX, KeySet};
 use super::sample::{PathSample, SampledPath};
 use super::source::{Job, Source};
 use super::{is_expired, lock};
+use crate::cli::output::key_label;
 use crate::client::Client;
 use crate::gateway::json::ValueJson;
 use crate::message::{Body, Members, Quorum, Value};
@@ -114,7 +115,7 @@ impl Verify {
                 let at = if path.is_empty() { String::new() } else { format!(" at {}", escaped(path.as_bytes())) };
                 let mut differences = lock(&self.differences);
                 differences.keys.insert(key);
-                differences.tally.add(|| (key.clone(), format!("{}{at}: {reason}", escaped(key))));
+                differences.tally.add(|| (key.clone(), format!("{}{at}: {reason}", key_label(key))));
             }
         }
     }

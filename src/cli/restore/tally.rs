@@ -3,7 +3,7 @@
 use crate::cli::backup::summary::{KEYS_LISTED, Summary, is_milestone, quoted};
 use crate::cli::layout::{nonzero, plural};
 use crate::cli::{Exit, output};
-use crate::message::{Failure, Restored};
+use crate::message::{DatabaseId, Failure, Restored};
 use indicatif::ProgressBar;
 use serde_json::json;
 use std::time::Duration;
@@ -39,12 +39,12 @@ impl Tally {
         let ([created, replaced, unchanged, conflicts, expired], seconds) = (self.counts, elapsed.as_secs_f64());
         if json {
             let conflicting_keys: Vec<String> = self.first_conflicts.iter().map(|key| output::key_text(key)).collect();
-            let rejection =
-                |(key, failure): &(Vec<u8>, Failure)| json!({ "key": output::key_text(key), "reason": failure.message });
+            let rejection = |(key, failure): &(Vec<u8>, Failure)| output::with_key(json!({ "reason": failure.message }), key);
             let line = json!({
                 "created": created, "replaced": replaced, "unchanged": unchanged, "conflicts": conflicts, "expired": expired,
                 "rejected": self.rejected, "conflicting_keys": conflicting_keys, "finished": summary.is_some(), "seconds": seconds,
                 "rejected_keys": self.first_rejected.iter().map(rejection).collect::<Vec<_>>(), "backup": null,
+                "conflicting_dbs": self.first_conflicts.iter().map(|key| DatabaseId::of(key).index()).collect::<Vec<_>>(),
             });
             return output::print_line(summary.map_or_else(|| line.to_string(), |summary| summary.json(line.clone())));
         }
