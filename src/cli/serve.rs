@@ -164,7 +164,10 @@ fn s3_credentials(options: &PeerOptions) -> Result<Option<S3Credentials>, Exit> 
         (Some(access_key), Some(secret_key), None) => S3Credentials::new(access_key, secret_key),
         (Some(access_key), None, Some(file)) => {
             let unreadable = |error| Exit::new(Exit::USAGE, format!("cannot use --s3-secret-key-file {}: {error}", file.display()));
-            S3Credentials::new(access_key, String::from_utf8_lossy(&read_credential(file).map_err(unreadable)?).trim())
+            let contents = read_credential(file).map_err(unreadable)?;
+            // This follows a byte order mark, which Windows tools write.
+            let (text, ..) = encoding_rs::UTF_8.decode(&contents);
+            S3Credentials::new(access_key, text.trim())
         }
         _ => {
             return Err(Exit::new(

@@ -37,7 +37,7 @@ FETCH_FORM = """async () => {
 def deployment(pytestconfig, environment, tmp_path):
     """Peers that have yet to form a cluster."""
     secret = tmp_path / "secret"
-    secret.write_text(SECRET_KEY + "\n")
+    secret.write_text(SECRET_KEY + "\r\n", encoding="utf-8-sig")
     flags = ["--sync", "never", "--s3-access-key", ACCESS_KEY, "--s3-secret-key-file", str(secret)]
     with temporary_cluster(pytestconfig.getoption("--henge"), flags, frontends=["s3"]) as deployment:
         deployment.start_peers(PEERS)
