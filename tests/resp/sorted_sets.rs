@@ -92,10 +92,10 @@ async fn a_pop_of_several_writes_returns_its_members_despite_a_racing_delete() {
     let http = cluster.peers[0].http();
     let delete_last = async {
         until("the first member is gone", async || (http.get("/doc/z/m0").await.status == 404).then_some(())).await;
-        http.request("DELETE", "/doc/z/m39999", &[], None).await;
+        http.request("DELETE", "/doc/z/m38999", &[], None).await;
     };
-    let (popped, ()) = tokio::join!(redis.call("ZPOPMIN z 40000"), delete_last);
+    let (popped, ()) = tokio::join!(redis.call("ZPOPMIN z 39000"), delete_last);
 
-    assert!((39_999..=40_000).contains(&popped.matches('m').count()), "{popped:.100}");
-    assert_eq!(redis.call("ZCARD z").await, ":0");
+    assert_eq!(popped.matches('m').count(), 39_000, "{popped:.100}");
+    assert_eq!(redis.call("ZCARD z").await, if popped.contains("m38999") { ":1000" } else { ":999" });
 }

@@ -6,6 +6,7 @@
 use super::arguments::{By, saturate};
 use super::read::{pairs_reply, ranked_in, scores_of};
 use crate::broken::mutant;
+use crate::limits::RESP_SWAP_ATTEMPTS_MAX;
 use crate::message::lock::LockMode;
 use crate::message::update::Update;
 use crate::ops::Part;
@@ -20,6 +21,8 @@ use bytes::Bytes;
 
 /// A transaction can remove this many members, whatever their names.
 const WRITE_MEMBERS_MAX: usize = 16_000;
+/// More are removed in parts of this size. Larger parts would read and guard the whole set, so any write would restart them.
+const PART_MEMBERS: usize = 1_000;
 
 /// Removes and returns the members that a query returns.
 async fn take<B: RedisBackend>(db: &Database<B>, key: &Bytes, query: &RankQuery) -> Result<Vec<Scored>, Response> {
@@ -28,42 +31,63 @@ async fn take<B: RedisBackend>(db: &Database<B>, key: &Bytes, query: &RankQuery)
     }
 
     let db = db.lock([key.clone()], LockMode::Exclusive).await;
-    if !db.is_linearizable(key) {
-        let found = db.peek(key, Part::Ranks(Box::new(query.clone()))).await?;
-        let may_be_stale = found.as_ref().is_some_and(|found| found.stood_in > 0);
-        let members = ranked_in(found, query)?.members;
+    let mut removed = Vec::new();
+    match take_locked(&db, key, query.clone(), &mut removed).await {
+        Ok(()) => Ok(removed),
+        Err(error) if removed.is_empty() => Err(error),
+        Err(_) => Err(Response::error("UNKNOWN the command was interrupted after it had removed some of the members")),
+    }
+}
 
-        if !may_be_stale && let Some(removed) = remove_in_parts(&db, key, &members).await? {
-            return Ok(removed);
+/// Adds to `removed` after each write.
+async fn take_locked<B: RedisBackend>(
+    db: &Database<B>,
+    key: &Bytes,
+    mut query: RankQuery,
+    removed: &mut Vec<Scored>,
+) -> Result<(), Response> {
+    for _ in 0..RESP_SWAP_ATTEMPTS_MAX {
+        let Some(members) = find(db, key, &query).await? else { break };
+
+        // A single write starts over if a member has changed. Several pass over such members.
+        let is_single = members.len() <= WRITE_MEMBERS_MAX;
+        let mut missing = members.len();
+        for part in members.chunks(if is_single { WRITE_MEMBERS_MAX } else { PART_MEMBERS }) {
+            let unchanged = remove_unchanged(db, key, part, is_single).await?;
+            missing -= unchanged.len();
+            removed.extend(unchanged);
+        }
+
+        match missing {
+            0 => return Ok(()),
+            _ if is_single => break,
+            // A short reply would tell the client of a pop that the set is empty.
+            _ if query.span == Span::ALL => query.limit = saturate(missing as i64),
+            _ => return Ok(()),
         }
     }
-    run_on_copy(&db, key, Part::whole_sample(), async |copy: &Database<B>| take_from_copy(copy, key, query).await).await
+
+    let on_copy = async |copy: &Database<B>| take_from_copy(copy, key, &query).await;
+    removed.extend(run_on_copy(db, key, Part::whole_sample(), on_copy).await?);
+    Ok(())
+}
+
+/// `None` if only a transaction can find the members.
+async fn find(db: &Database<impl RedisBackend>, key: &Bytes, query: &RankQuery) -> Result<Option<Vec<Scored>>, Response> {
+    if db.is_linearizable(key) {
+        return Ok(None);
+    }
+
+    let found = db.peek(key, Part::Ranks(Box::new(query.clone()))).await?;
+    let may_be_stale = found.as_ref().is_some_and(|found| found.stood_in > 0);
+    let members = ranked_in(found, query)?.members;
+    Ok((!may_be_stale).then_some(members))
 }
 
 async fn take_from_copy(copy: &Database<impl RedisBackend>, key: &Bytes, query: &RankQuery) -> Result<Vec<Scored>, Response> {
     let members = ranked_in(copy.peek(key, Part::Whole).await?, query)?.members;
     remove(copy, key, &members).await?;
     Ok(members)
-}
-
-/// Returns the members that it has removed. `None` if it removed nothing, because the set has changed since the query.
-async fn remove_in_parts(
-    db: &Database<impl RedisBackend>,
-    key: &Bytes,
-    members: &[Scored],
-) -> Result<Option<Vec<Scored>>, Response> {
-    // Only a single write can start over. Several pass over the members that have changed.
-    let needs_all = members.len() <= WRITE_MEMBERS_MAX;
-
-    let mut removed = Vec::new();
-    for part in members.chunks(WRITE_MEMBERS_MAX) {
-        match remove_unchanged(db, key, part, needs_all).await {
-            Ok(members) => removed.extend(members),
-            Err(error) if removed.is_empty() => return Err(error),
-            Err(_) => return Err(Response::error("UNKNOWN the command was interrupted after it had removed some of the members")),
-        }
-    }
-    Ok((members.is_empty() || !removed.is_empty()).then_some(removed))
 }
 
 /// Removes and returns the members that still have their scores. With `needs_all`, it removes all or none.
