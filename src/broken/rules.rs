@@ -689,6 +689,8 @@ rules! {
     LateMessageDelivered("late_message_delivered", "peer", Gate),
     /// A new process applies an announcement that was sent to the one before it.
     EarlierProcessAnnouncementApplied("earlier_process_announcement_applied", "peer", Gate),
+    /// A block that has set a TTL dates its later members by its own peer's clock.
+    BlockPinsOwnTtl("block_pins_own_ttl", "ops", Gate),
     /// A block, script or pop that has lost its lock makes its other attempts without it.
     LostLockNotRetaken("lost_lock_not_retaken", "ops", Gate),
     /// A peer that has just joined publishes before it knows the subscribers.

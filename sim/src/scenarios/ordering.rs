@@ -78,6 +78,18 @@ pub(super) fn increments_race(seed: u64, print_trace: bool) -> Vec<Violation> {
     finish(world)
 }
 
+/// The clock of the block's peer is behind the proposer's. The new member must not expire before the others.
+pub(super) fn member_follows_new_ttl(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start(Plan { is_upgraded: true, ..plan(seed, true) }, print_trace);
+    let [_, second, _] = owners(&world, PLAIN);
+    world.set_clock_offset(second, -500);
+
+    for commands in ["ZADD $ 1 x 2 y", "EXPIRE $ 8640000;ZREM $ x;ZINCRBY $ 1 z"] {
+        race(&mut world, PLAIN, &[(second, commands)]);
+    }
+    finish(world)
+}
+
 /// A blind write, and then a transaction, arrives between the read and the write of an increment.
 pub(super) fn write_during_increment(seed: u64, print_trace: bool) -> Vec<Violation> {
     let mut world = start(plan(seed, true), print_trace);

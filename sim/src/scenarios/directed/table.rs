@@ -661,6 +661,11 @@ pub const DIRECTED: &[Directed] = &[
         detects: &[Rule::LostLockNotRetaken],
     },
     Directed { name: "a publisher joins", run: channels::publisher_joins, detects: &[Rule::JoinerPublishesUninformed] },
+    Directed {
+        name: "a block replaces a member after EXPIRE",
+        run: ordering::member_follows_new_ttl,
+        detects: &[Rule::BlockPinsOwnTtl],
+    },
     Directed { name: "a sorted set is split", run: redis::sorted_set_is_split, detects: &[] },
     Directed { name: "a pop loses its lock", run: redis::pops_lose_their_lock, detects: &[Rule::PopUnconditional] },
     Directed {

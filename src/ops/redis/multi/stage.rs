@@ -1,6 +1,7 @@
 //! Replaces the backend while the commands of a block run on a copy of their keys, and records their writes.
 
 use super::atomic::operation;
+use crate::broken::mutant;
 use crate::coordinator::DryRun;
 use crate::coordinator::update::{Answer, Isolation, Step, UpdateMachine};
 use crate::limits::{RESP_STAGED_MESSAGE_BYTES_MAX, RESP_STAGED_READ_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
@@ -261,7 +262,12 @@ impl Stage {
     pub(in crate::ops::redis) fn transact(&self, mut transaction: Transaction) -> TransactionReply {
         let mut writes = self.writes.borrow_mut();
         for operation in &mut transaction.operations {
-            if writes.iter().any(|(key, mutation)| *key == operation.key && removes_members(mutation)) {
+            let earlier = || writes.iter().filter(|(key, _)| *key == operation.key).map(|(_, mutation)| mutation);
+            // All members then share one expiry. Only the commit knows it, since a TTL counts from the proposer's clock.
+            let mut has_set_expiry = earlier().any(|mutation| matches!(mutation, Mutation::Expire(_) | Mutation::Put(..)));
+            mutant!(BlockPinsOwnTtl, has_set_expiry = false);
+
+            if !has_set_expiry && earlier().any(removes_members) {
                 self.pin_expiry(operation);
             }
         }
