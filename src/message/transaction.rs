@@ -318,6 +318,9 @@ impl KeyOperation {
 
     fn bytes(&self) -> usize {
         const OVERHEAD: usize = 64;
+        /// Small enough that the largest set fits one transaction.
+        const MEMBER_OVERHEAD: usize = 16;
+
         let conditions = self.conditions.iter().map(|condition| match condition {
             Condition::Matches(tags) | Condition::NoneMatches(tags) => OVERHEAD * (1 + tags.len()),
             Condition::Equals(value) | Condition::Differs(value) => OVERHEAD + value.len(),
@@ -334,7 +337,7 @@ impl KeyOperation {
             Some(Mutation::Set(path, json, _)) => path.len() + json.len(),
             Some(Mutation::Delete(path) | Mutation::AddToField(path, _)) => path.len(),
             Some(Mutation::Elements(path, add, remove, _)) => {
-                path.len() + add.iter().chain(remove).map(|member| OVERHEAD + member.len()).sum::<usize>()
+                path.len() + add.iter().chain(remove).map(|member| MEMBER_OVERHEAD + member.len()).sum::<usize>()
             }
             Some(Mutation::Expire(_) | Mutation::Add(_) | Mutation::Evict) | None => 0,
         };

@@ -127,3 +127,20 @@ async fn counts_types_and_pages_of_large_collections_are_right_at_owners_and_oth
     let gone = [("PEXPIREAT h 4000000000000", ":1"), ("HLEN h", ":3000"), ("DEL h s", ":2"), ("HLEN h", ":0"), ("TYPE s", "+none")];
     assert_replies(&mut redis, &gone).await;
 }
+
+#[tokio::test]
+async fn every_peer_can_rename_the_largest_set() {
+    let cluster = Cluster::new("resp-rename-set", 2).serving(&[Frontend::Resp]).form().await;
+    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
+    for part in 0..16 {
+        let members = String::from_iter((0..4_096).map(|number| format!(" {part:02}{number:012}")));
+        assert_eq!(redis.call(&format!("SADD {{s}}0{members}")).await, ":4096");
+    }
+
+    for (index, peer) in cluster.peers.iter().enumerate() {
+        let rename = format!("RENAME {{s}}{index} {{s}}{}", index + 1);
+        assert_eq!(Redis::connect(peer.resp()).await.call(&rename).await, "+OK");
+    }
+    assert_eq!(redis.call("SCARD {s}2").await, ":65536");
+    assert_eq!(redis.call("EXISTS {s}0 {s}1").await, ":0");
+}
