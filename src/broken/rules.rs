@@ -609,6 +609,8 @@ rules! {
     DeadlineSentAlone("deadline_sent_alone", "coordinator", Gate),
     /// A replica stores a collection's deadline although it lacks some members.
     LoneDeadlineAccepted("lone_deadline_accepted", "peer", Gate),
+    /// The values of a declined deadline are sent only if they are in memory.
+    DeclinedDeadlineNotLoaded("declined_deadline_not_loaded", "peer", Gate),
     /// A change of expiry is acknowledged by fewer than a majority of the owners.
     DeadlineOnMinority("deadline_on_minority", "peer", Gate),
     /// A replica reclaims a value that a slower peer may have extended since the last pull.

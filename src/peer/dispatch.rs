@@ -267,6 +267,7 @@ impl Peer {
             }
             Task::Fetch(from, fetch, selection) => self.replica.fetch_in_order(cx, partition, from, fetch, selection),
             Task::Prepare(key, id) => self.requests.resume_write(cx, &mut self.replica, partition, key, id),
+            Task::SendWholeEntry(_, to, id) => self.requests.send_whole_entry(cx, &mut self.replica, to, id),
             Task::DeliverHint(key, id) => self.repair.hints.deliver_hint(cx, &mut self.replica, partition, key, id),
             Task::Read(_, id) => self.requests.resume_read(cx, &mut self.replica, id),
             Task::ReadForRound(_, id) => self.transactions.resume_read(cx, &mut self.replica, id, Ok(())),
@@ -320,6 +321,8 @@ impl Peer {
             }
             Task::Fetch(from, fetch, _) => self.replica.reject_fetch(cx, from, fetch.operation, fetch.mode),
             Task::Prepare(_, id) => self.requests.fail(cx, &mut self.replica, id, FailureKind::Storage, reason.to_string(), 0),
+            // The other owners may still complete the write.
+            Task::SendWholeEntry(..) => {}
             Task::Read(_, id) => self.requests.stop_waiting(cx, &mut self.replica, id),
             Task::ReadForRound(_, id) => self.transactions.resume_read(cx, &mut self.replica, id, Err(reason.to_string())),
             Task::DeliverHint(_, id) => self.repair.hints.on_hint_unreadable(now, id, reason),

@@ -12,7 +12,7 @@ use crate::world::redis::Frontend;
 use crate::world::sites::LOCAL;
 use bytes::Bytes;
 use henge::limits::EXPIRY_GRACE_MS;
-use henge::message::{Expire, FetchMode, PatchBody, Quorum, Reply, Request, Update};
+use henge::message::{Expire, FetchMode, Message, PatchBody, Quorum, Reply, Request, Update};
 use henge::unstable::Backend;
 use henge::unstable::redis::Quorums;
 
@@ -33,6 +33,10 @@ fn run_steps(world: &mut World, steps: impl IntoIterator<Item = Step>) {
 
 fn run(world: &mut World, steps: &str) {
     run_steps(world, steps.split("; ").map(Step::parse));
+}
+
+fn add_members(world: &mut World, key: &str, count: usize) {
+    run(world, &format!("a SADD {key}{}", String::from_iter((0..count).map(|member| format!(" {member:x<80}")))));
 }
 
 fn call(world: &mut World, peer: usize, request: Request) -> Option<Reply> {
@@ -147,7 +151,7 @@ pub(super) fn field_expires_between_extensions(seed: u64, print_trace: bool) -> 
 pub(super) fn stale_replica_deletes_a_deadline<const MEMBERS: usize>(seed: u64, print_trace: bool) -> Vec<Violation> {
     let mut world = start_peers(seed, print_trace, 3);
     block_applies(&mut world, |_, to, _| to == SITE);
-    run(&mut world, &format!("a SADD k{}", String::from_iter((0..MEMBERS).map(|member| format!(" {member:x<80}")))));
+    add_members(&mut world, "k", MEMBERS);
 
     // Reads would repair it.
     block(&mut world, |_, to, message| to == SITE && message.applies().is_empty());
@@ -156,6 +160,33 @@ pub(super) fn stale_replica_deletes_a_deadline<const MEMBERS: usize>(seed: u64, 
     world.stop_intercepting();
     wait(&mut world, 3 * SECOND);
     run(&mut world, "a EXISTS k -> 0");
+    finish(world)
+}
+
+/// A set's deadline needs the ack of a replica that has missed the set. When its refusal arrives, the set has left the cache.
+pub(super) fn deadline_of_uncached_set_is_declined(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start_peers(seed, print_trace, 3);
+    block_applies(&mut world, |_, to, _| to == SITE);
+    add_members(&mut world, "k", 100);
+
+    let is_missed = |to: usize, message: &Message| match message.applies() {
+        [] => to == SITE,
+        applies => to != SITE && applies.iter().any(|apply| apply.key == KEY),
+    };
+    block(&mut world, move |from, to, message| is_missed(to, message) || from == SITE);
+    let expire = Expire::of(KEY, world.true_wall_ms() + 9_000_000);
+    let pending = world.spawn(0, async move |task| Frontend::new(task).call(Request::Expire(expire)).await);
+    wait(&mut world, SECOND / 2);
+
+    // A set enters the cache of collections with its second write.
+    for other in ["x", "y", "z"] {
+        add_members(&mut world, other, 100);
+        add_members(&mut world, other, 101);
+    }
+
+    block(&mut world, move |_, to, message| is_missed(to, message));
+    let reply = world.join(pending);
+    expect(&mut world, "liveness", matches!(reply, Some(Reply::Written(_))), &format!("the change of expiry got {reply:?}"));
     finish(world)
 }
 

@@ -65,6 +65,8 @@ pub(super) enum Task {
     Fetch(MemberId, Fetch, Option<Arc<Selection>>),
     /// Resume a write that this peer coordinates.
     Prepare(Bytes, OperationId),
+    /// Send the entry to a member that has declined this write.
+    SendWholeEntry(Bytes, MemberId, OperationId),
     /// Resume a read that this peer coordinates.
     Read(Bytes, OperationId),
     /// Continue a proposer's read.
@@ -101,6 +103,7 @@ impl Task {
         match self {
             Task::Apply(_, Apply { key, .. }, ..) | Task::Fetch(_, Fetch { key, .. }, _) => key,
             Task::Prepare(key, _)
+            | Task::SendWholeEntry(key, ..)
             | Task::Read(key, _)
             | Task::ReadForRound(key, _)
             | Task::DeliverHint(key, _)

@@ -8,7 +8,7 @@ use crate::message::heartbeat::Stage;
 use crate::message::{Applied, Apply, Attempt, Lsn, Message, OperationId, Reply};
 use crate::peer::cluster::health::{Criterion, Health};
 use crate::peer::env::Cx;
-use crate::peer::replica::{LACKS_VALUES, Method, Replica};
+use crate::peer::replica::{LACKS_VALUES, Method, Replica, Task};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{DedupEntry, LookupHint};
 use crate::vclock::pack;
@@ -62,8 +62,7 @@ impl Requests {
         let Some(operation) = self.operations.get_mut(&id) else { return };
         let Machine::Write { write, .. } = &mut operation.machine else { return };
         if applied.refused.as_deref() == Some(LACKS_VALUES) {
-            send_whole_entry(cx, replica, from, id, write);
-            return;
+            return self.send_whole_entry(cx, replica, from, id);
         }
 
         match write.on_applied(from, applied) {
@@ -71,6 +70,30 @@ impl Requests {
             Outcome::Pending if applied.refused.is_some() => self.replicate_to_fallbacks(cx, id),
             Outcome::Pending => {}
             outcome => self.finish_round(cx, replica, id, outcome),
+        }
+    }
+
+    /// Sends a declined deadline again, together with its values.
+    #[cold]
+    pub fn send_whole_entry(&self, cx: &mut Cx<'_>, replica: &mut Replica, to: MemberId, id: OperationId) {
+        let Some(Machine::Write { write, .. }) = self.operations.get(&id).map(|operation| &operation.machine) else {
+            return;
+        };
+        let key = write.key().clone();
+        let partition = cx.cluster.partition_of(&key);
+
+        match replica.check_ready(partition, &key).and_then(|()| Ok(replica.store_mut().read(partition, &key)?)) {
+            Ok((mut entry, _)) => {
+                entry.fill(replica.store().clock(partition));
+                if write.dots().iter().all(|dot| entry.has_seen(*dot)) {
+                    cx.outgoing.messages().send(to, Message::Apply(Apply::new(id, key, pack(&entry))));
+                }
+            }
+            Err(blocked) => {
+                mutant!(DeclinedDeadlineNotLoaded, return);
+                // If the record is unreadable, the next resend of the write is declined again.
+                _ = replica.defer(cx, partition, Task::SendWholeEntry(key, to, id), blocked);
+            }
         }
     }
 
@@ -150,20 +173,6 @@ fn require_owners(cx: &Cx<'_>, write: &mut Write) {
     let route = cx.cluster.route(cx.cluster.partition_of(write.key()));
     let is_restarting = route.writers().any(|owner| cx.cluster.stages.of(owner) != Stage::Serving);
     write.require_owners(is_restarting, |owner| cx.health().meets(owner, Criterion::Serving));
-}
-
-/// Sends a deadline together with its values. If they cannot be read now, the next resend of the write is declined again.
-#[cold]
-fn send_whole_entry(cx: &mut Cx<'_>, replica: &mut Replica, to: MemberId, id: OperationId, write: &Write) {
-    let partition = cx.cluster.partition_of(write.key());
-    if replica.check_ready(partition, write.key()).is_ok()
-        && let Ok((mut entry, _)) = replica.store_mut().read(partition, write.key())
-    {
-        entry.fill(replica.store().clock(partition));
-        if write.dots().iter().all(|dot| entry.has_seen(*dot)) {
-            cx.outgoing.messages().send(to, Message::Apply(Apply::new(id, write.key().clone(), pack(&entry))));
-        }
-    }
 }
 
 /// True if a chunk waits for this replica beyond its majority.

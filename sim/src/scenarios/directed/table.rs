@@ -585,6 +585,11 @@ pub const DIRECTED: &[Directed] = &[
         detects: &[Rule::LoneDeadlineAccepted],
     },
     Directed {
+        name: "the deadline of an uncached set is declined",
+        run: lifetimes::deadline_of_uncached_set_is_declined,
+        detects: &[Rule::DeclinedDeadlineNotLoaded],
+    },
+    Directed {
         name: "an extension stays at one owner",
         run: lifetimes::extension_stays_at_one_owner,
         detects: &[Rule::DeadlineOnMinority],
