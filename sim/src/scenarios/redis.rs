@@ -4,7 +4,7 @@
 
 use super::directed::{SECOND, start, wait};
 use super::ring_changes::{expect, finish};
-use super::transactions::{self, MOMENT, block_applies, sever};
+use super::transactions::{self, MOMENT, block_applies, hold, release, sever};
 use crate::oracle::Violation;
 use crate::oracle::redis::OK;
 use crate::plan::Plan;
@@ -276,31 +276,44 @@ pub(super) fn pops_lose_their_lock(seed: u64, print_trace: bool) -> Vec<Violatio
     finish(world)
 }
 
-/// A pop loses its lock while its peer is frozen. When it resumes, another client keeps rewriting the member.
 pub(super) fn pop_resumes_beside_a_writer(seed: u64, print_trace: bool) -> Vec<Violation> {
+    resume_beside_a_writer(seed, print_trace, "ZPOPMIN $", "ZADD $ 1 a 2 b")
+}
+
+/// The operand is so long that the frontend compares it, between two transactions.
+pub(super) fn comparison_resumes_beside_a_writer(seed: u64, print_trace: bool) -> Vec<Violation> {
+    resume_beside_a_writer(seed, print_trace, &format!("SET $ new IFNE {}", "x".repeat(100_000)), "SET $ old")
+}
+
+/// `command` loses its lock while its peer is frozen. When it resumes, another client keeps repeating `write`.
+fn resume_beside_a_writer(seed: u64, print_trace: bool, command: &str, write: &str) -> Vec<Violation> {
     let (mut world, [first, second, _]) = start_upgraded_owners(seed, print_trace);
-    send_all(&mut world, first, "ZADD $ 1 a 2 b");
+    send_all(&mut world, first, write);
     wait(&mut world, SECOND);
 
-    let pop = world.spawn(second, async |task| {
-        Connection::new(&Frontend::new(task).stalling(MOMENT)).send(format!("ZPOPMIN {}", key("sorted"))).await
-    });
+    let command = command.replace('$', &key("sorted"));
+    hold(&mut world, move |from, _, _| from == second);
+    let pending = world.spawn(second, async |task| Connection::new(&Frontend::new(task)).send(command).await);
     wait(&mut world, MOMENT / 2);
     world.nodes[second].paused_until = world.time + SECOND;
+    release(&mut world);
+    world.stop_intercepting();
 
-    let has_popped = Rc::new(Cell::new(false));
-    let stops = has_popped.clone();
+    let has_replied = Rc::new(Cell::new(false));
+    let stops = has_replied.clone();
+    let write = write.replace('$', &key("sorted"));
     let writer = world.spawn(first, async move |task| {
         let mut connection = Connection::new(&Frontend::new(task));
         while !stops.get() {
-            connection.send(format!("ZADD {} 1 a", key("sorted"))).await;
+            connection.send(write.clone()).await;
         }
     });
 
-    let reply = world.join(pop);
-    has_popped.set(true);
+    let reply = world.join(pending);
+    has_replied.set(true);
     world.join(writer);
-    expect(&mut world, "liveness", matches!(reply, Some(Response::Array(_))), &format!("the pop replied {reply:?}"));
+    let has_succeeded = matches!(reply, Some(Response::Array(_) | Response::Simple("OK")));
+    expect(&mut world, "liveness", has_succeeded, &format!("the command replied {reply:?}"));
     finish(world)
 }
 

@@ -100,7 +100,7 @@ pub(super) fn hold(world: &mut World, is_held: impl Fn(usize, usize, &ConsensusM
     world.intercept_consensus(move |from, to, message| if is_held(from, to, message) { Action::Hold } else { Action::Send });
 }
 
-fn release(world: &mut World) {
+pub(super) fn release(world: &mut World) {
     let held = world.take_held_messages();
     expect(world, "scenario", !held.is_empty(), "no message was held");
     world.deliver_held(held);

@@ -47,7 +47,8 @@ impl<B: RedisBackend> Database<B> {
         Locked { db: Database { quorums, ..self.in_mode(Mode::Locked(hold)) }, guard }
     }
 
-    /// Releases the command's locks, if it has any, and waits for them again.
+    /// Releases the command's locks, if it has any, and waits for them again. Call it after a lost race: a holder is not notified
+    /// when it loses its locks, and without them a busy writer would defeat every further attempt.
     pub(super) async fn lock_again(&self) {
         mutant!(LostLockNotRetaken, return);
         let Mode::Locked(hold) = &self.mode else { return };

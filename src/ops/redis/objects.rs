@@ -54,6 +54,7 @@ async fn compare_and_write(
         if write(db, swap).await?.failed.is_none() {
             return Ok(read);
         }
+        db.lock_again().await;
     }
 }
 
@@ -102,6 +103,7 @@ pub(super) async fn append(db: &Database<impl RedisBackend>, key: &Bytes, suffix
         if outcome.failed.is_none() {
             return Ok(Response::count(length as usize));
         }
+        db.lock_again().await;
     }
 }
 

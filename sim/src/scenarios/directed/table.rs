@@ -665,6 +665,11 @@ pub const DIRECTED: &[Directed] = &[
         run: redis::pop_resumes_beside_a_writer,
         detects: &[Rule::LostLockNotRetaken],
     },
+    Directed {
+        name: "a large comparison resumes beside a busy writer",
+        run: redis::comparison_resumes_beside_a_writer,
+        detects: &[Rule::LostLockNotRetaken],
+    },
     Directed { name: "a publisher joins", run: channels::publisher_joins, detects: &[Rule::JoinerPublishesUninformed] },
     Directed {
         name: "a block replaces a member after EXPIRE",
