@@ -683,7 +683,7 @@ rules! {
     AnnouncementSentOnce("announcement_sent_once", "peer", Gate),
     /// A member that has restarted does not learn of existing subscriptions.
     RestartedPeerUninformed("restarted_peer_uninformed", "peer", Gate),
-    /// A peer that has just started publishes before it knows the subscribers.
+    /// A peer that has just started publishes and counts before it knows the subscribers.
     PublishedBeforeLinked("published_before_linked", "peer", Gate),
     /// A message also goes to members without subscribers.
     MessageBroadcast("message_broadcast", "peer", Gate),

@@ -105,6 +105,29 @@ pub(super) fn publisher_restarts(seed: u64, print_trace: bool) -> Vec<Violation>
     world.violations
 }
 
+/// The same for the commands that count subscribers without publishing at once.
+pub(super) fn counts_follow_restart(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start_subscribed(seed, print_trace);
+    let news = Response::Bulk("news".into());
+
+    for (script, expected) in [
+        ("MULTI; PUBLISH news a; EXEC", vec![Response::Integer(1)]),
+        ("PUBSUB NUMSUB news", vec![news.clone(), Response::Integer(1)]),
+        ("PUBSUB CHANNELS", vec![news]),
+    ] {
+        world.go_down_for(1, Down::Kill, 60 * SECOND);
+        wait(&mut world, SECOND);
+        drop_next_announcement(&mut world);
+
+        world.start_node(1);
+        let commands = script.split("; ").map(String::from).collect();
+        let replies = world.run_task(1, async |task| Connection::new(&Frontend::new(task)).send_all(commands).await);
+        let reply = replies.and_then(|mut replies| replies.pop());
+        expect(&mut world, "channels", reply == Some(Response::Array(expected)), &format!("{script} replied {reply:?}"));
+    }
+    world.violations
+}
+
 /// The same at a peer that has long been running outside the cluster.
 pub(super) fn publisher_joins(seed: u64, print_trace: bool) -> Vec<Violation> {
     let mut world = start_ring(seed, print_trace, 3);

@@ -44,6 +44,8 @@ pub(super) struct Channels {
     members: BTreeMap<MemberId, Member>,
     unconfirmed: VecDeque<Unconfirmed>,
     publishers: VecDeque<Publisher>,
+    /// Counts and listings that wait for the subscriptions of other members.
+    early_queries: Vec<(Origin, ChannelCall)>,
     /// Calls wait for the subscriptions of other members until then, at most. `None` before this peer is in a cluster.
     startup_deadline_ms: Option<u64>,
     /// `None` if there is nothing to do at the end of a batch.
@@ -90,6 +92,7 @@ impl Channels {
             members: BTreeMap::new(),
             unconfirmed: VecDeque::new(),
             publishers: VecDeque::new(),
+            early_queries: Vec::new(),
             startup_deadline_ms: cluster.topology().map(|_| now.monotonic_ms + WAIT_MS_MAX),
             wake_ms: None,
             stats: ChannelStats::default(),
@@ -123,6 +126,7 @@ impl Channels {
                 cx.outbox.push(Effect::Respond { to: origin, response, after: Lsn(0) });
             }
             ChannelCall::Publish(messages) => self.publishers.push_back(Publisher { origin, messages, counts: Vec::new() }),
+            query if self.is_starting(cx) => self.early_queries.push((origin, query)),
             ChannelCall::CountReceivers(channels) => {
                 let count = |channel| self.topics.matching(channel).map(|(_, audience)| audience.count(cluster)).sum();
                 respond(cx, origin, ChannelReport::of_counts(channels.iter().map(count).collect()));
@@ -160,6 +164,7 @@ impl Channels {
     /// Their clients have been disconnected.
     pub fn cancel_waiting(&mut self) {
         self.publishers.clear();
+        self.early_queries.clear();
         self.unconfirmed.clear();
     }
 
@@ -242,20 +247,15 @@ impl Channels {
         let now_ms = cx.now.monotonic_ms;
         let cluster = cx.cluster;
 
-        if cluster.topology().is_some() {
-            mutant!(JoinerPublishesUninformed, self.startup_deadline_ms = self.startup_deadline_ms.or(Some(0)));
-            self.startup_deadline_ms.get_or_insert(now_ms + WAIT_MS_MAX);
-        }
-
-        // A member acknowledges no stage of this peer before it has passed on all its subscriptions.
-        let mut is_starting = Some(now_ms) < self.startup_deadline_ms && cx.health().lacks_first_acknowledgements();
-        mutant!(PublishedBeforeLinked, is_starting = false);
-        if !is_starting {
+        if !self.is_starting(cx) {
+            for (origin, call) in std::mem::take(&mut self.early_queries) {
+                self.on_call(cx, origin, call);
+            }
             self.run_publishers(cx);
             self.confirm(cx);
         }
 
-        let mut is_waiting = !self.publishers.is_empty() || !self.unconfirmed.is_empty();
+        let mut is_waiting = !self.publishers.is_empty() || !self.unconfirmed.is_empty() || !self.early_queries.is_empty();
         for (id, member) in self.members.iter_mut().filter(|(id, _)| cluster.links().contains_key(id)) {
             send(cx, *id, member.outbound.take_frame());
             send(cx, *id, member.announcer.take_next(&self.topics, self.version, now_ms));
@@ -271,6 +271,19 @@ impl Channels {
         if let Some(id) = self.members.keys().copied().find(has_left) {
             self.forget(id);
         }
+    }
+
+    /// True while this peer may lack the subscriptions of other members. Its first call in a cluster starts the time limit.
+    fn is_starting(&mut self, cx: &Cx<'_>) -> bool {
+        mutant!(PublishedBeforeLinked, return false);
+        let now_ms = cx.now.monotonic_ms;
+        if cx.cluster.topology().is_some() {
+            mutant!(JoinerPublishesUninformed, self.startup_deadline_ms = self.startup_deadline_ms.or(Some(0)));
+            self.startup_deadline_ms.get_or_insert(now_ms + WAIT_MS_MAX);
+        }
+
+        // A member acknowledges no stage of this peer before it has passed on all its subscriptions.
+        Some(now_ms) < self.startup_deadline_ms && cx.health().lacks_first_acknowledgements()
     }
 
     fn confirm(&mut self, cx: &mut Cx<'_>) {

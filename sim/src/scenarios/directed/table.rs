@@ -670,6 +670,11 @@ pub const DIRECTED: &[Directed] = &[
         run: redis::comparison_resumes_beside_a_writer,
         detects: &[Rule::LostLockNotRetaken],
     },
+    Directed {
+        name: "a restarted peer counts subscribers",
+        run: channels::counts_follow_restart,
+        detects: &[Rule::PublishedBeforeLinked],
+    },
     Directed { name: "a publisher joins", run: channels::publisher_joins, detects: &[Rule::JoinerPublishesUninformed] },
     Directed {
         name: "a block replaces a member after EXPIRE",
