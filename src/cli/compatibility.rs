@@ -3,6 +3,7 @@
 //! The cluster cannot be left to refuse it, since the peer that receives a key may itself run that release.
 
 use super::GlobalArgs;
+use super::load_input::{Content, Record};
 use crate::auth::is_bucket_key;
 use crate::client::Admin;
 use crate::membership::{AdminReply, AdminRequest};
@@ -11,6 +12,7 @@ use crate::ops::s3::{Attributes, Configuration};
 use crate::vclock::sorted::Score;
 use crate::vclock::version::Version;
 use crate::vclock::{Kind, Typed};
+use futures_util::stream::{FuturesUnordered, StreamExt};
 
 /// The protocol that introduced all of these features.
 const PROTOCOL: u16 = 6;
@@ -24,8 +26,10 @@ pub(super) struct Compatibility {
 
 impl Compatibility {
     pub async fn of_cluster(global: &GlobalArgs) -> Compatibility {
-        for address in &global.peer {
-            if let protocol @ Some(_) = protocol_at(address, global).await {
+        // Ask all contacts at once, so that a frozen one delays nothing.
+        let mut reports = FuturesUnordered::from_iter(global.peer.iter().map(|address| protocol_at(address, global)));
+        while let Some(protocol) = reports.next().await {
+            if protocol.is_some() {
                 return Compatibility { protocol };
             }
         }
@@ -38,25 +42,27 @@ impl Compatibility {
 
     /// Fails if a key of a backup needs a later protocol.
     pub fn check_snapshot(self, key: &[u8], snapshot: &KeySnapshot) -> Result<(), Failure> {
-        self.check(|| new_feature(key, snapshot))
+        self.check(key, || new_feature(key, snapshot))
     }
 
-    /// Fails if a value of an export needs a later protocol.
-    pub fn check_body(self, key: &[u8], body: &Body) -> Result<(), Failure> {
-        self.check(|| match body {
-            Body::Typed(typed) if is_bucket_key(key) => new_bucket_feature(typed),
-            Body::Json(json) => Value::Json(json.clone()).is_sorted_set().then_some("sorted sets"),
-            Body::Typed(_) | Body::Bytes(_) => None,
+    /// Fails if a record of an export needs a later protocol.
+    pub fn check_record(self, Record { key, content, .. }: &Record) -> Result<(), Failure> {
+        self.check(key, || match content {
+            Content::Body(Body::Typed(typed)) if is_bucket_key(key) => new_bucket_feature(typed),
+            Content::Body(Body::Json(json)) => Value::Json(json.clone()).is_sorted_set().then_some("sorted sets"),
+            _ => None,
         })
     }
 
-    fn check(self, find_feature: impl FnOnce() -> Option<&'static str>) -> Result<(), Failure> {
+    fn check(self, key: &[u8], find_feature: impl FnOnce() -> Option<&'static str>) -> Result<(), Failure> {
         let remedy = match self.protocol {
             Some(PROTOCOL..) => return Ok(()),
             Some(_) => "upgrade every peer, run `henge cluster upgrade`, and repeat this command",
             None => "no peer has reported the protocol, so check --peer and repeat this command",
         };
-        let Some(feature) = find_feature() else { return Ok(()) };
+
+        let feature = if DatabaseId::of(key).is_default() { find_feature() } else { Some("databases other than 0") };
+        let Some(feature) = feature else { return Ok(()) };
         Err(Failure::new(FailureKind::BadRequest, format!("{feature} need a cluster of protocol {PROTOCOL}: {remedy}")))
     }
 }
@@ -73,9 +79,7 @@ async fn protocol_at(address: &str, global: &GlobalArgs) -> Option<u16> {
 
 fn new_feature(key: &[u8], snapshot: &KeySnapshot) -> Option<&'static str> {
     let mut typed = snapshot.live().iter().filter_map(Typed::stored_in);
-    if !DatabaseId::of(key).is_default() {
-        Some("databases other than 0")
-    } else if is_bucket_key(key) {
+    if is_bucket_key(key) {
         typed.find_map(|typed| new_bucket_feature(&typed))
     } else if is_sorted_set(snapshot) {
         Some("sorted sets")

@@ -44,6 +44,9 @@ async fn a_restore_rejects_what_an_older_peer_would_misread_and_adds_it_after_th
         assert_contains(&henge(&["load", &export, "--peer", peer]).await.stderr, &[feature, "1 line not loaded"]);
     }
 
+    std::fs::write(&export, r#"{"key":"visits","db":1,"counter":2}"#).unwrap();
+    assert_contains(&henge(&["load", &export, "--peer", peer]).await.stderr, &["databases other than 0", "repeat this command"]);
+
     assert_eq!(henge(&["cluster", "upgrade", "--yes", "--peer", peer]).await.code, Some(0));
     assert_contains(&henge(&["restore", &file, "--peer", peer]).await.stdout, &["5 created", "3 already matching"]);
 

@@ -124,11 +124,12 @@ impl Load {
 
     /// The client assigns a new id to each request, so every attempt is a new write.
     async fn attempt(&self, record: &Record) -> Result<(), Failure> {
+        self.compatibility.check_record(record)?;
+
         let expiry = if record.expiry_ms == 0 { Expiry::Never } else { Expiry::At(record.expiry_ms) };
         let (client, key, options) = (&self.client, &record.key, WriteOptions { w: self.w, expiry, ..WriteOptions::default() });
         match &record.content {
             Content::Body(body) => {
-                self.compatibility.check_body(key, body)?;
                 Write { key: key.clone(), change: Change::Put(body.clone()), options }.send(client).await.map(drop)
             }
             // Boxed, so that they do not enlarge the future of every put.
