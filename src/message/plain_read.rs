@@ -75,12 +75,22 @@ impl Part {
     /// The sample of these members, or of all if they are too many.
     pub fn sample_of<'a>(members: impl IntoIterator<Item = &'a Bytes, IntoIter: Clone>) -> Part {
         let members = members.into_iter();
-        if members.clone().map(|member| member.len() + 1).sum::<usize>() > SAMPLE_BYTES_MAX {
+        if Part::sample_capacity(members.clone()) < members.clone().count() {
             return Part::whole_sample();
         }
 
         // A name that is not a valid path cannot be a member of any value.
         Part::Sample(members.filter_map(|member| Path::ROOT.push(&element_text(member)).ok()).collect())
+    }
+
+    /// How many of these members, from the first, fit one sample.
+    pub fn sample_capacity<'a>(members: impl Iterator<Item = &'a Bytes>) -> usize {
+        let mut bytes = 0;
+        let fitting = members.take_while(|member| {
+            bytes += member.len() + 1;
+            bytes <= SAMPLE_BYTES_MAX
+        });
+        fitting.count()
     }
 
     /// The sample of every member.

@@ -99,3 +99,27 @@ async fn a_pop_of_several_writes_returns_its_members_despite_a_racing_delete() {
     assert_eq!(popped.matches('m').count(), 39_000, "{popped:.100}");
     assert_eq!(redis.call("ZCARD z").await, if popped.contains("m38999") { ":1000" } else { ":999" });
 }
+
+#[tokio::test]
+async fn a_pop_of_long_names_succeeds_while_another_frontend_keeps_writing() {
+    let cluster = Cluster::new("resp-sorted-contended", 1).serving(&[Frontend::Resp, Frontend::Http]).form().await;
+    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
+    let pairs = String::from_iter((0..8_000).map(|number| format!(" {number} {number:m>100}")));
+    assert_eq!(redis.call(&format!("ZADD z -1 other{pairs}")).await, ":8001");
+
+    let http = cluster.peers[0].http();
+    let keep_writing = async {
+        loop {
+            let response = http.request("PUT", "/doc/z/other", &[("Content-Type", "application/json")], Some(b"-1E-0")).await;
+            assert!(response.status < 300, "{}", response.status);
+        }
+    };
+    let popped = tokio::select! {
+        popped = redis.call("ZPOPMAX z 5000") => popped,
+        never = keep_writing => never,
+    };
+
+    let expected = Vec::from_iter((3_000..8_000).rev().map(|number| format!("{number:m>100} {number}")));
+    assert!(popped == format!("[{}]", expected.join(" ")), "{popped:.200}");
+    assert_eq!(redis.call("ZCARD z").await, ":3001");
+}

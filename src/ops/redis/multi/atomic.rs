@@ -90,12 +90,24 @@ pub(in crate::ops::redis) async fn run_on_copy<B: RedisBackend, T>(
     sample: Part,
     command: impl AsyncFn(&Database<B>) -> Result<T, Response>,
 ) -> Result<T, Response> {
+    try_on_copy(db, key, sample, RESP_EXEC_ATTEMPTS_MAX, command).await?.ok_or_else(|| NotRun::Contended.into())
+}
+
+/// Like [`run_on_copy`], but returns `None` if that part changes during each attempt.
+pub(in crate::ops::redis) async fn try_on_copy<B: RedisBackend, T>(
+    db: &Database<B>,
+    key: &Bytes,
+    sample: Part,
+    attempts_max: u32,
+    command: impl AsyncFn(&Database<B>) -> Result<T, Response>,
+) -> Result<Option<T>, Response> {
     let keys = std::slice::from_ref(key);
     let watched = &Watched::new();
-    let plan = Plan { keys, sample, watched, may_guard_types: false, attempts_max: RESP_EXEC_ATTEMPTS_MAX };
+    let plan = Plan { keys, sample, watched, may_guard_types: false, attempts_max };
     match run(db, plan, async |copy: &Rc<Database<B>>, _: &Stage| command(copy).await).await {
         Err(NotRun::TooLarge(reason)) => Err(Failure::new(FailureKind::TooLarge, reason).into()),
-        result => result?,
+        Err(NotRun::Contended) => Ok(None),
+        result => result?.map(Some),
     }
 }
 
@@ -143,7 +155,6 @@ pub(super) async fn run<B: RedisBackend, T>(
                     |_| NotRun::Failed(Response::error("UNKNOWN the block ran, but its keys are too large to compute its replies"));
                 return Ok(stage(db, &found, &program).await.map_err(lost)?.output);
             }
-            // A holder is not notified when it loses its locks. Without them, a busy writer would defeat every further attempt.
             Ok(None) if is_confirmed => Box::pin(db.lock_again()).await,
             Ok(None) => {}
             // One command may have failed on a newer value, which must not fail the others.

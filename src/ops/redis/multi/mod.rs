@@ -31,7 +31,7 @@ use crate::message::Transaction;
 use crate::ops::{Backend, Part};
 use crate::ring::routing_key;
 use atomic::TOO_LARGE;
-pub(super) use atomic::{operation, run_on_copy};
+pub(super) use atomic::{operation, run_on_copy, try_on_copy};
 pub(super) use block::Block;
 use block::Watched;
 use bytes::Bytes;

@@ -8,6 +8,7 @@ mod arguments;
 mod pop;
 mod ranges;
 mod read;
+mod take;
 
 pub(super) use add::{plain_zadd, zadd, zincrby, zrem};
 pub(super) use pop::{popped_keys, zmpop, zpopmax, zpopmin, zremrangebylex, zremrangebyrank, zremrangebyscore};
