@@ -16,11 +16,11 @@ async fn take_first(db: &Database<impl RedisBackend>, key: &Bytes, count: i64, i
     let query = RankQuery { is_reversed, limit: saturate(count), ..RankQuery::of(Span::ALL) };
     let mut removed = Vec::new();
 
-    // An error would lose the members of earlier writes. They are returned if no others can have been removed.
-    if let Err(error) = take(db, key, &query, &mut removed).await
-        && (removed.is_empty() || error.is_unknown())
-    {
-        return Err(error);
+    match take(db, key, &query, &mut removed).await {
+        Err(error) if removed.is_empty() => return Err(error),
+        Err(error) if error.is_unknown() => return Err(interrupted()),
+        // A refused write has removed nothing, and its error would lose the members of the earlier ones.
+        Ok(()) | Err(_) => {}
     }
 
     removed.sort();
@@ -28,6 +28,10 @@ async fn take_first(db: &Database<impl RedisBackend>, key: &Bytes, count: i64, i
         removed.reverse();
     }
     Ok(removed)
+}
+
+fn interrupted() -> Response {
+    Response::error("UNKNOWN the command was interrupted after it had removed some of the members")
 }
 
 fn member_reply(member: Scored) -> Response {
@@ -95,7 +99,7 @@ async fn remove_range(db: &Database<impl RedisBackend>, args: &[Bytes], by: By) 
     match take(db, &args[1], &query, &mut removed).await {
         Ok(()) => Ok(Response::count(removed.len())),
         Err(error) if removed.is_empty() => Err(error),
-        Err(_) => Err(Response::error("UNKNOWN the command was interrupted after it had removed some of the members")),
+        Err(_) => Err(interrupted()),
     }
 }
 
