@@ -597,6 +597,8 @@ rules! {
     AdditionStartsLife("addition_starts_life", "coordinator", Gate),
     /// The same, if the key has expired at a replica that has missed its extension.
     LateAdditionStartsLife("late_addition_starts_life", "coordinator", Gate),
+    /// An addition takes the expiry that it read, but the life of a value that arrived after the read.
+    AdditionTakesUnreadLife("addition_takes_unread_life", "coordinator", Gate),
     /// A deadline from a faster clock governs a key that is created again.
     DeadlineCapturesNewValue("deadline_captures_new_value", "coordinator", Gate),
     /// KEEPTTL supersedes the deadline that a concurrent one needs.

@@ -8,7 +8,7 @@ use crate::oracle::Violation;
 use crate::plan::Plan;
 use crate::plan::redis::RedisPlan;
 use crate::world::World;
-use crate::world::redis::Frontend;
+use crate::world::redis::{Connection, Frontend};
 use crate::world::sites::LOCAL;
 use bytes::Bytes;
 use henge::limits::EXPIRY_GRACE_MS;
@@ -144,6 +144,24 @@ pub(super) fn field_expires_between_extensions(seed: u64, print_trace: bool) -> 
     run(&mut world, "a HLEN k -> 2");
     wait(&mut world, SECOND);
     run(&mut world, "a EXPIRE k 9000 -> 1; a HLEN k -> 1");
+    finish(world)
+}
+
+/// Between the read and the write of an HSET, the key is extended and gets a field of a later life.
+pub(super) fn later_life_arrives_during_an_addition(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start_peers(seed, print_trace, 3);
+    run(&mut world, "a HSET k x 1; a EXPIRE k 3 -> 1");
+    let addition =
+        world.spawn(0, async |task| Connection::new(&Frontend::new(task).stalling(SECOND)).send("HSET k z 1".to_string()).await);
+    wait(&mut world, SECOND / 10);
+
+    let extension = Expire::of(KEY, world.true_wall_ms() + 9_000_000);
+    call(&mut world, 0, Request::Expire(extension));
+    call(&mut world, 0, Request::Update(Update::of(KEY, PatchBody::Merge { json: r#"{"y":"1"}"#.into() })));
+    world.join(addition);
+
+    wait(&mut world, 3 * SECOND);
+    run(&mut world, "a HLEN k -> 3");
     finish(world)
 }
 

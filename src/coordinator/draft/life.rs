@@ -58,7 +58,13 @@ impl Intent {
             _ if draft.expiry_ms.is_some() => {
                 (longest_lived(values.filter(|value| draft.context.contains(value.dot)), &view.entry.expiries()), true)
             }
-            Some(read) => (longest_lived(values, &view.entry.expiries()), read.expiry_ms.is_some()),
+            // The write has the expiry that was read. A longer-lived value may have arrived since, and with its later life the
+            // write would miss a concurrent extension of that expiry.
+            Some(read) => {
+                let mut horizon_ms = read.expiry_ms.unwrap_or(0);
+                mutant!(AdditionTakesUnreadLife, horizon_ms = 0);
+                (longest_lived_until(values, &view.entry.expiries(), horizon_ms), read.expiry_ms.is_some())
+            }
             None => (None, false),
         };
 
@@ -69,7 +75,12 @@ impl Intent {
 
 /// Of equals it picks the oldest life, which a concurrent deadline is most likely to have found.
 pub(super) fn longest_lived<'a>(values: impl Iterator<Item = &'a Version>, expiries: &Expiries) -> Option<&'a Version> {
-    values.max_by_key(|value| (end_ms(expiries.of(value)), Reverse(value.born())))
+    longest_lived_until(values, expiries, 0)
+}
+
+/// Like [`longest_lived`], but all values that live until `horizon_ms` are equals.
+fn longest_lived_until<'a>(values: impl Iterator<Item = &'a Version>, expiries: &Expiries, horizon_ms: u64) -> Option<&'a Version> {
+    values.max_by_key(|value| (end_ms(expiries.of(value)).min(end_ms(horizon_ms)), Reverse(value.born())))
 }
 
 impl Draft {

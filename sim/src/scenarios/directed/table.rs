@@ -590,6 +590,11 @@ pub const DIRECTED: &[Directed] = &[
         detects: &[Rule::DeclinedDeadlineNotLoaded],
     },
     Directed {
+        name: "a later life arrives during an addition",
+        run: lifetimes::later_life_arrives_during_an_addition,
+        detects: &[Rule::AdditionTakesUnreadLife],
+    },
+    Directed {
         name: "an extension stays at one owner",
         run: lifetimes::extension_stays_at_one_owner,
         detects: &[Rule::DeadlineOnMinority],
