@@ -28,6 +28,9 @@ pub(crate) enum RingEvent {
     HandedOver(Handover),
 }
 
+/// How long a removed peer waits for its clients, as in the server (microseconds).
+const REDIRECT_TIMEOUT: u64 = 2_000_000;
+
 impl World {
     pub(in crate::world) fn on_ring_event(&mut self, event: RingEvent) {
         match event {
@@ -101,6 +104,21 @@ impl World {
         node.is_retired = true;
         // The listener closes at once, but requests that are on their way still get a response.
         let incarnation = node.incarnation;
-        self.after(3 * self.plan.network.delay_max + 10_000, Event::Drain { node: n, incarnation });
+        let delay = 3 * self.plan.network.delay_max + 10_000;
+        if self.plan.is_fault_free() {
+            // A request may take longer than that, and the server waits for its clients.
+            self.after(delay, Event::Resume { client: n, step: World::drain_when_idle });
+            self.after(delay.max(REDIRECT_TIMEOUT), Event::Drain { node: n, incarnation });
+        } else {
+            self.after(delay, Event::Drain { node: n, incarnation });
+        }
+    }
+
+    fn drain_when_idle(&mut self, n: usize) {
+        if self.nodes[n].peer.is_some() && (self.has_clients_at(n) || self.has_calls_at(n)) {
+            self.continue_restart(n, World::drain_when_idle);
+        } else {
+            self.drain(n);
+        }
     }
 }
