@@ -295,7 +295,8 @@ fn resume_beside_a_writer(seed: u64, print_trace: bool, command: &str, write: &s
     hold(&mut world, move |from, _, _| from == second);
     let pending = world.spawn(second, async |task| Connection::new(&Frontend::new(task)).send(command).await);
     wait(&mut world, MOMENT / 2);
-    world.nodes[second].paused_until = world.time + SECOND;
+    let resumed_at = world.time + SECOND;
+    world.nodes[second].paused_until = resumed_at;
     release(&mut world);
     world.stop_intercepting();
 
@@ -310,8 +311,12 @@ fn resume_beside_a_writer(seed: u64, print_trace: bool, command: &str, write: &s
     });
 
     let reply = world.join(pending);
+    let took = world.time.saturating_sub(resumed_at);
     has_replied.set(true);
     world.join(writer);
+
+    // Without its lock the command may still win by chance, but only after many attempts.
+    expect(&mut world, "liveness", took < MOMENT / 2, &format!("the command took {took} µs after its peer had resumed"));
     let has_succeeded = matches!(reply, Some(Response::Array(_) | Response::Simple("OK")));
     expect(&mut world, "liveness", has_succeeded, &format!("the command replied {reply:?}"));
     finish(world)
