@@ -1,4 +1,4 @@
-//! Compatibility with releases 0.1.0 (commit 8fc7e31), 0.2.0 and 0.3.0. A failure here means that an upgrade would break users.
+//! Compatibility with releases 0.1.0 (commit 8fc7e31), 0.2.0, 0.3.0 and 0.4.0. A failure here means that an upgrade would break users.
 
 #[macro_use]
 mod shapes;
@@ -7,6 +7,7 @@ mod client_program;
 mod data_directory;
 mod release_0_2;
 mod release_0_3;
+mod release_0_4;
 mod release_files;
 
 use crate::harness::{Folder, Peer};

@@ -24,6 +24,8 @@ pub struct Release {
     pub keys: fn(&[&str]) -> Vec<(String, Expected)>,
     /// The live tokens, by name.
     pub grants: fn() -> Vec<(&'static str, Grant)>,
+    /// True if the owner of an object's key may lack some of its chunks.
+    pub has_spread_chunks: bool,
 }
 
 impl Release {
@@ -82,14 +84,16 @@ async fn assert_replica(release: &Release, peer: &Peer, stages: &[&str]) {
     assert!(!keys.is_empty());
     let db = henge::connect(&peer.address).timeout(TIMEOUT).await.unwrap();
     for (key, expected) in keys {
-        if matches!(expected, Expected::Object) {
+        if matches!(expected, Expected::Object) && !release.has_spread_chunks {
             assert_object(&db, &key, Quorum::Exactly(1)).await;
             continue;
         }
         match connection.request(&Request::Get(Get { r: Quorum::Exactly(1), ..get(&key) })).await.unwrap() {
             Reply::Found(found) => expected.assert(&key, Some(found)),
             Reply::Missing(_) => expected.assert(&key, None),
-            Reply::Failed(failure) if matches!(expected, Expected::S3) => assert_eq!(failure.kind, FailureKind::TooLarge, "{key}"),
+            Reply::Failed(failure) if matches!(expected, Expected::S3 | Expected::Object) => {
+                assert_eq!(failure.kind, FailureKind::TooLarge, "{key}")
+            }
             other => panic!("{key} at {}: {other:?}", peer.name),
         }
     }

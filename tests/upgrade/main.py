@@ -134,7 +134,8 @@ def run(cluster: Cluster, release: Release, old: Path) -> None:
         restart(cluster, workload, cluster.members[1], cluster.program)
         workload.report(f"restarted {cluster.members[1].name}")
 
-    refuse_old_binary(cluster, old)
+    if not release.has_newest_protocol:
+        refuse_old_binary(cluster, old)
     workload.verify()
     for peer in cluster.started:
         require("panicked" not in peer.log.read_text(), f"{peer.name} panicked; see {peer.log}")
@@ -142,7 +143,7 @@ def run(cluster: Cluster, release: Release, old: Path) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog=".ci/upgrade", description=__doc__)
-    parser.add_argument("--from", dest="release", choices=RELEASES, default="0.3.0", help="the old release (default: %(default)s)")
+    parser.add_argument("--from", dest="release", choices=RELEASES, default="0.4.0", help="the old release (default: %(default)s)")
     release = RELEASES[parser.parse_args().release]
 
     new = from_environment("HENGE") or ROOT / "target/debug/henge"

@@ -4,7 +4,7 @@ use super::contents;
 use crate::compat::release_files::{self, Release, assert_restores, back_up_offline, unpack};
 use crate::harness::{Folder, Peer};
 
-const RELEASE: Release = Release { version: "0.2.0", keys: contents::keys, grants: contents::grants };
+const RELEASE: Release = Release { version: "0.2.0", keys: contents::keys, grants: contents::grants, has_spread_chunks: false };
 
 #[tokio::test]
 async fn each_directory_opens_with_all_its_data() {

@@ -23,6 +23,11 @@ pub const OBJECTS: [Object; 4] = [
 /// Checks every bucket, with credentials that can read them all.
 pub fn assert_all(s3: &S3) {
     assert_eq!(s3.call("GET /").ok().fields("Name"), ["base", "log", "public"]);
+    assert_contents(s3);
+}
+
+/// Like `assert_all`, in a cluster that may have further buckets.
+pub fn assert_contents(s3: &S3) {
     assert_eq!(anonymous_status(s3, "/public"), 200);
 
     for bucket in STAGES {

@@ -12,7 +12,7 @@ use henge::ring::partition_of;
 use serde_json::Value as Json;
 use std::time::{Duration, UNIX_EPOCH};
 
-const RELEASE: Release = Release { version: "0.3.0", keys: contents::keys, grants: contents::grants };
+const RELEASE: Release = Release { version: "0.3.0", keys: contents::keys, grants: contents::grants, has_spread_chunks: false };
 /// The dynamic linker expands `$LIB`.
 const PRELOAD_FAKETIME: &str = "LD_PRELOAD=/usr/$LIB/faketime/libfaketime.so.1";
 

@@ -1,7 +1,7 @@
 //! Compatibility with release 0.3.0, at commit 28a9865.
 
-mod buckets;
-mod contents;
+pub mod buckets;
+pub mod contents;
 mod files;
 mod program;
 mod server_program;
