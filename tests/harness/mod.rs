@@ -4,6 +4,8 @@
 //! on their own if the test process dies.
 #![allow(dead_code, unused_imports, reason = "each test uses a part of it")]
 
+#[cfg(target_os = "linux")]
+pub mod budget;
 pub mod cluster;
 pub mod console;
 pub mod fixture;

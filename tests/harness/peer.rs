@@ -157,6 +157,17 @@ impl Peer {
         assert!(peak.trim().parse::<u64>().unwrap() < bytes >> 10, "{peak} kB");
     }
 
+    /// The time that the peer's threads have spent on a processor, in clock ticks.
+    #[cfg(target_os = "linux")]
+    pub fn processor_ticks(&self) -> u64 {
+        let id = self.process.as_ref().expect("the peer runs").id();
+        let stat = std::fs::read_to_string(format!("/proc/{id}/stat")).unwrap();
+
+        // After the program's name, the 12th and 13th fields are the times in user and in kernel mode.
+        let (_, fields) = stat.rsplit_once(") ").unwrap();
+        fields.split(' ').skip(11).take(2).map(|ticks| ticks.parse::<u64>().unwrap()).sum()
+    }
+
     pub fn is_running(&mut self) -> bool {
         self.process.as_mut().is_some_and(|process| process.exit_status().is_none())
     }

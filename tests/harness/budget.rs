@@ -1,0 +1,76 @@
+//! Runs a load against peers with a small `--memory`, and checks what it costs them and their other clients.
+
+use super::{Cluster, Frontend};
+use crate::resp_client::Redis;
+use std::cell::Cell;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// The `--memory` of each peer.
+const MEMORY_BYTES: u64 = 256 << 20;
+const PROBE_INTERVAL: Duration = Duration::from_millis(5);
+
+/// A cluster that serves Redis and HTTP with a small `--memory`.
+pub struct Budget {
+    pub cluster: Cluster,
+}
+
+/// How long a load made another client wait. Times are those that the peer has spent on a processor, so that a busy machine does
+/// not change them.
+#[derive(Debug)]
+pub struct Waits {
+    longest_ticks: u64,
+    load_ticks: u64,
+}
+
+impl Budget {
+    /// Forms a cluster of `count` peers, which get these further flags.
+    pub async fn form(name: &str, count: usize, flags: &[&str]) -> Budget {
+        let memory = format!("{}MiB", MEMORY_BYTES >> 20);
+        let cluster = Cluster::new(name, count).serving(&[Frontend::Resp, Frontend::Http]);
+        Budget { cluster: cluster.flags(&["--memory", &memory]).flags(flags).form().await }
+    }
+
+    /// A client of the first peer.
+    pub async fn redis(&self) -> Redis {
+        Redis::connect(self.cluster.peers[0].resp()).await
+    }
+
+    /// Runs a load while another client keeps reading at the first peer. Then asserts that no peer has ever exceeded its memory.
+    pub async fn run(&self, load: impl Future<Output = ()>) -> Waits {
+        let peer = &self.cluster.peers[0];
+        let mut bystander = self.redis().await;
+        let began = peer.processor_ticks();
+        let is_over = Cell::new(false);
+
+        let load = async {
+            load.await;
+            is_over.set(true);
+        };
+        let probes = async {
+            let mut longest_ticks = 0;
+            while !is_over.get() {
+                let sent = peer.processor_ticks();
+                assert_eq!(bystander.call("GET bystander").await, "nil");
+                longest_ticks = longest_ticks.max(peer.processor_ticks() - sent);
+                sleep(PROBE_INTERVAL).await;
+            }
+            longest_ticks
+        };
+        let ((), longest_ticks) = tokio::join!(load, probes);
+
+        for peer in &self.cluster.peers {
+            peer.assert_peak_memory_below(MEMORY_BYTES);
+        }
+        self.cluster.check_events();
+        Waits { longest_ticks, load_ticks: peer.processor_ticks() - began }
+    }
+}
+
+impl Waits {
+    /// Asserts that the other client was served between the commands of the load, instead of after most of them.
+    #[track_caller]
+    pub fn assert_interleaved(&self) {
+        assert!(3 * self.longest_ticks < self.load_ticks, "{self:?}");
+    }
+}
