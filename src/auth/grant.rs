@@ -3,6 +3,7 @@
 use super::{BucketKey, Role};
 use crate::limits::{TOKEN_PREFIX_BYTES_MAX, TOKEN_PREFIXES_MAX};
 use crate::membership::AdminRequest;
+use crate::message::reserved_channels::is_notification_channel;
 use crate::message::{Expire, Get, KeyOperation, Put, Remove, Request, Update, Why, database_suffix, key_name, prefix_covers};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -91,6 +92,7 @@ impl Grant {
                 self.rights >= Rights::Write && covers(key) && governed_by(key).is_none_or(|other| covers(&other))
             }
             Action::Subscribe(channel) => covers_channel(channel),
+            Action::Publish(channel) if is_notification_channel(channel) => self.allows(Action::Unlimited(Rights::Write)),
             Action::Publish(channel) => self.rights >= Rights::Write && covers_channel(channel),
             Action::Unlimited(rights) => self.rights >= rights && self.prefixes.is_empty(),
             Action::Admin => self.rights == Rights::Admin,

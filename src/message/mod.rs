@@ -24,6 +24,7 @@ pub(crate) mod plain_write;
 pub(crate) mod ranks;
 mod reply;
 mod request;
+pub(crate) mod reserved_channels;
 pub(crate) mod restart;
 pub(crate) mod snapshot;
 mod transaction;

@@ -84,3 +84,45 @@ async fn a_token_sees_only_the_channels_under_its_prefixes() {
     last_reply(&mut publisher, "PUBLISH b:1 secret; PUBLISH a:1 open").await;
     assert_eq!(limited.next().await.unwrap(), "[pmessage * a:1 open]");
 }
+
+async fn limited_client(cluster: &Cluster, peer: usize, name: &str, limits: &[&str]) -> Redis {
+    let create = ["token", "create", name, "--rights", "write", "--peer", &cluster.peers[peer].address];
+    let token = henge(&[&create, limits].concat()).await;
+
+    let mut redis = Redis::connect(cluster.peers[peer].resp()).await;
+    assert_eq!(redis.call(&format!("AUTH {}", token.stdout.trim())).await, "+OK");
+    redis
+}
+
+#[tokio::test]
+async fn a_tenant_cannot_speak_for_sentinel_or_the_server() {
+    let (cluster, [mut unlimited, mut victim, _]) = start("resp-channels-reserved").await;
+    let mut tenant = limited_client(&cluster, 0, "tenant", &["--db", "3"]).await;
+    victim.call("PSUBSCRIBE *").await;
+
+    let forms = |channel: &str| {
+        [
+            format!("PUBLISH {channel} x"),
+            format!("MULTI; PUBLISH {channel} x; EXEC"),
+            format!("EVAL return(redis.call('PUBLISH','{channel}','x')) 0"),
+        ]
+    };
+    for channel in ["+reboot", "+slave", "-sdown", "+sentinel", "+switch-master", "switch-master", "+tilt", "__sentinel__:hello"] {
+        for commands in forms(channel) {
+            assert_contains(&last_reply(&mut tenant, &commands).await, &["only peers publish"]);
+            assert_contains(&last_reply(&mut unlimited, &commands).await, &["only peers publish"]);
+        }
+    }
+    for channel in ["__keyevent@0__:expired", "__keyspace@0__:k", "__redis__:invalidate", "AzureRedisEvents"] {
+        for (commands, error) in forms(channel).iter().zip(["-NOPERM", "-EXECABORT", "-NOPERM"]) {
+            assert_contains(&last_reply(&mut tenant, commands).await, &[error]);
+        }
+    }
+
+    for channel in ["reboot", "+15550100"] {
+        assert_eq!(tenant.call(&format!("PUBLISH {channel} x")).await, ":1");
+        assert_eq!(victim.next().await.unwrap(), format!("[pmessage * {channel} x]"));
+    }
+    assert_eq!(unlimited.call("PUBLISH __keyevent@0__:del k").await, ":1");
+    assert_eq!(victim.next().await.unwrap(), "[pmessage * __keyevent@0__:del k]");
+}

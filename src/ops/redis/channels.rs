@@ -9,6 +9,7 @@ use crate::auth::Action;
 use crate::broken::mutant;
 use crate::limits::CHANNEL_BYTES_MAX;
 use crate::message::channel::{ChannelCall, Published, Topic};
+use crate::message::reserved_channels::is_sentinel_channel;
 use crate::ops::{Backend, unexpected_reply};
 use bytes::Bytes;
 
@@ -20,9 +21,8 @@ pub(super) async fn publish(db: &Database<impl RedisBackend>, args: &[Bytes]) ->
     if args[1].len() > CHANNEL_BYTES_MAX {
         return Err(Response::error(format!("ERR a channel's name must be at most {CHANNEL_BYTES_MAX} bytes")));
     }
-    // Other clients would take their tokens to the address in the message.
-    if args[1] == SWITCH_MASTER {
-        return Err(Response::error(format!("ERR only peers publish to {SWITCH_MASTER}")));
+    if is_sentinel_channel(&args[1]) {
+        return Err(Response::error(format!("ERR only peers publish to {}, a channel of Sentinel", args[1].escape_ascii())));
     }
 
     // A slice would keep its whole input buffer alive for as long as a subscriber is behind.

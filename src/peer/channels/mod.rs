@@ -19,6 +19,7 @@ use crate::message::Lsn;
 use crate::message::channel::{
     ChannelCall, ChannelEnvelope, ChannelMessage, ChannelReport, PROTOCOL_CHANNELS, SubscriberId, Topic,
 };
+use crate::message::reserved_channels::is_sentinel_channel;
 use crate::ring::MemberId;
 use crate::vclock::Generation;
 use announcer::Announcer;
@@ -234,7 +235,8 @@ impl Channels {
                 }
 
                 send(cx, from, member.inbound.take_acknowledgement());
-                for message in &messages {
+                // Release 0.4 lets its clients publish to most of Sentinel's channels.
+                for message in messages.iter().filter(|message| !is_sentinel_channel(&message.channel)) {
                     deliver(cx.outbox, self.topics.matching(&message.channel).collect(), message);
                 }
             }
