@@ -81,8 +81,8 @@ pub struct ObjectChanges {
     pub(crate) is_incomplete: bool,
 }
 
-/// Announces chunks that are becoming garbage.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+/// Announces chunks that are becoming garbage, and what else eviction needs to know.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Retirements {
     /// The objects that the sender's collector has found retired.
     pub(crate) ids: Vec<ObjectId>,
@@ -90,4 +90,7 @@ pub struct Retirements {
     pub(crate) evicted_bytes: u64,
     /// The size of all chunks that its collector waits to delete; 0 if it has no cache.
     pub(crate) pending_bytes: u64,
+    /// Four bytes for each key of the cache that the sender's clients have just read. It follows the other fields in the frame.
+    #[serde(skip)]
+    pub(crate) read_hashes: Bytes,
 }

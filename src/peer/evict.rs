@@ -1,5 +1,6 @@
 //! Runs eviction as a client of this peer.
 
+use super::eviction::RecentReads;
 use super::{Effect, EvictionPolicy, Now, Origin, Peer};
 use crate::broken::mutant;
 use crate::message::key_group::Retirements;
@@ -20,6 +21,12 @@ impl Peer {
         if self.env.cluster.partitions().any(|partition| self.replica.store().may_have_objects(partition)) {
             self.eviction.pending_chunks.credit(u64::MAX, policy.lease_ms, self.env.now.monotonic_ms);
         }
+
+        self.requests.recent_reads = if policy.prefixes.is_empty() {
+            RecentReads::default()
+        } else {
+            RecentReads::new(self.replica.store().memory().bytes_max, self.env.now.monotonic_ms)
+        };
         self.requests.eviction_policy = policy;
     }
 
@@ -46,6 +53,7 @@ impl Peer {
             let lease_ms = self.requests.eviction_policy.lease_ms;
             self.eviction.pending_chunks.credit(retirements.evicted_bytes, lease_ms, now.monotonic_ms);
             self.eviction.pending_chunks.on_report(from, retirements.pending_bytes, lease_ms, now.monotonic_ms);
+            self.requests.recent_reads.insert(&retirements.read_hashes, now.monotonic_ms);
         }
     }
 
@@ -66,12 +74,14 @@ impl Peer {
             return;
         }
 
-        let calls = self.eviction.advance(&mut self.env.cx(now, outbox), &mut self.replica, &self.requests.eviction_policy);
+        self.announce_reads(now, outbox);
+        let cx = &mut self.env.cx(now, outbox);
+        let calls = self.eviction.advance(cx, &mut self.replica, &self.requests.eviction_policy, &self.requests.recent_reads);
         for (from, mut call) in calls {
             self.on_call(now, from, &mut call, LookupHint::default(), outbox);
         }
         if std::mem::take(&mut self.eviction.is_report_due) {
-            self.announce_retirements(Vec::new(), 0, outbox);
+            self.announce_retirements(Retirements::default(), outbox);
         }
 
         // Neither repair nor uploads may take the last room, which locks and counters need.
@@ -80,6 +90,17 @@ impl Peer {
         }
         self.requests.defers_chunks = self.replica.store().needs_chunk_deletes(self.eviction.pending_chunks.local_bytes());
         mutant!(UploadsFillCache, self.requests.defers_chunks = false);
+    }
+
+    #[inline]
+    fn announce_reads(&mut self, now: Now, outbox: &mut Vec<Effect>) {
+        let cluster = &self.env.cluster;
+        let store = self.replica.store();
+        let cache_keys = || store.expiring_keys() as usize * cluster.partition_count() / cluster.owned_count().max(1);
+
+        if let Some(read_hashes) = self.requests.recent_reads.advance(now.monotonic_ms, cache_keys) {
+            self.announce_retirements(Retirements { read_hashes, ..Retirements::default() }, outbox);
+        }
     }
 
     #[inline]
@@ -99,7 +120,7 @@ impl Peer {
         if evicted_bytes > 0 {
             self.eviction.pending_chunks.credit(evicted_bytes, self.requests.eviction_policy.lease_ms, self.env.now.monotonic_ms);
             mutant!(EvictionUnannounced, return);
-            self.announce_retirements(Vec::new(), evicted_bytes, outbox);
+            self.announce_retirements(Retirements { evicted_bytes, ..Retirements::default() }, outbox);
         }
     }
 }

@@ -72,13 +72,14 @@ impl Peer {
     pub(super) fn announce_retired_objects(&mut self, outbox: &mut Vec<Effect>) {
         for ids in std::mem::take(&mut self.retired_objects).chunks(RETIRED_PER_MESSAGE) {
             mutant!(RetirementUnannounced, return);
-            self.announce_retirements(ids.to_vec(), 0, outbox);
+            self.announce_retirements(Retirements { ids: ids.to_vec(), ..Retirements::default() }, outbox);
         }
     }
 
-    pub(super) fn announce_retirements(&self, ids: Vec<ObjectId>, evicted_bytes: u64, outbox: &mut Vec<Effect>) {
+    /// Adds the local collector's last report, which every announcement repeats.
+    pub(super) fn announce_retirements(&self, mut retirements: Retirements, outbox: &mut Vec<Effect>) {
         let cluster = &self.env.cluster;
-        let retirements = Retirements { ids, evicted_bytes, pending_bytes: self.eviction.pending_chunks.reported_by(cluster.me()) };
+        retirements.pending_bytes = self.eviction.pending_chunks.reported_by(cluster.me());
         let to = cluster.links().keys().copied().filter(|member| cluster.protocol_of(*member) >= Some(PROTOCOL_RETIRED));
         outbox.push(Effect::Send { to: to.collect(), message: PeerMessage::Retired(retirements), after: Lsn(0) });
     }

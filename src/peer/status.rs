@@ -117,7 +117,13 @@ impl Peer {
         let disk = store.is_full().then_some("its disk is full: writes are rejected. Free disk space, or remove keys");
         let memory = "it has no memory left for new keys. Start it with a larger --memory, or remove keys";
         let streams = "it refuses some uploads or downloads. Start it with a larger --memory, or spread them over more peers";
-        let others = [(store.is_short_of_memory(), memory), (self.env.stats.is_refusing_streams, streams)];
+        let cache = "its cache is crowded out: keys that cannot be evicted take all of its room. Give it more memory or disk space, \
+                     or remove keys";
+        let others = [
+            (store.is_short_of_memory(), memory),
+            (self.env.stats.is_refusing_streams, streams),
+            (self.eviction.is_crowded_out(), cache),
+        ];
         disk.into_iter().chain(others.into_iter().filter_map(|(is_active, text)| is_active.then_some(text))).map(str::to_string)
     }
 

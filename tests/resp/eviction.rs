@@ -53,6 +53,28 @@ async fn a_full_cache_makes_room_for_the_keys_of_a_peer_that_leaves() {
 }
 
 #[tokio::test]
+async fn keys_that_are_read_outlast_idle_ones_that_expire_later() {
+    let flags = ["--memory", "128MiB", "--sync", "never", "--evict", "cache:"];
+    let cluster = Cluster::new("resp-eviction-reads", 1).serving(&[Frontend::Resp]).flags(&flags).form().await;
+    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
+    assert_replies(
+        &mut redis,
+        &[
+            ("SET cache:idle v EX 900", "+OK"),
+            ("SET cache:string v EX 900", "+OK"),
+            ("GET cache:string", "v"),
+            ("HSET cache:hash field v", ":1"),
+            ("EXPIRE cache:hash 900", ":1"),
+            ("HGET cache:hash field", "v"),
+        ],
+    )
+    .await;
+
+    fill(&mut redis).await;
+    assert_replies(&mut redis, &[("MGET cache:idle cache:string", "[nil v]"), ("HGET cache:hash field", "v")]).await;
+}
+
+#[tokio::test]
 async fn one_database_can_be_a_cache() {
     let flags = ["--memory", "128MiB", "--sync", "never", "--evict-db", "1", "--resp-linearizable", "lock"];
     let cluster = Cluster::new("resp-eviction-database", 1).serving(&[Frontend::Resp]).flags(&flags).form().await;

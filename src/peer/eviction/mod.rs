@@ -1,4 +1,4 @@
-//! Makes room near the limit of memory or disk, by deleting the keys of a cache that expire soonest.
+//! Makes room near the limit of memory or disk, by deleting the keys of a cache that are idle and expire soonest.
 //!
 //! The local replica only proposes keys, since it may have missed a PERSIST. A transaction then deletes those that have a TTL on a
 //! majority. Eviction is a client of its own peer, and works in rounds with the stages of [`Stage`].
@@ -6,10 +6,12 @@
 mod buckets;
 mod chunks;
 mod policy;
+mod recency;
 mod search;
 mod sizing;
 
 pub use policy::EvictionPolicy;
+pub(super) use recency::RecentReads;
 
 use super::cluster::Cluster;
 use super::cluster::health::Health;
@@ -39,6 +41,8 @@ const RETRY_MS: u64 = 250;
 const BARREN_SHARE: u64 = 16;
 /// After this many in a row, waiting for eviction is pointless.
 const BARREN_ROUNDS_MAX: u64 = 4;
+/// The cache is crowded out once this many searches in a row have found too few keys. The first may have overestimated the need.
+const SHORT_SEARCHES_MAX: u64 = 4;
 
 /// Times are monotonic milliseconds.
 #[derive(Default, Debug)]
@@ -55,6 +59,10 @@ pub(super) struct Eviction {
     /// False if another round like this one would be in vain.
     may_repeat: bool,
     barren_rounds: u64,
+    /// How many searches of the whole cache have found too few keys, since there was last enough room or enough keys.
+    short_searches: u64,
+    /// False if this round leaves out partitions.
+    is_round_complete: bool,
     /// The round is barren unless `evicted_keys` exceeds this.
     quota: u64,
     /// See [`Search::next_horizon_ms`].
@@ -93,6 +101,11 @@ impl Eviction {
         self.barren_rounds < BARREN_ROUNDS_MAX
     }
 
+    /// True if even an empty cache would not make enough room.
+    pub fn is_crowded_out(&self) -> bool {
+        self.short_searches >= SHORT_SEARCHES_MAX
+    }
+
     /// True if the outbox may have a response for it.
     #[inline]
     pub fn is_waiting(&self) -> bool {
@@ -100,7 +113,7 @@ impl Eviction {
     }
 
     /// Takes a step, and returns the calls to start.
-    pub fn advance(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, policy: &EvictionPolicy) -> Calls {
+    pub fn advance(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, policy: &EvictionPolicy, reads: &RecentReads) -> Calls {
         let now_ms = cx.now.monotonic_ms;
         self.due_ms.take_if(|due_ms| *due_ms <= now_ms);
         self.pending_chunks.update(cx.cluster, now_ms);
@@ -109,7 +122,7 @@ impl Eviction {
         self.stage = match std::mem::take(&mut self.stage) {
             Stage::Idle if self.due_ms.is_some() => Stage::Idle,
             Stage::Idle => self.begin_round(cx.health(), replica.store()),
-            Stage::Searching(search) => self.search(search, replica.store_mut(), policy),
+            Stage::Searching(search) => self.search(search, replica.store_mut(), policy, reads),
             Stage::CheckingBuckets(check) => self.check_buckets(check, replica.store(), cx.cluster, &mut calls),
             Stage::Sizing(sizing) => self.size(sizing, cx, replica),
             Stage::Deleting(mut queue) => {
@@ -141,6 +154,7 @@ impl Eviction {
         }
         let Some(excess) = self.excess(store) else {
             self.barren_rounds = 0;
+            self.short_searches = 0;
             return Stage::Idle;
         };
 
@@ -151,15 +165,23 @@ impl Eviction {
         };
         self.may_repeat = self.horizon_ms.is_some();
         self.buckets.retain(|_, until_ms| health.now.monotonic_ms < *until_ms);
-        let partitions = cluster.partitions().filter(is_ready).collect();
-        let search = Search::new(excess.keys, self.horizon_ms.unwrap_or(u64::MAX), partitions);
+        let partitions: Vec<PartitionId> = cluster.partitions().filter(is_ready).collect();
+        self.is_round_complete = partitions.len() == cluster.partitions().filter(|id| cluster.is_writer(*id)).count();
+
+        let search = Search::new(excess.keys, self.horizon_ms, health.now.wall_ms, partitions);
         self.quota = self.evicted_keys + search.wanted as u64 / BARREN_SHARE;
         Stage::Searching(search)
     }
 
-    fn search(&mut self, mut search: Search, store: &mut Store, policy: &EvictionPolicy) -> Stage {
-        if !search.advance(store, policy, &self.buckets) {
+    fn search(&mut self, mut search: Search, store: &mut Store, policy: &EvictionPolicy, reads: &RecentReads) -> Stage {
+        if !search.advance(store, policy, reads, &self.buckets) {
             return Stage::Searching(search);
+        }
+
+        if search.is_satisfied() {
+            self.short_searches = 0;
+        } else if self.is_round_complete && !search.has_horizon() {
+            self.short_searches += 1;
         }
 
         self.horizon_ms = search.next_horizon_ms();

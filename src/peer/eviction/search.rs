@@ -1,7 +1,9 @@
 //! Finds the keys that expire soonest, in steps. Once it has enough, the latest of them prunes the rest of the search.
+//!
+//! Keys that have been read lately come last, so only a search that finds too few others returns any.
 
-use super::EvictionPolicy;
 use super::buckets::KnownBuckets;
+use super::{EvictionPolicy, RecentReads};
 use crate::limits::TRANSACTION_OPERATIONS_MAX;
 use crate::ring::PartitionId;
 use crate::storage::{KeyWalk, Store};
@@ -14,9 +16,10 @@ const ROUND_KEYS_MAX: u64 = 256 * TRANSACTION_OPERATIONS_MAX as u64;
 const RUNS_PER_STEP: usize = 32;
 const RUN_KEYS: usize = 128;
 
-/// Ordered by expiry.
+/// Ordered by use, then by expiry.
 #[derive(PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Victim {
+    is_in_use: bool,
     pub expiry_ms: u64,
     pub partition: PartitionId,
     pub key: Bytes,
@@ -33,7 +36,9 @@ impl Victim {
 pub(super) struct Search {
     pub wanted: usize,
     /// No later key is considered.
-    horizon_ms: u64,
+    horizon_ms: Option<u64>,
+    /// Unix milliseconds.
+    wall_ms: u64,
     /// Those that remain, last first.
     partitions: Vec<PartitionId>,
     walk: KeyWalk,
@@ -41,10 +46,11 @@ pub(super) struct Search {
 }
 
 impl Search {
-    pub fn new(keys: u64, horizon_ms: u64, partitions: Vec<PartitionId>) -> Search {
+    pub fn new(keys: u64, horizon_ms: Option<u64>, wall_ms: u64, partitions: Vec<PartitionId>) -> Search {
         Search {
             wanted: keys.min(ROUND_KEYS_MAX) as usize,
             horizon_ms,
+            wall_ms,
             partitions,
             walk: KeyWalk::default(),
             found: BinaryHeap::new(),
@@ -52,7 +58,7 @@ impl Search {
     }
 
     /// Takes a step. Returns true after the last.
-    pub fn advance(&mut self, store: &mut Store, policy: &EvictionPolicy, buckets: &KnownBuckets) -> bool {
+    pub fn advance(&mut self, store: &mut Store, policy: &EvictionPolicy, reads: &RecentReads, buckets: &KnownBuckets) -> bool {
         let wanted = self.wanted;
         for _ in 0..RUNS_PER_STEP {
             let Some(partition) = self.partitions.last().copied() else { return true };
@@ -60,12 +66,14 @@ impl Search {
                 return false;
             }
 
-            let by_ms =
-                self.found.peek().filter(|_| self.found.len() == wanted).map_or(self.horizon_ms, |latest| latest.expiry_ms - 1);
+            let latest = self.found.peek().filter(|latest| self.found.len() == wanted && !latest.is_in_use);
+            let by_ms = latest.map_or(self.horizon_ms.unwrap_or(u64::MAX), |latest| latest.expiry_ms - 1);
             let is_wanted = |start: &[u8]| policy.may_allow(start, buckets);
             let visit = |key: &[u8], expiry_ms| {
-                if policy.covers(key) {
-                    self.found.push(Victim { expiry_ms, partition, key: Bytes::copy_from_slice(key) });
+                let is_in_use = expiry_ms > self.wall_ms && reads.contains(key);
+                // There may be idle keys beyond the horizon.
+                if policy.covers(key) && !(is_in_use && self.horizon_ms.is_some()) {
+                    self.found.push(Victim { is_in_use, expiry_ms, partition, key: Bytes::copy_from_slice(key) });
                 }
                 if self.found.len() > wanted {
                     self.found.pop();
@@ -82,9 +90,18 @@ impl Search {
 
     /// A guess at how far the next round must look. Without one, a search visits about six times the keys that it returns.
     pub fn next_horizon_ms(&self) -> Option<u64> {
-        let latest_ms = self.found.peek().filter(|_| self.found.len() > self.wanted / 2)?.expiry_ms;
+        let latest_ms = self.found.peek().filter(|latest| self.found.len() > self.wanted / 2 && !latest.is_in_use)?.expiry_ms;
         let earliest_ms = self.found.iter().map(|victim| victim.expiry_ms).min()?;
         latest_ms.checked_add((latest_ms - earliest_ms).checked_mul(2)?)
+    }
+
+    /// True if it has found as many keys as it wanted.
+    pub fn is_satisfied(&self) -> bool {
+        self.found.len() == self.wanted
+    }
+
+    pub fn has_horizon(&self) -> bool {
+        self.horizon_ms.is_some()
     }
 
     pub fn finish(self) -> Vec<Victim> {

@@ -254,6 +254,8 @@ impl Requests {
         let mut params = read_params(cx, to, read, partition, deadline_ms)?;
         if matches!(params.mode, ReadMode::Snapshot { .. }) {
             cx.stats.count_backup_read();
+        } else {
+            self.recent_reads.on_read(&params.key, &self.eviction_policy);
         }
 
         if let Some(locked) = locked.filter(|_| is_local) {

@@ -37,7 +37,7 @@ pub(super) use drain::DRAIN_NOTICE;
 
 use super::Now;
 use super::env::Cx;
-use super::eviction::EvictionPolicy;
+use super::eviction::{EvictionPolicy, RecentReads};
 use super::replica::Replica;
 use crate::coordinator::{CounterCompaction, DedupTable};
 use crate::hedging::Budget;
@@ -69,6 +69,7 @@ pub(super) struct Requests {
     counter_compaction: CounterCompaction,
     pub hashes: PartitionHashes,
     pub eviction_policy: EvictionPolicy,
+    pub recent_reads: RecentReads,
     /// True while uploads must wait for the chunks of evicted objects to be deleted.
     pub defers_chunks: bool,
     batched_reads: BatchedReads,
@@ -113,6 +114,7 @@ impl Requests {
             counter_compaction: CounterCompaction::with_seed(seed),
             hashes: PartitionHashes::default(),
             eviction_policy: EvictionPolicy::default(),
+            recent_reads: RecentReads::default(),
             defers_chunks: false,
             batched_reads: BatchedReads::default(),
             waiting_reads: WaitingReads::default(),
@@ -150,7 +152,7 @@ impl Requests {
         }
     }
 
-    /// The next operation check or digest read timeout (monotonic milliseconds).
+    /// The next operation check, read timeout or announcement of reads (monotonic milliseconds).
     pub fn next_wake(&self) -> Option<u64> {
         self.checks
             .front()
@@ -158,6 +160,7 @@ impl Requests {
             .into_iter()
             .chain(self.batched_reads.next_wake())
             .chain(self.waiting_reads.next_wake())
+            .chain(self.recent_reads.next_wake())
             .min()
     }
 

@@ -227,12 +227,9 @@ fn a_scan_of_folders_matches_the_golden_file() {
 #[test]
 fn retired_objects_match_the_golden_file() {
     let ids = vec![ObjectId::parse(&format!("{:032x}", 7)).unwrap()];
-    assert_golden(
-        ExtensionKind::Retired,
-        &[Retirements { ids, evicted_bytes: 9, pending_bytes: 10 }],
-        encode_retired,
-        decode_retired,
-    );
+    let retired = Retirements { ids, evicted_bytes: 9, pending_bytes: 10, ..Retirements::default() };
+    let reads = Retirements { read_hashes: "abcd".into(), ..Retirements::default() };
+    assert_golden(ExtensionKind::Retired, &[retired, reads], encode_retired, decode_retired);
 }
 
 #[test]

@@ -2,21 +2,49 @@ use super::*;
 use crate::message::FailureKind;
 use crate::peer::EvictionPolicy;
 use crate::storage::StoreBounds;
+use std::ops::Range;
 
 const MEMORY_BYTES: usize = 128 << 20;
 /// Driver overhead that leaves memory only for keys from other replicas.
 const OVERHEAD_HIGH: usize = MEMORY_BYTES / 32 * 27;
 /// Driver overhead that leaves no memory for new keys.
 const OVERHEAD_CRITICAL: usize = MEMORY_BYTES / 32 * 30;
+/// A budget that a few thousand long keys exceed.
+const SMALL_BYTES: usize = 16 << 20;
 
 impl TestCluster {
     /// Sets a peer's memory limit and reports `overhead` bytes of driver overhead.
     fn limit_memory(&mut self, node: usize, overhead: usize) {
+        self.set_budget(node, MEMORY_BYTES, overhead);
+    }
+
+    fn set_budget(&mut self, node: usize, memory_bytes: usize, overhead: usize) {
         let peer = self.machines[node].peer.as_mut().expect("the peer is up");
-        peer.replica.store_mut().set_bounds(StoreBounds { memory_bytes: MEMORY_BYTES, ..StoreBounds::default() });
+        peer.replica.store_mut().set_bounds(StoreBounds { memory_bytes, ..StoreBounds::default() });
         peer.set_memory_overhead(overhead);
         self.step(node, Event::Wake);
     }
+
+    /// Gives a peer a cache with room for about 250 long keys.
+    fn make_cache(&mut self, node: usize) {
+        self.set_budget(node, SMALL_BYTES, SMALL_BYTES / 16 * 10);
+        self.peer_mut(node).set_eviction_policy(EvictionPolicy { prefixes: vec!["cache:".into()], ..EvictionPolicy::default() });
+    }
+
+    /// Writes long keys that last a day, and calls `between` after every tenth.
+    fn fill_cache(&mut self, numbers: Range<usize>, nodes: &[usize], mut between: impl FnMut(&mut TestCluster)) {
+        for number in numbers {
+            written(self.request(nodes[number % nodes.len()], put_with_ttl(&long_key("cache", number), "1", 86_400_000)));
+            if number % 10 == 0 {
+                self.wait(50);
+                between(self);
+            }
+        }
+    }
+}
+
+fn long_key(prefix: &str, number: usize) -> String {
+    format!("{prefix}:{number}:{}", "x".repeat(4_000))
 }
 
 fn expiring_put(key: &str) -> Request {
@@ -73,6 +101,42 @@ fn the_contexts_of_deletes_do_not_block_the_repair_that_frees_them() {
     cluster.limit_memory(2, OVERHEAD_CRITICAL - excess + 300_000);
     cluster.wait(70_000);
     assert_eq!((cluster.peer(2).store().keys(), cluster.peer(2).store().contexts()), (100, 0));
+}
+
+#[test]
+fn keys_that_are_read_at_one_peer_of_five_outlast_idle_ones_that_expire_later() {
+    let mut cluster = TestCluster::upgraded(5);
+    (0..5).for_each(|node| cluster.make_cache(node));
+    let keys = Vec::from_iter((0..20).map(|number| format!("cache:hot:{number}")));
+    for key in keys.iter().map(String::as_str).chain(["cache:idle"]) {
+        written(cluster.request(0, put_with_ttl(key, "1", 300_000)));
+    }
+
+    cluster.fill_cache(0..700, &[1, 2, 3], |cluster| keys.iter().for_each(|key| _ = cluster.found(4, key)));
+    assert!(matches!(cluster.get(0, "cache:idle"), Reply::Missing(_)));
+    assert!(matches!(cluster.get(0, &long_key("cache", 0)), Reply::Missing(_)));
+}
+
+#[test]
+fn a_cache_that_other_keys_have_crowded_out_raises_an_alarm_until_it_has_room() {
+    let mut cluster = TestCluster::upgraded(3);
+    let is_crowded_out = |cluster: &mut TestCluster| {
+        cluster.wait(3_000);
+        cluster.peer(0).status(cluster.now).member.alarms.iter().any(|alarm| alarm.contains("crowded out"))
+    };
+    cluster.make_cache(0);
+    cluster.fill_cache(0..300, &[0], |_| ());
+    assert!(!is_crowded_out(&mut cluster), "a full cache is normal");
+
+    // Not even reads keep the cache from making room.
+    let keys = Vec::from_iter((0..300).map(|number| long_key("cache", number)));
+    keys.iter().for_each(|key| _ = cluster.get(0, key));
+    (0..300).for_each(|number| _ = cluster.put(0, &long_key("kept", number), "1", &NONE));
+    assert!(is_crowded_out(&mut cluster));
+    assert_eq!(cluster.peer(0).store().keys(), 300);
+
+    (0..200).for_each(|number| _ = written(cluster.request(0, remove(&long_key("kept", number), "", &NONE))));
+    assert!(!is_crowded_out(&mut cluster));
 }
 
 #[test]
