@@ -128,10 +128,10 @@ pub fn read(key: KeyId, value: Option<&Value>) -> Result<CrdtValue, String> {
 }
 
 /// Whether a response may count an increment twice, by including both an amount and the compacted amount that absorbed it. Only
-/// amounts of the same actor and generation are compacted together.
+/// amounts of the same actor are compacted together.
 pub fn may_count_twice(dots: &[Dot]) -> bool {
-    let generations: BTreeSet<_> = dots.iter().map(|dot| (dot.actor, dot.generation())).collect();
-    generations.len() < dots.len()
+    let actors: BTreeSet<_> = dots.iter().map(|dot| dot.actor).collect();
+    actors.len() < dots.len()
 }
 
 /// The counter or set operation in a request, if any.

@@ -283,11 +283,9 @@ mod tests {
     }
 
     #[test]
-    fn double_counting_requires_two_amounts_of_one_generation() {
+    fn double_counting_requires_two_amounts_of_one_actor() {
         let dot = |(actor, start, n)| Dot { actor: Actor(actor), counter: Generation(start).base() + n };
-        for (dots, may) in
-            [(&[][..], false), (&[(1, 1, 1), (2, 1, 1), (1, 2, 1)], false), (&[(1, 1, 1), (2, 1, 1), (1, 1, 9)], true)]
-        {
+        for (dots, may) in [(&[][..], false), (&[(1, 1, 1), (2, 1, 1)], false), (&[(1, 1, 1), (2, 1, 1), (1, 2, 9)], true)] {
             assert_eq!(may_count_twice(&dots.iter().copied().map(dot).collect::<Vec<_>>()), may, "{dots:?}");
         }
     }

@@ -325,9 +325,12 @@ impl Partition {
         self.issued = self.issued.max(ISSUED_MAX.saturating_sub(left));
     }
 
-    /// The last dot issued in this generation before the partition was last reset. This replica has seen all later ones.
+    /// The last dot issued in this generation before the partition was last reset. This replica has seen all later ones. The counter
+    /// is 0 once it has seen all earlier ones too, which takes the sealing of their gap.
     pub fn last_dot_before_reset(&self, actor: Actor, generation: Generation) -> Dot {
-        Dot { actor, counter: generation.base() | u64::from(self.issued_before) }
+        let last = generation.base() | u64::from(self.issued_before);
+        let has_seen_all = self.is_complete() && self.clock.contains_interval(&Interval { actor, first: 1, last: last.max(1) });
+        Dot { actor, counter: if has_seen_all { 0 } else { last } }
     }
 
     /// Resumes the dot counter from the clock, for the mutant `no_start`. This would be correct only if a store never lost writes.

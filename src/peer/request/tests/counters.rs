@@ -1,7 +1,7 @@
 //! Counters: no increment is lost, and none is counted twice.
 
 use super::*;
-use crate::limits::{EXPIRY_GRACE_MS, SIBLINGS_MAX};
+use crate::limits::{AMOUNTS_KEPT, EXPIRY_GRACE_MS, SIBLINGS_MAX};
 use crate::message::{Attempt, Expire, FailureKind, Reply};
 
 fn increment(key: &str, path: &str, amount: i64) -> Request {
@@ -186,6 +186,31 @@ fn counter_accepts_increments_after_more_restarts_than_the_sibling_limit() {
     }
     let found = cluster.found(node, "k");
     assert_eq!((found.value, found.dots.len()), (counter("140"), SIBLINGS_MAX + 6));
+}
+
+#[test]
+fn amounts_of_earlier_generations_are_compacted_once_their_gaps_are_sealed() {
+    let mut cluster = TestCluster::upgraded(3);
+    for round in 0..9 {
+        (0..3).for_each(|node| _ = written(cluster.request(node, increment("k", "", 1))));
+        restart(&mut cluster, round % 3);
+    }
+
+    cluster.wait(30_000);
+    // An increment without a lock compacts only when enough amounts have accrued.
+    let mut total = 27;
+    for node in 0..3 {
+        let before = cluster.found(node, "k").dots.len();
+        for _ in 0..=AMOUNTS_KEPT {
+            written(cluster.request(node, increment("k", "", 1)));
+            total += 1;
+            if cluster.found(node, "k").dots.len() < before {
+                break;
+            }
+        }
+    }
+    assert_eq!(cluster.found(0, "k").dots.len(), 3);
+    assert_eq!(value_at_each_owner(&mut cluster, "k"), vec![counter(&total.to_string()); 3]);
 }
 
 #[test]
