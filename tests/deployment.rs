@@ -2,6 +2,7 @@
 
 mod data_dir;
 mod files;
+mod health;
 #[cfg(target_os = "linux")]
 mod linux;
 mod options;
@@ -9,7 +10,7 @@ mod process;
 mod release;
 
 use crate::harness::process::CommandOutput;
-use crate::harness::{Folder, Peer, henge};
+use crate::harness::{Folder, Peer, henge, until};
 
 /// A running cluster of one peer in which `k` is `v`.
 async fn single_peer(folder: &Folder, configure: impl FnOnce(&mut Peer)) -> Peer {
@@ -29,4 +30,9 @@ async fn cli(peer: &Peer, arguments: &[&str]) -> CommandOutput {
 async fn assert_has_key(peer: &Peer) {
     let get = cli(peer, &["get", "k"]).await;
     assert_eq!(get.stdout, "v\n", "{get:?}");
+}
+
+/// Waits until the output of `henge status` at a peer contains `text`, and returns it.
+async fn status_containing(peer: &Peer, text: &str) -> String {
+    until(text, async || Some(cli(peer, &["status", "--wide"]).await.stdout).filter(|status| status.contains(text))).await
 }

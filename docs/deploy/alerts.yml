@@ -14,6 +14,17 @@ groups:
             Run `henge status`, and start the peers that are down. If all are up, look up the failing outcome under Troubleshooting
             in docs/operate/recover.md.
 
+      # Sentinel clients that find no ready peer send no requests, so none fails. One peer that is cut off does not count.
+      - alert: HengeMajorityLost
+        expr: min by (job) (henge_partitions_without_majority) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $value }} partitions of {{ $labels.job }} have no majority of their owners"
+          description: >-
+            Run `henge status`, and start the peers that are down or restore their links. If they are lost for good, see A lost
+            majority in docs/operate/resize.md.
+
       - alert: HengeClusterDown
         expr: max by (job) (up{job=~"henge.*"}) == 0
         for: 2m
@@ -76,7 +87,7 @@ groups:
         expr: henge_alarms - henge_disk_full > 0
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} may have lost data, or is out of memory"
+          summary: "{{ $labels.instance }} may have lost data, is out of memory, or has met another cluster"
           description: >-
             Run `henge status` for the alarm's text, and see docs/operate/recover.md. Do not replace another peer meanwhile.
             An alarm about lost data stays until the peer restarts.

@@ -13,11 +13,11 @@ use crate::auth::SecurityReport;
 use crate::client::Client;
 use crate::gateway::json::{RingChange, security_json, status_json};
 use crate::gateway::zones::Zones;
-use crate::membership::{RingReport, RoundTrips};
-use crate::message::{Failure, Status};
+use crate::membership::{RingReport, RoundTrips, Topology};
+use crate::message::{Failure, FailureKind, Status};
 use crate::object::ObjectUsage;
 use crate::ring::{Founder, MemberId};
-use crate::server::names::DisplayNames;
+use crate::server::names::{DisplayNames, describe_stranger};
 use serde_json::json;
 use tokio::task::JoinSet;
 
@@ -48,6 +48,7 @@ struct Ring {
     change: Option<RingChange>,
     /// `None` unless there are several.
     zones: Option<Zones>,
+    topology: Option<Topology>,
 }
 
 /// Connects and prints the cluster's status.
@@ -94,22 +95,7 @@ async fn collect(client: &Client, json: bool) -> Result<(Vec<Report>, Ring), Exi
     if let Some(view) = &view {
         members = view.members.iter().map(|seen| seen.member.clone()).collect();
     }
-    let responses: Vec<_> = members
-        .iter()
-        .cloned()
-        .map(|Founder { member, name, address, .. }| {
-            let client = client.clone();
-            tokio::spawn(async move {
-                let (response, objects, security, round_trips) = tokio::join!(
-                    client.status_at(&address),
-                    client.object_usage_at(&address),
-                    security::fetch(&client, &address),
-                    round_trips::fetch(&client, &address)
-                );
-                Report { member, name, address, response, objects: objects.ok(), security, round_trips }
-            })
-        })
-        .collect();
+    let responses: Vec<_> = members.iter().cloned().map(|member| tokio::spawn(ask(client.clone(), member))).collect();
     let mut reports = Vec::new();
     for response in responses {
         reports.push(response.await.map_err(|error| Exit::new(Exit::UNAVAILABLE, error.to_string()))?);
@@ -124,8 +110,29 @@ async fn collect(client: &Client, json: bool) -> Result<(Vec<Report>, Ring), Exi
             }
         }
     }
-    let zones = view.and_then(|view| zones::assess(&view, &reports));
-    Ok((reports, Ring { change, zones }))
+    let topology = view.and_then(|view| view.ring).and_then(|ring| Topology::new(&ring.formed, ring.config, None).ok());
+    let zones = topology.as_ref().and_then(|topology| zones::assess(topology, &reports));
+    Ok((reports, Ring { change, zones, topology }))
+}
+
+/// Queries one member. It is down if another peer responds at its address.
+async fn ask(client: Client, expected: Founder) -> Report {
+    let Founder { member, name, address, .. } = expected.clone();
+    let (response, objects, security, round_trips) = tokio::join!(
+        client.status_at(&address),
+        client.object_usage_at(&address),
+        security::fetch(&client, &address),
+        round_trips::fetch(&client, &address)
+    );
+
+    match response {
+        Ok(status) if status.member.member != member => {
+            let message = describe_stranger(&expected, status.member.cluster);
+            let response = Err(Failure { kind: FailureKind::Unavailable, message, retry_after_ms: 0 });
+            Report { member, name, address, response, objects: None, security: None, round_trips: RoundTrips::new() }
+        }
+        response => Report { member, name, address, response, objects: objects.ok(), security, round_trips },
+    }
 }
 
 /// The membership according to the first member that responds. `None` if all predate ring changes.
@@ -145,7 +152,7 @@ async fn first_view(client: &Client, members: &[Founder]) -> Option<RingReport> 
     }
 }
 
-fn report_json(report: &Report, Ring { change, zones }: &Ring) -> serde_json::Value {
+fn report_json(report: &Report, Ring { change, zones, .. }: &Ring) -> serde_json::Value {
     let Report { member, name, address, response, objects, security, round_trips } = report;
     let mut line = match response {
         Err(failure) => json!({ "name": name, "address": address, "state": "down", "reason": failure.message }),

@@ -4,7 +4,9 @@ use super::json::state_text;
 use super::text::{bytes_text, duration_text, plural};
 use crate::auth::{SecurityReport, Validity};
 use crate::limits::HINT_AGE_WARNING_MS;
+use crate::membership::Topology;
 use crate::message::{DebtStatus, MemberStatus, Status, ViewState};
+use crate::ring::MemberId;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,8 +32,15 @@ pub(crate) struct Health {
 }
 
 impl Health {
-    pub(crate) fn of(responses: &[Response]) -> Health {
+    /// `topology` is `None` if no member has reported one.
+    pub(crate) fn of(responses: &[Response], topology: Option<&Topology>) -> Health {
         let mut health = Health { members: responses.len(), ..Health::default() };
+        if let Some(topology) = topology {
+            let next = "start the peers that are down, or restore the links; if they are lost, see docs/operate/recover.md";
+            health.alarms.extend(advise(lost_majorities(responses, topology), next));
+            health.warnings.extend(advise(missing_replicas(topology), "see Growing in docs/operate/resize.md"));
+        }
+
         for (name, response) in responses {
             match response {
                 Err(reason) => health.down.push(Finding {
@@ -115,6 +124,39 @@ fn advise(texts: impl IntoIterator<Item = String>, next: &'static str) -> impl I
     texts.into_iter().map(move |text| Finding { text, next })
 }
 
+/// The partitions without a majority, as seen by the member that reaches the most. This client's own reach does not matter.
+fn lost_majorities(responses: &[Response], topology: &Topology) -> Option<String> {
+    let count_at = |status| {
+        let reachable = reachable_members(status);
+        topology.partitions_without_majority(|member| reachable.contains(&member))
+    };
+    let count = responding(responses).map(|(_, status)| count_at(status)).min()?;
+
+    let partitions = plural(topology.routes().len(), "partition");
+    (count > 0)
+        .then(|| format!("ALARM: no majority of the owners is reachable in {count} of {partitions}; requests that need one fail"))
+}
+
+/// As for the coordinator, reachable means linked and not declared dead: gossip alone presumes every member alive after a restart.
+pub(super) fn reachable_members(status: &Status) -> BTreeSet<MemberId> {
+    let dead: BTreeSet<MemberId> =
+        status.gossip.others.iter().filter(|view| view.state == ViewState::Dead).map(|view| view.member).collect();
+    let linked = status.links.iter().filter(|link| link.up && !dead.contains(&link.member)).map(|link| link.member);
+    linked.chain([status.member.member]).collect()
+}
+
+/// A warning if the cluster has fewer members than N.
+fn missing_replicas(topology: &Topology) -> Option<String> {
+    let actual = topology.serving().replicas();
+    let configured = topology.serving().configured_replicas();
+    (actual < configured).then(|| {
+        format!(
+            "each key has only {actual} of {configured} replicas; join {}, or run `henge cluster set --replicas {actual}`",
+            plural(configured - actual, "more peer")
+        )
+    })
+}
+
 /// Progress of the repair after data loss. `None` if all partitions are complete.
 fn repair_progress(name: &str, Status { member, comparisons, .. }: &Status) -> Option<String> {
     let MemberStatus { incomplete_partitions, partitions, comparisons_done: done, comparisons_needed: needed, .. } = *member;
@@ -136,8 +178,11 @@ fn repair_progress(name: &str, Status { member, comparisons, .. }: &Status) -> O
 fn peer_warnings(name: &str, Status { member, gossip, .. }: &Status) -> Vec<Finding> {
     let mut warnings = Vec::new();
     let mut warn = |warning: &str, next| warnings.push(Finding { text: format!("{name}: {warning}"), next });
-    if member.cluster.is_none() {
-        warn("not in a cluster yet; run `henge form` or `henge cluster join`", "start the other peers first");
+    // A member that has lost its data raises an alarm, with other advice.
+    if member.cluster.is_none() && member.alarms.is_empty() {
+        let warning = "not in a cluster yet; if it is a member that has lost its data, restart it with `--replace`; otherwise run \
+                       `henge form` or `henge cluster join`";
+        warn(warning, "start the other peers first");
     }
     if member.scrub_damage > 0 {
         let (ranges, scrubbed) = (plural(member.scrub_damage, "corrupt range"), bytes_text(member.scrubbed_bytes));

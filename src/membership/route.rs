@@ -171,6 +171,16 @@ impl Topology {
         &self.routes
     }
 
+    /// Counts the partitions in which fewer than a majority of the owners are up, in any layout that writes need.
+    #[cfg(feature = "server")]
+    pub(crate) fn partitions_without_majority(&self, is_up: impl Fn(MemberId) -> bool) -> usize {
+        let lacks_majority = |owners: &[MemberId]| owners.iter().filter(|owner| is_up(**owner)).count() <= owners.len() / 2;
+        self.routes
+            .iter()
+            .filter(|route| lacks_majority(route.owners()) || route.joint_owners().is_some_and(lacks_majority))
+            .count()
+    }
+
     /// True if a member may store hints for a partition. It must outlast the change whether or not that is cancelled, and must not
     /// hold the partition: dropping a replica would drop its hints.
     pub fn is_fallback(&self, partition: PartitionId, member: MemberId) -> bool {

@@ -1,7 +1,7 @@
 //! Unique display names. Member names are fixed when they join the cluster and may repeat.
 
 use crate::message::Status;
-use crate::ring::{MemberId, MemberInfo};
+use crate::ring::{ClusterId, MemberId, MemberInfo};
 use std::collections::BTreeMap;
 
 /// A distinct name for each member, the same on every peer: a shared name gets the start of the member id appended.
@@ -29,6 +29,17 @@ impl DisplayNames {
     pub(crate) fn apply(&self, status: &mut Status) {
         status.links.iter_mut().for_each(|link| link.name = self.name_of(link.member));
         status.member.debts.iter_mut().for_each(|backlog| backlog.name = self.name_of(backlog.member));
+    }
+}
+
+/// Why a member is down although its address responds. `cluster` is that of the peer that has responded.
+pub(crate) fn describe_stranger(MemberInfo { name, address, .. }: &MemberInfo, cluster: Option<ClusterId>) -> String {
+    match cluster {
+        Some(cluster) => format!("a different peer, of cluster {cluster}, listens at {address}"),
+        None => format!(
+            "an empty peer listens at {address}; if the data directory is lost, restart that peer with `--replace {name} --from ADDR`, \
+             where ADDR is a member that is up"
+        ),
     }
 }
 

@@ -14,6 +14,19 @@ tests:
         exp_samples: []
       - { expr: *HengeRequestsFailing, eval_time: 35m, exp_samples: [{ labels: '{job="henge"}', value: 1 }] }
 
+  # At first only `a` is cut off. Then `b` stops, so no peer that is left has a majority.
+  - interval: 1m
+    input_series:
+      - { series: 'henge_partitions_without_majority{job="henge", instance="a"}', values: 256x40 }
+      - { series: 'henge_partitions_without_majority{job="henge", instance="b"}', values: 0x19 stale }
+    promql_expr_test:
+      - expr: &HengeMajorityLost >-
+          sum without (alertname, alertstate, severity)
+          (ALERTS{alertname="HengeMajorityLost", alertstate="firing", severity="critical"})
+        eval_time: 19m
+        exp_samples: []
+      - { expr: *HengeMajorityLost, eval_time: 22m, exp_samples: [{ labels: '{job="henge"}', value: 1 }] }
+
   - interval: 1m
     input_series:
       - { series: 'up{job="henge", instance="a"}', values: 0x40 }

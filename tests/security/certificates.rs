@@ -91,7 +91,7 @@ async fn certificates_are_reloaded_and_their_expiry_is_reported_and_enforced() {
     std::fs::write(site.path("tls/peer.key"), "truncated").unwrap();
     assert!(!reload(&mut site).await);
     let status = succeeds(site.as_token("admin", 0, "status").await).stdout;
-    assert_contains(&status, &["Health: OK", "TLS: "]);
+    assert_contains(&status, &["Health: DEGRADED (1 warning)", "only 1 of 3 replicas", "TLS: "]);
     // It is 730 days only in the second of issue.
     assert!(status.contains("expires in 729 d") || status.contains("expires in 730 d"), "{status}");
 
@@ -102,7 +102,7 @@ async fn certificates_are_reloaded_and_their_expiry_is_reported_and_enforced() {
     assert!(reload(&mut site).await);
     assert_contains(
         &succeeds(site.as_token("admin", 0, "status").await).stdout,
-        &["DEGRADED", "certificate expires in 5 d", "replace the file"],
+        &["DEGRADED (2 warnings)", "certificate expires in 5 d", "replace the file"],
     );
     let status = json_lines(&succeeds(site.as_token("admin", 0, "status --json").await).stdout);
     assert_eq!(status[0]["security"]["tls"]["certificate"]["not_after"], seconds);

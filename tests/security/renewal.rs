@@ -95,14 +95,20 @@ async fn the_frontends_present_their_own_certificate_and_report_its_expiry() {
         assert!(is_trusted(&site, frontend, "other-tls/ca.pem", None) && !is_trusted(&site, frontend, "tls/ca.pem", None));
     }
     assert!(!is_trusted(&site, Frontend::Native, "tls/ca.pem", Some("other-tls/peer")), "the frontends' CA makes no peers");
-    assert_contains(&succeeds(site.as_token("admin", 0, "status").await).stdout, &["Health: OK", "frontend certificate at 1"]);
+    assert_contains(
+        &succeeds(site.as_token("admin", 0, "status").await).stdout,
+        &["(1 warning)", "only 1 of 3 replicas", "frontend certificate at 1"],
+    );
 
     let seconds = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs() + 5 * 86_400 + 7_200;
     issue_public(&site, "public", expire_at(SystemTime::UNIX_EPOCH + Duration::from_secs(seconds)));
     site.peers[0].signal(Signal::HUP);
     logged(&site, "SIGHUP: reloaded the frontends' TLS files").await;
     let status = succeeds(site.as_token("admin", 0, "status --wide").await).stdout;
-    assert_contains(&status, &["DEGRADED", "its frontend certificate expires in 5 d", "first certificate expires in 5 d"]);
+    assert_contains(
+        &status,
+        &["DEGRADED (2 warnings)", "its frontend certificate expires in 5 d", "first certificate expires in 5 d"],
+    );
     let status = json_lines(&succeeds(site.as_token("admin", 0, "status --json").await).stdout);
     assert_eq!(status[0]["security"]["frontend_certificate"]["not_after"], seconds);
     let admin = Identity { ca: "other-tls/ca.pem", host: "127.0.0.1", ..Identity::of(site.read("admin.token").trim()) };

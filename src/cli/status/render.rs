@@ -11,12 +11,13 @@ use crate::system::wall_ms;
 use comfy_table::{ContentArrangement, Table};
 
 /// Renders the reports without a trailing newline. Unless `wide`, every line fits [`layout::WIDTH`].
-pub(super) fn render(reports: &[Report], Ring { change, zones }: &Ring, wide: bool) -> String {
+pub(super) fn render(reports: &[Report], Ring { change, zones, topology }: &Ring, wide: bool) -> String {
     let responses: Vec<Response> = reports
         .iter()
         .map(|Report { name, response, .. }| (name.as_str(), response.as_ref().map_err(|failure| failure.message.as_str())))
         .collect();
-    let (mut health, now) = (Health::of(&responses), (wall_ms() / 1_000) as i64);
+    let mut health = Health::of(&responses, topology.as_ref());
+    let now = (wall_ms() / 1_000) as i64;
     for (name, security) in security::known(reports) {
         health.check_certificates(name, security, now);
     }

@@ -3,18 +3,15 @@
 use super::Report;
 use crate::cli::layout;
 use crate::gateway::zones::Zones;
-use crate::membership::{RingReport, Snapshot, Topology};
+use crate::membership::Topology;
 use crate::message::ViewState;
 use crate::ring::MemberId;
 use comfy_table::{ContentArrangement, Table};
 
 /// `None` unless the cluster has several zones.
-pub(super) fn assess(view: &RingReport, reports: &[Report]) -> Option<Zones> {
-    let Snapshot { formed, config } = view.ring.as_ref()?;
-    let topology = Topology::new(formed, config.clone(), None).ok()?;
-    // Another peer may have taken the address of a member that is down.
-    let up = reports.iter().filter_map(|report| Some((report.response.as_ref().ok()?.member.member, &report.round_trips)));
-    Zones::of(&topology, &up.filter(|(member, _)| !is_cut_off(*member, reports)).collect())
+pub(super) fn assess(topology: &Topology, reports: &[Report]) -> Option<Zones> {
+    let up = reports.iter().filter(|report| report.response.is_ok() && !is_cut_off(report.member, reports));
+    Zones::of(topology, &up.map(|report| (report.member, &report.round_trips)).collect())
 }
 
 /// True if at least half of the peers that respond have declared a member dead. This client may reach it all the same.

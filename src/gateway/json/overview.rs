@@ -46,7 +46,7 @@ pub(crate) fn overview_json(survey: &Survey, viewer: &Principal) -> Value {
         let of_route = |route| layout(route).iter().filter_map(|owner| positions.get(owner)).collect::<Vec<_>>();
         topology.iter().flat_map(|topology| topology.routes()).map(of_route).collect::<Vec<_>>()
     };
-    let mut health = Health::of(&responses);
+    let mut health = Health::of(&responses, topology.as_ref());
     health.check_certificates(&names.name_of(report.me.member), &survey.security, (survey.wall_ms / 1_000) as i64);
     let latency = survey.latency.iter().map(|(bound, count)| json!([bound.is_finite().then_some(bound), count]));
     let change = RingChange::of(report);

@@ -22,6 +22,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Registry, Unit};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -140,7 +141,14 @@ pub(in crate::server) fn render(
     membership(&mut scrape, &status, queues);
     let round_trips = peer.round_trips().into_iter().map(|(member, ms)| (names.name_of(member), ms as f64 / 1e3));
     scrape.seconds_by_label("link_round_trip", "Shortest recent round trip to a linked member", "member", round_trips);
-    ring(&mut scrape, &peer.ring_report(), &names);
+    let report = peer.ring_report();
+    ring(&mut scrape, &report, &names);
+    // A peer without a cluster must not report 0: the alert takes the lowest value of all peers.
+    if let Some(topology) = peer.topology() {
+        let live: BTreeSet<MemberId> = report.members.iter().filter(|seen| seen.is_live).map(|seen| seen.member.member).collect();
+        let count = topology.partitions_without_majority(|member| live.contains(&member));
+        scrape.gauge("partitions_without_majority", "Partitions of which this peer cannot reach a majority of the owners", count);
+    }
     security(&mut scrape, access);
     if let Some(disk) = disk {
         scrape.registry.register_with_unit("log_write", "Time to write and sync a WAL batch", Unit::Seconds, disk.log.clone());

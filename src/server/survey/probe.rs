@@ -5,6 +5,7 @@ use crate::membership::{AdminReply, AdminRequest, PROTOCOL_ROUND_TRIPS, RoundTri
 use crate::message::{Reply, Request, Status};
 use crate::ring::MemberInfo;
 use crate::server::handshake::{Credentials, Established, dial_as_client};
+use crate::server::names::describe_stranger;
 use crate::wire::{decode_admin_reply, decode_reply, encode_admin_request, encode_request};
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -85,7 +86,7 @@ async fn fetch_status(
     }
     let (remote, connection) = dial_as_client(&member.address, &credentials).await?;
     if remote.member != member.member {
-        return Err(format!("a different peer listens at {}", member.address));
+        return Err(describe_stranger(&member, remote.cluster));
     }
     request_status(connection).await
 }
