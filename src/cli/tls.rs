@@ -34,13 +34,13 @@ struct Init {
     /// How long the peers' certificates are valid
     #[arg(long, default_value_t = PEER_DAYS, value_parser = clap::value_parser!(u16).range(1..=3_650))]
     days: u16,
-    /// Replace existing certificates of these peers
+    /// Replace existing certificates of these peers, keeping their names
     #[arg(long)]
     renew: bool,
 }
 
 /// Writes the files and says how to use them.
-pub fn run(Args { command: Command::Init(args) }: Args, global: &GlobalArgs) -> Result<(), Exit> {
+pub fn run(Args { command: Command::Init(mut args) }: Args, global: &GlobalArgs) -> Result<(), Exit> {
     let mut names = BTreeSet::new();
     for subject in &args.peers {
         let certificate = subject.files(&args.dir).certificate;
@@ -54,6 +54,16 @@ pub fn run(Args { command: Command::Init(args) }: Args, global: &GlobalArgs) -> 
             ));
         }
     }
+
+    for subject in args.peers.iter_mut().filter(|_| args.renew) {
+        if let Err(error) = subject.keep_certified_hosts(&args.dir) {
+            output::eprint_line(format!(
+                "warning: {error}; there is nothing to renew, so {} gets only the names given",
+                subject.name
+            ));
+        }
+    }
+
     let (authority, is_new) = Authority::open_or_create(&args.dir)?;
     for (subject, files) in args.peers.iter().zip(authority.issue(&args.peers, args.days)?) {
         let [ca, certificate, key] = [&files.ca, &files.certificate, &files.key].map(|path| path.display().to_string());

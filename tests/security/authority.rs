@@ -63,3 +63,23 @@ async fn nothing_is_written_unless_every_certificate_verifies() {
     std::fs::write(folder.path().join("ca.key"), key.serialize_pem()).unwrap();
     fails(&sh(&folder, r#""$0" tls init --dir . second"#).await, 4, "has expired");
 }
+
+#[tokio::test]
+async fn a_renewed_certificate_keeps_its_names() {
+    if !tools::available("openssl", &["version"]) {
+        return;
+    }
+    let folder = Folder::new("security-renewed-names");
+    let script = r#""$0" tls init --dir . 'a,b,*.c.example,10.0.0.7,fd00::7'
+        "$0" tls init --dir . --renew a,added >/dev/null
+        "$0" tls init --dir . --renew a >/dev/null
+        for name in a b db.c.example added; do openssl verify -CAfile ca.pem -verify_hostname $name a.pem; done
+        for ip in 10.0.0.7 fd00::7 ::1; do openssl verify -CAfile ca.pem -verify_ip $ip a.pem; done
+        openssl x509 -in a.pem -noout -ext subjectAltName"#;
+    let output = succeeds(sh(&folder, script).await);
+    assert_eq!(output.stdout.matches("DNS:localhost").count(), 1, "{output:?}");
+    assert!(!output.stderr.contains("warning"), "{output:?}");
+
+    let misplaced = succeeds(sh(&folder, r#""$0" tls init --dir elsewhere --renew a"#).await);
+    assert!(misplaced.stderr.contains("nothing to renew"), "{misplaced:?}");
+}

@@ -7,9 +7,12 @@ use crate::server::{ServerTls, TlsFiles, data_dir};
 use crate::transport::{TlsError, certificates, read_pem};
 use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose};
 use rustls::pki_types::ServerName;
+use std::net::{Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::{Duration, SystemTime};
+use x509_parser::extensions::GeneralName;
+use x509_parser::parse_x509_certificate;
 
 /// Below the 825 days that Apple's systems accept.
 pub(in crate::cli) const PEER_DAYS: u16 = 730;
@@ -95,6 +98,19 @@ impl Subject {
         Subject { name: name.to_string(), hosts: LOCAL_HOSTS.map(String::from).into() }
     }
 
+    /// Adds the hosts of its certificate in `dir`, which clients may be using.
+    pub(super) fn keep_certified_hosts(&mut self, dir: &Path) -> Result<(), TlsError> {
+        let path = self.files(dir).certificate;
+        let chain = certificates(&path.display().to_string(), &read_pem(&path)?)?;
+
+        for host in chain.first().and_then(|leaf| certified_hosts(leaf)).unwrap_or_default() {
+            if !self.hosts.contains(&host) {
+                self.hosts.push(host);
+            }
+        }
+        Ok(())
+    }
+
     pub(in crate::cli) fn files(&self, dir: &Path) -> TlsFiles {
         let path = |extension| dir.join(format!("{}.{extension}", self.name));
         TlsFiles { ca: dir.join("ca.pem"), certificate: path("pem"), key: path("key") }
@@ -119,6 +135,19 @@ impl FromStr for Subject {
         hosts.extend(local);
         Ok(Subject { name, hosts })
     }
+}
+
+/// The DNS names and IP addresses in a DER certificate.
+fn certified_hosts(certificate: &[u8]) -> Option<Vec<String>> {
+    let (_, parsed) = parse_x509_certificate(certificate).ok()?;
+    let names = &parsed.subject_alternative_name().ok()??.value.general_names;
+    let host = |name: &GeneralName<'_>| match *name {
+        GeneralName::DNSName(name) => Some(name.to_ascii_lowercase()),
+        GeneralName::IPAddress(&[a, b, c, d]) => Some(Ipv4Addr::new(a, b, c, d).to_string()),
+        GeneralName::IPAddress(octets) => Some(Ipv6Addr::from(<[u8; 16]>::try_from(octets).ok()?).to_string()),
+        _ => None,
+    };
+    Some(names.iter().filter_map(host).collect())
 }
 
 fn self_signed() -> Result<(String, String), rcgen::Error> {
