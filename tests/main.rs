@@ -45,6 +45,7 @@ mod pause;
 mod protocol;
 mod resp;
 mod restart;
+mod retries;
 mod rolling_restart;
 mod s3;
 mod security;

@@ -68,7 +68,7 @@ impl RecordedWrite {
 /// The dedup table: each client session's recent writes, kept for a few minutes.
 #[derive(Debug, Default)]
 pub struct DedupTable {
-    sessions: BTreeMap<u64, VecDeque<(u64, RecordedWrite)>>,
+    sessions: BTreeMap<u64, Session>,
     /// Eviction queue of (monotonic time, session, request number), oldest first.
     order: VecDeque<(u64, u64, u64)>,
     /// Forwarded writes by session and request number. A retry must reach the same coordinator as the first attempt.
@@ -80,37 +80,54 @@ pub struct DedupTable {
     evicted_ms: Option<u64>,
 }
 
+#[derive(Debug)]
+struct Session {
+    /// By request number.
+    writes: VecDeque<(u64, RecordedWrite)>,
+    /// The highest number that has been evicted. Numbers arrive in any order, so lower ones may still be present.
+    highest_evicted: Option<u64>,
+    /// [`DedupTable::evicted_ms`] when this record was created. An earlier one of the same session may have gone with that write.
+    evicted_before_ms: Option<u64>,
+}
+
+impl Session {
+    fn evict(&mut self, index: usize) {
+        let evicted = self.writes.remove(index).map(|(number, _)| number);
+        self.highest_evicted = self.highest_evicted.max(evicted);
+    }
+}
+
 impl DedupTable {
     /// Looks up a write by session and request number.
     pub fn get(&self, session: u64, number: u64) -> Option<&RecordedWrite> {
         mutant!(RetryForgotten, return None);
-        let writes = self.sessions.get(&session)?;
+        let writes = &self.sessions.get(&session)?.writes;
         index_of(writes, number).ok().map(|index| &writes[index].1)
     }
 
     /// True if a write that is not in the table may have been evicted under load while its client can still retry it. Its absence
     /// then does not prove that the first attempt never arrived.
     pub(crate) fn may_have_evicted(&self, monotonic_ms: u64, session: u64, number: u64) -> bool {
+        let may_be_retried = |began_ms: Option<u64>| began_ms.is_some_and(|ms| monotonic_ms <= ms + REQUEST_DEADLINE_MS_MAX);
         match self.sessions.get(&session) {
-            // Eviction is oldest first, and an older write of the session is still here.
-            Some(writes) if writes.front().is_some_and(|(oldest, _)| *oldest < number) => false,
-            Some(writes) if writes.len() >= DEDUP_SESSION_ENTRIES_MAX => true,
-            _ => self.evicted_ms.is_some_and(|began_ms| monotonic_ms <= began_ms + REQUEST_DEADLINE_MS_MAX),
+            Some(known) => Some(number) <= known.highest_evicted || may_be_retried(known.evicted_before_ms),
+            None => may_be_retried(self.evicted_ms),
         }
     }
 
     /// Records a write that starts now.
     pub fn insert(&mut self, monotonic_ms: u64, session: u64, number: u64, write: RecordedWrite) {
-        let writes = self.sessions.entry(session).or_default();
-        match index_of(writes, number) {
-            Ok(index) => writes[index].1 = write,
+        let new = || Session { writes: VecDeque::new(), highest_evicted: None, evicted_before_ms: self.evicted_ms };
+        let known = self.sessions.entry(session).or_insert_with(new);
+        match index_of(&known.writes, number) {
+            Ok(index) => known.writes[index].1 = write,
             Err(index) => {
                 // Evict before inserting, or the deque would double its capacity.
-                let is_full = writes.len() >= DEDUP_SESSION_ENTRIES_MAX;
+                let is_full = known.writes.len() >= DEDUP_SESSION_ENTRIES_MAX;
                 if is_full {
-                    writes.pop_front();
+                    known.evict(0);
                 }
-                writes.insert(index.saturating_sub(usize::from(is_full)), (number, write));
+                known.writes.insert(index.saturating_sub(usize::from(is_full)), (number, write));
             }
         }
 
@@ -124,7 +141,7 @@ impl DedupTable {
 
     /// Stores the result of a write.
     pub fn acknowledge(&mut self, session: u64, number: u64, acknowledged: Acknowledged) {
-        if let Some(writes) = self.sessions.get_mut(&session)
+        if let Some(Session { writes, .. }) = self.sessions.get_mut(&session)
             && let Ok(index) = index_of(writes, number)
         {
             writes[index].1.acknowledged = Some(Arc::new(acknowledged));
@@ -177,11 +194,11 @@ impl DedupTable {
         let Some((began_ms, session, number)) = self.order.pop_front() else { return };
         self.evicted_ms = self.evicted_ms.max(Some(began_ms));
 
-        let Some(writes) = self.sessions.get_mut(&session) else { return };
-        if let Ok(index) = index_of(writes, number) {
-            writes.remove(index);
+        let Some(known) = self.sessions.get_mut(&session) else { return };
+        if let Ok(index) = index_of(&known.writes, number) {
+            known.evict(index);
         }
-        if writes.is_empty() {
+        if known.writes.is_empty() {
             self.sessions.remove(&session);
         }
     }
@@ -195,7 +212,7 @@ impl DedupTable {
 
     /// Number of writes in the table.
     pub fn len(&self) -> usize {
-        self.sessions.values().map(VecDeque::len).sum()
+        self.sessions.values().map(|session| session.writes.len()).sum()
     }
 
     /// True if the table holds no writes.
@@ -291,6 +308,23 @@ mod tests {
         assert!(table.get(7, 1).is_none() && table.may_have_evicted(2_000, 7, 1));
         assert!(!table.may_have_evicted(2_000, 8, u64::MAX), "newer than writes that are still known");
         assert!(!table.may_have_evicted(2_000 + REQUEST_DEADLINE_MS_MAX, 6, 1));
+    }
+
+    #[test]
+    fn a_late_low_number_hides_no_eviction() {
+        let mut table = DedupTable::default();
+        let last = 99 + DEDUP_SESSION_ENTRIES_MAX as u64;
+        (100..=last).chain([99]).for_each(|n| table.insert(1_000, 7, n, write(n)));
+        assert!(table.get(7, 100).is_none() && table.may_have_evicted(1_000, 7, 100), "by the limit of a session");
+        assert!(!table.may_have_evicted(1_000, 7, last + 1));
+
+        let mut table = DedupTable::default();
+        [(5, 100), (6, 100), (6, 99)].into_iter().for_each(|(session, n)| table.insert(1_000, session, n, write(n)));
+        (1..DEDUP_ENTRIES_MAX as u64).for_each(|n| table.insert(1_000, 8, n, write(n)));
+        assert!(table.get(6, 99).is_some() && table.may_have_evicted(1_000, 6, 100), "by the limit of the table");
+
+        table.insert(1_000, 5, 99, write(99));
+        assert!(table.get(5, 100).is_none() && table.may_have_evicted(1_000, 5, 100), "with its whole session");
     }
 
     #[test]

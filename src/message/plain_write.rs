@@ -19,6 +19,15 @@ pub(crate) struct PlainWrite {
     pub wants_context: bool,
 }
 
+/// The hashes of a write's contents.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct WriteDigest {
+    /// For the log. Some different writes share it, such as `a1` = 2 and `a` = 12.
+    pub logged: u64,
+    /// For the writes of the running process.
+    pub exact: u64,
+}
+
 /// The effect of a write. Paths are dotted, and empty for the whole key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[allow(missing_docs, reason = "the variants describe their fields")]
@@ -120,8 +129,21 @@ impl PlainWrite {
         Request::Update(Update { key, patch, context, w, deadline_ms, retry, strict, ttl_ms })
     }
 
-    /// Hashes the contents, to tell a retry from another write with the same number. Digests are logged, so they must not change.
-    pub fn digest(&self) -> u64 {
+    /// Hashes the contents, to tell a retry from another write with the same number.
+    pub fn digest(&self) -> WriteDigest {
+        // The logged digest shows neither where a path ends and its JSON begins, nor which of two forms has the same bytes.
+        let shape = match &self.change {
+            Change::Set { path, .. } => 1 + path.len() as u64,
+            Change::Put(Body::Json(_)) => 1,
+            _ => 0,
+        };
+
+        let logged = self.logged_digest();
+        WriteDigest { logged, exact: logged.wrapping_add(shape) }
+    }
+
+    /// Other releases read it from the log, so it must not change.
+    fn logged_digest(&self) -> u64 {
         let kind = match self.change {
             Change::Put(Body::Typed(_)) => 7,
             Change::Put(_) => 1,

@@ -146,7 +146,7 @@ impl Requests {
             _ => counts.updates += 1,
         }
 
-        let id = write.retry.map(|retry| WriteId { session: retry.session, number: retry.number, digest: write.digest() });
+        let id = write.retry.map(|retry| WriteId::new(retry, write.digest()));
         let intent = Intent::of(write.change, write.expiry).map_err(|error| rejection(error.into()))?;
 
         // Replicas reclaim a value unless one of a majority of the owners has its extension.
@@ -177,7 +177,7 @@ impl Requests {
 
         let signed = optional_context(cx.cluster, &write.key, &write.context)?;
         let first_attempt = match write.retry.zip(id) {
-            Some((retry, id)) => self.dedup_lookup(cx, replica, retry, id.digest)?,
+            Some((retry, id)) => self.dedup_lookup(cx, replica, retry, id)?,
             None => None,
         };
         // A retry issues no new dots, and its first attempt may already have taken effect.

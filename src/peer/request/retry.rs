@@ -6,6 +6,7 @@ use super::operation::{Machine, PendingWrite, send_reply};
 use super::prepare::{as_view, clock_for};
 use crate::broken::mutant;
 use crate::coordinator::{Draft, FirstAttempt, Plan, ReceiptContext, RecordedWrite};
+use crate::message::plain_write::WriteDigest;
 use crate::message::{DotFilter, DotReport, FailureKind, Lsn, OperationId, Reply, Retry};
 use crate::peer::Now;
 use crate::peer::env::Cx;
@@ -21,6 +22,19 @@ pub(in crate::peer) struct WriteId {
     pub number: u64,
     /// A hash of the request, which detects a number being reused for a different write.
     pub digest: u64,
+    /// The weaker hash that the log has.
+    logged_digest: u64,
+}
+
+impl WriteId {
+    pub fn new(retry: Retry, digest: WriteDigest) -> WriteId {
+        WriteId { session: retry.session, number: retry.number, digest: digest.exact, logged_digest: digest.logged }
+    }
+
+    fn is_retry_of(self, first: &RecordedWrite) -> bool {
+        let is_from_log = first.until_ms == 0;
+        first.digest == if is_from_log { self.logged_digest } else { self.digest }
+    }
 }
 
 impl Requests {
@@ -30,10 +44,10 @@ impl Requests {
         cx: &Cx<'_>,
         replica: &Replica,
         retry: Retry,
-        digest: u64,
+        id: WriteId,
     ) -> Result<Option<Box<RecordedWrite>>, Rejection> {
         let first_attempt = self.dedup.get(retry.session, retry.number);
-        if first_attempt.is_some_and(|first| first.digest != digest) {
+        if first_attempt.is_some_and(|first| !id.is_retry_of(first)) {
             let message = format!(
                 "write number {} of this session was already used for a different request: give each write a unique number",
                 retry.number
@@ -66,12 +80,12 @@ impl Requests {
 
     /// Adds a first attempt, whose dots start at `first`, to the dedup table. Returns the entry to log with the write.
     pub(super) fn record_attempt(&mut self, now: Now, id: WriteId, plan: &Plan, first: Dot, deadline_ms: u64) -> DedupEntry {
-        let WriteId { session, number, digest } = id;
+        let WriteId { session, number, digest, logged_digest } = id;
         let count = plan.dots.len() as u32;
         let superseded = plan.covered.iter().copied().collect();
-        let entry = DedupEntry { session, number, digest, wall_ms: now.wall_ms, first, count, covered: superseded };
+        let entry = DedupEntry { session, number, digest: logged_digest, wall_ms: now.wall_ms, first, count, covered: superseded };
         // Use the monotonic clock, so that a wall clock jump cannot evict a write that may still be retried.
-        self.dedup.insert(now.monotonic_ms, session, number, recorded_write(&entry, deadline_ms));
+        self.dedup.insert(now.monotonic_ms, session, number, RecordedWrite { digest, ..recorded_write(&entry, deadline_ms) });
         entry
     }
 
