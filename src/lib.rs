@@ -44,6 +44,8 @@ mod prefetch;
 #[cfg_attr(doc, doc(hidden))]
 pub mod hedging;
 
+mod abandonment;
+
 #[cfg_attr(doc, doc(hidden))]
 pub mod vclock;
 

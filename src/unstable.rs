@@ -1,5 +1,6 @@
 //! Internals for the simulator. They may change in any release.
 
+pub use crate::abandonment::{ConnectionWatch, Interruptions, Requester, SharedRequester};
 pub use crate::consensus::receipts::reencode_receipts;
 pub use crate::message::channel::{
     ChannelCall, ChannelEnvelope, ChannelMessage, ChannelReply, Delivery, Published, SubscriberId, Topic,

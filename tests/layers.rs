@@ -9,6 +9,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("limits", &[]),
     ("broken", &[]),
     ("hedging", &[]),
+    ("abandonment", &[]),
     ("vclock", &[]),
     ("ring", &["vclock"]),
     ("membership", &["vclock", "ring"]),
@@ -23,6 +24,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         "peer",
         &[
             "hedging",
+            "abandonment",
             "vclock",
             "ring",
             "membership",
@@ -38,19 +40,34 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("object", &["ring", "message"]),
     ("backup", &["vclock", "ring", "message", "storage"]),
     ("auth", &["membership", "message"]),
-    ("ops", &["vclock", "ring", "message", "coordinator", "object", "auth"]),
+    ("ops", &["abandonment", "vclock", "ring", "message", "coordinator", "object", "auth"]),
     ("wire", &["vclock", "ring", "membership", "message", "consensus", "object", "auth"]),
     ("transport", &["auth"]),
     ("client", &["hedging", "vclock", "ring", "membership", "message", "consensus", "object", "auth", "ops", "wire", "transport"]),
     (
         "server",
-        &["vclock", "ring", "membership", "message", "consensus", "storage", "peer", "object", "auth", "ops", "wire", "transport"],
+        &[
+            "abandonment",
+            "vclock",
+            "ring",
+            "membership",
+            "message",
+            "consensus",
+            "storage",
+            "peer",
+            "object",
+            "auth",
+            "ops",
+            "wire",
+            "transport",
+        ],
     ),
-    ("gateway", &["vclock", "ring", "membership", "message", "object", "auth", "ops", "transport", "server"]),
+    ("gateway", &["abandonment", "vclock", "ring", "membership", "message", "object", "auth", "ops", "transport", "server"]),
     (
         "cli",
         &[
             "hedging",
+            "abandonment",
             "vclock",
             "ring",
             "membership",
@@ -77,6 +94,7 @@ const LAYERS: &[(&str, &[&str])] = &[
 
 /// The sans-I/O core: these modules may not use clocks, sockets, threads, files, async or their own randomness.
 const CORE: &[&str] = &[
+    "abandonment",
     "vclock",
     "ring",
     "membership",

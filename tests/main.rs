@@ -4,6 +4,7 @@
 mod harness;
 mod resp_client;
 
+mod abandoned;
 mod anti_entropy_traffic;
 mod authentication;
 mod backup;

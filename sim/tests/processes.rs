@@ -4,6 +4,7 @@ mod chaos;
 mod partition;
 mod ring_changes;
 mod soak;
+mod timeouts;
 mod transaction_faults;
 
 use tokio::sync::Mutex;

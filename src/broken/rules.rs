@@ -392,6 +392,14 @@ rules! {
     LateForwardRuns("late_forward_runs", "peer", Gate),
     /// A forwarded write ends when gossip declares its coordinator dead, although their link is open.
     ForwardAbandonedEarly("forward_abandoned_early", "peer", Gate),
+    /// A write that a pause or a cut has held up begins after its client has closed the connection.
+    AbandonedWriteRuns("abandoned_write_runs", "peer", Gate),
+    /// A write does not begin after its client has closed the connection, although only a queue has held it up.
+    CloseAloneAbandons("close_alone_abandons", "peer", Gate),
+    /// An owner runs a forwarded write that a pause or a cut has held up, although only its sender knows if the client still waits.
+    HeldUpForwardRuns("held_up_forward_runs", "peer", Gate),
+    /// A combined write of a hot key includes the commands that their clients have given up.
+    GroupIgnoresFollowers("group_ignores_followers", "ops", Gate),
 
     /// All versions of a key are dropped when the first one expires.
     ExpireAll("expire_all", "expiry", Gate),

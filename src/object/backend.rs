@@ -20,6 +20,12 @@ pub trait Backend: Clone {
     /// Starts a transaction.
     fn transact(&self, transaction: Transaction) -> impl Future<Output = TransactionReply>;
 
+    /// True if the client of the running stream has given it up.
+    #[doc(hidden)]
+    fn is_abandoned(&self) -> bool {
+        false
+    }
+
     /// See `Peer::partitions_to_collect`.
     fn partitions_to_collect(&self) -> impl Future<Output = Vec<(PartitionId, bool)>>;
 

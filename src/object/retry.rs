@@ -18,8 +18,9 @@ impl Retry {
     /// since only publication changes what users see.
     pub async fn after(&mut self, backend: &impl Backend, failure: Failure) -> Result<(), Failure> {
         let deadline_ms = *self.deadline_ms.get_or_insert(backend.now_ms() + OBJECT_RETRY_MS);
+        let may_retry = backend.now_ms() < deadline_ms && !backend.is_abandoned();
         match failure.kind {
-            FailureKind::Unavailable | FailureKind::Unknown | FailureKind::Overloaded if backend.now_ms() < deadline_ms => {
+            FailureKind::Unavailable | FailureKind::Unknown | FailureKind::Overloaded if may_retry => {
                 self.pause_ms = (2 * self.pause_ms).clamp(RETRY_AFTER_MS.into(), PAUSE_MS_MAX);
                 backend.sleep(self.pause_ms).await;
                 Ok(())

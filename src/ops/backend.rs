@@ -1,5 +1,6 @@
 //! The interface between the operations and whatever runs them.
 
+use crate::abandonment::SharedRequester;
 use crate::message::{Failure, FailureKind, List, Reply, Request, Transaction, TransactionReply};
 use bytes::Bytes;
 use std::time::Duration;
@@ -19,6 +20,16 @@ pub trait Backend {
 
     /// Runs a transaction.
     fn transact(&self, transaction: Transaction) -> impl Future<Output = TransactionReply>;
+
+    /// The client that waits for the running operation, if the backend can tell when that gives up.
+    fn requester(&self) -> Option<SharedRequester> {
+        None
+    }
+
+    /// Runs an operation whose writes are those of another requester.
+    fn on_behalf_of<F: Future>(&self, _requester: SharedRequester, operation: F) -> impl Future<Output = F::Output> {
+        operation
+    }
 
     /// The runtime of its operations.
     fn runtime(&self) -> &Self::Runtime;

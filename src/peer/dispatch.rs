@@ -4,11 +4,11 @@ use super::databases::check_databases;
 use super::env::Cx;
 use super::lock::choose_coordinator;
 use super::objects::check_access;
-use super::outgoing::LockUse;
+use super::outgoing::{LockUse, abandoned};
 use super::repair::clock_gaps::{on_actor_query, on_fence_request};
 use super::repair::corruption::REPAIR_TICKET;
 use super::replica::Task;
-use super::request::forward::{arrived_late, deduct_delay};
+use super::request::forward::{arrived_late, deduct_delay, must_return_if_held_up};
 use super::request::locked::{Locked, key_of};
 use super::request::operation::{ReplyTo, send_reply};
 use super::update::{Runners, Updates};
@@ -29,6 +29,7 @@ impl Peer {
     #[inline]
     pub(super) fn on_call(&mut self, now: Now, from: Origin, call: &mut Call, lookup: LookupHint, outbox: &mut Vec<Effect>) {
         if self.state != State::Running && !matches!(call, Call::Admin(_)) {
+            self.env.outgoing.requesters.remove(from);
             return;
         }
         if let Err(failure) = self.check_call(now, from, call) {
@@ -73,6 +74,10 @@ impl Peer {
 
     #[inline]
     fn check_call(&mut self, now: Now, from: Origin, call: &Call) -> Result<(), Failure> {
+        if call.is_write() && self.env.outgoing.requesters.is_abandoned(from) {
+            return Err(abandoned());
+        }
+
         check_access(&self.env.cluster, from, call)?;
         check_databases(&self.env.cluster, call)?;
         self.check_attributes(now, call)
@@ -232,6 +237,11 @@ impl Peer {
             return;
         }
 
+        if self.interruptions.is_recent() && must_return_if_held_up(cx, from, &mut forward.request) {
+            send_reply(cx, to, Reply::Failed(arrived_late(cx.cluster, FailureKind::Unavailable)), Lsn(0));
+            return;
+        }
+
         match lock {
             Some(LockUse::Acquire) if let Request::Put(put) = &forward.request => {
                 self.locks.on_handover(cx, from, forward.operation, put)
@@ -266,7 +276,7 @@ impl Peer {
                 }
             }
             Task::Fetch(from, fetch, selection) => self.replica.fetch_in_order(cx, partition, from, fetch, selection),
-            Task::Prepare(key, id) => self.requests.resume_write(cx, &mut self.replica, partition, key, id),
+            Task::Prepare(key, id) => self.requests.resume_unless_abandoned(cx, &mut self.replica, partition, key, id),
             Task::SendWholeEntry(_, to, id) => self.requests.send_whole_entry(cx, &mut self.replica, to, id),
             Task::DeliverHint(key, id) => self.repair.hints.deliver_hint(cx, &mut self.replica, partition, key, id),
             Task::Read(_, id) => self.requests.resume_read(cx, &mut self.replica, id),

@@ -272,6 +272,14 @@ impl Call {
         }
     }
 
+    /// True if it may change keys.
+    #[inline]
+    pub(crate) fn is_write(&self) -> bool {
+        matches!(self, Call::Updates(_))
+            || matches!(self.request(), Some(Request::Put(_) | Request::Remove(_) | Request::Update(_) | Request::Expire(_)))
+            || self.transaction().is_some_and(|transaction| !transaction.is_read_only())
+    }
+
     /// The transaction that it runs.
     #[inline]
     pub(crate) fn transaction(&self) -> Option<&Transaction> {

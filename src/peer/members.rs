@@ -165,7 +165,10 @@ impl Peer {
     }
 
     pub(super) fn wake_heartbeats(&mut self, now: Now, outbox: &mut Vec<Effect>) {
-        if self.env.cluster.wake_heartbeats(now.monotonic_ms, self.replica.store().is_full(), outbox) {
+        let has_news = self.env.cluster.wake_heartbeats(now.monotonic_ms, self.replica.store().is_full(), outbox);
+        self.detect_cut(now);
+
+        if has_news {
             for member in Vec::from_iter(self.members().iter().map(|known| known.member)) {
                 self.refresh_reachability(now, member, outbox);
             }

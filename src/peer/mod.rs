@@ -57,6 +57,7 @@ pub use prefetch::LookupHints;
 pub use status::Load;
 pub use transaction::TransactionStats;
 
+use crate::abandonment::Interruptions;
 use crate::gossip::View;
 use crate::message::heartbeat::Stage;
 use crate::message::{Lsn, MemberRecord, Message, ObjectId, OperationId};
@@ -74,6 +75,7 @@ use replica::Replica;
 use request::Requests;
 use ring::RingControl;
 use std::num::NonZeroU64;
+use std::sync::Arc;
 use transaction::Transactions;
 use update::Updates;
 
@@ -108,6 +110,7 @@ pub struct Peer {
     chunk_reads: ChunkReads,
     /// Those that have yet to be announced.
     retired_objects: Vec<ObjectId>,
+    interruptions: Arc<Interruptions>,
     state: State,
     untaken: compat::Untaken,
 }
@@ -144,6 +147,7 @@ impl Peer {
             channels,
             chunk_reads: ChunkReads::default(),
             retired_objects: Vec::new(),
+            interruptions: Arc::new(Interruptions::new(now.monotonic_ms)),
             state: State::Running,
             untaken: compat::Untaken::default(),
         };
@@ -225,6 +229,7 @@ impl Peer {
         }
         self.take_eviction_responses(outbox);
         self.ring.release(self.durable_lsn(), outbox);
+        self.env.outgoing.requesters.remove_answered(outbox);
     }
 
     fn run_deferred(&mut self, now: Now, outbox: &mut Vec<Effect>) {

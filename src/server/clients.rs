@@ -7,7 +7,9 @@ use super::driver::{Driver, SharedDriver};
 use super::frontends::yield_to_eviction;
 use super::handshake::{Established, write_refused};
 use super::reader::FrameReader;
+use super::requester::{on_behalf_of, watch_connection};
 use super::streams::{Transfer, serve_stream};
+use crate::abandonment::ConnectionWatch;
 use crate::auth::{AccessRequest, Action};
 use crate::limits;
 use crate::message::restart::PROTOCOL_DISMISSAL;
@@ -20,6 +22,7 @@ use crate::wire::{
 };
 use std::pin::pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -38,11 +41,13 @@ pub(super) async fn serve_client(driver: SharedDriver, established: Established,
         return refuse(connection, reader, Refused::too_many_connections(limits::CLIENT_CONNECTIONS_MAX)).await;
     };
 
+    let watch = watch_connection(driver.borrow().peer.interruptions(), &connection.socket());
+    let client = Client { id, protocol, principal: &principal, watch: &watch };
     let mut expelled = pin!(principal.clone().expelled());
     let ending = tokio::select! {
         biased;
         Ok(()) = dismissed => Ending::Refused(Refused { code: RefusalCode::Stopping, message: Failure::stopping().message }),
-        ending = serve_requests(&driver, &mut reader, &connection, Client { id, protocol, principal: &principal }) => ending,
+        ending = serve_requests(&driver, &mut reader, &connection, client) => ending,
         () = &mut expelled => Ending::Closed,
     };
     match ending {
@@ -55,11 +60,12 @@ pub(super) async fn serve_client(driver: SharedDriver, established: Established,
             refuse(connection, reader, refused).await;
         }
         Ending::Stream(local, request, transfer) => {
+            watch.on_first_request();
             let stream =
                 Box::pin(serve_stream(&local, reader.into_stream_input(), connection.socket(), request, protocol, transfer));
             let input = tokio::select! {
                 biased;
-                input = stream => input,
+                input = on_behalf_of(watch, stream) => input,
                 () = expelled => None,
             };
             driver.borrow_mut().remove_client(id);
@@ -94,6 +100,7 @@ struct Client<'a> {
     /// The negotiated protocol version.
     protocol: u16,
     principal: &'a Principal,
+    watch: &'a Arc<ConnectionWatch>,
 }
 
 /// How a connection ends.
@@ -176,7 +183,7 @@ fn submit_frames(driver: &SharedDriver, reader: &mut FrameReader, client: Client
                 Err(error) => driver.fail_request(client.id, frame.id(), bad_request(error)),
             },
             Ok(Some(frame)) => {
-                if let Err(error) = submit_request(&mut driver, &frame, client.id, client.protocol) {
+                if let Err(error) = submit_request(&mut driver, &frame, client) {
                     return NextAction::Close(error);
                 }
             }
@@ -188,20 +195,21 @@ fn submit_frames(driver: &SharedDriver, reader: &mut FrameReader, client: Client
 }
 
 /// Fails only if the stream is unusable after this frame.
-fn submit_request(driver: &mut Driver, frame: &Frame, client: u64, protocol: u16) -> Result<(), WireError> {
+fn submit_request(driver: &mut Driver, frame: &Frame, client: Client<'_>) -> Result<(), WireError> {
+    let Client { id: client, protocol, watch, .. } = client;
     if ExtensionKind::Transaction.matches(frame, protocol) {
         match decode_transaction(frame) {
-            Ok(transaction) => driver.on_client_call(client, frame.id(), Call::Transaction(transaction)),
+            Ok(transaction) => driver.on_client_call(client, watch, frame.id(), Call::Transaction(transaction)),
             Err(error) => driver.answer(client, frame.id(), Response::Transaction(Err(bad_request(error)))),
         }
     } else if ExtensionKind::AdminRequest.matches(frame, protocol) {
         match decode_admin_request(frame) {
-            Ok(request) => driver.on_client_call(client, frame.id(), Call::Admin(Box::new(request))),
+            Ok(request) => driver.on_client_call(client, watch, frame.id(), Call::Admin(Box::new(request))),
             Err(error) => driver.fail_request(client, frame.id(), bad_request(error)),
         }
     } else {
         match decode_request(frame) {
-            Ok(request) => driver.on_client_call(client, frame.id(), Call::Request(request)),
+            Ok(request) => driver.on_client_call(client, watch, frame.id(), Call::Request(request)),
             Err(error) => driver.fail_request(client, frame.id(), error.failure().ok_or(error)?),
         }
     }

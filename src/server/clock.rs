@@ -1,8 +1,13 @@
 //! Monotonic and wall-clock time for the peer.
 
+use crate::abandonment::Interruptions;
+use crate::limits::HEARTBEAT_INTERVAL_MS;
 use crate::peer::Now;
 use crate::system::wall_ms;
 use std::cell::Cell;
+use std::io;
+use std::sync::Arc;
+use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
 
 /// A clock whose monotonic time starts at its creation.
@@ -26,6 +31,20 @@ impl Clock {
             self.last.set(Now { monotonic_ms: self.origin.elapsed().as_millis() as u64, wall_ms });
         }
         self.last.get()
+    }
+
+    /// Starts a thread that only notes the time, until the returned guard is dropped. The core alone could not tell a pause
+    /// of the process from a long step, or from idleness.
+    pub(super) fn watch_for_pauses(&self, interruptions: Arc<Interruptions>) -> io::Result<Sender<()>> {
+        let origin = self.origin;
+        let (guard, stopped) = mpsc::channel();
+        let watch = move || {
+            while stopped.recv_timeout(Duration::from_millis(HEARTBEAT_INTERVAL_MS)) == Err(RecvTimeoutError::Timeout) {
+                interruptions.observe(origin.elapsed().as_millis() as u64);
+            }
+        };
+        std::thread::Builder::new().name("henge-pauses".to_string()).spawn(watch)?;
+        Ok(guard)
     }
 
     /// The instant from which `now` returns at least `monotonic_ms`.

@@ -1,6 +1,8 @@
 //! The way back from the peer to the ports: the address of each response, and the completions that wait for the next flush.
 
 use super::port::{Completion, Port};
+use super::requester::BatchRequesters;
+use crate::abandonment::SharedRequester;
 use crate::peer::{Origin, Response};
 use std::sync::Arc;
 
@@ -29,6 +31,8 @@ impl Recipient {
 /// The ports, of which the first is that of the core's thread, and what has yet to be handed to them.
 pub(super) struct Completions {
     ports: Vec<Outlet>,
+    /// The clients that wait for the writes of the driver's pending batch.
+    pub(super) requesters: BatchRequesters<Origin>,
 }
 
 struct Outlet {
@@ -39,7 +43,15 @@ struct Outlet {
 
 impl Completions {
     pub(super) fn new(ports: impl IntoIterator<Item = Arc<Port>>) -> Completions {
-        Completions { ports: ports.into_iter().map(|port| Outlet { port, unsent: Vec::new() }).collect() }
+        let ports = ports.into_iter().map(|port| Outlet { port, unsent: Vec::new() }).collect();
+        Completions { ports, requesters: BatchRequesters::default() }
+    }
+
+    /// See [`Port::take_requester`].
+    #[inline]
+    pub(super) fn take_requester(&self, from: Origin) -> Option<SharedRequester> {
+        let Recipient(port) = Recipient::of(from)?;
+        self.ports[usize::from(port)].port.take_requester(from.request)
     }
 
     pub(super) fn own_port(&self) -> &Arc<Port> {

@@ -1,5 +1,7 @@
 //! Tells frontends and streams when to end their connections.
 
+use crate::abandonment::Interruptions;
+use std::sync::Arc;
 use tokio::sync::watch;
 
 #[derive(Clone, Copy, Default, Debug)]
@@ -11,36 +13,57 @@ struct State {
 }
 
 /// The driver's side.
-#[derive(Default)]
-pub(super) struct Lifecycle(watch::Sender<State>);
+pub(super) struct Lifecycle {
+    state: watch::Sender<State>,
+    interruptions: Arc<Interruptions>,
+}
 
 /// An observer of a [`Lifecycle`].
 #[derive(Clone, Debug)]
-pub(super) struct LifecycleWatch(watch::Receiver<State>);
+pub(super) struct LifecycleWatch {
+    state: watch::Receiver<State>,
+    interruptions: Arc<Interruptions>,
+}
+
+#[cfg(test)]
+impl Default for Lifecycle {
+    fn default() -> Lifecycle {
+        Lifecycle::new(Arc::new(Interruptions::new(0)))
+    }
+}
 
 impl Lifecycle {
+    pub(super) fn new(interruptions: Arc<Interruptions>) -> Lifecycle {
+        Lifecycle { state: watch::Sender::default(), interruptions }
+    }
+
     pub(super) fn watch(&self) -> LifecycleWatch {
-        LifecycleWatch(self.0.subscribe())
+        LifecycleWatch { state: self.state.subscribe(), interruptions: self.interruptions.clone() }
     }
 
     pub(super) fn stop(&self) {
-        self.0.send_modify(|state| state.stopping = true);
+        self.state.send_modify(|state| state.stopping = true);
     }
 
     pub(super) fn disconnect(&self) {
-        self.0.send_modify(|state| state.disconnects += 1);
+        self.state.send_modify(|state| state.disconnects += 1);
     }
 }
 
 impl LifecycleWatch {
+    pub(super) fn interruptions(&self) -> Arc<Interruptions> {
+        self.interruptions.clone()
+    }
+
     pub(super) async fn stopping(&self) {
         // A closed channel also means that the peer has stopped.
-        let _ = self.0.clone().wait_for(|state| state.stopping).await;
+        let _ = self.state.clone().wait_for(|state| state.stopping).await;
     }
 
     /// Completes at the first disconnect after this call.
     pub(super) fn disconnected(&self) -> impl Future<Output = ()> + use<> {
-        let (mut receiver, before) = (self.0.clone(), self.0.borrow().disconnects);
+        let mut receiver = self.state.clone();
+        let before = self.state.borrow().disconnects;
         async move {
             let _ = receiver.wait_for(|state| state.disconnects > before).await;
         }

@@ -1,7 +1,9 @@
 //! Runs operations on the local peer.
 
 use super::port::Query;
+use super::requester::{current_requester, on_behalf_of};
 use super::{LocalClient, PeerBackend};
+use crate::abandonment::SharedRequester;
 use crate::auth::Action;
 use crate::message::{Failure, List, Reply, Request, Transaction, TransactionReply};
 use crate::ops::Backend;
@@ -23,6 +25,14 @@ impl Backend for LocalClient {
 
     fn transact(&self, transaction: Transaction) -> impl Future<Output = TransactionReply> {
         LocalClient::transact(self, transaction)
+    }
+
+    fn requester(&self) -> Option<SharedRequester> {
+        current_requester()
+    }
+
+    fn on_behalf_of<F: Future>(&self, requester: SharedRequester, operation: F) -> impl Future<Output = F::Output> {
+        on_behalf_of(requester, operation)
     }
 
     fn runtime(&self) -> &SystemRuntime {

@@ -5,6 +5,8 @@
 //! notices when they are replaced.
 
 mod client_tls;
+#[cfg(feature = "server")]
+mod close_probe;
 mod error;
 mod establish;
 #[cfg(feature = "server")]

@@ -1,9 +1,13 @@
 //! A connection and its halves. They behave alike with and without TLS.
 
+#[cfg(feature = "server")]
+use super::close_probe::CloseProbe;
 use super::identity::verify_name;
 use super::session::{Session, with_buffer};
 use bytes::BufMut;
+use socket2::SockRef;
 use std::io::{self, ErrorKind, IoSlice};
+use std::net::Shutdown;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
@@ -27,7 +31,8 @@ pub(crate) struct Reader {
 ///
 /// As with OpenSSL, a write that would block may have begun: the next one must start with the same bytes.
 pub(crate) struct Writer {
-    tcp: OwnedWriteHalf,
+    /// Shared only with probes, which hold it weakly.
+    tcp: Arc<OwnedWriteHalf>,
     session: SharedSession,
 }
 
@@ -48,7 +53,7 @@ impl Socket {
 
     pub(super) fn new(tcp: TcpStream, session: Option<Session>) -> Socket {
         let ((read, write), session) = (tcp.into_split(), SharedSession(session.map(|session| Arc::new(Mutex::new(session)))));
-        Socket { reader: Reader { tcp: read, session: session.clone() }, writer: Writer { tcp: write, session } }
+        Socket { reader: Reader { tcp: read, session: session.clone() }, writer: Writer { tcp: Arc::new(write), session } }
     }
 
     /// The underlying socket, for its options and addresses.
@@ -119,7 +124,12 @@ impl AsyncRead for Reader {
 impl Writer {
     /// The underlying socket, for its options and addresses.
     pub(crate) fn tcp(&self) -> &TcpStream {
-        self.tcp.as_ref()
+        OwnedWriteHalf::as_ref(&self.tcp)
+    }
+
+    #[cfg(feature = "server")]
+    pub(crate) fn close_probe(&self) -> CloseProbe {
+        CloseProbe(Arc::downgrade(&self.tcp))
     }
 
     /// Waits until [`Writer::try_write`] may succeed.
@@ -135,6 +145,16 @@ impl Writer {
         }
     }
 
+    fn poll_when_writable(&self, context: &mut Context<'_>, write: impl Fn() -> io::Result<usize>) -> Poll<io::Result<usize>> {
+        loop {
+            ready!(self.tcp().poll_write_ready(context))?;
+            match write() {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+                written => return Poll::Ready(written),
+            }
+        }
+    }
+
     fn try_close(&self) {
         if let Some(mut session) = self.session.lock() {
             session.try_close(self.tcp());
@@ -144,22 +164,14 @@ impl Writer {
 
 impl AsyncWrite for Writer {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
-        match self.session.0 {
-            None => Pin::new(&mut self.get_mut().tcp).poll_write(context, data),
-            Some(_) => self.poll_write_vectored(context, &[IoSlice::new(data)]),
-        }
+        self.poll_when_writable(context, || self.try_write(data))
     }
 
     fn poll_write_vectored(self: Pin<&mut Self>, context: &mut Context<'_>, data: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
-        let Writer { tcp, session } = self.get_mut();
-        let Some(mut session) = session.lock() else { return Pin::new(tcp).poll_write_vectored(context, data) };
-        loop {
-            ready!(tcp.as_ref().poll_write_ready(context))?;
-            match session.try_write(tcp.as_ref(), data) {
-                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-                written => return Poll::Ready(written),
-            }
-        }
+        self.poll_when_writable(context, || match self.session.lock() {
+            None => self.tcp.try_write_vectored(data),
+            Some(mut session) => session.try_write(self.tcp(), data),
+        })
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -170,9 +182,13 @@ impl AsyncWrite for Writer {
         Poll::Ready(Ok(()))
     }
 
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.try_close();
-        Pin::new(&mut self.tcp).poll_shutdown(context)
+        Poll::Ready(match SockRef::from(self.tcp()).shutdown(Shutdown::Write) {
+            // The remote side has reset the connection.
+            Err(error) if error.kind() == ErrorKind::NotConnected => Ok(()),
+            result => result,
+        })
     }
 }
 

@@ -71,6 +71,11 @@ impl Endpoint {
 /// Sends a request unchanged, half-closes the connection, and blocks until the peer closes it.
 pub fn send(address: &str, request: Request) -> Response {
     let mut socket = begin(address, &request);
+
+    // A close before the response would give the write up if the machine stalls. But only a close can end a body that is too short.
+    if request.headers.get("content-length").is_none() {
+        socket.peek(&mut [0]).expect("the peer responds");
+    }
     socket.shutdown(std::net::Shutdown::Write).expect("an open connection");
 
     let mut received = Vec::new();

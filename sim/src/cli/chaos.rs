@@ -24,8 +24,10 @@ pub struct ChaosArguments {
     /// both sides keep serving, then the partition heals), ring (peers join and leave under faults and client load),
     /// transactions (faults, then ring changes, under transactions that must be linearizable) or applications (likewise, under
     /// typical uses of RESP, HTTP and S3). Those two take the options of ring. idioms runs rate limiters, logins and a
-    /// cache through the ends of their TTLs, without faults and with skewed clocks
-    #[arg(long, value_parser = ["storm", "halves", "ring", "transactions", "applications", "idioms"], default_value = "storm")]
+    /// cache through the ends of their TTLs, without faults and with skewed clocks. timeouts freezes peers under clients that time
+    /// out and move to the next peer
+    #[arg(long, default_value = "storm")]
+    #[arg(value_parser = ["storm", "halves", "ring", "transactions", "applications", "idioms", "timeouts"])]
     scenario: String,
     /// storm, ring: duration
     #[arg(long, default_value_t = 1.0)]
@@ -117,6 +119,7 @@ pub fn chaos(arguments: ChaosArguments) -> ExitCode {
         match arguments.scenario.as_str() {
             "halves" => run_partition(&arguments, &program),
             "idioms" => run_idioms(&arguments, &program),
+            "timeouts" => run_timeouts(&arguments, &program),
             "ring" | "transactions" | "applications" => run_ring_changes(&arguments, &program),
             _ => run_nemesis(&arguments, program),
         }
@@ -212,6 +215,20 @@ fn run_idioms(arguments: &ChaosArguments, program: &Program) -> Result<bool, Str
         is_violated |= !report.violations.is_empty();
     }
     Ok(is_violated == arguments.control.is_some())
+}
+
+fn run_timeouts(arguments: &ChaosArguments, program: &Program) -> Result<bool, String> {
+    const ROUNDS: u32 = 5;
+
+    let seed = arguments.seed.unwrap_or_else(random_seed);
+    eprintln!("seed {seed}");
+
+    let report = runtime()?.block_on(applications::timeouts::run(program, ROUNDS, seed))?;
+    println!("{} abandoned writes, {} violations", report.replies, report.violations.len());
+    for violation in &report.violations {
+        println!("  {violation}");
+    }
+    Ok(report.violations.is_empty() == arguments.control.is_none())
 }
 
 fn or_default<'a, T>(chosen: &'a [T], default: &'a [T]) -> &'a [T] {

@@ -1,5 +1,6 @@
 //! Scripted scenarios without random faults. The oracles check the final state as for any seed.
 
+mod abandonment;
 mod channels;
 mod clocks;
 pub mod directed;

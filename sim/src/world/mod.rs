@@ -17,6 +17,7 @@ mod driver;
 mod expiry;
 mod faults;
 mod frames;
+pub(crate) mod impatient;
 mod interceptor;
 mod links;
 pub(crate) mod objects;

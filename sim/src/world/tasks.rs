@@ -3,7 +3,7 @@
 //! A future cannot borrow the world, so it queues effects, which run after each poll. A task dies with its process, and the effects
 //! of its destructors are then discarded.
 
-use super::calls::{Call, Response};
+use super::calls::{Call, LOCAL_CLIENT, Response};
 use super::redis::Listener;
 use super::{Event, World};
 use crate::rng::SimRng;
@@ -11,12 +11,12 @@ use bytes::Bytes;
 use henge::limits::REQUEST_DEADLINE_MS;
 use henge::message::{Reply, Request, Transaction, TransactionReply};
 use henge::object::Settings;
-use henge::peer::Now;
-use henge::unstable::{Call as PeerCall, LockedCall};
+use henge::peer::{Now, Origin};
+use henge::unstable::{Call as PeerCall, LockedCall, SharedRequester};
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, Sender};
@@ -86,6 +86,8 @@ struct Shared {
     /// The hybrid clock of its peer.
     hybrid_ms: Cell<Option<u64>>,
     cluster_protocol: Cell<Option<u16>>,
+    /// The client that waits for the future that is being polled.
+    requester: RefCell<Option<SharedRequester>>,
 }
 
 /// A value that a later event provides.
@@ -174,6 +176,22 @@ impl Task {
         self.shared.now.get()
     }
 
+    pub(super) fn requester(&self) -> Option<SharedRequester> {
+        self.shared.requester.borrow().clone()
+    }
+
+    /// Runs a future whose calls carry this requester.
+    pub(super) async fn on_behalf_of<F: Future>(&self, requester: SharedRequester, future: F) -> F::Output {
+        let mut future = pin!(future);
+        poll_fn(|context| {
+            let outer = self.shared.requester.replace(Some(requester.clone()));
+            let poll = future.as_mut().poll(context);
+            self.shared.requester.replace(outer);
+            poll
+        })
+        .await
+    }
+
     /// Calls take the path of any client's, so they may also be delayed and reordered.
     pub(super) fn request_as(&self, client: u64, request: Request) -> Promise<Reply> {
         self.send(client, Call::Request(request), Response::into_reply)
@@ -186,6 +204,7 @@ impl Task {
     /// Unlike other calls, this one reaches the peer at once, so that a release cannot overtake it.
     pub(crate) fn call_locally(&self, call: PeerCall) -> Promise<Response> {
         let node = self.node;
+        let requester = self.requester();
         self.promise(move |world, resolver| {
             match &call {
                 PeerCall::Locked(call) if let LockedCall::Run(request) = &**call => {
@@ -197,6 +216,7 @@ impl Task {
                 PeerCall::Updates(call) => world.named_keys.extend(call.updates.iter().map(|update| update.key.clone())),
                 _ => {}
             }
+            world.set_next_requester(node, LOCAL_CLIENT, requester);
             world.call_locally(node, call, move |world, response| resolver.resolve(world, response));
         })
     }
@@ -207,11 +227,13 @@ impl Task {
 
     fn send<T: 'static>(&self, client: u64, call: Call, convert: fn(Response) -> T) -> Promise<T> {
         let node = self.node;
+        let requester = self.requester();
         self.promise(move |world, resolver| {
             match &call {
                 Call::Request(request) => world.named_keys.extend(written_key(request).cloned()),
                 Call::Transaction(it) => world.named_keys.extend(it.operations.iter().map(|operation| operation.key.clone())),
             }
+            world.set_next_requester(node, client, requester);
             world.call(client, node, &call, REQUEST_DEADLINE_MS as u32, move |world, response| {
                 resolver.resolve(world, convert(response));
             });
@@ -230,6 +252,15 @@ pub(super) fn written_key(request: &Request) -> Option<&Bytes> {
 }
 
 impl World {
+    /// Names the requester of the next call of this client.
+    fn set_next_requester(&mut self, node: usize, client: u64, requester: Option<SharedRequester>) {
+        if let Some(requester) = requester
+            && let Some(peer) = &mut self.nodes[node].peer
+        {
+            peer.set_requester(Origin { client, request: self.sequence }, requester);
+        }
+    }
+
     /// Starts a task in a peer's current process. `on_end` runs when it has finished or died.
     pub(super) fn spawn_then(
         &mut self,
@@ -250,6 +281,7 @@ impl World {
             now,
             hybrid_ms: Cell::new(None),
             cluster_protocol: Cell::new(None),
+            requester: RefCell::default(),
         });
         let task = Task { id, node, settings, listener, shared };
         let future = Box::pin(body(task.clone()));

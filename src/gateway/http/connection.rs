@@ -2,7 +2,7 @@
 
 use super::write_timeout::{Timer, WriteTimeout};
 use crate::limits::{DRAIN_DEADLINE_MS, HTTP_HEAD_BYTES_MAX, HTTP_HEAD_DEADLINE_MS};
-use crate::server::{DownloadWatch, LocalClient, limit_unsent, linger};
+use crate::server::{DownloadWatch, LocalClient, limit_unsent, linger, on_behalf_of};
 use crate::transport::Socket;
 use axum::extract::Request;
 use axum::http::HeaderValue;
@@ -79,9 +79,20 @@ pub(crate) async fn serve_client<F: Future<Output = Response>>(
         }
     };
 
+    let watch = &client.watch_connection(&socket.writer);
+    let handler = |request| {
+        watch.on_first_request();
+        let response = handler(request);
+        async move {
+            let response = response.await;
+            watch.on_progress();
+            response
+        }
+    };
+
     limit_unsent(socket.tcp());
     let socket = tokio::io::join(socket.reader, socket.writer);
-    serve_connection(socket, handler, client.stopping(), evicted, timeouts).await;
+    on_behalf_of(watch.clone(), serve_connection(socket, handler, client.stopping(), evicted, timeouts)).await;
 }
 
 /// Serves a connection until it closes, or until `stopping` completes and the in-flight request has finished.

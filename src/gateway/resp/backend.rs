@@ -83,7 +83,8 @@ impl RedisBackend for LocalClient {
     }
 
     async fn upload(&self, publication: Publication, prefix: Option<Manifest>, data: Bytes) -> Result<Uploaded, Failure> {
-        let (objects, length) = (self.objects(), prefix.as_ref().map_or(0, |object| object.length) + data.len() as u64);
+        let objects = self.objects().for_received_value();
+        let length = prefix.as_ref().map_or(0, |object| object.length) + data.len() as u64;
         let source = Joined(prefix.map(|object| objects.source(object, 0..u64::MAX)), data);
         Ok(match objects.upload(publication, Some(length), source).await? {
             Stored::Small(bytes, _) => Uploaded::Small(bytes),

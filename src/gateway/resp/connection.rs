@@ -15,15 +15,17 @@ use super::sentinel::Arrival;
 use super::session::Session;
 use super::streamed::StreamedReply;
 use super::subscriptions::PORTION_BYTES;
+use crate::abandonment::ConnectionWatch;
 use crate::limits;
 use crate::message::Failure;
 use crate::ops::redis::{self, Args, Connection as _, Queue, Response, Step};
-use crate::server::{LocalClient, Overflowed, limit_unsent, linger};
+use crate::server::{LocalClient, Overflowed, limit_unsent, linger, on_behalf_of};
 use crate::transport::Socket;
 use bytes::Bytes;
+use futures_util::FutureExt;
 use std::collections::BTreeSet;
 use std::future::poll_fn;
-use std::io::{ErrorKind, Result};
+use std::io::{Error, ErrorKind, Result};
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -41,6 +43,7 @@ const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(20);
 struct Connection {
     shared: Arc<Shared>,
     socket: Socket,
+    watch: Arc<ConnectionWatch>,
     session: Session,
     input: Input,
     queue: Queue<Protocol>,
@@ -56,6 +59,8 @@ struct Connection {
     buffered_bytes: usize,
     /// Accept no more commands, and close once all responses are sent.
     closing: bool,
+    /// True once the client can no longer receive. Its commands still run, and their replies are dropped.
+    is_reset: bool,
     /// Timer starts: `partial_since` for a partial command, `blocked_since` for blocked responses.
     partial_since: Option<Instant>,
     blocked_since: Option<Instant>,
@@ -93,7 +98,9 @@ pub(super) async fn serve(thread: Rc<PerThread>, socket: Socket, address: Socket
     let mut session = Session::new(&thread, address, Arrival { local, is_tls: socket.is_tls() });
     session.commands.set_script_host(scripts.clone());
 
+    let watch = session.local_client().watch_connection(&socket.writer);
     let mut connection = Connection {
+        watch: watch.clone(),
         session,
         shared: thread.shared.clone(),
         socket,
@@ -106,17 +113,18 @@ pub(super) async fn serve(thread: Rc<PerThread>, socket: Socket, address: Socket
         rejected: None,
         buffered_bytes: 0,
         closing: false,
+        is_reset: false,
         partial_since: None,
         blocked_since: None,
         renew_at: None,
     };
-    if let Err(error) = connection.run(thread.authenticator.unrestricted()).await {
+    if let Err(error) = on_behalf_of(watch.clone(), connection.run(thread.authenticator.unrestricted())).await {
         tracing::debug!(%address, %error, "RESP connection ended");
     }
     // The writes that have started stay within the connection's budget until they end.
     connection.queue.abandon();
     connection.scripts.set_output(Output::Closed);
-    poll_fn(|context| connection.queue.poll(context)).await;
+    on_behalf_of(watch, poll_fn(|context| connection.queue.poll(context))).await;
 }
 
 impl Connection {
@@ -193,16 +201,23 @@ impl Connection {
             match event {
                 Event::Completed | Event::Writable => {}
                 Event::Streamed(Ok(())) => self.blocked_since = None,
-                Event::Streamed(Err(failure)) => self.abandon_reply(&failure),
+                Event::Streamed(Err(failure)) => self.abandon_reply(&failure.message),
                 Event::Readable => {
-                    let received = if has_capacity {
-                        self.input.read(&mut self.socket.reader).await?
-                    } else {
-                        self.input.read_ahead(&self.socket.reader)?
-                    };
-                    if received {
-                        self.blocked_since = None;
+                    if self.queue.is_empty() && self.input.len() == 0 {
+                        self.watch.on_first_request();
                     }
+
+                    let received = if has_capacity {
+                        self.input.read(&mut self.socket.reader).await
+                    } else {
+                        self.input.read_ahead(&self.socket.reader)
+                    };
+                    match received {
+                        Ok(true) => self.blocked_since = None,
+                        Ok(false) => {}
+                        Err(error) => self.on_socket_error(error)?,
+                    }
+
                     if !has_capacity || self.rejected.is_some() || self.input.is_discarding() {
                         // This input starts no command, so nothing else would make a fast sender share the thread.
                         tokio::task::yield_now().await;
@@ -269,12 +284,25 @@ impl Connection {
         self.renew_at.get_or_insert(now + objects.renewal_interval());
     }
 
-    /// Closes once the output is sent: RESP has no other way to report an error inside a bulk string.
-    fn abandon_reply(&mut self, failure: &Failure) {
-        tracing::debug!(address = %self.session.info.address, %failure, "truncated a Redis reply");
+    /// Closes once the output is sent. RESP has no other way to report an error in a bulk string, or to move a client.
+    fn abandon_reply(&mut self, reason: &str) {
+        tracing::debug!(address = %self.session.info.address, reason, "truncated a Redis reply");
         self.queue.abandon();
         self.scripts.set_output(Output::Closed);
         (self.streamed, self.rejected, self.closing) = (StreamedReply::default(), None, true);
+    }
+
+    /// A client that closes without reading its replies resets the connection. What it has sent can still be read, up to the end.
+    fn on_socket_error(&mut self, error: Error) -> Result<()> {
+        if !matches!(error.kind(), ErrorKind::ConnectionReset | ErrorKind::BrokenPipe) {
+            return Err(error);
+        }
+
+        self.is_reset = true;
+        self.out = ChunkedBuffer::default();
+        self.streamed = StreamedReply::default();
+        self.blocked_since = None;
+        Ok(())
     }
 
     /// Closes with a linger, so that a client that is still sending can read the last response.
@@ -424,18 +452,33 @@ impl Connection {
         }
     }
 
+    fn is_peer_stopping(&self) -> bool {
+        tokio::task::unconstrained(self.session.local_client().stopping()).now_or_never().is_some()
+    }
+
     /// Encodes ready responses into the output buffer, in command order.
     fn encode_responses(&mut self) {
         while !self.streamed.is_active()
             && self.can_buffer_response()
             && let Some((response, protocol)) = self.next_response()
         {
+            // Sentinel clients take a closed connection to the next peer, but would pass this error on to the application.
+            if response.is_unavailable() && self.is_peer_stopping() {
+                self.abandon_reply("the peer is stopping");
+                return;
+            }
+
+            self.watch.on_progress();
             self.scripts.on_reply();
             let is_error = matches!(response, Response::Error(_));
             self.unanswered.on_reply(is_error, &self.shared.command_stats);
             if is_error {
                 add(&self.shared.stats.errors, 1);
             }
+            if self.is_reset {
+                continue;
+            }
+
             if response.has_object() {
                 limit_unsent(self.socket.tcp());
                 self.streamed = StreamedReply::start(response, protocol, &mut self.out);
@@ -459,7 +502,7 @@ impl Connection {
                     self.blocked_since.get_or_insert_with(Instant::now);
                     return Ok(());
                 }
-                Err(error) => return Err(error),
+                Err(error) => self.on_socket_error(error)?,
             }
         }
         Ok(())

@@ -7,6 +7,7 @@
 use super::backend::RedisBackend;
 use super::database::Database;
 use super::response::{CommandResult, Response};
+use crate::abandonment::{Requester, SharedRequester};
 use crate::broken::mutant;
 use crate::limits::RESP_COMBINED_BYTES_MAX;
 use crate::message::lock::LockMode;
@@ -16,6 +17,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Poll, Waker};
 
 /// A command, or a block of them, that can run as one with others.
@@ -37,6 +39,8 @@ struct Group<J> {
     keys: SmallVec<[Bytes; 1]>,
     /// The leader's job is first.
     jobs: RefCell<Vec<J>>,
+    /// The clients that wait for the followers' jobs.
+    requesters: RefCell<Vec<SharedRequester>>,
     bytes: Cell<usize>,
     /// The replies to the jobs; none if each is to run alone.
     replies: RefCell<Vec<Response>>,
@@ -73,7 +77,10 @@ impl<J: Job> Groups<J> {
     /// Runs a job under the exclusive locks of its keys. `hash` must be the same for the jobs that it may be combined with.
     pub(super) async fn run(&self, db: &Database<impl RedisBackend>, hash: u64, keys: &[Bytes], job: J) -> Combined {
         let reply = match self.join(hash, keys, &job) {
-            Some((group, index)) => group.reply(index).await,
+            Some((group, index)) => {
+                group.requesters.borrow_mut().extend(db.backend.requester());
+                group.reply(index).await
+            }
             None => {
                 let group = Rc::new(Group::new(keys, job.clone()));
                 self.0.borrow_mut().insert(hash, group.clone());
@@ -117,6 +124,7 @@ impl<J: Job> Group<J> {
             keys: keys.into(),
             bytes: Cell::new(job.bytes()),
             jobs: RefCell::new(vec![job]),
+            requesters: RefCell::default(),
             replies: RefCell::default(),
             followers: RefCell::default(),
             is_done: Cell::new(false),
@@ -145,7 +153,7 @@ impl<J: Job> Group<J> {
 impl<J: Job> Leader<'_, J> {
     /// Returns the leader's result if it had no follower. Otherwise leaves the replies in the group.
     async fn run(self, db: &Database<impl RedisBackend>) -> Option<CommandResult> {
-        let Group { keys, jobs, replies, .. } = &*self.group;
+        let Group { keys, jobs, requesters, replies, .. } = &*self.group;
         let mut locked = db.lock(keys.iter().cloned(), LockMode::Exclusive).await;
         self.close();
 
@@ -157,8 +165,16 @@ impl<J: Job> Leader<'_, J> {
         locked.count_commands(jobs.len());
         // The followers get these replies if the leader is dropped during the write.
         replies.replace(vec![Response::error("UNKNOWN the command was interrupted, and may or may not apply"); jobs.len()]);
-        let mut all = match J::run_all(&locked, keys, &jobs).await {
+
+        let mut requesters = requesters.take();
+        mutant!(GroupIgnoresFollowers, requesters.clear());
+        requesters.extend(db.backend.requester());
+        let requesters = Arc::new(requesters);
+
+        let mut all = match db.backend.on_behalf_of(requesters.clone(), J::run_all(&locked, keys, &jobs)).await {
             Ok(all) => all,
+            // The other clients still wait, so their jobs run alone.
+            Err(error) if error.is_unavailable() && requesters.has_given_up() => Vec::new(),
             Err(error) if is_common(&error) => vec![error; jobs.len()],
             Err(_) => Vec::new(),
         };

@@ -71,6 +71,11 @@ impl Response {
         matches!(self, Response::Error(text) if text.starts_with("UNKNOWN "))
     }
 
+    /// True for the error of a command that has written nothing, and may succeed later or at another peer.
+    pub(crate) fn is_unavailable(&self) -> bool {
+        matches!(self, Response::Error(text) if text.starts_with("UNAVAILABLE "))
+    }
+
     /// True if it must be sent as a `StreamedReply`.
     #[inline]
     pub(crate) fn has_object(&self) -> bool {

@@ -8,7 +8,7 @@ use super::Cluster;
 use super::pulse::Pulse;
 use super::stages::Stages;
 use crate::broken::mutant;
-use crate::limits::{HEARTBEAT_INTERVAL_MS, SILENCE_MS, SLOW_DISK_MS};
+use crate::limits::{HEARTBEAT_INTERVAL_MS, REQUEST_DEADLINE_MS, SILENCE_MS, SLOW_DISK_MS};
 use crate::message::Lsn;
 use crate::message::heartbeat::{Faults, Heartbeat, PROTOCOL_HEARTBEATS};
 use crate::peer::{Effect, PeerMessage};
@@ -168,6 +168,12 @@ impl Heartbeats {
         if is_resuming { 0 } else { now_ms.saturating_sub(self.changed_ms) }
     }
 
+    /// True if requests may still be waiting for a member that has fallen silent. Later ones avoid it.
+    pub fn has_recent_silence(&self, now_ms: u64) -> bool {
+        let silent = self.silent.iter().filter_map(|member| self.pulses.get(member));
+        silent.map(|pulse| pulse.silent_ms).any(|since_ms| now_ms < since_ms + REQUEST_DEADLINE_MS)
+    }
+
     /// The faults in a member's last heartbeat, if it had any.
     pub(super) fn faults_of(&self, member: MemberId) -> Option<&Faults> {
         self.faults.get(&member)
@@ -231,6 +237,14 @@ impl Cluster {
     /// True if heartbeats flow promptly in both directions, whatever gossip reports.
     pub(super) fn exchanges_heartbeats_with(&self, member: MemberId) -> bool {
         self.heartbeats.is_prompt(member) && !self.heartbeats.is_unreachable_from(member, self.me)
+    }
+
+    /// The number of other members with which messages flow in both directions. Late ones count, since load is no cut.
+    pub fn count_others_in_contact(&self) -> usize {
+        let state = &self.heartbeats;
+        let hears_this_peer = |member: &MemberId| !state.is_unreachable_from(*member, self.me) || state.late.contains(member);
+        let others = self.members.iter().map(|known| known.member).filter(|member| *member != self.me);
+        others.filter(|member| self.is_live(*member) && !state.silent.contains(member) && hears_this_peer(member)).count()
     }
 
     /// True if a write that was forwarded to a member must wait for its deadline, although the member counts as down. The member

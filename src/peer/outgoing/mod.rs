@@ -4,11 +4,13 @@ mod acks;
 mod durability_queue;
 mod groups;
 mod lock_use;
+mod requesters;
 
 pub(super) use acks::AckClass;
 pub(crate) use durability_queue::DurabilityQueue;
 pub(super) use groups::{Groups, Part};
 pub(super) use lock_use::{Announcements, LockUse};
+pub(super) use requesters::{Requesters, abandoned};
 
 use super::cluster::Cluster;
 use super::cluster::latency::LatencyTracker;
@@ -39,6 +41,7 @@ pub(super) struct Outgoing {
     pub loopback: VecDeque<PeerMessage>,
     /// The replies so far to calls with several reads.
     pub groups: Groups<BriefReply>,
+    pub requesters: Requesters,
     /// The results of the steps of updates.
     pub answers: DurabilityQueue<(UpdateId, Answer)>,
     /// The locks of the updates and handovers that have ended.

@@ -31,7 +31,7 @@ impl Requests {
 
         match &mut params.mode {
             _ if is_confirmed && let ReplyTo::Write(write) = params.to => {
-                self.resume_write(cx, replica, params.partition, params.key, write);
+                self.resume_unless_abandoned(cx, replica, params.partition, params.key, write);
             }
             _ if is_confirmed => reply_with_cardinality(cx, &params, local, merged.answered),
             ReadMode::Cardinality { query: MemberQuery::Ranks(query), .. } if query.may_decline => {

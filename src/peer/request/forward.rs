@@ -284,7 +284,8 @@ impl Requests {
         mutant!(FullOwnerFailsWrite, lacks_space = false);
         let is_unavailable = has_failed(FailureKind::Unavailable) || lacks_space;
         let has_time = self.operations.get(&id).is_some_and(|operation| cx.now.monotonic_ms < operation.deadline_ms);
-        if is_last && is_unavailable && has_time && self.forward_to_next(cx, id) {
+        let is_awaited = || self.operations.get(&id).is_some_and(|operation| !operation.to.is_abandoned(cx));
+        if is_last && is_unavailable && has_time && is_awaited() && self.forward_to_next(cx, id) {
             return;
         }
 
@@ -345,6 +346,19 @@ pub(in crate::peer) fn deduct_delay(cx: &Cx<'_>, from: MemberId, request: &mut R
     let whole_ms = deadline(cx.now, *timeout_ms) - cx.now.monotonic_ms;
     *timeout_ms = (whole_ms - whole_ms / 8).saturating_sub(delay_ms) as u32;
     *timeout_ms > 0
+}
+
+/// True for a delayed write that must go back to its sender after a pause or a cut. Its client may time out long before the sender
+/// does, and only the sender can tell. If the client still waits, the sender passes the write to another owner.
+pub(in crate::peer) fn must_return_if_held_up(cx: &Cx<'_>, from: MemberId, request: &mut Request) -> bool {
+    mutant!(HeldUpForwardRuns, return false);
+
+    // A client that sends a retry token also sends its own timeout.
+    let Some((key, None)) = write_parts(request) else { return false };
+
+    // An owner forwards only as a last resort, and tries no other.
+    let owners = cx.cluster.owners_of(cx.cluster.partition_of(key));
+    owners.len() > 1 && !owners.contains(&from) && cx.cluster.heartbeats.delay_ms(from, cx.now.monotonic_ms) > 0
 }
 
 /// The key and the retry token of a write.

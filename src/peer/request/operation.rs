@@ -43,6 +43,18 @@ pub(in crate::peer) enum ReplyTo {
     Nowhere,
 }
 
+impl ReplyTo {
+    /// True if a client of this peer has given up the write.
+    #[inline]
+    pub fn is_abandoned(self, cx: &Cx<'_>) -> bool {
+        match self {
+            ReplyTo::Client(call) => cx.outgoing.requesters.is_abandoned(call),
+            ReplyTo::Update(id) => cx.outgoing.requesters.is_update_abandoned(id),
+            _ => false,
+        }
+    }
+}
+
 /// An in-flight operation. There may be thousands of reads, so data that reads do not need is boxed.
 #[derive(Debug)]
 pub(in crate::peer) struct Operation {

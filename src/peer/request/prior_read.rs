@@ -6,12 +6,14 @@ use super::read_mode::ReadMode;
 use crate::broken::mutant;
 use crate::coordinator::Intent;
 use crate::limits::RETRY_AFTER_MS;
-use crate::message::{FailureKind, OperationId};
+use crate::message::{Failure, FailureKind, OperationId};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
+use crate::peer::outgoing::abandoned;
 use crate::peer::replica::Replica;
 use crate::ring::PartitionId;
 use crate::vclock::{MemberQuery, PageRequest, Path};
+use bytes::Bytes;
 
 /// The kind of read that precedes a write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -87,6 +89,26 @@ impl Requests {
         self.begin_read(cx, replica, params);
     }
 
+    /// Resumes a write after its wait for a read or the disk, unless its client has given it up meanwhile.
+    pub fn resume_unless_abandoned(
+        &mut self,
+        cx: &mut Cx<'_>,
+        replica: &mut Replica,
+        partition: PartitionId,
+        key: Bytes,
+        id: OperationId,
+    ) {
+        if let Some(operation) = self.operations.get(&id)
+            && matches!(&operation.machine, Machine::PendingWrite(pending) if pending.first_attempt.is_none())
+            && operation.to.is_abandoned(cx)
+        {
+            let Failure { kind, message, retry_after_ms } = abandoned();
+            self.fail(cx, replica, id, kind, message, retry_after_ms);
+            return;
+        }
+        self.resume_write(cx, replica, partition, key, id);
+    }
+
     /// Fails the write, unless its read was optional.
     pub(super) fn on_prior_read_failed(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId) {
         if let Some(Machine::PendingWrite(pending)) = self.operations.get_mut(&id).map(|operation| &mut operation.machine)
@@ -95,7 +117,7 @@ impl Requests {
             *kind = PriorRead::Failed;
             let partition = pending.partition;
             let key = pending.key.clone();
-            self.resume_write(cx, replica, partition, key, id);
+            self.resume_unless_abandoned(cx, replica, partition, key, id);
             return;
         }
 

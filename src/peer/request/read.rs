@@ -177,7 +177,7 @@ impl Requests {
         match operation.to {
             ReplyTo::Nowhere => {}
             ReplyTo::Write(write) if let Some(params) = partial => {
-                self.resume_write(cx, replica, params.partition, params.key.clone(), write);
+                self.resume_unless_abandoned(cx, replica, params.partition, params.key.clone(), write);
             }
             ReplyTo::Scan(scan) => {
                 let everything = ReadFilter { path: Path::ROOT, wall_ms: cx.now.wall_ms };
@@ -185,7 +185,7 @@ impl Requests {
                 self.on_scan_key(cx, scan, read.key(), is_visible);
             }
             ReplyTo::Write(write) => {
-                self.resume_write(cx, replica, cx.cluster.partition_of(read.key()), read.key().clone(), write);
+                self.resume_unless_abandoned(cx, replica, cx.cluster.partition_of(read.key()), read.key().clone(), write);
             }
             to => {
                 let reply = ReadReply {

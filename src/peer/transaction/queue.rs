@@ -1,6 +1,7 @@
 //! The transactions of one partition at their proposer, from arrival to reply.
 
 use super::in_flight::InFlight;
+use super::router::is_abandoned;
 use super::tickets::Idleness;
 use crate::consensus::receipts::{Receipts, has_written};
 use crate::consensus::ticket::{Closed, Sender, Ticket};
@@ -9,6 +10,7 @@ use crate::coordinator::Evaluator;
 use crate::limits::TRANSACTION_OPERATIONS_MAX;
 use crate::message::{Acks, TransactionReply};
 use crate::peer::env::Cx;
+use crate::peer::outgoing::abandoned;
 use crate::peer::request::pending_transaction::{Caller, PendingCall};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -72,6 +74,13 @@ impl CallQueue {
         let adds_data = self.reading.iter().any(|call| call.transaction.adds_data());
         for call in self.reading.extract_if(.., |call| call.transaction.adds_data() == adds_data) {
             in_flight.give_up(cx, call, false, reason);
+        }
+    }
+
+    /// Ends the calls of the finished read whose clients have given them up.
+    pub fn end_abandoned(&mut self, cx: &mut Cx<'_>, in_flight: &mut InFlight) {
+        for call in Vec::from_iter(self.reading.extract_if(.., |call| is_abandoned(cx, call))) {
+            in_flight.reply(cx, call, Err(abandoned()));
         }
     }
 

@@ -380,6 +380,7 @@ impl Rounds {
             self.resend();
         } else if let Some(read) = self.read.take_if(|read| read.is_done(cx.cluster)) {
             self.advance_barrier(Barrier::Reading, Barrier::Passed);
+            self.calls.end_abandoned(cx, in_flight);
             self.evaluate(cx, replica.store_mut(), in_flight, read);
         } else if let Some(reason) = self.read.as_ref().and_then(|read| read.failure(cx.cluster)) {
             self.calls.fail_read(cx, in_flight, reason);

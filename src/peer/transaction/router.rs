@@ -10,9 +10,11 @@ use crate::message::{Failure, FailureKind, OperationId, PROTOCOL_COLLECTION_TRAN
 use crate::peer::cluster::Cluster;
 use crate::peer::cluster::health::Purpose;
 use crate::peer::env::Cx;
+use crate::peer::outgoing::abandoned;
 use crate::peer::replica::Replica;
 use crate::peer::request::Requests;
-use crate::peer::request::pending_transaction::{CallLock, PendingCall, can_take_part};
+use crate::peer::request::operation::ReplyTo;
+use crate::peer::request::pending_transaction::{CallLock, Caller, PendingCall, can_take_part};
 use crate::ring::MemberId;
 use crate::vclock::Generation;
 use std::collections::BTreeMap;
@@ -34,6 +36,11 @@ impl Transactions {
         let partition = call.partition(cluster);
         if let Some(ticket) = &mut call.ticket {
             ticket.is_retry |= refusal.as_ref().is_some_and(|failure| failure.kind == FailureKind::Unknown);
+        }
+
+        if is_abandoned(cx, &call) {
+            self.in_flight.reply(cx, call, Err(abandoned()));
+            return;
         }
 
         while cx.now.monotonic_ms < call.deadline_ms
@@ -95,6 +102,18 @@ impl Transactions {
             (Ok(()), _) => self.schedule.get_or_create(partition, replica.store()).push(call),
         }
     }
+}
+
+/// True if a client of this peer has given up a write that no proposer can have run. A retry goes on, because its receipt is what
+/// keeps the first attempt from running later.
+pub(super) fn is_abandoned(cx: &Cx<'_>, call: &PendingCall) -> bool {
+    let to = match call.caller {
+        Caller::Client(origin) => ReplyTo::Client(origin),
+        Caller::Update(id) => ReplyTo::Update(id),
+        Caller::Request(to) => to,
+        Caller::Peer(..) => return false,
+    };
+    !call.is_retry() && to.is_abandoned(cx)
 }
 
 /// An older owner would close the link on a message that it cannot decode.

@@ -6,7 +6,7 @@
 use super::Origin;
 use super::env::Cx;
 use super::lock::{Locks, UpdateGrant, choose_coordinator};
-use super::outgoing::{Groups, Part, UpdateId};
+use super::outgoing::{Groups, Part, UpdateId, abandoned};
 use super::replica::Replica;
 use super::request::Requests;
 use super::request::locked::{Coordinator, Locked};
@@ -15,7 +15,7 @@ use super::transaction::Transactions;
 use crate::coordinator::update::{Answer, Isolation, Step, UpdateMachine};
 use crate::message::lock::LockId;
 use crate::message::update::{Locking, Update, UpdateCall, UpdateReply};
-use crate::message::{Expiry, Failure, FailureKind, Lsn, OperationId, Quorum};
+use crate::message::{Expiry, Failure, FailureKind, Lsn, OperationId, Quorum, Reply};
 use crate::ring::MemberId;
 use crate::storage::LookupHint;
 use slotmap::SlotMap;
@@ -70,6 +70,7 @@ impl Updates {
             let may_hand_over = w == Quorum::Default && matches!(update.update, Update::Put(_, Expiry::Never | Expiry::After(_)));
             let machine = UpdateMachine::new(update, isolation, r, w, cx.now.wall_ms);
             let id = self.running.insert(Running { machine, to, lock: Lock::Nobody, logged_as, stall_ms });
+            cx.outgoing.requesters.add_update(id, from);
 
             let Running { machine, lock, .. } = &mut self.running[id];
             *lock = match locking {
@@ -173,6 +174,11 @@ impl Updates {
         let to = ReplyTo::Update(id);
         let admitted = match machine.step() {
             Step::Read(read) => requests.admit_read(cx, replica, to, read, lookup, locked.as_ref()),
+            // The update may have waited long for its lock or its read.
+            _ if to.is_abandoned(cx) => {
+                send_reply(cx, to, Reply::Failed(abandoned()), Lsn(0));
+                Ok(())
+            }
             Step::Write(write) => requests.admit_write(cx, replica, to, write, lookup, locked.as_ref()),
             Step::Transact(transaction) => {
                 transactions.on_update_step(cx, replica, requests, id, transaction);

@@ -74,7 +74,11 @@ impl Driver {
             for (event, frontend) in &mut inbox {
                 match event {
                     Event::Call { from, call } => {
-                        *from = self.request_metrics.begin(*from, frontend, call, self.peer.upcoming_operation())
+                        let requester = self.frontends.completions.requesters.take(*from);
+                        *from = self.request_metrics.begin(*from, frontend, call, self.peer.upcoming_operation());
+                        if let Some(requester) = requester {
+                            self.peer.set_requester(*from, requester);
+                        }
                     }
                     Event::Message { from, message, .. } if tracing::enabled!(tracing::Level::DEBUG) => self.trace(*from, message),
                     _ => {}
@@ -90,6 +94,7 @@ impl Driver {
             self.execute_effects();
             self.step_metrics.end_step(began.elapsed(), self.peer.take_costly_key().as_deref());
         }
+        self.frontends.completions.requesters.clear();
         inbox.clear();
         self.inbox = inbox;
     }

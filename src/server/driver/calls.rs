@@ -3,6 +3,7 @@
 use super::objects::adapt_to_protocol;
 use super::ring::departure_failure;
 use super::{Driver, NATIVE, Phase, slot_key};
+use crate::abandonment::{ConnectionWatch, SharedRequester};
 use crate::auth::Action;
 use crate::limits;
 use crate::membership::AdminRequest;
@@ -12,16 +13,23 @@ use crate::ring::database::PROTOCOL_DATABASES;
 use crate::server::completions::Recipient;
 use crate::wire::{self, WireError};
 use bytes::BytesMut;
+use std::sync::Arc;
 
 impl Driver {
     /// Authorizes and admits a native client's call.
     #[inline]
-    pub(in crate::server) fn on_client_call(&mut self, client: u64, id: u64, call: Call) {
+    pub(in crate::server) fn on_client_call(&mut self, client: u64, watch: &Arc<ConnectionWatch>, id: u64, call: Call) {
         if matches!(call, Call::Admin(_)) {
             // The pending batch may detect a long pause, after which this client's input must be discarded.
             self.run_batch();
         }
         let Some(state) = self.clients.get_mut(slot_key(client)) else { return };
+        if state.in_flight == 0 {
+            watch.on_first_request();
+        }
+        watch.on_progress();
+        let requester = call.is_write().then(|| watch.clone() as SharedRequester);
+
         state.in_flight += 1;
         let (from, protocol) = (Origin { client, request: id }, state.protocol);
         let authorized = match &call {
@@ -40,17 +48,27 @@ impl Driver {
             }
         };
         match authorized {
-            Ok(()) => self.admit(from, NATIVE, protocol, call),
+            Ok(()) => self.admit_for(requester, from, NATIVE, protocol, call),
             Err(failure) => self.refuse(from, &call, failure),
         }
     }
 
-    /// Passes a call that has been authorized to the peer, or refuses it. `protocol` is the caller's version.
+    /// Like `admit_for`, for the next call of a port's batch.
     #[inline(always)]
     pub(in crate::server) fn admit(&mut self, from: Origin, frontend: &'static str, protocol: u16, call: Call) {
+        let requester = self.frontends.completions.take_requester(from);
+        self.admit_for(requester, from, frontend, protocol, call);
+    }
+
+    /// Passes a call that has been authorized to the peer, or refuses it. `protocol` is the caller's version.
+    #[inline(always)]
+    fn admit_for(&mut self, requester: Option<SharedRequester>, from: Origin, frontend: &'static str, protocol: u16, call: Call) {
         match self.check_call(from, &call, protocol) {
             Ok(()) if matches!(call, Call::Admin(_)) => self.step_alone(Event::Call { from, call }),
-            Ok(()) => self.enqueue_from(frontend, Event::Call { from, call }),
+            Ok(()) => {
+                self.frontends.completions.requesters.push(from, requester);
+                self.enqueue_from(frontend, Event::Call { from, call });
+            }
             Err(failure) => self.refuse(from, &call, failure),
         }
     }

@@ -8,6 +8,7 @@ use crate::peer::Call;
 use crate::ring::PartitionId;
 use crate::server::driver::{NATIVE, SharedDriver};
 use crate::server::port::{Completion, LaneId, Port, Query, Ticket, Work};
+use crate::server::requester::current_requester;
 use bytes::Bytes;
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -68,6 +69,10 @@ impl Backend for PeerBackend {
     fn transact(&self, transaction: Transaction) -> impl Future<Output = TransactionReply> {
         let mut ticket = self.port.submit(LaneId::DEFAULT, NATIVE, Work::Objects(Box::new(Call::Transaction(transaction))));
         poll_fn(move |context| ticket.poll(context).map(|completion| completion.into_transaction_reply(true)))
+    }
+
+    fn is_abandoned(&self) -> bool {
+        current_requester().is_some_and(|requester| requester.has_given_up())
     }
 
     async fn partitions_to_collect(&self) -> Vec<(PartitionId, bool)> {

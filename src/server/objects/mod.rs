@@ -39,7 +39,9 @@ const UPKEEP_INTERVAL: Duration = Duration::from_millis(200);
 pub struct Objects {
     backend: PeerBackend,
     budget: Budget,
-    lifecycle: LifecycleWatch,
+    pub(super) lifecycle: LifecycleWatch,
+    /// False for uploads whose data has all arrived.
+    ends_at_shutdown: bool,
     /// The client on whose behalf streams run. They end when its token is revoked.
     pub(super) principal: Principal,
 }
@@ -53,7 +55,13 @@ impl Objects {
         lifecycle: LifecycleWatch,
         principal: Principal,
     ) -> Objects {
-        Objects { backend: PeerBackend::new(port, settings), budget: Budget::new(memory_bytes), lifecycle, principal }
+        Objects {
+            backend: PeerBackend::new(port, settings),
+            budget: Budget::new(memory_bytes),
+            lifecycle,
+            ends_at_shutdown: true,
+            principal,
+        }
     }
 
     /// Reads a value to its end, and stores it if it is too large for an ordinary one. With such a declared length, the source is
@@ -69,6 +77,11 @@ impl Objects {
     ) -> Result<Stored, UploadError> {
         self.principal.authorize(Action::Write(&publication.operation.key))?;
         upload::run(self, publication, declared_length, source).await
+    }
+
+    /// The service for a value that has already arrived. Its upload waits for no client, so a shutdown lets it finish.
+    pub(crate) fn for_received_value(self) -> Objects {
+        Objects { ends_at_shutdown: false, ..self }
     }
 
     /// Passes data to a writer that the caller has begun, within the memory budget. It must have `length` bytes, if that is known.
@@ -144,7 +157,7 @@ impl Objects {
         let lifecycle = self.lifecycle.clone();
         let state = tokio::select! {
             biased;
-            () = lifecycle.stopping() => "is stopping",
+            () = lifecycle.stopping(), if self.ends_at_shutdown => "is stopping",
             () = self.lifecycle.disconnected() => "was paused",
             failure = self.principal.revoked() => return Err(failure.into()),
             result = work => return result,

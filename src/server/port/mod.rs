@@ -14,6 +14,8 @@ pub(super) use query::Query;
 pub(super) use ticket::Ticket;
 pub(super) use work::{Admitted, Batch, Completion, Work};
 
+use super::requester::{BatchRequesters, current_requester};
+use crate::abandonment::SharedRequester;
 use crate::message::channel::SubscriberId;
 use crate::message::lock::LockId;
 use congestion::CongestionWindow;
@@ -48,6 +50,8 @@ impl LaneId {
 #[derive(Debug)]
 pub(super) struct Port {
     state: Mutex<State>,
+    /// Those of the batch that the driver has taken last. Only the core's thread uses them.
+    taken_requesters: Mutex<BatchRequesters<u64>>,
     /// See `Peer::window_factor`.
     window_factor: AtomicUsize,
     /// See `Peer::hybrid_ms`. `u64::MAX` stands for `None`.
@@ -64,6 +68,7 @@ struct State {
     lanes: Vec<Lane>,
     /// What the driver takes next.
     batch: Batch,
+    requesters: BatchRequesters<u64>,
     /// From the driver, by call id.
     completions: Vec<(u64, Completion)>,
     /// The tasks to wake, if they are waiting.
@@ -96,7 +101,7 @@ struct Slot {
 
 #[derive(Debug)]
 enum Stage {
-    Queued(&'static str, Work),
+    Queued(&'static str, Work, Option<SharedRequester>),
     /// Holds its weight and, in a lane with a window, when it was admitted and how many were running then.
     Running(usize, Option<(Instant, usize)>),
     Done(Completion),
@@ -128,6 +133,7 @@ impl Default for Port {
         let state = State { lanes: vec![Lane::new(usize::MAX), Lane::for_chunks(), Lane::for_chunks()], ..State::default() };
         Port {
             state: Mutex::new(state),
+            taken_requesters: Mutex::default(),
             window_factor: AtomicUsize::new(1),
             hybrid_ms: AtomicU64::new(0),
             cluster_protocol: AtomicU16::new(0),
@@ -161,9 +167,11 @@ impl Port {
     /// Queues work, which metrics count under the name of its frontend.
     #[inline]
     pub(super) fn submit(&self, LaneId(lane): LaneId, frontend: &'static str, work: Work) -> Ticket<&Port> {
+        let requester = if work.is_write() { current_requester() } else { None };
+
         let mut state = self.lock();
         let is_rejected = state.is_closed || state.is_fenced;
-        let stage = if is_rejected { Stage::Done(Completion::Rejected) } else { Stage::Queued(frontend, work) };
+        let stage = if is_rejected { Stage::Done(Completion::Rejected) } else { Stage::Queued(frontend, work, requester) };
         let key = state.slots.insert(Slot { lane, caller: None, is_abandoned: false, stage });
         if !is_rejected {
             state.lanes[usize::from(lane)].queue.push_back(key);
@@ -242,7 +250,17 @@ impl Port {
         }
         batch.calls.shrink_to(IDLE_SLOTS_MAX);
         std::mem::swap(&mut state.batch, batch);
+
+        let mut taken = self.taken_requesters.lock().unwrap_or_else(PoisonError::into_inner);
+        taken.clear();
+        std::mem::swap(&mut state.requesters, &mut taken);
         Poll::Ready(())
+    }
+
+    /// The client that waits for the next call of the batch, if that is a write.
+    #[inline]
+    pub(super) fn take_requester(&self, id: u64) -> Option<SharedRequester> {
+        self.taken_requesters.lock().unwrap_or_else(PoisonError::into_inner).take(id)
     }
 
     /// Ends running calls, and leaves the vector empty. Those that have already ended are ignored.
@@ -282,6 +300,7 @@ impl Port {
     pub(super) fn fail_all(&self) {
         let (mut state, mut callers) = (self.lock(), Vec::new());
         let untaken = Vec::from_iter(state.batch.calls.drain(..).map(|call| (call.id, Completion::Rejected)));
+        state.requesters.clear();
         state.completions.extend(untaken);
         state.distribute_completions(&mut callers);
         state.slots.retain(|_, slot| {
@@ -316,10 +335,15 @@ impl State {
                 && let Some(key) = lane.queue.pop_front()
             {
                 let Some(slot @ Slot { stage: Stage::Queued(..), .. }) = self.slots.get_mut(key) else { continue };
-                let Stage::Queued(frontend, work) = std::mem::replace(&mut slot.stage, Stage::Running(0, None)) else { continue };
+                let Stage::Queued(frontend, work, requester) = std::mem::replace(&mut slot.stage, Stage::Running(0, None)) else {
+                    continue;
+                };
                 slot.stage = Stage::Running(work.weight(), lane.window.as_ref().map(|_| (Instant::now(), lane.running)));
                 lane.running += work.weight();
-                self.batch.calls.push(Admitted { id: key.data().as_ffi().wrapping_add(self.id_offset), frontend, work });
+
+                let id = key.data().as_ffi().wrapping_add(self.id_offset);
+                self.batch.calls.push(Admitted { id, frontend, work });
+                self.requesters.push(id, requester);
             }
         }
     }

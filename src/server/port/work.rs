@@ -5,7 +5,7 @@ use crate::message::channel::{ChannelReply, SubscriberId};
 use crate::message::lock::{LockId, LockedCall};
 use crate::message::update::UpdateReply;
 use crate::message::values::BriefReply;
-use crate::message::{Failure, FailureKind, Reply, TransactionReply};
+use crate::message::{Failure, FailureKind, Reply, Request, TransactionReply, is_internal_key};
 use crate::ops::unexpected_reply;
 use crate::peer::{Call, Response};
 
@@ -51,6 +51,19 @@ pub(in crate::server) struct Batch {
 }
 
 impl Work {
+    /// True if it may change what users see.
+    #[inline]
+    pub(super) fn is_write(&self) -> bool {
+        match self {
+            Work::Call(call) => call.is_write(),
+            Work::Locked(call) => !matches!(**call, LockedCall::Acquire(_) | LockedCall::Run(Request::Get(_))),
+            // Only a publication does. Leases and cleanup must go on without the client.
+            Work::Objects(call) => call.transaction().is_some_and(|transaction| {
+                transaction.operations.iter().any(|operation| operation.mutation.is_some() && !is_internal_key(&operation.key))
+            }),
+        }
+    }
+
     /// The number of requests that it counts as.
     #[inline]
     pub(super) fn weight(&self) -> usize {

@@ -31,6 +31,7 @@ mod resp;
 mod roster;
 mod round;
 mod s3;
+pub mod timeouts;
 mod updates;
 mod watch;
 

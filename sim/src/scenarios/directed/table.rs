@@ -6,8 +6,8 @@ use super::{
     unreplicated_counter_compaction, write_from_ended_generation, writes_during_checkpoints,
 };
 use crate::scenarios::{
-    channels, clocks, distant_locks, eviction, extensions, failover, isolation, lifetimes, objects, ordering, prior_reads, redis,
-    replica_repair, replication_factor, restarts, rewrites, ring_changes, s3, scale, sites, transactions,
+    abandonment, channels, clocks, distant_locks, eviction, extensions, failover, isolation, lifetimes, objects, ordering,
+    prior_reads, redis, replica_repair, replication_factor, restarts, rewrites, ring_changes, s3, scale, sites, transactions,
 };
 use henge::broken::Rule;
 
@@ -217,6 +217,36 @@ pub const DIRECTED: &[Directed] = &[
     Directed { name: "all clocks follow a step", run: clocks::all_clocks_follow_a_step, detects: &[Rule::HybridClockStandsStill] },
     Directed { name: "a proposer is frozen for long", run: s3::proposer_thaws_late, detects: &[Rule::LateForwardRuns] },
     Directed { name: "a proposer is frozen briefly", run: s3::proposer_thaws_at_once, detects: &[Rule::ForwardAbandonedEarly] },
+    Directed {
+        name: "a client times out at a frozen peer",
+        run: abandonment::peer_is_frozen,
+        detects: &[Rule::AbandonedWriteRuns],
+    },
+    Directed {
+        name: "a client times out in a frozen lock wait",
+        run: abandonment::peer_freezes_in_lock_wait,
+        detects: &[Rule::AbandonedWriteRuns],
+    },
+    Directed {
+        name: "a client times out at a cut-off peer",
+        run: abandonment::peer_is_cut_off,
+        detects: &[Rule::AbandonedWriteRuns],
+    },
+    Directed {
+        name: "a client times out behind a frozen owner",
+        run: abandonment::coordinator_is_frozen,
+        detects: &[Rule::HeldUpForwardRuns],
+    },
+    Directed {
+        name: "a client times out in a group",
+        run: abandonment::group_is_partly_abandoned,
+        detects: &[Rule::GroupIgnoresFollowers],
+    },
+    Directed {
+        name: "a client closes at a healthy peer",
+        run: abandonment::healthy_peers_drop_nothing,
+        detects: &[Rule::CloseAloneAbandons],
+    },
     Directed { name: "a stale owner is cut off", run: redis::delete_at_a_cut_off_owner, detects: &[Rule::DeleteTrustsSloppyRead] },
     Directed {
         name: "a cut-off site has missed an expiry",

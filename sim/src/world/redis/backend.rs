@@ -11,8 +11,8 @@ use henge::object::{Download, Publication, Upload};
 use henge::unstable::redis::{Authorizer, Feature, Policy, Quorums, RedisBackend, Shared, Uploaded};
 use henge::unstable::s3::{Buckets, UploadId};
 use henge::unstable::{
-    Backend, BriefReply, Call, ChannelCall, ChannelReply, LockId, LockNeed, LockRequest, LockedCall, Runtime, UpdateCall,
-    UpdateReply,
+    Backend, BriefReply, Call, ChannelCall, ChannelReply, LockId, LockNeed, LockRequest, LockedCall, Runtime, SharedRequester,
+    UpdateCall, UpdateReply,
 };
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -126,6 +126,14 @@ impl Backend for Frontend {
 
     fn transact(&self, transaction: Transaction) -> impl Future<Output = TransactionReply> {
         self.task.transact_as(self.task.listener.client, transaction)
+    }
+
+    fn requester(&self) -> Option<SharedRequester> {
+        self.task.requester()
+    }
+
+    fn on_behalf_of<F: Future>(&self, requester: SharedRequester, operation: F) -> impl Future<Output = F::Output> {
+        self.task.on_behalf_of(requester, operation)
     }
 
     fn runtime(&self) -> &Frontend {

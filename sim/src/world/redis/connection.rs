@@ -110,6 +110,11 @@ impl Connection {
         self.pipeline(&Vec::from_iter(commands.into_iter().map(Request::from)), |_, _| {}).await
     }
 
+    /// Like [`Connection::send_all`], with blocks.
+    pub async fn send_requests(&mut self, requests: &[Request]) -> Vec<Response> {
+        self.pipeline(requests, |_, _| {}).await
+    }
+
     /// Sends requests without waiting for their replies. `observe` runs the progress of each, by index.
     pub(super) async fn pipeline(&mut self, requests: &[Request], observe: impl Fn(usize, Progress) + 'static) -> Vec<Response> {
         let (mut queue, observe, runs) = (Queue::default(), Rc::new(observe), OnceCell::new());

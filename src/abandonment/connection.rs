@@ -1,0 +1,74 @@
+//! The client at the other end of one connection.
+
+use super::{Interruptions, Requester};
+use crate::broken::mutant;
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+
+/// A connection's [`Requester`]. Its frontend reports requests and replies.
+pub struct ConnectionWatch {
+    interruptions: Arc<Interruptions>,
+    is_closed: Box<dyn Fn() -> bool + Send + Sync>,
+    opened_ms: u64,
+    /// Since when the client has waited without a reply.
+    since_ms: AtomicU64,
+    has_given_up: AtomicBool,
+}
+
+impl ConnectionWatch {
+    /// Watches a connection that has just been accepted. `is_closed` tells whether the client has closed its sending side, even if
+    /// unread input precedes that. It is called only after a hold-up, so it may be a system call.
+    pub fn new(interruptions: Arc<Interruptions>, is_closed: impl Fn() -> bool + Send + Sync + 'static) -> Arc<ConnectionWatch> {
+        let opened_ms = interruptions.now_ms();
+        Arc::new(ConnectionWatch {
+            interruptions,
+            is_closed: Box::new(is_closed),
+            opened_ms,
+            since_ms: AtomicU64::new(opened_ms),
+            has_given_up: AtomicBool::new(false),
+        })
+    }
+
+    /// Records a request that arrives while the connection has no other. Earlier interruptions have not held it up.
+    #[inline]
+    pub fn on_first_request(&self) {
+        self.since_ms.store(self.interruptions.now_ms(), Relaxed);
+    }
+
+    /// Records that a busy connection advances. A client that is still there has outlasted the interruptions so far.
+    #[inline]
+    pub fn on_progress(&self) {
+        // Read the time first, so that a pause between the two steps is not skipped.
+        let now_ms = self.interruptions.now_ms();
+        if !self.has_given_up() {
+            self.since_ms.store(now_ms, Relaxed);
+        }
+    }
+}
+
+impl Requester for ConnectionWatch {
+    #[inline]
+    fn has_given_up(&self) -> bool {
+        mutant!(AbandonedWriteRuns, return false);
+        mutant!(CloseAloneAbandons, return (self.is_closed)());
+
+        // The rest of a long pipeline is read only later, and was held up no less.
+        if self.has_given_up.load(Relaxed) {
+            return true;
+        }
+
+        let has_given_up = self.interruptions.have_held_up(self.opened_ms, self.since_ms.load(Relaxed)) && (self.is_closed)();
+        if has_given_up {
+            self.has_given_up.store(true, Relaxed);
+        }
+        has_given_up
+    }
+}
+
+impl fmt::Debug for ConnectionWatch {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("ConnectionWatch").field("since_ms", &self.since_ms).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,29 @@
+//! Detects the close of a connection without reading its input.
+
+use futures_util::FutureExt;
+use socket2::SockRef;
+use std::io::ErrorKind;
+use std::mem::MaybeUninit;
+use std::sync::Weak;
+use tokio::io::Interest;
+use tokio::net::TcpStream;
+use tokio::net::tcp::OwnedWriteHalf;
+
+/// Any thread may use it. It does not keep its connection open.
+pub(crate) struct CloseProbe(pub(super) Weak<OwnedWriteHalf>);
+
+impl CloseProbe {
+    /// True if the remote side has closed its sending side, or the connection has ended.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.0.upgrade().is_none_or(|half| has_hung_up(OwnedWriteHalf::as_ref(&half)))
+    }
+}
+
+fn has_hung_up(tcp: &TcpStream) -> bool {
+    match SockRef::from(tcp).peek(&mut [MaybeUninit::uninit()]) {
+        Ok(0) => true,
+        // Behind unread input, only the runtime's last poll shows the close.
+        Ok(_) => tcp.ready(Interest::READABLE).now_or_never().is_some_and(|ready| ready.is_ok_and(|ready| ready.is_read_closed())),
+        Err(error) => !matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted),
+    }
+}
