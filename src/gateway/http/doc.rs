@@ -8,6 +8,7 @@ use super::representation::{require_patch_type, require_plain_body, require_type
 use super::routes::HandlerResult;
 use super::state::AppState;
 use super::write::{WriteRequest, write};
+use crate::auth::Action;
 use crate::limits::DOCUMENT_BYTES_MAX;
 use crate::message::Body;
 use crate::ops::Change;
@@ -24,6 +25,7 @@ pub(super) async fn get(Extension(state): Extension<AppState>, request: Request)
 pub(super) async fn put(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
     let (parts, body) = request.into_parts();
     let target = parse_document_url(parts.uri.path())?;
+    state.authorize(Action::Write(&target.key))?;
     let head = WriteRequest::for_write(parts.uri.query(), &parts.headers)?;
     require_type(&parts.headers, &["application/json"])?;
     require_plain_body(&parts.headers)?;
@@ -37,6 +39,7 @@ pub(super) async fn put(Extension(state): Extension<AppState>, request: Request)
 pub(super) async fn patch(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
     let (parts, body) = request.into_parts();
     let target = parse_document_url(parts.uri.path())?;
+    state.authorize(Action::Write(&target.key))?;
     let head = WriteRequest::for_write(parts.uri.query(), &parts.headers)?;
     require_patch_type(&parts.headers)?;
     require_plain_body(&parts.headers)?;

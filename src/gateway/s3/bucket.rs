@@ -20,18 +20,28 @@ pub(super) async fn list(call: &mut Call<'_>) -> Answer {
     // Every bucket is in every region.
     request.take_parameter("bucket-region");
     request.finish()?;
-    let mut query =
-        ListQuery { prefix: prefix.clone().unwrap_or_default().into(), after: after.into(), limit, ..ListQuery::default() };
+
+    // Only visible buckets count towards a page, whose length and marker would otherwise tell of the others. One more than the
+    // limit shows whether it is the last.
+    let mut query = ListQuery {
+        prefix: prefix.clone().unwrap_or_default().into(),
+        after: after.into(),
+        limit: limit + 1,
+        ..ListQuery::default()
+    };
+    let wanted = if is_paged { limit } else { usize::MAX };
     let mut buckets = Vec::new();
-    let next = loop {
+    while buckets.len() <= wanted {
         let page = call.app.buckets.list(&call.client, &query).await?;
         buckets.extend(page.entries);
-        match page.next {
-            // The marker of a page must not be the name of a bucket that the caller may not see.
-            Some(next) if !is_paged || buckets.is_empty() => query.after = next,
-            next => break next.and(buckets.last()).map(|(name, _)| String::from_utf8_lossy(name)),
-        }
-    };
+        let Some(next) = page.next else { break };
+        query.after = next;
+    }
+
+    let is_truncated = buckets.len() > wanted;
+    buckets.truncate(wanted);
+    let next = buckets.last().filter(|_| is_truncated).map(|(name, _)| String::from_utf8_lossy(name));
+
     let mut xml = Xml::new("ListAllMyBucketsResult");
     xml.group("Owner", owner).group("Buckets", |xml| {
         buckets.iter().fold(xml, |xml, (name, created_ms)| {

@@ -8,7 +8,10 @@ use super::response::{Answer, iso_time, slow_document};
 use super::routes::Call;
 use super::tags::take_tags;
 use super::xml::Xml;
-use crate::ops::s3::{Algorithm, Checksum, Code, Content, CopyOptions, CopySource, EntityTag, Error, Object, UploadId};
+use crate::auth::Action;
+use crate::ops::s3::{
+    Algorithm, Bucket, Checksum, Code, Content, CopyOptions, CopySource, EntityTag, Error, Object, Tags, UploadId,
+};
 use crate::server::{LocalClient, Source};
 use bytes::Bytes;
 use std::io;
@@ -21,7 +24,9 @@ enum ObjectData<S> {
 }
 
 pub(super) async fn object(call: &mut Call<'_>) -> Answer {
-    let (bucket, source, name) = (call.bucket().await?, take_source(call).await?, call.request.name.clone());
+    let bucket = writable_bucket(call).await?;
+    let source = take_source(call).await?;
+    let name = call.request.name.clone();
     let (expected, algorithm) = (take_expected(&mut call.request)?, take_algorithm(&mut call.request)?);
     let given = take_stored(&mut call.request, bucket.configuration())?;
     let headers = match call.request.take_header("x-amz-metadata-directive").as_deref() {
@@ -29,8 +34,12 @@ pub(super) async fn object(call: &mut Call<'_>) -> Answer {
         Some("REPLACE") => Some(given),
         Some(other) => return Err(invalid("x-amz-metadata-directive", other)),
     };
+
+    let may_read_tags = call.client.principal().may(Action::Read(&source.bucket.key(&source.name)));
     let tags = match call.request.take_header("x-amz-tagging-directive").map(|text| text.to_ascii_uppercase()).as_deref() {
-        None | Some("COPY" | "ACCESS") => None,
+        None | Some("COPY" | "ACCESS") if may_read_tags => None,
+        // To this caller, a source that is merely public has no tags. A refusal would reveal that it has some.
+        None | Some("COPY" | "ACCESS") => Some(Tags::default()),
         Some("REPLACE") => Some(take_tags(&mut call.request)?),
         Some(other) => return Err(invalid("x-amz-tagging-directive", other)),
     };
@@ -50,7 +59,9 @@ pub(super) async fn object(call: &mut Call<'_>) -> Answer {
 }
 
 pub(super) async fn part(call: &mut Call<'_>, upload_id: &str) -> Answer {
-    let (bucket, source, name) = (call.bucket().await?, take_source(call).await?, call.request.name.clone());
+    let bucket = writable_bucket(call).await?;
+    let source = take_source(call).await?;
+    let name = call.request.name.clone();
     let (number, range) = (take_part_number(&mut call.request)?, call.request.take_header("x-amz-copy-source-range"));
     call.request.finish()?;
 
@@ -65,6 +76,13 @@ pub(super) async fn part(call: &mut Call<'_>, upload_id: &str) -> Answer {
         Ok(result("CopyPartResult", EntityTag::of_md5(part.digests.md5), part.modified_ms, part.digests.checksum))
     })
     .await
+}
+
+/// The bucket of the copy. The caller's rights are checked first, so that one without them takes no memory and causes no reads.
+async fn writable_bucket(call: &Call<'_>) -> Result<Bucket<LocalClient>, Error> {
+    let bucket = call.bucket().await?;
+    call.client.principal().authorize(Action::Write(&bucket.key(&call.request.name)))?;
+    Ok(bucket)
 }
 
 async fn take_source(call: &mut Call<'_>) -> Result<CopySource<LocalClient>, Error> {

@@ -7,6 +7,7 @@ use super::request::invalid;
 use super::response::{Answer, empty, http_time, invalid_range, set_header};
 use super::routes::Call;
 use super::tags::tag_header;
+use crate::auth::Action;
 use crate::gateway::http::conditional::{RangeSelection, parse_range};
 use crate::gateway::http::connection::Streamed;
 use crate::gateway::http::download::start_body;
@@ -20,7 +21,8 @@ use axum::response::Response;
 /// A GET or HEAD.
 struct Get {
     is_head: bool,
-    is_anonymous: bool,
+    /// The caller's own rights cover the object. One that is merely public does not show its tags.
+    may_read_tags: bool,
     preconditions: Preconditions,
     range: Option<String>,
     if_range: Option<String>,
@@ -52,7 +54,8 @@ pub(super) async fn put(call: &mut Call<'_>) -> Answer {
 }
 
 pub(super) async fn get(call: &mut Call<'_>) -> Answer {
-    let (get, bucket) = (Get::take(call)?, call.bucket().await?);
+    let bucket = call.bucket().await?;
+    let get = Get::take(call, &bucket)?;
     let name = &call.request.name;
     let is_public = bucket.configuration().is_publicly_readable(name);
     let bucket = call.with_public_rights(bucket, name, is_public);
@@ -68,8 +71,9 @@ pub(super) async fn get(call: &mut Call<'_>) -> Answer {
 }
 
 impl Get {
-    fn take(call: &mut Call<'_>) -> Result<Get, Error> {
-        let (request, mut overrides) = (&mut call.request, Vec::new());
+    fn take(call: &mut Call<'_>, bucket: &Bucket<LocalClient>) -> Result<Get, Error> {
+        let request = &mut call.request;
+        let mut overrides = Vec::new();
         for name in Headers::STANDARD {
             if let Some(text) = request.take_parameter(&format!("response-{name}")) {
                 overrides.push((name, HeaderValue::from_bytes(text.as_bytes()).map_err(|_| invalid(name, &text))?));
@@ -81,7 +85,7 @@ impl Get {
         }
         let get = Get {
             is_head: request.method == Method::HEAD,
-            is_anonymous: call.is_anonymous,
+            may_read_tags: call.client.principal().may(Action::Read(&bucket.key(&request.name))),
             preconditions: take_preconditions(request, "")?,
             range: request.take_header("range"),
             if_range: request.take_header("if-range"),
@@ -166,7 +170,7 @@ impl Get {
         }
 
         let tags = attributes.tags();
-        if !tags.is_empty() && !self.is_anonymous {
+        if !tags.is_empty() && self.may_read_tags {
             set_header(response, "x-amz-tagging-count", tags.len().to_string());
             if self.wants_tags {
                 set_header(response, "x-amz-tagging", tag_header(tags));

@@ -151,3 +151,22 @@ def test_a_condition_limits_the_prefixes_of_public_listings(cluster, s3, bucket,
         status = cluster.request("GET", f"/{bucket}", params={"prefix": prefix}).status_code
         assert status == (200 if prefix in allowed else 403), prefix
     assert cluster.request("GET", f"/{bucket}/a/x").status_code == 403
+
+
+def test_pages_of_buckets_tell_nothing_of_hidden_ones(cluster, s3, bucket_name):
+    names = [f"{bucket_name}-{letter}" for letter in "abcdef"]
+    for name in names:
+        s3.create_bucket(Bucket=name)
+    visible = [names[0], names[2], names[4]]
+    client = cluster.client_with_token(bucket_name, "--rights", "read", *(f"--prefix={name}/" for name in visible))
+
+    for size, expected in [(2, [visible[:2], visible[2:]]), (3, [visible])]:
+        pages = client.get_paginator("list_buckets").paginate(Prefix=f"{bucket_name}-", PaginationConfig={"PageSize": size})
+        assert [[entry["Name"] for entry in page["Buckets"]] for page in pages] == expected
+
+
+def test_a_copy_is_refused_before_its_source_is_read(cluster, s3, bucket):
+    reader = cluster.client_with_token(bucket, "--rights", "read")
+    upload = s3.create_multipart_upload(Bucket=bucket, Key="k")["UploadId"]
+    with fails(403, "AccessDenied"):
+        reader.upload_part_copy(Bucket=bucket, Key="k", UploadId=upload, PartNumber=1, CopySource=f"{bucket}/missing")

@@ -92,3 +92,28 @@ def test_the_public_does_not_see_tags(cluster, s3, bucket):
     response = cluster.request("GET", f"{s3.meta.endpoint_url}/{bucket}/k", headers={"x-amz-tagging-directive": "ACCESS"})
     assert response.content == b"value"
     assert not [name for name in response.headers if "tagging" in name]
+
+
+def test_a_token_for_other_keys_does_not_see_the_tags_of_a_public_object(cluster, s3, bucket):
+    s3.put_bucket_acl(Bucket=bucket, ACL="public-read")
+    s3.put_object(Bucket=bucket, Key="k", Body=b"value", Tagging="a=1")
+    stranger = cluster.client_with_token(f"{bucket}-stranger", "--rights", "write", "--prefix", f"{bucket}/own/")
+    reader = cluster.client_with_token(f"{bucket}-reader", "--rights", "read", "--prefix", f"{bucket}/k")
+
+    def ask_for_tags(request, **_):
+        request.headers["x-amz-tagging-directive"] = "ACCESS"
+
+    for client, expected in [(stranger, {}), (reader, {"x-amz-tagging": "a=1", "x-amz-tagging-count": "1"})]:
+        for operation in ["HeadObject", "GetObject"]:
+            client.meta.events.register(f"before-sign.s3.{operation}", ask_for_tags)
+        for response in [client.head_object(Bucket=bucket, Key="k"), client.get_object(Bucket=bucket, Key="k")]:
+            headers = response["ResponseMetadata"]["HTTPHeaders"]
+            assert {name: value for name, value in headers.items() if "tagging" in name} == expected
+
+    for options, expected in [
+        ({}, {}),
+        ({"TaggingDirective": "COPY"}, {}),
+        ({"TaggingDirective": "REPLACE", "Tagging": "b=2"}, {"b": "2"}),
+    ]:
+        stranger.copy_object(Bucket=bucket, Key="own/k", CopySource=f"{bucket}/k", **options)
+        assert (read(stranger, bucket, "own/k"), tags(stranger, bucket, "own/k")) == (b"value", expected)
