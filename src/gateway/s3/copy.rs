@@ -2,9 +2,10 @@
 
 use super::data::Data;
 use super::headers::{checksum_field, take_algorithm, take_expected, take_preconditions, take_stored};
+use super::lifecycle::set_expiration_of_written;
 use super::multipart::take_part_number;
 use super::request::{check_version, invalid, parse_path};
-use super::response::{Answer, iso_time, slow_document};
+use super::response::{Answer, empty, iso_time, slow_document};
 use super::routes::Call;
 use super::tags::take_tags;
 use super::xml::Xml;
@@ -13,6 +14,7 @@ use crate::ops::s3::{
     Algorithm, Bucket, Checksum, Code, Content, CopyOptions, CopySource, EntityTag, Error, Object, Tags, UploadId,
 };
 use crate::server::{LocalClient, Source};
+use axum::http::HeaderMap;
 use bytes::Bytes;
 use std::io;
 use std::ops::Range;
@@ -53,7 +55,10 @@ pub(super) async fn object(call: &mut Call<'_>) -> Answer {
             data(bucket.backend(), 0..object.length(), object, algorithm)
         };
         let attributes = bucket.copy(&name, &source, &CopyOptions { headers, tags, algorithm, expected }, whole).await?;
-        Ok(result("CopyObjectResult", attributes.etag, attributes.modified_ms, attributes.checksum))
+
+        let mut head = empty();
+        set_expiration_of_written(&mut head, &bucket, &name, &attributes).await;
+        Ok((head.headers().clone(), result("CopyObjectResult", attributes.etag, attributes.modified_ms, attributes.checksum)))
     })
     .await
 }
@@ -73,7 +78,10 @@ pub(super) async fn part(call: &mut Call<'_>, upload_id: &str) -> Answer {
     slow_document(async move {
         reservation.fit_to(&object);
         let part = bucket.upload_part(&name, id, number, data(bucket.backend(), range, object, None)).await?;
-        Ok(result("CopyPartResult", EntityTag::of_md5(part.digests.md5), part.modified_ms, part.digests.checksum))
+        Ok((
+            HeaderMap::new(),
+            result("CopyPartResult", EntityTag::of_md5(part.digests.md5), part.modified_ms, part.digests.checksum),
+        ))
     })
     .await
 }

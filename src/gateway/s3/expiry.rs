@@ -35,7 +35,7 @@ pub(super) async fn expire_objects(client: LocalClient, due: DueBuckets) {
 
 fn log(bucket: &str, PageReport { examined, deleted, failure }: &PageReport) {
     if *deleted > 0 {
-        tracing::info!(bucket, examined, deleted, "lifecycle rules expired objects");
+        tracing::info!(bucket, examined, deleted, "lifecycle rules expired objects or uploads");
     }
     if let Some(error) = failure {
         tracing::warn!(bucket, %error, "a lifecycle pass is delayed");

@@ -3,6 +3,7 @@
 use super::headers::{
     checksum_field, kind_name, set_checksum, take_algorithm, take_checksum, take_checksum_kind, take_expected, take_metadata,
 };
+use super::lifecycle::{set_abort_date, set_expiration_of_written};
 use super::list::take_limit;
 use super::request::{Request, invalid};
 use super::response::{Answer, document, empty, iso_time, no_content, owner, set_header};
@@ -26,6 +27,7 @@ pub(super) async fn create(call: &mut Call<'_>) -> Answer {
     let mut xml = identified("InitiateMultipartUploadResult", request);
     xml.field("UploadId", id);
     let mut response = document(xml);
+    set_abort_date(&mut response, bucket.configuration(), &request.name, id);
     if let Some((algorithm, kind)) = checksum {
         set_header(&mut response, "x-amz-checksum-algorithm", algorithm.name());
         set_header(&mut response, "x-amz-checksum-type", kind_name(kind));
@@ -49,7 +51,8 @@ pub(super) async fn list_parts(call: &mut Call<'_>, upload_id: &str) -> Answer {
     let (bucket, request) = (call.bucket().await?, &mut call.request);
     let (after, limit) = (request.take_number::<u32>("part-number-marker")?.unwrap_or(0), take_limit(request, "max-parts")?);
     request.finish()?;
-    let mut parts = bucket.list_parts(&request.name, UploadId::parse(upload_id)?).await?;
+    let id = UploadId::parse(upload_id)?;
+    let mut parts = bucket.list_parts(&request.name, id).await?;
     parts.retain(|(number, _)| u32::from(*number) > after);
     let mut xml = identified("ListPartsResult", request);
     xml.field("UploadId", upload_id).group("Initiator", owner).group("Owner", owner).field("StorageClass", "STANDARD");
@@ -62,7 +65,10 @@ pub(super) async fn list_parts(call: &mut Call<'_>, upload_id: &str) -> Answer {
             checksum_field(xml.field("ETag", EntityTag::of_md5(part.digests.md5)), part.digests.checksum.as_ref())
         });
     }
-    Ok(document(xml))
+
+    let mut response = document(xml);
+    set_abort_date(&mut response, bucket.configuration(), &request.name, id);
+    Ok(response)
 }
 
 pub(super) async fn complete(call: &mut Call<'_>, upload_id: &str) -> Answer {
@@ -78,7 +84,10 @@ pub(super) async fn complete(call: &mut Call<'_>, upload_id: &str) -> Answer {
     xml.field("Location", call.request.object_url()).field("ETag", attributes.etag);
     let checksum = attributes.checksum.as_ref();
     checksum_field(&mut xml, checksum).optional("ChecksumType", checksum.map(|checksum| kind_name(checksum.kind())));
-    Ok(document(xml))
+
+    let mut response = document(xml);
+    set_expiration_of_written(&mut response, &bucket, name, &attributes).await;
+    Ok(response)
 }
 
 pub(super) async fn abort(call: &mut Call<'_>, upload_id: &str) -> Answer {

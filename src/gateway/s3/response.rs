@@ -5,7 +5,7 @@ use crate::limits::s3::KEEP_ALIVE_MS;
 use crate::ops::s3::{Code, Error};
 use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
-use axum::http::{HeaderName, HeaderValue, StatusCode};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use hyper::body::Frame;
@@ -31,22 +31,28 @@ pub(super) fn no_content() -> Response {
 }
 
 pub(super) fn document(xml: Xml) -> Response {
-    with_xml_type([DECLARATION, &xml.finish()].concat().into())
+    finished_document(&xml.finish())
+}
+
+/// Like [`document`], for the result of [`Xml::finish`].
+pub(super) fn finished_document(text: &str) -> Response {
+    with_xml_type([DECLARATION, text].concat().into())
 }
 
 /// Like [`document`], for work that may outlast a client's timeout. The response then starts with status 200 and spaces, and may end
-/// with an error document, as clients expect of a copy.
-pub(super) async fn slow_document(work: impl Future<Output = Result<Xml, Error>> + 'static) -> Answer {
+/// with an error document, as clients expect of a copy. The headers that the work gives then come too late.
+pub(super) async fn slow_document(work: impl Future<Output = Result<(HeaderMap, Xml), Error>> + 'static) -> Answer {
     let (mut work, interval) = (Box::pin(work), Duration::from_millis(KEEP_ALIVE_MS));
     if let Ok(result) = timeout(interval, &mut work).await {
-        return result.map(document);
+        return result.map(|(headers, xml)| (headers, document(xml)).into_response());
     }
     let (sender, receiver) = mpsc::unbounded_channel();
     tokio::task::spawn_local(async move {
         let mut filler = DECLARATION;
         while sender.send(filler.into()).is_ok() {
             if let Ok(result) = timeout(interval, &mut work).await {
-                return drop(sender.send(result.unwrap_or_else(|error| error_document(&error)).finish().into()));
+                let xml = result.map_or_else(|error| error_document(&error), |(_, xml)| xml);
+                return drop(sender.send(xml.finish().into()));
             }
             filler = " ";
         }

@@ -27,7 +27,7 @@ pub use completion::{Completion, PartClaim};
 pub use configuration::{Configuration, CorsRule, Pattern, Policy};
 pub use copy::{CopyOptions, CopySource};
 pub use error::{Code, Error};
-pub use lifecycle::{Candidate, DAY_MS, Expiration, Expirer, Filter, Lifecycle, LifecycleRule, PageReport};
+pub use lifecycle::{Candidate, DAY_MS, Expiration, Expirer, Filter, Lifecycle, LifecycleRule, PageReport, UploadRule};
 pub use list::{ListQuery, Listing, Summary};
 pub use multipart::{Part, UploadId};
 pub(super) use read::is_written_by_s3;

@@ -185,8 +185,21 @@ impl<B: S3Backend> Bucket<B> {
             Ok(Assembly::of(self.backend.object_layer(), self.key(&name), id.object).exists().await?.then_some(()))
         };
 
-        let root = [UPLOADS_ROOT.as_bytes(), &self.key(b"")].concat();
-        Walk { root: &root, suffix_bytes: SUFFIX_BYTES, query }.run(&self.backend.unrestricted(), describe).await
+        self.walk_uploads(query, describe).await
+    }
+
+    /// Lists the keys of uploads, including those that have ended. Checks no rights.
+    pub(super) async fn walk_uploads(
+        &self,
+        query: &ListQuery,
+        describe: impl AsyncFn(&Bytes) -> Result<Option<()>, Error>,
+    ) -> Result<Listing<()>, Error> {
+        Walk { root: &self.listed_key(b""), suffix_bytes: SUFFIX_BYTES, query }.run(&self.backend.unrestricted(), describe).await
+    }
+
+    /// The key of an entry of [`Bucket::list_uploads`].
+    pub(super) fn listed_key(&self, entry: &[u8]) -> Bytes {
+        [UPLOADS_ROOT.as_bytes(), &self.key(entry)].concat().into()
     }
 
     /// Aborts the bucket's uploads, ignoring failures: an upload that is missed still expires.
@@ -258,7 +271,7 @@ impl<B: S3Backend> Bucket<B> {
     }
 
     async fn write_listed(&self, name: &[u8], id: UploadId, change: Change, expiry: Expiry) -> Result<(), Error> {
-        let key = [UPLOADS_ROOT.as_bytes(), &self.key(&UploadId::marker(name, Some(id)))].concat().into();
+        let key = self.listed_key(&UploadId::marker(name, Some(id)));
         let write = Write { key, change, options: WriteOptions { expiry, strict: true, ..WriteOptions::default() } };
         let backend = self.backend.unrestricted();
         // The write is idempotent, so it can be retried like a read.

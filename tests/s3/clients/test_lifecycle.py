@@ -15,8 +15,12 @@ def rule(name, **fields):
     return {"ID": name, "Status": "Enabled", "Filter": {"Prefix": f"{name}/"}, "Expiration": {"Date": PAST}} | fields
 
 
-def set_rules(s3, bucket, *rules):
-    s3.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration={"Rules": rules})
+def abort_after(days):
+    return {"AbortIncompleteMultipartUpload": {"DaysAfterInitiation": days}}
+
+
+def set_rules(s3, bucket, *rules, **options):
+    return s3.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration={"Rules": rules}, **options)
 
 
 def wait_for_pass(cluster, bucket):
@@ -76,12 +80,75 @@ def test_an_object_shows_its_earliest_expiry_while_the_rule_exists(s3, bucket):
     assert "Expiration" not in s3.head_object(Bucket=bucket, Key="logs/a")
 
 
+def test_every_write_of_an_object_shows_its_expiry(cluster, s3, bucket):
+    set_rules(s3, bucket, rule("small", Filter={"ObjectSizeLessThan": 3}, Expiration={"Days": 3}))
+    for body, expires in [(b"ab", True), (b"abc", False)]:
+        upload = {"Bucket": bucket, "Key": "parts"}
+        upload["UploadId"] = s3.create_multipart_upload(**upload)["UploadId"]
+        parts = [{"PartNumber": 1, "ETag": s3.upload_part(**upload, PartNumber=1, Body=body)["ETag"]}]
+        form = s3.generate_presigned_post(bucket, "form")
+        shown = {
+            "parts": s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts}).get("Expiration"),
+            "copy": s3.copy_object(Bucket=bucket, Key="copy", CopySource=f"{bucket}/parts").get("Expiration"),
+            "form": cluster.request("POST", form["url"], data=form["fields"], files={"file": body}).headers.get("x-amz-expiration"),
+        }
+        for key, expiration in shown.items():
+            assert (expiration is not None, expiration) == (expires, s3.head_object(Bucket=bucket, Key=key).get("Expiration")), key
+
+
+def test_rules_are_read_back_in_the_form_that_they_were_written(cluster, clients, bucket):
+    first, second, _ = clients
+    unsorted_tags = [{"Key": "b", "Value": ""}, {"Key": "a", "Value": " 1 "}]
+    days = {"Status": "Enabled", "Expiration": {"Days": 9}}
+    rules = [
+        days | {"ID": "empty filter", "Filter": {}},
+        {"ID": "uploads", "Status": "Enabled", "Filter": {"Prefix": ""}} | abort_after(7),
+        days | {"ID": "empty prefix", "Prefix": ""} | abort_after(2),
+        days | {"ID": "one condition", "Filter": {"And": {"Prefix": "a/"}}},
+        days | {"ID": "tags", "Filter": {"And": {"Prefix": "", "Tags": unsorted_tags, "ObjectSizeGreaterThan": 0}}},
+        rule("no markers", Expiration={"ExpiredObjectDeleteMarker": False}, Status="Disabled") | abort_after(1),
+    ]
+    setting = "TransitionDefaultMinimumObjectSize"
+    for options in [{setting: "varies_by_storage_class"}, {}]:
+        expected = options.get(setting, "all_storage_classes_128K")
+        assert set_rules(first, bucket, *rules, **options)[setting] == expected
+
+        # A pass writes the bucket again.
+        wait_for_pass(cluster, bucket)
+        stored = second.get_bucket_lifecycle_configuration(Bucket=bucket)
+        assert (stored["Rules"], stored[setting]) == (rules, expected)
+
+    with fails(400, "InvalidArgument"):
+        set_rules(first, bucket, *rules, **{setting: "any"})
+
+
+def test_an_upload_shows_its_earliest_abort_and_lasts_until_then(cluster, s3, bucket):
+    upload = {"Bucket": bucket, "Key": "videos/old"}
+    upload["UploadId"] = s3.create_multipart_upload(**upload)["UploadId"]
+    rules = [
+        {"ID": "late", "Status": "Enabled", "Filter": {"Prefix": "vid"}} | abort_after(7),
+        {"Status": "Enabled", "Filter": {"Prefix": "videos/"}} | abort_after(3),
+        {"ID": "disabled", "Status": "Disabled", "Filter": {}} | abort_after(1),
+    ]
+    set_rules(s3, bucket, *rules)
+    wait_for_pass(cluster, bucket)
+    assert s3.get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"][1]["ID"] == "rule-1"
+
+    responses = [s3.list_parts(**upload), s3.create_multipart_upload(Bucket=bucket, Key="videos/recent")]
+    for response, listed in zip(responses, s3.list_multipart_uploads(Bucket=bucket)["Uploads"], strict=True):
+        assert response["AbortRuleId"] == "rule-1"
+        assert timedelta(days=3) <= response["AbortDate"] - listed["Initiated"] <= timedelta(days=4)
+    assert "AbortDate" not in s3.create_multipart_upload(Bucket=bucket, Key="other")
+
+
 @pytest.mark.parametrize(
     ("fields", "status", "code"),
     [
         ({"Transitions": [{"Days": 30, "StorageClass": "GLACIER"}]}, 501, "NotImplemented"),
         ({"NoncurrentVersionExpiration": {"NoncurrentDays": 1}}, 501, "NotImplemented"),
-        ({"AbortIncompleteMultipartUpload": {"DaysAfterInitiation": 1}}, 501, "NotImplemented"),
+        (abort_after(0), 400, "InvalidArgument"),
+        (abort_after(1) | {"Filter": {"Tag": {"Key": "a", "Value": "b"}}}, 400, "InvalidRequest"),
+        ({"Expiration": {}}, 400, "MalformedXML"),
         ({"Expiration": {"ExpiredObjectDeleteMarker": True}}, 501, "NotImplemented"),
         ({"Expiration": {"Days": 0}}, 400, "InvalidArgument"),
         ({"Expiration": {"Days": -1}}, 400, "InvalidArgument"),

@@ -12,6 +12,7 @@ pub use reader::{Fields, FormReader};
 use super::body::{DeclaredDigests, PlainBody};
 use super::data::{Data, stalled};
 use super::headers::{take_algorithm, take_expected, take_metadata};
+use super::lifecycle::set_expiration_of_written;
 use super::request::{Request, invalid};
 use super::response::Answer;
 use super::routes::App;
@@ -65,7 +66,10 @@ pub(super) async fn upload(app: &App, mut request: Request, incoming: &mut Incom
     let opening = File::open(reader, body_bytes, policy.lengths, declared);
     let file = timeout(READ_TIMEOUT, opening).await.map_err(|_| stalled())??;
     let attributes = bucket.put(&request.name, metadata, &expected, Data::of_file(bucket.backend().objects(), file)).await?;
-    Ok(success.response(&request, &attributes))
+
+    let mut response = success.response(&request, &attributes);
+    set_expiration_of_written(&mut response, &bucket, &request.name, &attributes).await;
+    Ok(response)
 }
 
 /// Gives the request the headers of the equivalent PUT. Its own must go, since the policy does not cover them.

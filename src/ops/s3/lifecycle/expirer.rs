@@ -159,7 +159,7 @@ impl<B: S3Backend> Expirer<B> {
         };
 
         // If a client or another peer has changed the configuration meanwhile, the next step starts from theirs.
-        let lifecycle = Some(Lifecycle { rules: lifecycle.rules.clone(), pass });
+        let lifecycle = Some(Lifecycle { pass, ..lifecycle.clone() });
         bucket.swap_configuration(version, &Configuration { lifecycle, is_deleting: false, ..configuration.clone() }).await?;
         Ok(Step::Advanced(report))
     }

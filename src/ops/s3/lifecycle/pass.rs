@@ -1,12 +1,12 @@
-//! Examines the objects of a bucket page by page, and deletes those that have expired.
+//! Examines the objects and uploads of a bucket page by page, and ends those that have expired.
 
-use super::{Candidate, Lifecycle, Pass, SKEW_MARGIN_MS, trusted_wall_ms};
+use super::{Candidate, Lifecycle, Pass, SKEW_MARGIN_MS, Stage, trusted_wall_ms};
 use crate::broken::mutant;
 use crate::concurrent::for_each_concurrent;
 use crate::limits::s3::{LIFECYCLE_BATCH_OBJECTS, LIFECYCLE_PAUSE_MS_MIN, PAGE_ENTRIES_MAX, PAGE_MS_MAX};
 use crate::message::{Condition, KeyOperation, Mutation, Transaction};
 use crate::ops::s3::list::Walk;
-use crate::ops::s3::{Bucket, Code, Configuration, Error, ListQuery, Object, S3Backend};
+use crate::ops::s3::{Bucket, Code, Configuration, Error, ListQuery, Object, S3Backend, UploadId};
 use crate::ops::{Consistency, Runtime};
 use bytes::Bytes;
 use std::time::Duration;
@@ -20,6 +20,7 @@ const RULES_AGE_MAX: Duration = Duration::from_secs(2);
 #[derive(Default, Debug)]
 pub struct PageReport {
     pub examined: usize,
+    /// Objects and uploads.
     pub deleted: usize,
     /// The last one, if there were several.
     pub failure: Option<Error>,
@@ -30,13 +31,18 @@ impl<B: S3Backend> Bucket<B> {
     pub(super) async fn expire_page(&self, lifecycle: &Lifecycle) -> Result<(Pass, PageReport), Error> {
         let pass = lifecycle.pass.clone();
         let mut report = PageReport::default();
-        let Some(prefix) = lifecycle.prefixes().get(pass.prefix).map(|prefix| Bytes::from(prefix.to_string())) else {
+        let Some(stage) = lifecycle.stages().nth(pass.prefix) else {
             return Ok((Pass { day: pass.day, ..Pass::default() }, report));
         };
 
-        let query = ListQuery { prefix, after: pass.after.clone(), limit: PAGE_ENTRIES_MAX, ..ListQuery::default() };
-        let walk = Walk { root: &self.key(b""), suffix_bytes: 0, query: &query };
-        let listing = walk.run(&self.backend, async |_| Ok(Some(()))).await?;
+        let query = ListQuery { after: pass.after.clone(), limit: PAGE_ENTRIES_MAX, ..ListQuery::default() };
+        let listing = match stage {
+            Stage::Objects { prefix } => {
+                let query = ListQuery { prefix: prefix.to_string().into(), ..query };
+                Walk { root: &self.key(b""), suffix_bytes: 0, query: &query }.run(&self.backend, async |_| Ok(Some(()))).await?
+            }
+            Stage::Uploads => self.walk_uploads(&query, async |_| Ok(Some(()))).await?,
+        };
         let names: Vec<Bytes> = listing.entries.into_iter().map(|(name, ())| name).collect();
 
         let runtime = self.backend.runtime();
@@ -44,7 +50,7 @@ impl<B: S3Backend> Bucket<B> {
         let mut next = listing.next;
         for batch in names.chunks(LIFECYCLE_BATCH_OBJECTS) {
             let began = runtime.monotonic();
-            self.expire_batch(batch, &mut report).await;
+            self.expire_batch(stage, batch, &mut report).await;
 
             // Rest for as long as the batch took, so that the pass slows down in a busy cluster.
             let elapsed = runtime.monotonic().saturating_sub(began);
@@ -64,7 +70,7 @@ impl<B: S3Backend> Bucket<B> {
         Ok((pass, report))
     }
 
-    async fn expire_batch(&self, names: &[Bytes], report: &mut PageReport) {
+    async fn expire_batch(&self, stage: Stage<'_>, names: &[Bytes], report: &mut PageReport) {
         report.examined += names.len();
         let count = |_, result| {
             match result {
@@ -74,7 +80,10 @@ impl<B: S3Backend> Bucket<B> {
             }
             true
         };
-        for_each_concurrent(names.len(), names.iter().map(|name| self.expire(name)), count).await;
+        match stage {
+            Stage::Objects { .. } => for_each_concurrent(names.len(), names.iter().map(|name| self.expire(name)), count).await,
+            Stage::Uploads => for_each_concurrent(names.len(), names.iter().map(|entry| self.expire_upload(entry)), count).await,
+        }
     }
 
     /// Deletes an object if the current rules have expired it, and returns whether it did.
@@ -93,15 +102,8 @@ impl<B: S3Backend> Bucket<B> {
         object.attributes.modified_ms = object.attributes.modified_ms.max(stored_ms);
 
         // The rules are read last, and the delete is not retried, so none starts long after its rule was removed.
-        let wall_ms = trusted_wall_ms(&self.backend).await?;
-        let rules_read_at = self.backend.runtime().monotonic();
-        let mut configuration = self.current_configuration().await?;
-        mutant!(LifecycleKeepsRules, configuration = self.configuration().clone().into());
-        if !has_expired(&configuration, name, &object, wall_ms) {
+        if !self.is_still_due(|configuration, wall_ms| has_expired(configuration, name, &object, wall_ms)).await? {
             return Ok(false);
-        }
-        if self.backend.runtime().monotonic() > rules_read_at + RULES_AGE_MAX {
-            return Err(Code::SlowDown.because("reading the lifecycle rules took so long that they may have changed"));
         }
 
         let mut unchanged = Condition::Matches(vec![object.version]);
@@ -109,9 +111,52 @@ impl<B: S3Backend> Bucket<B> {
         let delete = KeyOperation::new(key).when(unchanged).then(Mutation::Delete(String::new()));
         Ok(self.backend.transact(Transaction::new([delete])).await?.succeeded())
     }
+
+    /// Aborts the upload of an entry of [`Bucket::list_uploads`] if the current rules have expired it, and returns whether it did.
+    async fn expire_upload(&self, entry: &Bytes) -> Result<bool, Error> {
+        let Some((name, id)) = UploadId::split(entry) else { return Ok(false) };
+        if !has_upload_expired(self.configuration(), &name, id.initiated_ms, self.backend.runtime().wall_ms()) {
+            return Ok(false);
+        }
+
+        // The id has the time of a frontend, whose clock nothing checks.
+        let initiated_ms = match self.written_ms(&self.listed_key(entry)).await? {
+            0 => return Ok(false),
+            listed_ms => listed_ms.max(id.initiated_ms),
+        };
+        if !self.is_still_due(|configuration, wall_ms| has_upload_expired(configuration, &name, initiated_ms, wall_ms)).await? {
+            return Ok(false);
+        }
+
+        match self.abort_upload(&name, id).await {
+            Err(error) if error.code == Code::NoSuchUpload => Ok(false),
+            aborted => aborted.map(|()| true),
+        }
+    }
+
+    /// Asks `is_due` with the current rules, and a time that the other members confirm.
+    async fn is_still_due(&self, is_due: impl Fn(&Configuration, u64) -> bool) -> Result<bool, Error> {
+        let wall_ms = trusted_wall_ms(&self.backend).await?;
+        let rules_read_at = self.backend.runtime().monotonic();
+        let mut configuration = self.current_configuration().await?;
+        mutant!(LifecycleKeepsRules, configuration = self.configuration().clone().into());
+        if !is_due(&configuration, wall_ms) {
+            return Ok(false);
+        }
+
+        if self.backend.runtime().monotonic() > rules_read_at + RULES_AGE_MAX {
+            return Err(Code::SlowDown.because("reading the lifecycle rules took so long that they may have changed"));
+        }
+        Ok(true)
+    }
 }
 
 fn has_expired(configuration: &Configuration, name: &[u8], object: &Object, wall_ms: u64) -> bool {
     let expiry = configuration.lifecycle.as_ref().and_then(|lifecycle| lifecycle.expiry(Candidate::of(name, object)));
     expiry.is_some_and(|(time_ms, _)| time_ms.saturating_add(SKEW_MARGIN_MS) <= wall_ms)
+}
+
+fn has_upload_expired(configuration: &Configuration, name: &[u8], initiated_ms: u64, wall_ms: u64) -> bool {
+    let abort = configuration.lifecycle.as_ref().and_then(|lifecycle| lifecycle.abort_time(name, initiated_ms));
+    abort.is_some_and(|(time_ms, _)| time_ms.saturating_add(SKEW_MARGIN_MS) <= wall_ms)
 }

@@ -1,4 +1,4 @@
-//! One lifecycle rule: which objects expire, and when.
+//! One lifecycle rule: which objects or uploads expire, and when.
 
 use super::DAY_MS;
 use crate::broken::mutant;
@@ -11,6 +11,15 @@ pub struct LifecycleRule {
     pub is_enabled: bool,
     pub filter: Filter,
     pub expiration: Expiration,
+}
+
+/// The action `AbortIncompleteMultipartUpload` of an enabled rule.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct UploadRule {
+    pub id: String,
+    pub prefix: String,
+    /// An upload ends at the first midnight UTC at which it has this age.
+    pub days: u32,
 }
 
 /// Conditions that must all hold.
@@ -66,6 +75,13 @@ impl LifecycleRule {
         let is_decidable = is_age_known || matches!(self.expiration, Expiration::Date(_));
         let applies = self.is_enabled && is_decidable && self.filter.matches(object);
         applies.then(|| self.expiration.time_ms(object.attributes.modified_ms))
+    }
+}
+
+impl UploadRule {
+    /// When it aborts an upload to this name, in Unix milliseconds.
+    pub(super) fn abort_ms(&self, name: &[u8], initiated_ms: u64) -> Option<u64> {
+        name.starts_with(self.prefix.as_bytes()).then(|| Expiration::Days(self.days).time_ms(initiated_ms))
     }
 }
 

@@ -45,7 +45,10 @@ const LIFECYCLES: &str = "\
 <LifecycleConfiguration><Rule><Status>Disabled</Status><Filter><And><Prefix>a &amp; b/</Prefix>\
 <Tag><Key>k</Key><Value>v</Value></Tag>\
 <ObjectSizeGreaterThan>1</ObjectSizeGreaterThan><ObjectSizeLessThan>500</ObjectSizeLessThan></And></Filter>\
-<Expiration><Date>2030-01-31T00:00:00.000Z</Date></Expiration></Rule></LifecycleConfiguration>";
+<Expiration><Date>2030-01-31T00:00:00.000Z</Date></Expiration></Rule></LifecycleConfiguration>
+<LifecycleConfiguration><Rule><Status>Enabled</Status><Filter><Prefix>videos/that/browsers/send/in/parts/</Prefix></Filter>\
+<AbortIncompleteMultipartUpload><DaysAfterInitiation>7</DaysAfterInitiation></AbortIncompleteMultipartUpload>\
+</Rule></LifecycleConfiguration>";
 
 const TAGGINGS: &str = "<Tagging><TagSet/></Tagging>
 <Tagging><TagSet><Tag><Key>größe &amp; gewicht</Key><Value>a+b=c, or any other text of a user</Value></Tag>\
@@ -210,21 +213,33 @@ fn count_filled(element: &Element, name: &str) -> usize {
 
 /// Accepted rules round-trip, and no condition is lost, since a rule would then delete more.
 fn check_lifecycle(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
-    let rules = match probe.decode(|| parse_lifecycle(input)) {
-        Ok(rules) => rules,
+    let lifecycle = match probe.decode(|| parse_lifecycle(input)) {
+        Ok(lifecycle) => lifecycle,
         Err(error) => return Ok(rejected(&error)),
     };
 
-    let written = lifecycle_document(&rules).finish();
+    let written = lifecycle.document.clone().unwrap_or_default();
     let conditions = |document| {
         let root = Element::parse(document, "LifecycleConfiguration").unwrap_or_default();
         ["Prefix", "Key", "Value", "ObjectSizeGreaterThan", "ObjectSizeLessThan", "Days", "Date"]
             .map(|name| count_filled(&root, name))
     };
-    if parse_lifecycle(written.as_bytes()).as_ref() != Ok(&rules) || conditions(input) != conditions(written.as_bytes()) {
+    if parse_lifecycle(written.as_bytes()).as_ref() != Ok(&lifecycle) || conditions(input) != conditions(written.as_bytes()) {
+        return Err(format!("{lifecycle:?} does not round-trip"));
+    }
+
+    // The document is a copy of the input, so only one that is written from the rules shows what they hold.
+    let rules = &lifecycle.rules;
+    let rewritten = lifecycle_document(rules).finish();
+    let is_same = parse_lifecycle(rewritten.as_bytes()).is_ok_and(|again| again.rules == *rules);
+    let listed = Element::parse(input, "LifecycleConfiguration").map_or(0, |root| root.children.len());
+    if (!rules.is_empty() && !is_same) || (rules.len() == listed && conditions(input) != conditions(rewritten.as_bytes())) {
         return Err(format!("{rules:?} do not round-trip"));
     }
-    Ok(Outcome::Accepted(outcome_class("lifecycle", &[rules.len(), rules[0].filter.prefix.len(), rules[0].filter.tags.len()])))
+
+    let filter = rules.first().map(|rule| rule.filter.clone()).unwrap_or_default();
+    let sizes = [rules.len(), lifecycle.upload_rules.len(), filter.prefix.len(), filter.tags.len()];
+    Ok(Outcome::Accepted(outcome_class("lifecycle", &sizes)))
 }
 
 /// No tag is lost, and all survive a header, as which a form passes them on.
