@@ -1,5 +1,8 @@
 """Form uploads that boto3 signs. test_application.py submits them from a browser."""
 
+import hmac
+from base64 import b64encode, encodebytes
+from email.header import decode_header, make_header
 from hashlib import md5
 from urllib.parse import parse_qs, urlsplit
 from xml.etree import ElementTree
@@ -41,6 +44,38 @@ def test_files_of_any_size_are_stored_with_their_fields(cluster, s3, bucket, ver
     signature = "signature" if version == "s3" else "x-amz-signature"
     assert refusal(submit(cluster, form, {signature: None})) == "403 AccessDenied"
     assert refusal(submit(cluster, form, {"policy": sign(s3, bucket)["fields"]["policy"]})) == "403 SignatureDoesNotMatch"
+
+
+def test_metadata_beyond_ascii_is_returned_in_encoded_words(cluster, s3, bucket):
+    long = "a" + "語 é😀" * 30
+    assert submit(cluster, sign(s3, bucket, {"x-amz-meta-name": "résumé.pdf", "x-amz-meta-long": long})).status_code == 204
+    s3.copy_object(Bucket=bucket, Key="copy", CopySource=f"{bucket}/up/a")
+
+    for response in [s3.head_object(Bucket=bucket, Key="up/a"), s3.get_object(Bucket=bucket, Key="copy")]:
+        metadata = response["Metadata"]
+        assert metadata["name"] == "=?UTF-8?B?csOpc3Vtw6kucGRm?="
+        assert str(make_header(decode_header(metadata["long"]))) == long
+        assert max(map(len, metadata["long"].split())) <= 75
+
+
+def test_a_policy_may_be_written_in_the_dialect_of_amazon(cluster, s3, bucket):
+    def form(conditions, encode=b64encode):
+        policy = encode(f'{{"expiration": "2200-01-01T00:00:00Z", "conditions": [{{"bucket": "{bucket}"}}, {conditions}], }}'.encode())
+        signature = b64encode(hmac.digest(cluster.secret_key.encode(), policy, "sha1"))
+        return {"url": f"/{bucket}", "fields": {"AWSAccessKeyId": cluster.access_key, "policy": policy, "signature": signature}}
+
+    for conditions, key in [
+        ('["starts-with", "$key", "up/",],\n', "up/a"),
+        (r'["eq", "\$key", "up/\$5\v"]', "up/$5\v"),
+        (r'{"key": "up/\",]\\$",}', 'up/",]\\$'),
+    ]:
+        assert submit(cluster, form(conditions), {"key": key}).status_code == 204, conditions
+        assert read(s3, bucket, key) == b"new"
+        assert refusal(submit(cluster, form(conditions), {"key": "other"})) == "403 AccessDenied"
+
+    assert submit(cluster, form('{"key": "k"}', encodebytes), {"key": "k"}).status_code == 204
+    for conditions in ['{"key": "k"},,', '{"key": "k"}, {,}', r'{"key": "\k"}']:
+        assert refusal(submit(cluster, form(conditions), {"key": "k"})) == "400 InvalidPolicyDocument", conditions
 
 
 def test_a_form_chooses_its_response(cluster, s3, bucket):

@@ -23,6 +23,8 @@ use crate::ops::s3::{Code, Error, Headers};
 use crate::system::wall_ms;
 use axum::http::Method;
 use axum::http::header::AUTHORIZATION;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use hyper::body::{Body, Incoming};
 use std::time::Duration;
 use success::Success;
@@ -30,6 +32,8 @@ use tokio::time::timeout;
 
 /// The time for the fields, and again for the start of the file. The rest has the timeouts of a stream.
 const READ_TIMEOUT: Duration = Duration::from_millis(HTTP_BODY_DEADLINE_MS);
+/// The most text whose encoded word stays within the 75 characters that RFC 2047 allows.
+const WORD_TEXT_BYTES_MAX: usize = 45;
 
 pub(super) fn is_upload(request: &Request) -> bool {
     let is_for_bucket = !request.bucket.is_empty() && request.name.is_empty() && !request.has_subresource();
@@ -82,6 +86,7 @@ fn replace_headers(request: &mut Request, fields: Fields) -> Result<(), Error> {
         let header = match name.as_str() {
             "acl" => ("x-amz-acl".to_string(), value),
             "tagging" if !value.is_empty() => ("x-amz-tagging".to_string(), tag_header(&parse_tagging(value.as_bytes())?)),
+            other if other.starts_with(Headers::METADATA_PREFIX) && !value.is_ascii() => (name, encoded_words(&value)),
             other if is_header(other) => (name, value),
             _ => continue,
         };
@@ -90,6 +95,17 @@ fn replace_headers(request: &mut Request, fields: Fields) -> Result<(), Error> {
 
     request.headers.clear();
     request.hoist(|_| true)
+}
+
+/// Encodes text for a header, by RFC 2047. Clients would read its UTF-8 as Latin-1.
+fn encoded_words(mut text: &str) -> String {
+    let mut words = Vec::new();
+    while !text.is_empty() {
+        let (word, rest) = text.split_at(text.floor_char_boundary(WORD_TEXT_BYTES_MAX));
+        words.push(format!("=?UTF-8?B?{}?=", STANDARD.encode(word)));
+        text = rest;
+    }
+    words.join(" ")
 }
 
 fn is_header(field: &str) -> bool {

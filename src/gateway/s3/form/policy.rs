@@ -35,7 +35,8 @@ struct Document {
 
 impl FormPolicy {
     pub(super) fn of(fields: &Fields) -> Result<FormPolicy, Error> {
-        let json = fields.get("policy").and_then(|encoded| STANDARD.decode(encoded).ok());
+        // Some encoders break their lines, as for mail.
+        let json = fields.get("policy").and_then(|encoded| STANDARD.decode(encoded.replace(['\r', '\n'], "")).ok());
         FormPolicy::parse(&json.ok_or_else(|| invalid("it is not base64"))?)
     }
 
@@ -44,7 +45,7 @@ impl FormPolicy {
     /// # Errors
     /// `InvalidPolicyDocument`, also for an unknown kind of condition.
     pub fn parse(json: &[u8]) -> Result<FormPolicy, Error> {
-        let Document { expiration, conditions } = serde_json::from_slice(json).map_err(invalid)?;
+        let Document { expiration, conditions } = serde_json::from_slice(&FormPolicy::strict_json(json)).map_err(invalid)?;
         let expires_ms = parse_iso_time(&expiration).ok_or_else(|| invalid("its expiration must be like 2030-01-31T12:00:00Z"))?;
 
         let mut policy = FormPolicy { expires_ms, conditions: Vec::new(), lengths: 0..=PUT_BYTES_MAX };
@@ -52,6 +53,28 @@ impl FormPolicy {
             policy.add(condition).ok_or_else(|| invalid(format_args!("{condition} is not a condition")))?;
         }
         Ok(policy)
+    }
+
+    /// Translates Amazon's dialect, which has trailing commas and the escapes `\$` and `\v`. Valid JSON stays as it is.
+    pub fn strict_json(text: &[u8]) -> Vec<u8> {
+        let mut json = Vec::with_capacity(text.len());
+        let mut is_in_string = false;
+        let mut bytes = text.iter();
+        while let Some(&byte) = bytes.next() {
+            match byte {
+                b'\\' if is_in_string => match bytes.next() {
+                    Some(b'$') => json.push(b'$'),
+                    Some(b'v') => json.extend(br"\u000b"),
+                    escaped => json.extend([byte].iter().chain(escaped)),
+                },
+                b',' if !is_in_string && is_trailing_comma(&json, bytes.as_slice()) => json.push(b' '),
+                _ => {
+                    is_in_string ^= byte == b'"';
+                    json.push(byte);
+                }
+            }
+        }
+        json
     }
 
     /// Checks a form that was sent to this bucket.
@@ -105,6 +128,10 @@ impl FormPolicy {
         }
         Some(())
     }
+}
+
+fn is_trailing_comma(before: &[u8], after: &[u8]) -> bool {
+    matches!(after.trim_ascii_start(), [b']' | b'}', ..]) && !matches!(before.trim_ascii_end(), [.., b'[' | b'{'])
 }
 
 fn allows(pattern: &Pattern, name: &str, value: &str) -> bool {

@@ -18,7 +18,8 @@ const FORMS: [&str; 2] = [
 ];
 
 const POLICIES: &str = r#"{"expiration":"2030-01-31T12:00:00Z","conditions":[{"bucket":"b"},{"key":"uploads/of/one/user/in/one/month/a name that the user has chosen.png"}]}
-{"expiration":"2030-01-31T12:00:00.000Z","conditions":[["eq","$bucket","b"],["starts-with","$Content-Type","image/"],["content-length-range",1,"1048576"],{"success_action_redirect":"https://example.org/uploads/done"}]}"#;
+{"expiration":"2030-01-31T12:00:00.000Z","conditions":[["eq","$bucket","b"],["starts-with","$Content-Type","image/"],["content-length-range",1,"1048576"],{"success_action_redirect":"https://example.org/uploads/done"}]}
+{"expiration":"2030-01-31T12:00:00Z","conditions":[{"bucket":"b",},["starts-with","$key","prices/in/\$/of/one/shop/[a,]\v"], ],}"#;
 
 pub(super) fn targets() -> Vec<Target> {
     vec![
@@ -91,7 +92,11 @@ fn check_policy(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
         Ok(policy) => policy,
         Err(error) => return Ok(rejected(&error)),
     };
-    let json: Value = serde_json::from_slice(input).map_err(|error| format!("invalid JSON was accepted: {error}"))?;
+    let strict = FormPolicy::strict_json(input);
+    let json: Value = serde_json::from_slice(&strict).map_err(|error| format!("invalid JSON was accepted: {error}"))?;
+    if serde_json::from_slice::<Value>(input).is_ok() && strict != input {
+        return Err("valid JSON was changed".into());
+    }
 
     let mut on_fields = 0;
     let mut is_sound = policy.check(&Fields::new(), "b", u64::MAX).is_err();
