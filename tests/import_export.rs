@@ -1,7 +1,8 @@
 //! `henge export` and `henge load` against real peers.
 
 use crate::harness::process::{CommandOutput, PROGRAM, command, run};
-use crate::harness::{Cluster, assert_contains, bytes, henge, json, put, read, value};
+use crate::harness::{Cluster, Frontend, assert_contains, bytes, henge, json, put, read, tools, value};
+use crate::resp_client::Redis;
 use henge::client::Client;
 use henge::message::{Body, Expire, PatchBody, Put, Reply, Request, TTL_ABSOLUTE, Typed, Update};
 use serde_json::{Value as Json, json};
@@ -125,6 +126,85 @@ async fn an_export_reports_every_key_that_it_changes_or_omits() {
         &["key large: a large object", "5 keys changed", "henge backup"],
     );
     assert_eq!(report(&cluster, "henge export -o out --json --no-inspect", 5).await["uninspected"], 4);
+}
+
+#[tokio::test]
+async fn a_sorted_set_survives_a_json_tool() {
+    if !tools::available("jq", &["--version"]) {
+        return;
+    }
+    let cluster = Cluster::new("export-sorted", 1).serving(&[Frontend::Resp]).form().await;
+    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
+    assert_eq!(redis.call("ZADD z 1815 ada 0.1 b -inf c inf d").await, ":4");
+    let exported = shell(&cluster, "henge export").await.stdout;
+    assert_eq!(exported.trim_end(), r#"{"key":"z","type":"zset","value":{"ada":1815E-0,"b":0.1E-0,"c":"-inf","d":"inf"}}"#);
+
+    assert_eq!(redis.call("ZADD z 1.7976931348623157e308 e 5e-324 f").await, ":2");
+    let expected = redis.call("ZRANGE z 0 -1 WITHSCORES").await;
+    let copy = r#"henge export --prefix z | jq '.key = "copy"' | henge load - --json"#;
+    assert_eq!(report(&cluster, copy, 0).await["acked"], 1);
+    assert_eq!(redis.call("ZRANGE copy 0 -1 WITHSCORES").await, expected);
+    assert_eq!(report(&cluster, &format!("{copy} --verify"), 0).await["equal"], 1);
+}
+
+#[tokio::test]
+async fn collections_whose_text_exceeds_one_write_are_exported_and_loaded() {
+    let cluster = Cluster::new("export-large", 1).serving(&[Frontend::Resp]).flags(&["--sync", "never"]).form().await;
+    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
+    for first in (0..40_000).step_by(2_000) {
+        let pairs = String::from_iter((first..first + 2_000).map(|number| format!(" {number} a:member:{number:07}")));
+        assert_eq!(redis.call(&format!("ZADD sorted{pairs}")).await, ":2000");
+    }
+    assert_eq!(redis.call(&format!("PEXPIREAT sorted {EXPIRY_MS}")).await, ":1");
+
+    // Each of these characters takes six bytes of text.
+    let name = |number: usize| format!("{number}{}", "\u{2}".repeat(4_000));
+    for first in (0..250).step_by(25) {
+        let names = Vec::from_iter((first..first + 25).map(name));
+        assert_eq!(redis.call(&format!("SADD set {}", names.join(" "))).await, ":25");
+        assert_eq!(redis.call(&format!("HSET hash {} v", names.join(" v "))).await, ":25");
+    }
+
+    // Too many nulls for the first write, and a leaf that is too long for a patch.
+    let client = cluster.client().await;
+    let set = async |path: String, json: Json| {
+        client.update(Update::of("nested".into(), PatchBody::Set { path, json: json.to_string().into() })).await.unwrap();
+    };
+    set("long".into(), json!(["x".repeat(300_000)])).await;
+    for number in 0..46 {
+        set(format!("a.{}", name(number)), json!(null)).await;
+        set(format!("b.{number}"), json!({ "c.d": {}, "": { "e": [null], "f": 1.5 } })).await;
+    }
+
+    assert_eq!(report(&cluster, "henge export -o first --json", 0).await["keys"], 4);
+    let first = fs::read_to_string(cluster.folder.path().join("first")).unwrap();
+    assert!(first.lines().all(|line| line.len() > 1 << 20));
+    for key in ["sorted", "set", "hash", "nested"] {
+        client.put(put(key, json(&json!({ "stale": 1 })))).await.unwrap();
+    }
+
+    assert_eq!(report(&cluster, "henge load first --json", 0).await["acked"], 4);
+    assert!(shell(&cluster, "henge export").await.stdout == first);
+    assert_eq!(redis.call("ZRANGE sorted -1 -1 WITHSCORES").await, "[a:member:0039999 39999]");
+}
+
+#[tokio::test]
+async fn a_collection_beyond_the_limits_leaves_its_key_unchanged() {
+    let cluster = Cluster::formed("import-oversized", 1).await;
+    let client = cluster.client().await;
+    client.put(put("k", json(&json!("kept")))).await.unwrap();
+
+    let names = Vec::from_iter((0..300).map(|number| format!("{number:04000}")));
+    let fields = Json::from_iter(names.iter().map(|name| (name.clone(), 1)));
+    for line in [
+        json!({ "key": "k", "set": names }),
+        json!({ "key": "k", "set": ["x".repeat(5_000)] }),
+        json!({ "key": "k", "value": fields }),
+    ] {
+        save(&cluster, "line", line.to_string());
+        assert_eq!(report(&cluster, "henge load line --json", 4).await["refused"], 1);
+        assert_eq!(value(&read(&client, "k").await), "kept");
+    }
 }
 
 #[tokio::test]

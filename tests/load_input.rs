@@ -235,7 +235,7 @@ fn undecodable_input_is_named() {
 
 #[test]
 fn an_oversized_record_is_named() {
-    let huge = "x".repeat(4_300_000);
+    let huge = "x".repeat(8_500_000);
     assert_message(format!("[{{\"id\":\"{huge}\"}},{{\"id\":1}}]"), "--key id", 1, &["line 1, column 2", "exceeds the limit"]);
     assert_message(format!("{{\"rows\":[{{\"id\":\"{huge}\"}}]}}"), "--key id", 0, &["inside \"rows\""]);
     assert_message(format!("id\n1\n\"{huge}"), "--key id", 1, &["stopped at line 3", "exceeds the limit"]);
@@ -251,6 +251,10 @@ fn malformed_envelopes_are_reported() {
         (r#""value":1,"content_type":"a/b""#, "applies only"),
         (r#""text":"","content_type":"png""#, "not a valid content type"),
         (r#""value":1,"expiry_ms":0"#, "Unix time"),
+        (r#""type":"list","value":[]"#, "must be \"zset\""),
+        (r#""type":"zset","text":"a""#, "applies only"),
+        (r#""type":"zset","value":{}"#, "at least one member"),
+        (r#""type":"zset","value":{"a":1,"b":null}"#, "score of \"b\""),
         (r#""name":"Ada""#, "--key FIELD"),
         (r#""expiry_ms":5"#, "missing \"value\""),
     ] {

@@ -27,8 +27,8 @@ use std::io::Read;
 use table::TableReader;
 use text::Text;
 
-/// Maximum size of a record in the input, with room for a heavily escaped document and its key.
-pub(super) const RECORD_BYTES_MAX: usize = DOCUMENT_BYTES_MAX * 4;
+/// Maximum size of a record in the input, with room for any document: an escape makes six bytes of one, and punctuation adds more.
+pub(super) const RECORD_BYTES_MAX: usize = DOCUMENT_BYTES_MAX * 8;
 /// If this many records at the start are all malformed, the reader looks for a common cause.
 const LOOKAHEAD_RECORDS: usize = 1_000;
 

@@ -8,9 +8,9 @@ use crate::cli::key_filter::KeyFilter;
 use crate::client::Client;
 use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENT_LEAVES_MAX};
 use crate::message::{Manifest, Quorum, Value};
-use crate::ops::{self, Consistency, Page, Read, Retry};
+use crate::ops::{self, Consistency, Page, Read, Retry, replace};
 use crate::system::SystemRuntime;
-use crate::vclock::{Path, leaves_from_json};
+use crate::vclock::Path;
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -115,11 +115,12 @@ impl Fetcher {
         }
         let exceeds_limit = match value {
             Value::Json(json) => {
-                json.len() > DOCUMENT_BYTES_MAX
-                    || (found.dots.len() > DOCUMENT_LEAVES_MAX && leaves_from_json(json, &Path::ROOT).is_err())
+                let is_large = json.len() > DOCUMENT_BYTES_MAX || found.dots.len() > DOCUMENT_LEAVES_MAX;
+                is_large && replace::leaves_of_long_text(json, &Path::ROOT).is_err()
             }
             Value::Counter(digits) => String::from_utf8_lossy(digits).parse::<i64>().is_err(),
-            Value::Bytes(_) | Value::Typed(_) | Value::Set(_) => false,
+            Value::Set(members) => replace::check_set(&Vec::from_iter(members.iter())).is_err(),
+            Value::Bytes(_) | Value::Typed(_) => false,
         };
         exported.line = line::encode(&exported.key, value, expiry_ms);
         exported.losses.extend((exceeds_limit || exported.line.len() > RECORD_BYTES_MAX).then_some(Loss::Oversized));

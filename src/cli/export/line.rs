@@ -2,9 +2,12 @@
 
 use crate::gateway::json::KeyJson;
 use crate::message::{DatabaseId, Value};
+use crate::vclock::sorted::Score;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
+use serde_json::value::{RawValue, to_raw_value};
+use std::collections::BTreeMap;
 
 /// The line with its terminator. An `expiry_ms` of 0 means never.
 pub(super) fn encode(key: &[u8], value: &Value, expiry_ms: u64) -> Vec<u8> {
@@ -16,6 +19,12 @@ pub(super) fn encode(key: &[u8], value: &Value, expiry_ms: u64) -> Vec<u8> {
     }
 
     match value {
+        Value::Json(json)
+            if value.is_sorted_set()
+                && let Ok(scores) = serde_json::from_slice(json) =>
+        {
+            push_sorted_set(&mut line, scores)
+        }
         // Copied, to keep the spelling of numbers. Stored JSON has no line breaks.
         Value::Json(json) => push_name(&mut line, "value").extend(json),
         Value::Counter(digits) => push_name(&mut line, "counter").extend(digits),
@@ -33,6 +42,19 @@ pub(super) fn encode(key: &[u8], value: &Value, expiry_ms: u64) -> Vec<u8> {
     }
     line.extend(b"}\n");
     line
+}
+
+/// JSON tools respell numbers, which would lose the marks of scores. They also turn an infinity into a finite number, `null` or an
+/// error, so it becomes a string, as in Redis.
+fn push_sorted_set(line: &mut Vec<u8>, mut scores: BTreeMap<String, Box<RawValue>>) {
+    for text in scores.values_mut() {
+        if let Some(score) = Score::from_json(text.get().as_bytes()).filter(|score| score.get().is_infinite()) {
+            *text = to_raw_value(&score.to_string()).expect("a string serializes");
+        }
+    }
+
+    push_member(line, "type", &"zset");
+    push_member(line, "value", &scores);
 }
 
 /// An escaped control character takes six bytes, so text with them could exceed the longest line that `load` accepts.
@@ -69,7 +91,7 @@ mod tests {
     }
 
     fn value() -> impl Strategy<Value = (Value, Content)> {
-        let json = r#"\{"n":-?[1-9][0-9]{0,24}(\.[0-9]{1,9})?([eE][+-]?[0-9]{1,3})?\}"#.prop_map(Bytes::from);
+        let json = r#"\{"n":-?[1-9][0-9]{0,24}(\.[0-9]{1,9})?([eE][+-]?[1-9][0-9]{0,2})?\}"#.prop_map(Bytes::from);
         prop_oneof![
             json.prop_map(|json| (Value::Json(json.clone()), Content::Body(Body::Json(json)))),
             bytes().prop_map(|bytes| (Value::Bytes(bytes.clone()), Content::Body(Body::Bytes(bytes)))),

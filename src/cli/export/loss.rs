@@ -13,7 +13,7 @@ pub(super) enum Loss {
     NestedCounter,
     NestedSet,
     MixedExpiry,
-    /// Updates have grown the value beyond what one write can store.
+    /// Concurrent updates have merged into a value beyond the limits.
     Oversized,
     S3Metadata,
 }

@@ -10,8 +10,9 @@ use crate::cli::output::key_label;
 use crate::client::Client;
 use crate::gateway::json::ValueJson;
 use crate::message::{Body, Members, Quorum, Value};
+use crate::ops::replace::leaves_of_long_text;
 use crate::ops::{Lookup, Part, Read};
-use crate::vclock::normalize_json;
+use crate::vclock::Path;
 use crate::wire::escaped;
 use bytes::Bytes;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -144,9 +145,10 @@ fn compare(read: Lookup, expected: &Value, expiry_ms: u64) -> Result<(), String>
 /// Ignores the order of members. Numbers must have the same spelling.
 fn is_same(found: &Value, expected: &Value) -> bool {
     let sorted = |members: &Members| members.iter().collect::<std::collections::BTreeSet<_>>();
+    let leaves = |json: &Bytes| leaves_of_long_text(json, &Path::ROOT).ok();
     match (found, expected) {
         _ if found == expected => true,
-        (Value::Json(found), Value::Json(expected)) => normalize_json(expected).is_ok_and(|expected| *found == expected),
+        (Value::Json(found), Value::Json(expected)) => leaves(expected).is_some_and(|expected| leaves(found) == Some(expected)),
         (Value::Set(found), Value::Set(expected)) => sorted(found) == sorted(expected),
         _ => false,
     }

@@ -6,7 +6,8 @@ use super::source::Source;
 use super::{is_expired, lock};
 use crate::cli::compatibility::Compatibility;
 use crate::client::Client;
-use crate::message::{Expiry, Failure, FailureKind, Quorum};
+use crate::limits::DOCUMENT_BYTES_MAX;
+use crate::message::{Body, Expiry, Failure, FailureKind, Quorum};
 use crate::ops::{Change, Retry, Write, WriteOptions, is_transient, replace};
 use crate::system::SystemRuntime;
 use bytes::Bytes;
@@ -129,6 +130,9 @@ impl Load {
         let expiry = if record.expiry_ms == 0 { Expiry::Never } else { Expiry::At(record.expiry_ms) };
         let (client, key, options) = (&self.client, &record.key, WriteOptions { w: self.w, expiry, ..WriteOptions::default() });
         match &record.content {
+            Content::Body(Body::Json(json)) if json.len() > DOCUMENT_BYTES_MAX => {
+                Box::pin(replace::with_long_document(client, key, json, &options)).await
+            }
             Content::Body(body) => {
                 Write { key: key.clone(), change: Change::Put(body.clone()), options }.send(client).await.map(drop)
             }

@@ -1,20 +1,23 @@
-//! The objects that `export` writes: a key, one value, and optionally a database, a content type and an expiry.
+//! The objects that `export` writes: a key, one value, and optionally a database, a type, a content type and an expiry.
 
-use super::super::load_lines::{Failure, Object, check_key};
+use super::super::load_lines::{Failure, Object, check_key, push_string};
 use super::{Content, Record, quote};
 use crate::message::{Body, DatabaseId, Typed};
+use crate::vclock::sorted::Score;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
+use std::collections::BTreeMap;
 
 const BINARY: &str = "a string, or {\"base64\": …}";
 
 pub(super) fn record(object: &Object, line: u64) -> Result<Record, Failure> {
     let (mut key, mut content, mut content_type, mut expiry_ms) = (None, None, None, 0);
     let mut database = DatabaseId::DEFAULT;
+    let mut sorted_set_at = None;
     for member in &object.members {
         let json = &object.json[member.value.clone()];
         let expected = |what: &str| (member.at, format!("{:?} must be {what}", member.name));
@@ -35,6 +38,8 @@ pub(super) fn record(object: &Object, line: u64) -> Result<Record, Failure> {
             "base64" => set_content(parse::<String>(json).and_then(decode).map(bytes), "a string in padded base64")?,
             "counter" => set_content(json.parse().ok().map(Content::Counter), "a 64-bit integer")?,
             "set" => set_content(members(json).map(Content::Set), &format!("a non-empty array; each member is {BINARY}"))?,
+            "type" if json == "\"zset\"" => sorted_set_at = Some(member.at),
+            "type" => return Err(expected("\"zset\"; to store whole objects, pass --key FIELD")),
             "content_type" => content_type = Some((member.at, parse::<String>(json).ok_or_else(|| expected("a string"))?)),
             "expiry_ms" => {
                 let time = json.parse().ok().filter(|time| (1..=i64::MAX as u64).contains(time));
@@ -50,7 +55,12 @@ pub(super) fn record(object: &Object, line: u64) -> Result<Record, Failure> {
     let key = database.key(&key.ok_or((0, "missing \"key\"".into()))?);
     check_key(&key, 0)?;
 
-    let content = match (content.ok_or((0, "missing \"value\"".into()))?, content_type) {
+    let content = match (content.ok_or((0, "missing \"value\"".into()))?, sorted_set_at) {
+        (content, None) => content,
+        (Content::Body(Body::Json(json)), Some(at)) => Content::Body(Body::Json(sorted_set(&json).map_err(|reason| (at, reason))?)),
+        (_, Some(at)) => return Err((at, "\"type\" applies only to \"value\"".into())),
+    };
+    let content = match (content, content_type) {
         (content, None) => content,
         (Content::Body(Body::Bytes(bytes)), Some((at, name))) => {
             let typed = Typed::new(&name, &bytes).map_err(|_| (at, format!("{} is not a valid content type", quote(&name))))?;
@@ -59,6 +69,30 @@ pub(super) fn record(object: &Object, line: u64) -> Result<Record, Failure> {
         (_, Some((at, _))) => return Err((at, "\"content_type\" applies only to \"text\" and \"base64\"".into())),
     };
     Ok(Record { line, key, content, expiry_ms })
+}
+
+/// Spells the numbers of an object as scores.
+fn sorted_set(json: &[u8]) -> Result<Bytes, String> {
+    let members = serde_json::from_slice::<BTreeMap<String, &RawValue>>(json).ok().filter(|members| !members.is_empty());
+    let members = members.ok_or("the \"value\" of a sorted set must be an object with at least one member")?;
+
+    let mut object = String::with_capacity(json.len());
+    for (name, value) in members {
+        let number = match value.get() {
+            "\"inf\"" | "\"+inf\"" => Some(f64::INFINITY),
+            "\"-inf\"" => Some(f64::NEG_INFINITY),
+            text => text.parse().ok(),
+        };
+        let Some(score) = number.and_then(Score::new) else {
+            return Err(format!("the score of {} must be a number, \"inf\" or \"-inf\"", quote(&name)));
+        };
+
+        object.push(if object.is_empty() { '{' } else { ',' });
+        push_string(&mut object, &name);
+        object.extend([":", &score.to_json()]);
+    }
+    object.push('}');
+    Ok(object.into())
 }
 
 /// A key or a member of a set.

@@ -38,6 +38,7 @@ const DICTIONARY: &[&[u8]] = &[
 const ENVELOPES: &[&str] = &[
     "'a' : {'n': 1}\n{\"key\":\"b\",\"value\":[1e3],\"expiry_ms\":5}\n",
     r#"{"key":{"base64":"/w=="},"base64":"AAE=","content_type":"image/png"}"#,
+    r#"{"key":"z","type":"zset","value":{"a":1.5,"b":"-inf","c":2E-0}}"#,
     r#"[{"key":"n","counter":-3}, {"key":"s","set":["a",{"base64":"/w=="}]}, {"key":"t","text":"hi"}]"#,
 ];
 const OBJECTS: &[&str] = &[
