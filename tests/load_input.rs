@@ -129,6 +129,44 @@ fn titles_and_totals_rows_are_noted() {
 }
 
 #[test]
+fn an_unnamed_column_is_named_by_its_position() {
+    let records = [r#"a {"column1":"0","sku":"a","count":"5"}"#, r#"b {"column1":"1","sku":"b","count":""}"#];
+    let pandas = ",sku,count\n0,a,5\n1,b,\n";
+    let r = "\"\",\"sku\",\"count\"\n\"0\",\"a\",5\n\"1\",\"b\",\n";
+    for text in [pandas, r, &r.replace(',', ";"), &pandas.replace(',', "\t")] {
+        assert_records(text, "--key sku", &records);
+        assert_eq!(read(text, "--key sku").notes, [r#"column 1 has no name in the header, so it is stored as "column1""#]);
+    }
+
+    assert_records("Stock,,\n,sku\n7,a\n", "--key column1 --parse column1", &[r#"7 {"column1":7,"sku":"a"}"#]);
+    assert_records(",,column1\n0,1,a\n", "--key column1", &[r#"a {"column1_":"0","column2":"1","column1":"a"}"#]);
+    assert_records("sku,\na,0\nb\n", "--key sku", &[r#"a {"sku":"a","column2":"0"}"#, r#"b {"sku":"b"}"#]);
+    assert_message("sku,name,\na,Bolt, long,\n", "--key sku", 0, &["line 2", "quote cells"]);
+    assert_message(pandas.repeat(2), "--key sku", 4, &["line 4", "repeats the header"]);
+    assert_message(",sku\n,a\n", "--key column1", 0, &["line 2, column 1", "is empty"]);
+    assert!(read("id,,name\n1,,a\n", "--key id").notes.is_empty());
+}
+
+#[test]
+fn a_key_may_be_a_path_or_an_object_of_one_member() {
+    for (object, field, key) in [
+        (r#"{"_id":{"$oid":"65f0"}}"#, "_id", "65f0"),
+        (r#"{"_id":{"$oid":"65f0"}}"#, "_id.$oid", "65f0"),
+        (r#"{"_id":{"$date":{"$numberLong":"17"}}}"#, "_id", "17"),
+        (r#"{"user":{"name":"Ada","id":1e3}}"#, "user.id", "1e3"),
+        (r#"{"a":[{"b.c":"x"}]}"#, r"a.0.b\.c", "x"),
+        (r#"{"a":{"b":"path"},"a.b":"name"}"#, "a.b", "name"),
+    ] {
+        assert_records(object, &format!("--key {field}"), &[&format!("{key} {object}")]);
+    }
+
+    assert_message(r#"{"n":1,"_id":{"a":1,"b":2}}"#, "--key _id", 0, &["line 1, column 8", "give --key the path"]);
+    assert_message(r#"{"user":{"id":null}}"#, "--key user.id", 0, &["line 1, column 2", "a string or a number"]);
+    assert_message(r#"{"user":{"id":1}}"#, "--key user.name", 0, &["no field \"user.name\""]);
+    assert_message("{\"user\":{\"id\":1}}\n{\"user\":2}", "--key user.id", 1, &["line 2", "is missing"]);
+}
+
+#[test]
 fn identifiers_keep_their_spelling() {
     for id in ["007", "1e3", "1.50", "-0", "12345678901234567890"] {
         assert_records(format!("id,zip\n{id},{id}"), "--key id", &[&format!(r#"{id} {{"id":"{id}","zip":"{id}"}}"#)]);
@@ -170,7 +208,6 @@ fn a_bad_row_is_reported_with_its_line_and_skipped() {
 #[test]
 fn an_ambiguous_table_stops_with_one_message() {
     assert_message("id,a,a\n1,2,3\n", "--key id", 0, &["stopped at line 1", "two columns named \"a\""]);
-    assert_message(",id\n0,a\n1,b\n", "--key id", 0, &["stopped at line 2", "column 1", "no name"]);
     assert_message("id,a;id\n1,2;3\n", "--key id", 0, &["',' or ';'", "--delimiter"]);
     assert_message(format!("People\n{CSV}"), "--key number", 0, &["no column \"number\"", r#""id", "name", "a.b""#]);
     assert_message("id,a\n1,x\n2,\"open\n3,y\n", "--key id", 1, &["stopped at line 3", "never closed"]);

@@ -36,7 +36,7 @@ const LOOKAHEAD_RECORDS: usize = 1_000;
 #[derive(clap::Args, Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Options {
-    /// Store each object or row as a document, under the value of this field or column
+    /// Store each object or row as a document, under the value of this field, path or column
     #[arg(long, value_name = "FIELD", help_heading = "Input")]
     pub key: Option<String>,
     /// With --key, put this text before each key, such as user:

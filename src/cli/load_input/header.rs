@@ -3,11 +3,14 @@
 use super::text::INVALID_TEXT;
 use super::{Format, InputError, Options, list_names};
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 /// The delimiters that are detected.
 const DELIMITERS: [u8; 4] = *b",;\t|";
 /// The header must be among this many rows.
 const ROWS_SEARCHED: usize = 100;
+/// Followed by its position from 1, it names a column that has no name.
+const POSITIONAL_PREFIX: &str = "column";
 
 /// The place of the header.
 #[derive(Clone, Copy, Debug)]
@@ -27,7 +30,17 @@ impl Header {
     pub(super) fn find(head: &[u8], key: &str, options: &Options) -> Result<Header, InputError> {
         let declared = options.delimiter.or((options.format == Some(Format::Tsv)).then_some(b'\t')).or_else(|| sep_line(head));
         let delimiters = declared.as_ref().map_or(&DELIMITERS[..], std::slice::from_ref);
-        let rows: Vec<Candidate> = delimiters.iter().flat_map(|delimiter| candidates(head, *delimiter, options)).collect();
+        let mut rows: Vec<Candidate> = delimiters.iter().flat_map(|delimiter| candidates(head, *delimiter, options)).collect();
+        // Any row with an empty cell has a positional name, so a name from the file has priority.
+        let is_in_file = rows.iter().flat_map(|row| &row.names).any(|name| name.eq_ignore_ascii_case(key));
+        if !is_in_file && key.to_ascii_lowercase().starts_with(POSITIONAL_PREFIX) {
+            for row in &mut rows {
+                // A title is often followed by empty cells.
+                while row.names.pop_if(|name| name.is_empty()).is_some() {}
+                name_by_position(&mut row.names);
+            }
+        }
+
         let is_exact = rows.iter().any(|row| row.names.iter().any(|name| name == key));
         let is_key = |name: &String| if is_exact { name == key } else { name.eq_ignore_ascii_case(key) };
         let named = || rows.iter().filter(|row| row.names.iter().any(is_key));
@@ -40,6 +53,17 @@ impl Header {
             return Err(InputError::whole(format!("the delimiter could be {first:?} or {second:?}; choose one with --delimiter")));
         }
         Ok(best.header)
+    }
+}
+
+/// Names the columns that have no name, as the index of pandas or R has none.
+pub(super) fn name_by_position(names: &mut [String]) {
+    let given: BTreeSet<String> = names.iter().filter(|name| name.starts_with(POSITIONAL_PREFIX)).cloned().collect();
+    for (name, position) in names.iter_mut().zip(1..).filter(|(name, _)| name.is_empty()) {
+        *name = format!("{POSITIONAL_PREFIX}{position}");
+        while given.contains(name) {
+            name.push('_');
+        }
     }
 }
 

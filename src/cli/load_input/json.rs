@@ -6,6 +6,9 @@ use super::lines::Lines;
 use super::position::Position;
 use super::text::{HEAD_BYTES, INVALID_TEXT, Text};
 use super::{Entry, InputError, KeyField, Malformed, RECORD_BYTES_MAX, Record, envelope, list_names, quote};
+use crate::vclock::Path;
+use serde_json::value::RawValue;
+use std::collections::BTreeMap;
 
 /// How records are delimited.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -100,7 +103,8 @@ impl<'a> JsonReader<'a> {
         let object = parse_object(first.trim_start_matches('\u{feff}'), 0).ok();
         let key = self.key.as_ref().map_or("key", |key| &key.name);
         let names: Vec<&str> = object.iter().flat_map(|object| &object.members).map(|member| &*member.name).collect();
-        if names.contains(&key) || (self.key.is_none() && names == ["value"]) {
+        let has_key = object.as_ref().is_some_and(|object| find_field(object, key).is_some());
+        if has_key || (self.key.is_none() && names == ["value"]) {
             return None;
         }
         if count == 1
@@ -166,16 +170,52 @@ impl<'a> JsonReader<'a> {
 
 /// A key is spelled as in the file, so the number `1e3` is the key `1e3`.
 fn plain_record(object: Object, field: &KeyField, line: u64) -> Result<Record, Failure> {
-    let Some(member) = object.members.iter().find(|member| member.name == field.name) else {
+    let Some((at, mut value)) = find_field(&object, &field.name) else {
         return Err((0, format!("the key {:?} is missing; add it or remove the record", field.name)));
     };
-    let value = &object.json[member.value.clone()];
+
+    // MongoDB wraps its types, as in `{"$oid": "…"}`.
+    while let Some(members) = members_of(value).filter(|members| members.len() == 1)
+        && let Some(only) = members.into_values().next()
+    {
+        value = only.get();
+    }
+
     let key = match serde_json::from_str::<String>(value) {
         Ok(text) => field.key(&text),
         Err(_) if value.starts_with(|first: char| first == '-' || first.is_ascii_digit()) => field.key(value),
+        Err(_) if value.starts_with('{') => {
+            Err(format!("the key {:?} is {}; give --key the path of a string or a number in it", field.name, quote(value)))
+        }
         Err(_) => Err(format!("the key {:?} must be a string or a number, found {}", field.name, quote(value))),
     };
-    Ok(Record::document(line, key.map_err(|reason| (member.at, reason))?, object.json))
+    Ok(Record::document(line, key.map_err(|reason| (at, reason))?, object.json))
+}
+
+/// The member with this name or else the value at this path, and the offset in the input of the top-level member that holds it.
+fn find_field<'a>(object: &'a Object, name: &str) -> Option<(usize, &'a str)> {
+    let top_level = |name: &str| {
+        let member = object.members.iter().find(|member| member.name == name)?;
+        Some((member.at, &object.json[member.value.clone()]))
+    };
+    if let Some(found) = top_level(name) {
+        return Some(found);
+    }
+
+    let path = Path::parse(name).ok()?;
+    let mut names = path.segments();
+    let (at, mut value) = top_level(&names.next()?)?;
+    for name in names {
+        value = match members_of(value) {
+            Some(members) => members.get(&*name).copied()?.get(),
+            None => serde_json::from_str::<Vec<&RawValue>>(value).ok()?.get(name.parse::<usize>().ok()?).copied()?.get(),
+        };
+    }
+    Some((at, value))
+}
+
+fn members_of(json: &str) -> Option<BTreeMap<String, &RawValue>> {
+    json.starts_with('{').then(|| serde_json::from_str(json).ok())?
 }
 
 /// Tries the common forms first, which need no list of members.

@@ -1,8 +1,8 @@
-//! Records in CSV and TSV. Each row becomes an object with one member per named column.
+//! Records in CSV and TSV. Each row becomes an object with one member per column.
 
 use super::super::layout::plural;
 use super::super::load_lines::{parse_member_value, push_string};
-use super::header::{Header, sep_line};
+use super::header::{Header, name_by_position, sep_line};
 use super::rows::{Cell, Rows};
 use super::text::Text;
 use super::{Entry, InputError, KeyField, Malformed, Options, Record, list_names, quote};
@@ -10,7 +10,6 @@ use std::collections::BTreeSet;
 
 pub(super) struct TableReader<'a> {
     rows: Rows<'a>,
-    /// Up to the last that has a name.
     columns: Vec<Column>,
     key: KeyField,
     /// The header has spaces around its names, so the spaces around unquoted cells are padding too.
@@ -25,8 +24,11 @@ pub(super) struct TableReader<'a> {
 const TOTALS_LABELS: [&str; 4] = ["total", "totals", "grand total", "sum"];
 
 struct Column {
-    /// Empty if it has none.
     name: String,
+    /// Its cell in the header is empty. Its other empty cells are left out, since it may only separate its neighbours.
+    is_unnamed: bool,
+    /// It has had a value, and its name has been reported.
+    is_noted: bool,
     is_key: bool,
     is_parsed: bool,
 }
@@ -74,11 +76,14 @@ impl<'a> TableReader<'a> {
             if let Err(problem) = self.check_shape(&cells) {
                 return Ok(Some(Err(malformed(problem))));
             }
-            let is_lost = |(column, cell): (&Column, &Cell<'_>)| column.name.is_empty() && !cell.text.trim().is_empty();
-            if let Some(index) = self.columns.iter().zip(&cells).position(is_lost) {
-                let reason = format!("column {} has a value but no name; name it in the header, or remove it", index + 1);
-                return Err(InputError::at(line, reason));
+
+            for ((column, cell), position) in self.columns.iter_mut().zip(&cells).zip(1..) {
+                if column.is_unnamed && !column.is_noted && !cell.text.trim().is_empty() {
+                    column.is_noted = true;
+                    self.notes.push(format!("column {position} has no name in the header, so it is stored as {:?}", column.name));
+                }
             }
+
             let is_label = |text: &str| TOTALS_LABELS.iter().any(|label| label.eq_ignore_ascii_case(text.trim()));
             let is_totals = self.columns.iter().zip(&cells).any(|(column, cell)| column.is_key && is_label(cell.text));
             self.totals_line = is_totals.then_some(line);
@@ -98,14 +103,19 @@ impl<'a> TableReader<'a> {
         if let Some(index) = cells.iter().position(|cell| self.is_padded && self.is_quoting && has_misplaced_quote(cell)) {
             return Err((index, MISPLACED_QUOTE.into()));
         }
-        let width = self.columns.len();
+
+        // Empty cells at the end of the header may be stray delimiters. They are columns only in a row of exactly its length.
+        let named = self.columns.iter().rposition(|column| !column.is_unnamed).map_or(0, |last| last + 1);
+        let width = if cells.len() == self.columns.len() { cells.len() } else { named };
         let has_surplus = cells.iter().skip(width).any(|cell| !cell.text.trim().is_empty());
         if has_surplus || cells.len() < width {
             let advice = if has_surplus { "quote cells that contain the delimiter" } else { "add the missing cells, or remove it" };
             let reason = format!("the row has {}, but the header has {width}; {advice}", plural(cells.len(), "cell"));
             return Err((cells.len().min(width), reason));
         }
-        let is_name = |(column, cell): (&Column, &Cell<'_>)| column.name == cell.text.trim_start_matches('\u{feff}').trim();
+        let is_name = |(column, cell): (&Column, &Cell<'_>)| {
+            cell.text.trim_start_matches('\u{feff}').trim() == if column.is_unnamed { "" } else { &column.name }
+        };
         if self.columns.iter().zip(cells).all(is_name) {
             return Err((0, "the row repeats the header; remove it".into()));
         }
@@ -115,12 +125,15 @@ impl<'a> TableReader<'a> {
     /// The error is the index of a cell and the reason.
     fn record(&self, cells: &[Cell<'_>]) -> Result<Record, (usize, String)> {
         let (mut json, mut key) = (String::new(), Default::default());
-        for (index, (column, cell)) in self.columns.iter().zip(cells).enumerate().filter(|(_, (column, _))| !column.name.is_empty())
-        {
+        for (index, (column, cell)) in self.columns.iter().zip(cells).enumerate() {
             let text = if self.is_padded && !cell.is_quoted { cell.text.trim() } else { cell.text };
             if column.is_key {
                 key = self.key.key(text).map_err(|reason| (index, reason))?;
             }
+            if column.is_unnamed && text.trim().is_empty() {
+                continue;
+            }
+
             json.push(if json.is_empty() { '{' } else { ',' });
             push_string(&mut json, &column.name);
             json.push(':');
@@ -141,20 +154,29 @@ fn has_misplaced_quote(cell: &Cell<'_>) -> bool {
 }
 
 fn columns(header: &[Cell<'_>], key: &str, parsed: &[String]) -> Result<Vec<Column>, String> {
-    let mut names: Vec<&str> = header.iter().map(|cell| cell.text.trim()).collect();
-    while names.pop_if(|name| name.is_empty()).is_some() {}
+    let mut names: Vec<String> = header.iter().map(|cell| cell.text.trim().to_owned()).collect();
+    name_by_position(&mut names);
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let mut distinct = BTreeSet::new();
-    if let Some(name) = names.iter().find(|name| !name.is_empty() && !distinct.insert(**name)) {
+    if let Some(name) = names.iter().find(|name| !distinct.insert(**name)) {
         return Err(format!("the header has two columns named {}; rename one", quote(name)));
     }
+
     let key = find_column(&names, key)?;
     let parsed = parsed.iter().map(|name| find_column(&names, name)).collect::<Result<Vec<_>, _>>()?;
-    Ok(names.into_iter().map(|name| Column { name: name.into(), is_key: name == key, is_parsed: parsed.contains(&name) }).collect())
+    let column = |(name, cell): (&str, &Cell<'_>)| Column {
+        name: name.into(),
+        is_unnamed: cell.text.trim().is_empty(),
+        is_noted: false,
+        is_key: name == key,
+        is_parsed: parsed.contains(&name),
+    };
+    Ok(names.into_iter().zip(header).map(column).collect())
 }
 
 /// Letter case matters only if it distinguishes two columns.
 fn find_column<'a>(names: &[&'a str], wanted: &str) -> Result<&'a str, String> {
-    let similar: Vec<&str> = names.iter().copied().filter(|name| !name.is_empty() && name.eq_ignore_ascii_case(wanted)).collect();
+    let similar: Vec<&str> = names.iter().copied().filter(|name| name.eq_ignore_ascii_case(wanted)).collect();
     let found = similar.iter().find(|name| similar.len() == 1 || **name == wanted);
     found.copied().ok_or_else(|| format!("there is no column {wanted:?}; the header has {}", list_names(names.iter().copied())))
 }

@@ -43,11 +43,17 @@ const ENVELOPES: &[&str] = &[
 ];
 const OBJECTS: &[&str] = &[
     "{\"id\":\"007\",\"n\":[1,{}]}\r\n\r\n{\"id\":1e3}\r\n",
+    "{\"id\":{\"$oid\":\"65f0\"},\"n\":1}\n",
     "// people\n[\n  {\"id\": \"a\\\"]\", \"b\": {}},\n  {'id': 2},\n]\n",
     "{\n  \"id\": 1\n}\n{\n  \"id\": 2\n}\n",
 ];
-const TABLES: &[&str] =
-    &["id,n\n007,1\n\"a\"\"\r\nb\",\n", "sep=;\r\nPeople\r\n;\r\nn;id;\r\nTRUE;x;\r\n", "n\tid\r[1]\té\r", "id, n\n\"a\" , 2\n"];
+const TABLES: &[&str] = &[
+    ",id,n\n0,a,1\n",
+    "id,n\n007,1\n\"a\"\"\r\nb\",\n",
+    "sep=;\r\nPeople\r\n;\r\nn;id;\r\nTRUE;x;\r\n",
+    "n\tid\r[1]\té\r",
+    "id, n\n\"a\" , 2\n",
+];
 
 pub(super) fn targets() -> Vec<Target> {
     let target = |name, seeds, check| Target {
