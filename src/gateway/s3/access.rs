@@ -1,10 +1,12 @@
 //! Public reads of a bucket, by a canned ACL or by a policy. All other rights come from tokens.
 
+use super::headers::take_object_acl;
 use super::policy::parse_policy;
 use super::request::{Request, unsupported};
 use super::response::{Answer, document, empty, no_content, owner};
 use super::routes::Call;
 use super::xml::Xml;
+use crate::auth::Action;
 use crate::limits::s3::CONFIGURATION_BYTES_MAX;
 use crate::ops::s3::{Code, Error};
 use axum::http::header::CONTENT_TYPE;
@@ -26,6 +28,21 @@ pub(super) async fn put_acl(call: &mut Call<'_>) -> Answer {
     let is_public =
         is_public.filter(|_| body.is_empty()).ok_or_else(|| unsupported("an ACL other than private and public-read"))?;
     call.bucket().await?.configure(|configuration| configuration.is_public = is_public).await.map(|()| empty())
+}
+
+/// Changes nothing, but accepts the ACLs that a put of the object would.
+pub(super) async fn put_object_acl(call: &mut Call<'_>) -> Answer {
+    let bucket = call.bucket().await?;
+    call.client.principal().authorize(Action::Write(&bucket.key(&call.request.name)))?;
+
+    let is_canned = call.request.headers.contains_key("x-amz-acl");
+    take_object_acl(&mut call.request, bucket.configuration())?;
+    call.request.take_version()?;
+    if !call.document(CONFIGURATION_BYTES_MAX).await?.is_empty() || !is_canned {
+        return Err(unsupported("an ACL other than private and public-read"));
+    }
+
+    bucket.get_undated(&call.request.name).await.map(|_| empty())
 }
 
 /// An object has the ACL of its bucket.

@@ -17,8 +17,8 @@ pub(super) fn take_metadata(request: &mut Request, bucket: &Configuration) -> Re
     Ok(Metadata { headers: take_stored(request, bucket)?, tags: take_tags(request)? })
 }
 
-/// Takes the headers that are stored with a new object, and a canned ACL that agrees with the bucket.
-pub(super) fn take_stored(request: &mut Request, bucket: &Configuration) -> Result<Headers, Error> {
+/// Takes an object's canned ACL, which must agree with the bucket.
+pub(super) fn take_object_acl(request: &mut Request, bucket: &Configuration) -> Result<(), Error> {
     match request.headers.get("x-amz-acl").map(HeaderValue::as_bytes) {
         Some(b"public-read") if bucket.is_publicly_readable(&request.name) => drop(request.headers.remove("x-amz-acl")),
         Some(b"public-read") => return Err(unsupported("the ACL public-read for an object that its bucket does not make public")),
@@ -26,6 +26,13 @@ pub(super) fn take_stored(request: &mut Request, bucket: &Configuration) -> Resu
         Some(b"private") if bucket.is_public => return Err(unsupported("a private object in a bucket with the ACL public-read")),
         _ => {}
     }
+    Ok(())
+}
+
+/// Takes the headers that are stored with a new object, and its ACL.
+pub(super) fn take_stored(request: &mut Request, bucket: &Configuration) -> Result<Headers, Error> {
+    take_object_acl(request, bucket)?;
+
     let names: Vec<String> = request.headers.keys().map(|name| name.to_string()).filter(|name| Headers::is_stored(name)).collect();
     let mut stored = BTreeMap::new();
     for name in names {

@@ -201,6 +201,7 @@ impl Call<'_> {
             ("PUT", "") => Box::pin(object::put(self)).await,
             ("DELETE", "") => Box::pin(delete::one(self)).await,
             ("GET", "acl") => Box::pin(access::get_acl(self)).await,
+            ("PUT", "acl") => Box::pin(access::put_object_acl(self)).await,
             ("GET", "tagging") => Box::pin(tags::get(self)).await,
             ("PUT", "tagging") => Box::pin(tags::put(self)).await,
             ("DELETE", "tagging") => Box::pin(tags::delete(self)).await,

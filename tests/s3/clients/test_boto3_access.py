@@ -170,3 +170,18 @@ def test_a_copy_is_refused_before_its_source_is_read(cluster, s3, bucket):
     upload = s3.create_multipart_upload(Bucket=bucket, Key="k")["UploadId"]
     with fails(403, "AccessDenied"):
         reader.upload_part_copy(Bucket=bucket, Key="k", UploadId=upload, PartNumber=1, CopySource=f"{bucket}/missing")
+
+
+def test_an_object_accepts_the_acl_that_it_has(cluster, s3, bucket):
+    s3.put_object(Bucket=bucket, Key="k")
+    s3.put_object_acl(Bucket=bucket, Key="k", ACL="private")
+    with fails(404, "NoSuchKey"):
+        s3.put_object_acl(Bucket=bucket, Key="missing", ACL="private")
+    with fails(403, "AccessDenied"):
+        cluster.client_with_token(bucket, "--rights", "read").put_object_acl(Bucket=bucket, Key="k", ACL="private")
+
+    s3.put_bucket_acl(Bucket=bucket, ACL="public-read")
+    s3.put_object_acl(Bucket=bucket, Key="k", ACL="public-read")
+    for options in [{"ACL": "private"}, {"ACL": "public-read-write"}, {"GrantRead": "id=other"}, {"AccessControlPolicy": {"Grants": []}}]:
+        with fails(501, "NotImplemented"):
+            s3.put_object_acl(Bucket=bucket, Key="k", **options)
