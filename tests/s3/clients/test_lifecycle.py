@@ -1,12 +1,15 @@
 """Lifecycle rules. The simulator covers the passing of days, wrong clocks and races."""
 
 import json
+from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 from email.utils import parsedate_to_datetime
 
+import boto3
 import pytest
-from cluster import CHUNKED_BYTES, data, fails, keys
-from peers import wait_until
+import requests
+from cluster import CHUNKED_BYTES, TIMEOUT_SECONDS, data, fails, keys, parse_variables
+from peers import Up, wait_until
 
 PAST = datetime(2020, 1, 1, tzinfo=UTC)
 
@@ -139,6 +142,46 @@ def test_an_upload_shows_its_earliest_abort_and_lasts_until_then(cluster, s3, bu
         assert response["AbortRuleId"] == "rule-1"
         assert timedelta(days=3) <= response["AbortDate"] - listed["Initiated"] <= timedelta(days=4)
     assert "AbortDate" not in s3.create_multipart_upload(Bucket=bucket, Key="other")
+
+
+@pytest.mark.usefixtures("environment")
+def test_a_pass_aborts_the_uploads_that_are_selected_and_old(request, tmp_path, monkeypatch):
+    @contextmanager
+    def one_peer():
+        # The shared clusters leave the first of the ports free.
+        flags = ["--partitions", "16", "--base-port", str(request.config.getoption("--first-port") - 1)]
+        up = Up(request.config.getoption("--henge"), tmp_path, 1, flags)
+        try:
+            yield up.peers[0]
+        finally:
+            up.stop()
+
+    with one_peer() as peer:
+        variables = parse_variables((tmp_path / "s3.env").read_text())
+        session = boto3.Session(variables["AWS_ACCESS_KEY_ID"], variables["AWS_SECRET_ACCESS_KEY"])
+        s3 = session.client("s3", variables["AWS_REGION"], endpoint_url=f"http://{peer['s3']}")
+        s3.create_bucket(Bucket="media", ACL="public-read")
+        for name in ["old/a", "other", "young/a"]:
+            s3.create_multipart_upload(Bucket="media", Key=name)
+        set_rules(s3, "media", rule("old", Expiration={}) | abort_after(1), rule("young") | abort_after(5))
+
+    # The peer would now refuse the time of a signature, so these requests have none.
+    monkeypatch.setenv("LD_PRELOAD", "/usr/$LIB/faketime/libfaketime.so.1")
+    monkeypatch.setenv("FAKETIME", "+3d")
+    monkeypatch.setenv("FAKETIME_DONT_FAKE_MONOTONIC", "1")
+    with one_peer() as peer:
+
+        def get(frontend, path):
+            return requests.get(f"http://{peer[frontend]}/{path}", timeout=TIMEOUT_SECONDS)
+
+        def has_passed():
+            state = get("http", "kv/.buckets/media").json()["lifecycle"]["pass"]
+            return state["day"] > (datetime.now(UTC).timestamp() // 86_400) + 1 and state["runner"] is None
+
+        wait_until("a request that prompts the pass", lambda: get("s3", "media").ok)
+        wait_until("the pass", has_passed)
+        listed = get("http", "keys?prefix=.uploads/media/").json()["keys"]
+        assert [key.split("\0")[0] for key in listed] == [".uploads/media/other", ".uploads/media/young/a"]
 
 
 @pytest.mark.parametrize(
