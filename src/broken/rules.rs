@@ -326,6 +326,8 @@ rules! {
     WaitingHolderOverdue("waiting_holder_overdue", "peer", Gate),
     /// A hint for a restarting owner counts towards W.
     RestartCountsHints("restart_counts_hints", "coordinator", Gate),
+    /// A hint counts towards W unless the absent owner has announced its stop to the coordinator.
+    UnannouncedStopCountsHints("unannounced_stop_counts_hints", "peer", Gate),
     /// A preempted proposer competes with its successor in a restart.
     ProposerKeepsRole("proposer_keeps_role", "peer", Gate),
     /// A write does not move to another proposer.

@@ -8,9 +8,9 @@
 //! A key delete that would remove a version sends an empty *probe* in the first round instead. It thus knows all its dots before
 //! it has any effect, and cannot remove a value that was written because the key had become free, such as the next holder's lock.
 //!
-//! If an owner is down, the next live member of the preference list acts as its fallback: it stores a hint and counts towards W. A
-//! fallback node lacks the key's state and reports no siblings, so a delete without a context needs W complete owners (owners that
-//! have lost no data).
+//! If an owner is down, the next live member of the preference list acts as its fallback: it stores a hint, which counts towards W
+//! if too few owners are healthy. A fallback node lacks the key's state and reports no siblings, so a delete without a context
+//! needs W complete owners (owners that have lost no data).
 
 use super::fallback::{Fallbacks, PreferenceList};
 use super::tally::Tally;
@@ -152,12 +152,12 @@ impl Write {
         self.slow_path.get_or_insert_default().are_hints_optional = are_optional;
     }
 
-    /// Counts only the acks of owners, if an owner `is_restarting` and enough others are healthy. A read at the returning owner
-    /// would miss a write that a hint had completed.
+    /// Counts only the acks of owners, if enough of them are healthy. Once the absent owner is back, a read that asks it would miss
+    /// a write that a hint had completed. With W = 1, only a read of all owners must see it, and that asks the coordinator too.
     #[cold]
-    pub(crate) fn require_owners(&mut self, mut is_restarting: bool, is_healthy: impl Fn(MemberId) -> bool) {
-        mutant!(RestartCountsHints, is_restarting = false);
-        let requires_owners = (is_restarting || self.requires_owners()) && self.has_quorums(is_healthy);
+    pub(crate) fn require_owners(&mut self, is_healthy: impl Fn(MemberId) -> bool) {
+        mutant!(RestartCountsHints, return);
+        let requires_owners = self.concern.w > 1 && self.has_quorums(is_healthy);
         self.slow_path.get_or_insert_default().requires_owners = requires_owners;
     }
 

@@ -5,7 +5,6 @@ target/debug/henge. The old one is built from git, unless HENGE_OLD names it.
 """
 
 import argparse
-from contextlib import nullcontext
 from pathlib import Path
 
 import peers
@@ -50,12 +49,9 @@ def restart(cluster: Cluster, workload: Workload, peer: Peer, program: Path) -> 
     peer.stop()
     workload.report(f"stopped {peer.name}")
 
-    # A fallback node counts towards a sloppy quorum. Until it delivers its hint, a read at the returning owner may miss that write.
-    has_fallback_nodes = len(cluster.members) > REPLICAS
-    with workload.without_sloppy_loads() if has_fallback_nodes else nullcontext():
-        peer.start(program)
-        wait_until("links between all members", cluster.is_healthy)
-        wait_until("hints to be delivered", lambda: has_delivered_hints(cluster))
+    peer.start(program)
+    wait_until("links between all members", cluster.is_healthy)
+    wait_until("hints to be delivered", lambda: has_delivered_hints(cluster))
 
 
 def refused_join(cluster: Cluster, joiner: Peer, culprit: Peer) -> str:
@@ -68,23 +64,26 @@ def refused_join(cluster: Cluster, joiner: Peer, culprit: Peer) -> str:
     return result.stderr.strip()
 
 
-def upgrade(cluster: Cluster, workload: Workload, old: Path, joiner: Peer, has_fixed_ring: bool) -> None:
+def upgrade(cluster: Cluster, workload: Workload, old: Path, joiner: Peer, release: Release) -> None:
     first, second, third = cluster.members
     for peer in (first, second):
         restart(cluster, workload, peer, cluster.program)
         workload.report(f"upgraded {peer.name}")
 
-    if has_fixed_ring:
+    if release.has_fixed_ring:
         workload.report(f"a join is refused: {refused_join(cluster, joiner, third)}")
     else:
         cluster.join([joiner])
         workload.report(f"{joiner.name} joined the mixed cluster")
 
-    restart(cluster, workload, first, old)
-    workload.report(f"rolled back {first.name}")
-    for peer in (third, first):
-        restart(cluster, workload, peer, cluster.program)
-        workload.report(f"upgraded {peer.name}")
+    steps = [(first, old), (third, cluster.program), (first, cluster.program)]
+    if len(cluster.members) > REPLICAS and not release.has_newest_protocol:
+        # Such a release counts a hint towards W while another owner restarts, and a read at that owner can then miss the write.
+        steps = [(third, cluster.program), (first, old), (first, cluster.program)]
+
+    for peer, program in steps:
+        restart(cluster, workload, peer, program)
+        workload.report(f"{'rolled back' if program == old else 'upgraded'} {peer.name}")
 
 
 def native_errors(workload: Workload) -> int:
@@ -123,7 +122,7 @@ def run(cluster: Cluster, release: Release, old: Path) -> None:
 
     with workload.running():
         workload.report(f"formed {REPLICAS} peers of the old release")
-        upgrade(cluster, workload, old, joiners[0], release.has_fixed_ring)
+        upgrade(cluster, workload, old, joiners[0], release)
         resize(cluster, workload, joiners)
         if not release.has_fixed_ring:
             restart(cluster, workload, cluster.members[0], old)

@@ -34,7 +34,6 @@ def redis_loads(cluster: Cluster, release: Release) -> list[Load]:
     if release.has_hashes:
         stories.append(HASH)
     plain = StoryLoad("redis-plain", cluster, connect, stories)
-    plain.is_sloppy = True
     if not release.has_transactions:
         return [plain]
 

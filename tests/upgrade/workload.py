@@ -6,7 +6,7 @@ from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 
 from ledger import Ledger
 from peers import wait_until
@@ -17,15 +17,12 @@ class Load(ABC):
 
     # The pause between rounds.
     rest_s: float
-    # Whether fallback nodes count towards its quorums.
-    is_sloppy = False
 
     def __init__(self, name: str) -> None:
         self.name = name
         self.ledger = Ledger()
         self.acknowledged: Counter[str] = Counter()
         self.errors: list[str] = []
-        self.round_lock = threading.Lock()
 
     @abstractmethod
     def quota(self) -> dict[str, int]:
@@ -66,14 +63,6 @@ class Workload:
         for task in self.tasks:
             task.result()
 
-    @contextmanager
-    def without_sloppy_loads(self) -> Iterator[None]:
-        with ExitStack() as locks:
-            for load in self.loads:
-                if load.is_sloppy:
-                    locks.enter_context(load.round_lock)
-            yield
-
     def report(self, step: str) -> None:
         """Prints a finished step, once every kind of write has succeeded after it."""
         goals = []
@@ -100,8 +89,7 @@ class Workload:
     def run_load(self, load: Load) -> None:
         number = 0
         while not self.stopping.wait(load.rest_s):
-            with load.round_lock:
-                load.run_round(number)
+            load.run_round(number)
             number += 1
 
     def wait_for_writes(self, load: Load, kind: str, goal: int) -> None:

@@ -1,14 +1,21 @@
-//! Directed runs for graceful restarts. They count as healthy, so every command must succeed and be ordered.
+//! Directed runs for graceful restarts. Most count as healthy, so every command must succeed and be ordered.
 
 use super::directed::{SECOND, start, wait};
 use super::ordering::{PLAIN, begin, begin_stalling_increment, owners, plan, race, start_with_delegate};
 use super::redis::block_writes;
 use super::ring_changes::{expect, finish};
-use super::transactions::{MOMENT, block_applies};
+use super::transactions::{MOMENT, block_applies, sever};
+use crate::node::Down;
 use crate::oracle::Violation;
+use crate::oracle::redis::OK;
+use crate::plan::Plan;
+use crate::plan::conditions::OldPeer;
 use crate::world::World;
 use crate::world::redis::{Connection, Frontend};
 use henge::unstable::Runtime;
+use henge::unstable::redis::Response;
+use std::cell::Cell;
+use std::rc::Rc;
 
 /// The longest that a transaction may take across a handover between sites.
 const HANDOVER_MS_MAX: u128 = 1_500;
@@ -171,6 +178,51 @@ pub(super) fn hint_overtakes_an_owner(seed: u64, print_trace: bool) -> Vec<Viola
     world.stop_intercepting();
     world.join(hinted);
     world.join(next);
+    finish(world)
+}
+
+/// A graceful restart during an upgrade, whose links do not report stages.
+pub(super) fn older_owner_returns(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let old_peers = (0..5).map(|node| OldPeer { node, upgrade_after: None }).collect();
+    let world = start(Plan { old_peers, is_upgraded: false, ..plan(seed, false) }, print_trace);
+    read_at_returning_owner(world, stop)
+}
+
+/// A restart after a crash.
+pub(super) fn killed_owner_returns(seed: u64, print_trace: bool) -> Vec<Violation> {
+    read_at_returning_owner(start(plan(seed, false), print_trace), |world, peer| {
+        world.nodes[peer].stays_down = true;
+        world.go_down_for(peer, Down::Kill, SECOND);
+        wait(world, 5 * SECOND);
+    })
+}
+
+/// While an owner is away, a write reaches only its coordinator and a fallback node. The owner returns, and a read asks the two
+/// owners that lack the write, so it must not have been acknowledged yet.
+fn read_at_returning_owner(mut world: World, take_down: fn(&mut World, usize)) -> Vec<Violation> {
+    wait(&mut world, SECOND);
+    let [first, second, third] = world.owners_of(world.partition_of(b"cart")).try_into().expect("there are three owners");
+    take_down(&mut world, first);
+    block_applies(&mut world, move |_, to, _| to == first || to == third);
+
+    let is_acknowledged = Rc::new(Cell::new(false));
+    let outcome = is_acknowledged.clone();
+    let write = world.spawn(second, async move |task| {
+        outcome.set(Connection::new(&Frontend::new(task)).send("SET cart milk".to_string()).await == OK);
+    });
+    wait(&mut world, MOMENT);
+
+    start_without(&mut world, first, &[]);
+    wait(&mut world, MOMENT);
+    let must_be_seen = is_acknowledged.get();
+    sever(&mut world, first, second);
+    let read = world.run_task(first, async |task| Connection::new(&Frontend::new(task)).send("GET cart".to_string()).await);
+    let is_current = read == Some(Response::Bulk("milk".into())) || (read == Some(Response::Null) && !must_be_seen);
+    expect(&mut world, "quorum-read", is_current, &format!("a read at the returning owner got {read:?}"));
+
+    world.stop_intercepting();
+    world.join(write);
+    expect(&mut world, "liveness", is_acknowledged.get(), "the write failed although two owners were up");
     finish(world)
 }
 

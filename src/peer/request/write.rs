@@ -4,7 +4,6 @@ use super::Requests;
 use super::operation::{Machine, Operation, send_reply};
 use crate::broken::mutant;
 use crate::coordinator::{Acknowledged, Outcome, Write, Written, receipt};
-use crate::message::heartbeat::Stage;
 use crate::message::{Applied, Apply, Attempt, Lsn, Message, OperationId, Reply};
 use crate::peer::cluster::health::{Criterion, Health};
 use crate::peer::env::Cx;
@@ -167,12 +166,16 @@ impl Requests {
     }
 }
 
-/// Keeps the quorum strict during the graceful restart of an owner.
+/// Keeps the quorum strict while the healthy owners can meet it, whatever has become of the others.
 #[cold]
 fn require_owners(cx: &Cx<'_>, write: &mut Write) {
-    let route = cx.cluster.route(cx.cluster.partition_of(write.key()));
-    let is_restarting = route.writers().any(|owner| cx.cluster.stages.of(owner) != Stage::Serving);
-    write.require_owners(is_restarting, |owner| cx.health().meets(owner, Criterion::Serving));
+    mutant!(UnannouncedStopCountsHints, {
+        let mut owners = cx.cluster.route(cx.cluster.partition_of(write.key())).writers();
+        if owners.all(|owner| cx.cluster.stages.of(owner) == crate::message::heartbeat::Stage::Serving) {
+            return;
+        }
+    });
+    write.require_owners(|owner| cx.health().meets(owner, Criterion::Serving));
 }
 
 /// True if a chunk waits for this replica beyond its majority.

@@ -50,6 +50,16 @@ pub const DIRECTED: &[Directed] = &[
         run: restarts::hint_overtakes_an_owner,
         detects: &[Rule::RestartCountsHints],
     },
+    Directed {
+        name: "an owner of an older release returns before its hint",
+        run: restarts::older_owner_returns,
+        detects: &[Rule::UnannouncedStopCountsHints],
+    },
+    Directed {
+        name: "a killed owner returns before its hint",
+        run: restarts::killed_owner_returns,
+        detects: &[Rule::UnannouncedStopCountsHints],
+    },
     Directed { name: "a busy proposer restarts", run: restarts::busy_proposer_restarts, detects: &[Rule::ProposerKeepsRole] },
     Directed {
         name: "a stale owner has one field",

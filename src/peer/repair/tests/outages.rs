@@ -104,10 +104,14 @@ fn a_costly_hint_is_stored_if_the_write_needs_it() {
         } else {
             cluster.filter = Box::new(move |to, message| to != second || message.applies().is_empty());
         }
-        let began_ms = cluster.now.monotonic_ms;
-        let receipt = written(cluster.request(owner, add(2_000..2_001)));
+        let id = cluster.begin(owner, add(2_000..2_001));
+        assert_eq!(cluster.replies.contains_key(&id), is_second_owner_known_down);
+        if !is_second_owner_known_down {
+            cluster.kill(second);
+            cluster.wait(300);
+        }
+        let receipt = written(cluster.replies.remove(&id).expect("the hint completes the write"));
         assert_eq!(receipt.stood_in[0].member, cluster.id(fallback));
-        assert_eq!(cluster.now.monotonic_ms == began_ms, is_second_owner_known_down);
         cluster.kill(owner);
         cluster.filter = Box::new(|_, message| !matches!(message, Message::Comparing(_)));
         restart(&mut cluster, down);
