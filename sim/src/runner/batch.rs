@@ -239,6 +239,7 @@ impl Summary {
             "Redis races checked",
             format!("{} on plain keys, {} on linearizable ones", stats.ordered_histories, stats.linearizable_histories),
         );
+        row("plain Redis replies checked under faults", stats.plain_replies_under_faults.to_string());
         row("messages to subscribers", stats.deliveries.to_string());
         row("other operations", format!("{} swaps and patches, {} scans", stats.swaps_and_patches, stats.scans));
         row("ring changes ended", stats.ring_changes.to_string());
@@ -283,6 +284,7 @@ impl Stats {
         self.s3_expiries += other.s3_expiries;
         self.ordered_histories += other.ordered_histories;
         self.linearizable_histories += other.linearizable_histories;
+        self.plain_replies_under_faults += other.plain_replies_under_faults;
         self.swaps_and_patches += other.swaps_and_patches;
         self.scans += other.scans;
         self.uploads += other.uploads;

@@ -49,6 +49,7 @@ pub fn gaps(summary: &Summary) -> Vec<String> {
         ("Redis reply", stats.redis_replies),
         ("Redis race on plain keys", stats.ordered_histories),
         ("Redis race on linearizable keys", stats.linearizable_histories),
+        ("plain Redis reply checked under faults", stats.plain_replies_under_faults),
         ("swap or patch", stats.swaps_and_patches),
         ("scan", stats.scans),
         ("write with a TTL", stats.expiring),

@@ -64,6 +64,8 @@ pub struct Stats {
     pub ordered_histories: u64,
     /// The same for keys with a linearizable prefix.
     pub linearizable_histories: u64,
+    /// Replies on plain racing keys that were checked in a run with faults.
+    pub plain_replies_under_faults: u64,
     /// Messages that subscribers have received.
     pub deliveries: u64,
     /// S3 objects whose tags were replaced.

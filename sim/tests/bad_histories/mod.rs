@@ -2,7 +2,8 @@
 //! and reject the second with exactly the expected violations.
 //!
 //! `either(right, wrong)` marks the changed fact. The trials cover the history oracles (`siblings`, `reads`), the version oracles
-//! (`dots`, `expiry`), the per-peer durability model (`durability`) and the chaos harness's `verdict`.
+//! (`dots`, `expiry`), the per-peer durability model (`durability`) and the chaos harness's `verdict`. The Redis oracle has
+//! histories of its own kind, in `redis`.
 
 mod dots;
 mod durability;
@@ -11,6 +12,7 @@ mod final_state;
 mod lost;
 mod phantoms;
 mod quorum_reads;
+mod redis;
 mod resurrection;
 mod session;
 mod testing;

@@ -13,11 +13,11 @@ pub enum Guarantee {
     /// Every request is linearizable. The keys have a linearizable prefix, or only get conditional operations.
     #[default]
     Linearizable,
-    /// Plain commands in a healthy cluster. A plain read counts only if no write of its keys overlaps it, and a plain MSET or DEL
-    /// takes effect on each of its two keys separately.
+    /// Plain commands in a healthy cluster. A plain read sees all earlier writes and any of those that it overlaps, whatever other
+    /// reads have seen. If it overlaps any, it takes effect on each of its two keys separately, as a plain MSET or DEL always does.
     OrderedWrites,
-    /// Plain commands under faults. Only the order within each connection is checked.
-    Unordered,
+    /// Plain commands under faults. The same holds until a request is [disturbed](History::disturb), or a write ends as unknown.
+    OrderedUntilDisturbed,
 }
 
 /// The history of a group of keys, which start absent. A connection sends WATCH at most once, and then only reads and one block.
@@ -41,6 +41,15 @@ struct Call {
     started_at: Option<u64>,
     ended_at: Option<u64>,
     outcome: Outcome,
+    is_disturbed: bool,
+}
+
+/// What a search takes from a call.
+enum Evidence<'a> {
+    None,
+    /// It may take effect at any time after its start, or never.
+    PossibleWrite,
+    Reply(&'a Response),
 }
 
 /// A step in the order of a history.
@@ -48,6 +57,8 @@ struct Effect<'a> {
     call: &'a Call,
     /// The index of one of its keys, if the call is not atomic.
     part: Option<usize>,
+    /// `None` if the call has none, or ended after the guarantee.
+    reply: Option<&'a Response>,
 }
 
 impl History {
@@ -58,8 +69,18 @@ impl History {
 
     /// Records a request that a connection has received, and returns its number.
     pub fn receive(&mut self, connection: u64, request: Request) -> usize {
-        let (id, is_watched) = (self.calls.len(), self.calls.iter().any(|call| call.connection == connection && call.is_watch()));
-        self.calls.push(Call { id, connection, is_watched, request, started_at: None, ended_at: None, outcome: Outcome::Unknown });
+        let id = self.calls.len();
+        let is_watched = self.calls.iter().any(|call| call.connection == connection && call.is_watch());
+        self.calls.push(Call {
+            id,
+            connection,
+            is_watched,
+            request,
+            started_at: None,
+            ended_at: None,
+            outcome: Outcome::Unknown,
+            is_disturbed: false,
+        });
         id
     }
 
@@ -78,39 +99,110 @@ impl History {
         (self.calls[id].ended_at, self.calls[id].outcome) = (Some(self.clock), response.into());
     }
 
+    /// Records that a request may have run unordered, or has relied on a fallback node or on a disk that was lost.
+    pub fn disturb(&mut self, id: usize) {
+        self.calls[id].is_disturbed = true;
+    }
+
+    /// The event from which on nothing is promised: the start of the first disturbed request or unknown write.
+    fn disturbed_at(&self) -> Option<u64> {
+        let is_disturbed = |call: &&Call| call.is_disturbed || (call.outcome == Outcome::Unknown && call.writes());
+        let starts = self.calls.iter().filter(is_disturbed).filter_map(|call| call.started_at);
+        starts.min().filter(|_| self.guarantee == Guarantee::OrderedUntilDisturbed)
+    }
+
+    /// Whether the guarantee has ended. A write that is still running counts as unknown.
+    pub fn is_disturbed(&self) -> bool {
+        self.disturbed_at().is_some()
+    }
+
+    /// Whether the guarantee has ended, however the running requests turn out.
+    pub fn stays_disturbed(&self) -> bool {
+        let has_failed = |call: &Call| call.ended_at.is_some() && call.outcome == Outcome::Unknown && call.writes();
+        self.is_disturbed() && self.calls.iter().any(|call| call.is_disturbed || has_failed(call))
+    }
+
+    /// The number of replies that the guarantee covers.
+    pub fn covered_replies(&self) -> usize {
+        let end = self.disturbed_at().unwrap_or(u64::MAX);
+        self.calls.iter().filter(|call| call.reply_before(end).is_some()).count()
+    }
+
     /// Checks the history so far. One that exceeds the search budget does not pass.
-    pub fn check(&self) -> Result<(), String> {
+    pub fn check<'a>(&'a self) -> Result<(), String> {
         if let Some(id) = self.overtakers.first() {
             return Err(format!("request {id} started before an earlier one of its connection had ended\n{self}"));
         }
-        let effects = self.calls.iter().flat_map(|call| self.parts_of(call).iter().map(move |&part| Effect { call, part }));
-        let effects = Vec::from_iter(effects);
+        let end = self.disturbed_at().unwrap_or(u64::MAX);
+        if self.find_order(|call| call.evidence_before(end)).is_ok() {
+            return Ok(());
+        }
+
+        // A write in progress may appear in one plain read and not in the next, so these need not fit into one order together.
+        let without_racing_reads =
+            |call: &'a Call| if self.is_racing_read(call) { Evidence::None } else { call.evidence_before(end) };
+        self.find_order(without_racing_reads).map_err(|what| format!("{what}\n{self}"))?;
+
+        for read in self.calls.iter().filter(|call| self.is_racing_read(call)) {
+            let (Some(started_at), Some(reply)) = (read.started_at, read.reply_before(end)) else { continue };
+            let with_read = |call: &'a Call| if call.id == read.id { Evidence::Reply(reply) } else { without_racing_reads(call) };
+
+            // A read merges replicas that it has asked at different times, so it may see any subset of the writes that it overlaps.
+            let with_any_subset = |call: &'a Call| match with_read(call) {
+                evidence if call.id == read.id || call.reply_before(started_at).is_some() => evidence,
+                _ if call.may_write_before(read.ended_at.unwrap_or(end)) => Evidence::PossibleWrite,
+                _ => Evidence::None,
+            };
+
+            // The first search is much the cheaper one.
+            let result = self.find_order(with_read).or_else(|_| self.find_order(with_any_subset));
+            result.map_err(|what| format!("request {} read neither an old nor a concurrent value: {what}\n{self}", read.id))?;
+        }
+        Ok(())
+    }
+
+    /// Searches for an order of the calls that agrees with the evidence.
+    fn find_order<'a>(&'a self, evidence_of: impl Fn(&'a Call) -> Evidence<'a>) -> Result<(), String> {
+        let mut effects = Vec::new();
+        for call in &self.calls {
+            let reply = match evidence_of(call) {
+                Evidence::None => continue,
+                Evidence::PossibleWrite => None,
+                Evidence::Reply(reply) => Some(reply),
+            };
+            effects.extend(self.parts_of(call).iter().map(|&part| Effect { call, part, reply }));
+        }
+
         if search::holds_in_reply_order(&effects) {
             return Ok(());
         }
         match search::run(&effects, STEPS_MAX) {
             Verdict::Linearizable => Ok(()),
-            Verdict::Undecided => Err(format!("the linearizability check ran out of steps\n{self}")),
-            Verdict::Violated { at } => Err(format!("not linearizable, at the reply at event {at}\n{self}")),
+            Verdict::Undecided => Err("the linearizability check ran out of steps".into()),
+            Verdict::Violated { at } => Err(format!("not linearizable, at the reply at event {at}")),
         }
     }
 
-    /// The parts of a call that the order must contain.
+    /// The words of a call that is one plain command.
+    fn plain_command<'a>(&self, call: &'a Call) -> Option<Vec<&'a str>> {
+        let Request::Command(command) = &call.request else { return None };
+        (self.guarantee != Guarantee::Linearizable && !call.is_watched && !call.is_watch()).then(|| words(command))
+    }
+
+    fn is_racing_read(&self, call: &Call) -> bool {
+        self.plain_command(call).is_some()
+            && !call.writes()
+            && self.calls.iter().any(|other| other.writes() && other.overlaps(call))
+    }
+
+    /// The parts of a call, each of which has its own place in the order.
     fn parts_of(&self, call: &Call) -> &'static [Option<usize>] {
-        let matters = match call.outcome {
-            Outcome::Replied(_) => self.guarantee != Guarantee::Unordered,
-            Outcome::Refused => false,
-            Outcome::Unknown => self.guarantee != Guarantee::Unordered && call.started_at.is_some() && call.writes(),
-        };
-        let is_plain = self.guarantee == Guarantee::OrderedWrites && !call.is_watched && !call.is_watch();
-        let is_racing_read = || !call.writes() && self.calls.iter().any(|other| other.writes() && other.overlaps(call));
-        let is_divisible = |command| ["MSET", "DEL", "UNLINK"].contains(&words(command)[0]);
-        match &call.request {
-            _ if !matters => &[],
-            Request::Command(_) if is_plain && is_racing_read() => &[],
-            Request::Command(command) if is_plain && call.keys().len() == 2 && is_divisible(command) => &[Some(0), Some(1)],
-            _ => &[None],
-        }
+        let is_divisible = self.plain_command(call).is_some_and(|command| match command[0] {
+            "MSET" | "DEL" | "UNLINK" => true,
+            "MGET" | "EXISTS" => self.is_racing_read(call),
+            _ => false,
+        });
+        if is_divisible && call.keys().len() == 2 { &[Some(0), Some(1)] } else { &[None] }
     }
 }
 
@@ -147,8 +239,21 @@ impl Call {
             && (self.is_watch() || ((self.writes() || later.writes()) && self.shares_key_with(later)))
     }
 
-    fn reply(&self) -> Option<&Response> {
-        if let Outcome::Replied(reply) = &self.outcome { Some(reply) } else { None }
+    fn evidence_before(&self, end: u64) -> Evidence<'_> {
+        match self.reply_before(end) {
+            Some(reply) => Evidence::Reply(reply),
+            None if self.may_write_before(end) => Evidence::PossibleWrite,
+            None => Evidence::None,
+        }
+    }
+
+    fn may_write_before(&self, end: u64) -> bool {
+        self.writes() && self.outcome != Outcome::Refused && self.started_at.is_some_and(|at| at < end)
+    }
+
+    fn reply_before(&self, end: u64) -> Option<&Response> {
+        let Outcome::Replied(reply) = &self.outcome else { return None };
+        self.ended_at.is_some_and(|at| at < end).then_some(reply)
     }
 }
 
@@ -160,14 +265,14 @@ impl Operation for Effect<'_> {
     }
 
     fn returned_at(&self) -> Option<u64> {
-        self.call.returned_at()
+        self.reply.and(self.call.ended_at)
     }
 
     fn apply(&self, state: &State) -> Option<State> {
         let Call { id, connection, is_watched, ref request, .. } = *self.call;
         match self.part {
-            Some(index) => state.after_part(id, &words(&request.commands()[0]), index, self.call.reply()),
-            None => state.after(&Invocation { id, connection, is_watched, request }, self.call.reply()),
+            Some(index) => state.after_part(id, &words(&request.commands()[0]), index, self.reply),
+            None => state.after(&Invocation { id, connection, is_watched, request }, self.reply),
         }
     }
 }
@@ -175,8 +280,9 @@ impl Operation for Effect<'_> {
 impl fmt::Display for History {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let time = |at: Option<u64>| at.map(|at| at.to_string()).unwrap_or_default();
-        for Call { id, connection, request, started_at, ended_at, outcome, .. } in &self.calls {
-            writeln!(f, "  {id}: {}..{} connection {connection}: {request:?}: {outcome:?}", time(*started_at), time(*ended_at))?;
+        for Call { id, connection, request, started_at, ended_at, outcome, is_disturbed, .. } in &self.calls {
+            let span = format!("{}..{}{}", time(*started_at), time(*ended_at), if *is_disturbed { " disturbed" } else { "" });
+            writeln!(f, "  {id}: {span} connection {connection}: {request:?}: {outcome:?}")?;
         }
         Ok(())
     }

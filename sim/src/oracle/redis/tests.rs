@@ -115,12 +115,11 @@ fn race_passes(guarantee: Guarantee, stages: &[&[(&str, &str)]]) -> bool {
 }
 
 #[test]
-fn an_expiry_does_not_revive_a_deleted_key_unless_commands_are_unordered() {
+fn an_expiry_does_not_revive_a_deleted_key() {
     let passes = |guarantee, value| {
         race_passes(guarantee, &[&[("SET k 1", "OK")], &[("DEL k", ":1"), ("EXPIRE k 86400", ":1")], &[("GET k", value)]])
     };
     assert_eq!(["nil", "1"].map(|value| passes(Guarantee::OrderedWrites, value)), [true, false]);
-    assert!(passes(Guarantee::Unordered, "1"));
 }
 
 #[test]
@@ -140,13 +139,6 @@ fn a_write_of_another_type_fails_or_comes_first() {
         |hset, value| race_passes(Guarantee::OrderedWrites, &[&[("SET k 1", "OK"), ("HSET k x 2", hset)], &[("GET k", value)]]);
     assert!(passes(":1", "1") && passes("-WRONGTYPE", "1"));
     assert!(!passes(":1", r#"{"x":"2"}"#));
-}
-
-#[test]
-fn a_plain_read_is_exempt_only_during_a_write_of_its_key() {
-    let passes = |guarantee, write| race_passes(guarantee, &[&[("SET k 1", "OK")], &[(write, "OK"), ("GET k", "nil")]]);
-    assert_eq!(["SET k 2", "SET other 2"].map(|write| passes(Guarantee::OrderedWrites, write)), [true, false]);
-    assert!(!passes(Guarantee::Linearizable, "SET k 2"));
 }
 
 #[test]

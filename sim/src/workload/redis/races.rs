@@ -115,6 +115,16 @@ impl Workload {
         }
     }
 
+    /// The group of the last burst.
+    pub fn group(&self) -> Group {
+        self.group
+    }
+
+    /// Gives the next burst a new group.
+    pub fn end_group(&mut self) {
+        self.connections = GROUP_CONNECTIONS;
+    }
+
     /// The rounds of up to `connections_max` connections that start together at one peer, and their group.
     pub fn next_burst(&mut self, connections_max: u64, rng: &mut SimRng) -> (Group, Vec<Round>) {
         if self.connections >= GROUP_CONNECTIONS {

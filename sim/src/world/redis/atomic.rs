@@ -1,6 +1,7 @@
 //! Clients that race with atomic commands, blocks and WATCH loops. Each round has a new connection to a random member.
 
 use super::connection::{Connection, Progress};
+use super::disturbances::RecordedCall;
 use super::{Frontend, violation};
 use crate::oracle::redis::atomic::{Guarantee, History};
 use crate::oracle::redis::{OK, Outcome, members};
@@ -24,6 +25,8 @@ pub(super) struct Groups {
     numbers: BTreeSet<u64>,
     /// By a name that has the hash tag of their keys.
     histories: BTreeMap<String, Rc<RefCell<History>>>,
+    /// The count of lost disks when each history began.
+    disks_lost: BTreeMap<String, u64>,
     connections: u64,
 }
 
@@ -33,11 +36,13 @@ pub(crate) struct Recording {
     history: Rc<RefCell<History>>,
     connection: u64,
     database: DatabaseId,
+    disks_lost: u64,
 }
 
 /// A connection that records its requests.
 pub(crate) struct Client {
     connection: Connection,
+    frontend: Frontend,
     recording: Recording,
 }
 
@@ -52,9 +57,10 @@ impl Recording {
 
     /// A connection whose commands stall for this many microseconds between their read and their write.
     pub fn connect_stalling(self, task: &Task, stall: u64) -> Client {
-        let mut connection = Connection::new(&Frontend { stall, ..Frontend::new(task.clone()) });
+        let frontend = Frontend::new(task.clone()).stalling(stall);
+        let mut connection = Connection::new(&frontend);
         connection.select(self.database);
-        Client { connection, recording: self }
+        Client { connection, frontend, recording: self }
     }
 
     pub async fn run(self, task: &Task, round: Round) {
@@ -71,11 +77,23 @@ impl Client {
     }
 
     pub async fn pipeline(&mut self, requests: &[Request]) -> Vec<Response> {
-        let Recording { history, connection, .. } = self.recording.clone();
+        let Recording { history, connection, disks_lost, .. } = self.recording.clone();
         let ids: Vec<usize> = requests.iter().map(|request| history.borrow_mut().receive(connection, request.clone())).collect();
-        let record = move |index: usize, progress| match progress {
-            Progress::Started => history.borrow_mut().start(ids[index]),
-            Progress::Ended(response) => history.borrow_mut().end(ids[index], response),
+        let Frontend { task, fallbacks, .. } = self.frontend.clone();
+        let node = task.node;
+        let record = move |index: usize, progress| {
+            let call = RecordedCall { history: history.clone(), id: ids[index], node, disks_lost };
+            match progress {
+                Progress::Started => {
+                    history.borrow_mut().start(call.id);
+                    task.effect(|world| world.on_redis_call_start(call));
+                }
+                Progress::Ended(response) => {
+                    history.borrow_mut().end(call.id, response);
+                    let has_used_fallbacks = fallbacks.in_read.get() || fallbacks.in_write.get();
+                    task.effect(move |world| world.on_redis_call_end(call, has_used_fallbacks));
+                }
+            }
         };
         self.connection.pipeline(requests, record).await
     }
@@ -112,8 +130,9 @@ impl World {
     pub(super) fn record_connection(&mut self, prefix: String, guarantee: Guarantee) -> Recording {
         let groups = &mut self.redis.groups;
         groups.connections += 1;
+        let disks_lost = *groups.disks_lost.entry(prefix.clone()).or_insert(self.disks_lost);
         let history = groups.histories.entry(prefix).or_insert_with(|| Rc::new(RefCell::new(History::new(guarantee))));
-        Recording { history: history.clone(), connection: groups.connections, database: DatabaseId::DEFAULT }
+        Recording { history: history.clone(), connection: groups.connections, database: DatabaseId::DEFAULT, disks_lost }
     }
 
     pub(super) fn start_atomic_round(&mut self, node: usize, rng: &mut SimRng, on_end: impl FnOnce(&mut World) + 'static) {
@@ -145,8 +164,8 @@ impl World {
         }
     }
 
-    pub(super) fn describe_history(&self, prefix: &str) -> String {
-        self.redis.groups.histories[prefix].borrow().to_string()
+    pub(super) fn redis_history(&self, prefix: &str) -> Rc<RefCell<History>> {
+        self.redis.groups.histories[prefix].clone()
     }
 
     pub(crate) fn check_history(&mut self, prefix: &str) {

@@ -6,6 +6,7 @@ mod atomic;
 mod backend;
 mod channels;
 mod connection;
+mod disturbances;
 mod expiry;
 mod idioms;
 mod native;
@@ -26,6 +27,7 @@ use crate::workload::redis::expiry::{KeyType, Step};
 use additions::SharedKey;
 use atomic::Groups;
 use channels::Channels;
+use disturbances::Disturbances;
 use henge::unstable::redis::Response;
 use races::Races;
 use std::collections::BTreeMap;
@@ -57,6 +59,7 @@ pub(super) struct Redis {
     listeners: BTreeMap<(usize, u64), Rc<Listener>>,
     groups: Groups,
     races: Races,
+    disturbances: Disturbances,
     channels: Channels,
     ledger: Ledger,
     shared_keys: Vec<Rc<SharedKey>>,
@@ -160,14 +163,6 @@ impl World {
         self.audit_expiring_keys();
         self.audit_races();
         self.audit_ledger();
-    }
-
-    /// Redis oracle: in a healthy cluster, no peer counts a command as unordered.
-    pub(super) fn check_commands_are_ordered(&mut self, n: usize) {
-        let node = &self.nodes[n];
-        if self.plan.is_fault_free() && node.peer.as_ref().is_some_and(|peer| peer.unordered_commands() > 0) {
-            self.violations.push(Violation::new("redis", format!("{} ran a command unordered in a healthy cluster", node.name)));
-        }
     }
 
     /// Redis oracle: once all commands have ended, no peer serves, holds or waits for a lock.

@@ -16,6 +16,8 @@ use std::rc::Rc;
 
 /// First RNG stream number for the kind of keys in each period.
 const STREAM: u64 = 1 << 52;
+/// Fraction of the bursts that take new keys if the last ones were disturbed.
+const LEAVING_SHARE: f64 = 0.7;
 
 /// The generators by whether their keys are linearizable, and the groups so far.
 #[derive(Default)]
@@ -31,7 +33,7 @@ impl World {
         } else if self.plan.redis.is_some_and(|plan| plan.is_healthy) {
             Guarantee::OrderedWrites
         } else {
-            Guarantee::Unordered
+            Guarantee::OrderedUntilDisturbed
         }
     }
 
@@ -46,6 +48,7 @@ impl World {
         // Clients that start together choose alike, so that they race.
         let is_linearizable = SimRng::new(self.plan.seed, STREAM + self.time / plan.racing_period).chance(plan.linearizable_share);
         let has_relative_times = !plan.has_clock_faults;
+        self.leave_disturbed_group(is_linearizable, rng);
         let workloads = &mut self.redis.races.workloads;
         let workload = workloads.entry(is_linearizable).or_insert_with(|| {
             let workload = Workload::new(is_linearizable, has_relative_times);
@@ -69,13 +72,31 @@ impl World {
         }
     }
 
+    /// No further reply in a disturbed group is checked. Some bursts stay all the same, to run commands on keys with siblings.
+    fn leave_disturbed_group(&mut self, is_linearizable: bool, rng: &mut SimRng) {
+        let Some(group) = self.redis.races.workloads.get(&is_linearizable).map(Workload::group) else { return };
+        if self.redis_history(&group.name()).borrow().stays_disturbed() && rng.chance(LEAVING_SHARE) {
+            self.redis.races.workloads.entry(is_linearizable).and_modify(Workload::end_group);
+        }
+    }
+
     /// Ends each history with reads of its keys, and checks it. The replicas must have converged.
     pub(super) fn audit_races(&mut self) {
         for group in self.redis.races.groups.clone() {
             let prefix = group.prefix();
-            if self.guarantee_for(group) == Guarantee::Unordered || self.has_lost_majority(self.partition_of(prefix.as_bytes())) {
+            if self.has_lost_majority(self.partition_of(prefix.as_bytes())) {
                 continue;
             }
+
+            let history = self.redis_history(&group.name());
+            if self.guarantee_for(group) == Guarantee::OrderedUntilDisturbed {
+                self.stats.plain_replies_under_faults += history.borrow().covered_replies() as u64;
+            }
+            if history.borrow().is_disturbed() {
+                self.check_history(&group.name());
+                continue;
+            }
+
             let expiries = group.keys().map(|key| self.read_finally(group, &key));
             self.check_history(&group.name());
             self.stats.ordered_histories += u64::from(!group.is_linearizable);
@@ -108,7 +129,7 @@ impl World {
         let Some(Reply::Found(found)) = reply else { return };
         let earliest = if found.expiry_ms == 0 { -1 } else { found.expiry_ms as i64 };
         if found.hidden > 0 || expiry != Some(Response::Integer(earliest)) {
-            let history = self.describe_history(&group.name());
+            let history = self.redis_history(&group.name()).borrow().to_string();
             let what = format!("{key} has a sibling, or a member whose expiry is not {expiry:?}: {found:?}\n{history}");
             self.violations.push(Violation::new("redis", what));
         }
