@@ -17,6 +17,7 @@ pub mod process;
 pub mod s3;
 mod s3_signature;
 pub mod sentinel;
+pub mod stalls;
 pub mod tools;
 pub mod values;
 

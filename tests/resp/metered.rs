@@ -1,18 +1,27 @@
 //! A cluster that shows whether it has run Redis commands unordered.
 
 use crate::harness::http::Endpoint;
-use crate::harness::{Cluster, Frontend};
+use crate::harness::stalls::StallWatch;
+use crate::harness::{Cluster, Frontend, until};
 use crate::resp_client::Redis;
 use tokio::task::JoinSet;
 
-/// Runs of one round before a test concludes that commands are unordered without a stall.
-const ATTEMPTS_MAX: usize = 10;
+/// The most rounds of one check that may be lost to stalls.
+const EXCUSES_MAX: usize = 9;
 
 /// A cluster with RESP and HTTP on every peer.
 pub struct Metered {
     pub cluster: Cluster,
     /// RESP addresses, in the order of the peers.
     pub addresses: Vec<String>,
+}
+
+/// A round of commands that must be ordered, unless the machine stalls a peer.
+pub struct OrderWatch {
+    stalls: StallWatch,
+    peers: Vec<usize>,
+    /// Their count when the round began.
+    unordered: u64,
 }
 
 impl Metered {
@@ -40,19 +49,42 @@ impl Metered {
         total
     }
 
-    /// Returns the result of the first run of `round` in which no command ran unordered. Commands are ordered only while the peers
-    /// are responsive, and a busy machine can stall them. `round` gets the number of the attempt, from which to name fresh keys.
+    /// Returns the result of `round`, in which no command may run unordered. It is repeated only if that happened during a
+    /// measured stall, and gets the number of the attempt, from which to name fresh keys.
     pub async fn while_ordered<T>(&self, mut round: impl AsyncFnMut(usize) -> T) -> T {
-        let mut counts = vec![self.unordered(0..self.addresses.len()).await];
-        for attempt in 0..ATTEMPTS_MAX {
+        let mut attempt = 0;
+        loop {
+            let watch = self.watch_order(Vec::from_iter(0..self.addresses.len())).await;
             let result = round(attempt).await;
-            counts.push(self.unordered(0..self.addresses.len()).await);
-            if counts[attempt + 1] == counts[attempt] {
+            if !self.is_excused(watch, attempt).await {
                 return result;
             }
-            eprintln!("repeating a round in which {} commands ran unordered", counts[attempt + 1] - counts[attempt]);
+            attempt += 1;
         }
-        panic!("commands ran unordered in every attempt, although all peers are running: {counts:?}");
+    }
+
+    /// Begins a round with commands at these peers, once no earlier stall affects it.
+    pub async fn watch_order(&self, peers: Vec<usize>) -> OrderWatch {
+        let stalls = StallWatch::start(&self.cluster.peers).await;
+        for peer in 0..self.addresses.len() {
+            let is_trusting = async || self.http(peer).metrics().await.contains("\nhenge_members_stuck 0\n").then_some(());
+            until("all peers to be responsive", is_trusting).await;
+        }
+        OrderWatch { stalls, unordered: self.unordered(peers.clone()).await, peers }
+    }
+
+    /// Ends a round. Returns true if commands ran unordered during a stall, and panics if they did without one.
+    pub async fn is_excused(&self, watch: OrderWatch, earlier_excuses: usize) -> bool {
+        let count = self.unordered(watch.peers).await - watch.unordered;
+        let stalls = watch.stalls.finish().await;
+        if count == 0 {
+            return false;
+        }
+
+        assert!(!stalls.is_empty(), "{count} commands ran unordered, although no peer stalled");
+        assert!(earlier_excuses < EXCUSES_MAX, "commands keep running unordered, and the peers keep stalling: {stalls:?}");
+        eprintln!("repeating a round in which {count} commands ran unordered: {stalls:?}");
+        true
     }
 
     /// The indexes of the peers that own `key`, starting with its first owner.

@@ -2,12 +2,14 @@
 
 use super::last_reply;
 use super::metered::{Metered, clients, sorted_integers};
-use crate::harness::Peer;
+use crate::harness::stalls::StallWatch;
+use crate::harness::{Peer, assert_contains, until};
 use rustix::process::Signal;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::watch;
 
+const RESTARTS: usize = 2;
 const TRANSACTIONS: [&str; 2] = ["HINCRBY {n}hash n 1", "MULTI; HINCRBY {n}hash n 1; EXPIRE {n}hash 9000; EXEC"];
 
 /// Runs the scripts at all other peers before, during and after `disturb`. Returns the sorted counts that they got.
@@ -53,22 +55,38 @@ fn assert_consecutive(counts: &[usize]) {
 async fn a_graceful_restart_repeats_no_count_and_fails_no_command() {
     let mut peers = Metered::start("resp-restart", 4, &[]).await;
     let victim = peers.owners("{n}").await[0];
-    let others = (0..4).filter(|peer| *peer != victim);
+    let others = Vec::from_iter((0..4).filter(|peer| *peer != victim));
     let restart = async |peer: &mut Peer| {
         assert!(peer.stop().await.success());
         peer.start().await;
     };
 
-    // A busy machine can stall a peer, which also counts as unordered.
-    for _ in 0..10 {
-        let before = peers.unordered(others.clone()).await;
+    let mut excuses = 0;
+    let mut ordered_restarts = 0;
+    while ordered_restarts < RESTARTS {
+        let watch = peers.watch_order(others.clone()).await;
         let counts = count_around(&mut peers, victim, &["INCR {n}", "MULTI; INCR {n}; EXPIRE {n} 9000; EXEC"], restart).await;
-        if peers.unordered(others.clone()).await == before {
-            return assert_consecutive(&counts);
-        }
         peers.cluster.linked().await;
+
+        if peers.is_excused(watch, excuses).await {
+            excuses += 1;
+        } else {
+            assert_consecutive(&counts);
+            ordered_restarts += 1;
+        }
     }
-    panic!("commands ran unordered in every restart");
+}
+
+#[tokio::test]
+async fn a_frozen_peer_is_measured_as_stalled() {
+    let mut peers = Metered::start("resp-stall", 2, &[]).await;
+    let watch = StallWatch::start(&peers.cluster.peers[1..]).await;
+    peers.cluster.peers[1].signal(Signal::STOP);
+    let is_noticed = async || peers.http(0).metrics().await.contains("\nhenge_members_stuck 1\n").then_some(());
+    until("the silence to be noticed", is_noticed).await;
+    peers.cluster.peers[1].signal(Signal::CONT);
+
+    assert_contains(&watch.finish().await.concat(), &["did not respond"]);
 }
 
 #[tokio::test]
