@@ -267,11 +267,7 @@ async fn content_types_survive_replication_restart_and_repair() {
 
     // One peer misses a write and all peers restart. The value is repaired with its content type.
     cluster.peers[2].kill().await;
-    until("a write with peer-3 down", async || {
-        Some(one.request("PUT", "/kv/late", &type_header("image/png"), Some(PICTURE)).await)
-            .filter(|response| response.status == 201)
-    })
-    .await;
+    one.request("PUT", "/kv/late", &type_header("image/png"), Some(PICTURE)).await.assert_status(201, "");
     cluster.peers[0].kill().await;
     cluster.peers[1].kill().await;
     cluster.start().await;

@@ -31,7 +31,8 @@ async fn a_large_set_keeps_its_members_type_and_expiry_through_a_kill_of_every_p
     }
     cluster.start().await;
     let mut redis = Redis::connect(cluster.peers[1].resp()).await;
-    until("a quorum", async || (redis.call("SCARD s").await == ":2001").then_some(())).await;
+    let count = until("a quorum", async || Some(redis.call("SCARD s").await).filter(|reply| !reply.starts_with('-'))).await;
+    assert_eq!(count, ":2001");
     assert_replies(&mut redis, &[("SMISMEMBER s new m1999 \\*", "[:1 :0 :1]"), ("EXPIRETIME s", ":4000000000")]).await;
 }
 

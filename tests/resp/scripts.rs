@@ -38,16 +38,15 @@ async fn racing_scripts_each_see_the_last_write() {
 async fn a_script_beyond_a_limit_is_stopped_and_writes_nothing() {
     let cluster = Cluster::new("resp-scripts-limits", 1).serving(&[Frontend::Resp]).flags(ARGUMENTS).form().await;
     let mut redis = Redis::connect(cluster.peers[0].resp()).await;
-    // On a busy machine, a script may reach the limits of time first.
-    let is_timeout = |reply: &str| reply.contains("ran for more than") || reply.starts_with("-RETRY too many long scripts");
+    // A script's time is processor time. Each of those that must reach another limit needs only a fraction of it.
     for (body, reason) in [
         ("while true do end", "ran for more than"),
         ("while true do pcall(function() while true do end end) end", "ran for more than"),
         ("xpcall(error, function() while true do end end)", "ran for more than"),
         ("table.sort({1, 2}, function() while true do end end)", "ran for more than"),
         ("tostring(setmetatable({}, {__tostring = function() while true do end end}))", "ran for more than"),
-        ("table.insert({}, -2e9, 1)", "memory|ran for more than"),
-        ("local t = {} while true do t[#t + 1] = {} end", "bytes of memory"),
+        ("table.insert({}, -2e9, 1)", "bytes of memory"),
+        ("local t = {} while true do t[#t + 1] = {0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0} end", "bytes of memory"),
         ("local s = 'x' while true do pcall(function() s = s .. s end) end", "bytes of memory"),
         ("local a = ('\\0'):rep(1e6) local b = a .. 'x' while a < b do end", "ran for more than"),
         (
@@ -56,23 +55,23 @@ async fn a_script_beyond_a_limit_is_stopped_and_writes_nothing() {
             "ran for more than",
         ),
         ("xpcall(function() while true do end end, function() while true do end end)", "ran for more than"),
-        ("local function f() table.sort({1, 2}, f) end pcall(f)", "stack"),
-        ("local function f() return (('a'):gsub('a', f)) end pcall(f)", "memory|stack"),
+        ("local function f() table.sort({1, 2}, f) end pcall(f)", "stack overflow"),
+        ("local function f() return (('a'):gsub('a', f)) end pcall(f)", "stack overflow"),
         ("cjson.decode(('['):rep(200) .. (']'):rep(200))", "nested"),
         ("redis.pcall('hset', KEYS[1], 'f', ('x'):rep(1.5e6))", "string above"),
-        ("pcall(string.rep, 'x', 1e9)", "bytes of memory"),
-        ("local function f() return 1 + f() end pcall(f)", "memory|stack"),
-        ("local function f() pcall(f) end f()", "memory|stack"),
+        ("pcall(string.rep, ('x'):rep(1000), 1e6)", "bytes of memory"),
+        ("local function f() return 1 + f() end pcall(f)", "stack overflow"),
+        ("local function f() pcall(f) end f()", "stack overflow"),
         ("pcall(string.find, ('a'):rep(50), ('a*'):rep(30) .. 'b')", "pattern"),
         ("local t = {} t[1] = t return t", "nested"),
-        ("local t = {} for i = 1, 60 do t = {t, t} end return t", "bytes of memory"),
+        ("local t = {('x'):rep(1000)} for i = 1, 60 do t = {t, t} end return t", "bytes of memory"),
         ("redis.pcall('get', 'other')", "undeclared key 'other'"),
         ("redis.pcall('keys', '*')", "only the keys that it declares"),
         ("redis.call('lpush', KEYS[1], 1)", "lists and streams are not supported"),
         ("for i = 1, 300 do redis.call('set', KEYS[1], i) end", "more than 256 writes"),
     ] {
         let reply = redis.call_args(&["EVAL", &format!("redis.call('set', KEYS[1], 1) {body}"), "1", "k"]).await;
-        assert!(reason.split('|').any(|reason| reply.contains(reason)) || is_timeout(&reply), "{body}: {reply}");
+        assert!(reply.contains(reason), "{body}: {reply}");
         assert_eq!(redis.call("EXISTS k").await, ":0", "{body}");
     }
     assert!(redis.call_args(&["EVAL", &" ".repeat(200_000), "0"]).await.starts_with("-ERR a script must be at most"));
