@@ -59,6 +59,9 @@ async fn assert_wrong_clock_does_no_harm(offset: &str) {
         assert_contains(&wrong.call_args(command).await, &["-UNAVAILABLE", "Correct its clock"]);
     }
     assert_eq!(right.call("DBSIZE").await, ":30");
+
+    let named = wrong.call("SENTINEL get-master-addr-by-name mymaster").await;
+    assert!(cluster.peers[1..].iter().any(|peer| named == format!("[{}]", peer.resp().replace(':', " "))), "{named}");
 }
 
 #[tokio::test]

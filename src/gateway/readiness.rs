@@ -1,7 +1,7 @@
 //! Whether clients should be sent to this peer.
 
 use crate::limits::CLOCK_AHEAD_MS_MAX;
-use crate::membership::{Phase, RingConfig};
+use crate::membership::{Phase, RingConfig, RingReport};
 use crate::message::{Failure, Quorum, Reply, Request, RingTable, Status, ViewState};
 use crate::ring::MemberId;
 use crate::server::LocalClient;
@@ -27,36 +27,67 @@ pub(super) enum NotReady {
 
 /// The part of the cluster that this peer can reach.
 pub(super) struct Reach {
+    pub(super) me: MemberId,
     /// The reachable members, including this peer.
     pub(super) members: BTreeSet<MemberId>,
     /// The members whose clocks are too far from this peer's.
     pub(super) skewed: BTreeSet<MemberId>,
+    /// What is wrong with this peer's own clock.
+    pub(super) clock_trouble: Option<String>,
+    config: Option<RingConfig>,
     table: RingTable,
 }
 
 impl Reach {
     /// Fails if the peer should get no clients, whichever members it can reach.
     pub(super) async fn check(client: &LocalClient) -> Result<Reach, NotReady> {
-        let report = tokio::select! {
-            biased;
-            () = client.stopping() => None,
-            report = client.ring_report() => report,
-        };
-        let report = report.ok_or(NotReady::Stopping)?;
-        if report.ring.is_some_and(|ring| is_departing(&ring.config, report.me.member)) {
+        let report = ring_report(client).await?;
+        if report.ring.as_ref().is_some_and(|ring| is_departing(&ring.config, report.me.member)) {
             return Err(NotReady::Leaving);
         }
 
+        let reach = Reach::complete(client, report).await?;
+        match reach.clock_trouble {
+            Some(trouble) => Err(NotReady::WrongClock(trouble)),
+            None => Ok(reach),
+        }
+    }
+
+    /// Like [`Reach::check`], but also succeeds if the peer is leaving or has a wrong clock.
+    pub(super) async fn observe(client: &LocalClient) -> Result<Reach, NotReady> {
+        Reach::complete(client, ring_report(client).await?).await
+    }
+
+    async fn complete(client: &LocalClient, report: RingReport) -> Result<Reach, NotReady> {
         let Reply::Status(status) = query(client, Request::Status).await? else { unreachable!("a reply matches its request") };
         if status.member.cluster.is_none() {
             return Err(NotReady::NotFormed);
         }
-        if status.gossip.has_wrong_clock() {
-            return Err(NotReady::WrongClock(status.gossip.clock_trouble.unwrap_or_default()));
-        }
 
         let Reply::Ring(table) = query(client, Request::Ring).await? else { unreachable!("a reply matches its request") };
-        Ok(Reach { members: reachable_members(&status), skewed: skewed_members(&status), table })
+        Ok(Reach {
+            me: report.me.member,
+            members: reachable_members(&status),
+            skewed: skewed_members(&status),
+            clock_trouble: status.gossip.has_wrong_clock().then(|| status.gossip.clock_trouble.clone().unwrap_or_default()),
+            config: report.ring.map(|ring| ring.config),
+            table,
+        })
+    }
+
+    /// True if `member` is certain to leave, or has left.
+    pub(super) fn is_departing(&self, member: MemberId) -> bool {
+        self.config.as_ref().is_some_and(|config| is_departing(config, member))
+    }
+
+    /// The number of members in the cluster, reachable or not.
+    pub(super) fn member_count(&self) -> usize {
+        self.table.members.len()
+    }
+
+    /// No peer across a network cut can have more majorities than one that has half of them.
+    pub(super) fn is_on_larger_side(&self) -> bool {
+        2 * self.partitions_without(Quorum::Default) <= self.partitions()
     }
 
     /// The number of partitions in the cluster.
@@ -71,6 +102,15 @@ impl Reach {
             |owner: &&u16| members.get(usize::from(**owner)).is_some_and(|owner| self.members.contains(&owner.member));
         owners.iter().filter(|owners| owners.iter().filter(is_reachable).count() < quorum.capped_size(owners.len())).count()
     }
+}
+
+async fn ring_report(client: &LocalClient) -> Result<RingReport, NotReady> {
+    let report = tokio::select! {
+        biased;
+        () = client.stopping() => None,
+        report = client.ring_report() => report,
+    };
+    report.ok_or(NotReady::Stopping)
 }
 
 async fn query(client: &LocalClient, request: Request) -> Result<Reply, NotReady> {

@@ -174,6 +174,12 @@ fn answer(driver: &mut Driver, query: Query) {
         Query::Admission(responder) => drop(responder.send(driver.check_admission())),
         Query::ObjectUsage(responder) => drop(responder.send(driver.object_usage)),
         Query::HttpAddressOfOwner(key, responder) => drop(responder.send(driver.http_address_of_owner(&key))),
+        Query::AnnounceRedisAddress(address, responder) => drop(responder.send(driver.announce_redis_address(address))),
+        Query::RedisAddresses(responder) => drop(responder.send(driver.redis_addresses())),
+        Query::ReportReferral(member, responder) => {
+            driver.report_referral(member);
+            _ = responder.send(());
+        }
         Query::PartitionsToCollect(responder) => drop(responder.send(driver.peer.partitions_to_collect())),
         Query::TrustedWallMs(responder) => drop(responder.send(driver.peer.trusted_wall_ms())),
         Query::MaySpreadChunks(responder) => drop(responder.send(driver.peer.may_spread_chunks())),

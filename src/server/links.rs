@@ -12,8 +12,8 @@ use crate::ring::MemberId;
 use crate::vclock::Generation;
 use crate::wire::{
     ExtensionKind, Reassembly, RefusalCode, decode_batch, decode_channels, decode_consensus, decode_control, decode_folders,
-    decode_heartbeat, decode_http_address, decode_lock, decode_message, decode_partial_fetch, decode_retired, decode_token_sync,
-    decode_values,
+    decode_frontend_addresses, decode_heartbeat, decode_lock, decode_message, decode_partial_fetch, decode_retired,
+    decode_token_sync, decode_values,
 };
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -109,7 +109,7 @@ fn submit_frames(
             let message = decode_control(&frame).map_err(|error| error.to_string())?;
             driver.step_alone(received(PeerMessage::Control(Box::new(message))));
         } else if ExtensionKind::HttpAddress.matches(&frame, protocol) {
-            driver.on_http_address(member, decode_http_address(&frame).map_err(|error| error.to_string())?);
+            driver.on_addresses(member, decode_frontend_addresses(&frame).map_err(|error| error.to_string())?);
         } else if ExtensionKind::TokenSync.matches(&frame, protocol) {
             driver.on_token_sync(member, &decode_token_sync(&frame).map_err(|error| error.to_string())?);
         } else {

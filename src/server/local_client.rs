@@ -19,14 +19,17 @@ use crate::message::update::{Locking, UpdateCall, UpdateReply};
 use crate::message::values::BriefReply;
 use crate::message::{DatabaseId, Failure, List, Reply, Request, Transaction, TransactionReply};
 use crate::peer::Call;
+use crate::ring::MemberId;
 use crate::ring::database::DatabaseSize;
 use bytes::Bytes;
+use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::task::{Context, Poll, ready};
 use tokio::net::TcpListener;
+use tokio::sync::Notify;
 
 /// A frontend's client for the coordinator in this process. It checks each call against the rights of its principal.
 #[derive(Clone, Debug)]
@@ -378,6 +381,22 @@ impl LocalClient {
     /// This peer's view of the membership. `None` once it has stopped.
     pub async fn ring_report(&self) -> Option<RingReport> {
         self.port.query(Query::RingReport).await
+    }
+
+    /// Tells the other members where this peer serves Redis clients. The result is notified when one of them has sent a Sentinel
+    /// client here. `None` once this peer has stopped.
+    pub(crate) async fn announce_redis_address(&self, address: Option<String>) -> Option<Arc<Notify>> {
+        self.port.query(|responder| Query::AnnounceRedisAddress(address, responder)).await
+    }
+
+    /// The `HOST:PORT` that each other member has last announced. `None` once this peer has stopped.
+    pub(crate) async fn redis_addresses(&self) -> Option<BTreeMap<MemberId, String>> {
+        self.port.query(Query::RedisAddresses).await
+    }
+
+    /// Tells a member that a Sentinel client has been sent to it: now, or when the two are linked again.
+    pub(crate) async fn report_referral(&self, to: MemberId) {
+        self.port.query(|responder| Query::ReportReferral(to, responder)).await;
     }
 
     /// A recent survey of all members. `None` once this peer has stopped.

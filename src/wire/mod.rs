@@ -43,6 +43,8 @@ pub use extension::access::{
     decode_access_reply, decode_access_request, decode_token_sync, encode_access_reply, encode_access_request, encode_token_sync,
 };
 #[doc(hidden)]
+pub use extension::addresses::{FrontendAddresses, decode_frontend_addresses, encode_frontend_addresses};
+#[doc(hidden)]
 pub use extension::batch::{BatchRecord, OpenBatch, decode_batch};
 #[doc(hidden)]
 pub use extension::channels::{decode_channels, encode_channels};

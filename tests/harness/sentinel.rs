@@ -38,29 +38,50 @@ impl Application {
 /// One application for each library and mode. They try the peers in order.
 pub struct Applications(Vec<Application>);
 
+/// An application's name, interpreter, script and options.
+type Program = (&'static str, &'static str, &'static str, Value);
+
 impl Applications {
     /// `settings` has the master's `name`, and may have a `token` and a `ca` file. `None` if a library is missing.
-    pub async fn start(folder: &Path, peers: &[&Peer], mut settings: Value) -> Option<Applications> {
-        let ioredis = format!("{ROOT}/target/node/node_modules/ioredis");
+    pub async fn start(folder: &Path, peers: &[&Peer], settings: Value) -> Option<Applications> {
         if !tools::available("python3", &["-c", "import redis"])
-            || !tools::available("node", &["-e", "require.resolve(process.argv[1])", &ioredis])
+            || !has_node_package("ioredis")
+            || !tools::available("ruby", &["-e", "require 'redis'"])
+            || !tools::available("php", &["-r", "require 'Predis/Autoloader.php';"])
         {
             return None;
         }
 
-        settings["ports"] = peers.iter().map(|peer| peer.resp().rsplit_once(':').unwrap().1.parse::<u16>().unwrap()).collect();
-        let mut applications = Vec::new();
-        for (name, interpreter, script, options) in [
+        let mut programs = vec![
             ("redis-py", "python3", "python_sentinel.py", json!({})),
             ("redis-py-resp2", "python3", "python_sentinel.py", json!({"protocol": 2})),
             ("ioredis", "node", "node_sentinel.mjs", json!({})),
             ("ioredis-subscribed", "node", "node_sentinel.mjs", json!({"protocol": 2, "failoverDetector": true})),
-        ] {
+            ("redis-rb", "ruby", "ruby_sentinel.rb", json!({})),
+        ];
+
+        // Predis 1 sends no password to a sentinel.
+        if settings.get("token").is_none() {
+            programs.push(("predis", "php", "php_sentinel.php", json!({})));
+        }
+        Some(Applications::spawn(folder, peers, settings, programs))
+    }
+
+    /// Only node-redis, which keeps no list of its own: it goes on with the sentinels that its first peer reports.
+    pub fn start_node_redis(folder: &Path, peers: &[&Peer]) -> Option<Applications> {
+        let programs = vec![("node-redis", "node", "node_redis_sentinel.mjs", json!({}))];
+        has_node_package("redis").then(|| Applications::spawn(folder, peers, json!({"name": "mymaster"}), programs))
+    }
+
+    fn spawn(folder: &Path, peers: &[&Peer], mut settings: Value, programs: Vec<Program>) -> Applications {
+        settings["ports"] = peers.iter().map(|peer| peer.resp().rsplit_once(':').unwrap().1.parse::<u16>().unwrap()).collect();
+        let mut applications = Vec::new();
+        for (name, interpreter, script, options) in programs {
             let arguments = [format!("{ROOT}/tests/resp/{script}"), name.to_string(), settings.to_string(), options.to_string()];
             let process = Process::spawn(Command::new(interpreter).args(arguments), folder, name);
             applications.push(Application { name, process, checked: 0 });
         }
-        Some(Applications(applications))
+        Applications(applications)
     }
 
     /// Waits until `peer` serves all applications. Returns their problems since the previous call, each after its application.
@@ -87,6 +108,10 @@ impl Applications {
         problems.retain(|problem| !problem.ends_with(": skipped"));
         assert_only_a_lost_connection(&problems);
     }
+}
+
+fn has_node_package(name: &str) -> bool {
+    tools::available("node", &["-e", "require.resolve(process.argv[1])", &format!("{ROOT}/target/node/node_modules/{name}")])
 }
 
 /// redis-py fails the command that it was sending as the connection closed.

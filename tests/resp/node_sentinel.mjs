@@ -14,6 +14,8 @@ const client = new Redis({
   name,
   sentinels: ports.map((port) => ({ host: "localhost", port })),
   family: 4,
+  // The tests expect the next peer of this list, and not one that it has learned of.
+  updateSentinels: false,
   ...(token && { password: token, sentinelPassword: token }),
   ...(tls && { tls, sentinelTLS: tls, enableTLSForSentinelMode: true }),
   ...JSON.parse(argv[4]),

@@ -15,7 +15,7 @@ async fn sentinel_clients_fail_over_to_a_host_that_the_certificate_names() {
     site.peers[1].add_flags(&["--frontend-tls-cert", &certificate, "--frontend-tls-key", &key, "--http-advertise", &http]);
     site.form(3).await;
 
-    let token = site.token("app", "--rights write --prefix redis-py --prefix ioredis").await;
+    let token = site.token("app", "--rights write --prefix redis-py --prefix ioredis --prefix redis-rb").await;
     let settings = json!({"name": "mymaster", "token": token, "ca": site.path("tls/ca.pem")});
     let [first, second, _] = &mut site.peers[..] else { unreachable!() };
     let Some(mut applications) = Applications::start(site.folder.path(), &[first, second], settings).await else { return };

@@ -41,14 +41,14 @@ impl Report<'_> {
     }
 }
 
-/// `INFO [section …]`, on a connection with these quorums.
-pub(super) async fn info(client: LocalClient, shared: Arc<Shared>, quorums: Quorums, args: Args) -> CommandResult {
+/// `INFO [section …]`, on a connection with these quorums and this server mode.
+pub(super) async fn info(client: LocalClient, shared: Arc<Shared>, quorums: Quorums, mode: &str, args: Args) -> CommandResult {
     let (Reply::Status(status), Some(usage)) = (client.call(Request::Status).await, client.usage().await) else {
         return Err(stopping());
     };
 
     let mut report = Report { wanted: &args[1..], text: String::new(), is_section_wanted: false };
-    describe_process(&mut report, &shared, &status.member, &usage);
+    describe_process(&mut report, &shared, mode, &status.member, &usage);
     describe_activity(&mut report, &shared, &usage);
 
     report.section("Replication");
@@ -68,10 +68,10 @@ pub(super) async fn info(client: LocalClient, shared: Arc<Shared>, quorums: Quor
     Ok(Response::Text(report.text))
 }
 
-fn describe_process(report: &mut Report<'_>, shared: &Shared, member: &MemberStatus, usage: &Usage) {
+fn describe_process(report: &mut Report<'_>, shared: &Shared, mode: &str, member: &MemberStatus, usage: &Usage) {
     report.section("Server");
     report.line("redis_version", REDIS_VERSION);
-    report.line("redis_mode", "standalone");
+    report.line("redis_mode", mode);
     report.line("arch_bits", usize::BITS);
     report.line("henge_version", &member.version);
     report.line("henge_member", member.member);

@@ -24,7 +24,7 @@ pub(super) struct Session {
     pub(super) commands: redis::Session<LocalClient>,
     pub(super) sentinel: SentinelSession,
     pub(super) subscriptions: Subscriptions,
-    /// Completes if the connection must close because its token was revoked.
+    /// Completes if the connection must close at once: its token was revoked, or a Sentinel client must ask another peer.
     pub(super) expulsion: Pin<Box<dyn Future<Output = ()>>>,
     pub(super) info: Arc<ClientInfo>,
     /// Copied to `info` once per batch of commands, which saves a lock for each.
@@ -59,12 +59,19 @@ impl Connection for Session {
 
     fn record_command(&self, name: &'static str) {
         self.last_command.set(name);
+        self.sentinel.record_command(name);
     }
 
     fn run(&mut self, command: Local, args: Args) -> Step {
         let result = match command {
             Local::Auth => self.auth(&args),
-            Local::Client => self.client(&args),
+            Local::Client => {
+                let result = self.client(&args);
+                if let Some(step) = self.sentinel.turn_away(&self.info.details().library) {
+                    return step;
+                }
+                result
+            }
             Local::Command => server_info::commands(&args),
             Local::Config => {
                 let config = server_info::config(self.local_client().clone(), self.thread.shared.clone(), args);
@@ -73,7 +80,8 @@ impl Connection for Session {
             Local::Echo => Ok(Response::Bulk(args[1].clone())),
             Local::Hello => self.hello(&args),
             Local::Info => {
-                let info = info::info(self.local_client().clone(), self.thread.shared.clone(), self.commands.quorums(), args);
+                let shared = self.thread.shared.clone();
+                let info = info::info(self.local_client().clone(), shared, self.commands.quorums(), self.sentinel.mode(), args);
                 return Step::Async(Box::pin(info), KeyAccess::Nothing);
             }
             Local::Ping if self.is_subscriber_only() => server_info::subscriber_ping(&args),
@@ -92,7 +100,10 @@ impl Connection for Session {
             Local::Reset => self.reset(),
             Local::Role => Ok(server_info::role()),
             Local::Select => self.commands.select(&args[1]),
-            Local::Sentinel => return self.sentinel.command(&args).unwrap_or_else(Step::Response),
+            Local::Sentinel => {
+                let library = self.info.details().library.clone();
+                return self.sentinel.command(&args, &library).unwrap_or_else(Step::Response);
+            }
             Local::Subscribe => return self.subscribe(Kind::Channel, &args),
             Local::Time => Ok(server_info::time()),
             Local::Unsubscribe => return self.unsubscribe(Kind::Channel, &args),
@@ -131,7 +142,15 @@ impl Session {
         self.is_authenticated = client.is_some();
         self.info.details().user = client.as_ref().map_or("", |client| client.principal().name()).to_string();
         if let Some(client) = client {
-            self.expulsion = Box::pin(client.principal().clone().expelled());
+            let expelled = client.principal().clone().expelled();
+            let hung_up = self.sentinel.hung_up();
+            self.expulsion = Box::pin(async {
+                tokio::select! {
+                    biased;
+                    () = expelled => {}
+                    () = hung_up => {}
+                }
+            });
             self.commands.set_backend(client);
         }
     }
@@ -233,7 +252,7 @@ impl Session {
             (Response::bulk("version"), Response::bulk(REDIS_VERSION)),
             (Response::bulk("proto"), Response::Integer(number)),
             (Response::bulk("id"), Response::Integer(self.info.id)),
-            (Response::bulk("mode"), Response::bulk("standalone")),
+            (Response::bulk("mode"), Response::bulk(self.sentinel.mode())),
             (Response::bulk("role"), Response::bulk("master")),
             (Response::bulk("modules"), Response::Array(Vec::new())),
         ]))

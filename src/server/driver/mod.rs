@@ -1,6 +1,7 @@
 //! The driver's state: the peer and the destinations of its effects. One thread owns it, and the socket tasks borrow it.
 
 mod access;
+mod addresses;
 mod batch;
 mod calls;
 mod effects;
@@ -26,6 +27,7 @@ use crate::peer::{DurabilityQueue, Effect, Event, HandshakeVerdict, NodeIdentity
 use crate::ring::MemberId;
 use crate::vclock::Generation;
 use crate::wire::BatchRecord;
+use addresses::RedisDirectory;
 use slotmap::{DefaultKey, Key, SlotMap};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -62,6 +64,7 @@ pub(super) struct Driver {
     pub(super) object_usage: ObjectUsage,
     /// The address to which other peers redirect HTTP clients.
     pub(super) http_address: Option<String>,
+    redis: RedisDirectory,
     /// The artificial delay of frames from other zones.
     pub(super) zone_delay: Option<Duration>,
     links: BTreeMap<MemberId, LinkState>,
@@ -165,6 +168,7 @@ impl Driver {
             surveys: Rc::default(),
             object_usage: ObjectUsage::default(),
             http_address: None,
+            redis: RedisDirectory::default(),
             zone_delay: None,
             links: BTreeMap::new(),
             next_link: 0,
@@ -333,7 +337,7 @@ impl Driver {
             },
         );
         tracing::info!(member = %remote.member, name = %remote.name, protocol, "link up");
-        self.announce_http_address(remote.member);
+        self.announce_addresses(remote.member);
         self.offer_tokens(remote.member);
         self.step(Event::LinkUp { member: remote.member, actor: remote.actor, generation: remote.start, protocol });
         Some(self.next_link)

@@ -1,12 +1,10 @@
-//! The driver's part in large objects: the collector's listings, native streams, and the peers' HTTP addresses.
+//! The driver's part in large objects: the collector's listings and native streams.
 
 use super::{Driver, NATIVE, slot_key};
 use crate::message::{Failure, FailureKind, Found, PROTOCOL_ATTRIBUTES};
 use crate::peer::{Event, Peer};
-use crate::ring::MemberId;
 use crate::server::LocalClient;
-use crate::server::address::check_http_address;
-use crate::wire::{self, ExtensionKind};
+use crate::wire::ExtensionKind;
 
 impl Driver {
     /// Lists internal keys, with the step that starts loading their partition's index.
@@ -26,31 +24,6 @@ impl Driver {
             state.in_flight = 1;
             self.frontends.client(NATIVE).acting_as(state.principal.clone())
         })
-    }
-
-    /// Sends this peer's HTTP address, if it has one, on a new link.
-    pub(super) fn announce_http_address(&mut self, to: MemberId) {
-        if let Some(address) = self.http_address.clone() {
-            self.send_extension(ExtensionKind::HttpAddress, &[to], &|out| wire::encode_http_address(&address, out));
-        }
-    }
-
-    /// Records a member's HTTP address for as long as its link lasts. An invalid one only costs redirects, so the link stays up.
-    pub(in crate::server) fn on_http_address(&mut self, member: MemberId, address: String) {
-        if let Err(reason) = check_http_address(&address) {
-            tracing::warn!(%member, reason, "ignored a peer's HTTP address; set its --http-advertise");
-        } else if let Some(link) = self.links.get_mut(&member) {
-            link.http_address = Some(address);
-        }
-    }
-
-    /// See `Objects::http_address_of_owner`.
-    pub(in crate::server) fn http_address_of_owner(&self, key: &[u8]) -> Option<String> {
-        let owners = self.peer.available_owners(key);
-        if owners.contains(&self.me) {
-            return None;
-        }
-        owners.iter().find_map(|owner| self.links.get(owner)?.http_address.clone())
     }
 }
 

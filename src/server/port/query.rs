@@ -4,10 +4,12 @@ use crate::membership::RingReport;
 use crate::message::key_group::{KeyGroup, ObjectChanges};
 use crate::message::{Failure, ObjectId};
 use crate::object::ObjectUsage;
-use crate::ring::PartitionId;
+use crate::ring::{MemberId, PartitionId};
 use crate::server::{Survey, Usage};
 use bytes::Bytes;
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use tokio::sync::Notify;
 use tokio::sync::oneshot::Sender;
 
 /// A query, with the channel for its answer.
@@ -27,6 +29,12 @@ pub(in crate::server) enum Query {
     ObjectUsage(Sender<ObjectUsage>),
     /// See `Objects::http_address_of_owner`.
     HttpAddressOfOwner(Bytes, Sender<Option<String>>),
+    /// See `LocalClient::announce_redis_address`.
+    AnnounceRedisAddress(Option<String>, Sender<Arc<Notify>>),
+    /// See `LocalClient::redis_addresses`.
+    RedisAddresses(Sender<BTreeMap<MemberId, String>>),
+    /// See `LocalClient::report_referral`.
+    ReportReferral(MemberId, Sender<()>),
     /// See `Peer::partitions_to_collect`.
     PartitionsToCollect(Sender<Vec<(PartitionId, bool)>>),
     /// See `Peer::list_group`.

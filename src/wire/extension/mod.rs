@@ -1,6 +1,7 @@
 //! Frames added after protocol version 1. Each may be sent only on a connection that negotiated its version or a newer one.
 
 pub(super) mod access;
+pub(super) mod addresses;
 pub(super) mod batch;
 pub(super) mod channels;
 pub(super) mod folders;
@@ -63,7 +64,7 @@ pub enum ExtensionKind {
     Control = 96,
     /// A [`ConsensusMessage`](crate::consensus::ConsensusMessage), on a link.
     Consensus = 97,
-    /// The sender's advertised HTTP address, on a link.
+    /// The sender's advertised HTTP and Redis addresses, on a link.
     HttpAddress = 98,
     /// A [`TokenSync`](crate::auth::TokenSync) message, on a link.
     TokenSync = 99,

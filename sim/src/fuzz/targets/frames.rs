@@ -9,13 +9,13 @@ use henge::message::{KeyResult, Message};
 use henge::wire::{
     BatchRecord, Frame, OpenBatch, Reassembly, WireError, decode_access_reply, decode_access_request, decode_admin_reply,
     decode_admin_request, decode_authenticate, decode_authenticated, decode_batch, decode_channels, decode_consensus,
-    decode_control, decode_folders, decode_heartbeat, decode_hello, decode_http_address, decode_lock, decode_message,
+    decode_control, decode_folders, decode_frontend_addresses, decode_heartbeat, decode_hello, decode_lock, decode_message,
     decode_partial_fetch, decode_proof, decode_refused, decode_reply, decode_request, decode_retired, decode_stream_data,
     decode_stream_reply, decode_stream_request, decode_token_sync, decode_transaction, decode_transaction_reply, decode_values,
     encode_access_reply, encode_access_request, encode_admin_reply, encode_admin_request, encode_authenticate,
-    encode_authenticated, encode_channels, encode_consensus, encode_control, encode_folders, encode_fragment, encode_heartbeat,
-    encode_hello, encode_http_address, encode_lock, encode_message, encode_partial_fetch, encode_proof, encode_refused,
-    encode_reply, encode_request, encode_retired, encode_stream_data, encode_stream_reply, encode_stream_request,
+    encode_authenticated, encode_channels, encode_consensus, encode_control, encode_folders, encode_fragment,
+    encode_frontend_addresses, encode_heartbeat, encode_hello, encode_lock, encode_message, encode_partial_fetch, encode_proof,
+    encode_refused, encode_reply, encode_request, encode_retired, encode_stream_data, encode_stream_reply, encode_stream_request,
     encode_token_sync, encode_transaction, encode_transaction_reply, encode_values, take_frame, take_stream_data_header,
 };
 use std::fmt::{Debug, Display};
@@ -426,7 +426,7 @@ fn check_transfer(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
             |id, data: &Bytes, out| encode_stream_data(id, data, out),
         ),
         Some(44) => check_frame(input, probe, decode_stream_reply, encode_stream_reply),
-        _ => check_frame(input, probe, decode_http_address, |_, address: &String, out| encode_http_address(address, out)),
+        _ => check_frame(input, probe, decode_frontend_addresses, |_, addresses, out| encode_frontend_addresses(addresses, out)),
     }
 }
 

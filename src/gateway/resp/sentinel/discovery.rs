@@ -79,27 +79,42 @@ impl fmt::Display for MasterName {
     }
 }
 
+impl Address {
+    pub(super) fn parse(address: &str) -> Option<Address> {
+        Some(Address { host: host_of(address).into(), port: address.rsplit_once(':')?.1.parse().ok()? })
+    }
+}
+
+/// `HOST:PORT`, with brackets around an IPv6 host.
+impl fmt::Display for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Address { host, port } = self;
+        if host.contains(':') { write!(f, "[{host}]:{port}") } else { write!(f, "{host}:{port}") }
+    }
+}
+
+fn is_loopback(host: &str) -> bool {
+    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+}
+
 impl Advertiser {
     pub(super) fn new(advertise: Option<&str>, listen: &str) -> Advertiser {
-        let parse =
-            |address: &str| Some(Address { host: host_of(address).into(), port: address.rsplit_once(':')?.1.parse().ok()? });
         let listen_host = host_of(listen);
         Advertiser {
-            configured: advertise.and_then(parse),
+            configured: advertise.and_then(Address::parse),
             listen_name: listen_host.parse::<IpAddr>().is_err().then(|| listen_host.to_string()),
             certificate_warning: Once::new(),
         }
     }
 
-    /// With TLS, prefers a host that the certificate names, since the client verifies it against the host that it gets here.
-    ///
-    /// The server name of the TLS handshake is no candidate: go-redis, given a URL, sends the first peer's name to all peers.
+    /// The address for a client that has reached this peer.
     pub(super) fn address(&self, arrival: Arrival, client: &LocalClient) -> Address {
-        let access = client.access();
-        let mut candidates = self.candidates(arrival.local, &access.own_hosts);
-        let Some(certificate) = access.frontend_certificate().filter(|_| arrival.is_tls) else { return candidates.swap_remove(0) };
+        let mut candidates = self.candidates(arrival.local, &client.access().own_hosts);
+        if !arrival.is_tls {
+            return candidates.swap_remove(0);
+        }
 
-        let certified = candidates.iter().position(|Address { host, port }| certificate.covers(&format!("{host}:{port}")));
+        let certified = first_certified(&candidates, client);
         if certified.is_none() {
             self.certificate_warning.call_once(|| {
                 tracing::warn!(
@@ -110,6 +125,21 @@ impl Advertiser {
             });
         }
         candidates.swap_remove(certified.unwrap_or(0))
+    }
+
+    /// The address for other members to pass on, if their clients can reach the listener at `bound`.
+    pub(super) fn public_address(&self, bound: SocketAddr, client: &LocalClient) -> Option<Address> {
+        let own_hosts = &client.access().own_hosts;
+
+        // On another machine, a loopback address would lead to a different process.
+        let is_local_cluster = own_hosts.first().is_some_and(|native| is_loopback(native));
+        if self.configured.is_none() && bound.ip().is_loopback() && !is_local_cluster {
+            return None;
+        }
+
+        let mut candidates = self.candidates(bound, own_hosts);
+        candidates.retain(|address| !address.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified()));
+        candidates.get(first_certified(&candidates, client).unwrap_or(0)).cloned()
     }
 
     /// At least one address, the most likely to be reachable first.
@@ -123,6 +153,14 @@ impl Advertiser {
         let hosts = self.listen_name.iter().chain([&ip]).chain(own_hosts);
         hosts.map(|host| Address { host: host.clone(), port: local.port() }).collect()
     }
+}
+
+/// Finds a host that the certificate names, since a client verifies it against the host that it gets from Sentinel.
+///
+/// The server name of the TLS handshake is no candidate: go-redis, given a URL, sends the first peer's name to all peers.
+fn first_certified(candidates: &[Address], client: &LocalClient) -> Option<usize> {
+    let certificate = client.access().frontend_certificate()?;
+    candidates.iter().position(|address| certificate.covers(&address.to_string()))
 }
 
 #[cfg(test)]

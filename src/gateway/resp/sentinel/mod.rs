@@ -1,25 +1,31 @@
 //! Redis Sentinel's client interface, with which stock clients fail over between peers.
 //!
-//! Any peer can serve any key, so there is no master to agree on. A ready peer names itself. Any other replies with an error, and
-//! the client tries the next address in its list. Thus no peer needs another's Redis address, and the named peer is always one that
-//! the client has just reached. `monitor` moves the clients that are already connected.
+//! Any peer can serve any key, so there is no master to agree on. A ready peer names itself, which the client has just reached. Any
+//! other names a member that it presumes ready, or makes the client try the next address in its list. `monitor` moves the clients
+//! that are already connected.
 
 mod discovery;
 mod events;
 mod monitor;
+mod others;
+mod query;
 
 use super::frontend::PerThread;
 use crate::limits::SENTINEL_NAME_BYTES_MAX;
 use crate::ops::redis::{Args, CommandResult, KeyAccess, Quorums, Response, Step};
+use crate::server::LocalClient;
 use bytes::Bytes;
 pub(super) use discovery::Arrival;
 use discovery::{Address, Advertiser};
 pub(crate) use discovery::{Discovery, MasterName};
 pub(super) use events::CHANNELS;
 use monitor::Monitor;
+use query::{Query, Subcommand};
+use std::cell::Cell;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 /// The Sentinel state of a listener.
 pub(super) struct Sentinel {
@@ -36,14 +42,23 @@ pub(super) struct SentinelSession {
     /// The master name that the client last asked for. Clients ignore messages about other names.
     name: Option<Bytes>,
     switches: watch::Receiver<()>,
+    purpose: Cell<Purpose>,
+    /// How often the client has asked for the other sentinels.
+    listings: u8,
+    /// Notified when the connection must close without a reply.
+    hang_up: Rc<Notify>,
 }
 
-/// The subcommands that only a ready peer answers.
-enum Query {
-    Address,
-    Master(Bytes),
-    Masters,
+/// What a connection is for, as shown by its first command other than AUTH and HELLO.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Unknown,
+    Sentinel,
+    Data,
 }
+
+/// Most clients list the other sentinels once per connection. Redisson does so each time it polls, at a random peer every second.
+const LISTINGS_WHEN_POLLING: u8 = 2;
 
 impl Sentinel {
     /// `listen` is the listener's address as configured, and `quorums` are those of its plain commands.
@@ -54,28 +69,65 @@ impl Sentinel {
             advertiser: Advertiser::new(discovery.advertise.as_deref(), listen),
         }
     }
+
+    /// The `HOST:PORT` for other members to give to their clients. `bound` is the listener's address.
+    pub(super) fn public_address(&self, bound: SocketAddr, client: &LocalClient) -> Option<String> {
+        self.advertiser.public_address(bound, client).map(|address| address.to_string())
+    }
 }
 
 impl SentinelSession {
     pub(super) fn new(thread: Rc<PerThread>, arrival: Arrival) -> SentinelSession {
         let switches = thread.shared.sentinel.monitor.switches();
-        SentinelSession { thread, arrival, name: None, switches }
+        let purpose = Cell::new(Purpose::Unknown);
+        SentinelSession { thread, arrival, name: None, switches, purpose, listings: 0, hang_up: Rc::default() }
     }
 
     pub(super) fn reset(&mut self) {
         self.name = None;
+        self.purpose.set(Purpose::Unknown);
+        self.listings = 0;
     }
 
-    /// `SENTINEL subcommand [name]`.
-    pub(super) fn command(&mut self, args: &Args) -> Result<Step, Response> {
-        let query = match (&args[1].to_ascii_uppercase()[..], &args[2..]) {
+    #[inline]
+    pub(super) fn record_command(&self, name: &str) {
+        if self.purpose.get() == Purpose::Unknown && !matches!(name, "auth" | "hello") {
+            self.purpose.set(if name == "sentinel" { Purpose::Sentinel } else { Purpose::Data });
+        }
+    }
+
+    /// The server mode for INFO and HELLO. StackExchange.Redis requires `sentinel` of a sentinel, and `standalone` of its master.
+    pub(super) fn mode(&self) -> &'static str {
+        if self.purpose.get() == Purpose::Sentinel { "sentinel" } else { "standalone" }
+    }
+
+    /// Completes when the connection must close without a reply.
+    pub(super) fn hung_up(&self) -> impl Future<Output = ()> + use<> {
+        let hang_up = self.hang_up.clone();
+        async move { hang_up.notified().await }
+    }
+
+    /// Ends the handshake of a client that would otherwise wait here for an address that a peer without a cluster cannot know.
+    pub(super) fn turn_away(&self, library: &str) -> Option<Step> {
+        let has_cluster = self.thread.authenticator.unrestricted().peer_cluster_protocol().is_some();
+        (!has_cluster && asks_only_one_sentinel(library)).then(|| self.reply_or_hang_up(async { None }))
+    }
+
+    /// `SENTINEL subcommand [name]`. `library` is the client's, if it has given it.
+    pub(super) fn command(&mut self, args: &Args, library: &str) -> Result<Step, Response> {
+        let is_polling = self.name.is_some() && self.listings >= LISTINGS_WHEN_POLLING;
+        let subcommand = match (&args[1].to_ascii_uppercase()[..], &args[2..]) {
             (b"GET-MASTER-ADDR-BY-NAME", [name]) => {
                 self.record_name(name)?;
-                Query::Address
+                Subcommand::Address
             }
-            (b"MASTER", [name]) => Query::Master(self.record_name(name)?),
-            (b"MASTERS", []) => Query::Masters,
-            (b"REPLICAS" | b"SLAVES" | b"SENTINELS", [_]) => return Ok(Step::Response(Response::Array(Vec::new()))),
+            (b"MASTER", [name]) => Subcommand::Master(self.record_name(name)?),
+            (b"MASTERS", []) => Subcommand::Masters,
+            (b"SENTINELS", [_]) => {
+                self.listings = self.listings.saturating_add(1);
+                Subcommand::Sentinels
+            }
+            (b"REPLICAS" | b"SLAVES", [_]) => return Ok(Step::Response(Response::Array(Vec::new()))),
             _ => {
                 return Err(Response::error(format!(
                     "ERR unknown subcommand or wrong number of arguments for '{}'. Try SENTINEL GET-MASTER-ADDR-BY-NAME, MASTER, \
@@ -84,7 +136,27 @@ impl SentinelSession {
                 )));
             }
         };
-        Ok(Step::Async(Box::pin(answer(self.thread.clone(), query, self.address())), KeyAccess::Nothing))
+
+        let query = Query {
+            thread: self.thread.clone(),
+            subcommand,
+            own: self.address(),
+            is_polling,
+            asks_only_here: asks_only_one_sentinel(library),
+        };
+        Ok(self.reply_or_hang_up(query.answer()))
+    }
+
+    fn reply_or_hang_up(&self, answer: impl Future<Output = Option<CommandResult>> + 'static) -> Step {
+        let hang_up = self.hang_up.clone();
+        let reply = async move {
+            let Some(result) = answer.await else {
+                hang_up.notify_one();
+                return std::future::pending().await;
+            };
+            result
+        };
+        Step::Async(Box::pin(reply), KeyAccess::Nothing)
     }
 
     /// Waits until this peer offers itself as the new master, and returns the messages of `+switch-master`. Cancel safe.
@@ -113,33 +185,7 @@ impl SentinelSession {
     }
 }
 
-async fn answer(thread: Rc<PerThread>, query: Query, address: Address) -> CommandResult {
-    let sentinel = &thread.shared.sentinel;
-    let admitted = sentinel.monitor.admit(thread.authenticator.unrestricted()).await;
-    let members = admitted.map_err(|reason| Response::error(format!("UNAVAILABLE {reason}; try another peer")))?;
-
-    let describe = |name: &Bytes| {
-        let fields = [
-            ("name", Response::Bulk(name.clone())),
-            ("ip", text(&address.host)),
-            ("port", text(address.port)),
-            ("flags", Response::bulk("master")),
-            ("role-reported", Response::bulk("master")),
-            ("num-slaves", text(0)),
-            // redis-py compares this with its `min_other_sentinels`.
-            ("num-other-sentinels", text(members.len() - 1)),
-            ("quorum", text(1)),
-        ];
-        Response::Map(fields.map(|(field, value)| (Response::bulk(field), value)).into())
-    };
-    Ok(match query {
-        Query::Address => Response::Array(vec![text(&address.host), text(address.port)]),
-        Query::Master(name) => describe(&name),
-        Query::Masters => Response::Array(sentinel.names.iter().map(describe).collect()),
-    })
-}
-
-/// Sentinel sends numbers as strings too.
-fn text(value: impl ToString) -> Response {
-    Response::Bulk(value.to_string().into())
+/// Lettuce asks the first peer that completes its handshake. Frameworks append their names to its own.
+fn asks_only_one_sentinel(library: &str) -> bool {
+    library.starts_with("Lettuce")
 }

@@ -5,7 +5,6 @@
 
 use crate::gateway::readiness::{NotReady, Reach};
 use crate::limits::{SENTINEL_CHECK_MS, SENTINEL_FAILED_CHECKS};
-use crate::message::Quorum;
 use crate::ops::redis::Quorums;
 use crate::ring::MemberId;
 use crate::server::LocalClient;
@@ -22,9 +21,9 @@ pub(in crate::gateway::resp) struct Monitor {
     quorums: Quorums,
     /// Checks begin with the first Sentinel client, so that other peers need no timer.
     started: Notify,
-    /// Whether this peer has given out its address since the last eviction. A data connection does not show how its client found
-    /// the peer, so an eviction closes all of them; this spares the listeners that have only standalone clients.
-    has_named_itself: AtomicBool,
+    /// Whether a client has been given this peer's address since the last eviction. A data connection does not show how its client
+    /// found the peer, so an eviction closes all of them; this spares the listeners that have only standalone clients.
+    has_been_named: AtomicBool,
     evictions: watch::Sender<()>,
     switches: watch::Sender<()>,
 }
@@ -34,7 +33,7 @@ impl Monitor {
         Monitor {
             quorums,
             started: Notify::new(),
-            has_named_itself: AtomicBool::new(false),
+            has_been_named: AtomicBool::new(false),
             evictions: watch::Sender::default(),
             switches: watch::Sender::default(),
         }
@@ -58,17 +57,35 @@ impl Monitor {
     pub(super) async fn admit(&self, client: &LocalClient) -> Result<BTreeSet<MemberId>, NotReady> {
         self.start();
         let members = self.check(client).await?;
-        self.has_named_itself.store(true, Relaxed);
+        self.has_been_named.store(true, Relaxed);
         Ok(members)
     }
 
-    pub(in crate::gateway::resp) async fn run(self: Arc<Self>, client: LocalClient) -> Infallible {
+    /// Announces `address` to the other members, and then checks this peer's readiness for as long as it runs.
+    pub(in crate::gateway::resp) async fn run(self: Arc<Self>, client: LocalClient, address: Option<String>) -> Infallible {
+        let referrals = client.announce_redis_address(address).await.unwrap_or_default();
+        tokio::select! {
+            never = self.follow_referrals(&referrals) => never,
+            never = self.check_periodically(&client) => never,
+        }
+    }
+
+    /// A client that another member has sent here has never asked this peer, but must be moved like any other.
+    async fn follow_referrals(&self, referrals: &Notify) -> Infallible {
+        loop {
+            referrals.notified().await;
+            self.has_been_named.store(true, Relaxed);
+            self.start();
+        }
+    }
+
+    async fn check_periodically(&self, client: &LocalClient) -> Infallible {
         self.started.notified().await;
 
         let mut reachable = BTreeSet::new();
         let mut failed_checks = 0_u32;
         loop {
-            match self.check(&client).await {
+            match self.check(client).await {
                 Ok(members) => {
                     // While this peer was not ready, it could not offer itself to the clients of the members that it lost.
                     if failed_checks > 0 || !reachable.is_subset(&members) {
@@ -81,7 +98,7 @@ impl Monitor {
                 Err(NotReady::Stopping | NotReady::Failed(_)) => {}
                 Err(reason) => {
                     failed_checks = failed_checks.saturating_add(1);
-                    if failed_checks >= SENTINEL_FAILED_CHECKS && self.has_named_itself.swap(false, Relaxed) {
+                    if failed_checks >= SENTINEL_FAILED_CHECKS && self.has_been_named.swap(false, Relaxed) {
                         tracing::warn!(%reason, "closing the Redis connections, so that Sentinel clients move to another peer");
                         self.evictions.send_replace(());
                     }
@@ -96,9 +113,6 @@ impl Monitor {
         let has_all_quorums = [self.quorums.r, self.quorums.w].into_iter().all(|quorum| reach.partitions_without(quorum) == 0);
 
         // With two of five peers down, all others lack some quorums. If they refused clients, a partial outage would become total.
-        // No peer across a network cut can have more majorities than one that has half of them.
-        let is_on_larger_side = 2 * reach.partitions_without(Quorum::Default) <= reach.partitions();
-
-        if has_all_quorums || is_on_larger_side { Ok(reach.members) } else { Err(NotReady::CutOff) }
+        if has_all_quorums || reach.is_on_larger_side() { Ok(reach.members) } else { Err(NotReady::CutOff) }
     }
 }

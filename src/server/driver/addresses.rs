@@ -1,0 +1,89 @@
+//! The addresses of the members' frontends, to which HTTP and Sentinel clients are sent.
+
+use super::Driver;
+use crate::ring::MemberId;
+use crate::server::address::check_http_address;
+use crate::wire::{self, ExtensionKind, FrontendAddresses};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use tokio::sync::Notify;
+
+/// What the members have told each other about their Redis frontends.
+#[derive(Default)]
+pub(super) struct RedisDirectory {
+    own: Option<String>,
+    /// An address outlasts its link, since a peer that is cut off must send its clients across the cut.
+    others: BTreeMap<MemberId, String>,
+    /// The members that have yet to be told that this peer has sent a Sentinel client to them.
+    unreported_referrals: BTreeSet<MemberId>,
+    /// Notified when another member has sent a Sentinel client here.
+    referrals: Arc<Notify>,
+}
+
+impl Driver {
+    /// Sends this peer's addresses to a member, if there is a link.
+    pub(super) fn announce_addresses(&mut self, to: MemberId) {
+        if !self.links.contains_key(&to) || (self.http_address.is_none() && self.redis.own.is_none()) {
+            return;
+        }
+
+        let addresses = FrontendAddresses {
+            http: self.http_address.clone().unwrap_or_default(),
+            redis: self.redis.own.clone(),
+            has_referred: self.redis.unreported_referrals.remove(&to),
+        };
+        self.send_extension(ExtensionKind::HttpAddress, &[to], &|out| wire::encode_frontend_addresses(&addresses, out));
+    }
+
+    /// Records a member's addresses. An invalid one only costs redirects, so the link stays up.
+    pub(in crate::server) fn on_addresses(&mut self, member: MemberId, addresses: FrontendAddresses) {
+        let is_valid = |address: &str, flag: &str| {
+            let checked = check_http_address(address);
+            checked.inspect_err(|reason| tracing::warn!(%member, reason, "ignored a peer's address; set its {flag}")).is_ok()
+        };
+
+        if let Some(link) = self.links.get_mut(&member) {
+            link.http_address = Some(addresses.http).filter(|address| !address.is_empty() && is_valid(address, "--http-advertise"));
+        }
+
+        let members = self.peer.members();
+        self.redis.others.retain(|other, _| *other != member && members.iter().any(|info| info.member == *other));
+        if let Some(address) = addresses.redis.filter(|address| is_valid(address, "--resp-advertise")) {
+            self.redis.others.insert(member, address);
+        }
+
+        if addresses.has_referred {
+            self.redis.referrals.notify_one();
+        }
+    }
+
+    /// See `Objects::http_address_of_owner`.
+    pub(in crate::server) fn http_address_of_owner(&self, key: &[u8]) -> Option<String> {
+        let owners = self.peer.available_owners(key);
+        if owners.contains(&self.me) {
+            return None;
+        }
+        owners.iter().find_map(|owner| self.links.get(owner)?.http_address.clone())
+    }
+
+    /// See `LocalClient::announce_redis_address`.
+    pub(in crate::server) fn announce_redis_address(&mut self, address: Option<String>) -> Arc<Notify> {
+        self.redis.own = address;
+        for member in self.links.keys().copied().collect::<Vec<_>>() {
+            self.announce_addresses(member);
+        }
+        self.redis.referrals.clone()
+    }
+
+    /// See `LocalClient::redis_addresses`.
+    pub(in crate::server) fn redis_addresses(&self) -> BTreeMap<MemberId, String> {
+        let address_of = |member: MemberId| Some((member, self.redis.others.get(&member)?.clone()));
+        self.peer.members().iter().filter_map(|info| address_of(info.member)).collect()
+    }
+
+    /// See `LocalClient::report_referral`.
+    pub(in crate::server) fn report_referral(&mut self, to: MemberId) {
+        self.redis.unreported_referrals.insert(to);
+        self.announce_addresses(to);
+    }
+}

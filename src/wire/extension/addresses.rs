@@ -1,0 +1,55 @@
+//! The HttpAddress frame, with the fields that follow the HTTP address.
+
+use super::{ExtensionError, ExtensionKind, decode_body, encode_body};
+use crate::wire::{Frame, WireError};
+use bytes::BytesMut;
+use serde::{Deserialize, Serialize};
+
+/// Where the sender's frontends serve clients. Each frame on a link replaces the previous one.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct FrontendAddresses {
+    /// `HOST:PORT`, or empty if there is none: older peers accept only a string here.
+    pub(crate) http: String,
+    #[serde(default)]
+    pub(crate) redis: Option<String>,
+    /// Whether the sender has given the receiver's Redis address to a Sentinel client as its master.
+    #[serde(default)]
+    pub(crate) has_referred: bool,
+}
+
+/// Appends the sender's addresses to a link's send buffer.
+///
+/// # Errors
+/// `FrameTooLarge`; the buffer's contents are unchanged.
+pub fn encode_frontend_addresses(addresses: &FrontendAddresses, out: &mut BytesMut) -> Result<(), WireError> {
+    encode_body(ExtensionKind::HttpAddress, 0, addresses, out)
+}
+
+/// Decodes a peer's addresses. Their syntax is not validated.
+///
+/// # Errors
+/// If the frame has another kind, or is oversized or malformed. The caller must close the link.
+pub fn decode_frontend_addresses(frame: &Frame) -> Result<FrontendAddresses, ExtensionError> {
+    decode_body(ExtensionKind::HttpAddress, frame)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::extension::tests::frame;
+    use crate::wire::{decode_http_address, encode_http_address};
+
+    #[test]
+    fn peers_with_and_without_the_appended_fields_understand_each_other() {
+        let addresses = FrontendAddresses { http: "h:1".into(), redis: Some("r:2".into()), has_referred: true };
+        let newer = frame(|out| encode_frontend_addresses(&addresses, out));
+        assert_eq!(newer.body(), b"\x93\xa3h:1\xa3r:2\xc3");
+        assert_eq!(decode_frontend_addresses(&newer), Ok(addresses));
+        assert_eq!(decode_http_address(&newer).unwrap(), "h:1");
+
+        let older = frame(|out| encode_http_address("h:1", out));
+        let expected = FrontendAddresses { http: "h:1".into(), redis: None, has_referred: false };
+        assert_eq!(decode_frontend_addresses(&older), Ok(expected));
+    }
+}
