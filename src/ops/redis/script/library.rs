@@ -137,7 +137,7 @@ fn caught(lua: &Lua, run: &Invocation, error: Value) -> Result<Value> {
             if text == "not enough memory" {
                 return Err(Abort::OutOfMemory.into());
             }
-            if text.ends_with("stack overflow") {
+            if is_stack_overflow(&text) {
                 return Err(Abort::StackOverflow.into());
             }
             match text.strip_prefix("prelude:").and_then(|rest| rest.split_once(": ")) {
@@ -150,6 +150,17 @@ fn caught(lua: &Lua, run: &Invocation, error: Value) -> Result<Value> {
 
     let line = run.error_line.get().unwrap_or_else(|| script_line(lua));
     format!("user_script:{line}: {message}").into_lua(lua)
+}
+
+/// True for the interpreter's own messages, which have at most a position before them.
+fn is_stack_overflow(text: &str) -> bool {
+    let is_position = |prefix: &str| {
+        prefix
+            .split_once(':')
+            .is_some_and(|(chunk, line)| matches!(chunk, "user_script" | "prelude") && line.parse::<u32>().is_ok())
+    };
+    let message = text.split_once(": ").filter(|(prefix, _)| is_position(prefix)).map_or(text, |(_, message)| message);
+    matches!(message, "stack overflow" | "C stack overflow")
 }
 
 /// The message handler for an error that the script does not catch.

@@ -361,8 +361,12 @@ for name, is_protected in next, { call = false, pcall = true } do
   listed[name] = function(...) return native.call_list({ count = select("#", ...), is_protected = is_protected, ... }) end
 end
 
-function redis.error_reply(message)
-  if type(message) ~= "string" then return { err = "ERR wrong number or type of arguments" } end
+local function refuse(message)
+  error({ err = "ERR " .. message })
+end
+
+function redis.error_reply(message, ...)
+  if type(message) ~= "string" or select("#", ...) > 0 then return { err = "ERR wrong number or type of arguments" } end
   if sub(message, 1, 1) == "-" then message = sub(message, 2) end
 
   message = sub(message, 1, (string.find(message, "\0", 1, true) or 0) - 1)
@@ -371,24 +375,35 @@ function redis.error_reply(message)
   return { err = code .. (strings.match(message, "^[\r\n]*(.*[^\r\n])", (space or 0) + 1) or "") }
 end
 
-function redis.status_reply(message)
-  return type(message) == "string" and { ok = message } or redis.error_reply()
+function redis.status_reply(message, ...)
+  return type(message) == "string" and select("#", ...) == 0 and { ok = message } or redis.error_reply()
 end
 
-function redis.sha1hex(subject)
+function redis.sha1hex(...)
+  if select("#", ...) ~= 1 then refuse("wrong number of arguments") end
+
+  local subject = ...
   return native.sha1((type(subject) == "string" or type(subject) == "number") and subject or "")
 end
 
-function redis.setresp(version)
-  if version ~= 2 then error({ err = "ERR redis.setresp supports only version 2" }) end
+function redis.setresp(...)
+  if select("#", ...) ~= 1 then refuse("redis.setresp() requires one argument.") end
+  if int(tonumber((...)), 0) ~= 2 then refuse("redis.setresp supports only version 2") end
 end
 
-function redis.set_repl(targets)
-  if targets ~= redis.REPL_ALL then error({ err = "ERR all writes of a script are replicated" }) end
+function redis.set_repl(...)
+  if select("#", ...) ~= 1 then refuse("redis.set_repl() requires one argument.") end
+  if int(tonumber((...)), 0) ~= redis.REPL_ALL then refuse("all writes of a script are replicated") end
 end
 
 function redis.replicate_commands() return true end
-function redis.log() end
+
+function redis.log(...)
+  if select("#", ...) < 2 then refuse("redis.log() requires two arguments or more.") end
+
+  local level = int(tonumber((...)) or refuse("First argument must be a number (log level)."))
+  if level < redis.LOG_DEBUG or level > redis.LOG_WARNING then refuse("Invalid log level.") end
+end
 
 ---- Runs
 

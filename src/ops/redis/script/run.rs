@@ -51,8 +51,11 @@ impl Invocation {
             };
         }
 
+        if self.is_read_only && (matches!(command.handler, Handler::Write(_)) || command.has(Flag::Publishes)) {
+            return error("ERR Write commands are not allowed from read-only scripts.");
+        }
+
         let run = match command.handler {
-            Handler::Write(_) if self.is_read_only => return error("ERR Write commands are not allowed from read-only scripts."),
             Handler::Read(run) | Handler::Write(run) => run,
             Handler::Channel(run) if command.has(Flag::Publishes) => run,
             Handler::Scan(_) | Handler::Flush(_) => return Err(Abort::Unsupported(unsupported::SCAN_IN_SCRIPT)),
