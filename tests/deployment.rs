@@ -5,9 +5,11 @@ mod files;
 mod health;
 #[cfg(target_os = "linux")]
 mod linux;
+mod lost_disk;
 mod options;
 mod process;
 mod release;
+mod saved_files;
 
 use crate::harness::process::CommandOutput;
 use crate::harness::{Folder, Peer, henge, until};

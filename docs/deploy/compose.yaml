@@ -9,7 +9,10 @@
 # It reaches S3 at 7701 to 7703, with credentials:
 #   export $(docker compose -f docs/deploy/compose.yaml exec -T henge-1 henge token create files --rights write --s3)
 #   aws --endpoint-url http://127.0.0.1:7703 --region us-east-1 s3 mb s3://files
-# To grow, copy henge-3 and its volume. To shrink, run `henge cluster leave NAME --wait`, then delete the service and its volume.
+# To grow, copy henge-3 and its volume. To shrink, run `henge cluster leave NAME --wait`, then delete the service and its volume,
+# and take it out of the service `form`.
+# A peer that has lost its volume stays empty, and `henge status` says so. To refill it, add this to its environment and run `up -d`:
+#   HENGE_REPLACE: henge-1
 name: henge
 
 x-peer: &peer
@@ -44,8 +47,6 @@ services:
       HENGE_ADVERTISE: henge-1:7401
       HENGE_HTTP_ADVERTISE: 127.0.0.1:7501
       HENGE_RESP_ADVERTISE: 127.0.0.1:7601
-      # Delete this once the cluster exists: after losing its volume, this peer would form a second one.
-      HENGE_FOUND: "true"
   henge-2:
     <<: *peer
     hostname: henge-2
@@ -66,6 +67,16 @@ services:
       HENGE_ADVERTISE: henge-3:7401
       HENGE_HTTP_ADVERTISE: 127.0.0.1:7503
       HENGE_RESP_ADVERTISE: 127.0.0.1:7603
+  # Forms the cluster and exits. It needs an answer from every peer, and changes nothing if one of them has a cluster already.
+  form:
+    <<: *peer
+    command: [form, "henge-1:7401", "henge-2:7401", "henge-3:7401"]
+    environment:
+      HENGE_SECRET_FILE: /run/secrets/henge
+    depends_on: [henge-1, henge-2, henge-3]
+    # The peers may not be listening yet.
+    restart: on-failure:10
+    healthcheck: { disable: true }
 
 volumes:
   henge-1:

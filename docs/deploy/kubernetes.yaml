@@ -5,8 +5,8 @@
 #   henge tls init 'henge,henge.default.svc,henge.default.svc.cluster.local,*.henge-peers.default.svc'
 #   kubectl create secret generic henge-tls --from-file=ca.crt=tls/ca.pem --from-file=tls.crt=tls/henge.pem --from-file=tls.key=tls/henge.key
 #   kubectl apply -f docs/deploy/kubernetes.yaml
-#   kubectl exec henge-0 -- henge form 127.0.0.1:7401
-# Forming is a manual step, so that a pod that has lost its volume never starts a second cluster. The other pods then join.
+#   kubectl exec henge-0 -- sh -c 'henge form $HENGE_JOIN'
+# Run that once all three pods are running. It is safe to repeat: it forms a cluster only if none of them has one.
 # Clients need tls/ca.pem and the token. cert-manager can maintain henge-tls instead; peers reload it without a restart.
 # S3 clients need credentials instead of the token:
 #   kubectl exec henge-0 -- henge token create files --rights write --s3
@@ -19,8 +19,9 @@
 # Shrink, from the highest ordinal. A pod that has left fails to restart until it is scaled away:
 #   kubectl exec henge-0 -- henge cluster leave henge-4 --yes --wait
 #   kubectl scale statefulset henge --replicas 4 && kubectl delete pvc data-henge-4
-# After a lost volume, remove the old member. The empty pod then joins under the same name:
-#   kubectl exec henge-0 -- henge cluster remove henge-2 --allow-fewer-replicas --yes --wait
+# After a lost volume, let the empty pod replace the member of its name. Remove the variable once that pod is ready:
+#   kubectl set env statefulset/henge 'HENGE_REPLACE=$(HENGE_NAME)' && kubectl delete pod henge-2
+#   kubectl set env statefulset/henge HENGE_REPLACE-
 apiVersion: v1
 kind: Service
 metadata:

@@ -9,6 +9,7 @@ mod request;
 mod table;
 #[cfg(test)]
 mod tests;
+pub(crate) mod text_file;
 mod token;
 
 #[cfg(feature = "cli")]

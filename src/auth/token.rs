@@ -1,5 +1,6 @@
 //! A token: the password for Redis `AUTH`, the bearer token for HTTP, and a native client's credential.
 
+use super::text_file;
 use aws_lc_rs::digest::{SHA256, digest};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -37,12 +38,13 @@ pub struct TokenError {
 }
 
 impl Token {
-    /// Parses the contents of a token file, ignoring surrounding whitespace.
+    /// Parses the contents of a token file, in UTF-8 or UTF-16, ignoring a byte order mark and surrounding whitespace.
     ///
     /// # Errors
     /// The token is too short, too long, or has characters unsuitable for an HTTP header.
     pub fn new(contents: &[u8]) -> Result<Token, TokenError> {
-        let token = contents.trim_ascii();
+        let text = text_file::normalize(contents);
+        let token = text.trim_ascii();
         let reason = match token.len() {
             ..BYTES_MIN => "is too short",
             BYTES_MIN..=BYTES_MAX if token.iter().all(u8::is_ascii_graphic) => return Ok(Token(Bytes::copy_from_slice(token))),

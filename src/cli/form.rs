@@ -17,19 +17,33 @@ pub struct Args {
     /// Initial members, each as the HOST:PORT at which other peers reach it
     #[arg(required = true, value_name = "ADDR", value_delimiter = ',')]
     founders: Vec<String>,
-    /// Replication factor (N); `henge cluster set --replicas` changes it later
-    #[arg(long, default_value_t = limits::REPLICAS_DEFAULT, value_parser = clap::value_parser!(u8).range(1..=i64::from(limits::REPLICAS_MAX)))]
-    replicas: u8,
-    /// Number of partitions: a power of two; cannot be changed later
-    #[arg(long, default_value_t = limits::PARTITIONS_DEFAULT, value_parser = parse_partitions)]
-    partitions: u16,
+    /// Replication factor (N); `henge cluster set --replicas` changes it later [default: 3]
+    #[arg(long, value_parser = clap::value_parser!(u8).range(1..=i64::from(limits::REPLICAS_MAX)))]
+    replicas: Option<u8>,
+    /// Number of partitions: a power of two; cannot be changed later [default: 256]
+    #[arg(long, value_parser = parse_partitions)]
+    partitions: Option<u16>,
 }
 
 /// Bootstraps the cluster and prints the result.
 pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
-    let formed = form(&args.founders, args.replicas, args.partitions, global.connector()?).await?;
+    let replicas = args.replicas.unwrap_or(limits::REPLICAS_DEFAULT);
+    let partitions = args.partitions.unwrap_or(limits::PARTITIONS_DEFAULT);
+    let formed = form(&args.founders, replicas, partitions, global.connector()?).await?;
+
     let Change::Formed { cluster, partitions, founders, .. } = &formed.change;
     let replicas = formed.replicas;
+    if let Some(asked) = args.replicas.filter(|asked| *asked != replicas) {
+        output::eprint_line(format!(
+            "warning: --replicas has no effect, since the cluster exists with N = {replicas}; run `henge cluster set --replicas {asked}`"
+        ));
+    }
+    if args.partitions.is_some_and(|asked| asked != *partitions) {
+        output::eprint_line(format!(
+            "warning: --partitions has no effect, since the cluster exists with {partitions}; a new one can be filled from a backup"
+        ));
+    }
+
     let names = DisplayNames::new(founders);
     if let Some(duplicate) = founders.iter().find(|founder| formed.new && names.name_of(founder.member) != founder.name) {
         let (name, display_name) = (&duplicate.name, names.name_of(duplicate.member));

@@ -223,7 +223,7 @@ pub fn run(args: &Args) -> Result<(), GenError> {
     let keys = match &args.keys {
         None => parse_keys(KEYS_DEFAULT).expect("the built-in list is well-formed"),
         Some(path) => {
-            let text = std::fs::read_to_string(path).map_err(|error| GenError::KeyFile { path: path.clone(), error })?;
+            let text = super::global::read_text(path).map_err(|error| GenError::KeyFile { path: path.clone(), error })?;
             parse_keys(&text).map_err(|error| GenError::Keys { path: path.clone(), error })?
         }
     };

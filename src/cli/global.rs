@@ -1,9 +1,11 @@
 //! Flags shared by all commands that connect to a cluster.
 
 use super::{Exit, output};
+use crate::auth::text_file;
 use crate::client::{Client, ClientTls, Connector, Options, TlsError, Token};
 use crate::transport::read_pem;
 use crate::wire::{SECRET_BYTES_MAX, Secret};
+use std::io::Read;
 use std::path::{Path, PathBuf};
 
 /// Flags shared by all commands that connect to a cluster.
@@ -39,7 +41,7 @@ pub struct GlobalArgs {
 impl GlobalArgs {
     /// Builds the client options. Exit code 2 if the secret cannot be loaded.
     pub fn options(&self) -> Result<Options, Exit> {
-        let secret = self.secret_file.as_deref().map(read_secret).transpose()?;
+        let secret = Secrets::read(self.secret_file.as_deref(), None)?.current;
         Ok(Options { secret, ..Options::default() })
     }
 
@@ -52,7 +54,9 @@ impl GlobalArgs {
             _ => return Err(Exit::new(Exit::USAGE, "--tls-cert and --tls-key need each other and --tls-ca")),
         };
         let token = self.token_file.as_deref().map(read_token).transpose()?;
-        Ok(Connector { token, tls, zone: self.in_zone.clone(), ..self.options()?.into() })
+        let secrets = Secrets::read(self.secret_file.as_deref(), None)?;
+        let options = Options { secret: secrets.current, ..Options::default() };
+        Ok(Connector { token, tls, zone: self.in_zone.clone(), old_secret: secrets.old, ..options.into() })
     }
 
     /// Connects to the cluster. Exit code 3 if no peer is reachable, 4 if the handshake is rejected.
@@ -67,11 +71,35 @@ impl GlobalArgs {
     }
 }
 
-/// Reads a shared secret. Exit code 2 if the file is unreadable or the secret is invalid.
-pub(super) fn read_secret(file: &Path) -> Result<Secret, Exit> {
-    let invalid = |reason: String| Exit::new(Exit::USAGE, format!("cannot use secret file {}: {reason}", file.display()));
-    let contents = read_credential(file).map_err(|error| invalid(error.to_string()))?;
-    Secret::new(&contents).map_err(|error| invalid(error.to_string()))
+/// The shared secrets that a peer or a command offers and accepts.
+pub(super) struct Secrets {
+    pub(super) current: Option<Secret>,
+    pub(super) old: Option<Secret>,
+}
+
+impl Secrets {
+    /// Exit code 2 if a file is unreadable or its secret is invalid.
+    pub(super) fn read(file: Option<&Path>, old_file: Option<&Path>) -> Result<Secrets, Exit> {
+        let mut secrets = file.map(Secrets::in_file).transpose()?.unwrap_or(Secrets { current: None, old: None });
+        if let Some(old_file) = old_file {
+            secrets.old = Secrets::in_file(old_file)?.current;
+        }
+        Ok(secrets)
+    }
+
+    /// Releases up to 0.4.0 take a byte order mark or a CR for part of the secret, so that reading counts as an old secret.
+    fn in_file(file: &Path) -> Result<Secrets, Exit> {
+        let invalid = |reason: String| Exit::new(Exit::USAGE, format!("cannot use secret file {}: {reason}", file.display()));
+        let contents = read_credential(file).map_err(|error| invalid(error.to_string()))?;
+        let text = text_file::normalize(&contents);
+
+        let verbatim = Secret::new(&contents).ok().filter(|_| contents.trim_ascii() != text.trim_ascii());
+        match (Secret::new(&text), verbatim) {
+            (Ok(secret), old) => Ok(Secrets { current: Some(secret), old }),
+            (Err(_), Some(verbatim)) => Ok(Secrets { current: Some(verbatim), old: None }),
+            (Err(error), None) => Err(invalid(error.to_string())),
+        }
+    }
 }
 
 /// Reads a token. Exit code 2 if the file is unreadable or the token is invalid.
@@ -94,7 +122,6 @@ pub(super) fn client_tls(ca: &Path, identity: Option<(&Path, &Path)>) -> Result<
 
 /// Reads a bounded prefix of a secret file. The bound leaves room for surrounding whitespace and guards against endless devices.
 pub(super) fn read_credential(file: &Path) -> std::io::Result<Vec<u8>> {
-    use std::io::Read;
     let mut contents = Vec::new();
     let explain = |error: std::io::Error| match error.kind() {
         kind @ std::io::ErrorKind::PermissionDenied => {
@@ -104,4 +131,21 @@ pub(super) fn read_credential(file: &Path) -> std::io::Result<Vec<u8>> {
     };
     std::fs::File::open(file).map_err(explain)?.take(SECRET_BYTES_MAX as u64 * 2).read_to_end(&mut contents)?;
     Ok(contents)
+}
+
+/// Reads a small text file, such as a configuration, in UTF-8 or UTF-16 and with any line endings.
+pub(super) fn read_text(file: &Path) -> std::io::Result<String> {
+    /// Guards against a wrong path, such as that of an endless device.
+    const BYTES_MAX: u64 = 16 << 20;
+
+    let mut contents = Vec::new();
+    if std::fs::File::open(file)?.take(BYTES_MAX + 1).read_to_end(&mut contents)? as u64 > BYTES_MAX {
+        return Err(std::io::Error::other(format!("it exceeds {} MiB; check the path", BYTES_MAX >> 20)));
+    }
+
+    String::from_utf8(text_file::normalize(&contents)).map_err(|error| {
+        let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
+        let line = valid.split(|byte| *byte == b'\n').count();
+        std::io::Error::other(format!("line {line} is not valid UTF-8; save the file as UTF-8"))
+    })
 }

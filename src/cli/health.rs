@@ -1,7 +1,7 @@
 //! `henge health`: asks the peer on this machine whether it responds, with the address and credentials of its own configuration.
 
 use super::cluster::survey::inspect;
-use super::global::{client_tls, read_secret};
+use super::global::{Secrets, client_tls};
 use super::options::{EffectiveOptions, PeerOptions};
 use super::{AnyCommand, Cli, Command, Exit, GlobalArgs, output};
 use crate::client::{ClientTls, Connector, Options};
@@ -39,11 +39,11 @@ pub async fn run(args: Args, matches: &ArgMatches, global: &GlobalArgs) -> Resul
     };
     let options = effective.options;
     let listen = options.listen.as_deref().unwrap_or_default();
-    let secret = options.secret_file.as_deref().map(read_secret).transpose()?;
+    let secrets = Secrets::read(options.secret_file.as_deref(), options.old_secret_file.as_deref())?;
     let connector = Connector {
         tls: peer_tls(&options)?.map(|tls| tls.expecting(host_of(options.advertise.as_deref().unwrap_or(listen)))),
-        old_secret: options.old_secret_file.as_deref().map(read_secret).transpose()?,
-        ..Options { secret, deadline: RESPONSE_TIMEOUT, ..Options::default() }.into()
+        old_secret: secrets.old,
+        ..Options { secret: secrets.current, deadline: RESPONSE_TIMEOUT, ..Options::default() }.into()
     };
     let address = local_address(listen);
     let name = inspect(&address, &connector).await?.me.name;

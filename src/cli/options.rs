@@ -2,6 +2,7 @@
 //!
 //! Each option is declared once, in [`PeerOptions`], with its flag and `HENGE_…` variable. Its key in the file is the flag's name.
 
+use super::global::read_text;
 use super::request_flags::{parse_quorum, parse_ttl};
 use super::size::{format_size, parse_size};
 use super::{Exit, GlobalArgs, cgroup};
@@ -49,7 +50,7 @@ pub struct PeerOptions {
     #[arg(help_heading = "Membership")]
     #[serde(deserialize_with = "deserialize_weight")]
     pub weight: Option<u16>,
-    /// Bootstrap a single-peer cluster, unless this peer already belongs to a cluster
+    /// Bootstrap a single-peer cluster, unless this peer or one in --join or --seeds already belongs to a cluster
     #[arg(long, env = "HENGE_FOUND", num_args = 0..=1, default_missing_value = "true", help_heading = "Membership")]
     pub found: Option<bool>,
     /// Join the cluster of any of these peers, unless this peer already belongs to a cluster; retries until it succeeds
@@ -264,7 +265,7 @@ impl PeerOptions {
     /// Parses a configuration file. Exit code 2 if it is unreadable or has an unknown option or invalid value.
     pub fn from_file(file: &Path) -> Result<PeerOptions, Exit> {
         let invalid = |reason: String| Exit::new(Exit::USAGE, format!("configuration file {}: {reason}", file.display()));
-        let text = std::fs::read_to_string(file).map_err(|error| invalid(format!("read failed: {error}")))?;
+        let text = read_text(file).map_err(|error| invalid(format!("read failed: {error}")))?;
 
         // The parser's own rendering takes several lines, and an error message has one.
         toml::from_str(&text).map_err(|error| {

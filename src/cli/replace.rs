@@ -2,40 +2,105 @@
 
 use super::Exit;
 use super::cluster::survey::{Survey, resolve, unexpected_reply};
-use crate::client::{Admin, Client, Connector};
+use crate::client::{Admin, Client, ClientError, Connector};
 use crate::membership::{AdminReply, AdminRequest, PROTOCOL_RING_CHANGES, Snapshot};
+use crate::message::Description;
 use crate::ring::Change;
-use crate::server::Replacement;
+use crate::server::file_disk::FileDisk;
+use crate::server::{Config, Replacement, ServeOptions};
+use crate::storage::load_identity;
 use crate::vclock::Generation;
+use std::path::Path;
+
+/// Sets the peer up to replace `member`, as the first of `contacts` that is in a cluster knows it.
+pub(super) async fn prepare(
+    member: &str,
+    contacts: &[String],
+    connector: &Connector,
+    config: &mut Config,
+    options: &mut ServeOptions,
+) -> Result<(), Exit> {
+    if contacts.is_empty() {
+        return Err(Exit::new(Exit::USAGE, "--replace needs the address of a running member; set --from or HENGE_FROM"));
+    }
+
+    let (from, description) = match first_member(contacts, connector).await {
+        Ok(found) => found,
+        // The option may have stayed in a file. After a power cut, some member has to start first.
+        Err(Exit { message, .. }) if is_in_cluster(&config.dir) => {
+            tracing::warn!(reason = message.as_deref(), "ignoring --replace: the data directory already belongs to a cluster");
+            return Ok(());
+        }
+        Err(error) => return Err(error),
+    };
+
+    let (replacement, snapshot) = fetch(member, from, &description, connector).await?;
+    config.replace = Some(replacement);
+    if let Some(snapshot) = snapshot {
+        options.replace_in(snapshot);
+    }
+    Ok(())
+}
+
+fn is_in_cluster(dir: &Path) -> bool {
+    let Ok(Some(disk)) = FileDisk::open_stopped(dir) else { return false };
+    matches!(load_identity(&disk), Ok(Some(identity)) if identity.cluster.is_some())
+}
+
+/// The first contact that is in a cluster, or else the last error.
+async fn first_member<'a>(contacts: &'a [String], connector: &Connector) -> Result<(&'a str, Description), Exit> {
+    let mut last_error = ClientError::NoAddress.into();
+    for address in contacts {
+        match describe(address, connector).await {
+            Ok(description) if !description.changes.is_empty() => return Ok((address, description)),
+            Ok(_) => last_error = not_in_cluster(address),
+            Err(error) => last_error = error,
+        }
+    }
+    Err(last_error)
+}
+
+async fn describe(address: &str, connector: &Connector) -> Result<Description, Exit> {
+    let client = Client::connect_with(&[address.to_string()], connector.clone()).await?;
+    client.describe_at(address).await.map_err(|failure| Exit::new(Exit::UNAVAILABLE, format!("{address}: {}", failure.message)))
+}
+
+fn not_in_cluster(address: &str) -> Exit {
+    Exit::new(Exit::REFUSED, format!("{address} is not in a cluster; set --from to a peer in the member's cluster"))
+}
 
 /// Looks up the member to replace. There is no snapshot if `from` predates ring changes.
-pub(super) async fn fetch(member: &str, from: &str, connector: &Connector) -> Result<(Replacement, Option<Snapshot>), Exit> {
-    let contacts = [from.to_string()];
-    let client = Client::connect_with(&contacts, connector.clone()).await?;
-    let description =
-        client.describe_at(from).await.map_err(|failure| Exit::new(Exit::UNAVAILABLE, format!("{from}: {}", failure.message)))?;
-    let Some(Change::Formed { secret, founders, .. }) = description.changes.first() else {
-        return Err(Exit::new(Exit::REFUSED, format!("{from} is not in a cluster; set --from to a peer in the member's cluster")));
-    };
+async fn fetch(
+    member: &str,
+    from: &str,
+    description: &Description,
+    connector: &Connector,
+) -> Result<(Replacement, Option<Snapshot>), Exit> {
+    let Some(Change::Formed { secret, founders, .. }) = description.changes.first() else { return Err(not_in_cluster(from)) };
     if *secret == [0; 16] {
         let message = format!("{from} requires authentication to share the cluster's secret; use --secret-file");
         return Err(Exit::new(Exit::REFUSED, message));
     }
+
     let snapshot = fetch_snapshot(from, connector).await?;
-    let id = match &snapshot {
-        None => resolve(founders, member)?,
+    let (id, is_running) = match &snapshot {
+        None => {
+            let id = resolve(founders, member)?;
+            (id, id == description.founder.member)
+        }
         Some(Snapshot { config, .. }) => {
             // A member that has moved may be named by its current or its recorded address.
+            let survey = Survey::take(&[from.to_string()], connector).await?;
             let recorded: Vec<_> = config.all_members().filter(|known| config.is_participant(known.member)).cloned().collect();
-            match resolve(&recorded, member) {
-                Ok(id) => id,
-                Err(_) => resolve(&Survey::take(&contacts, connector).await?.members(), member)?,
-            }
+            let id = resolve(&recorded, member).or_else(|_| resolve(&survey.members(), member))?;
+            (id, survey.has_responded(id))
         }
     };
-    if id == description.founder.member {
-        return Err(Exit::new(Exit::REFUSED, format!("cannot replace {member}: it is running at {from}")));
+    // A new peer may have been given a copy of the replacement's settings.
+    if is_running {
+        return Err(Exit::new(Exit::REFUSED, format!("cannot replace {member}: it is running; stop it first, or omit --replace")));
     }
+
     let last = description.starts.iter().find(|(member, _)| *member == id).map_or(Generation(0), |(_, start)| *start);
     Ok((Replacement { member: id, last, changes: description.changes.clone() }, snapshot))
 }

@@ -1,11 +1,12 @@
 //! `henge serve`: runs one peer.
 
-use super::cluster::auto_join;
-use super::global::{read_credential, read_secret, read_token};
+use super::cluster::{auto_found, auto_join};
+use super::global::{Secrets, read_credential, read_token};
 use super::options::{EffectiveOptions, PeerOptions};
 use super::reexec::{Reexec, is_restart};
 use super::signals::{StartupGuard, ignored, on_reload_signals};
 use super::{Exit, GlobalArgs, cgroup, logging, replace};
+use crate::auth::text_file;
 use crate::client::{Connector, Options};
 use crate::gateway::{Token, http, resp, s3};
 use crate::limits;
@@ -36,11 +37,11 @@ pub struct Args {
     /// readable data
     #[arg(long, help_heading = "Recovery")]
     quarantine: bool,
-    /// Replace this member (name, address or id) after its data was lost; --dir must be a new data directory
-    #[arg(long, value_name = "MEMBER", requires = "from", conflicts_with_all = ["found", "quarantine"], help_heading = "Recovery")]
+    /// Replace this member (name, address or id) after its data was lost; --dir must not belong to a cluster
+    #[arg(long, env = "HENGE_REPLACE", value_name = "MEMBER", conflicts_with = "quarantine", help_heading = "Recovery")]
     replace: Option<String>,
-    /// With --replace: a running peer to fetch the member list from
-    #[arg(long, value_name = "HOST:PORT", requires = "replace", help_heading = "Recovery")]
+    /// With --replace: a running peer to fetch the member list from [default: any of --join and --seeds]
+    #[arg(long, env = "HENGE_FROM", value_name = "HOST:PORT", requires = "replace", help_heading = "Recovery")]
     from: Option<String>,
     /// Stop gracefully at the end of standard input
     #[arg(long, hide = true)]
@@ -58,6 +59,7 @@ pub async fn run(args: Args, matches: &ArgMatches, global: &GlobalArgs) -> Resul
     let EffectiveOptions { options, .. } = EffectiveOptions::resolve(args.options, global, matches, args.config.as_deref())?;
     let (mut config, mut serve_options, gateways) = prepare(&options)?;
     let join = join_addresses(&options)?;
+    let others = other_peers(&options)?;
     loaded.get_or_init(|| serve_options.clone());
     let connector = Connector {
         tls: serve_options.tls.as_ref().map(|tls| tls.dialler().clone()),
@@ -75,21 +77,30 @@ pub async fn run(args: Args, matches: &ArgMatches, global: &GlobalArgs) -> Resul
     config.stop_at_eof = args.stop_at_eof;
     if !is_restart() {
         config.quarantine = args.quarantine;
-        if let (Some(member), Some(from)) = (&args.replace, &args.from) {
-            let (replacement, snapshot) = replace::fetch(member, from, &connector).await?;
-            config.replace = Some(replacement);
-            if let Some(snapshot) = snapshot {
-                serve_options.replace_in(snapshot);
-            }
+        // Compose expands an unset variable to the empty string.
+        if let Some(member) = args.replace.filter(|member| !member.is_empty()) {
+            let contacts = args.from.filter(|from| !from.is_empty()).map_or_else(|| others.clone(), |from| vec![from]);
+            replace::prepare(&member, &contacts, &connector, &mut config, &mut serve_options).await?;
         }
     }
+
+    // A founder that knows other peers must ask them first, and has to respond meanwhile.
+    let asks_before_founding = config.found && !others.is_empty();
+    config.found &= others.is_empty();
+
     let advertised = serve_options.advertised.clone();
     let ready = || {
         drop(startup);
         notify_ready();
-        if let Some(me) = advertised.get().filter(|_| !join.is_empty()) {
-            tokio::spawn(auto_join::run(me.clone(), join, connector));
-        }
+        let Some(me) = advertised.get().cloned() else { return };
+        tokio::spawn(async move {
+            if asks_before_founding {
+                auto_found::run(&me, &others, &connector).await;
+            }
+            if !join.is_empty() {
+                auto_join::run(me, join, connector).await;
+            }
+        });
     };
     let result = serve_with(config, serve_options, gateways, ready).await;
     if let Err(ServeError::StartAnew { .. }) = &result {
@@ -105,6 +116,7 @@ pub(super) fn prepare(options: &PeerOptions) -> Result<(Config, ServeOptions, Ve
     };
     log_filter(options)?;
     join_addresses(options)?;
+    let secrets = Secrets::read(options.secret_file.as_deref(), options.old_secret_file.as_deref())?;
     let config = Config {
         name: name(options, &dir)?,
         dir,
@@ -112,7 +124,7 @@ pub(super) fn prepare(options: &PeerOptions) -> Result<(Config, ServeOptions, Ve
         advertise: options.advertise.as_deref().map(|address| dial_address("--advertise", address)).transpose()?,
         zone: label("--zone", options.zone.as_deref().unwrap_or_default(), limits::ZONE_BYTES_MAX)?,
         weight: options.weight.unwrap_or(1),
-        secret: options.secret_file.as_deref().map(read_secret).transpose()?,
+        secret: secrets.current,
         found: options.found.unwrap_or_default(),
         quarantine: false,
         replace: None,
@@ -133,7 +145,7 @@ pub(super) fn prepare(options: &PeerOptions) -> Result<(Config, ServeOptions, Ve
     let serve_options = ServeOptions {
         tls: server_tls(options, config.advertise.as_ref().unwrap_or(&config.listen))?,
         frontend_tls: frontend_tls(options)?,
-        old_secret: options.old_secret_file.as_deref().map(read_secret).transpose()?,
+        old_secret: secrets.old,
         require_token: options.require_token,
         client_token: client_token.clone(),
         s3_credentials: s3_credentials(options)?,
@@ -165,9 +177,7 @@ fn s3_credentials(options: &PeerOptions) -> Result<Option<S3Credentials>, Exit> 
         (Some(access_key), None, Some(file)) => {
             let unreadable = |error| Exit::new(Exit::USAGE, format!("cannot use --s3-secret-key-file {}: {error}", file.display()));
             let contents = read_credential(file).map_err(unreadable)?;
-            // This follows a byte order mark, which Windows tools write.
-            let (text, ..) = encoding_rs::UTF_8.decode(&contents);
-            S3Credentials::new(access_key, text.trim())
+            S3Credentials::new(access_key, String::from_utf8_lossy(&text_file::normalize(&contents)).trim())
         }
         _ => {
             return Err(Exit::new(
@@ -244,6 +254,13 @@ fn join_addresses(options: &PeerOptions) -> Result<Vec<String>, Exit> {
         return Err(Exit::new(Exit::USAGE, "--found starts a new cluster and --join enters an existing one; set only one of them"));
     }
     Ok(join)
+}
+
+/// The addresses in `--join` and `--seeds`, except this peer's own.
+fn other_peers(options: &PeerOptions) -> Result<Vec<String>, Exit> {
+    let mut others = [addresses("--join", &options.join)?, addresses("--seeds", &options.seeds)?].concat();
+    others.retain(|address| options.advertise.iter().chain(&options.listen).all(|own| own != address));
+    Ok(others)
 }
 
 fn dial_address(flag: &str, address: &str) -> Result<String, Exit> {

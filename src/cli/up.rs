@@ -280,6 +280,8 @@ impl PeerSpec {
             // An empty list overrides an inherited --join: these peers form their own cluster.
             .env("HENGE_JOIN", ",")
             .env_remove("HENGE_TLS_CA")
+            .env_remove("HENGE_REPLACE")
+            .env_remove("HENGE_FROM")
             .stdin(Stdio::piped())
             .stdout(log.try_clone().map_err(failed)?)
             .stderr(log)

@@ -2,7 +2,7 @@
 
 use super::cluster::health::Criterion;
 use super::repair::completeness::incomplete;
-use super::{Now, Peer};
+use super::{NodeIdentity, Now, Peer};
 use crate::anti_entropy::PartnerStatus;
 use crate::membership::{Agent, MemberReport, RingReport, RoundTrips, Snapshot};
 use crate::message::{ComparisonStatus, Description, LinkStatus, MemberStatus, RingTable, Status};
@@ -89,6 +89,7 @@ impl Peer {
                 .cloned()
                 .chain(self.shortages())
                 .chain(self.replica.reclaim_alarm(now))
+                .chain(self.env.cluster.foreign_cluster_alarm(now))
                 .collect(),
             scrub_rounds: scrubbed.rounds,
             scrubbed_bytes: scrubbed.bytes,
@@ -130,6 +131,16 @@ impl Peer {
     /// Raises or clears the alarm for uploads and downloads that are refused for lack of memory.
     pub(crate) fn set_refusing_streams(&mut self, is_refusing: bool) {
         self.env.stats.is_refusing_streams = is_refusing;
+    }
+
+    /// Raises an alarm if the peer that has answered at a member's address keeps being one of another cluster.
+    pub(crate) fn on_found_at(&mut self, address: &str, other: &NodeIdentity, now: Now) {
+        self.env.cluster.on_found_at(address, other, now);
+    }
+
+    /// Raises an alarm if another cluster keeps taking this peer for one of its members.
+    pub(crate) fn on_refused_link(&mut self, other: &NodeIdentity, now: Now) {
+        self.env.cluster.on_refused_link(other, now);
     }
 
     /// How many times their usual size the windows of requests and streams need, given the round trips to other members.

@@ -396,7 +396,13 @@ fn admit(driver: &SharedDriver, theirs: &Hello, evidence: Evidence<'_>) -> Resul
     let principal = driver.borrow().access.admit(evidence)?;
     let Some(remote) = identity(theirs) else { return Ok(Caller::Client(principal)) };
     principal.authorize(Action::Peer).map_err(|failure| Refused::credentials(failure.message))?;
-    validate_peer(driver, &remote, theirs.protocol()).map(|()| Caller::Peer(remote))
+
+    if let Err(refused) = validate_peer(driver, &remote, theirs.protocol()) {
+        let now = driver.borrow().clock.now();
+        driver.borrow_mut().peer.on_refused_link(&remote, now);
+        return Err(refused);
+    }
+    Ok(Caller::Peer(remote))
 }
 
 fn check_secrets(credentials: &Credentials, theirs: &Hello) -> Result<(), HandshakeError> {

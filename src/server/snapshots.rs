@@ -22,6 +22,10 @@ pub(super) async fn exchange(driver: &SharedDriver, address: &str, credentials: 
 
 async fn try_exchange(driver: &SharedDriver, address: &str, credentials: &Credentials) -> Result<(), String> {
     let (remote, established) = handshake::dial_as_client(address, credentials).await?;
+    // A refused dial does not reveal who has refused it, but this connection does.
+    let now = driver.borrow().clock.now();
+    driver.borrow_mut().peer.on_found_at(address, &remote, now);
+
     if !ExtensionKind::AdminRequest.is_in(established.protocol) {
         return Err("it supports only protocol 1".into());
     }

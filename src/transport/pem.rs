@@ -3,6 +3,7 @@
 use super::TlsError;
 #[cfg(feature = "server")]
 use crate::auth::Validity;
+use crate::auth::text_file;
 use crate::limits::PEM_FILE_BYTES_MAX;
 use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject;
@@ -25,7 +26,7 @@ pub(crate) fn read_pem(path: &Path) -> Result<Vec<u8>, TlsError> {
 
 /// Parses at least one certificate. `flag` names the input in errors, which never quote it: it may hold a key.
 pub(crate) fn certificates(flag: &str, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let parsed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(without_bom(pem)).collect();
+    let parsed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text_file::normalize(pem)).collect();
     parsed.ok().filter(|all| !all.is_empty()).ok_or_else(|| {
         TlsError::new(format!("{flag} has no valid BEGIN CERTIFICATE block; give a PEM file (`openssl x509 -inform der` converts)"))
     })
@@ -33,7 +34,7 @@ pub(crate) fn certificates(flag: &str, pem: &[u8]) -> Result<Vec<CertificateDer<
 
 /// Parses a PKCS #8, PKCS #1 or SEC 1 key.
 pub(super) fn private_key(flag: &str, pem: &[u8]) -> Result<PrivateKeyDer<'static>, TlsError> {
-    PrivateKeyDer::from_pem_slice(without_bom(pem))
+    PrivateKeyDer::from_pem_slice(&text_file::normalize(pem))
         .map_err(|_| TlsError::new(format!("{flag} has no unencrypted PEM private key; `openssl pkey` converts and decrypts keys")))
 }
 
@@ -57,8 +58,4 @@ pub(super) fn is_issuer(authority: &[u8], certificate: &[u8]) -> bool {
         (parse_x509_certificate(authority), parse_x509_certificate(certificate)),
         (Ok((_, authority)), Ok((_, certificate))) if authority.subject() == certificate.issuer()
     )
-}
-
-fn without_bom(text: &[u8]) -> &[u8] {
-    text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text)
 }

@@ -98,9 +98,10 @@ fn check_joiner(survey: &Survey, target: &[Founder], joiner: &RingReport) -> Res
         }
         let (field, flag) = if other.address == *address { ("address", "--advertise") } else { ("name", "--name") };
         let remedy = match survey.down().contains(&other.member) {
-            true => {
-                "if that member has lost its data, run `henge serve --replace` on an empty --dir, or `henge cluster remove`".into()
-            }
+            true => format!(
+                "if that member has lost its data, restart this peer with `--replace {}`, or run `henge cluster remove`",
+                other.name
+            ),
             false => format!("restart it with another {flag}"),
         };
         format!("{} ({}) has the same {field}; {remedy}", other.name, other.address)

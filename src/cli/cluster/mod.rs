@@ -3,6 +3,7 @@
 //! A command surveys the members, turns the operator's intent into a plan, and proposes it for the surveyed epoch. The peers then
 //! carry the change out by themselves, so the command may exit or be interrupted.
 
+pub(super) mod auto_found;
 pub(super) mod auto_join;
 mod intent;
 mod plan;

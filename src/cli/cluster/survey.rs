@@ -85,6 +85,10 @@ impl Survey {
         self.config().all_members().filter(|member| self.config().is_participant(member.member)).map(current).collect()
     }
 
+    pub(in crate::cli) fn has_responded(&self, member: MemberId) -> bool {
+        self.reports.contains_key(&member)
+    }
+
     /// The addresses at which the cluster may respond, the best first.
     pub(super) fn contacts(&self) -> Vec<String> {
         let others = self.members().into_iter().map(|member| member.address).filter(|address| *address != self.contact.1);

@@ -1,5 +1,6 @@
 //! Signs certificates as an existing CA, which `tls init` need not have made.
 
+use crate::auth::text_file;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use rcgen::{CertificateParams, Issuer, KeyIdMethod, KeyPair, PublicKeyData, SigningKey};
@@ -31,7 +32,7 @@ pub(super) struct Signer {
 impl Signer {
     /// Uses the certificate of `key`. The bundle has others while one CA replaces another, or if the CA is an intermediate.
     pub(super) fn new(bundle: &[impl AsRef<[u8]>], key: &[u8]) -> Result<Signer, Unusable> {
-        let key = KeyPair::from_pem(&String::from_utf8_lossy(key)).map_err(|_| Unusable::Key)?;
+        let key = KeyPair::from_pem(&String::from_utf8_lossy(&text_file::normalize(key))).map_err(|_| Unusable::Key)?;
         let parsed = bundle.iter().filter_map(|der| parse_x509_certificate(der.as_ref()).ok()).map(|(_, parsed)| parsed);
         let own = parsed.filter(|parsed| *parsed.public_key().subject_public_key.data == *key.der_bytes());
         let own = own.max_by_key(|parsed| parsed.validity().is_valid()).ok_or(Unusable::Mismatch)?;

@@ -1,6 +1,7 @@
 //! This peer's view of the cluster: members, partition ownership, links, liveness and latency.
 
 pub(super) mod distance;
+mod foreign;
 pub(super) mod handshake;
 pub(super) mod health;
 mod heartbeats;
@@ -21,6 +22,7 @@ use crate::ring::{MemberId, MemberInfo, Placement};
 use crate::storage::Store;
 use crate::vclock::{Actor, Generation};
 use distance::Distances;
+use foreign::Encounter;
 use handshake::KnownGeneration;
 use heartbeats::Heartbeats;
 use liveness::Liveness;
@@ -62,6 +64,8 @@ pub(super) struct Cluster {
     pub heartbeats: Heartbeats,
     pub stages: Stages,
     distances: Distances,
+    /// The latest contact with another cluster.
+    encounter: Option<Encounter>,
 }
 
 impl Cluster {
@@ -84,6 +88,7 @@ impl Cluster {
             heartbeats: Heartbeats::default(),
             stages: Stages::new(me, store.generation()),
             distances: Distances::default(),
+            encounter: None,
         }
     }
 

@@ -131,7 +131,7 @@ fn salvaged_membership(salvaged: &Salvaged, member: MemberId) -> Result<(Change,
 /// arrived. Idempotent.
 ///
 /// # Errors
-/// The directory belongs to another member, or `member` is not in the membership list.
+/// The directory belongs to a cluster as another member, or `member` is not in the membership list.
 pub fn replace<D: Disk>(
     disk: &D,
     options: &OpenOptions,
@@ -145,7 +145,7 @@ pub fn replace<D: Disk>(
 /// Like [`replace`], in a cluster whose ring may have changed since its formation.
 ///
 /// # Errors
-/// The directory belongs to another member, the snapshot is invalid, or `member` is not one of its participants.
+/// The directory belongs to a cluster as another member, the snapshot is invalid, or `member` is not one of its participants.
 pub fn replace_in<D: Disk>(
     disk: &D,
     options: &OpenOptions,
@@ -165,7 +165,9 @@ pub fn replace_in<D: Disk>(
     }
     disk.sync_dir("")?;
 
-    if let Some(identity) = load_identity(disk)? {
+    // A supervisor may have started a peer on the empty disk already. Outside a cluster it has stored no data, so it gives way.
+    let previous = load_identity(disk)?;
+    if let Some(identity) = previous.filter(|identity| identity.cluster.is_some()) {
         let is_same = identity.member == member && identity.cluster == Some(*cluster);
         return if is_same { Ok(()) } else { Err(OpenError::Occupied(identity.member, member)) };
     }
@@ -179,7 +181,12 @@ pub fn replace_in<D: Disk>(
 
     let actor = Actor(rng.next_u64());
     let cluster = Some(*cluster);
-    store_identity(disk, Identity { start: last, cluster, segment, first_segment: first, ..Identity::new(member, actor) })?;
+    // The new slot must win if a crash leaves one of each.
+    let sequence = previous.map_or(0, |identity| identity.sequence);
+    store_identity(
+        disk,
+        Identity { start: last, cluster, segment, first_segment: first, sequence, ..Identity::new(member, actor) },
+    )?;
     Ok(())
 }
 

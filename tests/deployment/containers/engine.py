@@ -8,6 +8,7 @@ import json
 import os
 import re
 import shlex
+import shutil
 import signal
 import subprocess
 import time
@@ -120,6 +121,17 @@ class Container:
             )
         until(f"{self.hostname} to start", lambda: self.process.poll() is not None or re.search(r'[" ]ready[" ]', self.log()))
         assert self.process.poll() is None, self.log()
+
+    def run_once(self, arguments: Sequence[str]) -> subprocess.CompletedProcess[str]:
+        """Runs the entry point until it exits."""
+        command = [*json.loads(instruction("ENTRYPOINT")), *arguments]
+        return run("nsenter", f"--net={self.network}", *map(self.relocate, command), env=self.environment)
+
+    def lose_volume(self) -> None:
+        self.kill()
+        volume = self.path(instruction("VOLUME"))
+        shutil.rmtree(volume)
+        volume.mkdir()
 
     def execute(self, *command: str) -> subprocess.CompletedProcess[str]:
         namespaces = f"/proc/{self.process.pid}/ns"

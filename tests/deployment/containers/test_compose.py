@@ -8,7 +8,27 @@ import threading
 from contextlib import ExitStack
 
 import yaml
-from engine import DEPLOY, Engine, documented, make_bucket, output, succeeded, until
+from engine import (
+    DEPLOY,
+    Container,
+    Engine,
+    documented,
+    make_bucket,
+    output,
+    succeeded,
+    until,
+)
+
+SERVICES = yaml.safe_load((DEPLOY / "compose.yaml").read_text())["services"]
+SECRET = secrets.token_hex()
+
+
+def create(engine: Engine, name: str) -> Container:
+    service = SERVICES[name]
+    container = engine.create(service.get("hostname", name), service["environment"], [name])
+    for file in service["secrets"]:
+        container.write(f"/run/secrets/{file}", SECRET)
+    return container
 
 
 def publish(host: tuple[str, int], target: tuple[str, int]) -> socketserver.TCPServer:
@@ -26,13 +46,35 @@ def publish(host: tuple[str, int], target: tuple[str, int]) -> socketserver.TCPS
     return server
 
 
+def test_a_peer_that_loses_its_volume_forms_no_cluster_and_is_replaced(engine: Engine) -> None:
+    first, second, third = (create(engine, name) for name in SERVICES["form"]["depends_on"])
+    form, command = create(engine, "form"), SERVICES["form"]["command"]
+    first.start()
+    second.start()
+    assert form.run_once(command).returncode == 3 and SERVICES["form"]["restart"].startswith("on-failure")
+    third.start()
+    succeeded(form.run_once(command))
+    until("a cluster of three", lambda: first.has_links(3))
+    succeeded(first.execute("henge", "put", "k", "v"))
+
+    first.lose_volume()
+    first.start()
+    assert form.run_once(command).returncode == 4
+    assert first.execute("henge", "put", "k", "lost").returncode == 3
+    assert "--replace henge-1" in succeeded(second.execute("henge", "status", "--wide"))
+
+    first.stop()
+    first.environment |= yaml.safe_load(documented("compose.yaml", "HENGE_REPLACE"))
+    first.start()
+    until("the replacement", lambda: first.has_links(3))
+    assert "nothing to do" in succeeded(form.run_once(command))
+    assert succeeded(first.execute("henge", "get", "k")) == "v"
+
+
 def test_the_host_reaches_the_console_http_redis_and_s3_but_only_with_a_token(engine: Engine) -> None:
-    services, secret = yaml.safe_load((DEPLOY / "compose.yaml").read_text())["services"], secrets.token_hex()
     with ExitStack() as cleanup:
-        for name, service in services.items():
-            container = engine.create(service["hostname"], service["environment"], [name])
-            for file in service["secrets"]:
-                container.write(f"/run/secrets/{file}", secret)
+        for name in SERVICES["form"]["depends_on"]:
+            service, container = SERVICES[name], create(engine, name)
             container.start()
             published = [port.split(":") for port in service["ports"]]
             for ip, outside, inside in published:
@@ -40,12 +82,13 @@ def test_the_host_reaches_the_console_http_redis_and_s3_but_only_with_a_token(en
                 cleanup.callback(publish((ip, int(outside)), (container.ip, int(inside))).shutdown)
             assert service["environment"]["HENGE_HTTP_ADVERTISE"] == ":".join(published[0][:2]), "redirects must work on the host"
             assert service["environment"]["HENGE_RESP_ADVERTISE"] == ":".join(published[1][:2]), "so must Sentinel clients"
-        first = engine.containers[0]
+        peers = first, *_ = list(engine.containers)
+        succeeded(create(engine, "form").run_once(SERVICES["form"]["command"]))
         until("a cluster of three", lambda: first.has_links(3))
-        assert [container.check_health() for container in engine.containers] == [0, 0, 0]
+        assert [container.check_health() for container in peers] == [0, 0, 0]
 
-        create = documented("compose.yaml", "token create").partition(f" {first.hostname} ")[2].rstrip(")")
-        token = succeeded(first.execute(*create.split()))
+        command = documented("compose.yaml", "token create").partition(f" {first.hostname} ")[2].rstrip(")")
+        token = succeeded(first.execute(*command.split()))
         script = "\n".join([f"token={token}", documented("compose.yaml", "curl"), documented("compose.yaml", "redis-cli")])
         assert output("sh", "-ec", script) == "hello"
         make_bucket("compose.yaml", first)

@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import shlex
 from pathlib import Path
 from subprocess import CompletedProcess
 
@@ -72,7 +73,8 @@ def test_the_pods_form_a_cluster_with_tls_and_return_from_a_full_stop(engine: En
         pod.start()
         assert passes(pod, "startupProbe") and passes(pod, "livenessProbe") and not passes(pod, "readinessProbe")
     pods = first, *others = engine.containers
-    succeeded(first.execute(*documented(FILE, "henge form").partition(" -- ")[2].split()))
+    form = shlex.split(documented(FILE, "henge form").partition(" -- ")[2])
+    succeeded(first.execute(*form))
     until("ready pods", lambda: first.has_links(len(pods)) and all(passes(pod, "readinessProbe") for pod in pods))
 
     ca, token = str(directory / "tls/ca.pem"), (directory / "token").read_text().strip()
@@ -100,6 +102,16 @@ def test_the_pods_form_a_cluster_with_tls_and_return_from_a_full_stop(engine: En
     for pod in others:
         pod.start()
     until("ready pods", lambda: all(passes(pod, "readinessProbe") for pod in pods))
+    assert output(*get, env=os.environ | {"REDISCLI_AUTH": token}) == "v"
+
+    first.lose_volume()
+    first.start()
+    assert first.execute(*form).returncode == 4 and not passes(first, "readinessProbe")
+    first.stop()
+    variable, _, value = shlex.split(documented(FILE, "HENGE_REPLACE="))[4].partition("=")
+    first.environment[variable] = value.replace("$(HENGE_NAME)", first.environment["HENGE_NAME"])
+    first.start()
+    until("the replacement", lambda: passes(first, "readinessProbe"))
     assert output(*get, env=os.environ | {"REDISCLI_AUTH": token}) == "v"
 
 
