@@ -27,6 +27,8 @@ pub(crate) struct Pulls {
     has_remote_clients: bool,
     /// See [`Pulls::expedite`].
     urgent: BTreeSet<PartitionId>,
+    /// True while memory is scarce and waits for pulls to finish, which makes all of them urgent.
+    frees_memory: bool,
     /// While pulls yield to clients: the shortest response time of each source (milliseconds).
     best_ms: Option<BTreeMap<MemberId, u64>>,
 }
@@ -162,19 +164,30 @@ impl Pulls {
 
     /// Advances the next ready pull, if the limits allow. `outstanding` counts the bytes in flight.
     pub fn poll(&mut self, now_ms: u64, store: &mut Store, outstanding: &mut usize) -> Option<(OperationId, PullAction)> {
+        self.frees_memory = store.has_costly_contexts();
         while *outstanding < WINDOW_BYTES && self.resume_ms() <= now_ms {
-            let id = self.ready.pop_front()?;
+            let id = self.take_ready()?;
             let Some(pull) = self.in_flight.get_mut(&id) else { continue };
             let next = pull.next(now_ms, store);
             if let PullAction::Ask(_, items) = next {
                 *outstanding += pull.window_bytes();
-                if !self.urgent.contains(&pull.partition()) {
+                if !self.frees_memory && !self.urgent.contains(&pull.partition()) {
                     self.throttle.charge(now_ms, items, 0);
                 }
             }
             return Some((id, next));
         }
         None
+    }
+
+    fn take_ready(&mut self) -> Option<OperationId> {
+        if !self.frees_memory {
+            return self.ready.pop_front();
+        }
+
+        // A pull holds a context for each key that it has changed, so few should be under way at once.
+        let (oldest, _) = self.ready.iter().enumerate().min_by_key(|(_, id)| **id)?;
+        self.ready.remove(oldest)
     }
 
     /// Returns the pull that a response belongs to, and charges the rate limit. `None` if the sender or its generation differs.
@@ -193,6 +206,7 @@ impl Pulls {
         }
         self.throttle.charge(now_ms, 0, response.approx_bytes());
         if let (Some(best_ms), Some((sent_ms, items))) = (&mut self.best_ms, pull.outstanding())
+            && !self.frees_memory
             && !self.urgent.contains(&pull.partition())
         {
             let elapsed_ms = now_ms.saturating_sub(sent_ms);

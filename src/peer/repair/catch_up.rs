@@ -31,7 +31,7 @@ impl AntiEntropy {
         times.get(times.len() / 2).copied().unwrap_or(0)
     }
 
-    /// Starts the pulls that expired keys wait for.
+    /// Starts the pulls that expired keys and explicit contexts wait for.
     #[inline]
     pub fn catch_up(&mut self, cx: &mut Cx<'_>, replica: &mut Replica) {
         if replica.expiry.lagging.is_empty() {
@@ -39,7 +39,7 @@ impl AntiEntropy {
         }
 
         while let Some(partition) = replica.expiry.lagging.pop_first() {
-            self.request_due_pulls(cx, partition);
+            self.request_due_pulls(cx, replica.store(), partition);
             // A rebuild keeps its pace.
             if replica.expiry.is_blocked(partition) && cx.cluster.is_owner(partition) && replica.store().is_complete(partition) {
                 self.pulls.expedite(partition);
@@ -48,7 +48,7 @@ impl AntiEntropy {
         self.begin_pulls(cx);
     }
 
-    fn request_due_pulls(&mut self, cx: &Cx<'_>, partition: PartitionId) {
+    fn request_due_pulls(&mut self, cx: &Cx<'_>, store: &Store, partition: PartitionId) {
         // A future owner first copies the partition from one source.
         let has_copy =
             cx.cluster.other_owners(partition).any(|owner| self.scheduler.last_complete_pull(partition, owner).is_some());
@@ -62,7 +62,8 @@ impl AntiEntropy {
                 .scheduler
                 .last_pull(partition, owner)
                 .is_none_or(|start| cx.now.monotonic_ms >= start.monotonic_ms + PULL_INTERVAL_MS_MIN);
-            if is_due && self.pulled_ms(cx.now, partition, owner) < needed_ms && !self.scheduler.is_requested(partition, owner) {
+            let is_needed = store.has_costly_contexts() || self.pulled_ms(cx.now, partition, owner) < needed_ms;
+            if is_due && is_needed && !self.scheduler.is_requested(partition, owner) {
                 self.scheduler.add_pair(partition, owner);
                 self.scheduler.request(partition, owner);
             }

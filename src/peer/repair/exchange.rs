@@ -137,7 +137,13 @@ impl AntiEntropy {
         let Some(pull) = self.pulls.accept_response(cx.now.monotonic_ms, from, generation, &response) else { return };
         let partition = pull.partition();
 
-        match pull.on_response(response, replica.store_mut()) {
+        let items = match &response {
+            ExchangeMessage::Compared(root) if !replica.store().can_afford_pull(partition, root.count) => {
+                Err("the missing keys do not fit in memory".to_string())
+            }
+            _ => pull.on_response(response, replica.store_mut()),
+        };
+        match items {
             Ok(items) => {
                 for item in items {
                     self.apply_pulled(cx, replica, partition, id, item);

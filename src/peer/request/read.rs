@@ -15,6 +15,7 @@ use crate::peer::replica::{LocalCardinality, Replica};
 use crate::ring::MemberId;
 use crate::storage::LookupHint;
 use crate::vclock::{Path, Selection, pack};
+use bytes::Bytes;
 use std::sync::Arc;
 
 impl Requests {
@@ -148,7 +149,7 @@ impl Requests {
         match partial {
             None => {
                 cx.stats.record_read(merged.behind.len(), merged.stood_in > 0);
-                repair(read.key(), merged, OperationId(0), cx.outgoing.messages());
+                repair_replicas(cx, replica, read.key(), merged);
             }
             Some(params) => {
                 let is_stale_writer = matches!(params.to, ReplyTo::Write(_)) && !read.is_current(cx.cluster.me(), merged);
@@ -241,5 +242,20 @@ pub(super) fn read_failure(failure: &ReadFailure) -> String {
         ReadFailure::SessionAhead => {
             "the reachable owners and fallback nodes are behind this session: try again, or read without the session".to_string()
         }
+    }
+}
+
+/// Sends a read's result to the stale replicas. This peer's own writes bypass its checks of memory, so those come first.
+fn repair_replicas(cx: &mut Cx<'_>, replica: &Replica, key: &Bytes, merged: &Merged) {
+    let me = cx.cluster.me();
+    let store = replica.store();
+    let lacks_memory =
+        |partition| store.must_catch_up(partition) || (store.is_out_of_memory() && !store.may_contain(partition, key));
+
+    if merged.behind.contains(&me) && lacks_memory(cx.cluster.partition_of(key)) {
+        let behind = merged.behind.iter().copied().filter(|member| *member != me).collect();
+        repair(key, &Merged { entry: merged.entry.clone(), behind, ..*merged }, OperationId(0), cx.outgoing.messages());
+    } else {
+        repair(key, merged, OperationId(0), cx.outgoing.messages());
     }
 }

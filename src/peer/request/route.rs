@@ -1,4 +1,4 @@
-//! Chooses the coordinator of a plain request: this peer, unless it does not own the key, its disk is full or its clock is wrong.
+//! Chooses the coordinator of a plain request: this peer, unless it does not own the key, lacks space or has a wrong clock.
 //! Otherwise it is the nearest owner that is reachable, and neither impaired nor slow.
 
 use super::Requests;
@@ -12,6 +12,7 @@ use crate::peer::cluster::health::{Criterion, Purpose};
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
 use crate::ring::{MemberId, PartitionId};
+use crate::storage::Store;
 
 impl Requests {
     /// The member to forward a request to, or `None` to coordinate it here. A retry goes to the coordinator of its first attempt.
@@ -93,11 +94,15 @@ impl Requests {
         // The forwarding peer may be on the other side of the switch from one layout to the next.
         if cx.cluster.is_owner(partition) || (was_forwarded && cx.cluster.is_writer(partition)) {
             let was_tried = retry.is_some_and(|retry| retry.first.is_some());
-            if cx.cluster.has_wrong_clock() && !was_forwarded && !was_tried {
+            let lacks_memory = write.is_some_and(|write| self.others_have_more_memory(replica.store(), partition, write));
+            if (cx.cluster.has_wrong_clock() || lacks_memory) && !was_forwarded && !was_tried {
                 let is_better = |owner| owner != cx.cluster.me() && cx.health().meets(owner, Criterion::CanCoordinate(partition));
                 if let Some(other) = cx.health().best_owner(partition, purpose, is_better) {
                     return Ok(Some(other));
                 }
+            }
+            if lacks_memory && replica.store().must_catch_up(partition) {
+                return Err(is_behind(cx.cluster));
             }
             if write.is_none_or(|write| replica.has_disk_space(!matches!(write.change, Change::Delete { .. }))) {
                 return Ok(None);
@@ -123,6 +128,18 @@ impl Requests {
             None if !is_write => Ok(None),
             None => Err(too_few_replicas(cx.cluster, 0, 1, "owner", cx.cluster.owners_of(partition))),
         }
+    }
+
+    /// True if this peer has no memory for a write, probably because it has missed others. It then holds their contexts, or the
+    /// keys of a cache that the other owners have evicted.
+    #[inline]
+    fn others_have_more_memory(&self, store: &Store, partition: PartitionId, write: &PlainWrite) -> bool {
+        if !store.is_short_of_memory() {
+            return false;
+        }
+
+        let may_be_stale = store.has_costly_contexts() || !self.eviction_policy.prefixes.is_empty();
+        store.must_catch_up(partition) || (may_be_stale && !store.may_contain(partition, &write.key))
     }
 
     /// The coordinator of a write's first attempt, if the retry names the peer it was sent to. That peer may have forwarded it,
@@ -169,6 +186,12 @@ fn fallback_coordinator(
         _ if replica.store().is_full() => Err(disk_is_full(cluster)),
         _ => Ok(None),
     }
+}
+
+fn is_behind(cluster: &Cluster) -> Rejection {
+    let name = &cluster.config().name;
+    let message = format!("{name} has missed writes, and has no memory left to catch up: try again, or give it a larger --memory");
+    Rejection(FailureKind::OutOfMemory, message, RETRY_AFTER_MS)
 }
 
 fn disk_is_full(cluster: &Cluster) -> Rejection {

@@ -27,7 +27,7 @@ pub(in crate::storage) struct Budget {
 pub(in crate::storage) struct Usage {
     /// Non-evictable memory that stays in use.
     pub lasting: usize,
-    /// The part of that which explicit contexts take.
+    /// The part of that which explicit contexts and partition clocks take.
     pub contexts: usize,
     /// The part that is free slots of the tries.
     pub gaps: usize,
@@ -112,7 +112,23 @@ impl Budget {
         self.usage.lasting > self.pinned_max() || self.usage.largest_partition > PARTITION_BYTES_MAX
     }
 
-    /// Contexts do not count. A replica that has refused keys keeps one for each later delete, until repair has brought those keys.
+    /// True if memory is scarce, and contexts take more than their share of it.
+    pub fn has_costly_contexts(&self) -> bool {
+        self.usage.contexts > self.context_bytes_max() && self.is_nearly_short()
+    }
+
+    /// The share of the contexts, which they may exceed while memory is plentiful.
+    pub fn context_bytes_max(&self) -> usize {
+        self.bytes_max / CONTEXT_SHARE
+    }
+
+    /// True if repair could add keys of this size, and stay well clear of [`Budget::is_exhausted`].
+    pub fn has_room_for_repair(&self, bytes: usize) -> bool {
+        let level = self.usable_bytes() - self.bytes_max / REPAIR_SHARE / 4;
+        (self.usage.lasting - self.usage.contexts).saturating_add(bytes) <= level
+    }
+
+    /// Contexts do not count, since they would keep out the pulls that free them.
     pub fn is_exhausted(&self) -> bool {
         self.usage.lasting - self.usage.contexts > self.usable_bytes()
             || self.usage.largest_partition > PARTITION_BYTES_MAX.saturating_add(PARTITION_BYTES_MAX / REPAIR_SHARE)
@@ -180,6 +196,8 @@ const PENDING_SHARE: usize = 8;
 const REPAIR_SHARE: usize = 16;
 /// Eviction keeps 1/n of the budget for new keys. That also leaves some for hints.
 const EVICTION_SHARE: usize = 8;
+/// A peer that is short of memory leaves 1/n of the budget to contexts.
+const CONTEXT_SHARE: usize = 32;
 /// Hints take at most 1/n of the budget.
 const HINT_SHARE: usize = 8;
 /// Hints leave 1/n of the budget for new keys.

@@ -322,8 +322,10 @@ impl Hints {
 
     /// True if hint storage is full or nearly so.
     pub fn is_full(&self) -> bool {
+        // The keys of a full cache leave no memory for hints, which is no trouble for a peer that gets none.
+        let is_index_full = if self.hints.is_empty() { self.count_max == 0 } else { self.is_index_full() };
         // The last 1/64 counts as full: small hints still fit there, but larger ones are rejected.
-        self.is_index_full() || self.bytes >= self.bytes_max - self.bytes_max / 64
+        is_index_full || self.bytes >= self.bytes_max - self.bytes_max / 64
     }
 
     fn is_index_full(&self) -> bool {

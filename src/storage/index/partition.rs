@@ -397,9 +397,15 @@ impl Partition {
         self.unloaded.map_or_else(|| self.trie.bytes(), |trie| trie.bytes) + self.context_bytes
     }
 
-    /// Approximate memory of the explicit contexts.
-    pub fn context_bytes(&self) -> usize {
-        self.context_bytes
+    /// Approximate memory of the explicit contexts and the clock. Both grow with each write while the replica lacks earlier ones.
+    #[inline]
+    pub fn causal_bytes(&self) -> usize {
+        self.context_bytes + self.clock_bytes()
+    }
+
+    #[inline]
+    pub fn clock_bytes(&self) -> usize {
+        self.clock.interval_count() * size_of::<Interval>()
     }
 
     /// Memory currently used by the trie.

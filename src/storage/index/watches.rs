@@ -46,6 +46,11 @@ impl Watches {
         }
     }
 
+    /// True if a running pull will add dots to the partition's clock.
+    pub fn has_partition(&self, partition: PartitionId) -> bool {
+        self.by_pull.values().any(|watch| watch.partition == partition)
+    }
+
     /// Stops tracking for a pull.
     pub fn remove(&mut self, pull: u64) {
         self.by_pull.remove(&pull);

@@ -34,18 +34,12 @@ impl Store {
 
     /// `buffer_bytes` is further usage outside the store, by data in transit.
     pub(crate) fn account_memory_with_buffers(&mut self, external_bytes: usize, buffer_bytes: usize) {
-        let sizes = self.index.partitions().iter().map(Partition::bytes);
-        let (partitions, largest) = sizes.fold((0, 0), |(sum, largest), bytes| (sum + bytes, bytes.max(largest)));
-        let index =
-            partitions + self.index.hints().memory_bytes() + self.index.registers().memory_bytes() + self.objects.memory_bytes();
-        let usage = Usage {
-            lasting: index + self.checkpoints.dedup_log().bytes() + external_bytes,
-            contexts: self.index.partitions().iter().map(Partition::context_bytes).sum(),
-            gaps: self.index.partitions().iter().filter_map(Partition::loaded).map(Trie::reclaimable_bytes).sum(),
-            buffers: self.log.buffer_bytes() + self.unsynced.bytes() + buffer_bytes,
-            largest_partition: largest,
-        };
-        self.budget.account(usage, self.log.appended_bytes());
+        self.budget.account(self.usage(external_bytes, buffer_bytes), self.log.appended_bytes());
+        if self.budget.has_costly_contexts() {
+            // Writes that merely overtake each other leave contexts too, which must not count against a replica that is current.
+            self.strip_contexts();
+            self.budget.account(self.usage(external_bytes, buffer_bytes), self.log.appended_bytes());
+        }
 
         if self.steps.defragmenter.plan(&self.index, self.budget.is_nearly_short()) {
             self.is_idle = false;
@@ -54,6 +48,21 @@ impl Store {
         let hint_bytes_max = self.budget.hint_bytes_max(self.index.hints().memory_bytes());
         self.index.hints_mut().set_memory_bytes_max(hint_bytes_max);
         self.resize_caches();
+    }
+
+    fn usage(&self, external_bytes: usize, buffer_bytes: usize) -> Usage {
+        let sizes = self.index.partitions().iter().map(|partition| partition.bytes() + partition.clock_bytes());
+        let (partitions, largest) = sizes.fold((0, 0), |(sum, largest), bytes| (sum + bytes, bytes.max(largest)));
+        let index =
+            partitions + self.index.hints().memory_bytes() + self.index.registers().memory_bytes() + self.objects.memory_bytes();
+
+        Usage {
+            lasting: index + self.checkpoints.dedup_log().bytes() + external_bytes,
+            contexts: self.index.partitions().iter().map(Partition::causal_bytes).sum(),
+            gaps: self.index.partitions().iter().filter_map(Partition::loaded).map(Trie::reclaimable_bytes).sum(),
+            buffers: self.log.buffer_bytes() + self.unsynced.bytes() + buffer_bytes,
+            largest_partition: largest,
+        }
     }
 
     /// Divides the available memory between the caches of records, collections and the log tail.
@@ -95,6 +104,38 @@ impl Store {
     /// True if clients' new keys must be rejected; the remaining memory is reserved for repair.
     pub fn is_short_of_memory(&self) -> bool {
         self.budget.is_short()
+    }
+
+    /// True if memory is scarce, and pulls would free much of it.
+    #[inline]
+    pub(crate) fn has_costly_contexts(&self) -> bool {
+        self.budget.has_costly_contexts()
+    }
+
+    /// True if a replica takes no writes until it has pulled those that it missed. Each would leave an explicit context, which is
+    /// several times the size of a key, and which outlasts a delete.
+    #[inline]
+    pub(crate) fn must_catch_up(&self, partition: PartitionId) -> bool {
+        if !self.has_costly_contexts() || !self.is_short_of_memory() {
+            return false;
+        }
+
+        let share = self.budget.context_bytes_max() / self.index.partitions().len();
+        // A write that is refused during a pull would leave the replica behind again when that ends.
+        self.index.partition(partition).causal_bytes() > share && !self.watches.has_partition(partition)
+    }
+
+    /// False if a pull from a replica with this many keys would only make memory scarcer. It leaves a context for each key that
+    /// it changes, and frees them only if it finishes, for which all those keys must fit.
+    pub(crate) fn can_afford_pull(&self, partition: PartitionId, remote_keys: u64) -> bool {
+        let missing_keys = remote_keys.saturating_sub(self.root(partition).count);
+        if missing_keys == 0 || !self.has_costly_contexts() {
+            return true;
+        }
+
+        let keys: u64 = self.index.partitions().iter().map(|partition| partition.summary().count).sum();
+        let key_bytes = self.trie_bytes() / keys.max(1) as usize;
+        self.budget.has_room_for_repair(key_bytes.saturating_mul(missing_keys as usize))
     }
 
     /// While memory is scarce, the partitions in which a pull would free explicit contexts.

@@ -104,6 +104,26 @@ fn the_contexts_of_deletes_do_not_block_the_repair_that_frees_them() {
 }
 
 #[test]
+fn reads_at_a_replica_without_memory_add_no_keys_to_it() {
+    let mut cluster = TestCluster::new(3);
+    cluster.limit_memory(2, OVERHEAD_CRITICAL);
+    cluster.put(0, "new", "1", &NONE);
+    assert_eq!(cluster.found(2, "new").value, json("1"));
+    assert_eq!(cluster.peer(2).store().keys(), 0);
+}
+
+#[test]
+fn a_peer_that_is_full_of_a_cache_that_it_cannot_evict_forwards_new_keys() {
+    let mut cluster = TestCluster::upgraded(3);
+    (0..3).for_each(|node| cluster.make_cache(node));
+    cluster.set_budget(2, SMALL_BYTES, SMALL_BYTES / 32 * 27);
+
+    cluster.put(2, "new", "1", &NONE);
+    assert_eq!(cluster.found(0, "new").value, json("1"));
+    assert!(!cluster.peer(2).store().hints_full());
+}
+
+#[test]
 fn keys_that_are_read_at_one_peer_of_five_outlast_idle_ones_that_expire_later() {
     let mut cluster = TestCluster::upgraded(5);
     (0..5).for_each(|node| cluster.make_cache(node));
