@@ -29,6 +29,7 @@ mod sentinel;
 mod sorted_sets;
 mod threads;
 mod web_application;
+mod wrong_type;
 
 use crate::harness;
 use crate::harness::{Cluster, Folder, Frontend, json, put, tools, until};

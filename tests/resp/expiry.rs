@@ -87,3 +87,19 @@ async fn a_key_expires_with_the_last_of_its_members() {
     }
     cluster.check_events();
 }
+
+#[tokio::test]
+async fn a_ttl_beyond_the_limit_is_refused_only_for_a_key_that_exists() {
+    let cluster = Cluster::new("resp-expiry-limit", 1).serving(&[Frontend::Resp]).form().await;
+    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
+
+    for command in ["EXPIRE k 1000000000000", "EXPIREAT k 1000000000000"] {
+        assert_eq!(last_reply(&mut redis, &format!("DEL k; {command}")).await, ":0");
+        assert_eq!(last_reply(&mut redis, &format!("MULTI; {command}; EXEC")).await, "[:0]");
+
+        // The later time must not hide the error.
+        let replies = redis.pipeline(&["SET k v", command, "EXPIRE k 5000"].map(String::from)).await;
+        assert!(replies[1].starts_with("-ERR a TTL must be at most") && replies[2] == ":1", "{replies:?}");
+        assert_eq!(last_reply(&mut redis, &format!("MULTI; {command}; EXEC")).await, format!("[{}]", replies[1]));
+    }
+}

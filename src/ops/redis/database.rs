@@ -4,7 +4,7 @@ use super::backend::RedisBackend;
 use super::lock::Hold;
 use super::multi::{self, Stage, Watches};
 use super::quorums::Quorums;
-use super::response::{CommandResult, Response, wrong_type};
+use super::response::{CommandResult, Response};
 use super::script::Host;
 use super::shared::Shared;
 use crate::broken::mutant;
@@ -313,11 +313,6 @@ pub(super) struct Outcome {
 }
 
 impl Outcome {
-    /// Turns a false [`Condition::NotASet`] into Redis's type error.
-    pub(super) fn check_type(self) -> Result<Outcome, Response> {
-        if self.failed == Some(Condition::NotASet) { Err(wrong_type()) } else { Ok(self) }
-    }
-
     /// The reply 1 if the mutation was applied, otherwise 0.
     pub(super) fn flag(&self) -> Response {
         Response::Integer(self.failed.is_none().into())

@@ -5,10 +5,9 @@ use super::database::Database;
 use super::response::{CommandResult, Response};
 use super::strings::parse_integer;
 use crate::broken::mutant;
-use crate::coordinator::PrepareError;
 use crate::limits::TTL_MS_MAX;
 use crate::message::update::Update;
-use crate::message::{Condition, Expiry, Failure, KeyOperation, Mutation};
+use crate::message::{Condition, Expiry, KeyOperation, Mutation};
 use bytes::Bytes;
 
 pub(super) const WRONG_CLOCK: &str = "UNAVAILABLE this peer cannot tell the time. Correct its clock, or use another peer";
@@ -76,7 +75,10 @@ async fn set(
     // The proposer's clock ends the TTLs of blocks and scripts, so it must start them too.
     let mut starts_at_commit = db.is_staged() && from_now;
     mutant!(BlockTtlByLocalClock, starts_at_commit = false);
-    if options != ExpireOptions::default() || db.is_linearizable(&args[1]) || starts_at_commit {
+    // A transaction refuses such a time only if the key exists. An update could also be combined with a later one, and succeed.
+    let is_too_late = at > 0 && at.unsigned_abs() > db.wall_ms().saturating_add(TTL_MS_MAX);
+
+    if options != ExpireOptions::default() || db.is_linearizable(&args[1]) || starts_at_commit || is_too_late {
         let expiry = if at <= base_ms {
             Expiry::At(1)
         } else if from_now {
@@ -86,11 +88,6 @@ async fn set(
         };
         let operation = KeyOperation { conditions: options.conditions(expiry), ..KeyOperation::new(args[1].clone()) };
         return Ok(db.apply(operation.then(Mutation::Expire(expiry))).await?.flag());
-    }
-
-    // Checked here, since only the last of several combined times reaches the peer.
-    if at > 0 && at.unsigned_abs() > db.wall_ms().saturating_add(TTL_MS_MAX) {
-        return Err(Failure::from(PrepareError::TtlTooLong).into());
     }
 
     let is_past = !from_now && at.unsigned_abs() <= db.wall_ms();
@@ -206,13 +203,6 @@ mod tests {
             let db = Database::new(backend, Shared::new(Default::default(), 0).into());
             assert_eq!(run(db.update(&"k".into(), Update::Persist)).is_err(), stood_in > 0);
         }
-    }
-
-    #[test]
-    fn expiry_beyond_the_limit_is_refused_before_it_can_be_combined() {
-        let db = Database::new(backend([], []), Shared::new(Default::default(), 0).into());
-        let refused = run(expire(&db, &["EXPIRE".into(), "k".into(), "1000000000000".into()]));
-        assert_eq!(refused, Err(Failure::from(PrepareError::TtlTooLong).into()));
     }
 
     #[test]

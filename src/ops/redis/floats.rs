@@ -5,7 +5,8 @@
 use super::backend::RedisBackend;
 use super::database::Database;
 use super::hashes;
-use super::response::{CommandResult, Response, wrong_type};
+use super::response::{CommandResult, Response};
+use super::string_guard::require_string;
 use super::text::{Text, text_reply};
 use crate::message::Expiry;
 use crate::message::update::Update;
@@ -21,9 +22,7 @@ const TEXT_BYTES_MAX: usize = 5 << 10;
 /// `INCRBYFLOAT key amount`, on a copy of the key.
 pub(super) async fn incrbyfloat(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
     let found = db.get(&args[1]).await?;
-    if found.as_ref().and_then(|found| found.value.as_ref()).is_some_and(|value| hashes::is_hash(value) || value.is_sorted_set()) {
-        return Err(wrong_type());
-    }
+    require_string(found.as_ref())?;
 
     let before = parse_reply(text_reply(found)?).ok_or_else(not_a_float)?;
     let sum = add(before, parse(&args[2]).ok_or_else(not_a_float)?)?;

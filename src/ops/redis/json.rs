@@ -10,6 +10,7 @@ use super::strings::response_too_large;
 use crate::limits::RESP_RESPONSE_BYTES_MAX;
 use crate::message::{Body, Condition, ETag, Expiry, KeyOperation, Mutation, Value, ValueType};
 use crate::ops::Part;
+use crate::vclock::sorted::{escape_scores, unescape_scores};
 use crate::vclock::{Path, bytes_text, leaves_from_json};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -22,7 +23,7 @@ fn parse_path(text: &[u8]) -> Result<JsonPath, Response> {
 async fn read(db: &Database<impl RedisBackend>, key: &Bytes, path: &Path) -> Result<Option<String>, Response> {
     Ok(match db.read(key, Part::Path(path.to_text())).await?.and_then(|found| found.value) {
         None => None,
-        Some(Value::Json(json) | Value::Counter(json)) => Some(String::from_utf8_lossy(&json).into_owned()),
+        Some(Value::Json(json) | Value::Counter(json)) => Some(String::from_utf8_lossy(&unescape_scores(json)).into_owned()),
         Some(Value::Set(members)) => {
             Some(members.iter().map(|member| bytes_text(&member)).collect::<serde_json::Value>().to_string())
         }
@@ -48,8 +49,10 @@ pub(super) async fn get(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Com
         paths.insert(".".into(), parse_path(b".")?);
     }
 
-    if Shape::of(db.sample(&args[1], &[]).await?.as_ref())? == Shape::Missing {
-        return Ok(Response::Null);
+    match db.sample(&args[1], &[]).await?.map(|found| found.value) {
+        None => return Ok(Response::Null),
+        Some(Some(Value::Json(_))) => {}
+        Some(_) => return Err(wrong_type()),
     }
 
     let is_legacy = paths.values().all(|path| path.is_legacy);
@@ -80,7 +83,7 @@ pub(super) async fn get(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Com
 pub(super) async fn set(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
     let key = &args[1];
     let path = parse_path(&args[2])?.path;
-    let json = args[3].clone();
+    let json = escape_scores(args[3].clone());
     let (may_create, may_replace) = match &args[4..] {
         [] => (true, true),
         [option] if option.eq_ignore_ascii_case(b"NX") => (true, false),

@@ -40,6 +40,7 @@ mod sets;
 mod shape;
 mod shared;
 mod sorted_sets;
+mod string_guard;
 mod string_options;
 mod strings;
 mod table;

@@ -6,7 +6,8 @@
 use super::backend::{RedisBackend, Uploaded};
 use super::database::{Database, Mode, Outcome};
 use super::lock::Swaps;
-use super::response::{CommandResult, Response};
+use super::response::Response;
+use super::string_guard::require_string;
 use super::text::{TEXT_BYTES_MAX, Text};
 use crate::limits::{S3_INLINE_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::message::{
@@ -27,6 +28,10 @@ pub(super) async fn execute(db: &Database<impl RedisBackend>, mut operation: Key
             operation.conditions.pop();
             Box::pin(compare_and_write(db, operation, comparison, operand)).await
         }
+        _ if let Some(Mutation::Append(suffix)) = &operation.mutation => match db.apply(operation.clone()).await {
+            Err(failure) if failure.kind == FailureKind::TooLarge => Box::pin(append(db, &operation.key, suffix)).await,
+            outcome => Ok(outcome?),
+        },
         _ => Ok(write(db, operation).await?),
     }
 }
@@ -75,11 +80,13 @@ async fn equals(db: &Database<impl RedisBackend>, text: Text, operand: &[u8]) ->
 }
 
 /// APPEND by rewriting the whole value, which keeps its content type and expiry.
-pub(super) async fn append(db: &Database<impl RedisBackend>, key: &Bytes, suffix: &Bytes) -> CommandResult {
+async fn append(db: &Database<impl RedisBackend>, key: &Bytes, suffix: &Bytes) -> Result<Outcome, Response> {
     let mut swaps = Swaps::exclusive(db, key);
     loop {
         let db = swaps.next().await?;
         let found = db.apply(KeyOperation::new(key.clone()).returning_value()).await?.previous;
+        require_string(found.as_ref())?;
+
         let publication = Publication {
             operation: KeyOperation::new(key.clone()).when(unchanged(found.as_ref())),
             content_type: found.as_ref().and_then(content_type).unwrap_or_default(),
@@ -101,7 +108,7 @@ pub(super) async fn append(db: &Database<impl RedisBackend>, key: &Bytes, suffix
             Text::Object(manifest) => upload(db, publication, Some(*manifest), suffix.clone()).await?,
         };
         if outcome.failed.is_none() {
-            return Ok(Response::count(length as usize));
+            return Ok(Outcome { number: Some(length as i64), ..outcome });
         }
         db.lock_again().await;
     }
@@ -112,7 +119,8 @@ fn content_type(found: &Found) -> Option<String> {
     Some(Manifest::of(value).map_or_else(|| typed.with_bytes(&[]).content_type().to_string(), |manifest| manifest.content_type))
 }
 
-fn unchanged(found: Option<&Found>) -> Condition {
+/// The condition that a key is still as it was found.
+pub(super) fn unchanged(found: Option<&Found>) -> Condition {
     found.map_or(Condition::Absent, |found| Condition::Matches(vec![ETag::of(&found.dots, true)]))
 }
 

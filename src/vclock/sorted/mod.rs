@@ -2,12 +2,14 @@
 //!
 //! Their order is derived: a `Ranking` indexes the members, and answers a `RankQuery`.
 
+mod escape;
 mod query;
 mod ranking;
 mod score;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use escape::{escape_scores, unescape_scores};
 pub use query::RankQuery;
 pub(crate) use query::{Boundary, Ranked, Span};
 pub(crate) use ranking::{Ranking, Scored};

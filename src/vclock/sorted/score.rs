@@ -31,6 +31,11 @@ impl Score {
         if !json.ends_with(EXPONENT.as_bytes()) && !json.ends_with(INFINITY.as_bytes()) {
             return None;
         }
+        Score::from_number(json)
+    }
+
+    /// The value of a JSON number in any spelling. `None` for other JSON.
+    pub(crate) fn from_number(json: &[u8]) -> Option<Score> {
         Score::new(str::from_utf8(json).ok()?.parse().ok()?)
     }
 

@@ -103,3 +103,23 @@ fn an_index_ranks_the_newest_score_of_each_member_after_every_change() {
         }
     }
 }
+
+#[test]
+fn an_escaped_number_is_no_score_and_keeps_its_value_and_spelling() {
+    let mut rng = ChaCha8Rng::seed_from_u64(1);
+    for _ in 0..2_000 {
+        let mut pick = |choices: &[&'static str]| choices[rng.random_range(0..choices.len())];
+        let exponent =
+            [pick(&["E", "e"]), pick(&["-", "+", ""]), pick(&["", "0", "00"]), pick(&["0", "5", "999", "9990"])].concat();
+        let number = Bytes::from(format!("{}{exponent}", pick(&["1", "-2.5"])));
+
+        let escaped = escape_scores(number.clone());
+        assert_eq!(Score::from_json(&escaped), None);
+        assert_eq!(Score::from_number(&escaped), Score::from_number(&number));
+
+        let [number, escaped] = [&number, &escaped].map(|json| str::from_utf8(json).unwrap());
+        let document = |value: &str| Bytes::from(format!(r#"{{"\"{number}":[{value},"\\",{value}]}}"#));
+        assert_eq!(escape_scores(document(number)), document(escaped));
+        assert_eq!(unescape_scores(document(escaped)), document(number));
+    }
+}

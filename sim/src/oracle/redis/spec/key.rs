@@ -1,4 +1,4 @@
-//! The commands on one key. As `docs/use/redis.md` says, string commands treat a hash or sorted set as its JSON text.
+//! The commands on one key. As `docs/use/redis.md` says, commands that only read a string see a hash or sorted set as JSON.
 
 mod sorted_set;
 
@@ -119,20 +119,26 @@ impl Key {
         }
     }
 
+    /// The value for a command that may change it.
+    fn string(&self) -> Reply<Option<String>> {
+        self.require(KeyType::String)?;
+        self.text()
+    }
+
     /// Whether the condition of a SET or DELEX holds.
     fn allows(&self, options: &[&str]) -> Reply<bool> {
         Ok(match *options {
             ["NX", ..] => !self.exists(),
             ["XX", ..] => self.exists(),
-            ["IFEQ", expected, ..] => self.text()?.as_deref() == Some(expected),
-            ["IFNE", expected, ..] => self.text()?.as_deref() != Some(expected),
+            ["IFEQ", expected, ..] => self.string()?.as_deref() == Some(expected),
+            ["IFNE", expected, ..] => self.string()?.as_deref() != Some(expected),
             _ => true,
         })
     }
 
     /// The options are in the order of the documentation: condition, GET, expiry.
     fn set(&mut self, value: &str, options: &[&str], writer: usize) -> Reply {
-        let previous = options.contains(&"GET").then(|| self.text()).transpose()?;
+        let previous = options.contains(&"GET").then(|| self.string()).transpose()?;
         let holds = self.allows(options)?;
         if holds {
             self.insert(KeyType::String, STRING, value, writer);
@@ -167,17 +173,17 @@ impl Key {
             ("SETNX", [value]) => flag(self.set(value, &["NX"], writer)? == OK),
             ("GETSET", [value]) => self.set(value, &["GET"], writer)?,
             ("GETDEL", []) => {
-                let previous = self.text()?;
+                let previous = self.string()?;
                 self.delete_if(true);
                 nullable(previous)
             }
             ("GETEX", options) => {
-                let text = self.text()?;
+                let text = self.string()?;
                 self.expiry_ms = if let [unit, time] = options { Some(expiry_ms(unit, time)) } else { None };
                 nullable(text)
             }
             ("APPEND", [suffix]) => {
-                let value = self.text()?.unwrap_or_default() + suffix;
+                let value = self.string()?.unwrap_or_default() + suffix;
                 self.insert(KeyType::String, STRING, &value, writer);
                 count(value.len())
             }
@@ -234,7 +240,9 @@ impl Key {
     }
 
     fn run_on_hash(&mut self, name: &str, args: &[&str], writer: usize) -> Reply {
-        self.require(KeyType::Hash)?;
+        if name != "JSON.GET" || self.key_type != Some(KeyType::SortedSet) {
+            self.require(KeyType::Hash)?;
+        }
         Ok(match (name, args) {
             ("HGET", [field]) => nullable(self.member(field)),
             ("HGETALL", []) => Response::Map(self.members.iter().map(|(name, it)| (bulk(name), bulk(&it.value))).collect()),
