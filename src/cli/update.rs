@@ -8,8 +8,11 @@ use super::{Exit, GlobalArgs, condition, dotted_key, output};
 use crate::limits::VALUE_BYTES_MAX;
 use crate::message::{Body, Expiry, Found, Value};
 use crate::ops::{SWAP_ATTEMPTS, Swap, Verdict};
+use crate::vclock::sorted::Score;
 use crate::vclock::{Path, leaves_from_json};
 use bytes::Bytes;
+use serde_json::value::RawValue;
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::process::Stdio;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -100,9 +103,22 @@ async fn transform(old: &Value, command: &[OsString]) -> Result<(Value, Body), E
     } else {
         leaves_from_json(&printed, &Path::ROOT)
             .map_err(|error| refused(format!("the key holds JSON, but the command's output is invalid: {error}")))?;
-        trimmed(&printed)
+        if Value::Json(old.clone()).is_sorted_set() { sorted_set(&printed)? } else { trimmed(&printed) }
     };
     Ok((Value::Json(json.clone()), Body::Json(json)))
+}
+
+/// Spells the numbers of an object as scores again, since JSON tools do not keep their spelling.
+fn sorted_set(json: &[u8]) -> Result<Bytes, Exit> {
+    let not_scores = || refused("the key holds a sorted set, but the command did not print an object of numbers");
+    let members: BTreeMap<String, &RawValue> = serde_json::from_slice(json).map_err(|_| not_scores())?;
+
+    let mut texts = Vec::new();
+    for (name, number) in members {
+        let score = Score::from_number(number.get().as_bytes()).ok_or_else(not_scores)?;
+        texts.push(format!("{}:{}", serde_json::Value::from(name), score.to_json()));
+    }
+    Ok(format!("{{{}}}", texts.join(",")).into())
 }
 
 fn trimmed(json: &Bytes) -> Bytes {

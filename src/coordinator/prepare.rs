@@ -30,6 +30,8 @@ pub(crate) enum PrepareError {
     CrdtInArray(Path),
     #[error("`{0}` is inside a set, whose members have no positions or values: add or remove members, or replace the whole set")]
     InsideSet(Path),
+    #[error("`{0}` is a member of a sorted set, so its value must be a number: write one, or delete the member first")]
+    NotAScore(Path),
     #[error("increment or decrement would overflow: {sum} plus {amount} is outside the signed 64-bit range of counters")]
     Overflow { sum: i128, amount: i64 },
     #[error("a TTL must be at most {} days; omit it for a value that never expires", TTL_MS_MAX / (24 * 3_600 * 1_000))]

@@ -1,6 +1,7 @@
 //! The parts of a collection that writes and transactions depend on.
 
 use super::Intent;
+use super::draft::number_of;
 use crate::broken::mutant;
 use crate::message::{Condition, Expiry, KeyOperation, Mutation, PatchBody, Scope};
 use crate::vclock::{DocumentEdit, Path, Selection};
@@ -18,8 +19,12 @@ impl Intent {
             Intent::Whole(_) | Intent::Expire { .. } => return None,
             Intent::Increment { path, .. } => selection.add_subtree(path),
             Intent::Changes(changes) => {
-                if let [DocumentEdit::Set { path, .. }] = &changes[..] {
+                if let [DocumentEdit::Set { path, leaves }] = &changes[..] {
                     selection.add_sets_above(path);
+                    if leaves.first().and_then(number_of).is_some() {
+                        // Another member shows whether the number is a score. A merge patch always selects one.
+                        selection.add_object(&Path::ROOT);
+                    }
                 }
                 for change in changes {
                     select_edit(change, selection);

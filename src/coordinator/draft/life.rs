@@ -46,9 +46,9 @@ impl Intent {
                 self.check_increment(view)?;
                 let draft = draft_amount(path, *amount, *has_ttl, view, lifetime).passing_context(signed);
                 draft.check(view, true, Size::default())?;
-                return Ok(draft);
+                return self.keep_scores(draft, view);
             }
-            _ => self.prepare(view, signed, lifetime.expiry_ms != 0 && lifetime.kept.is_none())?,
+            _ => self.keep_scores(self.prepare(view, signed, lifetime.expiry_ms != 0 && lifetime.kept.is_none())?, view)?,
         };
 
         let values = view.entry.live().iter().filter(|version| version.kind != Kind::Term);
