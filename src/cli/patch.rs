@@ -34,6 +34,9 @@ pub struct Args {
     /// Time to live of the written values: 500ms, 30s, 15m, 12h, 7d
     #[arg(long, value_name = "TIME", value_parser = parse_ttl)]
     ttl: Option<u64>,
+    /// Give the written values the key's expiry; without this or --ttl, they never expire
+    #[arg(long, conflicts_with = "ttl")]
+    keep_ttl: bool,
     #[command(flatten)]
     condition: ConditionFlags,
     #[command(flatten)]
@@ -81,7 +84,7 @@ fn request(args: &Args) -> Result<Write, Exit> {
         (None, [path, value]) => set(KeyPath::parse_with_path(&args.key, Some(path))?, value)?,
         (None, _) => return Err(Exit::new(Exit::USAGE, "a patch needs a value, or --merge JSON; see henge patch --help")),
     };
-    Ok(Write { key, change, options: args.flags.options(args.ttl)? })
+    Ok(Write { key, change, options: args.flags.options_keeping(args.ttl, args.keep_ttl)? })
 }
 
 fn set(target: KeyPath, value: &str) -> Result<(Bytes, Change), Exit> {

@@ -43,6 +43,9 @@ pub struct Args {
     /// Time to live: 500ms, 30s, 15m, 12h, 7d
     #[arg(long, value_name = "TIME", value_parser = parse_ttl)]
     ttl: Option<u64>,
+    /// Keep the key's expiry; without this or --ttl, the key no longer expires
+    #[arg(long, conflicts_with = "ttl")]
+    keep_ttl: bool,
     #[command(flatten)]
     condition: ConditionFlags,
     #[command(flatten)]
@@ -107,7 +110,7 @@ fn request(args: &Args) -> Result<(Upload, Contents), Exit> {
         key: parse_key(key.ok_or_else(|| Exit::new(Exit::USAGE, "the file has no name that can be a key; give a KEY"))?)?,
         content_type: content_type(args).unwrap_or_default().into(),
         length: None,
-        options: WriteOptions { guard: args.condition.guard(), ..args.flags.options(args.ttl)? },
+        options: WriteOptions { guard: args.condition.guard(), ..args.flags.options_keeping(args.ttl, args.keep_ttl)? },
     };
     let input = match (&args.file, args.value.as_deref().unwrap_or_default()) {
         (Some(file), _) => InputFile::open(file)?,

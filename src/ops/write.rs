@@ -1,9 +1,9 @@
 //! Writes of one key, and the choice between a plain write and a transaction.
 
-use super::{Backend, invalid, unexpected, unexpected_reply};
+use super::{Backend, Consistency, Part, Read, invalid, unexpected, unexpected_reply};
 use crate::message::{
-    Change, Condition, ETag, Expiry, Failure, KeyOperation, Mutation, PlainWrite, Quorum, Receipt, Reply, Request, TTL_ABSOLUTE,
-    Transaction, TransactionOutcome, WriteExpiry,
+    Change, Condition, ETag, Expiry, Failure, KeyOperation, KeyRead, Mutation, PlainWrite, Quorum, Receipt, Reply, Request,
+    TTL_ABSOLUTE, Transaction, TransactionOutcome, WriteExpiry,
 };
 use bytes::Bytes;
 
@@ -119,8 +119,27 @@ impl Write {
             return Written::of(backend.call(self.into_request()).await);
         }
 
-        // Boxed, so that it does not enlarge the future of every plain write.
+        // Boxed, so that they do not enlarge the future of every plain write.
+        if self.options.expiry == Expiry::Keep && self.options.guard.is_empty() && self.change != Change::Expire {
+            return Box::pin(self.send_keeping_expiry(backend)).await;
+        }
         Ok(Written::Transacted(Box::pin(backend.transact(self.into_transaction()?)).await?))
+    }
+
+    /// Reads the key's expiry, and adds to the key as it was read, like HSET. A transaction would ignore W, and a patch's context.
+    async fn send_keeping_expiry(self, backend: &impl Backend) -> Result<Written, Failure> {
+        let read = Read {
+            part: Part::SUMMARY,
+            // A stale replica may have an expiry that has been extended since.
+            consistency: Consistency::Strict,
+            last_writer_wins: true,
+            deadline_ms: self.options.deadline_ms,
+            ..Read::of(self.key.clone())
+        };
+        let expiry_ms = read.send(backend).await?.into_found().map(|found| found.expiry_ms);
+
+        let expiry = WriteExpiry::AsRead(KeyRead { expiry_ms, is_majority: true });
+        Written::of(backend.call(self.with_expiry(expiry)).await)
     }
 
     fn is_plain(&self) -> bool {
@@ -137,11 +156,17 @@ impl Write {
     #[inline]
     pub(crate) fn into_request(self) -> Request {
         debug_assert!(self.is_plain());
-        let Write { key, change, options: WriteOptions { expiry, context, w, strict, deadline_ms, wants_context, .. } } = self;
+        let expiry = WriteExpiry::of(self.options.expiry);
+        self.with_expiry(expiry)
+    }
+
+    #[inline]
+    fn with_expiry(self, expiry: WriteExpiry) -> Request {
+        let Write { key, change, options: WriteOptions { context, w, strict, deadline_ms, wants_context, .. } } = self;
 
         // A client that can retry adds its own token.
         let retry = None;
-        PlainWrite { key, change, expiry: WriteExpiry::of(expiry), context, w, strict, deadline_ms, retry, wants_context }.encode()
+        PlainWrite { key, change, expiry, context, w, strict, deadline_ms, retry, wants_context }.encode()
     }
 
     fn into_transaction(self) -> Result<Transaction, Failure> {

@@ -116,6 +116,30 @@ def test_an_edit_changes_only_what_was_edited(page: Page, peer: HttpPeer) -> Non
     assert peer.get("/doc/ada/visits").text == "1"
 
 
+def test_an_edit_keeps_a_sorted_set_and_its_expiry(page: Page, peer: HttpPeer, redis: Redis) -> None:
+    redis.zadd("ranking", {"a": 1, "b": 2})
+    redis.expire("ranking", 5000)
+    open_key(page, peer, "ranking")
+    edit(page, "1E-0", '"high"')
+    click(page, "Save")
+    expect(page.get_by_role("alert")).to_contain_text("must be a number")
+
+    redis.expireat("ranking", 4_000_000_000)
+    page.locator("textarea").fill('{"a": 2000, "b": 2E-0, "c": 1e-7}')
+    submit(page, "Save")
+    assert redis.zrange("ranking", 0, -1, withscores=True) == [(b"c", 1e-7), (b"b", 2), (b"a", 2000)]
+    redis.zrem("ranking", "b")
+    assert redis.expiretime("ranking") == 4_000_000_000
+
+    # With another expiry, the whole value is written.
+    page.reload()
+    edit(page, "2000E-0", "-1e21")
+    page.get_by_label("Expires in seconds").fill("6000")
+    submit(page, "Save")
+    assert redis.zrange("ranking", 0, -1, withscores=True) == [(b"a", -1e21), (b"c", 1e-7)]
+    assert redis.ttl("ranking") <= 6000
+
+
 def test_bytes_keep_their_encoding_type_and_expiry(page: Page, peer: HttpPeer, redis: Redis) -> None:
     values = {"crlf": b"\xef\xbb\xbfa\r\nb\r\n", "..": b"a\rb\n", "a/../b?c#d%": b"a\xff\x00"}
     for key, data in values.items():

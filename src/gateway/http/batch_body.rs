@@ -108,7 +108,7 @@ struct PutEntry {
     #[serde(default, deserialize_with = "present")]
     context: Option<String>,
     #[serde(default, deserialize_with = "present")]
-    ttl: Option<u64>,
+    ttl: Option<Box<RawValue>>,
 }
 
 /// Treats `null` as a value, not as an absent member.
@@ -170,18 +170,17 @@ fn entry_to_put(entry: PutEntry) -> Result<Write, Problem> {
         (None, None, Some(base64)) => typed(decode_base64(&base64)?.into())?,
         _ => return Err(bad_body("an entry must have exactly one of json, text and base64")),
     };
-    let ttl_ms = match entry.ttl {
-        None => 0,
-        Some(seconds @ 1..) if seconds <= TTL_MS_MAX / 1_000 => seconds * 1_000,
-        Some(_) => return Err(bad_body(&format!("ttl must be a number of seconds from 1 to {}", TTL_MS_MAX / 1_000))),
+    let expiry = match entry.ttl.as_deref().map(RawValue::get) {
+        None => Expiry::Never,
+        Some(r#""keep""#) => Expiry::Keep,
+        Some(json) => match json.parse::<u64>() {
+            Ok(seconds @ 1..) if seconds <= TTL_MS_MAX / 1_000 => Expiry::After(seconds * 1_000),
+            _ => return Err(bad_body(&format!(r#"ttl must be "keep", or a number of seconds from 1 to {}"#, TTL_MS_MAX / 1_000))),
+        },
     };
     let key = parse_key(&entry.key)?;
     let context = entry.context.as_deref().map(parse_context).transpose()?.unwrap_or_default();
-    Ok(Write {
-        key,
-        change: Change::Put(body),
-        options: WriteOptions { context, expiry: Expiry::from_ttl(ttl_ms), ..WriteOptions::default() },
-    })
+    Ok(Write { key, change: Change::Put(body), options: WriteOptions { context, expiry, ..WriteOptions::default() } })
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use super::key_path::percent_decode;
 use super::problem::{Kind, Problem};
 use crate::limits::{REPLICAS_MAX, REQUEST_DEADLINE_MS_MAX, TTL_MS_MAX};
-use crate::message::Quorum;
+use crate::message::{Expiry, Quorum};
 use crate::ops::{Consistency, Read};
 use bytes::Bytes;
 
@@ -80,9 +80,14 @@ impl Query {
         }
     }
 
-    /// The `ttl` parameter, converted from seconds to milliseconds; 0 for no expiry.
-    pub(super) fn ttl_ms(&self) -> Result<u64, Problem> {
-        Ok(self.number("ttl", 1, TTL_MS_MAX / 1_000, "a number of seconds")?.map_or(0, |seconds| seconds * 1_000))
+    /// The `ttl` parameter: a number of seconds, or `keep`.
+    pub(super) fn expiry(&self) -> Result<Expiry, Problem> {
+        if self.text("ttl").is_some_and(|text| text == "keep") {
+            return Ok(Expiry::Keep);
+        }
+
+        let seconds = self.number("ttl", 1, TTL_MS_MAX / 1_000, "keep, or a number of seconds")?;
+        Ok(seconds.map_or(Expiry::Never, |seconds| Expiry::After(seconds * 1_000)))
     }
 
     /// The request timeout in milliseconds; 0 for the default.
@@ -140,11 +145,11 @@ mod tests {
         let read = query("r=all&lww&ttl=60&deadline=500&prefix=a%2Fb+%FF").unwrap();
         assert_eq!(read.quorum("r").unwrap(), Quorum::All);
         assert!(read.flag("lww").unwrap());
-        assert_eq!((read.ttl_ms().unwrap(), read.deadline_ms().unwrap()), (60_000, 500));
+        assert_eq!((read.expiry().unwrap(), read.deadline_ms().unwrap()), (Expiry::After(60_000), 500));
         assert_eq!(read.bytes("prefix"), b"a/b \xff");
         let none = Query::parse(None, &[]).unwrap();
         assert_eq!(none.quorum("r").unwrap(), Quorum::Default);
-        assert!(!none.flag("lww").unwrap() && none.ttl_ms().unwrap() == 0 && none.bytes("prefix").is_empty());
+        assert!(!none.flag("lww").unwrap() && none.expiry().unwrap() == Expiry::Never && none.bytes("prefix").is_empty());
         for (r, expected) in [("one", Quorum::Exactly(1)), ("quorum", Quorum::Default), ("3", Quorum::Exactly(3))] {
             assert_eq!(query(&format!("r={r}")).unwrap().quorum("r").unwrap(), expected);
         }
@@ -166,9 +171,9 @@ mod tests {
         assert!(query("lww=yes").unwrap().flag("lww").is_err());
         assert!(!query("lww=false").unwrap().flag("lww").unwrap());
         for ttl in ["0", "", "-1", "1s", "99999999999999999999", "3153600001"] {
-            assert!(query(&format!("ttl={ttl}")).unwrap().ttl_ms().is_err(), "{ttl}");
+            assert!(query(&format!("ttl={ttl}")).unwrap().expiry().is_err(), "{ttl}");
         }
-        assert!(query("ttl=3153600000").unwrap().ttl_ms().is_ok());
+        assert!(query("ttl=3153600000").unwrap().expiry().is_ok());
         assert!(query("deadline=60001").unwrap().deadline_ms().is_err());
     }
 }

@@ -11,7 +11,7 @@ use super::routes::HandlerResult;
 use super::state::AppState;
 use super::transaction;
 use crate::gateway::json::{Names, receipt_json};
-use crate::message::{Expiry, Failure};
+use crate::message::Failure;
 use crate::ops::{Change, Guard, Scope, Verdict, Write, WriteOptions, Written};
 use axum::http::header::ETAG;
 use axum::http::{HeaderMap, HeaderName, StatusCode};
@@ -43,7 +43,7 @@ impl WriteRequest {
             guard: Guard::of(write_conditions(headers)?),
             context: request_context(headers)?,
             w: query.quorum("w")?,
-            expiry: Expiry::from_ttl(query.ttl_ms()?),
+            expiry: query.expiry()?,
             strict: query.flag("strict")?,
             deadline_ms: query.deadline_ms()?,
             wants_context: true,

@@ -158,3 +158,6 @@ interface Move {
 interface Window {
   showSaveFilePicker?(options: { suggestedName: string }): Promise<FileSystemFileHandle>;
 }
+
+/** When a write expires: a time in Unix milliseconds, never, or with its key. */
+type Expiry = number | null | "keep";

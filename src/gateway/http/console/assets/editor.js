@@ -5,7 +5,7 @@ import { keyIn, keyTitle } from "./database.js";
 import { confirm, field, input, openForm } from "./dialog.js";
 import { html, messageOf } from "./dom.js";
 import { commonExpiry, flatteningWarnings } from "./entry.js";
-import { difference, isObject, parseJson } from "./json.js";
+import { difference, isObject, keepScores, parseJson } from "./json.js";
 import { exists, fitsUrl, put, putChanges, read, ttlUntil } from "./store.js";
 import { readableText } from "./value.js";
 
@@ -85,15 +85,22 @@ export function editValue(entry, why) {
 
   const action = async () => {
     const content = value.read();
+    if (before && isObject(content.json)) keepScores(before, content.json);
+
     // A new expiry for the whole document means writing all of it.
     const isPartial = before && fitsUrl(entry.key) && (isMixed || !expiry.isChanged());
     const changes = isPartial && isObject(content.json) ? difference(before, content.json) : null;
     const warnings = before ? flatteningWarnings(why, changes?.written ?? [""]) : [];
-    if (isMixed && !changes) warnings.push("The whole value gets the expiry in this form.");
+    if (isMixed && !changes) warnings.push("The whole value gets one expiry.");
     if (/^application\/json\s*(;|$)/i.test(content.type ?? ""))
       warnings.push("With this content type, the bytes become a document.");
     if (warnings.length > 0 && !(await confirm("Save anyway?", warnings, "Save anyway"))) return false;
-    await (changes ? putChanges(entry, changes, expiry.read()) : put(entry, content, expiry.read()));
+
+    // A key that has expired meanwhile has no expiry to keep, and would return for good.
+    const expiresAt = expiry.read();
+    const isKept = !expiry.isChanged() && (expiresAt === null || expiresAt > Date.now());
+    const written = isKept ? "keep" : expiresAt;
+    await (changes ? putChanges(entry, changes, written) : put(entry, content, written));
     return true;
   };
   const note =
@@ -101,7 +108,7 @@ export function editValue(entry, why) {
     html(
       "p",
       { class: "notice warn" },
-      "Parts of this value may expire at different times. What you change gets the expiry below.",
+      "Parts of this value may expire at different times. What you change gets the expiry below, or else expires with the key.",
     );
   return openForm({ title: `Edit ${keyTitle(entry.key)}`, body: [note, ...value.elements], submit: "Save", action });
 }

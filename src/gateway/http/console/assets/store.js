@@ -22,11 +22,14 @@ export function urlOf(route, key, names = []) {
 /** @param {Entry} entry @returns {Record<string, string>} */
 export const contextOf = ({ context }) => (context ? { "Henge-Context": context } : {});
 
-/** Seconds from now, for a write that keeps an expiry. @param {number | null} expiresAt */
+/** Seconds from now. @param {number | null} expiresAt */
 export const ttlUntil = (expiresAt) => (expiresAt === null ? undefined : Math.max(1, Math.round((expiresAt - Date.now()) / 1000)));
 
-/** @param {number | null} expiresAt */
-export const ttlQuery = (expiresAt) => (expiresAt === null ? "" : `?ttl=${ttlUntil(expiresAt)}`);
+/** @param {Expiry} expiry */
+const ttlOf = (expiry) => (expiry === "keep" ? expiry : ttlUntil(expiry));
+
+/** @param {Expiry} expiry */
+export const ttlQuery = (expiry) => (expiry === null ? "" : `?ttl=${ttlOf(expiry)}`);
 
 /** Sends a batch of one, and returns the response's text and its result. @param {string} route @param {object} body */
 async function batch(route, body) {
@@ -74,11 +77,11 @@ export const explain = async (key) => getJson(urlOf("/why", key));
 
 /**
  * Replaces the whole value.
- * @param {Entry} entry @param {{json: Json} | {bytes: Bytes, type: string}} value @param {number | null} expiresAt
+ * @param {Entry} entry @param {{json: Json} | {bytes: Bytes, type: string}} value @param {Expiry} expiry
  */
-export async function put({ key, context }, value, expiresAt) {
+export async function put({ key, context }, value, expiry) {
   const content = "json" in value ? { json: value.json } : { base64: toBase64(value.bytes), content_type: value.type || undefined };
-  const entry = { key: { base64: toBase64(key) }, ...content, context: context || undefined, ttl: ttlUntil(expiresAt) };
+  const entry = { key: { base64: toBase64(key) }, ...content, context: context || undefined, ttl: ttlOf(expiry) };
   await batch("/batch/put", { entries: [entry] });
 }
 
@@ -95,11 +98,11 @@ export const putMember = (entry, names, json, expiresAt) =>
 
 /**
  * Writes only the changed members, so that the others keep their counters, sets, expiries and concurrent updates.
- * @param {Entry} entry @param {{patch: JsonObject, nulls: string[][]}} changes @param {number | null} expiresAt
+ * @param {Entry} entry @param {{patch: JsonObject, nulls: string[][]}} changes @param {Expiry} expiry
  */
-export async function putChanges(entry, { patch, nulls }, expiresAt) {
+export async function putChanges(entry, { patch, nulls }, expiry) {
   // Building the URLs first fails before anything is written.
-  const [root, ...members] = [[], ...nulls].map((names) => urlOf("/doc", entry.key, names) + ttlQuery(expiresAt));
+  const [root, ...members] = [[], ...nulls].map((names) => urlOf("/doc", entry.key, names) + ttlQuery(expiry));
   if (Object.keys(patch).length > 0) await send("PATCH", root, entry, patch);
   for (const url of members) await send("PUT", url, entry, null);
 }
