@@ -2,10 +2,10 @@
 
 use super::contents;
 use crate::harness::s3::{Request, S3, pattern};
-use crate::harness::{Cluster, Frontend, assert_contains, get, henge, until};
+use crate::harness::{Cluster, Frontend, assert_contains, bytes, get, henge, put, until};
 use crate::negotiation;
 use henge::backup::{Reader, Record};
-use henge::message::{Get, Manifest, Reply, Typed, Value};
+use henge::message::{Get, Manifest, Put, Reply, Typed, Value};
 use henge::wire;
 use serde_json::Value as Json;
 use tokio::io::AsyncReadExt;
@@ -138,4 +138,24 @@ async fn generate_fixture() {
     let clients = S3::clients(&cluster).await;
     contents::write(&clients[0]);
     run(&cluster, &["backup", BACKUP]).await;
+}
+
+#[tokio::test]
+async fn a_bucket_can_be_deleted_beside_the_sibling_of_an_expired_value() {
+    let cluster = Cluster::new("s3-expired-sibling", 1).serving(&[Frontend::S3, Frontend::Http]).form().await;
+    let s3 = &S3::clients(&cluster).await[0];
+    let client = cluster.client().await;
+    s3.call("PUT /masked").ok();
+
+    for key in ["masked/a", "masked/b"] {
+        let context = client.put(put(key, bytes(b"first"))).await.unwrap().context;
+        client.put(Put { context: context.clone(), ..put(key, bytes(b"older")) }).await.unwrap();
+        client.put(Put { context, ttl_ms: 1, ..put(key, bytes(b"newer")) }).await.unwrap();
+    }
+    s3.call("PUT /masked/c").ok();
+    until("the expiry", async || (s3.call("GET /masked").fields("Key") == ["c"]).then_some(())).await;
+
+    assert_eq!(s3.call("DELETE /masked").status, 409);
+    assert_eq!(s3.call("DELETE /masked/c").status, 204);
+    assert_eq!(s3.call("DELETE /masked").status, 204);
 }

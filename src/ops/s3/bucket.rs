@@ -243,12 +243,20 @@ impl<B: S3Backend> Bucket<B> {
     }
 
     async fn check_empty(&self) -> Result<(), Error> {
-        let query = ListQuery { limit: 1, ..ListQuery::default() };
-        let listing =
-            Walk { root: &self.key(b""), suffix_bytes: 0, query: &query }.run(&self.backend, async |_| Ok(Some(()))).await?;
+        // A scan also lists a key whose last writer's value has expired, if an older sibling has not. That is no object.
+        let describe = async |name: &Bytes| Ok(self.read_undated(&self.key(name), Consistency::Strict).await?.map(drop));
 
-        let Some((name, ())) = listing.entries.first() else { return Ok(()) };
-        Err(Code::BucketNotEmpty.because(format!("the bucket {} still has {:?}", self.name, String::from_utf8_lossy(name))))
+        let mut query = ListQuery { limit: 1, ..ListQuery::default() };
+        loop {
+            let listing = Walk { root: &self.key(b""), suffix_bytes: 0, query: &query }.run(&self.backend, &describe).await?;
+            if let Some((name, ())) = listing.entries.first() {
+                let name = String::from_utf8_lossy(name);
+                return Err(Code::BucketNotEmpty.because(format!("the bucket {} still has {name:?}", self.name)));
+            }
+
+            let Some(next) = listing.next else { return Ok(()) };
+            query.after = next;
+        }
     }
 
     /// Applies a change that is safe to repeat. Returns the version that it wrote, if any.
