@@ -185,6 +185,10 @@ pub(crate) const UPLOAD_LIFETIME_MS_MAX: u64 = 90 * 86_400_000;
 pub(crate) const S3_INLINE_BYTES_MAX: usize = 64 << 10;
 /// How long a chunk waits for live owners beyond its majority. This paces an upload to its slowest replica.
 pub const OBJECT_LINGER_MS: u64 = 2_000;
+/// How long the delete of a counter waits for the owners beyond its majority, unless they are known to be impaired.
+pub(crate) const DELETE_LINGER_MS: u64 = 1_000;
+/// How long a peer leaves alone the amounts that it has reported to a delete. This is twice a request's default timeout.
+pub(crate) const DELETE_HOLD_MS: u64 = 10_000;
 /// How long a stream retries one step, which exceeds the time to detect a dead peer.
 pub const OBJECT_RETRY_MS: u64 = 15_000;
 /// A stream ends when it has waited this long for its client, or for memory.

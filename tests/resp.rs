@@ -20,6 +20,7 @@ mod metered;
 mod multi;
 mod objects;
 mod ordering;
+mod other_frontends;
 mod quorums;
 mod races;
 mod restarts;

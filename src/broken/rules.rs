@@ -354,6 +354,8 @@ rules! {
     ImpairedOwnerChosen("impaired_owner_chosen", "peer", Gate),
     /// A scan queries an owner that is silent or stalled.
     ScanAsksStuckOwner("scan_asks_stuck_owner", "peer", Gate),
+    /// A scan with a larger R resolves a key on which the owners differ by reading only a majority.
+    ScanReadsMajority("scan_reads_majority", "peer", Gate),
     /// A chunk with a majority waits for an owner that is silent or stalled.
     ChunkWaitsForStuckOwner("chunk_waits_for_stuck_owner", "peer", Gate),
     /// A forwarded write fails if the first owner has no space.
@@ -633,6 +635,10 @@ rules! {
     StaleIncrementUnread("stale_increment_unread", "peer", Gate),
     /// Every increment folds earlier amounts, also without a majority read.
     FoldsUnread("folds_unread", "peer", Gate),
+    /// The delete of a counter collects its amounts from a majority only.
+    DeleteMissesFold("delete_misses_fold", "peer", Gate),
+    /// A peer compacts amounts that it has reported to a delete.
+    DeletedAmountsFolded("deleted_amounts_folded", "peer", Gate),
     /// A cut-off coordinator folds the amounts from before the cut.
     FoldsAcrossCut("folds_across_cut", "peer", Gate),
     /// An increment in a block or script turns a counter into a string.

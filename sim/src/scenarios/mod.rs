@@ -8,6 +8,7 @@ mod distant_locks;
 mod eviction;
 mod extensions;
 mod failover;
+mod frontends;
 mod isolation;
 mod lifetimes;
 mod objects;

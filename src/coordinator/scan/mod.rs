@@ -264,6 +264,12 @@ impl Scan {
         }
     }
 
+    /// The responses required per partition (R).
+    pub(crate) fn quorum(&self) -> usize {
+        mutant!(ScanReadsMajority, return 1);
+        self.needed
+    }
+
     /// Returns (members that responded, members queried).
     pub fn progress(&self) -> (usize, usize) {
         (self.listings.values().filter(|listing| listing.wanted.is_none()).count(), self.listings.len())

@@ -208,10 +208,17 @@ impl Replica {
             tracing::warn!(?from, ahead_ms, "a write has a timestamp in the future; check the clocks");
         }
 
+        let uncovered = dots_to_report(apply, outcome);
+        if let KeyState::Entry(entry) = &outcome.held
+            && !uncovered.is_empty()
+        {
+            self.reported_amounts.record(&apply.key, entry, self.store.actor(), cx.now.monotonic_ms);
+        }
+
         let applied = Applied {
             operations: smallvec![apply.operation],
             sync: self.store().sync_mode(),
-            uncovered: dots_to_report(apply, outcome),
+            uncovered,
             refused: None,
             complete: is_holder && self.counts_as_complete(partition),
         };

@@ -1,6 +1,7 @@
 //! The replica role: applies writes and serves reads. Tasks for the same key run in order, even when one waits for the disk.
 
 mod apply;
+mod deletes;
 mod expiry;
 mod fetch;
 mod losses;
@@ -49,6 +50,7 @@ pub(super) struct Replica {
     pub declined: Vec<(PartitionId, MemberId)>,
     /// The results of [`Replica::measure_objects`], in bytes.
     pub object_sizes: BTreeMap<Bytes, u64>,
+    pub reported_amounts: deletes::ReportedAmounts,
     maintenance: Maintenance,
     losses: Losses,
     steps: Steps,
@@ -129,6 +131,7 @@ impl Replica {
             expiry: ExpirySweep::new(now),
             declined: Vec::new(),
             object_sizes: BTreeMap::new(),
+            reported_amounts: Default::default(),
             maintenance: Maintenance::new(now),
             losses: Losses::default(),
             steps: Steps::default(),

@@ -8,7 +8,6 @@ use crate::broken::mutant;
 use crate::coordinator::{FoldScope, Intent, View};
 use crate::limits::{AMOUNTS_KEPT, STEADY_CONTACT_MS};
 use crate::message::OperationId;
-use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
 use crate::ring::PartitionId;
@@ -55,7 +54,7 @@ impl Requests {
     /// compacts: it keeps no trace of delivered hints, so it could accept an already compacted amount again.
     pub(super) fn compaction_bound(
         &mut self,
-        cluster: &Cluster,
+        cx: &Cx<'_>,
         replica: &Replica,
         partition: PartitionId,
         key: &Bytes,
@@ -63,17 +62,19 @@ impl Requests {
     ) -> Option<Dot> {
         // A compacted amount would get a new dot, and escape the delete.
         let is_being_deleted = self.probes.range((key.clone(), OperationId(0))..).next().is_some_and(|(probe, _)| probe.0 == *key);
-        if !cluster.is_holder(partition) || is_being_deleted {
+        if !cx.cluster.is_holder(partition) || is_being_deleted {
             return None;
         }
 
         let store = replica.store();
-        if let Some(placement) = cluster.placement() {
+        if let Some(placement) = cx.cluster.placement() {
             self.counter_compaction.sweep(|key, dot| store.clock(placement.partition(key)).contains(dot));
         }
 
         let clock = store.clock(partition);
         let may_compact = self.counter_compaction.may_compact(key, |dot| clock.contains(dot) || entry.has_seen(dot));
-        may_compact.then(|| store.last_dot_before_reset(partition))
+        let before_reset = store.last_dot_before_reset(partition);
+        let reported = replica.reported_amounts.last(key, cx.now.monotonic_ms);
+        may_compact.then(|| reported.map_or(before_reset, |reported| reported.max(before_reset)))
     }
 }

@@ -5,14 +5,14 @@
 use super::admit::Rejection;
 use super::expiry_rewrite::rewrite_in_steps;
 use super::folding::folding;
-use super::operation::{Caller, Machine, PendingWrite, send_reply};
+use super::operation::{Caller, Machine, PendingWrite, ReplyTo, send_reply};
 use super::prior_read::{PriorRead, live_majority};
 use super::retry::plan_retry;
 use super::write::{WriteRound, paces_uploads};
 use super::{Diverted, Requests, expired};
 use crate::broken::mutant;
 use crate::coordinator::{Draft, DraftError, Intent, Lifetime, Plan, Planner, PrepareError, View, Write, WriteConcern};
-use crate::limits::{EXPIRY_CHANGE_MS_MAX, OBJECT_LINGER_MS, RETRY_AFTER_MS};
+use crate::limits::{DELETE_LINGER_MS, EXPIRY_CHANGE_MS_MAX, OBJECT_LINGER_MS, RETRY_AFTER_MS};
 use crate::message::{
     Condition, Expiry, Failure, FailureKind, KeyOperation, KeyRead, Lsn, Manifest, Missing, Mutation, OperationId, Reply,
     Transaction, is_internal_key,
@@ -103,6 +103,16 @@ impl PendingWrite {
             store.read_dots(partition, key)?
         };
         Ok(LocalState::Entry(Box::new(LocalEntry { entry, omitted: Size::default(), collection: None })))
+    }
+
+    /// True for a majority delete of a counter. Any owner may just have compacted its amounts into one that the others lack, so
+    /// all must report theirs.
+    fn deletes_counter(&self, cx: &Cx<'_>, entry: &Entry) -> bool {
+        mutant!(DeleteMissesFold, return false);
+        self.intent.only_removes()
+            && self.signed.is_none()
+            && self.concern.w > cx.cluster.owners_of(self.partition).len() / 2
+            && entry.live().iter().any(|version| version.kind == Kind::Amount)
     }
 
     /// `None` if the write needs the whole collection.
@@ -213,6 +223,10 @@ impl Requests {
         state: LocalState,
         lookup: LookupHint,
     ) {
+        // The lock of a Redis command already orders it with the increments.
+        let is_update = matches!(caller.to, ReplyTo::Update(_));
+        let awaits_all_owners =
+            !is_update && matches!(&state, LocalState::Entry(local) if pending.deletes_counter(cx, &local.entry));
         let prepared = match state {
             LocalState::Plain(current) => prepare_plain(cx, replica, &pending, current, caller.wants_context),
             LocalState::Entry(local) => self.prepare_general(cx, replica, &pending, &local),
@@ -239,6 +253,12 @@ impl Requests {
                     write.linger_for(
                         route.writers().filter(|writer| paces_uploads(cx.health(), *writer)).collect(),
                         cx.now.monotonic_ms + OBJECT_LINGER_MS,
+                    );
+                }
+                if awaits_all_owners {
+                    write.linger_for(
+                        route.writers().filter(|writer| paces_uploads(cx.health(), *writer)).collect(),
+                        cx.now.monotonic_ms + DELETE_LINGER_MS,
                     );
                 }
 
@@ -325,7 +345,7 @@ impl Requests {
         }
 
         let compaction_bound = if matches!(intent, Intent::Increment { .. }) {
-            self.compaction_bound(cx.cluster, replica, *partition, key, entry)
+            self.compaction_bound(cx, replica, *partition, key, entry)
         } else {
             None
         };

@@ -135,18 +135,23 @@ impl Requests {
             Outcome::Done(ScanStep::Page { keys, resume_after }) => self.finish_scan(cx, id, keys, resume_after),
             Outcome::Done(ScanStep::Read(keys)) => {
                 let Some(operation) = self.operations.get(&id) else { return };
+                let Machine::Scan(scan) = &operation.machine else { return };
                 let deadline_ms = operation.deadline_ms;
+                let quorum = scan.quorum();
+
                 for key in keys {
                     let partition = cx.cluster.partition_of(&key);
-                    let r = cx.cluster.owners_of(partition).len() / 2 + 1;
+                    let owners = cx.cluster.owners_of(partition).len();
+                    let majority = owners / 2 + 1;
                     let params = ReadParams {
                         id: cx.next_operation_id(),
                         to: ReplyTo::Scan(id),
                         deadline_ms,
                         partition,
                         key,
-                        r,
-                        is_strict: false,
+                        // A majority could miss a key that a larger R has just listed.
+                        r: quorum.min(owners).max(majority),
+                        is_strict: quorum > majority,
                         must_see: None,
                         path: Path::ROOT,
                         mode: ReadMode::Value,

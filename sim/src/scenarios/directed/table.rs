@@ -6,8 +6,9 @@ use super::{
     unreplicated_counter_compaction, write_from_ended_generation, writes_during_checkpoints,
 };
 use crate::scenarios::{
-    abandonment, channels, clocks, distant_locks, eviction, extensions, failover, isolation, lifetimes, objects, ordering,
-    prior_reads, redis, replica_repair, replication_factor, restarts, rewrites, ring_changes, s3, scale, sites, transactions,
+    abandonment, channels, clocks, distant_locks, eviction, extensions, failover, frontends, isolation, lifetimes, objects,
+    ordering, prior_reads, redis, replica_repair, replication_factor, restarts, rewrites, ring_changes, s3, scale, sites,
+    transactions,
 };
 use henge::broken::Rule;
 
@@ -604,6 +605,12 @@ pub const DIRECTED: &[Directed] = &[
         detects: &[Rule::AmountDropsExpiry, Rule::StaleCounterReclaimed],
     },
     Directed { name: "a count is deleted in a split", run: lifetimes::count_is_deleted_in_a_split, detects: &[Rule::FoldsUnread] },
+    Directed {
+        name: "a counter is deleted without its lock",
+        run: frontends::counter_is_deleted_without_its_lock,
+        detects: &[Rule::DeleteMissesFold, Rule::DeletedAmountsFolded],
+    },
+    Directed { name: "a scan asks all replicas", run: frontends::scan_of_all_replicas, detects: &[Rule::ScanReadsMajority] },
     Directed {
         name: "a key is created again under skew",
         run: lifetimes::key_is_created_again_under_skew,
