@@ -715,6 +715,12 @@ rules! {
     LostLockNotRetaken("lost_lock_not_retaken", "ops", Gate),
     /// A peer that has just joined publishes before it knows the subscribers.
     JoinerPublishesUninformed("joiner_publishes_uninformed", "peer", Gate),
+    /// A subscriber does not learn that a message for it was not sent.
+    SkippedMessageUnreported("skipped_message_unreported", "peer", Gate),
+    /// A subscriber does not learn that a message for it was lost with a link.
+    LostMessageUnreported("lost_message_unreported", "peer", Gate),
+    /// A subscriber is disconnected after a link breaks, although all its messages have arrived.
+    ReceivedMessageCountsAsMissed("received_message_counts_as_missed", "peer", Gate),
     /// Publishers wait for a member that does not respond.
     PublisherAwaitsFrozenPeer("publisher_awaits_frozen_peer", "peer", Gate),
     /// A block publishes in each attempt, whether or not that commits.

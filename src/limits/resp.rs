@@ -118,6 +118,9 @@ pub(crate) const SUBSCRIPTIONS_BYTES_MAX: usize = 64 << 20;
 /// A subscriber is disconnected when this many bytes of messages wait for it. Redis's default hard limit is the same.
 pub(crate) const SUBSCRIBER_BACKLOG_BYTES_MAX: usize = 32 << 20;
 
+/// A message of at least this many bytes is sent to its subscribers from one copy. That takes a system call of its own for each.
+pub(crate) const SHARED_PAYLOAD_BYTES_MIN: usize = 16 << 10;
+
 /// Publishers wait while a responsive member has yet to acknowledge this many bytes of messages, which delay all else on its link.
 pub(crate) const CHANNEL_WINDOW_BYTES: u64 = 1 << 20;
 

@@ -1,9 +1,11 @@
 //! Publish and subscribe: a local frontend's calls, the messages between members, and deliveries to subscribers.
 
 use super::Failure;
+use super::glob::Pattern;
 use crate::vclock::Generation;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 
 /// The first protocol version with channels. An older peer has neither subscribers nor publishers.
 pub(crate) const PROTOCOL_CHANNELS: u16 = 6;
@@ -15,6 +17,18 @@ pub enum Topic {
     Channel(Bytes),
     /// The channels that match a glob pattern.
     Pattern(Bytes),
+    /// Some of the channels that match a pattern. Other members learn only of its [prefix](Topic::announced).
+    #[serde(skip)]
+    Within(Arc<Narrowed>),
+}
+
+/// A pattern that goes beyond its subscriber's rights. It is tested only against the channels that start with `prefix`.
+#[derive(PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Narrowed {
+    /// One of the token's prefixes.
+    pub prefix: Bytes,
+    /// The pattern as the client wrote it.
+    pub pattern: Bytes,
 }
 
 /// A client's message.
@@ -79,6 +93,9 @@ pub enum ChannelMessage {
         is_reset: bool,
         /// A count of 0 withdraws a topic.
         counts: Vec<(Topic, u32)>,
+        /// The receiver's topics that may have missed a message. It is appended to the frame, where release 0.4 ignores it.
+        #[serde(skip)]
+        missed: Vec<Missed>,
     },
     /// Acknowledges the announcement with this number.
     Announced(u64),
@@ -93,29 +110,52 @@ pub enum ChannelMessage {
     Received(u64),
 }
 
-/// Consecutive messages for the local subscribers of one topic.
-#[derive(Debug)]
-pub struct Delivery {
-    /// The subscribers.
-    pub to: Vec<SubscriberId>,
+/// Reports that the subscribers of a topic may have missed a message.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Missed {
     /// The topic.
     pub topic: Topic,
+    /// The position after its last message on a link that has since broken. `None` if the message counts as lost in any case.
+    pub position: Option<u64>,
+}
+
+/// What the core passes to local subscribers.
+#[derive(Debug)]
+pub enum Delivery {
+    /// Published messages.
+    Messages(Fanout),
+    /// These subscribers have missed a message. Their subscriptions have ended, and their connections must close.
+    Gap(Vec<SubscriberId>),
+}
+
+/// Consecutive messages that match the same topics. Each goes to every subscriber of every topic.
+#[derive(Debug)]
+pub struct Fanout {
     /// The messages.
     pub messages: Vec<Published>,
-    /// Their approximate size.
-    pub bytes: usize,
-    /// Its share of their memory. The deliveries of one message to several topics have one copy.
-    pub memory_bytes: usize,
+    /// The topics, each with its subscribers.
+    pub audiences: Vec<(Topic, Vec<SubscriberId>)>,
 }
 
 impl Topic {
     pub(crate) fn is_pattern(&self) -> bool {
-        matches!(self, Topic::Pattern(_))
+        !matches!(self, Topic::Channel(_))
     }
 
+    /// The channel or pattern as the client wrote it.
     pub(crate) fn name(&self) -> &Bytes {
-        let (Topic::Channel(name) | Topic::Pattern(name)) = self;
-        name
+        match self {
+            Topic::Channel(name) | Topic::Pattern(name) => name,
+            Topic::Within(narrowed) => &narrowed.pattern,
+        }
+    }
+
+    /// The topic that other members know this one as. It has at least the same channels.
+    pub(crate) fn announced(&self) -> Topic {
+        match self {
+            Topic::Channel(_) | Topic::Pattern(_) => self.clone(),
+            Topic::Within(narrowed) => Topic::Pattern(Pattern::text_for_prefix(&narrowed.prefix).into()),
+        }
     }
 
     /// The approximate memory that a subscription takes at a peer.
@@ -124,6 +164,7 @@ impl Topic {
             Topic::Channel(name) => 512 + name.len(),
             // Most of it is the automaton.
             Topic::Pattern(text) => 3_072 + 34 * text.len(),
+            Topic::Within(narrowed) => 3_072 + 34 * (narrowed.prefix.len() + narrowed.pattern.len()),
         }
     }
 }

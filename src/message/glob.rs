@@ -4,6 +4,8 @@ use crate::limits::{KEY_BYTES_MAX, RESP_PATTERN_BYTES_MAX};
 use smallvec::{SmallVec, smallvec};
 use std::ops::RangeInclusive;
 
+const METACHARACTERS: &[u8] = b"*?[\\";
+
 /// A pattern, compiled to a nondeterministic automaton whose states are bits (Baeza-Yates and Gonnet, 1992). State `i` means that
 /// the first `i` elements have matched, where an element is anything but a `*`. Matching never backtracks: it takes one step per
 /// byte of text and 64 elements.
@@ -76,6 +78,17 @@ impl Pattern {
             return false;
         }
 
+        self.states_after(text).is_some_and(|states| states[self.elements / 64] >> (self.elements % 64) & 1 == 1)
+    }
+
+    /// False if no text that starts with `prefix` matches.
+    pub(crate) fn may_match_under(&self, prefix: &[u8]) -> bool {
+        self.states_after(prefix).is_some()
+    }
+
+    /// `None` if no state is left.
+    #[inline]
+    fn states_after(&self, text: &[u8]) -> Option<SmallVec<[u64; 2]>> {
         let mut states: SmallVec<[u64; 2]> = smallvec![0; self.words()];
         states[0] = 1;
         for byte in text {
@@ -87,11 +100,23 @@ impl Pattern {
                 carry = advancing >> 63;
             }
             if states.iter().all(|state| *state == 0) {
-                return false;
+                return None;
             }
         }
+        Some(states)
+    }
 
-        states[self.elements / 64] >> (self.elements % 64) & 1 == 1
+    /// The pattern that matches exactly the texts with this prefix.
+    pub(crate) fn text_for_prefix(prefix: &[u8]) -> Vec<u8> {
+        let mut text = Vec::with_capacity(prefix.len() + 1);
+        for byte in prefix {
+            if METACHARACTERS.contains(byte) {
+                text.push(b'\\');
+            }
+            text.push(*byte);
+        }
+        text.push(b'*');
+        text
     }
 
     /// A prefix that all matches share.
@@ -101,7 +126,7 @@ impl Pattern {
 
     /// The [literal prefix](Pattern::literal_prefix) of a pattern that has not been compiled.
     pub(crate) fn prefix_of(text: &[u8]) -> &[u8] {
-        &text[..text.iter().take(KEY_BYTES_MAX).take_while(|byte| !b"*?[\\".contains(byte)).count()]
+        &text[..text.iter().take(KEY_BYTES_MAX).take_while(|byte| !METACHARACTERS.contains(byte)).count()]
     }
 
     /// The steps for each byte of a text.

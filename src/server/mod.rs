@@ -53,7 +53,7 @@ pub use address::{check_dial_address, check_http_address};
 pub use compat::{Door, Seat};
 pub use config::{Config, Replacement, ServeError, ServeOptions};
 pub use local_client::{ConnectionGuard, Gateway, LocalClient, Serve, Usage};
-pub(crate) use mailboxes::{Overflowed, Subscriber};
+pub(crate) use mailboxes::{Dropped, Subscriber};
 pub(crate) use objects::PeerBackend;
 pub use objects::{DownloadWatch, ObjectStream, Objects, Reservation, Source, Stored, UploadError, limit_unsent};
 pub use preflight::{check, check_with};

@@ -1,8 +1,10 @@
 //! Publish and subscribe, with clients at different peers.
 
 use super::{assert_replies, info_number, last_reply};
+use crate::harness::budget::Budget;
 use crate::harness::{Cluster, Frontend, assert_contains, henge, until};
 use crate::resp_client::{Redis, encoded};
+use rustix::process::Signal;
 
 async fn start(name: &str) -> (Cluster, [Redis; 3]) {
     let cluster = Cluster::new(name, 3).serving(&[Frontend::Resp]).flags(&["--resp-allow", "scripts"]).form().await;
@@ -125,4 +127,134 @@ async fn a_tenant_cannot_speak_for_sentinel_or_the_server() {
     }
     assert_eq!(unlimited.call("PUBLISH __keyevent@0__:del k").await, ":1");
     assert_eq!(victim.next().await.unwrap(), "[pmessage * __keyevent@0__:del k]");
+}
+
+/// Subscribes to patterns in one command, and reads their confirmations.
+async fn subscribe_all(redis: &mut Redis, patterns: impl Iterator<Item = String>) {
+    let patterns = Vec::from_iter(patterns);
+    redis.send(&encoded(&Vec::from_iter(["PSUBSCRIBE"].into_iter().chain(patterns.iter().map(String::as_str))))).await;
+    for pattern in &patterns {
+        assert_contains(&redis.next().await.unwrap(), &["[psubscribe", pattern]);
+    }
+}
+
+#[tokio::test]
+async fn a_pattern_is_not_matched_against_channels_that_its_token_may_not_hear() {
+    let (cluster, [mut near, mut far, _]) = start("resp-channels-narrowed").await;
+    let mut tenant = limited_client(&cluster, 0, "tenant", &["--prefix", "a:", "--prefix", "a:x", "--prefix", "[b]"]).await;
+    subscribe_all(&mut tenant, ["*", "[-+]sdown", "a:*", "[b]*"].map(String::from).into_iter()).await;
+
+    let mut greedy = limited_client(&cluster, 0, "greedy", &["--prefix", "g:"]).await;
+    subscribe_all(&mut greedy, (0..100).map(|number| format!("*[+{number:05}]?down"))).await;
+
+    for publisher in [&mut near, &mut far] {
+        // The count shows which patterns the core has tested.
+        let counts = [("PUBLISH c:+sdown x", ":0"), ("PUBLISH b x", ":0"), ("PUBLISH a:x 1", ":2"), ("PUBLISH [b] 2", ":1")];
+        assert_replies(publisher, &counts).await;
+        for message in ["[pmessage a:* a:x 1]", "[pmessage * a:x 1]", "[pmessage * [b] 2]"] {
+            assert_eq!(tenant.next().await.unwrap(), message);
+        }
+
+        last_reply(publisher, "PUBLISH g:up x; PUBLISH g:+sdown y").await;
+        for number in 0..100 {
+            assert_eq!(greedy.next().await.unwrap(), format!("[pmessage *[+{number:05}]?down g:+sdown y]"));
+        }
+    }
+
+    assert_eq!(tenant.call("PUNSUBSCRIBE *").await, "[punsubscribe * :3]");
+    assert_replies(&mut far, &[("PUBLISH [b] x", ":0"), ("PUBLISH a:x 3", ":1")]).await;
+    assert_eq!(tenant.next().await.unwrap(), "[pmessage a:* a:x 3]");
+}
+
+#[tokio::test]
+async fn messages_that_many_patterns_match_stay_within_the_memory_budget() {
+    let budget = Budget::form("resp-channels-patterns", 2, &[]).await;
+    let mut greedy = budget.redis().await;
+    subscribe_all(&mut greedy, (0..2_000).map(|number| format!("[n{number}]ews"))).await;
+    let mut reader = budget.redis().await;
+    reader.call("SUBSCRIBE news").await;
+
+    let block = format!("MULTI; {}EXEC", "PUBLISH news x; ".repeat(500));
+    let load = async {
+        for peer in &budget.cluster.peers {
+            assert_eq!(last_reply(&mut Redis::connect(peer.resp()).await, &block).await.matches(":2001").count(), 500);
+            for _ in 0..500 {
+                assert_eq!(reader.next().await.unwrap(), "[message news x]");
+            }
+        }
+
+        // It leaves with two million messages waiting, and gets none of them after its confirmations.
+        greedy.send(&[encoded(&["PUNSUBSCRIBE"]), encoded(&["PING"])].concat()).await;
+        while greedy.next().await.unwrap().starts_with("[pmessage") {}
+        for _ in 1..2_000 {
+            assert_contains(&greedy.next().await.unwrap(), &["[punsubscribe"]);
+        }
+        assert_eq!(greedy.next().await.unwrap(), "+PONG");
+    };
+    budget.run(load).await.assert_interleaved();
+}
+
+#[tokio::test]
+async fn subscribers_that_do_not_read_share_one_copy_of_a_large_message() {
+    let budget = Budget::form("resp-channels-copies", 1, &[]).await;
+    let mut subscribers = Vec::new();
+    for _ in 0..300 {
+        let mut subscriber = budget.redis().await;
+        subscriber.call("SUBSCRIBE news").await;
+        subscribers.push(subscriber);
+    }
+
+    let payloads = ["1", "2", "3", "4", "5", "6"].map(|digit| digit.repeat(1_000_000));
+    let mut publisher = budget.redis().await;
+    let load = async {
+        for payload in &payloads {
+            assert_eq!(publisher.call_args(&["PUBLISH", "news", payload]).await, ":300");
+        }
+        for payload in &payloads {
+            assert!(subscribers[0].next().await.unwrap() == format!("[message news {payload}]"));
+        }
+        assert!(info_number(&mut publisher, "used_memory_buffers").await < 1 << 20);
+    };
+    budget.run(load).await;
+}
+
+#[tokio::test]
+async fn a_subscriber_may_pause_for_longer_than_other_clients() {
+    let cluster = Cluster::new("resp-channels-pause", 1).serving(&[Frontend::Resp]).form().await;
+    let connect = || Redis::connect(cluster.peers[0].resp());
+    let mut subscriber = connect().await;
+    subscriber.call("SUBSCRIBE news").await;
+
+    let payload = "x".repeat(10_000);
+    let mut publisher = connect().await;
+    for _ in 0..1_000 {
+        publisher.call_args(&["PUBLISH", "news", &payload]).await;
+    }
+
+    // This client stops reading later than the subscriber did.
+    let mut other = connect().await;
+    other.call_args(&["SET", "large", &payload.repeat(50)]).await;
+    other.send(&encoded(&["GET", "large"]).repeat(40)).await;
+    until("the other client is closed", async || (info_number(&mut publisher, "connected_clients").await < 3).then_some(())).await;
+
+    for _ in 0..1_000 {
+        assert!(subscriber.next().await.unwrap() == format!("[message news {payload}]"));
+    }
+}
+
+#[tokio::test]
+async fn a_subscriber_that_has_missed_a_message_is_disconnected_and_the_others_stay() {
+    let (mut cluster, [mut publisher, mut missing, _]) = start("resp-channels-gap").await;
+    let mut other = Redis::connect(cluster.peers[1].resp()).await;
+    missing.call("SUBSCRIBE news").await;
+    other.call("SUBSCRIBE weather").await;
+
+    cluster.peers[1].signal(Signal::STOP);
+    let payload = "x".repeat(1_000_000);
+    until("a message is skipped", async || (publisher.call_args(&["PUBLISH", "news", &payload]).await == ":0").then_some(())).await;
+    cluster.peers[1].signal(Signal::CONT);
+
+    missing.skip_to_end().await;
+    until("messages flow again", async || (publisher.call("PUBLISH weather sun").await == ":1").then_some(())).await;
+    assert_eq!(other.next().await.unwrap(), "[message weather sun]");
 }

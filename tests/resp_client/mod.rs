@@ -58,6 +58,11 @@ impl Redis {
         }
     }
 
+    /// Discards all input until the server closes the connection, which it may do in the middle of a response.
+    pub async fn skip_to_end(&mut self) {
+        let _ = timeout(TIMEOUT, self.stream.read_to_end(&mut self.read_buffer)).await.expect("the server closes in time");
+    }
+
     /// Sends a space-separated command and returns the response.
     pub async fn call(&mut self, command: &str) -> String {
         self.call_args(&command.split(' ').collect::<Vec<_>>()).await

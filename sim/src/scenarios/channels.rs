@@ -10,13 +10,17 @@ use crate::workload::redis::Request;
 use crate::world::redis::{Connection, Frontend};
 use crate::world::{Action, World};
 use henge::unstable::redis::Response;
-use henge::unstable::{Call, ChannelCall, ChannelMessage, Event, SubscriberId, Topic};
+use henge::unstable::{Call, ChannelCall, ChannelMessage, Event, Published, SubscriberId, Topic};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
 /// Each peer has at most one subscriber, and every other one uses a pattern.
 fn subscribe(world: &mut World, peer: usize) {
     let topic = if peer.is_multiple_of(2) { Topic::Channel("news".into()) } else { Topic::Pattern("n*".into()) };
+    subscribe_to(world, peer, topic);
+}
+
+fn subscribe_to(world: &mut World, peer: usize, topic: Topic) {
     let call = Call::Channels(ChannelCall::Subscribe(SubscriberId(peer as u64), vec![topic]));
     world.run_task(peer, async |task| task.call_locally(call).await);
 }
@@ -86,6 +90,17 @@ pub(super) fn message_is_overtaken(seed: u64, print_trace: bool) -> Vec<Violatio
     let held = world.take_held_messages();
     world.deliver_held(held);
     expect_received(&mut world, 0, &["b"]);
+    world.violations
+}
+
+/// The peer is asked to publish as the frontend of release 0.4 would, which lets clients use Sentinel's channels.
+pub(super) fn older_peer_relays_sentinel_event(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start(quiet_plan(seed, 3, 1), print_trace);
+    subscribe_to(&mut world, 0, Topic::Pattern("*".into()));
+
+    let messages = ["+reboot", "news"].map(|channel| Published { channel: channel.into(), payload: channel.into() });
+    world.run_task(1, async |task| task.call_locally(Call::Channels(ChannelCall::Publish(messages.into()))).await);
+    expect_received(&mut world, 0, &["news"]);
     world.violations
 }
 
@@ -184,6 +199,80 @@ pub(super) fn subscriber_freezes(seed: u64, print_trace: bool) -> Vec<Violation>
     world.violations
 }
 
+fn expect_disconnected(world: &mut World, peer: usize, expected: bool) {
+    wait(world, 2 * SECOND);
+    let is_disconnected = world.take_disconnection(SubscriberId(peer as u64));
+    expect(world, "channels", is_disconnected == expected, &format!("subscriber {peer} disconnected: {is_disconnected}"));
+}
+
+/// A subscriber stays while it has missed nothing, whatever becomes of the links and the publisher's peer.
+pub(super) fn link_breaks_without_loss(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start_subscribed(seed, print_trace);
+    publish(&mut world, 1, "a", 1);
+    expect_received(&mut world, 0, &["a"]);
+
+    world.break_link(0, 1, 1_000);
+    send(&mut world, 1, "PUBLISH other b".to_string());
+    expect_disconnected(&mut world, 0, false);
+
+    publish(&mut world, 1, "c", 1);
+    expect_received(&mut world, 0, &["c"]);
+    world.go_down_for(1, Down::Kill, MOMENT);
+    wait(&mut world, 5 * SECOND);
+    expect_disconnected(&mut world, 0, false);
+    world.violations
+}
+
+/// A message is lost with its link. The second time, a later message arrives before the report of the loss.
+pub(super) fn message_is_lost_with_link(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start(quiet_plan(seed, 3, 1), print_trace);
+    for is_report_late in [false, true] {
+        subscribe(&mut world, 0);
+        world.intercept_channels(|_, _, _| Action::Drop);
+        publish(&mut world, 1, "a", 1);
+
+        world.intercept_channels(move |_, _, message| match message {
+            ChannelMessage::Announce { .. } if is_report_late => Action::Drop,
+            _ => Action::Send,
+        });
+        world.break_link(0, 1, 1_000);
+        if is_report_late {
+            wait(&mut world, 2 * SECOND);
+            publish(&mut world, 1, "b", 1);
+            expect_received(&mut world, 0, &["b"]);
+        }
+
+        world.stop_intercepting();
+        expect_disconnected(&mut world, 0, true);
+    }
+    world.violations
+}
+
+/// A message is published while a link is cut. The second time, the subscription also begins during the cut.
+pub(super) fn message_is_skipped(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start_subscribed(seed, print_trace);
+    subscribe(&mut world, 2);
+    let set_cut = |world: &mut World, is_cut| {
+        world.network.set_cut(0, 1, is_cut);
+        world.network.set_cut(1, 0, is_cut);
+    };
+
+    for _ in 0..2 {
+        set_cut(&mut world, true);
+        world.break_link(0, 1, 1_000);
+        wait(&mut world, SECOND);
+        subscribe(&mut world, 0);
+        publish(&mut world, 1, "a", 1);
+        expect_disconnected(&mut world, 0, false);
+
+        set_cut(&mut world, false);
+        wait(&mut world, 5 * SECOND);
+        expect_disconnected(&mut world, 0, true);
+        expect_disconnected(&mut world, 2, false);
+    }
+    world.violations
+}
+
 /// Neither a pipeline nor a block announces a write that is still in flight, and an aborted script announces nothing.
 pub(super) fn messages_follow_writes(seed: u64, print_trace: bool) -> Vec<Violation> {
     let mut world = start_subscribed(seed, print_trace);
@@ -237,6 +326,38 @@ pub fn channels_under_faults(seed: u64) -> Vec<Violation> {
     }
     for peer in 0..PEERS {
         expect_received(&mut world, peer, &["last"; PEERS]);
+    }
+    world.violations
+}
+
+/// All peers publish while links break. A subscriber is disconnected exactly if it has missed a message.
+pub(super) fn links_break_under_publishers(seed: u64, print_trace: bool) -> Vec<Violation> {
+    const PEERS: usize = 4;
+    const MESSAGES: usize = 6;
+    let mut world = start(quiet_plan(seed, PEERS, 1), print_trace);
+    let rng = &mut SimRng::new(seed, super::STREAM);
+
+    for _ in 0..10 {
+        for peer in 0..PEERS {
+            subscribe(&mut world, peer);
+        }
+
+        for _ in 0..MESSAGES {
+            let peer = rng.below(PEERS as u64) as usize;
+            send(&mut world, peer, "PUBLISH news a".to_string());
+            if rng.chance(0.3) {
+                world.break_link(peer, (peer + 1) % PEERS, 100_000);
+            }
+            wait(&mut world, rng.log_uniform(10, MOMENT));
+        }
+        wait(&mut world, 3 * SECOND);
+
+        for peer in 0..PEERS {
+            let received = take_received(&mut world, peer).len();
+            let is_disconnected = world.take_disconnection(SubscriberId(peer as u64));
+            let what = format!("subscriber {peer} received {received} of {MESSAGES} messages; disconnected: {is_disconnected}");
+            expect(&mut world, "channels", is_disconnected == (received < MESSAGES), &what);
+        }
     }
     world.violations
 }

@@ -87,14 +87,7 @@ impl World {
                 self.nodes[n].held.push(Held { after, effect, requests: Vec::new() })
             }
             Effect::Removed => self.nodes[n].held.push(Held { after: Lsn(0), effect, requests: Vec::new() }),
-            Effect::Deliver(delivery) => {
-                for subscriber in delivery.to {
-                    self.deliveries
-                        .entry(subscriber)
-                        .or_default()
-                        .extend(delivery.messages.iter().map(|message| message.payload.clone()));
-                }
-            }
+            Effect::Deliver(delivery) => self.on_delivery(delivery),
             Effect::Disk(job) => self.start_job(n, job),
             Effect::MembersChanged => {
                 self.after(0, Event::Ring(RingEvent::Prune { node: n }));

@@ -14,12 +14,12 @@ use super::script_host::{Output, ScriptHost};
 use super::sentinel::Arrival;
 use super::session::Session;
 use super::streamed::StreamedReply;
-use super::subscriptions::PORTION_BYTES;
+use super::subscriptions::MESSAGE_BUFFER_BYTES_MAX;
 use crate::abandonment::ConnectionWatch;
 use crate::limits;
 use crate::message::Failure;
 use crate::ops::redis::{self, Args, Connection as _, Queue, Response, Step};
-use crate::server::{LocalClient, Overflowed, limit_unsent, linger, on_behalf_of};
+use crate::server::{Dropped, LocalClient, limit_unsent, linger, on_behalf_of};
 use crate::transport::Socket;
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -76,8 +76,8 @@ enum Event {
     Streamed(std::result::Result<(), Failure>),
     Readable,
     Writable,
-    /// A subscriber has messages, or has fallen too far behind.
-    Published(std::result::Result<(), Overflowed>),
+    /// A subscriber has messages, or has lost some.
+    Published(std::result::Result<(), Dropped>),
     /// The messages in which this peer offers itself to Sentinel clients.
     Switched(Vec<Bytes>),
     /// Shutdown has begun, or the peer sends its clients elsewhere.
@@ -225,7 +225,11 @@ impl Connection {
                 }
                 // Nothing else would make a subscriber that always has messages share the thread.
                 Event::Published(Ok(())) => tokio::task::coop::consume_budget().await,
-                Event::Published(Err(Overflowed)) => {
+                Event::Published(Err(Dropped::Gap)) => {
+                    tracing::warn!(address = %self.session.info.address, "closed a Redis subscriber that had missed another peer's message");
+                    return Ok(());
+                }
+                Event::Published(Err(Dropped::Overflow)) => {
                     add(&self.shared.stats.slow_subscribers, 1);
                     tracing::warn!(address = %self.session.info.address, "closed a Redis subscriber that had fallen too far behind");
                     return Ok(());
@@ -253,7 +257,13 @@ impl Connection {
     /// True if published messages may join the replies. Otherwise they wait in the mailbox, where their limit applies.
     fn takes_messages(&self) -> bool {
         let is_open = !self.session.subscriptions.is_empty() && !self.closing && self.rejected.is_none();
-        is_open && self.out.len() < PORTION_BYTES && self.has_capacity()
+        is_open && self.out.len() < self.session.subscriptions.portion_bytes() && self.has_capacity()
+    }
+
+    /// True for a subscriber that holds no more than its messages need. It may pause for as long as its backlog fits the mailbox.
+    fn may_stall(&self) -> bool {
+        let is_open = !self.session.subscriptions.is_empty() && !self.closing && !self.streamed.is_active();
+        is_open && self.buffered_bytes <= MESSAGE_BUFFER_BYTES_MAX
     }
 
     fn queue_messages(&mut self) {
@@ -505,13 +515,21 @@ impl Connection {
                 Err(error) => self.on_socket_error(error)?,
             }
         }
+
+        // One burst of messages would otherwise leave a large buffer in every subscriber's connection.
+        if !self.session.subscriptions.is_empty() {
+            self.out.shrink();
+        }
         Ok(())
     }
 
     /// Updates this connection's charge against the shared buffer budget.
     fn update_budget(&mut self) {
-        let now =
-            self.input.len() + self.queue.bytes() + self.streamed.bytes() + self.out.len() + self.session.commands.multi.bytes();
+        let now = self.input.len()
+            + self.queue.bytes()
+            + self.streamed.bytes()
+            + self.out.owned_len()
+            + self.session.commands.multi.bytes();
         self.shared.update_buffered(self.buffered_bytes, now);
         self.buffered_bytes = now;
     }
@@ -520,7 +538,11 @@ impl Connection {
     fn timers(&self) -> [(Option<Instant>, u64, &'static str); 3] {
         [
             (self.partial_since, limits::FRAME_DEADLINE_MS, "timed out reading a command"),
-            (self.blocked_since, limits::DRAIN_DEADLINE_MS, "the client is not reading its responses"),
+            (
+                self.blocked_since.filter(|_| !self.may_stall()),
+                limits::DRAIN_DEADLINE_MS,
+                "the client is not reading its responses",
+            ),
             (self.session.unauthenticated_since(), limits::RESP_AUTH_DEADLINE_MS, "the client did not authenticate in time"),
         ]
     }

@@ -1,6 +1,7 @@
 //! The encoding of responses in RESP 2 and RESP 3.
 
 use super::buffer::ChunkedBuffer;
+use crate::limits::SHARED_PAYLOAD_BYTES_MIN;
 use crate::ops::redis::Response;
 use bytes::{BufMut, BytesMut};
 
@@ -29,6 +30,26 @@ impl Response {
                 chunk.reserve(self.bytes());
                 self.write(protocol, chunk);
             }),
+            Response::Pushes(messages) => {
+                for message in messages {
+                    out.append(|chunk| put_length(chunk, push_type(protocol), message.len()));
+                    for element in message {
+                        element.write_pushed(protocol, out);
+                    }
+                }
+            }
+            _ => out.append(|chunk| self.write(protocol, chunk)),
+        }
+    }
+
+    /// Encodes an element of a push. A large payload is not copied, since it may wait in any number of connections.
+    fn write_pushed(self, protocol: Protocol, out: &mut ChunkedBuffer) {
+        match self {
+            Response::Bulk(payload) if payload.len() >= SHARED_PAYLOAD_BYTES_MIN => {
+                out.append(|chunk| put_length(chunk, b'$', payload.len()));
+                out.append_shared(payload);
+                out.append(|chunk| chunk.put_slice(b"\r\n"));
+            }
             _ => out.append(|chunk| self.write(protocol, chunk)),
         }
     }
@@ -53,7 +74,7 @@ impl Response {
             Response::Set(items) => put_items(out, if protocol == Protocol::Three { b'~' } else { b'*' }, items, protocol),
             Response::Pushes(messages) => {
                 for message in messages {
-                    put_items(out, if protocol == Protocol::Three { b'>' } else { b'*' }, message, protocol);
+                    put_items(out, push_type(protocol), message, protocol);
                 }
             }
             Response::Pairs(pairs) if protocol == Protocol::Three => {
@@ -76,6 +97,10 @@ impl Response {
             }
         }
     }
+}
+
+fn push_type(protocol: Protocol) -> u8 {
+    if protocol == Protocol::Three { b'>' } else { b'*' }
 }
 
 fn put_items(out: &mut BytesMut, type_byte: u8, items: &[Response], protocol: Protocol) {

@@ -1,26 +1,30 @@
 //! A connection's subscriptions, and the order of their messages and confirmations.
 //!
 //! Messages join the queue of replies at its end, and so follow the confirmation of their subscription. While an unsubscription is
-//! pending they stay in the mailbox, which that command empties before its own confirmation.
+//! pending they stay in the mailbox, which that command drains before its own confirmation.
 
 use super::frontend::Shared;
 use super::sentinel;
 use crate::auth::Action;
-use crate::limits::{CHANNEL_BYTES_MAX, CHANNEL_PATTERN_BYTES_MAX, SUBSCRIPTIONS_BYTES_MAX};
-use crate::message::channel::{ChannelCall, Published, Topic};
+use crate::limits::{CHANNEL_BYTES_MAX, CHANNEL_PATTERN_BYTES_MAX, SHARED_PAYLOAD_BYTES_MIN, SUBSCRIPTIONS_BYTES_MAX};
+use crate::message::channel::{ChannelCall, Narrowed, Published, Topic};
 use crate::ops::redis::glob::Pattern;
 use crate::ops::redis::{KeyAccess, Response, SWITCH_MASTER, Step};
-use crate::server::{LocalClient, Overflowed, Subscriber};
+use crate::server::{Dropped, LocalClient, Subscriber};
 use bytes::Bytes;
-use std::cell::Cell;
-use std::collections::BTreeSet;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
 
 /// Messages leave the mailbox in portions of this size. There, all their subscribers share one copy.
-pub(super) const PORTION_BYTES: usize = 64 << 10;
+const PORTION_BYTES: usize = 64 << 10;
+/// The same once a quarter of the buffer budget is in use, so that subscribers that do not read leave it to other clients.
+const SMALL_PORTION_BYTES: usize = 4 << 10;
+/// The most that a connection buffers for its messages: the rest of one portion, the next, and the message that ends that.
+pub(super) const MESSAGE_BUFFER_BYTES_MAX: usize = 2 * (PORTION_BYTES + SHARED_PAYLOAD_BYTES_MIN);
 
 /// What a command's arguments name.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -34,6 +38,8 @@ pub(super) struct Subscriptions {
     /// As of the last command that was dispatched.
     topics: BTreeSet<Topic>,
     patterns: usize,
+    /// The patterns that go beyond the token's rights, each with the topics that the core has in its place.
+    narrowed: BTreeMap<Topic, Vec<Topic>>,
     /// Those of the topics that match `+switch-master`.
     switch_topics: BTreeSet<Topic>,
     /// Created by the first command.
@@ -42,6 +48,8 @@ pub(super) struct Subscriptions {
 
 struct Inbox {
     subscriber: Subscriber,
+    /// The core's topics, as of the last command that has run.
+    topics: RefCell<BTreeSet<Topic>>,
     pending_unsubscriptions: Cell<usize>,
 }
 
@@ -64,7 +72,14 @@ impl Kind {
 
 impl Subscriptions {
     pub fn new(shared: Arc<Shared>) -> Subscriptions {
-        Subscriptions { shared, topics: BTreeSet::new(), patterns: 0, switch_topics: BTreeSet::new(), inbox: None }
+        Subscriptions {
+            shared,
+            topics: BTreeSet::new(),
+            patterns: 0,
+            narrowed: BTreeMap::new(),
+            switch_topics: BTreeSet::new(),
+            inbox: None,
+        }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -78,22 +93,34 @@ impl Subscriptions {
     /// `SUBSCRIBE` or `PSUBSCRIBE`: to all of `names`, or after an error to none.
     pub fn subscribe(&mut self, client: &LocalClient, kind: Kind, names: &[Bytes]) -> Result<Step, Response> {
         let topics = kind.parse_all(names)?;
-        self.check_room(&topics)?;
+        let added = || topics.iter().filter(|topic| !self.topics.contains(topic));
+
+        // The first check bounds the work of authorization, which may compile each pattern.
+        self.check_room(added())?;
+        let mut narrowed = BTreeMap::new();
         for topic in &topics {
-            authorize(client, topic)?;
+            if let Some(parts) = authorize(client, topic)?
+                && !self.topics.contains(topic)
+            {
+                narrowed.insert(topic.clone(), parts);
+            }
         }
+        self.check_room(added().chain(narrowed.values().flatten()))?;
 
         let label = if kind == Kind::Channel { "subscribe" } else { "psubscribe" };
         let mut confirmations = Vec::with_capacity(topics.len());
+        let mut begun = Vec::new();
         for topic in &topics {
-            self.insert(topic);
+            self.insert(topic, narrowed.remove(topic));
+            begun.extend_from_slice(self.core_topics(topic));
             confirmations.push(self.confirmation(label, Some(topic)));
         }
 
         let inbox = self.inbox(client);
         let client = client.clone();
         let confirm = async move {
-            client.submit_channel_call(ChannelCall::Subscribe(inbox.subscriber.id(), topics)).await?;
+            inbox.topics.borrow_mut().extend(begun.iter().cloned());
+            client.submit_channel_call(ChannelCall::Subscribe(inbox.subscriber.id(), begun)).await?;
             Ok(Response::Pushes(confirmations))
         };
         Ok(Step::Async(Box::pin(confirm), KeyAccess::Channels))
@@ -119,13 +146,17 @@ impl Subscriptions {
 
         let inbox = self.inbox(client);
         let client = client.clone();
+        let shared = self.shared.clone();
         inbox.pending_unsubscriptions.update(|count| count + 1);
         let confirm = async move {
-            let reply = client.submit_channel_call(ChannelCall::Unsubscribe(inbox.subscriber.id(), ended)).await;
+            let reply = client.submit_channel_call(ChannelCall::Unsubscribe(inbox.subscriber.id(), ended.clone())).await;
             inbox.pending_unsubscriptions.update(|count| count - 1);
             reply?;
 
-            let mut pushes = inbox.take(&client, usize::MAX);
+            // These copies must fit the buffer budget. A subscriber that is further behind misses the last messages of the topics
+            // that it leaves, like those that are still on their way from other peers.
+            let mut pushes = inbox.take(&client, SMALL_PORTION_BYTES.max(shared.spare_bytes() / 4));
+            inbox.end(&ended);
             pushes.extend(confirmations);
             Ok(Response::Pushes(pushes))
         };
@@ -133,16 +164,21 @@ impl Subscriptions {
         Ok(Step::Async(Box::pin(confirm), KeyAccess::All { writes: false }))
     }
 
-    /// Ready after an overflow, or if there are messages and the caller wants them.
-    pub fn poll(&self, wants_messages: bool, context: &Context<'_>) -> Poll<Result<(), Overflowed>> {
+    /// Ready if the subscriber has been dropped, or if there are messages and the caller wants them.
+    pub fn poll(&self, wants_messages: bool, context: &Context<'_>) -> Poll<Result<(), Dropped>> {
         let Some(inbox) = &self.inbox else { return Poll::Pending };
         inbox.subscriber.poll(wants_messages && inbox.pending_unsubscriptions.get() == 0, context)
+    }
+
+    /// The size of the next portion. The connection takes it once it has less than that left to send.
+    pub fn portion_bytes(&self) -> usize {
+        if self.shared.buffered_bytes() < self.shared.budget / 4 { PORTION_BYTES } else { SMALL_PORTION_BYTES }
     }
 
     /// The next portion of messages, if there are any.
     pub fn take_messages(&self, client: &LocalClient) -> Option<Response> {
         let inbox = self.inbox.as_ref().filter(|inbox| inbox.pending_unsubscriptions.get() == 0)?;
-        Some(inbox.take(client, PORTION_BYTES)).filter(|pushes| !pushes.is_empty()).map(Response::Pushes)
+        Some(inbox.take(client, self.portion_bytes())).filter(|pushes| !pushes.is_empty()).map(Response::Pushes)
     }
 
     pub fn follows_switches(&self) -> bool {
@@ -153,19 +189,24 @@ impl Subscriptions {
     pub fn switch_messages(&self, payloads: Vec<Bytes>) -> Response {
         let messages = payloads.into_iter().map(|payload| Published { channel: SWITCH_MASTER.into(), payload });
         Response::Pushes(
-            messages.flat_map(|message| self.switch_topics.iter().map(move |topic| push_of(topic, &message))).collect(),
+            messages.flat_map(|message| self.switch_topics.iter().map(move |topic| push_of(topic, message.clone()))).collect(),
         )
     }
 
     fn inbox(&mut self, client: &LocalClient) -> Rc<Inbox> {
-        let new = || Rc::new(Inbox { subscriber: client.new_subscriber(), pending_unsubscriptions: Cell::new(0) });
+        let new = || {
+            Rc::new(Inbox {
+                subscriber: client.new_subscriber(),
+                topics: RefCell::default(),
+                pending_unsubscriptions: Cell::new(0),
+            })
+        };
         self.inbox.get_or_insert_with(new).clone()
     }
 
-    fn check_room(&self, topics: &[Topic]) -> Result<(), Response> {
+    fn check_room<'a>(&self, added: impl Iterator<Item = &'a Topic>) -> Result<(), Response> {
         let bytes_max = SUBSCRIPTIONS_BYTES_MAX.min(self.shared.budget);
-        let added: usize = topics.iter().filter(|topic| !self.topics.contains(topic)).map(Topic::memory_bytes).sum();
-        if self.shared.subscription_bytes.load(Relaxed) + added > bytes_max {
+        if self.shared.subscription_bytes.load(Relaxed) + added.map(Topic::memory_bytes).sum::<usize>() > bytes_max {
             return Err(Response::error(format!(
                 "OOM the subscriptions at this peer would exceed {bytes_max} bytes: use fewer, or spread them over more peers"
             )));
@@ -173,12 +214,22 @@ impl Subscriptions {
         Ok(())
     }
 
-    fn insert(&mut self, topic: &Topic) {
+    /// The topics that the core has for one of the client's.
+    fn core_topics<'a>(&'a self, topic: &'a Topic) -> &'a [Topic] {
+        self.narrowed.get(topic).map_or(std::slice::from_ref(topic), Vec::as_slice)
+    }
+
+    fn memory_bytes(&self, topic: &Topic) -> usize {
+        self.narrowed.get(topic).into_iter().flatten().chain([topic]).map(Topic::memory_bytes).sum()
+    }
+
+    fn insert(&mut self, topic: &Topic, narrowed: Option<Vec<Topic>>) {
         if !self.topics.insert(topic.clone()) {
             return;
         }
         self.patterns += usize::from(topic.is_pattern());
-        self.shared.subscription_bytes.fetch_add(topic.memory_bytes(), Relaxed);
+        self.narrowed.extend(narrowed.map(|parts| (topic.clone(), parts)));
+        self.shared.subscription_bytes.fetch_add(self.memory_bytes(topic), Relaxed);
 
         if matches_any(topic, &[SWITCH_MASTER]) {
             self.switch_topics.insert(topic.clone());
@@ -186,12 +237,13 @@ impl Subscriptions {
         }
     }
 
-    fn remove(&mut self, topic: &Topic) -> Option<Topic> {
-        let removed = self.topics.take(topic)?;
+    /// Returns the topics that the core had for it.
+    fn remove(&mut self, topic: &Topic) -> Vec<Topic> {
+        let Some(removed) = self.topics.take(topic) else { return Vec::new() };
         self.patterns -= usize::from(topic.is_pattern());
-        self.shared.subscription_bytes.fetch_sub(topic.memory_bytes(), Relaxed);
+        self.shared.subscription_bytes.fetch_sub(self.memory_bytes(topic), Relaxed);
         self.switch_topics.remove(topic);
-        Some(removed)
+        self.narrowed.remove(topic).unwrap_or_else(|| vec![removed])
     }
 
     fn confirmation(&self, label: &'static str, topic: Option<&Topic>) -> Vec<Response> {
@@ -202,43 +254,72 @@ impl Subscriptions {
 
 impl Drop for Subscriptions {
     fn drop(&mut self) {
-        self.shared.subscription_bytes.fetch_sub(self.topics.iter().map(Topic::memory_bytes).sum(), Relaxed);
+        self.shared.subscription_bytes.fetch_sub(self.topics.iter().map(|topic| self.memory_bytes(topic)).sum(), Relaxed);
     }
 }
 
 impl Inbox {
-    /// Checks the rights for each message: a Sentinel client's pattern is not limited to them, and AUTH can change them.
     fn take(&self, client: &LocalClient, bytes: usize) -> Vec<Vec<Response>> {
+        // AUTH can change the rights, and an unsubscription can leave messages behind.
+        let topics = self.topics.borrow();
+        let is_wanted = |topic: &Topic, message: &Published| {
+            client.principal().may(Action::Subscribe(&message.channel)) && topics.contains(topic)
+        };
+
         let mut pushes = Vec::new();
-        self.subscriber.take(bytes, |delivery| {
-            let allowed = delivery.messages.iter().filter(|message| client.principal().may(Action::Subscribe(&message.channel)));
-            pushes.extend(allowed.map(|message| push_of(&delivery.topic, message)));
-        });
+        self.subscriber.take(bytes, is_wanted, |topic, message| pushes.push(push_of(topic, message)));
         pushes
     }
-}
 
-fn push_of(topic: &Topic, message: &Published) -> Vec<Response> {
-    let channel = Response::Bulk(message.channel.clone());
-    let payload = Response::Bulk(message.payload.clone());
-    match topic {
-        Topic::Channel(_) => vec![Response::bulk("message"), channel, payload],
-        Topic::Pattern(pattern) => vec![Response::bulk("pmessage"), Response::Bulk(pattern.clone()), channel, payload],
+    fn end(&self, ended: &[Topic]) {
+        let mut topics = self.topics.borrow_mut();
+        for topic in ended {
+            topics.remove(topic);
+        }
+
+        // A connection without subscriptions takes no messages.
+        if topics.is_empty() {
+            self.subscriber.clear();
+        }
     }
 }
 
-fn authorize(client: &LocalClient, topic: &Topic) -> Result<(), Response> {
+fn push_of(topic: &Topic, message: Published) -> Vec<Response> {
+    let channel = Response::Bulk(message.channel);
+    let payload = Response::Bulk(message.payload);
+    if topic.is_pattern() {
+        vec![Response::bulk("pmessage"), Response::Bulk(topic.name().clone()), channel, payload]
+    } else {
+        vec![Response::bulk("message"), channel, payload]
+    }
+}
+
+/// Checks a subscription. If its pattern goes beyond the token's rights, as that of a Sentinel client may, this returns the parts
+/// that lie within them. So no other tenant's message is tested against it.
+fn authorize(client: &LocalClient, topic: &Topic) -> Result<Option<Vec<Topic>>, Response> {
+    let principal = client.principal();
     let action = Action::Subscribe(topic.name());
-    if client.principal().may(action) || matches_any(topic, &sentinel::CHANNELS) {
-        return Ok(());
+    if !principal.may(action) && !matches_any(topic, &sentinel::CHANNELS) {
+        principal.authorize(action)?;
     }
-    Ok(client.principal().authorize(action)?)
+
+    // The text alone does not decide, since a token's prefix may contain wildcards.
+    let Topic::Pattern(text) = topic else { return Ok(None) };
+    if principal.may(Action::Subscribe(Pattern::prefix_of(text))) {
+        return Ok(None);
+    }
+
+    let pattern = Pattern::new(text)?;
+    let prefixes = principal.channel_prefixes().into_iter().filter(|prefix| pattern.may_match_under(prefix));
+    let within = |prefix| Topic::Within(Arc::new(Narrowed { prefix: Bytes::copy_from_slice(prefix), pattern: text.clone() }));
+    Ok(Some(prefixes.map(within).collect()))
 }
 
 fn matches_any(topic: &Topic, channels: &[impl AsRef<[u8]>]) -> bool {
     let mut channels = channels.iter().map(AsRef::as_ref);
-    match topic {
-        Topic::Channel(name) => channels.any(|channel| channel == name),
-        Topic::Pattern(text) => Pattern::new(text).is_ok_and(|pattern| channels.any(|channel| pattern.matches(channel))),
+    if topic.is_pattern() {
+        Pattern::new(topic.name()).is_ok_and(|pattern| channels.any(|channel| pattern.matches(channel)))
+    } else {
+        channels.any(|channel| channel == topic.name())
     }
 }

@@ -2,6 +2,9 @@
 //!
 //! Every member knows the `topics` of all others, from their `announcer`. A message thus goes from its publisher's peer straight to
 //! the members with subscribers, once, on a `stream` that keeps its order. Counts need no message at all.
+//!
+//! A message that cannot be sent, or is lost with its link, is not repeated. The announcer reports its topics instead, and their
+//! subscribers are disconnected, so that they start afresh.
 
 mod announcer;
 mod patterns;
@@ -17,15 +20,14 @@ use super::{Effect, Now, Origin, PeerMessage, Response};
 use crate::broken::mutant;
 use crate::message::Lsn;
 use crate::message::channel::{
-    ChannelCall, ChannelEnvelope, ChannelMessage, ChannelReport, PROTOCOL_CHANNELS, SubscriberId, Topic,
+    ChannelCall, ChannelEnvelope, ChannelMessage, ChannelReport, Delivery, Missed, PROTOCOL_CHANNELS, SubscriberId, Topic,
 };
-use crate::message::reserved_channels::is_sentinel_channel;
 use crate::ring::MemberId;
 use crate::vclock::Generation;
 use announcer::Announcer;
-use publish::{Publisher, deliver};
+use publish::{Census, Publisher};
 use smallvec::smallvec;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use stream::{Inbound, Outbound};
 use topics::Topics;
 
@@ -45,7 +47,8 @@ pub(super) struct Channels {
     members: BTreeMap<MemberId, Member>,
     unconfirmed: VecDeque<Unconfirmed>,
     publishers: VecDeque<Publisher>,
-    /// Counts and listings that wait for the subscriptions of other members.
+    censuses: VecDeque<Census>,
+    /// Other counts, and listings, that wait for the subscriptions of other members.
     early_queries: Vec<(Origin, ChannelCall)>,
     /// Calls wait for the subscriptions of other members until then, at most. `None` before this peer is in a cluster.
     startup_deadline_ms: Option<u64>,
@@ -93,6 +96,7 @@ impl Channels {
             members: BTreeMap::new(),
             unconfirmed: VecDeque::new(),
             publishers: VecDeque::new(),
+            censuses: VecDeque::new(),
             early_queries: Vec::new(),
             startup_deadline_ms: cluster.topology().map(|_| now.monotonic_ms + WAIT_MS_MAX),
             wake_ms: None,
@@ -105,7 +109,8 @@ impl Channels {
     }
 
     pub fn stats(&self) -> ChannelStats {
-        ChannelStats { memory_bytes: self.topics.memory_bytes(), ..self.stats }
+        let waiting_bytes: u64 = self.members.values().map(|member| member.inbound.waiting_bytes()).sum();
+        ChannelStats { memory_bytes: self.topics.memory_bytes() + waiting_bytes as usize, ..self.stats }
     }
 
     pub fn on_call(&mut self, cx: &mut Cx<'_>, origin: Origin, call: ChannelCall) {
@@ -127,17 +132,14 @@ impl Channels {
                 cx.outbox.push(Effect::Respond { to: origin, response, after: Lsn(0) });
             }
             ChannelCall::Publish(messages) => self.publishers.push_back(Publisher { origin, messages, counts: Vec::new() }),
+            ChannelCall::CountReceivers(channels) => self.censuses.push_back(Census { origin, channels, counts: Vec::new() }),
             query if self.is_starting(cx) => self.early_queries.push((origin, query)),
-            ChannelCall::CountReceivers(channels) => {
-                let count = |channel| self.topics.matching(channel).map(|(_, audience)| audience.count(cluster)).sum();
-                respond(cx, origin, ChannelReport::of_counts(channels.iter().map(count).collect()));
-            }
             ChannelCall::CountSubscribers(channels) => {
                 let count = |channel| self.topics.get(&Topic::Channel(channel)).map_or(0, |audience| audience.count(cluster));
                 respond(cx, origin, ChannelReport::of_counts(channels.into_iter().map(count).collect()));
             }
             ChannelCall::ListTopics => {
-                let topics = self.topics.select(|audience| audience.count(cluster) > 0);
+                let topics = self.topics.select(|audience| audience.count(cluster) > 0).into_iter().collect();
                 respond(cx, origin, ChannelReport { topics, ..ChannelReport::default() });
             }
         }
@@ -165,6 +167,7 @@ impl Channels {
     /// Their clients have been disconnected.
     pub fn cancel_waiting(&mut self) {
         self.publishers.clear();
+        self.censuses.clear();
         self.early_queries.clear();
         self.unconfirmed.clear();
     }
@@ -173,7 +176,9 @@ impl Channels {
         self.wake_ms = Some(now.monotonic_ms);
         if let Some(member) = self.members.get_mut(&id).filter(|member| member.generation == generation) {
             member.announcer.on_link_up();
-            member.outbound.on_link_up();
+            for (topic, position) in member.outbound.on_link_up() {
+                member.announcer.on_unacknowledged(topic, position);
+            }
             return;
         }
 
@@ -214,7 +219,7 @@ impl Channels {
         let Some(member) = self.members.get_mut(&from).filter(|_| is_recipient) else { return };
 
         match envelope.message {
-            ChannelMessage::Announce { number, is_reset, counts } => {
+            ChannelMessage::Announce { number, is_reset, counts, missed } => {
                 send(cx, from, Some(ChannelMessage::Announced(number)));
                 if number <= member.announced {
                     return;
@@ -226,22 +231,35 @@ impl Channels {
                 }
                 for (topic, count) in counts {
                     self.topics.set_remote(from, &topic, count);
+                    if count == 0 {
+                        member.outbound.on_withdrawn(&topic);
+                    }
                 }
+
+                let is_lost = |missed: &Missed| missed.position.is_none_or(|position| !member.inbound.has_received(position));
+                let lost: Vec<Topic> = missed.into_iter().filter(is_lost).map(|missed| missed.topic).collect();
+                self.disconnect_subscribers(cx, &lost);
             }
             ChannelMessage::Announced(number) => member.announcer.on_acknowledged(number),
             ChannelMessage::Publish { position, messages } => {
-                if !member.inbound.accept(position) {
-                    return;
-                }
-
-                send(cx, from, member.inbound.take_acknowledgement());
-                // Release 0.4 lets its clients publish to most of Sentinel's channels.
-                for message in messages.iter().filter(|message| !is_sentinel_channel(&message.channel)) {
-                    deliver(cx.outbox, self.topics.matching(&message.channel).collect(), message);
-                }
+                member.inbound.accept(position, messages);
+                self.wake_ms = Some(cx.now.monotonic_ms);
             }
             ChannelMessage::Received(position) => member.outbound.on_acknowledged(position),
         }
+    }
+
+    /// Ends all subscriptions of the local subscribers of these topics, which have missed a message.
+    fn disconnect_subscribers(&mut self, cx: &mut Cx<'_>, topics: &[Topic]) {
+        let subscribers: BTreeSet<_> = topics.iter().flat_map(|topic| self.topics.announced_as(topic)).flatten().copied().collect();
+        if subscribers.is_empty() {
+            return;
+        }
+
+        for subscriber in &subscribers {
+            self.on_subscriber_gone(cx.now, *subscriber);
+        }
+        cx.outbox.push(Effect::Deliver(Delivery::Gap(subscribers.into_iter().collect())));
     }
 
     /// Ends the calls that need wait no longer, and sends the batch's announcements and messages.
@@ -249,15 +267,20 @@ impl Channels {
         let now_ms = cx.now.monotonic_ms;
         let cluster = cx.cluster;
 
+        let mut is_cut_short = self.deliver_arrivals(cx);
         if !self.is_starting(cx) {
             for (origin, call) in std::mem::take(&mut self.early_queries) {
                 self.on_call(cx, origin, call);
             }
-            self.run_publishers(cx);
+            is_cut_short |= self.run_censuses(cx);
+            is_cut_short |= self.run_publishers(cx);
             self.confirm(cx);
         }
 
-        let mut is_waiting = !self.publishers.is_empty() || !self.unconfirmed.is_empty() || !self.early_queries.is_empty();
+        let mut is_waiting = !self.publishers.is_empty()
+            || !self.censuses.is_empty()
+            || !self.unconfirmed.is_empty()
+            || !self.early_queries.is_empty();
         for (id, member) in self.members.iter_mut().filter(|(id, _)| cluster.links().contains_key(id)) {
             send(cx, *id, member.outbound.take_frame());
             send(cx, *id, member.announcer.take_next(&self.topics, self.version, now_ms));
@@ -267,7 +290,7 @@ impl Channels {
             }
             is_waiting |= !member.announcer.is_idle();
         }
-        self.wake_ms = is_waiting.then_some(now_ms + POLL_MS);
+        self.wake_ms = if is_cut_short { Some(now_ms) } else { is_waiting.then_some(now_ms + POLL_MS) };
 
         let has_left = |id: &MemberId| !cluster.links().contains_key(id) && cluster.topology().is_some() && !cluster.is_member(*id);
         if let Some(id) = self.members.keys().copied().find(has_left) {

@@ -1,12 +1,12 @@
 //! Finds the patterns that match a channel, without testing those that start differently.
 
+use crate::message::channel::Topic;
 use crate::message::glob::Pattern;
-use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
 
-/// The patterns with one literal prefix, by their text.
-type Group = BTreeMap<Bytes, Box<Pattern>>;
+/// The patterns with one literal prefix.
+type Group = BTreeMap<Topic, Box<Pattern>>;
 
 #[derive(Default, Debug)]
 pub(super) struct Patterns {
@@ -16,24 +16,31 @@ pub(super) struct Patterns {
 
 impl Patterns {
     /// A text that is too long to compile matches nothing.
-    pub fn insert(&mut self, text: &Bytes) {
-        if let Ok(pattern) = Pattern::new(text) {
-            self.groups.entry(Pattern::prefix_of(text).into()).or_default().insert(text.clone(), Box::new(pattern));
+    pub fn insert(&mut self, topic: &Topic) {
+        if let Some(prefix) = prefix_of(topic)
+            && let Ok(pattern) = Pattern::new(topic.name())
+        {
+            self.groups.entry(prefix.into()).or_default().insert(topic.clone(), Box::new(pattern));
         }
     }
 
-    pub fn remove(&mut self, text: &[u8]) {
-        let prefix = Pattern::prefix_of(text);
+    pub fn remove(&mut self, topic: &Topic) {
+        let Some(prefix) = prefix_of(topic) else { return };
         let Some(group) = self.groups.get_mut(prefix) else { return };
 
-        group.remove(text);
+        group.remove(topic);
         if group.is_empty() {
             self.groups.remove(prefix);
         }
     }
 
-    pub fn matching(&self, channel: &[u8]) -> impl Iterator<Item = &Bytes> {
-        self.candidates(channel).flatten().filter(|(_, pattern)| pattern.matches(channel)).map(|(text, _)| text)
+    pub fn matching(&self, channel: &[u8]) -> impl Iterator<Item = &Topic> {
+        self.candidates(channel).flatten().filter(|(_, pattern)| pattern.matches(channel)).map(|(topic, _)| topic)
+    }
+
+    /// The number of patterns that [`Patterns::matching`] tests.
+    pub fn tests(&self, channel: &[u8]) -> usize {
+        self.candidates(channel).map(Group::len).sum()
     }
 
     /// The groups with whose prefix the channel starts, longest first.
@@ -55,40 +62,63 @@ impl Patterns {
     }
 }
 
+/// `None` if the topic is no pattern.
+fn prefix_of(topic: &Topic) -> Option<&[u8]> {
+    match topic {
+        Topic::Channel(_) => None,
+        Topic::Pattern(text) => Some(Pattern::prefix_of(text)),
+        Topic::Within(narrowed) => Some(&narrowed.prefix),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::message::channel::Narrowed;
+    use bytes::Bytes;
     use rand::rngs::ChaCha8Rng;
     use rand::{RngExt, SeedableRng};
     use std::collections::BTreeSet;
+    use std::sync::Arc;
 
     fn word(rng: &mut ChaCha8Rng, alphabet: &[u8]) -> Bytes {
         (0..rng.random_range(0..6)).map(|_| alphabet[rng.random_range(0..alphabet.len())]).collect()
+    }
+
+    fn within(prefix: Bytes, pattern: Bytes) -> Topic {
+        Topic::Within(Arc::new(Narrowed { prefix, pattern }))
+    }
+
+    fn selects(topic: &Topic, channel: &[u8]) -> bool {
+        let is_outside = matches!(topic, Topic::Within(narrowed) if !channel.starts_with(&narrowed.prefix));
+        !is_outside && Pattern::new(topic.name()).unwrap().matches(channel)
     }
 
     #[test]
     fn the_index_finds_what_a_test_of_every_pattern_does() {
         let rng = &mut ChaCha8Rng::seed_from_u64(1);
         let mut patterns = Patterns::default();
-        let mut texts = BTreeSet::new();
+        let mut topics = BTreeSet::new();
 
         for _ in 0..500 {
             let text = word(rng, br"aaabbb**?[\");
-            if texts.remove(&text) {
-                patterns.remove(&text);
+            let topic = if rng.random_bool(0.3) { within(word(rng, b"ab*"), text) } else { Topic::Pattern(text) };
+            if topics.remove(&topic) {
+                patterns.remove(&topic);
             } else {
-                patterns.insert(&text);
-                texts.insert(text);
+                patterns.insert(&topic);
+                topics.insert(topic);
             }
 
             let channel = word(rng, b"aaabbb*");
             let mut found = Vec::from_iter(patterns.matching(&channel));
             found.sort();
-            assert_eq!(found, Vec::from_iter(texts.iter().filter(|text| Pattern::new(text).unwrap().matches(&channel))));
+            assert_eq!(found, Vec::from_iter(topics.iter().filter(|topic| selects(topic, &channel))));
+            assert!(found.iter().all(|topic| selects(&topic.announced(), &channel)));
         }
 
-        for text in texts {
-            patterns.remove(&text);
+        for topic in topics {
+            patterns.remove(&topic);
         }
         assert!(patterns.groups.is_empty());
     }
@@ -97,8 +127,9 @@ mod tests {
     fn the_patterns_of_other_users_are_not_tested() {
         let mut patterns = Patterns::default();
         for user in 0..1_000 {
-            patterns.insert(&format!("user:{user}:*").into());
+            patterns.insert(&Topic::Pattern(format!("user:{user}:*").into()));
+            patterns.insert(&within(format!("user:{user}:").into(), "*down".into()));
         }
-        assert_eq!(patterns.candidates(b"user:50:inbox").flatten().count(), 1);
+        assert_eq!(patterns.tests(b"user:50:inbox"), 2);
     }
 }

@@ -1,19 +1,25 @@
 //! Routes a published message to the members and the local subscribers that want it.
+//!
+//! The work for a message grows with the patterns and subscribers, so a batch does only so much of it and leaves the rest waiting.
 
-use super::topics::Audience;
+use super::topics::{Audience, Topics};
 use super::{Channels, respond, send};
 use crate::broken::mutant;
 use crate::limits::{CHANNEL_UNACKNOWLEDGED_BYTES_MAX, CHANNEL_WINDOW_BYTES};
-use crate::message::channel::{ChannelReport, Delivery, Published, Topic};
+use crate::message::channel::{ChannelReport, Delivery, Fanout, Published, Topic};
+use crate::message::reserved_channels::is_sentinel_channel;
 use crate::peer::cluster::health::Criterion;
 use crate::peer::env::Cx;
 use crate::peer::{Effect, Origin};
 use crate::ring::MemberId;
+use bytes::Bytes;
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 
-/// A delivery takes no further message once it has this many bytes, since each subscriber encodes it at once.
-const DELIVERY_BYTES: usize = 32 << 10;
+/// A fan-out takes no further message once it has this many bytes, since it is freed only as a whole.
+const FANOUT_BYTES: usize = 32 << 10;
+/// The patterns and subscribers that one batch visits for the local publishers, for counts, and for each member's messages.
+const BATCH_WORK_MAX: usize = 1 << 16;
 
 type Audiences<'a> = SmallVec<[(&'a Topic, &'a Audience); 2]>;
 
@@ -26,12 +32,41 @@ pub(super) struct Publisher {
     pub counts: Vec<u64>,
 }
 
+/// A call that counts the receivers of channels.
+#[derive(Debug)]
+pub(super) struct Census {
+    pub origin: Origin,
+    pub channels: Vec<Bytes>,
+    /// Those of the channels that have been counted.
+    pub counts: Vec<u64>,
+}
+
+/// The subscriptions of one member that a message matches.
+#[derive(Default)]
+struct Recipient<'a> {
+    topics: SmallVec<[&'a Topic; 2]>,
+    subscribers: u64,
+}
+
+/// One batch's messages from one source, for the local subscribers.
+#[derive(Default)]
+struct Deliveries {
+    fanouts: Vec<Fanout>,
+    /// The size of the last fan-out's messages.
+    last_bytes: usize,
+    work: usize,
+}
+
 impl Channels {
-    /// Sends messages in the order of their calls, until one has to wait.
-    pub(super) fn run_publishers(&mut self, cx: &mut Cx<'_>) {
+    /// Sends messages in the order of their calls, until one has to wait. Returns true if it waits only for the next batch.
+    pub(super) fn run_publishers(&mut self, cx: &mut Cx<'_>) -> bool {
+        let mut deliveries = Deliveries::default();
         let mut ended = Vec::new();
         while let Some(mut publisher) = self.publishers.pop_front() {
-            while let Some(count) = publisher.messages.get(publisher.counts.len()).and_then(|message| self.publish(cx, message)) {
+            while !deliveries.is_spent()
+                && let Some(message) = publisher.messages.get(publisher.counts.len())
+                && let Some(count) = self.publish(cx, message, &mut deliveries)
+            {
                 publisher.counts.push(count);
             }
 
@@ -42,23 +77,29 @@ impl Channels {
             ended.push(publisher);
         }
 
-        // Responses come last, so that consecutive deliveries can be joined.
+        let is_cut_short = deliveries.is_spent() && !self.publishers.is_empty();
+        deliveries.finish(cx.outbox);
         for Publisher { origin, counts, .. } in ended {
             respond(cx, origin, ChannelReport::of_counts(counts));
         }
+        is_cut_short
     }
 
     /// Returns the number of receivers, or `None` if a member must catch up first.
-    fn publish(&mut self, cx: &mut Cx<'_>, message: &Published) -> Option<u64> {
-        let audiences: Audiences<'_> = self.topics.matching(&message.channel).collect();
+    fn publish(&mut self, cx: &mut Cx<'_>, message: &Published, deliveries: &mut Deliveries) -> Option<u64> {
+        let audiences = deliveries.look_up(&self.topics, &message.channel);
 
-        let mut recipients: BTreeMap<MemberId, u64> = BTreeMap::new();
-        for (member, count) in audiences.iter().flat_map(|(_, audience)| &audience.remote) {
-            *recipients.entry(*member).or_default() += u64::from(*count);
+        let mut recipients: BTreeMap<MemberId, Recipient<'_>> = BTreeMap::new();
+        for (topic, audience) in &audiences {
+            for (id, count) in &audience.remote {
+                let recipient = recipients.entry(*id).or_default();
+                recipient.topics.push(topic);
+                recipient.subscribers += u64::from(*count);
+            }
         }
         mutant!(
             MessageBroadcast,
-            recipients = self.members.keys().map(|to| (*to, recipients.get(to).map_or(0, |count| *count))).collect()
+            recipients = self.members.keys().map(|to| (*to, recipients.remove(to).unwrap_or_default())).collect()
         );
 
         let must_catch_up = |member: &MemberId| {
@@ -71,46 +112,108 @@ impl Channels {
         }
 
         let mut receivers = 0;
-        for (member, count) in recipients {
-            let outbound = &mut self.members.get_mut(&member).expect("only known members have subscriptions").outbound;
-            if cx.cluster.links().contains_key(&member) && outbound.unacknowledged_bytes() < CHANNEL_UNACKNOWLEDGED_BYTES_MAX {
-                receivers += count;
-                send(cx, member, outbound.push(message.clone()));
+        for (id, member) in &mut self.members {
+            let is_linked = cx.cluster.links().contains_key(id);
+            if !is_linked {
+                member.announcer.on_published_unlinked(&message.channel);
+            }
+
+            let Some(Recipient { topics, subscribers }) = recipients.get(id) else { continue };
+            if is_linked && member.outbound.unacknowledged_bytes() < CHANNEL_UNACKNOWLEDGED_BYTES_MAX {
+                receivers += subscribers;
+                send(cx, *id, member.outbound.push(message.clone(), topics));
             } else {
                 self.stats.skipped += 1;
+                for topic in topics {
+                    member.announcer.on_skipped(topic);
+                }
             }
         }
 
-        receivers += deliver(cx.outbox, audiences, message);
+        receivers += deliveries.add(audiences, message.clone());
         self.stats.published += 1;
         Some(receivers)
     }
-}
 
-/// Passes a message to the local subscribers of its topics, and returns their number.
-pub(super) fn deliver(outbox: &mut Vec<Effect>, mut audiences: Audiences<'_>, message: &Published) -> u64 {
-    audiences.retain(|(_, audience)| !audience.local.is_empty());
-    for (topic, audience) in &audiences {
-        add_delivery(outbox, topic, audience, message, message.bytes().div_ceil(audiences.len()).max(size_of::<Delivery>()));
-    }
-    audiences.iter().map(|(_, audience)| audience.local.len() as u64).sum()
-}
+    /// Delivers the messages that have arrived from other members. Returns true if some are left for the next batch.
+    pub(super) fn deliver_arrivals(&mut self, cx: &mut Cx<'_>) -> bool {
+        for (id, member) in &mut self.members {
+            let mut deliveries = Deliveries::default();
+            while !deliveries.is_spent()
+                && let Some(message) = member.inbound.pop()
+            {
+                // Release 0.4 lets its clients publish to most of Sentinel's channels.
+                if !is_sentinel_channel(&message.channel) {
+                    let audiences = deliveries.look_up(&self.topics, &message.channel);
+                    deliveries.add(audiences, message);
+                }
+            }
 
-fn add_delivery(outbox: &mut Vec<Effect>, topic: &Topic, audience: &Audience, message: &Published, memory_bytes: usize) {
-    match outbox.last_mut() {
-        Some(Effect::Deliver(last))
-            if last.topic == *topic && last.bytes < DELIVERY_BYTES && last.to.iter().eq(&audience.local) =>
-        {
-            last.bytes += message.bytes();
-            last.memory_bytes += memory_bytes;
-            last.messages.push(message.clone());
+            deliveries.finish(cx.outbox);
+            send(cx, *id, member.inbound.take_acknowledgement());
         }
-        _ => outbox.push(Effect::Deliver(Delivery {
-            to: audience.local.iter().copied().collect(),
-            topic: topic.clone(),
-            messages: vec![message.clone()],
-            bytes: message.bytes(),
-            memory_bytes,
-        })),
+        self.members.values().any(|member| member.inbound.waiting_bytes() > 0)
+    }
+
+    /// Counts receivers. Returns true if some calls are left for the next batch.
+    pub(super) fn run_censuses(&mut self, cx: &mut Cx<'_>) -> bool {
+        let mut work = 0;
+        while let Some(mut census) = self.censuses.pop_front() {
+            while work < BATCH_WORK_MAX
+                && let Some(channel) = census.channels.get(census.counts.len())
+            {
+                work += self.topics.tests(channel);
+                census.counts.push(self.topics.matching(channel).map(|(_, audience)| audience.count(cx.cluster)).sum());
+            }
+
+            if census.counts.len() < census.channels.len() {
+                // The other callers may hold locks, and must not wait for the whole of a long call.
+                self.censuses.push_back(census);
+                return true;
+            }
+            respond(cx, census.origin, ChannelReport::of_counts(census.counts));
+        }
+        false
+    }
+}
+
+impl Deliveries {
+    fn is_spent(&self) -> bool {
+        self.work >= BATCH_WORK_MAX
+    }
+
+    fn look_up<'a>(&mut self, topics: &'a Topics, channel: &Bytes) -> Audiences<'a> {
+        self.work += topics.tests(channel);
+        topics.matching(channel).collect()
+    }
+
+    /// Adds a message for the local subscribers of its topics, and returns their number.
+    fn add(&mut self, mut audiences: Audiences<'_>, message: Published) -> u64 {
+        audiences.retain(|(_, audience)| !audience.local.is_empty());
+        let subscribers: usize = audiences.iter().map(|(_, audience)| audience.local.len()).sum();
+        if subscribers == 0 {
+            return 0;
+        }
+
+        // No subscription changes while this lives, so the same topics have the same subscribers.
+        let topics = audiences.iter().map(|(topic, _)| *topic);
+        match self.fanouts.last_mut() {
+            Some(last) if self.last_bytes < FANOUT_BYTES && last.audiences.iter().map(|(topic, _)| topic).eq(topics) => {
+                self.last_bytes += message.bytes();
+                last.messages.push(message);
+            }
+            _ => {
+                self.work += subscribers;
+                self.last_bytes = message.bytes();
+                let audiences =
+                    audiences.iter().map(|(topic, audience)| ((*topic).clone(), audience.local.iter().copied().collect()));
+                self.fanouts.push(Fanout { messages: vec![message], audiences: audiences.collect() });
+            }
+        }
+        subscribers as u64
+    }
+
+    fn finish(self, outbox: &mut Vec<Effect>) {
+        outbox.extend(self.fanouts.into_iter().map(|fanout| Effect::Deliver(Delivery::Messages(fanout))));
     }
 }

@@ -5,6 +5,7 @@ use crate::message::channel::{SubscriberId, Topic};
 use crate::peer::cluster::Cluster;
 use crate::ring::MemberId;
 use bytes::Bytes;
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Default, Debug)]
@@ -13,6 +14,8 @@ pub(super) struct Topics {
     audiences: BTreeMap<Topic, Audience>,
     by_subscriber: BTreeSet<(SubscriberId, Topic)>,
     patterns: Patterns,
+    /// The narrowed patterns, by the topic that they are announced as. No set is empty.
+    narrowed: BTreeMap<Topic, BTreeSet<Topic>>,
     memory_bytes: usize,
 }
 
@@ -44,15 +47,26 @@ impl Topics {
         self.audiences.get(topic)
     }
 
-    /// The topics whose audience meets a condition.
-    pub fn select<T: FromIterator<Topic>>(&self, condition: impl Fn(&Audience) -> bool) -> T {
-        self.audiences.iter().filter(|(_, audience)| condition(audience)).map(|(topic, _)| topic.clone()).collect()
+    /// The topics whose audience meets a condition, as they are announced.
+    pub fn select(&self, condition: impl Fn(&Audience) -> bool) -> BTreeSet<Topic> {
+        self.audiences.iter().filter(|(_, audience)| condition(audience)).map(|(topic, _)| topic.announced()).collect()
+    }
+
+    /// The local subscribers of each topic that is announced as this one.
+    pub fn announced_as<'a>(&'a self, announced: &'a Topic) -> impl Iterator<Item = &'a BTreeSet<SubscriberId>> {
+        let topics = self.narrowed.get(announced).into_iter().flatten().chain([announced]);
+        topics.filter_map(|topic| self.audiences.get(topic)).map(|audience| &audience.local)
+    }
+
+    /// The number of patterns that [`Topics::matching`] tests.
+    pub fn tests(&self, channel: &[u8]) -> usize {
+        self.patterns.tests(channel)
     }
 
     /// The channel itself if it has subscribers, and then the patterns that match it.
     pub fn matching<'a>(&'a self, channel: &Bytes) -> impl Iterator<Item = (&'a Topic, &'a Audience)> {
-        let patterns = self.patterns.matching(channel).cloned().map(Topic::Pattern);
-        [Topic::Channel(channel.clone())].into_iter().chain(patterns).filter_map(|topic| self.audiences.get_key_value(&topic))
+        let itself = self.audiences.get_key_value(&Topic::Channel(channel.clone()));
+        itself.into_iter().chain(self.patterns.matching(channel).filter_map(|topic| self.audiences.get_key_value(topic)))
     }
 
     pub fn of_subscriber(&self, subscriber: SubscriberId) -> Vec<Topic> {
@@ -79,7 +93,7 @@ impl Topics {
     }
 
     pub fn clear_remote(&mut self, member: MemberId) {
-        for topic in self.select::<Vec<Topic>>(|audience| audience.remote.contains_key(&member)) {
+        for topic in self.select(|audience| audience.remote.contains_key(&member)) {
             self.set_remote(member, &topic, 0);
         }
     }
@@ -87,8 +101,9 @@ impl Topics {
     fn change<T>(&mut self, topic: &Topic, edit: impl FnOnce(&mut Audience) -> T) {
         let audience = self.audiences.entry(topic.clone()).or_insert_with(|| {
             self.memory_bytes += topic.memory_bytes();
-            if let Topic::Pattern(text) = topic {
-                self.patterns.insert(text);
+            self.patterns.insert(topic);
+            if let Topic::Within(_) = topic {
+                self.narrowed.entry(topic.announced()).or_default().insert(topic.clone());
             }
             Audience::default()
         });
@@ -97,8 +112,12 @@ impl Topics {
         if audience.local.is_empty() && audience.remote.is_empty() {
             self.audiences.remove(topic);
             self.memory_bytes -= topic.memory_bytes();
-            if let Topic::Pattern(text) = topic {
-                self.patterns.remove(text);
+            self.patterns.remove(topic);
+            if let Entry::Occupied(mut narrowed) = self.narrowed.entry(topic.announced()) {
+                narrowed.get_mut().remove(topic);
+                if narrowed.get().is_empty() {
+                    narrowed.remove();
+                }
             }
         }
     }

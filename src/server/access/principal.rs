@@ -3,7 +3,7 @@
 use super::Failures;
 use crate::auth::{Action, Grant, Rights};
 use crate::limits::REVOKED_CLOSE_MS;
-use crate::message::{Failure, Reply, Status, Transaction};
+use crate::message::{Failure, Reply, Status, Transaction, key_name};
 use crate::ring::Change;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -71,6 +71,20 @@ impl Principal {
     pub(crate) fn may_write_under(&self, prefix: &[u8]) -> bool {
         let is_read_only = matches!(&self.0.authority, Authority::Granted(grant) if grant.rights < Rights::Write);
         !is_read_only && self.may(Action::Locate(prefix))
+    }
+
+    /// The prefixes of the channels that it may hear. None starts with another.
+    pub(crate) fn channel_prefixes(&self) -> Vec<&[u8]> {
+        match &self.0.authority {
+            _ if self.may(Action::Subscribe(b"")) => vec![b""],
+            Authority::Granted(grant) => {
+                let mut prefixes: Vec<&[u8]> = grant.prefixes.iter().map(|prefix| key_name(prefix)).collect();
+                prefixes.sort_unstable();
+                prefixes.dedup_by(|longer, shorter| longer.starts_with(shorter));
+                prefixes
+            }
+            Authority::Peer | Authority::Guest | Authority::Anonymous => Vec::new(),
+        }
     }
 
     /// Removes from a reply what this principal must not see.

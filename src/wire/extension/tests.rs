@@ -236,7 +236,7 @@ fn retired_objects_match_the_golden_file() {
 fn channel_messages_match_the_golden_file() {
     let counts = vec![(Topic::Channel("a".into()), 2), (Topic::Pattern("*".into()), 0)];
     let messages = [
-        ChannelMessage::Announce { number: 7, is_reset: true, counts },
+        ChannelMessage::Announce { number: 7, is_reset: true, counts, missed: Vec::new() },
         ChannelMessage::Announced(7),
         ChannelMessage::Publish { position: 9, messages: vec![Published { channel: "a".into(), payload: "b".into() }] },
         ChannelMessage::Received(9),

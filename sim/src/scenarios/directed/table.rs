@@ -696,6 +696,23 @@ pub const DIRECTED: &[Directed] = &[
         run: channels::announcement_outlives_recipient,
         detects: &[Rule::EarlierProcessAnnouncementApplied],
     },
+    Directed { name: "an older peer relays an event of Sentinel", run: channels::older_peer_relays_sentinel_event, detects: &[] },
+    Directed {
+        name: "a link breaks and no message is lost",
+        run: channels::link_breaks_without_loss,
+        detects: &[Rule::ReceivedMessageCountsAsMissed],
+    },
+    Directed {
+        name: "a message is lost with its link",
+        run: channels::message_is_lost_with_link,
+        detects: &[Rule::LostMessageUnreported],
+    },
+    Directed {
+        name: "a message is published during a cut",
+        run: channels::message_is_skipped,
+        detects: &[Rule::SkippedMessageUnreported],
+    },
+    Directed { name: "links break under publishers", run: channels::links_break_under_publishers, detects: &[] },
     Directed { name: "a message is overtaken", run: channels::message_is_overtaken, detects: &[Rule::LateMessageDelivered] },
     Directed {
         name: "a publisher restarts",

@@ -10,7 +10,8 @@ use crate::world::tasks::Task;
 use crate::world::{Event, World};
 use henge::membership::PROTOCOL;
 use henge::unstable::redis::Response;
-use henge::unstable::{Call, ChannelCall, Event as PeerEvent, SubscriberId, Topic};
+use henge::unstable::{Call, ChannelCall, Delivery, Event as PeerEvent, SubscriberId, Topic};
+use std::collections::BTreeSet;
 
 const CHANNELS: u64 = 3;
 /// Each topic with the channels that it selects. The first [`CHANNELS`] are not patterns.
@@ -27,6 +28,8 @@ pub(super) struct Channels {
     /// The messages that must arrive, each with its subscribers.
     promised: Vec<(Message, Vec<usize>)>,
     aborted: Vec<Message>,
+    /// The subscribers that their peer has disconnected for missing a message.
+    disconnected: BTreeSet<SubscriberId>,
 }
 
 struct Subscription {
@@ -71,6 +74,29 @@ impl World {
         }
     }
 
+    /// Channels oracle: without faults, no subscriber is disconnected.
+    pub(in crate::world) fn on_delivery(&mut self, delivery: Delivery) {
+        match delivery {
+            Delivery::Messages(fanout) => {
+                for subscriber in fanout.audiences.iter().flat_map(|(_, subscribers)| subscribers) {
+                    let payloads = fanout.messages.iter().map(|message| message.payload.clone());
+                    self.deliveries.entry(*subscriber).or_default().extend(payloads);
+                }
+            }
+            Delivery::Gap(subscribers) => {
+                if self.plan.is_fault_free() {
+                    self.violations.push(Violation::new("channels", format!("{subscribers:?} were disconnected without a fault")));
+                }
+                self.redis.channels.disconnected.extend(subscribers);
+            }
+        }
+    }
+
+    /// True if the subscriber has been disconnected since the last call.
+    pub(crate) fn take_disconnection(&mut self, subscriber: SubscriberId) -> bool {
+        self.redis.channels.disconnected.remove(&subscriber)
+    }
+
     /// An older release refuses these commands.
     fn has_channels(&self, node: usize) -> bool {
         self.negotiate(node, node) == PROTOCOL
@@ -82,7 +108,8 @@ impl World {
         Vec::from_iter((0..subscriptions.len()).filter(|id| {
             let Subscription { node, incarnation, is_active, .. } = subscriptions[*id];
             let machine = &self.nodes[node];
-            is_active && machine.incarnation == incarnation && machine.peer.is_some() && machine.is_member && !machine.stopping
+            let is_connected = is_active && !self.redis.channels.disconnected.contains(&SubscriberId(*id as u64));
+            is_connected && machine.incarnation == incarnation && machine.peer.is_some() && machine.is_member && !machine.stopping
         }))
     }
 
