@@ -14,6 +14,8 @@ mod hashes;
 mod hot_keys;
 mod info;
 mod json;
+#[cfg(target_os = "linux")]
+mod large_reads;
 mod libraries;
 mod linearizable;
 mod metered;

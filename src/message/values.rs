@@ -18,6 +18,8 @@ pub enum BriefReply {
     Missing,
     /// Any other reply, and one whose quorum includes a fallback node.
     Other(Box<Reply>),
+    /// The value of this key is too large to be read together with others. The caller must ask for it alone.
+    Large(Bytes),
 }
 
 /// One peer's part in a batch of reads that another coordinates.

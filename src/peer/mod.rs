@@ -364,6 +364,12 @@ impl Peer {
         self.requests.is_overloaded(&self.replica)
     }
 
+    /// The cost of a call if it is a [large read](request::large_read), in bytes. This may leave a WAL write to take.
+    #[inline]
+    pub(crate) fn large_read_cost(&mut self, call: &Call) -> Option<usize> {
+        request::large_read::large_read_cost(&self.env.cluster, &mut self.replica, call)
+    }
+
     /// Reports the process memory used outside this peer (bytes), for code and connection buffers. The cache shrinks to make room.
     pub fn set_memory_overhead(&mut self, bytes: usize) {
         self.set_memory_overhead_with_buffers(bytes, 0);

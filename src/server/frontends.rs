@@ -118,6 +118,10 @@ async fn serve_port(driver: SharedDriver, index: u8, calls: Calls) {
         batch.queries.drain(..).for_each(|query| answer(&mut driver.borrow_mut(), query));
         let mut requests = 0;
         for call in batch.calls.drain(..) {
+            // The sockets are polled between large reads, even if those need no other peer.
+            if matches!(call.work, Work::LargeRead(..)) {
+                tokio::task::yield_now().await;
+            }
             requests += admit(&mut driver.borrow_mut(), index, call, disconnects);
             if requests >= limits::PORT_REQUESTS_PER_TURN {
                 requests = 0;
@@ -155,13 +159,25 @@ fn admit(driver: &mut Driver, port: u8, Admitted { id, frontend, work }: Admitte
     let (from, call) = match work {
         // The peer may notice a long pause meanwhile. The calls from before it must not run then.
         _ if driver.frontends.disconnects != disconnects => return 0,
-        Work::Call(call) => (Recipient(port).origin(id), *call),
+        Work::Call(call) if let Some(cost) = large_read_cost(driver, &call) => {
+            driver.frontends.completions.push_deferred(Recipient(port), id, frontend, Work::LargeRead(call, cost));
+            driver.signals.request_flush();
+            return 1;
+        }
+        Work::Call(call) | Work::LargeRead(call, _) => (Recipient(port).origin(id), *call),
         Work::Objects(call) => (Origin { client: Origin::OBJECTS_CLIENT, request: id }, *call),
         Work::Locked(call) => (Recipient(port).origin(id), Call::Locked(call)),
     };
     let weight = call.weight();
     driver.admit(from, frontend, PROTOCOL, call);
     weight
+}
+
+/// `None` also if the call is about to be refused.
+#[inline]
+fn large_read_cost(driver: &mut Driver, call: &Call) -> Option<u32> {
+    driver.check_admission().ok()?;
+    driver.peer.large_read_cost(call).map(|cost| u32::try_from(cost).unwrap_or(u32::MAX))
 }
 
 /// The caller may have stopped waiting.

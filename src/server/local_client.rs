@@ -26,7 +26,7 @@ use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::task::{Context, Poll, ready};
 use tokio::net::TcpListener;
 use tokio::sync::Notify;
@@ -49,6 +49,8 @@ pub struct LocalClient {
     objects: Objects,
     open: Arc<AtomicUsize>,
     common: Arc<Common>,
+    /// If present, a large read waits until this is true while it is polled.
+    may_read_large: Option<Arc<AtomicBool>>,
 }
 
 /// The state that all local clients share.
@@ -69,7 +71,7 @@ pub(crate) struct PendingReply<'a>(Pending<'a>);
 #[derive(Debug)]
 enum Pending<'a> {
     Ready(Option<Box<Reply>>),
-    Submitted { ticket: Ticket<&'a Port>, principal: &'a Principal, is_write: bool },
+    Submitted { ticket: Ticket<&'a Port>, client: &'a LocalClient, is_write: bool },
 }
 
 impl From<Reply> for PendingReply<'_> {
@@ -85,9 +87,9 @@ impl Future for PendingReply<'_> {
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Reply> {
         Poll::Ready(match &mut self.0 {
             Pending::Ready(reply) => *reply.take().expect("a future is not polled after it completes"),
-            Pending::Submitted { ticket, principal, is_write } => {
-                let mut reply = ready!(ticket.poll(context)).into_reply(*is_write);
-                principal.redact(&mut reply);
+            Pending::Submitted { ticket, client, is_write } => {
+                let mut reply = ready!(client.poll_ticket(ticket, context)).into_reply(*is_write);
+                client.principal().redact(&mut reply);
                 reply
             }
         })
@@ -159,6 +161,7 @@ impl LocalClient {
             objects,
             open,
             common,
+            may_read_large: None,
         }
     }
 
@@ -196,6 +199,16 @@ impl LocalClient {
     /// Exempts the transactions that write from the limit.
     pub(crate) fn with_unlimited_commits(self) -> LocalClient {
         LocalClient { commit_lane: LaneId::DEFAULT, ..self }
+    }
+
+    /// Makes each large read wait until the flag is true while that read is polled. Its owner must poll again after a change.
+    pub(crate) fn reading_large_only_if(self, flag: Arc<AtomicBool>) -> LocalClient {
+        LocalClient { may_read_large: Some(flag), ..self }
+    }
+
+    #[inline]
+    fn poll_ticket(&self, ticket: &mut Ticket<&Port>, context: &Context<'_>) -> Poll<Completion> {
+        ticket.poll_read(context, || self.may_read_large.as_ref().is_none_or(|flag| flag.load(Ordering::Relaxed)))
     }
 
     /// How many times their usual size a frontend's windows need, given the round trips between peers.
@@ -266,7 +279,7 @@ impl LocalClient {
         let count = call.weight();
         let mut submitted = authorized.map(|()| self.port.submit(lane, self.name, Work::Call(Box::new(call))));
         poll_fn(move |context| match &mut submitted {
-            Ok(ticket) => ticket.poll(context).map(|completion| into_replies(completion, count)),
+            Ok(ticket) => self.poll_ticket(ticket, context).map(|completion| into_replies(completion, count)),
             Err(denied) => Poll::Ready(vec![denied.clone().into(); count]),
         })
     }
@@ -324,14 +337,13 @@ impl LocalClient {
 
     #[inline]
     fn submit_as(&self, request: Request, into_work: impl FnOnce(Request) -> Work) -> PendingReply<'_> {
-        let principal = self.principal();
-        if let Err(failure) = principal.authorize(Action::of_request(&request)) {
+        if let Err(failure) = self.principal().authorize(Action::of_request(&request)) {
             return Reply::Failed(failure).into();
         }
         let is_write =
             matches!(request, Request::Put(_) | Request::Remove(_) | Request::Update(_) | Request::Expire(_) | Request::Form(_));
         let ticket = self.port.submit(self.lane, self.name, into_work(request));
-        PendingReply(Pending::Submitted { ticket, principal, is_write })
+        PendingReply(Pending::Submitted { ticket, client: self, is_write })
     }
 
     /// Like [`LocalClient::call`], for a transaction.
@@ -340,7 +352,7 @@ impl LocalClient {
         let is_write = !transaction.is_read_only();
         let lane = if is_write { self.commit_lane } else { self.transaction_lane };
         let mut ticket = self.port.submit(lane, self.name, Work::Call(Box::new(Call::Transaction(transaction))));
-        poll_fn(|context| ticket.poll(context)).await.into_transaction_reply(is_write)
+        poll_fn(|context| self.poll_ticket(&mut ticket, context)).await.into_transaction_reply(is_write)
     }
 
     /// A client with the rights of `principal`.

@@ -95,7 +95,7 @@ pub(super) async fn serve(thread: Rc<PerThread>, socket: Socket, address: Socket
 
     let queue = Queue::default();
     let scripts = Rc::new(ScriptHost::new(thread.shared.clone(), queue.oldest_flag()));
-    let mut session = Session::new(&thread, address, Arrival { local, is_tls: socket.is_tls() });
+    let mut session = Session::new(&thread, address, Arrival { local, is_tls: socket.is_tls() }, queue.large_read_flag());
     session.commands.set_script_host(scripts.clone());
 
     let watch = session.local_client().watch_connection(&socket.writer);

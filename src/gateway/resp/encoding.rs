@@ -65,6 +65,7 @@ impl Response {
             Response::Double(score) => put_bulk(out, b'$', b"", score.to_string().as_bytes()),
             Response::Bulk(bytes) => put_bulk(out, b'$', b"", bytes),
             Response::Object(..) => unreachable!("objects are streamed"),
+            Response::Unread(..) => unreachable!("the queue reads such a key again"),
             Response::Text(text) if protocol == Protocol::Three => put_bulk(out, b'=', b"txt:", text.as_bytes()),
             Response::Text(text) => put_bulk(out, b'$', b"", text.as_bytes()),
             Response::Null | Response::NullArray if protocol == Protocol::Three => out.put_slice(b"_\r\n"),

@@ -16,6 +16,7 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use tokio::time::Instant;
 
 /// The state of one connection.
@@ -31,6 +32,8 @@ pub(super) struct Session {
     last_command: Cell<&'static str>,
     pub(super) protocol: Protocol,
     is_authenticated: bool,
+    /// That of the connection's queue.
+    may_read_large: Arc<AtomicBool>,
     /// The time of the connect or last RESET.
     since: Instant,
 }
@@ -113,7 +116,7 @@ impl Connection for Session {
 }
 
 impl Session {
-    pub(super) fn new(thread: &Rc<PerThread>, address: SocketAddr, arrival: Arrival) -> Session {
+    pub(super) fn new(thread: &Rc<PerThread>, address: SocketAddr, arrival: Arrival, may_read_large: Arc<AtomicBool>) -> Session {
         let info = Arc::new(ClientInfo::new(thread.shared.next_client_id(), address.to_string(), arrival.local.to_string()));
         thread.shared.clients().insert(info.id, info.clone());
         let mut session = Session {
@@ -126,6 +129,7 @@ impl Session {
             info,
             protocol: Protocol::Two,
             is_authenticated: false,
+            may_read_large,
             since: Instant::now(),
         };
         session.act_as(thread.authenticator.anonymous());
@@ -151,7 +155,7 @@ impl Session {
                     () = hung_up => {}
                 }
             });
-            self.commands.set_backend(client);
+            self.commands.set_backend(client.reading_large_only_if(self.may_read_large.clone()));
         }
     }
 

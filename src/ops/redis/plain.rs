@@ -68,7 +68,7 @@ impl ReadAs {
 
 /// Starts runs.
 pub trait Runner {
-    /// The future's result is an array with the response to each command.
+    /// The future's result is an array with the response to each command, or [`Response::Unread`] in its place.
     fn start(self: Rc<Self>, run: Run) -> CommandFuture;
 }
 
@@ -147,6 +147,7 @@ impl<B: RedisBackend> Runner for Database<B> {
                     BriefReply::Bytes(_) => Err(wrong_type()),
                     BriefReply::Other(reply) => read_as.reply(self.finish_get(*reply)?),
                     BriefReply::Missing => read_as.reply(None),
+                    BriefReply::Large(key) => Ok(Response::Unread(key, read_as)),
                 };
 
                 let replies = self.counted(self.backend.read_all(keys).await).into_iter();

@@ -4,16 +4,19 @@
 //! commands that access keys. Pipelining clients therefore read their own writes on each key.
 //!
 //! Consecutive reads or updates that wait for nothing form a *run*, which has one slot, one future and one call to the backend.
+//! If it comes upon large values, it is split, and each of those is read alone.
 
 use super::plain::{Plain, Run, Runner};
 use super::response::{CommandResult, Response};
 use crate::broken::mutant;
-use crate::limits::VALUE_BYTES_MAX;
+use crate::limits::{RESP_IN_FLIGHT_BYTES_MAX, VALUE_BYTES_MAX};
 use smallvec::{SmallVec, smallvec};
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use twox_hash::XxHash3_64;
 
@@ -93,12 +96,13 @@ struct Slot<T> {
     tag: T,
     /// The size of its commands, and then of its responses.
     bytes: usize,
-    is_run: bool,
+    /// Present if the slot holds a run.
+    runner: Option<Rc<dyn Runner>>,
 }
 
 enum State {
     /// A run that starts at the next poll.
-    Gathering(Run, Rc<dyn Runner>),
+    Gathering(Run),
     /// Blocked by an earlier command.
     Waiting(CommandFuture),
     Running(CommandFuture),
@@ -107,6 +111,18 @@ enum State {
 }
 
 impl<T> Slot<T> {
+    /// The slot for one response of a run of reads.
+    fn of_run(response: Response, tag: T, runner: &Rc<dyn Runner>) -> Slot<T> {
+        let bytes = response.bytes();
+        let Response::Unread(key, read_as) = response else {
+            return Slot { access: KeyAccess::Nothing, state: State::Done(smallvec![response]), tag, bytes, runner: None };
+        };
+
+        let access = KeyAccess::keys([&key[..]].into_iter(), false);
+        let state = State::Gathering(Run::Gets(vec![key], read_as));
+        Slot { access, state, tag, bytes, runner: Some(runner.clone()) }
+    }
+
     fn blocks(&self, access: &KeyAccess) -> bool {
         mutant!(PipelineUnordered, return false);
         !matches!(self.state, State::Done(_)) && self.access.conflicts_with(access)
@@ -127,9 +143,14 @@ pub struct Queue<T> {
     bytes: usize,
     /// A decaying maximum of recent response sizes, in bytes. It starts high, or a new connection could read 128 large values.
     response_bytes_estimate: usize,
+    /// True from the end of a run that has left keys unread until it is split.
+    has_unread: bool,
+    /// True if a command that nothing blocks still waits, because the responses take too much memory.
+    lacks_room: bool,
     /// True once responses are discarded.
     is_abandoned: bool,
     is_polling_oldest: Rc<Cell<bool>>,
+    may_read_large: Arc<AtomicBool>,
 }
 
 impl<T> Default for Queue<T> {
@@ -143,8 +164,11 @@ impl<T> Default for Queue<T> {
             with_objects: 0,
             bytes: 0,
             response_bytes_estimate: VALUE_BYTES_MAX,
+            has_unread: false,
+            lacks_room: false,
             is_abandoned: false,
             is_polling_oldest: Rc::default(),
+            may_read_large: Arc::default(),
         }
     }
 }
@@ -158,6 +182,12 @@ impl<T: Clone> Queue<T> {
     /// A flag by which a command, while it is polled, can tell that all earlier responses have been taken.
     pub(crate) fn oldest_flag(&self) -> Rc<Cell<bool>> {
         self.is_polling_oldest.clone()
+    }
+
+    /// A flag by which a command, while it is polled, can tell that it may start a large read. The oldest may, so that large replies
+    /// do not pile up. So may one that writes, since the oldest could be waiting for a lock that it holds.
+    pub(crate) fn large_read_flag(&self) -> Arc<AtomicBool> {
+        self.may_read_large.clone()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -186,14 +216,14 @@ impl<T: Clone> Queue<T> {
     pub fn push_response(&mut self, response: Response, tag: T) {
         let bytes = response.bytes();
         self.with_objects += usize::from(response.has_object());
-        self.push_slot(Slot { access: KeyAccess::Nothing, state: State::Done(smallvec![response]), tag, bytes, is_run: false });
+        self.push_slot(Slot { access: KeyAccess::Nothing, state: State::Done(smallvec![response]), tag, bytes, runner: None });
     }
 
     /// Queues a command of size `bytes`. It starts on the first poll at which no earlier command blocks it.
     pub fn push(&mut self, future: CommandFuture, access: KeyAccess, tag: T, bytes: usize) {
         self.writers += usize::from(access.may_block());
         let state = if self.is_blocked(&access) { State::Waiting(future) } else { State::Running(future) };
-        self.push_slot(Slot { access, state, tag, bytes, is_run: false });
+        self.push_slot(Slot { access, state, tag, bytes, runner: None });
     }
 
     /// Like [`Queue::push`], for a plain command. A command that joins a run gets the run's `runner` and `tag`.
@@ -207,7 +237,7 @@ impl<T: Clone> Queue<T> {
 
         let is_blocked = self.is_blocked(&access);
         if !is_blocked
-            && let Some(Slot { state: State::Gathering(run, _), access: KeyAccess::Keys { hashes, .. }, bytes: run_bytes, .. }) =
+            && let Some(Slot { state: State::Gathering(run), access: KeyAccess::Keys { hashes, .. }, bytes: run_bytes, .. }) =
                 self.slots.back_mut()
             && hashes.len() < KEYS_MAX
         {
@@ -227,8 +257,8 @@ impl<T: Clone> Queue<T> {
         }
 
         let run = Run::of(command);
-        let state = if is_blocked { State::Waiting(runner.start(run)) } else { State::Gathering(run, runner) };
-        self.push_slot(Slot { access, state, tag, bytes, is_run: true });
+        let state = if is_blocked { State::Waiting(runner.clone().start(run)) } else { State::Gathering(run) };
+        self.push_slot(Slot { access, state, tag, bytes, runner: Some(runner) });
     }
 
     #[inline]
@@ -268,7 +298,7 @@ impl<T: Clone> Queue<T> {
 
     /// Drops all responses, and all commands except running writes, which may hold locks and run the commands of other clients.
     pub(crate) fn abandon(&mut self) {
-        let mut kept = Queue { is_abandoned: true, ..Queue::default() };
+        let mut kept = Queue { is_abandoned: true, may_read_large: self.may_read_large.clone(), ..Queue::default() };
         let is_running = |slot: &Slot<T>| matches!(slot.state, State::Running(_) | State::Gathering(..));
         for slot in self.slots.drain(..).filter(|slot| is_running(slot) && slot.access.writes()) {
             kept.writers += usize::from(slot.access.may_block());
@@ -279,7 +309,11 @@ impl<T: Clone> Queue<T> {
 
     /// Polls the running commands. Ready when the oldest has completed or, after [`Queue::abandon`], when none is left.
     pub fn poll(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        while self.poll_each(context) && self.start_unblocked() {}
+        // The responses that have been taken since the last poll may have made room.
+        if self.lacks_room {
+            self.start_unblocked();
+        }
+        while self.poll_each(context) && (self.split_runs() | self.start_unblocked()) {}
 
         if self.is_abandoned {
             self.abandon();
@@ -296,17 +330,18 @@ impl<T: Clone> Queue<T> {
     fn poll_each(&mut self, context: &mut Context<'_>) -> bool {
         let mut completed = false;
         for (index, slot) in self.slots.iter_mut().enumerate() {
-            if let State::Gathering(run, runner) = &mut slot.state {
+            if let (State::Gathering(run), Some(runner)) = (&mut slot.state, &slot.runner) {
                 let run = std::mem::replace(run, Run::Updates(Vec::new()));
                 slot.state = State::Running(runner.clone().start(run));
             }
 
             let State::Running(future) = &mut slot.state else { continue };
             self.is_polling_oldest.set(index == 0);
+            self.may_read_large.store(index == 0 || slot.access.writes(), Ordering::Relaxed);
             let Poll::Ready(Ok(response) | Err(response)) = future.as_mut().poll(context) else { continue };
 
             let mut responses: SmallVec<[Response; 1]> = match response {
-                Response::Array(responses) if slot.is_run => SmallVec::from_vec(responses),
+                Response::Array(responses) if slot.runner.is_some() => SmallVec::from_vec(responses),
                 response => smallvec![response],
             };
             responses.reverse();
@@ -318,6 +353,7 @@ impl<T: Clone> Queue<T> {
                 self.bytes += bytes;
                 slot.bytes += bytes;
                 self.with_objects += usize::from(response.has_object());
+                self.has_unread |= matches!(response, Response::Unread(..));
             }
 
             slot.state = State::Done(responses);
@@ -326,8 +362,36 @@ impl<T: Clone> Queue<T> {
         completed
     }
 
+    /// Gives each command of a run that has left keys unread a slot of its own. Returns true if there was such a run.
+    fn split_runs(&mut self) -> bool {
+        if !std::mem::take(&mut self.has_unread) {
+            return false;
+        }
+
+        let is_unread = |response: &Response| matches!(response, Response::Unread(..));
+        for slot in std::mem::take(&mut self.slots) {
+            match slot {
+                Slot { state: State::Done(responses), access, tag, runner: Some(runner), .. }
+                    if responses.iter().any(is_unread) =>
+                {
+                    self.weight -= access.weight();
+                    self.weight += responses.len();
+                    self.slots.extend(responses.into_iter().rev().map(|response| Slot::of_run(response, tag.clone(), &runner)));
+                }
+                slot => self.slots.push_back(slot),
+            }
+        }
+        true
+    }
+
+    /// The size of the responses that have not been taken.
+    fn response_bytes(&self) -> usize {
+        self.slots.iter().filter(|slot| matches!(slot.state, State::Done(_))).map(|slot| slot.bytes).sum()
+    }
+
     /// Starts the commands that are no longer blocked. Returns true if there were any.
     fn start_unblocked(&mut self) -> bool {
+        self.lacks_room = false;
         if self.waiting == 0 {
             return false;
         }
@@ -337,6 +401,10 @@ impl<T: Clone> Queue<T> {
             let slot = &self.slots[index];
             if !matches!(slot.state, State::Waiting(_)) || self.slots.range(..index).any(|earlier| earlier.blocks(&slot.access)) {
                 continue;
+            }
+            if index > 0 && self.bytes >= RESP_IN_FLIGHT_BYTES_MAX && self.response_bytes() >= RESP_IN_FLIGHT_BYTES_MAX {
+                self.lacks_room = true;
+                break;
             }
 
             let slot = &mut self.slots[index];

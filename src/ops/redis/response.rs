@@ -1,5 +1,6 @@
 //! The responses of commands, and the errors that they share.
 
+use super::plain::ReadAs;
 use crate::message::{Failure, FailureKind, Manifest, ObjectId};
 use crate::vclock::sorted::Score;
 use bytes::Bytes;
@@ -42,6 +43,8 @@ pub enum Response {
     Set(Vec<Response>),
     /// Consecutive push messages; arrays in RESP 2. It is never inside another response.
     Pushes(Vec<Vec<Response>>),
+    /// In the result of a run, a key that is too large to be read with others. The queue reads it alone, so no client gets this.
+    Unread(Bytes, ReadAs),
 }
 
 impl Response {
@@ -99,7 +102,7 @@ impl Response {
         const FRAME: usize = 16;
 
         let payload: usize = match self {
-            Response::Simple(_) | Response::Integer(_) | Response::Null | Response::NullArray => 0,
+            Response::Simple(_) | Response::Integer(_) | Response::Null | Response::NullArray | Response::Unread(..) => 0,
             Response::Double(_) => FRAME,
             Response::Error(text) => text.len(),
             Response::Bulk(bytes) => bytes.len(),

@@ -34,7 +34,9 @@ pub(super) async fn mget(db: Rc<Database<impl RedisBackend>>, mut keys: Vec<Byte
 
     if keys.len() <= RESP_CONCURRENT_KEYS && keys.iter().all(|key| db.batches_read(key)) {
         for reply in db.counted(db.backend.read_all(keys).await) {
-            values.push_reply(&db, reply)?;
+            if let Some(key) = values.push_reply(&db, reply)? {
+                values.push_found(Box::pin(db.get(&key)).await?)?;
+            }
         }
     } else {
         // Boxed, so that the future of the usual case stays small.
@@ -58,22 +60,28 @@ impl Values {
 
             for key in keys {
                 let reply = if db.reads_plainly(key) { replies.next() } else { None };
-                match reply {
-                    Some(reply) => self.push_reply(db, reply)?,
-                    None => self.push_found(db.get(key).await?)?,
+                let is_unread = match reply {
+                    Some(reply) => self.push_reply(db, reply)?.is_some(),
+                    None => true,
+                };
+                if is_unread {
+                    self.push_found(db.get(key).await?)?;
                 }
             }
         }
         Ok(())
     }
 
+    /// Returns the key instead if its value was left out, and must be read alone.
     #[inline]
-    fn push_reply(&mut self, db: &Database<impl RedisBackend>, reply: BriefReply) -> Result<(), Response> {
+    fn push_reply(&mut self, db: &Database<impl RedisBackend>, reply: BriefReply) -> Result<Option<Bytes>, Response> {
         match reply {
-            BriefReply::Bytes(value) => self.push(Some(Text::Inline(value))),
-            BriefReply::Missing => self.push(None),
-            BriefReply::Other(reply) => self.push_found(db.finish_get(*reply)?),
+            BriefReply::Bytes(value) => self.push(Some(Text::Inline(value)))?,
+            BriefReply::Missing => self.push(None)?,
+            BriefReply::Other(reply) => self.push_found(db.finish_get(*reply)?)?,
+            BriefReply::Large(key) => return Ok(Some(key)),
         }
+        Ok(None)
     }
 
     fn push_found(&mut self, found: Option<Found>) -> Result<(), Response> {

@@ -57,6 +57,11 @@ impl<T: PartReply> Groups<T> {
         self.0.values().filter(|group| group.missing < group.replies.len()).map(|group| (group.to, group.missing))
     }
 
+    /// True if this is its call's only request.
+    pub fn is_alone(&self, part: Part) -> bool {
+        self.0.get(part.group).is_none_or(|group| group.replies.len() == 1)
+    }
+
     /// Records a reply that holds once the WAL is durable up to `after`. Responds to the call if that was its last.
     #[inline]
     pub fn reply(&mut self, to: Part, reply: T, after: Lsn, outbox: &mut Vec<Effect>) {

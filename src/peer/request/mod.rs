@@ -13,6 +13,7 @@ mod expiry_rewrite;
 mod folding;
 pub(super) mod forward;
 mod hedge;
+pub(super) mod large_read;
 mod local_read;
 pub(super) mod locked;
 pub(super) mod operation;

@@ -287,7 +287,7 @@ impl RequestMetrics {
                 Some(from)
             }
             Response::Values(replies) => {
-                let from = self.finish(origin, replies.iter().map(brief_outcome))?;
+                let from = self.finish(origin, replies.iter().filter_map(brief_outcome))?;
                 for reply in replies {
                     if let BriefReply::Other(other) = reply
                         && let Reply::Found(found) = &**other
@@ -413,11 +413,13 @@ fn outcome(reply: &Reply) -> usize {
     }
 }
 
-fn brief_outcome(reply: &BriefReply) -> usize {
+/// A read that was left out counts when it is repeated.
+fn brief_outcome(reply: &BriefReply) -> Option<usize> {
     match reply {
-        BriefReply::Bytes(_) => 0,
-        BriefReply::Missing => 2,
-        BriefReply::Other(reply) => outcome(reply),
+        BriefReply::Bytes(_) => Some(0),
+        BriefReply::Missing => Some(2),
+        BriefReply::Other(reply) => Some(outcome(reply)),
+        BriefReply::Large(_) => None,
     }
 }
 

@@ -34,6 +34,10 @@ const IDLE_SLOTS_MAX: usize = 16_384;
 /// Limited lanes follow the window factor only this far, so that a frontend's three stay below the peer's limit on requests.
 const LANE_FACTOR_MAX: usize = 2;
 
+/// No large read starts while those that run cost this much, which is about that of the largest collection. Other calls then run
+/// between them.
+const LARGE_READ_COST_MAX: usize = 1 << 20;
+
 /// A queue of calls with its own concurrency limit.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LaneId(u16);
@@ -45,6 +49,8 @@ impl LaneId {
     pub(super) const CHUNK_WRITES: LaneId = LaneId(1);
     /// Their chunk reads, with a window of their own.
     pub(super) const CHUNK_READS: LaneId = LaneId(2);
+    /// The large reads of all frontends, limited by their cost.
+    const LARGE_READS: LaneId = LaneId(3);
 }
 
 #[derive(Debug)]
@@ -102,6 +108,8 @@ struct Slot {
 #[derive(Debug)]
 enum Stage {
     Queued(&'static str, Work, Option<SharedRequester>),
+    /// A large read, which joins its lane once the caller has room for the response.
+    Deferred(Box<(&'static str, Work)>),
     /// Holds its weight and, in a lane with a window, when it was admitted and how many were running then.
     Running(usize, Option<(Instant, usize)>),
     Done(Completion),
@@ -130,7 +138,8 @@ impl Lane {
 
 impl Default for Port {
     fn default() -> Port {
-        let state = State { lanes: vec![Lane::new(usize::MAX), Lane::for_chunks(), Lane::for_chunks()], ..State::default() };
+        let lanes = vec![Lane::new(usize::MAX), Lane::for_chunks(), Lane::for_chunks(), Lane::new(LARGE_READ_COST_MAX)];
+        let state = State { lanes, ..State::default() };
         Port {
             state: Mutex::new(state),
             taken_requesters: Mutex::default(),
@@ -305,7 +314,7 @@ impl Port {
         state.distribute_completions(&mut callers);
         state.slots.retain(|_, slot| {
             match slot.stage {
-                Stage::Queued(..) => slot.stage = Stage::Done(Completion::Rejected),
+                Stage::Queued(..) | Stage::Deferred(_) => slot.stage = Stage::Done(Completion::Rejected),
                 Stage::Running(..) => slot.stage = Stage::Done(Completion::Lost),
                 Stage::Done(_) => {}
             }
@@ -365,13 +374,29 @@ impl State {
                 window.record(sent_at.elapsed(), ahead);
                 lane.running_max = window.size();
             }
-            slot.stage = Stage::Done(completion);
+            slot.stage = match completion {
+                Completion::Deferred(work) => Stage::Deferred(work),
+                completion => Stage::Done(completion),
+            };
             callers.extend(slot.caller.take().filter(|caller| !callers.last().is_some_and(|last| last.will_wake(caller))));
             if slot.is_abandoned {
                 self.remove(key);
             }
         }
         self.completions = completions;
+    }
+
+    /// Moves a deferred call to the lane of large reads.
+    #[cold]
+    fn queue_large_read(&mut self, key: DefaultKey) {
+        let LaneId(lane) = LaneId::LARGE_READS;
+        let slot = &mut self.slots[key];
+        if let Stage::Deferred(deferred) = std::mem::replace(&mut slot.stage, Stage::Running(0, None)) {
+            let (frontend, work) = *deferred;
+            slot.stage = Stage::Queued(frontend, work, None);
+            slot.lane = lane;
+            self.lanes[usize::from(lane)].queue.push_back(key);
+        }
     }
 
     #[inline]

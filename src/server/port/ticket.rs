@@ -1,6 +1,6 @@
 //! A caller's handle on its slot.
 
-use super::{Completion, Port, Slot, Stage};
+use super::{Completion, Port, Slot, Stage, wake_relay};
 use slotmap::{DefaultKey, Key};
 use std::ops::Deref;
 use std::sync::Arc;
@@ -18,11 +18,21 @@ impl<P: Deref<Target = Port>> Ticket<P> {
     /// Takes the response. Must not be called again after that.
     #[inline]
     pub(in crate::server) fn poll(&mut self, context: &Context<'_>) -> Poll<Completion> {
+        self.poll_read(context, || true)
+    }
+
+    /// Like `poll`, but a large read waits until `has_room` returns true. The caller must poll again when that may have changed.
+    #[inline]
+    pub(in crate::server) fn poll_read(&mut self, context: &Context<'_>, has_room: impl FnOnce() -> bool) -> Poll<Completion> {
         let mut state = self.port.lock();
         let slot = &mut state.slots[self.key];
         if !matches!(slot.stage, Stage::Done(_)) {
             if !slot.caller.as_ref().is_some_and(|caller| caller.will_wake(context.waker())) {
                 slot.caller = Some(context.waker().clone());
+            }
+            if matches!(slot.stage, Stage::Deferred(_)) && has_room() {
+                state.queue_large_read(self.key);
+                wake_relay(state);
             }
             return Poll::Pending;
         }
@@ -43,7 +53,7 @@ impl<P: Deref<Target = Port>> Ticket<P> {
         let slot = &mut state.slots[self.key];
         let lane = usize::from(slot.lane);
         let is_cancelled = matches!(slot.stage, Stage::Queued(..)) && state.lanes[lane].running_max != usize::MAX;
-        if !is_cancelled && !matches!(slot.stage, Stage::Done(_)) {
+        if !is_cancelled && !matches!(slot.stage, Stage::Done(_) | Stage::Deferred(_)) {
             (slot.is_abandoned, slot.caller) = (true, None);
             return;
         }

@@ -18,6 +18,8 @@ pub(in crate::server) enum Work {
     Objects(Box<Call>),
     /// A frontend's call that involves a lock.
     Locked(Box<LockedCall>),
+    /// A frontend's call that the driver has found to be a large read, with its cost.
+    LargeRead(Box<Call>, u32),
 }
 
 /// How work ended.
@@ -26,6 +28,8 @@ pub(in crate::server) enum Completion {
     Response(Box<Response>),
     /// It has not ended, but now counts as only this many requests. The caller does not see this.
     Partial(usize),
+    /// It has not begun, and must be submitted again as this large read. The caller does not see this.
+    Deferred(Box<(&'static str, Work)>),
     /// It never reached the peer.
     Rejected,
     /// It reached the peer, which will not respond.
@@ -57,6 +61,7 @@ impl Work {
         match self {
             Work::Call(call) => call.is_write(),
             Work::Locked(call) => !matches!(**call, LockedCall::Acquire(_) | LockedCall::Run(Request::Get(_))),
+            Work::LargeRead(..) => false,
             // Only a publication does. Leases and cleanup must go on without the client.
             Work::Objects(call) => call.transaction().is_some_and(|transaction| {
                 transaction.operations.iter().any(|operation| operation.mutation.is_some() && !is_internal_key(&operation.key))
@@ -64,10 +69,14 @@ impl Work {
         }
     }
 
-    /// The number of requests that it counts as.
+    /// The number of requests that it counts as, or the cost of a large read.
     #[inline]
     pub(super) fn weight(&self) -> usize {
-        if let Work::Call(call) = self { call.weight() } else { 1 }
+        match self {
+            Work::Call(call) => call.weight(),
+            Work::LargeRead(_, cost) => *cost as usize,
+            _ => 1,
+        }
     }
 }
 

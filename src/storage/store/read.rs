@@ -160,6 +160,18 @@ impl Store {
         self.read_at(partition, key, lookup).ok().map(|(entry, ..)| pack(&entry))
     }
 
+    /// A measure of the memory and time that reading a whole key takes: the bytes of its record, or a quarter of them for a plain
+    /// value, which is only copied. 0 if the key is absent or its partition is unloaded.
+    #[inline]
+    pub(crate) fn read_cost(&self, partition: PartitionId, key: &[u8], lookup: LookupHint) -> usize {
+        let found = self.index.partition(partition).loaded().and_then(|_| self.slot_at(partition, key, lookup));
+        match found {
+            Some((slot, _)) if slot.flags & PLAIN != 0 => location_of(slot).bytes_max() / 4,
+            Some((slot, _)) => location_of(slot).bytes_max(),
+            None => 0,
+        }
+    }
+
     /// Fails if a read of the key needs a record that is only on disk.
     pub(crate) fn check_in_memory(&mut self, partition: PartitionId, key: &[u8]) -> Result<(), StoreError> {
         match self.index.location(partition, key).filter(|_| self.collections.get(partition, key).is_none()) {

@@ -43,7 +43,11 @@ impl Runner for ObservedRuns {
         Box::pin(async move {
             observers.iter().for_each(|observer| observer(Progress::Started));
             let Ok(Response::Array(responses)) = run.await else { unreachable!("a run has a response for each command") };
-            observers.iter().zip(&responses).for_each(|(observer, response)| observer(Progress::Ended(response.clone())));
+            for (observer, response) in observers.iter().zip(&responses) {
+                if !matches!(response, Response::Unread(..)) {
+                    observer(Progress::Ended(response.clone()));
+                }
+            }
             Ok(Response::Array(responses))
         })
     }

@@ -69,6 +69,7 @@ impl<'a> Converter<'a> {
             Response::Text(text) => self.string(text.as_bytes()),
             Response::Object(..) => Err(Abort::LargeObject),
             Response::Pushes(_) => unreachable!("scripts cannot subscribe"),
+            Response::Unread(..) => unreachable!("scripts form no runs"),
             Response::Null | Response::NullArray => Ok(Value::Boolean(false)),
             Response::Array(items) | Response::Set(items) => self.list(items, Self::response_to_lua),
             Response::Map(pairs) | Response::Pairs(pairs) => {

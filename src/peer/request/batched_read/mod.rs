@@ -15,6 +15,7 @@ pub(super) use hashes::PartitionHashes;
 use super::Requests;
 use super::admit::{deadline, read_params};
 use super::hedge::{HEDGE_RETRY_MS, probe_slow_owners};
+use super::large_read::cost_of_value;
 use super::local_read::reply_from_local;
 use super::operation::{ReadParams, ReplyTo, send_reply};
 use crate::broken::mutant;
@@ -24,6 +25,7 @@ use crate::message::values::{BriefReply, PROTOCOL_VALUES, ValueAnswer, ValueMess
 use crate::message::{Confirmed, Lsn, OperationId, PlainRead};
 use crate::peer::cluster::health::Criterion;
 use crate::peer::env::Cx;
+use crate::peer::outgoing::Part;
 use crate::peer::replica::Replica;
 use crate::peer::{CHECK_MS, Origin};
 use crate::ring::{MemberId, PartitionId};
@@ -305,6 +307,9 @@ impl Requests {
 
         match read.reader {
             Reader::Admitted(params) => self.finish_confirmed(cx, replica, *params, lookup),
+            Reader::Value { to, key } if is_left_out(cx, replica, to, read.partition, &key, lookup) => {
+                cx.outgoing.groups.reply(to, BriefReply::Large(key), Lsn(0), cx.outbox);
+            }
             Reader::Value { to, key } => {
                 cx.stats.counts_mut().gets += 1;
                 if let Some(value) = replica.read_local_bytes(cx, read.partition, &key, lookup) {
@@ -344,6 +349,11 @@ impl Requests {
         match reader {
             Reader::Admitted(params) => self.begin_read(cx, replica, *params),
             Reader::Value { to, key } => {
+                let owned = cx.cluster.partition_to_serve(&key).ok().filter(|partition| cx.cluster.is_owner(*partition));
+                if owned.is_some_and(|partition| is_left_out(cx, replica, to, partition, &key, LookupHint::default())) {
+                    return cx.outgoing.groups.reply(to, BriefReply::Large(key), Lsn(0), cx.outbox);
+                }
+
                 let to = ReplyTo::Part(to);
                 if let Err(rejection) = self.admit_read(cx, replica, to, PlainRead::of_value(key), LookupHint::default(), None) {
                     send_reply(cx, to, rejection.into(), Lsn(0));
@@ -393,6 +403,12 @@ impl Requests {
             self.fall_back(cx, replica, read);
         }
     }
+}
+
+/// True for a large value that is read together with others. They get one response, which could otherwise be of any size.
+#[inline]
+fn is_left_out(cx: &Cx<'_>, replica: &Replica, to: Part, partition: PartitionId, key: &[u8], lookup: LookupHint) -> bool {
+    cost_of_value(replica, partition, key, lookup).is_some() && !cx.outgoing.groups.is_alone(to)
 }
 
 fn majority(cx: &Cx<'_>, partition: PartitionId) -> usize {

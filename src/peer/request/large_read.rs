@@ -1,0 +1,79 @@
+//! Recognizes large reads before they start.
+//!
+//! A frontend cannot know the size of a reply in advance, and runs many reads at once. So it submits each as if it were small. One
+//! that turns out to be large is handed back without any work, and runs when its client and the peer have room for it.
+//!
+//! Only an owner of the key knows its size. Elsewhere, every read counts as small.
+
+use super::read_mode::ReadMode;
+use crate::message::{Get, Part, Request};
+use crate::peer::Call;
+use crate::peer::cluster::Cluster;
+use crate::peer::replica::Replica;
+use crate::ring::PartitionId;
+use crate::storage::LookupHint;
+use crate::vclock::sorted::RankQuery;
+use crate::vclock::{MemberQuery, MemberReport};
+use bytes::Bytes;
+
+/// A read is large from this [cost](crate::storage::Store::read_cost) on. A full pipeline of smaller ones fits the buffers of its
+/// connection.
+const LARGE_COST_MIN: usize = 32 << 10;
+/// A page or range of up to this many members is small, whatever the size of its collection.
+const SMALL_MEMBERS_MAX: u32 = 256;
+
+/// The cost of a call if it is a large read, and otherwise `None`. A call for several whole values is never large, because it
+/// leaves out the large ones.
+pub(in crate::peer) fn large_read_cost(cluster: &Cluster, replica: &mut Replica, call: &Call) -> Option<usize> {
+    match call {
+        Call::Reads(keys) if keys.len() == 1 => cost_of_part(cluster, replica, &keys[0], ""),
+        Call::Request(Request::Get(Get { key, path, .. })) => cost_of_part(cluster, replica, key, path),
+        Call::Transaction(transaction) if transaction.is_read_only() => {
+            let costs = transaction.operations.iter().filter_map(|step| cost_of_part(cluster, replica, &step.key, &step.path));
+            costs.reduce(usize::saturating_add)
+        }
+        _ => None,
+    }
+}
+
+/// The cost of reading a whole key, if that is a large read.
+#[inline]
+pub(super) fn cost_of_value(replica: &Replica, partition: PartitionId, key: &[u8], lookup: LookupHint) -> Option<usize> {
+    Some(replica.store().read_cost(partition, key, lookup)).filter(|cost| *cost >= LARGE_COST_MIN)
+}
+
+fn cost_of_part(cluster: &Cluster, replica: &mut Replica, key: &Bytes, path: &str) -> Option<usize> {
+    let partition = cluster.partition_to_serve(key).ok().filter(|partition| cluster.is_owner(*partition))?;
+    let cost = cost_of_value(replica, partition, key, LookupHint::default())?;
+    if Get::parse_snapshot_path(path).is_some() {
+        // A backup limits the bytes of its reads itself.
+        return None;
+    }
+    if !replica.store().is_collection(partition, key) {
+        return Some(cost);
+    }
+
+    let (mode, path) = ReadMode::of(Part::Path(path.to_string())).ok()?;
+    let is_large = match mode {
+        ReadMode::Value => path.is_root(),
+        ReadMode::Snapshot { .. } => false,
+        ReadMode::Sample(selection) => selection.is_whole(),
+        ReadMode::Cardinality { query: MemberQuery::Page(page), .. } => page.members > SMALL_MEMBERS_MAX,
+        ReadMode::Cardinality { query: MemberQuery::Ranks(query), .. } => is_long_range(cluster, replica, partition, key, *query),
+    };
+    is_large.then_some(cost)
+}
+
+/// True also if the members cannot be counted now, for example because they are only on disk.
+fn is_long_range(cluster: &Cluster, replica: &mut Replica, partition: PartitionId, key: &Bytes, query: RankQuery) -> bool {
+    if query.limit <= SMALL_MEMBERS_MAX {
+        return false;
+    }
+
+    let skipped = query.offset;
+    let count = MemberQuery::Ranks(Box::new(RankQuery { limit: 0, ..query }));
+    match replica.read_cardinality(cluster, partition, key, &count).map(|local| local.report) {
+        Some(MemberReport::Ranks(ranked)) => ranked.count.saturating_sub(skipped) > SMALL_MEMBERS_MAX,
+        _ => true,
+    }
+}

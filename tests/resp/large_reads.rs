@@ -1,0 +1,100 @@
+//! Pipelines of large commands stay within `--memory`, and leave the peer to other clients in between.
+
+use crate::harness::budget::Budget;
+use crate::resp_client::{Redis, encoded};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+const MEMBERS: usize = 30_000;
+const PIPELINE: usize = 128;
+
+fn members() -> Vec<String> {
+    (0..MEMBERS).map(|number| format!("m{number:05}")).collect()
+}
+
+/// Adds the members with a command such as `ZADD z`, in which `arguments` gives the words for one of them.
+async fn fill(redis: &mut Redis, command: &str, arguments: fn(&str) -> String) {
+    for part in members().chunks(10_000) {
+        let words = Vec::from_iter(part.iter().map(|member| arguments(member)));
+        assert_eq!(redis.call(&format!("{command} {}", words.join(" "))).await, format!(":{}", part.len()));
+    }
+}
+
+/// Sends commands in one write, and compares each reply with its expected bytes. Parsing them would take longer than the peer does.
+///
+/// Small replies come first, so that nothing prepares the connection for large ones.
+async fn assert_pipeline(address: &str, small: (&str, &[u8]), large: &[(String, &[u8])]) {
+    let small = (small.0.to_string(), small.1);
+    let exchanges = Vec::from_iter(std::iter::repeat_n(&small, 200).chain(large));
+    let commands = exchanges.iter().flat_map(|(command, _)| encoded(&Vec::from_iter(command.split(' '))));
+
+    let mut stream = TcpStream::connect(address).await.unwrap();
+    stream.write_all(&Vec::from_iter(commands)).await.unwrap();
+    for (command, expected) in exchanges {
+        let mut reply = vec![0; expected.len()];
+        stream.read_exact(&mut reply).await.unwrap();
+        assert!(reply == *expected, "{command}: {}", reply[..reply.len().min(200)].escape_ascii());
+    }
+}
+
+#[tokio::test]
+async fn long_ranges_after_small_replies_stay_within_the_memory() {
+    let budget = Budget::form("resp-large-ranges", 3, &[]).await;
+    fill(&mut budget.redis().await, "ZADD z", |member| format!("0 {member}")).await;
+
+    let reply = encoded(&Vec::from_iter(members().iter().map(String::as_str)));
+    let ranges = vec![("ZRANGE z 0 -1".to_string(), &reply[..]); PIPELINE];
+    let load = assert_pipeline(budget.cluster.peers[0].resp(), ("ZRANGE z 0 0", b"*1\r\n$6\r\nm00000\r\n"), &ranges);
+    budget.run(load).await.assert_interleaved();
+}
+
+#[tokio::test]
+async fn whole_hashes_stay_within_the_memory_and_in_order_with_writes() {
+    let budget = Budget::form("resp-large-hashes", 1, &[]).await;
+    fill(&mut budget.redis().await, "HSET h", |member| format!("{member} v")).await;
+
+    let members = members();
+    let mut fields = Vec::from_iter(members.iter().flat_map(|member| [member.as_str(), "v"]));
+    let before = encoded(&fields);
+    fields[1] = "w";
+    let after = encoded(&fields);
+
+    let mut commands = vec![("HGETALL h".to_string(), &before[..]); PIPELINE / 2];
+    commands.insert(5, ("HGETALL missing".into(), b"*0\r\n"));
+    commands.push(("HSET h m00000 w".into(), b":0\r\n"));
+    commands.push(("HGETALL h".into(), &after));
+    let load = assert_pipeline(budget.cluster.peers[0].resp(), ("HGETALL missing", b"*0\r\n"), &commands);
+    budget.run(load).await.assert_interleaved();
+}
+
+#[tokio::test]
+async fn counts_after_watch_run_one_at_a_time() {
+    let budget = Budget::form("resp-large-watched", 1, &[]).await;
+    let mut redis = budget.redis().await;
+    fill(&mut redis, "ZADD z", |member| format!("0 {member}")).await;
+    assert_eq!(redis.call("WATCH z").await, "+OK");
+
+    let load = async { assert_eq!(redis.pipeline(&vec!["ZCARD z".to_string(); 20]).await, vec![format!(":{MEMBERS}"); 20]) };
+    budget.run(load).await.assert_interleaved();
+}
+
+#[tokio::test]
+async fn large_strings_are_written_without_refusal_and_read_by_many_pipelines() {
+    let budget = Budget::form("resp-large-strings", 1, &["--sync", "never"]).await;
+    let address = budget.cluster.peers[0].resp();
+    let value = "x".repeat(512 << 10);
+    let reply = format!("${}\r\n{value}\r\n", value.len());
+    let reads = Vec::from_iter((0..PIPELINE).map(|number| (format!("GET k{number}"), reply.as_bytes())));
+
+    let load = async {
+        let mut redis = budget.redis().await;
+        for number in 0..PIPELINE {
+            assert_eq!(redis.call_args(&["SET", &format!("k{number}"), &value]).await, "+OK");
+        }
+        assert!(redis.call("MGET k0 missing k1").await == format!("[{value} nil {value}]"));
+
+        let pipeline = || assert_pipeline(address, ("GET missing", b"$-1\r\n"), &reads);
+        tokio::join!(pipeline(), pipeline(), pipeline(), pipeline(), pipeline(), pipeline());
+    };
+    budget.run(load).await;
+}
