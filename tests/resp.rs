@@ -29,6 +29,8 @@ mod restarts;
 mod samples;
 mod scripts;
 mod sentinel;
+#[cfg(target_os = "linux")]
+mod slow_disk;
 mod sorted_sets;
 mod threads;
 mod web_application;

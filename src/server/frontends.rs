@@ -14,7 +14,7 @@ use crate::membership::PROTOCOL;
 use crate::peer::{Call, Event, Origin};
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::task::spawn_local;
 
 /// The driver's state for all frontends.
@@ -112,10 +112,15 @@ pub(super) fn serve_ports(driver: &SharedDriver) {
 
 async fn serve_port(driver: SharedDriver, index: u8, calls: Calls) {
     let (port, mut batch) = (&calls.0, Batch::default());
+    let mut backlog_since = None;
     loop {
         poll_fn(|context| port.poll_batch(context, &mut batch)).await;
         let disconnects = driver.borrow().frontends.disconnects;
         batch.queries.drain(..).for_each(|query| answer(&mut driver.borrow_mut(), query));
+        if !batch.calls.is_empty() {
+            yield_to_log(&driver, &mut backlog_since).await;
+        }
+
         let mut requests = 0;
         for call in batch.calls.drain(..) {
             // The sockets are polled between large reads, even if those need no other peer.
@@ -151,6 +156,22 @@ pub(super) async fn yield_to_eviction(driver: &SharedDriver) {
         }
         Box::pin(tokio::time::sleep(PAUSE)).await;
     }
+}
+
+/// Backpressure: clients that write faster than the disk wait, instead of being refused. `since` is when the backlog became high.
+///
+/// A disk that has stalled delays calls only once. After that they are admitted, and get a quick refusal if the backlog is full.
+async fn yield_to_log(driver: &SharedDriver, since: &mut Option<Instant>) {
+    const PAUSE: Duration = Duration::from_millis(1);
+    const WAIT_MAX: Duration = Duration::from_secs(2);
+
+    while driver.borrow().peer.store().is_write_backlog_high() {
+        if since.get_or_insert_with(Instant::now).elapsed() >= WAIT_MAX {
+            return;
+        }
+        Box::pin(tokio::time::sleep(PAUSE)).await;
+    }
+    *since = None;
 }
 
 /// Passes work to the driver, and returns its number of requests.

@@ -101,6 +101,11 @@ impl Store {
         self.pending_bytes() >= self.budget.pending_bytes_max()
     }
 
+    /// True if the backlog is half way to that point. The other half is for the work that has been admitted meanwhile.
+    pub(crate) fn is_write_backlog_high(&self) -> bool {
+        self.pending_bytes() >= self.budget.pending_bytes_max() / 2
+    }
+
     /// True if clients' new keys must be rejected; the remaining memory is reserved for repair.
     pub fn is_short_of_memory(&self) -> bool {
         self.budget.is_short()
