@@ -1,6 +1,6 @@
 //! The way back from the peer to the ports: the address of each response, and the completions that wait for the next flush.
 
-use super::port::{Completion, Port, Work};
+use super::port::{Admitted, Completion, Port};
 use super::requester::BatchRequesters;
 use crate::abandonment::SharedRequester;
 use crate::peer::{Origin, Response};
@@ -77,8 +77,8 @@ impl Completions {
     }
 
     /// Returns a call that has not begun to its port.
-    pub(super) fn push_deferred(&mut self, Recipient(port): Recipient, request: u64, frontend: &'static str, work: Work) {
-        self.ports[usize::from(port)].unsent.push((request, Completion::Deferred(Box::new((frontend, work)))));
+    pub(super) fn push_deferred(&mut self, Recipient(port): Recipient, call: Admitted) {
+        self.ports[usize::from(port)].unsent.push((call.id, Completion::Deferred(Box::new(call))));
     }
 
     /// Hands each port its completions.

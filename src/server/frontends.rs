@@ -181,7 +181,8 @@ fn admit(driver: &mut Driver, port: u8, Admitted { id, frontend, work }: Admitte
         // The peer may notice a long pause meanwhile. The calls from before it must not run then.
         _ if driver.frontends.disconnects != disconnects => return 0,
         Work::Call(call) if let Some(cost) = large_read_cost(driver, &call) => {
-            driver.frontends.completions.push_deferred(Recipient(port), id, frontend, Work::LargeRead(call, cost));
+            let deferred = Admitted { id, frontend, work: Work::LargeRead(call, cost) };
+            driver.frontends.completions.push_deferred(Recipient(port), deferred);
             driver.signals.request_flush();
             return 1;
         }

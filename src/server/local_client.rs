@@ -7,7 +7,7 @@ use super::access::{Access, Principal};
 use super::lifecycle::LifecycleWatch;
 use super::mailboxes::{Mailboxes, Subscriber};
 use super::objects::Objects;
-use super::port::{Completion, LaneId, Port, Query, Ticket, Work};
+use super::port::{Completion, LaneId, Port, Query, ReadGate, Ticket, Work};
 use super::survey::Survey;
 use super::workers::Worker;
 use crate::auth::Action;
@@ -26,7 +26,7 @@ use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::task::{Context, Poll, ready};
 use tokio::net::TcpListener;
 use tokio::sync::Notify;
@@ -49,8 +49,7 @@ pub struct LocalClient {
     objects: Objects,
     open: Arc<AtomicUsize>,
     common: Arc<Common>,
-    /// If present, a large read waits until this is true while it is polled.
-    may_read_large: Option<Arc<AtomicBool>>,
+    read_gate: Option<Arc<dyn ReadGate>>,
 }
 
 /// The state that all local clients share.
@@ -161,7 +160,7 @@ impl LocalClient {
             objects,
             open,
             common,
-            may_read_large: None,
+            read_gate: None,
         }
     }
 
@@ -201,14 +200,14 @@ impl LocalClient {
         LocalClient { commit_lane: LaneId::DEFAULT, ..self }
     }
 
-    /// Makes each large read wait until the flag is true while that read is polled. Its owner must poll again after a change.
-    pub(crate) fn reading_large_only_if(self, flag: Arc<AtomicBool>) -> LocalClient {
-        LocalClient { may_read_large: Some(flag), ..self }
+    /// Makes each large read wait until the gate admits it.
+    pub(crate) fn with_read_gate(self, gate: Arc<dyn ReadGate>) -> LocalClient {
+        LocalClient { read_gate: Some(gate), ..self }
     }
 
     #[inline]
     fn poll_ticket(&self, ticket: &mut Ticket<&Port>, context: &Context<'_>) -> Poll<Completion> {
-        ticket.poll_read(context, || self.may_read_large.as_ref().is_none_or(|flag| flag.load(Ordering::Relaxed)))
+        ticket.poll_read(context, self.read_gate.as_deref())
     }
 
     /// How many times their usual size a frontend's windows need, given the round trips between peers.

@@ -56,6 +56,7 @@ pub use local_client::{ConnectionGuard, Gateway, LocalClient, Serve, Usage};
 pub(crate) use mailboxes::{Dropped, Subscriber};
 pub(crate) use objects::PeerBackend;
 pub use objects::{DownloadWatch, ObjectStream, Objects, Reservation, Source, Stored, UploadError, limit_unsent};
+pub(crate) use port::ReadGate;
 pub use preflight::{check, check_with};
 pub use reader::{READ_BYTES_MIN, next_read_bytes};
 pub(crate) use requester::on_behalf_of;

@@ -14,7 +14,7 @@ fn members() -> Vec<String> {
 
 /// Adds the members with a command such as `ZADD z`, in which `arguments` gives the words for one of them.
 async fn fill(redis: &mut Redis, command: &str, arguments: fn(&str) -> String) {
-    for part in members().chunks(10_000) {
+    for part in members().chunks(2_000) {
         let words = Vec::from_iter(part.iter().map(|member| arguments(member)));
         assert_eq!(redis.call(&format!("{command} {}", words.join(" "))).await, format!(":{}", part.len()));
     }
@@ -79,7 +79,7 @@ async fn counts_after_watch_run_one_at_a_time() {
 }
 
 #[tokio::test]
-async fn large_strings_are_written_without_refusal_and_read_by_many_pipelines() {
+async fn large_strings_stay_within_the_memory_with_many_clients() {
     let budget = Budget::form("resp-large-strings", 1, &["--sync", "never"]).await;
     let address = budget.cluster.peers[0].resp();
     let value = "x".repeat(512 << 10);
@@ -95,6 +95,13 @@ async fn large_strings_are_written_without_refusal_and_read_by_many_pipelines() 
 
         let pipeline = || assert_pipeline(address, ("GET missing", b"$-1\r\n"), &reads);
         tokio::join!(pipeline(), pipeline(), pipeline(), pipeline(), pipeline(), pipeline());
+
+        // Each of these replies is built whole before it is sent.
+        let keys = Vec::from_iter((0..PIPELINE / 2).map(|number| format!("k{number}")));
+        let values = encoded(&vec![value.as_str(); keys.len()]);
+        let all = [(format!("MGET {}", keys.join(" ")), &values[..])];
+        let mget = || assert_pipeline(address, ("GET missing", b"$-1\r\n"), &all);
+        tokio::join!(mget(), mget(), mget(), mget(), mget(), mget(), mget(), mget(), mget(), mget());
     };
     budget.run(load).await;
 }

@@ -10,6 +10,7 @@ use super::encoding::Protocol;
 use super::framing::{Bounds, Frame};
 use super::frontend::{PerThread, Shared, add};
 use super::input::Input;
+use super::large_reads::LargeReads;
 use super::script_host::{Output, ScriptHost};
 use super::sentinel::Arrival;
 use super::session::Session;
@@ -94,8 +95,9 @@ pub(super) async fn serve(thread: Rc<PerThread>, socket: Socket, address: Socket
     let Ok(local) = socket.tcp().local_addr() else { return };
 
     let queue = Queue::default();
-    let scripts = Rc::new(ScriptHost::new(thread.shared.clone(), queue.oldest_flag()));
-    let mut session = Session::new(&thread, address, Arrival { local, is_tls: socket.is_tls() }, queue.large_read_flag());
+    let scripts = Rc::new(ScriptHost::new(thread.shared.clone(), queue.turn()));
+    let large_reads = Arc::new(LargeReads::new(thread.shared.clone(), queue.turn()));
+    let mut session = Session::new(&thread, address, Arrival { local, is_tls: socket.is_tls() }, large_reads);
     session.commands.set_script_host(scripts.clone());
 
     let watch = session.local_client().watch_connection(&socket.writer);
@@ -480,6 +482,7 @@ impl Connection {
 
             self.watch.on_progress();
             self.scripts.on_reply();
+            self.session.large_reads.on_reply();
             let is_error = matches!(response, Response::Error(_));
             self.unanswered.on_reply(is_error, &self.shared.command_stats);
             if is_error {
@@ -515,6 +518,7 @@ impl Connection {
                 Err(error) => self.on_socket_error(error)?,
             }
         }
+        self.session.large_reads.on_drained();
 
         // One burst of messages would otherwise leave a large buffer in every subscriber's connection.
         if !self.session.subscriptions.is_empty() {

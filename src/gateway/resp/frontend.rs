@@ -13,6 +13,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+use tokio::sync::Semaphore;
 
 /// The state of all threads.
 pub(super) struct Shared {
@@ -33,6 +34,8 @@ pub(super) struct Shared {
     pub(super) subscription_bytes: AtomicUsize,
     /// The one connection that may exceed the buffer budget to complete its current command, or 0.
     overdraft: AtomicI64,
+    /// Has one permit, for the connection that may complete a reply of several large values although the buffers are full.
+    pub(super) reply_overdraft: Arc<Semaphore>,
     last_http_warning: Mutex<Option<Instant>>,
     last_client_id: AtomicI64,
 }
@@ -100,6 +103,7 @@ impl Shared {
             buffered_bytes: AtomicUsize::new(0),
             subscription_bytes: AtomicUsize::new(0),
             overdraft: AtomicI64::new(0),
+            reply_overdraft: Arc::new(Semaphore::new(1)),
             last_http_warning: Mutex::new(None),
             last_client_id: AtomicI64::new(0),
         })

@@ -17,6 +17,7 @@ mod frontend;
 mod info;
 mod inline;
 mod input;
+mod large_reads;
 mod script_host;
 mod script_pool;
 mod sentinel;

@@ -8,10 +8,9 @@ use super::frontend::Shared;
 use super::script_pool::Pool;
 use crate::limits;
 use crate::ops::redis::script::{Host, HostError, HostFuture, Job, Lane, Outcome};
-use crate::ops::redis::{Feature, Global, Policy};
+use crate::ops::redis::{Feature, Global, Policy, Turn};
 use std::cell::Cell;
 use std::future::poll_fn;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -35,7 +34,7 @@ pub(super) struct ScriptHost {
     light_share: Arc<Semaphore>,
     heavy_share: Arc<Semaphore>,
     reservation: Cell<Option<OwnedSemaphorePermit>>,
-    is_polling_oldest: Rc<Cell<bool>>,
+    turn: Arc<Turn>,
     runs_heavy: Cell<bool>,
     /// The size of the heavy results of the oldest command. A batch of MULTI collects several under one reservation.
     result_bytes: Cell<usize>,
@@ -79,14 +78,14 @@ impl ScriptLanes {
 }
 
 impl ScriptHost {
-    /// `is_polling_oldest` is that of the connection's queue.
-    pub(super) fn new(shared: Arc<Shared>, is_polling_oldest: Rc<Cell<bool>>) -> ScriptHost {
+    /// `turn` is that of the connection's queue.
+    pub(super) fn new(shared: Arc<Shared>, turn: Arc<Turn>) -> ScriptHost {
         ScriptHost {
             light_share: Arc::new(Semaphore::new(shared.scripts.light_threads / 2)),
             shared,
             heavy_share: Arc::new(Semaphore::new(1)),
             reservation: Cell::new(None),
-            is_polling_oldest,
+            turn,
             runs_heavy: Cell::new(false),
             result_bytes: Cell::new(0),
             waiter: Cell::new(None),
@@ -120,7 +119,7 @@ impl ScriptHost {
                 self.waiter.set(Some(context.waker().clone()));
                 Poll::Pending
             }
-            Output::Drained | Output::Sending if self.is_polling_oldest.get() => Poll::Ready(Ok(())),
+            Output::Drained | Output::Sending if self.turn.is_oldest() => Poll::Ready(Ok(())),
             // The connection polls all its commands after it takes a reply or its output changes.
             _ => Poll::Pending,
         }

@@ -3,6 +3,7 @@
 use super::client_info::ClientInfo;
 use super::encoding::Protocol;
 use super::frontend::PerThread;
+use super::large_reads::LargeReads;
 use super::sentinel::{Arrival, SentinelSession};
 use super::subscriptions::{Kind, Subscriptions};
 use super::{info, server_info};
@@ -16,7 +17,6 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use tokio::time::Instant;
 
 /// The state of one connection.
@@ -32,8 +32,7 @@ pub(super) struct Session {
     last_command: Cell<&'static str>,
     pub(super) protocol: Protocol,
     is_authenticated: bool,
-    /// That of the connection's queue.
-    may_read_large: Arc<AtomicBool>,
+    pub(super) large_reads: Arc<LargeReads>,
     /// The time of the connect or last RESET.
     since: Instant,
 }
@@ -116,7 +115,7 @@ impl Connection for Session {
 }
 
 impl Session {
-    pub(super) fn new(thread: &Rc<PerThread>, address: SocketAddr, arrival: Arrival, may_read_large: Arc<AtomicBool>) -> Session {
+    pub(super) fn new(thread: &Rc<PerThread>, address: SocketAddr, arrival: Arrival, large_reads: Arc<LargeReads>) -> Session {
         let info = Arc::new(ClientInfo::new(thread.shared.next_client_id(), address.to_string(), arrival.local.to_string()));
         thread.shared.clients().insert(info.id, info.clone());
         let mut session = Session {
@@ -129,7 +128,7 @@ impl Session {
             info,
             protocol: Protocol::Two,
             is_authenticated: false,
-            may_read_large,
+            large_reads,
             since: Instant::now(),
         };
         session.act_as(thread.authenticator.anonymous());
@@ -155,7 +154,7 @@ impl Session {
                     () = hung_up => {}
                 }
             });
-            self.commands.set_backend(client.reading_large_only_if(self.may_read_large.clone()));
+            self.commands.set_backend(client.with_read_gate(self.large_reads.clone()));
         }
     }
 

@@ -45,6 +45,7 @@ mod string_options;
 mod strings;
 mod table;
 mod text;
+mod turn;
 mod unsupported;
 mod update;
 
@@ -62,3 +63,4 @@ pub use response::{CommandResult, Response};
 pub(crate) use shared::Global;
 pub use shared::{Policy, Shared};
 pub(crate) use strings::parse_integer;
+pub(crate) use turn::Turn;

@@ -8,15 +8,14 @@
 
 use super::plain::{Plain, Run, Runner};
 use super::response::{CommandResult, Response};
+use super::turn::Turn;
 use crate::broken::mutant;
 use crate::limits::{RESP_IN_FLIGHT_BYTES_MAX, VALUE_BYTES_MAX};
 use smallvec::{SmallVec, smallvec};
-use std::cell::Cell;
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use twox_hash::XxHash3_64;
 
@@ -149,8 +148,7 @@ pub struct Queue<T> {
     lacks_room: bool,
     /// True once responses are discarded.
     is_abandoned: bool,
-    is_polling_oldest: Rc<Cell<bool>>,
-    may_read_large: Arc<AtomicBool>,
+    turn: Arc<Turn>,
 }
 
 impl<T> Default for Queue<T> {
@@ -167,8 +165,7 @@ impl<T> Default for Queue<T> {
             has_unread: false,
             lacks_room: false,
             is_abandoned: false,
-            is_polling_oldest: Rc::default(),
-            may_read_large: Arc::default(),
+            turn: Arc::default(),
         }
     }
 }
@@ -179,15 +176,9 @@ impl<T: Clone> Queue<T> {
         self.weight
     }
 
-    /// A flag by which a command, while it is polled, can tell that all earlier responses have been taken.
-    pub(crate) fn oldest_flag(&self) -> Rc<Cell<bool>> {
-        self.is_polling_oldest.clone()
-    }
-
-    /// A flag by which a command, while it is polled, can tell that it may start a large read. The oldest may, so that large replies
-    /// do not pile up. So may one that writes, since the oldest could be waiting for a lock that it holds.
-    pub(crate) fn large_read_flag(&self) -> Arc<AtomicBool> {
-        self.may_read_large.clone()
+    /// Describes the command that is being polled.
+    pub(crate) fn turn(&self) -> Arc<Turn> {
+        self.turn.clone()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -298,7 +289,7 @@ impl<T: Clone> Queue<T> {
 
     /// Drops all responses, and all commands except running writes, which may hold locks and run the commands of other clients.
     pub(crate) fn abandon(&mut self) {
-        let mut kept = Queue { is_abandoned: true, may_read_large: self.may_read_large.clone(), ..Queue::default() };
+        let mut kept = Queue { is_abandoned: true, turn: self.turn(), ..Queue::default() };
         let is_running = |slot: &Slot<T>| matches!(slot.state, State::Running(_) | State::Gathering(..));
         for slot in self.slots.drain(..).filter(|slot| is_running(slot) && slot.access.writes()) {
             kept.writers += usize::from(slot.access.may_block());
@@ -336,8 +327,7 @@ impl<T: Clone> Queue<T> {
             }
 
             let State::Running(future) = &mut slot.state else { continue };
-            self.is_polling_oldest.set(index == 0);
-            self.may_read_large.store(index == 0 || slot.access.writes(), Ordering::Relaxed);
+            self.turn.begin(index == 0, slot.access.writes());
             let Poll::Ready(Ok(response) | Err(response)) = future.as_mut().poll(context) else { continue };
 
             let mut responses: SmallVec<[Response; 1]> = match response {

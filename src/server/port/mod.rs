@@ -11,6 +11,7 @@ mod ticket;
 mod work;
 
 pub(super) use query::Query;
+pub(crate) use ticket::ReadGate;
 pub(super) use ticket::Ticket;
 pub(super) use work::{Admitted, Batch, Completion, Work};
 
@@ -109,7 +110,7 @@ struct Slot {
 enum Stage {
     Queued(&'static str, Work, Option<SharedRequester>),
     /// A large read, which joins its lane once the caller has room for the response.
-    Deferred(Box<(&'static str, Work)>),
+    Deferred(Box<Admitted>),
     /// Holds its weight and, in a lane with a window, when it was admitted and how many were running then.
     Running(usize, Option<(Instant, usize)>),
     Done(Completion),
@@ -392,8 +393,7 @@ impl State {
         let LaneId(lane) = LaneId::LARGE_READS;
         let slot = &mut self.slots[key];
         if let Stage::Deferred(deferred) = std::mem::replace(&mut slot.stage, Stage::Running(0, None)) {
-            let (frontend, work) = *deferred;
-            slot.stage = Stage::Queued(frontend, work, None);
+            slot.stage = Stage::Queued(deferred.frontend, deferred.work, None);
             slot.lane = lane;
             self.lanes[usize::from(lane)].queue.push_back(key);
         }

@@ -2,9 +2,22 @@
 
 use super::{Completion, Port, Slot, Stage, wake_relay};
 use slotmap::{DefaultKey, Key};
+use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
+
+/// Decides when a client has room for the response to a large read.
+pub(crate) trait ReadGate: Send + Sync {
+    /// True if a read of this cost may start now. Otherwise its caller must be polled again when that may have changed.
+    fn admits(&self, cost: usize, waker: &Waker) -> bool;
+}
+
+impl fmt::Debug for dyn ReadGate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ReadGate")
+    }
+}
 
 /// A caller's claim to a response. Dropping it cancels the call only if that is still queued in a limited lane.
 #[derive(Debug)]
@@ -18,19 +31,21 @@ impl<P: Deref<Target = Port>> Ticket<P> {
     /// Takes the response. Must not be called again after that.
     #[inline]
     pub(in crate::server) fn poll(&mut self, context: &Context<'_>) -> Poll<Completion> {
-        self.poll_read(context, || true)
+        self.poll_read(context, None)
     }
 
-    /// Like `poll`, but a large read waits until `has_room` returns true. The caller must poll again when that may have changed.
+    /// Like `poll`, but a large read waits until the gate admits it.
     #[inline]
-    pub(in crate::server) fn poll_read(&mut self, context: &Context<'_>, has_room: impl FnOnce() -> bool) -> Poll<Completion> {
+    pub(in crate::server) fn poll_read(&mut self, context: &Context<'_>, gate: Option<&dyn ReadGate>) -> Poll<Completion> {
         let mut state = self.port.lock();
         let slot = &mut state.slots[self.key];
         if !matches!(slot.stage, Stage::Done(_)) {
             if !slot.caller.as_ref().is_some_and(|caller| caller.will_wake(context.waker())) {
                 slot.caller = Some(context.waker().clone());
             }
-            if matches!(slot.stage, Stage::Deferred(_)) && has_room() {
+            if let Stage::Deferred(read) = &slot.stage
+                && gate.is_none_or(|gate| gate.admits(read.work.weight(), context.waker()))
+            {
                 state.queue_large_read(self.key);
                 wake_relay(state);
             }

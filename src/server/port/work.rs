@@ -29,7 +29,7 @@ pub(in crate::server) enum Completion {
     /// It has not ended, but now counts as only this many requests. The caller does not see this.
     Partial(usize),
     /// It has not begun, and must be submitted again as this large read. The caller does not see this.
-    Deferred(Box<(&'static str, Work)>),
+    Deferred(Box<Admitted>),
     /// It never reached the peer.
     Rejected,
     /// It reached the peer, which will not respond.

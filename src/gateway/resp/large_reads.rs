@@ -1,0 +1,125 @@
+//! Decides when a connection has room for the reply to a large read.
+//!
+//! Only its oldest command may start one, so that replies do not pile up behind each other. Far above the buffer budget, a
+//! connection must also have sent its earlier replies. Only one at a time may then collect several large values, as MGET does.
+
+use super::frontend::Shared;
+use crate::ops::redis::Turn;
+use crate::server::ReadGate;
+use std::pin::Pin;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Waker};
+use std::time::Duration;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{Sleep, sleep};
+
+/// Large reads start freely up to this multiple of the buffer budget. At the budget itself, one client that is slow to take one
+/// reply would delay the others.
+const BUDGET_FACTOR: usize = 2;
+/// The memory of a reply, as a multiple of the cost of its read.
+const BYTES_PER_COST: usize = 4;
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The large reads of one connection.
+pub(super) struct LargeReads {
+    shared: Arc<Shared>,
+    turn: Arc<Turn>,
+    /// What the reads of the oldest command have charged to the buffer budget.
+    reserved_bytes: AtomicUsize,
+    is_sending: AtomicBool,
+    /// The right to collect a reply although the buffers are full. It lasts until that reply has been sent.
+    overdraft: Mutex<Option<OwnedSemaphorePermit>>,
+    /// Wakes the connection while a read waits for the buffers of other connections.
+    timer: Mutex<Option<Pin<Box<Sleep>>>>,
+}
+
+impl LargeReads {
+    /// `turn` is that of the connection's queue.
+    pub(super) fn new(shared: Arc<Shared>, turn: Arc<Turn>) -> LargeReads {
+        LargeReads {
+            shared,
+            turn,
+            reserved_bytes: AtomicUsize::new(0),
+            is_sending: AtomicBool::new(false),
+            overdraft: Mutex::default(),
+            timer: Mutex::default(),
+        }
+    }
+
+    /// Records that the oldest command's reply has left the queue. The connection counts its true size from now on.
+    #[inline]
+    pub(super) fn on_reply(&self) {
+        if self.reserved_bytes.load(Relaxed) > 0 {
+            self.shared.update_buffered(self.reserved_bytes.swap(0, Relaxed), 0);
+            self.is_sending.store(true, Relaxed);
+        }
+    }
+
+    /// Records that the socket has taken all output. The caller must then poll its queue.
+    #[inline]
+    pub(super) fn on_drained(&self) {
+        if self.is_sending.load(Relaxed) {
+            self.is_sending.store(false, Relaxed);
+            *lock(&self.overdraft) = None;
+        }
+    }
+
+    fn has_room(&self) -> bool {
+        if self.shared.buffered_bytes() <= BUDGET_FACTOR * self.shared.budget {
+            return true;
+        }
+        if self.is_sending.load(Relaxed) {
+            return false;
+        }
+        if self.reserved_bytes.load(Relaxed) == 0 {
+            return true;
+        }
+
+        // Without an exception, unfinished replies could fill the buffers and wait for each other.
+        let mut overdraft = lock(&self.overdraft);
+        if overdraft.is_none() {
+            *overdraft = self.shared.reply_overdraft.clone().try_acquire_owned().ok();
+        }
+        overdraft.is_some()
+    }
+
+    fn wake_later(&self, waker: &Waker) {
+        let mut timer = lock(&self.timer);
+        if timer.insert(Box::pin(sleep(POLL_INTERVAL))).as_mut().poll(&mut Context::from_waker(waker)).is_ready() {
+            waker.wake_by_ref();
+        }
+    }
+}
+
+impl ReadGate for LargeReads {
+    fn admits(&self, cost: usize, waker: &Waker) -> bool {
+        // It may hold a lock, for which the commands that it would wait for are waiting.
+        if self.turn.writes() {
+            return true;
+        }
+        // The connection polls all its commands after it takes a reply.
+        if !self.turn.is_oldest() {
+            return false;
+        }
+        if !self.has_room() {
+            self.wake_later(waker);
+            return false;
+        }
+
+        self.reserved_bytes.fetch_add(BYTES_PER_COST * cost, Relaxed);
+        self.shared.update_buffered(0, BYTES_PER_COST * cost);
+        true
+    }
+}
+
+impl Drop for LargeReads {
+    fn drop(&mut self) {
+        self.on_reply();
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
