@@ -10,6 +10,7 @@ mod degraded;
 mod differential;
 mod eviction;
 mod expiry;
+mod expiry_cost;
 mod hashes;
 mod hot_keys;
 mod info;
