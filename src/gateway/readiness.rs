@@ -1,8 +1,9 @@
 //! Whether clients should be sent to this peer.
 
+use super::health::reachable_members;
 use crate::limits::CLOCK_AHEAD_MS_MAX;
 use crate::membership::{Phase, RingConfig, RingReport};
-use crate::message::{Failure, Quorum, Reply, Request, RingTable, Status, ViewState};
+use crate::message::{Failure, Quorum, Reply, Request, RingTable, Status};
 use crate::ring::MemberId;
 use crate::server::LocalClient;
 use std::collections::BTreeSet;
@@ -123,14 +124,6 @@ async fn query(client: &LocalClient, request: Request) -> Result<Reply, NotReady
 /// True once a member's departure is certain: two phases before it refuses requests, to give load balancers some notice.
 fn is_departing(config: &RingConfig, member: MemberId) -> bool {
     !config.is_participant(member) || (config.is_leaving(member) && config.phase() >= Some(Phase::Switch))
-}
-
-/// As for the coordinator, reachable means linked and not declared dead: gossip alone presumes every member alive after a restart.
-fn reachable_members(status: &Status) -> BTreeSet<MemberId> {
-    let dead: BTreeSet<MemberId> =
-        status.gossip.others.iter().filter(|view| view.state == ViewState::Dead).map(|view| view.member).collect();
-    let linked = status.links.iter().filter(|link| link.up && !dead.contains(&link.member)).map(|link| link.member);
-    linked.chain([status.member.member]).collect()
 }
 
 fn skewed_members(status: &Status) -> BTreeSet<MemberId> {
