@@ -254,7 +254,20 @@ fn open_peer(config: &Config, options: &ServeOptions, address: String) -> Result
         );
         return Err(ServeError::Store { reason });
     }
+    warn_if_placed_otherwise(&peer, config);
     Ok((peer, disk, clock))
+}
+
+/// The zone and the weight count only when a peer enters its cluster, so a later edit of its options would go unnoticed.
+fn warn_if_placed_otherwise(peer: &Peer, config: &Config) {
+    let Some(member) = peer.members().iter().find(|known| known.member == peer.store().member()) else { return };
+    if member.zone != config.zone || member.weight != config.weight {
+        tracing::warn!(
+            zone = %member.zone,
+            weight = member.weight,
+            "the cluster has another zone or weight for this member than its options; change them with `henge cluster set`"
+        );
+    }
 }
 
 /// A full disk is reported as a failure that supervisors retry. Other errors need an operator.

@@ -109,3 +109,15 @@ async fn form_recommends_seeds_after_all_peers_have_moved() {
     assert_contains(&formed.stderr, &[&format!("--seeds {addresses}")]);
     assert!(!formed.stdout.contains("nothing to do"), "{formed:?}");
 }
+
+#[tokio::test]
+async fn a_zone_that_is_changed_only_in_the_options_gets_a_warning() {
+    const ADVICE: &str = "change them with `henge cluster set`";
+    let mut cluster = Cluster::formed("deploy-zone", 1).await;
+    cluster.restart_all().await;
+    assert!(!cluster.peers[0].stderr().contains(ADVICE));
+
+    cluster.peers[0].add_flags(&["--zone", "rack-2"]);
+    cluster.restart_all().await;
+    assert_contains(&cluster.peers[0].stderr(), &[ADVICE]);
+}
