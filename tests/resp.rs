@@ -21,6 +21,7 @@ mod libraries;
 mod linearizable;
 mod metered;
 mod multi;
+mod near_limit;
 mod objects;
 mod ordering;
 mod other_frontends;

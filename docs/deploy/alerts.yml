@@ -92,6 +92,15 @@ groups:
             Run `henge status` for the alarm's text, and see docs/operate/recover.md. Do not replace another peer meanwhile.
             An alarm about lost data stays until the peer restarts.
 
+      - alert: HengeCollectionNearLimit
+        expr: max by (job) (henge_collections_near_limit) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: A set, hash, sorted set or document is above three quarters of its limit
+          description: >-
+            Search the peers' logs for "of its limit" to find its key. Writes that add to it will fail at the limit, so remove
+            members or split it across several keys. See docs/reference/limits.md.
+
       - alert: HengeCorruptionFound
         expr: increase(henge_scrub_damage_total[1d]) > 0
         labels: { severity: warning }

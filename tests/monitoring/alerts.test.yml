@@ -218,3 +218,15 @@ tests:
       - expr: *HengeCertificateExpiring
         eval_time: 130m
         exp_samples: [{ labels: '{job="henge", instance="a", certificate="peer"}', value: 1 }]
+
+  - interval: 1m
+    input_series:
+      - { series: 'henge_collections_near_limit{job="henge", instance="a"}', values: 0x9 2x9 0x9 }
+      - { series: 'henge_collections_near_limit{job="henge", instance="b"}', values: 0x29 }
+    promql_expr_test:
+      - expr: &HengeCollectionNearLimit >-
+          sum without (alertname, alertstate, severity) (ALERTS{alertname="HengeCollectionNearLimit", alertstate="firing"})
+        eval_time: 9m
+        exp_samples: []
+      - { expr: *HengeCollectionNearLimit, eval_time: 15m, exp_samples: [{ labels: '{job="henge"}', value: 1 }] }
+      - { expr: *HengeCollectionNearLimit, eval_time: 25m, exp_samples: [] }

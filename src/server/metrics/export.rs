@@ -134,7 +134,7 @@ pub(in crate::server) fn render(
     let help = "Copies of those messages that were not sent, because a member with subscribers was unreachable";
     scrape.counter("pubsub_skipped_messages", help, peer.channel_stats().skipped);
     objects(&mut scrape, object_usage, queues);
-    contents(&mut scrape, &status);
+    contents(&mut scrape, &status, peer.store().collections_near_limit());
     on_disk(&mut scrape, peer.store());
     hints(&mut scrape, &status, peer);
     repair(&mut scrape, &status);
@@ -267,7 +267,7 @@ fn objects(scrape: &mut Scrape, usage: ObjectUsage, queues: &Queues<'_>) {
     scrape.bytes("stream_memory", "Memory reserved for uploads and downloads", queues.stream_bytes);
 }
 
-fn contents(scrape: &mut Scrape, status: &Status) {
+fn contents(scrape: &mut Scrape, status: &Status, collections_near_limit: usize) {
     let member = &status.member;
     scrape.gauge("keys", "Keys that this peer holds", member.keys);
     scrape.gauge(
@@ -284,6 +284,11 @@ fn contents(scrape: &mut Scrape, status: &Status) {
     scrape.bytes("memory_held", "Memory that cannot be evicted, mostly keys and their versions", member.memory_held_bytes);
     scrape.bytes("memory_cache", "Memory used by the record cache", member.memory_cache_bytes);
     scrape.gauge("alarms", "Active alarms; see `henge status`", member.alarms.len() as u64);
+    scrape.gauge(
+        "collections_near_limit",
+        "Collections above three quarters of a limit; the log names them",
+        collections_near_limit,
+    );
     scrape.seconds("uptime", "Time since this peer started", member.uptime_ms);
     let labels = vec![
         ("version", member.version.clone()),

@@ -100,6 +100,7 @@ impl Store {
         self.index.clear(partition);
         self.release_detached(&mut { self.steps.keys });
         self.collections.remove_partition(partition);
+        self.near_limit.remove_partition(partition);
         self.compaction.note_dropped(&self.index, dropped_bytes);
         self.index.partition_mut(partition).set_completeness(ReplicaCompleteness::lost());
         self.unsynced.forget_removed(partition);

@@ -10,6 +10,7 @@ pub(super) mod jobs;
 mod maintenance;
 mod memory;
 mod meta;
+mod near_limit;
 mod objects;
 pub(super) mod open;
 pub(super) mod read;
@@ -58,6 +59,7 @@ use crate::vclock::{
 };
 use bytes::Bytes;
 use collections::Work;
+use near_limit::NearLimit;
 use read::LookupHint;
 use steps::Steps;
 
@@ -70,6 +72,7 @@ pub struct Store {
     pub(super) index: Index,
     cache: Cache,
     collections: Collections,
+    near_limit: NearLimit,
     work: Work,
     costly_key: Option<Bytes>,
     budget: Budget,
@@ -169,6 +172,7 @@ impl Store {
             index,
             cache: Cache::new(cache_bytes),
             collections: Collections::default(),
+            near_limit: NearLimit::default(),
             work: Work::default(),
             costly_key: None,
             budget: Budget::unbounded(cache_bytes),
@@ -463,6 +467,7 @@ impl Store {
         dedup_entry: Option<&DedupEntry>,
     ) -> Lsn {
         self.note_cost(key, entry.live().len());
+        self.near_limit.note_entry(partition, key, entry);
         let packed = if entry.is_empty() { Bytes::new() } else { pack(entry) };
         let (position, location) = self.append_entry(partition, key, &packed, gone, dedup_entry);
 
