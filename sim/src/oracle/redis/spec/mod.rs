@@ -155,7 +155,11 @@ impl State {
     /// `args` are the keys and then the other arguments.
     fn run_script(&mut self, script: &str, args: &[&str], writer: usize) -> Response {
         match (script, args) {
-            (scripts::RELEASE, [key, token]) => self.run_on_key(&["DELIFEQ", key, token], writer),
+            (scripts::RELEASE, [key, token]) => match self.run_on_key(&["GET", key], writer) {
+                error @ Response::Error(_) => error,
+                Response::Bulk(value) if value == token.as_bytes() => self.run_on_key(&["DEL", key], writer),
+                _ => flag(false),
+            },
             (scripts::MIRROR, [from, to]) => {
                 let reply = self.run_on_key(&["INCR", from], writer);
                 if let Response::Integer(number) = reply {
