@@ -64,7 +64,13 @@ impl Replica {
         }
 
         // This peer's own writes were checked for space on admission.
-        if from == cluster.me() { Ok(()) } else { self.check_space(cluster, partition, &apply.key, &apply.entry) }
+        if from == cluster.me() {
+            return Ok(());
+        }
+        if self.store.must_catch_up(partition) {
+            return Err(format!("{} has missed writes, and has no memory left to catch up", cluster.config().name));
+        }
+        self.check_space(cluster, partition, &apply.key, &apply.entry)
     }
 
     /// Applies a valid write and returns its ack. If it has to wait or fails, the response is sent to `from` later instead. An

@@ -1,5 +1,5 @@
 use super::*;
-use crate::message::FailureKind;
+use crate::message::{FailureKind, KeyOperation, Mutation, Transaction};
 use crate::peer::EvictionPolicy;
 use crate::storage::StoreBounds;
 use std::ops::Range;
@@ -157,6 +157,60 @@ fn a_cache_that_other_keys_have_crowded_out_raises_an_alarm_until_it_has_room() 
 
     (0..200).for_each(|number| _ = written(cluster.request(0, remove(&long_key("kept", number), "", &NONE))));
     assert!(!is_crowded_out(&mut cluster));
+}
+
+#[test]
+fn a_full_replica_keeps_few_contexts_however_many_keys_come_and_go_elsewhere() {
+    let mut cluster = TestCluster::upgraded(3);
+    cluster.set_budget(2, SMALL_BYTES, SMALL_BYTES / 32 * 29);
+    // No pull can finish without these.
+    (0..100).for_each(|number| _ = cluster.put(0, &long_key("kept", number), "1", &NONE));
+
+    for number in 0..600 {
+        let key = long_key("brief", number);
+        cluster.put(number % 2, &key, "1", &NONE);
+        if number % 4 == 0 {
+            cluster.transact(2, Transaction::new([KeyOperation::new(key).then(Mutation::Delete(String::new()))])).unwrap();
+        } else {
+            written(cluster.request(number % 3, remove(&key, "", &NONE)));
+        }
+        if number % 10 == 0 {
+            cluster.wait(200);
+        }
+    }
+    let store = cluster.peer(2).store();
+    assert!(store.memory().held < SMALL_BYTES / 32 * 31, "{} contexts", store.contexts());
+
+    cluster.set_budget(2, SMALL_BYTES, SMALL_BYTES / 32 * 26);
+    cluster.wait(70_000);
+    assert_eq!((cluster.peer(2).store().keys(), cluster.peer(2).store().contexts()), (100, 0));
+}
+
+#[test]
+fn a_peer_that_returns_to_a_cache_that_has_turned_over_stays_in_its_budget_and_fails_no_write() {
+    let mut cluster = TestCluster::upgraded(3);
+    (0..3).for_each(|node| cluster.make_cache(node));
+    cluster.fill_cache(0..300, &[0, 1, 2], |_| ());
+    cluster.kill(2);
+    cluster.fill_cache(300..600, &[0, 1], |_| ());
+
+    // The writes outrun its pulls.
+    cluster.filter = Box::new(|_, message| !matches!(message, Message::Comparing(_)));
+    cluster.start(2);
+    cluster.make_cache(2);
+    cluster.connect(2);
+    cluster.fill_cache(600..1_400, &[0, 1, 2], |cluster| {
+        let store = cluster.peer(2).store();
+        assert!(store.memory().held < SMALL_BYTES / 8 * 7, "{} keys and {} contexts", store.keys(), store.contexts());
+        assert!(!store.hints_full());
+    });
+
+    cluster.filter = Box::new(|_, _| true);
+    cluster.fill_cache(1_400..2_000, &[0, 1, 2], |_| ());
+    cluster.wait(20_000);
+    let [current, _, returned] = [0, 1, 2].map(|node| cluster.peer(node).store());
+    assert_eq!((returned.keys(), returned.contexts()), (current.keys(), 0));
+    assert!(returned.keys() > 150, "{} keys", returned.keys());
 }
 
 #[test]
