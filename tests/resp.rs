@@ -29,6 +29,7 @@ mod quorums;
 mod races;
 mod restarts;
 mod samples;
+mod scores;
 mod scripts;
 mod sentinel;
 #[cfg(target_os = "linux")]

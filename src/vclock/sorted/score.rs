@@ -9,6 +9,8 @@ use std::fmt;
 const EXPONENT: &str = "E-0";
 const INFINITY: &str = "1E+0999";
 
+const EXACT_INTEGER_MAX: f64 = (1_u64 << 62) as f64;
+
 /// A double that is neither NaN nor negative zero.
 #[derive(Clone, Copy, PartialEq, Default, Debug, Serialize, Deserialize)]
 #[serde(try_from = "u64", into = "u64")]
@@ -48,16 +50,24 @@ impl Score {
     }
 }
 
-/// The fewest digits that parse to the same score, with an exponent where C's `%.17g` has one.
+/// As Valkey prints it: an integer up to 2^62 exactly, and any other number with the fewest digits that parse to the same score.
 impl fmt::Display for Score {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.0 == 0.0 || self.0.is_infinite() || (1e-4..1e17).contains(&self.0.abs()) {
+        if self.0.is_infinite() {
             return self.0.fmt(f);
         }
+        if self.0.fract() == 0.0 && self.0.abs() <= EXACT_INTEGER_MAX {
+            return (self.0 as i64).fmt(f);
+        }
 
-        let text = format!("{:e}", self.0);
-        let (digits, exponent) = text.split_once('e').expect("a finite number has an exponent");
-        write!(f, "{digits}e{:+03}", exponent.parse::<i32>().expect("the exponent is an integer"))
+        let scientific = format!("{:e}", self.0);
+        let (digits, exponent) = scientific.split_once('e').expect("a finite number has an exponent");
+        let exponent: i32 = exponent.parse().expect("the exponent is an integer");
+
+        // The power of ten of the last digit: the number of trailing zeros or, if it is negative, of decimal places.
+        let scale = exponent + 1 - digits.bytes().filter(u8::is_ascii_digit).count() as i32;
+        let is_plain = (-6..=7).contains(&scale) || (scale < 0 && exponent.abs() < 4);
+        if is_plain { self.0.fmt(f) } else { write!(f, "{digits}e{exponent:+}") }
     }
 }
 

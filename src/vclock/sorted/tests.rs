@@ -20,7 +20,7 @@ fn every_score_survives_both_of_its_spellings() {
         assert_eq!(score.to_string().parse(), Ok(score.get()));
     }
 
-    assert_eq!([0.1, -3.0, 1e20, 1.5e-7].map(|number| score(number).to_string()), ["0.1", "-3", "1e+20", "1.5e-07"]);
+    assert_eq!([0.1, -3.0, 1e20, 1.5e-7].map(|number| score(number).to_string()), ["0.1", "-3", "1e+20", "1.5e-7"]);
     for other in ["1", "1.5", "1e0", "1E0", "1E+00", "1e-0", "1e999", "\"1E-0\"", "[1E-0]"] {
         assert_eq!(Score::from_json(other.as_bytes()), None, "{other}");
     }
