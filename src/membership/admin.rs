@@ -93,6 +93,9 @@ pub struct RingReport {
     pub resources: Resources,
     /// The replicas that it holds.
     pub partitions: Vec<PartitionUsage>,
+    /// How many of their keys are in databases other than 0: partition, database and keys. The frame has it after the report.
+    #[serde(skip)]
+    pub(crate) database_keys: Vec<(u16, u8, u32)>,
 }
 
 /// A participant, as seen by the reporting peer.

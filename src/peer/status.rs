@@ -228,6 +228,11 @@ impl Peer {
             members: cluster.members().iter().map(report).collect(),
             resources: store.resources_with_cache(&self.requests.eviction_policy.prefixes),
             partitions: cluster.partitions().filter(|id| cluster.is_holder(*id)).map(|id| store.partition_usage(id)).collect(),
+            database_keys: cluster
+                .partitions()
+                .filter(|id| cluster.is_holder(*id))
+                .flat_map(|id| store.database_keys(id))
+                .collect(),
         }
     }
 

@@ -209,6 +209,7 @@ fn answer(driver: &mut Driver, query: Query) {
         Query::Usage(responder) => drop(responder.send(driver.usage())),
         Query::RingReport(responder) => drop(responder.send(driver.peer.ring_report())),
         Query::Survey(responder) => driver.surveys.push(responder),
+        Query::KeyCounts(responder) => driver.surveys.push_count(responder),
         Query::Admission(responder) => drop(responder.send(driver.check_admission())),
         Query::ObjectUsage(responder) => drop(responder.send(driver.object_usage)),
         Query::HttpAddressOfOwner(key, responder) => drop(responder.send(driver.http_address_of_owner(&key))),

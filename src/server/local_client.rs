@@ -415,6 +415,11 @@ impl LocalClient {
         self.port.query(Query::Survey).await
     }
 
+    /// The number of keys in each database of the cluster. `None` if a partition has no reachable owner.
+    pub(crate) async fn key_counts(&self) -> Option<super::survey::KeyCounts> {
+        self.port.query(Query::KeyCounts).await
+    }
+
     /// Memory limit for all of this frontend's connections together, in bytes.
     pub fn bytes_max(&self) -> usize {
         self.common.bytes_max

@@ -113,3 +113,27 @@ async fn a_backup_of_format_3_is_restored() {
     assert_eq!(values(&mut redis).await, ["0", "1", "15"]);
     assert_eq!(last_reply(&mut redis, "SELECT 1; ZRANGE z 0 -1 WITHSCORES").await, "[a -1.5 b inf]");
 }
+
+#[tokio::test]
+async fn dbsize_is_the_sum_over_the_partitions() {
+    let cluster = Cluster::new("resp-dbsize", 3).serving(&[Frontend::Resp]).flags(&["--sync", "never"]);
+    let cluster = cluster.form_with(&["--replicas", "1"]).await;
+
+    // One peer has all keys of a hash tag, and DBSIZE lists only the first 11,000.
+    let sizes = [(0, 12_000), (1, 12_500)];
+    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
+    for (database, size) in sizes {
+        redis.call(&format!("SELECT {database}")).await;
+        for first in (0..size).step_by(500) {
+            let pairs = String::from_iter((first..first + 500).map(|number| format!(" {{tag}}{number} v")));
+            assert_eq!(redis.call(&format!("MSET{pairs}")).await, "+OK");
+        }
+    }
+
+    for peer in &cluster.peers {
+        let mut redis = Redis::connect(peer.resp()).await;
+        for (database, size) in sizes {
+            assert_replies(&mut redis, &[(&format!("SELECT {database}"), "+OK"), ("DBSIZE", &format!(":{size}"))]).await;
+        }
+    }
+}

@@ -51,6 +51,10 @@ impl RedisBackend for LocalClient {
         self.usage().await.map_or(0, |usage| usage.databases[database.index()].keys)
     }
 
+    async fn cluster_keys(&self, database: DatabaseId) -> Option<u64> {
+        Some(self.key_counts().await?[database.index()])
+    }
+
     fn cluster_protocol(&self) -> Option<u16> {
         self.peer_cluster_protocol()
     }

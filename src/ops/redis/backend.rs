@@ -52,6 +52,12 @@ pub trait RedisBackend: Backend + Clone + 'static {
         async { 0 }
     }
 
+    /// The number of keys in a database, summed over all partitions, with the expired ones that have not been reclaimed. `None` if
+    /// a partition has no reachable owner. The default is right for a peer that has all partitions.
+    fn cluster_keys(&self, database: DatabaseId) -> impl Future<Output = Option<u64>> {
+        async move { Some(self.local_keys(database).await) }
+    }
+
     /// An id that no other lock request of this process has.
     fn next_lock_id(&self) -> LockId;
 

@@ -10,9 +10,9 @@ use super::strings::{parse_integer, response_too_large};
 use crate::concurrent::for_each_concurrent;
 use crate::limits::{KEY_BYTES_MAX, RESP_CONCURRENT_KEYS};
 use crate::limits::{RESP_COUNTED_KEYS_MAX, RESP_RESPONSE_BYTES_MAX, SCAN_PAGE_KEYS_MAX};
-use crate::message::{DatabaseId, Failure, INTERNAL_PREFIX, Reply, Request, is_reserved_name, key_name};
+use crate::message::{DatabaseId, Failure, INTERNAL_PREFIX, is_reserved_name, key_name};
 use crate::ops::Backend;
-use crate::ops::{Page, Runtime, Scan, unexpected};
+use crate::ops::{Page, Runtime, Scan};
 use bytes::Bytes;
 
 /// Default SCAN page size. Every page queries all partitions, so small pages are inefficient.
@@ -151,7 +151,7 @@ pub(super) async fn keys(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Co
     Ok(Response::Array(keys))
 }
 
-/// `DBSIZE`: counts up to `RESP_COUNTED_KEYS_MAX` keys, and beyond that estimates from this peer's key count.
+/// `DBSIZE`: counts up to `RESP_COUNTED_KEYS_MAX` keys, and beyond that adds up the sizes of the partitions.
 pub(super) async fn dbsize(db: &Database<impl RedisBackend>, _: &[Bytes]) -> CommandResult {
     let mut count = 0;
     let mut scan = Scan::of(db.selected.key(b""));
@@ -162,22 +162,9 @@ pub(super) async fn dbsize(db: &Database<impl RedisBackend>, _: &[Bytes]) -> Com
         scan = next;
     }
 
-    let status = match db.backend.call(Request::Status).await {
-        Reply::Status(status) => status.member,
-        other => return Err(unexpected(other).into()),
-    };
-    let partitions = match db.backend.call(Request::Ring).await {
-        Reply::Ring(ring) => ring.owners.len(),
-        other => return Err(unexpected(other).into()),
-    };
-    let own_keys = db.backend.local_keys(db.selected).await;
-    Ok(Response::count(count.max(estimate(own_keys, status.partitions, partitions))))
-}
-
-/// Extrapolates the local key count to all partitions, assuming a uniform distribution.
-fn estimate(keys: u64, own_partitions: u32, partitions: usize) -> usize {
-    let all = u128::from(keys) * partitions as u128 / u128::from(own_partitions.max(1));
-    usize::try_from(all).unwrap_or(usize::MAX)
+    let unavailable = || Response::error("UNAVAILABLE no owner of some partitions has reported its number of keys; try again");
+    let total = db.backend.cluster_keys(db.selected).await.ok_or_else(unavailable)?;
+    Ok(Response::count(count.max(usize::try_from(total).unwrap_or(usize::MAX))))
 }
 
 pub(super) async fn fetch_page(db: &Database<impl RedisBackend>, scan: &Scan) -> Result<Page, Response> {
@@ -202,12 +189,5 @@ mod tests {
         for invalid in ["COUNT 0", "COUNT -1", "COUNT x", "COUNT", "MATCH", "what 1"] {
             assert!(parse(invalid).is_err(), "{invalid}");
         }
-    }
-
-    #[test]
-    fn estimate_scales_local_keys_to_all_partitions() {
-        assert_eq!(estimate(20_000, 256, 256), 20_000);
-        assert_eq!(estimate(12_000, 154, 256), 19_948);
-        assert_eq!(estimate(u64::MAX, 0, 4_096), usize::MAX);
     }
 }

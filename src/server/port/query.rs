@@ -5,6 +5,7 @@ use crate::message::key_group::{KeyGroup, ObjectChanges};
 use crate::message::{Failure, ObjectId};
 use crate::object::ObjectUsage;
 use crate::ring::{MemberId, PartitionId};
+use crate::server::survey::KeyCounts;
 use crate::server::{Survey, Usage};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -23,6 +24,8 @@ pub(in crate::server) enum Query {
     RingReport(Sender<RingReport>),
     /// The status of every member.
     Survey(Sender<Arc<Survey>>),
+    /// The number of keys in the cluster. Without one, the channel is closed.
+    KeyCounts(Sender<KeyCounts>),
     /// Whether the peer takes new work.
     Admission(Sender<Result<(), Failure>>),
     /// The garbage collector's last report.

@@ -3,7 +3,10 @@
 //! One task answers all requests from a shared survey, so the load on the cluster does not depend on the number of viewers. Without
 //! viewers it holds no connection and no timer.
 
+mod census;
 mod probe;
+
+pub(crate) use census::KeyCounts;
 
 use super::driver::SharedDriver;
 use super::handshake::Credentials;
@@ -49,6 +52,9 @@ pub(crate) struct Survey {
 pub(super) struct SurveyRequests {
     waiting: RefCell<Vec<oneshot::Sender<Arc<Survey>>>>,
     arrived: Notify,
+    /// The same for key counts.
+    counting: RefCell<Vec<oneshot::Sender<KeyCounts>>>,
+    count_arrived: Notify,
 }
 
 impl SurveyRequests {
@@ -56,10 +62,17 @@ impl SurveyRequests {
         self.waiting.borrow_mut().push(responder);
         self.arrived.notify_one();
     }
+
+    pub(super) fn push_count(&self, responder: oneshot::Sender<KeyCounts>) {
+        self.counting.borrow_mut().push(responder);
+        self.count_arrived.notify_one();
+    }
 }
 
 /// Answers the driver's survey requests.
 pub(super) async fn serve_surveys(driver: SharedDriver, credentials: Credentials) {
+    tokio::task::spawn_local(census::serve_counts(driver.clone(), credentials.clone()));
+
     let requests: Rc<SurveyRequests> = driver.borrow().surveys.clone();
     loop {
         requests.arrived.notified().await;

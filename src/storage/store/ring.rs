@@ -88,6 +88,12 @@ impl Store {
         }
     }
 
+    /// The keys of a replica in each database other than 0 that has any, as partition, database and keys.
+    pub(crate) fn database_keys(&self, partition: PartitionId) -> impl Iterator<Item = (u16, u8, u32)> {
+        let counts = (0..).zip(self.index.partition(partition).keys_by_database());
+        counts.filter(|(database, keys)| *database != 0 && *keys != 0).map(move |(database, keys)| (partition.0, database, keys))
+    }
+
     /// The remaining capacity, as of the last memory accounting pass and disk measurement.
     pub fn resources(&self) -> Resources {
         Resources { memory_free: self.budget.free_bytes() as u64, disk_free: self.space.available(&self.log) }

@@ -221,7 +221,12 @@ pub fn decode_admin_request(frame: &Frame) -> Result<AdminRequest, ExtensionErro
 /// # Errors
 /// `FrameTooLarge`; the buffer's contents are unchanged.
 pub fn encode_admin_reply(id: u64, reply: &AdminReply, out: &mut BytesMut) -> Result<(), WireError> {
-    encode(ExtensionKind::AdminReply, id, reply, out)
+    match reply {
+        AdminReply::Report(report) if !report.database_keys.is_empty() => {
+            encode_body(ExtensionKind::AdminReply, id, &(reply, &report.database_keys), out)
+        }
+        _ => encode(ExtensionKind::AdminReply, id, reply, out),
+    }
 }
 
 /// Decodes an admin reply. Its snapshot is not validated.
@@ -229,7 +234,14 @@ pub fn encode_admin_reply(id: u64, reply: &AdminReply, out: &mut BytesMut) -> Re
 /// # Errors
 /// If the frame has another kind, or is oversized or malformed.
 pub fn decode_admin_reply(frame: &Frame) -> Result<AdminReply, ExtensionError> {
-    decode(ExtensionKind::AdminReply, frame)
+    #[derive(serde::Deserialize)]
+    struct Body(AdminReply, #[serde(default)] Vec<(u16, u8, u32)>);
+
+    let Body(mut reply, database_keys) = decode_body(ExtensionKind::AdminReply, frame)?;
+    if let AdminReply::Report(report) = &mut reply {
+        report.database_keys = database_keys;
+    }
+    Ok(reply)
 }
 
 /// The value is the first element of an array, so that the body can gain fields like any other.

@@ -96,6 +96,7 @@ fn admin_replies_match_the_golden_file() {
         members: vec![MemberReport { member: founder(1), is_live: true, protocol: Some(2), is_awaited: false, progress }],
         resources: Resources { memory_free: 10, disk_free: Some(11) },
         partitions: vec![PartitionUsage { partition: 3, keys: 12, disk_bytes: 13, memory_bytes: 14, is_complete: true }],
+        database_keys: Vec::new(),
     };
     let samples = [
         AdminReply::Report(Box::new(report)),
