@@ -79,9 +79,9 @@ pub(super) async fn scan(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Co
     let scan = ScanOptions::parse(&args[2..])?;
     let after = match cursor {
         0 => Bytes::new(),
-        _ => db.shared.global.cursors().resume_key(cursor).ok_or_else(|| {
+        _ => db.shared.global.cursors().resume_key(db.backend.user(), cursor).ok_or_else(|| {
             Response::error(
-                "ERR invalid cursor: it has expired, predates a restart or belongs to another peer; restart the scan at 0 \
+                "ERR invalid cursor: it has expired, predates a restart or belongs to another peer or token; restart the scan at 0 \
                      and stay on one peer",
             )
         })?,
@@ -93,9 +93,9 @@ pub(super) async fn scan(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Co
 
     let page = fetch_page(db, &scan.scan_after(db.selected, after)).await?;
     let next = if let Some(next) = page.next {
-        db.shared.global.cursors().advance(cursor, next.after)
+        db.shared.global.cursors().advance(db.backend.user(), cursor, next.after)
     } else {
-        db.shared.global.cursors().finish(cursor);
+        db.shared.global.cursors().finish(db.backend.user(), cursor);
         0
     };
 
