@@ -43,7 +43,7 @@ fn a_write_is_plain_unless_it_has_a_guard_or_an_expiry_that_only_a_transaction_c
         (Expiry::Never, Guard::default(), Some(0)),
         (Expiry::After(5), Guard::default(), Some(5)),
         (Expiry::At(5), Guard::default(), Some(TTL_ABSOLUTE | 5)),
-        (Expiry::Keep, Guard::default(), None),
+        (Expiry::Keep, Guard::of([Condition::Present]), None),
         (Expiry::After(0), Guard::default(), None),
         (Expiry::At(0), Guard::default(), None),
         (Expiry::After(TTL_ABSOLUTE | 5), Guard::default(), None),
@@ -60,6 +60,13 @@ fn a_write_is_plain_unless_it_has_a_guard_or_an_expiry_that_only_a_transaction_c
             sent => panic!("{expiry:?}: {sent:?}"),
         }
     }
+}
+
+#[test]
+fn a_write_that_keeps_the_expiry_reads_it_first_and_is_plain() {
+    let backend = backend([missing(), Reply::Failed(failure(FailureKind::Unknown))], []);
+    run(put(WriteOptions { expiry: Expiry::Keep, ..WriteOptions::default() }).send(&backend)).unwrap_err();
+    assert!(matches!(&backend.requests.take()[..], [Request::Get(_), Request::Put(_)]));
 }
 
 #[test]
