@@ -82,7 +82,9 @@ impl Secrets {
     pub(super) fn read(file: Option<&Path>, old_file: Option<&Path>) -> Result<Secrets, Exit> {
         let mut secrets = file.map(Secrets::in_file).transpose()?.unwrap_or(Secrets { current: None, old: None });
         if let Some(old_file) = old_file {
-            secrets.old = Secrets::in_file(old_file)?.current;
+            // Only two can be offered, and every release accepts the verbatim readings.
+            let old = Secrets::in_file(old_file)?;
+            secrets = Secrets { current: secrets.old.or(secrets.current), old: old.old.or(old.current) };
         }
         Ok(secrets)
     }

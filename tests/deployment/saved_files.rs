@@ -86,3 +86,21 @@ async fn a_secret_is_also_accepted_as_earlier_releases_read_its_file() {
         peer.stop().await;
     }
 }
+
+#[tokio::test]
+async fn during_a_rotation_both_secrets_are_read_as_earlier_releases_do() {
+    let folder = Folder::new("deploy-saved-rotation");
+    let mut peer = Peer::new(folder.path(), "peer");
+    let files = [("--secret-file", format!("\u{feff}{SECRET}")), ("--old-secret-file", format!("\u{feff}old {SECRET}"))];
+    for (flag, contents) in &files {
+        let file = folder.path().join(&flag[2..]);
+        fs::write(&file, contents).unwrap();
+        peer.add_flags(&[flag, file.to_str().unwrap()]);
+    }
+    peer.launch();
+
+    for (_, contents) in &files {
+        let options = Options { secret: Some(Secret::new(contents.as_bytes()).unwrap()), ..Options::default() };
+        until("a connection", async || Client::connect(std::slice::from_ref(&peer.address), options.clone()).await.ok()).await;
+    }
+}
