@@ -20,25 +20,31 @@ pub(super) async fn prepare(
     config: &mut Config,
     options: &mut ServeOptions,
 ) -> Result<(), Exit> {
-    if contacts.is_empty() {
+    if contacts.is_empty() && !is_in_cluster(&config.dir) {
         return Err(Exit::new(Exit::USAGE, "--replace needs the address of a running member; set --from or HENGE_FROM"));
     }
 
     let (from, description) = match first_member(contacts, connector).await {
         Ok(found) => found,
         // The option may have stayed in a file. After a power cut, some member has to start first.
-        Err(Exit { message, .. }) if is_in_cluster(&config.dir) => {
-            tracing::warn!(reason = message.as_deref(), "ignoring --replace: the data directory already belongs to a cluster");
-            return Ok(());
-        }
+        Err(error) if is_in_cluster(&config.dir) => return ignore(&error),
         Err(error) => return Err(error),
     };
 
-    let (replacement, snapshot) = fetch(member, from, &description, connector).await?;
+    let (replacement, snapshot) = match fetch(member, from, &description, connector).await {
+        // The cluster forgets the address that a member had before it was replaced.
+        Err(error) if error.code == Exit::USAGE && is_in_cluster(&config.dir) => return ignore(&error),
+        result => result?,
+    };
     config.replace = Some(replacement);
     if let Some(snapshot) = snapshot {
         options.replace_in(snapshot);
     }
+    Ok(())
+}
+
+fn ignore(error: &Exit) -> Result<(), Exit> {
+    tracing::warn!(reason = error.message.as_deref(), "ignoring --replace: the data directory already belongs to a cluster");
     Ok(())
 }
 

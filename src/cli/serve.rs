@@ -38,10 +38,10 @@ pub struct Args {
     #[arg(long, help_heading = "Recovery")]
     quarantine: bool,
     /// Replace this member (name, address or id) after its data was lost; --dir must not belong to a cluster
-    #[arg(long, env = "HENGE_REPLACE", value_name = "MEMBER", conflicts_with = "quarantine", help_heading = "Recovery")]
+    #[arg(long, env = "HENGE_REPLACE", value_name = "MEMBER", help_heading = "Recovery")]
     replace: Option<String>,
     /// With --replace: a running peer to fetch the member list from [default: any of --join and --seeds]
-    #[arg(long, env = "HENGE_FROM", value_name = "HOST:PORT", requires = "replace", help_heading = "Recovery")]
+    #[arg(long, env = "HENGE_FROM", value_name = "HOST:PORT", help_heading = "Recovery")]
     from: Option<String>,
     /// Stop gracefully at the end of standard input
     #[arg(long, hide = true)]
@@ -50,6 +50,8 @@ pub struct Args {
 
 /// Runs one peer until SIGTERM or Ctrl-C.
 pub async fn run(args: Args, matches: &ArgMatches, global: &GlobalArgs) -> Result<(), Exit> {
+    check_recovery_flags(&args, matches)?;
+
     // The handler is installed first, since reading the options can block.
     let loaded = Arc::new(OnceLock::new());
     let reloadable = loaded.clone();
@@ -78,7 +80,7 @@ pub async fn run(args: Args, matches: &ArgMatches, global: &GlobalArgs) -> Resul
     if !is_restart() {
         config.quarantine = args.quarantine;
         // Compose expands an unset variable to the empty string.
-        if let Some(member) = args.replace.filter(|member| !member.is_empty()) {
+        if let Some(member) = args.replace.filter(|member| !member.is_empty() && !args.quarantine) {
             let contacts = args.from.filter(|from| !from.is_empty()).map_or_else(|| others.clone(), |from| vec![from]);
             replace::prepare(&member, &contacts, &connector, &mut config, &mut serve_options).await?;
         }
@@ -107,6 +109,18 @@ pub async fn run(args: Args, matches: &ArgMatches, global: &GlobalArgs) -> Resul
         reexec.exec();
     }
     result.map_err(|error| Exit::new(exit_code(&error), error.to_string()))
+}
+
+/// Only flags can conflict. The variables may be empty, or left over from an earlier recovery.
+fn check_recovery_flags(args: &Args, matches: &ArgMatches) -> Result<(), Exit> {
+    let is_flag = |id: &str| matches.value_source(id) == Some(clap::parser::ValueSource::CommandLine);
+    if is_flag("from") && args.replace.is_none() {
+        return Err(Exit::new(Exit::USAGE, "--from needs --replace, with the member whose data was lost"));
+    }
+    if is_flag("replace") && args.quarantine {
+        return Err(Exit::new(Exit::USAGE, "--replace cannot be used with --quarantine; choose one"));
+    }
+    Ok(())
 }
 
 /// Builds the server configuration and frontends, reading any referenced files. Exit code 2 if an option is missing or invalid.

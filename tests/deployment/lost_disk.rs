@@ -137,3 +137,17 @@ async fn form_says_which_flags_have_no_effect_and_never_takes_an_empty_peer_for_
     assert!(!is_in_cluster(&cluster.peers[0]).await);
     assert_has_key(&cluster.peers[1]).await;
 }
+
+#[tokio::test]
+async fn variables_that_are_left_over_from_a_replacement_keep_no_member_from_starting() {
+    let mut cluster = Cluster::formed("deploy-left-over", 2).await;
+    let from = format!("HENGE_FROM={}", cluster.peers[1].address);
+    let peer = &mut cluster.peers[0];
+
+    for variables in [&["HENGE_FROM="][..], &[&from], &["HENGE_REPLACE=peer-1"], &["HENGE_REPLACE=127.0.0.1:1", &from]] {
+        peer.stop().await;
+        set_environment(peer, variables);
+        peer.start().await;
+        assert!(is_in_cluster(peer).await);
+    }
+}
