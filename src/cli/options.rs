@@ -50,7 +50,7 @@ pub struct PeerOptions {
     #[arg(help_heading = "Membership")]
     #[serde(deserialize_with = "deserialize_weight")]
     pub weight: Option<u16>,
-    /// Bootstrap a single-peer cluster, unless this peer or one in --join or --seeds already belongs to a cluster
+    /// Bootstrap a single-peer cluster, unless this peer or one in --join already belongs to a cluster
     #[arg(long, env = "HENGE_FOUND", num_args = 0..=1, default_missing_value = "true", help_heading = "Membership")]
     pub found: Option<bool>,
     /// Join the cluster of any of these peers, unless this peer already belongs to a cluster; retries until it succeeds

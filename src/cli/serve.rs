@@ -86,9 +86,9 @@ pub async fn run(args: Args, matches: &ArgMatches, global: &GlobalArgs) -> Resul
         }
     }
 
-    // A founder that knows other peers must ask them first, and has to respond meanwhile.
-    let asks_before_founding = config.found && !others.is_empty();
-    config.found &= others.is_empty();
+    // A founder that may also join must ask the others first, and has to respond meanwhile.
+    let asks_before_founding = config.found && !join.is_empty() && !others.is_empty();
+    config.found &= !asks_before_founding;
 
     let advertised = serve_options.advertised.clone();
     let ready = || {

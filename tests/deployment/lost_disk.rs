@@ -56,14 +56,11 @@ async fn a_founder_that_has_lost_its_disk_forms_no_second_cluster() {
     let addresses = cluster.addresses().join(",");
     let founder = &mut cluster.peers[0];
 
-    for (run, flag) in ["--join", "--seeds"].into_iter().enumerate() {
-        founder.arguments = ["--found", flag, &addresses].map(String::from).into();
-        founder.start().await;
-        until("the decision", async || (founder.stderr().matches("ignoring --found").count() > run).then_some(())).await;
-        assert!(!is_in_cluster(founder).await);
-        assert_eq!(cli(founder, &["put", "k", "lost"]).await.code, Some(3));
-        founder.stop().await;
-    }
+    founder.add_flags(&["--found", "--join", &addresses]);
+    founder.start().await;
+    until("the decision", async || founder.stderr().contains("ignoring --found").then_some(())).await;
+    assert!(!is_in_cluster(founder).await);
+    assert_eq!(cli(founder, &["put", "k", "lost"]).await.code, Some(3));
 }
 
 #[tokio::test]
