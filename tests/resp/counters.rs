@@ -1,9 +1,10 @@
-//! The range of counters over RESP.
+//! The range of counters, and the compaction of their amounts.
 
 use super::assert_replies;
 use crate::harness::{Cluster, Frontend, connect, until};
 use crate::resp_client::Redis;
-use henge::message::{Quorum, Update};
+use henge::message::{Quorum, Reply, Request, Update, Why};
+use std::cell::Cell;
 
 #[tokio::test]
 async fn a_counter_out_of_range_can_be_brought_back() {
@@ -23,4 +24,29 @@ async fn a_counter_out_of_range_can_be_brought_back() {
     let refused = ("INCR n", "-ERR increment or decrement would overflow");
     assert_replies(&mut redis, &[refused, ("DECR n", "9223372036854775808"), ("DECR n", ":9223372036854775807"), refused]).await;
     cluster.check_events();
+}
+
+#[tokio::test]
+async fn patches_of_another_field_do_not_keep_a_counter_from_being_compacted() {
+    const INCREMENTS: usize = 600;
+    let cluster = Cluster::new("resp-counter-patched", 3).serving(&[Frontend::Http]).flags(&["--sync", "never"]).form().await;
+    let client = cluster.client().await;
+    let is_over = Cell::new(false);
+
+    let increments = async {
+        for _ in 0..INCREMENTS {
+            client.update(Update::increment("page".into(), "views", 1)).await.unwrap();
+        }
+        is_over.set(true);
+    };
+    let patches = async |peer: usize| {
+        while !is_over.get() {
+            cluster.peers[peer].http().send_json("PATCH", "/doc/page", r#"{"seen":1}"#).await.ok();
+        }
+    };
+    tokio::join!(increments, patches(0), patches(1), patches(2));
+
+    let why = Request::Why(Why { key: "page".into(), path: "views".into(), deadline_ms: 0 });
+    let Reply::Explained(explained) = client.request(why).await else { panic!("expected an explanation") };
+    assert!(explained.versions.len() <= 10, "{} amounts", explained.versions.len());
 }

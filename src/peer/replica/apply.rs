@@ -218,7 +218,7 @@ impl Replica {
         if let KeyState::Entry(entry) = &outcome.held
             && !uncovered.is_empty()
         {
-            self.reported_amounts.record(&apply.key, entry, self.store.actor(), cx.now.monotonic_ms);
+            self.reported_amounts.record(&apply.key, entry, &uncovered, self.store.actor(), cx.now.monotonic_ms);
         }
 
         let applied = Applied {

@@ -5,7 +5,7 @@
 
 use crate::broken::mutant;
 use crate::limits::DELETE_HOLD_MS;
-use crate::vclock::{Actor, Dot, Entry, Kind};
+use crate::vclock::{Actor, Dot, DotSet, Entry, Kind};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -18,10 +18,12 @@ pub(in crate::peer) struct ReportedAmounts {
 }
 
 impl ReportedAmounts {
-    /// Records that a delete is told of an entry's versions.
-    pub fn record(&mut self, key: &[u8], entry: &Entry, own: Actor, now_ms: u64) {
+    /// Records that a delete is told of these versions of an entry. Any other write may be told too, but only of those that it
+    /// replaces.
+    pub fn record(&mut self, key: &[u8], entry: &Entry, reported: &[Dot], own: Actor, now_ms: u64) {
         mutant!(DeletedAmountsFolded, return);
-        let amounts = entry.live().iter().filter(|version| version.kind == Kind::Amount && version.dot.actor == own);
+        let reported = DotSet::from_iter(reported.iter().copied().filter(|dot| dot.actor == own));
+        let amounts = entry.live().iter().filter(|version| version.kind == Kind::Amount && reported.contains(version.dot));
         let Some(last) = amounts.map(|version| version.dot).max() else { return };
 
         while let Some((end_ms, ended)) = self.ends.pop_front_if(|(end_ms, _)| *end_ms <= now_ms) {
