@@ -1,11 +1,13 @@
 //! Decides when a connection has room for the reply to a large read.
 //!
-//! Only its oldest command may start one, so that replies do not pile up behind each other. Far above the buffer budget, a
-//! connection must also have sent its earlier replies. Only one at a time may then collect several large values, as MGET does.
+//! Its oldest command may start one, and later ones as far as a small window allows, so that replies do not pile up. Far above the
+//! buffer budget, a connection must also have sent its earlier replies. Only one at a time may then collect several large values, as
+//! MGET does.
 
 use super::frontend::Shared;
 use crate::ops::redis::Turn;
 use crate::server::ReadGate;
+use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
@@ -20,14 +22,20 @@ use tokio::time::{Sleep, sleep};
 const BUDGET_FACTOR: usize = 2;
 /// The memory of a reply, as a multiple of the cost of its read.
 const BYTES_PER_COST: usize = 4;
+/// The replies for which a connection reads ahead (bytes). Without that, each large read would cost a round trip between peers.
+const WINDOW_BYTES: usize = 8 << 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The large reads of one connection.
 pub(super) struct LargeReads {
     shared: Arc<Shared>,
     turn: Arc<Turn>,
-    /// What the reads of the oldest command have charged to the buffer budget.
+    /// What the reads have charged to the buffer budget, by the number of the reply that they belong to.
+    reservations: Mutex<BTreeMap<usize, usize>>,
+    /// The sum of the reservations.
     reserved_bytes: AtomicUsize,
+    /// The number of the next reply. Only the replies that are taken while there are reservations count.
+    next_reply: AtomicUsize,
     is_sending: AtomicBool,
     /// The right to collect a reply although the buffers are full. It lasts until that reply has been sent.
     overdraft: Mutex<Option<OwnedSemaphorePermit>>,
@@ -41,7 +49,9 @@ impl LargeReads {
         LargeReads {
             shared,
             turn,
+            reservations: Mutex::default(),
             reserved_bytes: AtomicUsize::new(0),
+            next_reply: AtomicUsize::new(0),
             is_sending: AtomicBool::new(false),
             overdraft: Mutex::default(),
             timer: Mutex::default(),
@@ -51,8 +61,11 @@ impl LargeReads {
     /// Records that the oldest command's reply has left the queue. The connection counts its true size from now on.
     #[inline]
     pub(super) fn on_reply(&self) {
-        if self.reserved_bytes.load(Relaxed) > 0 {
-            self.shared.update_buffered(self.reserved_bytes.swap(0, Relaxed), 0);
+        if self.reserved_bytes.load(Relaxed) > 0
+            && let Some(bytes) = lock(&self.reservations).remove(&self.next_reply.fetch_add(1, Relaxed))
+        {
+            self.reserved_bytes.fetch_sub(bytes, Relaxed);
+            self.shared.update_buffered(bytes, 0);
             self.is_sending.store(true, Relaxed);
         }
     }
@@ -66,14 +79,18 @@ impl LargeReads {
         }
     }
 
-    fn has_room(&self) -> bool {
+    fn has_room_ahead(&self, bytes: usize) -> bool {
+        self.reserved_bytes.load(Relaxed) + bytes <= WINDOW_BYTES && bytes <= self.shared.spare_bytes()
+    }
+
+    fn has_room_for_oldest(&self) -> bool {
         if self.shared.buffered_bytes() <= BUDGET_FACTOR * self.shared.budget {
             return true;
         }
         if self.is_sending.load(Relaxed) {
             return false;
         }
-        if self.reserved_bytes.load(Relaxed) == 0 {
+        if !lock(&self.reservations).contains_key(&self.next_reply.load(Relaxed)) {
             return true;
         }
 
@@ -99,24 +116,27 @@ impl ReadGate for LargeReads {
         if self.turn.writes() {
             return true;
         }
+
+        let bytes = BYTES_PER_COST * cost;
         // The connection polls all its commands after it takes a reply.
-        if !self.turn.is_oldest() {
+        if !self.turn.is_oldest() && !self.has_room_ahead(bytes) {
             return false;
         }
-        if !self.has_room() {
+        if self.turn.is_oldest() && !self.has_room_for_oldest() {
             self.wake_later(waker);
             return false;
         }
 
-        self.reserved_bytes.fetch_add(BYTES_PER_COST * cost, Relaxed);
-        self.shared.update_buffered(0, BYTES_PER_COST * cost);
+        *lock(&self.reservations).entry(self.next_reply.load(Relaxed) + self.turn.ahead()).or_default() += bytes;
+        self.reserved_bytes.fetch_add(bytes, Relaxed);
+        self.shared.update_buffered(0, bytes);
         true
     }
 }
 
 impl Drop for LargeReads {
     fn drop(&mut self) {
-        self.on_reply();
+        self.shared.update_buffered(self.reserved_bytes.load(Relaxed), 0);
     }
 }
 

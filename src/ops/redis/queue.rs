@@ -122,6 +122,16 @@ impl<T> Slot<T> {
         Slot { access, state, tag, bytes, runner: Some(runner.clone()) }
     }
 
+    /// The number of its responses that have yet to be taken.
+    #[inline]
+    fn responses(&self) -> usize {
+        match &self.state {
+            State::Done(responses) => responses.len(),
+            _ if self.runner.is_some() => self.access.weight(),
+            _ => 1,
+        }
+    }
+
     fn blocks(&self, access: &KeyAccess) -> bool {
         mutant!(PipelineUnordered, return false);
         !matches!(self.state, State::Done(_)) && self.access.conflicts_with(access)
@@ -320,14 +330,18 @@ impl<T: Clone> Queue<T> {
     /// Returns true if any command completed.
     fn poll_each(&mut self, context: &mut Context<'_>) -> bool {
         let mut completed = false;
-        for (index, slot) in self.slots.iter_mut().enumerate() {
+        let mut responses_so_far = 0;
+        for slot in &mut self.slots {
+            let ahead = responses_so_far;
+            responses_so_far += slot.responses();
+
             if let (State::Gathering(run), Some(runner)) = (&mut slot.state, &slot.runner) {
                 let run = std::mem::replace(run, Run::Updates(Vec::new()));
                 slot.state = State::Running(runner.clone().start(run));
             }
 
             let State::Running(future) = &mut slot.state else { continue };
-            self.turn.begin(index == 0, slot.access.writes());
+            self.turn.begin(ahead, slot.access.writes());
             let Poll::Ready(Ok(response) | Err(response)) = future.as_mut().poll(context) else { continue };
 
             let mut responses: SmallVec<[Response; 1]> = match response {

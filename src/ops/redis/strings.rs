@@ -13,7 +13,7 @@ use crate::limits::{self, RESP_CONCURRENT_KEYS};
 use crate::message::update::{KeyUpdate, Update};
 use crate::message::values::BriefReply;
 use crate::message::{Expiry, Found, Reply, Value};
-use crate::ops::Part;
+use crate::ops::{Part, unexpected_reply};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -33,10 +33,8 @@ pub(super) async fn mget(db: Rc<Database<impl RedisBackend>>, mut keys: Vec<Byte
     let mut values = Values { texts: Vec::with_capacity(keys.len()), bytes: 0 };
 
     if keys.len() <= RESP_CONCURRENT_KEYS && keys.iter().all(|key| db.batches_read(key)) {
-        for reply in db.counted(db.backend.read_all(keys).await) {
-            if let Some(key) = values.push_reply(&db, reply)? {
-                values.push_found(Box::pin(db.get(&key)).await?)?;
-            }
+        for reply in db.counted(read_batch(&db, keys).await) {
+            values.push_reply(&db, reply)?;
         }
     } else {
         // Boxed, so that the future of the usual case stays small.
@@ -60,28 +58,23 @@ impl Values {
 
             for key in keys {
                 let reply = if db.reads_plainly(key) { replies.next() } else { None };
-                let is_unread = match reply {
-                    Some(reply) => self.push_reply(db, reply)?.is_some(),
-                    None => true,
-                };
-                if is_unread {
-                    self.push_found(db.get(key).await?)?;
+                match reply {
+                    Some(reply) => self.push_reply(db, reply)?,
+                    None => self.push_found(db.get(key).await?)?,
                 }
             }
         }
         Ok(())
     }
 
-    /// Returns the key instead if its value was left out, and must be read alone.
     #[inline]
-    fn push_reply(&mut self, db: &Database<impl RedisBackend>, reply: BriefReply) -> Result<Option<Bytes>, Response> {
+    fn push_reply(&mut self, db: &Database<impl RedisBackend>, reply: BriefReply) -> Result<(), Response> {
         match reply {
-            BriefReply::Bytes(value) => self.push(Some(Text::Inline(value)))?,
-            BriefReply::Missing => self.push(None)?,
-            BriefReply::Other(reply) => self.push_found(db.finish_get(*reply)?)?,
-            BriefReply::Large(key) => return Ok(Some(key)),
+            BriefReply::Bytes(value) => self.push(Some(Text::Inline(value))),
+            BriefReply::Missing => self.push(None),
+            BriefReply::Other(reply) => self.push_found(db.finish_get(*reply)?),
+            BriefReply::Large(_) => Err(unexpected_reply().into()),
         }
-        Ok(None)
     }
 
     fn push_found(&mut self, found: Option<Found>) -> Result<(), Response> {
@@ -99,10 +92,34 @@ impl Values {
     }
 }
 
+/// Reads keys in one call, and then each value that this has left out in a call of its own.
+async fn read_batch(db: &Database<impl RedisBackend>, keys: Vec<Bytes>) -> Vec<BriefReply> {
+    let mut replies = db.backend.read_all(keys).await;
+
+    let mut left_out = Vec::new();
+    for (index, reply) in replies.iter().enumerate() {
+        if let BriefReply::Large(key) = reply {
+            left_out.push((index, key.clone()));
+        }
+    }
+    if left_out.is_empty() {
+        return replies;
+    }
+
+    // Boxed, so that the future of the usual case stays small.
+    let reads = left_out.iter().map(|(_, key)| db.backend.read_all(vec![key.clone()]));
+    Box::pin(for_each_concurrent(RESP_CONCURRENT_KEYS, reads, |nth, mut alone| {
+        replies[left_out[nth].0] = alone.pop().unwrap_or_else(|| unexpected_reply().into());
+        true
+    }))
+    .await;
+    replies
+}
+
 /// Reads up to `RESP_CONCURRENT_KEYS` keys at the same time, and returns their replies in order. Requires: each reads plainly.
 async fn read_plain_keys(db: &Database<impl RedisBackend>, keys: Vec<Bytes>) -> Vec<BriefReply> {
     if keys.first().is_some_and(|key| db.batches_read(key)) {
-        return db.backend.read_all(keys).await;
+        return read_batch(db, keys).await;
     }
 
     let mut replies = vec![BriefReply::Missing; keys.len()];

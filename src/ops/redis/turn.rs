@@ -1,19 +1,24 @@
 //! Tells a command, while it is polled, where it stands among those of its connection.
 
-use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 /// Describes the command that a [`Queue`](super::Queue) is polling.
 #[derive(Default, Debug)]
 pub(crate) struct Turn {
-    is_oldest: AtomicBool,
+    ahead: AtomicUsize,
     writes: AtomicBool,
 }
 
 impl Turn {
     /// True if the responses of all earlier commands have been taken.
     pub(crate) fn is_oldest(&self) -> bool {
-        self.is_oldest.load(Relaxed)
+        self.ahead() == 0
+    }
+
+    /// The number of responses that are to be taken before this command's.
+    pub(crate) fn ahead(&self) -> usize {
+        self.ahead.load(Relaxed)
     }
 
     /// True if the command may write.
@@ -22,8 +27,8 @@ impl Turn {
     }
 
     #[inline]
-    pub(super) fn begin(&self, is_oldest: bool, writes: bool) {
-        self.is_oldest.store(is_oldest, Relaxed);
+    pub(super) fn begin(&self, ahead: usize, writes: bool) {
+        self.ahead.store(ahead, Relaxed);
         self.writes.store(writes, Relaxed);
     }
 }
