@@ -33,7 +33,7 @@ pub(super) struct Reach {
     pub(super) members: BTreeSet<MemberId>,
     /// The members whose clocks are too far from this peer's.
     pub(super) skewed: BTreeSet<MemberId>,
-    /// What is wrong with this peer's own clock.
+    /// The fault of this peer's own clock, if it has one.
     pub(super) clock_trouble: Option<String>,
     config: Option<RingConfig>,
     table: RingTable,

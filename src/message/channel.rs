@@ -119,7 +119,7 @@ pub struct Missed {
     pub position: Option<u64>,
 }
 
-/// What the core passes to local subscribers.
+/// A delivery from the core to local subscribers.
 #[derive(Debug)]
 pub enum Delivery {
     /// Published messages.

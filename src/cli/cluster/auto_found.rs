@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// What an address has answered. The later variants take precedence.
+/// The answer from one address. The later variants take precedence.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Answer {
     NoCluster,

@@ -30,7 +30,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub(super) struct LargeReads {
     shared: Arc<Shared>,
     turn: Arc<Turn>,
-    /// What the reads have charged to the buffer budget, by the number of the reply that they belong to.
+    /// The bytes that reads have charged to the buffer budget, by the number of the reply that they belong to.
     reservations: Mutex<BTreeMap<usize, usize>>,
     /// The sum of the reservations.
     reserved_bytes: AtomicUsize,

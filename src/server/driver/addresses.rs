@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::Notify;
 
-/// What the members have told each other about their Redis frontends.
+/// The Redis frontends of the members, as announced on their links.
 #[derive(Default)]
 pub(super) struct RedisDirectory {
     own: Option<String>,

@@ -44,7 +44,7 @@ struct Call {
     is_disturbed: bool,
 }
 
-/// What a search takes from a call.
+/// The evidence that a call gives the search for a serial order.
 enum Evidence<'a> {
     None,
     /// It may take effect at any time after its start, or never.

@@ -49,7 +49,7 @@ pub(super) struct SentinelSession {
     hang_up: Rc<Notify>,
 }
 
-/// What a connection is for, as shown by its first command other than AUTH and HELLO.
+/// The purpose of a connection, as shown by its first command other than AUTH and HELLO.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Purpose {
     Unknown,
