@@ -181,6 +181,7 @@ impl Pulls {
     }
 
     fn take_ready(&mut self) -> Option<OperationId> {
+        mutant!(CostlyPullsTakeTurns, return self.ready.pop_front());
         if !self.frees_memory {
             return self.ready.pop_front();
         }

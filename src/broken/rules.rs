@@ -685,6 +685,20 @@ rules! {
     LifecycleTrustsOwnClock("lifecycle_trusts_own_clock", "ops", Gate),
     /// An object's age counts from the time at the frontend that received it.
     LifecycleTrustsWriter("lifecycle_trusts_writer", "ops", Gate),
+    /// A lifecycle pass aborts no multipart upload.
+    LifecycleKeepsUploads("lifecycle_keeps_uploads", "ops", Gate),
+    /// An upload's age counts from the time at the frontend that created it.
+    LifecycleTrustsUploadId("lifecycle_trusts_upload_id", "ops", Gate),
+    /// Eviction goes by expiry alone, however often a key is read.
+    EvictionIgnoresUse("eviction_ignores_use", "peer", Gate),
+    /// Eviction spares only the keys that its own peer's clients have read.
+    RemoteReadsIgnored("remote_reads_ignored", "peer", Gate),
+    /// A replica that has no memory to catch up takes further writes, each of which leaves an explicit context.
+    LaggingReplicaTakesWrites("lagging_replica_takes_writes", "peer", Gate),
+    /// While contexts make memory scarce, a pull goes on although its missing keys do not fit.
+    UnaffordablePullRuns("unaffordable_pull_runs", "storage", Gate),
+    /// While contexts make memory scarce, all pulls advance together instead of the oldest first.
+    CostlyPullsTakeTurns("costly_pulls_take_turns", "anti_entropy", Gate),
     /// A peer takes over a lifecycle pass that is making progress.
     LifecyclePassStolen("lifecycle_pass_stolen", "ops", Gate),
     /// No peer takes over the lifecycle pass of one that has stopped.

@@ -53,6 +53,7 @@ impl Peer {
             let lease_ms = self.requests.eviction_policy.lease_ms;
             self.eviction.pending_chunks.credit(retirements.evicted_bytes, lease_ms, now.monotonic_ms);
             self.eviction.pending_chunks.on_report(from, retirements.pending_bytes, lease_ms, now.monotonic_ms);
+            mutant!(RemoteReadsIgnored, return);
             self.requests.recent_reads.insert(&retirements.read_hashes, now.monotonic_ms);
         }
     }

@@ -90,6 +90,31 @@ pub(super) fn full_owner_misses_persist(seed: u64, print_trace: bool) -> Vec<Vio
     world.violations
 }
 
+/// The key that expires first is read at one peer, while another must evict a few keys.
+pub(super) fn key_is_read_elsewhere(seed: u64, print_trace: bool) -> Vec<Violation> {
+    const IDLE_KEY_BYTES: usize = 4_000;
+
+    let mut world = start_cache(seed, print_trace, 3);
+    write(&mut world, 0, Request::Put(put("hot", DAY_MS / 4)));
+    write(&mut world, 0, Request::Put(put("idle", DAY_MS / 2)));
+    for number in 0..50 {
+        write(&mut world, 0, Request::Put(put(&format!("{number:x<IDLE_KEY_BYTES$}"), DAY_MS)));
+    }
+    expect_kept(&mut world, "hot", true);
+    wait(&mut world, SECOND);
+
+    // Eviction starts at 11/16 of the memory.
+    let peer = world.nodes[1].peer.as_mut().expect("the peer is up");
+    peer.set_memory_overhead(0);
+    let held = peer.store().memory().held;
+    peer.set_memory_overhead(MEMORY_BYTES / 16 * 11 - held + 10 * IDLE_KEY_BYTES);
+    wait(&mut world, SECOND);
+
+    expect_kept(&mut world, "hot", true);
+    expect_kept(&mut world, "idle", false);
+    world.violations
+}
+
 /// PERSIST arrives between the read of an eviction and its commit.
 pub(super) fn persist_races(seed: u64, print_trace: bool) -> Vec<Violation> {
     let mut world = start_cache(seed, print_trace, 3);

@@ -23,6 +23,7 @@ mod rewrites;
 mod ring_changes;
 mod s3;
 mod scale;
+mod scarce_memory;
 mod sites;
 mod transactions;
 

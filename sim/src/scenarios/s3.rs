@@ -28,9 +28,15 @@ fn start_owners(seed: u64, print_trace: bool) -> (World, [usize; 3]) {
 
 /// Starts a cluster and creates the bucket. Also returns the object's owners.
 fn start_peers(plan: Plan, print_trace: bool) -> (World, [usize; 3]) {
+    start_with_upload_lifetime(plan, print_trace, 10 * LEASE / 1_000)
+}
+
+fn start_with_upload_lifetime(plan: Plan, print_trace: bool, lifetime_ms: u64) -> (World, [usize; 3]) {
     let mut settings = Settings::default();
-    (settings.chunk_bytes, settings.lease_ms, settings.upload_lifetime_ms) =
-        (CHUNK_BYTES as u32, LEASE / 1_000, 10 * LEASE / 1_000);
+    settings.chunk_bytes = CHUNK_BYTES as u32;
+    settings.lease_ms = LEASE / 1_000;
+    settings.upload_lifetime_ms = lifetime_ms;
+
     let objects = Some(ObjectPlan { clients: 0, keys: 0, think_time: 0, settings });
     let sizes = Sizes { inline_bytes_max: CHUNK_BYTES as u64, part_bytes_min: 1 };
     let s3 = Some(S3Plan { clients: 0, keys: 1, think_time: 0, starts_with_bucket: true, sizes });

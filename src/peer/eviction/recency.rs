@@ -4,6 +4,7 @@
 //! to all members. An error in either direction only changes which key is evicted.
 
 use super::EvictionPolicy;
+use crate::broken::mutant;
 use bytes::Bytes;
 use twox_hash::XxHash3_64;
 
@@ -94,6 +95,7 @@ impl RecentReads {
 
     /// True if the key has probably been read lately.
     pub fn contains(&self, key: &[u8]) -> bool {
+        mutant!(EvictionIgnoresUse, return false);
         let hash = XxHash3_64::oneshot(key) as u32;
         self.current.contains(hash) || self.previous.contains(hash)
     }

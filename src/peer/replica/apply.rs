@@ -67,6 +67,7 @@ impl Replica {
         if from == cluster.me() {
             return Ok(());
         }
+        mutant!(LaggingReplicaTakesWrites, return self.check_space(cluster, partition, &apply.key, &apply.entry));
         if self.store.must_catch_up(partition) {
             return Err(format!("{} has missed writes, and has no memory left to catch up", cluster.config().name));
         }

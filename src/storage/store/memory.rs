@@ -1,6 +1,7 @@
 //! Applies the memory budget to the store's components.
 
 use super::Store;
+use crate::broken::mutant;
 use crate::limits::COLLECTION_CACHE_BYTES_MAX;
 use crate::ring::PartitionId;
 use crate::storage::cache::budget::{Memory, Usage};
@@ -133,6 +134,7 @@ impl Store {
     /// False if a pull from a replica with this many keys would only make memory scarcer. It leaves a context for each key that
     /// it changes, and frees them only if it finishes, for which all those keys must fit.
     pub(crate) fn can_afford_pull(&self, partition: PartitionId, remote_keys: u64) -> bool {
+        mutant!(UnaffordablePullRuns, return true);
         let missing_keys = remote_keys.saturating_sub(self.root(partition).count);
         if missing_keys == 0 || !self.has_costly_contexts() {
             return true;

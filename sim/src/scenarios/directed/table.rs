@@ -7,8 +7,8 @@ use super::{
 };
 use crate::scenarios::{
     abandonment, channels, clocks, distant_locks, eviction, extensions, failover, frontends, isolation, lifetimes, objects,
-    ordering, prior_reads, redis, replica_repair, replication_factor, restarts, rewrites, ring_changes, s3, scale, sites,
-    transactions,
+    ordering, prior_reads, redis, replica_repair, replication_factor, restarts, rewrites, ring_changes, s3, scale, scarce_memory,
+    sites, transactions,
 };
 use henge::broken::Rule;
 
@@ -670,6 +670,32 @@ pub const DIRECTED: &[Directed] = &[
         detects: &[Rule::GarbageUnreported, Rule::UploadsFillCache],
     },
     Directed { name: "PERSIST races with an eviction", run: eviction::persist_races, detects: &[Rule::PersistRacesEviction] },
+    Directed {
+        name: "a key of a full cache is read at another peer",
+        run: eviction::key_is_read_elsewhere,
+        detects: &[Rule::EvictionIgnoresUse, Rule::RemoteReadsIgnored],
+    },
+    Directed {
+        name: "keys come and go beside a full replica",
+        run: scarce_memory::keys_come_and_go,
+        detects: &[Rule::LaggingReplicaTakesWrites],
+    },
+    Directed {
+        name: "missed keys do not fit in memory",
+        run: scarce_memory::missed_keys_do_not_fit,
+        detects: &[Rule::UnaffordablePullRuns],
+    },
+    Directed {
+        name: "many partitions lag in scarce memory",
+        run: scarce_memory::many_partitions_lag,
+        detects: &[Rule::CostlyPullsTakeTurns],
+    },
+    Directed { name: "incomplete uploads grow old", run: s3::lifecycle::uploads_grow_old, detects: &[Rule::LifecycleKeepsUploads] },
+    Directed {
+        name: "an uploader's clock is days behind",
+        run: s3::lifecycle::uploader_is_days_behind,
+        detects: &[Rule::LifecycleTrustsUploadId],
+    },
     Directed { name: "a busy peer reclaims late", run: scale::busy_peer_reclaims_late, detects: &[Rule::OverduePullsYield] },
     Directed { name: "links fall idle", run: scale::links_fall_idle, detects: &[Rule::LinksNeverIdle] },
     Directed { name: "requests use idle links", run: scale::requests_on_idle_links, detects: &[Rule::RequestLeavesLinkIdle] },

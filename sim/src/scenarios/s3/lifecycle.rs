@@ -1,6 +1,6 @@
-//! Directed runs for lifecycle rules. Their rule selects the objects of one byte.
+//! Directed runs for lifecycle rules. Their rule selects the objects of one byte, or the uploads below `tmp/`.
 
-use super::{NAME, begin, error_of, inline, run, start_peers};
+use super::{NAME, begin, error_of, inline, run, start_peers, start_with_upload_lifetime};
 use crate::linearizability::register::Condition;
 use crate::node::Down;
 use crate::oracle::Violation;
@@ -10,8 +10,8 @@ use crate::scenarios::ring_changes::{expect, finish};
 use crate::scenarios::transactions;
 use crate::world::World;
 use crate::world::redis::{Connection, Frontend};
-use crate::world::s3::{BUCKET, Data};
-use henge::unstable::s3::{Code, DAY_MS, Expiration, Expirer, Filter, LifecycleRule, PageReport, Tags};
+use crate::world::s3::{BUCKET, Data, Multipart};
+use henge::unstable::s3::{Code, DAY_MS, Expiration, Expirer, Filter, Lifecycle, LifecycleRule, PageReport, Tags, UploadRule};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -241,5 +241,66 @@ pub(in crate::scenarios) fn field_is_removed(seed: u64, print_trace: bool) -> Ve
 
     let was_deleted = run(&mut world, 1, async |client| client.bucket.expire(b"hash").await);
     expect(&mut world, "object", was_deleted == Some(false), "a hash expired just after a write");
+    world.violations
+}
+
+/// The rule aborts uploads after a day, long before their lifetime ends. Also returns the peer that does not own [`NAME`].
+fn start_with_upload_rule(seed: u64, print_trace: bool) -> (World, usize) {
+    let plan = Plan { is_upgraded: true, ..transactions::plan(seed, PEERS) };
+    let (mut world, owners) = start_with_upload_lifetime(plan, print_trace, 30 * DAY_MS);
+
+    let mut lifecycle = Lifecycle::from(Vec::new());
+    lifecycle.upload_rules.push(UploadRule { id: "rule".into(), prefix: "tmp/".into(), days: 1 });
+    run(&mut world, 0, async move |client| client.bucket.set_lifecycle(lifecycle).await);
+
+    wait(&mut world, 5 * SECOND);
+    (world, (0..PEERS).find(|n| !owners.contains(n)).expect("one of four peers is no owner"))
+}
+
+fn create_upload(world: &mut World, peer: usize, name: &'static str) -> Option<Rc<Multipart>> {
+    run(world, peer, async move |client| client.create_upload(name).await)
+}
+
+/// Runs a pass at `peer`, and checks for each upload whether it then still takes a part.
+fn expect_open_after_pass(world: &mut World, peer: usize, uploads: &[(Option<Rc<Multipart>>, bool)]) {
+    let steps = Steps::default();
+    start_expirer(world, peer, &steps);
+    wait(world, 5 * SECOND);
+    let examined: usize = steps.borrow().iter().sum();
+    expect(world, "scenario", examined == uploads.len(), &format!("{examined} uploads were examined"));
+
+    for (number, (upload, is_open)) in uploads.iter().cloned().enumerate() {
+        let Some(upload) = upload else { return };
+        let part = begin(world, peer, async move |client| client.upload_part(&upload, 1, inline(b'a')).await);
+        let error = error_of(world, part);
+        let expected = (!is_open).then_some(Code::NoSuchUpload);
+        expect(world, "object", error == expected, &format!("a part of upload {number} ended with {error:?}, not {expected:?}"));
+    }
+}
+
+/// Of three incomplete uploads, one is both old enough and below the rule's prefix.
+pub(in crate::scenarios) fn uploads_grow_old(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, _) = start_with_upload_rule(seed, print_trace);
+    let old = create_upload(&mut world, 0, "tmp/old");
+    let unselected = create_upload(&mut world, 1, "kept");
+
+    for peer in 0..PEERS {
+        world.set_clock_offset(peer, THREE_DAYS_MS);
+    }
+    wait(&mut world, 30 * SECOND);
+    let young = create_upload(&mut world, 2, "tmp/young");
+
+    expect_open_after_pass(&mut world, 3, &[(old, false), (unselected, true), (young, true)]);
+    world.violations
+}
+
+/// The peer that creates an upload dates it three days back.
+pub(in crate::scenarios) fn uploader_is_days_behind(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, outsider) = start_with_upload_rule(seed, print_trace);
+    world.set_clock_offset(outsider, -THREE_DAYS_MS);
+    wait(&mut world, 5 * SECOND);
+
+    let upload = create_upload(&mut world, outsider, "tmp/young");
+    expect_open_after_pass(&mut world, (outsider + 1) % PEERS, &[(upload, true)]);
     world.violations
 }

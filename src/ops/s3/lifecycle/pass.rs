@@ -114,16 +114,18 @@ impl<B: S3Backend> Bucket<B> {
 
     /// Aborts the upload of an entry of [`Bucket::list_uploads`] if the current rules have expired it, and returns whether it did.
     async fn expire_upload(&self, entry: &Bytes) -> Result<bool, Error> {
+        mutant!(LifecycleKeepsUploads, return Ok(false));
         let Some((name, id)) = UploadId::split(entry) else { return Ok(false) };
         if !has_upload_expired(self.configuration(), &name, id.initiated_ms, self.backend.runtime().wall_ms()) {
             return Ok(false);
         }
 
         // The id has the time of a frontend, whose clock nothing checks.
-        let initiated_ms = match self.written_ms(&self.listed_key(entry)).await? {
+        let mut initiated_ms = match self.written_ms(&self.listed_key(entry)).await? {
             0 => return Ok(false),
             listed_ms => listed_ms.max(id.initiated_ms),
         };
+        mutant!(LifecycleTrustsUploadId, initiated_ms = id.initiated_ms);
         if !self.is_still_due(|configuration, wall_ms| has_upload_expired(configuration, &name, initiated_ms, wall_ms)).await? {
             return Ok(false);
         }
