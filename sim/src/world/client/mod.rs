@@ -22,6 +22,10 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// Maximum attempts per request.
 const TRIES_MAX: u32 = 6;
+/// Consecutive messages of the slowest write: a round trip to its coordinator, and two from there to the owners.
+const WRITE_HOPS: u64 = 6;
+/// Time for that write's syncs (microseconds).
+const WRITE_WORK: u64 = 100_000;
 /// Causal contexts kept per key. Using the older ones creates conflicts.
 const CONTEXTS_MAX: usize = 3;
 
@@ -99,10 +103,10 @@ struct Pending {
 }
 
 impl Pending {
-    /// Whether a write has passed a deadline that is too short for three round trips: to its coordinator, and two to the owners.
+    /// Whether a write has passed a deadline that is too short for its messages.
     fn is_outrun_by_deadline(&self, time: u64, delay_max: u64) -> bool {
         let deadline = u64::from(self.deadline_ms) * 1_000;
-        self.write.is_some() && deadline < 6 * delay_max && time + 1_000 >= self.invoked + deadline
+        self.write.is_some() && deadline < WRITE_HOPS * delay_max && time + 1_000 >= self.invoked + deadline
     }
 
     /// Whether this is the final attempt of a request with a context, and no attempt was uncertain.
@@ -258,7 +262,9 @@ impl World {
     fn begin(&mut self, c: usize, mut operation: Operation) {
         let (plan, time, epoch) = (&self.plan, self.time, self.oldest_epoch());
         let client = &mut self.clients[c];
-        let deadline_ms = client.deadline_ms.unwrap_or_else(|| client.rng.log_uniform(300, 3_000) as u32);
+        // After healing every request must succeed, so its deadline must be one that the network can meet.
+        let shortest_ms = if self.is_recovered { (WRITE_HOPS * plan.longest_delay() + WRITE_WORK).div_ceil(1_000) } else { 0 };
+        let deadline_ms = client.deadline_ms.unwrap_or_else(|| client.rng.log_uniform(300, 3_000).max(shortest_ms) as u32);
         let is_blind = client.rng.chance(plan.clients.blind);
         let is_whole = matches!(operation.scope, Some(Scope::Whole));
         let saved = client.contexts.get(&operation.key).filter(|_| !is_blind).map(|contexts| {
