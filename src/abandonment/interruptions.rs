@@ -103,7 +103,7 @@ impl Interruptions {
 
     /// True if a pause or a cut may have held up a connection that was opened at one time, and has had no answer since the other.
     #[inline]
-    pub(super) fn have_held_up(&self, opened_ms: u64, since_ms: u64) -> bool {
+    pub(crate) fn have_held_up(&self, opened_ms: u64, since_ms: u64) -> bool {
         let spans_outage = since_ms < self.arrives_before_ms.load(SeqCst) && opened_ms < self.opened_before_ms.load(SeqCst);
         let waits_in_cut = since_ms < self.cut_until_ms.load(SeqCst) && self.now_ms() >= since_ms + HOLD_UP_MS;
         spans_outage || waits_in_cut

@@ -237,7 +237,7 @@ impl Peer {
             return;
         }
 
-        if self.interruptions.is_recent() && must_return_if_held_up(cx, from, &mut forward.request) {
+        if cx.interruptions.is_recent() && must_return_if_held_up(cx, from, &mut forward.request) {
             send_reply(cx, to, Reply::Failed(arrived_late(cx.cluster, FailureKind::Unavailable)), Lsn(0));
             return;
         }

@@ -8,6 +8,7 @@ use super::outgoing::Outgoing;
 use super::sequence::Sequences;
 use super::stats::Stats;
 use super::{Effect, Now, PeerConfig, PeerMessage};
+use crate::abandonment::Interruptions;
 use crate::consensus::ConsensusMessage;
 use crate::message::lock::LockMessage;
 use crate::message::{Lsn, OperationId};
@@ -15,6 +16,7 @@ use crate::ring::MemberId;
 use crate::storage::Store;
 use crate::vclock::HybridClock;
 use smallvec::smallvec;
+use std::sync::Arc;
 
 /// The shared services.
 #[derive(Debug)]
@@ -28,6 +30,7 @@ pub(super) struct Env {
     reports: Reports,
     pub outgoing: Outgoing,
     pub stats: Stats,
+    pub interruptions: Arc<Interruptions>,
 }
 
 /// The context of a handler: the time, the shared services and the driver's outbox. Only `Peer` changes the cluster view.
@@ -40,6 +43,7 @@ pub(super) struct Cx<'a> {
     pub reports: &'a mut Reports,
     pub outgoing: &'a mut Outgoing,
     pub stats: &'a mut Stats,
+    pub interruptions: &'a Interruptions,
     pub outbox: &'a mut Vec<Effect>,
 }
 
@@ -54,6 +58,7 @@ impl Env {
             reports: Reports::default(),
             outgoing: Outgoing::default(),
             stats: Stats::new(now),
+            interruptions: Arc::new(Interruptions::new(now.monotonic_ms)),
         }
     }
 
@@ -63,8 +68,8 @@ impl Env {
 
     #[inline]
     pub fn cx<'a>(&'a mut self, now: Now, outbox: &'a mut Vec<Effect>) -> Cx<'a> {
-        let Env { clock, sequences, cluster, latency, reports, outgoing, stats, .. } = self;
-        Cx { now, clock, sequences, cluster, latency, reports, outgoing, stats, outbox }
+        let Env { clock, sequences, cluster, latency, reports, outgoing, stats, interruptions, .. } = self;
+        Cx { now, clock, sequences, cluster, latency, reports, outgoing, stats, interruptions, outbox }
     }
 }
 

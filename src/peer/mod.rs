@@ -57,7 +57,6 @@ pub use prefetch::LookupHints;
 pub use status::Load;
 pub use transaction::TransactionStats;
 
-use crate::abandonment::Interruptions;
 use crate::gossip::View;
 use crate::message::heartbeat::Stage;
 use crate::message::{Lsn, MemberRecord, Message, ObjectId, OperationId};
@@ -75,7 +74,6 @@ use replica::Replica;
 use request::Requests;
 use ring::RingControl;
 use std::num::NonZeroU64;
-use std::sync::Arc;
 use transaction::Transactions;
 use update::Updates;
 
@@ -110,7 +108,6 @@ pub struct Peer {
     chunk_reads: ChunkReads,
     /// Those that have yet to be announced.
     retired_objects: Vec<ObjectId>,
-    interruptions: Arc<Interruptions>,
     state: State,
     untaken: compat::Untaken,
 }
@@ -147,7 +144,6 @@ impl Peer {
             channels,
             chunk_reads: ChunkReads::default(),
             retired_objects: Vec::new(),
-            interruptions: Arc::new(Interruptions::new(now.monotonic_ms)),
             state: State::Running,
             untaken: compat::Untaken::default(),
         };

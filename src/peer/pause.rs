@@ -16,7 +16,7 @@ impl Peer {
     /// The peer's recent pauses and cuts. It may change in any release.
     #[doc(hidden)]
     pub fn interruptions(&self) -> Arc<Interruptions> {
-        self.interruptions.clone()
+        self.env.interruptions.clone()
     }
 
     /// Names the client that waits for a write, before the event of its call. It may change in any release.
@@ -36,10 +36,10 @@ impl Peer {
         let members = cluster.members().len();
         let others_in_contact = cluster.count_others_in_contact();
         if 2 * (others_in_contact + 1) <= members || cluster.heartbeats.has_recent_silence(now.monotonic_ms) {
-            self.interruptions.record_cut(now.monotonic_ms);
+            self.env.interruptions.record_cut(now.monotonic_ms);
         }
         if members > 1 && others_in_contact == 0 {
-            self.interruptions.record_isolation(now.monotonic_ms);
+            self.env.interruptions.record_isolation(now.monotonic_ms);
         }
     }
 
@@ -49,7 +49,7 @@ impl Peer {
         // A long interval between steps is not enough: an idle peer has missed no timer.
         let late_ms = if is_long_gap { self.next_wake().map_or(0, |due| now.monotonic_ms.saturating_sub(due)) } else { 0 };
         if now.monotonic_ms != self.env.now.monotonic_ms {
-            self.interruptions.observe(now.monotonic_ms);
+            self.env.interruptions.observe(now.monotonic_ms);
         }
         self.env.now = now;
         self.env.clock.tick(now.monotonic_ms);
@@ -59,7 +59,7 @@ impl Peer {
         }
         if late_ms > PAUSE_MS {
             // Other threads may have run meanwhile, but no client got an answer.
-            self.interruptions.record_pause(now.monotonic_ms - late_ms, now.monotonic_ms);
+            self.env.interruptions.record_pause(now.monotonic_ms - late_ms, now.monotonic_ms);
             self.requests.end_overdue_operations(&mut self.env.cx(now, outbox), &mut self.replica);
             // The backlog has old heartbeats. An echo of those would make the writes that this peer forwards next look late.
             self.wake_heartbeats(now, outbox);

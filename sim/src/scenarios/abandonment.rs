@@ -4,6 +4,7 @@
 
 use super::directed::{SECOND, start, wait};
 use super::ring_changes::{expect, finish};
+use super::sites;
 use super::transactions::{MOMENT, X, owners, plan};
 use crate::oracle::Violation;
 use crate::plan::Plan;
@@ -144,6 +145,50 @@ pub(super) fn coordinator_is_frozen(seed: u64, print_trace: bool) -> Vec<Violati
     let patient = send_to_frozen(&mut world, "SET $ awaited");
     expect_reply(&mut world, patient, "OK", "a SET whose client waits");
     expect_value(&mut world, b, "awaited", "the value after a SET whose client waits");
+    finish(world)
+}
+
+/// An owner with a wrong clock forwards the write to another, which has just frozen.
+pub(super) fn owner_forwards_to_frozen(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [a, b, c]) = start_owners(seed, print_trace, 3);
+    world.set_clock_offset(c, -600_000);
+    let send_to_frozen = |world: &mut World, write| {
+        wait(world, 10 * SECOND);
+        let sent = send(world, c, write);
+        world.run_until(MOMENT, |world| world.nodes[c].peer.as_ref().is_some_and(|peer| peer.load().operations > 0));
+        freeze(world, a);
+        sent
+    };
+
+    set(&mut world, b, "first");
+    let abandoned = send_to_frozen(&mut world, "SET $ old");
+    move_on(&mut world, abandoned, "SET", b, |_| {});
+
+    let patient = send_to_frozen(&mut world, "SET $ awaited");
+    expect_reply(&mut world, patient, "OK", "a SET whose client waits");
+    expect_value(&mut world, b, "awaited", "the value after a SET whose client waits");
+    finish(world)
+}
+
+/// The owner to which a SET was handed over freezes while it waits for the distant lock server.
+pub(super) fn handover_is_held_up(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start(sites::plan(seed, RedisPlan::default()), print_trace);
+    let [server, _, owner] = owners(&world);
+    let send_to_frozen = |world: &mut World, write| {
+        wait(world, SECOND);
+        let sent = send(world, sites::neighbour(owner), write);
+        run_until_lock_is_used(world, owner);
+        freeze(world, owner);
+        sent
+    };
+
+    set(&mut world, server, "first");
+    let abandoned = send_to_frozen(&mut world, "SET $ old");
+    move_on(&mut world, abandoned, "SET", server, |_| {});
+
+    let patient = send_to_frozen(&mut world, "SET $ awaited");
+    expect_reply(&mut world, patient, "OK", "a SET whose client waits");
+    expect_value(&mut world, server, "awaited", "the value after a SET whose client waits");
     finish(world)
 }
 

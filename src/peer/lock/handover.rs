@@ -2,6 +2,8 @@
 //!
 //! The peer *hands over* the SET to the owner in its site, which takes the lock itself. A queue may take longer than a forwarded
 //! write may, so that owner restarts the sender's timeout while the SET waits.
+//!
+//! A SET that fails there without effect goes back to its sender, which takes the lock itself (see `peer::update`).
 
 use super::Locks;
 use super::claim::{Claim, PendingCall};
@@ -9,7 +11,7 @@ use super::delegation::choose_coordinator;
 use crate::broken::mutant;
 use crate::limits::REQUEST_DEADLINE_MS;
 use crate::message::lock::LockId;
-use crate::message::{OperationId, Put, Request};
+use crate::message::{FailureKind, OperationId, Put, Request};
 use crate::peer::cluster::health::Criterion;
 use crate::peer::env::Cx;
 use crate::peer::request::admit::deadline;
@@ -32,16 +34,34 @@ pub(super) struct Handovers {
 struct Waiting {
     sender: MemberId,
     operation: OperationId,
+    /// Monotonic milliseconds.
+    arrived_ms: u64,
     /// The SET must start before this time, or it could replace its client's writes after a timeout (monotonic milliseconds).
     due_ms: u64,
 }
 
+impl Waiting {
+    fn is_overdue(&self, cx: &Cx<'_>) -> bool {
+        mutant!(LateHandoverRuns, return false);
+        self.due_ms <= cx.now.monotonic_ms
+    }
+
+    /// True if its client may have timed out and written elsewhere, which only the sender can tell.
+    fn is_held_up(&self, cx: &Cx<'_>) -> bool {
+        mutant!(HeldUpHandoverRuns, return false);
+        cx.interruptions.have_held_up(self.arrived_ms, self.arrived_ms)
+    }
+}
+
 impl Handovers {
-    /// Returns the time before which the claim's write must start, if it was handed over.
+    /// Ends the wait of a claim's write. Returns the failure to report if the write must not start.
     #[inline]
-    pub fn end_wait(&mut self, id: LockId) -> Option<u64> {
-        mutant!(LateHandoverRuns, return self.waiting.remove(&id).and(None));
-        self.waiting.remove(&id).map(|waiting| waiting.due_ms)
+    pub fn end_wait(&mut self, cx: &Cx<'_>, id: LockId) -> Option<FailureKind> {
+        let waiting = self.waiting.remove(&id)?;
+        if waiting.is_overdue(cx) {
+            return Some(FailureKind::Unknown);
+        }
+        waiting.is_held_up(cx).then_some(FailureKind::Unavailable)
     }
 
     /// A sender gives up its forwarded writes when the link closes.
@@ -70,7 +90,7 @@ impl Locks {
     pub fn on_handover(&mut self, cx: &mut Cx<'_>, sender: MemberId, operation: OperationId, put: &Put) {
         let id = self.claims.next_own_id();
         let due_ms = deadline(cx.now, put.deadline_ms).saturating_sub(MARGIN_MS);
-        self.handovers.waiting.insert(id, Waiting { sender, operation, due_ms });
+        self.handovers.waiting.insert(id, Waiting { sender, operation, arrived_ms: cx.now.monotonic_ms, due_ms });
         cx.outgoing.handover_locks.insert((sender, operation), id);
 
         // The sender's timeout limits when the write starts, which then has the default.

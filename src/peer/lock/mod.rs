@@ -255,8 +255,8 @@ impl Locks {
             // These have been cancelled too.
             Some(PendingCall::Update(..) | PendingCall::Transaction) => {}
             Some(PendingCall::Handover(to, _)) => {
-                self.handovers.end_wait(id);
-                // After any other failure, the sender would try the next owner.
+                self.handovers.end_wait(cx, id);
+                // After any other failure, the sender would try again.
                 let failure = Failure::new(FailureKind::Unknown, "the command was cancelled. It may or may not take effect");
                 send_uncounted(cx, to, Reply::Failed(failure), Lsn(0));
             }
@@ -479,8 +479,8 @@ impl Locks {
                 PendingCall::Transaction => self.transaction_grants.push(id),
                 PendingCall::Update(update, _) => self.update_grants.push(UpdateGrant { update, partition, digest }),
                 PendingCall::Handover(to, request) => {
-                    if self.handovers.end_wait(id).is_some_and(|due_ms| due_ms <= cx.now.monotonic_ms) {
-                        send_uncounted(cx, to, Reply::Failed(arrived_late(cx.cluster, FailureKind::Unknown)), Lsn(0));
+                    if let Some(kind) = self.handovers.end_wait(cx, id) {
+                        send_uncounted(cx, to, Reply::Failed(arrived_late(cx.cluster, kind)), Lsn(0));
                     } else {
                         let locked = Locked { coordinator: choose_coordinator(cx, partition), digest };
                         requests.admit(cx, replica, to, *request, LookupHint::default(), Some(&locked));

@@ -189,11 +189,7 @@ impl Requests {
         let write_id = self.track_forwarded_write(cx, replica, target, &mut request);
         let deadline_ms = deadline(cx.now, deadline_of(&request));
 
-        // A retry belongs to the coordinator of its first attempt, and an owner forwards only as a last resort.
-        let is_pinned = write_parts(&mut request).is_some_and(|(key, retry)| {
-            retry.is_some_and(|retry| retry.first.is_some()) || cx.cluster.is_owner(cx.cluster.partition_of(key))
-        });
-        let kept = (!is_pinned).then(|| Box::new(request.clone()));
+        let kept = may_try_next_owner(cx, &mut request, lock).then(|| Box::new(request.clone()));
 
         if let Request::Get(get) = &request {
             let owners = cx.health().classify(cx.cluster.owners_of(cx.cluster.partition_of(&get.key)));
@@ -337,6 +333,17 @@ impl Requests {
     }
 }
 
+/// False for a write that is tied to the owner to which it is forwarded.
+fn may_try_next_owner(cx: &Cx<'_>, request: &mut Request, lock: Option<&LockUse>) -> bool {
+    match write_parts(request) {
+        // The next owner would write without the lock. The update takes it here instead.
+        Some(_) if lock == Some(&LockUse::Acquire) => false,
+        // A retry belongs to the coordinator of its first attempt. A client that has asked an owner takes it for that coordinator.
+        Some((key, Some(retry))) => retry.first.is_none() && !cx.cluster.is_owner(cx.cluster.partition_of(key)),
+        _ => true,
+    }
+}
+
 /// Deducts the delay of a forwarded write from its timeout. Returns false if its sender has given it up, or is about to: it would
 /// replace what the client has written since.
 #[inline]
@@ -356,9 +363,8 @@ pub(in crate::peer) fn must_return_if_held_up(cx: &Cx<'_>, from: MemberId, reque
     // A client that sends a retry token also sends its own timeout.
     let Some((key, None)) = write_parts(request) else { return false };
 
-    // An owner forwards only as a last resort, and tries no other.
-    let owners = cx.cluster.owners_of(cx.cluster.partition_of(key));
-    owners.len() > 1 && !owners.contains(&from) && cx.cluster.heartbeats.delay_ms(from, cx.now.monotonic_ms) > 0
+    let has_other_owners = cx.cluster.owners_of(cx.cluster.partition_of(key)).len() > 1;
+    has_other_owners && cx.cluster.heartbeats.delay_ms(from, cx.now.monotonic_ms) > 0
 }
 
 /// The key and the retry token of a write.

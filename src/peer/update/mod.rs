@@ -119,9 +119,12 @@ impl Updates {
 
     fn advance(&mut self, cx: &mut Cx<'_>, runners: &mut Runners<'_>, id: UpdateId, answer: Answer, lookup: LookupHint) {
         // It may have been cancelled.
-        let Some(Running { machine, stall_ms, .. }) = self.running.get_mut(id) else { return };
+        let Some(Running { machine, lock, stall_ms, .. }) = self.running.get_mut(id) else { return };
 
-        if let Some(reply) = machine.advance(answer, cx.now.wall_ms) {
+        if matches!(lock, Lock::Owner(_)) && is_returned(&answer) {
+            // The grant starts the same step again.
+            *lock = Lock::Own(runners.locks.acquire_for_update(cx, id, machine.key(), machine.reads()));
+        } else if let Some(reply) = machine.advance(answer, cx.now.wall_ms) {
             self.finish(cx, id, reply);
         } else if *stall_ms > 0 && machine.is_writing() {
             self.stalled.insert((cx.now.monotonic_ms + *stall_ms, id));
@@ -200,4 +203,10 @@ impl Updates {
         }
         self.calls.reply(to, reply, Lsn(0), cx.outbox);
     }
+}
+
+/// True if an owner has written nothing, for a reason that may not hold at another.
+fn is_returned(answer: &Answer) -> bool {
+    let Answer::Failed(failure) = answer else { return false };
+    matches!(failure.kind, FailureKind::Unavailable | FailureKind::Storage | FailureKind::OutOfMemory)
 }

@@ -249,6 +249,16 @@ pub const DIRECTED: &[Directed] = &[
         detects: &[Rule::HeldUpForwardRuns],
     },
     Directed {
+        name: "a client times out at an owner that forwards",
+        run: abandonment::owner_forwards_to_frozen,
+        detects: &[Rule::HeldUpForwardRuns],
+    },
+    Directed {
+        name: "a client times out in a handover",
+        run: abandonment::handover_is_held_up,
+        detects: &[Rule::HeldUpHandoverRuns],
+    },
+    Directed {
         name: "a client times out in a group",
         run: abandonment::group_is_partly_abandoned,
         detects: &[Rule::GroupIgnoresFollowers],
