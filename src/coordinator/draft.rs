@@ -12,7 +12,6 @@ mod tests;
 pub(crate) use amount::FoldScope;
 pub(crate) use life::Lifetime;
 pub(crate) use marks::steps::Planner;
-pub(super) use scores::number_of;
 
 use super::write::{Plan, ReceiptContext};
 use crate::broken::mutant;

@@ -30,7 +30,7 @@ pub(crate) enum PrepareError {
     CrdtInArray(Path),
     #[error("`{0}` is inside a set, whose members have no positions or values: add or remove members, or replace the whole set")]
     InsideSet(Path),
-    #[error("`{0}` is a member of a sorted set, so its value must be a number: write one, or delete the member first")]
+    #[error("`{0}` is in a sorted set, so its value must be a number: write one, or replace the whole key")]
     NotAScore(Path),
     #[error("increment or decrement would overflow: {sum} plus {amount} is outside the signed 64-bit range of counters")]
     Overflow { sum: i128, amount: i64 },

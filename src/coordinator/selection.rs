@@ -1,7 +1,6 @@
 //! The parts of a collection that writes and transactions depend on.
 
 use super::Intent;
-use super::draft::number_of;
 use crate::broken::mutant;
 use crate::message::{Condition, Expiry, KeyOperation, Mutation, PatchBody, Scope};
 use crate::vclock::{DocumentEdit, Path, Selection};
@@ -19,12 +18,8 @@ impl Intent {
             Intent::Whole(_) | Intent::Expire { .. } => return None,
             Intent::Increment { path, .. } => selection.add_subtree(path),
             Intent::Changes(changes) => {
-                if let [DocumentEdit::Set { path, leaves }] = &changes[..] {
+                if let [DocumentEdit::Set { path, .. }] = &changes[..] {
                     selection.add_sets_above(path);
-                    if leaves.first().and_then(number_of).is_some() {
-                        // Another member shows whether the number is a score. A merge patch always selects one.
-                        selection.add_object(&Path::ROOT);
-                    }
                 }
                 for change in changes {
                     select_edit(change, selection);
@@ -32,6 +27,10 @@ impl Intent {
             }
         }
 
+        if !self.only_removes() {
+            // Another member shows whether the key is a sorted set.
+            selection.add_object(&Path::ROOT);
+        }
         (!selection.is_whole()).then_some(())
     }
 }

@@ -34,11 +34,15 @@ async fn a_sorted_set_stays_one_when_its_scores_are_edited() {
         let headers = [("Content-Type", "application/json"), ("If-Match", "*")];
         assert_eq!(http.request("PUT", "/doc/z/c", &headers, Some(b"0.25")).await.status, 204);
 
-        for (line, json) in [("PUT /doc/z/a", r#""high""#), ("PATCH /doc/z", r#"{"a":{"x":1}}"#), ("PUT /doc/z/a/x", "1")] {
+        let old_members = [("PUT /doc/z/a", r#""high""#), ("PATCH /doc/z", r#"{"a":{"x":1}}"#), ("PUT /doc/z/a/x", "1")];
+        let new_members = [("PUT /doc/z/note", r#""text""#), ("PATCH /doc/z", r#"{"g":1,"note":[]}"#), ("PUT /doc/z/g/x", "1")];
+        for (line, json) in old_members.into_iter().chain(new_members) {
             assert_contains(&http.call(line, json, 400).await, &["sorted set"]);
         }
-        let refused = henge(&["--peer", &cluster.peers[0].address, "incr", "z.a"]).await;
-        assert_contains(&refused.stderr, &["sorted set"]);
+        for member in ["z.a", "z.visits"] {
+            let refused = henge(&["--peer", &cluster.peers[0].address, "incr", member]).await;
+            assert_contains(&refused.stderr, &["sorted set"]);
+        }
 
         let scores = ("ZRANGEBYSCORE z 0 +inf WITHSCORES", "[e 0 c 0.25 new 7 b 15 a 2000 f inf]");
         assert_replies(&mut redis, &[("TYPE z", "+zset"), scores]).await;

@@ -73,8 +73,10 @@ async fn scripts_blocks_and_trims_work_on_a_set_near_its_limits() {
 async fn a_set_into_which_a_field_has_merged_takes_the_commands_of_both_types() {
     let cluster = Cluster::new("resp-sorted-mixed", 1).serving(&[Frontend::Resp]).form().await;
     let mut redis = Redis::connect(cluster.peers[0].resp()).await;
-    redis.call(&format!("ZADD z{}", String::from_iter((0..1_000).map(|number| format!(" {number} m{number}"))))).await;
-    henge(&["patch", "z.field", "text", "--peer", &cluster.peers[0].address]).await;
+
+    // A ZADD and an HSET on two sides of a cut leave such a value.
+    let scores = String::from_iter((0..1_000).map(|number| format!(r#""m{number}":{number}E-0,"#)));
+    henge(&["put", "z", &format!(r#"{{{scores}"field":"text"}}"#), "--peer", &cluster.peers[0].address]).await;
 
     assert_replies(&mut redis, &[("ZADD z 1 new", ":1"), ("ZINCRBY z 2 other", "2"), ("ZCARD z", ":1002"), ("HDEL z field", ":1")])
         .await;

@@ -7,8 +7,8 @@ use crate::vclock::version::Version;
 use crate::vclock::{Expiries, Kind, Leaf, Path, Size, at_path};
 
 impl Intent {
-    /// Spells as scores the numbers that a draft adds to a sorted set or writes over a score. Fails if it gives a member of a
-    /// sorted set any other value.
+    /// Spells as scores the numbers that a draft adds to a sorted set or writes over a score. Fails if it gives a sorted set
+    /// any other value.
     pub(super) fn keep_scores(&self, mut draft: Draft, view: View<'_>) -> Result<Draft, PrepareError> {
         if matches!(self, Intent::Whole(_)) || self.target().is_some_and(Path::is_root) {
             return Ok(draft);
@@ -26,7 +26,7 @@ impl Intent {
                     leaf.value = score.to_json().into();
                     has_respelled = true;
                 }
-            } else if is_sorted_set && let Some(member) = leaf.path.first_segment().filter(|member| has_score(member)) {
+            } else if is_sorted_set && let Some(member) = leaf.path.first_segment() {
                 return Err(PrepareError::NotAScore(member));
             }
         }
@@ -40,7 +40,7 @@ impl Intent {
 }
 
 /// The number that a leaf gives to a member of the root.
-pub(in crate::coordinator) fn number_of(leaf: &Leaf) -> Option<Score> {
+fn number_of(leaf: &Leaf) -> Option<Score> {
     if leaf.kind == Kind::Scalar && leaf.path.depth() == 1 { Score::from_number(&leaf.value) } else { None }
 }
 
