@@ -59,7 +59,7 @@ pub use objects::{DownloadWatch, ObjectStream, Objects, Reservation, Source, Sto
 pub(crate) use port::ReadGate;
 pub use preflight::{check, check_with};
 pub use reader::{READ_BYTES_MIN, next_read_bytes};
-pub(crate) use requester::on_behalf_of;
+pub(crate) use requester::{on_behalf_of, spawn_for_requester};
 pub use run::{serve, serve_with};
 pub(crate) use survey::Survey;
 pub(crate) use workers::{Assignment, Worker, available_cores, default_frontend_threads};

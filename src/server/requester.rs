@@ -8,6 +8,7 @@ use crate::abandonment::{ConnectionWatch, Interruptions, SharedRequester};
 use crate::transport::Writer;
 use std::collections::VecDeque;
 use std::sync::Arc;
+use tokio::task::spawn_local;
 
 tokio::task_local! {
     static REQUESTER: SharedRequester;
@@ -45,6 +46,14 @@ pub(crate) fn on_behalf_of<F: Future>(requester: SharedRequester, future: F) -> 
     REQUESTER.scope(requester, future)
 }
 
+/// Spawns the rest of a request, whose writes still belong to its connection.
+pub(crate) fn spawn_for_requester(future: impl Future<Output = ()> + 'static) {
+    match current_requester() {
+        Some(requester) => spawn_local(on_behalf_of(requester, future)),
+        None => spawn_local(future),
+    };
+}
+
 /// The requester of the running future; `None` for the peer's own work.
 #[inline]
 pub(super) fn current_requester() -> Option<SharedRequester> {
@@ -60,5 +69,27 @@ impl LocalClient {
     /// The requester for a connection that has just been accepted.
     pub(crate) fn watch_connection(&self, socket: &Writer) -> Arc<ConnectionWatch> {
         watch_connection(self.objects().lifecycle.interruptions(), socket)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::sync::oneshot;
+    use tokio::task::LocalSet;
+
+    #[tokio::test]
+    async fn the_spawned_rest_of_a_request_is_given_up_with_its_connection() {
+        let interruptions = Arc::new(Interruptions::new(0));
+        let closed = ConnectionWatch::new(interruptions.clone(), || true);
+        interruptions.record_pause(0, 1_000);
+
+        let (sender, receiver) = oneshot::channel();
+        let rest = async { sender.send(current_requester().is_some_and(|requester| requester.has_given_up())).unwrap() };
+        let request = async {
+            spawn_for_requester(rest);
+            receiver.await
+        };
+        assert_eq!(LocalSet::new().run_until(on_behalf_of(closed, request)).await, Ok(true));
     }
 }

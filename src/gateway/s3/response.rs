@@ -3,6 +3,7 @@
 use super::xml::{DECLARATION, Xml};
 use crate::limits::s3::KEEP_ALIVE_MS;
 use crate::ops::s3::{Code, Error};
+use crate::server::spawn_for_requester;
 use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
@@ -47,7 +48,7 @@ pub(super) async fn slow_document(work: impl Future<Output = Result<(HeaderMap, 
         return result.map(|(headers, xml)| (headers, document(xml)).into_response());
     }
     let (sender, receiver) = mpsc::unbounded_channel();
-    tokio::task::spawn_local(async move {
+    spawn_for_requester(async move {
         let mut filler = DECLARATION;
         while sender.send(filler.into()).is_ok() {
             if let Ok(result) = timeout(interval, &mut work).await {
