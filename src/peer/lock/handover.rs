@@ -41,11 +41,6 @@ struct Waiting {
 }
 
 impl Waiting {
-    fn is_overdue(&self, cx: &Cx<'_>) -> bool {
-        mutant!(LateHandoverRuns, return false);
-        self.due_ms <= cx.now.monotonic_ms
-    }
-
     /// True if its client may have timed out and written elsewhere, which only the sender can tell.
     fn is_held_up(&self, cx: &Cx<'_>) -> bool {
         mutant!(HeldUpHandoverRuns, return false);
@@ -58,7 +53,9 @@ impl Handovers {
     #[inline]
     pub fn end_wait(&mut self, cx: &Cx<'_>, id: LockId) -> Option<FailureKind> {
         let waiting = self.waiting.remove(&id)?;
-        if waiting.is_overdue(cx) {
+        mutant!(LateHandoverRuns, return None);
+
+        if waiting.due_ms <= cx.now.monotonic_ms {
             return Some(FailureKind::Unknown);
         }
         waiting.is_held_up(cx).then_some(FailureKind::Unavailable)
