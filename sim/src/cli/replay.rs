@@ -43,11 +43,11 @@ impl CaseArguments {
         let case = Case::new(self.seed, self.env_bug.unwrap_or_default());
         Case { features: self.features.unwrap_or(case.features), selection: Selection { only, without }, ..case }
     }
+}
 
-    /// The `--mutant` option for a replay command, or an empty string.
-    fn mutant_option(&self) -> String {
-        self.mutant.as_ref().map(|name| format!(" --mutant {name}")).unwrap_or_default()
-    }
+/// The `--mutant` option for a replay command, or an empty string.
+pub fn mutant_option(mutant: Option<&str>) -> String {
+    mutant.map(|name| format!(" --mutant {name}")).unwrap_or_default()
 }
 
 /// Arguments of `replay`.
@@ -127,7 +127,7 @@ pub fn shrink_one(arguments: &ShrinkArguments) -> ExitCode {
     let case = arguments.case.case();
     install_panic_hook();
     let limit = Limit { runs: arguments.runs, time: Duration::from_secs(arguments.seconds) };
-    if shrink_and_print(&case, limit, &arguments.case.mutant_option()) {
+    if shrink_and_print(&case, limit, &mutant_option(arguments.case.mutant.as_deref())) {
         return ExitCode::SUCCESS;
     }
     eprintln!("seed {} has no violations", case.seed);

@@ -1,7 +1,7 @@
 //! The commands that run seeds: `run`, `regressions`, `repeat`, `scenarios`, `plants`.
 
 use super::mutants::{self, MutantOptions};
-use super::replay::{ReplayArguments, ShrinkArguments, replay, shrink_and_print, shrink_one};
+use super::replay::{ReplayArguments, ShrinkArguments, mutant_option, replay, shrink_and_print, shrink_one};
 use clap::{Args, Subcommand};
 use sim::oracle::Violation;
 use sim::plan::EnvBug;
@@ -120,6 +120,9 @@ pub struct RunArguments {
     /// Injects an environment bug that the oracles should detect.
     #[arg(id = "plant", long = "plant", value_name = "PLANT", value_parser = env_bug)]
     env_bug: Option<EnvBug>,
+    /// Enables this mutant of the store, to show which seeds detect it.
+    #[arg(long)]
+    mutant: Option<String>,
 }
 
 /// The features that every seed gets.
@@ -203,7 +206,7 @@ pub fn env_bug(name: &str) -> Result<EnvBug, String> {
 /// Runs a command.
 pub fn execute(command: SeedCommand) -> ExitCode {
     match command {
-        SeedCommand::Run(arguments) => run_many(arguments),
+        SeedCommand::Run(arguments) => mutants::with_mutant(arguments.mutant.clone().as_deref(), || run_many(arguments)),
         SeedCommand::Replay(arguments) if arguments.directed => {
             mutants::replay_directed(arguments.case.seed, arguments.case.mutant.as_deref().unwrap_or_default())
         }
@@ -258,7 +261,7 @@ fn run_many(mut arguments: RunArguments) -> ExitCode {
     summary.print(seconds, batch);
     if let Some(seed) = summary.failures.keys().next().filter(|_| !arguments.no_shrink) {
         println!();
-        shrink_and_print(&batch.case(*seed), Limit::default(), "");
+        shrink_and_print(&batch.case(*seed), Limit::default(), &mutant_option(arguments.mutant.as_deref()));
     }
     let done = arguments.seeds.start..arguments.seeds.start + summary.seeds;
     let mut line = Tally::from_batch(&done, &summary, seconds.as_secs());

@@ -17,6 +17,8 @@ pub struct Link {
     pub is_up: bool,
     /// Whether each direction drops messages: from the lower index, then from the higher.
     pub cut: [bool; 2],
+    /// How often [`Network::set_cut`] has restored a direction.
+    pub heals: u64,
     /// The protocol of the latest connection.
     pub protocol: u16,
     /// Whether a dial is scheduled.
@@ -115,7 +117,9 @@ impl Network {
 
     /// Cuts or restores one direction.
     pub fn set_cut(&mut self, from: usize, to: usize, cut: bool) {
-        self.link_mut(from, to).cut[usize::from(from > to)] = cut;
+        let link = self.link_mut(from, to);
+        link.cut[usize::from(from > to)] = cut;
+        link.heals += u64::from(!cut);
     }
 
     /// True if a link is open although it is cut.

@@ -239,7 +239,18 @@ impl Summary {
             "Redis races checked",
             format!("{} on plain keys, {} on linearizable ones", stats.ordered_histories, stats.linearizable_histories),
         );
-        row("plain Redis replies checked under faults", stats.plain_replies_under_faults.to_string());
+        row("races in numbered databases", stats.database_histories.to_string());
+        row(
+            "plain Redis replies checked under faults",
+            format!("{}, {} of reads that overlap a write", stats.plain_replies_under_faults, stats.racing_reads_under_faults),
+        );
+        let Stats { abandoned_in_pauses, abandoned_forwards, abandoned_in_cuts, .. } = stats;
+        row(
+            "abandoned writes checked",
+            format!(
+                "{abandoned_in_pauses} at a paused peer, {abandoned_forwards} at a paused coordinator, {abandoned_in_cuts} in a cut"
+            ),
+        );
         row("messages to subscribers", stats.deliveries.to_string());
         row("other operations", format!("{} swaps and patches, {} scans", stats.swaps_and_patches, stats.scans));
         row("ring changes ended", stats.ring_changes.to_string());
@@ -285,6 +296,11 @@ impl Stats {
         self.ordered_histories += other.ordered_histories;
         self.linearizable_histories += other.linearizable_histories;
         self.plain_replies_under_faults += other.plain_replies_under_faults;
+        self.racing_reads_under_faults += other.racing_reads_under_faults;
+        self.database_histories += other.database_histories;
+        self.abandoned_in_pauses += other.abandoned_in_pauses;
+        self.abandoned_forwards += other.abandoned_forwards;
+        self.abandoned_in_cuts += other.abandoned_in_cuts;
         self.swaps_and_patches += other.swaps_and_patches;
         self.scans += other.scans;
         self.uploads += other.uploads;

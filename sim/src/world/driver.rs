@@ -77,6 +77,10 @@ impl World {
     }
 
     pub(super) fn route(&mut self, n: usize, effect: Effect) {
+        if let Effect::Send { to, message, .. } = &effect {
+            self.note_begun_writes(to, message);
+        }
+
         match effect {
             Effect::Send { to, after, message: PeerMessage::Data(message) } => to.into_iter().for_each(|to| {
                 let requests = self.nodes[n].requests.resolve(to, &message);

@@ -133,6 +133,9 @@ impl World {
         if let Some(interval) = interval {
             let delay = (-(1.0 - self.schedule.rng(fault.kind()).unit()).ln() * interval as f64) as u64;
             self.after(delay, Event::Fault(fault));
+            if matches!(fault, Fault::Pause | Fault::Cut) {
+                self.send_writes_before_fault(delay);
+            }
         }
     }
 
@@ -166,6 +169,7 @@ impl World {
                 self.trace.event(self.time, format_args!("pause {n} {length}"), || {
                     format!("{} is paused for {} ms", self.nodes[n].name, length / 1_000)
                 });
+                self.send_writes_into_fault(length);
             }
             Fault::LongPause => {
                 let Some(length) = self.plan.process.long_pause.take() else { return };
@@ -283,6 +287,7 @@ impl World {
             self.after(length + gap, event);
         }
         self.after(length, Event::Heal { directions });
+        self.send_writes_into_fault(length);
     }
 }
 

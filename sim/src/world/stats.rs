@@ -66,6 +66,16 @@ pub struct Stats {
     pub linearizable_histories: u64,
     /// Replies on plain racing keys that were checked in a run with faults.
     pub plain_replies_under_faults: u64,
+    /// The reads among them that overlapped a write.
+    pub racing_reads_under_faults: u64,
+    /// Histories of either kind that were checked in a database other than 0.
+    pub database_histories: u64,
+    /// Writes that were given up before they began, while their peer was paused.
+    pub abandoned_in_pauses: u64,
+    /// The same while their coordinator was paused.
+    pub abandoned_forwards: u64,
+    /// The same while their peer was cut off.
+    pub abandoned_in_cuts: u64,
     /// Messages that subscribers have received.
     pub deliveries: u64,
     /// S3 objects whose tags were replaced.

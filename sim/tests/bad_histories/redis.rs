@@ -127,6 +127,20 @@ fn under_faults_an_unknown_write_ends_the_guarantee_and_a_refused_one_does_not()
 }
 
 #[test]
+fn under_faults_a_disturbed_read_excuses_only_itself() {
+    let violation = |last: Response| {
+        let mut calls = Calls::new(Guarantee::OrderedUntilDisturbed);
+        calls.run("SET k 1", OK);
+        let stale = calls.run("GET k", Response::Null);
+        calls.history.disturb(stale);
+        calls.run("GET k", last);
+        calls.violation()
+    };
+    assert_eq!(violation(bulk("1")), "");
+    assert!(violation(Response::Null).starts_with("not linearizable"));
+}
+
+#[test]
 fn a_healthy_run_is_never_excused() {
     let mut calls = Calls::new(Guarantee::OrderedWrites);
     let ids = [1, 1].map(|count| calls.run("INCR n", Response::Integer(count)));

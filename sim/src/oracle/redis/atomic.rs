@@ -16,7 +16,7 @@ pub enum Guarantee {
     /// Plain commands in a healthy cluster. A plain read sees all earlier writes and any of those that it overlaps, whatever other
     /// reads have seen. If it overlaps any, it takes effect on each of its two keys separately, as a plain MSET or DEL always does.
     OrderedWrites,
-    /// Plain commands under faults. The same holds until a request is [disturbed](History::disturb), or a write ends as unknown.
+    /// Plain commands under faults. The same holds until a write is [disturbed](History::disturb), or ends as unknown.
     OrderedUntilDisturbed,
 }
 
@@ -100,13 +100,18 @@ impl History {
     }
 
     /// Records that a request may have run unordered, or has relied on a fallback node or on a disk that was lost.
+    /// A plain read or a refused request leaves the keys as they were, so that excuses only its own reply.
     pub fn disturb(&mut self, id: usize) {
-        self.calls[id].is_disturbed = true;
+        self.calls[id].is_disturbed = self.guarantee == Guarantee::OrderedUntilDisturbed;
+    }
+
+    fn disturbs_others(&self, call: &Call) -> bool {
+        call.is_disturbed && call.outcome != Outcome::Refused && !self.is_plain_read(call)
     }
 
     /// The event from which on nothing is promised: the start of the first disturbed request or unknown write.
     fn disturbed_at(&self) -> Option<u64> {
-        let is_disturbed = |call: &&Call| call.is_disturbed || (call.outcome == Outcome::Unknown && call.writes());
+        let is_disturbed = |call: &&Call| self.disturbs_others(call) || (call.outcome == Outcome::Unknown && call.writes());
         let starts = self.calls.iter().filter(is_disturbed).filter_map(|call| call.started_at);
         starts.min().filter(|_| self.guarantee == Guarantee::OrderedUntilDisturbed)
     }
@@ -119,13 +124,19 @@ impl History {
     /// Whether the guarantee has ended, however the running requests turn out.
     pub fn stays_disturbed(&self) -> bool {
         let has_failed = |call: &Call| call.ended_at.is_some() && call.outcome == Outcome::Unknown && call.writes();
-        self.is_disturbed() && self.calls.iter().any(|call| call.is_disturbed || has_failed(call))
+        self.is_disturbed() && self.calls.iter().any(|call| self.disturbs_others(call) || has_failed(call))
     }
 
     /// The number of replies that the guarantee covers.
     pub fn covered_replies(&self) -> usize {
         let end = self.disturbed_at().unwrap_or(u64::MAX);
         self.calls.iter().filter(|call| call.reply_before(end).is_some()).count()
+    }
+
+    /// Those of them that belong to plain reads that overlap a write.
+    pub fn covered_racing_reads(&self) -> usize {
+        let end = self.disturbed_at().unwrap_or(u64::MAX);
+        self.calls.iter().filter(|call| call.reply_before(end).is_some() && self.is_racing_read(call)).count()
     }
 
     /// Checks the history so far. One that exceeds the search budget does not pass.
@@ -189,10 +200,12 @@ impl History {
         (self.guarantee != Guarantee::Linearizable && !call.is_watched && !call.is_watch()).then(|| words(command))
     }
 
+    fn is_plain_read(&self, call: &Call) -> bool {
+        self.plain_command(call).is_some() && !call.writes()
+    }
+
     fn is_racing_read(&self, call: &Call) -> bool {
-        self.plain_command(call).is_some()
-            && !call.writes()
-            && self.calls.iter().any(|other| other.writes() && other.overlaps(call))
+        self.is_plain_read(call) && self.calls.iter().any(|other| other.writes() && other.overlaps(call))
     }
 
     /// The parts of a call, each of which has its own place in the order.
@@ -253,7 +266,7 @@ impl Call {
 
     fn reply_before(&self, end: u64) -> Option<&Response> {
         let Outcome::Replied(reply) = &self.outcome else { return None };
-        self.ended_at.is_some_and(|at| at < end).then_some(reply)
+        (!self.is_disturbed && self.ended_at.is_some_and(|at| at < end)).then_some(reply)
     }
 }
 

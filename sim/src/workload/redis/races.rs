@@ -127,11 +127,7 @@ impl Workload {
 
     /// The rounds of up to `connections_max` connections that start together at one peer, and their group.
     pub fn next_burst(&mut self, connections_max: u64, rng: &mut SimRng) -> (Group, Vec<Round>) {
-        if self.connections >= GROUP_CONNECTIONS {
-            self.group = self.next_group();
-            self.connections = 0;
-            self.family = *rng.pick(self.families);
-        }
+        self.leave_full_group(rng);
         let count = if rng.chance(0.6) { 1 } else { rng.between(2, connections_max) };
         self.connections += count;
         // A peer combines only commands of one kind on one key. Equal choices with different arguments give those.
@@ -139,6 +135,21 @@ impl Workload {
         let rounds = (0..count).map(|index| self.round(&mut SimRng::new(stream, if is_uniform { 0 } else { index }), rng));
         let rounds = rounds.collect();
         (self.group, rounds)
+    }
+
+    /// Like [`Workload::next_burst`], for one connection with one read.
+    pub fn next_read(&mut self, rng: &mut SimRng) -> (Group, Vec<Round>) {
+        self.leave_full_group(rng);
+        self.connections += 1;
+        (self.group, vec![Round::Pipeline(vec![self.read(rng).into()])])
+    }
+
+    fn leave_full_group(&mut self, rng: &mut SimRng) {
+        if self.connections >= GROUP_CONNECTIONS {
+            self.group = self.next_group();
+            self.connections = 0;
+            self.family = *rng.pick(self.families);
+        }
     }
 
     /// `choices` selects the commands and keys, and `rng` their arguments.

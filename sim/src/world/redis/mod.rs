@@ -11,6 +11,7 @@ mod expiry;
 mod idioms;
 mod native;
 mod races;
+mod timeouts;
 
 pub(crate) use backend::{Frontend, Listener};
 pub(crate) use connection::Connection;
@@ -32,6 +33,7 @@ use henge::unstable::redis::Response;
 use races::Races;
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use timeouts::Timeouts;
 
 /// Racing clients start within this time of each other (microseconds).
 const JITTER_MAX: u64 = 20_000;
@@ -61,6 +63,7 @@ pub(super) struct Redis {
     races: Races,
     disturbances: Disturbances,
     channels: Channels,
+    timeouts: Timeouts,
     ledger: Ledger,
     shared_keys: Vec<Rc<SharedKey>>,
     models: Vec<Model>,
@@ -74,6 +77,8 @@ enum Role {
     Adding,
     Expiry,
     Racing,
+    /// Races only on plain keys, and reads them more often.
+    PlainRacing,
     Idioms,
     Channels,
 }
@@ -102,6 +107,8 @@ impl World {
             // Their guarantees begin with the upgrade, and need clocks within the tolerated minute.
             (Role::Idioms, if self.plan.is_upgraded && !plan.has_clock_faults { 2 * plan.adding_clients } else { 0 }),
             (Role::Channels, if self.plan.has_web_clients && plan.racing_clients > 0 { 2 } else { 0 }),
+            // Under faults the other racing clients prefer linearizable keys. Plain replies can be checked only with exact clocks.
+            (Role::PlainRacing, if !plan.is_healthy && plan.adding_clients > 0 && self.plan.has_exact_clocks() { 3 } else { 0 }),
         ];
         for role in counts.into_iter().flat_map(|(role, count)| (0..count).map(move |_| role)) {
             if let Some(injection) = self.schedule.next_injection(Kind::Client) {
@@ -110,6 +117,7 @@ impl World {
                 self.schedule_redis_client(self.redis.clients.len() - 1);
             }
         }
+        self.start_impatient_clients();
     }
 
     fn schedule_redis_client(&mut self, client: usize) {
@@ -122,6 +130,10 @@ impl World {
             Role::Channels => rng.log_uniform(PAUSE_MIN, 2 * plan.period),
             Role::Racing => {
                 plan.racing_period - self.time % plan.racing_period + rng.log_uniform(1, 8 * self.plan.network.delay_max)
+            }
+            Role::PlainRacing => {
+                let period = plan.racing_period / 2;
+                period - self.time % period + rng.log_uniform(1, 8 * self.plan.network.delay_max)
             }
         };
         self.after(pause, Event::Resume { client, step: World::run_redis_client });
@@ -144,6 +156,7 @@ impl World {
             Role::Adding => self.start_additions(node, rng, on_end),
             Role::Expiry => self.start_random_expiry_step(client, node, rng, on_end),
             Role::Racing => self.start_burst(node, rng, on_end),
+            Role::PlainRacing => self.start_plain_turn(node, rng, on_end),
             Role::Channels => self.start_channel_turn(node, rng, on_end),
             Role::Idioms => self.start_ledger_request(node, rng, on_end),
         }
@@ -163,6 +176,7 @@ impl World {
         self.audit_expiring_keys();
         self.audit_races();
         self.audit_ledger();
+        self.audit_abandoned_writes();
     }
 
     /// Redis oracle: once all commands have ended, no peer serves, holds or waits for a lock.

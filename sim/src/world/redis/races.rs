@@ -6,6 +6,7 @@ use crate::oracle::redis::Outcome;
 use crate::oracle::redis::atomic::Guarantee;
 use crate::rng::SimRng;
 use crate::workload::redis::Request;
+use crate::workload::redis::atomic::Round;
 use crate::workload::redis::races::{Group, Workload};
 use crate::world::World;
 use crate::world::redis::atomic::Recording;
@@ -18,6 +19,8 @@ use std::rc::Rc;
 const STREAM: u64 = 1 << 52;
 /// Fraction of the bursts that take new keys if the last ones were disturbed.
 const LEAVING_SHARE: f64 = 0.7;
+/// Fraction of the turns on plain keys that are a single read.
+const READING_SHARE: f64 = 0.4;
 
 /// The generators by whether their keys are linearizable, and the groups so far.
 #[derive(Default)]
@@ -47,15 +50,36 @@ impl World {
         let Some(plan) = self.plan.redis else { return };
         // Clients that start together choose alike, so that they race.
         let is_linearizable = SimRng::new(self.plan.seed, STREAM + self.time / plan.racing_period).chance(plan.linearizable_share);
-        let has_relative_times = !plan.has_clock_faults;
         self.leave_disturbed_group(is_linearizable, rng);
-        let workloads = &mut self.redis.races.workloads;
-        let workload = workloads.entry(is_linearizable).or_insert_with(|| {
+        let (group, rounds) = self.racing_workload(is_linearizable).next_burst(plan.burst_max, rng);
+        self.start_rounds(node, group, rounds, on_end);
+    }
+
+    /// A burst or a read on the plain keys.
+    pub(super) fn start_plain_turn(&mut self, node: usize, rng: &mut SimRng, on_end: impl FnOnce(&mut World) + 'static) {
+        let Some(plan) = self.plan.redis else { return };
+        if self.disk_rolled_back {
+            // No further reply would be checked.
+            return on_end(self);
+        }
+
+        self.leave_disturbed_group(false, rng);
+        let workload = self.racing_workload(false);
+        let (group, rounds) =
+            if rng.chance(READING_SHARE) { workload.next_read(rng) } else { workload.next_burst(plan.burst_max, rng) };
+        self.start_rounds(node, group, rounds, on_end);
+    }
+
+    fn racing_workload(&mut self, is_linearizable: bool) -> &mut Workload {
+        let has_relative_times = self.plan.redis.is_some_and(|plan| !plan.has_clock_faults);
+        self.redis.races.workloads.entry(is_linearizable).or_insert_with(|| {
             let workload = Workload::new(is_linearizable, has_relative_times);
             let databases = if self.plan.has_web_clients { 3 } else { 1 };
             if self.plan.is_upgraded { workload.in_databases(databases) } else { workload.without_sorted_sets() }
-        });
-        let (group, rounds) = workload.next_burst(plan.burst_max, rng);
+        })
+    }
+
+    fn start_rounds(&mut self, node: usize, group: Group, rounds: Vec<Round>, on_end: impl FnOnce(&mut World) + 'static) {
         // The connection that ends last holds the only reference.
         let on_end = Rc::new(on_end);
         for (on_end, round) in std::iter::repeat_n(on_end, rounds.len()).zip(rounds) {
@@ -91,6 +115,7 @@ impl World {
             let history = self.redis_history(&group.name());
             if self.guarantee_for(group) == Guarantee::OrderedUntilDisturbed {
                 self.stats.plain_replies_under_faults += history.borrow().covered_replies() as u64;
+                self.stats.racing_reads_under_faults += history.borrow().covered_racing_reads() as u64;
             }
             if history.borrow().is_disturbed() {
                 self.check_history(&group.name());
@@ -101,6 +126,7 @@ impl World {
             self.check_history(&group.name());
             self.stats.ordered_histories += u64::from(!group.is_linearizable);
             self.stats.linearizable_histories += u64::from(group.is_linearizable);
+            self.stats.database_histories += u64::from(!group.database.is_default());
             // A lost disk may have held the only record that a version was replaced.
             if self.disks_lost == 0 {
                 for (key, expiry) in group.keys().iter().zip(expiries) {
