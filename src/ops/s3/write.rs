@@ -122,7 +122,7 @@ impl<B: S3Backend> Bucket<B> {
 
     /// The object, if it is the result of this write.
     pub(super) async fn written_by(&self, key: &Bytes, write_id: u128) -> Result<Option<Object>, Error> {
-        let object = Box::pin(self.read(key, Consistency::Linearizable)).await?;
+        let object = Box::pin(self.read_undated(key, Consistency::Linearizable)).await?;
         Ok(object.filter(|object| !object.is_foreign && object.attributes.write_id == write_id))
     }
 
@@ -171,7 +171,8 @@ impl<B: S3Backend> Bucket<B> {
             Expected::Absent => Ok(operation.when(Condition::Absent)),
             Expected::Version(version) => Ok(operation.when(Condition::Matches(vec![*version]))),
             Expected::Matching(tags) => {
-                let object = Box::pin(self.read(key, Consistency::Linearizable)).await?.ok_or_else(no_such_key)?;
+                // Any number of requests would hold their values while they wait for a date, which no condition needs.
+                let object = Box::pin(self.read_undated(key, Consistency::Linearizable)).await?.ok_or_else(no_such_key)?;
                 expected.check(&object)?;
                 mutant!(MatchUnguarded, return Ok(operation));
                 Ok(operation.when(if tags.trim() == "*" { Condition::Present } else { Condition::Matches(vec![object.version]) }))
