@@ -4,6 +4,7 @@ use super::batch_body::{parse_keys, parse_puts};
 use super::body::read_body;
 use super::conditional::reject_preconditions;
 use super::context::CONTEXT;
+use super::pool::NO_ROOM;
 use super::problem::{Kind, Problem, ProblemBody};
 use super::query::Query;
 use super::read::json_response;
@@ -13,15 +14,21 @@ use super::state::AppState;
 use crate::auth::Action;
 use crate::concurrent::for_each_concurrent;
 use crate::gateway::json::{ConflictJson, KeyJson, ValueJson};
-use crate::limits::{BATCH_BYTES_MAX, BATCH_IN_FLIGHT_MAX, BATCH_RESPONSE_BYTES_MAX};
+use crate::limits::{BATCH_BYTES_MAX, BATCH_IN_FLIGHT_MAX, BATCH_RESPONSE_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::message::{Failure, Found, Manifest, Value};
 use crate::ops::{Lookup, Read, Write, WriteOptions, Written};
 use crate::system::wall_ms;
 use crate::vclock::SignedContext;
+use axum::body::to_bytes;
 use axum::extract::{Extension, Request};
 use axum::http::{HeaderMap, StatusCode};
+use axum::response::Response;
 use bytes::Bytes;
 use serde::Serialize;
+use tokio::sync::OwnedSemaphorePermit;
+
+/// A response needs no reservation up to this size (bytes), which a GET may return too.
+const SMALL_RESPONSE_BYTES_MAX: usize = VALUE_BYTES_MAX;
 
 /// The result of one entry.
 #[derive(Serialize)]
@@ -115,29 +122,83 @@ pub(super) async fn get(Extension(state): Extension<AppState>, request: Request)
     let buffered = read_body(&state, &parts.headers, body, BATCH_BYTES_MAX).await?;
     let keys = parse_keys(&buffered.bytes)?;
     authorize_all(&state, keys.iter().map(|key| Action::Read(key)))?;
-    let reads = (0..keys.len()).map(|index| {
-        let (backend, read) = (state.backend(), Read { key: keys[index].clone(), ..read.clone() });
-        async move { read.send(backend).await }
-    });
-    let mut budget = BATCH_RESPONSE_BYTES_MAX;
-    let to_outcome = |index: usize, result: Result<Lookup, Failure>| match result {
+
+    let mut reading = Reading::new(&keys, &read);
+    while !reading.read_rest(&state).await {
+        let permit = state.responses.wait_for_room(BATCH_RESPONSE_BYTES_MAX).await;
+        reading.permit = Some(permit.ok_or_else(|| Problem::new(Kind::Overloaded, NO_ROOM).retry_after(1))?);
+    }
+
+    let Reading { outcomes, permit, .. } = reading;
+    let response = json_response(StatusCode::OK, &Outcomes { results: outcomes.into_iter().flatten().collect() });
+    let Some(permit) = permit else { return Ok(response) };
+
+    let (mut head, body) = response.into_parts();
+    head.extensions.insert(state.responses.reserved.clone());
+    let text = to_bytes(body, usize::MAX).await.map_err(|error| Problem::new(Kind::Internal, error.to_string()))?;
+    Ok(Response::from_parts(head, state.responses.hold(text, permit).into()))
+}
+
+/// The results of a `/batch/get` so far.
+struct Reading<'a> {
+    keys: &'a [Bytes],
+    /// The options of each read.
+    read: &'a Read,
+    outcomes: Vec<Option<Outcome>>,
+    /// The approximate size of the values in `outcomes`.
+    bytes: usize,
+    /// Room for the largest response.
+    permit: Option<OwnedSemaphorePermit>,
+}
+
+impl<'a> Reading<'a> {
+    fn new(keys: &'a [Bytes], read: &'a Read) -> Reading<'a> {
+        Reading { keys, read, outcomes: keys.iter().map(|_| None).collect(), bytes: 0, permit: None }
+    }
+
+    /// Reads the keys that have no outcome. False if the response has become large, and there is no room for it. The reads in flight
+    /// are then dropped, because any number of requests may wait.
+    async fn read_rest(&mut self, state: &AppState) -> bool {
+        let rest = Vec::from_iter((0..self.keys.len()).filter(|index| self.outcomes[*index].is_none()));
+        let Reading { keys, read, .. } = *self;
+        let reads = (0..rest.len()).map(|nth| {
+            let read = Read { key: keys[rest[nth]].clone(), ..read.clone() };
+            async move { read.send(state.backend()).await }
+        });
+
+        for_each_concurrent(BATCH_IN_FLIGHT_MAX, reads, |nth, result| {
+            let index = rest[nth];
+            self.outcomes[index] = self.outcome_of(state, &keys[index], result);
+            self.outcomes[index].is_some()
+        })
+        .await;
+        self.outcomes.iter().all(Option::is_some)
+    }
+
+    /// `None` if there is no room for the value.
+    fn outcome_of(&mut self, state: &AppState, key: &[u8], result: Result<Lookup, Failure>) -> Option<Outcome> {
+        let found = match result {
+            Ok(Lookup::Found(found)) => found,
+            Ok(Lookup::Missing(missing)) => {
+                let context = Some(SignedContext::to_text(&missing.context));
+                return Some(Outcome { context, ..Outcome::new(key, StatusCode::NOT_FOUND) });
+            }
+            Err(failure) => return Some(Outcome::failed(key, &failure.into())),
+        };
+
         // The first value always fits, so that any key can be read in a batch of its own.
-        Ok(Lookup::Found(found)) => match budget.checked_sub(response_bytes(&found).min(BATCH_RESPONSE_BYTES_MAX)) {
-            Some(remaining) => {
-                budget = remaining;
-                Outcome::found(&keys[index], &found, read.last_writer_wins)
-            }
-            None => {
-                let detail = format!("the other values fill the response size limit of {BATCH_RESPONSE_BYTES_MAX} bytes");
-                Outcome::failed(&keys[index], &Problem::new(Kind::TooLarge, detail).next("request this key in a separate batch"))
-            }
-        },
-        Ok(Lookup::Missing(missing)) => {
-            Outcome { context: Some(SignedContext::to_text(&missing.context)), ..Outcome::new(&keys[index], StatusCode::NOT_FOUND) }
+        let bytes = self.bytes + response_bytes(&found).min(BATCH_RESPONSE_BYTES_MAX);
+        if bytes > BATCH_RESPONSE_BYTES_MAX {
+            let detail = format!("the other values fill the response size limit of {BATCH_RESPONSE_BYTES_MAX} bytes");
+            return Some(Outcome::failed(key, &Problem::new(Kind::TooLarge, detail).next("request this key in a separate batch")));
         }
-        Err(failure) => Outcome::failed(&keys[index], &failure.into()),
-    };
-    Ok(json_response(StatusCode::OK, &Outcomes { results: run_concurrently(reads, to_outcome).await }))
+        if bytes > SMALL_RESPONSE_BYTES_MAX && self.permit.is_none() {
+            self.permit = Some(state.responses.reserve(BATCH_RESPONSE_BYTES_MAX)?);
+        }
+
+        self.bytes = bytes;
+        Some(Outcome::found(key, &found, self.read.last_writer_wins))
+    }
 }
 
 pub(super) async fn put(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {

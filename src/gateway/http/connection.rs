@@ -28,7 +28,7 @@ use tokio::time::{sleep, timeout};
 pub(crate) struct Streamed(pub(crate) DownloadWatch);
 
 /// Marks a response whose memory is reserved. It is notified while other requests wait for that memory.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, Debug)]
 pub(crate) struct Reserved(pub(crate) Arc<Notify>);
 
 /// The memory that the latest response holds until the client has read it.

@@ -22,6 +22,7 @@ mod kv;
 mod media;
 mod metrics;
 mod openapi;
+pub(super) mod pool;
 mod problem;
 mod query;
 mod read;

@@ -1,8 +1,9 @@
 //! The state that each HTTP handler gets.
 
+use super::pool::Pool;
 use super::problem::{Kind, Problem};
 use crate::auth::{Action, SecurityReport};
-use crate::limits::{HTTP_BODIES_BYTES_MAX, HTTP_BODY_BYTES_STEP};
+use crate::limits::{BATCH_RESPONSE_BYTES_MAX, HTTP_BODIES_BYTES_MAX, HTTP_BODY_BYTES_STEP};
 use crate::membership::RingReport;
 use crate::message::{Reply, Request};
 use crate::server::{LocalClient, Objects, Principal, Survey};
@@ -16,17 +17,20 @@ pub(super) struct AppState {
     is_tls: bool,
     /// Memory budget for request bodies, in units of `HTTP_BODY_BYTES_STEP`.
     body_budget: Arc<Semaphore>,
+    /// Memory for the responses to batch reads. The largest fits beside one that its client is slow to take.
+    pub(super) responses: Arc<Pool>,
 }
 
 impl AppState {
     pub(super) fn new(client: LocalClient) -> AppState {
         let steps = HTTP_BODIES_BYTES_MAX.min(client.bytes_max()) / HTTP_BODY_BYTES_STEP;
-        AppState { client, is_tls: false, body_budget: Arc::new(Semaphore::new(steps)) }
+        let responses = Arc::new(Pool::new(2 * client.bytes_max().max(BATCH_RESPONSE_BYTES_MAX)));
+        AppState { client, is_tls: false, body_budget: Arc::new(Semaphore::new(steps)), responses }
     }
 
     /// The state for one request.
     pub(super) fn for_request(&self, client: LocalClient, is_tls: bool) -> AppState {
-        AppState { client, is_tls, body_budget: self.body_budget.clone() }
+        AppState { client, is_tls, body_budget: self.body_budget.clone(), responses: self.responses.clone() }
     }
 
     /// Fails early if the token does not allow an action. Every request to the peer is checked in any case.

@@ -3,25 +3,18 @@
 use super::response::Answer;
 use crate::auth::Action;
 use crate::gateway::http::connection::{Reserved, Streamed};
+use crate::gateway::http::pool::{NO_ROOM, Pool};
 use crate::limits::s3::{KEYS_IN_FLIGHT_MAX, XML_BYTES_MAX};
-use crate::limits::{DRAIN_DEADLINE_MS, HTTP_BODIES_BYTES_MAX, HTTP_BODY_BYTES_STEP, VALUE_BYTES_MAX};
+use crate::limits::{HTTP_BODIES_BYTES_MAX, HTTP_BODY_BYTES_STEP, VALUE_BYTES_MAX};
 use crate::ops::s3::{Bucket, Code, Content, Error, Object};
 use crate::server::LocalClient;
 use axum::http::Method;
 use axum::response::Response;
-use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::body::Body;
 use std::cell::Cell;
-use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
-use tokio::time::timeout;
-
-/// How long a response waits for memory. Readers that have paused are evicted within half of that.
-const WAIT_SECONDS_MAX: u64 = 2 * DRAIN_DEADLINE_MS / 1_000;
-const NO_ROOM: &str = "too many large responses are waiting for their clients at this peer; repeat the request";
 
 pub(super) struct Budget {
     documents: Pool,
@@ -35,18 +28,6 @@ pub(super) struct Budget {
     values_max: usize,
 }
 
-/// A number of bytes. The first step of each body is free, so small requests are never starved.
-struct Pool {
-    free: Arc<Semaphore>,
-    bytes: usize,
-}
-
-/// The body of a response, which stays reserved until its last byte is written or its connection closes.
-struct ReservedBody {
-    bytes: Bytes,
-    _permit: OwnedSemaphorePermit,
-}
-
 /// Room for the largest ordinary value.
 pub(super) struct SourceReservation(Cell<Option<OwnedSemaphorePermit>>);
 
@@ -54,11 +35,12 @@ impl Budget {
     /// `bytes_max` is the memory of one frontend.
     pub fn new(bytes_max: usize) -> Budget {
         let values_max = (bytes_max / VALUE_BYTES_MAX).max(KEYS_IN_FLIGHT_MAX);
+        let responses = Pool::new(bytes_max.max(XML_BYTES_MAX));
         Budget {
             // A parsed document takes several times the memory of its text.
-            documents: Pool::new(HTTP_BODIES_BYTES_MAX.min(bytes_max) / 4),
-            responses: Pool::new(bytes_max),
-            reserved: Reserved::default(),
+            documents: Pool::new((HTTP_BODIES_BYTES_MAX.min(bytes_max) / 4).max(XML_BYTES_MAX)),
+            reserved: responses.reserved.clone(),
+            responses,
             // The names of a full page take about as much as one such value.
             listings: Semaphore::new(values_max),
             copies: Arc::new(Semaphore::new(values_max)),
@@ -107,7 +89,7 @@ impl Budget {
                     awaited = Some(self.wait_for_room(length).await?);
                     continue;
                 };
-                *bytes = Bytes::from_owner(ReservedBody { bytes: bytes.clone(), _permit: permit });
+                *bytes = self.responses.hold(bytes.clone(), permit);
             }
             return bucket.dated(&bucket.key(name), object).await;
         }
@@ -131,18 +113,11 @@ impl Budget {
         let (mut head, body) = response.into_parts();
         head.extensions.insert(self.reserved.clone());
         let bytes = body.collect().await.map_err(|error| Code::InternalError.because(error.to_string()))?.to_bytes();
-        Ok(Response::from_parts(head, Bytes::from_owner(ReservedBody { bytes, _permit: permit }).into()))
+        Ok(Response::from_parts(head, self.responses.hold(bytes, permit).into()))
     }
 
     async fn wait_for_room(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Error> {
-        let mut permit = pin!(self.responses.free.clone().acquire_many_owned(self.responses.charge_for(bytes)));
-        for _ in 0..WAIT_SECONDS_MAX {
-            match timeout(Duration::from_secs(1), &mut permit).await {
-                Ok(permit) => return Ok(permit.expect("the semaphore is never closed")),
-                Err(_) => self.reserved.0.notify_waiters(),
-            }
-        }
-        Err(Code::SlowDown.because(NO_ROOM))
+        self.responses.wait_for_room(bytes).await.ok_or_else(|| Code::SlowDown.because(NO_ROOM))
     }
 }
 
@@ -152,27 +127,5 @@ impl SourceReservation {
         if !matches!(&object.content, Content::Inline(bytes) if bytes.len() > HTTP_BODY_BYTES_STEP) {
             self.0.set(None);
         }
-    }
-}
-
-impl Pool {
-    fn new(bytes: usize) -> Pool {
-        let bytes = bytes.clamp(XML_BYTES_MAX, u32::MAX as usize);
-        Pool { free: Arc::new(Semaphore::new(bytes)), bytes }
-    }
-
-    fn reserve(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
-        self.free.clone().try_acquire_many_owned(self.charge_for(bytes)).ok()
-    }
-
-    /// A body that is larger than the pool takes all of it.
-    fn charge_for(&self, bytes: usize) -> u32 {
-        bytes.saturating_sub(HTTP_BODY_BYTES_STEP).min(self.bytes) as u32
-    }
-}
-
-impl AsRef<[u8]> for ReservedBody {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
     }
 }
