@@ -38,6 +38,8 @@ mod layers;
 mod links;
 mod load_input;
 mod membership;
+#[cfg(target_os = "linux")]
+mod memory;
 mod monitoring;
 mod negotiation;
 mod numbers;

@@ -52,6 +52,10 @@ pub const FILE_DESCRIPTORS_RESERVED: u64 = 256;
 pub const CLIENT_IN_FLIGHT_MAX: usize = 1_024;
 /// Unsent bytes per client connection above which reading pauses until they drain.
 pub const CLIENT_PAUSE_BYTES: usize = 4 << 20;
+/// The large replies for which a connection reads ahead (bytes). Without that, each would cost a round trip between peers.
+pub(crate) const REPLY_WINDOW_BYTES: usize = 8 << 20;
+/// The memory of a large reply, as a multiple of the cost of its read.
+pub(crate) const REPLY_BYTES_PER_COST: usize = 4;
 /// A connection with pending output and no write progress for this long is closed (milliseconds).
 pub const DRAIN_DEADLINE_MS: u64 = 10_000;
 /// Default memory limit of a peer process (bytes). Fits about ten million keys, and a few peers fit on a laptop. It is fixed

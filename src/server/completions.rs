@@ -78,6 +78,8 @@ impl Completions {
 
     /// Returns a call that has not begun to its port.
     pub(super) fn push_deferred(&mut self, Recipient(port): Recipient, call: Admitted) {
+        // The requesters of a batch are taken in order. The call gets its own again when it is queued.
+        self.ports[usize::from(port)].port.take_requester(call.id);
         self.ports[usize::from(port)].unsent.push((call.id, Completion::Deferred(Box::new(call))));
     }
 

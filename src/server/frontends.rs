@@ -124,7 +124,7 @@ async fn serve_port(driver: SharedDriver, index: u8, calls: Calls) {
         let mut requests = 0;
         for call in batch.calls.drain(..) {
             // The sockets are polled between large reads, even if those need no other peer.
-            if matches!(call.work, Work::LargeRead(..)) {
+            if matches!(call.work, Work::LargeRead(..) | Work::LargeWrite(..)) {
                 tokio::task::yield_now().await;
             }
             requests += admit(&mut driver.borrow_mut(), index, call, disconnects);
@@ -180,19 +180,34 @@ fn admit(driver: &mut Driver, port: u8, Admitted { id, frontend, work }: Admitte
     let (from, call) = match work {
         // The peer may notice a long pause meanwhile. The calls from before it must not run then.
         _ if driver.frontends.disconnects != disconnects => return 0,
-        Work::Call(call) if let Some(cost) = large_read_cost(driver, &call) => {
-            let deferred = Admitted { id, frontend, work: Work::LargeRead(call, cost) };
-            driver.frontends.completions.push_deferred(Recipient(port), deferred);
-            driver.signals.request_flush();
-            return 1;
+        // The caller of a write may hold its lock, and then must not wait.
+        Work::Call(call)
+            if !call.is_write()
+                && let Some(cost) = large_read_cost(driver, &call) =>
+        {
+            return defer(driver, port, Admitted { id, frontend, work: Work::LargeRead(call, cost) });
         }
-        Work::Call(call) | Work::LargeRead(call, _) => (Recipient(port).origin(id), *call),
+        Work::Call(call) | Work::LargeRead(call, _) | Work::LargeWrite(call, _) => (Recipient(port).origin(id), *call),
         Work::Objects(call) => (Origin { client: Origin::OBJECTS_CLIENT, request: id }, *call),
-        Work::Locked(call) => (Recipient(port).origin(id), Call::Locked(call)),
+        Work::Locked(call) => {
+            let call = Call::Locked(call);
+            if let Some(cost) = large_read_cost(driver, &call) {
+                return defer(driver, port, Admitted { id, frontend, work: Work::LargeWrite(Box::new(call), cost) });
+            }
+            (Recipient(port).origin(id), call)
+        }
     };
     let weight = call.weight();
     driver.admit(from, frontend, PROTOCOL, call);
     weight
+}
+
+/// Hands a call back to its port. Returns its number of requests.
+#[cold]
+fn defer(driver: &mut Driver, port: u8, call: Admitted) -> usize {
+    driver.frontends.completions.push_deferred(Recipient(port), call);
+    driver.signals.request_flush();
+    1
 }
 
 /// `None` also if the call is about to be refused.

@@ -205,6 +205,12 @@ impl LocalClient {
         LocalClient { read_gate: Some(gate), ..self }
     }
 
+    /// Waits until the gate admits replies of this many bytes. The caller must hold no lock.
+    pub(crate) async fn wait_for_room(&self, bytes: usize) {
+        let Some(gate) = &self.read_gate else { return };
+        poll_fn(|context| if gate.admits_replies(bytes, context.waker()) { Poll::Ready(()) } else { Poll::Pending }).await;
+    }
+
     #[inline]
     fn poll_ticket(&self, ticket: &mut Ticket<&Port>, context: &Context<'_>) -> Poll<Completion> {
         ticket.poll_read(context, self.read_gate.as_deref())
@@ -295,7 +301,7 @@ impl LocalClient {
 
         let call = Box::new(LockedCall::Transact(transaction, need));
         let mut ticket = self.port.submit(self.lock_lane, self.name, Work::Locked(call));
-        poll_fn(|context| ticket.poll(context)).await.into_transaction_reply(true)
+        poll_fn(|context| self.poll_ticket(&mut ticket, context)).await.into_transaction_reply(true)
     }
 
     /// The caller must have authorized it. Calls reach the peer in the order of their first polls.

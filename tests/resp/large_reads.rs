@@ -2,6 +2,7 @@
 
 use crate::harness::budget::Budget;
 use crate::resp_client::{Redis, encoded};
+use futures_util::future::join_all;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -104,4 +105,66 @@ async fn large_strings_stay_within_the_memory_with_many_clients() {
         tokio::join!(mget(), mget(), mget(), mget(), mget(), mget(), mget(), mget(), mget(), mget());
     };
     budget.run(load).await;
+}
+
+/// Stores `count` large strings under one hash tag. Returns their keys and their value.
+async fn store_strings(budget: &Budget, count: usize) -> (Vec<String>, String) {
+    let keys = Vec::from_iter((0..count).map(|number| format!("{{t}}{number}")));
+    let value = "x".repeat(1_000_000);
+    let mut redis = budget.redis().await;
+    for key in &keys {
+        assert_eq!(redis.call_args(&["SET", key, &value]).await, "+OK");
+    }
+    (keys, value)
+}
+
+/// Runs the same pipeline on several connections at once.
+async fn assert_pipelines(address: &str, connections: usize, large: &[(String, &[u8])]) {
+    join_all((0..connections).map(|_| assert_pipeline(address, ("GET missing", b"$-1\r\n"), large))).await;
+}
+
+/// The exchanges of a MULTI block.
+fn block<'a>(commands: impl Iterator<Item = String>, reply: &'a [u8]) -> Vec<(String, &'a [u8])> {
+    let mut exchanges = vec![("MULTI".to_string(), &b"+OK\r\n"[..])];
+    exchanges.extend(commands.map(|command| (command, &b"+QUEUED\r\n"[..])));
+    exchanges.push(("EXEC".to_string(), reply));
+    exchanges
+}
+
+#[tokio::test]
+async fn blocks_with_large_replies_wait_for_room_and_write_once() {
+    const READS: usize = 40;
+    let budget = Budget::form("resp-large-blocks", 1, &["--resp-allow", "scripts,batch-multi"]).await;
+    let address = budget.cluster.peers[0].resp();
+    let (_, value) = store_strings(&budget, 1).await;
+    let mut values = vec![value.as_str(); READS];
+    let reads = || std::iter::repeat_n("GET {t}0".to_string(), READS);
+
+    let load = async {
+        assert_pipelines(address, 8, &block(reads(), &encoded(&values))).await;
+
+        // A block that takes locks, one with a script, and a batch. The last command of each returns an empty string.
+        values.push("");
+        let reply = encoded(&values);
+        let mut redis = budget.redis().await;
+        for last in ["GETSET {t}empty ", "EVAL redis.call('INCR',KEYS[1]);return'' 1 {t}count", "GETRANGE other 0 1"] {
+            assert_eq!(redis.call_args(&["SET", "{t}empty", ""]).await, "+OK");
+            assert_pipelines(address, 6, &block(reads().chain([last.to_string()]), &reply)).await;
+        }
+        assert_eq!(redis.call("GET {t}count").await, "6");
+
+        let replies = redis.pipeline(&["MULTI", "INCR {t}count", "GET {t}0", "EXEC", "GET {t}count"].map(String::from)).await;
+        assert!(replies[3..] == [format!("[:7 {value}]"), "7".to_string()]);
+    };
+    budget.run(load).await;
+}
+
+#[tokio::test]
+async fn writes_that_return_large_values_wait_for_room() {
+    let budget = Budget::form("resp-large-exchanges", 1, &["--sync", "never"]).await;
+    let (keys, value) = store_strings(&budget, 40).await;
+    let reply = format!("${}\r\n{value}\r\n", value.len());
+
+    let commands = Vec::from_iter(keys.iter().map(|key| (format!("SET {key} new NX GET"), reply.as_bytes())));
+    budget.run(assert_pipelines(budget.cluster.peers[0].resp(), 12, &commands)).await;
 }

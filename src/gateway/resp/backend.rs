@@ -43,6 +43,10 @@ impl RedisBackend for LocalClient {
         self.submit_updates(call)
     }
 
+    fn reserve_replies(&self, bytes: usize) -> impl Future<Output = ()> {
+        self.wait_for_room(bytes)
+    }
+
     fn call_channels(&self, call: ChannelCall) -> impl Future<Output = ChannelReply> {
         self.submit_channel_call(call)
     }

@@ -99,6 +99,7 @@ pub(super) async fn serve(thread: Rc<PerThread>, socket: Socket, address: Socket
     let large_reads = Arc::new(LargeReads::new(thread.shared.clone(), queue.turn()));
     let mut session = Session::new(&thread, address, Arrival { local, is_tls: socket.is_tls() }, large_reads);
     session.commands.set_script_host(scripts.clone());
+    session.commands.turn = queue.turn();
 
     let watch = session.local_client().watch_connection(&socket.writer);
     let mut connection = Connection {
@@ -126,6 +127,7 @@ pub(super) async fn serve(thread: Rc<PerThread>, socket: Socket, address: Socket
     // The writes that have started stay within the connection's budget until they end.
     connection.queue.abandon();
     connection.scripts.set_output(Output::Closed);
+    connection.session.large_reads.on_drained();
     on_behalf_of(watch, poll_fn(|context| connection.queue.poll(context))).await;
 }
 

@@ -1,10 +1,11 @@
-//! Decides when a connection has room for the reply to a large read.
+//! Decides when a connection has room for a large reply: that of a read, a write that returns a value, or a block.
 //!
 //! Its oldest command may start one, and later ones as far as a small window allows, so that replies do not pile up. Far above the
 //! buffer budget, a connection must also have sent its earlier replies. Only one at a time may then collect several large values, as
-//! MGET does.
+//! MGET and EXEC do.
 
 use super::frontend::Shared;
+use crate::limits::{REPLY_BYTES_PER_COST, REPLY_WINDOW_BYTES, VALUE_BYTES_MAX};
 use crate::ops::redis::Turn;
 use crate::server::ReadGate;
 use std::collections::BTreeMap;
@@ -20,10 +21,6 @@ use tokio::time::{Sleep, sleep};
 /// Large reads start freely up to this multiple of the buffer budget. At the budget itself, one client that is slow to take one
 /// reply would delay the others.
 const BUDGET_FACTOR: usize = 2;
-/// The memory of a reply, as a multiple of the cost of its read.
-const BYTES_PER_COST: usize = 4;
-/// The replies for which a connection reads ahead (bytes). Without that, each large read would cost a round trip between peers.
-const WINDOW_BYTES: usize = 8 << 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The large reads of one connection.
@@ -80,17 +77,17 @@ impl LargeReads {
     }
 
     fn has_room_ahead(&self, bytes: usize) -> bool {
-        self.reserved_bytes.load(Relaxed) + bytes <= WINDOW_BYTES && bytes <= self.shared.spare_bytes()
+        self.reserved_bytes.load(Relaxed) + bytes <= REPLY_WINDOW_BYTES && bytes <= self.shared.spare_bytes()
     }
 
-    fn has_room_for_oldest(&self) -> bool {
-        if self.shared.buffered_bytes() <= BUDGET_FACTOR * self.shared.budget {
+    fn has_room_for_oldest(&self, bytes: usize, is_one_value: bool) -> bool {
+        if self.shared.buffered_bytes() + bytes <= BUDGET_FACTOR * self.shared.budget {
             return true;
         }
         if self.is_sending.load(Relaxed) {
             return false;
         }
-        if !lock(&self.reservations).contains_key(&self.next_reply.load(Relaxed)) {
+        if is_one_value && !lock(&self.reservations).contains_key(&self.next_reply.load(Relaxed)) {
             return true;
         }
 
@@ -108,21 +105,14 @@ impl LargeReads {
             waker.wake_by_ref();
         }
     }
-}
 
-impl ReadGate for LargeReads {
-    fn admits(&self, cost: usize, waker: &Waker) -> bool {
-        // It may hold a lock, for which the commands that it would wait for are waiting.
-        if self.turn.writes() {
-            return true;
-        }
-
-        let bytes = BYTES_PER_COST * cost;
+    /// Reserves room for the reply of the command that is being polled. False if it must wait.
+    fn reserve(&self, bytes: usize, is_one_value: bool, waker: &Waker) -> bool {
         // The connection polls all its commands after it takes a reply.
         if !self.turn.is_oldest() && !self.has_room_ahead(bytes) {
             return false;
         }
-        if self.turn.is_oldest() && !self.has_room_for_oldest() {
+        if self.turn.is_oldest() && !self.has_room_for_oldest(bytes, is_one_value) {
             self.wake_later(waker);
             return false;
         }
@@ -131,6 +121,21 @@ impl ReadGate for LargeReads {
         self.reserved_bytes.fetch_add(bytes, Relaxed);
         self.shared.update_buffered(0, bytes);
         true
+    }
+}
+
+impl ReadGate for LargeReads {
+    fn admits_read(&self, cost: usize, waker: &Waker) -> bool {
+        // A command that writes may hold a lock, for which the commands that it would wait for are waiting.
+        self.turn.writes() || self.admits_write(cost, waker)
+    }
+
+    fn admits_write(&self, cost: usize, waker: &Waker) -> bool {
+        self.reserve(REPLY_BYTES_PER_COST * cost, true, waker)
+    }
+
+    fn admits_replies(&self, bytes: usize, waker: &Waker) -> bool {
+        self.reserve(bytes, bytes <= VALUE_BYTES_MAX, waker)
     }
 }
 

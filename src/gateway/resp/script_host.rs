@@ -161,6 +161,10 @@ impl Host for ScriptHost {
     fn end_heavy(&self, result_bytes: usize) {
         self.result_bytes.update(|bytes| bytes + result_bytes);
         self.runs_heavy.set(false);
+        if self.result_bytes.get() == 0 {
+            // The block may now wait for room, which another needs this reservation to free.
+            self.reservation.set(None);
+        }
         if let Some(waiter) = self.waiter.take() {
             waiter.wake();
         }

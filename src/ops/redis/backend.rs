@@ -37,6 +37,11 @@ pub trait RedisBackend: Backend + Clone + 'static {
     /// Like [`RedisBackend::read_all`], for updates of distinct keys. They start at once.
     fn update_all(&self, call: UpdateCall) -> impl Future<Output = Vec<UpdateReply>>;
 
+    /// Waits until the connection has room for replies of this many bytes. The caller must hold no lock.
+    fn reserve_replies(&self, _bytes: usize) -> impl Future<Output = ()> {
+        async {}
+    }
+
     /// Runs a call that has been authorized. Calls take effect in the order of their first polls.
     fn call_channels(&self, call: ChannelCall) -> impl Future<Output = ChannelReply>;
 

@@ -13,11 +13,13 @@ use super::response::{CommandResult, Response, wrong_arity};
 use super::script::Host;
 use super::select::{parse_database, qualify_keys};
 use super::shared::Shared;
+use super::turn::Turn;
 use super::{sorted_sets, unsupported};
 use crate::limits::VALUE_BYTES_MAX;
 use crate::message::{DatabaseId, Quorum};
 use bytes::Bytes;
 use std::rc::Rc;
+use std::sync::Arc;
 
 /// The frontend's side of a client connection.
 pub trait Connection {
@@ -49,6 +51,8 @@ pub trait Connection {
 pub struct Session<B: RedisBackend> {
     pub(super) db: Rc<Database<B>>,
     pub(crate) multi: Multi<B>,
+    /// That of the connection's queue.
+    pub(crate) turn: Arc<Turn>,
     /// Pipelines tend to repeat a command, so this saves searches of the table.
     last_command: Option<&'static Command<B>>,
 }
@@ -70,7 +74,7 @@ pub enum Step {
 impl<B: RedisBackend> Session<B> {
     /// The state of a new connection.
     pub fn new(backend: B, shared: Rc<Shared>) -> Session<B> {
-        Session { db: Rc::new(Database::new(backend, shared)), multi: Multi::default(), last_command: None }
+        Session { db: Rc::new(Database::new(backend, shared)), multi: Multi::default(), turn: Arc::default(), last_command: None }
     }
 
     /// The backend of new commands.

@@ -181,6 +181,11 @@ impl<T> Default for Queue<T> {
 }
 
 impl<T: Clone> Queue<T> {
+    /// A queue for the parts of one command. `outer` describes that command, and is told whether the part that is polled writes.
+    pub(super) fn within(outer: Arc<Turn>) -> Queue<T> {
+        Queue { turn: Arc::new(Turn::within(outer)), ..Queue::default() }
+    }
+
     /// The number of keys in queued commands, including completed ones. A command without keys counts as one.
     pub(crate) fn weight(&self) -> usize {
         self.weight
@@ -362,6 +367,10 @@ impl<T: Clone> Queue<T> {
 
             slot.state = State::Done(responses);
             completed = true;
+            if self.is_abandoned {
+                // Nobody takes the responses, so the next command must not wait for that.
+                responses_so_far = ahead;
+            }
         }
         completed
     }

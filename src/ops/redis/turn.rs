@@ -1,5 +1,6 @@
 //! Tells a command, while it is polled, where it stands among those of its connection.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 
@@ -8,9 +9,15 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 pub(crate) struct Turn {
     ahead: AtomicUsize,
     writes: AtomicBool,
+    /// That of the connection, if this queue belongs to one of its commands.
+    outer: Option<Arc<Turn>>,
 }
 
 impl Turn {
+    pub(super) fn within(outer: Arc<Turn>) -> Turn {
+        Turn { outer: Some(outer), ..Turn::default() }
+    }
+
     /// True if the responses of all earlier commands have been taken.
     pub(crate) fn is_oldest(&self) -> bool {
         self.ahead() == 0
@@ -29,6 +36,6 @@ impl Turn {
     #[inline]
     pub(super) fn begin(&self, ahead: usize, writes: bool) {
         self.ahead.store(ahead, Relaxed);
-        self.writes.store(writes, Relaxed);
+        self.outer.as_deref().unwrap_or(self).writes.store(writes, Relaxed);
     }
 }

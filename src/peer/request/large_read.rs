@@ -6,7 +6,7 @@
 //! Only an owner of the key knows its size. Elsewhere, every read counts as small.
 
 use super::read_mode::ReadMode;
-use crate::message::{Get, Part, Request};
+use crate::message::{Get, Part, Request, Transaction};
 use crate::peer::Call;
 use crate::peer::cluster::Cluster;
 use crate::peer::replica::Replica;
@@ -28,12 +28,15 @@ pub(in crate::peer) fn large_read_cost(cluster: &Cluster, replica: &mut Replica,
     match call {
         Call::Reads(keys) if keys.len() == 1 => cost_of_part(cluster, replica, &keys[0], ""),
         Call::Request(Request::Get(Get { key, path, .. })) => cost_of_part(cluster, replica, key, path),
-        Call::Transaction(transaction) if transaction.is_read_only() => {
-            let costs = transaction.operations.iter().filter_map(|step| cost_of_part(cluster, replica, &step.key, &step.path));
-            costs.reduce(usize::saturating_add)
-        }
-        _ => None,
+        _ => cost_of_transaction(cluster, replica, call.transaction()?),
     }
+}
+
+/// Of a transaction that writes, only the values that it returns count.
+fn cost_of_transaction(cluster: &Cluster, replica: &mut Replica, transaction: &Transaction) -> Option<usize> {
+    let is_read_only = transaction.is_read_only();
+    let reads = transaction.operations.iter().filter(|operation| is_read_only || operation.wants_value);
+    reads.filter_map(|read| cost_of_part(cluster, replica, &read.key, &read.path)).reduce(usize::saturating_add)
 }
 
 /// The cost of reading a whole key, if that is a large read.

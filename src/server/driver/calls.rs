@@ -47,10 +47,17 @@ impl Driver {
                 unreachable!("no frame decodes to a frontend's call")
             }
         };
-        match authorized {
-            Ok(()) => self.admit_for(requester, from, NATIVE, protocol, call),
-            Err(failure) => self.refuse(from, &call, failure),
+        if let Err(failure) = authorized {
+            return self.refuse(from, &call, failure);
         }
+
+        if self.phase == Phase::Serving
+            && let Some(cost) = self.peer.large_read_cost(&call)
+            && let Some(state) = self.clients.get_mut(slot_key(client))
+        {
+            state.large_reads.add(id, cost);
+        }
+        self.admit_for(requester, from, NATIVE, protocol, call);
     }
 
     /// Like `admit_for`, for the next call of a port's batch.
@@ -178,6 +185,10 @@ impl Driver {
 
         if let Some(recipient) = Recipient::of(to) {
             return self.frontends.completions.push(recipient, to.request, response);
+        }
+        if let Some(state) = self.clients.get_mut(slot_key(to.client)) {
+            // The flush of the response resumes the connection's reader.
+            state.large_reads.release(to.request);
         }
         match response {
             Response::Request(reply) => self.deliver_reply(to, reply),

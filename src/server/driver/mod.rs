@@ -6,6 +6,7 @@ mod batch;
 mod calls;
 mod effects;
 mod objects;
+mod reservations;
 mod ring;
 mod signals;
 
@@ -28,6 +29,7 @@ use crate::ring::MemberId;
 use crate::vclock::Generation;
 use crate::wire::BatchRecord;
 use addresses::RedisDirectory;
+use reservations::Reservations;
 use slotmap::{DefaultKey, Key, SlotMap};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -104,6 +106,7 @@ enum Phase {
 struct ClientState {
     connection: Rc<Connection>,
     in_flight: usize,
+    large_reads: Reservations,
     /// The negotiated protocol version.
     protocol: u16,
     principal: Principal,
@@ -243,7 +246,8 @@ impl Driver {
             return None;
         }
 
-        let mut state = ClientState { connection, in_flight: 0, protocol, principal, dismiss };
+        let large_reads = Reservations::new(self.unsent.clone());
+        let mut state = ClientState { connection, in_flight: 0, large_reads, protocol, principal, dismiss };
         state.dismiss_if_drained(self.phase);
         Some(self.clients.insert(state).data().as_ffi())
     }
@@ -303,12 +307,17 @@ impl Driver {
         }
     }
 
-    /// Backpressure: false while the client has too many requests in flight or is not reading its responses.
+    /// Backpressure: false while the client has too many requests or large reads in flight, or is not reading its responses.
     pub(super) fn may_read(&self, client: u64) -> bool {
         self.clients.get(slot_key(client)).is_none_or(|state| {
             let unsent = state.connection.queued_bytes();
-            let limit = if !self.unsent.is_exceeded() { limits::CLIENT_PAUSE_BYTES } else { 1 };
-            state.in_flight < limits::CLIENT_IN_FLIGHT_MAX && unsent < limit
+            let expected = state.large_reads.bytes();
+            let has_room = if self.unsent.is_exceeded() {
+                unsent == 0 && expected == 0
+            } else {
+                unsent < limits::CLIENT_PAUSE_BYTES && expected < limits::REPLY_WINDOW_BYTES
+            };
+            state.in_flight < limits::CLIENT_IN_FLIGHT_MAX && has_room
         })
     }
 

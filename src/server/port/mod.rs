@@ -109,7 +109,7 @@ struct Slot {
 #[derive(Debug)]
 enum Stage {
     Queued(&'static str, Work, Option<SharedRequester>),
-    /// A large read, which joins its lane once the caller has room for the response.
+    /// A large read or write, which joins its lane once the caller has room for the response.
     Deferred(Box<Admitted>),
     /// Holds its weight and, in a lane with a window, when it was admitted and how many were running then.
     Running(usize, Option<(Instant, usize)>),
@@ -387,16 +387,21 @@ impl State {
         self.completions = completions;
     }
 
-    /// Moves a deferred call to the lane of large reads.
+    /// Queues a deferred call again. Requires: its caller's task is running.
     #[cold]
-    fn queue_large_read(&mut self, key: DefaultKey) {
-        let LaneId(lane) = LaneId::LARGE_READS;
+    fn queue_deferred(&mut self, key: DefaultKey) {
         let slot = &mut self.slots[key];
-        if let Stage::Deferred(deferred) = std::mem::replace(&mut slot.stage, Stage::Running(0, None)) {
-            slot.stage = Stage::Queued(deferred.frontend, deferred.work, None);
-            slot.lane = lane;
-            self.lanes[usize::from(lane)].queue.push_back(key);
+        let Stage::Deferred(deferred) = std::mem::replace(&mut slot.stage, Stage::Running(0, None)) else { return };
+
+        // A write keeps its lane. Among the large reads, it could keep out those of the holder of its lock.
+        let is_write = deferred.work.is_write();
+        if !is_write {
+            LaneId(slot.lane) = LaneId::LARGE_READS;
         }
+
+        let requester = if is_write { current_requester() } else { None };
+        slot.stage = Stage::Queued(deferred.frontend, deferred.work, requester);
+        self.lanes[usize::from(slot.lane)].queue.push_back(key);
     }
 
     #[inline]

@@ -7,10 +7,16 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-/// Decides when a client has room for the response to a large read.
+/// Decides when a client has room for a large response. After a refusal, the caller must be polled again when that may have changed.
 pub(crate) trait ReadGate: Send + Sync {
-    /// True if a read of this cost may start now. Otherwise its caller must be polled again when that may have changed.
-    fn admits(&self, cost: usize, waker: &Waker) -> bool;
+    /// True if a read of this cost may start now.
+    fn admits_read(&self, cost: usize, waker: &Waker) -> bool;
+
+    /// The same for a write that returns what it reads, and has yet to request its locks.
+    fn admits_write(&self, cost: usize, waker: &Waker) -> bool;
+
+    /// The same for replies of this many bytes, which a caller that holds no lock makes itself.
+    fn admits_replies(&self, bytes: usize, waker: &Waker) -> bool;
 }
 
 impl fmt::Debug for dyn ReadGate {
@@ -43,10 +49,10 @@ impl<P: Deref<Target = Port>> Ticket<P> {
             if !slot.caller.as_ref().is_some_and(|caller| caller.will_wake(context.waker())) {
                 slot.caller = Some(context.waker().clone());
             }
-            if let Stage::Deferred(read) = &slot.stage
-                && gate.is_none_or(|gate| gate.admits(read.work.weight(), context.waker()))
+            if let Stage::Deferred(deferred) = &slot.stage
+                && gate.is_none_or(|gate| deferred.work.passes(gate, context.waker()))
             {
-                state.queue_large_read(self.key);
+                state.queue_deferred(self.key);
                 wake_relay(state);
             }
             return Poll::Pending;

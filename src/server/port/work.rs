@@ -1,6 +1,6 @@
 //! What crosses the port. These types are small, and box the rest, since thousands are in flight.
 
-use super::Query;
+use super::{Query, ReadGate};
 use crate::message::channel::{ChannelReply, SubscriberId};
 use crate::message::lock::{LockId, LockedCall};
 use crate::message::update::UpdateReply;
@@ -8,6 +8,7 @@ use crate::message::values::BriefReply;
 use crate::message::{Failure, FailureKind, Reply, Request, TransactionReply, is_internal_key};
 use crate::ops::unexpected_reply;
 use crate::peer::{Call, Response};
+use std::task::Waker;
 
 /// A call.
 #[derive(Debug)]
@@ -20,6 +21,8 @@ pub(in crate::server) enum Work {
     Locked(Box<LockedCall>),
     /// A frontend's call that the driver has found to be a large read, with its cost.
     LargeRead(Box<Call>, u32),
+    /// The same for a transaction that takes its own locks, and returns a large value.
+    LargeWrite(Box<Call>, u32),
 }
 
 /// How work ended.
@@ -28,7 +31,7 @@ pub(in crate::server) enum Completion {
     Response(Box<Response>),
     /// It has not ended, but now counts as only this many requests. The caller does not see this.
     Partial(usize),
-    /// It has not begun, and must be submitted again as this large read. The caller does not see this.
+    /// It has not begun, and must be submitted again as this large read or write. The caller does not see this.
     Deferred(Box<Admitted>),
     /// It never reached the peer.
     Rejected,
@@ -62,6 +65,7 @@ impl Work {
             Work::Call(call) => call.is_write(),
             Work::Locked(call) => !matches!(**call, LockedCall::Acquire(_) | LockedCall::Run(Request::Get(_))),
             Work::LargeRead(..) => false,
+            Work::LargeWrite(..) => true,
             // Only a publication does. Leases and cleanup must go on without the client.
             Work::Objects(call) => call.transaction().is_some_and(|transaction| {
                 transaction.operations.iter().any(|operation| operation.mutation.is_some() && !is_internal_key(&operation.key))
@@ -76,6 +80,15 @@ impl Work {
             Work::Call(call) => call.weight(),
             Work::LargeRead(_, cost) => *cost as usize,
             _ => 1,
+        }
+    }
+
+    /// True unless its response is large, and the gate has no room for it.
+    pub(super) fn passes(&self, gate: &dyn ReadGate, waker: &Waker) -> bool {
+        match self {
+            Work::LargeRead(_, cost) => gate.admits_read(*cost as usize, waker),
+            Work::LargeWrite(_, cost) => gate.admits_write(*cost as usize, waker),
+            Work::Call(_) | Work::Objects(_) | Work::Locked(_) => true,
         }
     }
 }

@@ -153,7 +153,11 @@ pub(super) async fn run<B: RedisBackend, T>(
             Ok(Some(found)) => {
                 let lost =
                     |_| NotRun::Failed(Response::error("UNKNOWN the block ran, but its keys are too large to compute its replies"));
-                return Ok(stage(db, &found, &program).await.map_err(lost)?.output);
+                let replay = async |copy: &Rc<Database<B>>, stage: &Stage| {
+                    stage.mark_committed();
+                    program(copy, stage).await
+                };
+                return Ok(stage(db, &found, &replay).await.map_err(lost)?.output);
             }
             Ok(None) if is_confirmed => Box::pin(db.lock_again()).await,
             Ok(None) => {}

@@ -1,18 +1,23 @@
 //! Runs a block like a pipeline: in order on each key, and concurrently otherwise.
 
-use super::{Item, Replies, wrap_linearizable};
+use super::replies::Replies;
+use super::{Item, wrap_linearizable};
 use crate::limits::{RESP_IN_FLIGHT_BYTES_MAX, RESP_IN_FLIGHT_MAX};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::database::Database;
 use crate::ops::redis::queue::Queue;
 use crate::ops::redis::response::Response;
+use crate::ops::redis::turn::Turn;
 use std::future::poll_fn;
 use std::rc::Rc;
+use std::sync::Arc;
 
-pub(super) async fn run<B: RedisBackend>(db: &Rc<Database<B>>, items: Vec<Item<B>>) -> Response {
+/// `turn` is that of the connection's queue.
+pub(super) async fn run<B: RedisBackend>(db: &Rc<Database<B>>, items: Vec<Item<B>>, turn: Arc<Turn>) -> Response {
     let mut items = items.into_iter();
-    let mut queue = Queue::default();
-    let mut replies = Replies::default();
+    let mut queue = Queue::within(turn);
+    // Each large read waits for its own room.
+    let mut replies = Replies::new(true);
 
     loop {
         while (queue.is_empty() || (queue.weight() < RESP_IN_FLIGHT_MAX && queue.projected_bytes() < RESP_IN_FLIGHT_BYTES_MAX))
@@ -29,7 +34,7 @@ pub(super) async fn run<B: RedisBackend>(db: &Rc<Database<B>>, items: Vec<Item<B
         }
 
         if queue.is_empty() {
-            return Response::Array(replies.items);
+            return replies.into_array();
         }
 
         poll_fn(|context| queue.poll(context)).await;

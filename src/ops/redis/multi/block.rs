@@ -3,9 +3,10 @@
 //! A block without WATCH holds the locks of its keys from its read to its commit, so other Redis commands cannot make it start
 //! over. Blocks that wait for the same keys run on one copy, and share a commit.
 
-use super::atomic::{self, NotRun, Plan};
+use super::atomic::{self, NotRun, Plan, TOO_LARGE};
 use super::job::Progress;
-use super::{Replies, Stage, offload};
+use super::replies::Replies;
+use super::{Stage, offload};
 use crate::broken::mutant;
 use crate::limits::{RESP_COMBINED_BYTES_MAX, RESP_EXEC_ATTEMPTS_MAX, TRANSACTION_OPERATIONS_MAX};
 use crate::message::ETag;
@@ -37,6 +38,8 @@ pub(in crate::ops::redis) struct Block {
     /// The rights of the block's scripts, if it has any. The leader of its group may have other rights.
     pub(super) authorizer: Option<Authorizer>,
     pub(super) lane: Lane,
+    /// True once its connection has room for [large replies](super::replies).
+    pub(super) has_room: bool,
     pub(super) progress: Rc<RefCell<Progress>>,
     /// The block's share of [`RESP_COMBINED_BYTES_MAX`].
     bytes: usize,
@@ -56,7 +59,7 @@ impl Block {
         }
 
         let authorizer = has_scripts.then(|| db.backend.authorizer());
-        Block { commands, script, authorizer, lane: Lane::Light, progress: Rc::default(), bytes }
+        Block { commands, script, authorizer, lane: Lane::Light, has_room: false, progress: Rc::default(), bytes }
     }
 
     fn has_scripts(&self) -> bool {
@@ -66,11 +69,15 @@ impl Block {
     /// Returns an array of replies, or a null one if a watch has tripped. `keys` are sorted, and include the watched ones.
     pub(super) async fn run<B: RedisBackend>(self, db: &Database<B>, keys: &[Bytes], watched: &Watched<'_>) -> CommandResult {
         let progress = self.progress.clone();
-        let mut result = self.clone().run_in_lane(db, keys, watched).await;
-        if progress.borrow().failure.is_some() {
-            // The block was left out of the light lane's commit, so it is safe to run again whether or not that commit succeeded.
+        let mut result = self.run_in_either_lane(db, keys, watched).await;
+
+        let unfit_bytes = progress.borrow().unfit_bytes;
+        if let Some(bytes) = unfit_bytes
+            && matches!(&result, Err(Response::Error(error)) if error.starts_with(TOO_LARGE))
+        {
             progress.take();
-            result = Box::pin(Block { lane: Lane::Heavy, ..self }.run_heavy(db, keys, watched)).await;
+            db.backend.reserve_replies(bytes).await;
+            result = Box::pin(Block { has_room: true, ..self }.run_in_either_lane(db, keys, watched)).await;
         }
 
         let messages = progress.take().messages;
@@ -79,6 +86,17 @@ impl Block {
             _ = Box::pin(db.backend.call_channels(ChannelCall::Publish(messages))).await;
         }
         result
+    }
+
+    async fn run_in_either_lane<B: RedisBackend>(&self, db: &Database<B>, keys: &[Bytes], watched: &Watched<'_>) -> CommandResult {
+        let result = self.clone().run_in_lane(db, keys, watched).await;
+        if self.progress.borrow().failure.is_none() {
+            return result;
+        }
+
+        // The block was left out of the light lane's commit, so it is safe to run again whether or not that commit succeeded.
+        self.progress.take();
+        Box::pin(Block { lane: Lane::Heavy, ..self.clone() }.run_heavy(db, keys, watched)).await
     }
 
     async fn run_heavy<B: RedisBackend>(self, db: &Database<B>, keys: &[Bytes], watched: &Watched<'_>) -> CommandResult {
@@ -124,7 +142,7 @@ impl Block {
 
     /// Runs the commands' usual handlers on a copy of their keys. Requires: the block has no scripts.
     async fn stage<B: RedisBackend>(&self, copy: &Rc<Database<B>>, stage: &Stage) -> Response {
-        let mut replies = Replies::default();
+        let mut replies = Replies::new(self.has_room || stage.is_committed());
         for (command, args) in self.commands::<B>().take_while(|_| stage.refusal().is_none()) {
             let (Handler::Read(run) | Handler::Write(run) | Handler::Channel(run)) = command.handler else {
                 unreachable!("{} has no keys", command.name)
@@ -138,8 +156,9 @@ impl Block {
             replies.push(result.unwrap_or_else(|error| stage.record_error(error)));
         }
 
-        self.progress.borrow_mut().messages = stage.take_messages();
-        Response::Array(replies.items)
+        let mut progress = self.progress.borrow_mut();
+        progress.messages = stage.take_messages();
+        replies.finish(stage, &mut progress)
     }
 }
 

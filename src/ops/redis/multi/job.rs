@@ -1,7 +1,7 @@
 //! Runs blocks with scripts on a copy of their keys. A job is self-contained, so it can run on any thread, and all blocks of a
 //! commit cost one trip to that thread, however many commands they call.
 
-use super::Replies;
+use super::replies::Replies;
 use super::stage::{Effects, Origin, Stage};
 use crate::broken::mutant;
 use crate::limits::RESP_LIGHT_SCRIPT_RESULT_BYTES_MIN;
@@ -39,6 +39,8 @@ pub(super) struct Program {
     pub authorizer: Authorizer,
     /// A random number from 0 to 1.
     pub seed: f64,
+    /// True if its replies may be large.
+    pub has_room: bool,
     pub progress: Progress,
 }
 
@@ -49,6 +51,8 @@ pub(super) struct Progress {
     pub failure: Option<Abort>,
     /// The scripts that have exhausted a limit, by the index of their command.
     exhausted: BTreeMap<usize, Abort>,
+    /// The size of its replies, if they have been dropped for lack of room.
+    pub unfit_bytes: Option<usize>,
     /// Those of the latest attempt.
     pub messages: Vec<Published>,
     /// See [`Outcome::hold_until_committed`].
@@ -136,7 +140,7 @@ impl Job {
             return Err(abort.clone());
         }
 
-        let mut replies = Replies::default();
+        let mut replies = Replies::new(program.has_room);
         let mut result_bytes = 0;
         let result_bytes_max = self.room_bytes.clamp(RESP_LIGHT_SCRIPT_RESULT_BYTES_MIN, self.result_bytes_max);
         let mut meter = Meter::start(self.lane, clock.clone());
@@ -162,7 +166,7 @@ impl Job {
             let abort = match result {
                 Ok(reply) if result_bytes + reply.bytes() <= result_bytes_max => {
                     result_bytes += reply.bytes();
-                    replies.push(reply);
+                    replies.push_result(reply);
                     continue;
                 }
                 Ok(_) => Abort::LargeResults(result_bytes_max),
@@ -179,6 +183,6 @@ impl Job {
             mutant!(AbortedScriptWrites, continue);
             stage.roll_back(savepoint);
         }
-        Ok(Response::Array(replies.items))
+        Ok(replies.finish(stage, &mut program.progress))
     }
 }

@@ -8,6 +8,7 @@ mod batch;
 mod block;
 mod job;
 mod offload;
+mod replies;
 mod stage;
 mod watch;
 
@@ -22,11 +23,10 @@ use super::queue::{CommandFuture, KeyAccess};
 use super::response::{CommandResult, Response};
 use super::script::Script;
 use super::select::parse_database;
+use super::turn::Turn;
 use super::unsupported;
 use crate::broken::mutant;
-use crate::limits::{
-    PARTIAL_FRAME_BYTES_EXEMPT, RESP_BLOCK_BYTES_MAX, RESP_BLOCK_INFO_BYTES_MAX, RESP_RESPONSE_BYTES_MAX, RESP_WATCHED_KEYS_MAX,
-};
+use crate::limits::{PARTIAL_FRAME_BYTES_EXEMPT, RESP_BLOCK_BYTES_MAX, RESP_BLOCK_INFO_BYTES_MAX, RESP_WATCHED_KEYS_MAX};
 use crate::message::Transaction;
 use crate::ops::{Backend, Part};
 use crate::ring::routing_key;
@@ -271,6 +271,7 @@ fn watch(connection: &mut impl Connection, keys: &[Bytes]) -> Result<Step, Respo
 fn exec(connection: &mut impl Connection) -> Result<Step, Response> {
     let session = connection.session();
     let db = session.db.clone();
+    let turn = session.turn.clone();
     let bytes = session.multi.bytes();
     let Multi { block, watches, lacks_watch, .. } = std::mem::take(&mut session.multi);
 
@@ -296,7 +297,7 @@ fn exec(connection: &mut impl Connection) -> Result<Step, Response> {
     let access = if is_barrier { KeyAccess::All { writes: true } } else { KeyAccess::keys(keys.iter().map(|key| &key[..]), true) };
     let mut info_bytes = 0;
     let items = commands.into_iter().map(|(command, args)| start(connection, command, args, &mut info_bytes)).collect();
-    Ok(Step::Block(Box::pin(run(db, items, is_one_group.then_some(keys), watches)), access, bytes))
+    Ok(Step::Block(Box::pin(run(db, items, is_one_group.then_some(keys), watches, turn)), access, bytes))
 }
 
 const BATCH_ADVICE: &str = "With --resp-allow batch-multi, a peer runs such a block as a non-atomic batch, unless it uses WATCH";
@@ -356,6 +357,7 @@ async fn run<B: RedisBackend>(
     started: Vec<Started<B>>,
     group: Option<BTreeSet<Bytes>>,
     watches: Rc<Watches>,
+    turn: Arc<Turn>,
 ) -> CommandResult {
     let mut items = Vec::with_capacity(started.len());
     for command in started {
@@ -391,7 +393,7 @@ async fn run<B: RedisBackend>(
         }
     }
 
-    Ok(batch::run(&db, items).await)
+    Ok(batch::run(&db, items, turn).await)
 }
 
 /// Runs a command as a block if it is on linearizable keys of one hash tag, and would otherwise take several operations.
@@ -440,31 +442,4 @@ async fn run_single<B: RedisBackend>(db: &Database<B>, args: Args, script: Optio
 pub(super) fn require_one_tag(keys: &[Bytes]) -> Result<(), Response> {
     let refusal = "CROSSSLOT Keys in request don't hash to the same slot: they must share a {hash tag}; nothing was written";
     if share_tag(keys.iter()) { Ok(()) } else { Err(Response::error(refusal)) }
-}
-
-/// The replies of a block, up to the size limit.
-#[derive(Default)]
-struct Replies {
-    items: Vec<Response>,
-    bytes: usize,
-}
-
-impl Replies {
-    fn push(&mut self, response: Response) {
-        self.bytes += response.bytes();
-        self.items.push(match response {
-            Response::Bulk(_)
-            | Response::Array(_)
-            | Response::Map(_)
-            | Response::Pairs(_)
-            | Response::Set(_)
-            | Response::Text(_)
-            | Response::Status(_)
-                if self.bytes > RESP_RESPONSE_BYTES_MAX =>
-            {
-                Response::error("UNKNOWN the command ran, but the reply of EXEC is too large: send smaller blocks")
-            }
-            response => response,
-        });
-    }
 }

@@ -78,6 +78,7 @@ fn job_of(db: &Database<impl RedisBackend>, stage: &Stage, blocks: &[Block], fet
         // The commands of a block without scripts have been authorized already.
         authorizer: block.authorizer.clone().unwrap_or_else(|| db.backend.authorizer()),
         seed: db.runtime().random_fraction(),
+        has_room: block.has_room,
         progress: block.progress.borrow().clone(),
     });
     Job {

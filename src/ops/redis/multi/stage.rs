@@ -44,6 +44,7 @@ pub(in crate::ops::redis) struct Stage {
     /// The cost of the commands since the last turn of other tasks.
     turn_bytes: Cell<usize>,
     has_error: Cell<bool>,
+    is_committed: Cell<bool>,
     /// The local time at which the attempt began, in Unix milliseconds, or the last at which all its values were live.
     wall_ms: u64,
     /// The TIME of its scripts.
@@ -92,9 +93,19 @@ impl Stage {
             read_bytes: Cell::new(0),
             turn_bytes: Cell::new(0),
             has_error: Cell::new(false),
+            is_committed: Cell::new(false),
             wall_ms,
             script_time_ms,
         })
+    }
+
+    /// Records that its commands have been committed already, and run again only for their replies.
+    pub(super) fn mark_committed(&self) {
+        self.is_committed.set(true);
+    }
+
+    pub(super) fn is_committed(&self) -> bool {
+        self.is_committed.get()
     }
 
     /// Frees the copy, since many stages may be waiting for a thread. Requires: no command runs on this stage, before or after.
