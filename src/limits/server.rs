@@ -52,6 +52,9 @@ pub const FILE_DESCRIPTORS_RESERVED: u64 = 256;
 pub const CLIENT_IN_FLIGHT_MAX: usize = 1_024;
 /// Unsent bytes per client connection above which reading pauses until they drain.
 pub const CLIENT_PAUSE_BYTES: usize = 4 << 20;
+/// A read is large from this cost on, which is about its bytes, or a quarter of them for a plain value. A full pipeline of smaller
+/// ones fits the buffers of its connection.
+pub(crate) const LARGE_READ_COST_MIN: usize = 32 << 10;
 /// The large replies for which a connection reads ahead (bytes). Without that, each would cost a round trip between peers.
 pub(crate) const REPLY_WINDOW_BYTES: usize = 8 << 20;
 /// The memory of a large reply, as a multiple of the cost of its read.

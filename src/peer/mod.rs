@@ -366,6 +366,22 @@ impl Peer {
         request::large_read::large_read_cost(&self.env.cluster, &mut self.replica, call)
     }
 
+    /// The same for a read that another peer forwards in this message: its id, its cost and its deadline (monotonic milliseconds).
+    #[inline]
+    pub(crate) fn forwarded_large_read(
+        &mut self,
+        message: &PeerMessage,
+        now: impl Fn() -> Now,
+    ) -> Option<(OperationId, usize, u64)> {
+        let (id, cost, timeout_ms) = request::large_read::forwarded_large_read(&self.env.cluster, &mut self.replica, message)?;
+        Some((id, cost, request::admit::deadline(now(), timeout_ms)))
+    }
+
+    /// True if the cluster has more members than replicas, so that some reads go to other peers.
+    pub(crate) fn forwards_reads(&self) -> bool {
+        self.env.cluster.placement().is_some_and(|placement| placement.members().len() > usize::from(placement.replicas()))
+    }
+
     /// Reports the process memory used outside this peer (bytes), for code and connection buffers. The cache shrinks to make room.
     pub fn set_memory_overhead(&mut self, bytes: usize) {
         self.set_memory_overhead_with_buffers(bytes, 0);

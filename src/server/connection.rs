@@ -138,6 +138,11 @@ impl Connection {
         self.queue.borrow().len() + self.bulk.borrow().bytes()
     }
 
+    /// The part of the queued bytes that a new frame would not overtake.
+    pub(super) fn urgent_bytes(&self) -> usize {
+        self.queue.borrow().len()
+    }
+
     /// Writes as much of the queue as the socket accepts, usually in one system call, and spawns a task to drain the rest.
     pub(super) fn flush(self: &Rc<Self>) {
         self.flush_scheduled.set(false);

@@ -2,7 +2,7 @@
 //! because the first may not have its current address.
 
 use super::connection::Connection;
-use super::driver::{Driver, SharedDriver};
+use super::driver::{Driver, SharedDriver, pace_forwarded_reads};
 use super::handshake::{self, Credentials, DialError, Established};
 use super::link_input::LinkInput;
 use super::snapshots;
@@ -83,12 +83,12 @@ fn submit_frames(
         if ExtensionKind::Batch.matches(&frame, protocol) {
             // An earlier message may make the peer notice a long pause, and close its links.
             for message in decode_batch(&frame).take_while(|_| !connection.is_closed()) {
-                driver.enqueue(received(PeerMessage::Data(message.map_err(|error| error.to_string())?)));
+                driver.on_link_message(member, generation, PeerMessage::Data(message.map_err(|error| error.to_string())?));
                 messages += 1;
             }
         } else if ExtensionKind::Consensus.matches(&frame, protocol) {
             let message = decode_consensus(&frame).map_err(|error| error.to_string())?;
-            driver.enqueue(received(PeerMessage::Consensus(Box::new(message))));
+            driver.on_link_message(member, generation, PeerMessage::Consensus(Box::new(message)));
         } else if ExtensionKind::Lock.matches(&frame, protocol) {
             driver.enqueue(received(PeerMessage::Lock(Box::new(decode_lock(&frame).map_err(|error| error.to_string())?))));
         } else if ExtensionKind::Values.matches(&frame, protocol) {
@@ -113,7 +113,8 @@ fn submit_frames(
         } else if ExtensionKind::TokenSync.matches(&frame, protocol) {
             driver.on_token_sync(member, &decode_token_sync(&frame).map_err(|error| error.to_string())?);
         } else {
-            driver.enqueue(received(PeerMessage::Data(decode_message(&frame).map_err(|error| error.to_string())?)));
+            let message = decode_message(&frame).map_err(|error| error.to_string())?;
+            driver.on_link_message(member, generation, PeerMessage::Data(message));
         }
     }
     Ok(true)
@@ -121,6 +122,8 @@ fn submit_frames(
 
 /// Spawns a task to maintain the link to each other member. Never returns.
 pub(super) async fn maintain_links(driver: SharedDriver, credentials: Credentials) {
+    tokio::task::spawn_local(pace_forwarded_reads(driver.clone()));
+
     let maintained = Rc::new(RefCell::new(BTreeSet::new()));
     let signals = driver.borrow().signals.clone();
     loop {

@@ -168,3 +168,23 @@ async fn writes_that_return_large_values_wait_for_room() {
     let commands = Vec::from_iter(keys.iter().map(|key| (format!("SET {key} new NX GET"), reply.as_bytes())));
     budget.run(assert_pipelines(budget.cluster.peers[0].resp(), 12, &commands)).await;
 }
+
+#[tokio::test]
+async fn large_reads_at_peers_that_do_not_own_the_keys_stay_within_the_memory() {
+    let budget = Budget::form("resp-large-forwarded", 5, &["--sync", "never"]).await;
+    let (keys, value) = store_strings(&budget, 24).await;
+    let reply = format!("${}\r\n{value}\r\n", value.len());
+    let reads = Vec::from_iter(keys.iter().map(|key| (format!("GET {key}"), reply.as_bytes())));
+
+    let load = async {
+        let mut visited = 0;
+        for peer in &budget.cluster.peers {
+            if peer.http().metrics().await.contains("\nhenge_keys 0\n") {
+                assert_pipelines(peer.resp(), 8, &reads).await;
+                visited += 1;
+            }
+        }
+        assert_eq!(visited, 2);
+    };
+    budget.run(load).await;
+}

@@ -80,8 +80,12 @@ impl LargeReads {
         self.reserved_bytes.load(Relaxed) + bytes <= REPLY_WINDOW_BYTES && bytes <= self.shared.spare_bytes()
     }
 
+    fn fits(&self, bytes: usize) -> bool {
+        self.shared.buffered_bytes() + bytes <= BUDGET_FACTOR * self.shared.budget
+    }
+
     fn has_room_for_oldest(&self, bytes: usize, is_one_value: bool) -> bool {
-        if self.shared.buffered_bytes() + bytes <= BUDGET_FACTOR * self.shared.budget {
+        if self.fits(bytes) {
             return true;
         }
         if self.is_sending.load(Relaxed) {
@@ -117,10 +121,14 @@ impl LargeReads {
             return false;
         }
 
+        self.charge(bytes);
+        true
+    }
+
+    fn charge(&self, bytes: usize) {
         *lock(&self.reservations).entry(self.next_reply.load(Relaxed) + self.turn.ahead()).or_default() += bytes;
         self.reserved_bytes.fetch_add(bytes, Relaxed);
         self.shared.update_buffered(0, bytes);
-        true
     }
 }
 
@@ -136,6 +144,19 @@ impl ReadGate for LargeReads {
 
     fn admits_replies(&self, bytes: usize, waker: &Waker) -> bool {
         self.reserve(bytes, bytes <= VALUE_BYTES_MAX, waker)
+    }
+
+    fn keeps_response(&self, bytes: usize, waker: &Waker) -> bool {
+        if self.turn.writes() {
+            return true;
+        }
+
+        // Fetching it again is costly, so the window does not apply.
+        if self.fits(bytes) {
+            self.charge(bytes);
+            return true;
+        }
+        self.admits_replies(bytes, waker)
     }
 }
 

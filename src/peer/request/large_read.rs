@@ -3,22 +3,21 @@
 //! A frontend cannot know the size of a reply in advance, and runs many reads at once. So it submits each as if it were small. One
 //! that turns out to be large is handed back without any work, and runs when its client and the peer have room for it.
 //!
-//! Only an owner of the key knows its size. Elsewhere, every read counts as small.
+//! Only an owner of the key knows its size. It paces the large reads that other peers forward, and those learn the size from the reply.
 
 use super::read_mode::ReadMode;
-use crate::message::{Get, Part, Request, Transaction};
-use crate::peer::Call;
+use crate::consensus::ConsensusMessage;
+use crate::limits::LARGE_READ_COST_MIN;
+use crate::message::{Get, Message, OperationId, Part, Request, Transaction, is_chunk_key};
 use crate::peer::cluster::Cluster;
 use crate::peer::replica::Replica;
+use crate::peer::{Call, PeerMessage};
 use crate::ring::PartitionId;
 use crate::storage::LookupHint;
 use crate::vclock::sorted::RankQuery;
 use crate::vclock::{MemberQuery, MemberReport};
 use bytes::Bytes;
 
-/// A read is large from this [cost](crate::storage::Store::read_cost) on. A full pipeline of smaller ones fits the buffers of its
-/// connection.
-const LARGE_COST_MIN: usize = 32 << 10;
 /// A page or range of up to this many members is small, whatever the size of its collection.
 const SMALL_MEMBERS_MAX: u32 = 256;
 
@@ -32,6 +31,31 @@ pub(in crate::peer) fn large_read_cost(cluster: &Cluster, replica: &mut Replica,
     }
 }
 
+/// The id, the cost and the timeout (milliseconds, or 0) of a large read that another peer forwards in this message.
+#[inline]
+pub(in crate::peer) fn forwarded_large_read(
+    cluster: &Cluster,
+    replica: &mut Replica,
+    message: &PeerMessage,
+) -> Option<(OperationId, usize, u32)> {
+    match message {
+        // Chunks have a congestion window of their own.
+        PeerMessage::Data(Message::Forward(forward))
+            if let Request::Get(get) = &forward.request
+                && !is_chunk_key(&get.key) =>
+        {
+            Some((forward.operation, cost_of_part(cluster, replica, &get.key, &get.path)?, get.deadline_ms))
+        }
+        PeerMessage::Consensus(message)
+            if let ConsensusMessage::Forward { id, transaction } = &**message
+                && transaction.is_read_only() =>
+        {
+            Some((*id, cost_of_transaction(cluster, replica, transaction)?, transaction.deadline_ms))
+        }
+        _ => None,
+    }
+}
+
 /// Of a transaction that writes, only the values that it returns count.
 fn cost_of_transaction(cluster: &Cluster, replica: &mut Replica, transaction: &Transaction) -> Option<usize> {
     let is_read_only = transaction.is_read_only();
@@ -42,7 +66,7 @@ fn cost_of_transaction(cluster: &Cluster, replica: &mut Replica, transaction: &T
 /// The cost of reading a whole key, if that is a large read.
 #[inline]
 pub(super) fn cost_of_value(replica: &Replica, partition: PartitionId, key: &[u8], lookup: LookupHint) -> Option<usize> {
-    Some(replica.store().read_cost(partition, key, lookup)).filter(|cost| *cost >= LARGE_COST_MIN)
+    Some(replica.store().read_cost(partition, key, lookup)).filter(|cost| *cost >= LARGE_READ_COST_MIN)
 }
 
 fn cost_of_part(cluster: &Cluster, replica: &mut Replica, key: &Bytes, path: &str) -> Option<usize> {

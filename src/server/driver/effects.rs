@@ -69,6 +69,7 @@ impl Driver {
     }
 
     fn send(&mut self, to: &[MemberId], message: &PeerMessage) {
+        self.end_forwarded_read(to, message);
         match message {
             PeerMessage::Data(message) if self.peer.take_is_bulk(to, message) => self.send_bulk(to, message),
             PeerMessage::Data(message) => self.send_data(to, message),

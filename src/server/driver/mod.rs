@@ -5,11 +5,13 @@ mod addresses;
 mod batch;
 mod calls;
 mod effects;
+mod forwarded_reads;
 mod objects;
 mod reservations;
 mod ring;
 mod signals;
 
+pub(super) use forwarded_reads::pace_forwarded_reads;
 pub(super) use signals::Signals;
 
 use super::access::{Access, Principal, TokenReplica};
@@ -29,6 +31,7 @@ use crate::ring::MemberId;
 use crate::vclock::Generation;
 use crate::wire::BatchRecord;
 use addresses::RedisDirectory;
+use forwarded_reads::ForwardedReads;
 use reservations::Reservations;
 use slotmap::{DefaultKey, Key, SlotMap};
 use std::cell::RefCell;
@@ -136,6 +139,7 @@ struct LinkState {
     http_address: Option<String>,
     /// The digest of the token table that the member last reported as stored; 0 until then.
     stored_tokens: u64,
+    reads: ForwardedReads,
 }
 
 impl Driver {
@@ -215,6 +219,7 @@ impl Driver {
         for port in self.frontends.completions.ports() {
             port.set_hybrid_ms(self.peer.hybrid_ms());
             port.set_cluster_protocol(self.peer.cluster_protocol());
+            port.set_forwards_reads(self.peer.forwards_reads());
         }
         self.frontends.completions.flush();
         let links: usize = self.links.values().map(|link| link.connection.queued_bytes()).sum();
@@ -343,6 +348,7 @@ impl Driver {
                 protocol,
                 http_address: None,
                 stored_tokens: 0,
+                reads: ForwardedReads::default(),
             },
         );
         tracing::info!(member = %remote.member, name = %remote.name, protocol, "link up");

@@ -8,6 +8,7 @@
 mod congestion;
 mod query;
 mod ticket;
+mod unsized_read;
 mod work;
 
 pub(super) use query::Query;
@@ -23,11 +24,12 @@ use congestion::CongestionWindow;
 use slotmap::{DefaultKey, Key, KeyData, SlotMap};
 use std::collections::VecDeque;
 use std::future::poll_fn;
-use std::sync::atomic::{AtomicU16, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
+use unsized_read::{DroppedValues, UnsizedRead, defer};
 
 /// An empty port with more slots than this frees them, so that a burst does not hold memory for good.
 const IDLE_SLOTS_MAX: usize = 16_384;
@@ -65,6 +67,8 @@ pub(super) struct Port {
     hybrid_ms: AtomicU64,
     /// See `Peer::cluster_protocol`. 0 stands for `None`.
     cluster_protocol: AtomicU16,
+    /// See `Peer::forwards_reads`.
+    forwards_reads: AtomicBool,
 }
 
 #[derive(Default, Debug)]
@@ -76,6 +80,7 @@ struct State {
     /// What the driver takes next.
     batch: Batch,
     requesters: BatchRequesters<u64>,
+    dropped: DroppedValues,
     /// From the driver, by call id.
     completions: Vec<(u64, Completion)>,
     /// The tasks to wake, if they are waiting.
@@ -104,6 +109,8 @@ struct Slot {
     /// True if the ticket is gone, so that nobody takes the response.
     is_abandoned: bool,
     stage: Stage,
+    /// Present for a read whose size is not known yet.
+    copy: Option<Box<UnsizedRead>>,
 }
 
 #[derive(Debug)]
@@ -147,6 +154,7 @@ impl Default for Port {
             window_factor: AtomicUsize::new(1),
             hybrid_ms: AtomicU64::new(0),
             cluster_protocol: AtomicU16::new(0),
+            forwards_reads: AtomicBool::new(false),
         }
     }
 }
@@ -178,12 +186,20 @@ impl Port {
     #[inline]
     pub(super) fn submit(&self, LaneId(lane): LaneId, frontend: &'static str, work: Work) -> Ticket<&Port> {
         let requester = if work.is_write() { current_requester() } else { None };
+        let copy = if self.forwards_reads.load(Ordering::Relaxed) { UnsizedRead::of(frontend, &work) } else { None };
 
         let mut state = self.lock();
-        let is_rejected = state.is_closed || state.is_fenced;
-        let stage = if is_rejected { Stage::Done(Completion::Rejected) } else { Stage::Queued(frontend, work, requester) };
-        let key = state.slots.insert(Slot { lane, caller: None, is_abandoned: false, stage });
-        if !is_rejected {
+        let stage = if state.is_closed || state.is_fenced {
+            Stage::Done(Completion::Rejected)
+        } else if let Some(cost) = state.dropped.take_cost(&work) {
+            defer(frontend, work, cost)
+        } else {
+            Stage::Queued(frontend, work, requester)
+        };
+
+        let is_queued = matches!(stage, Stage::Queued(..));
+        let key = state.slots.insert(Slot { lane, caller: None, is_abandoned: false, stage, copy });
+        if is_queued {
             state.lanes[usize::from(lane)].queue.push_back(key);
         }
         wake_relay(state);
@@ -293,6 +309,10 @@ impl Port {
         self.cluster_protocol.store(protocol.unwrap_or(0), Ordering::Relaxed);
     }
 
+    pub(super) fn set_forwards_reads(&self, forwards_reads: bool) {
+        self.forwards_reads.store(forwards_reads, Ordering::Relaxed);
+    }
+
     pub(super) fn set_window_factor(&self, factor: usize) {
         if self.window_factor.swap(factor, Ordering::Relaxed) != factor {
             let mut state = self.lock();
@@ -392,6 +412,8 @@ impl State {
     fn queue_deferred(&mut self, key: DefaultKey) {
         let slot = &mut self.slots[key];
         let Stage::Deferred(deferred) = std::mem::replace(&mut slot.stage, Stage::Running(0, None)) else { return };
+
+        slot.copy = None;
 
         // A write keeps its lane. Among the large reads, it could keep out those of the holder of its lock.
         let is_write = deferred.work.is_write();

@@ -17,6 +17,9 @@ pub(crate) trait ReadGate: Send + Sync {
 
     /// The same for replies of this many bytes, which a caller that holds no lock makes itself.
     fn admits_replies(&self, bytes: usize, waker: &Waker) -> bool;
+
+    /// True if a response of this many bytes, which has arrived without having been admitted, may be kept.
+    fn keeps_response(&self, bytes: usize, waker: &Waker) -> bool;
 }
 
 impl fmt::Debug for dyn ReadGate {
@@ -44,6 +47,12 @@ impl<P: Deref<Target = Port>> Ticket<P> {
     #[inline]
     pub(in crate::server) fn poll_read(&mut self, context: &Context<'_>, gate: Option<&dyn ReadGate>) -> Poll<Completion> {
         let mut state = self.port.lock();
+        if let Some(gate) = gate
+            && state.slots[self.key].copy.is_some()
+        {
+            state.fit_response(self.key, gate, context.waker());
+        }
+
         let slot = &mut state.slots[self.key];
         if !matches!(slot.stage, Stage::Done(_)) {
             if !slot.caller.as_ref().is_some_and(|caller| caller.will_wake(context.waker())) {

@@ -1,0 +1,134 @@
+//! Reads of keys that this peer may not own. Their size shows only in their response, so the port keeps a copy of each call. If the
+//! caller has no room for a large response, the port drops it, and treats the call as if the driver had handed it back.
+
+use super::{Admitted, Completion, ReadGate, Stage, State, Work};
+use crate::limits::{LARGE_READ_COST_MIN, REPLY_BYTES_PER_COST};
+use crate::message::values::BriefReply;
+use crate::message::{Found, Reply, Request, Value};
+use crate::peer::{Call, Response};
+use bytes::Bytes;
+use slotmap::DefaultKey;
+use std::collections::BTreeMap;
+use std::task::Waker;
+
+/// Callers ask for a dropped value at once, unless they have gone. So few costs are forgotten at this limit.
+const DROPPED_VALUES_MAX: usize = 4_096;
+
+/// The copy of a read.
+#[derive(Debug)]
+pub(super) struct UnsizedRead {
+    frontend: &'static str,
+    call: Call,
+}
+
+/// The cost of each value that has been dropped from the response to several reads, by key.
+#[derive(Default, Debug)]
+pub(super) struct DroppedValues(BTreeMap<Bytes, u32>);
+
+impl UnsizedRead {
+    /// `None` unless the work is a frontend's read.
+    pub(super) fn of(frontend: &'static str, work: &Work) -> Option<Box<UnsizedRead>> {
+        let Work::Call(call) = work else { return None };
+        let call = match &**call {
+            Call::Reads(keys) => Call::Reads(keys.clone()),
+            Call::Request(request @ Request::Get(_)) => Call::Request(request.clone()),
+            Call::Transaction(transaction) if transaction.is_read_only() => Call::Transaction(transaction.clone()),
+            _ => return None,
+        };
+        Some(Box::new(UnsizedRead { frontend, call }))
+    }
+}
+
+impl DroppedValues {
+    /// The cost of work that reads a dropped value again. It must wait for room, or it would fetch the value in vain once more.
+    #[inline]
+    pub(super) fn take_cost(&mut self, work: &Work) -> Option<u32> {
+        match work {
+            Work::Call(call)
+                if !self.0.is_empty()
+                    && let Call::Reads(keys) = &**call
+                    && keys.len() == 1 =>
+            {
+                self.0.remove(&keys[0])
+            }
+            _ => None,
+        }
+    }
+
+    fn insert(&mut self, key: &[u8], cost: u32) {
+        if self.0.len() >= DROPPED_VALUES_MAX {
+            self.0.clear();
+        }
+        self.0.insert(Bytes::copy_from_slice(key), cost);
+    }
+}
+
+impl State {
+    /// Drops the large values of a response that has just arrived, unless the gate has room for them.
+    pub(super) fn fit_response(&mut self, key: DefaultKey, gate: &dyn ReadGate, waker: &Waker) {
+        let slot = &mut self.slots[key];
+        let Stage::Done(Completion::Response(response)) = &mut slot.stage else { return };
+        let Some(read) = slot.copy.take() else { return };
+
+        let cost = cost_of_response(response);
+        if cost == 0 || gate.keeps_response(REPLY_BYTES_PER_COST * cost, waker) {
+            return;
+        }
+
+        match (&read.call, &mut **response) {
+            (Call::Reads(keys), Response::Values(replies)) if keys.len() > 1 => {
+                for (key, reply) in keys.iter().zip(replies) {
+                    let cost = cost_of_brief(reply);
+                    if cost > 0 {
+                        self.dropped.insert(key, narrow(cost));
+                        *reply = BriefReply::Large(key.clone());
+                    }
+                }
+            }
+            _ => slot.stage = defer(read.frontend, Work::Call(Box::new(read.call)), narrow(cost)),
+        }
+    }
+}
+
+/// The stage of a frontend's call that has turned out to be a large read.
+pub(super) fn defer(frontend: &'static str, work: Work, cost: u32) -> Stage {
+    let work = if let Work::Call(call) = work { Work::LargeRead(call, cost) } else { work };
+    // It gets its id when it is admitted.
+    Stage::Deferred(Box::new(Admitted { id: 0, frontend, work }))
+}
+
+fn narrow(cost: usize) -> u32 {
+    u32::try_from(cost).unwrap_or(u32::MAX)
+}
+
+/// The cost of a response's large values, much as their owner would have given it.
+fn cost_of_response(response: &Response) -> usize {
+    match response {
+        Response::Values(replies) => replies.iter().map(cost_of_brief).sum(),
+        Response::Request(Reply::Found(found)) => cost_of_found(found),
+        Response::Transaction(Ok(outcome)) => outcome.results.iter().flat_map(|result| &result.previous).map(cost_of_found).sum(),
+        _ => 0,
+    }
+}
+
+fn cost_of_brief(reply: &BriefReply) -> usize {
+    match reply {
+        BriefReply::Bytes(bytes) => if_large(bytes.len() / REPLY_BYTES_PER_COST),
+        BriefReply::Other(reply) if let Reply::Found(found) = &**reply => cost_of_found(found),
+        _ => 0,
+    }
+}
+
+fn cost_of_found(found: &Found) -> usize {
+    let cost = |value: &Value| match value {
+        Value::Bytes(bytes) => bytes.len() / REPLY_BYTES_PER_COST,
+        Value::Typed(typed) => typed.as_packed().len() / REPLY_BYTES_PER_COST,
+        Value::Json(text) | Value::Counter(text) => text.len(),
+        Value::Set(members) => members.as_packed().len(),
+    };
+    if_large(found.value.iter().chain(found.conflicts.iter().flat_map(|conflict| &conflict.values)).map(cost).sum())
+}
+
+fn if_large(cost: usize) -> usize {
+    if cost >= LARGE_READ_COST_MIN { cost } else { 0 }
+}
