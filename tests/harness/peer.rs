@@ -151,10 +151,16 @@ impl Peer {
 
     #[cfg(target_os = "linux")]
     pub fn assert_peak_memory_below(&self, bytes: u64) {
-        let id = self.process.as_ref().expect("the peer runs").id();
-        let status = std::fs::read_to_string(format!("/proc/{id}/status")).unwrap();
+        let status = self.process_status();
         let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB")).unwrap();
         assert!(peak.trim().parse::<u64>().unwrap() < bytes >> 10, "{peak} kB");
+    }
+
+    /// The kernel's description of the process.
+    #[cfg(target_os = "linux")]
+    pub fn process_status(&self) -> String {
+        let id = self.process.as_ref().expect("the peer runs").id();
+        std::fs::read_to_string(format!("/proc/{id}/status")).unwrap()
     }
 
     /// The time that the peer's threads have spent on a processor, in clock ticks.

@@ -36,6 +36,10 @@ async fn a_cache_takes_more_than_fits_and_loses_only_its_oldest_keys() {
     assert_eq!(redis.call(&format!("EXISTS {}", key(KEYS - 1_000))).await, ":1");
     assert!(info_number(&mut redis, "evicted_keys").await > KEYS / 3);
     assert_contains(&redis.call("CONFIG GET maxmemory-policy").await, &["volatile-ttl"]);
+
+    // Partly used huge pages would take a full cache above its budget.
+    #[cfg(target_os = "linux")]
+    assert_contains(&cluster.peers[0].process_status(), &["THP_enabled:\t0"]);
 }
 
 #[tokio::test]
