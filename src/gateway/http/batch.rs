@@ -156,8 +156,8 @@ impl<'a> Reading<'a> {
         Reading { keys, read, outcomes: keys.iter().map(|_| None).collect(), bytes: 0, permit: None }
     }
 
-    /// Reads the keys that have no outcome. False if the response has become large, and there is no room for it. The reads in flight
-    /// are then dropped, because any number of requests may wait.
+    /// Reads the keys that have no outcome. False if the response has become large, and there is no room for it. The reads in
+    /// flight are then dropped, because any number of requests may wait.
     async fn read_rest(&mut self, state: &AppState) -> bool {
         let rest = Vec::from_iter((0..self.keys.len()).filter(|index| self.outcomes[*index].is_none()));
         let Reading { keys, read, .. } = *self;

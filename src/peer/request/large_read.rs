@@ -3,7 +3,8 @@
 //! A frontend cannot know the size of a reply in advance, and runs many reads at once. So it submits each as if it were small. One
 //! that turns out to be large is handed back without any work, and runs when its client and the peer have room for it.
 //!
-//! Only an owner of the key knows its size. It paces the large reads that other peers forward, and those learn the size from the reply.
+//! Only an owner of the key knows its size. It paces the large reads that other peers forward, and those learn the size from the
+//! reply.
 
 use super::read_mode::ReadMode;
 use crate::consensus::ConsensusMessage;

@@ -1,5 +1,5 @@
-//! Paces the large reads that another peer forwards. That peer cannot know their size, and may send thousands at once. Their replies
-//! would overflow the link, so each waits until the link has room. Other messages pass it.
+//! Paces the large reads that another peer forwards. That peer cannot know their size, and may send thousands at once. Their
+//! replies would overflow the link, so each waits until the link has room. Other messages pass it.
 
 use super::{Driver, SharedDriver};
 use crate::consensus::ConsensusMessage;

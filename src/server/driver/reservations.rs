@@ -1,5 +1,5 @@
-//! Counts the replies to a connection's large reads from when those start. Otherwise all requests in its socket would have started by
-//! the time that the first reply is queued.
+//! Counts the replies to a connection's large reads from when those start. Otherwise all requests in its socket would have
+//! started by the time that the first reply is queued.
 
 use crate::limits::REPLY_BYTES_PER_COST;
 use crate::server::connection::BufferBudget;

@@ -7,7 +7,8 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-/// Decides when a client has room for a large response. After a refusal, the caller must be polled again when that may have changed.
+/// Decides when a client has room for a large response. After a refusal, the caller must be polled again when that may have
+/// changed.
 pub(crate) trait ReadGate: Send + Sync {
     /// True if a read of this cost may start now.
     fn admits_read(&self, cost: usize, waker: &Waker) -> bool;
