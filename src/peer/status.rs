@@ -117,11 +117,14 @@ impl Peer {
         let store = self.replica.store();
         let disk = store.is_full().then_some("its disk is full: writes are rejected. Free disk space, or remove keys");
         let memory = "it has no memory left for new keys. Start it with a larger --memory, or remove keys";
+        let behind = "it has missed writes, and takes no others while it lacks the memory to catch up. If another peer fails now, \
+                      writes will fail";
         let streams = "it refuses some uploads or downloads. Start it with a larger --memory, or spread them over more peers";
         let cache = "its cache is crowded out: keys that cannot be evicted take all of its room. Give it more memory or disk space, \
                      or remove keys";
         let others = [
             (store.is_short_of_memory(), memory),
+            (store.lacks_memory_to_catch_up(), behind),
             (self.env.stats.is_refusing_streams, streams),
             (self.eviction.is_crowded_out(), cache),
         ];

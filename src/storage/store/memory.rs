@@ -131,6 +131,11 @@ impl Store {
         self.index.partition(partition).causal_bytes() > share && !self.watches.has_partition(partition)
     }
 
+    /// True if some partition [takes no writes](Self::must_catch_up).
+    pub(crate) fn lacks_memory_to_catch_up(&self) -> bool {
+        (0..self.index.partitions().len()).any(|partition| self.must_catch_up(PartitionId(partition as u16)))
+    }
+
     /// False if a pull from a replica with this many keys would only make memory scarcer. It leaves a context for each key that
     /// it changes, and frees them only if it finishes, for which all those keys must fit.
     pub(crate) fn can_afford_pull(&self, partition: PartitionId, remote_keys: u64) -> bool {

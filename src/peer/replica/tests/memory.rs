@@ -101,6 +101,7 @@ fn the_contexts_of_deletes_do_not_block_the_repair_that_frees_them() {
     cluster.limit_memory(2, OVERHEAD_CRITICAL - excess + 300_000);
     cluster.wait(70_000);
     assert_eq!((cluster.peer(2).store().keys(), cluster.peer(2).store().contexts()), (100, 0));
+    assert!(was_behind && !cluster.peer(2).store().lacks_memory_to_catch_up());
 }
 
 #[test]
@@ -166,7 +167,10 @@ fn a_full_replica_keeps_few_contexts_however_many_keys_come_and_go_elsewhere() {
     // No pull can finish without these.
     (0..100).for_each(|number| _ = cluster.put(0, &long_key("kept", number), "1", &NONE));
 
+    let mut was_behind = false;
     for number in 0..600 {
+        was_behind |= cluster.peer(2).store().lacks_memory_to_catch_up();
+
         let key = long_key("brief", number);
         cluster.put(number % 2, &key, "1", &NONE);
         if number % 4 == 0 {
