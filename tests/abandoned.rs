@@ -85,6 +85,31 @@ async fn a_peer_that_wakes_runs_no_redis_write_whose_client_has_closed() {
 }
 
 #[tokio::test]
+async fn a_peer_that_wakes_runs_nothing_of_a_pipeline_that_hides_its_close() {
+    const COMMANDS: usize = 10_000;
+    let mut cluster = Cluster::new("abandoned-pipeline", 3).serving(&[Frontend::Resp]).form().await;
+    let addresses = cluster.resp_addresses();
+    let mut patient = Redis::connect(&addresses[0]).await;
+    freeze(&mut cluster.peers[0]).await;
+
+    // Each is several times the receive buffer, so the rest and the close wait at the client.
+    let sets = |key: &str| pipeline((0..COMMANDS).map(|number| format!("SET {key}{number} {number:0100}")));
+    let mut abandoned = TcpStream::connect(&addresses[0]).unwrap();
+    abandoned.set_write_timeout(Some(CLIENT_TIMEOUT)).unwrap();
+    assert!(abandoned.write(&sets("abandoned")).unwrap() > 256 << 10);
+    drop(abandoned);
+
+    let awaited = sets("awaited");
+    tokio::join!(patient.send(&awaited), async { cluster.peers[0].signal(Signal::CONT) });
+    for _ in 0..COMMANDS {
+        assert_eq!(patient.next().await.as_deref(), Some("+OK"));
+    }
+
+    wait_until_alone(&mut patient).await;
+    assert_eq!(patient.call("KEYS abandoned*").await, "[]");
+}
+
+#[tokio::test]
 async fn a_peer_that_wakes_runs_no_http_s3_or_native_write_whose_client_has_closed() {
     let mut cluster = Cluster::new("abandoned-http", 3).serving(&[Frontend::Resp, Frontend::Http, Frontend::S3]).form().await;
     let s3 = S3::clients(&cluster).await;

@@ -37,6 +37,12 @@ impl ConnectionWatch {
         self.since_ms.store(self.interruptions.now_ms(), Relaxed);
     }
 
+    /// True if a pause or a cut may have delayed the client's latest requests.
+    #[inline]
+    pub(crate) fn is_held_up(&self) -> bool {
+        self.interruptions.have_held_up(self.opened_ms, self.since_ms.load(Relaxed))
+    }
+
     /// Records that a busy connection advances. A client that is still there has outlasted the interruptions so far.
     #[inline]
     pub fn on_progress(&self) {
@@ -59,7 +65,7 @@ impl Requester for ConnectionWatch {
             return true;
         }
 
-        let has_given_up = self.interruptions.have_held_up(self.opened_ms, self.since_ms.load(Relaxed)) && (self.is_closed)();
+        let has_given_up = self.is_held_up() && (self.is_closed)();
         if has_given_up {
             self.has_given_up.store(true, Relaxed);
         }

@@ -33,18 +33,8 @@ impl Clock {
         self.last.get()
     }
 
-    /// Starts a thread that only notes the time, until the returned guard is dropped. The core alone could not tell a pause
-    /// of the process from a long step, or from idleness.
-    pub(super) fn watch_for_pauses(&self, interruptions: Arc<Interruptions>) -> io::Result<Sender<()>> {
-        let origin = self.origin;
-        let (guard, stopped) = mpsc::channel();
-        let watch = move || {
-            while stopped.recv_timeout(Duration::from_millis(HEARTBEAT_INTERVAL_MS)) == Err(RecvTimeoutError::Timeout) {
-                interruptions.observe(origin.elapsed().as_millis() as u64);
-            }
-        };
-        std::thread::Builder::new().name("henge-pauses".to_string()).spawn(watch)?;
-        Ok(guard)
+    pub(super) fn pause_detector(&self, interruptions: Arc<Interruptions>) -> PauseDetector {
+        PauseDetector { origin: self.origin, interruptions }
     }
 
     /// The instant from which `now` returns at least `monotonic_ms`.
@@ -52,5 +42,32 @@ impl Clock {
         // A time that overflows `Instant` effectively means never.
         let instant = self.origin.checked_add(Duration::from_millis(monotonic_ms));
         instant.unwrap_or_else(|| self.origin + Duration::from_secs(86_400 * 365)).into()
+    }
+}
+
+/// Finds the pauses of the process, as gaps between the times at which some thread runs.
+#[derive(Clone, Debug)]
+pub(super) struct PauseDetector {
+    origin: Instant,
+    pub(super) interruptions: Arc<Interruptions>,
+}
+
+impl PauseDetector {
+    #[inline]
+    pub(super) fn observe(&self) {
+        self.interruptions.observe(self.origin.elapsed().as_millis() as u64);
+    }
+
+    /// Starts a thread that only notes the time, until the returned guard is dropped. The core alone could not tell a pause
+    /// of the process from a long step, or from idleness.
+    pub(super) fn start_thread(self) -> io::Result<Sender<()>> {
+        let (guard, stopped) = mpsc::channel();
+        let watch = move || {
+            while stopped.recv_timeout(Duration::from_millis(HEARTBEAT_INTERVAL_MS)) == Err(RecvTimeoutError::Timeout) {
+                self.observe();
+            }
+        };
+        std::thread::Builder::new().name("henge-pauses".to_string()).spawn(watch)?;
+        Ok(guard)
     }
 }

@@ -1,7 +1,6 @@
 //! Tells frontends and streams when to end their connections.
 
-use crate::abandonment::Interruptions;
-use std::sync::Arc;
+use super::clock::PauseDetector;
 use tokio::sync::watch;
 
 #[derive(Clone, Copy, Default, Debug)]
@@ -15,30 +14,31 @@ struct State {
 /// The driver's side.
 pub(super) struct Lifecycle {
     state: watch::Sender<State>,
-    interruptions: Arc<Interruptions>,
+    pauses: PauseDetector,
 }
 
 /// An observer of a [`Lifecycle`].
 #[derive(Clone, Debug)]
 pub(super) struct LifecycleWatch {
     state: watch::Receiver<State>,
-    interruptions: Arc<Interruptions>,
+    pauses: PauseDetector,
 }
 
 #[cfg(test)]
 impl Default for Lifecycle {
     fn default() -> Lifecycle {
-        Lifecycle::new(Arc::new(Interruptions::new(0)))
+        let interruptions = crate::abandonment::Interruptions::new(0);
+        Lifecycle::new(super::clock::Clock::start().pause_detector(interruptions.into()))
     }
 }
 
 impl Lifecycle {
-    pub(super) fn new(interruptions: Arc<Interruptions>) -> Lifecycle {
-        Lifecycle { state: watch::Sender::default(), interruptions }
+    pub(super) fn new(pauses: PauseDetector) -> Lifecycle {
+        Lifecycle { state: watch::Sender::default(), pauses }
     }
 
     pub(super) fn watch(&self) -> LifecycleWatch {
-        LifecycleWatch { state: self.state.subscribe(), interruptions: self.interruptions.clone() }
+        LifecycleWatch { state: self.state.subscribe(), pauses: self.pauses.clone() }
     }
 
     pub(super) fn stop(&self) {
@@ -51,8 +51,8 @@ impl Lifecycle {
 }
 
 impl LifecycleWatch {
-    pub(super) fn interruptions(&self) -> Arc<Interruptions> {
-        self.interruptions.clone()
+    pub(super) fn pauses(&self) -> &PauseDetector {
+        &self.pauses
     }
 
     pub(super) async fn stopping(&self) {

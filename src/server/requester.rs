@@ -68,7 +68,13 @@ pub(super) fn watch_connection(interruptions: Arc<Interruptions>, socket: &Write
 impl LocalClient {
     /// The requester for a connection that has just been accepted.
     pub(crate) fn watch_connection(&self, socket: &Writer) -> Arc<ConnectionWatch> {
-        watch_connection(self.objects().lifecycle.interruptions(), socket)
+        watch_connection(self.objects().lifecycle.pauses().interruptions.clone(), socket)
+    }
+
+    /// Records any pause that has just ended. The calling thread may be the first to run after it.
+    #[inline]
+    pub(crate) fn detect_pause(&self) {
+        self.objects().lifecycle.pauses().observe();
     }
 }
 

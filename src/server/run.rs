@@ -79,8 +79,8 @@ async fn serve_local(
     let address = reserved.address.clone();
     options.advertised.get_or_init(|| address.clone());
     let (peer, disk, clock) = open_peer(&config, &options, address.clone())?;
-    let _pause_watch =
-        clock.watch_for_pauses(peer.interruptions()).map_err(|error| ServeError::Threads { reason: error.to_string() })?;
+    let pauses = clock.pause_detector(peer.interruptions());
+    let _pause_watch = pauses.clone().start_thread().map_err(|error| ServeError::Threads { reason: error.to_string() })?;
     let http = reserved_frontends.iter().find(|(_, gateway)| gateway.name == "http");
     let http_address = http.and_then(|(port, gateway)| {
         let derived = || advertised_http(&gateway.listen, port.local_addr, &address, is_local(&config, reserved.local_addr));
@@ -98,7 +98,7 @@ async fn serve_local(
     let (threads, results) = DiskThreads::start(disk).map_err(|error| ServeError::Threads { reason: error.to_string() })?;
     let signals = Rc::new(Signals::default());
     let identity = peer.identity();
-    let lifecycle = Lifecycle::new(peer.interruptions());
+    let lifecycle = Lifecycle::new(pauses);
     let port = Arc::new(Port::default());
     let objects = Objects::new(
         port.clone(),
