@@ -244,13 +244,7 @@ impl Summary {
             "plain Redis replies checked under faults",
             format!("{}, {} of reads that overlap a write", stats.plain_replies_under_faults, stats.racing_reads_under_faults),
         );
-        let Stats { abandoned_in_pauses, abandoned_forwards, abandoned_in_cuts, .. } = stats;
-        row(
-            "abandoned writes checked",
-            format!(
-                "{abandoned_in_pauses} at a paused peer, {abandoned_forwards} at a paused coordinator, {abandoned_in_cuts} in a cut"
-            ),
-        );
+        row("abandoned writes checked", format!("{} in pauses, {} in cuts", stats.abandoned_in_pauses, stats.abandoned_in_cuts));
         row("messages to subscribers", stats.deliveries.to_string());
         row("other operations", format!("{} swaps and patches, {} scans", stats.swaps_and_patches, stats.scans));
         row("ring changes ended", stats.ring_changes.to_string());
@@ -299,7 +293,6 @@ impl Stats {
         self.racing_reads_under_faults += other.racing_reads_under_faults;
         self.database_histories += other.database_histories;
         self.abandoned_in_pauses += other.abandoned_in_pauses;
-        self.abandoned_forwards += other.abandoned_forwards;
         self.abandoned_in_cuts += other.abandoned_in_cuts;
         self.swaps_and_patches += other.swaps_and_patches;
         self.scans += other.scans;

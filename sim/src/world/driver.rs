@@ -77,8 +77,8 @@ impl World {
     }
 
     pub(super) fn route(&mut self, n: usize, effect: Effect) {
-        if let Effect::Send { to, message, .. } = &effect {
-            self.note_begun_writes(to, message);
+        if let Effect::Send { message, .. } = &effect {
+            self.note_begun_writes(message);
         }
 
         match effect {

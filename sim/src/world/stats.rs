@@ -72,8 +72,6 @@ pub struct Stats {
     pub database_histories: u64,
     /// Writes that were given up before they began, while their peer was paused.
     pub abandoned_in_pauses: u64,
-    /// The same while their coordinator was paused.
-    pub abandoned_forwards: u64,
     /// The same while their peer was cut off.
     pub abandoned_in_cuts: u64,
     /// Messages that subscribers have received.

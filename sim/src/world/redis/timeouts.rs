@@ -19,7 +19,6 @@ use crate::world::tasks::Task;
 use crate::world::{Event, World, frames};
 use henge::consensus::ConsensusMessage;
 use henge::message::{Message, Request as NativeRequest};
-use henge::ring::MemberId;
 use henge::unstable::PeerMessage;
 use henge::unstable::redis::Response;
 use std::collections::BTreeSet;
@@ -59,8 +58,6 @@ struct Attempt {
     has_ended: bool,
     /// The reply that a client which has closed only its sending side would get.
     reply: Option<Response>,
-    /// The frozen peer to which the write was forwarded, and the end of that pause.
-    coordinator: Option<(usize, u64)>,
     /// The fault that has held it up since [`HOLD_UP`] before its timeout.
     hold_up: Option<HoldUp>,
     /// Whether the next peer has acknowledged the new value.
@@ -71,7 +68,6 @@ struct Attempt {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum HoldUp {
     Pause { until: u64 },
-    PausedCoordinator { until: u64 },
     Cut { heals: u64 },
 }
 
@@ -131,13 +127,7 @@ impl World {
 
     fn is_affected(&self, node: usize, key: &str) -> bool {
         let owners = self.owners_of(self.partition_of(key.as_bytes()));
-        self.nodes[node].paused_until > self.time || self.forwards_to_paused(node, key) || self.is_cut_off(node, &owners)
-    }
-
-    /// Whether a plain SET goes to a first owner that is paused.
-    fn forwards_to_paused(&self, node: usize, key: &str) -> bool {
-        let owners = self.owners_of(self.partition_of(key.as_bytes()));
-        owners.first().is_some_and(|first| *first != node && self.nodes[*first].paused_until > self.time)
+        self.nodes[node].paused_until > self.time || self.is_cut_off(node, &owners)
     }
 
     /// Whether a peer hears no majority of these owners.
@@ -149,10 +139,9 @@ impl World {
     fn send_impatient_write(&mut self, node: usize, key: String) {
         let id = self.redis.timeouts.attempts.len();
         let Some(socket) = self.open_socket(node).filter(|_| self.faults_active && id < ATTEMPTS_MAX) else { return };
-        let writes = if self.forwards_to_paused(node, &key) { &WRITES[..1] } else { &WRITES };
         let Some(rng) = &mut self.redis.timeouts.rng else { return };
 
-        let mut commands = Vec::from_iter(rng.pick(writes).iter().map(|command| command.replace('$', &key)));
+        let mut commands = Vec::from_iter(rng.pick(&WRITES).iter().map(|command| command.replace('$', &key)));
         let request = if commands.len() > 1 { Request::Block(commands) } else { commands.remove(0).into() };
         let patience = rng.between(PATIENCE_MAX / 6, PATIENCE_MAX);
         self.after(patience, Event::Resume { client: id, step: World::note_hold_up });
@@ -160,17 +149,7 @@ impl World {
 
         let accepted = socket.clone();
         let requests = [request.clone()];
-        let attempt = Attempt {
-            key,
-            request,
-            node,
-            socket,
-            has_ended: false,
-            reply: None,
-            coordinator: None,
-            hold_up: None,
-            is_replaced: false,
-        };
+        let attempt = Attempt { key, request, node, socket, has_ended: false, reply: None, hold_up: None, is_replaced: false };
         self.redis.timeouts.attempts.push(attempt);
         self.redis.timeouts.pending.insert(id);
 
@@ -201,39 +180,17 @@ impl World {
     }
 
     /// Notes the writes that begin with a message, even if a pause or a cut then keeps it from arriving.
-    pub(in crate::world) fn note_begun_writes(&mut self, to: &[MemberId], message: &PeerMessage) {
+    pub(in crate::world) fn note_begun_writes(&mut self, message: &PeerMessage) {
         if self.redis.timeouts.pending.is_empty() || !carries_writes(message) {
             return;
         }
 
         let Ok(frame) = frames::of_payload(message) else { return };
-        let coordinator = self.paused_coordinator(to, message);
         let Timeouts { attempts, pending, .. } = &mut self.redis.timeouts;
         pending.retain(|id| {
-            let attempt = &mut attempts[*id];
-            if !frame.windows(attempt.key.len()).any(|bytes| bytes == attempt.key.as_bytes()) {
-                return true;
-            }
-
-            let is_first = attempt.coordinator.is_none();
-            attempt.coordinator = coordinator;
-            is_first && coordinator.is_some()
+            let key = attempts[*id].key.as_bytes();
+            !frame.windows(key.len()).any(|bytes| bytes == key)
         });
-    }
-
-    /// The recipient of a forwarded write and the end of its pause, if it must return the write when it wakes.
-    fn paused_coordinator(&self, to: &[MemberId], message: &PeerMessage) -> Option<(usize, u64)> {
-        // It measures the delay by heartbeats. A message that is slow besides may arrive when the pause is long over.
-        let sees_delay = self.plan.is_upgraded && self.plan.network.tail == 0.0 && !self.has_drifting_clocks();
-        let is_forward = matches!(message, PeerMessage::Data(Message::Forward(_)));
-
-        let coordinator = self.index_of(*to.first()?)?;
-        let until = self.nodes[coordinator].paused_until;
-        (sees_delay && is_forward && until > self.time).then_some((coordinator, until))
-    }
-
-    fn has_drifting_clocks(&self) -> bool {
-        self.plan.process.clock_interval.is_some() && self.plan.process.clock_faults.contains(&ClockFault::Rate)
     }
 
     /// The fault that keeps a write from beginning now.
@@ -241,18 +198,15 @@ impl World {
         let attempt = self.redis.timeouts.pending.contains(&id).then(|| &self.redis.timeouts.attempts[id])?;
         let owners = self.owners_of(self.partition_of(attempt.key.as_bytes()));
 
-        if let Some((coordinator, until)) = attempt.coordinator {
-            let is_paused = until > self.time && self.nodes[coordinator].paused_until == until;
-            return (is_paused && owners.len() > 1).then_some(HoldUp::PausedCoordinator { until });
-        }
-
         let until = self.nodes[attempt.node].paused_until;
         if until > self.time {
             return Some(HoldUp::Pause { until });
         }
 
         // A peer notices a cut by heartbeats, which a slow clock delays and an older link may lack.
-        let sees_cut = self.plan.is_upgraded && !self.has_drifting_clocks();
+        let process = &self.plan.process;
+        let has_drifting_clocks = process.clock_interval.is_some() && process.clock_faults.contains(&ClockFault::Rate);
+        let sees_cut = self.plan.is_upgraded && !has_drifting_clocks;
         let heals = owners.iter().map(|owner| self.network.link(*owner, attempt.node).heals).sum();
         (sees_cut && self.is_cut_off(attempt.node, &owners)).then_some(HoldUp::Cut { heals })
     }
@@ -303,7 +257,6 @@ impl World {
             let may_be_missing = !is_replaced || self.disks_lost > 0;
             match hold_up {
                 HoldUp::Pause { .. } => self.stats.abandoned_in_pauses += 1,
-                HoldUp::PausedCoordinator { .. } => self.stats.abandoned_forwards += 1,
                 HoldUp::Cut { .. } => self.stats.abandoned_in_cuts += 1,
             }
 
