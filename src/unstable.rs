@@ -1,6 +1,7 @@
 //! Internals for the simulator. They may change in any release.
 
 pub use crate::abandonment::{ConnectionWatch, Interruptions, Requester, SharedRequester};
+pub use crate::auth::text_file::normalize as normalize_text_file;
 pub use crate::consensus::receipts::reencode_receipts;
 pub use crate::message::channel::{
     ChannelCall, ChannelEnvelope, ChannelMessage, ChannelReply, Delivery, Published, SubscriberId, Topic,
@@ -18,7 +19,7 @@ pub use crate::ops::{
 pub use crate::peer::eviction::EvictionPolicy;
 pub use crate::peer::interface::{Call, Effect, Event, PeerMessage, Response};
 pub use crate::ring::database::DatabaseId;
-pub use crate::vclock::sorted::{RankQuery, Score};
+pub use crate::vclock::sorted::{RankQuery, Score, escape_scores, unescape_scores};
 
 /// The S3 operations, and the parsers of their frontend.
 pub mod s3 {

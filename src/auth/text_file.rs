@@ -1,7 +1,7 @@
 //! Small text files as editors and shells save them: secrets, tokens, PEM files and configurations.
 
 /// Converts text to UTF-8 with LF line endings and no byte order mark. Other contents, such as a binary secret, keep their bytes.
-pub(crate) fn normalize(contents: &[u8]) -> Vec<u8> {
+pub fn normalize(contents: &[u8]) -> Vec<u8> {
     // Windows PowerShell redirects output as UTF-16. Without a mark, that shows in the zeros of the first two ASCII characters.
     let text = match contents {
         [0xff, 0xfe, ..] | [1..=0x7f, 0, 1..=0x7f, 0, ..] => from_utf16(contents, u16::from_le_bytes),

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 
 /// JSON text in which no number is a score.
-pub(crate) fn escape_scores(json: Bytes) -> Bytes {
+pub fn escape_scores(json: Bytes) -> Bytes {
     let mut escaped = Vec::new();
     let mut copied = 0;
     for at in exponents(&json, 1) {
@@ -18,7 +18,7 @@ pub(crate) fn escape_scores(json: Bytes) -> Bytes {
 }
 
 /// The inverse of [`escape_scores`]. Scores stay as they are.
-pub(crate) fn unescape_scores(json: Bytes) -> Bytes {
+pub fn unescape_scores(json: Bytes) -> Bytes {
     let mut unescaped = Vec::new();
     let mut copied = 0;
     for at in exponents(&json, 2) {

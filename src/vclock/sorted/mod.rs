@@ -9,7 +9,7 @@ mod score;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use escape::{escape_scores, unescape_scores};
+pub use escape::{escape_scores, unescape_scores};
 pub use query::RankQuery;
 pub(crate) use query::{Boundary, Ranked, Span};
 pub(crate) use ranking::{Ranking, Scored};

@@ -98,6 +98,7 @@ fn admin_replies_match_the_golden_file() {
         partitions: vec![PartitionUsage { partition: 3, keys: 12, disk_bytes: 13, memory_bytes: 14, is_complete: true }],
         database_keys: Vec::new(),
     };
+    let with_databases = AdminReply::Report(Box::new(RingReport { database_keys: vec![(3, 1, 5)], ..report.clone() }));
     let samples = [
         AdminReply::Report(Box::new(report)),
         AdminReply::Snapshot(Some(snapshot())),
@@ -106,8 +107,13 @@ fn admin_replies_match_the_golden_file() {
         AdminReply::Refused("no".into()),
         AdminReply::Unknown("late".into()),
         AdminReply::RoundTrips(vec![(MemberId(2), 60)]),
+        with_databases.clone(),
     ];
     assert_golden(ExtensionKind::AdminReply, &samples, |reply, out| encode_admin_reply(7, reply, out), decode_admin_reply);
+
+    // Release 0.4.0 reads only the first element of the body.
+    let newer = frame(|out| encode_admin_reply(7, &with_databases, out));
+    assert_eq!(decode::<AdminReply>(ExtensionKind::AdminReply, &newer).as_ref(), Ok(&samples[0]));
 }
 
 #[test]

@@ -47,6 +47,9 @@ const OBJECTS: &[&str] = &[
     "// people\n[\n  {\"id\": \"a\\\"]\", \"b\": {}},\n  {'id': 2},\n]\n",
     "{\n  \"id\": 1\n}\n{\n  \"id\": 2\n}\n",
 ];
+const NESTED_KEYS: &[&str] =
+    &["{\"a\":[{\"id\":\"x\"},2]}\n{\"a.0.id\":3}\n", "[{\"a\": {\"0\": {\"id\": {\"$oid\": \"65f0\"}}}}]"];
+const UNNAMED_KEYS: &[&str] = &[",n\n0,a\n1,b\n", "People;;\r\n;n;\r\nx;1;2\r\n"];
 const TABLES: &[&str] = &[
     ",id,n\n0,a,1\n",
     "id,n\n007,1\n\"a\"\"\r\nb\",\n",
@@ -70,6 +73,8 @@ pub(super) fn targets() -> Vec<Target> {
         target("load-envelopes", || seeds(ENVELOPES), |input, probe| check(input, probe, None, &[])),
         target("load-objects", || seeds(OBJECTS), |input, probe| check(input, probe, Some("id"), &[])),
         target("load-tables", || seeds(TABLES), |input, probe| check(input, probe, Some("id"), &["n"])),
+        target("load-nested-keys", || seeds(NESTED_KEYS), |input, probe| check(input, probe, Some("a.0.id"), &[])),
+        target("load-unnamed-keys", || seeds(UNNAMED_KEYS), |input, probe| check(input, probe, Some("column1"), &[])),
     ]
 }
 

@@ -16,6 +16,8 @@ mod objects;
 mod resp;
 mod ring_state;
 mod s3;
+mod score_escapes;
+mod text_files;
 mod texts;
 mod tokens;
 mod typed;
@@ -46,6 +48,8 @@ pub fn all() -> Vec<Target> {
         resp::targets(),
         ring_state::targets(),
         s3::targets(),
+        score_escapes::targets(),
+        text_files::targets(),
         tokens::targets(),
         typed::targets(),
     ]
