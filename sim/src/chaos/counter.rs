@@ -3,7 +3,7 @@
 //! Each client adds to its own bit field, so the total shows how many of each client's increments were applied. It must
 //! include all acknowledged increments, may include those with an unknown outcome, and must include no others.
 
-use super::partition::{HEALTHY_DEADLINE_MS, with_retries};
+use super::partition::HEALTHY_DEADLINE_MS;
 use super::recorder::Recorder;
 use bytes::Bytes;
 use henge::message::{FailureKind, Get, Quorum, Reply, Request, Update, Value};
@@ -72,8 +72,8 @@ pub(super) async fn check(clients: &[Recorder], counts: &[Count]) -> Vec<String>
     let mut failures = Vec::new();
     for client in clients {
         let peer = client.peer + 1;
-        let Some(value) = with_retries(|| read_total(client)).await else {
-            failures.push(format!("cannot read the counter through peer {peer} after healing"));
+        let Some(value) = read_total(client).await else {
+            failures.push(client.explain("cannot read the counter after healing"));
             continue;
         };
         failures.extend(check_total(value, counts).into_iter().map(|message| format!("VIOLATED n: peer {peer}: {message}")));

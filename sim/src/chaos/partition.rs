@@ -74,10 +74,8 @@ struct Run {
 const IN_FLIGHT: usize = 24;
 /// Short timeout for requests issued before the cut is detected.
 const EARLY_DEADLINE_MS: u32 = 1_000;
-/// Timeout on a healthy network, where every request must succeed even on a loaded host.
+/// Timeout on a healthy network, where every request must succeed at its first attempt, even on a loaded host.
 pub(super) const HEALTHY_DEADLINE_MS: u32 = 60_000;
-/// Attempts per request on a healthy network.
-const HEALTHY_ATTEMPTS: usize = 20;
 /// One key in this many is written before the cut is detected.
 const EARLY_KEY_STRIDE: u16 = 8;
 /// Counter increments per client.
@@ -201,11 +199,11 @@ impl Run {
         ] {
             let (writer, reader) = (&self.recorders[Side::Left.peer(key)], &self.recorders[Side::Right.peer(key)]);
             let mut final_state = FinalState::default();
-            if with_retries(|| async { writer.tamper(key, value, HEALTHY_DEADLINE_MS).await.then_some(()) }).await.is_none() {
-                report.failures.push(format!("cannot tamper with key {}", key.0));
+            if !writer.tamper(key, value, HEALTHY_DEADLINE_MS).await {
+                report.failures.push(writer.explain(&format!("cannot tamper with key {}", key.0)));
                 continue;
             }
-            if let Some(result) = with_retries(|| reader.read(key, Quorum::All, HEALTHY_DEADLINE_MS)).await {
+            if let Some(result) = reader.read(key, Quorum::All, HEALTHY_DEADLINE_MS).await {
                 final_state.record("the negative control".to_string(), key, result.live);
             }
             let violations = check_history(&self.shared_history.lock().history, &final_state, self.shared_history.replicas());
@@ -222,12 +220,14 @@ impl Run {
             let recorder = self.recorders[usize::from(key.0) % PEERS].clone();
             async move {
                 let Some(op) = KeyPlan::for_key(key).initial_write() else { return true };
-                with_retries(|| recorder.write(key, op, None, HEALTHY_DEADLINE_MS)).await.is_some()
+                recorder.write(key, op, None, HEALTHY_DEADLINE_MS).await.is_some()
             }
         });
         match created.await.values().filter(|is_created| !**is_created).count() {
             0 => Ok(()),
-            failed => Err(format!("cannot create {failed} of {} keys on a healthy network", keys.len())),
+            failed => {
+                Err(self.shared_history.explain(&format!("cannot create {failed} of {} keys on a healthy network", keys.len())))
+            }
         }
     }
 
@@ -325,7 +325,7 @@ impl Run {
             self.read_keys(recorder, &self.keys, Quorum::All, final_state, report).await;
         }
         for recorder in &self.recorders {
-            match with_retries(|| recorder.list(HEALTHY_DEADLINE_MS)).await {
+            match recorder.list(HEALTHY_DEADLINE_MS).await {
                 Some(mut keys) => {
                     match keys.iter().position(|key| *key == counter::KEY) {
                         Some(index) => drop(keys.remove(index)),
@@ -333,7 +333,7 @@ impl Run {
                     }
                     final_state.listings.push((name(recorder.peer), keys));
                 }
-                None => report.failures.push(format!("cannot scan through {} after healing", name(recorder.peer))),
+                None => report.failures.push(recorder.explain("cannot scan after healing")),
             }
         }
     }
@@ -341,12 +341,12 @@ impl Run {
     async fn read_keys(&self, recorder: &Recorder, keys: &[KeyId], r: Quorum, final_state: &mut FinalState, report: &mut Report) {
         let result = for_each(keys, |key| {
             let recorder = recorder.clone();
-            async move { with_retries(|| recorder.read(key, r, HEALTHY_DEADLINE_MS)).await }
+            async move { recorder.read(key, r, HEALTHY_DEADLINE_MS).await }
         });
         let observer = name(recorder.peer);
         for (key, result) in result.await {
             let Some(result) = result else {
-                report.failures.push(format!("{observer} failed to read key {} after healing", key.0));
+                report.failures.push(recorder.explain(&format!("cannot read key {} after healing", key.0)));
                 continue;
             };
             let is_complete = r != Quorum::All || (result.is_agreed && result.owners == self.shared_history.replicas());
@@ -430,32 +430,43 @@ fn is_early(key: &KeyId) -> bool {
 /// Why a peer has not converged, or `None` if it has. `healed` is the time since healing; exchanges with the members in
 /// `fresh_with` must be more recent than that.
 pub(super) fn convergence_blocker(status: &Status, fresh_with: &[MemberId], healed: Duration) -> Option<String> {
-    let Status { member, links, comparisons, gossip } = status;
+    if let Some(reason) = delivery_blocker(status) {
+        return Some(reason);
+    }
+
+    let is_fresh = |exchange: &ComparisonStatus| {
+        !fresh_with.contains(&exchange.member) || exchange.all_within_ms.is_some_and(|ms| u128::from(ms) < healed.as_millis())
+    };
+    let exchange = status.comparisons.iter().find(|exchange| exchange.in_step != exchange.partitions || !is_fresh(exchange))?;
+    Some(format!(
+        "{} is in sync with {} in {} of {} partitions, compared within {} s",
+        status.member.name,
+        member_name(status, exchange.member),
+        exchange.in_step,
+        exchange.partitions,
+        exchange.all_within_ms.map_or(u64::MAX, |ms| ms / 1_000)
+    ))
+}
+
+/// Why a peer may still have earlier writes to deliver or to receive, other than by anti-entropy.
+pub(super) fn delivery_blocker(status: &Status) -> Option<String> {
+    let Status { member, links, gossip, .. } = status;
     let incomplete = member.incomplete_partitions;
     if incomplete > 0 {
         return Some(format!("{} has {incomplete} incomplete partitions", member.name));
     }
-    let name = |id| links.iter().find(|link| link.member == id).map_or("a member", |link| &link.name);
+
     let no_link = links.iter().find(|link| !link.up).map(|link| format!("has no link to {}", link.name));
     let dead = gossip.others.iter().find(|view| view.state != ViewState::Alive);
     let hint_target = member.debts.iter().find(|hint_target| hint_target.hints > 0);
-    let is_fresh = |exchange: &ComparisonStatus| {
-        !fresh_with.contains(&exchange.member) || exchange.all_within_ms.is_some_and(|ms| u128::from(ms) < healed.as_millis())
-    };
-    let differs = comparisons.iter().find(|exchange| exchange.in_step != exchange.partitions || !is_fresh(exchange));
     let reason = no_link
-        .or_else(|| dead.map(|view| format!("has marked {} as {:?}", name(view.member), view.state)))
-        .or_else(|| hint_target.map(|hint_target| format!("holds {} hints for {}", hint_target.hints, hint_target.name)))
-        .or_else(|| {
-            differs.map(|exchange| {
-                let (name, within) = (name(exchange.member), exchange.all_within_ms.map_or(u64::MAX, |ms| ms / 1_000));
-                format!(
-                    "is in sync with {name} in {} of {} partitions, compared within {within} s",
-                    exchange.in_step, exchange.partitions
-                )
-            })
-        });
+        .or_else(|| dead.map(|view| format!("has marked {} as {:?}", member_name(status, view.member), view.state)))
+        .or_else(|| hint_target.map(|hint_target| format!("holds {} hints for {}", hint_target.hints, hint_target.name)));
     reason.map(|reason| format!("{} {reason}", member.name))
+}
+
+fn member_name(status: &Status, member: MemberId) -> &str {
+    status.links.iter().find(|link| link.member == member).map_or("a member", |link| &link.name)
 }
 
 /// Applies one side's steps to a key, passing on the context of each response.
@@ -471,17 +482,6 @@ async fn apply_steps(recorder: Recorder, key: KeyId, steps: &[Step], mut context
             None => return,
         }
     }
-}
-
-/// Retries a request on a healthy network: on a loaded host, a peer may be slow or briefly marked dead.
-pub(super) async fn with_retries<T, F: Future<Output = Option<T>>>(mut request: impl FnMut() -> F) -> Option<T> {
-    for _ in 0..HEALTHY_ATTEMPTS {
-        if let Some(answer) = request().await {
-            return Some(answer);
-        }
-        tokio::time::sleep(Duration::from_millis(500)).await;
-    }
-    None
 }
 
 /// Runs `work` on each key with bounded concurrency.

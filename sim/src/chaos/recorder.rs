@@ -46,6 +46,7 @@ pub struct Recorded {
     /// Reads issued, including failed ones.
     pub reads_issued: u64,
     next_value: u64,
+    last_failure: String,
 }
 
 /// A write operation.
@@ -158,6 +159,11 @@ impl SharedHistory {
             let write = recorded.history.write_mut(WriteId(id));
             write.until = write.until.min(now);
         }
+    }
+
+    /// Adds the latest failure of any client to the description of a problem.
+    pub(super) fn explain(&self, problem: &str) -> String {
+        format!("{problem}; last failure: {}", self.lock().last_failure)
     }
 
     /// Locks the recorded state.
@@ -324,6 +330,12 @@ impl Recorder {
         Ok(Recorder { peer: number, client, address: None, shared_history: shared_history.clone() })
     }
 
+    /// This pinned client with a new connection. If it has found its peer down, it fails requests until it has dialled again.
+    pub(super) async fn reconnected(&self) -> Result<Recorder, String> {
+        let address = self.address.as_ref().ok_or("only a pinned client can reconnect")?;
+        Recorder::pinned(self.peer, address, &self.shared_history).await
+    }
+
     /// The same client, recording into another history.
     pub fn with_history(&self, shared_history: &SharedHistory) -> Recorder {
         Recorder { shared_history: shared_history.clone(), ..self.clone() }
@@ -331,10 +343,19 @@ impl Recorder {
 
     /// Sends a request without recording it.
     pub(super) async fn send(&self, request: Request) -> Reply {
-        match &self.address {
+        let reply = match &self.address {
             Some(address) => self.client.request_at(address, request).await,
             None => self.client.request(request).await,
+        };
+        if let Reply::Failed(failure) = &reply {
+            self.shared_history.lock().last_failure = failure.to_string();
         }
+        reply
+    }
+
+    /// Describes a request of this pinned client that should not have failed.
+    pub(super) fn explain(&self, problem: &str) -> String {
+        self.shared_history.explain(&format!("{}: {problem}", super::cluster::name(self.peer)))
     }
 
     /// Issues and records a write, with an optional context. A `deadline_ms` of 0 selects the default. Returns the new context if

@@ -76,8 +76,7 @@ impl Application for ETags {
         Box::pin(async move {
             let headers = [("If-None-Match", "*"), ("Content-Type", self.content_type)];
             let response = client.request("PUT", &self.root, &headers, &self.initial.to_string()).await?;
-            // An earlier attempt may have applied.
-            if matches!(response.status, 201 | 412) { Ok(()) } else { Err(response.failure()) }
+            if response.status == 201 { Ok(()) } else { Err(response.failure()) }
         })
     }
 

@@ -41,7 +41,6 @@ use super::capabilities;
 use super::nemesis::Summary;
 use super::nemesis::faults::Kind;
 use super::nemesis::injector::Injector;
-use super::nemesis::round_check::wait_for_convergence;
 use super::program::Program;
 use super::ring::{self, Change, Scenario};
 use crate::s3_signature::Credentials;
@@ -108,17 +107,11 @@ impl Scenario for Applications {
     }
 }
 
-/// Waits until the cluster has repaired itself, so that plain reads are current and the next round may lose a disk.
-async fn converge(injector: &Injector<'_>) -> Result<(), String> {
-    injector.heal().await?;
-    wait_for_convergence(injector).await.map(drop)
-}
-
 type Task<'a, T> = Pin<Box<dyn Future<Output = Result<T, Failure>> + Send + 'a>>;
 
 /// One use of one key or hash tag, shared by its clients. It records their history.
 trait Application: Send + Sync {
-    /// Writes the initial data. Repeated after a failure.
+    /// Writes the initial data.
     fn prepare<'a>(&'a self, _: &'a mut Client) -> Task<'a, ()> {
         Box::pin(async { Ok(()) })
     }

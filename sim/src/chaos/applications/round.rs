@@ -4,10 +4,11 @@ use super::client::{Client, Environment};
 use super::outcome::Failure;
 use super::roster::{Instance, Placement, Roster, Route, Workload};
 use super::s3::{Bucket, Outage};
-use super::{Application, Applications, Task, converge};
+use super::{Application, Applications, Task};
 use crate::chaos::cluster::name;
 use crate::chaos::nemesis::faults::{Kind, Step};
 use crate::chaos::nemesis::injector::Injector;
+use crate::chaos::nemesis::round_check::{converge, wait_for_links};
 use crate::chaos::nemesis::{Summary, truncate_violations};
 use crate::chaos::partition::fetch_ring;
 use crate::chaos::proxy::Link;
@@ -15,7 +16,6 @@ use crate::chaos::ring::{self, Change};
 use crate::chaos::wait_until;
 use crate::oracle::Violation;
 use crate::rng::SimRng;
-use henge::message::ViewState;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -159,7 +159,7 @@ impl Round {
         self.environment.members.lock().clone_from(&members);
         wait_for_links(injector).await?;
         for instance in &self.roster.instances {
-            self.retry(instance, members[0], |application, client| application.prepare(client)).await?;
+            self.run_once(instance, members[0], |application, client| application.prepare(client)).await?;
         }
         self.environment.set_calm(true);
         for instance in &self.roster.instances {
@@ -231,9 +231,10 @@ impl Round {
         while let Some(ended) = self.clients.join_next().await {
             ended.map_err(|error| format!("a client failed: {error}"))?;
         }
+        // Plain reads must be current, and the next round may lose a disk.
         converge(injector).await?;
         for instance in &self.roster.instances {
-            let found = self.retry(instance, injector.members()[0], |application, client| application.check(client)).await?;
+            let found = self.run_once(instance, injector.members()[0], |application, client| application.check(client)).await?;
             violations.extend(found.iter().map(|violation| instance.violation(violation)));
         }
         let needed = self.fault_time.as_secs() / FAULT_TIME_PER_WRITE.as_secs();
@@ -251,26 +252,18 @@ impl Round {
         counts
     }
 
-    /// Repeats a task at `peer` until it succeeds, or gets an unexpected reply.
-    async fn retry<T>(
+    /// Runs a task at `peer` of a healthy cluster, where it must succeed.
+    async fn run_once<T>(
         &self,
         instance: &Instance,
         peer: usize,
         task: impl for<'a> Fn(&'a dyn Application, &'a mut Client) -> Task<'a, T>,
     ) -> Result<T, String> {
         let mut client = Client::new(0, peer, SimRng::new(self.seed, 0), self.environment.clone(), instance.tally.clone());
-        let result =
-            wait_until("a healthy cluster to serve a request", async || match task(&*instance.application, &mut client).await {
-                Ok(value) => Some(Ok(value)),
-                Err(Failure::Unexpected(reply)) => {
-                    Some(Err(format!("VIOLATED {}", instance.violation(&format!("unexpected reply: {reply}")))))
-                }
-                Err(failure) => {
-                    client.recover(failure);
-                    None
-                }
-            });
-        result.await.map_err(|error| instance.explain(&error))?
+        task(&*instance.application, &mut client).await.map_err(|failure| match failure {
+            Failure::Unexpected(reply) => format!("VIOLATED {}", instance.violation(&format!("unexpected reply: {reply}"))),
+            failure => format!("{}: a healthy cluster failed a request: {failure:?}", instance.describe()),
+        })
     }
 }
 
@@ -315,18 +308,4 @@ async fn wait_for_totals(totals: Vec<(&Instance, u64)>) -> Result<(), String> {
         wait_until(&format!("{total} acknowledged writes"), is_reached).await.map_err(|error| instance.explain(&error))?;
     }
     Ok(())
-}
-
-/// Waits until every member takes all others for live, so that none uses a fallback node.
-async fn wait_for_links(injector: &Injector<'_>) -> Result<(), String> {
-    let members = injector.members();
-    wait_until("links between all members", async || {
-        for peer in &members {
-            let status = injector.cluster.status(*peer).await?;
-            let is_linked = status.links.iter().filter(|link| link.up).count() == members.len() - 1;
-            (is_linked && status.gossip.others.iter().all(|view| view.state == ViewState::Alive)).then_some(())?;
-        }
-        Some(())
-    })
-    .await
 }

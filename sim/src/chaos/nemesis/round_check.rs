@@ -4,13 +4,13 @@ use super::injector::Injector;
 use super::workload::Workload;
 use crate::chaos::checker::{FinalState, check_history_with, check_listing};
 use crate::chaos::cluster::name;
-use crate::chaos::partition::{HEALTHY_DEADLINE_MS, convergence_blocker, for_each, with_retries};
+use crate::chaos::partition::{HEALTHY_DEADLINE_MS, convergence_blocker, delivery_blocker, for_each};
 use crate::chaos::recorder::Recorder;
 use crate::chaos::{counter, wait_until};
 use crate::history::{KeyId, Values};
 use crate::oracle::Violation;
 use crate::rng::SimRng;
-use henge::message::Quorum;
+use henge::message::{Quorum, Status, ViewState};
 use henge::ring::MemberId;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,8 +19,6 @@ use tokio::time::Instant;
 /// Final values of keys that are no longer written.
 pub type FinalValues = BTreeMap<KeyId, Values>;
 
-/// Attempts to make the owners converge by triggering anti-entropy.
-const CONVERGENCE_ATTEMPTS: usize = 4;
 /// Delay before the first link reset; each later delay is 1.5 times the last. Reconnecting triggers anti-entropy at once, instead
 /// of leaving differences to the one-minute round.
 const FIRST_RESET_DELAY: Duration = Duration::from_millis(1_500);
@@ -49,19 +47,12 @@ pub async fn check_round(
     first_read: usize,
     rng: &mut SimRng,
 ) -> Result<RoundResult, String> {
-    let mut final_state = FinalState::default();
-    let mut waited_for = Vec::new();
-    for _ in 0..CONVERGENCE_ATTEMPTS {
-        injector.heal().await?;
-        waited_for.push(wait_for_convergence(injector).await?);
-        // No earlier request can take effect after this point.
-        injector.shared_history.mark_quiescent();
-        final_state = read_local_copies(injector, workload, keys).await?;
-        if final_state.is_agreed() {
-            break;
-        }
-    }
-    let reader = &workload.recorders[*rng.pick(&injector.members())];
+    let waited_for = converge(injector).await?;
+    // No earlier request can take effect after this point.
+    injector.shared_history.mark_quiescent();
+
+    let mut final_state = read_local_copies(injector, workload, keys).await?;
+    let reader = &workload.recorders[*rng.pick(&injector.members())].reconnected().await?;
     for (key, live) in read_all_copies(reader, keys).await? {
         final_state.record(format!("{} with R=All", name(reader.peer)), key, live);
     }
@@ -75,31 +66,48 @@ pub async fn check_round(
     violations.extend(injector.shared_history.lock().violations.iter().cloned());
     let live: FinalValues = final_state.states.iter().filter_map(|(key, states)| Some((*key, states.first()?.1.clone()))).collect();
     violations.extend(check_settled_keys(reader, settled, rng).await?);
-    let mut listing = with_retries(|| reader.list(HEALTHY_DEADLINE_MS))
-        .await
-        .ok_or_else(|| format!("cannot scan through {}", name(reader.peer)))?;
+    let mut listing = reader.list(HEALTHY_DEADLINE_MS).await.ok_or_else(|| reader.explain("cannot scan after healing"))?;
     listing.retain(|key| *key != counter::KEY);
     let mut all = FinalState::default();
     for (key, live) in settled.iter().chain(&live) {
         all.record(String::new(), *key, live.clone());
     }
     violations.extend(check_listing(&name(reader.peer), &listing, &all));
-    Ok(RoundResult { violations, live, waited_for: waited_for.join("; then ") })
+    Ok(RoundResult { violations, live, waited_for })
 }
 
-/// Waits until no hints remain and a fresh anti-entropy exchange has found every pair of peers in sync.
-pub(in crate::chaos) async fn wait_for_convergence(injector: &Injector<'_>) -> Result<String, String> {
-    let (healed, count) = (Instant::now(), injector.cluster.len());
-    let members: Vec<MemberId> = (0..count).filter_map(|peer| injector.shared_history.member(&name(peer))).collect();
+/// Heals the cluster, and waits until its replicas agree. Returns the time that took, and the last condition waited for.
+pub(in crate::chaos) async fn converge(injector: &Injector<'_>) -> Result<String, String> {
+    injector.heal().await?;
+    let healed = Instant::now();
+    wait_for_members(injector, "all hints to be delivered after healing", delivery_blocker).await?;
+
+    // Two replicas that agreed may differ again once one of them gets a hint, so only the exchanges from now on count.
+    let delivered = Instant::now();
+    injector.cluster.link_faults().reset();
+    let members: Vec<MemberId> =
+        (0..injector.cluster.len()).filter_map(|peer| injector.shared_history.member(&name(peer))).collect();
+    let exchange_blocker = |status: &Status| convergence_blocker(status, &members, delivered.elapsed());
+    let blocker = wait_for_members(injector, "all peers to be in sync after healing", exchange_blocker).await?;
+    Ok(format!("{:.1} s, {blocker}", healed.elapsed().as_secs_f64()))
+}
+
+/// Waits until no member has a blocker, and returns the last one.
+async fn wait_for_members(
+    injector: &Injector<'_>,
+    condition: &str,
+    blocker_of: impl Fn(&Status) -> Option<String>,
+) -> Result<String, String> {
     let mut blocker = String::new();
-    let (mut next_reset, mut pause) = (healed + FIRST_RESET_DELAY, FIRST_RESET_DELAY);
-    let converged = wait_until("all hints to be delivered and all peers to be in sync after healing", async || {
+    let mut pause = FIRST_RESET_DELAY;
+    let mut next_reset = Instant::now() + pause;
+    let result = wait_until(condition, async || {
         for peer in injector.members() {
             let Some(status) = injector.cluster.status(peer).await else {
                 blocker = format!("{} does not respond to status requests", name(peer));
                 return None;
             };
-            if let Some(reason) = convergence_blocker(&status, &members, healed.elapsed()) {
+            if let Some(reason) = blocker_of(&status) {
                 blocker = reason;
                 if Instant::now() >= next_reset {
                     injector.cluster.link_faults().reset();
@@ -111,16 +119,31 @@ pub(in crate::chaos) async fn wait_for_convergence(injector: &Injector<'_>) -> R
         }
         Some(())
     });
-    match converged.await {
-        Ok(()) => Ok(format!("{:.1} s, {blocker}", healed.elapsed().as_secs_f64())),
+    match result.await {
+        Ok(()) => Ok(blocker),
         Err(error) => Err(format!("{error}; last blocker: {blocker}")),
     }
+}
+
+/// Waits until every member takes all others for live, so that none uses a fallback node.
+pub(in crate::chaos) async fn wait_for_links(injector: &Injector<'_>) -> Result<(), String> {
+    let members = injector.members();
+    wait_until("links between all members", async || {
+        for peer in &members {
+            let status = injector.cluster.status(*peer).await?;
+            let is_linked = status.links.iter().filter(|link| link.up).count() == members.len() - 1;
+            (is_linked && status.gossip.others.iter().all(|view| view.state == ViewState::Alive)).then_some(())?;
+        }
+        Some(())
+    })
+    .await
 }
 
 /// Reads each owner's local copy. R=1 reads trigger no read repair.
 async fn read_local_copies(injector: &Injector<'_>, workload: &Workload, keys: &[KeyId]) -> Result<FinalState, String> {
     let mut final_state = FinalState::default();
-    for recorder in &workload.recorders[..injector.cluster.len()] {
+    for peer in injector.members() {
+        let recorder = &workload.recorders[peer].reconnected().await?;
         let observer = name(recorder.peer);
         let own: Vec<KeyId> = keys.iter().copied().filter(|key| injector.shared_history.is_owner(*key, &observer)).collect();
         for (key, live) in read_keys(recorder, &own, Quorum::Exactly(1)).await? {
@@ -137,11 +160,11 @@ async fn read_all_copies(reader: &Recorder, keys: &[KeyId]) -> Result<Vec<(KeyId
 async fn read_keys(recorder: &Recorder, keys: &[KeyId], r: Quorum) -> Result<Vec<(KeyId, Values)>, String> {
     let result = for_each(keys, |key| {
         let recorder = recorder.clone();
-        async move { with_retries(|| recorder.read(key, r, HEALTHY_DEADLINE_MS)).await }
+        async move { recorder.read(key, r, HEALTHY_DEADLINE_MS).await }
     });
     let answer = |(key, result): (KeyId, Option<crate::chaos::recorder::ReadResult>)| match result {
         Some(result) => Ok((key, result.live)),
-        None => Err(format!("{} failed to read key {} after healing", name(recorder.peer), key.0)),
+        None => Err(recorder.explain(&format!("cannot read key {} after healing", key.0))),
     };
     result.await.into_iter().map(answer).collect()
 }

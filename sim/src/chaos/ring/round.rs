@@ -109,7 +109,10 @@ impl Rounds {
         let result = check_round(injector, &self.workload, (keys, &self.settled), 0, &mut rng).await?;
         self.settled.extend(result.live);
         let mut violations = truncate_violations(&result.violations);
-        let readers: Vec<Recorder> = injector.members().into_iter().map(|peer| self.workload.recorders[peer].clone()).collect();
+        let mut readers = Vec::new();
+        for peer in injector.members() {
+            readers.push(self.workload.recorders[peer].reconnected().await?);
+        }
         violations.extend(counter::check(&readers, &self.increments).await);
         violations.extend(injector.cluster.crashes());
         if violations.is_empty() { Ok(()) } else { Err(violations.join("\n")) }

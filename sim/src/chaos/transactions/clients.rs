@@ -87,8 +87,7 @@ impl Clients {
         }
         let reads: Vec<Transaction> = self.shared.lock().workloads.iter().flat_map(Workload::final_reads).collect();
         for read in reads {
-            let result = wait_until("a final read", async || self.shared.transact(&mut self.reader, &read).await.ok()).await;
-            self.explain(result.map(drop))?;
+            self.shared.transact(&mut self.reader, &read).await.map_err(|failure| format!("a final read failed: {failure}"))?;
         }
         self.shared.lock().unexpected.take().map_or(Ok(()), Err)
     }

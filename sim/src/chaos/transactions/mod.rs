@@ -10,7 +10,7 @@ use super::cluster::name;
 use super::nemesis::Summary;
 use super::nemesis::faults::{Kind, Step};
 use super::nemesis::injector::Injector;
-use super::nemesis::round_check::wait_for_convergence;
+use super::nemesis::round_check::{converge, wait_for_links};
 use super::program::Program;
 use super::ring::{self, Change, Scenario};
 use clients::Clients;
@@ -52,8 +52,7 @@ struct Transactions;
 impl Scenario for Transactions {
     async fn run(&mut self, injector: &mut Injector<'_>, change: Change, summary: &mut Summary) -> Result<(), String> {
         // The last round's lost disk must be repaired before another is lost.
-        injector.heal().await?;
-        wait_for_convergence(injector).await?;
+        converge(injector).await?;
         let mut round = Round::start(injector).await?;
         let result = match change.execute(injector, &[], &mut round.log).await {
             Ok(members) => ring::adopt_ring(injector, members[0]).await.map(drop),
@@ -102,6 +101,7 @@ impl Round {
         let result = async {
             result?;
             injector.cluster.clear_faults().await?;
+            wait_for_links(injector).await?;
             clients.wait_for_progress().await?;
             clients.stop_and_read_all().await
         };

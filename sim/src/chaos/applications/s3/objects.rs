@@ -38,7 +38,7 @@ struct Commit {
 }
 
 impl Bucket {
-    /// Creates the bucket and an object's initial version. An earlier attempt may have done either.
+    /// Creates an object's initial version, and the bucket unless another application has.
     pub(super) async fn initialize(&self, client: &mut Client, path: &str) -> Result<(), Failure> {
         self.create(client).await?;
         self.put(client, path, INITIAL, Condition::Absent).await.result.map(drop)
