@@ -19,8 +19,7 @@ from releases import Release
 from stories import Story, StoryLoad, Unanswered, Write
 from workload import Load
 
-# A busy machine can take any script to its time limit.
-TRANSIENT_ERRORS = ("UNKNOWN ", "UNAVAILABLE ", "RETRY ", " ran for more than ")
+TRANSIENT_ERRORS = ("UNKNOWN ", "UNAVAILABLE ", "RETRY ")
 DAY_MS = 86_400_000
 TOMORROW_MS = int(time.time()) * 1000 + DAY_MS
 NEXT_WEEK_MS = TOMORROW_MS + 6 * DAY_MS

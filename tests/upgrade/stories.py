@@ -6,13 +6,12 @@ every point of every story, and each release continues what the other began.
 
 import random
 from collections.abc import Callable, Hashable
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass
-from functools import partial
 from typing import Any
 
 from ledger import Ledger, must_detect
-from peers import Cluster, Peer, wait_until
+from peers import Cluster, Peer, require
 from workload import Load
 
 
@@ -83,13 +82,13 @@ class StoryLoad(Load):
         """Reads at the oldest member, which has been rolled back if the release allows it, and at the newest."""
         for peer in (self.cluster.members[0], self.cluster.members[-1]):
             for name in ledger.allowed:
-                wait_until(f"{peer.name} to read {name}", partial(self.check, ledger, self.keys[name], peer))
+                self.check(ledger, self.keys[name], peer)
 
     def run_controls(self) -> None:
         for story in self.stories:
-            wait_until(f"the controls of {story.name}", partial(self.plant_omissions, story))
+            self.plant_omissions(story)
             if not story.writes[0].is_idempotent:
-                wait_until(f"the controls of {story.name}", partial(self.plant_repetition, story))
+                self.plant_repetition(story)
 
     def create_key(self, story: Story, length: int) -> Key:
         key = Key(f"{story.name}-{len(self.keys)}", story, length)
@@ -99,7 +98,8 @@ class StoryLoad(Load):
     def advance(self, key: Key) -> None:
         members = self.cluster.members
         for peer in random.sample(members, len(members)):
-            if self.check(self.ledger, key, peer):
+            with suppress(Unanswered):
+                self.check(self.ledger, key, peer)
                 break
         else:
             return
@@ -125,17 +125,16 @@ class StoryLoad(Load):
             return False
         return True
 
-    def check(self, ledger: Ledger, key: Key, peer: Peer) -> bool:
-        """Returns False if the key cannot be read."""
-        try:
-            with self.connect(peer) as client:
-                ledger.check(key.name, key.story.read(client, key.name))
-        except Unanswered:
-            return False
-        return True
+    def check(self, ledger: Ledger, key: Key, peer: Peer) -> None:
+        with self.connect(peer) as client:
+            ledger.check(key.name, key.story.read(client, key.name))
 
-    def plant_omissions(self, story: Story) -> bool:
-        """Records each write, including the deletes, before it is sent. Returns False if one was not acknowledged."""
+    def plant(self, write: Write, key: Key) -> None:
+        """Sends a write of a control. The cluster is healthy by then, so it must be acknowledged."""
+        require(self.send(write, key, self.cluster.members[-1]), f"a control failed: {self.errors[-1:]}")
+
+    def plant_omissions(self, story: Story) -> None:
+        """Records each write, including the deletes, before it is sent."""
         key = self.create_key(story, 0)
         ledger = Ledger()
         for position, write in enumerate(story.writes):
@@ -144,23 +143,19 @@ class StoryLoad(Load):
                 with must_detect(f"the loss of {kind_of(story, position)}"):
                     self.verify(ledger)
 
-            if not self.send(write, key, self.cluster.members[-1]):
-                return False
-        return True
+            self.plant(write, key)
 
-    def plant_repetition(self, story: Story) -> bool:
-        """Applies a write twice whose outcome is recorded as unknown. Returns False if it was not acknowledged."""
+    def plant_repetition(self, story: Story) -> None:
+        """Applies a write twice whose outcome is recorded as unknown."""
         key = self.create_key(story, 0)
         write = story.writes[0]
         for _ in range(2):
-            if not self.send(write, key, self.cluster.members[-1]):
-                return False
+            self.plant(write, key)
 
         ledger = Ledger()
         ledger.record(key.name, {write.state}, is_acknowledged=False)
         with must_detect(f"the repetition of {kind_of(story, 0)}"):
             self.verify(ledger)
-        return True
 
 
 def kind_of(story: Story, position: int) -> str:
