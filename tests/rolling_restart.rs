@@ -1,18 +1,21 @@
 //! Neither the Rust client nor a command fails while every peer is restarted in turn. `isolation` covers exports and backups.
 
 use crate::harness::process::{PROGRAM, command};
-use crate::harness::{Cluster, Process, assert_contains, henge, until};
+use crate::harness::{Cluster, Frontend, Peer, Process, assert_contains, henge, until};
 use henge::Db;
 use henge::client::{Admin, ClientError, Options};
 use henge::membership::AdminRequest;
 use henge::message::{KeyOperation, Mutation};
-use rustix::process::Signal;
-use std::io::{Cursor, Read};
+use std::io::{self, Cursor, Read, SeekFrom};
+use std::pin::Pin;
 use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncSeek, AsyncWriteExt, BufReader, ReadBuf};
 use tokio::task::JoinSet;
+use tokio::time::{Interval, interval};
 
 /// Several times what the socket buffers hold.
 const OBJECT_BYTES: u64 = 40 << 20;
@@ -45,19 +48,54 @@ async fn read_to_end(mut reader: impl AsyncRead + Unpin) -> Vec<u8> {
     data
 }
 
-/// Waits until an upload has stored a few more chunks.
-async fn upload_progress(cluster: &Cluster) {
+/// A source that is slow until it is read a second time. From memory, an upload would leave this thread no time to stop a peer.
+struct SlowSource<'a> {
+    data: Cursor<&'a [u8]>,
+    pace: Interval,
+    has_been_read: bool,
+    is_rewound: &'a AtomicBool,
+}
+
+impl AsyncRead for SlowSource<'_> {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        if !self.is_rewound.load(Ordering::Relaxed) {
+            ready!(self.pace.poll_tick(cx));
+            self.pace.reset();
+        }
+        self.has_been_read = true;
+        Pin::new(&mut self.data).poll_read(cx, buffer)
+    }
+}
+
+impl AsyncSeek for SlowSource<'_> {
+    fn start_seek(mut self: Pin<&mut Self>, position: SeekFrom) -> io::Result<()> {
+        self.is_rewound.store(self.has_been_read, Ordering::Relaxed);
+        Pin::new(&mut self.data).start_seek(position)
+    }
+
+    fn poll_complete(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<u64>> {
+        Pin::new(&mut self.data).poll_complete(cx)
+    }
+}
+
+/// Three peers, with the metrics that show which of them has an upload.
+async fn form_for_uploads(name: &str) -> Cluster {
+    Cluster::new(name, 3).serving(&[Frontend::Http]).form().await
+}
+
+/// Waits until an upload has stored a few more chunks, and restarts all peers. Its own is the first, before it can finish there.
+async fn restart_during_upload(cluster: &mut Cluster) {
     let log_bytes = async || cluster.peers[0].status().await.unwrap().member.log_bytes;
     let before = log_bytes().await;
     until("chunks", async || (log_bytes().await > before + (1 << 20)).then_some(())).await;
-}
 
-/// Suspends a command in its upload, so that it cannot finish before its peer stops.
-async fn restart_during_upload(cluster: &mut Cluster, process: &mut Process) {
-    upload_progress(cluster).await;
-    process.signal(Signal::STOP);
+    let has_stream = async |peer: &Peer| !peer.http().metrics().await.contains("\nhenge_streams 0\n");
+    let [first, second, third] = [0, 1, 2].map(|index| has_stream(&cluster.peers[index]));
+    let have_streams: [bool; 3] = tokio::join!(first, second, third).into();
+    let uploading = have_streams.iter().position(|has_stream| *has_stream).expect("the upload has not ended");
+
+    cluster.peers.rotate_left(uploading);
     cluster.restart_all().await;
-    process.signal(Signal::CONT);
 }
 
 /// Sends each kind of request until `is_done`, and checks that every write is applied exactly once.
@@ -171,34 +209,32 @@ async fn idle_connections_are_replaced() {
 
 #[tokio::test]
 async fn an_upload_starts_over_and_a_download_resumes() {
-    let mut cluster = Cluster::formed("rolling-streams", 3).await;
+    let mut cluster = form_for_uploads("rolling-streams").await;
     let db = connect(&cluster).await;
     let data = random_object();
 
     let file = cluster.folder.path().join("object");
     std::fs::write(&file, &data).unwrap();
-    let mut put = start(&cluster, &["put", "file", "--if-absent", "--file", file.to_str().unwrap()]);
-    restart_during_upload(&mut cluster, &mut put).await;
+    let put = start(&cluster, &["put", "file", "--if-absent", "--file", file.to_str().unwrap()]);
+    restart_during_upload(&mut cluster).await;
     assert_contains(&succeed(put).await.stderr(), &["starting over"]);
 
-    let download = db.get_stream("file").await.unwrap().unwrap();
-    let mut source = Cursor::new(&data);
-    source.set_position(7);
-    let mut upload = db.put_seekable("seekable", source).if_absent().into_future();
-    tokio::select! {
-        result = &mut upload => panic!("the upload has ended early: {result:?}"),
-        () = upload_progress(&cluster) => {}
-    }
-    cluster.restart_all().await;
+    let is_rewound = AtomicBool::new(false);
+    let pace = interval(Duration::from_millis(100));
+    let mut source = SlowSource { data: Cursor::new(&data), pace, has_been_read: false, is_rewound: &is_rewound };
+    source.data.set_position(7);
+    let upload = db.put_seekable("seekable", source).if_absent().into_future();
+    tokio::join!(upload, restart_during_upload(&mut cluster)).0.unwrap();
+    assert!(is_rewound.into_inner(), "the upload was not interrupted");
 
-    upload.await.unwrap();
+    let download = db.get_stream("file").await.unwrap().unwrap();
+    cluster.restart_all().await;
     assert!(read_to_end(download).await == data);
     assert!(read_to_end(db.get_stream("seekable").await.unwrap().unwrap()).await == data[7..]);
 }
 
 #[tokio::test]
 async fn a_restore_reads_interrupted_objects_again() {
-    let mut cluster = Cluster::formed("rolling-restore", 3).await;
     let origin = Cluster::formed("rolling-restore-origin", 1).await;
     let file = origin.folder.path().join("backup").display().to_string();
     let objects = [random_object(), random_object()];
@@ -214,16 +250,20 @@ async fn a_restore_reads_interrupted_objects_again() {
     }
     succeed(start(&origin, &["backup", &file])).await;
 
-    let db = connect(&cluster).await;
-    let mut restore = start(&cluster, &["restore", &file, "--json"]);
-    restart_during_upload(&mut cluster, &mut restore).await;
-    until("the first sibling", async || db.scan("large").next().await.unwrap()).await;
-    restart_during_upload(&mut cluster, &mut restore).await;
-    assert_contains(&succeed(restore).await.stdout(), &[r#""created":3"#]);
+    for interrupted in 0..objects.len() {
+        let mut cluster = form_for_uploads(&format!("rolling-restore-{interrupted}")).await;
+        let db = connect(&cluster).await;
+        let restore = start(&cluster, &["restore", &file, "--json"]);
+        if interrupted > 0 {
+            until("the first sibling", async || db.scan("large").next().await.unwrap()).await;
+        }
+        restart_during_upload(&mut cluster).await;
+        assert_contains(&succeed(restore).await.stdout(), &[r#""created":3"#]);
 
-    let mut restored = Vec::new();
-    for sibling in db.get_stream("large").siblings().await.unwrap().values {
-        restored.push(read_to_end(sibling).await);
+        let mut restored = Vec::new();
+        for sibling in db.get_stream("large").siblings().await.unwrap().values {
+            restored.push(read_to_end(sibling).await);
+        }
+        assert!(restored.len() == 2 && objects.iter().all(|object| restored.contains(object)));
     }
-    assert!(restored.len() == 2 && objects.iter().all(|object| restored.contains(object)));
 }
