@@ -30,8 +30,7 @@ fn end_of_log(peer: &Peer) -> (PathBuf, Vec<u8>, usize) {
 /// A cluster with documents, and its first peer stopped.
 async fn with_one_stopped(name: &str) -> Cluster {
     let mut cluster = Cluster::formed(name, 3).await;
-    let written = write(&cluster.client().await, 0..DOCUMENTS, |_| {}).await;
-    assert_eq!(written.acknowledged, DOCUMENTS);
+    write(&cluster.client().await, 0..DOCUMENTS).await;
     assert!(cluster.peers[0].stop().await.success());
     cluster
 }
@@ -50,8 +49,7 @@ async fn a_torn_log_is_truncated_and_other_replicas_serve_the_rest() {
     cluster.linked().await;
     read_all(&cluster.client().await, 0..DOCUMENTS).await;
     // Read repair has updated the first peer for the keys just read. New writes must work too.
-    let written = write(&cluster.client().await, DOCUMENTS..2 * DOCUMENTS, |_| {}).await;
-    assert_eq!(written.acknowledged, DOCUMENTS);
+    write(&cluster.client().await, DOCUMENTS..2 * DOCUMENTS).await;
     read_all(&cluster.client().await, 0..2 * DOCUMENTS).await;
     cluster.check_events();
 }
@@ -184,8 +182,9 @@ async fn replace_uses_the_secret_from_a_config_file() {
         peer.launch();
     }
     let [lost, other] = [peers[0].address.clone(), peers[1].address.clone()];
-    until("a cluster", async || (henge(&["form", &lost, &other, "--secret-file", &secret]).await.code == Some(0)).then_some(()))
-        .await;
+    until("ready peers", async || peers.iter().all(|peer| peer.stderr().contains(" ready ")).then_some(())).await;
+    let formed = henge(&["form", &lost, &other, "--secret-file", &secret]).await;
+    assert_eq!(formed.code, Some(0), "{formed:?}");
 
     peers[0].kill().await;
     std::fs::remove_dir_all(&peers[0].dir).expect("removed");
@@ -281,7 +280,7 @@ fn files_in(dir: PathBuf) -> Vec<PathBuf> {
 async fn corrupt_checkpoint_and_identity_files_are_repaired_under_load() {
     let mut cluster = Cluster::formed("corruption-each", 3).await;
     let client = cluster.client().await;
-    assert_eq!(write(&client, 0..DOCUMENTS, |_| {}).await.acknowledged, DOCUMENTS);
+    write(&client, 0..DOCUMENTS).await;
     // Write until a checkpoint is triggered.
     let large = bytes(&vec![7; 256 << 10]);
     let checkpoint = cluster.peers[0].dir.join("checkpoint");
@@ -301,7 +300,7 @@ async fn corrupt_checkpoint_and_identity_files_are_repaired_under_load() {
     let load = async {
         let mut at = DOCUMENTS;
         while !is_done.get() {
-            assert_eq!(write(&client, at..at + 20, |_| {}).await.acknowledged, 20);
+            harness::values::write_through_kill(&client, at..at + 20, |_| ()).await;
             read_all(&client, at - 40..at + 20).await;
             at += 20;
         }
@@ -358,7 +357,7 @@ async fn a_corrupt_unloaded_partition_triggers_a_restart_and_recovery() {
     let addresses = cluster.addresses();
     let http = cluster.peers[0].http();
 
-    assert_eq!(write(&cluster.client().await, 0..KEYS, |_| {}).await.acknowledged, KEYS);
+    write(&cluster.client().await, 0..KEYS).await;
     let is_unloaded = async || http.metrics().await.contains("henge_partitions_unloaded 1\n").then_some(());
     until("the idle partition to be unloaded", is_unloaded).await;
 

@@ -480,7 +480,7 @@ async fn a_context_not_signed_for_the_key_is_rejected() {
 #[tokio::test]
 async fn quorum_loss_names_the_down_peers_and_never_reports_not_found() {
     let mut cluster = Cluster::formed("refused-unavailable", 3).await;
-    write(&cluster.client().await, 0..20, |_| {}).await;
+    write(&cluster.client().await, 0..20).await;
     cluster.peers[1].kill().await;
     cluster.peers[2].kill().await;
     cluster.linked().await;

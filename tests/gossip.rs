@@ -10,7 +10,7 @@ const DOCUMENTS: usize = 50;
 #[tokio::test]
 async fn moved_peers_reconnect_through_any_peer_that_kept_its_address() {
     let mut cluster = Cluster::formed("gossip-moved", 4).await;
-    write(&cluster.client().await, 0..DOCUMENTS, |_| {}).await;
+    write(&cluster.client().await, 0..DOCUMENTS).await;
 
     let bootstrap_address = cluster.peers[1].address.clone();
     // Move two at once. They can find each other only through the two that stayed.
@@ -71,7 +71,7 @@ fn swap(peers: &mut [Peer], a: usize, b: usize) {
 #[tokio::test]
 async fn peers_reconnect_from_persisted_addresses_after_a_full_restart() {
     let mut cluster = Cluster::formed("gossip-all-moved", 5).await;
-    write(&cluster.client().await, 0..DOCUMENTS, |_| {}).await;
+    write(&cluster.client().await, 0..DOCUMENTS).await;
     let reversed = [4, 3, 2, 1, 0];
 
     // All peers move, one of them to another's bootstrap address.

@@ -40,8 +40,7 @@ async fn writes_continue_with_two_of_five_down_and_hints_are_delivered() {
     cluster.peers[1].kill().await;
     cluster.peers[3].kill().await;
     cluster.linked().await;
-    let written = write(&client, 0..WRITES, |_| ()).await;
-    assert_eq!(written.acknowledged, WRITES);
+    write(&client, 0..WRITES).await;
     let before = pending_hints(&mut cluster).await.expect("three peers answer");
     assert!(before > WRITES as u64, "expected about 1.2 hints per write, got {before} in total");
 

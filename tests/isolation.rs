@@ -12,7 +12,7 @@ const OBJECT_BYTES: usize = 24 << 20;
 #[tokio::test]
 async fn scans_exports_backups_and_downloads_continue_after_a_rolling_restart() {
     let mut cluster = Cluster::formed("rolling-commands", 3).await;
-    write(&cluster.client().await, 0..KEYS, |_| ()).await;
+    write(&cluster.client().await, 0..KEYS).await;
     let (file, peers) = (cluster.folder.path().join("object"), cluster.addresses().join(","));
     std::fs::write(&file, Vec::from_iter((0..OBJECT_BYTES / 8).flat_map(|_| rand::random::<[u8; 8]>()))).unwrap();
     let start = |line: &str| {

@@ -25,7 +25,7 @@ async fn form_with(cluster: &mut Cluster, recorded: &[String]) {
 #[tokio::test]
 async fn one_live_seed_reconnects_peers_that_all_moved() {
     let mut cluster = Cluster::formed("links-seeds", 3).await;
-    write(&cluster.client().await, 0..20, |_| {}).await;
+    write(&cluster.client().await, 0..20).await;
     for peer in &mut cluster.peers {
         assert!(peer.stop().await.success());
         peer.address = free_address();
@@ -74,7 +74,7 @@ async fn peers_formed_with_wrong_addresses_link_if_one_address_was_right() {
     let recorded = ["127.0.0.1".into(), "127.0.0.1:0".into(), cluster.peers[2].address.clone()];
     form_with(&mut cluster, &recorded).await;
     cluster.linked().await;
-    assert_eq!(write(&cluster.client().await, 0..5, |_| {}).await.acknowledged, 5);
+    write(&cluster.client().await, 0..5).await;
 }
 
 /// Only Linux routes all of 127.0.0.0/8 to loopback.
@@ -88,7 +88,7 @@ async fn peers_formed_without_ports_link_on_their_common_port() {
     }
     form_with(&mut cluster, &hosts).await;
     cluster.linked().await;
-    assert_eq!(write(&cluster.client().await, 0..5, |_| {}).await.acknowledged, 5);
+    write(&cluster.client().await, 0..5).await;
 }
 
 #[tokio::test]

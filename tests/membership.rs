@@ -49,7 +49,7 @@ async fn start(name: &str, members: usize, spares: usize) -> (Cluster, Vec<Strin
     let at = cluster.addresses();
     run(&at[0], &format!("form --partitions 16 {}", at[..members].join(" ")), 0).await;
     crate::harness::cluster::linked(&at[..members]).await;
-    write(&connect(&at[..1]).await, 0..DOCUMENTS, |_| {}).await;
+    write(&connect(&at[..1]).await, 0..DOCUMENTS).await;
     (cluster, at)
 }
 
@@ -90,7 +90,7 @@ async fn peers_started_together_all_join_and_a_restart_changes_nothing() {
         until("a failed attempt", async || peer.stderr().contains("cannot join yet").then_some(())).await;
     }
     run(&seed, &format!("form --partitions 16 {seed}"), 0).await;
-    write(&connect(std::slice::from_ref(&seed)).await, 0..DOCUMENTS, |_| {}).await;
+    write(&connect(std::slice::from_ref(&seed)).await, 0..DOCUMENTS).await;
     settled(&seed, 4).await;
 
     let epoch = membership(&seed).await["epoch"].take();
@@ -196,7 +196,7 @@ async fn up_grows_its_cluster_and_follows_changes_made_from_outside() {
         assert!(up.wait().await.success());
     };
     let small = up("small", &["--peers", "2"], "formed: 2 peers").await;
-    write(&connect(std::slice::from_ref(&second)).await, 0..DOCUMENTS, |_| {}).await;
+    write(&connect(std::slice::from_ref(&second)).await, 0..DOCUMENTS).await;
     stop(small).await;
 
     let grown = up("grown", &["--peers", "4"], "back: 4 peers").await;

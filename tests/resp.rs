@@ -425,8 +425,7 @@ async fn writes_continue_with_one_peer_down_and_fail_without_a_quorum() {
     assert_eq!(redis.call("DEL a").await, ":1");
     assert_replies(&mut redis, &[("SETNX a 1", ":1"), ("SETNX a 2", ":0")]).await;
     cluster.peers[1].kill().await;
-    let refused =
-        until("a refusal", async || Some(redis.call("SET a after").await).filter(|response| response.starts_with('-'))).await;
+    let refused = redis.call("SET a after").await;
     assert!(refused.starts_with("-UNAVAILABLE ") || refused.starts_with("-UNKNOWN "), "{refused}");
     assert!(redis.call("MGET a b").await.starts_with("-UNAVAILABLE "));
     // Neither a true nor a false condition can be decided by one owner.

@@ -48,8 +48,7 @@ async fn acknowledged_writes_survive_stopping_and_killing_all_peers() {
     let cluster = Up { folder: folder.path(), base_port, arguments: arguments.map(String::from).into() };
 
     let mut up = cluster.start("The cluster is formed").await;
-    let written = write(&connect(&cluster.addresses()).await, 0..DOCUMENTS, |_| {}).await;
-    assert_eq!((written.acknowledged, written.unknown), (DOCUMENTS, 0));
+    write(&connect(&cluster.addresses()).await, 0..DOCUMENTS).await;
     up.signal(Signal::TERM);
     assert_eq!(up.wait().await.code(), Some(0), "{}", up.stderr());
     assert_contains(&up.stderr(), &["stopping 5 peers"]);
@@ -59,8 +58,7 @@ async fn acknowledged_writes_survive_stopping_and_killing_all_peers() {
     read_all(&connect(&cluster.addresses()).await, 0..DOCUMENTS).await;
     // These writes are followed by SIGKILL instead of a clean stop.
     let client = connect(&cluster.addresses()).await;
-    let written = write(&client, DOCUMENTS..2 * DOCUMENTS, |_| {}).await;
-    assert_eq!(written.acknowledged, DOCUMENTS);
+    write(&client, DOCUMENTS..2 * DOCUMENTS).await;
     for peer in 1..=PEERS {
         harness::process::kill_grandchild(cluster.pid_of(peer), up.id());
     }

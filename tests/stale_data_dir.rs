@@ -12,8 +12,7 @@ const DOCUMENTS: usize = 200;
 #[tokio::test]
 async fn a_stale_data_directory_is_rejected_after_a_full_restart_without_data_loss() {
     let mut cluster = Cluster::formed("old-copy", 3).await;
-    let written = write(&cluster.client().await, 0..DOCUMENTS, |_| {}).await;
-    assert_eq!(written.acknowledged, DOCUMENTS);
+    write(&cluster.client().await, 0..DOCUMENTS).await;
 
     // Copy after a clean stop, then write more in a new generation.
     assert!(cluster.peers[0].stop().await.success());
@@ -21,8 +20,7 @@ async fn a_stale_data_directory_is_rejected_after_a_full_restart_without_data_lo
     copy_dir(&dir, &copy);
     cluster.peers[0].start().await;
     cluster.linked().await;
-    let written = write(&cluster.client().await, DOCUMENTS..2 * DOCUMENTS, |_| {}).await;
-    assert_eq!(written.acknowledged, DOCUMENTS);
+    write(&cluster.client().await, DOCUMENTS..2 * DOCUMENTS).await;
 
     let newest = cluster.peers[0].status().await.expect("the peer responds").member.start;
 

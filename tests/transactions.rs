@@ -1,7 +1,7 @@
 //! Conditional writes through the Rust client and the command line. The cases of a test share one cluster.
 
 use crate::harness::process::{CommandOutput, PROGRAM, command, run};
-use crate::harness::{Cluster, assert_contains, henge, read, until};
+use crate::harness::{Cluster, assert_contains, henge, read};
 use henge::limits::VALUE_BYTES_MAX;
 use henge::message::{Condition, FailureKind, KeyOperation, Mutation};
 use henge::{Db, Error, Quorum};
@@ -103,7 +103,6 @@ async fn invalid_requests_write_nothing(db: &Db) -> TestResult {
 async fn count_up(cluster: &mut Cluster, from: u32) -> Vec<u64> {
     cluster.linked().await;
     let db = Db::from(cluster.client().await);
-    until("a majority of voters", async || db.get("count").linearizable().await.ok()).await;
     let increment = |_| db.compare_and_swap_json("count", |count: Option<u32>| Some(count.unwrap_or(0) + 1)).into_future();
     let swaps = (0..12).map(increment).collect::<JoinSet<_>>().join_all().await;
     let mut swaps: Vec<_> = swaps.into_iter().map(|swap| swap.unwrap().unwrap()).collect();

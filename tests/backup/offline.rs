@@ -27,7 +27,7 @@ async fn copies_taken_peer_by_peer_yield_all_keys_and_no_deleted_one() {
     let (mut source, mut target) = (start("offline-source", 5, 16).await, start("offline-target", 1, 4).await);
     let (client, db) = (source.client().await, contents::connect(&source).await);
     contents::fill(&source).await;
-    write(&client, 0..1_050, |_| ()).await;
+    write(&client, 0..1_050).await;
     for number in 0..50 {
         client.put(Put { w: Quorum::All, ..put(&format!("changed:{number}"), bytes(b"old")) }).await.unwrap();
     }

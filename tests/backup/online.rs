@@ -18,7 +18,7 @@ const DOCUMENTS: u64 = 1_100;
 async fn every_kind_of_key_moves_to_a_cluster_of_another_shape() {
     let (mut source, target) = (start("backup-source", 3, 16).await, start("backup-target", 2, 4).await);
     contents::fill(&source).await;
-    write(&source.client().await, 0..DOCUMENTS as usize, |_| ()).await;
+    write(&source.client().await, 0..DOCUMENTS as usize).await;
     source.peers[0].kill().await;
     source.linked().await;
     let (file, keys) = (target.folder.path().join("all"), KEYS + DOCUMENTS);
@@ -151,7 +151,7 @@ async fn objects_may_be_replaced_and_the_ring_may_change_during_a_backup() {
     for key in ["a", "b"] {
         db.put_stream(key, &noise[..]).await.unwrap();
     }
-    write(&source.client().await, 0..DOCUMENTS as usize, |_| ()).await;
+    write(&source.client().await, 0..DOCUMENTS as usize).await;
 
     // The first object fills the pipe and the command's buffers, so the backup stalls before the second and the second page.
     let mut backup = tokio::process::Command::from(command(PROGRAM));

@@ -37,6 +37,7 @@ async fn a_peer_restarts_on_a_full_disk() {
 
     let pid = fs::read_to_string(folder.path().join("pid")).unwrap();
     fs::remove_file(format!("/proc/{}/cwd/disk/filler", pid.trim())).unwrap();
+    // The peer notices the space at its next attempt to extend the log.
     until("a write", async || (cli(&peer, &["put", "new", "v"]).await.code == Some(0)).then_some(())).await;
     assert!(peer.stop().await.success());
 }

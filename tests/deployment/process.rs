@@ -76,7 +76,8 @@ async fn serve_and_up_survive_a_closed_terminal() {
     for line in [format!("serve --found --dir one --listen {address} --http {http}"), format!("up --peers 1 --base-port {base}")] {
         let child = spawn_unread(&folder, &address, &format!("{line} --http-allowed-hosts proxy,other"));
         let pid = Pid::from_raw(child.id().unwrap() as i32).unwrap();
-        until("a write", async || (henge(&["--peer", &address, "put", "k", "v"]).await.code == Some(0)).then_some(())).await;
+        until("a cluster", async || (henge(&["--peer", &address, "ring"]).await.code == Some(0)).then_some(())).await;
+        assert_eq!(henge(&["--peer", &address, "put", "k", "v"]).await.code, Some(0), "{line}");
         kill_process(pid, Signal::HUP).unwrap();
         Endpoint(http.clone()).request("GET", "/doc/k", &[("Host", "proxy")], None).await.assert_status(200, "");
         kill_process(pid, Signal::TERM).unwrap();

@@ -6,9 +6,7 @@ use serde_json::Value as Json;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
 
 /// A whole-value put with the default quorum and no context.
 pub fn put(key: &str, body: Body) -> Put {
@@ -99,20 +97,23 @@ pub fn key(number: usize) -> String {
 /// Concurrent requests.
 const IN_FLIGHT: usize = 32;
 
-/// Write counts by outcome.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct WriteCounts {
-    /// Acknowledged writes.
-    pub acknowledged: usize,
-    /// Retries after an unknown outcome.
-    pub unknown: usize,
-    /// Retries after a rejection.
-    pub refused: usize,
+/// Writes these documents concurrently. Each must be acknowledged at its first attempt.
+pub async fn write(client: &Client, numbers: Range<usize>) {
+    write_concurrently(client, numbers, false, |_| ()).await;
 }
 
-/// Writes these documents concurrently, retrying each until it is acknowledged. Calls `acknowledged` with the running total after
-/// each.
-pub async fn write(client: &Client, numbers: Range<usize>, acknowledged: impl Fn(usize) + Send + Sync + 'static) -> WriteCounts {
+/// Like `write`, while one peer is killed. The writes in flight there may have an unknown outcome, and are sent once more. Calls
+/// `acknowledged` with the running total after each document.
+pub async fn write_through_kill(client: &Client, numbers: Range<usize>, acknowledged: impl Fn(usize) + Send + Sync + 'static) {
+    write_concurrently(client, numbers, true, acknowledged).await;
+}
+
+async fn write_concurrently(
+    client: &Client,
+    numbers: Range<usize>,
+    expects_kill: bool,
+    acknowledged: impl Fn(usize) + Send + Sync + 'static,
+) {
     let next = Arc::new(AtomicUsize::new(numbers.start));
     let done = Arc::new(AtomicUsize::new(0));
     let acknowledged = Arc::new(acknowledged);
@@ -121,46 +122,32 @@ pub async fn write(client: &Client, numbers: Range<usize>, acknowledged: impl Fn
         let (client, next, done, acknowledged) = (client.clone(), next.clone(), done.clone(), acknowledged.clone());
         let end = numbers.end;
         workers.spawn(async move {
-            let mut written = WriteCounts::default();
+            // A worker has one write in flight.
+            let mut may_be_unknown = expects_kill;
             loop {
                 let number = next.fetch_add(1, Ordering::Relaxed);
                 if number >= end {
-                    return written;
+                    return;
                 }
-                write_one(&client, number, &mut written).await;
+
+                let mut result = write_one(&client, number).await;
+                if may_be_unknown && result.as_ref().is_err_and(|failure| failure.kind == FailureKind::Unknown) {
+                    may_be_unknown = false;
+                    result = write_one(&client, number).await;
+                }
+                result.unwrap_or_else(|failure| panic!("document {number}: {failure:?}"));
                 acknowledged(done.fetch_add(1, Ordering::Relaxed) + 1);
             }
         });
     }
-    let per_worker = workers.join_all().await;
-    per_worker.iter().fold(WriteCounts::default(), |sum, worker| WriteCounts {
-        acknowledged: sum.acknowledged + worker.acknowledged,
-        unknown: sum.unknown + worker.unknown,
-        refused: sum.refused + worker.refused,
-    })
+    workers.join_all().await;
 }
 
-async fn write_one(client: &Client, number: usize, written: &mut WriteCounts) {
-    let deadline = Instant::now() + super::TIMEOUT;
-    loop {
-        let failure = match client.put(put(&key(number), json(&document(number)))).await {
-            Ok(receipt) => {
-                let replicas = client.known_ring().map_or(3, |ring| usize::from(ring.replicas));
-                assert!(receipt.acks.len() > replicas / 2, "acknowledged by a majority: {receipt:?}");
-                written.acknowledged += 1;
-                return;
-            }
-            Err(failure) => failure,
-        };
-        assert!(Instant::now() < deadline, "document {number} is still not acknowledged: {failure:?}");
-        match failure.kind {
-            FailureKind::Unknown => written.unknown += 1,
-            FailureKind::Unavailable | FailureKind::Overloaded => written.refused += 1,
-            _ => panic!("document {number}: {failure:?}"),
-        }
-        // Rejections are immediate, so back off before retrying.
-        sleep(Duration::from_millis(failure.retry_after_ms.clamp(10, 1_000).into())).await;
-    }
+async fn write_one(client: &Client, number: usize) -> Result<(), Failure> {
+    let receipt = client.put(put(&key(number), json(&document(number)))).await?;
+    let replicas = client.known_ring().map_or(3, |ring| usize::from(ring.replicas));
+    assert!(receipt.acks.len() > replicas / 2, "acknowledged by a majority: {receipt:?}");
+    Ok(())
 }
 
 /// Asserts that these documents read back as written, without siblings.

@@ -40,6 +40,7 @@ async fn with_one_stale_owner() -> (Cluster, [usize; 3], Endpoint, String) {
     }
     cluster.peers[owners[0]].start().await;
     cluster.linked().await;
+    // For two seconds after its start, a peer waits for the other owners instead of using fallback nodes.
     until("a stale read", async || (endpoint.get("/kv/%7Bk%7Ddoc").await.status == 200).then_some(())).await;
     (cluster, owners, endpoint, resp)
 }

@@ -2,7 +2,7 @@
 
 use super::{assert_replies, last_reply};
 use crate::harness::process::{PROGRAM, command, run};
-use crate::harness::{Cluster, Frontend, until};
+use crate::harness::{Cluster, Frontend};
 use crate::resp_client::Redis;
 use std::collections::BTreeSet;
 use tokio::task::JoinSet;
@@ -30,9 +30,9 @@ async fn a_large_set_keeps_its_members_type_and_expiry_through_a_kill_of_every_p
         peer.kill().await;
     }
     cluster.start().await;
+    cluster.linked().await;
     let mut redis = Redis::connect(cluster.peers[1].resp()).await;
-    let count = until("a quorum", async || Some(redis.call("SCARD s").await).filter(|reply| !reply.starts_with('-'))).await;
-    assert_eq!(count, ":2001");
+    assert_eq!(redis.call("SCARD s").await, ":2001");
     assert_replies(&mut redis, &[("SMISMEMBER s new m1999 \\*", "[:1 :0 :1]"), ("EXPIRETIME s", ":4000000000")]).await;
 }
 

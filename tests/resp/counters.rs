@@ -1,7 +1,7 @@
 //! The range of counters, and the compaction of their amounts.
 
 use super::assert_replies;
-use crate::harness::{Cluster, Frontend, connect, until};
+use crate::harness::{Cluster, Frontend, connect};
 use crate::resp_client::Redis;
 use henge::message::{Quorum, Reply, Request, Update, Why};
 use std::cell::Cell;
@@ -19,8 +19,10 @@ async fn a_counter_out_of_range_can_be_brought_back() {
         }
         cluster.peers[1 - index].start().await;
     }
+    cluster.linked().await;
+
     let mut redis = Redis::connect(cluster.peers[0].resp()).await;
-    until("the merged counter", async || (redis.call("GET n").await == "9223372036854775809").then_some(())).await;
+    assert_eq!(redis.call("GET n").await, "9223372036854775809");
     let refused = ("INCR n", "-ERR increment or decrement would overflow");
     assert_replies(&mut redis, &[refused, ("DECR n", "9223372036854775808"), ("DECR n", ":9223372036854775807"), refused]).await;
     cluster.check_events();

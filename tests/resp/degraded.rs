@@ -35,8 +35,7 @@ async fn conditional_commands_avoid_a_frozen_owner_that_no_request_has_revealed(
     let mut peers = Metered::start("resp-frozen-idle", 3, &[]).await;
     let tag = &tags_by_first_owner(&peers).await[FAILING];
     let mut redis = Redis::connect(&peers.addresses[0]).await;
-    until("a first transaction", async || (redis.call(&format!("SET {tag}first v GET")).await.get(..1) != Some("-")).then_some(()))
-        .await;
+    assert_eq!(redis.call(&format!("SET {tag}first v GET")).await, "nil");
     peers.cluster.peers[FAILING].signal(Signal::STOP);
     let is_noticed = async || peers.http(0).metrics().await.contains("\nhenge_members_stuck 1").then_some(());
     until("the silence is noticed", is_noticed).await;
@@ -112,12 +111,6 @@ async fn assert_nothing_is_lost(addresses: &[String], tags: &[String]) {
 /// Once the peer is back, commands are ordered again.
 async fn check_recovery(peers: &mut Metered, tags: &[String]) {
     peers.cluster.linked().await;
-    until("ordered commands", async || {
-        let before = peers.unordered(0..3).await;
-        let replies = race(&peers.addresses, 3, &tags[FAILING], &["INCR #probe"], 1).await.concat();
-        (replies.iter().all(|reply| reply.starts_with(':')) && peers.unordered(0..3).await == before).then_some(())
-    })
-    .await;
     assert_nothing_is_lost(&peers.addresses, tags).await;
     for tag in tags {
         let round = async |attempt| race(&peers.addresses, 6, &format!("{tag}id{attempt}"), &["INCR #"], REPEATS).await.concat();

@@ -40,9 +40,7 @@ async fn only_keys_with_a_listed_prefix_need_a_majority() {
     peers.cluster.linked().await;
     for (peer, address) in peers.addresses[..3].iter().enumerate() {
         let mut redis = Redis::connect(address).await;
-        // A peer that has just started does not use fallback nodes yet.
-        let script = format!("SET {plain} {peer}; GET {plain}");
-        until("a sloppy quorum", async || (last_reply(&mut redis, &script).await == peer.to_string()).then_some(())).await;
+        assert_eq!(last_reply(&mut redis, &format!("SET {plain} {peer}; GET {plain}")).await, peer.to_string());
         let next = format!(":{}", peer + 2);
         assert_replies(&mut redis, &[(&format!("INCR {plain}n"), &next), (&format!("SADD {plain}s {peer}"), ":1")]).await;
         let mut commands = Vec::new();
@@ -62,8 +60,7 @@ async fn only_keys_with_a_listed_prefix_need_a_majority() {
     }
     peers.cluster.linked().await;
     let read = format!("MGET lock:{tag} limit:{tag} limit:{tag}2");
-    let values = until("a majority", async || Some(redis.call(&read).await).filter(|reply| !reply.starts_with('-'))).await;
-    assert_eq!(values, "[1 1 nil]");
+    assert_eq!(redis.call(&read).await, "[1 1 nil]");
     assert_replies(&mut redis, &[(&format!("EXISTS limit:{tag}s limit:{tag}h"), ":0"), (&format!("TTL limit:{tag}"), ":-1")]).await;
     peers.cluster.check_events();
 }

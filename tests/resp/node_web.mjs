@@ -15,9 +15,14 @@ const { RedisRateLimiter } = require("rolling-rate-limiter");
 
 const LIMIT = 10;
 
+/** Closed Redis connections, in all and before the last complete round. The start counts as one, since it has no subscriptions. */
+let losses = 1;
+let overcome = 0;
+
 /** A web server at one peer, with one browser. `latest` has the last number that it got from each server. */
 async function start(address) {
   const [publisher, subscriber] = [0, 1].map(() => new Redis(`redis://${address}`).on("error", () => {}));
+  for (const connection of [publisher, subscriber]) connection.on("close", () => losses++);
   const http = createServer().listen(0, "127.0.0.1");
   const server = new Server(http, { adapter: createAdapter(publisher, subscriber) });
   await once(http, "listening");
@@ -35,13 +40,20 @@ async function start(address) {
 
 const sites = await Promise.all(argv.slice(2).map(start));
 for (let number = 1; ; number++) {
+  const earlierLosses = losses;
   sites.forEach(({ server }, index) => server.emit("tick", index, number));
 
   const blocked = await Promise.all(Array.from({ length: 3 * LIMIT }, (_, index) => sites[index % 3].limiter.limit(number)));
   assert.equal(blocked.filter((isBlocked) => !isBlocked).length, LIMIT);
 
-  // A subscriber misses what is published while its own peer restarts.
-  await setTimeout(50);
   const sockets = await sites[number % 3].server.fetchSockets().catch(() => []);
-  if (sockets.length === 3 && sites.every(({ latest }) => latest.every((last) => last === number))) console.log("round");
+  const isComplete = () => sockets.length === 3 && sites.every(({ latest }) => latest.every((last) => last === number));
+
+  // A subscriber misses what is published while its own peer restarts. Without a lost connection, every message must arrive.
+  do await setTimeout(50);
+  while (!isComplete() && losses === overcome);
+  if (isComplete()) {
+    overcome = earlierLosses;
+    console.log("round");
+  }
 }

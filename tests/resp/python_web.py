@@ -60,7 +60,8 @@ def main():
             use_cache(number)
             use_schedulers(number, schedulers)
             print("round", flush=True)
-        except redis.ConnectionError:
+        except redis.ConnectionError as error:
+            print(error, flush=True)
             time.sleep(0.05)
 
 

@@ -20,6 +20,7 @@ fn signal(peers: &mut Metered, which: &[usize], signal: Signal) {
     which.iter().for_each(|peer| peers.cluster.peers[*peer].signal(signal));
 }
 
+/// A read with R = 1 shows a write only once that has reached its replica.
 async fn await_reply(address: &str, command: &str, expected: &str) {
     let mut redis = Redis::connect(address).await;
     until(&format!("{expected} for {command}"), async || (redis.call(command).await == expected).then_some(())).await;
@@ -108,13 +109,11 @@ async fn additions_follow_an_expiry_that_their_peer_has_missed() {
         await_reply(&peers.addresses[1], command, expected).await;
     }
     // A native read reports the earliest expiry of any part.
+    peers.cluster.linked().await;
     let client = peers.cluster.client().await;
     for (key, expiry_ms) in [("set", 4_100_000_000_000), ("hash", 0), ("text", 0)] {
-        until(&format!("the new expiry of {key}"), async || {
-            let reply = client.get(Get { r: Quorum::All, ..get(key) }).await;
-            matches!(reply, Ok(Read::Found(found)) if found.expiry_ms == expiry_ms).then_some(())
-        })
-        .await;
+        let reply = client.get(Get { r: Quorum::All, ..get(key) }).await;
+        assert!(matches!(&reply, Ok(Read::Found(found)) if found.expiry_ms == expiry_ms), "{key}: {reply:?}");
     }
 
     // The deadline of the emptied hash is no key.

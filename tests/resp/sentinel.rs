@@ -122,8 +122,9 @@ async fn a_peer_that_is_cut_off_names_one_across_the_cut_which_later_moves_the_c
     cluster.peers[1..].iter_mut().for_each(|peer| peer.signal(Signal::CONT));
     cluster.linked().await;
     cluster.peers[3 - named].kill().await;
+    cluster.linked().await;
     let mut referred = Redis::connect(cluster.peers[named].resp()).await;
-    until("the first peer answers", async || (referred.call("SET a 1").await == "+OK").then_some(())).await;
+    assert_eq!(referred.call("SET a 1").await, "+OK");
 
     cluster.peers[0].kill().await;
     assert_eq!(referred.next().await, None);

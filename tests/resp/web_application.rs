@@ -1,7 +1,7 @@
 //! The parts of a web application, on real libraries with their defaults, through a rolling restart.
 //!
 //! Each program has a client at every peer, and prints `round` whenever all of them have done their work correctly. It tolerates
-//! only a lost connection, and exits on anything else.
+//! only a lost connection, and exits or stops making rounds on anything else.
 
 use crate::harness::{Cluster, Frontend, Process, tools, until};
 use std::process::Command;
@@ -25,11 +25,15 @@ async fn run_through_restarts(name: &str, interpreter: &str, script: &str) {
 
 async fn complete_rounds(program: &mut Process) {
     let before = program.stdout().lines().count();
-    until("three more rounds", async || {
+    let output = until("three whole rounds", async || {
         assert!(program.exit_status().is_none(), "{}", program.stderr());
-        (program.stdout().lines().count() >= before + 3).then_some(())
+        Some(program.stdout()).filter(|output| output.matches('\n').count() > before + 3)
     })
     .await;
+
+    // Only the first can have begun while a peer was down.
+    let rounds = Vec::from_iter(output.lines().skip(before + 1).take(3));
+    assert_eq!(rounds, ["round"; 3]);
 }
 
 #[tokio::test]

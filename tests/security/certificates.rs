@@ -11,7 +11,7 @@ use rustix::process::Signal;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 fn listeners(site: &Site) -> [String; 3] {
     [Frontend::Native, Frontend::Http, Frontend::Resp].map(|frontend| site.peers[0].address_of(frontend).to_string())
@@ -128,8 +128,11 @@ async fn certificates_are_reloaded_and_their_expiry_is_reported_and_enforced() {
     fails(&status(&site.peers[0].address, &site.path("other-tls/ca.pem")).await, 4, "not issued by a CA in --tls-ca");
     // A peer takes only a valid certificate, so this one must outlast the reload.
     until("a short-lived certificate", async || {
-        site.issue("peer", "127.0.0.1", expire_at(SystemTime::now() + Duration::from_secs(1)));
-        reload(&mut site).await.then_some(())
+        let expiry = UNIX_EPOCH + Duration::from_secs(UNIX_EPOCH.elapsed().unwrap().as_secs() + 1);
+        site.issue("peer", "127.0.0.1", expire_at(expiry));
+        let is_taken = reload(&mut site).await;
+        assert!(is_taken || SystemTime::now() >= expiry, "a valid certificate was refused");
+        is_taken.then_some(())
     })
     .await;
     let refused =
