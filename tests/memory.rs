@@ -48,7 +48,7 @@ async fn large_batch_responses_wait_for_room() {
 
     let load = async {
         std::thread::scope(|scope| {
-            for _ in 0..14 {
+            for _ in 0..40 {
                 scope.spawn(|| {
                     let length = Response::read(&mut begin(address, &request)).unwrap().ok().body.len();
                     assert_eq!(length / VALUE_BYTES, KEYS);
