@@ -130,10 +130,10 @@ impl World {
         self.nodes[node].paused_until > self.time || self.is_cut_off(node, &owners)
     }
 
-    /// Whether a peer hears no majority of these owners.
-    fn is_cut_off(&self, node: usize, owners: &[usize]) -> bool {
-        let heard = owners.iter().filter(|owner| **owner == node || !self.network.is_cut(**owner, node));
-        2 * heard.count() <= owners.len()
+    /// Whether a peer hears no majority of these members.
+    fn is_cut_off(&self, node: usize, members: &[usize]) -> bool {
+        let heard = members.iter().filter(|member| **member == node || !self.network.is_cut(**member, node));
+        2 * heard.count() <= members.len()
     }
 
     fn send_impatient_write(&mut self, node: usize, key: String) {
@@ -207,8 +207,15 @@ impl World {
         let process = &self.plan.process;
         let has_drifting_clocks = process.clock_interval.is_some() && process.clock_faults.contains(&ClockFault::Rate);
         let sees_cut = self.plan.is_upgraded && !has_drifting_clocks;
+
+        // No write waits for a closed link, and an idle phase stretches the delay of a call before the peer even has it.
+        let is_silent =
+            |owner: &usize| self.network.is_cut(*owner, attempt.node) && self.network.considers_up(attempt.node, *owner);
+        let is_in_minority = self.is_cut_off(attempt.node, &self.contacts());
+        let is_waiting = self.time >= self.idle_until && (is_in_minority || owners.iter().any(is_silent));
+
         let heals = owners.iter().map(|owner| self.network.link(*owner, attempt.node).heals).sum();
-        (sees_cut && self.is_cut_off(attempt.node, &owners)).then_some(HoldUp::Cut { heals })
+        (sees_cut && is_waiting && self.is_cut_off(attempt.node, &owners)).then_some(HoldUp::Cut { heals })
     }
 
     fn note_hold_up(&mut self, id: usize) {
