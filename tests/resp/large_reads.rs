@@ -188,3 +188,27 @@ async fn large_reads_at_peers_that_do_not_own_the_keys_stay_within_the_memory() 
     };
     budget.run(load).await;
 }
+
+#[tokio::test]
+async fn a_client_that_takes_no_reply_holds_up_no_smaller_mget() {
+    const VALUES: usize = 45;
+    let budget = Budget::form("resp-large-stuck", 1, &[]).await;
+    let mut redis = budget.redis().await;
+    let large = "x".repeat(1_000_000);
+    let medium = "y".repeat(200_000);
+    for (key, value) in [("large", &large), ("u", &medium), ("v", &medium)] {
+        assert_eq!(redis.call(&format!("SET {key} {value}")).await, "+OK");
+    }
+
+    let mut stuck = TcpStream::connect(budget.cluster.peers[0].resp()).await.unwrap();
+    stuck.write_all(&encoded(&[&["MGET"][..], &["large"; VALUES]].concat())).await.unwrap();
+    stuck.peek(&mut [0]).await.unwrap();
+
+    assert!(redis.call("MGET u v").await == format!("[{medium} {medium}]"));
+
+    // Had the other client waited for this one to be disconnected, the reply would be cut short.
+    let expected = encoded(&[large.as_str(); VALUES]);
+    let mut reply = vec![0; expected.len()];
+    stuck.read_exact(&mut reply).await.unwrap();
+    assert!(reply == expected);
+}

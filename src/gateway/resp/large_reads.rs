@@ -1,8 +1,8 @@
 //! Decides when a connection has room for a large reply: that of a read, a write that returns a value, or a block.
 //!
 //! Its oldest command may start one, and later ones as far as a small window allows, so that replies do not pile up. Far above the
-//! buffer budget, a connection must also have sent its earlier replies. Only one at a time may then collect several large values, as
-//! MGET and EXEC do.
+//! buffer budget, a connection must also have sent its earlier replies. Only one at a time may then collect values of over 1 MiB
+//! together, as MGET and EXEC do.
 
 use super::frontend::Shared;
 use crate::limits::{REPLY_BYTES_PER_COST, REPLY_WINDOW_BYTES, VALUE_BYTES_MAX};
@@ -91,7 +91,10 @@ impl LargeReads {
         if self.is_sending.load(Relaxed) {
             return false;
         }
-        if is_one_value && !lock(&self.reservations).contains_key(&self.next_reply.load(Relaxed)) {
+
+        // The holder of the overdraft may be a client that does not read, which must not hold up ordinary replies.
+        let earlier_bytes = lock(&self.reservations).get(&self.next_reply.load(Relaxed)).copied();
+        if is_one_value && earlier_bytes.is_none_or(|earlier| earlier + bytes <= REPLY_BYTES_PER_COST * VALUE_BYTES_MAX) {
             return true;
         }
 
