@@ -429,6 +429,9 @@ pub const PULL_BACKOFF_MS: u64 = 500;
 pub const WALK_PREFIXES_MAX: usize = 512;
 /// Approximate maximum size of a Merkle walk response (bytes). Prefixes that do not fit are requested again.
 pub const WALK_RESPONSE_BYTES: usize = 128 << 10;
+/// A pull compares no more of a walk response once the differences take this much memory (bytes). A response is small because it
+/// leaves out shared prefixes and the keys that only the puller has.
+pub(crate) const WALK_DIFFERENCES_BYTES: usize = 128 << 10;
 /// Maximum pending prefixes per pull. Trie depth and fan-out keep real differences below this, so only a faulty peer exceeds it.
 pub const WALK_PREFIXES_OPEN_MAX: usize = 1 << 20;
 /// Subtrees with at most this many keys may be listed instead of descended into. For larger ones, hashes are always smaller.

@@ -17,8 +17,8 @@ use super::response_bytes_max;
 use super::walk::{self, Differences};
 use crate::broken::mutant;
 use crate::limits::{
-    CONTEXT_PAGE_BYTES, FETCH_KEYS_MAX, FETCH_RESPONSE_BYTES, PULL_TIMEOUT_MS, PULL_TRIES_MAX, WALK_PREFIXES_MAX,
-    WALK_PREFIXES_OPEN_MAX,
+    CONTEXT_PAGE_BYTES, FETCH_KEYS_MAX, FETCH_RESPONSE_BYTES, PULL_TIMEOUT_MS, PULL_TRIES_MAX, WALK_DIFFERENCES_BYTES,
+    WALK_PREFIXES_MAX, WALK_PREFIXES_OPEN_MAX,
 };
 use crate::message::{Compare, Compared, Entries, ExchangeMessage, FetchEntries, KeyContext, Lsn, OperationId, Walk, Walked};
 use crate::ring::{MemberId, PartitionId};
@@ -109,6 +109,8 @@ pub struct Pull {
     /// Snapshot id and page number of the next contexts to request.
     page: Option<(u64, u32)>,
     pending_prefixes: Vec<Nibbles>,
+    /// The most prefixes in the next walk request. Fewer if the last response has shown more differences than fit in memory.
+    prefixes_max: usize,
     pending_keys: BTreeSet<Bytes>,
     request: Option<PendingRequest>,
     request_count: u32,
@@ -155,6 +157,7 @@ impl Pull {
             partner_clock: None,
             page: Some((0, 0)),
             pending_prefixes: Vec::new(),
+            prefixes_max: WALK_PREFIXES_MAX,
             pending_keys: BTreeSet::new(),
             request: None,
             request_count: 0,
@@ -254,7 +257,7 @@ impl Pull {
             return self.send(now_ms, ExchangeMessage::FetchEntries(fetch), Vec::new(), count);
         }
         if !self.pending_prefixes.is_empty() {
-            let mut prefixes = self.pending_prefixes.split_off(self.pending_prefixes.len().saturating_sub(WALK_PREFIXES_MAX));
+            let mut prefixes = self.pending_prefixes.split_off(self.pending_prefixes.len().saturating_sub(self.prefixes_max));
             prefixes.sort_unstable();
             prefixes.dedup();
             let (pull, request_id, partition, count) = (self.id, self.request_count + 1, self.partition.0, prefixes.len() as u64);
@@ -372,13 +375,24 @@ impl Pull {
         if answered == 0 || answered > prefixes.len() {
             return Err(format!("requested {} prefixes, received {answered}", prefixes.len()));
         }
-        let mut diff = Differences::default();
-        for (prefix, step) in prefixes.iter().zip(&walked.steps) {
-            walk::compare(store, self.partition, prefix, step, &mut diff).map_err(|error| error.to_string())?;
+
+        let mut subtrees = Vec::new();
+        let mut bytes = 0;
+        let mut compared = 0;
+        while compared < answered && bytes < WALK_DIFFERENCES_BYTES {
+            let mut diff = Differences::default();
+            walk::compare(store, self.partition, &prefixes[compared], &walked.steps[compared], &mut diff)
+                .map_err(|error| error.to_string())?;
+
+            compared += 1;
+            bytes += diff.bytes();
+            subtrees.extend(diff.subtrees);
+            self.pending_keys.extend(diff.keys);
         }
-        self.pending_prefixes.extend(prefixes.into_iter().skip(answered));
-        self.pending_prefixes.extend(diff.subtrees);
-        self.pending_keys.extend(diff.keys);
+
+        self.prefixes_max = if compared < answered { compared } else { WALK_PREFIXES_MAX.min(2 * self.prefixes_max) };
+        self.pending_prefixes.extend(prefixes.into_iter().skip(compared));
+        self.pending_prefixes.extend(subtrees);
         Ok(())
     }
 

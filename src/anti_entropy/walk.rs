@@ -21,6 +21,17 @@ pub(super) struct Differences {
     pub keys: BTreeSet<Bytes>,
 }
 
+impl Differences {
+    /// Their approximate memory.
+    pub(super) fn bytes(&self) -> usize {
+        const ITEM_BYTES: usize = 64;
+
+        let keys = self.keys.iter().map(Bytes::len);
+        let subtrees = self.subtrees.iter().map(|prefix| prefix.len() / 2);
+        keys.chain(subtrees).map(|bytes| bytes + ITEM_BYTES).sum()
+    }
+}
+
 /// A response that no valid trie could produce.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("the remote peer reported keys that are outside the requested prefix or too long")]

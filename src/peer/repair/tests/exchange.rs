@@ -390,3 +390,31 @@ fn a_source_serves_the_whole_window_of_a_distant_peer() {
         );
     }
 }
+
+#[test]
+fn a_pull_holds_few_of_the_keys_that_a_short_response_stands_for() {
+    const KEYS: usize = 1_000;
+    let key = |number| format!("{{tag}}{}{number:04}", "x".repeat(1_000));
+    let mut cluster = TestCluster::new(2);
+    for number in 0..KEYS {
+        cluster.put(0, &key(number), "1", &NONE);
+    }
+
+    let partition = cluster.peer(1).env.cluster.partition_of(key(0).as_bytes());
+    cluster.take_sent();
+    cluster.peer_mut(1).drop_partition(partition);
+    cluster.wait(70_000);
+    assert_eq!(cluster.peer(1).store().keys(), cluster.peer(0).store().keys());
+
+    // The keys that are fetched between two walk requests were all pending at once.
+    let mut runs = vec![0];
+    for (_, message) in cluster.take_sent().into_iter().filter(|(to, _)| *to == 0) {
+        let Message::Comparing(exchange) = message else { continue };
+        match *exchange {
+            ExchangeMessage::Walk(_) => runs.push(0),
+            ExchangeMessage::FetchEntries(fetch) => *runs.last_mut().unwrap() += fetch.keys.len(),
+            _ => {}
+        }
+    }
+    assert!(runs.iter().sum::<usize>() >= KEYS && runs.iter().all(|keys| *keys < KEYS / 3), "{runs:?}");
+}
