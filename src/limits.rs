@@ -403,6 +403,9 @@ pub const EXCHANGE_ROUND_MS: u64 = 60_000;
 pub const EXCHANGE_BURST_MS: u64 = 1_000;
 /// Maximum concurrent pulls per peer. Each holds a clock and its pending keys and prefixes.
 pub const PULLS_MAX: usize = 32;
+/// The same while contexts make memory scarce. Until it ends, a pull holds a context for each key of its partition that has changed.
+/// After a cache has turned over, that is about 2% of the memory with 256 partitions.
+pub(crate) const COSTLY_PULLS_MAX: usize = 4;
 /// Maximum finished pulls waiting to become durable. Applies backpressure when the disk is full or slow.
 pub const PULLS_AWAITING_SYNC_MAX: usize = 1_000;
 /// Maximum outstanding requests across all pulls. Over a long round trip, those with small responses count as a fraction.

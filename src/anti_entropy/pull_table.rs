@@ -2,7 +2,9 @@
 
 use super::{Pull, PullAction, PullResult, PullScheduler, Throttle};
 use crate::broken::mutant;
-use crate::limits::{FETCH_RESPONSE_BYTES, PULL_REQUESTS_MAX, PULL_THROTTLE_OPERATIONS, PULLS_AWAITING_SYNC_MAX, PULLS_MAX};
+use crate::limits::{
+    COSTLY_PULLS_MAX, FETCH_RESPONSE_BYTES, PULL_REQUESTS_MAX, PULL_THROTTLE_OPERATIONS, PULLS_AWAITING_SYNC_MAX, PULLS_MAX,
+};
 use crate::message::{ExchangeMessage, Lsn, OperationId, SyncMode};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::Store;
@@ -133,7 +135,22 @@ impl Pulls {
 
     /// How many more pulls may start.
     pub fn free_slots(&self) -> usize {
-        PULLS_MAX.min(PULLS_AWAITING_SYNC_MAX.saturating_sub(self.pending_sync.len())).saturating_sub(self.in_flight.len())
+        self.pulls_max().min(PULLS_AWAITING_SYNC_MAX.saturating_sub(self.pending_sync.len())).saturating_sub(self.in_flight.len())
+    }
+
+    fn pulls_max(&self) -> usize {
+        mutant!(CostlyPullsTakeTurns, return PULLS_MAX);
+        if self.frees_memory { COSTLY_PULLS_MAX } else { PULLS_MAX }
+    }
+
+    /// Ends all but the oldest pulls once memory is scarce. The others start again later, and keep the entries that they have merged.
+    pub fn fit_to_memory(&mut self, now_ms: u64, store: &mut Store, rounds: &mut PullScheduler) {
+        self.frees_memory = store.has_costly_contexts();
+        while self.in_flight.len() > self.pulls_max()
+            && let Some(youngest) = self.in_flight.keys().next_back().copied()
+        {
+            self.abandon(now_ms, store, rounds, youngest, "memory is scarce");
+        }
     }
 
     pub fn insert(&mut self, id: OperationId, pull: Pull) {
@@ -164,9 +181,8 @@ impl Pulls {
 
     /// Advances the next ready pull, if the limits allow. `outstanding` counts the bytes in flight.
     pub fn poll(&mut self, now_ms: u64, store: &mut Store, outstanding: &mut usize) -> Option<(OperationId, PullAction)> {
-        self.frees_memory = store.has_costly_contexts();
         while *outstanding < WINDOW_BYTES && self.resume_ms() <= now_ms {
-            let id = self.take_ready()?;
+            let id = self.ready.pop_front()?;
             let Some(pull) = self.in_flight.get_mut(&id) else { continue };
             let next = pull.next(now_ms, store);
             if let PullAction::Ask(_, items) = next {
@@ -178,17 +194,6 @@ impl Pulls {
             return Some((id, next));
         }
         None
-    }
-
-    fn take_ready(&mut self) -> Option<OperationId> {
-        mutant!(CostlyPullsTakeTurns, return self.ready.pop_front());
-        if !self.frees_memory {
-            return self.ready.pop_front();
-        }
-
-        // A pull holds a context for each key that it has changed, so few should be under way at once.
-        let (oldest, _) = self.ready.iter().enumerate().min_by_key(|(_, id)| **id)?;
-        self.ready.remove(oldest)
     }
 
     /// Returns the pull that a response belongs to, and charges the rate limit. `None` if the sender or its generation differs.

@@ -699,7 +699,7 @@ rules! {
     LaggingReplicaTakesWrites("lagging_replica_takes_writes", "peer", Gate),
     /// While contexts make memory scarce, a pull goes on although its missing keys do not fit.
     UnaffordablePullRuns("unaffordable_pull_runs", "storage", Gate),
-    /// While contexts make memory scarce, all pulls advance together instead of the oldest first.
+    /// While contexts make memory scarce, as many pulls run at once as usual.
     CostlyPullsTakeTurns("costly_pulls_take_turns", "anti_entropy", Gate),
     /// A peer takes over a lifecycle pass that is making progress.
     LifecyclePassStolen("lifecycle_pass_stolen", "ops", Gate),

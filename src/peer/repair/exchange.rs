@@ -225,6 +225,7 @@ impl AntiEntropy {
     /// Advances the ready pulls round-robin, within the concurrency and rate limits.
     pub fn drive_pulls(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, client_requests: usize) {
         self.pulls.set_client_load(client_requests, cx.stats.has_clients(cx.now));
+        self.pulls.fit_to_memory(cx.now.monotonic_ms, replica.store_mut(), &mut self.scheduler);
 
         let mut outstanding = self.pulls.bytes_in_flight();
         while let Some((id, next)) = self.pulls.poll(cx.now.monotonic_ms, replica.store_mut(), &mut outstanding) {
