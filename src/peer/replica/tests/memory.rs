@@ -101,7 +101,6 @@ fn the_contexts_of_deletes_do_not_block_the_repair_that_frees_them() {
     cluster.limit_memory(2, OVERHEAD_CRITICAL - excess + 300_000);
     cluster.wait(70_000);
     assert_eq!((cluster.peer(2).store().keys(), cluster.peer(2).store().contexts()), (100, 0));
-    assert!(was_behind && !cluster.peer(2).store().lacks_memory_to_catch_up());
 }
 
 #[test]
@@ -188,6 +187,7 @@ fn a_full_replica_keeps_few_contexts_however_many_keys_come_and_go_elsewhere() {
     cluster.set_budget(2, SMALL_BYTES, SMALL_BYTES / 32 * 26);
     cluster.wait(70_000);
     assert_eq!((cluster.peer(2).store().keys(), cluster.peer(2).store().contexts()), (100, 0));
+    assert!(was_behind && !cluster.peer(2).store().lacks_memory_to_catch_up());
 }
 
 #[test]
