@@ -1,5 +1,6 @@
 //! The client at the other end of one connection.
 
+use super::interruptions::HOLD_UP_MS;
 use super::{Interruptions, Requester};
 use crate::broken::mutant;
 use std::fmt;
@@ -14,6 +15,8 @@ pub struct ConnectionWatch {
     opened_ms: u64,
     /// Since when the client has waited without a reply.
     since_ms: AtomicU64,
+    /// True if it has waited for memory since then.
+    has_lacked_memory: AtomicBool,
     has_given_up: AtomicBool,
 }
 
@@ -27,6 +30,7 @@ impl ConnectionWatch {
             is_closed: Box::new(is_closed),
             opened_ms,
             since_ms: AtomicU64::new(opened_ms),
+            has_lacked_memory: AtomicBool::new(false),
             has_given_up: AtomicBool::new(false),
         })
     }
@@ -37,10 +41,17 @@ impl ConnectionWatch {
         self.since_ms.store(self.interruptions.now_ms(), Relaxed);
     }
 
-    /// True if a pause or a cut may have delayed the client's latest requests.
+    /// Records that a request waits for memory that other connections hold. They may keep it for longer than this client waits.
+    pub(crate) fn on_lack_of_memory(&self) {
+        self.has_lacked_memory.store(true, Relaxed);
+    }
+
+    /// True if a pause, a cut or a lack of memory may have delayed the client's latest requests.
     #[inline]
     pub(crate) fn is_held_up(&self) -> bool {
-        self.interruptions.have_held_up(self.opened_ms, self.since_ms.load(Relaxed))
+        let since_ms = self.since_ms.load(Relaxed);
+        self.interruptions.have_held_up(self.opened_ms, since_ms)
+            || (self.has_lacked_memory.load(Relaxed) && self.interruptions.now_ms() >= since_ms + HOLD_UP_MS)
     }
 
     /// Records that a busy connection advances. A client that is still there has outlasted the interruptions so far.
@@ -50,6 +61,7 @@ impl ConnectionWatch {
         let now_ms = self.interruptions.now_ms();
         if !self.has_given_up() {
             self.since_ms.store(now_ms, Relaxed);
+            self.has_lacked_memory.store(false, Relaxed);
         }
     }
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::SeqCst;
 
 /// A pause, or a wait during a cut, holds up a write from this length on (milliseconds). Below [`SILENCE_MS`], at which a write
 /// stops waiting for its lock, and well above the interval at which the time is observed.
-const HOLD_UP_MS: u64 = 250;
+pub(super) const HOLD_UP_MS: u64 = 250;
 /// After a pause, the time in which a peer gets to the input that has waited in its sockets (milliseconds).
 const BACKLOG_MS: u64 = 500;
 /// The longest that a cut goes unnoticed (milliseconds).

@@ -3,8 +3,10 @@
 use crate::harness::budget::Budget;
 use crate::resp_client::{Redis, encoded};
 use futures_util::future::join_all;
+use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::time::timeout;
 
 const MEMBERS: usize = 30_000;
 const PIPELINE: usize = 128;
@@ -189,9 +191,19 @@ async fn large_reads_at_peers_that_do_not_own_the_keys_stay_within_the_memory() 
     budget.run(load).await;
 }
 
+/// More than twice the buffer budget, in values of 1 MB.
+const UNREAD_VALUES: usize = 45;
+
+/// Returns a connection whose unread reply fills the peer's buffers.
+async fn leave_reply_unread(budget: &Budget, key: &str) -> TcpStream {
+    let mut stuck = TcpStream::connect(budget.cluster.peers[0].resp()).await.unwrap();
+    stuck.write_all(&encoded(&[&["MGET"][..], &[key; UNREAD_VALUES]].concat())).await.unwrap();
+    stuck.peek(&mut [0]).await.unwrap();
+    stuck
+}
+
 #[tokio::test]
 async fn a_client_that_takes_no_reply_holds_up_no_smaller_mget() {
-    const VALUES: usize = 45;
     let budget = Budget::form("resp-large-stuck", 1, &[]).await;
     let mut redis = budget.redis().await;
     let large = "x".repeat(1_000_000);
@@ -200,15 +212,36 @@ async fn a_client_that_takes_no_reply_holds_up_no_smaller_mget() {
         assert_eq!(redis.call(&format!("SET {key} {value}")).await, "+OK");
     }
 
-    let mut stuck = TcpStream::connect(budget.cluster.peers[0].resp()).await.unwrap();
-    stuck.write_all(&encoded(&[&["MGET"][..], &["large"; VALUES]].concat())).await.unwrap();
-    stuck.peek(&mut [0]).await.unwrap();
-
+    let mut stuck = leave_reply_unread(&budget, "large").await;
     assert!(redis.call("MGET u v").await == format!("[{medium} {medium}]"));
 
     // Had the other client waited for this one to be disconnected, the reply would be cut short.
-    let expected = encoded(&[large.as_str(); VALUES]);
+    let expected = encoded(&[large.as_str(); UNREAD_VALUES]);
     let mut reply = vec![0; expected.len()];
     stuck.read_exact(&mut reply).await.unwrap();
     assert!(reply == expected);
+}
+
+#[tokio::test]
+async fn a_block_that_waits_for_room_does_not_run_once_its_client_has_given_up() {
+    const CLIENT_TIMEOUT: Duration = Duration::from_secs(1);
+    let budget = Budget::form("resp-large-abandoned", 1, &[]).await;
+    let mut redis = budget.redis().await;
+    assert_eq!(redis.call(&format!("SET {{a}}large {}", "x".repeat(1_000_000))).await, "+OK");
+    let stuck = leave_reply_unread(&budget, "{a}large").await;
+
+    let mut impatient = budget.redis().await;
+    assert_eq!(impatient.call("MULTI").await, "+OK");
+    for command in ["GET {a}large", "GET {a}large", "SET {a}k old"] {
+        assert_eq!(impatient.call(command).await, "+QUEUED");
+    }
+    impatient.send(&encoded(&["EXEC"])).await;
+    assert!(timeout(CLIENT_TIMEOUT, impatient.next()).await.is_err(), "the block did not have to wait");
+    impatient.finish().await;
+
+    assert_eq!(redis.call("SET {a}k new").await, "+OK");
+    drop(stuck);
+    let reply = impatient.next().await.expect("a reply");
+    assert!(reply.starts_with("-UNAVAILABLE "), "{reply:.100}");
+    assert_eq!(redis.call("GET {a}k").await, "new");
 }

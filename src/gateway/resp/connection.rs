@@ -103,14 +103,14 @@ pub(super) async fn serve(thread: Rc<PerThread>, socket: Socket, address: Socket
     // This fails only if the connection has been reset.
     let Ok(local) = socket.tcp().local_addr() else { return };
 
+    let watch = thread.authenticator.unrestricted().watch_connection(&socket.writer);
     let queue = Queue::default();
     let scripts = Rc::new(ScriptHost::new(thread.shared.clone(), queue.turn()));
-    let large_reads = Arc::new(LargeReads::new(thread.shared.clone(), queue.turn()));
+    let large_reads = Arc::new(LargeReads::new(thread.shared.clone(), queue.turn(), watch.clone()));
     let mut session = Session::new(&thread, address, Arrival { local, is_tls: socket.is_tls() }, large_reads);
     session.commands.set_script_host(scripts.clone());
     session.commands.turn = queue.turn();
 
-    let watch = session.local_client().watch_connection(&socket.writer);
     let mut connection = Connection {
         watch: watch.clone(),
         has_read_backlog: false,

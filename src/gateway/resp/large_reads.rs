@@ -5,6 +5,7 @@
 //! together, as MGET and EXEC do.
 
 use super::frontend::Shared;
+use crate::abandonment::ConnectionWatch;
 use crate::limits::{REPLY_BYTES_PER_COST, REPLY_WINDOW_BYTES, VALUE_BYTES_MAX};
 use crate::ops::redis::Turn;
 use crate::server::ReadGate;
@@ -27,6 +28,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub(super) struct LargeReads {
     shared: Arc<Shared>,
     turn: Arc<Turn>,
+    watch: Arc<ConnectionWatch>,
     /// The bytes that reads have charged to the buffer budget, by the number of the reply that they belong to.
     reservations: Mutex<BTreeMap<usize, usize>>,
     /// The sum of the reservations.
@@ -42,10 +44,11 @@ pub(super) struct LargeReads {
 
 impl LargeReads {
     /// `turn` is that of the connection's queue.
-    pub(super) fn new(shared: Arc<Shared>, turn: Arc<Turn>) -> LargeReads {
+    pub(super) fn new(shared: Arc<Shared>, turn: Arc<Turn>, watch: Arc<ConnectionWatch>) -> LargeReads {
         LargeReads {
             shared,
             turn,
+            watch,
             reservations: Mutex::default(),
             reserved_bytes: AtomicUsize::new(0),
             next_reply: AtomicUsize::new(0),
@@ -102,6 +105,9 @@ impl LargeReads {
         let mut overdraft = lock(&self.overdraft);
         if overdraft.is_none() {
             *overdraft = self.shared.reply_overdraft.clone().try_acquire_owned().ok();
+        }
+        if overdraft.is_none() {
+            self.watch.on_lack_of_memory();
         }
         overdraft.is_some()
     }

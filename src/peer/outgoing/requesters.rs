@@ -56,6 +56,6 @@ impl Requesters {
 /// The end of a write that its client has given up. Only a client that has closed just its sending side sees it.
 #[cold]
 pub(in crate::peer) fn abandoned() -> Failure {
-    let message = "a pause or a network cut held up the write, and its client has closed the connection; nothing was written";
+    let message = "the write was held up, and its client has closed the connection meanwhile; nothing was written";
     Failure::new(FailureKind::Unavailable, message)
 }
