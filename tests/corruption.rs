@@ -7,7 +7,7 @@ use henge::ring::partition_of;
 use std::path::PathBuf;
 
 const DOCUMENTS: usize = 300;
-/// Segment header length (docs/reference/storage-format.md).
+/// Segment header length (spec/storage-format.md).
 const HEADER_BYTES: usize = 4_096;
 
 /// The segments of a peer's log, in order, and their bytes.

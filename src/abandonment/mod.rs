@@ -2,7 +2,7 @@
 //!
 //! A client that times out closes its connection and goes on at another peer. A write that it has left behind would replace what it
 //! writes there. But a close alone means nothing, since a client may also send its commands and leave. So a write counts as given
-//! up only if a pause or a cut has held it up as well. `docs/internals/availability.md` lists where the peer checks that.
+//! up only if a pause or a cut has held it up as well. `src/peer/README.md` lists where the peer checks that.
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 

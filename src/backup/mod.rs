@@ -1,4 +1,4 @@
-//! The backup file format, and the offline merge of data directories. See `docs/reference/backup-format.md`.
+//! The backup file format, and the offline merge of data directories. See `spec/backup-format.md`.
 //!
 //! A backup is a stream of records (`record`), cut into compressed blocks with chained checksums (`block`). It is written and read
 //! in one pass, so it can go through a pipe.

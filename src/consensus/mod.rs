@@ -1,4 +1,4 @@
-//! Paxos among the owners of a partition, which orders its transactions. See `docs/internals/transactions.md`.
+//! Paxos among the owners of a partition, which orders its transactions. See `src/consensus/README.md`.
 //!
 //! Each partition has one [`Register`], which holds the latest [`Batch`] of writes until a majority has applied it. The keys
 //! themselves carry no consensus state, so a deleted key leaves nothing behind. Any owner may propose. Accepting a ballot also

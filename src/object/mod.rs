@@ -1,4 +1,4 @@
-//! Large objects: streaming uploads and downloads, and the collection of their garbage. See `docs/internals/object-storage.md`.
+//! Large objects: streaming uploads and downloads, and the collection of their garbage. See `src/object/README.md`.
 //!
 //! An object is a [manifest](crate::message::Manifest) under the user's key, immutable chunks under internal keys, and a control
 //! [`Record`]. All are ordinary entries, so they are replicated, repaired and moved like any other.

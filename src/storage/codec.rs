@@ -1,5 +1,5 @@
 //! Codecs for the individual on-disk structures, for tools that test corrupt or generated input. The store itself reads and writes
-//! whole logs. See docs/reference/storage-format.md.
+//! whole logs. See spec/storage-format.md.
 
 use crate::message::{Lsn, MemberRecord};
 use crate::msgpack;

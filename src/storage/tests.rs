@@ -1,4 +1,4 @@
-//! Checks that the examples in docs/reference/storage-format.md match the encoders and decode again.
+//! Checks that the examples in spec/storage-format.md match the encoders and decode again.
 //!
 //! An example is a block that opens with ```` ```hex NAME ````. Each line has hex bytes, two spaces, and an explanation. The page
 //! and this file must have the same set of examples.

@@ -22,7 +22,7 @@ macro_rules! kinds {
                 }
             }
 
-            /// The name used in error messages and docs/reference/protocol.md.
+            /// The name used in error messages and spec/protocol.md.
             pub fn name(self) -> &'static str {
                 match self {
                     $(Kind::$name => stringify!($name),)*

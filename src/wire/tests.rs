@@ -84,11 +84,11 @@ fn the_protocol_page_lists_every_kind_and_its_number() {
     let page = crate::manual::page("protocol");
     for kind in Kind::ALL {
         let row = format!("| {} | {} |", *kind as u8, kind.name());
-        assert!(page.contains(&row), "docs/reference/protocol.md lacks `{row}`");
+        assert!(page.contains(&row), "spec/protocol.md lacks `{row}`");
     }
     let golden = include_str!("../../tests/golden/frames.txt");
     for example in page.lines().filter_map(|line| line.strip_prefix("whole frame: ")) {
-        assert!(golden.contains(example), "an example in docs/reference/protocol.md is not a golden frame: {example}");
+        assert!(golden.contains(example), "an example in spec/protocol.md is not a golden frame: {example}");
     }
     assert!(page.lines().filter(|line| line.starts_with("whole frame: ")).count() >= 4, "the page has worked examples");
 }
@@ -170,12 +170,9 @@ fn a_header_that_contradicts_itself_ends_the_stream() {
 #[test]
 fn unknown_kinds_and_malformed_bodies_are_recoverable() {
     let unknown = decode_request(&raw_frame(99, 7, b"\x90", b"")).unwrap_err();
-    assert_eq!(unknown.to_string(), "a frame of kind 99 is not a valid request; see docs/reference/protocol.md for the kinds");
+    assert_eq!(unknown.to_string(), "a frame of kind 99 is not a valid request; see spec/protocol.md for the kinds");
     let reply = decode_request(&raw_frame(Kind::Formed as u8, 7, b"\x90", b"")).unwrap_err();
-    assert_eq!(
-        reply.to_string(),
-        "a frame of kind 39 (Formed) is not a valid request; see docs/reference/protocol.md for the kinds"
-    );
+    assert_eq!(reply.to_string(), "a frame of kind 39 (Formed) is not a valid request; see spec/protocol.md for the kinds");
     let malformed = decode_request(&raw_frame(Kind::Get as u8, 7, b"\x97\x01", b"")).unwrap_err();
     assert_eq!(malformed.to_string(), "the body of a Get frame is malformed: key: expected a byte string");
     for error in [unknown, reply, malformed] {

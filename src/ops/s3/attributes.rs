@@ -1,4 +1,4 @@
-//! The metadata that S3 stores with an object. `docs/reference/storage-format.md` has the encoding.
+//! The metadata that S3 stores with an object. `spec/storage-format.md` has the encoding.
 
 use super::tags::Tagging;
 use super::{Checksum, Code, Digests, Error, Tags};

@@ -1,4 +1,4 @@
-//! Advisory locks, which order the Redis writes to a key while its owners respond. `docs/internals/ordering.md` has the design.
+//! Advisory locks, which order the Redis writes to a key while its owners respond. `src/peer/lock/README.md` has the design.
 //!
 //! The key's first owner serves its lock from memory (`server`). The peer that takes a command holds the lock (`claim`) from before
 //! its majority read until its write has a majority, so each holder sees the writes of all earlier ones. No data depends on a lock:

@@ -76,7 +76,7 @@ fn rejected(error: &ReadError) -> Outcome {
     Outcome::Rejected(outcome_class(&words, &[]))
 }
 
-/// Makes the headers of all whole blocks right, as `docs/reference/backup-format.md` defines them.
+/// Makes the headers of all whole blocks right, as `spec/backup-format.md` defines them.
 fn fix_checksums(file: &mut [u8]) {
     let (mut rest, mut checksum) = (file.get_mut(16..).unwrap_or_default(), 0);
     while let Some((header, after)) = rest.split_first_chunk_mut::<16>() {

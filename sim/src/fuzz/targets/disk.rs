@@ -14,7 +14,7 @@ use henge::storage::codec::{
 use henge::storage::{Record, SegmentInfo};
 use henge::unstable::reencode_receipts;
 
-/// The segment and offset used by the examples in docs/reference/storage-format.md.
+/// The segment and offset used by the examples in spec/storage-format.md.
 const SEGMENT: SegmentInfo = SegmentInfo { id: 7, salt: 0x5a5b_5c5d_5e5f_6061, size: 1 << 20 };
 const OFFSET: u64 = 4_096;
 /// Record header length, including the kind byte.

@@ -67,9 +67,9 @@ fn no_fix_up(_: &mut Vec<u8>) {}
 /// For formats that are best changed byte by byte.
 fn no_structure(_: &mut Vec<u8>, _: &[u8], _: &mut SimRng) {}
 
-/// The hex examples in docs/reference/storage-format.md whose names start with `prefix`.
+/// The hex examples in spec/storage-format.md whose names start with `prefix`.
 fn examples(prefix: &str) -> Vec<Vec<u8>> {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/storage-format.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../spec/storage-format.md");
     let page = std::fs::read_to_string(path).expect("the page exists");
     let example = |block: &str| {
         let (name, rest) = block.split_once('\n')?;

@@ -11,7 +11,7 @@ use henge::vclock::{
     select, unpack,
 };
 
-/// The signing key and data key used by the examples in docs/reference/storage-format.md.
+/// The signing key and data key used by the examples in spec/storage-format.md.
 const KEYS: SigningKeys = SigningKeys { newest: SigningKey { number: 0, secret: *b"sixteen byte key" }, previous: None };
 const KEY: &[u8] = b"user7";
 const MAC_BYTES: usize = 16;
