@@ -47,9 +47,20 @@ async fn the_container_names_peers_by_host_and_its_user_owns_the_secret() {
     assert_contains(CONTAINERFILE, &[&format!("--secret henge,uid={uid},"), &format!("install -D -o {uid} ")]);
 }
 
-/// The tests in `containers/` are written for pytest. All their addresses, mounts and processes stay within these namespaces.
 #[tokio::test]
 async fn the_settings_of_the_image_compose_and_kubernetes_run_as_plain_processes() {
+    run_in_namespaces("deploy-containers", "not test_runbooks").await;
+}
+
+#[tokio::test]
+async fn the_commands_of_the_operating_pages_print_the_documented_output() {
+    if ["jq", "prometheus", "promtool"].iter().all(|program| tools::available(program, &["--version"])) {
+        run_in_namespaces("deploy-runbooks", "test_runbooks").await;
+    }
+}
+
+/// Runs some of the pytest tests in `containers/`. All their addresses, mounts and processes stay within new namespaces.
+async fn run_in_namespaces(name: &str, selection: &str) {
     /// Each of the many waits has its own, shorter timeout.
     const TIMEOUT: Duration = Duration::from_secs(600);
     let namespaces = ["--map-root-user", "--net", "--pid", "--fork", "--mount-proc", "--kill-child"];
@@ -61,11 +72,11 @@ async fn the_settings_of_the_image_compose_and_kubernetes_run_as_plain_processes
     {
         return;
     }
-    let folder = Folder::new("deploy-containers");
+    let folder = Folder::new(name);
     let path = format!("{}:{}", Path::new(PROGRAM).parent().unwrap().display(), std::env::var("PATH").unwrap());
     let mut pytest = tokio::process::Command::from(command("unshare"));
     pytest.args(namespaces).env("PATH", path).env("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1").env("no_proxy", "*");
-    pytest.args(["python3", "-B", "-m", "pytest", "-q", "-p", "no:cacheprovider", "tests/deployment/containers"]);
+    pytest.args(["python3", "-B", "-m", "pytest", "-q", "-p", "no:cacheprovider", "tests/deployment/containers", "-k", selection]);
     let running = pytest.arg("--basetemp").arg(folder.path().join("pytest")).stdin(Stdio::null()).kill_on_drop(true).output();
     let output = tokio::time::timeout(TIMEOUT, running).await.expect("pytest finishes").expect("pytest starts");
     assert!(output.status.success(), "{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));

@@ -4,6 +4,7 @@ There is no image: programs come from PATH, and the directories in MOUNTS are re
 variable names them. Addresses, ports and host names are used as they are written.
 """
 
+import itertools
 import json
 import os
 import re
@@ -68,6 +69,7 @@ class Engine:
     def __init__(self, directory: Path, subnet: int) -> None:
         self.directory, self.subnet, self.bridge = directory, subnet, f"bridge{subnet}"
         self.containers: list[Container] = []
+        self.numbers = itertools.count(2)
         self.hosts = directory / "hosts"
         self.hosts.write_text("127.0.0.1 localhost\n")
         output("mount", "--bind", self.hosts, "/etc/hosts")
@@ -75,25 +77,34 @@ class Engine:
         output("ip", "address", "add", f"10.0.{subnet}.1/24", "dev", self.bridge)
 
     def create(self, hostname: str, environment: dict[str, str], names: Sequence[str] = ()) -> "Container":
-        number = len(self.containers) + 2
-        container = Container(self.directory / hostname, f"10.0.{self.subnet}.{number}", environment)
-        link = f"veth{self.subnet}-{number}"
-        output("unshare", f"--net={container.network}", "true")
-        peer = ["peer", "name", "eth0", "netns", container.network]
-        output("ip", "link", "add", "name", link, "master", self.bridge, "up", "type", "veth", *peer)
-        script = f"link set lo up\nlink set eth0 up\naddress add {container.ip}/24 dev eth0\n"
-        output("nsenter", f"--net={container.network}", "ip", "-batch", "-", input=script)
-        with self.hosts.open("a") as hosts:
-            hosts.writelines(f"{container.ip} {name}\n" for name in names)
+        root = self.directory / hostname
+        container = Container(root, self.connect(root / "network", names), environment)
         self.containers.append(container)
         return container
+
+    def connect(self, network: Path, names: Sequence[str]) -> str:
+        """Creates a network namespace at that path, connects it to the bridge, and returns its IP address."""
+        number = next(self.numbers)
+        ip = f"10.0.{self.subnet}.{number}"
+        link = f"veth{self.subnet}-{number}"
+
+        network.parent.mkdir(parents=True)
+        network.touch()
+        output("unshare", f"--net={network}", "true")
+        peer = ["peer", "name", "eth0", "netns", network]
+        output("ip", "link", "add", "name", link, "master", self.bridge, "up", "type", "veth", *peer)
+        script = f"link set lo up\nlink set eth0 up\naddress add {ip}/24 dev eth0\n"
+        output("nsenter", f"--net={network}", "ip", "-batch", "-", input=script)
+
+        with self.hosts.open("a") as hosts:
+            hosts.writelines(f"{ip} {name}\n" for name in names)
+        return ip
 
 
 class Container:
     def __init__(self, root: Path, ip: str, environment: dict[str, str]) -> None:
         self.root, self.hostname, self.ip, self.network = root, root.name, ip, root / "network"
         self.path(instruction("VOLUME")).mkdir(parents=True)
-        self.network.touch()
         variables = dict(pair.split("=", 1) for pair in shlex.split(instruction("ENV"))) | environment
         self.environment = {name: self.relocate(value) for name, value in variables.items()} | {"PATH": os.environ["PATH"]}
         self.health_check = json.loads(instruction("HEALTHCHECK").partition(" CMD ")[2])

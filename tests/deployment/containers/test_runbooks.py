@@ -1,0 +1,42 @@
+"""Follows the operating pages, in the order in which a cluster meets them."""
+
+import shutil
+from collections.abc import Iterator
+
+import pytest
+from engine import DEPLOY, Engine
+from hosts import Host
+from runbook import PEERS, Command, File, follow, matches, steps
+
+
+@pytest.fixture
+def hosts(engine: Engine) -> Iterator[dict[str, Host]]:
+    hosts = {name: Host(engine, name) for name in ["ops", *PEERS]}
+
+    checkout = hosts["ops"].home / "henge"
+    (checkout / "target/dist").mkdir(parents=True)
+    (checkout / "target/dist/henge").symlink_to(shutil.which("henge"))
+    (checkout / "docs").symlink_to(DEPLOY.parent)
+
+    yield hosts
+    for host in hosts.values():
+        host.power_off()
+
+
+def test_a_cluster_is_set_up_backed_up_upgraded_and_recovered(hosts):
+    for page in ["production.md", "backup.md", "upgrade.md", "recover.md"]:
+        follow(page, hosts)
+
+
+def test_steps_are_read_in_order():
+    page = "```sh\nops# skipped\n```\n```console\nops# a \\\n  b\nout\ndb-N# c\n```\n<!-- test: db-2# d -->\n"
+    page += "```toml\n# /etc/f, on each host\n```\n"
+    commands = [Command("ops", "a \\\n  b", "out\n"), Command("db-N", "c", ""), Command("db-2", "d ", "")]
+    assert list(steps(page)) == [*commands, File("each host", "/etc/f", "# /etc/f, on each host\n")]
+
+
+def test_only_ids_widths_and_ellipses_may_differ():
+    assert matches("│ 0a1b2c3d ┆ up │\n…\n3 peers", "│ 99999999 ┆ up    │\nmore\nlines\n3 peers\n")
+    assert not matches("3 peers", "2 peers")
+    assert not matches("", "a warning")
+    assert not matches("up\n…", "down\nup")
