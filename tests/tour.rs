@@ -1,10 +1,11 @@
-//! Runs the tours of the README and of docs/operate/security.md, and checks the output of every command.
+//! Runs the tours of the README, docs/tour.md and docs/operate/security.md, and checks the output of every command.
 
 use crate::harness::console::{self, Step};
 use crate::harness::{Folder, Process, free_base_port, tools, until};
 use std::collections::BTreeSet;
 
 const README: &str = include_str!("../README.md");
+const LONGER_TOUR: &str = include_str!("../docs/tour.md");
 const SECURITY: &str = include_str!("../docs/operate/security.md");
 
 /// False if the command needs an external tool that is not installed.
@@ -51,7 +52,14 @@ fn without_count_before(text: &str, suffix: &str) -> String {
 
 #[tokio::test]
 async fn readme_examples_print_the_documented_output() {
-    run_tour("tour", README, &[]).await;
+    let up = README.lines().find_map(|line| line.strip_prefix("henge up ")).expect("the README starts a cluster");
+    let flags = Vec::from_iter(up.split_whitespace().take_while(|word| *word != "#"));
+    run_tour("tour", README, &flags).await;
+}
+
+#[tokio::test]
+async fn the_longer_tour_prints_the_documented_output() {
+    run_tour("tour-longer", LONGER_TOUR, &[]).await;
 }
 
 #[tokio::test]
