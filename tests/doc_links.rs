@@ -1,10 +1,54 @@
-//! Checks that the relative links, anchors and source paths in the Markdown pages resolve.
+//! Checks that the links, anchors and paths in the Markdown pages resolve, and that the pages which the code names exist.
 
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 /// Inline code that begins with one of these is a path from the root.
-const SOURCE_DIRS: [&str; 6] = ["src/", "tests/", "docs/", "sim/", "benches/", "examples/"];
+const SOURCE_DIRS: [&str; 8] = ["src/", "tests/", "docs/", "spec/", "sim/", "benches/", "examples/", ".ci/"];
+
+/// The files in the root, and all below [`SOURCE_DIRS`].
+static FILES: LazyLock<Vec<PathBuf>> = LazyLock::new(|| {
+    let in_root = entries(Path::new(ROOT)).filter(|path| path.is_file());
+    in_root.chain(SOURCE_DIRS.iter().flat_map(|dir| files_below(Path::new(ROOT).join(dir)))).collect()
+});
+
+fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path())
+}
+
+fn files_below(path: PathBuf) -> Vec<PathBuf> {
+    if !path.is_dir() {
+        return vec![path];
+    }
+    entries(&path).filter(|path| !path.ends_with("target")).flat_map(files_below).collect()
+}
+
+fn is_page(file: &Path) -> bool {
+    file.extension().is_some_and(|extension| extension == "md")
+}
+
+/// Expands braces as a shell does.
+fn expand(pattern: &str) -> Vec<String> {
+    let parts = pattern.split_once('{').and_then(|(before, rest)| Some((before, rest.split_once('}')?)));
+    let Some((before, (choices, after))) = parts else { return vec![pattern.to_string()] };
+    choices.split(',').flat_map(|choice| expand(&format!("{before}{choice}{after}"))).collect()
+}
+
+/// True if inline code names a file or directory of the repository that does not exist. A path of a module may leave out its start.
+fn is_missing_path(code: &str) -> bool {
+    if code.contains([' ', '*']) {
+        return false;
+    }
+    if SOURCE_DIRS.iter().any(|dir| code.starts_with(dir)) {
+        return !Path::new(ROOT).join(code).exists();
+    }
+
+    let is_in_module =
+        code.split_once('/').is_some_and(|(first, _)| !first.is_empty() && Path::new(ROOT).join("src").join(first).is_dir());
+    let is_source = code.ends_with(".rs") || (is_in_module && code.ends_with('/'));
+    is_source && !FILES.iter().flat_map(|file| file.ancestors()).any(|path| path.ends_with(code))
+}
 
 /// The lines outside of code blocks.
 fn prose(page: &str) -> impl Iterator<Item = &str> {
@@ -34,43 +78,49 @@ fn broken_references(file: &Path, page: &str) -> Vec<String> {
             _ => std::fs::read_to_string(target).is_ok_and(|page| has_anchor(&page)),
         }
     };
-    let is_path = |code: &&str| SOURCE_DIRS.iter().any(|dir| code.starts_with(dir)) && !code.contains([' ', '{', '*']);
+
     let mut broken = Vec::new();
     for line in prose(page) {
         let text: String = line.split('`').step_by(2).collect();
         let links = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
         broken.extend(links.filter(|link| !link.contains(':') && !resolves(link)).map(String::from));
-        let paths = line.split('`').skip(1).step_by(2).filter(is_path);
-        broken.extend(paths.filter(|path| !Path::new(ROOT).join(path).exists()).map(String::from));
+        broken.extend(line.split('`').skip(1).step_by(2).flat_map(expand).filter(|code| is_missing_path(code)));
     }
     broken
 }
 
-/// The Markdown files in `dir`, and in those of its subdirectories that belong to the manual.
-fn pages_in(dir: &Path) -> Vec<PathBuf> {
-    let manual = Path::new(ROOT).join("docs");
-    let mut pages = Vec::new();
-    for entry in std::fs::read_dir(dir).unwrap() {
-        let path = entry.unwrap().path();
-        if path.is_dir() && path.starts_with(&manual) {
-            pages.extend(pages_in(&path));
-        } else if path.extension().is_some_and(|extension| extension == "md") {
-            pages.push(path);
-        }
-    }
-    pages
+/// The pages that a message or a comment names, and that do not exist.
+fn missing_pages(text: &str) -> Vec<&str> {
+    let words = text.split(|c: char| !c.is_alphanumeric() && !"/._-".contains(c)).map(|word| word.trim_end_matches('.'));
+    words.filter(|word| word.ends_with(".md") && is_missing_path(word)).collect()
 }
 
 #[test]
 fn every_reference_resolves() {
-    let pages = pages_in(Path::new(ROOT));
+    let pages = Vec::from_iter(FILES.iter().filter(|file| is_page(file)));
     assert!(pages.len() > 35, "found only {} pages", pages.len());
     let mut broken = Vec::new();
-    for file in &pages {
+    for file in pages {
         let references = broken_references(file, &std::fs::read_to_string(file).unwrap());
         broken.extend(references.iter().map(|reference| format!("{}: {reference}", file.display())));
     }
     assert!(broken.is_empty(), "these do not exist:\n{}", broken.join("\n"));
+}
+
+#[test]
+fn every_page_that_the_code_names_exists() {
+    // This file has examples of missing ones.
+    for file in FILES.iter().filter(|file| !is_page(file) && !file.ends_with(file!())) {
+        let text = String::from_utf8_lossy(&std::fs::read(file).unwrap()).into_owned();
+        assert_eq!(missing_pages(&text), [""; 0], "in {}", file.display());
+    }
+    assert_eq!(missing_pages("see docs/README.md, `spec/none.md` and docs/none.md."), ["spec/none.md", "docs/none.md"]);
+}
+
+#[test]
+fn shortened_paths_of_modules_are_checked() {
+    let page = "`peer/{mod,none}.rs` `peer/lock/` `peer/none/` `lock/mod.rs` `none.rs` `quarantine/`";
+    assert_eq!(broken_references(&Path::new(ROOT).join("page.md"), page), ["peer/none.rs", "peer/none/", "none.rs"]);
 }
 
 #[test]
