@@ -76,6 +76,9 @@ def report(workload: Workload, samples: dict[str, list[Sample]]) -> bool:
         )
     require(median(rates["etcd"]) > 0, "etcd completed no swap")
     ratio = median(rates["henge"]) / median(rates["etcd"])
+    by_run = [ours / max(theirs, 1) for ours, theirs in zip(rates["henge"], rates["etcd"], strict=True)]
+    print(f"  the ratio of one run ranges from {min(by_run):.2f} to {max(by_run):.2f}")
+
     is_met = ratio >= workload.ratio_min and not any(run.unknown for run in samples["henge"])
     print(f"  {'met' if is_met else 'MISSED'}: {ratio:.2f} x etcd; target: {workload.ratio_min} x with no unknown", flush=True)
     return is_met

@@ -50,11 +50,16 @@ def judge(is_met: bool, result: str) -> bool:
     return is_met
 
 
+def ratio_text(speeds: dict[str, list[float]], other: str) -> str:
+    """The ratio of the medians, and the range of the ratios of single runs."""
+    by_run = [ours / theirs for ours, theirs in zip(speeds["henge"], speeds[other], strict=True)]
+    return f"{median(speeds['henge']) / median(speeds[other]):.2f} ({min(by_run):.2f} to {max(by_run):.2f}) x {other}"
+
+
 def compare_speeds(title: str, speeds: dict[str, list[float]], unit: str = "MiB/s", target: float = SPEED_RATIO_MIN) -> bool:
     figures = ", ".join(f"{store} {median(runs):.0f} {unit} ({min(runs):.0f} to {max(runs):.0f})" for store, runs in speeds.items())
     to_synced = median(speeds["henge"]) / median(speeds[SYNCED_GARAGE])
-    to_default = median(speeds["henge"]) / median(speeds[DEFAULT_GARAGE])
-    ratios = f"{to_synced:.2f} x {SYNCED_GARAGE} (the target is {target} x), {to_default:.2f} x {DEFAULT_GARAGE}"
+    ratios = f"{ratio_text(speeds, SYNCED_GARAGE)} (the target is {target} x), {ratio_text(speeds, DEFAULT_GARAGE)}"
     return judge(to_synced >= target, f"{title}: {figures}: {ratios}")
 
 
