@@ -22,8 +22,8 @@ groups:
         annotations:
           summary: "{{ $value }} partitions of {{ $labels.job }} have no majority of their owners"
           description: >-
-            Run `henge status`, and start the peers that are down or restore their links. If they are lost for good, see A lost
-            majority in docs/operate/resize.md.
+            Run `henge status`, and start the peers that are down or restore their links. If they are lost for good, see
+            "Two disks are lost" and "Most hosts are gone for good" in docs/operate/recover.md.
 
       - alert: HengeClusterDown
         expr: max by (job) (up{job=~"henge.*"}) == 0
@@ -51,7 +51,7 @@ groups:
           summary: "{{ $value }} peers of {{ $labels.job }} have no link to {{ $labels.member }}"
           description: >-
             If the member runs, check the network and its --advertise address; the peers log why they cannot link. If it is lost for
-            good, replace it or run `henge cluster remove`.
+            good, see "A host is gone for good" in docs/operate/recover.md.
 
       - alert: HengeMemberUnresponsive
         expr: max by (job) (henge_members{state="dead"}) > 0 unless on (job) henge_link_up == 0
@@ -156,7 +156,7 @@ groups:
         annotations:
           summary: "The ring change in {{ $labels.job }} makes no progress, and waits for {{ $labels.member }}"
           description: >-
-            Run `henge cluster status`. Start or remove that member, or cancel the change; see A stalled change in
+            Run `henge cluster status`. Start or remove that member, or cancel the change; see "A stalled change" in
             docs/operate/resize.md.
 
   - name: henge-capacity

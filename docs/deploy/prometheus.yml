@@ -10,6 +10,9 @@ scrape_configs:
   - job_name: henge
     static_configs:
       - targets: ["127.0.0.1:7501", "127.0.0.1:7502", "127.0.0.1:7503", "127.0.0.1:7504", "127.0.0.1:7505"]
-    # If the peers require a token:
+    # If the peers use TLS, add these two lines, or every scrape gets status 400. Their certificates must name the targets.
+    # scheme: https
+    # tls_config: { ca_file: /etc/prometheus/henge-ca.pem }
+    # If they require a token, as they do by default with TLS, add this one. docs/operate/production.md has the whole setup.
     # authorization: { credentials_file: /etc/prometheus/henge.token }
-    # Targets with host names must be listed in the peers' --http-allowed-hosts.
+    # If a scrape gets status 421, add the target's host name to that peer's --http-allowed-hosts.
