@@ -126,7 +126,7 @@ async fn assert_pipelines(address: &str, connections: usize, large: &[(String, &
 }
 
 /// The exchanges of a MULTI block.
-fn block<'a>(commands: impl Iterator<Item = String>, reply: &'a [u8]) -> Vec<(String, &'a [u8])> {
+fn block(commands: impl Iterator<Item = String>, reply: &[u8]) -> Vec<(String, &[u8])> {
     let mut exchanges = vec![("MULTI".to_string(), &b"+OK\r\n"[..])];
     exchanges.extend(commands.map(|command| (command, &b"+QUEUED\r\n"[..])));
     exchanges.push(("EXEC".to_string(), reply));
