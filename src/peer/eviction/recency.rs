@@ -47,6 +47,8 @@ pub(in crate::peer) struct RecentReads {
     previous: Filter,
     rotated_ms: u64,
     generation_keys: usize,
+    /// The largest size of a filter.
+    words_max: usize,
 }
 
 /// A Bloom filter that keeps the three bits of a key in one word.
@@ -67,6 +69,7 @@ impl RecentReads {
             previous: Filter { words: vec![0; words], keys: 0 },
             rotated_ms: now_ms,
             generation_keys: GENERATION_KEYS_MIN,
+            words_max: words,
             ..RecentReads::default()
         }
     }
@@ -112,7 +115,7 @@ impl RecentReads {
             self.refilled_ms = now_ms;
         }
         if now_ms >= self.cleared_ms + REPEAT_MS {
-            let capacity = self.current.words.len() * KEYS_PER_WORD;
+            let capacity = self.words_max * KEYS_PER_WORD;
             self.generation_keys = (cache_keys() / CACHE_SHARE).min(capacity).max(GENERATION_KEYS_MIN);
             self.sample_again(now_ms);
         }
@@ -130,7 +133,9 @@ impl RecentReads {
     /// Adds the hashes of an announcement.
     pub fn insert(&mut self, hashes: &[u8], now_ms: u64) {
         for hash in hashes.as_chunks().0 {
-            if self.current.keys >= self.generation_keys {
+            // The cache may have outgrown the filter.
+            let capacity = (self.current.words.len() * KEYS_PER_WORD).max(GENERATION_KEYS_MIN);
+            if self.current.keys >= self.generation_keys.min(capacity) {
                 self.rotate(now_ms);
             }
             self.added_keys += usize::from(self.current.insert(u32::from_be_bytes(*hash)));
@@ -150,7 +155,10 @@ impl RecentReads {
 
     fn rotate(&mut self, now_ms: u64) {
         std::mem::swap(&mut self.current, &mut self.previous);
-        self.current.words.fill(0);
+
+        // The generations of a small cache are short, and clearing the largest filter for each would cost more than its reads.
+        self.current.words.clear();
+        self.current.words.resize(self.generation_keys.min(self.words_max), 0);
         self.current.keys = 0;
         self.rotated_ms = now_ms;
     }
@@ -201,5 +209,18 @@ mod tests {
 
         let remembered = (1_000..6_000).filter(|ms| owner.contains(format!("{ms}:0").as_bytes())).count();
         assert!((150..450).contains(&remembered), "{remembered} of 5,000");
+    }
+
+    #[test]
+    fn the_filter_follows_the_size_of_the_cache() {
+        let mut reads = RecentReads::new(1 << 30, 0);
+        reads.advance(GENERATION_MS, || 4 * GENERATION_KEYS_MIN);
+        assert_eq!(reads.current.words.len(), GENERATION_KEYS_MIN);
+
+        reads.advance(GENERATION_MS + REPEAT_MS, || usize::MAX);
+        let hashes = (0..20_000u32).flat_map(|number| (XxHash3_64::oneshot(&number.to_be_bytes()) as u32).to_be_bytes());
+        reads.insert(&Vec::from_iter(hashes), GENERATION_MS + REPEAT_MS);
+        assert_eq!(reads.current.words.len(), reads.words_max);
+        assert_eq!(reads.previous.keys, GENERATION_KEYS_MIN * KEYS_PER_WORD);
     }
 }
