@@ -97,6 +97,11 @@ impl World {
     }
 
     fn write_at_all_members(&mut self, _: usize) {
+        // A fault can be due before the cluster is formed.
+        if self.ring.epochs.newest().is_none() {
+            return;
+        }
+
         for node in self.contacts() {
             if self.redis.timeouts.attempts.len() < ATTEMPTS_MAX / 2 {
                 self.send_impatient_write(node, self.next_impatient_key(0));
@@ -106,7 +111,7 @@ impl World {
 
     /// Sends writes that a pause or a cut of this length, which has just begun, is likely to hold up.
     pub(in crate::world) fn send_writes_into_fault(&mut self, length: u64) {
-        if self.redis.timeouts.rng.is_none() || length < HOLD_UP + PATIENCE_MAX {
+        if self.redis.timeouts.rng.is_none() || length < HOLD_UP + PATIENCE_MAX || self.ring.epochs.newest().is_none() {
             return;
         }
 
