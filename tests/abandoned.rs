@@ -110,6 +110,31 @@ async fn a_peer_that_wakes_runs_nothing_of_a_pipeline_that_hides_its_close() {
 }
 
 #[tokio::test]
+async fn a_peer_that_wakes_runs_nothing_of_a_native_pipeline_that_hides_its_close() {
+    const REQUESTS: usize = 500;
+    let mut cluster = Cluster::new("abandoned-native", 3).serving(&[Frontend::Resp]).form().await;
+    let mut abandoned = Connection::open(&cluster.peers[0].address, &Options::default()).await.unwrap();
+    let mut patient = Connection::open(&cluster.peers[0].address, &Options::default()).await.unwrap();
+    freeze(&mut cluster.peers[0]).await;
+
+    for (connection, key) in [(&mut abandoned, "abandoned"), (&mut patient, "awaited")] {
+        for number in 0..REQUESTS {
+            connection.send(&henge::message::Request::Put(put(&format!("{key}{number}"), bytes(&[b'x'; 2_000])))).unwrap();
+        }
+    }
+    // The sockets may not hold all of it.
+    let _ = timeout(CLIENT_TIMEOUT, abandoned.flush()).await;
+    drop(abandoned);
+
+    tokio::join!(patient.flush(), async { cluster.peers[0].signal(Signal::CONT) }).0.unwrap();
+    for _ in 0..REQUESTS {
+        let (_, reply) = patient.recv().await.unwrap();
+        assert!(matches!(reply, henge::message::Reply::Written(_)), "{reply:?}");
+    }
+    assert_eq!(Redis::connect(cluster.peers[0].resp()).await.call("KEYS abandoned*").await, "[]");
+}
+
+#[tokio::test]
 async fn a_peer_that_wakes_runs_no_http_s3_or_native_write_whose_client_has_closed() {
     let mut cluster = Cluster::new("abandoned-http", 3).serving(&[Frontend::Resp, Frontend::Http, Frontend::S3]).form().await;
     let s3 = S3::clients(&cluster).await;

@@ -2,6 +2,7 @@
 
 use super::LocalClient;
 use super::access::{Principal, serve_access_request};
+use super::backlog::Backlog;
 use super::connection::Connection;
 use super::driver::{Driver, SharedDriver};
 use super::frontends::yield_to_eviction;
@@ -116,7 +117,15 @@ enum Ending {
 /// Serves requests until the connection ends.
 async fn serve_requests(driver: &SharedDriver, reader: &mut FrameReader, connection: &Connection, client: Client<'_>) -> Ending {
     let mut has_waited = false;
+    let mut backlog = Backlog::default();
+    let pauses = driver.borrow().pause_detector();
     while !connection.is_closed() {
+        // This task may be the first to run after a pause.
+        pauses.observe();
+        if backlog.is_due(client.watch) && reader.has_input() && Box::pin(reader.read_backlog(&mut backlog)).await.is_err() {
+            break;
+        }
+
         match submit_frames(driver, reader, client, std::mem::take(&mut has_waited)) {
             NextAction::Read => {
                 yield_to_eviction(driver).await;

@@ -7,6 +7,7 @@
 
 mod access;
 mod address;
+mod backlog;
 mod bulk_queue;
 mod clients;
 mod clock;
@@ -49,6 +50,7 @@ mod workers;
 pub use crate::transport::{FrontendTls, ServerTls, TlsFiles, linger};
 pub(crate) use access::{Principal, S3Credentials};
 pub use address::{check_dial_address, check_http_address};
+pub(crate) use backlog::Backlog;
 #[allow(deprecated)]
 pub use compat::{Door, Seat};
 pub use config::{Config, Replacement, ServeError, ServeOptions};

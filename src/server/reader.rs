@@ -1,5 +1,6 @@
 //! The read half of a connection: buffering and zero-copy framing.
 
+use super::backlog::Backlog;
 use super::connection::{BufferBudget, Connection};
 use super::stream_input::StreamInput;
 use crate::limits;
@@ -77,6 +78,10 @@ impl FrameReader {
         StreamInput::new(self.socket, BytesMut::from(&self.inbox[..]))
     }
 
+    pub(super) fn has_input(&self) -> bool {
+        !self.inbox.is_empty()
+    }
+
     /// Returns the next frame if it is fully buffered.
     pub(super) fn next_frame(&mut self) -> Result<Option<Frame>, WireError> {
         let frame = take_frame(&mut self.inbox, self.frame_bytes_max)?;
@@ -104,6 +109,20 @@ impl FrameReader {
         };
         self.update_budget();
         read && !connection.is_closed()
+    }
+
+    /// Buffers the input that a hold-up has delayed, within the budget for partial frames.
+    pub(super) async fn read_backlog(&mut self, backlog: &mut Backlog) -> io::Result<()> {
+        while backlog.has_more(&self.socket, self.inbox.len()).await? && !self.charge.total.is_exceeded() {
+            self.inbox.reserve(READ_BYTES_MIN);
+            match self.socket.try_read_buf(&mut self.inbox) {
+                Ok(0) => break,
+                Ok(_) => self.update_budget(),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
     }
 
     async fn read_some(&mut self, connection: &Connection) -> bool {

@@ -20,7 +20,7 @@ use crate::abandonment::ConnectionWatch;
 use crate::limits;
 use crate::message::Failure;
 use crate::ops::redis::{self, Args, Connection as _, Queue, Response, Step};
-use crate::server::{Dropped, LocalClient, limit_unsent, linger, on_behalf_of};
+use crate::server::{Backlog, Dropped, LocalClient, limit_unsent, linger, on_behalf_of};
 use crate::transport::Socket;
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -33,27 +33,19 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep_until};
 
 /// The reply to each command of a pipeline that did not fit the buffer budget.
 const REJECTED: &str =
     "ERR not executed: the pipeline exceeds this peer's client buffers; send smaller pipelines or raise --memory";
 /// Polling interval while waiting for the shared buffer budget.
 const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// After a hold-up, more input may wait at the client if this much has arrived in one [`BACKLOG_INTERVAL`]. It is less than any
-/// receive buffer.
-const BACKLOG_BYTES_MIN: usize = 32 << 10;
-/// More than the round trip to a client in the same region.
-const BACKLOG_INTERVAL: Duration = Duration::from_millis(50);
-/// More than the socket buffers at both ends hold together.
-const BACKLOG_BYTES_MAX: usize = 16 << 20;
 
 struct Connection {
     shared: Arc<Shared>,
     socket: Socket,
     watch: Arc<ConnectionWatch>,
-    /// True once the input that the current hold-up has delayed is read.
-    has_read_backlog: bool,
+    backlog: Backlog,
     session: Session,
     input: Input,
     queue: Queue<Protocol>,
@@ -113,7 +105,7 @@ pub(super) async fn serve(thread: Rc<PerThread>, socket: Socket, address: Socket
 
     let mut connection = Connection {
         watch: watch.clone(),
-        has_read_backlog: false,
+        backlog: Backlog::default(),
         session,
         shared: thread.shared.clone(),
         socket,
@@ -154,10 +146,7 @@ impl Connection {
         };
         tokio::pin!(stopping);
         loop {
-            if !self.watch.is_held_up() {
-                self.has_read_backlog = false;
-            } else if !self.has_read_backlog && self.input.len() > 0 && self.session.is_authenticated() {
-                self.has_read_backlog = true;
+            if self.backlog.is_due(&self.watch) && self.input.len() > 0 && self.session.is_authenticated() {
                 Box::pin(self.read_backlog()).await.or_else(|error| self.on_socket_error(error))?;
             }
 
@@ -296,24 +285,13 @@ impl Connection {
         }
     }
 
-    /// Reads the input that a hold-up has delayed, before any of it runs. If the client has given up, its close comes behind that
-    /// input, and so behind the part that did not fit the receive buffer.
     async fn read_backlog(&mut self) -> Result<()> {
-        let mut earlier_bytes = 0;
-        let mut interval_end = Instant::now();
-        while !self.input.at_eof() && self.input.len() < BACKLOG_BYTES_MAX && self.shared.has_spare_budget() {
-            if let Ok(ready) = timeout_at(interval_end, self.socket.reader.readable()).await {
-                ready?;
-                self.input.read_ahead(&self.socket.reader)?;
-                self.update_budget();
-                continue;
-            }
-
-            if self.input.len() < earlier_bytes + BACKLOG_BYTES_MIN {
-                break;
-            }
-            earlier_bytes = self.input.len();
-            interval_end = Instant::now() + BACKLOG_INTERVAL;
+        while self.backlog.has_more(&self.socket.reader, self.input.len()).await?
+            && !self.input.at_eof()
+            && self.shared.has_spare_budget()
+        {
+            self.input.read_ahead(&self.socket.reader)?;
+            self.update_budget();
         }
         Ok(())
     }

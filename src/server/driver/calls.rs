@@ -10,6 +10,7 @@ use crate::membership::AdminRequest;
 use crate::message::{Failure, FailureKind, Get, Reply, Request, TransactionReply};
 use crate::peer::{Call, Event, Origin, Response};
 use crate::ring::database::PROTOCOL_DATABASES;
+use crate::server::clock::PauseDetector;
 use crate::server::completions::Recipient;
 use crate::wire::{self, WireError};
 use bytes::BytesMut;
@@ -58,6 +59,10 @@ impl Driver {
             state.large_reads.add(id, cost);
         }
         self.admit_for(requester, from, NATIVE, protocol, call);
+    }
+
+    pub(in crate::server) fn pause_detector(&self) -> PauseDetector {
+        self.clock.pause_detector(self.peer.interruptions())
     }
 
     /// Like `admit_for`, for the next call of a port's batch.

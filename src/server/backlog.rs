@@ -1,0 +1,54 @@
+//! Reads the input that a hold-up has delayed, before any of it runs.
+//!
+//! If the client has given up, its close comes behind that input, and so behind the part that did not fit the receive buffer.
+
+use crate::abandonment::ConnectionWatch;
+use crate::transport::Reader;
+use std::io;
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
+
+/// More input may wait at the client if this much has arrived in one [`INTERVAL`]. It is less than any receive buffer.
+const BYTES_MIN: usize = 32 << 10;
+/// More than the round trip to a client in the same region.
+const INTERVAL: Duration = Duration::from_millis(50);
+/// More than the socket buffers at both ends hold together.
+const BYTES_MAX: usize = 16 << 20;
+
+/// Decides how far one connection reads ahead.
+#[derive(Default)]
+pub(crate) struct Backlog {
+    /// Present from the start of the read until the hold-up is over.
+    interval_end: Option<Instant>,
+    /// The bytes that were buffered when the interval began.
+    earlier_bytes: usize,
+}
+
+impl Backlog {
+    /// True if the connection is held up, and has not read ahead since that began.
+    #[inline]
+    pub(crate) fn is_due(&mut self, watch: &ConnectionWatch) -> bool {
+        if !watch.is_held_up() {
+            *self = Backlog::default();
+            return false;
+        }
+        self.interval_end.is_none()
+    }
+
+    /// Waits until the socket is readable. False if all delayed input is among the `buffered_bytes`.
+    pub(crate) async fn has_more(&mut self, socket: &Reader, buffered_bytes: usize) -> io::Result<bool> {
+        let interval_end = self.interval_end.get_or_insert_with(Instant::now);
+        while buffered_bytes < BYTES_MAX {
+            if let Ok(ready) = timeout_at(*interval_end, socket.readable()).await {
+                return ready.map(|()| true);
+            }
+            if buffered_bytes < self.earlier_bytes + BYTES_MIN {
+                break;
+            }
+
+            self.earlier_bytes = buffered_bytes;
+            *interval_end = Instant::now() + INTERVAL;
+        }
+        Ok(false)
+    }
+}
