@@ -124,9 +124,25 @@ pub(super) fn peer_is_cut_off(seed: u64, print_trace: bool) -> Vec<Violation> {
     finish(world)
 }
 
+/// Of two SETs that reach a frozen owner, only the one whose client waits takes effect.
+fn check_forwarded_sets(
+    mut world: World,
+    next: usize,
+    send_to_frozen: impl Fn(&mut World, &'static str) -> Sent,
+) -> Vec<Violation> {
+    set(&mut world, next, "first");
+    let abandoned = send_to_frozen(&mut world, "SET $ old");
+    move_on(&mut world, abandoned, "SET", next, |_| {});
+
+    let patient = send_to_frozen(&mut world, "SET $ awaited");
+    expect_reply(&mut world, patient, "OK", "a SET whose client waits");
+    expect_value(&mut world, next, "awaited", "the value after a SET whose client waits");
+    finish(world)
+}
+
 /// A healthy peer forwards the write to an owner that has just frozen, and that wakes before the write's own timeout.
 pub(super) fn coordinator_is_frozen(seed: u64, print_trace: bool) -> Vec<Violation> {
-    let (mut world, owners @ [a, b, _]) = start_owners(seed, print_trace, 4);
+    let (world, owners @ [a, b, _]) = start_owners(seed, print_trace, 4);
     let forwarder = (0..4).find(|peer| !owners.contains(peer)).expect("three of four peers own the key");
     let send_to_frozen = |world: &mut World, write| {
         wait(world, MOMENT);
@@ -138,14 +154,23 @@ pub(super) fn coordinator_is_frozen(seed: u64, print_trace: bool) -> Vec<Violati
         sent
     };
 
-    set(&mut world, b, "first");
-    let abandoned = send_to_frozen(&mut world, "SET $ old");
-    move_on(&mut world, abandoned, "SET", b, |_| {});
+    check_forwarded_sets(world, b, send_to_frozen)
+}
 
-    let patient = send_to_frozen(&mut world, "SET $ awaited");
-    expect_reply(&mut world, patient, "OK", "a SET whose client waits");
-    expect_value(&mut world, b, "awaited", "the value after a SET whose client waits");
-    finish(world)
+/// The same with one replica, so that the sender has no other owner to turn to.
+pub(super) fn only_owner_is_frozen(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let world = start(Plan { replicas: 1, redis: Some(RedisPlan::default()), ..plan(seed, 3) }, print_trace);
+    let owner = world.owners_of(world.partition_of(X.as_bytes()))[0];
+    let forwarder = (owner + 1) % 3;
+    let send_to_frozen = |world: &mut World, write| {
+        wait(world, SECOND);
+        let sent = send(world, forwarder, write);
+        world.run_until(MOMENT, |world| world.nodes[forwarder].peer.as_ref().is_some_and(|peer| peer.load().operations > 0));
+        freeze(world, owner);
+        sent
+    };
+
+    check_forwarded_sets(world, (owner + 2) % 3, send_to_frozen)
 }
 
 /// An owner with a wrong clock forwards the write to another, which has just frozen.
@@ -160,19 +185,12 @@ pub(super) fn owner_forwards_to_frozen(seed: u64, print_trace: bool) -> Vec<Viol
         sent
     };
 
-    set(&mut world, b, "first");
-    let abandoned = send_to_frozen(&mut world, "SET $ old");
-    move_on(&mut world, abandoned, "SET", b, |_| {});
-
-    let patient = send_to_frozen(&mut world, "SET $ awaited");
-    expect_reply(&mut world, patient, "OK", "a SET whose client waits");
-    expect_value(&mut world, b, "awaited", "the value after a SET whose client waits");
-    finish(world)
+    check_forwarded_sets(world, b, send_to_frozen)
 }
 
 /// The owner to which a SET was handed over freezes while it waits for the distant lock server.
 pub(super) fn handover_is_held_up(seed: u64, print_trace: bool) -> Vec<Violation> {
-    let mut world = start(sites::plan(seed, RedisPlan::default()), print_trace);
+    let world = start(sites::plan(seed, RedisPlan::default()), print_trace);
     let [server, _, owner] = owners(&world);
     let send_to_frozen = |world: &mut World, write| {
         wait(world, SECOND);
@@ -182,14 +200,7 @@ pub(super) fn handover_is_held_up(seed: u64, print_trace: bool) -> Vec<Violation
         sent
     };
 
-    set(&mut world, server, "first");
-    let abandoned = send_to_frozen(&mut world, "SET $ old");
-    move_on(&mut world, abandoned, "SET", server, |_| {});
-
-    let patient = send_to_frozen(&mut world, "SET $ awaited");
-    expect_reply(&mut world, patient, "OK", "a SET whose client waits");
-    expect_value(&mut world, server, "awaited", "the value after a SET whose client waits");
-    finish(world)
+    check_forwarded_sets(world, server, send_to_frozen)
 }
 
 /// Of the increments that wait together for a hot key, the clients give up some.

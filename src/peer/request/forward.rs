@@ -13,6 +13,7 @@ use super::operation::{Machine, Operation, ReplyTo, send_reply};
 use super::pending_transaction::{CallLock, PendingCall};
 use crate::broken::mutant;
 use crate::consensus::ConsensusMessage;
+use crate::limits::SILENCE_MS;
 use crate::message::{
     Attempt, Failure, FailureKind, Forward, Forwarded, Lsn, Message, OperationId, Reply, Request, Retry, Transaction,
 };
@@ -217,9 +218,7 @@ impl Requests {
             return false;
         };
         let Some(mut request) = forwarding.request().cloned() else { return false };
-        if let Some(timeout_ms) = write_timeout(&mut request) {
-            *timeout_ms = deadline_ms.saturating_sub(cx.now.monotonic_ms).max(1) as u32;
-        }
+        limit_timeout(cx, &mut request, *deadline_ms);
 
         if let Some((session, number)) = forwarding.write_id()
             && let Some(link) = cx.cluster.links().get(&another)
@@ -230,6 +229,26 @@ impl Requests {
 
         forwarding.targets.push((another, Some(cx.now.monotonic_ms)));
         cx.outgoing.messages().send(another, Message::Forward(Box::new(Forward { operation: id, request })));
+        true
+    }
+
+    /// Repeats a write that its only possible coordinator has returned after a hold-up. True if it did.
+    #[cold]
+    fn forward_again(&mut self, cx: &mut Cx<'_>, replica: &Replica, id: OperationId) -> bool {
+        mutant!(ReturnedForwardFails, return false);
+        let Some(&Operation { machine: Machine::Forward(ref forwarding), to, deadline_ms, .. }) = self.operations.get(&id) else {
+            return false;
+        };
+        let [(target, _)] = forwarding.targets[..] else { return false };
+        let Some(mut request) = forwarding.request().cloned() else { return false };
+        if !is_returnable(&mut request) {
+            return false;
+        }
+
+        // It gets a new id, so that a duplicate of the first response does not end it.
+        self.operations.remove(&id);
+        limit_timeout(cx, &mut request, deadline_ms);
+        self.forward(cx, replica, to, target, request, None);
         true
     }
 
@@ -281,8 +300,11 @@ impl Requests {
         let is_unavailable = has_failed(FailureKind::Unavailable) || lacks_space;
         let has_time = self.operations.get(&id).is_some_and(|operation| cx.now.monotonic_ms < operation.deadline_ms);
         let is_awaited = || self.operations.get(&id).is_some_and(|operation| !operation.to.is_abandoned(cx));
-        if is_last && is_unavailable && has_time && is_awaited() && self.forward_to_next(cx, id) {
-            return;
+        if is_last && is_unavailable && has_time && is_awaited() {
+            let may_be_returned = !lacks_space && cx.now.monotonic_ms >= since + SILENCE_MS;
+            if self.forward_to_next(cx, id) || (may_be_returned && self.forward_again(cx, replica, id)) {
+                return;
+            }
         }
 
         self.check_forwarded_write(cx, from, &forwarded.reply);
@@ -356,15 +378,15 @@ pub(in crate::peer) fn deduct_delay(cx: &Cx<'_>, from: MemberId, request: &mut R
 }
 
 /// True for a delayed write that must go back to its sender after a pause or a cut. Its client may time out long before the sender
-/// does, and only the sender can tell. If the client still waits, the sender passes the write to another owner.
+/// does, and only the sender can tell. If the client still waits, the sender forwards the write again.
 pub(in crate::peer) fn must_return_if_held_up(cx: &Cx<'_>, from: MemberId, request: &mut Request) -> bool {
     mutant!(HeldUpForwardRuns, return false);
+    is_returnable(request) && cx.cluster.heartbeats.delay_ms(from, cx.now.monotonic_ms) > 0
+}
 
-    // A client that sends a retry token also sends its own timeout.
-    let Some((key, None)) = write_parts(request) else { return false };
-
-    let has_other_owners = cx.cluster.owners_of(cx.cluster.partition_of(key)).len() > 1;
-    has_other_owners && cx.cluster.heartbeats.delay_ms(from, cx.now.monotonic_ms) > 0
+/// True for a write without a retry token. A client that sends one also sends its own timeout.
+fn is_returnable(request: &mut Request) -> bool {
+    matches!(write_parts(request), Some((_, None)))
 }
 
 /// The key and the retry token of a write.
@@ -376,6 +398,13 @@ fn write_parts(request: &mut Request) -> Option<(&[u8], &mut Option<Retry>)> {
         Request::Expire(expire) => (&expire.key, &mut expire.retry),
         _ => return None,
     })
+}
+
+/// Gives a write only the time that is left until its deadline (monotonic milliseconds).
+fn limit_timeout(cx: &Cx<'_>, request: &mut Request, deadline_ms: u64) {
+    if let Some(timeout_ms) = write_timeout(request) {
+        *timeout_ms = deadline_ms.saturating_sub(cx.now.monotonic_ms).max(1) as u32;
+    }
 }
 
 fn write_timeout(request: &mut Request) -> Option<&mut u32> {

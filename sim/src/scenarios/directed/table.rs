@@ -249,6 +249,11 @@ pub const DIRECTED: &[Directed] = &[
         detects: &[Rule::HeldUpForwardRuns],
     },
     Directed {
+        name: "a client times out behind the only owner",
+        run: abandonment::only_owner_is_frozen,
+        detects: &[Rule::HeldUpForwardRuns, Rule::ReturnedForwardFails],
+    },
+    Directed {
         name: "a client times out at an owner that forwards",
         run: abandonment::owner_forwards_to_frozen,
         detects: &[Rule::HeldUpForwardRuns],
