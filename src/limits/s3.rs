@@ -14,6 +14,8 @@ pub const METADATA_BYTES_MAX: usize = 2 << 10;
 pub const STORED_HEADERS_BYTES_MAX: usize = 8 << 10;
 /// Tags of an object.
 pub(crate) const TAGS_MAX: usize = 10;
+/// Tags of a bucket.
+pub(crate) const BUCKET_TAGS_MAX: usize = 50;
 /// Length of a tag's key, in UTF-16 code units.
 pub(crate) const TAG_KEY_UNITS_MAX: usize = 128;
 /// Length of a tag's value, in UTF-16 code units.

@@ -5,6 +5,7 @@ use super::list::take_limit;
 use super::policy::allows_location;
 use super::response::{Answer, document, empty, iso_time, no_content, owner, set_header};
 use super::routes::Call;
+use super::tags::take_tag_elements;
 use super::xml::{Element, Xml};
 use crate::auth::Action;
 use crate::limits::s3::CONFIGURATION_BYTES_MAX;
@@ -53,14 +54,21 @@ pub(super) async fn list(call: &mut Call<'_>) -> Answer {
 }
 
 pub(super) async fn create(call: &mut Call<'_>) -> Answer {
-    let is_public = take_public_acl(&mut call.request)?;
+    let mut settings = Configuration::default();
+    settings.is_public = take_public_acl(&mut call.request)?.unwrap_or(false);
+
     let body = call.document(CONFIGURATION_BYTES_MAX).await?;
     if !body.is_empty() {
         let mut configuration = Element::parse(&body, "CreateBucketConfiguration")?;
         configuration.take("LocationConstraint")?;
+        if let Some(mut tags) = configuration.take_group("Tags")? {
+            settings.tags = take_tag_elements(&mut tags)?;
+            tags.finish()?;
+        }
         configuration.finish()?;
     }
-    call.app.buckets.create(&call.client, &call.request.bucket, is_public.unwrap_or(false)).await?;
+
+    call.app.buckets.create(&call.client, &call.request.bucket, settings).await?;
     let mut response = empty();
     set_header(&mut response, "location", format!("/{}", call.request.bucket));
     Ok(response)
@@ -104,7 +112,6 @@ pub(super) async fn get_fixed(call: &mut Call<'_>, subresource: &str) -> Answer 
     call.known_bucket().await?;
     let absent = match subresource {
         "versioning" => return Ok(document(Xml::new("VersioningConfiguration"))),
-        "tagging" => Code::NoSuchTagSet,
         "object-lock" => Code::ObjectLockConfigurationNotFoundError,
         _ => Code::ServerSideEncryptionConfigurationNotFoundError,
     };

@@ -1,21 +1,18 @@
-//! The tags of objects, in documents and in headers.
+//! The tags of objects and buckets, in documents and in headers.
 
 use super::request::{IN_QUERY, Request, parse_query};
 use super::response::{Answer, document, empty, no_content};
 use super::routes::Call;
 use super::xml::{Element, Xml, malformed};
 use crate::limits::s3::CONFIGURATION_BYTES_MAX;
-use crate::ops::s3::{Code, Error, Tags};
+use crate::ops::s3::{Code, Error, TagSet, Tags};
 use percent_encoding::utf8_percent_encode;
 
 pub(super) async fn get(call: &mut Call<'_>) -> Answer {
     call.request.take_version()?;
     call.request.finish()?;
     let object = call.bucket().await?.get_undated(&call.request.name).await?;
-
-    let mut xml = Xml::new("Tagging");
-    xml.group("TagSet", |xml| tag_elements(xml, object.attributes.tags()));
-    Ok(document(xml))
+    Ok(document(tagging(object.attributes.tags())))
 }
 
 pub(super) async fn put(call: &mut Call<'_>) -> Answer {
@@ -30,11 +27,37 @@ pub(super) async fn delete(call: &mut Call<'_>) -> Answer {
     call.bucket().await?.set_tags(&call.request.name, &Tags::default()).await.map(|()| no_content())
 }
 
-/// Parses a document of tags.
+pub(super) async fn get_of_bucket(call: &mut Call<'_>) -> Answer {
+    call.request.finish()?;
+    let bucket = call.known_bucket().await?;
+
+    let tags = &bucket.configuration().tags;
+    if tags.is_empty() {
+        return Err(Code::NoSuchTagSet.because(format!("the bucket {} has no tags", bucket.name())));
+    }
+    Ok(document(tagging(tags)))
+}
+
+pub(super) async fn put_of_bucket(call: &mut Call<'_>) -> Answer {
+    let tags = parse_tag_set(&call.document(CONFIGURATION_BYTES_MAX).await?)?;
+    call.bucket().await?.configure(|configuration| configuration.tags = tags.clone()).await.map(|()| no_content())
+}
+
+fn tagging<const MAX: usize>(tags: &TagSet<MAX>) -> Xml {
+    let mut xml = Xml::new("Tagging");
+    xml.group("TagSet", |xml| tag_elements(xml, tags));
+    xml
+}
+
+/// Parses the document of an object's tags.
 ///
 /// # Errors
 /// `MalformedXML` or `InvalidTag`.
 pub fn parse_tagging(body: &[u8]) -> Result<Tags, Error> {
+    parse_tag_set(body)
+}
+
+fn parse_tag_set<const MAX: usize>(body: &[u8]) -> Result<TagSet<MAX>, Error> {
     let mut root = Element::parse(body, "Tagging")?;
     let mut set = root.take_group("TagSet")?.ok_or_else(|| malformed("Tagging has no TagSet"))?;
     root.finish()?;
@@ -43,8 +66,8 @@ pub fn parse_tagging(body: &[u8]) -> Result<Tags, Error> {
     set.finish().map(|()| tags)
 }
 
-pub(super) fn take_tag_elements(parent: &mut Element) -> Result<Tags, Error> {
-    let mut tags = Tags::default();
+pub(super) fn take_tag_elements<const MAX: usize>(parent: &mut Element) -> Result<TagSet<MAX>, Error> {
+    let mut tags = TagSet::default();
     for mut tag in parent.take_all("Tag") {
         // MinIO's client leaves out an empty value.
         tags.insert(tag.require("Key")?, tag.take("Value")?.unwrap_or_default())?;
@@ -53,7 +76,7 @@ pub(super) fn take_tag_elements(parent: &mut Element) -> Result<Tags, Error> {
     Ok(tags)
 }
 
-pub(super) fn tag_elements<'a>(xml: &'a mut Xml, tags: &Tags) -> &'a mut Xml {
+pub(super) fn tag_elements<'a, const MAX: usize>(xml: &'a mut Xml, tags: &TagSet<MAX>) -> &'a mut Xml {
     for (key, value) in tags.iter() {
         xml.group("Tag", |xml| xml.field("Key", key).field("Value", value));
     }

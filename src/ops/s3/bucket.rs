@@ -64,7 +64,7 @@ impl Buckets {
         Ok((Bucket { backend, buckets: self.clone(), name: name.to_string(), configuration: configuration.into() }, version))
     }
 
-    pub async fn create(&self, backend: &impl S3Backend, name: &str, is_public: bool) -> Result<(), Error> {
+    pub async fn create(&self, backend: &impl S3Backend, name: &str, settings: Configuration) -> Result<(), Error> {
         if !is_bucket_name(name) {
             let rule =
                 "3 to 63 lowercase letters, digits, dots and hyphens, with a letter or digit at each end and around each dot";
@@ -84,7 +84,7 @@ impl Buckets {
 
         let created_ms = backend.runtime().wall_ms();
         let creation_id = backend.object_layer().random() as u32;
-        let new = Configuration { created_ms, creation_id, is_public, ..Configuration::default() };
+        let new = Configuration { created_ms, creation_id, ..settings };
         match swap(backend, name, Condition::Absent, Some(&new)).await {
             Ok(Verdict::Applied { .. }) => Ok(()),
             Ok(Verdict::ConditionFailed { .. }) => Err(exists()),

@@ -1,6 +1,6 @@
 //! The configuration of a bucket, which is stored as JSON.
 
-use super::Lifecycle;
+use super::{BucketTags, Lifecycle};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
@@ -18,6 +18,8 @@ pub struct Configuration {
     pub cors: Vec<CorsRule>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lifecycle: Option<Lifecycle>,
+    #[serde(skip_serializing_if = "BucketTags::is_empty")]
+    pub tags: BucketTags,
 }
 
 /// A bucket policy, which can only allow anyone to read.

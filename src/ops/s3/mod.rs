@@ -32,5 +32,5 @@ pub use list::{ListQuery, Listing, Summary};
 pub use multipart::{Part, UploadId};
 pub(super) use read::is_written_by_s3;
 pub use read::{Content, Object, Preconditions, Unmet};
-pub use tags::Tags;
+pub use tags::{BucketTags, TagSet, Tags};
 pub use write::Expected;

@@ -1,19 +1,23 @@
-//! The tags of an object. They are among its attributes, so they change atomically with it.
+//! Tags. Those of an object are among its attributes, so they change atomically with it.
 
 use super::backend::require_upgrade;
 use super::copy::in_place_attempts;
 use super::write::conflict;
 use super::{Attributes, Bucket, Code, Error, S3Backend};
 use crate::auth::Action;
-use crate::limits::s3::{TAG_KEY_UNITS_MAX, TAG_VALUE_UNITS_MAX, TAGS_MAX};
+use crate::limits::s3::{BUCKET_TAGS_MAX, TAG_KEY_UNITS_MAX, TAG_VALUE_UNITS_MAX, TAGS_MAX};
 use crate::message::Expiry;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Values by key. They are within the limits, also after decoding.
+/// The tags of an object.
+pub type Tags = TagSet<TAGS_MAX>;
+pub type BucketTags = TagSet<BUCKET_TAGS_MAX>;
+
+/// Up to `MAX` values by key. They are within the limits, also after decoding.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[serde(try_from = "BTreeMap<String, String>")]
-pub struct Tags(BTreeMap<String, String>);
+pub struct TagSet<const MAX: usize>(BTreeMap<String, String>);
 
 /// The attributes that only an object with tags, or one that had some, stores.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
@@ -23,7 +27,7 @@ pub(super) struct Tagging {
     pub stored_ms: Option<u64>,
 }
 
-impl Tags {
+impl<const MAX: usize> TagSet<MAX> {
     /// # Errors
     /// `InvalidTag`.
     pub fn insert(&mut self, key: String, value: String) -> Result<(), Error> {
@@ -40,8 +44,8 @@ impl Tags {
         if self.0.contains_key(&key) {
             return Err(Code::InvalidTag.because(format!("more than one tag has the key {key:?}")));
         }
-        if self.len() == TAGS_MAX {
-            return Err(Code::InvalidTag.because(format!("an object has at most {TAGS_MAX} tags")));
+        if self.len() == MAX {
+            return Err(Code::InvalidTag.because(format!("an object has at most {TAGS_MAX} tags, and a bucket {BUCKET_TAGS_MAX}")));
         }
 
         self.0.insert(key, value);
@@ -60,16 +64,16 @@ impl Tags {
         self.0.iter()
     }
 
-    pub fn is_subset(&self, other: &Tags) -> bool {
+    pub fn is_subset(&self, other: &Self) -> bool {
         self.iter().all(|(key, value)| other.0.get(key) == Some(value))
     }
 }
 
-impl TryFrom<BTreeMap<String, String>> for Tags {
+impl<const MAX: usize> TryFrom<BTreeMap<String, String>> for TagSet<MAX> {
     type Error = Error;
 
-    fn try_from(pairs: BTreeMap<String, String>) -> Result<Tags, Error> {
-        let mut tags = Tags::default();
+    fn try_from(pairs: BTreeMap<String, String>) -> Result<Self, Error> {
+        let mut tags = Self::default();
         for (key, value) in pairs {
             tags.insert(key, value)?;
         }

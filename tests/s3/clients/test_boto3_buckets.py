@@ -112,7 +112,6 @@ def test_unsupported_configurations_are_refused(s3, bucket):
     encryption = {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}
     for operation, arguments in [
         (s3.put_bucket_encryption, {"ServerSideEncryptionConfiguration": {"Rules": [encryption]}}),
-        (s3.put_bucket_tagging, {"Tagging": {"TagSet": [{"Key": "a", "Value": "b"}]}}),
         (s3.put_bucket_versioning, {"VersioningConfiguration": {"Status": "Enabled"}}),
         (s3.put_object_lock_configuration, {"ObjectLockConfiguration": {"ObjectLockEnabled": "Enabled"}}),
     ]:

@@ -1,4 +1,4 @@
-"""The tags of objects."""
+"""The tags of objects and buckets."""
 
 from concurrent.futures import ThreadPoolExecutor
 from urllib.parse import urlencode
@@ -117,3 +117,21 @@ def test_a_token_for_other_keys_does_not_see_the_tags_of_a_public_object(cluster
     ]:
         stranger.copy_object(Bucket=bucket, Key="own/k", CopySource=f"{bucket}/k", **options)
         assert (read(stranger, bucket, "own/k"), tags(stranger, bucket, "own/k")) == (b"value", expected)
+
+
+def test_a_bucket_has_up_to_fifty_tags_from_its_creation_on(clients, bucket):
+    first, second, _ = clients
+    name = f"{bucket}-tagged"
+    awkward = [{"Key": key, "Value": value} for key, value in sorted(AWKWARD.items())]
+    first.create_bucket(Bucket=name, CreateBucketConfiguration={"Tags": awkward})
+    assert second.get_bucket_tagging(Bucket=name)["TagSet"] == awkward
+
+    many = [{"Key": f"{number:02}" + "語" * 126, "Value": "語" * 256} for number in range(51)]
+    first.put_bucket_tagging(Bucket=name, Tagging={"TagSet": many[:50]})
+    with fails(400, "InvalidTag"):
+        first.put_bucket_tagging(Bucket=name, Tagging={"TagSet": many})
+    assert second.get_bucket_tagging(Bucket=name)["TagSet"] == many[:50]
+
+    second.delete_bucket_tagging(Bucket=name)
+    with fails(404, "NoSuchTagSet"):
+        first.get_bucket_tagging(Bucket=name)

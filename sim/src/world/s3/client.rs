@@ -59,7 +59,7 @@ impl Client {
     pub async fn connect(task: Task) -> Result<Client, Error> {
         let buckets = task.listener.buckets.clone();
         let frontend = Frontend::new(task.clone());
-        match buckets.create(&frontend, BUCKET, false).await {
+        match buckets.create(&frontend, BUCKET, Default::default()).await {
             Ok(()) => {
                 let protocol = frontend.cluster_protocol();
                 if protocol.is_some_and(|protocol| protocol < PROTOCOL_ATTRIBUTES) {
