@@ -54,6 +54,11 @@ impl ConnectionWatch {
             || (self.has_lacked_memory.load(Relaxed) && self.interruptions.now_ms() >= since_ms + HOLD_UP_MS)
     }
 
+    /// Tells one pause or isolation of the peer from the next.
+    pub(crate) fn last_outage_ms(&self) -> u64 {
+        self.interruptions.last_outage_ms()
+    }
+
     /// Records that a busy connection advances. A client that is still there has outlasted the interruptions so far.
     #[inline]
     pub fn on_progress(&self) {

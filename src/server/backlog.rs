@@ -22,6 +22,8 @@ pub(crate) struct Backlog {
     interval_end: Option<Instant>,
     /// The bytes that were buffered when the interval began.
     earlier_bytes: usize,
+    /// The peer's last outage before the read.
+    outage_ms: u64,
 }
 
 impl Backlog {
@@ -31,6 +33,12 @@ impl Backlog {
         if !watch.is_held_up() {
             *self = Backlog::default();
             return false;
+        }
+
+        // A connection that is idle between two outages does not see the first one end.
+        let outage_ms = watch.last_outage_ms();
+        if outage_ms != self.outage_ms {
+            *self = Backlog { outage_ms, ..Backlog::default() };
         }
         self.interval_end.is_none()
     }
@@ -50,5 +58,27 @@ impl Backlog {
             *interval_end = Instant::now() + INTERVAL;
         }
         Ok(false)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::abandonment::Interruptions;
+    use std::sync::Arc;
+
+    #[test]
+    fn an_idle_connection_reads_ahead_once_after_each_pause() {
+        let interruptions = Arc::new(Interruptions::new(0));
+        let watch = ConnectionWatch::new(interruptions.clone(), || false);
+        let mut backlog = Backlog::default();
+        assert!(!backlog.is_due(&watch));
+
+        for end_ms in [1_000, 9_000] {
+            interruptions.observe(end_ms);
+            assert!(backlog.is_due(&watch));
+            backlog.interval_end = Some(Instant::now());
+            assert!(!backlog.is_due(&watch));
+        }
     }
 }
