@@ -54,6 +54,13 @@ async fn a_sorted_set_stays_one_when_its_scores_are_edited() {
     assert_contains(&refused.stderr, &["sorted set"]);
     assert_replies(&mut redis, &[("TYPE small", "+zset"), ("ZRANGE small 0 -1 WITHSCORES", "[b 2.5 a 5]")]).await;
 
+    // One member that is no score makes a document of the key, even if the coordinator would not come across it.
+    let scores = String::from_iter((0..2_000).map(|number| format!(r#""m{number}":1E-0,"#)));
+    http.call("PUT /doc/mixed", &format!(r#"{{{scores}"the last member":"text"}}"#), 201).await;
+    for member in ["note", "other"] {
+        http.call(&format!("PUT /doc/mixed/{member}"), r#""text""#, 201).await;
+    }
+
     // Other numbers keep their spelling, also in the place of a sorted set.
     http.call("PUT /doc/small", r#"{"a":1}"#, 201).await;
     http.call("PATCH /doc/small", r#"{"a":2.0,"b":3}"#, 204).await;

@@ -103,6 +103,10 @@ impl IndexedEntry {
         if (selection.is_sample && !self.totals.is_uniform()) || selection.sets.iter().any(|path| self.totals.has_set(path)) {
             return None;
         }
+        if selection.objects.contains(&Path::ROOT) && self.totals.is_partly_sorted() {
+            // The witness could make the key look like a sorted set.
+            return None;
+        }
 
         let decoded_max = self.decoded.load(Ordering::Relaxed) + 2 * self.totals.size().leaves as u64 + DECODED_SLACK;
         let check_cost = || (self.decoded.load(Ordering::Relaxed) <= decoded_max).then_some(());
