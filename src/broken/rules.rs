@@ -643,6 +643,14 @@ rules! {
     DeleteMissesFold("delete_misses_fold", "peer", Gate),
     /// A peer compacts amounts that it has reported to a delete.
     DeletedAmountsFolded("deleted_amounts_folded", "peer", Gate),
+    /// A transaction does the same.
+    TransactionFoldsDeleted("transaction_folds_deleted", "coordinator", Gate),
+    /// A delete is not told of the amounts that a transaction is about to commit.
+    ProposedAmountsUnreported("proposed_amounts_unreported", "peer", Gate),
+    /// A delete with a context does not keep the owners from compacting its amounts.
+    CounterDeleteUnprobed("counter_delete_unprobed", "peer", Gate),
+    /// A delete with a context succeeds although its amounts have been compacted since.
+    FoldedCounterDeleted("folded_counter_deleted", "peer", Gate),
     /// A cut-off coordinator folds the amounts from before the cut.
     FoldsAcrossCut("folds_across_cut", "peer", Gate),
     /// An increment in a block or script turns a counter into a string.

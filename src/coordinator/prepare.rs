@@ -32,6 +32,11 @@ pub(crate) enum PrepareError {
     InsideSet(Path),
     #[error("`{0}` is in a sorted set, so its value must be a number: write one, or replace the whole key")]
     NotAScore(Path),
+    #[error(
+        "a counter has changed since the context was read, and its new increments cannot be told from the old ones: read the key \
+         again and use that context, or delete without a context"
+    )]
+    CounterChanged,
     #[error("increment or decrement would overflow: {sum} plus {amount} is outside the signed 64-bit range of counters")]
     Overflow { sum: i128, amount: i64 },
     #[error("a TTL must be at most {} days; omit it for a value that never expires", TTL_MS_MAX / (24 * 3_600 * 1_000))]
@@ -49,7 +54,8 @@ impl From<PrepareError> for Failure {
             }
             PrepareError::Draft(TooManySiblings(_) | SiblingsTooLarge(_))
             | PrepareError::ArrayConflict(_)
-            | PrepareError::ArrayChanged(_) => FailureKind::TooManySiblings,
+            | PrepareError::ArrayChanged(_)
+            | PrepareError::CounterChanged => FailureKind::TooManySiblings,
             PrepareError::Draft(ValueTooLarge(_) | DocumentTooLarge { .. } | TooManyMembers(_)) => FailureKind::TooLarge,
             _ => FailureKind::BadRequest,
         };
@@ -63,6 +69,14 @@ impl Intent {
         match self.changes() {
             [DocumentEdit::Set { path, .. } | DocumentEdit::Remove { path }] => Some(path),
             _ => None,
+        }
+    }
+
+    /// True if the write deletes what is at this path.
+    pub(crate) fn deletes(&self, path: &Path) -> bool {
+        match self {
+            Intent::Whole(leaves) => leaves.is_empty(),
+            _ => self.changes().iter().any(|edit| matches!(edit, DocumentEdit::Remove { path: removed } if removed.contains(path))),
         }
     }
 

@@ -17,11 +17,12 @@ use super::tally::Tally;
 use super::{Effects, Outcome};
 use crate::broken::mutant;
 use crate::limits::RESEND_BYTES_MAX;
-use crate::message::{Ack, Acks, Applied, Apply, DotReport, Message, OperationId, Recipients, StoodIn, SyncMode};
+use crate::message::{Ack, Acks, Applied, Apply, DotFilter, DotReport, Message, OperationId, Recipients, Scope, StoodIn, SyncMode};
 use crate::prefetch::prefetch;
 use crate::ring::MemberId;
-use crate::vclock::{Dot, DotSet, Dots, Entry, pack, unpack};
+use crate::vclock::{Dot, DotSet, Dots, Entry, Path, Timestamp, pack, unpack};
 use bytes::Bytes;
+use std::sync::Arc;
 
 /// A prepared write, ready for replication.
 #[derive(Clone, Debug)]
@@ -77,7 +78,7 @@ pub struct Write {
     /// Number of acks from complete owners.
     complete: usize,
     acks: Acks,
-    is_second_round: bool,
+    is_last_round: bool,
     slow_path: Option<Box<SlowPath>>,
 }
 
@@ -122,7 +123,16 @@ impl Write {
     /// Creates a write to these owners or their fallback nodes.
     pub fn new(plan: Plan, owners: &[MemberId], concern: WriteConcern) -> Write {
         let tally = Tally::new(owners, concern.w);
-        Write { plan, concern, tally, complete: 0, acks: Acks::new(), is_second_round: false, slow_path: None }
+        Write { plan, concern, tally, complete: 0, acks: Acks::new(), is_last_round: false, slow_path: None }
+    }
+
+    /// A round that changes nothing. Its result lists the versions that the owners have at or below these sorted paths.
+    pub(crate) fn probe(key: Bytes, paths: Vec<Path>, owners: &[MemberId]) -> Write {
+        let scope = Scope { removed: paths, ..Scope::default() };
+        let naming = DotReport::Of(Arc::new(DotFilter { scope, dots: Dots::new(), before: Timestamp(u64::MAX) }));
+        let plan = Plan { key, entry: pack(&Entry::default()), naming, dots: Dots::new(), covered: Dots::new(), shown: None };
+        let concern = WriteConcern { w: 1, strict: true, needs_owners: false };
+        Write { is_last_round: true, ..Write::new(plan, owners, concern) }
     }
 
     /// Also requires `w` acks from the owners of a second layout. Call this before sending.
@@ -189,7 +199,8 @@ impl Write {
     /// Delays the result until these replicas have responded too, or until `until_ms`. A stream of chunks that ran at the pace of
     /// the majority would pile up in the slowest replica's link.
     #[cold]
-    pub(crate) fn linger_for(&mut self, replicas: Recipients, until_ms: u64) {
+    pub(crate) fn linger_for(&mut self, mut replicas: Recipients, until_ms: u64) {
+        replicas.retain(|replica| !self.tally.has_answered(*replica));
         let slow_path = self.slow_path.get_or_insert_default();
         slow_path.stragglers = replicas;
         slow_path.linger_until_ms = until_ms;
@@ -206,6 +217,12 @@ impl Write {
     /// True if the entry is so large that a late ack more likely means a busy link than a lost message.
     pub(crate) fn is_bulky(&self) -> bool {
         self.plan.entry.len() > RESEND_BYTES_MAX
+    }
+
+    /// True if this is the first round of a majority delete, whose coordinator has found nothing to remove.
+    pub(crate) fn deletes_unseen_value(&self) -> bool {
+        let is_majority = self.concern.w > self.tally.group().len() / 2;
+        self.concern.needs_owners && is_majority && !self.is_last_round && self.plan.covered.is_empty()
     }
 
     /// True if the first round is or was a probe.
@@ -307,7 +324,7 @@ impl Write {
         mut send: impl FnMut(MemberId, Apply),
     ) {
         let is_fast_path = preference_list.down.is_empty() && self.slow_path.is_none();
-        let is_probing = self.has_probe() && !self.is_second_round;
+        let is_probing = self.has_probe() && !self.is_last_round;
         if self.concern.strict || is_fast_path || is_probing {
             return;
         }
@@ -375,7 +392,7 @@ impl Write {
         }
 
         let needs_second_round = |slow_path: &SlowPath| !slow_path.reported.is_empty() || slow_path.withheld.is_some();
-        if self.is_second_round || !self.slow_path.as_deref().is_some_and(needs_second_round) {
+        if self.is_last_round || !self.slow_path.as_deref().is_some_and(needs_second_round) {
             return Outcome::Done(self.finish());
         }
 
@@ -455,7 +472,7 @@ impl Write {
         }
 
         // The acks of the first round do not cover the new context, so the quorum starts over.
-        self.is_second_round = true;
+        self.is_last_round = true;
         mutant!(CoverHalf, return);
         self.tally.clear();
         self.complete = 0;

@@ -66,6 +66,8 @@ pub(crate) struct Totals {
     root_values: usize,
     /// Versions whose life is encoded.
     with_life: usize,
+    /// Amounts of counters.
+    amounts: usize,
     /// The paths of sets, once per element.
     sets: Multiset<Path>,
     pub lifetimes: Lifetimes,
@@ -121,6 +123,7 @@ impl Totals {
         for version in versions {
             self.root_values = step(self.root_values, usize::from(version.path.is_root() && version.kind != Kind::EmptyMap));
             self.with_life = step(self.with_life, usize::from(version.has_life()));
+            self.amounts = step(self.amounts, usize::from(version.kind == Kind::Amount));
 
             if version.kind == Kind::Element
                 && let Some(set) = version.path.parent()
@@ -144,6 +147,10 @@ impl Totals {
 
     pub(super) fn members(&self) -> MemberCounts {
         self.members
+    }
+
+    pub fn has_amounts(&self) -> bool {
+        self.amounts > 0
     }
 
     pub fn has_lives(&self) -> bool {

@@ -104,21 +104,51 @@ async fn http_and_the_cli_can_keep_a_keys_expiry() {
     cluster.check_events();
 }
 
+async fn add(redis: &mut Redis, key: &str, amount: u64, is_block: bool) {
+    let command = format!("INCRBY {key} {amount}");
+    if is_block {
+        assert_replies(redis, &[("MULTI", "+OK"), (&command, "+QUEUED")]).await;
+    }
+    let reply = redis.call(if is_block { "EXEC" } else { &command }).await;
+    assert!(reply.trim_start_matches('[').starts_with(':'), "{reply}");
+}
+
+#[tokio::test]
+async fn a_delete_with_a_context_never_leaves_the_count_that_it_has_seen() {
+    let (cluster, mut redis) = start("resp-delete-context", 3).await;
+    let http = cluster.peers[1].http();
+    let delete = async |context: &str| http.request("DELETE", "/kv/n", &[("Henge-Context", context)], None).await;
+
+    for is_block in [false, true] {
+        add(&mut redis, "n", 100, is_block).await;
+        let stale = http.get("/kv/n").await;
+        add(&mut redis, "n", 1, is_block).await;
+
+        // A busy machine can keep the increment from compacting the count.
+        let response = delete(stale.context()).await;
+        let left = redis.call("GET n").await;
+        assert!(matches!((response.status, &*left), (409, "101") | (204, "1")), "{left} after {}", response.text());
+
+        assert_eq!(delete(http.get("/kv/n").await.context()).await.status, 204);
+        assert_eq!(redis.call("GET n").await, "nil");
+    }
+}
+
 #[tokio::test]
 async fn only_concurrent_increments_survive_an_http_delete() {
     const OLD: u64 = 1_000_000;
     let (cluster, mut redis) = start("resp-delete-counter", 3).await;
 
-    for round in 0..30 {
+    for round in 0..60 {
         let key = format!("n{round}");
-        redis.call(&format!("INCRBY {key} {OLD}")).await;
+        let is_block = round % 2 == 1;
+        add(&mut redis, &key, OLD, is_block).await;
         let http = cluster.peers[round % 3].http();
-        http.get(&format!("/kv/{key}?r=all")).await.ok();
 
         let is_deleted = Cell::new(false);
         let increment = async {
             while !is_deleted.get() {
-                assert!(redis.call(&format!("INCR {key}")).await.starts_with(':'));
+                add(&mut redis, &key, 1, is_block).await;
             }
         };
         let delete = async {

@@ -7,57 +7,112 @@ use super::transactions::{self, block_applies};
 use crate::oracle::Violation;
 use crate::plan::Plan;
 use crate::plan::redis::RedisPlan;
+use crate::workload::redis::Request;
 use crate::world::World;
 use crate::world::redis::{Connection, Frontend};
 use bytes::Bytes;
-use henge::message::{Body, Quorum};
+use henge::message::{Body, FailureKind, Get, Quorum, Reply};
 use henge::unstable::redis::{Quorums, Response};
-use henge::unstable::{Change, Scan, Write, WriteOptions};
+use henge::unstable::{Backend, Change, Scan, Write, WriteOptions};
 
 /// Less than the delay between any two sites (microseconds).
 const STEP: u64 = 15_000;
 
-fn command(world: &mut World, peer: usize, text: String) -> Option<Response> {
-    world.run_task(peer, async move |task| Connection::with_quorums(&Frontend::new(task), Quorums::default()).send(text).await)
+/// A delete that takes no lock, and an increment in another site that compacts the count.
+#[derive(Clone, Copy)]
+struct Race {
+    is_block: bool,
+    has_context: bool,
 }
 
-/// A delete that takes no lock begins at each moment around an increment in another site, which compacts the count.
 pub(super) fn counter_is_deleted_without_its_lock(seed: u64, print_trace: bool) -> Vec<Violation> {
-    let mut world = start(Plan { is_upgraded: true, ..sites::plan(seed, RedisPlan::default()) }, print_trace);
-    wait(&mut world, SECOND);
-    let owners = world.owners_of(world.partition_of(TAG.as_bytes()));
+    Race { is_block: false, has_context: false }.run(seed, print_trace)
+}
 
-    for (deleter, counter) in [(owners[1], owners[0]), (owners[2], owners[0]), (owners[0], owners[1]), (owners[0], owners[2])] {
-        for lead in -8..8_i64 {
-            let key = format!("{TAG}{deleter}-{counter}-{lead}");
-            command(&mut world, counter, format!("INCRBY {key} 100"));
-            wait(&mut world, SECOND / 10);
+pub(super) fn counter_is_deleted_during_a_block(seed: u64, print_trace: bool) -> Vec<Violation> {
+    Race { is_block: true, has_context: false }.run(seed, print_trace)
+}
 
-            let text = format!("INCR {key}");
-            let increment = async move |task| Connection::with_quorums(&Frontend::new(task), Quorums::default()).send(text).await;
-            let change = Change::Delete { path: String::new() };
-            let write = Write { key: key.clone().into(), change, options: WriteOptions::default() };
-            let delete = async move |task| write.send(&Frontend::new(task)).await.is_ok();
+pub(super) fn counter_is_deleted_with_a_context(seed: u64, print_trace: bool) -> Vec<Violation> {
+    [false, true].into_iter().flat_map(|is_block| Race { is_block, has_context: true }.run(seed, print_trace)).collect()
+}
 
-            let (incremented, deleted) = if lead < 0 {
-                let incremented = world.spawn(counter, increment);
-                wait(&mut world, lead.unsigned_abs() * STEP);
-                (incremented, world.spawn(deleter, delete))
-            } else {
-                let deleted = world.spawn(deleter, delete);
-                wait(&mut world, lead.unsigned_abs() * STEP);
-                (world.spawn(counter, increment), deleted)
-            };
-            let has_incremented = matches!(world.join(incremented), Some(Response::Integer(_)));
-            let has_deleted = world.join(deleted) == Some(true);
-            expect(&mut world, "redis", has_incremented && has_deleted, &format!("a write of {key} has failed"));
+impl Race {
+    /// Begins the delete at each moment around the increment.
+    fn run(self, seed: u64, print_trace: bool) -> Vec<Violation> {
+        let mut world = start(Plan { is_upgraded: true, ..sites::plan(seed, RedisPlan::default()) }, print_trace);
+        wait(&mut world, SECOND);
+        let owners = world.owners_of(world.partition_of(TAG.as_bytes()));
 
-            let left = command(&mut world, counter, format!("GET {key}"));
-            let is_reset = left == Some(Response::Null) || left == Some(Response::Bulk("1".into()));
-            expect(&mut world, "redis", is_reset, &format!("{key} is {left:?} after its delete"));
+        // A block takes more round trips.
+        let first_lead = if self.is_block { -24 } else { -8 };
+        for (deleter, counter) in [(owners[1], owners[0]), (owners[2], owners[0]), (owners[0], owners[1]), (owners[0], owners[2])] {
+            let deletes = (first_lead..8).filter(|lead| self.run_once(&mut world, deleter, counter, *lead)).count();
+            expect(&mut world, "redis", deletes > 0, "a delete was refused although it came first");
         }
+        finish(world)
     }
-    finish(world)
+
+    /// The delete begins `lead` steps before the increment. False if it is refused.
+    fn run_once(self, world: &mut World, deleter: usize, counter: usize, lead: i64) -> bool {
+        let key = format!("{TAG}{deleter}-{counter}-{lead}");
+        let send = |request: Request| {
+            async move |task| Connection::with_quorums(&Frontend::new(task), Quorums::default()).send(request).await
+        };
+        let increment = |amount: u32| {
+            let text = format!("INCRBY {key} {amount}");
+            send(if self.is_block { Request::Block(vec![text]) } else { text.into() })
+        };
+        world.run_task(counter, increment(100));
+        wait(world, SECOND / 10);
+
+        let context = if self.has_context { read_context(world, deleter, &key) } else { Bytes::new() };
+        let change = Change::Delete { path: String::new() };
+        let write = Write { key: key.clone().into(), change, options: WriteOptions { context, ..WriteOptions::default() } };
+        let delete = async move |task| write.send(&Frontend::new(task)).await.map(drop).map_err(|failure| failure.kind);
+
+        let (incremented, deleted) = if lead < 0 {
+            let incremented = world.spawn(counter, increment(1));
+            wait(world, lead.unsigned_abs() * STEP);
+            (incremented, world.spawn(deleter, delete))
+        } else {
+            let deleted = world.spawn(deleter, delete);
+            wait(world, lead.unsigned_abs() * STEP);
+            (world.spawn(counter, increment(1)), deleted)
+        };
+        let has_incremented = matches!(world.join(incremented), Some(Response::Integer(_) | Response::Array(_)));
+        let deleted = world.join(deleted);
+
+        let left = world.run_task(counter, send(format!("GET {key}").into()));
+        let is_right = match deleted {
+            Some(Ok(())) => left == Some(Response::Bulk("1".into())) || (left == Some(Response::Null) && !self.has_context),
+            Some(Err(FailureKind::TooManySiblings)) => self.has_context && left == Some(Response::Bulk("101".into())),
+            _ => false,
+        };
+        expect(
+            world,
+            "redis",
+            has_incremented && is_right,
+            &format!("{key} is {left:?} after a delete with the result {deleted:?}"),
+        );
+        deleted == Some(Ok(()))
+    }
+}
+
+fn read_context(world: &mut World, peer: usize, key: &str) -> Bytes {
+    let get = henge::message::Request::Get(Get {
+        key: key.to_string().into(),
+        path: String::new(),
+        r: Quorum::Default,
+        session: Bytes::new(),
+        last_writer_wins: false,
+        deadline_ms: 0,
+        wants_context: true,
+    });
+    match world.run_task(peer, async move |task| Frontend::new(task).call(get).await) {
+        Some(Reply::Found(found)) => found.context,
+        other => panic!("a read in a healthy cluster has returned {other:?}"),
+    }
 }
 
 /// Each owner alone has one key. A scan of all replicas must list them all, as a read of all replicas finds them.

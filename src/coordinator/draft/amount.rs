@@ -17,8 +17,9 @@ use smallvec::smallvec;
 pub(crate) enum FoldScope {
     /// Those of [`View::folds`] that are at least this recent, and any in excess of [`AMOUNTS_KEPT_MAX`].
     Since(Timestamp),
-    /// Those of transactions, which are ordered with each other. The new amount becomes one of them.
-    Transacted,
+    /// Those of transactions that are at least this recent. Transactions are ordered with each other, and the new amount becomes
+    /// one of theirs.
+    Transacted(Timestamp),
 }
 
 impl FoldScope {
@@ -46,7 +47,8 @@ pub(super) fn draft_amount(path: &Path, amount: i64, has_ttl: bool, view: View<'
         }
     }
 
-    let mut draft = Draft::new(smallvec![Leaf::amount(path, sum, lifetime.folding == FoldScope::Transacted)], superseded);
+    let is_transacted = matches!(lifetime.folding, FoldScope::Transacted(_));
+    let mut draft = Draft::new(smallvec![Leaf::amount(path, sum, is_transacted)], superseded);
     draft.expiry_ms = Some(if has_ttl { lifetime.expiry_ms } else { current.map_or(read_ms, |current| expiries.of(current)) });
     mutant!(AmountDropsExpiry, draft.expiry_ms = Some(lifetime.expiry_ms));
 
@@ -94,9 +96,9 @@ impl<'a> View<'a> {
         self.amounts(&current.path).filter(move |version| {
             let mut is_own = match folding {
                 FoldScope::Since(_) => !version.is_transacted() && self.may_fold(version.dot),
-                FoldScope::Transacted => version.is_transacted(),
+                FoldScope::Transacted(since) => version.is_transacted() && version.time >= since,
             };
-            mutant!(TransactionFoldsPlain, is_own |= folding == FoldScope::Transacted);
+            mutant!(TransactionFoldsPlain, is_own |= matches!(folding, FoldScope::Transacted(_)));
             is_own && version.born() == current.born() && expiries.of(version) == expiries.of(current)
         })
     }

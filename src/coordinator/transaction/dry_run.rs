@@ -112,6 +112,7 @@ impl DryRun {
             coordinator: Attempt { member: MemberId(0), start: Generation(0) },
             answered: 0,
             has_lives: true,
+            is_being_deleted: &|_, _| false,
         };
 
         let mut evaluator = Evaluator::new(environment, std::mem::take(&mut self.keys), 0);

@@ -17,7 +17,7 @@ use crate::message::{
 };
 use crate::vclock::version::Version;
 use crate::vclock::{
-    Dot, DotSet, Entry, HybridClock, Kind, Path, Selection, SignedContext, SigningKeys, has_no_versions, pack, unpack,
+    Dot, DotSet, Entry, HybridClock, Kind, Path, Selection, SignedContext, SigningKeys, Timestamp, has_no_versions, pack, unpack,
 };
 use bytes::Bytes;
 use condition::{Current, Resolved};
@@ -43,6 +43,8 @@ pub(crate) struct Environment<'a> {
     pub first_dot: Dot,
     /// True if the cluster requires protocol 6.
     pub has_lives: bool,
+    /// True if a plain delete may be about to remove this amount of this key.
+    pub is_being_deleted: &'a dyn Fn(&[u8], Dot) -> bool,
 }
 
 /// The effects of one or more transactions.
@@ -281,7 +283,7 @@ impl<'a> Evaluator<'a> {
         let time = self.env.clock.issue(wall_ms);
         let view = View { entry, clock: &DotSet::new(), folds: None, wall_ms, time };
         let mut draft = if has_lives {
-            let lifetime = Lifetime { expiry_ms, kept, folding: FoldScope::Transacted, is_cut_off: false, collection: None };
+            let lifetime = Lifetime { expiry_ms, kept, folding: self.fold_scope(key, entry), is_cut_off: false, collection: None };
             intent.prepare_in_life(view, signed.as_ref(), lifetime)?
         } else {
             intent.prepare(view, signed.as_ref(), expiry_ms != 0 && kept.is_none())?
@@ -312,6 +314,14 @@ impl<'a> Evaluator<'a> {
         changes.reserve((receipt.dots.len() + receipt.covered.len()) * DOT_BYTES + receipt.context.len())?;
         result.receipt = Some(receipt);
         Ok(())
+    }
+
+    /// An amount that is being deleted would escape its delete under a new dot.
+    fn fold_scope(&self, key: &[u8], entry: &Entry) -> FoldScope {
+        mutant!(TransactionFoldsDeleted, return FoldScope::Transacted(Timestamp(0)));
+        let amounts = entry.live().iter().filter(|version| version.kind == Kind::Amount);
+        let held = amounts.filter(|amount| (self.env.is_being_deleted)(key, amount.dot));
+        FoldScope::Transacted(held.map(|amount| amount.time.successor()).max().unwrap_or(Timestamp(0)))
     }
 
     fn restore(

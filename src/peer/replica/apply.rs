@@ -1,5 +1,6 @@
 //! Applies replicated writes to the store and acknowledges them.
 
+use super::deletes::proposed_amounts;
 use super::{Blocked, Replica, Task};
 use crate::broken::mutant;
 use crate::coordinator::select_scope;
@@ -215,11 +216,11 @@ impl Replica {
             tracing::warn!(?from, ahead_ms, "a write has a timestamp in the future; check the clocks");
         }
 
-        let uncovered = dots_to_report(apply, outcome);
+        let mut uncovered = dots_to_report(apply, outcome);
         if let KeyState::Entry(entry) = &outcome.held
             && !uncovered.is_empty()
         {
-            self.reported_amounts.record(&apply.key, entry, &uncovered, self.store.actor(), cx.now.monotonic_ms);
+            self.hold_amounts(partition, apply, entry, &mut uncovered, cx.now.monotonic_ms);
         }
 
         let applied = Applied {
@@ -230,6 +231,21 @@ impl Replica {
             complete: is_holder && self.counts_as_complete(partition),
         };
         WriteAck { applied, after: self.ack_barrier(apply, outcome) }
+    }
+
+    /// Keeps the reported amounts from being compacted. If a transaction has already done that, a delete is told of the result too.
+    fn hold_amounts(&mut self, partition: PartitionId, apply: &Apply, entry: &Entry, reported: &mut Dots, now_ms: u64) {
+        self.reported_amounts.record(&apply.key, entry.live(), reported, now_ms);
+
+        if let DotReport::Of(filter) = &apply.naming
+            && filter.dots.is_empty()
+            && entry.live().iter().any(|version| version.kind == Kind::Amount)
+        {
+            let mut proposed = proposed_amounts(self.store.register(partition), &apply.key, entry, self.store.clock(partition));
+            proposed.retain(|amount| replaces(&filter.scope, &amount.path, amount.kind));
+            reported.extend(proposed.iter().map(|amount| amount.dot));
+            self.reported_amounts.record(&apply.key, &proposed, reported, now_ms);
+        }
     }
 
     /// Applies a large entry that replaces a collection. `None` for any other.

@@ -217,6 +217,7 @@ impl Requests {
             kept: write.expiry.kept(),
             id,
             caught_up: has_read.then(|| Box::new((Path::ROOT, PriorRead::Majority))),
+            reported: None,
             expiry_rewrite: None,
             first_attempt,
         };

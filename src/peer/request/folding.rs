@@ -74,7 +74,7 @@ impl Requests {
         let clock = store.clock(partition);
         let may_compact = self.counter_compaction.may_compact(key, |dot| clock.contains(dot) || entry.has_seen(dot));
         let before_reset = store.last_dot_before_reset(partition);
-        let reported = replica.reported_amounts.last(key, cx.now.monotonic_ms);
+        let reported = replica.reported_amounts.last(key, store.actor(), cx.now.monotonic_ms);
         may_compact.then(|| reported.map_or(before_reset, |reported| reported.max(before_reset)))
     }
 }

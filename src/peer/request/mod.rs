@@ -6,6 +6,7 @@
 pub(super) mod admit;
 mod batched_read;
 mod cardinality;
+mod counter_delete;
 mod cut_off;
 mod drain;
 mod expired;

@@ -123,6 +123,8 @@ pub(in crate::peer) struct PendingWrite {
     pub id: Option<WriteId>,
     /// The subtree that has been read from other owners to bring the local replica up to date.
     pub caught_up: Option<Box<(Path, PriorRead)>>,
+    /// For a delete of counters that has probed the owners, the dots that they have reported.
+    pub reported: Option<Box<DotSet>>,
     /// For a retry, the dedup entry of the first attempt. The key's current state is replicated again, unless
     /// `waits_for_first_attempt` or `repeated_delete` applies.
     pub first_attempt: Option<Box<RecordedWrite>>,
@@ -378,6 +380,9 @@ impl Requests {
 
         let failure = Reply::Failed(Failure { kind, message, retry_after_ms });
         match operation.to {
+            ReplyTo::Write(parent) if matches!(operation.machine, Machine::Write { .. }) => {
+                self.on_probed(cx, replica, parent, &[])
+            }
             // A failed internal read also fails its parent scan or write.
             ReplyTo::Scan(parent) => self.end_without_quorum(cx, replica, parent),
             ReplyTo::Write(parent) => self.on_prior_read_failed(cx, replica, parent),

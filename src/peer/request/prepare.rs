@@ -3,6 +3,7 @@
 //! A write stays on the stack unless it has to wait. The local replica applies it before the next write to its key is prepared.
 
 use super::admit::Rejection;
+use super::counter_delete::await_all_owners;
 use super::expiry_rewrite::rewrite_in_steps;
 use super::folding::folding;
 use super::operation::{Caller, Machine, PendingWrite, ReplyTo, send_reply};
@@ -12,7 +13,7 @@ use super::write::{WriteRound, paces_uploads};
 use super::{Diverted, Requests, expired};
 use crate::broken::mutant;
 use crate::coordinator::{Draft, DraftError, Intent, Lifetime, Plan, Planner, PrepareError, View, Write, WriteConcern};
-use crate::limits::{DELETE_LINGER_MS, EXPIRY_CHANGE_MS_MAX, OBJECT_LINGER_MS, RETRY_AFTER_MS};
+use crate::limits::{EXPIRY_CHANGE_MS_MAX, OBJECT_LINGER_MS, RETRY_AFTER_MS};
 use crate::message::{
     Condition, Expiry, Failure, FailureKind, KeyOperation, KeyRead, Lsn, Manifest, Missing, Mutation, OperationId, Reply,
     Transaction, is_internal_key,
@@ -54,6 +55,8 @@ struct Prepared {
 pub(super) enum NotPrepared {
     /// This subtree of the local replica must first be updated from other owners.
     ReadFirst(Path, PriorRead),
+    /// The owners must first report the amounts at these paths.
+    ProbeFirst(Vec<Path>),
     /// The write is a retried delete, which reports the result of its first attempt.
     WaitsForFirstAttempt,
     /// The write changes a large object's expiry. A plain write could revive a deleted manifest whose chunks are being collected.
@@ -96,23 +99,13 @@ impl PendingWrite {
         } else if self.first_attempt.is_some() || self.kept.is_some() || self.intent.needs_values() {
             // A patch needs the document's paths, and a retry replicates the values.
             store.read_at(partition, key, lookup).map(|(entry, position, _)| (entry, position))?
-        } else if self.signed.is_none() {
-            // A write without a context supersedes every version, whatever its path and size.
+        } else if self.signed.is_none() || self.intent.only_removes() {
+            // Paths and sizes matter only for the siblings of a new value.
             store.read_only_dots(partition, key)?
         } else {
             store.read_dots(partition, key)?
         };
         Ok(LocalState::Entry(Box::new(LocalEntry { entry, omitted: Size::default(), collection: None })))
-    }
-
-    /// True for a majority delete of a counter. Any owner may just have compacted its amounts into one that the others lack, so
-    /// all must report theirs.
-    fn deletes_counter(&self, cx: &Cx<'_>, entry: &Entry) -> bool {
-        mutant!(DeleteMissesFold, return false);
-        self.intent.only_removes()
-            && self.signed.is_none()
-            && self.concern.w > cx.cluster.owners_of(self.partition).len() / 2
-            && entry.live().iter().any(|version| version.kind == Kind::Amount)
     }
 
     /// `None` if the write needs the whole collection.
@@ -226,7 +219,7 @@ impl Requests {
         // The lock of a Redis command already orders it with the increments.
         let is_update = matches!(caller.to, ReplyTo::Update(_));
         let awaits_all_owners =
-            !is_update && matches!(&state, LocalState::Entry(local) if pending.deletes_counter(cx, &local.entry));
+            !is_update && matches!(&state, LocalState::Entry(local) if pending.collects_amounts(cx, &local.entry));
         let prepared = match state {
             LocalState::Plain(current) => prepare_plain(cx, replica, &pending, current, caller.wants_context),
             LocalState::Entry(local) => self.prepare_general(cx, replica, &pending, &local),
@@ -256,10 +249,7 @@ impl Requests {
                     );
                 }
                 if awaits_all_owners {
-                    write.linger_for(
-                        route.writers().filter(|writer| paces_uploads(cx.health(), *writer)).collect(),
-                        cx.now.monotonic_ms + DELETE_LINGER_MS,
-                    );
+                    await_all_owners(cx, &mut write);
                 }
 
                 let id = caller.resumed.unwrap_or_else(|| cx.next_operation_id());
@@ -275,6 +265,7 @@ impl Requests {
                 self.replicate(cx, replica, round, operation, dedup_entry.as_ref());
             }
             Err(NotPrepared::ReadFirst(path, kind)) => self.read_first(cx, replica, caller, pending, path, kind),
+            Err(NotPrepared::ProbeFirst(paths)) => self.probe_first(cx, replica, caller, pending, paths),
             Err(NotPrepared::WaitsForFirstAttempt) => {
                 let id = self.suspend(cx, caller, pending);
                 self.reply_to_retried_delete(cx, replica, id);
@@ -376,6 +367,13 @@ impl Requests {
         })?;
         if let Some(superseded) = pending.repeated_delete() {
             draft.supersede(superseded);
+        }
+
+        pending.check_counters(cx, view)?;
+        if signed.is_none()
+            && let Some(reported) = &pending.reported
+        {
+            draft.supersede(reported);
         }
 
         let mut needs_markers = !has_lives && pending.expiry_ms != 0 && pending.kept.is_some_and(|read| !read.is_majority);

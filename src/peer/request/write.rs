@@ -1,7 +1,8 @@
 //! Replicates a prepared write, counts its acks and replies.
 
 use super::Requests;
-use super::operation::{Machine, Operation, send_reply};
+use super::counter_delete::await_all_owners;
+use super::operation::{Machine, Operation, ReplyTo, send_reply};
 use crate::broken::mutant;
 use crate::coordinator::{Acknowledged, Outcome, Write, Written, receipt};
 use crate::message::{Applied, Apply, Attempt, Lsn, Message, OperationId, Reply};
@@ -62,6 +63,11 @@ impl Requests {
         let Machine::Write { write, .. } = &mut operation.machine else { return };
         if applied.refused.as_deref() == Some(LACKS_VALUES) {
             return self.send_whole_entry(cx, replica, from, id);
+        }
+
+        // The value may be a counter. The lock of a Redis command already orders it with the increments.
+        if !applied.uncovered.is_empty() && write.deletes_unseen_value() && !matches!(operation.to, ReplyTo::Update(_)) {
+            await_all_owners(cx, write);
         }
 
         match write.on_applied(from, applied) {
@@ -148,9 +154,13 @@ impl Requests {
         }
     }
 
-    fn finish_write(&mut self, cx: &mut Cx<'_>, replica: &Replica, id: OperationId, written: Written) {
+    fn finish_write(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId, written: Written) {
         let Some(operation) = self.operations.get(&id) else { return };
         let Machine::Write { write, delete_id } = &operation.machine else { return };
+        if let ReplyTo::Write(delete) = operation.to {
+            self.operations.end(&id);
+            return self.on_probed(cx, replica, delete, &written.covered);
+        }
         self.counter_compaction.acknowledge(write.key(), &written.dots);
 
         let coordinator = Attempt { member: cx.cluster.me(), start: replica.store().generation() };

@@ -381,7 +381,7 @@ impl Rounds {
         } else if let Some(read) = self.read.take_if(|read| read.is_done(cx.cluster)) {
             self.advance_barrier(Barrier::Reading, Barrier::Passed);
             self.calls.end_abandoned(cx, in_flight);
-            self.evaluate(cx, replica.store_mut(), in_flight, read);
+            self.evaluate(cx, replica, in_flight, read);
         } else if let Some(reason) = self.read.as_ref().and_then(|read| read.failure(cx.cluster)) {
             self.calls.fail_read(cx, in_flight, reason);
             self.read = None;
@@ -398,14 +398,16 @@ impl Rounds {
     }
 
     /// Evaluates the calls, and proposes their writes. Without any, the read has already shown that their results are current.
-    fn evaluate(&mut self, cx: &mut Cx<'_>, store: &mut Store, in_flight: &mut InFlight, read: QuorumRead) {
+    fn evaluate(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, in_flight: &mut InFlight, read: QuorumRead) {
         let Some(mut receipts) = Receipts::decode(&self.proposer.batch().receipts) else {
             self.calls.give_up(cx, in_flight, "the receipts of the key's partition are malformed");
             return;
         };
 
         // Issuing no dots returns the next one. The number needed is known only after the evaluation.
-        let first_dot = store.issue_dots(self.partition, 0);
+        let first_dot = replica.store_mut().issue_dots(self.partition, 0);
+        let store = replica.store();
+        let now_ms = cx.now.monotonic_ms;
         let env = Environment {
             wall_ms: cx.now.wall_ms,
             clock: cx.clock,
@@ -414,9 +416,10 @@ impl Rounds {
             answered: (cx.cluster.owners_of(self.partition).len() / 2 + 1) as u8,
             first_dot,
             has_lives: cx.cluster.has_lives(),
+            is_being_deleted: &|key, dot| replica.reported_amounts.last(key, dot.actor, now_ms) >= Some(dot),
         };
         let mut evaluator = Evaluator::new(env, read.into_keys(), self.proposer.batch().fencing_token());
-        let refused = self.calls.evaluate(&mut evaluator, &mut receipts, cx.now.monotonic_ms);
+        let refused = self.calls.evaluate(&mut evaluator, &mut receipts, now_ms);
         let (Changes { deltas, dots, .. }, fencing_token) = evaluator.finish();
 
         for call in refused {
@@ -427,7 +430,7 @@ impl Rounds {
             self.backoff_ms = 0;
             self.calls.confirm(cx, in_flight, &Acks::new());
         } else if store.can_issue_dots(self.partition, dots) {
-            store.issue_dots(self.partition, dots);
+            replica.store_mut().issue_dots(self.partition, dots);
             let dots = (first_dot.counter..).take(dots as usize).map(|counter| Dot { counter, ..first_dot }).collect();
             self.undecided = Some((self.proposer.ballot(), dots));
             self.proposer.propose_with(fencing_token, deltas, &receipts);

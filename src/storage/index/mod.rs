@@ -18,7 +18,7 @@ use crate::ring::{Change, MemberId, PartitionId};
 use crate::storage::log::fields::decode_targets;
 use crate::storage::log::location::Location;
 use crate::storage::trie::{Descent, LOOKUP_BATCH, LeafRef, Slot, descend_interleaved};
-use crate::vclock::{Actor, Dot, DotSet, Entry, Generation, PlainHeader, leaf_hash, plain_leaf_hash, unpack};
+use crate::vclock::{Actor, Dot, DotSet, Entry, Generation, Kind, PlainHeader, leaf_hash, plain_leaf_hash, unpack};
 use aliases::AuthorAliases;
 use bytes::Bytes;
 use detached::Detached;
@@ -51,6 +51,8 @@ pub(super) struct Index {
 
 /// Slot flag for a single version at the root path, whose dot is stored in the slot.
 pub(super) const PLAIN: u8 = 1;
+/// Slot flag, beside [`PLAIN`], for a version that is an amount of a counter. Releases before 0.5.0 neither set nor read it.
+pub(super) const AMOUNT: u8 = 2;
 const NO_DOT: Dot = Dot { actor: Actor(0), counter: 0 };
 
 impl Index {
@@ -307,7 +309,7 @@ impl Index {
 
         let state = self.partition_mut(partition);
         state.remove_context(key);
-        let slot = slot(location, hash, author, plain.dot, PLAIN);
+        let slot = slot(location, hash, author, plain.dot, plain_flags(plain.kind));
         let old = match leaf {
             Some(leaf) => Some(state.trie_mut().replace(leaf, slot)),
             None => state.trie_mut().insert(key, slot),
@@ -340,7 +342,7 @@ impl Index {
             && only.path.is_root()
             && let Some(author) = self.authors.alias(only.dot)
         {
-            return slot(location, hash, author, only.dot, PLAIN);
+            return slot(location, hash, author, only.dot, plain_flags(only.kind));
         }
         slot(location, hash, 0, NO_DOT, 0)
     }
@@ -386,6 +388,10 @@ pub(super) struct LoggedHint<'a> {
 /// Author aliases are exhausted, so the dot cannot be stored in a slot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct AliasesExhausted;
+
+fn plain_flags(kind: Kind) -> u8 {
+    if kind == Kind::Amount { PLAIN | AMOUNT } else { PLAIN }
+}
 
 fn slot(location: Location, hash: u64, author: u16, dot: Dot, flags: u8) -> Slot {
     let count = (dot.counter & 0xffff_ffff) as u32;

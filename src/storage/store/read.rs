@@ -7,12 +7,12 @@ use crate::message::folders::{FolderAsk, ScanRange, cursor_behind_folder};
 use crate::message::{DatabaseId, INTERNAL_PREFIX, Lsn, is_chunk_key, is_reserved_name};
 use crate::prefetch::{prefetch, prefetch_bytes};
 use crate::ring::PartitionId;
-use crate::storage::index::{PLAIN, location_of};
+use crate::storage::index::{AMOUNT, PLAIN, location_of};
 use crate::storage::log::location::Location;
 use crate::storage::log::record::Record;
 use crate::storage::trie::{Descent, LeafRef, Slot, Trie, descend_interleaved};
 use crate::vclock::version::{Life, Version};
-use crate::vclock::{Dot, Entry, Kind, LiveDots, PackError, Path, PlainHeader, Timestamp, pack, plain, plain_with_context, unpack};
+use crate::vclock::{Dot, Entry, Kind, LiveDots, PackError, Path, PlainHeader, Timestamp, pack, plain, unpack};
 use bytes::{Buf, Bytes};
 use smallvec::SmallVec;
 use std::cmp::Reverse;
@@ -236,27 +236,22 @@ impl Store {
         }
     }
 
-    /// Like `read_dots`, but only the dots of the versions are meaningful, even those of a collection. A counter that is in memory
-    /// keeps its kind, since its delete must allow for compaction.
+    /// Like `read_dots`, but only the dots of the versions are meaningful, even those of a collection. A key with a counter is read
+    /// whole, since its delete must allow for compaction.
     pub(crate) fn read_only_dots(&mut self, partition: PartitionId, key: &[u8]) -> Result<(Entry, Lsn), StoreError> {
-        if self.index.location(partition, key).is_some_and(|location| self.is_amount_in_memory(location)) {
-            return self.read(partition, key);
-        }
+        let mut dots = match self.collection_dots(partition, key)? {
+            Some(LiveDots { dots, has_amounts: false, .. }) => dots,
+            None if !self.is_one_amount(partition, key) => return self.read_dots(partition, key),
+            _ => return self.read(partition, key),
+        };
 
-        let Some(LiveDots { mut dots, .. }) = self.collection_dots(partition, key)? else { return self.read_dots(partition, key) };
         dots.sort();
         let versions: Vec<Version> = dots.into_iter().map(dot_only_version).collect();
         Ok((Entry::from_sorted(versions, self.index.context(partition, key)), self.key_barrier(partition, key)))
     }
 
-    /// True if a record that needs no disk read holds just one amount of a counter.
-    fn is_amount_in_memory(&self, location: Location) -> bool {
-        let logged = || match Record::read(self.log.peek(location)?) {
-            Ok((_, Record::Entry { entry, .. })) => Some(entry),
-            _ => None,
-        };
-        let header = self.cache.peek(location).or_else(logged).and_then(|packed| plain_with_context(packed, |_| {}));
-        header.is_some_and(|header| header.kind == Kind::Amount)
+    fn is_one_amount(&self, partition: PartitionId, key: &[u8]) -> bool {
+        self.index.partition(partition).trie().get(key).is_some_and(|slot| slot.flags & AMOUNT != 0)
     }
 
     /// A key's explicit context without its versions, which needs no disk read.

@@ -94,7 +94,11 @@ impl IndexedEntry {
     /// The dots of the live versions, found without decoding any.
     pub fn live_dots(&self) -> LiveDots {
         let in_base = self.base_dots.iter().filter(|(_, leaf)| self.is_live(*leaf as usize)).map(|(dot, _)| dot);
-        LiveDots { dots: in_base.chain(self.added_paths.keys()).copied().collect(), is_regular: self.totals.lifetimes.is_regular() }
+        LiveDots {
+            dots: in_base.chain(self.added_paths.keys()).copied().collect(),
+            is_regular: self.totals.lifetimes.is_regular(),
+            has_amounts: self.totals.has_amounts(),
+        }
     }
 
     /// The selected versions, sorted, and the size of the others. `None` if the selection needs the whole entry, or costs more

@@ -176,13 +176,16 @@ pub(crate) struct LiveDots {
     pub dots: Vec<Dot>,
     /// If true, the only terms are the expiries of the whole key.
     pub is_regular: bool,
+    /// True if the entry has a counter.
+    pub has_amounts: bool,
 }
 
 /// Reads the live dots of an entry in the general form, without decoding its versions.
 pub(crate) fn live_dots(packed: &Bytes) -> Result<LiveDots, PackError> {
-    let mut live = LiveDots { dots: Vec::new(), is_regular: true };
+    let mut live = LiveDots { dots: Vec::new(), is_regular: true, has_amounts: false };
     Blocks::new(packed)?.for_each_leaf(|VersionRef { dot, path, kind, .. }| {
         live.dots.push(dot);
+        live.has_amounts |= kind == Kind::Amount;
         live.is_regular &= kind != Kind::Term || path == super::EXPIRY_PATH.as_bytes();
     })?;
     Ok(live)

@@ -625,6 +625,16 @@ pub const DIRECTED: &[Directed] = &[
         run: frontends::counter_is_deleted_without_its_lock,
         detects: &[Rule::DeleteMissesFold, Rule::DeletedAmountsFolded],
     },
+    Directed {
+        name: "a counter is deleted during a block",
+        run: frontends::counter_is_deleted_during_a_block,
+        detects: &[Rule::TransactionFoldsDeleted, Rule::ProposedAmountsUnreported],
+    },
+    Directed {
+        name: "a counter is deleted with a context",
+        run: frontends::counter_is_deleted_with_a_context,
+        detects: &[Rule::CounterDeleteUnprobed, Rule::FoldedCounterDeleted],
+    },
     Directed { name: "a scan asks all replicas", run: frontends::scan_of_all_replicas, detects: &[Rule::ScanReadsMajority] },
     Directed {
         name: "a key is created again under skew",

@@ -107,6 +107,6 @@ export async function putChanges(entry, { patch, nulls }, expiry) {
   for (const url of members) await send("PUT", url, entry, null);
 }
 
-/** @param {Entry} entry */
-export const remove = (entry) =>
-  request(urlOf("/kv", entry.key), { method: "DELETE", headers: contextOf(entry), timeoutMs: TIMEOUT_MS });
+/** @param {Entry} entry @param {boolean} keepsLaterWrites */
+export const remove = (entry, keepsLaterWrites) =>
+  request(urlOf("/kv", entry.key), { method: "DELETE", headers: keepsLaterWrites ? contextOf(entry) : {}, timeoutMs: TIMEOUT_MS });
