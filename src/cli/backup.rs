@@ -57,15 +57,20 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
     if args.dest.is_file() && !is_stdout && !args.overwrite {
         return Err(Exit::new(Exit::USAGE, format!("{:?} exists; choose another name, or replace it with --overwrite", args.dest)));
     }
+
     let started = Instant::now();
     let (summary, bytes) =
         if args.from_dir.is_empty() { online::run(&args, filter, global).await? } else { offline::run(&args, filter).await? };
     let seconds = started.elapsed().as_secs_f64();
+
     let line = match global.json {
         true => summary.json(serde_json::json!({ "bytes": bytes, "seconds": seconds })),
         false => format!("backed up {}: {} in {seconds:.1} s", summary.contents(), output::bytes_text(bytes)),
     };
-    summary.losses().into_iter().for_each(|losses| output::eprint_line(format!("henge: warning: the backup is partial: {losses}")));
+    if let Some(losses) = summary.losses() {
+        output::eprint_line(format!("henge: warning: the backup is partial: {losses}"));
+    }
+
     if is_stdout {
         output::eprint_line(line);
         return Ok(());

@@ -93,7 +93,8 @@ fn parse_mix(text: &str) -> Result<Mix, String> {
         "get" => 0,
         "mixed" => 50,
         shares => {
-            let (mut put, mut get) = (0_u32, 0_u32);
+            let mut put = 0_u32;
+            let mut get = 0_u32;
             for share in shares.split(',') {
                 let (name, percent) = share.split_once(':').ok_or_else(invalid)?;
                 let percent: u32 = percent.parse().ok().filter(|percent| *percent <= 100).ok_or_else(invalid)?;
@@ -103,6 +104,7 @@ fn parse_mix(text: &str) -> Result<Mix, String> {
                     _ => return Err(invalid()),
                 }
             }
+
             if put + get != 100 {
                 return Err(invalid());
             }
@@ -136,8 +138,10 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
     if args.mix.put_percent < 100 && !args.no_fill {
         transports = populate_all(&args, keys, transports).await?;
     }
+
     let stats = measure(&args, keys, transports).await;
     let stats = stats.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+
     if global.json {
         let mut line = stats.json(args.seconds);
         line["target"] = if args.redis.is_some() { "redis" } else { "henge" }.into();
@@ -148,6 +152,7 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
     } else {
         output::print_line(stats.text(args.seconds))?;
     }
+
     let done = stats.puts.count() + stats.gets.count();
     match (stats.connection_errors.first(), done) {
         (Some(reason), 0) => Err(Exit::new(Exit::UNAVAILABLE, format!("no operation completed: {reason}"))),
@@ -176,6 +181,7 @@ async fn connect(args: &Args, global: &GlobalArgs, keys: Keys) -> Result<Vec<Con
         }
         return Ok(transports);
     }
+
     let mut connector = global.connector()?;
     connector.options.hedges = !args.no_hedge;
     if args.route == "client" {
@@ -187,6 +193,7 @@ async fn connect(args: &Args, global: &GlobalArgs, keys: Keys) -> Result<Vec<Con
         }
         return Ok(transports);
     }
+
     let client = Client::connect_with(&global.peer, connector.clone()).await?;
     let ring = client.ring_table().await?;
     let mut is_up = Vec::new();
@@ -197,6 +204,7 @@ async fn connect(args: &Args, global: &GlobalArgs, keys: Keys) -> Result<Vec<Con
         }
         is_up.push(is_reachable);
     }
+
     let owned = keys.by_first_owner(&ring, &is_up).ok_or_else(|| Exit::new(Exit::REFUSED, "the peer's ring is malformed"))?;
     let members: Vec<(String, KeySet)> = ring
         .members
@@ -208,9 +216,11 @@ async fn connect(args: &Args, global: &GlobalArgs, keys: Keys) -> Result<Vec<Con
             (member.address.clone(), key_set)
         })
         .collect();
+
     for (address, key_set) in members.iter().cycle().take(args.connections.into()) {
         transports.push((Transport::henge(address, client.clone(), &template).await.map_err(unavailable)?, key_set.clone()));
     }
+
     if args.connections < members.len() as u16 && args.route != "any" {
         output::eprint_if_terminal(format!(
             "{} connections to {} peers: some peers receive no client requests",
@@ -229,16 +239,18 @@ async fn populate_all(args: &Args, keys: Keys, transports: Vec<Connected>) -> Re
         _ => false,
     };
     let key_sets: Vec<KeySet> = transports.iter().map(|(_, key_set)| key_set.clone()).collect();
+
     let mut tasks = Vec::new();
     for (nth, (mut transport, key_set)) in transports.into_iter().enumerate() {
         let shard = key_sets[..nth].iter().filter(|other| same(other, &key_set)).count();
         let shards = key_sets.iter().filter(|other| same(other, &key_set)).count();
         let value = value(args);
         tasks.push(tokio::spawn(async move {
-            let filled = populate(&mut transport, keys, &key_set, &value, (shard, shards)).await;
+            let filled = populate(&mut transport, keys, &key_set, &value, shard, shards).await;
             filled.map(|()| (transport, key_set))
         }));
     }
+
     let mut transports = Vec::new();
     for filled in tasks {
         let filled = filled.await.map_err(|error| error.to_string()).and_then(|filled| filled);
@@ -253,6 +265,7 @@ async fn measure(args: &Args, keys: Keys, transports: Vec<Connected>) -> Arc<Mut
     let measure_from = start + Duration::from_secs_f64(args.warm_up);
     let end = measure_from + Duration::from_secs_f64(args.seconds);
     let schedule = args.rate.map(|rate| Schedule::start(start, end, rate, transports.len()));
+
     let mut tasks = Vec::new();
     for (number, (transport, key_set)) in transports.into_iter().enumerate() {
         let worker = Worker {
@@ -269,6 +282,7 @@ async fn measure(args: &Args, keys: Keys, transports: Vec<Connected>) -> Arc<Mut
         };
         tasks.push(tokio::spawn(worker.run(transport)));
     }
+
     for worker in tasks {
         if let Err(error) = worker.await {
             stats.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).connection_errors.push(error.to_string());

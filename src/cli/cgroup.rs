@@ -18,7 +18,8 @@ pub(super) fn default_memory(limit: Option<u64>, peers: u16) -> u64 {
 const UNLIMITED: u64 = 1 << 62;
 
 fn memory_limit_under(root: &Path) -> Option<u64> {
-    let (groups, mounts) = (read(&root.join("proc/self/cgroup")), read(&root.join("proc/self/mountinfo")));
+    let groups = read(&root.join("proc/self/cgroup"));
+    let mounts = read(&root.join("proc/self/mountinfo"));
     mounts.lines().filter_map(|mount| limit_in_mount(root, mount, &groups)).min().filter(|limit| *limit < UNLIMITED)
 }
 
@@ -31,11 +32,14 @@ fn limit_in_mount(root: &Path, mount: &str, groups: &str) -> Option<u64> {
         ["cgroup", _, options] if has_memory(options) => false,
         _ => return None,
     };
+
     let mut groups = groups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
     let (_, group) = groups.find(|(controllers, _)| if is_v2 { controllers.is_empty() } else { has_memory(controllers) })?;
+
     // systemd puts backslashes into the names of groups, and mountinfo escapes them.
     let mut paths = mount_fields.split(' ').skip(3).map(|path| path.replace(r"\040", " ").replace(r"\134", r"\"));
-    let (subtree, mount_point) = (paths.next()?, root.join(paths.next()?.trim_start_matches('/')));
+    let subtree = paths.next()?;
+    let mount_point = root.join(paths.next()?.trim_start_matches('/'));
     let group = Path::new(group).strip_prefix(subtree).ok().filter(|group| !group.starts_with(".."))?;
     group.ancestors().filter_map(|ancestor| limit_of_group(&mount_point.join(ancestor))).min()
 }

@@ -29,21 +29,25 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
     if !["NODE.0", "NODE.1"].iter().any(|slot| args.dir.join(slot).exists()) {
         return Err(Exit::new(Exit::USAGE, not_a_data_dir(&args.dir)));
     }
+
     let disk = FileDisk::open(&args.dir).map_err(|error| Exit::new(Exit::UNAVAILABLE, error.to_string()))?;
     let mut report = inspect(&disk)?;
     let blocks_startup = |report: &CheckReport| report.findings.iter().any(|finding| finding.prevents_start);
-    let is_repaired = args.repair && blocks_startup(&report) && {
+
+    let mut is_repaired = false;
+    if args.repair && blocks_startup(&report) {
         if !global.json {
             print(&args.dir, &report)?;
         }
         refusal::discard_if_stale(&disk).map_err(|error| Exit::new(Exit::REFUSED, error.to_string()))?;
         let wall_ms = crate::system::wall_ms();
-        repair(&disk, &OpenOptions::new(wall_ms, rand::random()))
-            .map_err(|error| Exit::new(Exit::REFUSED, format!("cannot repair the data directory: {error}")))?
-    };
+        is_repaired = repair(&disk, &OpenOptions::new(wall_ms, rand::random()))
+            .map_err(|error| Exit::new(Exit::REFUSED, format!("cannot repair the data directory: {error}")))?;
+    }
     if is_repaired {
         report = inspect(&disk)?;
     }
+
     if global.json {
         output::print_line(report_json(&args.dir, &report, is_repaired))?;
     } else {
@@ -52,6 +56,7 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
         }
         print(&args.dir, &report)?;
     }
+
     if report.findings.is_empty() { Ok(()) } else { Err(Exit::silent(Exit::DAMAGED)) }
 }
 
@@ -73,13 +78,17 @@ fn not_a_data_dir(dir: &Path) -> String {
 fn print(dir: &Path, report: &CheckReport) -> Result<(), Exit> {
     let identity = &report.identity;
     let mut lines = vec![format!("{}: member {}, generation {}", dir.display(), identity.member, identity.start.0)];
-    let (records, bytes) = totals(report);
+
+    let records: u64 = report.segments.iter().map(|segment| segment.records).sum();
+    let bytes: u64 = report.segments.iter().map(|segment| segment.bytes).sum();
     lines.push(format!("log: {}, {bytes} bytes, {}", plural(report.segments.len(), "segment"), plural(records, "record")));
+
     let checkpoint_bytes: u64 = report.images.iter().map(|(_, bytes, _)| bytes).sum();
     lines.push(match report.images.len() {
         0 => "checkpoint: none yet".to_string(),
         files => format!("checkpoint: {}, {checkpoint_bytes} bytes", plural(files, "file")),
     });
+
     if let Some(contents) = &report.holds {
         lines.push(format!("last shutdown: {}", if contents.was_clean { "clean" } else { "unclean" }));
         if contents.replayed > 0 {
@@ -89,6 +98,7 @@ fn print(dir: &Path, report: &CheckReport) -> Result<(), Exit> {
         if contents.torn_bytes > 0 {
             lines.push(format!("torn write: ignoring {} unsynced bytes after the end of the log", contents.torn_bytes));
         }
+
         lines.push(match contents.members {
             0 => "not in a cluster yet".to_string(),
             members => format!(
@@ -106,6 +116,7 @@ fn print(dir: &Path, report: &CheckReport) -> Result<(), Exit> {
             lines.push(format!("{} awaiting repair from other replicas", plural(contents.incomplete, "incomplete partition")));
         }
     }
+
     lines.extend(report.notes.iter().cloned());
     for finding in &report.findings {
         lines.push(format!("DAMAGED {}: {}", finding.file, finding.what));
@@ -113,13 +124,8 @@ fn print(dir: &Path, report: &CheckReport) -> Result<(), Exit> {
     if report.findings.is_empty() {
         lines.push("no corruption found".to_string());
     }
-    lines.into_iter().try_for_each(output::print_line)
-}
 
-/// Total records and file bytes across all segments.
-fn totals(report: &CheckReport) -> (u64, u64) {
-    let sum = |(records, bytes), segment: &crate::storage::CheckedSegment| (records + segment.records, bytes + segment.bytes);
-    report.segments.iter().fold((0, 0), sum)
+    lines.into_iter().try_for_each(output::print_line)
 }
 
 fn report_json(dir: &Path, report: &CheckReport, is_repaired: bool) -> String {
@@ -132,6 +138,7 @@ fn report_json(dir: &Path, report: &CheckReport, is_repaired: bool) -> String {
             "first": segment.positions.map(|(first, _)| first), "last": segment.positions.map(|(_, last)| last), "damage": damage,
         })
     });
+
     let checkpoints =
         checkpoints.iter().map(|(file, bytes, corruption)| json!({ "file": file, "bytes": bytes, "damage": corruption }));
     let contents = contents.as_ref().map(|contents| {
@@ -144,6 +151,7 @@ fn report_json(dir: &Path, report: &CheckReport, is_repaired: bool) -> String {
     let findings = findings
         .iter()
         .map(|finding| json!({ "file": finding.file, "what": finding.what, "prevents_start": finding.prevents_start }));
+
     json!({
         "dir": dir.display().to_string(), "member": identity.member.to_string(), "actor": identity.actor.to_string(),
         "start": identity.start.0, "cluster": identity.cluster.map(|cluster| cluster.to_string()),

@@ -36,16 +36,19 @@ impl ConditionFlags {
         client: &Client,
         json: bool,
     ) -> Result<Option<Receipt>, Exit> {
-        let (key, name) = (write.key.clone(), output::key_text(&write.key));
+        let key = write.key.clone();
+        let name = output::key_text(&write.key);
         let target = match &write.change {
             Change::Set { path, .. } | Change::Delete { path } if !path.is_empty() => format!("path {path} of {name}"),
             _ => name,
         };
+
         write.options.guard = self.guard();
         let verdict = match write.send(client).await? {
             Written::Plain(receipt) => return receipt::show(action, &key, &receipt, flags, client, json).map(|()| Some(receipt)),
             written => written.into_verdict()?,
         };
+
         if json {
             output::print_line(verdict_json(&key, &verdict, client))?;
         }
@@ -76,14 +79,20 @@ impl ConditionFlags {
     ) -> Result<(), Exit> {
         let Verdict::Applied { etag, fencing_token, receipt, .. } = verdict else { return Ok(()) };
         let report: fn(String) = if flags.verbose { output::eprint_line } else { output::eprint_if_terminal };
-        if let Some(receipt) = receipt.filter(|_| fencing_token != 0) {
+        if let Some(receipt) = receipt
+            && fencing_token != 0
+        {
             receipt::show(action, key, &receipt, flags, client, false)?;
             let etag = etag.map_or(String::new(), |etag| format!("etag {etag}, "));
             report(format!("  {etag}fencing token {fencing_token}"));
         } else {
             report(format!("{target}: the condition holds, and there was nothing to change"));
         }
-        etag.filter(|_| self.etag).map_or(Ok(()), output::print_line)
+
+        match etag {
+            Some(etag) if self.etag => output::print_line(etag),
+            _ => Ok(()),
+        }
     }
 }
 
@@ -97,6 +106,7 @@ pub(super) fn verdict_json(key: &[u8], verdict: &Verdict, client: &Client) -> se
         Verdict::Applied { etag, fencing_token, receipt, .. } => (etag, Some(fencing_token), receipt.as_ref()),
         Verdict::ConditionFailed { current, .. } => (current, None, None),
     };
+
     let mut fields =
         receipt.map_or_else(|| json!({ "key": output::key_text(key) }), |receipt| receipt::to_json(key, receipt, client));
     fields["applied"] = json!(fencing_token.is_some());

@@ -55,6 +55,7 @@ fn show(effective: &EffectiveOptions, file: Option<&Path>, json: bool) -> Result
         Source::File => file.map_or_else(String::new, |file| file.display().to_string()),
         Source::Default => "default".to_string(),
     };
+
     let rows = effective.rows()?;
     if json {
         for (name, value, source) in rows {
@@ -64,6 +65,7 @@ fn show(effective: &EffectiveOptions, file: Option<&Path>, json: bool) -> Result
         }
         return Ok(());
     }
+
     let mut table = Table::new();
     table.load_preset(UTF8_FULL_CONDENSED).set_header(["option", "value", "source"]);
     for (name, value, source) in rows {
@@ -81,6 +83,7 @@ async fn check_file(effective: &EffectiveOptions, file: &Path, global: &GlobalAr
     check_with(&config, &options, &gateways)
         .await
         .map_err(|error| Exit::new(exit_code(&error), format!("configuration file {}: {error}", file.display())))?;
+
     let set = PeerOptions::from_file(file)?.count()?;
     if global.json {
         output::print_line(serde_json::json!({ "file": file.display().to_string(), "sound": true, "options": set }))?;

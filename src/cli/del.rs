@@ -44,8 +44,12 @@ async fn write(delete: Write, args: &Args, client: &Client, json: bool) -> Resul
         dotted_key::check(&args.key, Access::Existing, client).await?;
     }
     let Some(receipt) = args.condition.write("deleted", delete, &args.flags, client, json).await? else { return Ok(()) };
+
     // `del a b` removes two keys in Redis.
-    if let Some(path) = args.path.as_ref().filter(|path| !path.is_empty() && receipt.covered.is_empty()) {
+    if let Some(path) = &args.path
+        && !path.is_empty()
+        && receipt.covered.is_empty()
+    {
         output::eprint_line(format!(
             "warning: nothing was deleted at path {path} of key {}; del takes one key at a time",
             args.key

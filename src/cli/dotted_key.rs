@@ -29,10 +29,13 @@ pub(super) async fn check(argument: &str, access: Access, client: &Client) -> Re
     if let Some((index, _)) = subscripts.find(|(index, _)| index.parse::<usize>().is_ok()) {
         output::eprint_line(format!("warning: [{index}] is part of a member name here; write .{index} for an array element"));
     }
+
     match find_alternative(argument, &parsed, access, client).await {
         Ok(None) => {}
         Ok(Some((other, parsed_exists))) => {
-            let (meaning, key, spelling) = (describe(&parsed), output::key_text(&other.key), quote(&other.to_argument()));
+            let meaning = describe(&parsed);
+            let key = output::key_text(&other.key);
+            let spelling = quote(&other.to_argument());
             if !parsed_exists {
                 let flag = if access == Access::Increment { "--path " } else { "" };
                 let explicit = format!("{} {flag}{}", quote(&output::key_text(&parsed.key)), quote(&parsed.path));
@@ -79,16 +82,21 @@ async fn find_alternative(
     Ok(None)
 }
 
-/// The argument as a literal key, then split at each later dot. An argument with escapes is explicit about its dots.
+/// The argument as a literal key, then split at each later dot.
 fn alternative_parses(argument: &str, parsed: &KeyPath) -> Vec<KeyPath> {
-    let dots = argument.rmatch_indices('.').filter(|_| !argument.contains('\\'));
-    let splits = std::iter::once((argument, "")).chain(dots.map(|(at, _)| (&argument[..at], &argument[at + 1..])));
-    let parses = splits.filter_map(|(key, path)| Some(KeyPath { key: parse_key(key).ok()?, path: path.to_owned() }));
+    let mut splits = vec![(argument, "")];
+    // An argument with escapes is explicit about its dots.
+    if !argument.contains('\\') {
+        splits.extend(argument.rmatch_indices('.').map(|(at, _)| (&argument[..at], &argument[at + 1..])));
+    }
+
+    let parses = splits.into_iter().filter_map(|(key, path)| Some(KeyPath { key: parse_key(key).ok()?, path: path.to_owned() }));
     parses.filter(|candidate| candidate != parsed).collect()
 }
 
 async fn exists(key: &[u8], path: &str, client: &Client) -> Result<bool, Failure> {
-    Ok(matches!(lookup_of(key, path).send_or_stale(client).await?.0, Lookup::Found(_)))
+    let (lookup, _) = lookup_of(key, path).send_or_stale(client).await?;
+    Ok(matches!(lookup, Lookup::Found(_)))
 }
 
 /// The read of a check that precedes a command.

@@ -51,6 +51,7 @@ async fn send(key: Bytes, args: &Args, client: &Client, json: bool) -> Result<()
     let flags = &args.flags;
     let options =
         WriteOptions { expiry: args.ttl.0.map_or(Expiry::Never, |ms| Expiry::At(wall_ms() + ms)), ..flags.options(None)? };
+
     match (Write { key: key.clone(), change: Change::Expire, options }).send(client).await? {
         Written::Missing if json => {
             output::print_line(serde_json::json!({ "key": output::key_text(&key), "found": false }))?;

@@ -57,9 +57,15 @@ struct Summary {
     keys: u64,
     bytes: u64,
     /// The keys that were changed or omitted.
-    inexact: Tally<(Bytes, Vec<Loss>)>,
+    inexact: Tally<InexactKey>,
     losses: BTreeMap<Loss, u64>,
     uninspected: u64,
+}
+
+/// A key that was changed or omitted, and how.
+struct InexactKey {
+    key: Bytes,
+    losses: Vec<Loss>,
 }
 
 /// Connects and exports.
@@ -71,25 +77,31 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
         Ok(file) => file,
         Err(error) => return check_written(path, Err(error)),
     };
+
     let patience = Duration::from_secs(args.patience.into());
     let fetcher =
         Fetcher { filter: args.filter.parse()?, client: global.connect().await?, r: args.r, patience, inspects: !args.no_inspect };
     let scan = Scan::start(fetcher);
-    let (started, mut summary) = (Instant::now(), Summary::default());
+
+    let started = Instant::now();
+    let mut summary = Summary::default();
     let progress = if is_stdout && io::stdout().is_terminal() { ProgressBar::hidden() } else { progress_bar() };
     let written = copy(scan, file, &mut summary, &progress).await;
     progress.finish_and_clear();
+
     let outcome = if is_stdout { "the output is incomplete".into() } else { format!("{} is unchanged", path.display()) };
     let written = written.map_err(|exit| Exit::new(exit.code, format!("{}; {outcome}", exit.message.unwrap_or_default())))?;
     if written.is_err() {
         return check_written(path, written);
     }
+
     let report = if global.json { summary.json(started.elapsed()).to_string() } else { summary.print_findings(started.elapsed()) };
     if is_stdout {
         output::eprint_line(report)
     } else {
         output::print_line(report)?
     }
+
     match summary.inexact.count {
         0 => Ok(()),
         _ if global.json && is_stdout => Err(Exit::silent(Exit::SIBLINGS)),
@@ -97,7 +109,7 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
     }
 }
 
-/// The outer error is the cluster's, and the inner one the output's.
+/// Writes every line and commits the file. The outer error is the cluster's, and the inner one the output's.
 async fn copy(mut scan: Scan, mut file: OutputFile, summary: &mut Summary, progress: &ProgressBar) -> Result<io::Result<()>, Exit> {
     let mut block = Vec::new();
     while let Some(exported) = scan.next().await? {
@@ -127,16 +139,19 @@ impl Summary {
         self.keys += u64::from(!line.is_empty());
         self.bytes += line.len() as u64;
         self.uninspected += u64::from(is_uninspected);
-        losses.iter().for_each(|loss| *self.losses.entry(*loss).or_default() += 1);
+
+        for loss in &losses {
+            *self.losses.entry(*loss).or_default() += 1;
+        }
         if !losses.is_empty() {
             // A copy, so that it does not keep a page of keys alive.
-            self.inexact.add(|| (Bytes::copy_from_slice(&key), losses));
+            self.inexact.add(|| InexactKey { key: Bytes::copy_from_slice(&key), losses });
         }
     }
 
     /// Prints the warnings, and returns the summary line.
     fn print_findings(&self, elapsed: Duration) -> String {
-        self.inexact.print("key", |(key, losses)| {
+        self.inexact.print("key", |InexactKey { key, losses }| {
             let consequences = Vec::from_iter(losses.iter().map(|loss| loss.consequence())).join("; ");
             format!("key {}: {consequences}", output::key_label(key))
         });
@@ -144,15 +159,17 @@ impl Summary {
             let count = plural(self.uninspected, "value");
             output::eprint_line(format!("note: {count} not checked for nested counters, nested sets and mixed expiries"));
         }
+
         let losses: Vec<_> = self.losses.iter().map(|(loss, count)| (*count, loss.label())).collect();
         let losses = nonzero(&losses).map(|losses| format!("; {losses}")).unwrap_or_default();
-        let (keys, seconds) = (plural(self.keys, "key"), elapsed.as_secs_f64());
+        let keys = plural(self.keys, "key");
+        let seconds = elapsed.as_secs_f64();
         let per_second = self.keys as f64 / seconds.max(0.001);
         format!("{keys} exported, {}{losses}; {seconds:.1} s, {per_second:.0}/s", output::bytes_text(self.bytes))
     }
 
     fn json(&self, elapsed: Duration) -> Json {
-        let describe = |(key, losses): &(Bytes, Vec<Loss>)| match DatabaseId::split(key) {
+        let describe = |InexactKey { key, losses }: &InexactKey| match DatabaseId::split(key) {
             (DatabaseId::DEFAULT, name) => json!({ "key": KeyJson::new(name), "losses": losses }),
             (database, name) => json!({ "key": KeyJson::new(name), "db": database.index(), "losses": losses }),
         };

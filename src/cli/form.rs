@@ -45,15 +45,21 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
     }
 
     let names = DisplayNames::new(founders);
-    if let Some(duplicate) = founders.iter().find(|founder| formed.new && names.name_of(founder.member) != founder.name) {
-        let (name, display_name) = (&duplicate.name, names.name_of(duplicate.member));
+    if formed.new
+        && let Some(duplicate) = founders.iter().find(|founder| names.name_of(founder.member) != founder.name)
+    {
+        let name = &duplicate.name;
+        let display_name = names.name_of(duplicate.member);
         output::eprint_line(format!(
             "warning: several peers are named {name:?} (see `serve --name`); status and metrics show them like {display_name:?}"
         ));
     }
-    if let Some(warning) = too_few_partitions(*partitions, replicas, formed.members).filter(|_| formed.new) {
+    if let Some(warning) = too_few_partitions(*partitions, replicas, formed.members)
+        && formed.new
+    {
         output::eprint_line(format!("warning: {warning}"));
     }
+
     let is_split = formed.bootstrapped.is_empty() && has_missing_links(&args.founders, global.connector()?).await;
     if is_split {
         output::eprint_line(format!(
@@ -61,6 +67,7 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
             args.founders.join(",")
         ));
     }
+
     if global.json {
         output::print_line(serde_json::json!({
             "cluster": cluster.to_string(), "replicas": replicas, "partitions": partitions,
@@ -68,6 +75,7 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
         }))?;
         return Ok(());
     }
+
     match (formed.new, formed.bootstrapped.len()) {
         (true, count) => output::print_line(format!(
             "cluster {cluster} formed: {}, {}, {}",
@@ -106,7 +114,9 @@ async fn has_missing_links(addresses: &[String], connector: Connector) -> bool {
     let Ok(client) = Client::connect_with(addresses, connector).await else { return false };
     let mut links = BTreeMap::new();
     for address in addresses {
-        links.extend(client.status_at(address).await.map(|status| (status.member.member, status.links)));
+        if let Ok(status) = client.status_at(address).await {
+            links.insert(status.member.member, status.links);
+        }
     }
     links.values().flatten().any(|link| !link.up && links.contains_key(&link.member))
 }
@@ -132,6 +142,7 @@ pub(super) async fn form(addresses: &[String], replicas: u8, partitions: u16, co
     if addresses.len() > limits::MEMBERS_MAX {
         return Err(Exit::new(Exit::USAGE, format!("a cluster has at most {} peers", limits::MEMBERS_MAX)));
     }
+
     let client = Client::connect_with(addresses, connector.clone()).await?;
     let mut descriptions = Vec::new();
     for address in addresses {
@@ -142,12 +153,14 @@ pub(super) async fn form(addresses: &[String], replicas: u8, partitions: u16, co
         descriptions.push((address.clone(), description));
     }
     check_distinct(&descriptions)?;
+
     let (change, new) = match existing_bootstrap(&descriptions)? {
         Some(change) => (change, false),
         None => (new_change(&descriptions, replicas, partitions, initial_protocol(addresses, &connector).await?), true),
     };
     let config = newest_config(&descriptions, &change, &connector).await;
     check_members(&descriptions, &change, &config)?;
+
     let mut bootstrapped = Vec::new();
     for (address, description) in &descriptions {
         // A joiner gets its configuration from the members.
@@ -156,6 +169,7 @@ pub(super) async fn form(addresses: &[String], replicas: u8, partitions: u16, co
             bootstrapped.push(address.clone());
         }
     }
+
     let [_, replicas] = config.replication_factors(&change);
     Ok(Formed { change, members: config.participants().count(), replicas, new, bootstrapped })
 }
@@ -192,7 +206,8 @@ fn bootstrap_failed(address: &str, bootstrapped: &[String], failure: Failure) ->
 
 /// Rejects duplicate member ids and advertised addresses.
 fn check_distinct(descriptions: &[(String, Description)]) -> Result<(), Exit> {
-    let (mut members, mut addresses) = (BTreeMap::new(), BTreeMap::new());
+    let mut members = BTreeMap::new();
+    let mut addresses = BTreeMap::new();
     for (address, Description { founder, .. }) in descriptions {
         if let Some(first) = members.insert(founder.member, address) {
             let message = format!("{first} and {address} are the same peer (member {}); list each peer once", founder.member);

@@ -132,8 +132,10 @@ pub struct Config {
 ///
 /// Fails on a malformed line, an unknown type, a duplicate name or an empty list.
 pub fn parse_keys(text: &str) -> Result<Vec<(String, Type)>, KeysError> {
-    let (mut keys, mut names) = (Vec::new(), BTreeSet::new());
+    let mut keys = Vec::new();
+    let mut names = BTreeSet::new();
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+
     for (line, content) in (1..).zip(text.lines()) {
         let failed = |reason: String| KeysError { line, reason };
         let words: Vec<&str> = content.split_whitespace().collect();
@@ -149,11 +151,13 @@ pub fn parse_keys(text: &str) -> Result<Vec<(String, Type)>, KeysError> {
             "float" => Type::Float,
             other => return Err(failed(format!("unknown type {other:?}; expected string, int or float"))),
         };
+
         if !names.insert(name) {
             return Err(failed(format!("duplicate name {name:?}")));
         }
         keys.push((name.to_string(), kind));
     }
+
     match keys.is_empty() {
         true => Err(KeysError { line: 1, reason: "no fields; expected one name and type per line, such as \"age int\"".into() }),
         false => Ok(keys),
@@ -170,6 +174,7 @@ pub fn generate(config: &Config, number: u64, rng: &mut impl Rng) -> String {
 fn push_map(line: &mut String, config: &Config, depth: usize, rng: &mut impl Rng) {
     let max_members = config.members.min(config.keys.len());
     let count = rng.random_range(0..=max_members);
+
     line.push('{');
     for (nth, at) in index::sample(rng, config.keys.len(), count).into_iter().enumerate() {
         if line.len() >= RECORD_BYTES_SOFT_MAX {
@@ -178,6 +183,7 @@ fn push_map(line: &mut String, config: &Config, depth: usize, rng: &mut impl Rng
         if nth > 0 {
             line.push_str(" , ");
         }
+
         let (name, kind) = &config.keys[at];
         push_quoted(line, name);
         line.push_str(" : ");
@@ -228,10 +234,12 @@ pub fn run(args: &Args) -> Result<(), GenError> {
         }
     };
     let config = Config { keys, depth: args.depth, members: args.members, string: args.string };
+
     let seed = match args.seed {
         Some(seed) => seed,
         None => SysRng.try_next_u64().map_err(GenError::Seed)?,
     };
+
     let (to, written) = match &args.output {
         None => ("standard output".to_string(), write_lines(&config, args.lines, seed, io::stdout().lock())),
         Some(path) => {
@@ -250,7 +258,8 @@ fn ignore_broken_pipe(written: io::Result<()>, to: String) -> Result<(), GenErro
 }
 
 fn write_lines(config: &Config, lines: u64, seed: u64, output: impl Write) -> io::Result<()> {
-    let (mut rng, mut output) = (ChaCha8Rng::seed_from_u64(seed), BufWriter::with_capacity(64 << 10, output));
+    let mut rng = ChaCha8Rng::seed_from_u64(seed);
+    let mut output = BufWriter::with_capacity(64 << 10, output);
     for number in 1..=lines {
         writeln!(output, "{}", generate(config, number, &mut rng))?;
     }

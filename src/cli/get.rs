@@ -81,13 +81,17 @@ pub(super) async fn read(command: ReadCommand<'_>, client: &Client, json: bool) 
     if command.output.as_deref() == Some(Path::new(STDOUT)) && (json || command.etag) {
         return Err(Exit::new(Exit::USAGE, "--output - would mix the value with the output of --json or --etag; name a file"));
     }
+
     let mut read = Read { part: Part::Path(command.path.clone()), ..command.flags.read_of(command.key.clone())? };
     if command.linearizable {
         read.require(Consistency::Linearizable);
     }
+
     match read.send(client).await? {
         Lookup::Found(found) => {
-            if let Some(value) = found.value.as_ref().filter(|_| found.conflicts.is_empty()) {
+            if let Some(value) = &found.value
+                && found.conflicts.is_empty()
+            {
                 deliver(&command, value, client, json).await?;
             }
             show_found(&command, &found, json)
@@ -127,6 +131,7 @@ fn show_found(command: &ReadCommand, found: &Found, json: bool) -> Result<(), Ex
     if command.flags.print_context && !json {
         output::print_line(SignedContext::to_text(&found.context))?;
     }
+
     if found.hidden > 0 {
         output::eprint_if_terminal(format!("{} not shown", plural(found.hidden, "older sibling")));
     }
@@ -136,6 +141,7 @@ fn show_found(command: &ReadCommand, found: &Found, json: bool) -> Result<(), Ex
             found.stood_in, found.answered
         ));
     }
+
     if found.conflicts.is_empty() { Ok(()) } else { Err(conflict_exit(command, found)) }
 }
 
@@ -153,6 +159,7 @@ fn show_conflicts(found: &Found) -> Result<(), Exit> {
                 output::print_line(output::object_text(&manifest))?;
                 continue;
             }
+
             output::print_value(value)?;
             let is_bytes = matches!(value, Value::Bytes(_) | Value::Typed(_));
             if is_bytes && !output::value_bytes(value, false).ends_with(b"\n") {
@@ -193,6 +200,7 @@ fn found_json(command: &ReadCommand, found: &Found) -> String {
         "expiry_ms": found.expiry_ms,
         "context": SignedContext::to_text(&found.context),
     });
+
     // `--if-match` tests the whole key, so the tag of a path would mislead.
     if command.path.is_empty() {
         summary["etag"] = ETag::of(&found.dots, command.flags.lww).to_string().into();
@@ -207,13 +215,15 @@ pub(super) fn with_values(summary: &serde_json::Value, found: &Found) -> String 
 }
 
 fn show_missing(command: &ReadCommand, missing: &Missing, json: bool) -> Result<(), Exit> {
-    let (key, context) = (output::key_text(&command.key), SignedContext::to_text(&missing.context));
+    let key = output::key_text(&command.key);
+    let context = SignedContext::to_text(&missing.context);
     if json {
         output::print_line(json!({
             "key": key, "path": command.path, "found": false, "answered": missing.answered, "context": context,
         }))?;
         return Err(Exit::silent(Exit::NOT_FOUND));
     }
+
     if command.flags.print_context {
         output::print_line(context)?;
     }

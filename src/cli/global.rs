@@ -53,6 +53,7 @@ impl GlobalArgs {
             (Some(ca), Some(certificate), Some(key)) => Some(client_tls(ca, Some((certificate, key)))?),
             _ => return Err(Exit::new(Exit::USAGE, "--tls-cert and --tls-key need each other and --tls-ca")),
         };
+
         let token = self.token_file.as_deref().map(read_token).transpose()?;
         let secrets = Secrets::read(self.secret_file.as_deref(), None)?;
         let options = Options { secret: secrets.current, ..Options::default() };
@@ -62,7 +63,8 @@ impl GlobalArgs {
     /// Connects to the cluster. Exit code 3 if no peer is reachable, 4 if the handshake is rejected.
     pub async fn connect(&self) -> Result<Client, Exit> {
         let client = Client::connect_with(&self.peer, self.connector()?).await?;
-        if let Some((zone, ring)) = self.in_zone.as_ref().zip(client.known_ring())
+        if let Some(ring) = client.known_ring()
+            && let Some(zone) = &self.in_zone
             && ring.members.iter().all(|member| member.zone != *zone)
         {
             output::eprint_line(format!("warning: no member is in zone {zone:?}; `henge cluster status` lists the zones"));
@@ -78,7 +80,7 @@ pub(super) struct Secrets {
 }
 
 impl Secrets {
-    /// Exit code 2 if a file is unreadable or its secret is invalid.
+    /// Reads the current and the old secret. Exit code 2 if a file is unreadable or its secret is invalid.
     pub(super) fn read(file: Option<&Path>, old_file: Option<&Path>) -> Result<Secrets, Exit> {
         let mut secrets = file.map(Secrets::in_file).transpose()?.unwrap_or(Secrets { current: None, old: None });
         if let Some(old_file) = old_file {
@@ -95,7 +97,7 @@ impl Secrets {
         let contents = read_credential(file).map_err(|error| invalid(error.to_string()))?;
         let text = text_file::normalize(&contents);
 
-        let verbatim = Secret::new(&contents).ok().filter(|_| contents.trim_ascii() != text.trim_ascii());
+        let verbatim = if contents.trim_ascii() == text.trim_ascii() { None } else { Secret::new(&contents).ok() };
         match (Secret::new(&text), verbatim) {
             (Ok(secret), old) => Ok(Secrets { current: Some(secret), old }),
             (Err(_), Some(verbatim)) => Ok(Secrets { current: Some(verbatim), old: None }),

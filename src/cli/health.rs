@@ -38,6 +38,7 @@ pub async fn run(args: Args, matches: &ArgMatches, global: &GlobalArgs) -> Resul
         _ => EffectiveOptions::resolve(args.options, global, matches, args.config.as_deref())?,
     };
     let options = effective.options;
+
     let listen = options.listen.as_deref().unwrap_or_default();
     let secrets = Secrets::read(options.secret_file.as_deref(), options.old_secret_file.as_deref())?;
     let connector = Connector {
@@ -45,6 +46,7 @@ pub async fn run(args: Args, matches: &ArgMatches, global: &GlobalArgs) -> Resul
         old_secret: secrets.old,
         ..Options { secret: secrets.current, deadline: RESPONSE_TIMEOUT, ..Options::default() }.into()
     };
+
     let address = local_address(listen);
     let name = inspect(&address, &connector).await?.me.name;
     if global.json {

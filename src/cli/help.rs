@@ -23,11 +23,13 @@ fn quotes_control_characters(error: &clap::Error) -> bool {
 }
 
 fn wrapped(help: &StyledStr) -> StyledStr {
-    let (plain, styled) = (help.to_string(), help.ansi().to_string());
+    let plain = help.to_string();
+    let styled = help.ansi().to_string();
     let lines = plain.lines().zip(styled.lines()).map(|(plain, styled)| {
         if plain.chars().count() <= WIDTH {
             return styled.to_string();
         }
+
         // A description follows an indent or a padded option name, in the left half of the line.
         let column = plain[..plain.floor_char_boundary(WIDTH / 2)].rfind("  ").map_or(0, |gap| gap + 2);
         let (name, description) = plain.split_at(column);

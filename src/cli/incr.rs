@@ -50,11 +50,14 @@ pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> 
 
 async fn increment(target: KeyPath, args: &Args, client: &Client, json: bool) -> Result<(), Exit> {
     let flags = &args.flags;
-    let (change, options) = (Change::Increment { path: target.path.clone(), amount: args.amount }, flags.options(args.ttl)?);
+    let change = Change::Increment { path: target.path.clone(), amount: args.amount };
+    let options = flags.options(args.ttl)?;
     let deadline_ms = options.deadline_ms;
+
     if args.path.is_none() {
         dotted_key::check(&args.key, Access::Increment, client).await?;
     }
+
     let receipt = Write { key: target.key.clone(), change, options }.send(client).await?.into_receipt()?;
     if !json {
         receipt::show("incremented", &target.key, &receipt, flags, client, false)?;
@@ -64,7 +67,8 @@ async fn increment(target: KeyPath, args: &Args, client: &Client, json: bool) ->
 
 /// Reads and prints the counter. The increment has been applied even if this read fails.
 async fn show_counter(target: &KeyPath, receipt: &Receipt, deadline_ms: u32, client: &Client, json: bool) -> Result<(), Exit> {
-    let (part, session) = (Part::Path(target.path.clone()), receipt.context.clone());
+    let part = Part::Path(target.path.clone());
+    let session = receipt.context.clone();
     let read = Read { part, session, deadline_ms, ..Read::of(target.key.clone()) };
     let value = match read.send(client).await.and_then(Lookup::without_objects) {
         Ok(lookup) => lookup.into_found().and_then(|found| found.value),
@@ -73,6 +77,7 @@ async fn show_counter(target: &KeyPath, receipt: &Receipt, deadline_ms: u32, cli
             return Err(Exit { message: Some(message), ..failure.into() });
         }
     };
+
     if json {
         let summary = json!({
             "key": output::key_text(&target.key), "path": target.path,
@@ -80,6 +85,7 @@ async fn show_counter(target: &KeyPath, receipt: &Receipt, deadline_ms: u32, cli
         });
         output::print_line(output::with_members(&summary, [("value", output::raw_json(&value.as_ref().map(ValueJson::new)))]))?;
     }
+
     match value {
         Some(_) if json => Ok(()),
         Some(value) => output::print_value(&value),

@@ -5,7 +5,10 @@
 /// Expects compact JSON, as found in responses. Other input gives unspecified output but does not panic.
 pub(super) fn indent(json: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(json.len() * 2);
-    let (mut depth, mut in_string, mut escaped) = (0_usize, false, false);
+    let mut depth = 0_usize;
+    let mut in_string = false;
+    let mut escaped = false;
+
     for (at, byte) in json.iter().enumerate() {
         if in_string {
             out.push(*byte);
@@ -13,6 +16,7 @@ pub(super) fn indent(json: &[u8]) -> Vec<u8> {
             escaped = *byte == b'\\' && !escaped;
             continue;
         }
+
         let empty = |open: u8| at > 0 && json[at - 1] == open;
         match byte {
             b'{' | b'[' => {

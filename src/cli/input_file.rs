@@ -34,16 +34,19 @@ impl InputFile {
     }
 
     pub(super) fn stdin() -> Result<InputFile, Exit> {
-        let (name, descriptor) = ("standard input", io::stdin().as_fd().try_clone_to_owned());
+        let name = "standard input";
+        let descriptor = io::stdin().as_fd().try_clone_to_owned();
         descriptor.and_then(|descriptor| InputFile::new(name, descriptor.into())).map_err(|error| unreadable(name, &error))
     }
 
     fn new(name: &str, mut file: File) -> io::Result<InputFile> {
-        let (opened, mut head) = (file.metadata()?, Vec::new());
+        let opened = file.metadata()?;
+        let mut head = Vec::new();
         let remaining = opened.len().saturating_sub(file.stream_position().unwrap_or(0));
         let length = (opened.is_file() && remaining > VALUE_BYTES_MAX as u64).then_some(remaining);
         (&file).take(VALUE_BYTES_MAX as u64 + 1).read_to_end(&mut head)?;
         let offset = file.stream_position().unwrap_or(0);
+
         let input = InputFile { name: name.into(), head: head.into(), length, file, offset, opened };
         input.check_unchanged()?;
         Ok(input)
@@ -51,13 +54,16 @@ impl InputFile {
 
     /// A copy that yields the same bytes; `None` if they can be read only once.
     pub(super) fn try_clone(&self) -> Option<InputFile> {
-        let (file, opened) = (self.length.and(self.file.try_clone().ok())?, self.opened.clone());
+        let file = self.length.and(self.file.try_clone().ok())?;
+        let opened = self.opened.clone();
         Some(InputFile { name: self.name.clone(), head: self.head.clone(), file, opened, ..*self })
     }
 
     /// Streams the whole input. It is read by a detached thread, because a blocked task of the runtime would delay the exit.
     pub(super) fn into_reader(mut self, progress: ProgressBar) -> io::Result<impl AsyncRead + Send + Unpin> {
-        let ((sender, pieces), piece) = (mpsc::channel(2), std::mem::take(&mut self.head));
+        let (sender, pieces) = mpsc::channel(2);
+        let piece = std::mem::take(&mut self.head);
+
         std::thread::Builder::new().name("henge-input".into()).spawn(move || {
             let mut buffer = vec![0; OBJECT_CHUNK_BYTES as usize];
             while let Some(piece) = self.next_piece(&mut buffer).transpose()
@@ -69,17 +75,19 @@ impl InputFile {
 
     fn next_piece(&mut self, buffer: &mut [u8]) -> io::Result<Option<Bytes>> {
         let count = loop {
-            match if self.length.is_some() { self.file.read_at(buffer, self.offset) } else { self.file.read(buffer) } {
+            let read = if self.length.is_some() { self.file.read_at(buffer, self.offset) } else { self.file.read(buffer) };
+            match read {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 result => break result?,
             }
         };
+
         self.offset += count as u64;
         self.check_unchanged()?;
         Ok((count > 0).then(|| Bytes::copy_from_slice(&buffer[..count])))
     }
 
-    /// A mix of two versions would otherwise be stored with a valid checksum.
+    /// Fails if a large file has changed since it was opened. A mix of two versions would be stored with a valid checksum.
     fn check_unchanged(&self) -> io::Result<()> {
         let version = |metadata: &Metadata| (metadata.len(), metadata.modified().ok());
         if self.length.is_some() && version(&self.file.metadata()?) != version(&self.opened) {

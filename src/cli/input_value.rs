@@ -28,6 +28,7 @@ pub(super) fn piped_body(bytes: Bytes) -> Result<Body, Exit> {
     if let Some(text) = decode_utf16(&bytes).filter(|text| is_json(text)) {
         return Ok(Body::Json(text.into()));
     }
+
     match leaves_from_json(&bytes, &Path::ROOT) {
         Ok(_) => Ok(Body::Json(bytes.slice_ref(strip_bom(&bytes)))),
         Err(DocumentError::Syntax { .. }) if !looks_like_json(&bytes) => {

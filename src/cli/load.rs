@@ -68,7 +68,9 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
         Some(requests) => usize::from(requests),
         None => IN_FLIGHT_DEFAULT * window_factor(round_trips::longest_ms(&client, &global.peer).await),
     };
-    let (started, bar) = (Instant::now(), progress_bar(length));
+
+    let started = Instant::now();
+    let bar = progress_bar(length);
     let source = Source::start(input, args.input, bar.clone());
     if args.verify {
         let verify = Arc::new(Verify::new(client, source, args.r, args.paths as usize));
@@ -111,6 +113,7 @@ fn open(path: &Path) -> Result<(Box<dyn Read + Send>, Option<u64>), Exit> {
     if path.as_os_str() == "-" {
         return Ok((Box::new(std::io::stdin()), None));
     }
+
     let unreadable = |error| Exit::new(Exit::USAGE, format!("cannot read {}: {error}", path.display()));
     let file = std::fs::File::open(path).map_err(unreadable)?;
     let metadata = file.metadata().map_err(unreadable)?;
@@ -131,7 +134,7 @@ fn progress_bar(bytes: Option<u64>) -> ProgressBar {
     bar.with_finish(ProgressFinish::AndClear)
 }
 
-/// Writing an expired record would delete whatever the key holds now.
+/// True if the record's expiry has passed. Writing it would delete whatever the key holds now.
 fn is_expired(record: &Record) -> bool {
     record.expiry_ms != 0 && wall_ms() >= record.expiry_ms
 }

@@ -148,6 +148,7 @@ impl<'a> Reader<'a> {
                 return Ok(Reader { parser, lookahead });
             }
         }
+
         if let Parser::Json(json) = &parser
             && let Some(reason) = json.common_cause(lookahead.len())
         {
@@ -198,6 +199,7 @@ impl<'a> Parser<'a> {
             None if text.is_blank() => return Ok(Parser::Json(JsonReader::new(text, Framing::Lines, key))),
             None => Framing::detect(text.head(), 1),
         };
+
         match (framing, key) {
             (Some(_), _) if has_table_options => {
                 Err(InputError::whole("it is JSON, but --delimiter, --no-quoting and --parse apply only to CSV and TSV"))
@@ -270,7 +272,9 @@ impl InputError {
 fn list_names<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
     let mut names = names.into_iter();
     let mut listed: Vec<String> = names.by_ref().take(12).map(quote).collect();
-    listed.extend(names.next().map(|_| "…".into()));
+    if names.next().is_some() {
+        listed.push("…".into());
+    }
     listed.join(", ")
 }
 

@@ -47,6 +47,7 @@ pub fn parse_line(line: &[u8]) -> Result<Option<Line>, LineError> {
             return Err(LineError { column, reason: "invalid UTF-8".into() });
         }
     };
+
     let text = text.strip_prefix('\u{feff}').unwrap_or(text).trim_end();
     let mut parser = Parser::new(text);
     parser.skip_space();
@@ -79,7 +80,8 @@ pub(super) struct Member {
 
 /// Parses an object whose members are at nesting level `depth` of a document.
 pub(super) fn parse_object(text: &str, depth: usize) -> Result<Object, Failure> {
-    let (mut parser, mut members) = (Parser::new(text), Vec::new());
+    let mut parser = Parser::new(text);
+    let mut members = Vec::new();
     parser.map(depth, |name, at, value| members.push(Member { name: name.into(), at, value }))?;
     parser.end()?;
     Ok(Object { json: parser.json, members })
@@ -119,12 +121,16 @@ impl Parser<'_> {
 
     /// `{"key": …, "value": …}`, in either order.
     fn json_line(mut self) -> Result<Line, Failure> {
-        let (begin, mut key, mut has_value) = (self.at, None, false);
+        let begin = self.at;
+        let mut key = None;
+        let mut has_value = false;
+
         self.expect('{', "expected '{'")?;
         while !self.consume_close('}') {
             let at = self.at;
             let name = self.string("expected \"key\" or \"value\" in quotes")?;
             self.expect(':', &format!("expected ':' after {name:?}"))?;
+
             match name.as_str() {
                 "key" if key.is_none() => {
                     self.skip_space();
@@ -142,6 +148,7 @@ impl Parser<'_> {
             }
             self.separator('}')?;
         }
+
         self.end()?;
         match (key, has_value) {
             (Some(key), true) => Ok(Line { key, json: self.json }),
@@ -175,6 +182,7 @@ impl Parser<'_> {
     fn map(&mut self, depth: usize, mut visit: impl FnMut(&str, usize, Range<usize>)) -> Result<(), Failure> {
         self.expect('{', "expected '{'")?;
         self.json.push('{');
+
         let mut names = BTreeSet::new();
         while !self.consume_close('}') {
             let begin = self.at;
@@ -183,17 +191,20 @@ impl Parser<'_> {
                 self.json.push(',');
             }
             push_string(&mut self.json, &name);
+
             self.expect(':', "expected ':' after the name")?;
             self.json.push(':');
             if names.contains(&name) {
                 return Err((begin, "duplicate member name".into()));
             }
+
             let start = self.json.len();
             self.value(depth)?;
             visit(&name, begin, start..self.json.len());
             names.insert(name);
             self.separator('}')?;
         }
+
         self.json.push('}');
         Ok(())
     }
@@ -248,6 +259,7 @@ impl Parser<'_> {
             Some(quote @ ('\'' | '"')) => quote,
             _ => return Err((begin, message.into())),
         };
+
         let mut text = String::new();
         loop {
             let at = self.at;
@@ -379,6 +391,7 @@ fn is_json_number(text: &str) -> bool {
         Some((integer, fraction)) => (integer, Some(fraction)),
         None => (mantissa, None),
     };
+
     let digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     digits(integer) && (integer == "0" || !integer.starts_with('0')) && fraction.is_none_or(digits) && exponent.is_none_or(digits)
 }

@@ -159,6 +159,7 @@ pub fn main() -> u8 {
             return if error.use_stderr() { Exit::USAGE } else { 0 };
         }
     };
+
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
@@ -166,6 +167,7 @@ pub fn main() -> u8 {
             return Exit::UNAVAILABLE;
         }
     };
+
     match runtime.block_on(run(cli, &matches)) {
         Ok(()) => 0,
         Err(exit) => {
@@ -191,6 +193,7 @@ async fn run(cli: Cli, matches: &ArgMatches) -> Result<(), Exit> {
         AnyCommand::Tls(args) => return tls::run(args, global),
         AnyCommand::Health(args) => return health::run(args, matches, global).await,
     };
+
     match command {
         Command::Up(args) => up::run(args, matches, global).await,
         Command::Serve(args) => serve::run(args, matches, global).await,

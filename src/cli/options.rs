@@ -326,10 +326,13 @@ impl EffectiveOptions {
         let dir = from_args.default_dir.clone().or_else(|| from_file.default_dir.clone());
         let log = from_args.default_log.or(from_file.default_log).or(defaults.log);
         let mut merged = PeerOptions { dir, log, ..defaults }.map()?;
-        let (from_args, from_file) = (from_args.map()?, from_file.map()?);
+        let from_args = from_args.map()?;
+        let from_file = from_file.map()?;
+
         let mut sources = Vec::new();
         for (name, value) in &mut merged {
-            let (from_args, from_file) = (&from_args[name], &from_file[name]);
+            let from_args = &from_args[name];
+            let from_file = &from_file[name];
             let source = match (from_args, from_file) {
                 (Value::Null, Value::Null) => Source::Default,
                 (Value::Null, _) => Source::File,
@@ -343,6 +346,7 @@ impl EffectiveOptions {
             }
             sources.push((name.clone(), source));
         }
+
         let options = serde_json::from_value(Value::Object(merged)).expect("options round-trip through JSON");
         Ok(EffectiveOptions { options, sources })
     }

@@ -13,7 +13,7 @@ pub(super) const STDOUT: &str = "-";
 /// These name open descriptors, which would not follow a rename of their file.
 const DESCRIPTOR_PATHS: [&str; 4] = ["/dev/stdout", "/dev/stderr", "/dev/fd", "/proc"];
 
-/// Dropping it before [`OutputFile::commit`] leaves an existing regular file intact.
+/// A destination that is being written. Dropping it before [`OutputFile::commit`] leaves an existing regular file intact.
 pub(super) struct OutputFile {
     file: File,
     replacement: Option<Replacement>,
@@ -56,6 +56,7 @@ impl OutputFile {
         if path == Path::new(STDOUT) {
             return direct(io::stdout().as_fd().try_clone_to_owned()?.into());
         }
+
         match fs::metadata(path) {
             Ok(old) if old.is_file() && !DESCRIPTOR_PATHS.iter().any(|prefix| path.starts_with(prefix)) => {
                 rustix::fs::access(path, Access::WRITE_OK)?;
@@ -97,6 +98,7 @@ impl OutputFile {
         if target.exists() {
             sync_if_supported(&self.file)?;
         }
+
         if *is_unnamed {
             rustix::fs::linkat(CWD, descriptor_path(&self.file), CWD, temporary, AtFlags::SYMLINK_FOLLOW)?;
         }

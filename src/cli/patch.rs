@@ -60,10 +60,12 @@ async fn write(mut update: Write, args: &Args, client: &Client, json: bool) -> R
         1 => dotted_key::check(&args.key, Access::Set, client).await?,
         _ => {}
     }
+
     if update.options.context.is_empty() {
         let context = patch::document_context(client, dotted_key::lookup_of(&update.key, "")).await?;
         update.options.context = context.ok_or_else(|| holds_bytes(&update.key))?;
     }
+
     args.condition.write("patched", update, &args.flags, client, json).await.map(drop)
 }
 

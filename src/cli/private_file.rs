@@ -8,7 +8,10 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 /// A file that has been written and synced. It is removed when dropped, unless it is kept.
-pub(super) struct NewFile(Option<PathBuf>);
+pub(super) struct NewFile {
+    /// `None` once the file is kept.
+    path: Option<PathBuf>,
+}
 
 impl NewFile {
     /// Creates a file that only its owner can read.
@@ -21,19 +24,21 @@ impl NewFile {
     }
 
     pub(super) fn keep(mut self) {
-        self.0 = None;
+        self.path = None;
     }
 
     /// Keeps the file under another name, replacing any file there.
     pub(super) fn rename(self, target: &Path) -> Result<(), Exit> {
-        self.0.iter().try_for_each(|path| fs::rename(path, target)).map_err(|error| failed(target, &error))?;
+        if let Some(path) = &self.path {
+            fs::rename(path, target).map_err(|error| failed(target, &error))?;
+        }
         self.keep();
         sync_parent(target).map_err(|error| failed(target, &error))
     }
 
     fn create(path: &Path, contents: &[u8], mode: u32) -> Result<NewFile, Exit> {
         let mut file = File::options().write(true).create_new(true).mode(mode).open(path).map_err(|error| failed(path, &error))?;
-        let created = NewFile(Some(path.to_path_buf()));
+        let created = NewFile { path: Some(path.to_path_buf()) };
         let written = file.write_all(contents).and_then(|()| sync_if_supported(&file));
         written.and_then(|()| sync_parent(path)).map_err(|error| failed(path, &error))?;
         Ok(created)
@@ -42,7 +47,9 @@ impl NewFile {
 
 impl Drop for NewFile {
     fn drop(&mut self) {
-        self.0.iter().for_each(|path| drop(fs::remove_file(path)));
+        if let Some(path) = &self.path {
+            let _ = fs::remove_file(path);
+        }
     }
 }
 

@@ -60,7 +60,8 @@ enum Contents {
 
 /// Connects and writes.
 pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
-    write(request(&args)?, &args, &global.connect().await?, global.json).await
+    let (upload, contents) = request(&args)?;
+    write(upload, contents, &args, &global.connect().await?, global.json).await
 }
 
 /// Runs the command with an existing client. Rejects `-`, because the caller owns standard input.
@@ -68,10 +69,12 @@ pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> 
     if args.value.as_deref() == Some("-") {
         return Err(Exit::new(Exit::USAGE, "the shell cannot read a value from standard input; use '\"-\"' for a literal dash"));
     }
-    write(request(&args)?, &args, client, json).await
+
+    let (upload, contents) = request(&args)?;
+    write(upload, contents, &args, client, json).await
 }
 
-async fn write((upload, contents): (Upload, Contents), args: &Args, client: &Client, json: bool) -> Result<(), Exit> {
+async fn write(upload: Upload, contents: Contents, args: &Args, client: &Client, json: bool) -> Result<(), Exit> {
     dotted_key::warn_if_path(&output::key_text(&upload.key), client).await;
     match contents {
         Contents::Small(body) => args.condition.write("put", upload.into_write(body), &args.flags, client, json).await.map(drop),
@@ -83,15 +86,19 @@ async fn write_large(upload: Upload, input: InputFile, args: &Args, client: &Cli
     if args.flags.w != Quorum::Default {
         return Err(Exit::new(Exit::USAGE, "a value above 1 MiB is always written to a majority; omit -w; nothing was written"));
     }
+
     let Sent { verdict, length, checksum } = transfer::upload(client, &upload, input).await?;
-    let (key, name) = (&upload.key, output::key_text(&upload.key));
+    let key = &upload.key;
+    let name = output::key_text(&upload.key);
     if json {
         let mut fields = verdict_json(key, &verdict, client);
         if matches!(verdict, Verdict::Applied { .. }) {
-            (fields["length"], fields["checksum"]) = (length.into(), checksum_text(checksum).into());
+            fields["length"] = length.into();
+            fields["checksum"] = checksum_text(checksum).into();
         }
         output::print_line(fields)?;
     }
+
     args.condition.check(key, &name, &verdict)?;
     match verdict {
         _ if json => {}
@@ -112,25 +119,33 @@ fn request(args: &Args) -> Result<(Upload, Contents), Exit> {
         length: None,
         options: WriteOptions { guard: args.condition.guard(), ..args.flags.options_keeping(args.ttl, args.keep_ttl)? },
     };
+
     let input = match (&args.file, args.value.as_deref().unwrap_or_default()) {
         (Some(file), _) => InputFile::open(file)?,
         (None, "-") => InputFile::stdin()?,
         (None, text) if is_verbatim(args) => return Ok((upload, Contents::Small(body_of(args, text.to_owned().into())?))),
         (None, text) => return Ok((upload, Contents::Small(Body::Json(argument_json(text, &Path::ROOT)?)))),
     };
+
     if input.head.len() > body_of(args, Bytes::new())?.data_bytes_max() {
         warn_if_document(args, &input)?;
         upload.length = input.length;
         return Ok((upload, Contents::Large(Box::new(input))));
     }
+
     let body = if args.file.is_some() || is_verbatim(args) { body_of(args, input.head)? } else { piped_body(input.head)? };
     Ok((upload, Contents::Small(body)))
 }
 
 /// An object's content type: the declared one, or else the one that the file's extension suggests.
 fn content_type(args: &Args) -> Option<&str> {
-    let guess = || mime_guess::from_path(args.file.as_ref().filter(|_| !args.raw)?).first_raw();
-    args.content_type.as_deref().map(str::trim).or_else(guess)
+    if let Some(declared) = &args.content_type {
+        return Some(declared.trim());
+    }
+    if args.raw {
+        return None;
+    }
+    mime_guess::from_path(args.file.as_ref()?).first_raw()
 }
 
 /// Warns about large input that would have become a document if it were smaller.

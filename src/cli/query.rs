@@ -31,6 +31,7 @@ pub struct Args {
 
 /// Connects and reads.
 pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
+    // Validate the path and the context before connecting.
     command(&args)?.flags.read_of(Default::default())?;
     run_with_client(args, &global.connect().await?, global.json).await
 }

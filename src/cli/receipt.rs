@@ -22,6 +22,7 @@ pub(super) fn show(
     if json {
         return output::print_line(to_json(key, receipt, client));
     }
+
     let sync = weakest_sync(&receipt.acks).map_or(String::new(), |sync| format!(", sync {}", format_sync(sync)));
     let fallback = match receipt.stood_in.len() {
         0 => String::new(),
@@ -30,6 +31,7 @@ pub(super) fn show(
     // A conditional write that another proposer committed has no acks.
     let replicas = if receipt.acks.is_empty() { "a majority".into() } else { plural(receipt.acks.len(), "replica") };
     let line = format!("{action} {}: stored by {replicas}{fallback}{sync}", output::key_text(key));
+
     if flags.verbose {
         output::eprint_line(line);
         for ack in &receipt.acks {
@@ -40,6 +42,7 @@ pub(super) fn show(
             });
             output::eprint_line(format!("  {} (sync {}{hint_note})", member_name(client, ack.member), format_sync(ack.sync)));
         }
+
         output::eprint_line(format!("  coordinated by {}", member_name(client, receipt.coordinator.member)));
         if let Some(counts) = nonzero(&[(receipt.dots.len() as u64, "written"), (receipt.covered.len() as u64, "superseded")]) {
             output::eprint_line(format!("  versions: {counts}"));
@@ -48,6 +51,7 @@ pub(super) fn show(
     } else {
         output::eprint_if_terminal(line);
     }
+
     if flags.print_context {
         output::print_line(SignedContext::to_text(&receipt.context))?;
     }

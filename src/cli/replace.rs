@@ -36,6 +36,7 @@ pub(super) async fn prepare(
         Err(error) if error.code == Exit::USAGE && is_in_cluster(&config.dir) => return ignore(&error),
         result => result?,
     };
+
     config.replace = Some(replacement);
     if let Some(snapshot) = snapshot {
         options.replace_in(snapshot);
@@ -102,6 +103,7 @@ async fn fetch(
             (id, survey.has_responded(id))
         }
     };
+
     // A new peer may have been given a copy of the replacement's settings.
     if is_running {
         return Err(Exit::new(Exit::REFUSED, format!("cannot replace {member}: it is running; stop it first, or omit --replace")));

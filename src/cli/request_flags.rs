@@ -56,7 +56,8 @@ pub(super) struct WriteFlags {
 impl ReadFlags {
     /// A read of a whole key. Exit code 2 if `--context` is malformed.
     pub(super) fn read_of(&self, key: Bytes) -> Result<Read, Exit> {
-        let (session, deadline_ms) = (read_context(self.context.as_deref())?, self.deadline.unwrap_or(0));
+        let session = read_context(self.context.as_deref())?;
+        let deadline_ms = self.deadline.unwrap_or(0);
         let consistency = if self.strict { Consistency::Strict } else { Consistency::Sloppy };
         let mut read = Read { session, consistency, last_writer_wins: self.lww, deadline_ms, wants_context: true, ..Read::of(key) };
         read.set_quorum(self.r);

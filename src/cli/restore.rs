@@ -30,7 +30,7 @@ use std::time::{Duration, Instant};
 use tally::Tally;
 use tokio::task::JoinSet;
 
-/// Each has up to 256 keys. Together they keep the cluster busy while some wait for a sync.
+/// The most batches in flight, each of up to 256 keys. Together they keep the cluster busy while some wait for a sync.
 const BATCHES_IN_FLIGHT_MAX: usize = 16;
 /// A slower batch narrows the window. It has waited in queues, and so have the requests of the cluster's other clients.
 const BATCH_LATENCY_TARGET: Duration = Duration::from_millis(500);
@@ -85,49 +85,62 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
     if is_stdin && io::stdin().is_terminal() {
         return Err(Exit::new(Exit::USAGE, "standard input is a terminal; pipe a backup to it, or name a file"));
     }
+
     let name = if is_stdin { "standard input".to_string() } else { format!("{:?}", args.src) };
     let file = if is_stdin { io::stdin().as_fd().try_clone_to_owned().map(File::from) } else { File::open(&args.src) };
     let file = file.map_err(|error| unreadable(&name, &error.into()))?;
     let length = file.metadata().ok().filter(|metadata| metadata.is_file()).map(|metadata| metadata.len());
+
     if args.verify {
         return report_verified(&name, verify(summary::progress(length).wrap_read(file)), global.json);
     }
+
     let filter = args.filter.parse()?;
     let started = Instant::now();
     let client = global.connect().await?;
     let partitions = u16::try_from(client.ring_table().await?.owners.len()).ok().filter(|count| count.is_power_of_two());
     let partitions = partitions.ok_or_else(|| Exit::new(Exit::REFUSED, "the peer sent an invalid ring"))?;
     let destination = Destination { partitions, compatibility: Compatibility::of_cluster(global).await };
+
     let file = if length.is_some() && !is_stdin { check_first(file, length, &name).await? } else { file };
     let progress = summary::progress(length);
     let mode = if args.overwrite { RestoreMode::Replace } else { RestoreMode::Keep };
     let round_trip_ms = round_trips::longest_ms(&client, &global.peer).await;
     let latency_target = BATCH_LATENCY_TARGET + Duration::from_millis(round_trip_ms.saturating_mul(BATCH_ROUND_TRIPS));
     let target = Target { client, mode, latency_target, patience: Patience::new(args.patience, &progress) };
-    let cursor = length.map(|_| FileCursor::new(&file)).transpose().map_err(|error| unreadable(&name, &error.into()))?;
+
+    let cursor =
+        if length.is_some() { Some(FileCursor::new(&file).map_err(|error| unreadable(&name, &error.into()))?) } else { None };
     let mut input =
         Input::start(progress.wrap_read(file), cursor, filter, destination).map_err(|error| unreadable(&name, &error.into()))?;
+
     let mut tally = Tally::new(&progress);
     let ended = match target.restore_all(&mut input, &mut tally).await {
         Ok(read) => read.map_err(|error| append(unreadable(&name, &error), "only the keys before that were restored")),
         Err(failure) => Err(append(failure.into(), "the restore is unfinished: run it again to continue")),
     };
     progress.finish_and_clear();
+
     tally.print(ended.as_ref().ok(), started.elapsed(), global.json)?;
     check_whole(&name, &ended?)?;
     tally.check()
 }
 
 impl Target {
-    /// The inner error is that of the backup.
+    /// Restores every item of the input. The outer error is the cluster's, and the inner one the backup's.
     async fn restore_all(&self, input: &mut Input, tally: &mut Tally) -> Result<Result<Summary, ReadError>, Failure> {
-        let (mut batches, mut window, mut end) = (JoinSet::new(), BATCHES_IN_FLIGHT_MAX / 4, None);
+        let mut batches = JoinSet::new();
+        let mut window = BATCHES_IN_FLIGHT_MAX / 4;
+        let mut end = None;
+
         while end.is_none() || !batches.is_empty() {
             tokio::select! {
                 biased;
                 Some(done) = batches.join_next() => {
                     let BatchDone { results, took } = done.map_err(|error| Failure::new(FailureKind::Unknown, error.to_string()))??;
-                    results.into_iter().for_each(|(key, result)| tally.add(&key, result));
+                    for (key, result) in results {
+                        tally.add(&key, result);
+                    }
                     window = if took > self.latency_target { window - 1 } else { window + 1 }.clamp(2, BATCHES_IN_FLIGHT_MAX);
                 }
                 item = input.next(), if end.is_none() && batches.len() < window => match item {
@@ -138,7 +151,9 @@ impl Target {
                     },
                     Item::Large(large) => match parts::restore(self, &large, input).await {
                         Err(failure) if !is_rejection(&failure) => return Err(failure),
-                        result => result.transpose().into_iter().for_each(|result| tally.add(&large.key, result)),
+                        Err(failure) => tally.add(&large.key, Err(failure)),
+                        Ok(Some(restored)) => tally.add(&large.key, Ok(restored)),
+                        Ok(None) => {}
                     },
                     Item::Skipped(key, result) => tally.add(&key, result),
                     Item::End(read) => end = Some(read),
@@ -149,9 +164,12 @@ impl Target {
         Ok(end.expect("the loop has ended"))
     }
 
-    /// A batch that is rejected is split, until the keys at fault are alone.
+    /// Restores a batch. If it is rejected, it is split until the keys at fault are alone.
     async fn restore_batch(self, batch: Batch) -> Result<BatchDone, Failure> {
-        let (mut pending, mut results, started) = (vec![&batch[..]], Vec::new(), Instant::now());
+        let mut pending = vec![&batch[..]];
+        let mut results = Vec::new();
+        let started = Instant::now();
+
         while let Some(keys) = pending.pop() {
             match (self.patience.retry(|| snapshot::restore(&self.client, keys, self.mode, BATCH_DEADLINE_MS)).await, keys) {
                 (Ok(restored), _) => results.extend(keys.iter().zip(restored).map(|((key, _), result)| (key.clone(), Ok(result)))),
@@ -205,6 +223,7 @@ fn report_verified(name: &str, verified: Result<Summary, ReadError>, json: bool)
         Err(ReadError::Damaged { .. } | ReadError::NotABackup) => "damaged",
         Err(_) => "unreadable",
     };
+
     match &verified {
         Ok(summary) if json => output::print_line(summary.json(json!({ "state": state })))?,
         Err(error) if json => output::print_line(json!({ "state": state, "error": format!("{name} {error}"), "backup": null }))?,

@@ -32,6 +32,7 @@ pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> 
     let table = client.ring_table().await?;
     let partitions = u16::try_from(table.owners.len()).ok().filter(|count| count.is_power_of_two());
     let partitions = partitions.ok_or_else(|| Exit::new(Exit::REFUSED, "the peer's ring is malformed; check its version"))?;
+
     match (&args.key, args.partition) {
         (Some(key), _) => show_owners(&table, partition_of(&parse_key(key)?, partitions).0, json),
         (None, Some(partition)) if partition < partitions => show_owners(&table, partition, json),
@@ -50,6 +51,7 @@ fn show_owners(table: &RingTable, partition: u16, json: bool) -> Result<(), Exit
         let owners: Vec<_> = owners.iter().map(|owner| founder_json(owner)).collect();
         return output::print_line(json!({ "partition": partition, "owners": owners }));
     }
+
     output::print_line(format!("partition {partition} of {}", table.owners.len()))?;
     for (nth, owner) in (1..).zip(owners) {
         let zone = if owner.zone.is_empty() { String::new() } else { format!(" in zone {}", owner.zone) };
@@ -62,9 +64,11 @@ fn show_ring(table: &RingTable, json: bool) -> Result<(), Exit> {
     if json {
         return member_lines(table).into_iter().try_for_each(output::print_line);
     }
+
     let mut shares: Vec<_> = table.members.iter().zip(shares(table)).collect();
     // Natural order: peer-2 before peer-10.
     shares.sort_by(|(a, _), (b, _)| (a.name.len(), &a.name).cmp(&(b.name.len(), &b.name)));
+
     output::print_line(format!(
         "cluster {}: {}, {}, replication factor {}",
         table.cluster,
@@ -72,6 +76,7 @@ fn show_ring(table: &RingTable, json: bool) -> Result<(), Exit> {
         plural(table.owners.len(), "partition"),
         table.replicas
     ))?;
+
     let mut rendered = Table::new();
     rendered.load_preset(UTF8_FULL_CONDENSED).set_header([
         "peer",
@@ -83,6 +88,7 @@ fn show_ring(table: &RingTable, json: bool) -> Result<(), Exit> {
         "share",
         "first owner of",
     ]);
+
     let total: usize = shares.iter().map(|(_, (owned, _))| owned).sum();
     for (founder, (owned, first)) in shares {
         rendered.add_row([

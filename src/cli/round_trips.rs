@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 /// A bulk command starts without the round trip after this long.
 const LONGEST_WAIT: Duration = Duration::from_secs(2);
 
-/// Empty if the peer is down or predates heartbeats.
+/// One peer's round trips. Empty if it is down or predates heartbeats.
 pub(super) async fn fetch(client: &Client, address: &str) -> RoundTrips {
     let admin = Admin::connect_with(address, client.connector()).await.ok();
     let Some(admin) = admin.filter(|admin| admin.protocol() >= PROTOCOL_ROUND_TRIPS) else { return RoundTrips::new() };
@@ -22,9 +22,11 @@ pub(super) async fn fetch(client: &Client, address: &str) -> RoundTrips {
 pub(super) async fn longest_ms(client: &Client, addresses: &[String]) -> u64 {
     let mut reports = JoinSet::new();
     for address in addresses {
-        let (client, address) = (client.clone(), address.clone());
+        let client = client.clone();
+        let address = address.clone();
         reports.spawn(async move { tokio::time::timeout(LONGEST_WAIT, fetch(&client, &address)).await.unwrap_or_default() });
     }
+
     while let Some(report) = reports.join_next().await {
         if let Some(longest_ms) = report.unwrap_or_default().into_iter().map(|(_, ms)| ms).max() {
             return longest_ms;

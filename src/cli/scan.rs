@@ -50,11 +50,15 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
 
 /// Runs the command with an existing client.
 pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
-    let (read, mut remaining) = (args.flags.read_of(Bytes::new())?, args.limit.unwrap_or(u64::MAX));
+    let read = args.flags.read_of(Bytes::new())?;
+    let mut remaining = args.limit.unwrap_or(u64::MAX);
     let after = args.db.key(args.after.as_bytes());
     let mut rest = Some(Scan { after, r: read.r, deadline_ms: read.deadline_ms, ..Scan::of(args.db.key(args.prefix.as_bytes())) });
     let mut patience = Duration::ZERO;
-    while let Some(scan) = rest.filter(|_| remaining > 0) {
+
+    while remaining > 0
+        && let Some(scan) = rest
+    {
         let scan = Scan { page_keys: remaining.min(SCAN_PAGE_KEYS_MAX as u64) as u32, ..scan };
         let page = Retry::for_up_to(patience).run(&SystemRuntime, || async { Ok(scan.page(client).await?) }).await?;
         patience = PATIENCE;
@@ -77,15 +81,18 @@ async fn show_page(args: &Args, keys: Vec<Bytes>, read: &Read, client: &Client, 
         }
         return output::print(&out);
     }
+
     // Fetch in concurrent chunks: sequential round trips would be slow, and a whole page of values could be large.
     for chunk in keys.chunks(CONCURRENT_READS) {
         let tasks: Vec<_> = chunk
             .iter()
             .map(|key| {
-                let (client, read) = (client.clone(), Read { key: key.clone(), ..read.clone() });
+                let client = client.clone();
+                let read = Read { key: key.clone(), ..read.clone() };
                 tokio::spawn(async move { Retry::for_up_to(PATIENCE).run(&SystemRuntime, || read.send(&client)).await })
             })
             .collect();
+
         for (key, response) in chunk.iter().zip(tasks) {
             let response = response.await.map_err(|error| Exit::new(Exit::UNAVAILABLE, error.to_string()))??;
             show_value(key_name(key), response, &mut out, json);

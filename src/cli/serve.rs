@@ -71,16 +71,19 @@ pub async fn run(args: Args, matches: &ArgMatches, global: &GlobalArgs) -> Resul
     on_reload_signals(move |signal| reload(signal, reloadable.get()))?;
     let startup = StartupGuard::arm()?;
     let reexec = Reexec::prepare();
+
     let EffectiveOptions { options, .. } = EffectiveOptions::resolve(args.options, global, matches, args.config.as_deref())?;
     let (mut config, mut serve_options, gateways) = prepare(&options)?;
     let join = join_addresses(&options)?;
     let others = other_peers(&options)?;
     loaded.get_or_init(|| serve_options.clone());
+
     let connector = Connector {
         tls: serve_options.tls.as_ref().map(|tls| tls.dialler().clone()),
         old_secret: serve_options.old_secret.clone(),
         ..Options { secret: config.secret.clone(), ..Options::default() }.into()
     };
+
     logging::start(options.log, log_filter(&options)?);
     if let Some(limit) = cgroup::memory_limit().filter(|limit| *limit <= config.memory_bytes as u64) {
         tracing::warn!(
@@ -91,6 +94,7 @@ pub async fn run(args: Args, matches: &ArgMatches, global: &GlobalArgs) -> Resul
     }
     #[cfg(target_os = "linux")]
     choose_page_size(config.memory_bytes);
+
     config.stop_at_eof = args.stop_at_eof;
     if !is_restart() {
         config.quarantine = args.quarantine;
@@ -119,6 +123,7 @@ pub async fn run(args: Args, matches: &ArgMatches, global: &GlobalArgs) -> Resul
             }
         });
     };
+
     let result = serve_with(config, serve_options, gateways, ready).await;
     if let Err(ServeError::StartAnew { .. }) = &result {
         reexec.exec();
@@ -126,7 +131,7 @@ pub async fn run(args: Args, matches: &ArgMatches, global: &GlobalArgs) -> Resul
     result.map_err(|error| Exit::new(exit_code(&error), error.to_string()))
 }
 
-/// Only flags can conflict. The variables may be empty, or left over from an earlier recovery.
+/// Refuses recovery flags that conflict. Their variables are not checked: they may be empty, or left from an earlier recovery.
 fn check_recovery_flags(args: &Args, matches: &ArgMatches) -> Result<(), Exit> {
     let is_flag = |id: &str| matches.value_source(id) == Some(clap::parser::ValueSource::CommandLine);
     if is_flag("from") && args.replace.is_none() {
@@ -145,6 +150,7 @@ pub(super) fn prepare(options: &PeerOptions) -> Result<(Config, ServeOptions, Ve
     };
     log_filter(options)?;
     join_addresses(options)?;
+
     let secrets = Secrets::read(options.secret_file.as_deref(), options.old_secret_file.as_deref())?;
     let config = Config {
         name: name(options, &dir)?,
@@ -166,10 +172,12 @@ pub(super) fn prepare(options: &PeerOptions) -> Result<(Config, ServeOptions, Ve
             .map_or(Duration::from_millis(limits::UNLOAD_AFTER_MS), |seconds| Duration::from_secs(seconds.into())),
         stop_at_eof: false,
     };
+
     let http_advertise = options.http_advertise.as_ref().map(|text| checked_address("--http-advertise", text, check_http_address));
     if options.old_secret_file.is_some() && config.secret.is_none() {
         return Err(Exit::new(Exit::USAGE, "--old-secret-file needs the new secret in --secret-file"));
     }
+
     let client_token = options.client_token_file.as_deref().map(read_token).transpose()?;
     let serve_options = ServeOptions {
         tls: server_tls(options, config.advertise.as_ref().unwrap_or(&config.listen))?,
@@ -246,12 +254,13 @@ fn frontend_tls(options: &PeerOptions) -> Result<Option<FrontendTls>, Exit> {
 
 /// Reloads the TLS files on SIGHUP. `options` is `None` until they have been read.
 fn reload(signal: &str, options: Option<&ServeOptions>) {
-    let options = options.filter(|_| signal == "SIGHUP");
+    let options = if signal == "SIGHUP" { options } else { None };
     let peer = options.and_then(|options| options.tls.as_ref()).map(ServerTls::reload);
     let frontend = options.and_then(|options| options.frontend_tls.as_ref()).map(FrontendTls::reload);
     if peer.is_none() && frontend.is_none() {
         tracing::info!("{}", ignored(signal));
     }
+
     for (files, outcome) in [("the TLS files", peer), ("the frontends' TLS files", frontend)] {
         match outcome {
             Some(Ok(())) => tracing::info!("SIGHUP: reloaded {files}"),
@@ -318,6 +327,7 @@ fn gateways(options: &PeerOptions, token: Option<Token>) -> Result<Vec<Gateway>,
         .http
         .clone()
         .map(|listen| http::gateway_with_hosts(listen, insecure, http::Options { token: token.clone() }, hosts));
+
     let feature = |name: &str| name.parse().map_err(|error| Exit::new(Exit::USAGE, format!("invalid --resp-allow: {error}")));
     let allowed = items(&options.resp_allow).map(feature).collect::<Result<Vec<resp::Feature>, Exit>>()?;
     let linearizable = prefixes(&options.resp_linearizable);

@@ -133,6 +133,7 @@ async fn run_interactive(client: &Client, json: bool) -> Result<(), Exit> {
         // The file does not exist on first use.
         let _ = editor.load_history(file);
     }
+
     output::eprint_line("Type HELP to list commands, and EXIT or Ctrl-D to quit.");
     loop {
         // Blocking the event loop is safe here: no request is in flight.
@@ -150,6 +151,7 @@ async fn run_interactive(client: &Client, json: bool) -> Result<(), Exit> {
             Err(error) => return Err(failed(error)),
         }
     }
+
     if let Some(file) = &history
         && let Err(error) = editor.save_history(file)
     {
@@ -167,6 +169,7 @@ async fn execute(line: &str, client: &Client, json: bool) -> Result<Outcome, Exi
             return Ok(Outcome::Failed);
         }
     };
+
     let Some(command) = argv.first_mut() else { return Ok(Outcome::Blank) };
     *command = command.to_lowercase();
     if command == "help"
@@ -174,6 +177,7 @@ async fn execute(line: &str, client: &Client, json: bool) -> Result<Outcome, Exi
     {
         *topic = topic.to_lowercase();
     }
+
     let line = match ShellLine::try_parse_from(&argv) {
         Ok(line) => line,
         Err(error) => {
@@ -181,6 +185,7 @@ async fn execute(line: &str, client: &Client, json: bool) -> Result<Outcome, Exi
             return Ok(if error.use_stderr() { Outcome::Failed } else { Outcome::Succeeded });
         }
     };
+
     let json = json || line.json;
     let result = match line.command {
         ShellCommand::Put(args) => put::run_with_client(args, client, json).await,
@@ -195,6 +200,7 @@ async fn execute(line: &str, client: &Client, json: bool) -> Result<Outcome, Exi
         ShellCommand::Status(args) => status::run_with_client(args, client, json).await,
         ShellCommand::Exit => return Ok(Outcome::Exit),
     };
+
     match result {
         Err(Exit { code: 0, message: None }) => Err(Exit::silent(0)),
         Err(Exit { message: Some(message), .. }) => {

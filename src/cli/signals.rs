@@ -9,7 +9,8 @@ pub(super) fn on_reload_signals(handle: impl Fn(&'static str) + Clone + Send + '
     let kinds =
         [("SIGHUP", SignalKind::hangup()), ("SIGUSR1", SignalKind::user_defined1()), ("SIGUSR2", SignalKind::user_defined2())];
     for (name, kind) in kinds {
-        let (mut signal, handle) = (signal(kind).map_err(failed)?, handle.clone());
+        let mut signal = signal(kind).map_err(failed)?;
+        let handle = handle.clone();
         tokio::spawn(async move {
             while signal.recv().await.is_some() {
                 handle(name);
@@ -47,8 +48,8 @@ impl StopSignals {
 
 /// Until this is dropped, SIGTERM and SIGINT end the process at once with exit code 0.
 ///
-/// Recovery blocks the event loop, possibly for minutes, and is safe to interrupt, so another thread watches. The default action would not do:
-/// it does not apply to PID 1 of a container.
+/// Recovery blocks the event loop, possibly for minutes, and is safe to interrupt, so another thread watches. The default action
+/// would not do: it does not apply to PID 1 of a container.
 pub(super) struct StartupGuard {
     _disarm: oneshot::Sender<()>,
 }
@@ -67,6 +68,7 @@ impl StartupGuard {
                 }
             }
         };
+
         // Without this runtime, the server handles the signal once recovery has finished.
         let run = || tokio::runtime::Builder::new_current_thread().enable_io().build().map(|runtime| runtime.block_on(watch));
         std::thread::Builder::new().name("henge-startup".into()).spawn(run).map_err(failed)?;

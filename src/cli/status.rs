@@ -61,6 +61,7 @@ pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> 
     let (mut reports, ring) = collect(client, json).await?;
     // Natural order: peer-2 before peer-10.
     reports.sort_by(|a, b| (a.name.len(), &a.name).cmp(&(b.name.len(), &b.name)));
+
     if json {
         return reports.iter().try_for_each(|report| output::print_line(report_json(report, &ring)));
     }
@@ -89,17 +90,20 @@ async fn collect(client: &Client, json: bool) -> Result<(Vec<Report>, Ring), Exi
             ));
         }
     };
+
     // The ring table lacks joiners, and still lists removed members while their replicas are rebuilt.
     let view = first_view(client, &members).await;
     let change = view.as_ref().and_then(RingChange::of);
     if let Some(view) = &view {
         members = view.members.iter().map(|seen| seen.member.clone()).collect();
     }
+
     let responses: Vec<_> = members.iter().cloned().map(|member| tokio::spawn(ask(client.clone(), member))).collect();
     let mut reports = Vec::new();
     for response in responses {
         reports.push(response.await.map_err(|error| Exit::new(Exit::UNAVAILABLE, error.to_string()))?);
     }
+
     if !json {
         let names = DisplayNames::new(&members);
         for (report, founder) in reports.iter_mut().zip(&members) {
@@ -110,6 +114,7 @@ async fn collect(client: &Client, json: bool) -> Result<(Vec<Report>, Ring), Exi
             }
         }
     }
+
     let topology = view.and_then(|view| view.ring).and_then(|ring| Topology::new(&ring.formed, ring.config, None).ok());
     let zones = topology.as_ref().and_then(|topology| zones::assess(topology, &reports));
     Ok((reports, Ring { change, zones, topology }))
@@ -145,6 +150,7 @@ async fn first_view(client: &Client, members: &[Founder]) -> Option<RingReport> 
         };
         requests.spawn(async move { inspect(&address, &connector).await.ok().filter(is_member) });
     }
+
     loop {
         if let Ok(Some(report)) = requests.join_next().await? {
             return Some(report);
@@ -162,6 +168,7 @@ fn report_json(report: &Report, Ring { change, zones, .. }: &Ring) -> serde_json
         let measured = round_trips.iter().find(|(member, _)| *member == link.member);
         line["links"][index]["round_trip_ms"] = json!(measured.map(|(_, ms)| ms));
     }
+
     let zone = zones.as_ref().and_then(|zones| zones.zone_of(*member));
     line["zone"] = json!(zone.map(|zone| &zone.name));
     line["zone_status"] = json!(zone);

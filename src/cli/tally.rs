@@ -27,7 +27,9 @@ impl<T> Tally<T> {
 
     /// Prints the listed findings and the number of others on standard error.
     pub(super) fn print(&self, noun: &str, describe: impl Fn(&T) -> String) {
-        self.first.iter().map(describe).for_each(output::eprint_line);
+        for finding in &self.first {
+            output::eprint_line(describe(finding));
+        }
         if let others @ 1.. = self.count - self.first.len() as u64 {
             output::eprint_line(format!("and {}", plural(others, &format!("more {noun}"))));
         }

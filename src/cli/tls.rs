@@ -55,12 +55,14 @@ pub fn run(Args { command: Command::Init(mut args) }: Args, global: &GlobalArgs)
         }
     }
 
-    for subject in args.peers.iter_mut().filter(|_| args.renew) {
-        if let Err(error) = subject.keep_certified_hosts(&args.dir) {
-            output::eprint_line(format!(
-                "warning: {error}; there is nothing to renew, so {} gets only the names given",
-                subject.name
-            ));
+    if args.renew {
+        for subject in &mut args.peers {
+            if let Err(error) = subject.keep_certified_hosts(&args.dir) {
+                output::eprint_line(format!(
+                    "warning: {error}; there is nothing to renew, so {} gets only the names given",
+                    subject.name
+                ));
+            }
         }
     }
 
@@ -72,6 +74,7 @@ pub fn run(Args { command: Command::Init(mut args) }: Args, global: &GlobalArgs)
             false => output::print_line(format!("{}: --tls-ca {ca} --tls-cert {certificate} --tls-key {key}", subject.name))?,
         }
     }
+
     output::eprint_lines(format!(
         "{} from the {} CA, valid for {}. Give each peer its three files, and clients only ca.pem.\n\
          Keep ca.key off the peers: it makes more peers.",

@@ -104,6 +104,7 @@ impl NewToken {
             Some(secret) => AccessRequest::CreateWithSecret(self.record.clone(), secret),
             None => AccessRequest::Create(self.record.clone()),
         };
+
         // Written first: a token that cannot be saved must not be created.
         let file = file.map(|path| NewFile::private(path, format!("{}\n", self.credentials()).as_bytes())).transpose()?;
         let reply = admin.access(request).await.map_err(|error| match error {
@@ -112,8 +113,11 @@ impl NewToken {
             }
             error => error.into(),
         })?;
+
         let spread = spread(reply)?;
-        file.into_iter().for_each(NewFile::keep);
+        if let Some(file) = file {
+            file.keep();
+        }
         Ok((self, spread))
     }
 }
@@ -133,9 +137,11 @@ pub(super) async fn s3_access_keys(admin: &Admin) -> Result<Vec<String>, Exit> {
 fn show_created(created: &NewToken, shows_credentials: bool, spread: &Spread, json: bool) -> Result<(), Exit> {
     let NewToken { token, record, s3_secret } = created;
     if json {
-        let (mut line, text) = (record_json(record, s3_secret.is_some()), String::from_utf8_lossy(token.expose()));
+        let mut line = record_json(record, s3_secret.is_some());
+        let text = String::from_utf8_lossy(token.expose());
         line["token"] = json!(shows_credentials.then_some(text));
-        (line["stored"], line["pending"]) = (json!(spread.stored), json!(spread.pending));
+        line["stored"] = json!(spread.stored);
+        line["pending"] = json!(spread.pending);
         if let Some(secret) = s3_secret {
             line["access_key_id"] = json!(record.name);
             line["secret_access_key"] = json!(shows_credentials.then(|| secret.expose()));
@@ -157,15 +163,18 @@ async fn list(admin: &Admin, json: bool) -> Result<(), Exit> {
     };
     records.sort_by(|a, b| a.name.cmp(&b.name));
     let s3 = s3_access_keys(admin).await?;
+
     if json {
         return records.iter().try_for_each(|record| output::print_line(record_json(record, s3.contains(&record.name))));
     }
+
     let mut table = layout::table();
     table.set_header(["name", "rights", "prefixes", "age", "s3"]);
     for TokenRecord { name, grant, created_ms, .. } in records {
         let prefixes: Vec<String> = grant.prefixes.iter().map(|prefix| prefix_text(prefix)).collect();
         let prefixes = if prefixes.is_empty() { "all keys".to_string() } else { prefixes.join(" ") };
-        let (age, s3) = (output::duration_text(wall_ms().saturating_sub(created_ms)), if s3.contains(&name) { "yes" } else { "" });
+        let age = output::duration_text(wall_ms().saturating_sub(created_ms));
+        let s3 = if s3.contains(&name) { "yes" } else { "" };
         table.add_row([name, grant.rights.to_string(), prefixes, age, s3.to_string()]);
     }
     output::print_line(table)
@@ -175,12 +184,14 @@ async fn revoke(admin: &Admin, name: &str, json: bool) -> Result<(), Exit> {
     if Token::is_generated(name.as_bytes()) {
         return Err(Exit::new(Exit::USAGE, "give the token's name, not the token; see `henge token list`"));
     }
+
     let spread = match admin.access(AccessRequest::Revoke(name.to_string())).await? {
         AccessReply::NotFound => {
             return Err(Exit::new(Exit::NOT_FOUND, format!("no token is named {name:?}; see `henge token list`")));
         }
         other => spread(other)?,
     };
+
     match json {
         true => output::print_line(json!({ "name": name, "revoked": true, "stored": spread.stored, "pending": spread.pending }))?,
         false => output::print_line(format!("token {name} is revoked at {}", plural(spread.stored.len(), "peer")))?,
@@ -211,7 +222,7 @@ fn spread(reply: AccessReply) -> Result<Spread, Exit> {
     Ok(Spread { stored, pending })
 }
 
-/// A limited token protects nothing while clients can do without one.
+/// Warns of listeners that need no token. A limited token protects nothing while clients can do without one.
 async fn warn_of_open_listeners(admin: &Admin) {
     if let Ok(AccessReply::Report(report)) = admin.access(AccessRequest::Report).await
         && !report.open_listeners.is_empty()

@@ -13,7 +13,7 @@ use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use std::io;
 use std::path::Path;
 
-/// A regular file is sent again if its upload is interrupted, as by the restart of a peer.
+/// Uploads the input. A regular file is sent again if its upload is interrupted, as by the restart of a peer.
 pub(super) async fn upload(client: &Client, upload: &Upload, mut input: InputFile) -> Result<Sent, Exit> {
     let name = input.name.clone();
     let exit = |error| match error {
@@ -46,8 +46,10 @@ pub(super) async fn download(client: &Client, key: Bytes, manifest: Manifest, pa
         Ok(output) => output,
         Err(error) => return check_written(path, Err(error)),
     };
+
     let length = manifest.length;
-    let (mut download, progress) = (Download::new(client, key, manifest, 0..length), progress_bar(Some(length)));
+    let mut download = Download::new(client, key, manifest, 0..length);
+    let progress = progress_bar(Some(length));
     while let Some(piece) = download.next().await? {
         if let Err(error) = output.write(&piece) {
             return check_written(path, Err(error));
@@ -57,7 +59,7 @@ pub(super) async fn download(client: &Client, key: Bytes, manifest: Manifest, pa
     check_written(path, output.commit())
 }
 
-/// It is no error if a reader of standard output, such as `head`, has seen enough.
+/// Converts the result of a write to `path`. It is no error if a reader of standard output, such as `head`, has seen enough.
 pub(super) fn check_written(path: &Path, result: io::Result<()>) -> Result<(), Exit> {
     let Err(error) = result else { return Ok(()) };
     match path == Path::new(STDOUT) {

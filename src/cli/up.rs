@@ -133,31 +133,37 @@ const STOP_DEADLINE: Duration = Duration::from_secs(30);
 pub async fn run(mut args: Args, matches: &ArgMatches, global: &GlobalArgs) -> Result<(), Exit> {
     let mut stop_signals = StopSignals::install()?;
     on_reload_signals(|signal| output::eprint_line(ignored(signal)))?;
+
     args.zones = zones::resolve(&args)?;
     let numbers = peer_numbers(&args);
     args.memory = args.memory.or_else(|| memory_share(numbers.len() as u16));
     args.frontend_threads = args.frontend_threads.or_else(|| thread_share(numbers.len(), args.memory));
+
     if global.tls_cert.is_some() || global.tls_key.is_some() {
         return Err(Exit::new(Exit::USAGE, "`henge up --tls` makes its own certificates; omit --tls-cert and --tls-key"));
     }
     unused_flags::check_client_flags(matches);
+
     // `--token-file` and `--tls-ca` are ignored: a shell may export them for the other commands, before their files exist.
     let mut connector = Connector::from(global.options()?);
     let program = std::env::current_exe()
         .map_err(|error| Exit::new(Exit::UNAVAILABLE, format!("cannot locate the henge executable: {error}")))?;
     let specs: Vec<PeerSpec> = numbers.into_iter().map(|number| PeerSpec::new(&args, global, &program, number)).collect();
     check_ports(&specs)?;
+
     create_data_dir(&args.dir)?;
     zones::record(&args)?;
     if let Some(files) = args.security() {
         connector.tls = files.issue(specs.iter().map(|spec| spec.name.as_str()), &args.s3_domain)?;
     }
+
     let mut peers = Vec::new();
     for mut spec in specs {
         let mut child = spec.start()?;
         let pipe = child.stdin.take();
         peers.push(PeerProcess { spec, child: Some(child), pipe });
     }
+
     let result = tokio::select! {
         started = start(&args, &mut peers, connector, global.json) => started,
         _ = stop_signals.next() => Ok(()),
@@ -173,7 +179,7 @@ fn memory_share(peers: u16) -> Option<u64> {
     (share < limits::MEMORY_BYTES_DEFAULT && !is_inherited("HENGE_MEMORY", |file| file.memory.is_some())).then_some(share)
 }
 
-/// The same for the frontend threads, from each peer's share of the cores.
+/// Each peer's frontend threads, from its share of the cores. `None` if the usual default fits, or the peers inherit a setting.
 fn thread_share(peers: usize, memory: Option<u64>) -> Option<u8> {
     let memory = memory.unwrap_or(limits::MEMORY_BYTES_DEFAULT);
     let [alone, share] = [1, peers.max(1)].map(|peers| default_frontend_threads(available_cores() / peers, memory));
@@ -213,18 +219,23 @@ impl PeerSpec {
     fn new(args: &Args, global: &GlobalArgs, program: &Path, number: u16) -> PeerSpec {
         let name = peer_name(number);
         let [address, http, resp, s3] = [0, 100, 200, 300].map(|offset| format!("127.0.0.1:{}", args.base_port + offset + number));
+
         // An absolute path makes the printed restart command work from any directory.
         let dir = std::path::absolute(args.dir.join(&name)).unwrap_or_else(|_| args.dir.join(&name));
         let mut arguments = vec!["serve".to_string(), "--dir".to_string(), dir.display().to_string()];
         for (flag, at) in [("--listen", &address), ("--http", &http), ("--resp", &resp)] {
             arguments.extend([flag.to_string(), at.clone()]);
         }
+
         // Earlier releases left this port to others, so a conflict must not keep the cluster from starting.
         let is_free = TcpListener::bind(&s3).inspect_err(|error| {
             output::eprint_line(format!("warning: {name} serves no S3, because it cannot listen on {s3}: {error}"));
         });
         let s3 = is_free.is_ok().then_some(s3);
-        arguments.extend(s3.iter().flat_map(|at| ["--s3".to_string(), at.clone()]));
+        if let Some(at) = &s3 {
+            arguments.extend(["--s3".to_string(), at.clone()]);
+        }
+
         if let Some(zones) = args.zones {
             arguments.extend(["--zone".to_string(), zones::zone_name(number, zones)]);
         }
@@ -246,6 +257,7 @@ impl PeerSpec {
         if args.no_hedge {
             arguments.push("--no-hedge".to_string());
         }
+
         arguments.extend(args.http_allowed_hosts.iter().map(|host| format!("--http-allowed-hosts={host}")));
         arguments.extend(args.evict.iter().map(|prefix| format!("--evict={prefix}")));
         arguments.extend(args.evict_db.iter().map(|range| format!("--evict-db={range}")));
@@ -255,6 +267,7 @@ impl PeerSpec {
         arguments.extend(args.resp_linearizable.iter().map(|prefix| format!("--resp-linearizable={prefix}")));
         arguments.extend(args.resp_r.map(|r| format!("--resp-r={}", quorum_text(r))));
         arguments.extend(args.resp_w.map(|w| format!("--resp-w={}", quorum_text(w))));
+
         if let Some(file) = &global.secret_file {
             arguments.extend(["--secret-file".to_string(), file.display().to_string()]);
         }
@@ -263,6 +276,7 @@ impl PeerSpec {
                 arguments.extend([flag.to_string(), file.display().to_string()]);
             }
         }
+
         let log = args.dir.join(format!("{name}.log"));
         PeerSpec { name, address, http, resp, s3, log, log_start: 0, program: program.to_path_buf(), arguments }
     }
@@ -272,6 +286,7 @@ impl PeerSpec {
         let failed = |error: std::io::Error| Exit::new(Exit::UNAVAILABLE, format!("cannot start {}: {error}", self.name));
         let log = open_log(&self.log)?;
         self.log_start = log.metadata().map_err(failed)?.len() as usize;
+
         Command::new(&self.program)
             .args(&self.arguments)
             .arg("--stop-at-eof")
@@ -320,9 +335,11 @@ async fn start(args: &Args, peers: &mut [PeerProcess], connector: Connector, jso
     if addresses.is_empty() {
         return Err(Exit::new(Exit::REFUSED, "all of these peers have left their cluster; raise --peers, or choose another --dir"));
     }
+
     let Roster { mut members, joiners, is_new } = roster::assemble(args, addresses, &connector).await?;
     let client = Client::connect_with(&members, connector.clone()).await?;
     let mut statuses = wait_until_linked(&client, peers, &members).await?;
+
     if !joiners.is_empty() {
         output::eprint_line(format!("adding {} to the cluster", plural(joiners.len(), "peer")));
         cluster::grow(&members, joiners.clone(), &connector).await.map_err(|Exit { code, message }| Exit {
@@ -332,10 +349,12 @@ async fn start(args: &Args, peers: &mut [PeerProcess], connector: Connector, jso
         members.extend(joiners);
         statuses = wait_until_linked(&client, peers, &members).await?;
     }
+
     if let Some(files) = args.security() {
         files.ensure_admin_token(&members, &connector).await?;
     }
     let has_s3 = offer_s3(args, peers, &members, &connector).await;
+
     let rows = banner::rows(peers, &statuses, &connector).await;
     banner::check_delay(args, &rows);
     let shown = if json { banner::show_json(&rows) } else { banner::show(args, &rows, is_new, has_s3) };
@@ -343,6 +362,7 @@ async fn start(args: &Args, peers: &mut [PeerProcess], connector: Connector, jso
     if let Err(Exit { message: Some(message), .. }) = shown {
         output::eprint_line(message);
     }
+
     watch(peers).await;
     Ok(())
 }
@@ -377,9 +397,12 @@ async fn wait_until_listening(peer: &mut PeerProcess, connector: &Connector) -> 
 async fn wait_until_linked(client: &Client, peers: &mut [PeerProcess], members: &[String]) -> Result<Vec<Status>, Exit> {
     let deadline = Instant::now() + READY_DEADLINE;
     loop {
-        peers.iter_mut().try_for_each(check_alive)?;
+        for peer in &mut *peers {
+            check_alive(peer)?;
+        }
         let running = peers.iter().filter(|peer| peer.child.is_some()).map(|peer| &peer.spec.address);
         let addresses: Vec<&String> = running.filter(|address| members.contains(address)).collect();
+
         let mut statuses = Vec::new();
         let mut missing = String::new();
         for address in &addresses {
@@ -388,12 +411,14 @@ async fn wait_until_linked(client: &Client, peers: &mut [PeerProcess], members: 
                 Err(failure) => missing = failure.message,
             }
         }
+
         let linked = |status: &Status| {
             status.links.iter().filter(|link| link.up && addresses.contains(&&link.address)).count() + 1 >= addresses.len()
         };
         if let Some(unlinked) = statuses.iter().find(|status| !linked(status)) {
             missing = format!("{} is not connected to all peers", unlinked.member.name);
         }
+
         if missing.is_empty() {
             return Ok(statuses);
         }
@@ -414,6 +439,7 @@ fn check_alive(peer: &mut PeerProcess) -> Result<(), Exit> {
     if peer.spec.report_departure() {
         return Ok(());
     }
+
     let last_log_line = last_line(&peer.spec.log).unwrap_or_else(|| "no log output".to_string());
     Err(Exit::new(Exit::UNAVAILABLE, format!("{} did not start ({}): {last_log_line}", peer.spec.name, describe(status))))
 }
@@ -428,6 +454,7 @@ async fn watch(peers: &mut [PeerProcess]) {
         if spec.report_departure() {
             return;
         }
+
         let cause = status.map_or_else(|error| error.to_string(), describe);
         output::eprint_lines(format!(
             "\n{} exited ({cause}); its log is {}; restart it with:\n  {}",
@@ -436,6 +463,7 @@ async fn watch(peers: &mut [PeerProcess]) {
             spec.serve_line()
         ));
     });
+
     let mut all: Vec<_> = watchers.map(Box::pin).collect();
     std::future::poll_fn(|context| {
         all.retain_mut(|watcher| watcher.as_mut().poll(context).is_pending());
@@ -455,11 +483,15 @@ fn describe(status: ExitStatus) -> String {
 
 /// Stops all children by closing their standard input, and kills any still running after `STOP_DEADLINE`.
 async fn stop_all(peers: &mut [PeerProcess], report_failures: bool) {
-    peers.iter_mut().for_each(|peer| drop(peer.pipe.take()));
+    for peer in &mut *peers {
+        drop(peer.pipe.take());
+    }
+
     let running: Vec<_> = peers.iter_mut().filter_map(|peer| Some((&peer.spec, peer.child.as_mut()?))).collect();
     if running.is_empty() {
         return;
     }
+
     output::eprint_line(format!("stopping {}", plural(running.len(), "peer")));
     let deadline = Instant::now() + STOP_DEADLINE;
     for (spec, child) in running {

@@ -56,18 +56,22 @@ pub struct Args {
 /// Updates the key, and prints the value written.
 pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
     let key = parse_key(&args.key)?;
-    let (client, json) = (&global.connect().await?, global.json);
+    let client = &global.connect().await?;
+    let json = global.json;
     let default =
         args.default.as_ref().map(|text| argument_json(text, &Path::ROOT)).transpose()?.map(|json| trimmed(&json)).map(Value::Json);
     let expiry = if args.persist { Expiry::Never } else { args.ttl.map_or(Expiry::Keep, Expiry::After) };
     let swap =
         Swap { key, expiry, last_writer_wins: args.lww, attempts_max: args.attempts, deadline_ms: args.deadline.unwrap_or(0) };
     dotted_key::warn_if_path(&args.key, client).await;
-    let (args, default) = (&args, default.as_ref());
+
+    let args = &args;
+    let default = default.as_ref();
     let change = |found: Option<Found>| async move {
         transform(current(&args.key, found.as_ref(), default)?, &args.command).await.map(Some)
     };
     let Some((value, verdict)) = swap.run(client, change).await? else { return Ok(()) };
+
     if json {
         output::print_line(condition::verdict_json(&swap.key, &verdict, client))?;
     }
@@ -95,6 +99,7 @@ async fn transform(old: &Value, command: &[OsString]) -> Result<(Value, Body), E
         let bytes = filter(command, &input).await?;
         return Ok((Value::Bytes(bytes.clone()), Body::Bytes(bytes)));
     };
+
     input.push(b'\n');
     let printed = filter(command, &input).await?;
     let json = if old.starts_with(b"\"") {
@@ -133,6 +138,7 @@ async fn filter(command: &[OsString], input: &[u8]) -> Result<Bytes, Exit> {
         Command::new(&command[0]).args(&command[1..]).stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn();
     let mut child = spawned.map_err(cannot_run)?;
     let (mut stdin, stdout) = child.stdin.take().zip(child.stdout.take()).expect("both are piped");
+
     let feed = async move {
         // A command need not read its input.
         let _ = stdin.write_all(input).await;
@@ -147,6 +153,7 @@ async fn filter(command: &[OsString], input: &[u8]) -> Result<Bytes, Exit> {
         }
         Ok(printed)
     };
+
     // In sequence, these would deadlock once both pipes are full.
     let ((), printed) = tokio::try_join!(feed, collect)?;
     match child.wait().await.map_err(cannot_run)? {

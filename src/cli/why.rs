@@ -30,6 +30,7 @@ pub struct Args {
 
 /// Connects and prints the explanation.
 pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
+    // Validate the argument before connecting.
     KeyPath::parse(&args.key, args.path.as_deref())?;
     run_with_client(args, &global.connect().await?, global.json).await
 }
@@ -61,8 +62,10 @@ fn render(explained: &Explained) -> String {
             text.push_str(&format!("{} holds a pending hint for {targets}.\n", replica.name));
         }
     }
+
     text.push('\n');
     text.push_str(&versions_text(explained));
+
     text.push_str("\nRead results by the number of responding owners:\n");
     for quorum in &explained.quorums {
         text.push_str(&format!("  R={}: {}\n", quorum.r, read_outcome_text(explained, quorum)));
@@ -96,6 +99,7 @@ fn replica_table(explained: &Explained) -> Table {
             (true, Some(held)) if replica.is_owner && !held.complete => "incomplete",
             (true, Some(_)) => "up",
         };
+
         let intervals = |count: u32| if count == 0 { "-".to_string() } else { plural(count, "interval") };
         table.add_row([
             replica.name.clone(),
@@ -121,6 +125,7 @@ fn versions_text(explained: &Explained) -> String {
         };
         return format!("No responding peer holds {subject}: it was deleted or never written.{caveat}\n");
     }
+
     let mut table = layout::table();
     table.set_header(["version", "path", "value", "written", "held by", "status"]);
     for version in &explained.versions {
@@ -138,6 +143,7 @@ fn versions_text(explained: &Explained) -> String {
             status_text(explained, version),
         ]);
     }
+
     let more = if explained.more == 0 { String::new() } else { format!("{} more versions are not listed.\n", explained.more) };
     format!("{table}\n{more}")
 }
@@ -178,6 +184,7 @@ fn read_outcome_text(explained: &Explained, quorum: &Would) -> String {
     if is_short {
         return "unavailable: too few replicas are up".to_string();
     }
+
     let describe = |choice: &Choice| match (choice.says, choice.same) {
         (Says::Unreachable, _) => "unavailable",
         (Says::Missing, true) => "not found",
@@ -185,13 +192,15 @@ fn read_outcome_text(explained: &Explained, quorum: &Would) -> String {
         (Says::Found, true) => "found, up to date",
         (Says::Found, false) => "found, but stale or partial",
     };
+
     let mut kinds: Vec<(&str, Vec<&Choice>)> = Vec::new();
     for choice in &quorum.choices {
-        match kinds.iter_mut().find(|kind| kind.0 == describe(choice)) {
-            Some(kind) => kind.1.push(choice),
+        match kinds.iter_mut().find(|(outcome, _)| *outcome == describe(choice)) {
+            Some((_, choices)) => choices.push(choice),
             None => kinds.push((describe(choice), vec![choice])),
         }
     }
+
     match kinds.as_slice() {
         [(outcome, choices)] if count == 1 => format!("{outcome} (from {})", names(explained, &choices[0].members)),
         [(outcome, _)] => format!("{outcome} (from any of them)"),
@@ -215,16 +224,23 @@ fn names(explained: &Explained, members: &[MemberId]) -> String {
 
 /// Formats Unix milliseconds as UTC. Uses 400-year eras starting in March, so that a leap day is the last day of its year.
 pub(super) fn time_text(ms: u64) -> String {
-    let (days, ms_of_day) = (ms / 86_400_000, ms % 86_400_000);
+    let days = ms / 86_400_000;
+    let ms_of_day = ms % 86_400_000;
+
+    // Count from 0000-03-01.
     let days = days + 719_468;
-    let (era, day_of_era) = (days / 146_097, days % 146_097);
+    let era = days / 146_097;
+    let day_of_era = days % 146_097;
     let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
     let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
     let shifted = (5 * day_of_year + 2) / 153;
     let day = day_of_year - (153 * shifted + 2) / 5 + 1;
     let month = if shifted < 10 { shifted + 3 } else { shifted - 9 };
     let year = era * 400 + year_of_era + u64::from(month <= 2);
-    let (h, m, s) = (ms_of_day / 3_600_000, ms_of_day / 60_000 % 60, ms_of_day / 1_000 % 60);
+
+    let h = ms_of_day / 3_600_000;
+    let m = ms_of_day / 60_000 % 60;
+    let s = ms_of_day / 1_000 % 60;
     format!("{year:04}-{month:02}-{day:02} {h:02}:{m:02}:{s:02}.{:03} UTC", ms % 1_000)
 }
 

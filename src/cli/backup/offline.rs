@@ -20,7 +20,9 @@ const PARTIAL_ADVICE: &str = "no backup was made: add the directories of the oth
 pub(super) async fn run(args: &Args, mut filter: KeyFilter) -> Result<(Summary, u64), Exit> {
     let prefix = filter.prefix();
     let mut copies = open_all(&args.from_dir)?;
-    let (Coverage { missing, below_quorum }, partitions) = (copies.coverage(), copies.partitions().len());
+
+    let Coverage { missing, below_quorum } = copies.coverage();
+    let partitions = copies.partitions().len();
     if missing > 0 && !args.allow_partial {
         let message = format!("{missing} of {partitions} partitions are missing from these directories; {PARTIAL_ADVICE}");
         return Err(Exit::new(Exit::DAMAGED, message));
@@ -37,7 +39,8 @@ pub(super) async fn run(args: &Args, mut filter: KeyFilter) -> Result<(Summary, 
         filter = KeyFilter::DEFAULT_DATABASE;
     }
 
-    let (progress, started_ms) = (summary::progress(Some(partitions as u64)), wall_ms());
+    let progress = summary::progress(Some(partitions as u64));
+    let started_ms = wall_ms();
     let origin = Origin { cluster: copies.cluster(), started_ms, prefix: prefix.clone() };
     let mut sink = Sink::create(&args.dest, origin, &filter, copies.allows_attributes(), &progress)?;
     let mut losses = Losses { missing_partitions: missing, damaged_keys: 0 };
@@ -109,7 +112,8 @@ async fn write_key(copies: &mut Copies<FileDisk>, key: &[u8], mut snapshot: KeyS
         for object in snapshot.objects().collect::<Vec<_>>() {
             if !write_object(copies, &object, sink).await? {
                 sink.cancel();
-                (snapshot, is_whole) = (snapshot.without_object(&object), false);
+                snapshot = snapshot.without_object(&object);
+                is_whole = false;
                 continue 'attempt;
             }
         }
@@ -122,8 +126,10 @@ async fn write_key(copies: &mut Copies<FileDisk>, key: &[u8], mut snapshot: KeyS
 async fn write_object(copies: &mut Copies<FileDisk>, object: &Manifest, sink: &mut Sink) -> Result<bool, Exit> {
     let mut verifier = Verifier::starting_at(0);
     while verifier.offset() < object.length {
-        let chunk = copies.read_chunk(object, verifier.offset())?;
-        let Some(chunk) = chunk.filter(|chunk| verifier.accepts(object, chunk)) else { return Ok(false) };
+        let Some(chunk) = copies.read_chunk(object, verifier.offset())? else { return Ok(false) };
+        if !verifier.accepts(object, &chunk) {
+            return Ok(false);
+        }
         sink.data(&chunk).await?;
     }
     Ok(true)

@@ -48,8 +48,10 @@ pub(super) async fn run(args: &Args, filter: KeyFilter, global: &GlobalArgs) -> 
     let client = global.connect().await?;
     let ring = client.ring_table().await?;
     let origin = Origin { cluster: ring.cluster, started_ms: wall_ms(), prefix: prefix.clone() };
+
     let progress = summary::progress(None);
-    let (patience, large_reads) = (Patience::new(args.patience, &progress), Arc::new(Semaphore::new(LARGE_READS_IN_FLIGHT)));
+    let patience = Patience::new(args.patience, &progress);
+    let large_reads = Arc::new(Semaphore::new(LARGE_READS_IN_FLIGHT));
     let mut source = Source { client, filter, r: args.r, patience, pace: Pace::new(ring.members.len()), large_reads };
 
     // The format is fixed at the start, and a backup need not have the keys that are created later.
@@ -64,7 +66,9 @@ pub(super) async fn run(args: &Args, filter: KeyFilter, global: &GlobalArgs) -> 
         let source = source.clone();
         tokio::spawn(async move { source.list(scan).await })
     };
-    let (mut next_page, mut reads) = (Some(list(Scan { r: args.r, ..Scan::of(prefix) })), JoinSet::new());
+
+    let mut next_page = Some(list(Scan { r: args.r, ..Scan::of(prefix) }));
+    let mut reads = JoinSet::new();
     while let Some(page) = next_page {
         let Page { keys, next } = page.await.map_err(aborted)??;
         next_page = next.map(list);
@@ -72,9 +76,11 @@ pub(super) async fn run(args: &Args, filter: KeyFilter, global: &GlobalArgs) -> 
             if reads.len() == READS_IN_FLIGHT {
                 source.write_next(&mut reads, &mut sink).await?;
             }
+
             if let Some(pause) = source.pace.next_pause(Instant::now()) {
                 tokio::time::sleep(pause).await;
             }
+
             let is_bucket = is_bucket_key(&key);
             reads.spawn(source.clone().fetch(key));
 
@@ -84,6 +90,7 @@ pub(super) async fn run(args: &Args, filter: KeyFilter, global: &GlobalArgs) -> 
             }
         }
     }
+
     while !reads.is_empty() {
         source.write_next(&mut reads, &mut sink).await?;
     }
@@ -114,11 +121,13 @@ impl Source {
 
     /// `None` if the key was deleted or has expired since it was listed.
     async fn fetch(self: Arc<Self>, key: Bytes) -> Result<Option<Fetched>, Exit> {
-        let (mut read, mut _large_read) = (self.read(&key, SMALL_BYTES_MAX).await?, None);
+        let mut read = self.read(&key, SMALL_BYTES_MAX).await?;
+        let mut _large_read = None;
         if matches!(read, SnapshotRead::TooLarge) {
             _large_read = self.large_reads.clone().acquire_owned().await.ok();
             read = self.read(&key, u32::MAX).await?;
         }
+
         Ok(whole(read)?.map(|(snapshot, packed)| Fetched { key, snapshot, packed, _large_read }))
     }
 
@@ -134,19 +143,22 @@ impl Source {
     async fn write_next(&self, reads: &mut JoinSet<Result<Option<Fetched>, Exit>>, sink: &mut Sink) -> Result<(), Exit> {
         let Some(read) = reads.join_next().await else { return Ok(()) };
         let Some(Fetched { key, mut snapshot, mut packed, _large_read }) = read.map_err(aborted)?? else { return Ok(()) };
+
         let mut backoff = self.patience.backoff();
         loop {
             sink.key(&key, &snapshot, &packed).await?;
             let Err(failure) = self.write_objects(&key, &snapshot, sink).await? else { return Ok(()) };
+
             // Most likely an object was replaced, deleted or has expired.
             sink.cancel();
             backoff.after(failure).await.map_err(|failure| unreadable(&key, failure))?;
+
             let Some(newer) = whole(self.read(&key, u32::MAX).await?)? else { return Ok(()) };
             (snapshot, packed) = newer;
         }
     }
 
-    /// The inner error is that of a download.
+    /// Downloads a key's large objects into the sink. The outer error is the sink's, the inner one a download's.
     async fn write_objects(&self, key: &Bytes, snapshot: &KeySnapshot, sink: &mut Sink) -> Result<Result<(), Failure>, Exit> {
         for object in snapshot.objects() {
             let range = 0..object.length;

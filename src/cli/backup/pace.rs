@@ -5,7 +5,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Per peer. Few enough that a client's request hardly waits behind them.
+/// Reads in a burst, per peer. Few enough that a client's request hardly waits behind them.
 const BURST_READS: usize = 16;
 /// The number of reads over which the delay is averaged.
 const AVERAGED_READS: u32 = 64;
@@ -37,8 +37,10 @@ impl Pace {
 
     /// Records a read that was sent at `sent`, and whether its coordinator has other clients.
     pub fn record(&self, sent: Instant, now: Instant, has_clients: bool) {
-        let (state, latency) = (&mut *self.state(), now - sent);
-        let fastest = *state.fastest.insert(state.fastest.map_or(latency, |fastest| fastest.min(latency)));
+        let state = &mut *self.state();
+        let latency = now - sent;
+        let fastest = state.fastest.map_or(latency, |fastest| fastest.min(latency));
+        state.fastest = Some(fastest);
         state.delay = (state.delay * (AVERAGED_READS - 1) + (latency - fastest).min(PAUSE_MAX)) / AVERAGED_READS;
         if has_clients {
             state.yields_until = Some(now + REPORT_LIFETIME);

@@ -44,9 +44,11 @@ impl Sink {
         } else {
             FORMAT
         };
+
         let output = OutputFile::create_private(path).map_err(|error| unwritable(path, &error))?;
         let (sender, receiver) = mpsc::channel(2);
         let thread = tokio::task::spawn_blocking(move || write_blocks(output, format, receiver));
+
         Ok(Sink {
             path: path.into(),
             encoder: Encoder::new(&origin),
@@ -67,6 +69,7 @@ impl Sink {
                 "no backup was made: the cluster was upgraded for S3 meanwhile; run it again",
             ));
         }
+
         self.encoder.key(key, snapshot, packed);
         if is_milestone(self.encoder.totals().keys) {
             self.show_progress();
@@ -89,9 +92,12 @@ impl Sink {
     pub async fn finish(mut self, losses: Losses) -> Result<(Summary, u64), Exit> {
         self.encoder.end(losses);
         let rest = std::mem::take(self.encoder.buffer());
+
         // If the thread has failed, joining it gives the reason.
-        let _ = (self.sender.send(Some(rest)).await, self.sender.send(None).await);
+        let _ = self.sender.send(Some(rest)).await;
+        let _ = self.sender.send(None).await;
         let bytes = self.join().await?;
+
         self.progress.finish_and_clear();
         Ok((Summary { format: self.format, origin: self.origin, totals: self.encoder.totals(), losses }, bytes))
     }
@@ -101,10 +107,12 @@ impl Sink {
         if buffer.len() < BLOCK_BYTES {
             return Ok(());
         }
+
         let rest = buffer.split_off(buffer.len() / BLOCK_BYTES * BLOCK_BYTES);
         let blocks = std::mem::replace(buffer, rest);
         self.sent += blocks.len() as u64;
         self.show_progress();
+
         match self.sender.send(Some(blocks)).await {
             Ok(()) => Ok(()),
             Err(_) => self.join().await.map(drop),

@@ -28,6 +28,7 @@ impl Summary {
         } else {
             text += &format!(" with prefix {}", quoted(&self.origin.prefix));
         }
+
         if self.totals.objects > 0 {
             text +=
                 &format!(", including {} ({})", plural(self.totals.objects, "large object"), bytes_text(self.totals.object_bytes));

@@ -30,7 +30,8 @@ impl Keys {
     }
 
     pub(super) fn key(self, number: u32) -> Bytes {
-        let (mut key, mut rest) = (*b"bench:0000000000", number);
+        let mut key = *b"bench:0000000000";
+        let mut rest = number;
         for digit in key[6..].iter_mut().rev() {
             *digit += (rest % 10) as u8;
             rest /= 10;

@@ -34,12 +34,14 @@ pub(super) fn push_command(out: &mut BytesMut, args: &[&[u8]]) {
 fn push_number(out: &mut BytesMut, type_byte: u8, number: usize) {
     // Fits a type byte, 20 digits and CRLF.
     let mut text = *b"                      \r\n";
-    let (mut at, mut rest) = (text.len() - 2, number);
+    let mut at = text.len() - 2;
+    let mut rest = number;
     while rest > 0 || at == text.len() - 2 {
         at -= 1;
         text[at] = b'0' + (rest % 10) as u8;
         rest /= 10;
     }
+
     text[at - 1] = type_byte;
     out.extend_from_slice(&text[at - 1..]);
 }
@@ -54,6 +56,7 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Option<(Response, usize)>, String> {
     let Some(line) = bytes[..end].strip_suffix(b"\r") else { return Err("RESP line not terminated by \\r\\n".into()) };
     let (type_byte, text) = line.split_first().ok_or("empty RESP response")?;
     let number = || std::str::from_utf8(text).ok().and_then(|text| text.parse::<i64>().ok()).ok_or("invalid RESP integer");
+
     let response = match type_byte {
         b'+' => Response::Done,
         b'-' => Response::Failed,

@@ -45,8 +45,11 @@ impl Schedule {
             released = due;
             std::thread::sleep(TICK.max(Duration::from_secs_f64(0.5 / self.rate).min(Duration::from_millis(10))));
         }
+
         self.finished.store(true, Ordering::Release);
-        self.workers.iter().for_each(|worker| worker.wakeup.notify_one());
+        for worker in &self.workers {
+            worker.wakeup.notify_one();
+        }
     }
 
     /// How many operations have become due on this connection since the start.

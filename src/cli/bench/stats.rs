@@ -92,6 +92,7 @@ impl Stats {
             Outcome::Missing => kind.missing += 1,
             Outcome::Done => {}
         }
+
         let ns = u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX).clamp(1, LATENCY_NS_MAX);
         kind.slow += u64::from(latency > SLOW);
         kind.latency_ns.saturating_record(ns);
@@ -121,6 +122,7 @@ impl Stats {
         if lines.len() != 1 {
             lines.push(format!("all: {:>9.0}/s", (self.puts.count() + self.gets.count()) as f64 / seconds));
         }
+
         lines.extend(self.failed.iter().map(|(reason, count)| format!("failed: {count} ({reason})")));
         lines.extend(self.connection_errors.iter().take(5).map(|reason| format!("connection lost: {reason}")));
         lines.join("\n")

@@ -95,8 +95,8 @@ pub(super) struct RequestTemplate {
 impl RequestTemplate {
     /// Put and get templates with empty keys.
     fn requests(&self) -> (Request, Request) {
-        let (change, options) =
-            (Change::Put(Body::Bytes(self.value.clone())), WriteOptions { w: self.w, ..WriteOptions::default() });
+        let change = Change::Put(Body::Bytes(self.value.clone()));
+        let options = WriteOptions { w: self.w, ..WriteOptions::default() };
         (Write { key: Bytes::new(), change, options }.into_request(), Read { r: self.r, ..Read::default() }.into_request())
     }
 }
@@ -253,7 +253,9 @@ impl ClientTransport {
     fn start(&mut self, request: Request) -> u64 {
         let id = self.next;
         self.next += 1;
-        let (client, sender) = (self.client.clone(), self.sender.clone());
+
+        let client = self.client.clone();
+        let sender = self.sender.clone();
         tokio::spawn(async move {
             let reply = client.request(request).await;
             // The receiver is gone if the connection ended early.
@@ -279,6 +281,7 @@ impl RedisTransport {
             self.expected.push_back(Expected::Wait);
         }
         self.needs_wait = false;
+
         while !self.out.is_empty() {
             match self.socket.write(&self.out).await {
                 Ok(written) if written > 0 => self.out.advance(written),
@@ -294,6 +297,7 @@ impl RedisTransport {
             Ok(0) | Err(_) => return Err("the connection to the Redis server was lost".into()),
             Ok(_) => {}
         }
+
         while let Some((response, length)) = resp::parse(&self.read_buffer)? {
             self.read_buffer.advance(length);
             let outcome = match response {
@@ -301,6 +305,7 @@ impl RedisTransport {
                 Response::Null => Outcome::Missing,
                 Response::Done | Response::Number(_) => Outcome::Done,
             };
+
             match self.expected.pop_front().ok_or("unsolicited response from the Redis server")? {
                 Expected::Get(id) => done.push((id, outcome)),
                 Expected::Set(id) if self.wait.is_some() => self.unconfirmed.push((id, outcome)),

@@ -62,8 +62,12 @@ impl Worker {
 
     async fn drive(&self, transport: &mut Transport) -> Result<(), String> {
         let seed = 0x5eed ^ (self.number as u64) << 32;
-        let (mut rng, mut sampler) = (SplitMix64(!seed), KeySampler::new(self.key_set.clone(), seed));
-        let (mut window, mut done, mut started) = (Window::default(), Vec::new(), 0_u64);
+        let mut rng = SplitMix64(!seed);
+        let mut sampler = KeySampler::new(self.key_set.clone(), seed);
+        let mut window = Window::default();
+        let mut done = Vec::new();
+        let mut started = 0_u64;
+
         loop {
             // Read the clock once per batch.
             let now = Instant::now();
@@ -81,6 +85,7 @@ impl Worker {
             if window.in_flight > before {
                 transport.flush().await?;
             }
+
             let more_is_due = async {
                 match &self.schedule {
                     Some(schedule) if window.in_flight < self.pipeline => schedule.wait_until_due(self.number).await,
@@ -133,6 +138,7 @@ impl Worker {
         if done.is_empty() {
             return Ok(());
         }
+
         let now = Instant::now();
         let mut stats = self.stats();
         for (id, outcome) in done.drain(..) {
@@ -171,6 +177,7 @@ impl Window {
         let index = usize::try_from(id.checked_sub(self.first)?).ok()?;
         let taken = self.sent.get_mut(index)?.take()?;
         self.in_flight -= 1;
+
         while self.sent.front().is_some_and(Option::is_none) {
             self.sent.pop_front();
             self.first += 1;
@@ -187,16 +194,17 @@ impl Window {
 /// Attempts without progress before `populate` gives up on a batch.
 const POPULATE_ATTEMPTS: u32 = 50;
 
-/// Writes each key in this connection's share once, so that reads hit.
+/// Writes every `shards`th key of `key_set` once, starting at index `shard`, so that reads hit.
 pub(super) async fn populate(
     transport: &mut Transport,
     keys: Keys,
     key_set: &KeySet,
     value: &Bytes,
-    share: (usize, usize),
+    shard: usize,
+    shards: usize,
 ) -> Result<(), String> {
     const BATCH: usize = 64;
-    let (shard, shards) = share;
+
     let assigned: Vec<u32> = (0..key_set.len()).skip(shard).step_by(shards).map(|index| key_set.at(index)).collect();
     let mut done = Vec::new();
     for batch in assigned.chunks(BATCH) {
@@ -208,7 +216,9 @@ pub(super) async fn populate(
                 ids.push((transport.put(keys.key(*number), value)?, *number));
             }
             transport.flush().await?;
-            let (mut to_retry, mut answered) = (Vec::new(), 0);
+
+            let mut to_retry = Vec::new();
+            let mut answered = 0;
             while answered < ids.len() {
                 if let Err(error) = transport.receive(&mut done).await {
                     transport.fail_over(error)?;
@@ -223,6 +233,7 @@ pub(super) async fn populate(
                     }
                 }
             }
+
             if to_retry.len() == remaining.len() {
                 failures += 1;
                 if failures == POPULATE_ATTEMPTS {

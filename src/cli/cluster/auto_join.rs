@@ -15,7 +15,8 @@ const BACKOFF_MAX: Duration = Duration::from_secs(3);
 /// Returns once the peer that advertises `me` is in a cluster. Every failure is retried, since a seed may yet start and an operator
 /// may yet remove the member that has this peer's name.
 pub(in crate::cli) async fn run(me: String, seeds: Vec<String>, connector: Connector) {
-    let (mut backoff, mut last_reason) = (BACKOFF_MIN, None);
+    let mut backoff = BACKOFF_MIN;
+    let mut last_reason = None;
     loop {
         match attempt(&me, &seeds, &connector).await {
             Ok(true) => return,
@@ -25,6 +26,7 @@ pub(in crate::cli) async fn run(me: String, seeds: Vec<String>, connector: Conne
             }
             _ => {}
         }
+
         // The jitter separates peers that were started together.
         let pause = backoff.mul_f64(rand::random_range(0.5..1.0));
         sleep(pause).await;
@@ -41,6 +43,7 @@ async fn attempt(me: &str, seeds: &[String], connector: &Connector) -> Result<bo
     if report.ring.is_some() {
         return Ok(true);
     }
+
     let survey = Survey::take(seeds, connector).await?;
     if survey.config().is_participant(report.me.member) {
         return Ok(false);
@@ -48,11 +51,14 @@ async fn attempt(me: &str, seeds: &[String], connector: &Connector) -> Result<bo
     if survey.config().phase().is_some() {
         return Err(Exit::new(Exit::UNAVAILABLE, "another ring change is running"));
     }
+
     let intent = Intent::Join(vec![me.to_string()]);
     if let Some(plan) = prepare(&intent, Consent::default(), &survey.contacts(), connector).await? {
         let plan = propose(plan, &intent, connector).await?;
         tracing::info!(through = %plan.contacts[0], bytes = plan.total(|transfer| transfer.bytes), "the cluster has accepted this peer");
-        plan.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+        for warning in &plan.warnings {
+            tracing::warn!("{warning}");
+        }
     }
     Ok(false)
 }

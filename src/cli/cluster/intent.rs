@@ -24,6 +24,7 @@ impl Intent {
     /// Fetches the reports of the peers to join, if any. They must support the `protocol` that the cluster requires.
     pub(super) async fn joiners(&self, protocol: u16, connector: &Connector) -> Result<Vec<RingReport>, Exit> {
         let Intent::Join(addresses) = self else { return Ok(Vec::new()) };
+
         let mut joiners = Vec::new();
         for address in addresses {
             check_dial_address(address)
@@ -50,6 +51,7 @@ impl Intent {
         let current = survey.members();
         let select = |names: &[String]| names.iter().map(|name| resolve(&current, name)).collect::<Result<BTreeSet<_>, _>>();
         let mut target = current.clone();
+
         match self {
             Intent::Cancel => return Ok(Some(Command::Cancel)),
             Intent::Remove(names) => return removal(survey, select(names)?).map(Some),
@@ -77,6 +79,7 @@ impl Intent {
                 }
             }
         }
+
         if target == current && survey.config().phase().is_none() {
             return Ok(None);
         }
@@ -84,7 +87,7 @@ impl Intent {
     }
 }
 
-/// `target` holds the members and the joiners that were accepted before this one.
+/// Refuses a peer that cannot join. `target` holds the members and the joiners that were accepted before this one.
 fn check_joiner(survey: &Survey, target: &[Founder], joiner: &RingReport) -> Result<(), Exit> {
     let Founder { member, name, address, .. } = &joiner.me;
     let reason = if survey.config().is_participant(*member) {
@@ -120,6 +123,7 @@ fn check_ready(survey: &Survey, protocol: u16) -> Result<(), Exit> {
     if survey.down().is_empty() {
         return Ok(());
     }
+
     let message = format!(
         "this change needs every member, but {} cannot reach {}; start what is down, or run `henge cluster remove` if it is lost",
         survey.view().me.name,
@@ -146,7 +150,8 @@ fn check_dead(survey: &Survey, lost: &BTreeSet<MemberId>) -> Result<(), Exit> {
 
 /// True if the contact can reach a majority of the voters.
 pub(super) fn has_majority(survey: &Survey) -> bool {
-    let (voters, down) = (survey.config().voters(), survey.down());
+    let voters = survey.config().voters();
+    let down = survey.down();
     voters.iter().filter(|voter| !down.contains(voter)).count() > voters.len() / 2
 }
 
@@ -170,6 +175,7 @@ fn recovery(survey: &Survey, named: BTreeSet<MemberId>) -> Result<Command, Exit>
         return Err(refused("every member is up, so there is nothing to recover from"));
     }
     check_dead(survey, &lost)?;
+
     if lost != down {
         let message = format!("a recovery needs every survivor; start, or also name as lost: {}", survey.names(&down - &lost));
         return Err(Exit::new(Exit::UNAVAILABLE, message));

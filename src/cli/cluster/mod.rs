@@ -141,6 +141,7 @@ async fn change(intent: &Intent, flags: ChangeFlags, global: &GlobalArgs) -> Res
     let connector = global.connector()?;
     let print = |text: &str, json: serde_json::Value| if global.json { output::print_line(json) } else { output::print_line(text) };
     let consent = Consent { fewer_replicas: flags.allow_fewer_replicas, data_loss: flags.accept_loss };
+
     let Some(plan) = propose::prepare(intent, consent, &global.peer, &connector).await? else {
         return print("The cluster is already as requested; nothing to do.", json!({ "event": "unchanged" }));
     };
@@ -148,9 +149,11 @@ async fn change(intent: &Intent, flags: ChangeFlags, global: &GlobalArgs) -> Res
     if flags.dry_run {
         return if global.json { Ok(()) } else { output::print_line("Dry run: nothing was changed.") };
     }
+
     if !flags.yes {
         confirm()?;
     }
+
     let Plan { next, contacts, .. } = propose(plan, intent, &connector).await?;
     let mut epoch = next.epoch;
     if next.phase().is_some() {
@@ -161,6 +164,7 @@ async fn change(intent: &Intent, flags: ChangeFlags, global: &GlobalArgs) -> Res
         }
         epoch = wait(&next, contacts, &connector, global.json).await?;
     }
+
     let text = if matches!(intent, Intent::Cancel) { "The change is cancelled." } else { "The change is complete." };
     print(text, json!({ "event": "finished", "epoch": epoch }))
 }
@@ -169,6 +173,7 @@ fn confirm() -> Result<(), Exit> {
     if !std::io::stdin().is_terminal() {
         return Err(Exit::new(Exit::USAGE, "cannot ask for confirmation without a terminal; pass --yes; nothing was changed"));
     }
+
     let mut answer = String::new();
     let asked = write!(std::io::stderr(), "Proceed? [y/N] ").and_then(|()| std::io::stdin().read_line(&mut answer));
     match answer.trim().to_lowercase().as_str() {
@@ -193,6 +198,7 @@ pub(super) async fn grow(members: &[String], joiners: Vec<String>, connector: &C
     if survey.config().phase().is_some() {
         wait(survey.config(), survey.contacts(), connector, false).await?;
     }
+
     let intent = Intent::Join(joiners);
     if let Some(plan) = propose::prepare(&intent, Consent::default(), &survey.contacts(), connector).await? {
         output::eprint_lines(render::plan_text(&plan));

@@ -37,7 +37,7 @@ pub(super) struct Shape {
     partitions: u16,
     /// The owners of each key: N, or the number of members if that is lower.
     pub(super) replicas: u8,
-    /// N.
+    /// The replication factor (N).
     pub(super) configured_replicas: u8,
     /// The highest ratio of a member's partitions to its fair share.
     pub(super) balance: f64,
@@ -65,16 +65,19 @@ pub(super) struct Transfer {
 }
 
 impl Plan {
-    /// Exit code 4 if the command is invalid, does not fit, or has a risk that `consent` does not cover.
+    /// Plans a command. Exit code 4 if it is invalid, does not fit, or has a risk that `consent` does not cover.
     pub(super) fn new(survey: &Survey, joiners: &[RingReport], command: Command, consent: Consent) -> Result<Plan, Exit> {
         let next = survey.topology.plan(&survey.formed, &command, consent).map_err(refused)?;
+
         // An eviction during a change is followed by a second change, so the next target need not be the last.
         let mut last = next.config().clone();
         while let Some(advanced) = last.advanced() {
             last = advanced;
         }
         let last = Topology::new(&survey.formed, last, Some(&next)).map_err(refused)?;
-        let (before, after) = (survey.topology.serving(), last.target());
+
+        let before = survey.topology.serving();
+        let after = last.target();
         let mut plan = Plan {
             partitions_at_risk: if command == Command::Cancel { 0 } else { partitions_at_risk(survey, &next) },
             proposal: Proposal { epoch: survey.config().epoch, command, consent },
@@ -86,6 +89,7 @@ impl Plan {
             partitions_moved: after.partition_ids().filter(|id| !owners(after, *id).is_subset(&owners(before, *id))).count(),
             warnings: Vec::new(),
         };
+
         if plan.partitions_at_risk > 0 && !consent.data_loss {
             return Err(refused(format!(
                 "too few complete replicas of {} would remain, so acknowledged writes may be lost: \
@@ -93,6 +97,7 @@ impl Plan {
                 plural(plan.partitions_at_risk, "partition")
             )));
         }
+
         plan.check_capacity(survey, joiners)?;
         plan.warn_about_command(survey);
         plan.warn_about_layout();
@@ -114,7 +119,7 @@ impl Plan {
         actions(self) == actions(other) && replicas(self) == replicas(other) && self.partitions_at_risk <= other.partitions_at_risk
     }
 
-    /// Replicas that a member gives up do not count: they are dropped only when the change ends.
+    /// Checks each receiver's memory and disk. Replicas that it gives up do not count: they are dropped only when the change ends.
     fn check_capacity(&mut self, survey: &Survey, joiners: &[RingReport]) -> Result<(), Exit> {
         for MemberPlan { member, receives, .. } in self.members.iter().filter(|row| row.receives.partitions > 0) {
             let Some(report) = survey.reports.values().chain(joiners).find(|report| report.me.member == member.member) else {
@@ -136,6 +141,7 @@ impl Plan {
         if self.partitions_at_risk > 0 {
             warn(&format!("{} may lose acknowledged writes", plural(self.partitions_at_risk, "partition")));
         }
+
         match self.proposal.command {
             Command::Remove(_) => {
                 warn("a removal is final, and hints and writes with W = 1 that only removed members hold are lost")
@@ -152,6 +158,7 @@ impl Plan {
             }
             _ => {}
         }
+
         let awaited = survey.names(survey.down().into_iter().filter(|member| self.next.is_participant(*member)));
         if !awaited.is_empty() && self.next.phase().is_some() {
             warn(&format!("the change cannot end until these members return or are removed: {awaited}"));
@@ -162,8 +169,10 @@ impl Plan {
     }
 
     fn warn_about_layout(&mut self) {
-        let (before, after) = (&self.before, &self.after);
+        let before = &self.before;
+        let after = &self.after;
         let configured_replicas = after.configured_replicas;
+
         if after.members == 2 {
             self.warnings.push("two members tolerate no failure: a majority needs both".to_string());
         }
@@ -173,16 +182,19 @@ impl Plan {
         if after.members > before.members {
             self.warnings.extend(too_few_partitions(after.partitions, after.replicas, after.members));
         }
+
         let replicas = after.replicas;
         if replicas > before.replicas {
             // The weakest quorums that overlap now.
-            let (r, w) = (before.replicas.div_ceil(2), before.replicas / 2 + 1);
+            let r = before.replicas.div_ceil(2);
+            let w = before.replicas / 2 + 1;
             let example = if r == w { format!("R = W = {r}") } else { format!("R = {r} and W = {w}") };
             self.warnings.push(format!(
                 "N grows to {replicas}: numeric quorums with R + W <= {replicas}, such as {example}, no longer overlap and may \
                  read stale data; `quorum` and `all` adapt"
             ));
         }
+
         if replicas < before.replicas {
             self.warnings.push(format!(
                 "N shrinks to {replicas}: requests with a numeric R or W above {replicas} will be refused; `quorum` and `all` adapt"
@@ -193,6 +205,7 @@ impl Plan {
                 _ => {}
             }
         }
+
         if after.zone_spread < before.zone_spread {
             self.warnings.push(format!("some partitions will be in only {}", plural(after.zone_spread, "zone")));
         }
@@ -233,7 +246,9 @@ fn member_plans(survey: &Survey, next: &RingConfig, after: &Placement) -> Vec<Me
     let before = survey.topology.serving();
     let mut members = after.members().to_vec();
     members.extend(survey.members().into_iter().filter(|member| after.index_of(member.member).is_none()));
-    let (names, transfers) = (DisplayNames::new(&members), transfers(survey, after));
+    let names = DisplayNames::new(&members);
+    let transfers = transfers(survey, after);
+
     let plan = |member: Founder| {
         let id = member.member;
         let action = match before.index_of(id).map(|index| before.member(index)) {
@@ -251,6 +266,7 @@ fn member_plans(survey: &Survey, next: &RingConfig, after: &Placement) -> Vec<Me
             receives: transfers.get(&id).copied().unwrap_or_default(),
         }
     };
+
     let mut plans: Vec<_> = members.into_iter().map(plan).collect();
     plans.sort_by_key(|plan| (plan.member.name.len(), plan.member.name.clone()));
     plans
@@ -262,6 +278,7 @@ fn transfers(survey: &Survey, after: &Placement) -> BTreeMap<MemberId, Transfer>
     for partition in after.partition_ids() {
         let sources = owners(survey.topology.serving(), partition);
         let largest = sources.iter().filter_map(|source| survey.usage(*source, partition.0)).max_by_key(|usage| usage.disk_bytes);
+
         for receiver in &owners(after, partition) - &sources {
             let transfer = transfers.entry(receiver).or_default();
             transfer.partitions += 1;

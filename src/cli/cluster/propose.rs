@@ -29,6 +29,7 @@ pub(super) async fn prepare(
         sleep(RETRY_INTERVAL).await;
         survey = Survey::take(&[contacts, &survey.contacts()].concat(), connector).await?;
     }
+
     let joiners = intent.joiners(survey.config().protocol, connector).await?;
     intent.command(&survey, &joiners)?.map(|command| Plan::new(&survey, &joiners, command, consent)).transpose()
 }
@@ -39,6 +40,7 @@ pub(super) async fn propose(mut plan: Plan, intent: &Intent, connector: &Connect
     let unknown = |reason: String| {
         Exit::new(Exit::UNAVAILABLE, format!("the change may or may not have started: {reason}; check `henge cluster status`"))
     };
+
     let deadline = Instant::now() + CONFLICT_DEADLINE;
     while Instant::now() < deadline {
         let reply = match Admin::connect_with(&plan.contacts[0], connector).await {

@@ -38,6 +38,7 @@ fn layout_lines(plan: &Plan) -> Vec<String> {
             if receives.partitions == 0 { "-".to_string() } else { bytes_text(receives.bytes) },
         ]);
     }
+
     let moves = match plan.partitions_moved {
         0 => "no partition gains an owner".to_string(),
         partitions => format!(
@@ -48,6 +49,7 @@ fn layout_lines(plan: &Plan) -> Vec<String> {
             plural(plan.total(|transfer| transfer.keys), "key")
         ),
     };
+
     let Plan { before, after, .. } = plan;
     let balance = before_after(format!("{:.2}", before.balance), format!("{:.2}", after.balance));
     let mut replicas = before_after(before.replicas, after.replicas);
@@ -55,6 +57,7 @@ fn layout_lines(plan: &Plan) -> Vec<String> {
     if before.configured_replicas != after.configured_replicas && configured != replicas {
         replicas += &format!(" (configured: {configured})");
     }
+
     vec![
         table.to_string(),
         format!("Members:     {}", before_after(before.members, after.members)),
@@ -74,6 +77,7 @@ pub(super) fn plan_json(plan: &Plan) -> serde_json::Value {
             "partitions_before": partitions_before, "partitions_after": partitions_after, "receives": receives,
         })
     };
+
     json!({
         "event": "plan",
         "epoch": plan.proposal.epoch,
@@ -90,9 +94,11 @@ pub(super) fn plan_json(plan: &Plan) -> serde_json::Value {
 }
 
 pub(super) fn status_text(survey: &Survey) -> String {
-    let (config, topology) = (survey.config(), &survey.topology);
+    let config = survey.config();
+    let topology = &survey.topology;
     let mut members: Vec<_> = survey.view().members.iter().collect();
     members.sort_by_key(|seen| (seen.member.name.len(), &seen.member.name));
+
     let mut table = layout::table();
     table.set_header(["peer", "address", "member", "state", "zone", "weight", "partitions", "protocol"]);
     for MemberReport { member, is_live, protocol, .. } in &members {
@@ -112,11 +118,13 @@ pub(super) fn status_text(survey: &Survey) -> String {
             protocol.map_or_else(|| "-".to_string(), |protocol| protocol.to_string()),
         ]);
     }
+
     let mut change =
         RingChange::of(survey.view()).map_or_else(|| "No ring change is running.".to_string(), |change| change_text(&change));
     if config.protocol < PROTOCOL && members.iter().all(|member| member.protocol >= Some(PROTOCOL)) {
         change += " Every member is upgraded: run `henge cluster upgrade` once you no longer want to roll back.";
     }
+
     format!(
         "cluster {}: {}, replication factor {}, epoch {}, minimum protocol {}\n{table}\n{}",
         topology.old().cluster(),

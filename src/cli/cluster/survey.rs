@@ -17,8 +17,10 @@ pub(in crate::cli) struct Survey {
     pub(super) formed: Change,
     pub(super) topology: Topology,
     pub(super) reports: BTreeMap<MemberId, RingReport>,
-    /// The member whose view counts, and the address at which it responded. It receives the proposal.
-    pub(super) contact: (MemberId, String),
+    /// The member whose view counts. It receives the proposal.
+    pub(super) contact: MemberId,
+    /// The address at which the contact responded.
+    contact_address: String,
 }
 
 /// Fetches one peer's report.
@@ -44,11 +46,14 @@ impl Survey {
     /// Asks the first of `contacts` that is in a cluster, then all members concurrently.
     pub(in crate::cli) async fn take(contacts: &[String], connector: &Connector) -> Result<Survey, Exit> {
         let (address, first) = first_member(contacts, connector).await?;
+
         let mut requests = JoinSet::new();
         for other in first.members.iter().filter(|other| other.member.member != first.me.member) {
-            let (address, connector) = (other.member.address.clone(), connector.clone());
+            let address = other.member.address.clone();
+            let connector = connector.clone();
             requests.spawn(async move { inspect(&address, &connector).await.map(|report| (address, report)) });
         }
+
         let mut responses: Vec<_> = requests.join_all().await.into_iter().flatten().collect();
         responses.retain(|(_, report)| cluster_of(report) == cluster_of(&first));
         responses.push((address, first));
@@ -60,10 +65,12 @@ impl Survey {
         let views = responses.iter().filter_map(|(address, report)| Some((report.me.member, address, report.ring.as_ref()?)));
         let best = views.max_by_key(|(member, _, ring)| (ring.config.epoch, ring.config.voters().contains(member)));
         let (member, address, Snapshot { formed, config }) = best.ok_or(ClientError::NoAddress)?;
+
         Ok(Survey {
             formed: formed.clone(),
             topology: Topology::new(formed, config.clone(), None).map_err(refused)?,
-            contact: (member, address.clone()),
+            contact: member,
+            contact_address: address.clone(),
             reports: responses.into_iter().map(|(_, report)| (report.me.member, report)).collect(),
         })
     }
@@ -73,7 +80,7 @@ impl Survey {
     }
 
     pub(super) fn view(&self) -> &RingReport {
-        &self.reports[&self.contact.0]
+        &self.reports[&self.contact]
     }
 
     /// The participants, at their current addresses.
@@ -91,8 +98,8 @@ impl Survey {
 
     /// The addresses at which the cluster may respond, the best first.
     pub(super) fn contacts(&self) -> Vec<String> {
-        let others = self.members().into_iter().map(|member| member.address).filter(|address| *address != self.contact.1);
-        std::iter::once(self.contact.1.clone()).chain(others).collect()
+        let others = self.members().into_iter().map(|member| member.address).filter(|address| *address != self.contact_address);
+        std::iter::once(self.contact_address.clone()).chain(others).collect()
     }
 
     /// The participants that the contact cannot reach.
@@ -126,6 +133,7 @@ async fn first_member(contacts: &[String], connector: &Connector) -> Result<(Str
             Err(error) => errors.push(error),
         }
     }
+
     let code = errors.iter().map(|error| error.code).max().ok_or(ClientError::NoAddress)?;
     Err(Exit::new(code, errors.into_iter().filter_map(|error| error.message).collect::<Vec<_>>().join("; ")))
 }
@@ -138,11 +146,13 @@ pub(in crate::cli) fn resolve(members: &[Founder], text: &str) -> Result<MemberI
         is_id || member.name == text || member.address == text || names.name_of(member.member) == text
     };
     let matching: Vec<&Founder> = members.iter().filter(is_match).collect();
+
     let candidates = match matching.as_slice() {
         [member] => return Ok(member.member),
         [] => members.iter().collect(),
         _ => matching.clone(),
     };
+
     let mut known: Vec<_> =
         candidates.iter().map(|member| format!("{} ({})", names.name_of(member.member), member.address)).collect();
     known.sort();

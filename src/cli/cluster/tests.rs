@@ -44,7 +44,7 @@ fn survey_of(count: u128, live: u128, founder: fn(u128) -> Founder) -> Survey {
 }
 
 fn contact(survey: &mut Survey) -> &mut RingReport {
-    survey.reports.get_mut(&survey.contact.0).unwrap()
+    survey.reports.get_mut(&survey.contact).unwrap()
 }
 
 fn plan(survey: &Survey, intent: &Intent, joiners: &[RingReport], consent: Consent) -> Result<Plan, Exit> {

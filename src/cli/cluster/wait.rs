@@ -33,23 +33,31 @@ pub(super) enum Outcome {
 /// Shows progress until the change in `started` has ended, and returns the epoch then. Exit code 4 unless it took full effect.
 pub(super) async fn wait(started: &RingConfig, contacts: Vec<String>, connector: &Connector, json: bool) -> Result<u64, Exit> {
     let mut contacts = VecDeque::from(contacts);
-    let (mut display, mut epoch, mut heard) = (ProgressDisplay::new(json), started.epoch, Instant::now());
+    let mut display = ProgressDisplay::new(json);
+    let mut epoch = started.epoch;
+    let mut heard = Instant::now();
+
     // Members are asked in turn, because any of them may leave, fail or be cut off.
-    while let Some(address) = contacts.pop_front().filter(|_| heard.elapsed() < SILENCE_MAX) {
+    while let Some(address) = contacts.pop_front()
+        && heard.elapsed() < SILENCE_MAX
+    {
         if let Ok(report) = inspect(&address, connector).await
             && let Some(Snapshot { config, .. }) = &report.ring
             && started.is_participant(report.me.member)
             && config.epoch >= epoch
         {
-            (epoch, heard) = (config.epoch, Instant::now());
+            epoch = config.epoch;
+            heard = Instant::now();
             if let Some(outcome) = outcome(started, config) {
                 return conclude(outcome, epoch, json);
             }
             display.show(epoch, report)?;
         }
+
         contacts.push_back(address);
         sleep(POLL_INTERVAL).await;
     }
+
     let message = format!("no member has responded for {} s; the change resumes when they are back", SILENCE_MAX.as_secs());
     Err(Exit::new(Exit::UNAVAILABLE, message))
 }
@@ -76,15 +84,17 @@ pub(super) fn outcome(started: &RingConfig, now: &RingConfig) -> Option<Outcome>
     if is_running || !now.evicted.is_empty() {
         return None;
     }
+
     let role = |members: &[Founder], id: MemberId| {
         members.iter().find(|member| member.member == id).map(|member| (member.zone.clone(), member.weight))
     };
-    let goal = |id| role(started.target(), id).filter(|_| started.is_participant(id));
+    let goal = |id| if started.is_participant(id) { role(started.target(), id) } else { None };
     let concerned = started.all_members().map(|member| member.member).filter(|id| role(&started.members, *id) != goal(*id));
     let mut are_reached: Vec<bool> = concerned.map(|id| role(&now.members, id) == goal(id)).collect();
     if started.replicas != started.target_replicas() {
         are_reached.push(now.replicas == started.target_replicas());
     }
+
     Some(match (are_reached.contains(&true), are_reached.contains(&false)) {
         (_, false) => Outcome::Complete,
         (false, true) => Outcome::Cancelled,
@@ -96,11 +106,20 @@ pub(super) fn outcome(started: &RingConfig, now: &RingConfig) -> Option<Outcome>
 struct ProgressDisplay {
     json: bool,
     bar: ProgressBar,
-    /// The epoch shown, when it was first seen, and the pulls done by then.
-    phase: Option<(u64, Instant, u64)>,
-    /// The furthest progress seen in that epoch. Members learn of each other's with different delays.
+    phase: Option<ShownPhase>,
+    /// The furthest progress seen in that phase. Members learn of each other's with different delays.
     pulls: BTreeMap<MemberId, Progress>,
     last_line: Option<(Instant, String)>,
+}
+
+/// The phase of the change that is being shown.
+#[derive(Clone, Copy)]
+struct ShownPhase {
+    epoch: u64,
+    /// When it was first seen.
+    since: Instant,
+    /// The pulls that were done by then.
+    done_before: u64,
 }
 
 impl ProgressDisplay {
@@ -111,21 +130,28 @@ impl ProgressDisplay {
     }
 
     fn show(&mut self, epoch: u64, mut report: RingReport) -> Result<(), Exit> {
-        if self.phase.is_some_and(|(shown, ..)| shown != epoch) {
-            (self.phase, self.last_line) = (None, None);
+        if self.phase.is_some_and(|shown| shown.epoch != epoch) {
+            self.phase = None;
+            self.last_line = None;
             self.pulls.clear();
         }
+
         for seen in &mut report.members {
             let known = self.pulls.entry(seen.member.member).or_default();
             *known = std::cmp::max_by_key(*known, seen.progress, |progress| (progress.done, progress.total));
             seen.progress = *known;
         }
+
         let Some(change) = RingChange::of(&report) else { return Ok(()) };
-        let (_, since, done_before) = *self.phase.get_or_insert((epoch, Instant::now(), change.pulls_done));
+        let phase = *self.phase.get_or_insert(ShownPhase { epoch, since: Instant::now(), done_before: change.pulls_done });
         let left = change.pulls_total.saturating_sub(change.pulls_done);
-        let eta_ms =
-            (since.elapsed().as_millis() as u64).saturating_mul(left).checked_div(change.pulls_done.saturating_sub(done_before));
-        let eta_ms = eta_ms.filter(|_| left > 0 && change.down.is_empty());
+        let eta_ms = if left > 0 && change.down.is_empty() {
+            let elapsed_ms = phase.since.elapsed().as_millis() as u64;
+            elapsed_ms.saturating_mul(left).checked_div(change.pulls_done.saturating_sub(phase.done_before))
+        } else {
+            None
+        };
+
         let state = progress_text(&change);
         let text = eta_ms.map_or_else(|| state.clone(), |ms| format!("{state}; ETA {}", duration_text(ms)));
         if !self.bar.is_hidden() {

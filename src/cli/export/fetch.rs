@@ -54,11 +54,13 @@ impl Scan {
                 self.reads.push_back(tokio::spawn(self.fetcher.clone().export(key)));
                 continue;
             }
+
             let Some(task) = self.next_page.take() else { break };
             let Page { keys, next } = join(task).await?;
             self.keys = keys.into_iter();
             self.next_page = next.map(|scan| tokio::spawn(self.fetcher.clone().page(scan)));
         }
+
         match self.reads.pop_front() {
             Some(task) => join(task).await.map(Some),
             None => Ok(None),
@@ -94,16 +96,24 @@ impl Fetcher {
             // The newest sibling may have expired.
             let read = Read { last_writer_wins: false, ..read };
             let lookup = Retry::for_up_to(self.patience).run(&SystemRuntime, || read.send(&self.client)).await?;
-            exported.losses.extend(lookup.into_found().map(|_| Loss::Siblings));
+            if lookup.into_found().is_some() {
+                exported.losses.push(Loss::Siblings);
+            }
             return Ok(exported);
         };
         let Some(value) = found.value.as_ref().filter(|value| Manifest::of(value).is_none()) else {
             exported.losses.push(Loss::LargeObject);
             return Ok(exported);
         };
+
+        if found.hidden > 0 {
+            exported.losses.push(Loss::Siblings);
+        }
+        if matches!(value, Value::Typed(typed) if typed.has_attributes()) {
+            exported.losses.push(Loss::S3Metadata);
+        }
+
         let mut expiry_ms = found.expiry_ms;
-        exported.losses.extend((found.hidden > 0).then_some(Loss::Siblings));
-        exported.losses.extend(matches!(value, Value::Typed(typed) if typed.has_attributes()).then_some(Loss::S3Metadata));
         if loss::needs_inspection(&found) {
             match self.inspect(&exported.key, value).await {
                 Some(inspection) => {
@@ -113,6 +123,7 @@ impl Fetcher {
                 None => exported.is_uninspected = true,
             }
         }
+
         let exceeds_limit = match value {
             Value::Json(json) => {
                 let is_large = json.len() > DOCUMENT_BYTES_MAX || found.dots.len() > DOCUMENT_LEAVES_MAX;
@@ -122,8 +133,11 @@ impl Fetcher {
             Value::Set(members) => replace::check_set(&Vec::from_iter(members.iter())).is_err(),
             Value::Bytes(_) | Value::Typed(_) => false,
         };
+
         exported.line = line::encode(&exported.key, value, expiry_ms);
-        exported.losses.extend((exceeds_limit || exported.line.len() > RECORD_BYTES_MAX).then_some(Loss::Oversized));
+        if exceeds_limit || exported.line.len() > RECORD_BYTES_MAX {
+            exported.losses.push(Loss::Oversized);
+        }
         Ok(exported)
     }
 

@@ -37,6 +37,7 @@ pub(super) fn encode(key: &[u8], value: &Value, expiry_ms: u64) -> Vec<u8> {
             push_member(&mut line, "content_type", &typed.content_type());
         }
     }
+
     if expiry_ms != 0 {
         push_member(&mut line, "expiry_ms", &expiry_ms);
     }

@@ -19,7 +19,7 @@ pub(super) enum Loss {
 }
 
 impl Loss {
-    /// Follows a count of keys.
+    /// The words that follow a count of keys in the summary.
     pub(super) fn label(self) -> &'static str {
         match self {
             Loss::LargeObject => "omitted for size",
@@ -72,18 +72,25 @@ impl Inspection {
         let shown = || explained.versions.iter().filter(|version| matches!(version.fate, Fate::Shown | Fate::SiblingNewest));
         let is = |version: &Judged, kind: Kind| version.kind == kind as u8;
         let has_nested = |kind| matches!(value, Value::Json(_)) && shown().any(|version| is(version, kind));
+
         // The expiry of a counter is a separate version at the same path.
         let expiring: BTreeSet<&str> = shown().filter(|version| is(version, Kind::Term)).map(|version| &*version.path).collect();
         let parts = shown().filter(|version| !is(version, Kind::Amount) || !expiring.contains(&*version.path));
         let expiries: BTreeSet<u64> = parts.map(|version| version.expiry_ms).collect();
         let latest = if expiries.contains(&0) { expiries.first() } else { expiries.last() };
-        let latest_expiry_ms = latest.copied().filter(|_| expiries.len() > 1);
-        let losses = [
-            has_nested(Kind::Amount).then_some(Loss::NestedCounter),
-            has_nested(Kind::Element).then_some(Loss::NestedSet),
-            latest_expiry_ms.map(|_| Loss::MixedExpiry),
-        ];
-        let losses: Vec<Loss> = losses.into_iter().flatten().collect();
+        let latest_expiry_ms = if expiries.len() > 1 { latest.copied() } else { None };
+
+        let mut losses = Vec::new();
+        if has_nested(Kind::Amount) {
+            losses.push(Loss::NestedCounter);
+        }
+        if has_nested(Kind::Element) {
+            losses.push(Loss::NestedSet);
+        }
+        if latest_expiry_ms.is_some() {
+            losses.push(Loss::MixedExpiry);
+        }
+
         let is_complete = explained.more == 0 && !expiries.is_empty();
         (is_complete || !losses.is_empty()).then_some(Inspection { losses, latest_expiry_ms })
     }

@@ -23,7 +23,8 @@ impl KeySet {
 
     /// Adds the key if there is room. False if it was already present.
     pub(super) fn insert(&mut self, key: &[u8]) -> bool {
-        let (hash, is_full) = (XxHash3_64::oneshot(key), self.room == 0);
+        let hash = XxHash3_64::oneshot(key);
+        let is_full = self.room == 0;
         let is_new = if is_full { !self.table(hash).contains(&hash) } else { self.table(hash).insert(hash) };
         self.room -= usize::from(is_new && !is_full);
         self.has_overflowed |= is_new && is_full;

@@ -4,7 +4,7 @@ use super::super::layout::{nonzero, plural};
 use super::super::load_input::{InputError, Malformed};
 use super::super::output::{eprint_line, key_label, print_line, with_key};
 use super::Exit;
-use super::source::Summary;
+use super::source::{Repeat, Summary};
 use super::verify::Verify;
 use super::write::Load;
 use serde_json::{Value as Json, json};
@@ -12,9 +12,15 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 pub(super) fn load(load: &Load, elapsed: Duration, json: bool) -> Result<(), Exit> {
-    let (counts, input, rejected) = (&load.counts, load.source.summary(), load.rejected());
-    let [acked, resent, retried, expired, unacked] =
-        [&counts.acked, &counts.resent, &counts.retried, &counts.expired, &counts.unacked].map(|count| count.load(Relaxed));
+    let counts = &load.counts;
+    let input = load.source.summary();
+    let rejected = load.rejected();
+    let acked = counts.acked.load(Relaxed);
+    let resent = counts.resent.load(Relaxed);
+    let retried = counts.retried.load(Relaxed);
+    let expired = counts.expired.load(Relaxed);
+    let unacked = counts.unacked.load(Relaxed);
+
     if json {
         let rejections: Json = rejected
             .first
@@ -42,13 +48,14 @@ pub(super) fn load(load: &Load, elapsed: Duration, json: bool) -> Result<(), Exi
             .print("rejected record", |record| format!("line {}, key {}: {}", record.line, key_label(&record.key), record.reason));
         print_summary(&input, &counts, elapsed, &format!(", {:.0}/s", acked as f64 / elapsed.as_secs_f64().max(0.001)))?;
     }
+
     let not_loaded = input.malformed.count + rejected.count;
     if let Some(error) = &input.error {
         let outcome = if acked + unacked == 0 { "nothing was loaded" } else { "the records from there on were not loaded" };
         Err(unreadable(&input, error, outcome))
     } else if load.is_aborted() || unacked > 0 {
-        let (count, rest) =
-            (plural(unacked, noun(&input)), if load.is_aborted() { " and the rest of the file skipped" } else { "" });
+        let count = plural(unacked, noun(&input));
+        let rest = if load.is_aborted() { " and the rest of the file skipped" } else { "" };
         Err(Exit::new(
             Exit::UNAVAILABLE,
             format!("{count} unacknowledged{rest}: the cluster stayed down; rerun the load when it is up"),
@@ -61,15 +68,21 @@ pub(super) fn load(load: &Load, elapsed: Duration, json: bool) -> Result<(), Exi
 }
 
 pub(super) fn verification(verify: &Verify, elapsed: Duration, json: bool) -> Result<(), Exit> {
-    let (input, (differing, first), paths) = (verify.source.summary(), verify.differences(), verify.sampled() as u64);
-    let (equal, expired) = (verify.equal.load(Relaxed), verify.expired.load(Relaxed));
+    let input = verify.source.summary();
+    let (differing, first) = verify.differences();
+    let paths = verify.sampled() as u64;
+    let equal = verify.equal.load(Relaxed);
+    let expired = verify.expired.load(Relaxed);
     let failures = [(differing, "mismatched"), (input.malformed.count, "malformed")];
+
     if json {
         let fields = json!({ "equal": equal, "paths": paths, "different": differing, "differences": first, "expired": expired });
         print_json(fields, &input, elapsed)?;
     } else {
         print_findings(&input);
-        first.iter().for_each(eprint_line);
+        for difference in &first {
+            eprint_line(difference);
+        }
         let counts = [
             (paths, "paths sampled"),
             (equal, "reads matched"),
@@ -78,6 +91,7 @@ pub(super) fn verification(verify: &Verify, elapsed: Duration, json: bool) -> Re
         ];
         print_summary(&input, &[&counts[..], &failures].concat(), elapsed, "")?;
     }
+
     match (&input.error, nonzero(&failures)) {
         (Some(error), _) => Err(unreadable(&input, error, "the verification is incomplete")),
         (None, Some(counts)) => Err(Exit::new(Exit::REFUSED, format!("verification failed: {counts}"))),
@@ -96,10 +110,15 @@ fn unreadable(input: &Summary, InputError { line, reason }: &InputError, outcome
 }
 
 fn print_findings(input: &Summary) {
-    input.notes.iter().for_each(|note| eprint_line(format!("note: {note}")));
+    for note in &input.notes {
+        eprint_line(format!("note: {note}"));
+    }
+
     let malformed = format!("malformed {}", noun(input));
     input.malformed.print(&malformed, |Malformed { line, column, reason }| format!("line {line}, column {column}: {reason}"));
-    input.repeated.print("repeat", |(line, key)| format!("line {line}, key {}: repeated; the last record wins", key_label(key)));
+    input
+        .repeated
+        .print("repeat", |Repeat { line, key }| format!("line {line}, key {}: repeated; the last record wins", key_label(key)));
 }
 
 fn print_summary(input: &Summary, counts: &[(u64, &str)], elapsed: Duration, rate: &str) -> Result<(), Exit> {
@@ -114,7 +133,8 @@ fn print_summary(input: &Summary, counts: &[(u64, &str)], elapsed: Duration, rat
 fn print_json(mut fields: Json, input: &Summary, elapsed: Duration) -> Result<(), Exit> {
     let Summary { lines, records, malformed, repeated, notes, error, .. } = input;
     let bad_lines = malformed.first.iter().map(|bad| json!({ "line": bad.line, "column": bad.column, "reason": bad.reason }));
-    let repeated_lines = repeated.first.iter().map(|(line, key)| with_key(json!({ "line": line }), key));
+    let repeated_lines = repeated.first.iter().map(|Repeat { line, key }| with_key(json!({ "line": line }), key));
+
     for (name, value) in [
         ("lines", json!(lines)),
         ("records", json!(records)),

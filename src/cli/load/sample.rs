@@ -52,9 +52,11 @@ impl PathSample {
         if !json.starts_with(b"{") {
             return;
         }
+
         for (name, member) in serde_json::from_slice::<BTreeMap<String, &RawValue>>(json).unwrap_or_default() {
             let member = member.get().as_bytes();
             names.push(name);
+
             self.seen += 1;
             let index = if self.paths.len() < self.capacity { self.paths.len() } else { rand::random_range(0..self.seen) as usize };
             if index < self.capacity
@@ -68,6 +70,7 @@ impl PathSample {
                     None => self.paths.push(sampled),
                 }
             }
+
             self.offer_members(key, member, names);
             names.pop();
         }

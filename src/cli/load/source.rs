@@ -31,13 +31,19 @@ pub(super) struct Summary {
     pub(super) records: u64,
     pub(super) is_line_based: bool,
     pub(super) malformed: Tally<Malformed>,
-    /// The line and key of each record that repeats a key.
-    pub(super) repeated: Tally<(u64, Bytes)>,
+    pub(super) repeated: Tally<Repeat>,
     pub(super) notes: Vec<String>,
     /// The error that ended the input early.
     pub(super) error: Option<InputError>,
     /// True if that error came from the system rather than from the contents.
     pub(super) has_io_error: bool,
+}
+
+/// A record whose key an earlier record has too.
+#[derive(Clone)]
+pub(super) struct Repeat {
+    pub(super) line: u64,
+    pub(super) key: Bytes,
 }
 
 /// The input, and whether reading it has failed.
@@ -103,6 +109,7 @@ impl Source {
             // The workers may have given up.
             let _ = sender.blocking_send(batch);
         });
+
         Arc::new(Source {
             batches: tokio::sync::Mutex::new(Incoming { receiver, ready: VecDeque::new() }),
             state: Mutex::default(),
@@ -161,6 +168,7 @@ impl Source {
             Some(_) => state.waiting -= 1,
             None => drop(state.keys.remove(&record.key)),
         }
+
         drop(state);
         self.finished.notify_waiters();
         next
@@ -178,20 +186,25 @@ fn read_all(
     sender: &mpsc::Sender<Batch>,
     progress: &ProgressBar,
 ) -> Result<(), InputError> {
-    let (Batch { jobs, summary }, mut keys, mut batch_bytes) = (batch, KeySet::new(KEYS_MAX), 0);
+    let Batch { jobs, summary } = batch;
+    let mut keys = KeySet::new(KEYS_MAX);
+    let mut batch_bytes = 0;
     summary.is_line_based = reader.is_line_based();
+
     loop {
         let entry = reader.read();
         summary.lines = reader.lines();
         summary.notes.extend(reader.take_notes());
         let Some(entry) = entry? else { return Ok(()) };
+
         summary.records += 1;
         batch_bytes += entry.as_ref().map_or(size_of::<Record>(), Record::bytes);
         match entry {
             Ok(record) => {
-                let (had_overflowed, is_repeat) = (keys.has_overflowed, !keys.insert(&record.key));
+                let had_overflowed = keys.has_overflowed;
+                let is_repeat = !keys.insert(&record.key);
                 if is_repeat {
-                    summary.repeated.add(|| (record.line, record.key.clone()));
+                    summary.repeated.add(|| Repeat { line: record.line, key: record.key.clone() });
                 }
                 if keys.has_overflowed && !had_overflowed {
                     summary.notes.push(format!("only repeats of the first {KEYS_MAX} keys are reported"));
@@ -200,6 +213,7 @@ fn read_all(
             }
             Err(malformed) => summary.malformed.add(|| malformed),
         }
+
         if batch_bytes >= BATCH_BYTES {
             batch_bytes = 0;
             progress.set_message(format!("{} records", summary.records));

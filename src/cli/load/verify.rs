@@ -31,10 +31,15 @@ pub(super) struct Verify {
 }
 
 struct Differences {
-    /// Keys and descriptions.
-    tally: Tally<(Bytes, String)>,
+    tally: Tally<Difference>,
     /// The keys that differ from their latest record so far.
     keys: KeySet,
+}
+
+/// A stored value that does not match the input.
+struct Difference {
+    key: Bytes,
+    description: String,
 }
 
 /// Maximum attempts per read, to ride out unavailable replicas.
@@ -43,7 +48,9 @@ const ATTEMPTS_MAX: u32 = 20;
 impl Verify {
     pub(super) fn new(client: Client, source: Arc<Source>, r: Quorum, paths: usize) -> Verify {
         let differences = Mutex::new(Differences { tally: Tally::default(), keys: KeySet::new(KEYS_MAX / 2) });
-        let (equal, expired, sample) = (AtomicU64::new(0), AtomicU64::new(0), Mutex::new(PathSample::new(paths)));
+        let equal = AtomicU64::new(0);
+        let expired = AtomicU64::new(0);
+        let sample = Mutex::new(PathSample::new(paths));
         Verify { client, source, r, equal, expired, differences, sample }
     }
 
@@ -74,7 +81,7 @@ impl Verify {
     /// The total number of differences and the first few.
     pub(super) fn differences(&self) -> (u64, Vec<String>) {
         let tally = &lock(&self.differences).tally;
-        (tally.count, tally.first.iter().map(|(_, description)| description.clone()).collect())
+        (tally.count, tally.first.iter().map(|difference| difference.description.clone()).collect())
     }
 
     async fn check_record(&self, Job { record, is_repeat }: &Job) {
@@ -83,9 +90,11 @@ impl Verify {
             self.expired.fetch_add(1, Ordering::Relaxed);
             return;
         }
+
         if *is_repeat {
             self.forget_earlier_record(key);
         }
+
         let expected = match content {
             Content::Body(Body::Json(json)) => {
                 lock(&self.sample).offer(key, json);
@@ -105,7 +114,7 @@ impl Verify {
         let Differences { tally, keys } = &mut *lock(&self.differences);
         if keys.remove(key) {
             tally.count -= 1;
-            tally.first.retain(|(differing, _)| differing != key);
+            tally.first.retain(|difference| difference.key != *key);
         }
     }
 
@@ -116,7 +125,7 @@ impl Verify {
                 let at = if path.is_empty() { String::new() } else { format!(" at {}", escaped(path.as_bytes())) };
                 let mut differences = lock(&self.differences);
                 differences.keys.insert(key);
-                differences.tally.add(|| (key.clone(), format!("{}{at}: {reason}", key_label(key))));
+                differences.tally.add(|| Difference { key: key.clone(), description: format!("{}{at}: {reason}", key_label(key)) });
             }
         }
     }
@@ -127,12 +136,14 @@ impl Verify {
     }
 }
 
-/// The error describes the difference. An `expiry_ms` of 0 matches any expiry.
+/// Compares a read with the input. The error describes the difference. An `expiry_ms` of 0 matches any expiry.
 fn compare(read: Lookup, expected: &Value, expiry_ms: u64) -> Result<(), String> {
     let Lookup::Found(found) = read else { return Err("not found".into()) };
-    let Some(value) = found.value.filter(|_| found.conflicts.is_empty()) else {
-        return Err(format!("{} paths are in conflict", found.conflicts.len()));
+    let value = match found.value {
+        Some(value) if found.conflicts.is_empty() => value,
+        _ => return Err(format!("{} paths are in conflict", found.conflicts.len())),
     };
+
     if !is_same(&value, expected) {
         return Err(format!("expected {}, found {}", preview(expected), preview(&value)));
     }

@@ -100,11 +100,14 @@ impl Load {
         if is_expired(record) {
             return increment(&self.counts.expired);
         }
-        let (started, mut retry) = (Instant::now(), Retry::for_up_to(self.retry_timeout));
+
+        let started = Instant::now();
+        let mut retry = Retry::for_up_to(self.retry_timeout);
         loop {
             if self.is_aborted() {
                 return increment(&self.counts.unacked);
             }
+
             let Err(failure) = self.attempt(record).await else {
                 *lock(&self.last_ack) = Instant::now();
                 return increment(&self.counts.acked);
@@ -113,6 +116,7 @@ impl Load {
                 let rejected = RejectedRecord { line: record.line, key: record.key.clone(), reason: failure.message };
                 return lock(&self.rejected).add(|| rejected);
             }
+
             increment(if failure.kind == FailureKind::Unknown { &self.counts.resent } else { &self.counts.retried });
             if lock(&self.last_ack).elapsed() > self.retry_timeout {
                 self.aborted.store(true, Ordering::Relaxed);
@@ -128,7 +132,9 @@ impl Load {
         self.compatibility.check_record(record)?;
 
         let expiry = if record.expiry_ms == 0 { Expiry::Never } else { Expiry::At(record.expiry_ms) };
-        let (client, key, options) = (&self.client, &record.key, WriteOptions { w: self.w, expiry, ..WriteOptions::default() });
+        let client = &self.client;
+        let key = &record.key;
+        let options = WriteOptions { w: self.w, expiry, ..WriteOptions::default() };
         match &record.content {
             Content::Body(Body::Json(json)) if json.len() > DOCUMENT_BYTES_MAX => {
                 Box::pin(replace::with_long_document(client, key, json, &options)).await

@@ -15,9 +15,13 @@ use std::collections::BTreeMap;
 const BINARY: &str = "a string, or {\"base64\": …}";
 
 pub(super) fn record(object: &Object, line: u64) -> Result<Record, Failure> {
-    let (mut key, mut content, mut content_type, mut expiry_ms) = (None, None, None, 0);
+    let mut key = None;
+    let mut content = None;
+    let mut content_type = None;
+    let mut expiry_ms = 0;
     let mut database = DatabaseId::DEFAULT;
     let mut sorted_set_at = None;
+
     for member in &object.members {
         let json = &object.json[member.value.clone()];
         let expected = |what: &str| (member.at, format!("{:?} must be {what}", member.name));

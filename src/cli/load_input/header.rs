@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 const DELIMITERS: [u8; 4] = *b",;\t|";
 /// The header must be among this many rows.
 const ROWS_SEARCHED: usize = 100;
-/// Followed by its position from 1, it names a column that has no name.
+/// A column without a name is called by this prefix and its position from 1, as in `column3`.
 const POSITIONAL_PREFIX: &str = "column";
 
 /// The place of the header.
@@ -31,6 +31,7 @@ impl Header {
         let declared = options.delimiter.or((options.format == Some(Format::Tsv)).then_some(b'\t')).or_else(|| sep_line(head));
         let delimiters = declared.as_ref().map_or(&DELIMITERS[..], std::slice::from_ref);
         let mut rows: Vec<Candidate> = delimiters.iter().flat_map(|delimiter| candidates(head, *delimiter, options)).collect();
+
         // Any row with an empty cell has a positional name, so a name from the file has priority.
         let is_in_file = rows.iter().flat_map(|row| &row.names).any(|name| name.eq_ignore_ascii_case(key));
         if !is_in_file && key.to_ascii_lowercase().starts_with(POSITIONAL_PREFIX) {
@@ -48,6 +49,7 @@ impl Header {
         let Some(best) = named().min_by_key(|row| (row.names.len() == 1, row.header.rows_above)) else {
             return Err(not_found(&rows, key));
         };
+
         let is_rival = |row: &&Candidate| row.header.rows_above == best.header.rows_above && row.names.len() > 1;
         if let [first, second, ..] = named().filter(is_rival).map(|row| char::from(row.header.delimiter)).collect::<Vec<_>>()[..] {
             return Err(InputError::whole(format!("the delimiter could be {first:?} or {second:?}; choose one with --delimiter")));

@@ -107,6 +107,7 @@ impl<'a> JsonReader<'a> {
         if has_key || (self.key.is_none() && names == ["value"]) {
             return None;
         }
+
         if count == 1
             && (object.is_some() || first.len() > RECORD_BYTES_MAX)
             && let Some(name) = wrapper_name(&first)
@@ -114,6 +115,7 @@ impl<'a> JsonReader<'a> {
             let jq = "extract the array with jq, as in `jq .data FILE | henge load - --key FIELD`";
             return Some(format!("it is one object with no field {key:?}; if the records are inside {}, {jq}", quote(name)));
         }
+
         match &self.key {
             None if self.table_rows > (count / 2).max(1) => Some("it looks like CSV or TSV; name its key column with --key".into()),
             _ if names.is_empty() => None,
@@ -144,6 +146,7 @@ impl<'a> JsonReader<'a> {
         if self.is_line_based() && self.key.is_none() {
             return Ok(envelope_line(&self.text, start.line));
         }
+
         let text = match std::str::from_utf8(&self.text) {
             Ok(text) => text.trim_start_matches('\u{feff}'),
             Err(error) => return Err(InputError::at(start.after(&self.text[..error.valid_up_to()]).line, INVALID_TEXT)),
@@ -154,6 +157,7 @@ impl<'a> JsonReader<'a> {
         if !text.trim_start().starts_with('{') {
             return malformed(start, format!("expected an object, found {}", quote(text.trim())));
         }
+
         let position = |offset| start.after(&text.as_bytes()[..offset]);
         let record = match (parse_object(text, usize::from(self.key.is_some())), &self.key) {
             (Ok(object), Some(key)) => plain_record(object, key, start.line),
@@ -227,6 +231,7 @@ fn envelope_line(text: &[u8], line: u64) -> Option<Entry> {
     let Ok(text) = std::str::from_utf8(text).map(|text| text.trim_start_matches('\u{feff}').trim_end()) else {
         return Some(Err(Malformed { line, column: error.column, reason: INVALID_TEXT.into() }));
     };
+
     let malformed = |(at, reason): Failure| Malformed { line, column: text[..at].chars().count() + 1, reason };
     Some(match parse_object(text, 0) {
         Ok(object) => envelope::record(&object, line).map_err(malformed),

@@ -22,7 +22,9 @@ impl<'a> JsonStream<'a> {
         if !self.skip_to_record()? {
             return Ok(None);
         }
-        let (start, mut nesting) = (self.position, Nesting::default());
+
+        let start = self.position;
+        let mut nesting = Nesting::default();
         let is_complete = self.consume_while(|byte| {
             let is_part = nesting.accepts(byte);
             if is_part && record.len() <= RECORD_BYTES_MAX {
@@ -30,6 +32,7 @@ impl<'a> JsonStream<'a> {
             }
             is_part
         })?;
+
         if nesting.quote.is_some() && is_complete {
             let reason = "a string is not closed on its line; add the missing quote, or write a line break as \\n";
             return Err(InputError::at(self.position.line, reason));
@@ -49,6 +52,7 @@ impl<'a> JsonStream<'a> {
                 next = byte;
                 byte.is_ascii_whitespace() || byte == b','
             })?;
+
             match (has_next.then_some(next), self.is_in_array) {
                 (None, false) => return Ok(false),
                 (None, true) => {
@@ -69,9 +73,12 @@ impl<'a> JsonStream<'a> {
     }
 
     fn skip_comment(&mut self) -> Result<(), InputError> {
-        let (start, mut prefix) = (self.position, Vec::new());
+        let start = self.position;
+        let mut prefix = Vec::new();
         self.consume_while(|byte| {
-            prefix.extend((prefix.len() < 2).then_some(byte));
+            if prefix.len() < 2 {
+                prefix.push(byte);
+            }
             !matches!(byte, b'\n' | b'\r')
         })?;
         if matches!(prefix[..], [b'#', ..] | [b'/', b'/']) { Ok(()) } else { Err(self.stray_text(start)) }
@@ -86,7 +93,8 @@ impl<'a> JsonStream<'a> {
     fn consume_while(&mut self, mut accept: impl FnMut(u8) -> bool) -> Result<bool, InputError> {
         loop {
             let buffer = self.input.fill_buf().map_err(|error| InputError::at(self.position.line, error))?;
-            let (count, available) = (buffer.iter().take_while(|byte| accept(**byte)).count(), buffer.len());
+            let count = buffer.iter().take_while(|byte| accept(**byte)).count();
+            let available = buffer.len();
             self.position = self.position.after(&buffer[..count]);
             self.input.consume(count);
             if count < available || available == 0 {

@@ -33,6 +33,7 @@ impl<'a> Lines<'a> {
                 self.input.consume(1);
                 continue;
             }
+
             let end = memchr::memchr2(b'\n', self.terminator, buffer);
             let length = end.unwrap_or(buffer.len());
             line.extend_from_slice(&buffer[..length.min(RECORD_BYTES_MAX + 1 - line.len())]);

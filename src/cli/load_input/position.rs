@@ -15,14 +15,19 @@ impl Position {
 
     /// The position after `text`.
     pub(super) fn after(mut self, text: &[u8]) -> Position {
-        text.iter().for_each(|byte| self.advance(*byte));
+        for byte in text {
+            self.advance(*byte);
+        }
         self
     }
 
     pub(super) fn advance(&mut self, byte: u8) {
         match byte {
             b'\n' if self.follows_cr => {}
-            b'\n' | b'\r' => (self.line, self.column) = (self.line + 1, 1),
+            b'\n' | b'\r' => {
+                self.line += 1;
+                self.column = 1;
+            }
             // UTF-8 continuation bytes.
             0x80..0xc0 => {}
             _ => self.column += 1,

@@ -32,7 +32,8 @@ pub(super) struct Cell<'a> {
 impl<'a> Rows<'a> {
     pub(super) fn new(input: TextReader<'a>, delimiter: u8, options: &Options) -> Rows<'a> {
         let reader = csv_builder(delimiter, options).from_reader(Recorder { input, text: Vec::new(), start: 0 });
-        let (position, record) = (Position::line_start(1), ByteRecord::new());
+        let position = Position::line_start(1);
+        let record = ByteRecord::new();
         Rows { reader, is_quoting: !options.no_quoting, position, line: 1, record, source: Vec::new() }
     }
 
@@ -42,11 +43,14 @@ impl<'a> Rows<'a> {
         let result = self.reader.read_byte_record(&mut self.record);
         let length = (self.reader.position().byte() - offset) as usize;
         let text = self.reader.get_mut().take_text(length);
+
         // The parser skips a byte order mark at the start, where there can be a second one.
         let text = if offset == 0 { crate::vclock::strip_bom(text) } else { text };
         let (empty_lines, row) = text.split_at(text.iter().take_while(|byte| matches!(byte, b'\r' | b'\n')).count());
         let start = self.position.after(empty_lines);
-        (self.line, self.position) = (start.line, start.after(row));
+        self.line = start.line;
+        self.position = start.after(row);
+
         self.source.clear();
         self.source.extend(row.strip_suffix(b"\n").or(row.strip_suffix(b"\r")).unwrap_or(row));
         result.map_err(|error| InputError::at(self.line, error))
@@ -59,10 +63,12 @@ impl<'a> Rows<'a> {
 
     /// The cells of the current row. A quoting error is fatal if it leaves in doubt where the next row starts.
     pub(super) fn cells(&self) -> Result<Result<Vec<Cell<'_>>, Malformed>, InputError> {
-        let (mut cells, mut source) = (Vec::with_capacity(self.record.len()), &self.source[..]);
+        let mut cells = Vec::with_capacity(self.record.len());
+        let mut source = &self.source[..];
         if let Err(error) = std::str::from_utf8(source) {
             return Err(InputError::at(Position::line_start(self.line).after(&source[..error.valid_up_to()]).line, INVALID_TEXT));
         }
+
         for (field, column) in self.record.iter().zip(1..) {
             let mut text = std::str::from_utf8(field).map_err(|_| InputError::at(self.line, INVALID_TEXT))?;
             let is_quoted = self.is_quoting && source.starts_with(b"\"");
@@ -74,6 +80,7 @@ impl<'a> Rows<'a> {
                         format!("the quote that opens column {column} is never closed; {QUOTING_ADVICE}"),
                     ));
                 };
+
                 // The parser appends anything that follows the closing quote.
                 let Some((inside, spaces)) = text.split_at_checked(text_bytes).filter(|(_, after)| after.trim().is_empty()) else {
                     let reason = format!("text follows the closing quote; {QUOTING_ADVICE}");
@@ -82,8 +89,10 @@ impl<'a> Rows<'a> {
                         None => Ok(Err(Malformed { line: self.line, column, reason })),
                     };
                 };
-                (text, length) = (inside, quoted_bytes + spaces.len());
+                text = inside;
+                length = quoted_bytes + spaces.len();
             }
+
             source = source.get(length + 1..).unwrap_or_default();
             cells.push(Cell { text, is_quoted });
         }
@@ -93,13 +102,15 @@ impl<'a> Rows<'a> {
 
 /// The length of the quoted text at the start of `source`, with and without its quotes and escapes. `None` if it is not closed.
 fn quoted_length(source: &[u8]) -> Option<(usize, usize)> {
-    let (mut at, mut escapes) = (1, 0);
+    let mut at = 1;
+    let mut escapes = 0;
     loop {
         at += memchr::memchr(b'"', &source[at..])? + 1;
         if source.get(at) != Some(&b'"') {
             return Some((at, at - escapes - 2));
         }
-        (at, escapes) = (at + 1, escapes + 1);
+        at += 1;
+        escapes += 1;
     }
 }
 
@@ -125,6 +136,7 @@ impl Read for Recorder<'_> {
             let advice = "close any open quote, or remove the row and store its value with `henge put -f`";
             return Err(io::Error::other(format!("the row exceeds the limit of {RECORD_BYTES_MAX} bytes; {advice}")));
         }
+
         let count = self.input.read(out)?;
         self.text.extend(&out[..count]);
         Ok(count)

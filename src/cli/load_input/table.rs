@@ -33,35 +33,42 @@ struct Column {
     is_parsed: bool,
 }
 
+/// The cell that makes a row malformed.
+struct CellError {
+    /// Zero-based.
+    index: usize,
+    reason: String,
+}
+
 impl<'a> TableReader<'a> {
     pub(super) fn new(text: Text<'a>, header: Header, key: KeyField, options: &Options) -> Result<TableReader<'a>, InputError> {
         let sep_lines = usize::from(sep_line(text.head()).is_some());
-        let (mut rows, mut titles) = (Rows::new(text.into_reader(), header.delimiter, options), 0);
+        let mut rows = Rows::new(text.into_reader(), header.delimiter, options);
+        let mut titles = 0;
         for index in 0..=header.rows_above {
             rows.advance()?;
             titles += usize::from((sep_lines..header.rows_above).contains(&index) && !rows.is_blank());
         }
+
         let in_header = |reason: String| InputError::at(rows.line, reason);
         let cells = rows.cells()?.map_err(|error| in_header(format!("column {}: {}", error.column, error.reason)))?;
         let is_quoting = !options.no_quoting;
-        if let Some(index) = cells.iter().position(|cell| is_quoting && has_misplaced_quote(cell)) {
+        if is_quoting && let Some(index) = cells.iter().position(has_misplaced_quote) {
             return Err(in_header(format!("column {}: {MISPLACED_QUOTE}", index + 1)));
         }
+
         let is_padded = cells.iter().any(|cell| !cell.is_quoted && cell.text != cell.text.trim());
         let columns = columns(&cells, &key.name, &options.parse).map_err(in_header)?;
-        let notes = [
-            (titles > 0).then(|| format!("ignoring {} above the header on line {}", plural(titles, "row"), rows.line)),
-            is_padded.then(|| "the header has spaces around its names, so unquoted cells are trimmed too".to_string()),
-        ];
-        Ok(TableReader {
-            rows,
-            columns,
-            key,
-            is_padded,
-            is_quoting,
-            totals_line: None,
-            notes: notes.into_iter().flatten().collect(),
-        })
+
+        let mut notes = Vec::new();
+        if titles > 0 {
+            notes.push(format!("ignoring {} above the header on line {}", plural(titles, "row"), rows.line));
+        }
+        if is_padded {
+            notes.push("the header has spaces around its names, so unquoted cells are trimmed too".to_string());
+        }
+
+        Ok(TableReader { rows, columns, key, is_padded, is_quoting, totals_line: None, notes })
     }
 
     pub(super) fn read(&mut self) -> Result<Option<Entry>, InputError> {
@@ -71,8 +78,9 @@ impl<'a> TableReader<'a> {
                 Ok(cells) => cells,
                 Err(malformed) => return Ok(Some(Err(malformed))),
             };
+
             let line = self.rows.line;
-            let malformed = |(index, reason)| Malformed { line, column: index + 1, reason };
+            let malformed = |CellError { index, reason }| Malformed { line, column: index + 1, reason };
             if let Err(problem) = self.check_shape(&cells) {
                 return Ok(Some(Err(malformed(problem))));
             }
@@ -89,8 +97,10 @@ impl<'a> TableReader<'a> {
             self.totals_line = is_totals.then_some(line);
             return Ok(Some(self.record(&cells).map_err(malformed)));
         }
-        let note = |line| format!("line {line} looks like a totals row, but counts as a record; remove it if it is not one");
-        self.notes.extend(self.totals_line.take().map(note));
+
+        if let Some(line) = self.totals_line.take() {
+            self.notes.push(format!("line {line} looks like a totals row, but counts as a record; remove it if it is not one"));
+        }
         Ok(None)
     }
 
@@ -98,10 +108,13 @@ impl<'a> TableReader<'a> {
         self.rows.position.lines()
     }
 
-    /// The error is the index of a cell and the reason.
-    fn check_shape(&self, cells: &[Cell<'_>]) -> Result<(), (usize, String)> {
-        if let Some(index) = cells.iter().position(|cell| self.is_padded && self.is_quoting && has_misplaced_quote(cell)) {
-            return Err((index, MISPLACED_QUOTE.into()));
+    /// Checks that a row fits the header and does not repeat it.
+    fn check_shape(&self, cells: &[Cell<'_>]) -> Result<(), CellError> {
+        if self.is_padded
+            && self.is_quoting
+            && let Some(index) = cells.iter().position(has_misplaced_quote)
+        {
+            return Err(CellError { index, reason: MISPLACED_QUOTE.into() });
         }
 
         // Empty cells at the end of the header may be stray delimiters. They are columns only in a row of exactly its length.
@@ -111,24 +124,26 @@ impl<'a> TableReader<'a> {
         if has_surplus || cells.len() < width {
             let advice = if has_surplus { "quote cells that contain the delimiter" } else { "add the missing cells, or remove it" };
             let reason = format!("the row has {}, but the header has {width}; {advice}", plural(cells.len(), "cell"));
-            return Err((cells.len().min(width), reason));
+            return Err(CellError { index: cells.len().min(width), reason });
         }
+
         let is_name = |(column, cell): (&Column, &Cell<'_>)| {
             cell.text.trim_start_matches('\u{feff}').trim() == if column.is_unnamed { "" } else { &column.name }
         };
         if self.columns.iter().zip(cells).all(is_name) {
-            return Err((0, "the row repeats the header; remove it".into()));
+            return Err(CellError { index: 0, reason: "the row repeats the header; remove it".into() });
         }
         Ok(())
     }
 
-    /// The error is the index of a cell and the reason.
-    fn record(&self, cells: &[Cell<'_>]) -> Result<Record, (usize, String)> {
-        let (mut json, mut key) = (String::new(), Default::default());
+    /// Converts a row to a document.
+    fn record(&self, cells: &[Cell<'_>]) -> Result<Record, CellError> {
+        let mut json = String::new();
+        let mut key = Default::default();
         for (index, (column, cell)) in self.columns.iter().zip(cells).enumerate() {
             let text = if self.is_padded && !cell.is_quoted { cell.text.trim() } else { cell.text };
             if column.is_key {
-                key = self.key.key(text).map_err(|reason| (index, reason))?;
+                key = self.key.key(text).map_err(|reason| CellError { index, reason })?;
             }
             if column.is_unnamed && text.trim().is_empty() {
                 continue;
@@ -138,10 +153,11 @@ impl<'a> TableReader<'a> {
             push_string(&mut json, &column.name);
             json.push(':');
             match column.is_parsed {
-                true => json.push_str(&parse_cell(text, &column.name).map_err(|reason| (index, reason))?),
+                true => json.push_str(&parse_cell(text, &column.name).map_err(|reason| CellError { index, reason })?),
                 false => push_string(&mut json, text),
             }
         }
+
         json.push('}');
         Ok(Record::document(self.rows.line, key, json))
     }
@@ -174,7 +190,7 @@ fn columns(header: &[Cell<'_>], key: &str, parsed: &[String]) -> Result<Vec<Colu
     Ok(names.into_iter().zip(header).map(column).collect())
 }
 
-/// Letter case matters only if it distinguishes two columns.
+/// Finds a column by name. Letter case matters only if it distinguishes two columns.
 fn find_column<'a>(names: &[&'a str], wanted: &str) -> Result<&'a str, String> {
     let similar: Vec<&str> = names.iter().copied().filter(|name| name.eq_ignore_ascii_case(wanted)).collect();
     let found = similar.iter().find(|name| similar.len() == 1 || **name == wanted);

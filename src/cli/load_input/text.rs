@@ -40,12 +40,14 @@ impl<'a> Text<'a> {
         if let Some((_, format)) = SIGNATURES.iter().find(|(signature, _)| text.head.starts_with(signature)) {
             return Err(InputError::whole(format!("it is {format}")));
         }
+
         let (encoding, bom_bytes) =
             Encoding::for_bom(&text.head).unwrap_or_else(|| (declared.unwrap_or_else(|| unmarked_encoding(&text.head)), 0));
         text.head.drain(..bom_bytes);
         if encoding == UTF_8 {
             return Ok(text);
         }
+
         let decoder = Some(encoding.new_decoder_without_bom_handling());
         Text::buffer_head(Box::new(Transcoder { input: text.into_reader(), decoder, output: Cursor::default() }))
     }
@@ -82,7 +84,7 @@ pub(super) fn parse_encoding(label: &str) -> Result<&'static Encoding, String> {
 
 /// Recognizes UTF-16 without a byte order mark: its punctuation and digits have a zero byte, always on the same side.
 fn unmarked_encoding(head: &[u8]) -> &'static Encoding {
-    let units = head[..head.len().min(1_024)].as_chunks::<2>().0;
+    let (units, _) = head[..head.len().min(1_024)].as_chunks::<2>();
     let [first, second] = [0, 1].map(|side| units.iter().filter(|unit| unit[side] == 0).count());
     let dominates = |zeros: usize, others: usize| zeros >= (units.len() / 8).max(3) && zeros > 4 * others;
     match (dominates(first, second), dominates(second, first)) {
@@ -105,11 +107,13 @@ impl Read for Transcoder<'_> {
         while self.output.fill_buf()?.is_empty()
             && let Some(decoder) = &mut self.decoder
         {
-            let (source, output) = (self.input.fill_buf()?, self.output.get_mut());
+            let source = self.input.fill_buf()?;
+            let output = self.output.get_mut();
             let is_last = source.is_empty();
             output.resize(1_024, 0);
             let (result, read, written) = decoder.decode_to_utf8_without_replacement(source, output, is_last);
             output.truncate(written);
+
             match result {
                 DecoderResult::Malformed(..) => output.push(0xff),
                 DecoderResult::InputEmpty if is_last => self.decoder = None,

@@ -41,7 +41,7 @@ impl Bookmark {
         Bookmark { backup: backup.clone(), position: reader.fork(|_| io::empty()) }
     }
 
-    /// The chain of checksums continues, so a file that has changed meanwhile reads as damaged.
+    /// A reader at this position. The chain of checksums continues, so a file that has changed meanwhile reads as damaged.
     pub fn open(&self) -> Reader<FileCursor> {
         self.position.fork(|offset| FileCursor { offset: self.backup.offset + offset, ..self.backup.clone() })
     }

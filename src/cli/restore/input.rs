@@ -74,8 +74,8 @@ pub(super) struct ObjectData<'a> {
 }
 
 impl Input {
-    /// The thread is detached, because a blocked task of the runtime would delay the exit. `cursor` is the start of `source`, if
-    /// that is a regular file.
+    /// Starts reading on a detached thread, because a blocked task of the runtime would delay the exit. `cursor` is the start of
+    /// `source`, if that is a regular file.
     pub fn start(
         source: impl Read + Send + 'static,
         cursor: Option<FileCursor>,
@@ -83,12 +83,14 @@ impl Input {
         Destination { partitions, compatibility }: Destination,
     ) -> io::Result<Input> {
         let (sender, items) = mpsc::channel(2);
-        let mut batcher = Batcher { sender, compatibility, batches: vec![(Batch::new(), 0); partitions.into()], bytes: 0 };
+        let mut batcher = Batcher { sender, compatibility, batches: vec![PendingBatch::default(); partitions.into()], bytes: 0 };
+
         std::thread::Builder::new().name("henge-input".into()).spawn(move || {
             let read = batcher.read_all(source, cursor, &filter);
-            (0..batcher.batches.len())
-                .try_for_each(|partition| batcher.flush(partition))
-                .and_then(|()| batcher.send(Item::End(read)))
+            for partition in 0..batcher.batches.len() {
+                batcher.flush(partition)?;
+            }
+            batcher.send(Item::End(read))
         })?;
         Ok(Input { items, put_back: None })
     }
@@ -105,7 +107,7 @@ impl Input {
         Ok(Input { items, put_back: None })
     }
 
-    /// Cancelling it loses nothing.
+    /// The next item. Cancel-safe.
     pub async fn next(&mut self) -> Item {
         std::future::poll_fn(|cx| self.poll_next(cx)).await
     }
@@ -129,8 +131,12 @@ impl Input {
     }
 
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Item> {
+        if let Some(item) = self.put_back.take() {
+            return Poll::Ready(item);
+        }
+
         let stopped = || Item::End(Err(io::Error::other("its reader has stopped").into()));
-        self.put_back.take().map_or_else(|| self.items.poll_recv(cx).map(|item| item.unwrap_or_else(stopped)), Poll::Ready)
+        self.items.poll_recv(cx).map(|item| item.unwrap_or_else(stopped))
     }
 }
 
@@ -147,7 +153,9 @@ impl AsyncRead for ObjectData<'_> {
             match ready!(self.input.poll_next(cx)) {
                 // The reader has checked that it does not exceed the object.
                 Item::Data(piece) => {
-                    (self.remaining, self.piece, self.is_started) = (self.remaining - piece.len() as u64, piece, true)
+                    self.remaining -= piece.len() as u64;
+                    self.piece = piece;
+                    self.is_started = true;
                 }
                 other => {
                     self.input.put_back = Some(other);
@@ -155,6 +163,7 @@ impl AsyncRead for ObjectData<'_> {
                 }
             }
         }
+
         let length = self.piece.len().min(buffer.remaining());
         buffer.put_slice(&self.piece.split_to(length));
         Poll::Ready(Ok(()))
@@ -164,19 +173,30 @@ impl AsyncRead for ObjectData<'_> {
 struct Batcher {
     sender: mpsc::Sender<Item>,
     compatibility: Compatibility,
-    /// The unfinished batch of each partition, and its memory.
-    batches: Vec<(Batch, usize)>,
+    /// Indexed by partition.
+    batches: Vec<PendingBatch>,
+    /// The memory of all of them.
+    bytes: usize,
+}
+
+/// The unfinished batch of one partition.
+#[derive(Clone, Default)]
+struct PendingBatch {
+    keys: Batch,
+    /// Memory use, including `KEY_OVERHEAD_BYTES` for each key.
     bytes: usize,
 }
 
 impl Batcher {
     fn read_all(&mut self, source: impl Read, cursor: Option<FileCursor>, filter: &KeyFilter) -> Result<Summary, ReadError> {
-        let (mut reader, mut is_selected) = (Reader::open(source)?, false);
+        let mut reader = Reader::open(source)?;
+        let mut is_selected = false;
         loop {
             let record = reader.read()?;
             if let Record::Key { key, snapshot, .. } = &record {
                 is_selected = filter.contains(key) && self.admit(key, snapshot)?;
             }
+
             match record {
                 Record::Key { .. } | Record::Data(_) | Record::Cancel if !is_selected => {}
                 Record::Key { key, snapshot, packed } if packed.len() > WRITE_BYTES_MAX || snapshot.objects().next().is_some() => {
@@ -206,25 +226,29 @@ impl Batcher {
     fn add(&mut self, key: Bytes, packed: Bytes) -> io::Result<()> {
         let partition = usize::from(partition_of(&key, self.batches.len() as u16).0);
         let bytes = key.len() + packed.len() + KEY_OVERHEAD_BYTES;
-        if self.batches[partition].1 + bytes > BATCH_BYTES {
+        if self.batches[partition].bytes + bytes > BATCH_BYTES {
             self.flush(partition)?;
         }
-        let (batch, batch_bytes) = &mut self.batches[partition];
-        batch.push((key, packed));
-        (*batch_bytes, self.bytes) = (*batch_bytes + bytes, self.bytes + bytes);
-        if batch.len() == TRANSACTION_OPERATIONS_MAX || *batch_bytes >= BATCH_BYTES {
+
+        let batch = &mut self.batches[partition];
+        batch.keys.push((key, packed));
+        batch.bytes += bytes;
+        self.bytes += bytes;
+
+        if batch.keys.len() == TRANSACTION_OPERATIONS_MAX || batch.bytes >= BATCH_BYTES {
             self.flush(partition)?;
         }
         while self.bytes > BUFFERED_BYTES_MAX {
-            self.flush((0..self.batches.len()).max_by_key(|partition| self.batches[*partition].1).unwrap_or(partition))?;
+            let largest = (0..self.batches.len()).max_by_key(|partition| self.batches[*partition].bytes);
+            self.flush(largest.unwrap_or(partition))?;
         }
         Ok(())
     }
 
     fn flush(&mut self, partition: usize) -> io::Result<()> {
-        let (batch, bytes) = std::mem::take(&mut self.batches[partition]);
-        self.bytes -= bytes;
-        if batch.is_empty() { Ok(()) } else { self.send(Item::Batch(batch)) }
+        let batch = std::mem::take(&mut self.batches[partition]);
+        self.bytes -= batch.bytes;
+        if batch.keys.is_empty() { Ok(()) } else { self.send(Item::Batch(batch.keys)) }
     }
 
     fn send(&self, item: Item) -> io::Result<()> {

@@ -13,6 +13,7 @@ use crate::ops::{Change, Guard, Upload, Verdict, Write, WriteOptions, snapshot};
 use crate::system::wall_ms;
 use bytes::Bytes;
 
+/// A key that is being restored part by part.
 struct KeyInParts<'a> {
     target: &'a Target,
     key: &'a Bytes,
@@ -35,9 +36,16 @@ pub(super) async fn restore(target: &Target, large: &LargeKey, input: &mut Input
     let mut state = KeyInParts { target, key, parts: snapshot.parts(WRITE_BYTES_MAX), bookmark: bookmark.as_ref(), written: None };
     let is_expired = KeySnapshot::of(snapshot.entry(), wall_ms()).is_empty();
     let restored = if is_expired { Ok(Some(Restored::Expired)) } else { state.write_all(input).await };
-    if restored.as_ref().is_err_and(|failure| !super::is_rejection(failure)) || !input.finish_key().await {
+    if restored.as_ref().is_err_and(|failure| !super::is_rejection(failure)) {
+        // This ends the whole restore, so the rest of the key's data need not be read.
         return restored;
     }
+
+    let is_withdrawn = input.finish_key().await;
+    if !is_withdrawn {
+        return restored;
+    }
+
     // What was written would conflict with the key's next record.
     if state.written.is_some() {
         target.patience.retry(|| state.delete()).await?;
@@ -60,7 +68,7 @@ impl KeyInParts<'_> {
         Ok(Some(self.written.unwrap_or(Restored::Unchanged)))
     }
 
-    /// Returns false if the key has other contents, or the data ends early.
+    /// Writes one part unless the key has it already. Returns false if the key has other contents, or the data ends early.
     async fn write_part(&mut self, index: usize, data: &mut ObjectData<'_>) -> Result<bool, Failure> {
         let mut backoff = self.target.patience.backoff();
         let mut interruptions = 0;
@@ -72,6 +80,7 @@ impl KeyInParts<'_> {
                 // The part has expired.
                 return Ok(true);
             }
+
             let Probe { parts, etag } = self.target.patience.retry(|| self.probe(&digests)).await?;
             let (mode, effect) = match parts {
                 Some(parts) if parts > index => return Ok(true),
@@ -82,7 +91,10 @@ impl KeyInParts<'_> {
 
             self.written.get_or_insert(effect);
             let condition = etag.map_or(Condition::Absent, |etag| Condition::Matches(vec![etag]));
-            let sent = match (last_failure.filter(|_| data.is_started), self.bookmark) {
+
+            // The main input cannot rewind, so data that a failed attempt has consumed must be read again from the bookmark.
+            let partial_upload_failure = if data.is_started { last_failure } else { None };
+            let sent = match (partial_upload_failure, self.bookmark) {
                 (None, _) => self.send(&self.parts[index], condition, mode, data).await,
                 (Some(failure), None) => return Err(self.cannot_resend(failure, "the backup is not a regular file")),
                 (Some(failure), Some(bookmark)) => {
@@ -121,10 +133,12 @@ impl KeyInParts<'_> {
         mode: RestoreMode,
         data: &mut ObjectData<'_>,
     ) -> Result<Verdict, UploadError> {
-        let (client, key) = (&self.target.client, self.key.clone());
+        let client = &self.target.client;
+        let key = self.key.clone();
         let Some(object) = part.objects().next() else {
             return snapshot::restore_if(client, key, condition, part.encode(), mode).await.map_err(UploadError::Request);
         };
+
         let upload = Upload { key, content_type: object.content_type, length: Some(object.length), options: only_if(condition) };
         client.upload(&upload, Some(Mutation::Restore(part.encode(), mode)), data).await.map(|sent| sent.verdict)
     }
@@ -162,7 +176,8 @@ impl KeyInParts<'_> {
 
     /// The key's digest, as of now, after each number of parts from none to all.
     fn digests(&self) -> Vec<u128> {
-        let (mut sum, now_ms) = (0u128, wall_ms());
+        let mut sum = 0u128;
+        let now_ms = wall_ms();
         let sums = self.parts.iter().map(|part| {
             sum = sum.wrapping_add(KeySnapshot::of(part.entry(), now_ms).digest());
             sum

@@ -23,20 +23,27 @@ impl Tally {
     }
 
     pub fn add(&mut self, key: &[u8], result: Result<Restored, Failure>) {
-        *result.as_ref().map_or(&mut self.rejected, |restored| &mut self.counts[*restored as usize]) += 1;
+        match &result {
+            Ok(restored) => self.counts[*restored as usize] += 1,
+            Err(_) => self.rejected += 1,
+        }
+
         match result {
             Ok(Restored::Conflict) if self.first_conflicts.len() < KEYS_LISTED => self.first_conflicts.push(key.into()),
             Err(failure) if self.first_rejected.len() < KEYS_LISTED => self.first_rejected.push((key.into(), failure)),
             _ => {}
         }
+
         if is_milestone(self.keys()) {
             self.progress.set_message(plural(self.keys(), "key"));
         }
     }
 
-    /// `summary` is present if the whole backup was processed.
+    /// Prints the counts and the first keys that were not restored. `summary` is present if the whole backup was processed.
     pub fn print(&self, summary: Option<&Summary>, elapsed: Duration, json: bool) -> Result<(), Exit> {
-        let ([created, replaced, unchanged, conflicts, expired], seconds) = (self.counts, elapsed.as_secs_f64());
+        let [created, replaced, unchanged, conflicts, expired] = self.counts;
+        let seconds = elapsed.as_secs_f64();
+
         if json {
             let conflicting_keys: Vec<String> = self.first_conflicts.iter().map(|key| output::key_text(key)).collect();
             let rejection = |(key, failure): &(Vec<u8>, Failure)| output::with_key(json!({ "reason": failure.message }), key);
@@ -48,8 +55,14 @@ impl Tally {
             });
             return output::print_line(summary.map_or_else(|| line.to_string(), |summary| summary.json(line.clone())));
         }
-        self.first_conflicts.iter().for_each(|key| output::eprint_line(format!("key {} exists with other contents", quoted(key))));
-        self.first_rejected.iter().for_each(|(key, failure)| output::eprint_line(format!("key {}: {failure}", quoted(key))));
+
+        for key in &self.first_conflicts {
+            output::eprint_line(format!("key {} exists with other contents", quoted(key)));
+        }
+        for (key, failure) in &self.first_rejected {
+            output::eprint_line(format!("key {}: {failure}", quoted(key)));
+        }
+
         let counts = nonzero(&[
             (created, "created"),
             (replaced, "replaced"),

@@ -45,7 +45,9 @@ fn plain(text: &str) -> Result<(String, &str), String> {
 
 /// Splits after the closing bracket. Checking that bracket types match is left to the JSON parser.
 fn bracketed(text: &str) -> Result<(String, &str), String> {
-    let (mut depth, mut in_string, mut escaped) = (0_usize, false, false);
+    let mut depth = 0_usize;
+    let mut in_string = false;
+    let mut escaped = false;
     for (at, c) in text.char_indices() {
         match c {
             _ if escaped => escaped = false,

@@ -21,12 +21,17 @@ pub(super) fn render(reports: &[Report], Ring { change, zones, topology }: &Ring
     for (name, security) in security::known(reports) {
         health.check_certificates(name, security, now);
     }
+
     let verdict = format!("Health: {} ({})", health.level().to_uppercase(), health.summary());
     let mut lines = vec![verdict, table(reports, zones.as_ref(), wide).to_string()];
-    lines.extend(zones.iter().map(|zones| super::zones::table(zones, wide).to_string()));
+    if let Some(zones) = zones {
+        lines.push(super::zones::table(zones, wide).to_string());
+    }
+
     let zones = zones.as_ref().map(|zones| format!("Zones: {}", zones.summary()));
-    let (change, objects, tls) =
-        (change.as_ref().map(change_text), super::objects::summary(reports), security::summary(reports, now));
+    let change = change.as_ref().map(change_text);
+    let objects = super::objects::summary(reports);
+    let tls = security::summary(reports, now);
     let details = zones.iter().chain(&tls).chain(&objects).chain(&change).chain(health.findings().map(|finding| &finding.text));
     if wide {
         lines.extend(details.cloned());
@@ -34,6 +39,7 @@ pub(super) fn render(reports: &[Report], Ring { change, zones, topology }: &Ring
     } else {
         lines.extend(details.map(|line| layout::wrap(line, 2)));
     }
+
     let up = responding(&responses).count();
     if up < reports.len() {
         // Scripts read this line: keep its wording, and keep it last.
@@ -67,17 +73,25 @@ const WIDE_COLUMNS: &[Column] = &[
 ];
 
 fn table(reports: &[Report], zones: Option<&Zones>, wide: bool) -> Table {
-    let (mut table, mut columns) = (layout::table(), COLUMNS.to_vec());
+    let mut table = layout::table();
+    let mut columns = COLUMNS.to_vec();
     if wide {
         table.set_content_arrangement(ContentArrangement::Disabled);
         columns.extend_from_slice(WIDE_COLUMNS);
     }
-    table.set_header(
-        ["peer", "address"].into_iter().chain(zones.map(|_| "zone")).chain(columns.iter().map(|(heading, _)| *heading)),
-    );
+
+    let mut header = vec!["peer", "address"];
+    if zones.is_some() {
+        header.push("zone");
+    }
+    header.extend(columns.iter().map(|(heading, _)| *heading));
+    table.set_header(header);
+
     for Report { member, name, address, response, .. } in reports {
         let mut row = vec![name.clone(), address.clone()];
-        row.extend(zones.map(|zones| zones.zone_of(*member).map(Zone::label).unwrap_or_default()));
+        if let Some(zones) = zones {
+            row.push(zones.zone_of(*member).map(Zone::label).unwrap_or_default());
+        }
         match response {
             Ok(status) => row.extend(columns.iter().map(|(_, cell)| cell(status))),
             Err(_) => row.push("down".to_string()),

@@ -6,7 +6,7 @@ use crate::client::{Admin, Client};
 use crate::gateway::health::expiry_text;
 use crate::gateway::text::plural;
 
-/// `None` if the peer is down or predates TLS.
+/// A peer's security settings. `None` if it is down or predates TLS.
 pub(super) async fn fetch(client: &Client, address: &str) -> Option<SecurityReport> {
     let admin = Admin::connect_with(address, client.connector()).await.ok()?;
     if let Ok(AccessReply::Report(report)) = admin.access(AccessRequest::Report).await { Some(report) } else { None }
@@ -23,6 +23,7 @@ pub(super) fn summary(reports: &[Report], now: i64) -> Option<String> {
         security.certificates().filter(|(label, _)| *label != "ca").map(move |(_, validity)| (name, validity))
     });
     let (name, first) = certificates.min_by_key(|(_, validity)| validity.not_after)?;
+
     let with_tls = || known(reports).filter_map(|(_, security)| security.tls);
     let required = with_tls().filter(|tls| tls.is_required).count();
     let mut usage = format!("required at {required} of {}", plural(reports.len(), "peer"));
@@ -30,6 +31,7 @@ pub(super) fn summary(reports: &[Report], now: i64) -> Option<String> {
     if optional > 0 {
         usage += &format!(", optional at {optional}");
     }
+
     let frontends = known(reports).filter(|(_, security)| security.frontend_certificate.is_some()).count();
     if frontends > 0 {
         usage += &format!(", with a frontend certificate at {frontends}");

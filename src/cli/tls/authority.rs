@@ -14,7 +14,7 @@ use std::time::{Duration, SystemTime};
 use x509_parser::extensions::GeneralName;
 use x509_parser::parse_x509_certificate;
 
-/// Below the 825 days that Apple's systems accept.
+/// The default validity of a peer's certificate, which is below the 825 days that Apple's systems accept.
 pub(in crate::cli) const PEER_DAYS: u16 = 730;
 const CA_DAYS: u16 = 7_300;
 const DAY: Duration = Duration::from_secs(86_400);
@@ -40,19 +40,24 @@ pub(in crate::cli) struct Subject {
 impl Authority {
     /// Loads the CA in `dir`, or makes one. The flag is true for a new one.
     pub(in crate::cli) fn open_or_create(dir: &Path) -> Result<(Authority, bool), Exit> {
-        let (certificate, key) = (dir.join("ca.pem"), dir.join("ca.key"));
+        let certificate = dir.join("ca.pem");
+        let key = dir.join("ca.key");
         let is_new = !certificate.exists() && !key.exists();
         if is_new {
             data_dir::create(dir).map_err(|error| refused(format!("cannot create directory {}: {error}", dir.display())))?;
             let (certificate_pem, key_pem) = self_signed().map_err(generation_failed)?;
-            let files = [NewFile::private(&key, key_pem.as_bytes())?, NewFile::public(&certificate, certificate_pem.as_bytes())?];
-            files.into_iter().for_each(NewFile::keep);
+            let key_file = NewFile::private(&key, key_pem.as_bytes())?;
+            let certificate_file = NewFile::public(&certificate, certificate_pem.as_bytes())?;
+            key_file.keep();
+            certificate_file.keep();
         }
+
         let unusable = |reason: String| {
             refused(format!("cannot use the CA in {}: {reason}; restore it, or use another directory", dir.display()))
         };
         let unreadable = |error: TlsError| unusable(error.to_string());
-        let (bundle, key) = (read_pem(&certificate).map_err(unreadable)?, read_pem(&key).map_err(unreadable)?);
+        let bundle = read_pem(&certificate).map_err(unreadable)?;
+        let key = read_pem(&key).map_err(unreadable)?;
         let signer = Signer::new(&certificates("ca.pem", &bundle).map_err(unreadable)?, &key);
         let signer = signer.map_err(|error| unusable(error.to_string()))?;
         Ok((Authority { dir: dir.to_path_buf(), bundle, signer }, is_new))
@@ -64,16 +69,19 @@ impl Authority {
         let mut verified = Vec::new();
         for subject in subjects {
             let (certificate, key) = self.sign(subject, days).map_err(generation_failed)?;
-            let (files, contents) = (subject.files(&self.dir), [self.bundle.clone(), certificate.into(), key.into()]);
+            let files = subject.files(&self.dir);
+            let contents = [self.bundle.clone(), certificate.into(), key.into()];
             ServerTls::check(&files.certificate, &contents).map_err(|error| {
                 refused(format!("the CA in {} cannot certify {}: {error}; nothing was written", self.dir.display(), subject.name))
             })?;
             verified.push((files, contents));
         }
+
         for (files, [_, certificate, key]) in &verified {
             // Both are complete before either is replaced.
             let temporary = || self.dir.join(format!(".henge-{:016x}.part", rand::random::<u64>()));
-            let (key, certificate) = (NewFile::private(&temporary(), key)?, NewFile::public(&temporary(), certificate)?);
+            let key = NewFile::private(&temporary(), key)?;
+            let certificate = NewFile::public(&temporary(), certificate)?;
             key.rename(&files.key)?;
             certificate.rename(&files.certificate)?;
         }
@@ -87,6 +95,7 @@ impl Authority {
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         // Python 3.13 and other strict verifiers need it.
         params.use_authority_key_identifier_extension = true;
+
         let key = KeyPair::generate()?;
         Ok((self.signer.sign(&params, &key)?, key.serialize_pem()))
     }
@@ -127,10 +136,12 @@ impl FromStr for Subject {
         if let Some(invalid) = hosts.iter().find(|host| ServerName::try_from(host.strip_prefix("*.").unwrap_or(host)).is_err()) {
             return Err(format!("{invalid:?} is neither a DNS name nor an IP address; give a host without a port"));
         }
+
         let name = hosts[0].replace('*', "wildcard").replace(':', "-");
         if name == "ca" {
             return Err("its files would replace the CA's; list another of this peer's names first".into());
         }
+
         let local: Vec<_> = LOCAL_HOSTS.map(String::from).into_iter().filter(|local| !hosts.contains(local)).collect();
         hosts.extend(local);
         Ok(Subject { name, hosts })
@@ -162,11 +173,14 @@ fn self_signed() -> Result<(String, String), rcgen::Error> {
 fn params(name: &str, hosts: &[String], days: u16) -> Result<CertificateParams, rcgen::Error> {
     /// The limit of a common name (RFC 5280).
     const NAME_CHARS_MAX: usize = 64;
+
     let mut params = CertificateParams::new(hosts)?;
     params.distinguished_name.push(DnType::CommonName, name.chars().take(NAME_CHARS_MAX).collect::<String>());
+
     let now = rcgen::date_time_ymd(1970, 1, 1) + SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     // Backdated, for machines whose clocks are behind.
-    (params.not_before, params.not_after) = (now - DAY / 24, now + DAY * days.into());
+    params.not_before = now - DAY / 24;
+    params.not_after = now + DAY * days.into();
     Ok(params)
 }
 

@@ -36,6 +36,7 @@ impl Signer {
         let parsed = bundle.iter().filter_map(|der| parse_x509_certificate(der.as_ref()).ok()).map(|(_, parsed)| parsed);
         let own = parsed.filter(|parsed| *parsed.public_key().subject_public_key.data == *key.der_bytes());
         let own = own.max_by_key(|parsed| parsed.validity().is_valid()).ok_or(Unusable::Mismatch)?;
+
         // Peers take a trusted CA as it is, but OpenSSL and browsers check these two.
         if !may_sign(&own) {
             return Err(Unusable::NotAuthority);
@@ -43,6 +44,7 @@ impl Signer {
         if !own.validity().is_valid() {
             return Err(Unusable::OutsideValidity);
         }
+
         let mut params = CertificateParams::default();
         for extension in own.extensions() {
             if let ParsedExtension::SubjectKeyIdentifier(id) = extension.parsed_extension() {
@@ -65,6 +67,7 @@ impl Signer {
     fn with_issuer_name(&self, certificate: &[u8]) -> Option<Vec<u8>> {
         /// It follows the version, the serial number and the algorithm (RFC 5280, section 4.1).
         const ISSUER: usize = 3;
+
         let [body, algorithm, _] = elements(certificate)?[..] else { return None };
         let mut fields = elements(body)?;
         *fields.get_mut(ISSUER)? = &self.name;
@@ -74,7 +77,7 @@ impl Signer {
     }
 }
 
-/// A version 1 certificate has no extensions that could forbid it.
+/// True if the certificate may sign others. One of version 1 has no extensions that could forbid it.
 fn may_sign(certificate: &X509Certificate<'_>) -> bool {
     let is_allowed = certificate.key_usage().is_ok_and(|usage| usage.is_none_or(|usage| usage.value.key_cert_sign()));
     is_allowed && (certificate.is_ca() || certificate.version() == X509Version::V1)
@@ -82,7 +85,8 @@ fn may_sign(certificate: &X509Certificate<'_>) -> bool {
 
 /// The encoded elements of a DER sequence.
 fn elements(der: &[u8]) -> Option<Vec<&[u8]>> {
-    let mut content = Any::from_der(der).ok()?.1.data;
+    let (_, outer) = Any::from_der(der).ok()?;
+    let mut content = outer.data;
     let mut elements = Vec::new();
     while !content.is_empty() {
         let (rest, _) = Any::from_der(content).ok()?;

@@ -84,17 +84,23 @@ pub(super) fn show(args: &Args, rows: &[Row], is_new: bool, has_s3: bool) -> Res
         table.add_row(columns.iter().map(|(_, cell)| cell(row)));
     }
     output::print_line(table)?;
+
     let state = if is_new { "formed" } else { "back" };
     let size = plural(rows.len(), "peer") + &if zones > 1 { format!(" in {zones} zones") } else { String::new() };
     output::print_line(format!("The cluster is {state}: {size}, data in {}.", args.dir.display()))?;
-    if let Some(ms) = args.zone_delay.filter(|ms| *ms > 0 && zones > 1) {
+    if zones > 1
+        && let Some(ms @ 1..) = args.zone_delay
+    {
         output::print_line(format!("Messages between zones are delayed by {ms} ms each way. Clients are not delayed."))?;
     }
+
     // The first peer may have left.
     let port = rows.first().and_then(|row| port_of(&row.spec.address).parse().ok()).unwrap_or(args.base_port + 1);
     let peer = if port == 7401 { String::new() } else { format!(" --peer 127.0.0.1:{port}") };
     output::print_line("\nTry, in another terminal:")?;
-    let (mut redis, mut curl) = ("redis-cli".to_string(), "curl http".to_string());
+
+    let mut redis = "redis-cli".to_string();
+    let mut curl = "curl http".to_string();
     if let Some(files) = args.security() {
         let [ca, token] =
             [files.ca, files.admin_token].map(|path| quoted(&std::path::absolute(&path).unwrap_or(path).display().to_string()));
@@ -102,6 +108,7 @@ pub(super) fn show(args: &Args, rows: &[Row], is_new: bool, has_s3: bool) -> Res
         redis = r#"REDISCLI_AUTH=$(cat "$HENGE_TOKEN_FILE") redis-cli --tls --cacert "$HENGE_TLS_CA""#.into();
         curl = r#"curl --cacert "$HENGE_TLS_CA" --oauth2-bearer "$(cat "$HENGE_TOKEN_FILE")" https"#.into();
     }
+
     for line in ["put ada '{\"name\": \"Ada\", \"born\": 1815}'", "query ada.name", "status"] {
         output::print_line(format!("  henge{peer} {line}"))?;
     }

@@ -9,7 +9,7 @@ use crate::membership::{RingConfig, RingReport};
 use crate::ring::Founder;
 
 const PEERS_DEFAULT: u16 = 5;
-/// The port ranges of the three protocols are this far apart.
+/// The port ranges of the four protocols are this far apart.
 pub(super) const PEERS_MAX: u16 = 100;
 
 /// The numbers of the peers to start. Without `--peers`, an existing cluster keeps its size.
@@ -43,8 +43,11 @@ pub(super) async fn assemble(args: &Args, addresses: Vec<String>, connector: &Co
     let mut reports = Vec::new();
     for address in &addresses {
         // A peer may learn of its removal and exit at any moment.
-        reports.extend(inspect(address, connector).await);
+        if let Ok(report) = inspect(address, connector).await {
+            reports.push(report);
+        }
     }
+
     let Some(newest) = reports.iter().filter_map(|report| report.ring.as_ref()).max_by_key(|ring| ring.config.epoch) else {
         let is_new = form(&addresses, args.replicas(), args.partitions(), connector.clone()).await?.new;
         return Ok(Roster { members: addresses, joiners: Vec::new(), is_new });
@@ -54,7 +57,8 @@ pub(super) async fn assemble(args: &Args, addresses: Vec<String>, connector: &Co
     check_absent(args, config, &reports)?;
     unused_flags::check_formation(args, newest);
 
-    let (mut members, mut joiners) = (Vec::new(), Vec::new());
+    let mut members = Vec::new();
+    let mut joiners = Vec::new();
     for RingReport { me, ring, .. } in &reports {
         if config.is_participant(me.member) {
             members.push(me.address.clone());
@@ -65,6 +69,7 @@ pub(super) async fn assemble(args: &Args, addresses: Vec<String>, connector: &Co
             }
         }
     }
+
     if config.epoch == 0 {
         // Completes an interrupted bootstrap.
         form(&members, args.replicas(), args.partitions(), connector.clone()).await?;
@@ -80,11 +85,13 @@ fn check_absent(args: &Args, config: &RingConfig, started: &[RingReport]) -> Res
     let absent: Vec<_> = members.iter().filter(is_absent).collect();
     let omitted: Vec<_> =
         existing_numbers(args).into_iter().filter(|number| *number > args.peers.unwrap_or(PEERS_MAX)).map(peer_name).collect();
+
     for Founder { member, name, address, .. } in &absent {
         let is_moved = started.iter().any(|peer| peer.me.member == *member);
         if (config.epoch == 0 && (is_moved || args.peers.is_some())) || absent.len() == members.len() || omitted.contains(name) {
-            let (verb, count, first) =
-                (if config.epoch == 0 { "was formed with" } else { "has" }, members.len(), &members[0].address);
+            let verb = if config.epoch == 0 { "was formed with" } else { "has" };
+            let count = members.len();
+            let first = &members[0].address;
             let message = format!(
                 "the cluster in this directory {verb} {count} peers starting at {first}, so {name} at {address} would be missing; \
                  use its --peers and --base-port, and `henge cluster leave` to shrink it"

@@ -20,7 +20,8 @@ pub(super) struct SecurityFiles {
 impl SecurityFiles {
     /// `None` for a plaintext cluster. One that has used TLS keeps it: forgetting the flag must not expose its data.
     pub(super) fn of(dir: &Path, wants_tls: bool) -> Option<SecurityFiles> {
-        let (tls, admin_token) = (dir.join("tls"), dir.join("admin.token"));
+        let tls = dir.join("tls");
+        let admin_token = dir.join("admin.token");
         let ca = tls.join("ca.pem");
         (wants_tls || (ca.exists() && admin_token.exists())).then_some(SecurityFiles { tls, ca, admin_token })
     }
@@ -56,6 +57,7 @@ impl SecurityFiles {
             }
             output::eprint_line(format!("the token in {} is no longer valid; writing a new one", self.admin_token.display()));
         }
+
         let _ = std::fs::remove_file(&self.admin_token);
         let token = NewToken::generate(unused_name("admin", &records), Grant::of(Rights::Admin), false)?;
         token.create(&admin, Some(&self.admin_token)).await.map(drop)

@@ -12,7 +12,7 @@ use clap::parser::ValueSource;
 const CLIENT_FLAGS: [(&str, &str); 4] =
     [("peer", "--peers and --base-port"), ("token-file", "--tls"), ("tls-ca", "--tls"), ("in-zone", "--zones")];
 
-/// Their variables get no warning: a shell may export them for the other commands.
+/// Warns of flags that only clients use. Their variables get no warning: a shell may export them for the other commands.
 pub(super) fn check_client_flags(matches: &ArgMatches) {
     for (flag, alternative) in CLIENT_FLAGS {
         if matches.value_source(&flag.replace('-', "_")) == Some(ValueSource::CommandLine) {

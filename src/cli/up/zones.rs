@@ -24,11 +24,15 @@ pub(super) fn default_peers(zones: u16, replicas: u8) -> u16 {
 /// The number of zones: that of the cluster in `--dir`, or `--zones` for a new one. Refuses a `--zones` that cannot be met.
 pub(super) fn resolve(args: &Args) -> Result<Option<u16>, Exit> {
     let Some(first) = existing_numbers(args).first().copied() else {
-        if let Some((zones, peers)) = args.zones.zip(args.peers).filter(|(zones, peers)| peers < zones) {
+        if let Some(zones) = args.zones
+            && let Some(peers) = args.peers
+            && peers < zones
+        {
             return Err(Exit::new(Exit::USAGE, format!("--zones {zones} needs at least {zones} peers, but --peers is {peers}")));
         }
         return Ok(args.zones);
     };
+
     let recorded = read(&args.dir)?;
     if args.zones.is_some() && args.zones != recorded {
         let message = format!(
@@ -60,6 +64,7 @@ fn read(dir: &Path) -> Result<Option<u16>, Exit> {
     if !path.is_file() {
         return Ok(None);
     }
+
     let invalid = |reason: String| {
         Exit::new(Exit::REFUSED, format!("cannot read {}: {reason}; write the number of zones to it, or delete it", path.display()))
     };
