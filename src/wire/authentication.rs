@@ -56,6 +56,7 @@ impl Authentication<'_> {
         if let Some(secret) = self.legacy_secret() {
             return encode_proof(&prove(secret, Side::Dialer, self.hellos), out);
         }
+
         let proofs = self.secrets.iter().map(|secret| self.prove(secret, Side::Dialer)).collect();
         encode_authenticate(&Authenticate { proofs, token: token.cloned() }, out)
     }
@@ -68,6 +69,7 @@ impl Authentication<'_> {
         let mut response = BytesMut::new();
         let malformed = |error: WireError| Refused::hello(&error);
         let wrong = || if self.secrets.is_empty() { Refused::secret_missing(false) } else { Refused::secret_wrong() };
+
         // A program that offers the newest version may still send the older proof. Over TLS that would lack the channel binding.
         if self.channel.is_empty() && (frame.kind() == Kind::Proof as u8 || self.protocol < PROTOCOL_ACCESS) {
             let proof = decode_proof(frame).map_err(malformed)?;
@@ -75,12 +77,15 @@ impl Authentication<'_> {
             encode_proof(&prove(secret, Side::Acceptor, self.hellos), &mut response).map_err(malformed)?;
             return Ok(Presented { has_secret: true, token: None, response });
         }
+
         let offer = decode_authenticate(frame).ok().filter(|offer| offer.proofs.len() <= PROOFS_MAX);
         let Authenticate { proofs, token } = offer.ok_or_else(|| Refused::credentials("expected an Authenticate frame"))?;
+
         let secret = self.secrets.iter().find(|secret| proofs.iter().any(|proof| self.check(secret, Side::Dialer, proof)));
         if secret.is_none() && !proofs.is_empty() {
             return Err(wrong());
         }
+
         encode_authenticated(&secret.map(|secret| self.prove(secret, Side::Acceptor)), &mut response).map_err(malformed)?;
         Ok(Presented { has_secret: secret.is_some(), token, response })
     }
@@ -90,6 +95,7 @@ impl Authentication<'_> {
         if let Some(secret) = self.legacy_secret() {
             return decode_proof(frame).is_ok_and(|proof| check(secret, Side::Acceptor, self.hellos, &proof));
         }
+
         match decode_authenticated(frame) {
             Ok(Some(proof)) => self.secrets.iter().any(|secret| self.check(secret, Side::Acceptor, &proof)),
             Ok(None) => self.secrets.is_empty(),
@@ -99,14 +105,17 @@ impl Authentication<'_> {
 
     /// The secret to prove to an older acceptor. That cannot hold two, so during a rotation it has the old one.
     fn legacy_secret(&self) -> Option<&Secret> {
-        self.secrets.last().filter(|_| self.protocol < PROTOCOL_ACCESS && self.channel.is_empty())
+        if self.protocol >= PROTOCOL_ACCESS || !self.channel.is_empty() {
+            return None;
+        }
+        self.secrets.last()
     }
 
     fn prove(&self, secret: &Secret, side: Side) -> Bytes {
         Bytes::copy_from_slice(hmac::sign(secret.hmac_key(), &self.transcript(side)).as_ref())
     }
 
-    /// Takes constant time.
+    /// Verifies the proof from `side`, in constant time.
     fn check(&self, secret: &Secret, side: Side, proof: &[u8]) -> bool {
         hmac::verify(secret.hmac_key(), &self.transcript(side), proof).is_ok()
     }

@@ -248,7 +248,8 @@ impl<'a> BodyReader<'a> {
     #[inline(always)]
     pub(super) fn sync(&mut self, field: &str) -> Result<SyncMode, WireError> {
         let extra = self.fields(field, 2)?;
-        let (number, interval_ms) = (self.number(field)?, self.number(field)?);
+        let number = self.number(field)?;
+        let interval_ms = self.number(field)?;
         self.skip(extra)?;
         sync_from_wire(number, interval_ms).ok_or_else(|| self.malformed(field, "expected 0, 1 or 2"))
     }

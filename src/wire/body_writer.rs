@@ -149,7 +149,9 @@ impl BodyWriter<'_> {
     #[inline]
     pub(super) fn list<T>(&mut self, list: &[T], write: impl Fn(&mut Self, &T)) {
         self.array(list.len());
-        list.iter().for_each(|item| write(self, item));
+        for item in list {
+            write(self, item);
+        }
     }
 
     #[inline]

@@ -11,7 +11,7 @@ use crate::message::{
     dot_set_approx_bytes,
 };
 use crate::vclock::{DotSet, decode_dot_set, encode_dot_set};
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 
 /// Step flag: the step lists keys instead of Merkle hashes.
 const LISTS_KEYS: u8 = 1;
@@ -119,14 +119,17 @@ pub(super) fn read(pull: OperationId, contents: &Contents<'_>) -> Result<Option<
             })
         })?),
         Kind::Walk => ExchangeMessage::Walk(contents.read_without_payload(3, |body| {
-            let (ask, partition) = (body.number("ask")?, body.number("partition")?);
+            let ask = body.number("ask")?;
+            let partition = body.number("partition")?;
             Ok(Walk { pull, ask, partition, prefixes: read_prefixes(kind, "prefixes", body)? })
         })?),
         Kind::Walked => ExchangeMessage::Walked(contents.read_without_payload(2, |body| {
             Ok(Walked { pull, ask: body.number("ask")?, steps: body.list("steps", 6, |body| read_step(kind, body))? })
         })?),
         Kind::FetchEntries => ExchangeMessage::FetchEntries(contents.read_without_payload(4, |body| {
-            let (ask, partition, known) = (body.number("ask")?, body.number("partition")?, body.number("known")?);
+            let ask = body.number("ask")?;
+            let partition = body.number("partition")?;
+            let known = body.number("known")?;
             Ok(FetchEntries { pull, ask, partition, known, keys: read_keys(kind, "keys", body)? })
         })?),
         Kind::Entries => ExchangeMessage::Entries(contents.read_without_payload(5, |body| {
@@ -180,7 +183,8 @@ fn read_context(kind: Kind, body: &mut BodyReader<'_>) -> Result<KeyContext, Wir
 
 /// Encodes a step as flags, the nibbles that extend the prefix, and either Merkle hashes or keys.
 fn write_step(out: &mut BodyWriter<'_>, step: &Step) {
-    let (mut extension, mut data) = (Vec::new(), Vec::with_capacity(step.approx_bytes()));
+    let mut extension = Vec::new();
+    let mut data = Vec::with_capacity(step.approx_bytes());
     let flags = match step {
         Step::Sums { beyond, own, sums } => {
             put_short(&mut extension, beyond.len());
@@ -188,7 +192,9 @@ fn write_step(out: &mut BodyWriter<'_>, step: &Step) {
             data.extend(own.map(u64::to_be_bytes).into_iter().flatten());
             let present = sums.iter().fold(0u16, |bits, (nibble, _)| bits | 1 << nibble);
             data.extend(present.to_be_bytes());
-            sums.iter().for_each(|(_, sum)| data.extend(sum.to_be_bytes()));
+            for (_, sum) in sums {
+                data.extend(sum.to_be_bytes());
+            }
             if own.is_some() { HAS_OWN_HASH } else { 0 }
         }
         Step::Keys(keys) => {
@@ -200,6 +206,7 @@ fn write_step(out: &mut BodyWriter<'_>, step: &Step) {
             LISTS_KEYS
         }
     };
+
     out.array(3);
     out.number(flags);
     out.bytes(&extension);
@@ -208,8 +215,11 @@ fn write_step(out: &mut BodyWriter<'_>, step: &Step) {
 
 fn read_step(kind: Kind, body: &mut BodyReader<'_>) -> Result<Step, WireError> {
     let extra = body.fields("step", 3)?;
-    let (flags, extension, data): (u8, Bytes, Bytes) = (body.number("step")?, body.bytes("beyond")?, body.bytes("step")?);
+    let flags: u8 = body.number("step")?;
+    let extension = body.bytes("beyond")?;
+    let data = body.bytes("step")?;
     body.skip(extra)?;
+
     let mut cursor = Cursor::new(kind, "step", &data);
     let step = if flags == LISTS_KEYS {
         let mut keys = Vec::new();
@@ -226,6 +236,7 @@ fn read_step(kind: Kind, body: &mut BodyReader<'_>) -> Result<Step, WireError> {
         for nibble in (0..16).filter(|nibble| present >> nibble & 1 == 1) {
             sums.push((nibble, cursor.u64()?));
         }
+
         let mut extension = Cursor::new(kind, "beyond", &extension);
         let count = extension.short()?;
         let beyond = take_nibbles(&mut extension, count)?;
@@ -236,8 +247,9 @@ fn read_step(kind: Kind, body: &mut BodyReader<'_>) -> Result<Step, WireError> {
     } else {
         return Err(cursor.malformed("unknown flags"));
     };
-    match cursor.is_empty() {
-        true => Ok(step),
-        false => Err(cursor.malformed("trailing bytes")),
+
+    if !cursor.is_empty() {
+        return Err(cursor.malformed("trailing bytes"));
     }
+    Ok(step)
 }

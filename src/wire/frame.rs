@@ -84,12 +84,14 @@ pub fn take_frame(buffer: &mut BytesMut, max: usize) -> Result<Option<Frame>, Wi
     if bytes < HEADER_BYTES as u64 {
         return Err(WireError::BrokenHeader { bytes, body_bytes: 0 });
     }
+
     let Some(header) = buffer.first_chunk::<HEADER_BYTES>() else { return Ok(None) };
     let [_, _, _, _, kind, id @ .., b0, b1, b2, b3] = *header;
     let body_bytes = u64::from(u32::from_be_bytes([b0, b1, b2, b3]));
     if HEADER_BYTES as u64 + body_bytes > bytes {
         return Err(WireError::BrokenHeader { bytes, body_bytes });
     }
+
     if (buffer.len() as u64) < bytes {
         return Ok(None);
     }
@@ -132,12 +134,14 @@ pub(super) fn write_numbered_frame(
     header[LENGTH_BYTES + 1..HEADER_BYTES - 4].copy_from_slice(&id.to_be_bytes());
     out.put_slice(&header);
     body(out);
+
     let body_bytes = out.len() - start - HEADER_BYTES;
     let bytes = out.len() - start + payload.len();
     if bytes > FRAME_BYTES_MAX {
         out.truncate(start);
         return Err(WireError::FrameTooLarge { bytes: bytes as u64, max: FRAME_BYTES_MAX });
     }
+
     out.put_slice(payload);
     // Both fit a u32: they are at most FRAME_BYTES_MAX.
     let header = &mut out[start..start + HEADER_BYTES];

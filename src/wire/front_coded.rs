@@ -85,16 +85,21 @@ pub(super) fn write_keys(out: &mut BodyWriter<'_>, keys: &[Bytes]) {
 pub(super) fn read_keys(kind: Kind, field: &'static str, body: &mut BodyReader<'_>) -> Result<Vec<Bytes>, WireError> {
     let encoded = body.bytes(field)?;
     let mut cursor = Cursor::new(kind, field, &encoded);
-    let (mut keys, mut total): (Vec<Bytes>, usize) = (Vec::new(), 0);
+    let mut keys: Vec<Bytes> = Vec::new();
+    let mut total = 0;
+
     while !cursor.is_empty() {
-        let (shared, rest) = (cursor.short()?, cursor.short()?);
+        let shared = cursor.short()?;
+        let rest = cursor.short()?;
         let previous = keys.last().map_or(&[][..], |key| key);
         let shared_prefix =
             previous.get(..shared).ok_or_else(|| cursor.malformed("the shared prefix is longer than the previous item"))?;
+
         total += shared + rest;
         if shared + rest > KEY_BYTES_MAX || total > FRONT_CODED_BYTES_MAX {
             return Err(cursor.malformed("too long"));
         }
+
         keys.push([shared_prefix, cursor.take(rest)?].concat().into());
     }
     Ok(keys)
@@ -117,16 +122,22 @@ pub(super) fn write_prefixes(out: &mut BodyWriter<'_>, prefixes: &[Prefix]) {
 pub(super) fn read_prefixes(kind: Kind, field: &'static str, body: &mut BodyReader<'_>) -> Result<Vec<Prefix>, WireError> {
     let encoded = body.bytes(field)?;
     let mut cursor = Cursor::new(kind, field, &encoded);
-    let (mut prefixes, mut previous, mut total): (Vec<Prefix>, Vec<u8>, usize) = (Vec::new(), Vec::new(), 0);
+    let mut prefixes = Vec::new();
+    let mut previous: Vec<u8> = Vec::new();
+    let mut total = 0;
+
     while !cursor.is_empty() {
-        let (shared, rest) = (cursor.short()?, cursor.short()?);
+        let shared = cursor.short()?;
+        let rest = cursor.short()?;
         if shared > previous.len() {
             return Err(cursor.malformed("the shared prefix is longer than the previous item"));
         }
+
         total += shared + rest;
         if shared + rest > 2 * KEY_BYTES_MAX || total > FRONT_CODED_BYTES_MAX {
             return Err(cursor.malformed("too long"));
         }
+
         previous.truncate(shared);
         previous.extend(take_nibbles(&mut cursor, rest)?);
         prefixes.push(prefix_of(&previous));

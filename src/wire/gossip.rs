@@ -178,6 +178,7 @@ fn read_broadcast(body: &mut BodyReader<'_>) -> Result<MemberUpdate, WireError> 
     let more = body.fields("news", 3)?;
     let kind = body.number("news")?;
     let member = body.member("news")?;
+
     let known = match kind {
         RECORD => 10,
         SUSPECT => 4,
@@ -185,6 +186,7 @@ fn read_broadcast(body: &mut BodyReader<'_>) -> Result<MemberUpdate, WireError> 
         _ => return Err(body.malformed("news", "expected 0, 1 or 2")),
     };
     let extra = (more + 3u32).checked_sub(known).ok_or_else(|| body.malformed("news", "too few fields"))?;
+
     let news = match kind {
         RECORD => MemberUpdate::Record(Box::new(read_record(member, body)?)),
         SUSPECT => MemberUpdate::Suspect { member, rank: read_rank(body)?, from: body.member("suspecting member")? },
@@ -211,6 +213,7 @@ fn read_record(member: crate::ring::MemberId, body: &mut BodyReader<'_>) -> Resu
         address: body.text("address")?,
         incomplete: body.number("incomplete")?,
     };
+
     let too_long = record.ended.len() > ENDED_ACTORS_MAX
         || record.name.len() > MEMBER_NAME_BYTES_MAX
         || record.address.len() > MEMBER_ADDRESS_BYTES_MAX;

@@ -144,10 +144,12 @@ pub fn decode_hello(frame: &Frame) -> Result<Hello, WireError> {
     if frame.kind() != Kind::Hello as u8 {
         return Err(WireError::UnknownKind { number: frame.kind(), expected: "hello, which comes first" });
     }
+
     let theirs = read_versions(frame)?;
     if Versions::OURS.negotiate(theirs).is_none() {
         return Err(WireError::Version { ours: Versions::OURS, theirs });
     }
+
     if !frame.payload().is_empty() {
         return Err(malformed("unexpected payload"));
     }
@@ -161,6 +163,7 @@ fn read_versions(frame: &Frame) -> Result<Versions, WireError> {
     if body.text("magic")? != MAGIC {
         return Err(malformed("it does not begin with HNGE"));
     }
+
     let versions = Versions { min: body.number("version_min")?, max: body.number("version_max")? };
     if versions.min > versions.max { Err(malformed("its oldest version is above its newest")) } else { Ok(versions) }
 }
@@ -199,11 +202,13 @@ impl TryFrom<HelloBody> for Hello {
 
     fn try_from(body: HelloBody) -> Result<Hello, WireError> {
         let versions = Versions { min: body.version_min, max: body.version_max };
-        let (has_secret, nonce) = (body.has_secret, body.nonce.0);
+        let has_secret = body.has_secret;
+        let nonce = body.nonce.0;
         let role = match (body.role, body.member, body.actor, body.start) {
             (CLIENT, ..) => Role::Client,
             (PEER, Some(member), Some(actor), Some(start)) => {
-                let (cluster, previous) = (body.cluster, body.previous.unwrap_or(Generation(0)));
+                let cluster = body.cluster;
+                let previous = body.previous.unwrap_or(Generation(0));
                 let HelloBody { earlier, address, name, .. } = body;
                 Role::Peer(Identity { cluster, member, actor, start, previous, earlier, address, name })
             }

@@ -5,15 +5,9 @@ use crate::ring::{Change, ClusterId, Founder};
 use serde::{Deserialize, Serialize};
 
 /// A change, encoded as its tag followed by its fields.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 #[serde(try_from = "NumberedChange", into = "NumberedChange")]
 pub(super) struct ChangeBody(pub(super) Change);
-
-impl Clone for ChangeBody {
-    fn clone(&self) -> ChangeBody {
-        ChangeBody(self.0.clone())
-    }
-}
 
 #[derive(Serialize, Deserialize)]
 struct NumberedChange {

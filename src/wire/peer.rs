@@ -59,7 +59,8 @@ pub(super) fn read_message(id: u64, contents: &Contents<'_>) -> Result<Message, 
         Kind::Applied => Message::Applied(contents.read_without_payload(5, |body| read_applied(operation, body))?),
         Kind::Fetch => Message::Fetch(contents.read_without_payload(3, |body| read_fetch(operation, body))?),
         Kind::Fetched => Message::Fetched(contents.read(3, |body| {
-            let (mode, complete) = (read_mode(body)?, body.flag("complete")?);
+            let mode = read_mode(body)?;
+            let complete = body.flag("complete")?;
             let holding = body.option(read_diagnostics)?.map(Box::new);
             Ok(Fetched { operation, entry: contents.payload(), mode, complete, holding })
         })?),
@@ -191,7 +192,9 @@ pub(super) fn write_body(message: &Message, out: &mut BytesMut) {
             out.list(&confirmed.others, |out, index| out.number(*index));
         }),
         Message::ScanAsk(ScanAsk { operation: _, partitions, prefix, after, limit }) => {
-            let (partitions, prefix, after) = (partitions.clone(), prefix.clone(), after.clone());
+            let partitions = partitions.clone();
+            let prefix = prefix.clone();
+            let after = after.clone();
             positional::write(out, &ScanAskBody { partitions, prefix, after, limit: *limit });
         }
         Message::ScanPage(ScanPage { operation: _, items, more, complete, incomplete }) => {
@@ -245,6 +248,7 @@ struct ScanPageBody {
 fn write_apply(apply: &Apply, out: &mut BodyWriter<'_>) {
     out.array(4);
     out.bytes(&apply.key);
+
     match &apply.naming {
         DotReport::Nothing => out.nil(),
         DotReport::Rest => out.flag(true),
@@ -257,6 +261,7 @@ fn write_apply(apply: &Apply, out: &mut BodyWriter<'_>) {
             out.number(filter.before.0);
         }
     }
+
     out.list(&apply.owed, |out, member| out.member(*member));
     out.flag(apply.relief);
 }
@@ -278,6 +283,7 @@ fn read_apply(operation: OperationId, body: &mut BodyReader<'_>, contents: &Cont
 fn write_apply_all(batch: &[Apply], out: &mut BodyWriter<'_>) {
     out.array(1);
     out.array(batch.len());
+
     let mut last = batch[0].operation.0;
     for Apply { operation, key, entry, .. } in batch {
         out.array(3);
@@ -294,7 +300,8 @@ fn read_apply_all(operation: OperationId, body: &mut BodyReader<'_>) -> Result<V
     let batch = body.list("writes", WRITE_BYTES_MIN, |body| {
         let extra = body.fields("write", 3)?;
         last = last.wrapping_add(body.number("write's operation")?);
-        let (key, entry) = (body.bytes("write's key")?, body.bytes("write's entry")?);
+        let key = body.bytes("write's key")?;
+        let entry = body.bytes("write's entry")?;
         body.skip(extra)?;
         Ok(Apply { operation: OperationId(last), key, entry, naming: DotReport::Rest, owed: Vec::new(), relief: false })
     })?;
@@ -303,10 +310,10 @@ fn read_apply_all(operation: OperationId, body: &mut BodyReader<'_>) -> Result<V
 
 #[inline]
 fn read_dot_report(body: &mut BodyReader<'_>) -> Result<DotReport, WireError> {
-    match body.consume_prefix(&[Marker::True.to_u8()]) {
-        true => Ok(DotReport::Rest),
-        false => Ok(body.option(read_dot_filter)?.map_or(DotReport::Nothing, |filter| DotReport::Of(Arc::new(filter)))),
+    if body.consume_prefix(&[Marker::True.to_u8()]) {
+        return Ok(DotReport::Rest);
     }
+    Ok(body.option(read_dot_filter)?.map_or(DotReport::Nothing, |filter| DotReport::Of(Arc::new(filter))))
 }
 
 fn read_dot_filter(body: &mut BodyReader<'_>) -> Result<DotFilter, WireError> {
@@ -317,6 +324,7 @@ fn read_dot_filter(body: &mut BodyReader<'_>) -> Result<DotFilter, WireError> {
             Path::from_encoded(encoded).map_err(|_| body.malformed("naming's path", "invalid path encoding"))
         })
     };
+
     let scope = Scope { set: paths(body)?.into(), removed: paths(body)?, objects: paths(body)? };
     let dots = body.dots("naming's dots")?;
     let filter = DotFilter { scope, dots, before: Timestamp(body.number("naming's time")?) };
@@ -331,8 +339,12 @@ fn write_applied(applied: &Applied, out: &mut BodyWriter<'_>) {
     out.dots(&applied.uncovered);
     out.option(applied.refused.as_deref(), BodyWriter::text);
     out.flag(applied.complete);
+
+    // The first operation is the frame's ID. Each further one is sent as the difference from its predecessor.
     out.array(applied.operations.len() - 1);
-    applied.operations.windows(2).for_each(|pair| out.number(pair[1].0.wrapping_sub(pair[0].0)));
+    for pair in applied.operations.windows(2) {
+        out.number(pair[1].0.wrapping_sub(pair[0].0));
+    }
 }
 
 #[inline]
@@ -344,11 +356,13 @@ fn read_applied(operation: OperationId, body: &mut BodyReader<'_>) -> Result<App
         refused: body.option(|body| body.text("refused"))?,
         complete: body.flag("complete")?,
     };
+
     let mut last = operation.0;
     applied.operations.extend(body.list("further operations", 1, |body| {
         last = last.wrapping_add(body.number("further operation")?);
         Ok(OperationId(last))
     })?);
+
     if applied.operations.len() > 1 && !applied.uncovered.is_empty() {
         return Err(body.malformed("further operations", "dots may be given only for a single operation"));
     }

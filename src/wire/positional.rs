@@ -35,6 +35,7 @@ pub(super) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, String> {
         Some(_) => return Err("trailing bytes after the body's array".into()),
         None => return Err("invalid or truncated".into()),
     }
+
     let mut rest = body;
     let length = rmp::decode::read_array_len(&mut rest).map_err(|_| "expected an array")?;
     let mut values = rmp_serde::Deserializer::from_read_ref(rest);

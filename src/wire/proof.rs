@@ -52,6 +52,7 @@ impl Secret {
         if !(SECRET_BYTES_MIN..=SECRET_BYTES_MAX).contains(&secret.len()) {
             return Err(SecretError { bytes: secret.len() });
         }
+
         let extracted = hkdf::Salt::new(hkdf::HKDF_SHA256, b"henge secret").extract(secret);
         let hmac_key = extracted.expand(&[b"henge proof"], hmac::HMAC_SHA256).expect("one block is within HKDF's limit").into();
         Ok(Secret { key: mac(&[0; 16], &[b"henge secret\0", secret]), hmac_key: Arc::new(hmac_key) })
@@ -99,8 +100,9 @@ pub struct Hellos<'a> {
 /// Computes the proof for `side`.
 pub fn prove(secret: &Secret, side: Side, hellos: Hellos<'_>) -> [u8; PROOF_BYTES] {
     let length = |hello: &[u8]| u32::try_from(hello.len()).expect("a hello fits a frame").to_be_bytes();
-    let (dialer, acceptor) = (length(hellos.dialer), length(hellos.acceptor));
-    mac(&secret.key, &[side.label(), &dialer, hellos.dialer, &acceptor, hellos.acceptor])
+    let dialer_length = length(hellos.dialer);
+    let acceptor_length = length(hellos.acceptor);
+    mac(&secret.key, &[side.label(), &dialer_length, hellos.dialer, &acceptor_length, hellos.acceptor])
 }
 
 /// Verifies the proof from `side`, in constant time.
@@ -112,7 +114,9 @@ pub fn check(secret: &Secret, side: Side, hellos: Hellos<'_>, proof: &[u8; PROOF
 
 fn mac(key: &[u8; 16], parts: &[&[u8]]) -> [u8; 16] {
     let mut hasher = SipHasher24::new_with_key(key);
-    parts.iter().for_each(|part| hasher.write(part));
+    for part in parts {
+        hasher.write(part);
+    }
     hasher.finish128().as_bytes()
 }
 
@@ -142,6 +146,7 @@ pub fn decode_proof(frame: &Frame) -> Result<[u8; PROOF_BYTES], WireError> {
     if !frame.payload().is_empty() {
         return Err(malformed());
     }
+
     let mut body = BodyReader::new(Kind::Proof, frame.bytes(), frame.body());
     let extra = body.fields("body", 1)?;
     let proof = body.bytes("proof")?;

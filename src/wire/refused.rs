@@ -57,6 +57,10 @@ const CODES: [RefusalCode; 10] = [
     RefusalCode::Stopping,
 ];
 
+// `RefusalCode` is released and exhaustive, so later codes have no variant.
+const TLS_CODE: u8 = 11;
+const CREDENTIALS_CODE: u8 = 12;
+
 impl From<u8> for RefusalCode {
     fn from(wire: u8) -> RefusalCode {
         wire.checked_sub(1).and_then(|at| CODES.get(usize::from(at)).copied()).unwrap_or(RefusalCode::Other(wire))
@@ -126,17 +130,17 @@ impl Refused {
 
     /// Refuses a plaintext connection where TLS is required, or a peer without a suitable certificate.
     pub fn tls(message: impl Into<String>) -> Refused {
-        Refused { code: RefusalCode::Other(11), message: message.into() }
+        Refused { code: RefusalCode::Other(TLS_CODE), message: message.into() }
     }
 
     /// Refuses missing or malformed credentials, or an unknown token.
     pub fn credentials(message: impl Into<String>) -> Refused {
-        Refused { code: RefusalCode::Other(12), message: message.into() }
+        Refused { code: RefusalCode::Other(CREDENTIALS_CODE), message: message.into() }
     }
 
     /// True if the cause is a missing or wrong secret, certificate or token.
     pub fn is_for_credentials(&self) -> bool {
-        matches!(self.code, RefusalCode::SecretMissing | RefusalCode::SecretWrong | RefusalCode::Other(11 | 12))
+        matches!(self.code, RefusalCode::SecretMissing | RefusalCode::SecretWrong | RefusalCode::Other(TLS_CODE | CREDENTIALS_CODE))
     }
 
     /// Refuses a connection beyond the limit of `max`.

@@ -213,6 +213,7 @@ fn read_found(body: &mut BodyReader<'_>, contents: &Contents<'_>) -> Result<Foun
             None
         }
     };
+
     Ok(Found {
         value,
         conflicts: body.list("conflicts", 3, read_conflict)?,

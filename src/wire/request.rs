@@ -205,6 +205,7 @@ fn write_update(update: &Update, out: &mut BodyWriter<'_>) {
         PatchBody::Increment { path, .. } => (PATCH_INCREMENT, path.as_str()),
         PatchBody::Elements { path, .. } => (PATCH_ELEMENTS, path.as_str()),
     };
+
     out.array(10);
     out.bytes(&update.key);
     out.number(patch);
@@ -215,6 +216,7 @@ fn write_update(update: &Update, out: &mut BodyWriter<'_>) {
     out.retry(&update.retry);
     out.flag(update.strict);
     out.number(update.ttl_ms);
+
     match &update.patch {
         PatchBody::Set { .. } | PatchBody::Merge { .. } => out.nil(),
         PatchBody::Increment { amount, .. } => out.signed(*amount),
@@ -230,18 +232,15 @@ fn read_update(body: &mut BodyReader<'_>, contents: &Contents<'_>) -> Result<Upd
     let key: Bytes = body.bytes("key")?;
     let number = body.number("patch")?;
     let path = body.text("path")?;
-    let mut update = Update {
-        key,
-        patch: PatchBody::Increment { path: String::new(), amount: 0 },
-        context: body.bytes("context")?,
-        w: body.quorum("w")?,
-        deadline_ms: body.number("deadline_ms")?,
-        retry: body.retry("retry")?,
-        strict: body.flag("strict")?,
-        ttl_ms: body.number("ttl_ms")?,
-    };
-    update.patch = read_patch(body, contents, number, path)?;
-    Ok(update)
+    let context = body.bytes("context")?;
+    let w = body.quorum("w")?;
+    let deadline_ms = body.number("deadline_ms")?;
+    let retry = body.retry("retry")?;
+    let strict = body.flag("strict")?;
+    let ttl_ms = body.number("ttl_ms")?;
+
+    let patch = read_patch(body, contents, number, path)?;
+    Ok(Update { key, patch, context, w, deadline_ms, retry, strict, ttl_ms })
 }
 
 /// Increments and set changes are in the body's last field; JSON patches are in the payload.
@@ -261,7 +260,8 @@ fn read_patch(body: &mut BodyReader<'_>, contents: &Contents<'_>, number: u8, pa
             contents.no_payload()?;
             let extra = body.fields("change", 2)?;
             let mut members = || body.list("change", 2, |body| body.bytes("change"));
-            let (add, remove) = (members()?, members()?);
+            let add = members()?;
+            let remove = members()?;
             body.skip(extra)?;
             Ok(PatchBody::Elements { path, add, remove })
         }

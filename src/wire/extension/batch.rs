@@ -25,7 +25,7 @@ pub struct BatchRecord {
 /// The batch frame that a link's send buffer ended with. It must be reset to the default when bytes leave that buffer.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct OpenBatch {
-    /// Its extent in the buffer.
+    /// The offsets in the buffer at which the frame starts and ends.
     start: usize,
     end: usize,
     id: u64,
@@ -44,17 +44,22 @@ impl BatchRecord {
     /// Replaces the contents. False if the message needs a frame of its own.
     #[inline]
     pub fn encode(&mut self, message: &Message) -> bool {
-        let ((kind, operation), payload) = (peer::kind_and_id(message), peer::payload(message));
+        let (kind, operation) = peer::kind_and_id(message);
+        let payload = peer::payload(message);
         if !is_batched(kind) || payload.len() > BATCHED_MESSAGE_BYTES_MAX {
             return false;
         }
+
         self.bytes.clear();
         peer::write_body(message, &mut self.bytes);
         if self.bytes.len() + payload.len() > BATCHED_MESSAGE_BYTES_MAX {
             self.bytes = BytesMut::new();
             return false;
         }
-        (self.kind, self.id, self.body_bytes) = (kind as u8, operation.0, self.bytes.len());
+
+        self.kind = kind as u8;
+        self.id = operation.0;
+        self.body_bytes = self.bytes.len();
         self.bytes.extend_from_slice(payload);
         true
     }
@@ -66,11 +71,15 @@ impl OpenBatch {
     #[must_use]
     pub fn append(mut self, record: &BatchRecord, out: &mut BytesMut) -> OpenBatch {
         let is_open = self.end == out.len() && (1..INPUTS_PER_BATCH_MAX).contains(&self.records);
-        let offset = i32::try_from(record.id.wrapping_sub(self.id).cast_signed()).ok().filter(|_| is_open).unwrap_or_else(|| {
-            self = OpenBatch { start: out.len(), end: 0, id: record.id, records: 0 };
-            write_numbered_frame(out, ExtensionKind::Batch as u8, record.id, 0, |_| {}, &[]).expect("an empty frame fits");
-            0
-        });
+        let offset = match i32::try_from(record.id.wrapping_sub(self.id).cast_signed()) {
+            Ok(offset) if is_open => offset,
+            _ => {
+                self = OpenBatch { start: out.len(), end: 0, id: record.id, records: 0 };
+                write_numbered_frame(out, ExtensionKind::Batch as u8, record.id, 0, |_| {}, &[]).expect("an empty frame fits");
+                0
+            }
+        };
+
         let mut header = [record.kind; RECORD_HEADER_BYTES];
         let mut fields = &mut header[1..];
         fields.put_i32(offset);
@@ -79,6 +88,7 @@ impl OpenBatch {
         fields.put_u16((record.bytes.len() - record.body_bytes) as u16);
         out.extend_from_slice(&header);
         out.extend_from_slice(&record.bytes);
+
         let length = (out.len() - self.start - LENGTH_BYTES) as u32;
         out[self.start..][..LENGTH_BYTES].copy_from_slice(&length.to_be_bytes());
         OpenBatch { end: out.len(), records: self.records + 1, ..self }
@@ -89,8 +99,18 @@ impl OpenBatch {
 /// item, and the caller must close the link.
 #[inline]
 pub fn decode_batch(frame: &Frame) -> impl Iterator<Item = Result<Message, WireError>> {
-    let mut rest = frame.parts().1;
-    std::iter::from_fn(move || (!rest.is_empty()).then(|| take_record(frame, &mut rest).inspect_err(|_| rest = &[])))
+    let (_, mut rest) = frame.parts();
+    std::iter::from_fn(move || {
+        if rest.is_empty() {
+            return None;
+        }
+
+        let message = take_record(frame, &mut rest);
+        if message.is_err() {
+            rest = &[];
+        }
+        Some(message)
+    })
 }
 
 #[inline]
@@ -98,8 +118,11 @@ fn take_record<'a>(frame: &'a Frame, rest: &mut &'a [u8]) -> Result<Message, Wir
     let available = rest.len() as u64;
     let truncated = |bytes: usize| WireError::BrokenHeader { bytes: available, body_bytes: bytes as u64 };
     let mut header = rest.split_off(..RECORD_HEADER_BYTES).ok_or_else(|| truncated(0))?;
-    let (kind, id) = (header.get_u8(), frame.id().wrapping_add_signed(header.get_i32().into()));
-    let (body_bytes, payload_bytes) = (usize::from(header.get_u16()), usize::from(header.get_u16()));
+    let kind = header.get_u8();
+    let id = frame.id().wrapping_add_signed(header.get_i32().into());
+    let body_bytes = usize::from(header.get_u16());
+    let payload_bytes = usize::from(header.get_u16());
+
     let (body, payload) = rest.split_off(..body_bytes + payload_bytes).ok_or_else(|| truncated(body_bytes))?.split_at(body_bytes);
     let contents = Contents::within(frame, kind, body, payload, EXPECTED)?;
     if is_batched(contents.kind) { peer::read_message(id, &contents) } else { Err(contents.unexpected(EXPECTED)) }

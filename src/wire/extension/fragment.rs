@@ -26,13 +26,14 @@ impl Reassembly {
     /// # Errors
     /// If the pieces are not exactly one frame of a permitted size. The caller must close the link.
     pub fn push(&mut self, fragment: &Frame) -> Result<Option<Frame>, WireError> {
-        let piece = fragment.parts().1;
+        let (_, piece) = fragment.parts();
         if self.buffer.is_empty() {
             // A buffer of exactly the frame's size is never copied, and its slices keep nothing else alive.
             let bytes = declared_frame_bytes(piece).filter(|bytes| *bytes <= FRAME_BYTES_MAX as u64);
             self.buffer = BytesMut::with_capacity(bytes.unwrap_or(0) as usize);
         }
         self.buffer.extend_from_slice(piece);
+
         let Some(frame) = take_frame(&mut self.buffer, FRAME_BYTES_MAX)? else { return Ok(None) };
         match std::mem::take(&mut self.buffer).len() {
             0 => Ok(Some(frame)),

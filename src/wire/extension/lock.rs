@@ -47,6 +47,7 @@ pub fn encode_lock(message: &LockMessage, out: &mut BytesMut) -> Result<(), Wire
         extensions,
     } = message;
     let mut payload = Vec::with_capacity(RECORD_BYTES * (acquires.len() + releases.len() + grants.len()) + 2 * acquires.len());
+
     for Acquire { id, name, mode, digest_of } in acquires {
         put_record(&mut payload, if *mode == LockMode::Shared { ACQUIRE_SHARED } else { ACQUIRE_EXCLUSIVE }, *id, name.0);
         // No valid key is longer, so it would get no digest anyway.
@@ -54,12 +55,19 @@ pub fn encode_lock(message: &LockMessage, out: &mut BytesMut) -> Result<(), Wire
         payload.put_u16(key.len() as u16);
         payload.put_slice(key);
     }
-    releases.iter().for_each(|(id, name)| put_record(&mut payload, RELEASE, *id, name.0));
-    advanced.iter().for_each(|id| put_record(&mut payload, ADVANCED, *id, 0));
+
+    for (id, name) in releases {
+        put_record(&mut payload, RELEASE, *id, name.0);
+    }
+    for id in advanced {
+        put_record(&mut payload, ADVANCED, *id, 0);
+    }
+
     for Grant { id, digest, is_forced } in grants {
         let tag = GRANT | if digest.is_some() { HAS_DIGEST } else { 0 } | if *is_forced { IS_FORCED } else { 0 };
         put_record(&mut payload, tag, *id, digest.unwrap_or(0));
     }
+
     for Delegation { operation, digest } in delegations {
         let id = LockId(operation.0);
         if let Some((server, digest)) = digest {
@@ -69,10 +77,12 @@ pub fn encode_lock(message: &LockMessage, out: &mut BytesMut) -> Result<(), Wire
             put_record(&mut payload, DELEGATION, id, 0);
         }
     }
+
     for Precondition { id, name, operation } in preconditions {
         put_record(&mut payload, PRECONDITION, *id, name.0);
         payload.put_u64(operation.0);
     }
+
     for Offer { id, digest, operation, key, entry } in offers {
         put_record(&mut payload, OFFER, *id, *digest);
         payload.put_u64(operation.0);
@@ -81,8 +91,14 @@ pub fn encode_lock(message: &LockMessage, out: &mut BytesMut) -> Result<(), Wire
             payload.put_slice(bytes);
         }
     }
-    handovers.iter().for_each(|operation| put_record(&mut payload, HANDOVER, LockId(operation.0), 0));
-    extensions.iter().for_each(|operation| put_record(&mut payload, EXTENSION, LockId(operation.0), 0));
+
+    for operation in handovers {
+        put_record(&mut payload, HANDOVER, LockId(operation.0), 0);
+    }
+    for operation in extensions {
+        put_record(&mut payload, EXTENSION, LockId(operation.0), 0);
+    }
+
     write_numbered_frame(out, ExtensionKind::Lock as u8, 0, 0, |out| positional::write(out, &(time, ping, pong)), &payload)
 }
 
@@ -103,6 +119,7 @@ pub fn decode_lock(frame: &Frame) -> Result<LockMessage, ExtensionError> {
     if frame.kind() != ExtensionKind::Lock as u8 {
         return Err(invalid(&format!("it has kind {}", frame.kind())));
     }
+
     let (body, mut payload) = frame.parts();
     let (time, ping, pong) = positional::parse(body).map_err(|what| invalid(&what))?;
     let mut message = LockMessage { time, ping, pong, ..LockMessage::default() };
@@ -114,7 +131,10 @@ pub fn decode_lock(frame: &Frame) -> Result<LockMessage, ExtensionError> {
 
 #[inline]
 fn take_record(payload: &mut &[u8], message: &mut LockMessage) -> Option<()> {
-    let (tag, id, number) = (payload.try_get_u8().ok()?, LockId(payload.try_get_u64().ok()?), payload.try_get_u64().ok()?);
+    let tag = payload.try_get_u8().ok()?;
+    let id = LockId(payload.try_get_u64().ok()?);
+    let number = payload.try_get_u64().ok()?;
+
     match tag {
         ACQUIRE_SHARED | ACQUIRE_EXCLUSIVE => {
             let length = payload.try_get_u16().ok()?;

@@ -177,10 +177,12 @@ pub fn decode_stream_data(frame: &Frame) -> Option<Bytes> {
 pub fn take_stream_data_header(buffer: &mut BytesMut) -> Option<usize> {
     let [l0, l1, l2, l3, kind, .., 0, 0, 0, 0] = *buffer.first_chunk::<HEADER_BYTES>()? else { return None };
     let length = (u32::from_be_bytes([l0, l1, l2, l3]) as usize).checked_sub(HEADER_BYTES - size_of::<u32>())?;
-    (kind == ExtensionKind::StreamData as u8).then(|| {
-        buffer.advance(HEADER_BYTES);
-        length
-    })
+    if kind != ExtensionKind::StreamData as u8 {
+        return None;
+    }
+
+    buffer.advance(HEADER_BYTES);
+    Some(length)
 }
 
 /// Appends the sender's advertised HTTP address, as `HOST:PORT`, to a link's send buffer.

@@ -40,6 +40,7 @@ fn encode_queries(queries: &[ValueQuery]) -> Vec<u8> {
             ValueQuery::Digest(key) => (DIGEST, key.len() as u16, &key[..]),
             ValueQuery::Entry(key) => (ENTRY, key.len() as u16, &key[..]),
         };
+
         let [high, low] = number.to_be_bytes();
         payload.extend_from_slice(&[tag, high, low]);
         payload.extend_from_slice(key);
@@ -72,9 +73,12 @@ pub fn decode_values(frame: &Frame) -> Result<ValueMessage, ExtensionError> {
     if frame.kind() != ExtensionKind::Values as u8 {
         return Err(invalid(&format!("it has kind {}", frame.kind())));
     }
+
     let (body, payload) = frame.parts();
     let (operation, is_answer) = positional::parse(body).map_err(|what| invalid(&what))?;
-    let (operation, payload) = (OperationId(operation), Bytes::copy_from_slice(payload));
+    let operation = OperationId(operation);
+    let payload = Bytes::copy_from_slice(payload);
+
     let message = if is_answer {
         let is_shared = payload.len() <= SHARED_BYTES_MAX;
         decode_records(payload, |rest| take_answer(rest, is_shared)).map(|answers| ValueMessage::Answers(operation, answers))
@@ -107,7 +111,8 @@ fn take_answer(payload: &mut Bytes, is_shared: bool) -> Option<Option<ValueAnswe
     match payload.try_get_u8().ok()? {
         NO_ANSWER => Some(None),
         ANSWER => {
-            let (hash, length) = (payload.try_get_u64().ok()?, payload.try_get_u32().ok()?);
+            let hash = payload.try_get_u64().ok()?;
+            let length = payload.try_get_u32().ok()?;
             let entry = take_bytes(payload, length as usize)?;
             Some(Some(ValueAnswer { hash, entry: if is_shared { entry } else { Bytes::copy_from_slice(&entry) } }))
         }
