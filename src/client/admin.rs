@@ -53,7 +53,8 @@ impl Admin {
     /// Like [`Admin::connect`], with a token or TLS.
     pub async fn connect_with(address: &str, connector: &Connector) -> Result<Admin, ClientError> {
         let dialed = dial(address, connector).await?;
-        let (member, protocol) = (dialed.attempt.member, dialed.protocol);
+        let member = dialed.attempt.member;
+        let protocol = dialed.protocol;
         Ok(Admin {
             address: address.to_string(),
             connector: connector.clone(),
@@ -92,6 +93,7 @@ impl Admin {
     pub async fn request(&self, request: AdminRequest) -> Result<AdminReply, ClientError> {
         let mut out = BytesMut::new();
         encode_admin_request(0, &request, &mut out).map_err(|error| self.violation(error))?;
+
         let is_change = !matches!(request, AdminRequest::Inspect | AdminRequest::RoundTrips);
         self.run(&Exchange {
             kind: ExtensionKind::AdminRequest,
@@ -110,6 +112,7 @@ impl Admin {
     pub async fn access(&self, request: AccessRequest) -> Result<AccessReply, ClientError> {
         let mut out = BytesMut::new();
         encode_access_request(0, &request, &mut out).map_err(|error| self.violation(error))?;
+
         let is_change = !matches!(request, AccessRequest::Report | AccessRequest::List | AccessRequest::ListWithSecrets);
         self.run(&Exchange {
             kind: ExtensionKind::AccessRequest,
@@ -141,6 +144,7 @@ impl Admin {
             Some(dialed) => dialed,
             None => dial(&self.address, &self.connector).await?,
         };
+
         if dialed.attempt.member != self.member {
             return Err(self.refused(format!("member {} has taken the address of member {}", dialed.attempt.member, self.member)));
         }
@@ -149,6 +153,7 @@ impl Admin {
                 self.violation(format!("the peer supports only protocol {}, which has no {feature}: upgrade it", dialed.protocol))
             );
         }
+
         let timeout = self.connector.options.deadline.max(if is_change { COMMIT_TIMEOUT } else { Duration::ZERO });
         let frame = tokio::time::timeout(timeout, self.call(&mut dialed, request)).await.map_err(|_| self.lost())??;
         if is_dismissal(&frame) {

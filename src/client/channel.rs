@@ -99,8 +99,10 @@ impl Channel {
     /// Connects, performs the handshake and spawns the reader and writer.
     pub(super) async fn open(address: &str, connector: &Connector) -> Result<Channel, ClientError> {
         let connection = Connection::open_with(address, connector).await?;
-        let (attempt, protocol) = (connection.attempt(), connection.protocol);
+        let attempt = connection.attempt();
+        let protocol = connection.protocol;
         let (reader, writer) = connection.into_halves();
+
         let shared = Arc::new(Shared {
             state: Mutex::new(State::default()),
             received: AtomicU64::new(0),
@@ -109,6 +111,7 @@ impl Channel {
             queued: Notify::new(),
             drained: Notify::new(),
         });
+
         let tasks = vec![tokio::spawn(read_all(reader, shared.clone())), tokio::spawn(write_all(writer, shared.clone()))];
         shared.lock().tasks = tasks;
         Ok(Channel { shared, attempt, protocol })
@@ -169,6 +172,7 @@ impl Channel {
                 return Err(CallError::NotSent);
             }
         };
+
         match timeout_at(deadline, response).await {
             Ok(Ok(reply)) => {
                 // The reader has removed the entry, so the guard need not take the lock.
@@ -198,9 +202,12 @@ impl Channel {
         if out.len() >= limits::CLIENT_PAUSE_BYTES {
             return Ok(None);
         }
-        let (was_empty, (sender, response)) = (out.is_empty(), oneshot::channel());
+
+        let was_empty = out.is_empty();
+        let (sender, response) = oneshot::channel();
         let key = waiting.try_insert_with_key(|key| encode(key.data().as_ffi(), out).map(|()| caller(sender)));
         drop(state);
+
         let pending = PendingCall { shared: &self.shared, key: key.map_err(CallError::TooLarge)? };
         if was_empty {
             self.shared.queued.notify_one();
@@ -258,8 +265,11 @@ impl Shared {
             self.is_closed.store(true, Ordering::Relaxed);
             (std::mem::take(&mut state.waiting), std::mem::take(&mut state.tasks))
         };
+
         drop(waiting);
-        tasks.iter().for_each(JoinHandle::abort);
+        for task in &tasks {
+            task.abort();
+        }
         self.queued.notify_one();
         self.drained.notify_waiters();
     }
@@ -284,12 +294,14 @@ async fn write_all(mut writer: Writer, shared: Arc<Shared>) {
     let mut batch = BytesMut::new();
     loop {
         shared.queued.notified().await;
+
         // A lone call leaves at once. Among concurrent ones, the tasks that are already runnable get to add theirs.
         if shared.lock().waiting.len() > 1 {
             for _ in 0..BATCHING_YIELDS {
                 tokio::task::yield_now().await;
             }
         }
+
         loop {
             {
                 let mut state = shared.lock();

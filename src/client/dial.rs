@@ -34,6 +34,7 @@ pub(super) async fn dial(address: &str, connector: &Connector) -> Result<Dialed,
         let (attempt, protocol) = handshake.run(connector).await?;
         Ok(Dialed { socket: handshake.socket, read_buffer: handshake.read_buffer, attempt, protocol })
     });
+
     let timed_out = || ClientError::Unreachable { tried: format!("{address}: no response within {} ms", timeout.as_millis()) };
     opened.await.unwrap_or_else(|_| Err(timed_out()))
 }
@@ -54,14 +55,18 @@ struct Handshake<'a> {
 impl Handshake<'_> {
     async fn run(&mut self, connector: &Connector) -> Result<(Attempt, u16), ClientError> {
         let secrets: Vec<Secret> = connector.options.secret.iter().chain(&connector.old_secret).cloned().collect();
-        let (token, has_credentials) = (connector.token.as_ref(), connector.token.is_some() || !secrets.is_empty());
+        let token = connector.token.as_ref();
+        let has_credentials = token.is_some() || !secrets.is_empty();
+
         let ours = Hello { versions: Versions::OURS, has_secret: has_credentials, nonce: rand::random(), role: Role::Client };
         let mut out = BytesMut::new();
         encode_hello(&ours, &mut out).map_err(|error| self.protocol(error))?;
         self.write(&out.split()).await;
+
         let response = self.read_frame().await?;
         let theirs = decode_hello(&response).map_err(|error| self.protocol(error))?;
         let Role::Peer(identity) = &theirs.role else { return Err(self.protocol("the remote side is a client, not a peer")) };
+
         if theirs.has_secret && !has_credentials {
             return Err(self.refused("the peer requires a token or the cluster's secret; use --token-file or --secret-file"));
         }
@@ -71,16 +76,20 @@ impl Handshake<'_> {
         if token.is_some() && theirs.protocol() < PROTOCOL_ACCESS {
             return Err(self.refused("the peer predates tokens; upgrade it, or use --secret-file instead"));
         }
+
         if has_credentials {
-            let (body, channel) = (ours.body(), self.socket.channel_binding());
+            let body = ours.body();
+            let channel = self.socket.channel_binding();
             let hellos = Hellos { dialer: &body, acceptor: response.body() };
             let authentication = Authentication { secrets: &secrets, protocol: theirs.protocol(), hellos, channel: &channel };
             authentication.offer(token, &mut out).map_err(|error| self.protocol(error))?;
             self.write(&out).await;
+
             if !authentication.verify_response(&self.read_frame().await?) {
                 return Err(self.refused("the peer failed authentication; check the address and --secret-file"));
             }
         }
+
         Ok((Attempt { member: identity.member, start: identity.start }, theirs.protocol()))
     }
 
@@ -100,6 +109,7 @@ impl Handshake<'_> {
                     None => Ok(frame),
                 };
             }
+
             if self.socket.reader.read_buf(&mut self.read_buffer).await.map_err(|error| failed(self.address, &error))? == 0 {
                 return Err(failed(self.address, &io::Error::other("connection closed during the handshake")));
             }

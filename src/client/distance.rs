@@ -37,6 +37,7 @@ impl Client {
                 *shortest = round_trip.min(*shortest);
             }
         }
+
         let distance = |zone: &str| match round_trips.get(zone).map(|round_trip| magnitude(round_trip.as_millis() as u64)) {
             _ if self.connector().zone.as_deref() == Some(zone) => Distance::Own,
             Some(0) => Distance::Nearby,
@@ -55,10 +56,12 @@ impl Client {
         if zones.len() == 1 {
             return;
         }
+
         let chosen = zones.into_values().filter_map(|members| {
             members.into_iter().filter(|endpoint| !endpoint.is_avoided()).min_by_key(|endpoint| !endpoint.is_open())
         });
         let deadline = Instant::now() + PROBE_WAIT;
+        // Collected, so that all probes start before the first is awaited.
         for probe in Vec::from_iter(chosen.map(|endpoint| self.probe(endpoint))) {
             // A late one counts at the next refresh.
             let _ = timeout_at(deadline, probe).await;
@@ -67,7 +70,8 @@ impl Client {
 
     /// Sends a request that does no work, in the background. The endpoint records that it was answered, and how soon.
     pub(super) fn probe(&self, endpoint: &Arc<Endpoint>) -> JoinHandle<()> {
-        let (endpoint, connector) = (endpoint.clone(), self.connector().clone());
+        let endpoint = endpoint.clone();
+        let connector = self.connector().clone();
         // Wait as long as a write would: a timeout closes the connection and fails its other pending calls.
         let timeout = connector.options.deadline + RESPONSE_GRACE;
         tokio::spawn(async move {

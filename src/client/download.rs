@@ -35,6 +35,7 @@ impl Download {
         if self.progress.remaining.is_empty() {
             return Ok(None);
         }
+
         let piece = self.receive().await?;
         self.progress.advance(&piece)?;
         Ok(Some(piece))
@@ -48,15 +49,18 @@ impl Download {
             return Ok(piece);
         }
         self.stream = None;
+
         // One replica that has the object proves that it exists; only its absence takes a majority.
         for r in [Quorum::Exactly(1), Quorum::Default] {
-            let (object, range) = (Some(self.progress.manifest.id), self.progress.remaining.clone());
+            let object = Some(self.progress.manifest.id);
+            let range = self.progress.remaining.clone();
             let mut request = DownloadRequest { object, range, r, ..DownloadRequest::new(self.key.clone()) };
             if let Some((stream, piece)) = Box::pin(self.client.route(&mut request, OPEN_TIMEOUT)).await? {
                 self.stream = Some(stream);
                 return Ok(piece);
             }
         }
+
         Err(Failure::new(FailureKind::Unavailable, "the value was replaced, deleted or expired during the download; read it again"))
     }
 }
@@ -95,6 +99,7 @@ impl Routed for DownloadRequest {
 async fn open(client: &Client, address: &str, request: &DownloadRequest) -> Result<Result<Opened, Failure>, String> {
     let (mut stream, mut reply) =
         client.open_stream(address, &StreamRequest::Download(Box::new(request.clone())), STEP_TIMEOUT).await?;
+
     if matches!(&reply, StreamReply::Sending(_, manifest) if Some(manifest.id) == request.object) {
         match within(STEP_TIMEOUT, stream.receiver.next()).await? {
             Received::Data(piece) if piece.is_empty() => return Err(unexpected_frame()),
@@ -102,6 +107,7 @@ async fn open(client: &Client, address: &str, request: &DownloadRequest) -> Resu
             Received::Reply(next) => reply = *next,
         }
     }
+
     match reply {
         StreamReply::Found(_) | StreamReply::Missing(_) => Ok(Ok(None)),
         StreamReply::Failed(failure) => Ok(Err(failure)),

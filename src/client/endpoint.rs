@@ -29,12 +29,19 @@ struct State {
     latency: Latency,
     /// The shortest that was measured on this connection.
     round_trip: Option<Duration>,
-    /// When the current wait began (a dial, or the first request since the last response), and the response count at that time.
-    awaiting: Option<(Instant, u64)>,
+    awaiting: Option<Wait>,
     /// When the peer was last probed while avoided.
     last_probe: Option<Instant>,
     /// When the peer was last found to be stopping or starting.
     restart_seen: Option<Instant>,
+}
+
+/// A wait for the peer, which began with a dial or with the first request since the last response.
+#[derive(Clone, Copy)]
+struct Wait {
+    since: Instant,
+    /// The connection's response count at that time.
+    received: u64,
 }
 
 impl State {
@@ -50,8 +57,9 @@ impl State {
 
     /// When the peer stopped responding. Closing the connection on a timeout does not reset this.
     fn stalled_since(&self) -> Option<Instant> {
-        let is_stalled = |before: u64| self.channel.as_ref().is_none_or(|channel| channel.received() == before);
-        self.awaiting.filter(|(_, before)| is_stalled(*before)).map(|(since, _)| since)
+        let wait = self.awaiting?;
+        let is_stalled = self.channel.as_ref().is_none_or(|channel| channel.received() == wait.received);
+        is_stalled.then_some(wait.since)
     }
 
     fn is_avoided(&self) -> bool {
@@ -84,17 +92,21 @@ impl Endpoint {
         if let Some(cached) = self.cached() {
             return cached;
         }
+
         let _dialing = match (self.dialing.try_lock(), self.last_failure()) {
             (Ok(dialing), _) => dialing,
             (Err(_), Some(failed)) => return Err(failed.error),
             (Err(_), None) => self.dialing.lock().await,
         };
+        // Another caller may have dialled in the meantime.
         if let Some(cached) = self.cached() {
             return cached;
         }
-        self.lock().awaiting.get_or_insert((Instant::now(), 0));
+
+        self.lock().awaiting.get_or_insert(Wait { since: Instant::now(), received: 0 });
         // Boxed: this future is large and rarely needed, and would otherwise enlarge every request's future.
         let opened = Box::pin(Channel::open(&self.address, connector)).await.and_then(|channel| self.check_member(channel));
+
         let mut state = self.lock();
         match opened {
             Ok(channel) => {
@@ -132,7 +144,7 @@ impl Endpoint {
     pub(super) fn on_request(&self, now: tokio::time::Instant) {
         let mut state = self.lock();
         if state.stalled_since().is_none() {
-            state.awaiting = Some((now.into_std(), state.received()));
+            state.awaiting = Some(Wait { since: now.into_std(), received: state.received() });
         }
     }
 

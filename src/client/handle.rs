@@ -69,6 +69,7 @@ impl Client {
         if addresses.is_empty() {
             return Err(ClientError::NoAddress);
         }
+
         // `Duration::MAX` would overflow when it is added to the clock.
         connector.options.deadline = connector.options.deadline.min(Duration::from_secs(u32::MAX.into()));
         let seeds = addresses.iter().map(|address| Arc::new(Endpoint::new(address, None))).collect();
@@ -82,6 +83,7 @@ impl Client {
             rotation: AtomicU64::new(0),
             budget: Mutex::default(),
         };
+
         let client = Client { inner: Arc::new(inner) };
         client.connect_to_any_seed().await?;
         client.fetch_ring().await;
@@ -233,6 +235,7 @@ impl Client {
         if let Some(endpoint) = seed {
             return endpoint.clone();
         }
+
         let mut by_address = self.inner.by_address.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
         if !by_address.contains_key(address) {
             // Addresses change over a client's lifetime; keep only those in use.
@@ -261,6 +264,7 @@ impl Client {
         let first = channel.attempt();
         let started = Instant::now();
         endpoint.on_request(started);
+
         let error = match channel.call_until(request, call_deadline(is_write(request), started, deadline)).await {
             Ok(reply) => {
                 endpoint.on_response(started.elapsed());
@@ -272,6 +276,7 @@ impl Client {
             }
             Err(error) => error,
         };
+
         self.refresh_ring();
         match error {
             CallError::TooLarge(error) => Outcome::Response(failed(FailureKind::TooLarge, error.to_string())),
@@ -290,11 +295,13 @@ impl Client {
         set_first_attempt(&mut request, first);
         let mut reconnect_deadline = deadline.min(Instant::now() + RECONNECT_TIMEOUT);
         let mut backoff_ms = limits::REDIAL_MS_MIN;
+
         loop {
             if let Ok(channel) = endpoint.channel(self.connector()).await {
                 if channel.attempt().member != first.member {
                     return failed(FailureKind::Unknown, unknown_outcome(endpoint.address(), &CallError::Lost));
                 }
+
                 reconnect_deadline = deadline;
                 match channel.call_until(&request, call_deadline(true, Instant::now(), deadline)).await {
                     // This retry had no effect, but the first attempt's outcome is still unknown.
@@ -306,12 +313,14 @@ impl Client {
                     }
                 }
             }
+
             if Instant::now() + Duration::from_millis(backoff_ms) >= reconnect_deadline {
                 break;
             }
             sleep(Duration::from_millis(backoff_ms)).await;
             backoff_ms = (backoff_ms * 2).min(limits::REDIAL_MS_MAX);
         }
+
         failed(FailureKind::Unknown, unknown_outcome(endpoint.address(), &CallError::Lost))
     }
 }
@@ -326,11 +335,10 @@ impl Routed for Request {
     async fn attempt(&mut self, client: &Client, target: Target<'_>, deadline: Instant) -> Outcome<Result<Reply, Failure>> {
         let Target { endpoint, channel, owner, backup } = target;
         let outcome = match backup {
-            Some(backup) if matches!(self, Request::Get(_)) => {
-                client.send_hedged((endpoint, &channel), backup, self, deadline).await
-            }
+            Some(backup) if matches!(self, Request::Get(_)) => client.send_hedged(endpoint, &channel, backup, self, deadline).await,
             _ => client.send_to(endpoint, &channel, self, owner, deadline).await,
         };
+
         match outcome {
             Outcome::Response(Reply::Failed(failure)) => Outcome::Response(Err(failure)),
             Outcome::Response(reply) => Outcome::Response(Ok(reply)),

@@ -28,7 +28,8 @@ impl Client {
         rotation: usize,
     ) -> Option<&'a Arc<Endpoint>> {
         let candidates = (from..).map_while(|index| self.candidate(view, destination, index, rotation));
-        candidates.take_while(|(_, owner)| *owner).map(|(endpoint, _)| endpoint).find(|endpoint| !endpoint.is_avoided())
+        let mut owners = candidates.take_while(|candidate| candidate.owner).map(|candidate| candidate.endpoint);
+        owners.find(|endpoint| !endpoint.is_avoided())
     }
 
     /// Connects to a peer, or returns a human-readable error. A stalled peer accepts connections but never sends its hello,
@@ -37,7 +38,9 @@ impl Client {
         if !has_backup {
             return endpoint.channel(self.connector()).await.map_err(|error| error.to_string());
         }
-        let (dialled, connector) = (endpoint.clone(), self.connector().clone());
+
+        let dialled = endpoint.clone();
+        let connector = self.connector().clone();
         let dialling = tokio::spawn(async move { dialled.channel(&connector).await });
         match tokio::time::timeout(self.options().connect_timeout / DIAL_TIMEOUT_DIVISOR, dialling).await {
             Ok(Ok(dialled)) => dialled.map_err(|error| error.to_string()),
@@ -56,7 +59,8 @@ impl Client {
     /// A hedged read: also queries `second` if the first owner is slow and the budget allows. The first success wins.
     pub(super) async fn send_hedged(
         &self,
-        (endpoint, channel): (&Endpoint, &Channel),
+        endpoint: &Endpoint,
+        channel: &Channel,
         second: &Endpoint,
         request: &Request,
         deadline: Instant,
@@ -66,14 +70,16 @@ impl Client {
         if let Ok(outcome) = tokio::time::timeout(endpoint.hedge_delay(), &mut primary).await {
             return outcome;
         }
+
         // Boxed: this future is large and rarely needed.
-        Box::pin(self.hedge((endpoint, primary), second, request, deadline)).await
+        Box::pin(self.hedge(endpoint, primary, second, request, deadline)).await
     }
 
     /// Continues a read whose first attempt is late.
     async fn hedge(
         &self,
-        (endpoint, mut primary): (&Endpoint, Pin<&mut impl Future<Output = Outcome>>),
+        endpoint: &Endpoint,
+        mut primary: Pin<&mut impl Future<Output = Outcome>>,
         second: &Endpoint,
         request: &Request,
         deadline: Instant,
@@ -84,11 +90,14 @@ impl Client {
                 return outcome;
             }
         }
+
         let mut hedged = pin!(async {
             let channel = second.channel(self.connector()).await.ok()?;
             Some(self.send_to(second, &channel, request, true, deadline).await)
         });
-        let (mut first_done, mut second_done) = (None, false);
+
+        let mut first_done = None;
+        let mut second_done = false;
         loop {
             tokio::select! {
                 outcome = &mut primary, if first_done.is_none() => {

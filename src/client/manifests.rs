@@ -17,6 +17,7 @@ impl Client {
         for operation in transaction.operations.iter_mut().filter(|operation| operation.wants_value && !is_read_only) {
             operation.conditions.push(Condition::NoObjectAbove(0));
         }
+
         let mut outcome = self.transact_with_manifests(transaction).await?;
         let has_written = outcome.succeeded() && !is_read_only;
         for found in outcome.results.iter_mut().filter_map(|result| result.previous.as_mut()) {

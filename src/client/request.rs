@@ -80,6 +80,7 @@ pub(super) fn failure(kind: FailureKind, message: String) -> Failure {
 pub(super) fn encode(id: u64, request: &Request, out: &mut BytesMut) -> Result<(), WireError> {
     let before = out.len();
     encode_request(id, request, out)?;
+
     let bytes = out.len() - before;
     if bytes > limits::REQUEST_FRAME_BYTES_MAX {
         out.truncate(before);

@@ -35,11 +35,11 @@ pub(super) struct RingCache {
 pub(super) struct RingView {
     pub(super) table: Arc<RingTable>,
     pub(super) endpoints: Vec<Arc<Endpoint>>,
-    /// In preference order.
+    /// The owners of each partition, in preference order.
     pub(super) owners: Owners,
-    /// The same, nearest first.
+    /// The same owners, nearest first.
     pub(super) nearest_owners: Owners,
-    /// By member.
+    /// The distance of each member, in table order.
     pub(super) distances: Vec<Distance>,
     /// When it is due for a refresh. It remains usable, because any member forwards requests.
     pub(super) expires: Instant,
@@ -77,9 +77,14 @@ impl Client {
     /// Fetches the ring in the background, unless that was done recently.
     pub(super) fn refresh_ring(&self) {
         let Ok(mut next) = self.inner.ring.next_refresh.clone().try_lock_owned() else { return };
-        let Some(view) = self.view().filter(|_| Some(Instant::now()) >= *next) else { return };
+        let Some(view) = self.view() else { return };
+        if next.is_some_and(|earliest| Instant::now() < earliest) {
+            return;
+        }
+
         // A refresh after a failure must not wait for probes.
-        let (client, is_due) = (self.clone(), Instant::now() >= view.expires);
+        let client = self.clone();
+        let is_due = Instant::now() >= view.expires;
         tokio::spawn(async move {
             if is_due {
                 client.measure_zones(&view).await;
@@ -96,13 +101,14 @@ impl Client {
         let has_changed = || self.view().is_some_and(|view| view.table != used.table);
         let recheck = async {
             let mut next = self.inner.ring.next_recheck.lock().await;
-            if Some(Instant::now()) >= *next && !has_changed() {
+            if next.is_none_or(|earliest| Instant::now() >= earliest) && !has_changed() {
                 if !self.fetch_ring_from(rejecter, used).await {
                     self.refresh_ring();
                 }
                 *next = (!has_changed()).then(|| Instant::now() + RECHECK_INTERVAL);
             }
         };
+
         // After a timeout, a background refresh may still have succeeded.
         let _ = timeout_at(deadline.min(Instant::now() + RECHECK_TIMEOUT), recheck).await;
         Instant::now() < deadline && has_changed()
@@ -144,9 +150,14 @@ impl Client {
             existing.unwrap_or_else(|| Arc::new(Endpoint::new(&founder.address, Some(founder.member))))
         };
         let endpoints: Vec<_> = table.members.iter().map(endpoint).collect();
+
         let owners = Owners(table.owners.iter().map(|owners| SmallVec::from_slice(owners)).collect());
-        let (mut nearest_owners, distances) = (Owners(owners.0.clone()), self.distances(&table, &endpoints));
-        nearest_owners.0.iter_mut().for_each(|owners| owners.sort_by_key(|owner| distances.get(usize::from(*owner))));
+        let mut nearest_owners = Owners(owners.0.clone());
+        let distances = self.distances(&table, &endpoints);
+        for owners in &mut nearest_owners.0 {
+            owners.sort_by_key(|owner| distances.get(usize::from(*owner)));
+        }
+
         let age_max = if old.is_none() && distances.contains(&Distance::Unmeasured) { FIRST_RING_AGE_MAX } else { RING_AGE_MAX };
         let table = Arc::new(table);
         let view = Arc::new(RingView {

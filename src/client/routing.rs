@@ -45,6 +45,13 @@ pub(super) trait Routed {
     ) -> impl Future<Output = Outcome<Result<Self::Output, Failure>>> + Send;
 }
 
+/// A peer that a request may be offered to.
+pub(super) struct Candidate<'a> {
+    pub(super) endpoint: &'a Arc<Endpoint>,
+    /// Whether it owns the key.
+    pub(super) owner: bool,
+}
+
 /// The peer chosen for an attempt.
 pub(super) struct Target<'a> {
     pub(super) endpoint: &'a Endpoint,
@@ -86,16 +93,23 @@ impl Client {
         } else if view.as_ref().is_some_and(|view| started >= view.expires) {
             self.refresh_ring();
         }
-        let (mut candidate, mut tried, mut ring_refreshed, mut reroutes) = (0, String::new(), false, 0);
+
+        let mut next_index = 0;
+        let mut tried = String::new();
+        let mut ring_refreshed = false;
+        let mut reroutes = 0;
         let mut first_rejection: Option<Failure> = None;
         let rotation = self.inner.rotation.fetch_add(1, Ordering::Relaxed) as usize;
+
         loop {
-            let Some((endpoint, owner)) = self.candidate(view.as_deref(), request.destination(), candidate, rotation) else {
+            let Some(Candidate { endpoint, owner }) = self.candidate(view.as_deref(), request.destination(), next_index, rotation)
+            else {
                 return Err(first_rejection.unwrap_or_else(|| unreachable(&tried)));
             };
-            candidate += 1;
+            next_index += 1;
+
             let backup = if self.options().hedges && owner {
-                self.next_healthy_owner(view.as_deref(), request.destination(), candidate, rotation)
+                self.next_healthy_owner(view.as_deref(), request.destination(), next_index, rotation)
             } else {
                 None
             };
@@ -106,6 +120,7 @@ impl Client {
                 append_reason(&mut tried, &describe_call_error(endpoint.address(), &CallError::TimedOut));
                 continue;
             }
+
             // The futures of rare steps are boxed, because thousands of this one may be in flight.
             let dialled = match endpoint.open_channel() {
                 Some(channel) => Ok(channel),
@@ -119,6 +134,7 @@ impl Client {
                     continue;
                 }
             };
+
             let target = Target { endpoint, channel, owner, backup: backup.map(Arc::as_ref) };
             let failure = match request.attempt(self, target, deadline).await {
                 Outcome::Response(Ok(reply)) => return Ok(reply),
@@ -138,20 +154,26 @@ impl Client {
                     if !Box::pin(back_off(failure.retry_after_ms, deadline)).await {
                         return Err(failure);
                     }
-                    candidate -= 1;
+                    // The same peer gets the next attempt.
+                    next_index -= 1;
                 }
                 FailureKind::NotFormed => {
                     if ring_refreshed || !Box::pin(self.fetch_ring()).await {
                         return Err(failure);
                     }
-                    (view, ring_refreshed, candidate) = (self.view(), true, 0);
+                    view = self.view();
+                    ring_refreshed = true;
+                    next_index = 0;
                 }
                 kind if may_be_local(kind) && Instant::now() < deadline => {
                     if kind == FailureKind::Unavailable
                         && reroutes < REROUTES_MAX
                         && Box::pin(self.has_ring_changed(view.as_deref(), endpoint, deadline)).await
                     {
-                        (view, candidate, first_rejection, reroutes) = (self.view(), 0, None, reroutes + 1);
+                        view = self.view();
+                        next_index = 0;
+                        first_rejection = None;
+                        reroutes += 1;
                     } else if first_rejection.is_none() {
                         first_rejection = Some(failure);
                     } else {
@@ -163,28 +185,29 @@ impl Client {
         }
     }
 
-    /// The `index`-th peer to try, and whether it owns the key. The order is owners, other members, seeds.
+    /// The `index`-th peer to try. The order is owners, other members, seeds.
     pub(super) fn candidate<'a>(
         &'a self,
         view: Option<&'a RingView>,
         destination: Destination<'_>,
         index: usize,
         rotation: usize,
-    ) -> Option<(&'a Arc<Endpoint>, bool)> {
-        let seed = |index: usize| Some((self.inner.seeds.get(index)?, false));
+    ) -> Option<Candidate<'a>> {
+        let seed = |index: usize| Some(Candidate { endpoint: self.inner.seeds.get(index)?, owner: false });
         let Some(view) = view else { return seed(index) };
         let count = view.endpoints.len();
         if index >= count {
             // The members may have moved since the ring was fetched, so the seeds are a last resort.
             return seed(index - count);
         }
+
         let owners = match destination {
             Destination::NearestMember => &[],
             Destination::NearestOwner(key) => view.nearest_owners.of(key),
             Destination::FirstOwner(key) => view.owners.of(key),
         };
         let member = member_to_try(owners, &view.distances, index, rotation)?;
-        Some((view.endpoints.get(member)?, index < owners.len()))
+        Some(Candidate { endpoint: view.endpoints.get(member)?, owner: index < owners.len() })
     }
 }
 
@@ -199,6 +222,7 @@ fn member_to_try(owners: &[u16], distances: &[Distance], index: usize, rotation:
     if let Some(owner) = owners.get(index) {
         return Some(usize::from(*owner));
     }
+
     let is_other = |member: &usize| !owners.iter().any(|owner| usize::from(*owner) == *member);
     let mut others: Vec<usize> = (0..distances.len()).filter(is_other).collect();
     others.sort_by_key(|member| distances[*member]);

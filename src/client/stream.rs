@@ -70,6 +70,7 @@ impl Client {
         if !ExtensionKind::StreamRequest.is_in(protocol) {
             return Err("it needs an upgrade for values above 1 MiB".into());
         }
+
         let mut sender = Sender { socket: writer, buffer: BytesMut::new() };
         let mut receiver = Receiver { socket: reader, buffer: read_buffer };
         sender.request(request).await?;
@@ -95,7 +96,7 @@ impl Sender {
 }
 
 impl Receiver {
-    /// Cancelling it loses nothing.
+    /// Receives the next frame. Cancel safe.
     pub(super) async fn next(&mut self) -> Result<Received, String> {
         let frame = loop {
             if let Some(frame) = take_frame(&mut self.buffer, FRAME_BYTES_MAX).map_err(|error| error.to_string())? {
@@ -106,6 +107,7 @@ impl Receiver {
                 return Err(lost());
             }
         };
+
         if let Some(data) = decode_stream_data(&frame) {
             return Ok(Received::Data(data));
         }

@@ -21,6 +21,7 @@ impl Client {
             let message = format!("a transaction of {bytes} bytes is over the limit of {TRANSACTION_BYTES_MAX}; nothing was done");
             return Err(failure(FailureKind::TooLarge, message));
         }
+
         let timeout = resolve_timeout(&mut transaction.deadline_ms, self.options().deadline);
         self.route(&mut transaction, timeout).await
     }
@@ -39,7 +40,8 @@ impl Routed for Transaction {
 
     async fn attempt(&mut self, client: &Client, target: Target<'_>, deadline: Instant) -> Outcome<TransactionReply> {
         let Target { endpoint, channel, .. } = target;
-        let (address, is_write) = (endpoint.address(), !self.is_read_only());
+        let address = endpoint.address();
+        let is_write = !self.is_read_only();
         if channel.protocol() < PROTOCOL_COLLECTION_TRANSACTIONS && self.uses_collections() {
             return Outcome::FailOver(format!("{address} needs an upgrade for transactions on sets and hashes"));
         }
@@ -52,6 +54,7 @@ impl Routed for Transaction {
         if channel.protocol() < PROTOCOL_ATTRIBUTES && self.uses_attributes() {
             return Outcome::FailOver(format!("{address} needs an upgrade to store S3 objects"));
         }
+
         let started = Instant::now();
         // The peer must give up before the client does, also after a failover.
         self.deadline_ms = deadline.saturating_duration_since(started).as_millis().max(1) as u32;
@@ -61,6 +64,7 @@ impl Routed for Transaction {
             Ok(_) => endpoint.on_response(started.elapsed()),
             Err(_) => client.refresh_ring(),
         }
+
         let reason = match result {
             Ok(Ok(outcome)) if !outcome.answers(self) => format!("{address} sent an invalid response"),
             Ok(reply) => return Outcome::Response(reply),
@@ -70,6 +74,7 @@ impl Routed for Transaction {
         if !is_write {
             return Outcome::FailOver(reason);
         }
+
         let message =
             format!("{reason} after the write was sent there; it may or may not take effect; check with a linearizable read");
         Outcome::Response(Err(failure(FailureKind::Unknown, message)))

@@ -95,7 +95,10 @@ impl Client {
     ) -> Result<Sent, UploadError> {
         let (Stream { mut sender, mut receiver }, first) =
             self.route(&mut request(upload, restore), OPEN_TIMEOUT).await.map_err(UploadError::Request)?;
-        let (mut length, mut hasher, mut is_complete) = (0, Box::<XxHash3_64>::default(), false);
+
+        let mut length = 0;
+        let mut hasher = Box::<XxHash3_64>::default();
+        let mut is_complete = false;
         let mut buffer = vec![0; OBJECT_CHUNK_BYTES as usize];
         let send = async {
             let mut keep_alive_at = Instant::now() + KEEP_ALIVE_INTERVAL;
@@ -107,6 +110,7 @@ impl Client {
                         lost => return Ok(lost),
                     }
                 };
+
                 let count = read.map_err(UploadError::Source)?;
                 length += count as u64;
                 check_length(upload.length, length, count == 0)?;
@@ -114,12 +118,14 @@ impl Client {
                     is_complete = true;
                     return Ok::<_, UploadError>(sender.request(&StreamRequest::End(Some(hasher.finish()))).await);
                 }
+
                 hasher.write(&buffer[..count]);
                 if let Err(reason) = sender.data(&buffer[..count]).await {
                     return Ok(Err(reason));
                 }
             }
         };
+
         let reply = if first == StreamReply::Ready {
             tokio::select! {
                 early = receiver.reply() => early,
@@ -152,6 +158,7 @@ fn verdict(reply: Result<StreamReply, String>, is_complete: bool) -> Result<Verd
         Ok(_) => unexpected_frame(),
         Err(reason) => reason,
     };
+
     let (kind, consequence) = match is_complete {
         true => (FailureKind::Unknown, "after the upload was sent; it may or may not take effect; check with a linearizable read"),
         false => (FailureKind::Unavailable, "during the upload; the key is unchanged, upload it again"),
@@ -174,6 +181,7 @@ impl Routed for UploadRequest {
         if target.channel.protocol() < PROTOCOL_ATTRIBUTES && self.operation.uses_attributes() {
             return Outcome::FailOver(format!("{address} needs an upgrade to store S3 objects"));
         }
+
         match client.open_stream(address, &StreamRequest::Upload(Box::new(self.clone())), STEP_TIMEOUT).await {
             Ok((_, StreamReply::Failed(failure))) => Outcome::Response(Err(failure)),
             Ok(opened) => Outcome::Response(Ok(opened)),

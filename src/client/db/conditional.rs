@@ -111,6 +111,7 @@ impl IntoFuture for TransactionBuilder {
             if outcome.succeeded() {
                 return Ok(outcome);
             }
+
             let last = outcome.results.len() - 1;
             Err(Error::ConditionFailed { key: keys[last].clone(), current: outcome.results[last].previous_etag })
         })

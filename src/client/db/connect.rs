@@ -11,7 +11,8 @@ use std::time::Duration;
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-/// let (ca, token) = (std::fs::read("ca.pem")?, std::fs::read("shop.token")?);
+/// let ca = std::fs::read("ca.pem")?;
+/// let token = std::fs::read("shop.token")?;
 /// let db = henge::connect("db1:7401,db2:7401").tls(ca).token(token).await?;
 /// # Ok(()) }
 /// ```

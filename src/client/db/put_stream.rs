@@ -122,7 +122,9 @@ impl<'a> IntoFuture for PutStreamBuilder<'a> {
             if !upload.options.guard.is_empty() && !upload.options.context.is_empty() {
                 return Err(invalid("a conditional write takes no context").into());
             }
-            let (mut head, small_bytes_max) = (Vec::new(), Body::verbatim_bytes_max(&upload.content_type));
+
+            let mut head = Vec::new();
+            let small_bytes_max = Body::verbatim_bytes_max(&upload.content_type);
             if upload.length.is_none_or(|length| length <= small_bytes_max as u64) {
                 source.reader().take(small_bytes_max as u64 + 1).read_to_end(&mut head).await.map_err(Error::Source)?;
                 let is_complete = head.len() <= small_bytes_max;
@@ -131,6 +133,7 @@ impl<'a> IntoFuture for PutStreamBuilder<'a> {
                     return put_small(db, upload, head.into()).await;
                 }
             }
+
             let sent = source.upload(&db, &upload, &head).await?;
             let Committed { etag, fencing_token } = Committed::from_verdict(upload.key, sent.verdict)?;
             Ok(Uploaded { length: sent.length, checksum: sent.checksum, etag, fencing_token })
@@ -140,8 +143,10 @@ impl<'a> IntoFuture for PutStreamBuilder<'a> {
 
 /// Like an object, the value is opaque whatever its content type.
 async fn put_small(db: Db, upload: Upload, value: Bytes) -> Result<Uploaded, Error> {
-    let (length, checksum) = (value.len() as u64, XxHash3_64::oneshot(&value));
+    let length = value.len() as u64;
+    let checksum = XxHash3_64::oneshot(&value);
     let body = Body::verbatim(&upload.content_type, value).map_err(|error| invalid(&error.to_string()))?;
+
     let key = upload.key.clone();
     let Committed { etag, fencing_token } = match upload.into_write(body).send(&db.client).await? {
         Written::Plain(receipt) => Committed { etag: Some(ETag::of(&receipt.dots, false)), fencing_token: 0 },

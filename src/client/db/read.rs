@@ -81,6 +81,7 @@ impl<T> GetBuilder<T> {
         if self.request.part != Part::Whole {
             return Err(invalid("`with_etag` reads a whole key and takes no path").into());
         }
+
         let Read { key, last_writer_wins, .. } = &self.request;
         let Lookup::Found(found) = self.request.send(&self.db.client).await?.without_objects()? else { return Ok(None) };
         Ok(Some(Versioned { value: (self.decode)(sole_value(key, &found)?)?, etag: ETag::of(&found.dots, *last_writer_wins) }))
@@ -94,6 +95,7 @@ impl<T> GetBuilder<T> {
             Lookup::Found(found) => (whole_values(&found, path)?, found.context),
             Lookup::Missing(missing) => (Vec::new(), missing.context),
         };
+
         let values = values.iter().map(to_bytes).map(self.decode).collect::<Result<_, _>>()?;
         Ok(Siblings { values, context: CausalContext(context) })
     }

@@ -57,7 +57,8 @@ impl Scan {
                 ScanError::Failed(failure) => Error::Request(failure),
                 ScanError::Stalled => Error::Protocol(error.to_string()),
             })?;
-            (self.page, self.more) = (page.keys.into(), page.next.is_some());
+            self.page = page.keys.into();
+            self.more = page.next.is_some();
             self.position = page.next.unwrap_or_else(|| self.position.clone());
         }
         Ok(self.page.pop_front())

@@ -41,7 +41,10 @@ impl CausalContext {
 
 /// The value that was found, unless it has siblings.
 pub(super) fn sole<'a>(key: &Bytes, found: &'a Found) -> Result<&'a Value, Error> {
-    found.value.as_ref().filter(|_| found.conflicts.is_empty()).ok_or_else(|| Error::Conflict { key: key.clone() })
+    match &found.value {
+        Some(value) if found.conflicts.is_empty() => Ok(value),
+        _ => Err(Error::Conflict { key: key.clone() }),
+    }
 }
 
 /// The bytes of [`sole`].
@@ -70,6 +73,7 @@ pub(super) fn whole_values(found: &Found, path: &str) -> Result<Vec<Value>, Erro
     let parse = |path: &str| Path::parse(path).map_err(|error| Error::Protocol(error.to_string()));
     let conflicts = found.conflicts.iter().map(|conflict| Ok((parse(&conflict.path)?, &conflict.values[..])));
     let conflicts: Vec<Conflict> = conflicts.collect::<Result<_, Error>>()?;
+
     match (&found.value, &conflicts[..]) {
         (None, [(path, values), nested @ ..]) => expand(values, path.depth(), nested),
         (value, nested) => expand(value.as_slice(), parse(path)?.depth(), nested),
@@ -96,10 +100,12 @@ fn fill(object: &[u8], depth: usize, mut conflicts: &[Conflict]) -> Result<Vec<V
         if path.depth() <= depth {
             return Err(malformed());
         }
+
         let (nested, later) = rest.split_at(rest.iter().take_while(|(other, _)| path.contains(other)).count());
         fields.push((path, expand(values, path.depth(), nested)?));
         conflicts = later;
     }
+
     let mut document = Node::Text(serde_json::from_slice(object)?);
     let mut copies = Vec::new();
     for n in 0..fields.iter().map(|(_, values)| values.len()).max().unwrap_or(1) {

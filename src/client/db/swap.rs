@@ -14,7 +14,7 @@ use std::time::Duration;
 pub struct Swapped<T> {
     /// The value written.
     pub value: T,
-    /// Its tag.
+    /// The key's new tag.
     pub etag: ETag,
     /// Higher than the tokens of all earlier conditional writes to the key.
     pub fencing_token: u64,
@@ -82,9 +82,11 @@ impl<'a, T: Send + 'a> IntoFuture for SwapBuilder<'a, T> {
                 let current = found.map(|found| decode(sole_value(&swap.key, &found)?)).transpose()?;
                 change(current).map(|value| encode(&value).map(|body| (value, body))).transpose()
             };
+
             let Some((value, verdict)) = swap.run(&db.client, |found| std::future::ready(attempt(found))).await? else {
                 return Ok(None);
             };
+
             let Committed { etag, fencing_token } = Committed::from_verdict(swap.key, verdict)?.require_etag()?;
             Ok(Some(Swapped { value, etag, fencing_token }))
         })

@@ -51,17 +51,20 @@ impl ValueReader {
     pub(super) fn new(client: &Client, key: &Bytes, value: &Value, etag: ETag, range: Range<u64>) -> ValueReader {
         let cut_at = |length: u64| range.start.min(range.end).min(length)..range.end.min(length);
         if let Some(manifest) = Manifest::of(value) {
-            let (length, content_type) = (manifest.length, manifest.content_type.clone());
+            let length = manifest.length;
+            let content_type = manifest.content_type.clone();
             let rest = Rest::of(Download::new(client, key.clone(), manifest, cut_at(length)));
             return ValueReader { length, range: cut_at(length), content_type, etag, piece: Bytes::new(), rest };
         }
+
         let content_type = match value {
             Value::Bytes(_) => "",
             Value::Typed(typed) => typed.content_type(),
             Value::Json(_) | Value::Counter(_) | Value::Set(_) => "application/json",
         };
         let bytes = to_bytes(value);
-        let (length, range) = (bytes.len() as u64, cut_at(bytes.len() as u64));
+        let length = bytes.len() as u64;
+        let range = cut_at(length);
         let piece = bytes.slice(range.start as usize..range.end as usize);
         ValueReader { length, range, content_type: content_type.into(), etag, piece, rest: Rest::Complete }
     }

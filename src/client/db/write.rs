@@ -218,8 +218,11 @@ impl<'a, T: Send + 'a> IntoFuture for UpdateBuilder<'a, T> {
 
     fn into_future(self) -> Self::IntoFuture {
         let UpdateBuilder { mut read, resolve, encode, options } = self;
-        (read.request.r, read.request.deadline_ms) = (options.w, options.deadline_ms);
-        let (db, key) = (read.db.clone(), read.request.key.clone());
+        read.request.r = options.w;
+        read.request.deadline_ms = options.deadline_ms;
+        let db = read.db.clone();
+        let key = read.request.key.clone();
+
         Box::pin(async move {
             let Siblings { values, context } = read.siblings().await?;
             let value = resolve(values);
