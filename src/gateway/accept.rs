@@ -38,6 +38,7 @@ struct Accepted {
     address: SocketAddr,
     /// Completes when the peer drops the connections that it has now.
     disconnected: Pin<Box<dyn Future<Output = ()> + Send>>,
+    /// Count the connection, for its frontend and for its thread, until they are dropped.
     counts: (ConnectionGuard, Assignment),
 }
 
@@ -59,15 +60,20 @@ pub(super) async fn serve_listener<S, F>(
 {
     let start_thread = Arc::new(start_thread);
     let start = |worker: &Worker| {
-        let ((sender, accepted), client, start_thread) = (unbounded_channel(), client.on(worker), start_thread.clone());
+        let (sender, accepted) = unbounded_channel();
+        let client = client.on(worker);
+        let start_thread = start_thread.clone();
         (sender, worker.run(move || serve_connections(accepted, start_thread(client.clone()), client, refusals)))
     };
     let (senders, threads): (Vec<_>, Vec<_>) = client.workers().iter().map(start).unzip();
-    let (listener, shared) = (listener.into_std(), client.clone());
+
+    let listener = listener.into_std();
+    let shared = client.clone();
     let accepting = client.workers()[0].run(move || async move {
         accept_loop(TcpListener::from_std(listener?)?, &shared, &senders, connections_max, refusals).await;
         io::Result::Ok(())
     });
+
     if let Some(Err(error)) = accepting.await {
         tracing::error!(door = client.name(), %error, "cannot accept connections; restart the peer");
     }
@@ -86,6 +92,7 @@ async fn accept_loop(
 ) {
     let stopping = client.stopping();
     tokio::pin!(stopping);
+
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted.and_then(|(stream, address)| Ok((stream.into_std()?, address))),
@@ -97,7 +104,8 @@ async fn accept_loop(
                 let _ = SockRef::from(&stream).send(refusals.busy);
             }
             Ok((stream, address)) => {
-                let ((index, assignment), disconnected) = (Worker::assign(client.workers()), Box::pin(client.disconnected()));
+                let (index, assignment) = Worker::assign(client.workers());
+                let disconnected = Box::pin(client.disconnected());
                 // A thread that has stopped closes the connection.
                 let _ = threads[index].send(Accepted {
                     stream,
@@ -121,13 +129,15 @@ async fn serve_connections<F: Future<Output = ()> + 'static>(
     client: LocalClient,
     refusals: Refusals,
 ) {
-    let (mut tasks, shared) = (JoinSet::new(), Rc::new((serve, client)));
+    let mut tasks = JoinSet::new();
+    let shared = Rc::new((serve, client));
     loop {
         let Accepted { stream, address, disconnected, counts } = tokio::select! {
             accepted = accepted.recv() => if let Some(accepted) = accepted { accepted } else { break },
             // Reap finished tasks, including those that panicked.
             Some(_) = tasks.join_next() => continue,
         };
+
         let shared = shared.clone();
         let connection = async move {
             let (serve, client) = &*shared;
@@ -136,6 +146,7 @@ async fn serve_connections<F: Future<Output = ()> + 'static>(
                 serve(socket, address).await;
             }
         };
+
         tasks.spawn_local(async move {
             let _counts = counts;
             tokio::select! {
@@ -146,6 +157,7 @@ async fn serve_connections<F: Future<Output = ()> + 'static>(
             }
         });
     }
+
     while tasks.join_next().await.is_some() {}
 }
 
@@ -162,6 +174,7 @@ async fn establish(
     let _ = stream.set_nodelay(true);
     let stream =
         TcpStream::from_std(stream).inspect_err(|error| tracing::warn!(%error, "a connection could not be accepted")).ok()?;
+
     let access = client.access();
     let tls = access.frontend_certificate().map(|certificate| certificate.config);
     let handshake = timeout(Duration::from_millis(HELLO_DEADLINE_MS), transport::accept(stream, tls));
@@ -171,6 +184,7 @@ async fn establish(
         () = client.stopping() => return None,
     };
     let mut socket = accepted.inspect_err(|error| tracing::debug!(%address, %error, "a TLS handshake failed")).ok()?;
+
     if socket.is_tls() || !access.frontends_require_tls {
         return Some(socket);
     }

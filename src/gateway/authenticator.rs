@@ -20,7 +20,7 @@ impl Authenticator {
         authenticator
     }
 
-    /// The same, with the client of another thread.
+    /// A copy that uses the client of another thread.
     pub(super) fn with_client(&self, client: LocalClient) -> Authenticator {
         Authenticator { client, token: self.token.clone() }
     }

@@ -55,6 +55,7 @@ impl Health {
                 }
             }
         }
+
         health.warnings.extend(advise(broken_links(responses), "if it lasts, check the network between these peers"));
         health.warnings.extend(advise(suspicions(responses), "if it lasts, check that peer's load and network"));
         health
@@ -163,12 +164,14 @@ fn repair_progress(name: &str, Status { member, comparisons, .. }: &Status) -> O
     if incomplete_partitions == 0 {
         return None;
     }
+
     // The exchange counts cover only the partitions that are still incomplete.
     let remaining = 100 - 100 * u64::from(done.min(needed)) / u64::from(needed).max(1);
     let percent = 100 - (remaining * u64::from(incomplete_partitions)).div_ceil(partitions.max(incomplete_partitions).into());
     let keys: u64 = comparisons.iter().map(|comparison| comparison.keys).sum();
     let bytes = bytes_text(comparisons.iter().map(|comparison| comparison.received_bytes).sum());
     let fetched = if keys == 0 { String::new() } else { format!(", {} ({bytes}) fetched", plural(keys, "key")) };
+
     Some(format!(
         "{name}: repair {percent}% done ({done} of {needed} exchanges){fetched}; \
          {incomplete_partitions} of {partitions} partitions are incomplete and do not count towards read quorums"
@@ -178,16 +181,20 @@ fn repair_progress(name: &str, Status { member, comparisons, .. }: &Status) -> O
 fn peer_warnings(name: &str, Status { member, gossip, .. }: &Status) -> Vec<Finding> {
     let mut warnings = Vec::new();
     let mut warn = |warning: &str, next| warnings.push(Finding { text: format!("{name}: {warning}"), next });
+
     // A member that has lost its data raises an alarm, with other advice.
     if member.cluster.is_none() && member.alarms.is_empty() {
         let warning = "not in a cluster yet; if it is a member that has lost its data, restart it with `--replace`; otherwise run \
                        `henge form` or `henge cluster join`";
         warn(warning, "start the other peers first");
     }
+
     if member.scrub_damage > 0 {
-        let (ranges, scrubbed) = (plural(member.scrub_damage, "corrupt range"), bytes_text(member.scrubbed_bytes));
+        let ranges = plural(member.scrub_damage, "corrupt range");
+        let scrubbed = bytes_text(member.scrubbed_bytes);
         warn(&format!("scrub found {ranges} in {scrubbed} since startup; check the disk"), "replace the disk if the count grows");
     }
+
     if let Some(trouble) = &gossip.clock_trouble {
         warn(trouble, "synchronize the clocks of the peers");
     }
@@ -195,6 +202,7 @@ fn peer_warnings(name: &str, Status { member, gossip, .. }: &Status) -> Vec<Find
         let warning = format!("running slowly; probing at 1/{} of the normal rate", u32::from(gossip.local_health) + 1);
         warn(&warning, "if it lasts, check this peer's CPU load and network");
     }
+
     for backlog in member.debts.iter().filter(|target| target.hints > 0) {
         warn(&pending_hints(backlog), "keep the target up; hints are delivered automatically");
     }

@@ -119,6 +119,7 @@ pub(super) async fn get(Extension(state): Extension<AppState>, request: Request)
     let query = Query::parse(parts.uri.query(), &["r", "strict", "lww", "deadline"])?;
     let read = query.read_of(Bytes::new())?;
     check_headers(&parts.headers)?;
+
     let buffered = read_body(&state, &parts.headers, body, BATCH_BYTES_MAX).await?;
     let keys = parse_keys(&buffered.bytes)?;
     authorize_all(&state, keys.iter().map(|key| Action::Read(key)))?;
@@ -204,19 +205,24 @@ impl<'a> Reading<'a> {
 pub(super) async fn put(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
     let (parts, body) = request.into_parts();
     let query = Query::parse(parts.uri.query(), &["w", "strict", "deadline"])?;
-    let (w, strict, deadline_ms) = (query.quorum("w")?, query.flag("strict")?, query.deadline_ms()?);
+    let w = query.quorum("w")?;
+    let strict = query.flag("strict")?;
+    let deadline_ms = query.deadline_ms()?;
     check_headers(&parts.headers)?;
+
     let buffered = read_body(&state, &parts.headers, body, BATCH_BYTES_MAX).await?;
     let puts = parse_puts(&buffered.bytes)?;
     let keys: Vec<Bytes> = puts.iter().map(|put| put.key.clone()).collect();
     authorize_all(&state, keys.iter().map(|key| Action::Write(key)))?;
+
     let to_outcome = |index: usize, result: Result<Written, Failure>| match result.and_then(Written::into_receipt) {
         Ok(receipt) => Outcome::written(&keys[index], &receipt.context),
         Err(failure) => Outcome::failed(&keys[index], &failure.into()),
     };
     let writes = puts.into_iter().map(|put| {
         let options = WriteOptions { w, strict, deadline_ms, wants_context: true, ..put.options };
-        let (backend, write) = (state.backend(), Write { options, ..put });
+        let backend = state.backend();
+        let write = Write { options, ..put };
         async move { write.send(backend).await }
     });
     Ok(json_response(StatusCode::OK, &Outcomes { results: run_concurrently(writes, to_outcome).await }))
@@ -224,7 +230,10 @@ pub(super) async fn put(Extension(state): Extension<AppState>, request: Request)
 
 /// Refuses the whole batch if the token does not allow one of its entries.
 fn authorize_all<'a>(state: &AppState, actions: impl Iterator<Item = Action<'a>>) -> Result<(), Problem> {
-    actions.zip(1..).try_for_each(|(action, number)| state.authorize(action).map_err(|problem| problem.in_entry(number)))
+    for (action, number) in actions.zip(1..) {
+        state.authorize(action).map_err(|problem| problem.in_entry(number))?;
+    }
+    Ok(())
 }
 
 /// Runs the requests with bounded concurrency and returns the results in request order. `to_outcome` converts each response as it
@@ -239,6 +248,7 @@ async fn run_concurrently<F: Future>(
         true
     })
     .await;
+
     outcomes.sort_by_key(|(index, _)| *index);
     outcomes.into_iter().map(|(_, outcome)| outcome).collect()
 }

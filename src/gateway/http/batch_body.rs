@@ -25,12 +25,11 @@ pub(super) fn parse_puts(body: &[u8]) -> Result<Vec<Write>, Problem> {
     let mut keys = BTreeSet::new();
     parse_object::<PutBatch>(strip_bom(body))?.entries.parse(|entry| {
         let put = entry_to_put(parse_object(entry.get().as_bytes())?)?;
-        match keys.insert(put.key.clone()) {
-            true => Ok(put),
-            false => {
-                Err(bad_body("an earlier entry has the same key, and entries are not written in order").next("give each key once"))
-            }
+        if !keys.insert(put.key.clone()) {
+            let problem = bad_body("an earlier entry has the same key, and entries are not written in order");
+            return Err(problem.next("give each key once"));
         }
+        Ok(put)
     })
 }
 
@@ -170,6 +169,7 @@ fn entry_to_put(entry: PutEntry) -> Result<Write, Problem> {
         (None, None, Some(base64)) => typed(decode_base64(&base64)?.into())?,
         _ => return Err(bad_body("an entry must have exactly one of json, text and base64")),
     };
+
     let expiry = match entry.ttl.as_deref().map(RawValue::get) {
         None => Expiry::Never,
         Some(r#""keep""#) => Expiry::Keep,
@@ -178,6 +178,7 @@ fn entry_to_put(entry: PutEntry) -> Result<Write, Problem> {
             _ => return Err(bad_body(&format!(r#"ttl must be "keep", or a number of seconds from 1 to {}"#, TTL_MS_MAX / 1_000))),
         },
     };
+
     let key = parse_key(&entry.key)?;
     let context = entry.context.as_deref().map(parse_context).transpose()?.unwrap_or_default();
     Ok(Write { key, change: Change::Put(body), options: WriteOptions { context, expiry, ..WriteOptions::default() } })

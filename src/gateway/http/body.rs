@@ -56,9 +56,12 @@ pub(super) async fn read_start(
     body: &mut Body,
     bytes_max: usize,
 ) -> Result<(BufferedBody, Option<Problem>), Problem> {
-    let (mut first, mut buffer, mut permits) = (Bytes::new(), BytesMut::new(), Vec::new());
+    let mut first = Bytes::new();
+    let mut buffer = BytesMut::new();
+    let mut permits = Vec::new();
     let mut checksum = request_checksum(headers)?;
     let deadline = Instant::now() + Duration::from_millis(HTTP_BODY_DEADLINE_MS);
+
     let limit = 'read: loop {
         let Ok(frame) = timeout_at(deadline, body.frame()).await else { break Some(too_slow()) };
         let Some(frame) = frame else { break None };
@@ -67,6 +70,7 @@ pub(super) async fn read_start(
             checksum = trailer_checksum(checksum, trailers)?;
         }
         let Ok(chunk) = frame.into_data() else { continue };
+
         // Most bodies arrive in one chunk and need no copy.
         if first.is_empty() && buffer.is_empty() {
             first = chunk;
@@ -74,6 +78,7 @@ pub(super) async fn read_start(
             buffer.extend_from_slice(&std::mem::take(&mut first));
             buffer.extend_from_slice(&chunk);
         }
+
         let bytes = first.len() + buffer.len();
         if bytes > bytes_max {
             break Some(too_large("exceeds it", bytes_max));
@@ -85,6 +90,7 @@ pub(super) async fn read_start(
             }
         }
     };
+
     let bytes = if buffer.is_empty() { first } else { buffer.freeze() };
     if limit.is_none() && checksum.is_some() {
         Publication::check_checksum(checksum, XxHash3_64::oneshot(&bytes))?;

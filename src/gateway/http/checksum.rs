@@ -11,10 +11,13 @@ const CHECKSUM: HeaderName = HeaderName::from_static("henge-checksum");
 pub(super) fn request_checksum(headers: &HeaderMap) -> Result<Option<u64>, Problem> {
     let mut lines = headers.get_all(CHECKSUM).iter();
     let Some(line) = lines.next() else { return Ok(None) };
-    line.to_str().ok().filter(|_| lines.next().is_none()).and_then(parse).map(Some).ok_or_else(|| {
-        Problem::new(Kind::BadHeader, "Henge-Checksum is malformed or repeated; nothing was written")
-            .next("send xxh3= followed by the 16 hexadecimal digits that xxhsum -H3 prints")
-    })
+    let is_repeated = lines.next().is_some();
+
+    match line.to_str().ok().and_then(parse) {
+        Some(checksum) if !is_repeated => Ok(Some(checksum)),
+        _ => Err(Problem::new(Kind::BadHeader, "Henge-Checksum is malformed or repeated; nothing was written")
+            .next("send xxh3= followed by the 16 hexadecimal digits that xxhsum -H3 prints")),
+    }
 }
 
 /// The checksum that the client declared before or after the body, if any.

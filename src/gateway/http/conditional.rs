@@ -65,10 +65,10 @@ pub(super) fn evaluate_preconditions(headers: &HeaderMap, etag: Option<ETag>) ->
     if TagList::if_match(headers).is_some_and(|wanted| !wanted.matches(etag)) {
         return Precondition::Failed;
     }
-    match TagList::if_none_match(headers).is_some_and(|known| known.matches(etag)) {
-        true => Precondition::NotModified,
-        false => Precondition::Passed,
+    if TagList::if_none_match(headers).is_some_and(|known| known.matches(etag)) {
+        return Precondition::NotModified;
     }
+    Precondition::Passed
 }
 
 /// Applies `precondition`, the result of [`evaluate_preconditions`] without an ETag, to a successful read that has none, such as
@@ -77,6 +77,7 @@ pub(super) fn apply_if_untagged(precondition: Precondition, response: Response) 
     if response.status() != StatusCode::OK || response.headers().contains_key(ETAG) {
         return response;
     }
+
     match precondition {
         Precondition::Passed => response,
         Precondition::NotModified => {
@@ -94,11 +95,13 @@ pub(super) fn write_conditions(headers: &HeaderMap) -> Result<Vec<Condition>, Pr
         let detail = "values have no modification date to compare with If-Unmodified-Since; nothing was written";
         return Err(Problem::new(Kind::NoPreconditions, detail));
     }
+
     // A malformed list matches nothing, so it would allow the write that it was meant to prevent.
     if joined_header(headers, IF_NONE_MATCH).is_some_and(|list| !is_well_formed(&list)) {
         return Err(Problem::new(Kind::BadHeader, "If-None-Match is malformed; nothing was written")
             .next("send either * or ETags in double quotes, separated by commas"));
     }
+
     let required = TagList::if_match(headers).map(|list| match list {
         TagList::Any => Condition::Present,
         TagList::Tags(tags) => Condition::Matches(tags),
@@ -164,6 +167,7 @@ pub(crate) fn parse_range(text: &str, length: u64) -> Option<RangeSelection> {
     if !unit.trim().eq_ignore_ascii_case("bytes") {
         return None;
     }
+
     let (first, last) = range.trim().split_once('-')?;
     let wanted = match (first.is_empty(), last.is_empty()) {
         (true, true) => return None,
@@ -172,7 +176,8 @@ pub(crate) fn parse_range(text: &str, length: u64) -> Option<RangeSelection> {
         (true, false) => length.saturating_sub(parse_offset(last)?)..length,
         (false, true) => parse_offset(first)?..length,
         (false, false) => {
-            let (first, last) = (parse_offset(first)?, parse_offset(last)?);
+            let first = parse_offset(first)?;
+            let last = parse_offset(last)?;
             if last < first {
                 return None;
             }

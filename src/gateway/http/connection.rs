@@ -151,6 +151,7 @@ async fn serve_connection<S, F>(
         // A client may close its sending side and still wait for the response.
         .half_close(true)
         .serve_connection(TokioIo::new(WriteTimeout::new(socket, &write_timeout, has_written)), service);
+
     let poll_failed = |context: &mut Context<'_>| {
         download_failed.borrow_mut().as_mut().map_or(Poll::Pending, |failed| failed.as_mut().poll(context))
     };
@@ -172,6 +173,7 @@ async fn serve_connection<S, F>(
     if let Err(error) = result {
         tracing::debug!(%error, "HTTP connection closed");
     }
+
     // Linger, because the body of a rejected request may still be arriving.
     let mut socket = connection.into_parts().io.into_inner();
     if timeout(timeouts.drain, socket.shutdown()).await.is_ok() {

@@ -18,6 +18,7 @@ pub(super) fn request_context(headers: &HeaderMap) -> Result<Bytes, Problem> {
     if values.next().is_some() {
         return Err(Problem::new(Kind::BadContext, "the Henge-Context header is given more than once"));
     }
+
     // An empty or non-ASCII header must not be treated as an absent context.
     let text = value.to_str().ok().filter(|text| !text.is_empty());
     let text = text.ok_or_else(|| Problem::new(Kind::BadContext, "the Henge-Context header is empty or not ASCII"))?;

@@ -44,6 +44,7 @@ pub(super) async fn why(Extension(state): Extension<AppState>, request: Request)
     if let Err(error) = Path::parse(&path) {
         return Err(Problem::new(Kind::BadQuery, error.to_string()).next("separate path segments with dots: address.city"));
     }
+
     let deadline_ms = match query.deadline_ms()? {
         0 => WHY_DEADLINE_MS,
         given => given,

@@ -29,6 +29,7 @@ pub(super) async fn put(Extension(state): Extension<AppState>, request: Request)
     let head = WriteRequest::for_write(parts.uri.query(), &parts.headers)?;
     require_type(&parts.headers, &["application/json"])?;
     require_plain_body(&parts.headers)?;
+
     let buffered = read_body(&state, &parts.headers, body, DOCUMENT_BYTES_MAX).await?;
     let json = buffered.bytes.clone();
     let change =
@@ -43,6 +44,7 @@ pub(super) async fn patch(Extension(state): Extension<AppState>, request: Reques
     let head = WriteRequest::for_write(parts.uri.query(), &parts.headers)?;
     require_patch_type(&parts.headers)?;
     require_plain_body(&parts.headers)?;
+
     let buffered = read_body(&state, &parts.headers, body, DOCUMENT_BYTES_MAX).await?;
     let patch = Patch { key: target.key.clone(), path: target.path, json: buffered.bytes.clone(), options: head.options.clone() };
     let verdict = patch.send(state.backend()).await.map_err(|error| match error {

@@ -47,10 +47,12 @@ impl fmt::Display for AllowedHost {
 /// The normalized host of a request, without its port. Empty if the request names none, as HTTP/1.0 permits.
 pub(super) fn request_host(version: Version, uri: &Uri, headers: &HeaderMap) -> Result<String, Problem> {
     let mut lines = headers.get_all(HOST).iter();
-    let (first, second) = (lines.next(), lines.next());
+    let first = lines.next();
+    let second = lines.next();
     if second.is_some() || (first.is_none() && version == Version::HTTP_11) {
         return Err(Problem::new(Kind::BadHeader, "a request must have exactly one Host header"));
     }
+
     let text = uri.authority().map(|authority| authority.as_str().as_bytes()).or(first.map(HeaderValue::as_bytes));
     let Some(text) = text.filter(|text| !text.is_empty()) else { return Ok(String::new()) };
     match Authority::try_from(text) {

@@ -32,11 +32,13 @@ pub(super) async fn keys(Extension(state): Extension<AppState>, request: Request
     if request.headers().contains_key(CONTEXT) {
         return Err(Problem::new(Kind::BadContext, "key listings do not accept a context").next("omit Henge-Context"));
     }
+
     let [prefix, after] = ["prefix", "after"].map(|name| key_parameter(&query, name));
     let limit = query.number("limit", 1, SCAN_PAGE_KEYS_MAX as u64, "a number of keys")?.unwrap_or(LIMIT_DEFAULT);
     let scan =
         Scan { prefix: prefix?, after: after?, page_keys: limit as u32, r: query.quorum("r")?, deadline_ms: query.deadline_ms()? };
     let page = scan.page(state.backend()).await.map_err(Failure::from)?;
+
     let next = page.next.map(|Scan { prefix, after, .. }| {
         let mut next = format!("/keys?after={}&limit={limit}", percent_encode(&after, NON_ALPHANUMERIC));
         for (name, value) in [("prefix", prefix.to_vec()), ("r", query.bytes("r")), ("deadline", query.bytes("deadline"))] {
@@ -46,6 +48,7 @@ pub(super) async fn keys(Extension(state): Extension<AppState>, request: Request
         }
         next
     });
+
     let keys = page.keys.iter().map(|key| KeyJson::new(key)).collect();
     Ok(json_response(StatusCode::OK, &Page { keys, more: next.is_some(), next }))
 }

@@ -43,161 +43,208 @@ pub(super) enum Kind {
     Internal,
 }
 
+/// The parts of a response that depend only on its problem type.
+struct Metadata {
+    status: StatusCode,
+    /// The last part of the type's URN.
+    name: &'static str,
+    title: &'static str,
+    /// The default next step.
+    next: &'static str,
+}
+
 impl Kind {
-    /// The status, type name, title and default next step.
-    fn metadata(self) -> (StatusCode, &'static str, &'static str, &'static str) {
+    fn metadata(self) -> Metadata {
         use Kind::*;
         match self {
-            BadKey => (
-                StatusCode::BAD_REQUEST,
-                "bad-key",
-                "Invalid key",
-                "a key must be 1 to 4096 bytes, each literal or percent-encoded, such as %2F",
-            ),
-            BadPath => (
-                StatusCode::BAD_REQUEST,
-                "bad-path",
-                "Invalid document path",
-                "write /doc/KEY/NAME/NAME with each name in UTF-8, and a slash in a name or in the key as %2F",
-            ),
-            BadQuery => (StatusCode::BAD_REQUEST, "bad-query", "Invalid query string", "see docs/use/http.md or /openapi.json"),
-            BadContext => (
-                StatusCode::BAD_REQUEST,
-                "bad-context",
-                "Invalid causal context",
-                "GET the key again, and send the Henge-Context of that response, unchanged",
-            ),
-            BadHeader => (StatusCode::BAD_REQUEST, "bad-header", "Invalid header", "correct the header"),
-            BadBody => (StatusCode::BAD_REQUEST, "bad-body", "Invalid request body", "correct the body"),
-            BadRequest => (StatusCode::BAD_REQUEST, "bad-request", "Invalid request", "correct the request"),
-            Unauthorized => (
-                StatusCode::UNAUTHORIZED,
-                "unauthorized",
-                "Authentication required",
-                "send the header Authorization: Bearer TOKEN, with a token from henge token create or the peer's --client-token-file",
-            ),
-            Forbidden => (
-                StatusCode::FORBIDDEN,
-                "forbidden",
-                "The token does not allow this",
-                "use a token with more rights; nothing was done",
-            ),
-            Misdirected => (
-                StatusCode::MISDIRECTED_REQUEST,
-                "misdirected",
-                "Host not allowed",
-                "use localhost or an IP address, or add the name to the peer's --http-allowed-hosts",
-            ),
-            UnknownRoute => (
-                StatusCode::NOT_FOUND,
-                "no-such-place",
-                "Unknown route",
-                "the routes are /kv/KEY, /doc/KEY/PATH, /keys, /batch/get, /batch/put, /status, /overview, /cluster, /ring, \
-                 /why/KEY, /metrics, /healthz, /readyz and /openapi.json",
-            ),
-            NotFound => (StatusCode::NOT_FOUND, "not-found", "Value not found", "PUT a value, or list keys with /keys?prefix="),
-            MethodNotAllowed => (
-                StatusCode::METHOD_NOT_ALLOWED,
-                "method-not-allowed",
-                "Method not allowed",
-                "use a method listed in the Allow header",
-            ),
-            NotADocument => (
-                StatusCode::CONFLICT,
-                "not-a-document",
-                "The value is not a document",
-                "read it at /kv/KEY, or replace it by a document with PUT and Content-Type: application/json",
-            ),
-            TooManySiblings => (
-                StatusCode::CONFLICT,
-                "too-many-siblings",
-                "The write conflicts with other versions of the value",
-                "GET the key and write again with that Henge-Context; if it shows siblings, PUT one value to replace them",
-            ),
-            LengthRequired => (
-                StatusCode::LENGTH_REQUIRED,
-                "length-required",
-                "The request has no body",
-                "send Content-Length (0 for an empty value), or Transfer-Encoding: chunked",
-            ),
-            PreconditionFailed => (
-                StatusCode::PRECONDITION_FAILED,
-                "precondition-failed",
-                "A precondition is false",
-                "GET it without a precondition for the current value and ETag",
-            ),
-            NoPreconditions => (
-                StatusCode::NOT_IMPLEMENTED,
-                "no-preconditions",
-                "The precondition is not supported",
-                "send If-Match or If-None-Match with a PUT, PATCH or DELETE of one key",
-            ),
-            TooLarge => {
-                (StatusCode::PAYLOAD_TOO_LARGE, "too-large", "Size limit exceeded", "send less, or split it over several keys")
-            }
-            UnsupportedType => (
-                StatusCode::UNSUPPORTED_MEDIA_TYPE,
-                "unsupported-type",
-                "Unsupported media type",
-                "send the body with the right Content-Type",
-            ),
-            UnsupportedTransferCoding => (
-                StatusCode::NOT_IMPLEMENTED,
-                "unsupported-transfer-coding",
-                "The transfer coding is not supported",
-                "send the body with Content-Length, or with Transfer-Encoding: chunked alone",
-            ),
-            RangeNotSatisfiable => (
-                StatusCode::RANGE_NOT_SATISFIABLE,
-                "range-not-satisfiable",
-                "Range not satisfiable",
-                "see the Content-Range header for the length of the value",
-            ),
-            SlowBody => {
-                (StatusCode::REQUEST_TIMEOUT, "slow-body", "The body did not arrive in time", "send it again; nothing was done")
-            }
-            Unavailable => (
-                StatusCode::SERVICE_UNAVAILABLE,
-                "unavailable",
-                "Too few replicas can be reached",
-                "try again, or use r=one or w=one for weaker consistency",
-            ),
-            NotFormed => (
-                StatusCode::SERVICE_UNAVAILABLE,
-                "not-formed",
-                "This peer belongs to no cluster yet",
-                "form the cluster with henge form or join one with henge cluster join, and try again",
-            ),
-            NotReady => {
-                (StatusCode::SERVICE_UNAVAILABLE, "not-ready", "This peer is not ready", "send requests to another peer meanwhile")
-            }
-            Overloaded => (
-                StatusCode::SERVICE_UNAVAILABLE,
-                "overloaded",
-                "This peer is overloaded",
-                "try again after the Retry-After delay; nothing was done",
-            ),
-            OutcomeUnknown => (
-                StatusCode::GATEWAY_TIMEOUT,
-                "outcome-unknown",
-                "The write may or may not take effect",
-                "GET the key to check, or retry; a retry is a new write and may become a sibling of the first",
-            ),
-            Storage => (
-                StatusCode::INSUFFICIENT_STORAGE,
-                "storage",
-                "The peer's disk is full or failing",
-                "try another peer, and check this peer's /status and log",
-            ),
-            OutOfMemory => (
-                StatusCode::INSUFFICIENT_STORAGE,
-                "out-of-memory",
-                "The peer has no memory left for new keys",
-                "start it with a larger --memory, remove keys, or spread the data over more peers",
-            ),
-            Internal => {
-                (StatusCode::INTERNAL_SERVER_ERROR, "internal", "Internal error", "check the peer's log and report the bug")
-            }
+            BadKey => Metadata {
+                status: StatusCode::BAD_REQUEST,
+                name: "bad-key",
+                title: "Invalid key",
+                next: "a key must be 1 to 4096 bytes, each literal or percent-encoded, such as %2F",
+            },
+            BadPath => Metadata {
+                status: StatusCode::BAD_REQUEST,
+                name: "bad-path",
+                title: "Invalid document path",
+                next: "write /doc/KEY/NAME/NAME with each name in UTF-8, and a slash in a name or in the key as %2F",
+            },
+            BadQuery => Metadata {
+                status: StatusCode::BAD_REQUEST,
+                name: "bad-query",
+                title: "Invalid query string",
+                next: "see docs/use/http.md or /openapi.json",
+            },
+            BadContext => Metadata {
+                status: StatusCode::BAD_REQUEST,
+                name: "bad-context",
+                title: "Invalid causal context",
+                next: "GET the key again, and send the Henge-Context of that response, unchanged",
+            },
+            BadHeader => Metadata {
+                status: StatusCode::BAD_REQUEST,
+                name: "bad-header",
+                title: "Invalid header",
+                next: "correct the header",
+            },
+            BadBody => Metadata {
+                status: StatusCode::BAD_REQUEST,
+                name: "bad-body",
+                title: "Invalid request body",
+                next: "correct the body",
+            },
+            BadRequest => Metadata {
+                status: StatusCode::BAD_REQUEST,
+                name: "bad-request",
+                title: "Invalid request",
+                next: "correct the request",
+            },
+            Unauthorized => Metadata {
+                status: StatusCode::UNAUTHORIZED,
+                name: "unauthorized",
+                title: "Authentication required",
+                next: "send the header Authorization: Bearer TOKEN, with a token from henge token create or the peer's \
+                       --client-token-file",
+            },
+            Forbidden => Metadata {
+                status: StatusCode::FORBIDDEN,
+                name: "forbidden",
+                title: "The token does not allow this",
+                next: "use a token with more rights; nothing was done",
+            },
+            Misdirected => Metadata {
+                status: StatusCode::MISDIRECTED_REQUEST,
+                name: "misdirected",
+                title: "Host not allowed",
+                next: "use localhost or an IP address, or add the name to the peer's --http-allowed-hosts",
+            },
+            UnknownRoute => Metadata {
+                status: StatusCode::NOT_FOUND,
+                name: "no-such-place",
+                title: "Unknown route",
+                next: "the routes are /kv/KEY, /doc/KEY/PATH, /keys, /batch/get, /batch/put, /status, /overview, /cluster, /ring, \
+                       /why/KEY, /metrics, /healthz, /readyz and /openapi.json",
+            },
+            NotFound => Metadata {
+                status: StatusCode::NOT_FOUND,
+                name: "not-found",
+                title: "Value not found",
+                next: "PUT a value, or list keys with /keys?prefix=",
+            },
+            MethodNotAllowed => Metadata {
+                status: StatusCode::METHOD_NOT_ALLOWED,
+                name: "method-not-allowed",
+                title: "Method not allowed",
+                next: "use a method listed in the Allow header",
+            },
+            NotADocument => Metadata {
+                status: StatusCode::CONFLICT,
+                name: "not-a-document",
+                title: "The value is not a document",
+                next: "read it at /kv/KEY, or replace it by a document with PUT and Content-Type: application/json",
+            },
+            TooManySiblings => Metadata {
+                status: StatusCode::CONFLICT,
+                name: "too-many-siblings",
+                title: "The write conflicts with other versions of the value",
+                next: "GET the key and write again with that Henge-Context; if it shows siblings, PUT one value to replace them",
+            },
+            LengthRequired => Metadata {
+                status: StatusCode::LENGTH_REQUIRED,
+                name: "length-required",
+                title: "The request has no body",
+                next: "send Content-Length (0 for an empty value), or Transfer-Encoding: chunked",
+            },
+            PreconditionFailed => Metadata {
+                status: StatusCode::PRECONDITION_FAILED,
+                name: "precondition-failed",
+                title: "A precondition is false",
+                next: "GET it without a precondition for the current value and ETag",
+            },
+            NoPreconditions => Metadata {
+                status: StatusCode::NOT_IMPLEMENTED,
+                name: "no-preconditions",
+                title: "The precondition is not supported",
+                next: "send If-Match or If-None-Match with a PUT, PATCH or DELETE of one key",
+            },
+            TooLarge => Metadata {
+                status: StatusCode::PAYLOAD_TOO_LARGE,
+                name: "too-large",
+                title: "Size limit exceeded",
+                next: "send less, or split it over several keys",
+            },
+            UnsupportedType => Metadata {
+                status: StatusCode::UNSUPPORTED_MEDIA_TYPE,
+                name: "unsupported-type",
+                title: "Unsupported media type",
+                next: "send the body with the right Content-Type",
+            },
+            UnsupportedTransferCoding => Metadata {
+                status: StatusCode::NOT_IMPLEMENTED,
+                name: "unsupported-transfer-coding",
+                title: "The transfer coding is not supported",
+                next: "send the body with Content-Length, or with Transfer-Encoding: chunked alone",
+            },
+            RangeNotSatisfiable => Metadata {
+                status: StatusCode::RANGE_NOT_SATISFIABLE,
+                name: "range-not-satisfiable",
+                title: "Range not satisfiable",
+                next: "see the Content-Range header for the length of the value",
+            },
+            SlowBody => Metadata {
+                status: StatusCode::REQUEST_TIMEOUT,
+                name: "slow-body",
+                title: "The body did not arrive in time",
+                next: "send it again; nothing was done",
+            },
+            Unavailable => Metadata {
+                status: StatusCode::SERVICE_UNAVAILABLE,
+                name: "unavailable",
+                title: "Too few replicas can be reached",
+                next: "try again, or use r=one or w=one for weaker consistency",
+            },
+            NotFormed => Metadata {
+                status: StatusCode::SERVICE_UNAVAILABLE,
+                name: "not-formed",
+                title: "This peer belongs to no cluster yet",
+                next: "form the cluster with henge form or join one with henge cluster join, and try again",
+            },
+            NotReady => Metadata {
+                status: StatusCode::SERVICE_UNAVAILABLE,
+                name: "not-ready",
+                title: "This peer is not ready",
+                next: "send requests to another peer meanwhile",
+            },
+            Overloaded => Metadata {
+                status: StatusCode::SERVICE_UNAVAILABLE,
+                name: "overloaded",
+                title: "This peer is overloaded",
+                next: "try again after the Retry-After delay; nothing was done",
+            },
+            OutcomeUnknown => Metadata {
+                status: StatusCode::GATEWAY_TIMEOUT,
+                name: "outcome-unknown",
+                title: "The write may or may not take effect",
+                next: "GET the key to check, or retry; a retry is a new write and may become a sibling of the first",
+            },
+            Storage => Metadata {
+                status: StatusCode::INSUFFICIENT_STORAGE,
+                name: "storage",
+                title: "The peer's disk is full or failing",
+                next: "try another peer, and check this peer's /status and log",
+            },
+            OutOfMemory => Metadata {
+                status: StatusCode::INSUFFICIENT_STORAGE,
+                name: "out-of-memory",
+                title: "The peer has no memory left for new keys",
+                next: "start it with a larger --memory, remove keys, or spread the data over more peers",
+            },
+            Internal => Metadata {
+                status: StatusCode::INTERNAL_SERVER_ERROR,
+                name: "internal",
+                title: "Internal error",
+                next: "check the peer's log and report the bug",
+            },
         }
     }
 }
@@ -243,12 +290,12 @@ impl Problem {
     }
 
     pub(super) fn status(&self) -> StatusCode {
-        self.kind.metadata().0
+        self.kind.metadata().status
     }
 
     /// The response body.
     pub(super) fn body(&self) -> ProblemBody {
-        let (status, name, title, next) = self.kind.metadata();
+        let Metadata { status, name, title, next } = self.kind.metadata();
         ProblemBody {
             kind: format!("urn:henge:problem:{name}"),
             title,
@@ -295,6 +342,7 @@ impl From<Failure> for Problem {
             FailureKind::Storage => Kind::Storage,
             FailureKind::OutOfMemory => Kind::OutOfMemory,
         };
+
         let problem = Problem::new(kind, failure.message);
         match problem.status() {
             // `Retry-After` is in seconds.

@@ -20,6 +20,7 @@ impl Query {
         for pair in text.unwrap_or_default().split('&').filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once('=').map_or((pair, None), |(name, value)| (name, Some(value)));
             let name = decode(name).map(|name| String::from_utf8_lossy(&name).into_owned())?;
+
             if !known.contains(&name.as_str()) {
                 let next = match known {
                     [] => "omit the query string".to_string(),
@@ -30,6 +31,7 @@ impl Query {
             if pairs.iter().any(|(other, _)| *other == name) {
                 return Err(bad_query(format!("{name} is given twice")).next("give it once"));
             }
+
             pairs.push((name, value.map(decode).transpose()?));
         }
         Ok(Query { pairs })
@@ -39,7 +41,9 @@ impl Query {
     pub(super) fn read_of(&self, key: Bytes) -> Result<Read, Problem> {
         let mut read = Read { wants_context: true, ..Read::of(key) };
         read.set_quorum(self.quorum("r")?);
-        (read.last_writer_wins, read.deadline_ms) = (self.flag("lww")?, self.deadline_ms()?);
+        read.last_writer_wins = self.flag("lww")?;
+        read.deadline_ms = self.deadline_ms()?;
+
         for (name, consistency) in [("strict", Consistency::Strict), ("linearizable", Consistency::Linearizable)] {
             if self.flag(name)? {
                 read.require(consistency);

@@ -51,6 +51,7 @@ pub(super) async fn read(state: &AppState, target: ReadTarget, method: &Method, 
     let is_whole = target.path.is_empty();
     let mut read = Read { part: Part::Path(target.path), ..query.read_of(target.key)? };
     read.session = request_context(headers)?;
+
     if query.flag("redirect")? {
         return Ok(redirect(state, &read.key, uri).await);
     }
@@ -58,12 +59,15 @@ pub(super) async fn read(state: &AppState, target: ReadTarget, method: &Method, 
         // A majority meets `r=one`.
         transaction::check_options("r", std::mem::take(&mut read.r), &read.session)?;
     }
-    let (document, object) = (target.document, query.text("object"));
+
+    let document = target.document;
+    let object = query.text("object");
     let mut request = ReadRequest { state, method, headers, read, is_whole, document, object, download_failed: false };
     let result = request.attempt().await;
     if !request.download_failed {
         return result;
     }
+
     // A stale replica may have returned an object that has since been replaced and collected.
     if request.read.r == Quorum::Exactly(1) {
         request.read.r = Quorum::Default;
@@ -109,6 +113,7 @@ impl ReadRequest<'_> {
             (Some(value), ..) | (None, Some(value), []) => self.value_response(value, etag).await?,
             (None, value, conflicts) => siblings_response(value.as_ref(), conflicts),
         };
+
         let out = response.headers_mut();
         out.insert(ETAG, etag_header(etag));
         set_context_header(out, &found.context);
@@ -128,6 +133,7 @@ impl ReadRequest<'_> {
             Precondition::NotModified => return Ok(StatusCode::NOT_MODIFIED.into_response()),
             Precondition::Passed => {}
         }
+
         let Representation { content_type, security_policy, length, content } = Representation::of(&self.read.key, value);
         // `Range` applies only to GET; HEAD describes the whole value.
         let selection = if *self.method == Method::GET { select_range(self.headers, etag, length) } else { RangeSelection::Whole };
@@ -136,11 +142,13 @@ impl ReadRequest<'_> {
             RangeSelection::Part(part) => (StatusCode::PARTIAL_CONTENT, part),
             RangeSelection::Unsatisfiable => return Err(range_not_satisfiable(length)),
         };
+
         let mut response = match content {
             Content::Inline(bytes) => Response::new(bytes.slice(range.start as usize..range.end as usize).into()),
             Content::Object(manifest) => self.object_response(manifest, range.clone()).await?,
         };
         *response.status_mut() = status;
+
         let out = response.headers_mut();
         out.insert(CONTENT_TYPE, content_type);
         out.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
@@ -157,6 +165,7 @@ impl ReadRequest<'_> {
         if let Some(checksum) = manifest.data_checksum() {
             set_checksum_header(response.headers_mut(), checksum);
         }
+
         if *self.method == Method::GET {
             let download = self.state.objects().download(manifest, range);
             response.extensions_mut().insert(Streamed(download.watch()));
@@ -196,6 +205,7 @@ struct Siblings {
 fn siblings_response(value: Option<&Value>, conflicts: &[Conflict]) -> Response {
     const NEXT: &str = "to resolve, PUT one value with the Henge-Context of this response (below a path of a document: PATCH or \
          DELETE, too); to read the newest only, add ?lww";
+
     let has_object = conflicts.iter().flat_map(|conflict| &conflict.values).any(|value| Manifest::of(value).is_some());
     let next = [NEXT, if has_object { "; to download an object, GET /kv/KEY?object=ID" } else { "" }].concat();
     let siblings = Siblings { value: value.map(ValueJson::new), conflicts: ConflictJson::all(conflicts), next };
@@ -212,6 +222,7 @@ pub(super) fn json_response(status: StatusCode, body: &impl Serialize) -> Respon
     // Cannot fail: the body holds only string-keyed maps, numbers and strings.
     let mut text = serde_json::to_vec(body).expect("responses serialize to JSON");
     text.push(b'\n');
+
     let mut response = Response::new(Body::from(text));
     *response.status_mut() = status;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));

@@ -22,6 +22,7 @@ fn target(key: &[u8], uri: &Uri) -> String {
         true => key.iter().fold("/kv/".to_string(), |path, byte| path + &format!("%{byte:02X}")),
         false => uri.path().to_string(),
     };
+
     let is_kept = |pair: &&str| percent_decode(pair.split('=').next().unwrap_or_default()).is_ok_and(|name| name != b"redirect");
     let query: Vec<&str> = uri.query().unwrap_or_default().split('&').filter(is_kept).collect();
     if query.is_empty() { path } else { format!("{path}?{}", query.join("&")) }

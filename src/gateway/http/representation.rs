@@ -59,6 +59,7 @@ impl Representation {
                 content: Content::Object(manifest),
             };
         }
+
         let json = HeaderValue::from_static("application/json");
         let (content_type, bytes) = match value {
             Value::Json(text) | Value::Counter(text) => (json, text),
@@ -87,6 +88,7 @@ pub(super) fn require_type(headers: &HeaderMap, types: &[&str]) -> Result<(), Pr
     if types.iter().any(|accepted| media_type.eq_ignore_ascii_case(accepted)) {
         return Ok(());
     }
+
     let actual =
         headers.get(CONTENT_TYPE).map_or("nothing".into(), |actual| format!("{:?}", String::from_utf8_lossy(actual.as_bytes())));
     let problem = Problem::new(Kind::UnsupportedType, format!("the Content-Type is {actual}"));

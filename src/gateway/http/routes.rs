@@ -67,9 +67,11 @@ impl App {
         App { router, state: AppState::new(authenticator.unrestricted().clone()), authenticator, allowed_hosts }
     }
 
-    /// The same, with the client of another thread. Memory budgets are shared.
+    /// A copy that uses the client of another thread. Memory budgets are shared.
     pub(super) fn with_client(&self, client: LocalClient) -> App {
-        let (router, state, allowed_hosts) = (self.router.clone(), self.state.clone(), self.allowed_hosts.clone());
+        let router = self.router.clone();
+        let state = self.state.clone();
+        let allowed_hosts = self.allowed_hosts.clone();
         App { router, authenticator: self.authenticator.with_client(client), state, allowed_hosts }
     }
 
@@ -80,16 +82,21 @@ impl App {
     /// Handles a request. The handler gets an [`AppState`] with the rights of its token.
     pub(super) fn handle(&self, mut request: Request<Incoming>, transport: Transport) -> impl Future<Output = Response> + use<> {
         let state = self.admit(&request, transport.is_loopback).map(|client| self.state.for_request(client, transport.is_tls));
-        let admitted = state.map(|state| drop(request.extensions_mut().insert(state)));
+        let admitted = state.map(|state| {
+            request.extensions_mut().insert(state);
+        });
+
         let mut router = self.router.clone();
         let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
         let precondition = is_read.then(|| evaluate_preconditions(request.headers(), None));
+
         async move {
             let mut response = match admitted {
                 // A router is always ready, and never fails.
                 Ok(()) => router.call(request).await.unwrap_or_else(|never| match never {}),
                 Err(problem) => problem.into_response(),
             };
+
             if let Some(precondition) = precondition {
                 // Without this header, caches may reuse a response heuristically.
                 response.headers_mut().entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
@@ -106,9 +113,11 @@ impl App {
         if !self.allowed_hosts.is_empty() || (is_loopback && !self.authenticator.requires_token()) {
             check_host(&host, &self.allowed_hosts, &self.authenticator.unrestricted().access().own_hosts)?;
         }
+
         if PUBLIC_PATHS.contains(&request.uri().path()) || request.uri().path().starts_with(console::ASSET_PREFIX) {
             return Ok(self.authenticator.unrestricted().clone());
         }
+
         let client = match bearer(request.headers()) {
             Some(presented) => self.authenticator.authenticate(presented),
             None => self.authenticator.anonymous().ok_or("no token was sent"),
@@ -123,6 +132,7 @@ fn finish_headers(response: &mut Response) {
         // The router sets 0, but in a 304 this header would describe the stored value (RFC 9110, section 8.6).
         response.headers_mut().remove(CONTENT_LENGTH);
     }
+
     let headers = response.headers_mut();
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     // Keeps other sites from embedding values. Errors need it too, or a blocked load would reveal that a key exists.

@@ -28,12 +28,14 @@ pub(super) async fn store(
 ) -> HandlerResult {
     let put =
         PutRequest { state, target, request, headers, length: declared_length(headers)?, checksum: request_checksum(headers)? };
+
     let small_bytes_max = value_from_body(headers, Bytes::new())?.data_bytes_max();
     let may_be_large = put.length.is_none_or(|length| length > small_bytes_max as u64);
     if may_be_large && object_meets_quorum(state.backend(), request.options.w).await? {
         // Boxed, so that the future of a small write stays small.
         return Box::pin(put.stream(body, small_bytes_max)).await;
     }
+
     match read_body(state, headers, body, small_bytes_max).await {
         Ok(buffered) => put.write_small(buffered.bytes.clone(), buffered.checksum).await,
         Err(problem) if problem.status() == StatusCode::PAYLOAD_TOO_LARGE => {
@@ -68,6 +70,7 @@ impl PutRequest<'_> {
 
     async fn stream(&self, mut body: Body, small_bytes_max: usize) -> HandlerResult {
         let PutRequest { state, target, request, headers, length, checksum } = *self;
+
         // A chunked body is an ordinary request while it stays within the limits of one.
         let start = match length {
             Some(_) => None,
@@ -76,7 +79,9 @@ impl PutRequest<'_> {
                 (start, Some(_)) => Some(start),
             },
         };
-        let (key, content_type) = (target.key.clone(), content_type(headers)?.to_string());
+
+        let key = target.key.clone();
+        let content_type = content_type(headers)?.to_string();
         let publication = Upload { key, content_type, length, options: request.options.clone() }.publication();
         match state.objects().upload(publication, length, BodySource { start, body, checksum }).await.map_err(upload_problem)? {
             Stored::Small(bytes, _reservation) => self.write_small(bytes, checksum).await,
@@ -119,6 +124,7 @@ impl Source for BodySource {
             return Ok(Some(piece));
         }
         self.start = None;
+
         let frame = self.body.frame().await.transpose().map_err(io::Error::other)?;
         // The only other kind of frame holds trailers, which end the body.
         if let Some(trailers) = frame.as_ref().and_then(|frame| frame.trailers_ref()) {

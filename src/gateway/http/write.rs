@@ -49,6 +49,7 @@ impl WriteRequest {
             wants_context: true,
         };
         let request = WriteRequest { options, wants_receipt: query.flag("receipt")? };
+
         if request.is_conditional() {
             transaction::check_options("w", request.options.w, &request.options.context)?;
         }
@@ -69,6 +70,7 @@ impl WriteRequest {
             Verdict::Applied { receipt, previous_etag, etag, fencing_token } => (receipt, previous_etag, etag, fencing_token),
             Verdict::ConditionFailed { current, .. } => return Err(precondition_failed(current)),
         };
+
         // A small plain PUT cannot tell whether it created the value (RFC 9110, section 9.3.4), and size must not affect the status.
         let status = if self.is_conditional() && previous_etag.is_some() { StatusCode::NO_CONTENT } else { status };
         let mut response = match &receipt {
@@ -80,6 +82,7 @@ impl WriteRequest {
             }
             _ => status.into_response(),
         };
+
         if let Some(receipt) = receipt {
             set_context_header(response.headers_mut(), &receipt.context);
         }

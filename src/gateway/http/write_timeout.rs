@@ -28,6 +28,7 @@ impl<'a, S> WriteTimeout<'a, S> {
             self.timer = None;
             return written;
         }
+
         let timer = self.timer.get_or_insert_with(self.start_timer);
         ready!(timer.as_mut().poll(context));
         self.timer = None;

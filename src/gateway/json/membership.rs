@@ -32,14 +32,17 @@ impl RingChange {
         let Snapshot { formed, config } = report.ring.as_ref()?;
         let [replicas_before, replicas_after] = config.replication_factors(formed);
         let transition = config.transition.as_ref()?;
+
         let mut members: Vec<Founder> = config.all_members().cloned().collect();
         members.sort_by(|a, b| (a.name.len(), &a.name).cmp(&(b.name.len(), &b.name)));
         let names = DisplayNames::new(&members);
+
         let select = |is_selected: &dyn Fn(MemberId) -> bool| -> Vec<String> {
             members.iter().filter(|member| is_selected(member.member)).map(|member| names.name_of(member.member)).collect()
         };
         let with_role = |role| select(&|member| role_text(config, member) == role);
         let seen = |member| report.members.iter().find(|seen| seen.member.member == member);
+
         Some(RingChange {
             phase: transition.phase.name(),
             step: transition.phase as usize + 1,

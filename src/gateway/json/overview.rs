@@ -21,11 +21,13 @@ pub(crate) fn overview_json(survey: &Survey, viewer: &Principal) -> Value {
     let members = members(survey);
     let positions: Positions = members.iter().zip(0..).map(|(member, position)| (member.member, position)).collect();
     let names = DisplayNames::new(&members);
+
     let mut statuses = survey.statuses.clone();
     for status in statuses.values_mut().flatten() {
         names.apply(status);
         viewer.redact_status(status);
     }
+
     let labels: Vec<String> = members.iter().map(|member| names.name_of(member.member)).collect();
     let response_of = |member: &Founder| statuses.get(&member.member).map(|status| status.as_ref().map_err(String::as_str));
     let responses: Vec<Response> =
@@ -46,10 +48,12 @@ pub(crate) fn overview_json(survey: &Survey, viewer: &Principal) -> Value {
         let of_route = |route| layout(route).iter().filter_map(|owner| positions.get(owner)).collect::<Vec<_>>();
         topology.iter().flat_map(|topology| topology.routes()).map(of_route).collect::<Vec<_>>()
     };
+
     let mut health = Health::of(&responses, topology.as_ref());
     health.check_certificates(&names.name_of(report.me.member), &survey.security, (survey.wall_ms / 1_000) as i64);
     let latency = survey.latency.iter().map(|(bound, count)| json!([bound.is_finite().then_some(bound), count]));
     let change = RingChange::of(report);
+
     json!({
         "time_ms": survey.wall_ms,
         "me": positions.get(&report.me.member),

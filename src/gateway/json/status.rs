@@ -52,6 +52,7 @@ pub fn status_json(name: &str, address: &str, status: &Status) -> serde_json::Va
     };
     let links: Vec<_> = links.iter().map(link).collect();
     let comparisons: Vec<_> = comparisons.iter().map(|exchange| exchange_json(exchange, status)).collect();
+
     json!({
         "name": name,
         "address": address,

@@ -19,6 +19,7 @@ pub fn why_json(explained: &Explained) -> serde_json::Value {
             })),
         })
     });
+
     let versions = explained.versions.iter().map(|version| {
         json!({
             "version": dot_text(explained, version.dot),
@@ -34,6 +35,7 @@ pub fn why_json(explained: &Explained) -> serde_json::Value {
             "beside": version.beside.iter().map(|dot| dot_text(explained, *dot)).collect::<Vec<_>>(),
         })
     });
+
     let quorums = explained.quorums.iter().map(|quorum| {
         let choices = quorum.choices.iter().map(|choice| {
             let outcome = match choice.says {
@@ -45,6 +47,7 @@ pub fn why_json(explained: &Explained) -> serde_json::Value {
         });
         json!({ "r": quorum.r, "choices": choices.collect::<Vec<_>>() })
     });
+
     json!({
         "key": KeyJson::new(&explained.key), "path": explained.path, "group": KeyJson::new(&explained.group),
         "hash": format!("{:016x}", explained.hash), "partition": explained.partition, "partitions": explained.partitions,

@@ -25,8 +25,11 @@ pub(super) fn take_public_acl(request: &mut Request) -> Result<Option<bool>, Err
 pub(super) async fn put_acl(call: &mut Call<'_>) -> Answer {
     let is_public = take_public_acl(&mut call.request)?;
     let body = call.document(CONFIGURATION_BYTES_MAX).await?;
-    let is_public =
-        is_public.filter(|_| body.is_empty()).ok_or_else(|| unsupported("an ACL other than private and public-read"))?;
+    let is_public = match is_public {
+        Some(is_public) if body.is_empty() => is_public,
+        _ => return Err(unsupported("an ACL other than private and public-read")),
+    };
+
     call.bucket().await?.configure(|configuration| configuration.is_public = is_public).await.map(|()| empty())
 }
 
@@ -54,6 +57,7 @@ pub(super) async fn get_acl(call: &mut Call<'_>) -> Answer {
     if !call.request.name.is_empty() {
         bucket.get_undated(&call.request.name).await?;
     }
+
     let mut xml = Xml::new("AccessControlPolicy");
     xml.group("Owner", owner).group("AccessControlList", |xml| {
         if bucket.configuration().is_public {

@@ -18,16 +18,22 @@ use std::io;
 /// A body that yields its data, and fails at its end if that does not match the signature.
 pub(super) struct RequestBody<'a> {
     incoming: &'a mut Incoming,
-    /// That of the data.
+    /// The length of the decoded data, in bytes.
     pub length: u64,
-    /// That of the checksum, which may come in a trailer.
+    /// The algorithm of the checksum, which may come in a trailer.
     pub algorithm: Option<Algorithm>,
     decoder: Option<Box<ChunkDecoder>>,
     undecoded: Bytes,
-    /// The signed hash of the whole body, in hex.
-    sha256: Option<(String, Box<Context>)>,
+    sha256: Option<SignedHash>,
     pub declared: DeclaredDigests,
     needs_trailer: bool,
+}
+
+/// The SHA-256 of the whole body.
+struct SignedHash {
+    /// The hash that the client has signed, in lowercase hex.
+    expected: String,
+    hasher: Box<Context>,
 }
 
 /// The digests that a client has given for its data.
@@ -71,29 +77,39 @@ impl<'a> RequestBody<'a> {
                 (Some(ChunkDecoder::signed(chain)), None)
             }
             (hash, _) if hash.len() == 64 && hash.bytes().all(|digit| digit.is_ascii_hexdigit()) => {
-                (None, Some((hash.to_ascii_lowercase(), Box::new(Context::new(&SHA256)))))
+                (None, Some(SignedHash { expected: hash.to_ascii_lowercase(), hasher: Box::new(Context::new(&SHA256)) }))
             }
             (other, _) => return Err(invalid("x-amz-content-sha256", other)),
         };
+
         // hyper decodes only `chunked`, and would pass on the result of any other coding as if it were the content.
         if request.take_header("transfer-encoding").is_some_and(|codings| !codings.eq_ignore_ascii_case("chunked")) {
             return Err(unsupported("a Transfer-Encoding other than chunked"));
         }
+
         let decoded_length = request.take_header("x-amz-decoded-content-length").and_then(|digits| digits.parse().ok());
-        let length = decoded_length.or(incoming.size_hint().exact().filter(|_| decoder.is_none()));
+        // The length of an `aws-chunked` body includes its framing.
+        let length = if decoder.is_some() { decoded_length } else { decoded_length.or(incoming.size_hint().exact()) };
         let length = length.ok_or_else(|| Code::MissingContentLength.because("the length of the data must be declared"))?;
+
         let declared = DeclaredDigests::take(request)?;
         let trailer = request.take_header("x-amz-trailer").map(|name| {
             let algorithm = Algorithm::ALL.into_iter().find(|algorithm| checksum_header(*algorithm).eq_ignore_ascii_case(&name));
-            algorithm.filter(|_| decoder.is_some()).ok_or_else(|| unsupported(format_args!("the trailer {name}")))
+            match algorithm {
+                // Trailers are supported only inside an `aws-chunked` body.
+                Some(algorithm) if decoder.is_some() => Ok(algorithm),
+                _ => Err(unsupported(format_args!("the trailer {name}"))),
+            }
         });
         let trailer = trailer.transpose()?;
+
         let checksum = &declared.checksum;
         let named = [trailer, checksum.as_ref().map(|checksum| checksum.algorithm), take_algorithm(request)?];
         let algorithm = named.into_iter().flatten().next();
         if named.into_iter().flatten().any(|other| Some(other) != algorithm) || (trailer.is_some() && checksum.is_some()) {
             return Err(Code::InvalidRequest.because("a request may have only one checksum"));
         }
+
         let decoder = decoder.map(Box::new);
         let needs_trailer = trailer.is_some();
         Ok(RequestBody { incoming, length, algorithm, decoder, undecoded: Bytes::new(), sha256, declared, needs_trailer })
@@ -111,22 +127,25 @@ impl<'a> RequestBody<'a> {
             if piece.is_some() {
                 return Ok(piece);
             }
+
             let Some(data) = next_data(self.incoming).await? else { return self.end().map(|()| None) };
             self.undecoded = data;
-            if let Some((_, hasher)) = &mut self.sha256 {
+            if let Some(SignedHash { hasher, .. }) = &mut self.sha256 {
                 hasher.update(&self.undecoded);
             }
         }
     }
 
     fn end(&mut self) -> Result<(), Error> {
-        if self.sha256.take().is_some_and(|(signed, hasher)| hex(hasher.finish()) != signed) {
+        if self.sha256.take().is_some_and(|SignedHash { expected, hasher }| hex(hasher.finish()) != expected) {
             return Err(
                 Code::XAmzContentSHA256Mismatch.because("the body does not match x-amz-content-sha256; nothing was written")
             );
         }
+
         let Some(decoder) = self.decoder.take() else { return Ok(()) };
-        match (&decoder.finish()?[..], self.algorithm.filter(|_| self.needs_trailer)) {
+        let announced = if self.needs_trailer { self.algorithm } else { None };
+        match (&decoder.finish()?[..], announced) {
             ([], None) => Ok(()),
             ([(name, value)], Some(algorithm)) if *name == checksum_header(algorithm) => {
                 self.declared.checksum = Some(Checksum::parse(algorithm, value).ok_or_else(|| invalid(name, value))?);

@@ -16,7 +16,8 @@ pub(super) async fn list(call: &mut Call<'_>) -> Answer {
     let request = &mut call.request;
     // Without a limit, clients expect all buckets at once.
     let is_paged = request.parameter("max-buckets").is_some();
-    let (prefix, after) = (request.take_parameter("prefix"), request.take_parameter("continuation-token").unwrap_or_default());
+    let prefix = request.take_parameter("prefix");
+    let after = request.take_parameter("continuation-token").unwrap_or_default();
     let limit = take_limit(request, "max-buckets")?;
     // Every bucket is in every region.
     request.take_parameter("bucket-region");
@@ -41,13 +42,16 @@ pub(super) async fn list(call: &mut Call<'_>) -> Answer {
 
     let is_truncated = buckets.len() > wanted;
     buckets.truncate(wanted);
-    let next = buckets.last().filter(|_| is_truncated).map(|(name, _)| String::from_utf8_lossy(name));
+    let next = if is_truncated { buckets.last().map(|(name, _)| String::from_utf8_lossy(name)) } else { None };
 
     let mut xml = Xml::new("ListAllMyBucketsResult");
     xml.group("Owner", owner).group("Buckets", |xml| {
-        buckets.iter().fold(xml, |xml, (name, created_ms)| {
-            xml.group("Bucket", |xml| xml.field("Name", String::from_utf8_lossy(name)).field("CreationDate", iso_time(*created_ms)))
-        })
+        for (name, created_ms) in &buckets {
+            xml.group("Bucket", |xml| {
+                xml.field("Name", String::from_utf8_lossy(name)).field("CreationDate", iso_time(*created_ms))
+            });
+        }
+        xml
     });
     xml.optional("ContinuationToken", next).optional("Prefix", prefix);
     Ok(document(xml))

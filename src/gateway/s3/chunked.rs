@@ -66,10 +66,12 @@ impl ChunkDecoder {
                 }
                 return Ok(Some(piece));
             }
+
             let (end, has_end) = memchr::memchr(b'\n', input).map_or((input.len(), false), |at| (at + 1, true));
             if self.line.len() + end > LINE_BYTES_MAX {
                 return Err(malformed("a line is too long"));
             }
+
             self.line.extend_from_slice(&input[..end]);
             input.advance(end);
             if has_end {
@@ -88,12 +90,16 @@ impl ChunkDecoder {
         if self.state != State::Trailers || !self.line.is_empty() {
             return Err(Code::IncompleteBody.because("the chunked body is truncated"));
         }
+
         self.trailers.retain(|line| !line.is_empty());
-        if let Some(signing) = self.signing.as_mut().filter(|_| !self.trailers.is_empty()) {
+        if let Some(signing) = &mut self.signing
+            && !self.trailers.is_empty()
+        {
             let last = self.trailers.pop().unwrap_or_default();
             let signed: String = self.trailers.iter().flat_map(|line| [line, "\n"]).collect();
             signing.chain.verify_trailers(&signed, last.strip_prefix(TRAILER_SIGNATURE).ok_or_else(mismatch)?.trim())?;
         }
+
         let parse = |line: &String| line.split_once(':').map(|(name, value)| (name.to_ascii_lowercase(), value.trim().to_string()));
         self.trailers.iter().map(|line| parse(line).ok_or_else(|| malformed("a trailer has no value"))).collect()
     }
@@ -102,8 +108,12 @@ impl ChunkDecoder {
         match self.state {
             State::Header => {
                 let (digits, signature) = line.split_once(";chunk-signature=").unwrap_or((line, ""));
-                let length = u64::from_str_radix(digits, 16).ok().filter(|_| !digits.starts_with('+'));
-                let length = length.ok_or_else(|| malformed("a chunk has no length"))?;
+                let length = match u64::from_str_radix(digits, 16) {
+                    // `from_str_radix` accepts a sign.
+                    Ok(length) if !digits.starts_with('+') => length,
+                    _ => return Err(malformed("a chunk has no length")),
+                };
+
                 if let Some(signing) = &mut self.signing {
                     signing.signature = signature.to_string();
                 }

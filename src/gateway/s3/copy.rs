@@ -29,7 +29,9 @@ pub(super) async fn object(call: &mut Call<'_>) -> Answer {
     let bucket = writable_bucket(call).await?;
     let source = take_source(call).await?;
     let name = call.request.name.clone();
-    let (expected, algorithm) = (take_expected(&mut call.request)?, take_algorithm(&mut call.request)?);
+    let expected = take_expected(&mut call.request)?;
+    let algorithm = take_algorithm(&mut call.request)?;
+
     let given = take_stored(&mut call.request, bucket.configuration())?;
     let headers = match call.request.take_header("x-amz-metadata-directive").as_deref() {
         None | Some("COPY") => None,
@@ -67,7 +69,8 @@ pub(super) async fn part(call: &mut Call<'_>, upload_id: &str) -> Answer {
     let bucket = writable_bucket(call).await?;
     let source = take_source(call).await?;
     let name = call.request.name.clone();
-    let (number, range) = (take_part_number(&mut call.request)?, call.request.take_header("x-amz-copy-source-range"));
+    let number = take_part_number(&mut call.request)?;
+    let range = call.request.take_header("x-amz-copy-source-range");
     call.request.finish()?;
 
     let reservation = call.app.budget.reserve_source().await;
@@ -101,6 +104,7 @@ async fn take_source(call: &mut Call<'_>) -> Result<CopySource<LocalClient>, Err
     if name.is_empty() {
         return Err(invalid("x-amz-copy-source", &text));
     }
+
     let preconditions = take_preconditions(&mut call.request, "x-amz-copy-source-")?;
     let bucket = call.app.buckets.open(call.client.clone(), &bucket).await?;
     let source_named = |name: Bytes| {
@@ -130,7 +134,8 @@ async fn is_visible(source: &CopySource<LocalClient>) -> Result<bool, Error> {
 }
 
 fn data(client: &LocalClient, range: Range<u64>, object: Object, algorithm: Option<Algorithm>) -> Data<impl Source + use<>> {
-    let (objects, length) = (client.objects(), range.end - range.start);
+    let objects = client.objects();
+    let length = range.end - range.start;
     let source = match object.content {
         Content::Inline(bytes) => ObjectData::Inline(bytes.slice(range.start as usize..range.end as usize)),
         Content::Chunked(manifest) => ObjectData::Chunked(objects.source(manifest, range)),

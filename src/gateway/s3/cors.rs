@@ -22,16 +22,18 @@ pub(super) async fn get(call: &mut Call<'_>) -> Answer {
     if bucket.configuration().cors.is_empty() {
         return Err(Code::NoSuchCORSConfiguration.because("the bucket has no CORS rules"));
     }
+
     let mut xml = Xml::new("CORSConfiguration");
     for CorsRule { id, origins, methods, headers, exposed_headers, max_age_seconds } in &bucket.configuration().cors {
         let lists =
             [("AllowedOrigin", origins), ("AllowedMethod", methods), ("AllowedHeader", headers), ("ExposeHeader", exposed_headers)];
         xml.group("CORSRule", |xml| {
-            let fields = lists.iter().flat_map(|(name, values)| values.iter().map(move |value| (name, value)));
-            fields
-                .fold(xml, |xml, (name, value)| xml.field(name, value))
-                .optional("ID", id.as_ref())
-                .optional("MaxAgeSeconds", *max_age_seconds)
+            for (name, values) in lists {
+                for value in values {
+                    xml.field(name, value);
+                }
+            }
+            xml.optional("ID", id.as_ref()).optional("MaxAgeSeconds", *max_age_seconds)
         });
     }
     Ok(document(xml))
@@ -45,6 +47,7 @@ pub fn parse_cors(body: &[u8]) -> Result<Vec<CorsRule>, Error> {
     let mut root = Element::parse(body, "CORSConfiguration")?;
     let rules = root.take_all("CORSRule");
     root.finish()?;
+
     if !(1..=CORS_RULES_MAX).contains(&rules.len()) {
         return Err(malformed(format!("it must have 1 to {CORS_RULES_MAX} rules")));
     }
@@ -57,6 +60,7 @@ fn parse_rule(mut element: Element) -> Result<CorsRule, Error> {
         element.take_all(name).into_iter().map(|child| check(child.into_text()?.trim().to_string())).collect::<Result<Vec<_>, _>>()
     };
     let is_pattern = |text: &str| text.matches('*').count() <= 1;
+
     let rule = CorsRule {
         origins: list("AllowedOrigin", is_pattern)?,
         methods: list("AllowedMethod", |method| METHODS.contains(&method))?,
@@ -89,6 +93,7 @@ pub(super) async fn preflight(app: &App, mut request: Request) -> Answer {
     let rule = bucket.configuration().cors.iter().filter(|rule| allows(rule, &origin, &method)).find(allows_headers);
     let rule =
         rule.ok_or_else(|| Code::AccessForbidden.because("no CORS rule of the bucket allows this origin, method and headers"))?;
+
     let mut response = empty();
     grant(&mut response, rule, &origin);
     set_header(&mut response, "vary", "Origin, Access-Control-Request-Headers, Access-Control-Request-Method");

@@ -26,7 +26,8 @@ pub(super) struct Data<S> {
 
 impl<'a> Data<RequestBody<'a>> {
     pub fn of_body(objects: Objects, body: RequestBody<'a>) -> Self {
-        let (length, algorithm) = (body.length, body.algorithm);
+        let length = body.length;
+        let algorithm = body.algorithm;
         Data { verify: |body, digests| body.declared.verify(digests), ..Data::new(objects, body, length, algorithm) }
     }
 }
@@ -80,6 +81,7 @@ impl<S: Source> Source for Data<S> {
             self.unyielded = 0;
             tokio::task::yield_now().await;
         }
+
         let piece = self.source.next().await?;
         if let Some(piece) = &piece {
             self.digester.update(piece);

@@ -37,6 +37,7 @@ pub(super) async fn many(call: &mut Call<'_>) -> Answer {
     let bucket = call.bucket().await?;
     call.request.take_header("x-amz-bypass-governance-retention");
     let Deletion { objects, is_quiet } = parse_deletion(&call.document(XML_BYTES_MAX).await?)?;
+
     let deletes = objects.iter().map(async |Target { name, version, expected }| {
         check_version(version.as_deref())?;
         bucket.delete_object(name.as_bytes(), expected).await
@@ -47,6 +48,7 @@ pub(super) async fn many(call: &mut Call<'_>) -> Answer {
         true
     };
     for_each_concurrent(KEYS_IN_FLIGHT_MAX, deletes, on_result).await;
+
     let mut xml = Xml::new("DeleteResult");
     for (Target { name, version, .. }, error) in objects.iter().zip(errors).filter(|(_, error)| error.is_some() || !is_quiet) {
         xml.group(if error.is_some() { "Error" } else { "Deleted" }, |xml| {
@@ -63,9 +65,10 @@ pub(super) async fn many(call: &mut Call<'_>) -> Answer {
 /// `MalformedXML`, or `KeyTooLongError` for a name that no key can have.
 pub fn parse_deletion(body: &[u8]) -> Result<Deletion, Error> {
     let mut root = Element::parse(body, "Delete")?;
-    let (objects, is_quiet) =
-        (root.take_all("Object"), root.take("Quiet")?.is_some_and(|text| text.trim().eq_ignore_ascii_case("true")));
+    let objects = root.take_all("Object");
+    let is_quiet = root.take("Quiet")?.is_some_and(|text| text.trim().eq_ignore_ascii_case("true"));
     root.finish()?;
+
     if !(1..=PAGE_ENTRIES_MAX).contains(&objects.len()) {
         return Err(malformed(format!("it must list 1 to {PAGE_ENTRIES_MAX} objects")));
     }

@@ -20,7 +20,9 @@ pub(super) fn take_metadata(request: &mut Request, bucket: &Configuration) -> Re
 /// Takes an object's canned ACL, which must agree with the bucket.
 pub(super) fn take_object_acl(request: &mut Request, bucket: &Configuration) -> Result<(), Error> {
     match request.headers.get("x-amz-acl").map(HeaderValue::as_bytes) {
-        Some(b"public-read") if bucket.is_publicly_readable(&request.name) => drop(request.headers.remove("x-amz-acl")),
+        Some(b"public-read") if bucket.is_publicly_readable(&request.name) => {
+            request.headers.remove("x-amz-acl");
+        }
         Some(b"public-read") => return Err(unsupported("the ACL public-read for an object that its bucket does not make public")),
         // A policy overrides an object's ACL on Amazon S3 too, but a bucket's ACL does not.
         Some(b"private") if bucket.is_public => return Err(unsupported("a private object in a bucket with the ACL public-read")),
@@ -68,6 +70,7 @@ pub(super) fn take_preconditions(request: &mut Request, prefix: &str) -> Result<
         Ok(time) => Ok(unix_ms(time) / 1_000),
         Err(_) => Err(invalid("date in a condition", &text)),
     };
+
     Ok(Preconditions {
         if_match: take("if-match"),
         if_none_match: take("if-none-match"),

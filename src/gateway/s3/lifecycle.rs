@@ -118,7 +118,9 @@ fn name_rules(rules: &mut [Element]) -> Result<(), Error> {
     let mut ids = BTreeSet::new();
     for rule in &mut *rules {
         let id = rule.take("ID")?.filter(|id| !id.is_empty());
-        if let Some(id) = id.as_ref().filter(|id| !ids.insert(id.to_string())) {
+        if let Some(id) = &id
+            && !ids.insert(id.to_string())
+        {
             return Err(Code::InvalidArgument.because(format!("more than one rule has the ID {id:?}")));
         }
         given.push(id);

@@ -12,6 +12,17 @@ use bytes::Bytes;
 use percent_encoding::percent_encode;
 use std::borrow::Cow;
 
+/// The names of the elements in which the documents of listings differ.
+struct ElementNames {
+    root: &'static str,
+    bucket: &'static str,
+    limit: &'static str,
+}
+
+const OBJECTS: ElementNames = ElementNames { root: "ListBucketResult", bucket: "Name", limit: "MaxKeys" };
+const VERSIONS: ElementNames = ElementNames { root: "ListVersionsResult", bucket: "Name", limit: "MaxKeys" };
+const UPLOADS: ElementNames = ElementNames { root: "ListMultipartUploadsResult", bucket: "Bucket", limit: "MaxUploads" };
+
 /// The parameters that all listings have.
 struct Page {
     query: ListQuery,
@@ -31,7 +42,8 @@ async fn objects_v1(call: &mut Call<'_>) -> Answer {
     let marker = call.request.take_parameter("marker").unwrap_or_default();
     let page = Page::take(&mut call.request, "max-keys", marker.into())?;
     let listing = page.list(call).await?;
-    let mut xml = page.start("ListBucketResult", ["Name", "MaxKeys"], &call.request, &listing);
+
+    let mut xml = page.start(&OBJECTS, &call.request, &listing);
     xml.field("Marker", page.text(&page.query.after)).optional("NextMarker", listing.next.as_ref().map(|next| page.text(next)));
     for (name, summary) in &listing.entries {
         xml.group("Contents", |xml| page.describe(xml, name, summary).group("Owner", owner));
@@ -40,15 +52,17 @@ async fn objects_v1(call: &mut Call<'_>) -> Answer {
 }
 
 async fn objects_v2(call: &mut Call<'_>) -> Answer {
-    let [token, start, wants_owner] =
-        ["continuation-token", "start-after", "fetch-owner"].map(|name| call.request.take_parameter(name));
+    let token = call.request.take_parameter("continuation-token");
+    let start = call.request.take_parameter("start-after");
+    let wants_owner = call.request.take_parameter("fetch-owner");
     let after = match token.as_deref() {
         None | Some("") => start.clone().unwrap_or_default().into(),
         Some(token) => URL_SAFE_NO_PAD.decode(token).map_err(|_| invalid("continuation-token", token))?.into(),
     };
     let page = Page::take(&mut call.request, "max-keys", after)?;
     let listing = page.list(call).await?;
-    let mut xml = page.start("ListBucketResult", ["Name", "MaxKeys"], &call.request, &listing);
+
+    let mut xml = page.start(&OBJECTS, &call.request, &listing);
     xml.field("KeyCount", listing.entries.len() + listing.prefixes.len()).optional("ContinuationToken", token);
     xml.optional("StartAfter", start.as_ref().map(|start| page.text(start.as_bytes())));
     xml.optional("NextContinuationToken", listing.next.as_ref().map(|next| URL_SAFE_NO_PAD.encode(next)));
@@ -63,10 +77,12 @@ async fn objects_v2(call: &mut Call<'_>) -> Answer {
 
 /// Each object has one version, `null`.
 pub(super) async fn versions(call: &mut Call<'_>) -> Answer {
-    let [marker, version] = ["key-marker", "version-id-marker"].map(|name| call.request.take_parameter(name).unwrap_or_default());
+    let marker = call.request.take_parameter("key-marker").unwrap_or_default();
+    let version = call.request.take_parameter("version-id-marker").unwrap_or_default();
     let page = Page::take(&mut call.request, "max-keys", marker.into())?;
     let listing = page.list(call).await?;
-    let mut xml = page.start("ListVersionsResult", ["Name", "MaxKeys"], &call.request, &listing);
+
+    let mut xml = page.start(&VERSIONS, &call.request, &listing);
     xml.field("KeyMarker", page.text(&page.query.after)).field("VersionIdMarker", version);
     if let Some(next) = &listing.next {
         xml.field("NextKeyMarker", page.text(next)).field("NextVersionIdMarker", "null");
@@ -80,7 +96,8 @@ pub(super) async fn versions(call: &mut Call<'_>) -> Answer {
 }
 
 pub(super) async fn uploads(call: &mut Call<'_>) -> Answer {
-    let [marker, id] = ["key-marker", "upload-id-marker"].map(|name| call.request.take_parameter(name).unwrap_or_default());
+    let marker = call.request.take_parameter("key-marker").unwrap_or_default();
+    let id = call.request.take_parameter("upload-id-marker").unwrap_or_default();
     let after = match (&marker[..], &id[..]) {
         ("", _) => Bytes::new(),
         (name, "") => UploadId::marker(name.as_bytes(), None),
@@ -88,7 +105,8 @@ pub(super) async fn uploads(call: &mut Call<'_>) -> Answer {
     };
     let page = Page::take(&mut call.request, "max-uploads", after)?;
     let listing = call.bucket().await?.list_uploads(&page.query).await?;
-    let mut xml = page.start("ListMultipartUploadsResult", ["Bucket", "MaxUploads"], &call.request, &listing);
+
+    let mut xml = page.start(&UPLOADS, &call.request, &listing);
     xml.field("KeyMarker", page.text(marker.as_bytes())).field("UploadIdMarker", id);
     if let Some(next) = &listing.next {
         let (name, id) = UploadId::split(next).map_or((next.clone(), String::new()), |(name, id)| (name, id.to_string()));
@@ -135,10 +153,11 @@ impl Page {
         if self.is_encoded { percent_encode(name, IN_PATH).into() } else { String::from_utf8_lossy(name) }
     }
 
-    /// `names` are those of the fields for the bucket and the limit.
-    fn start<T>(&self, root: &'static str, names: [&str; 2], request: &Request, listing: &Listing<T>) -> Xml {
-        let (mut xml, ListQuery { prefix, delimiter, limit, .. }) = (Xml::new(root), &self.query);
-        xml.field(names[0], &request.bucket).field("Prefix", self.text(prefix)).field(names[1], limit);
+    /// Starts a document with the fields that all listings have.
+    fn start<T>(&self, names: &ElementNames, request: &Request, listing: &Listing<T>) -> Xml {
+        let ListQuery { prefix, delimiter, limit, .. } = &self.query;
+        let mut xml = Xml::new(names.root);
+        xml.field(names.bucket, &request.bucket).field("Prefix", self.text(prefix)).field(names.limit, limit);
         xml.optional("Delimiter", (!delimiter.is_empty()).then(|| self.text(delimiter)));
         xml.optional("EncodingType", self.is_encoded.then_some("url")).field("IsTruncated", listing.next.is_some());
         xml

@@ -13,7 +13,8 @@ use crate::limits::s3::XML_BYTES_MAX;
 use crate::ops::s3::{Algorithm, Checksum, Code, Completion, EntityTag, Error, PartClaim, UploadId};
 
 pub(super) async fn create(call: &mut Call<'_>) -> Answer {
-    let (bucket, request) = (call.bucket().await?, &mut call.request);
+    let bucket = call.bucket().await?;
+    let request = &mut call.request;
     let metadata = take_metadata(request, bucket.configuration())?;
     let no_such_kind = || Code::InvalidRequest.because("x-amz-checksum-type needs an x-amz-checksum-algorithm that supports it");
     let checksum = match (take_algorithm(request)?, take_checksum_kind(request)?) {
@@ -23,9 +24,11 @@ pub(super) async fn create(call: &mut Call<'_>) -> Answer {
         }
     };
     request.finish()?;
+
     let id = bucket.create_upload(&request.name, metadata, checksum).await?;
     let mut xml = identified("InitiateMultipartUploadResult", request);
     xml.field("UploadId", id);
+
     let mut response = document(xml);
     set_abort_date(&mut response, bucket.configuration(), &request.name, id);
     if let Some((algorithm, kind)) = checksum {
@@ -36,10 +39,13 @@ pub(super) async fn create(call: &mut Call<'_>) -> Answer {
 }
 
 pub(super) async fn upload_part(call: &mut Call<'_>, upload_id: &str) -> Answer {
-    let (bucket, name, number) = (call.bucket().await?, call.request.name.clone(), take_part_number(&mut call.request)?);
+    let bucket = call.bucket().await?;
+    let name = call.request.name.clone();
+    let number = take_part_number(&mut call.request)?;
     // The upload has fixed it already.
     take_checksum_kind(&mut call.request)?;
     let part = bucket.upload_part(&name, UploadId::parse(upload_id)?, number, call.data()?).await?;
+
     let mut response = empty();
     set_header(&mut response, "etag", EntityTag::of_md5(part.digests.md5).to_string());
     set_checksum(&mut response, part.digests.checksum.as_ref());
@@ -48,12 +54,16 @@ pub(super) async fn upload_part(call: &mut Call<'_>, upload_id: &str) -> Answer 
 }
 
 pub(super) async fn list_parts(call: &mut Call<'_>, upload_id: &str) -> Answer {
-    let (bucket, request) = (call.bucket().await?, &mut call.request);
-    let (after, limit) = (request.take_number::<u32>("part-number-marker")?.unwrap_or(0), take_limit(request, "max-parts")?);
+    let bucket = call.bucket().await?;
+    let request = &mut call.request;
+    let after = request.take_number::<u32>("part-number-marker")?.unwrap_or(0);
+    let limit = take_limit(request, "max-parts")?;
     request.finish()?;
+
     let id = UploadId::parse(upload_id)?;
     let mut parts = bucket.list_parts(&request.name, id).await?;
     parts.retain(|(number, _)| u32::from(*number) > after);
+
     let mut xml = identified("ListPartsResult", request);
     xml.field("UploadId", upload_id).group("Initiator", owner).group("Owner", owner).field("StorageClass", "STANDARD");
     xml.field("PartNumberMarker", after).field("MaxParts", limit).field("IsTruncated", parts.len() > limit && limit > 0);
@@ -72,14 +82,20 @@ pub(super) async fn list_parts(call: &mut Call<'_>, upload_id: &str) -> Answer {
 }
 
 pub(super) async fn complete(call: &mut Call<'_>, upload_id: &str) -> Answer {
-    let (bucket, request) = (call.bucket().await?, &mut call.request);
+    let bucket = call.bucket().await?;
+    let request = &mut call.request;
     let length = request.take_header("x-amz-mp-object-size");
     let length = length.map(|text| text.parse().map_err(|_| invalid("x-amz-mp-object-size", &text))).transpose()?;
     // In this request, a checksum is that of the object instead of the body.
-    let (expected, checksum, checksum_kind) = (take_expected(request)?, take_checksum(request)?, take_checksum_kind(request)?);
+    let expected = take_expected(request)?;
+    let checksum = take_checksum(request)?;
+    let checksum_kind = take_checksum_kind(request)?;
+
     let parts = parse_parts(&call.document(XML_BYTES_MAX).await?)?;
-    let (completion, name) = (Completion { parts, expected, length, checksum, checksum_kind }, &call.request.name);
+    let completion = Completion { parts, expected, length, checksum, checksum_kind };
+    let name = &call.request.name;
     let attributes = bucket.complete_upload(name, UploadId::parse(upload_id)?, &completion).await?;
+
     let mut xml = identified("CompleteMultipartUploadResult", &call.request);
     xml.field("Location", call.request.object_url()).field("ETag", attributes.etag);
     let checksum = attributes.checksum.as_ref();
@@ -107,8 +123,10 @@ pub fn parse_parts(body: &[u8]) -> Result<Vec<PartClaim>, Error> {
     let mut root = Element::parse(body, "CompleteMultipartUpload")?;
     let parts = root.take_all("Part");
     root.finish()?;
+
     let parse = |mut part: Element| {
-        let (number, etag) = (part.require("PartNumber")?.trim().parse().map_err(malformed)?, part.require("ETag")?);
+        let number = part.require("PartNumber")?.trim().parse().map_err(malformed)?;
+        let etag = part.require("ETag")?;
         let mut checksums = Vec::new();
         for algorithm in Algorithm::ALL {
             if let Some(text) = part.take(&format!("Checksum{}", algorithm.name()))?.filter(|text| !text.is_empty()) {

@@ -36,7 +36,8 @@ struct Get {
 
 pub(super) async fn put(call: &mut Call<'_>) -> Answer {
     let bucket = call.bucket().await?;
-    let (name, expected) = (call.request.name.clone(), take_expected(&mut call.request)?);
+    let name = call.request.name.clone();
+    let expected = take_expected(&mut call.request)?;
     let metadata = take_metadata(&mut call.request, bucket.configuration())?;
     if take_checksum_kind(&mut call.request)? == Some(ChecksumKind::Composite) {
         return Err(Code::InvalidRequest.because("only a multipart upload has a composite checksum"));
@@ -83,6 +84,7 @@ impl Get {
         if call.is_anonymous && !overrides.is_empty() {
             return Err(Code::InvalidRequest.because("only a signed request may override the headers of its response"));
         }
+
         let get = Get {
             is_head: request.method == Method::HEAD,
             may_read_tags: call.client.principal().may(Action::Read(&bucket.key(&request.name))),
@@ -97,14 +99,17 @@ impl Get {
         if get.range.is_some() && get.part.is_some() {
             return Err(Code::InvalidRequest.because("a request may have a range or a part number, but not both"));
         }
+
         request.take_version()?;
         request.finish().map(|()| get)
     }
 
     async fn respond(&self, bucket: &Bucket<LocalClient>, name: &[u8], object: Object, budget: &Budget) -> Answer {
-        let (mut response, length) = (empty(), object.length());
+        let mut response = empty();
+        let length = object.length();
         self.describe(&mut response, &object.attributes);
         set_expiration(&mut response, bucket.configuration(), Candidate::of(name, &object));
+
         match self.preconditions.check(&object.attributes) {
             Err(Unmet::Modified) => return Err(Code::PreconditionFailed.because("the object has been modified")),
             Err(Unmet::NotModified) => {
@@ -113,6 +118,7 @@ impl Get {
             }
             Ok(()) => {}
         }
+
         let range = match self.select(&object)? {
             RangeSelection::Part(range) if !range.is_empty() => {
                 *response.status_mut() = StatusCode::PARTIAL_CONTENT;
@@ -121,12 +127,15 @@ impl Get {
             }
             RangeSelection::Part(empty) => empty,
             RangeSelection::Whole => {
-                set_checksum(&mut response, object.attributes.checksum.as_ref().filter(|_| self.wants_checksum));
+                if self.wants_checksum {
+                    set_checksum(&mut response, object.attributes.checksum.as_ref());
+                }
                 0..length
             }
             RangeSelection::Unsatisfiable => return Ok(invalid_range(self.range.as_deref().unwrap_or_default(), length)),
         };
         set_header(&mut response, "content-length", (range.end - range.start).to_string());
+
         match object.content {
             _ if self.is_head => {}
             Content::Inline(bytes) => {
@@ -147,14 +156,15 @@ impl Get {
             let missing = || Code::InvalidPartNumber.because(format!("the object has no part {number}"));
             return object.part(number).map(RangeSelection::Part).ok_or_else(missing);
         }
+
         let Attributes { etag, modified_ms, .. } = object.attributes;
         let is_current = self.if_range.as_ref().is_none_or(|validator| etag.is(validator) || *validator == http_time(modified_ms));
-        Ok(self
-            .range
-            .as_ref()
-            .filter(|_| is_current)
-            .and_then(|text| parse_range(text, object.length()))
-            .unwrap_or(RangeSelection::Whole))
+        if !is_current {
+            // The part that the client has is from another version.
+            return Ok(RangeSelection::Whole);
+        }
+
+        Ok(self.range.as_ref().and_then(|text| parse_range(text, object.length())).unwrap_or(RangeSelection::Whole))
     }
 
     fn describe(&self, response: &mut Response, attributes: &Attributes) {
@@ -163,8 +173,15 @@ impl Get {
         set_header(response, "last-modified", http_time(*modified_ms));
         set_header(response, "accept-ranges", "bytes");
         set_header(response, "content-type", "application/octet-stream");
-        headers.iter().for_each(|(name, value)| set_header(response, name, value));
-        self.overrides.iter().for_each(|(name, value)| set_header(response, name, value));
+
+        // Stored headers replace the default type, and the request's overrides replace both.
+        for (name, value) in headers.iter() {
+            set_header(response, name, value);
+        }
+        for (name, value) in &self.overrides {
+            set_header(response, name, value);
+        }
+
         if self.part.is_some() && etag.parts > 0 {
             set_header(response, "x-amz-mp-parts-count", etag.parts.to_string());
         }

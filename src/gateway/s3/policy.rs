@@ -81,7 +81,11 @@ fn parse_condition(condition: &Value) -> Result<Vec<Pattern>, Error> {
 
     let parse = |text: &str| {
         let pattern = if has_wildcards { parse_wildcard(text) } else { Some(Pattern::Equals(text.to_string())) };
-        pattern.filter(|_| !text.contains("${")).ok_or_else(|| unsupported("an s3:prefix other than PREFIX or PREFIX*"))
+        let has_variable = text.contains("${");
+        match pattern {
+            Some(pattern) if !has_variable => Ok(pattern),
+            _ => Err(unsupported("an s3:prefix other than PREFIX or PREFIX*")),
+        }
     };
     texts(keys, "s3:prefix")?.into_iter().map(parse).collect()
 }

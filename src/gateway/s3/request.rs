@@ -21,7 +21,7 @@ const SUBRESOURCES: &[&str] = &[
     "requestPayment", "restore", "retention", "select", "session", "tagging", "torrent", "uploadId", "uploads", "versioning",
     "versions", "website",
 ];
-/// Those that tell a listing of objects from one of buckets.
+/// The parameters that tell a listing of objects from one of buckets.
 const OBJECT_LISTING_PARAMETERS: &[&str] = &["delimiter", "encoding-type", "list-type", "marker", "max-keys"];
 /// Headers that cannot change a result.
 const INFORMATIVE_HEADERS: &[&str] =
@@ -51,7 +51,7 @@ pub(super) struct Request {
     /// The bucket is in the host name, so the whole path is the object's name.
     pub is_virtual: bool,
     pub is_tls: bool,
-    /// Decoded, in their order.
+    /// The decoded query parameters, in their order.
     pub parameters: Vec<(String, String)>,
     pub headers: HeaderMap,
 }
@@ -114,7 +114,8 @@ impl Request {
     /// Takes a parameter. Any repetition of it remains.
     pub fn take_parameter(&mut self, name: &str) -> Option<String> {
         let position = self.parameters.iter().position(|(other, _)| other == name)?;
-        Some(self.parameters.remove(position).1)
+        let (_, value) = self.parameters.remove(position);
+        Some(value)
     }
 
     pub fn take_number<T: FromStr>(&mut self, name: &str) -> Result<Option<T>, Error> {
@@ -161,12 +162,16 @@ impl Request {
         if let Some((name, _)) = self.parameters.iter().find(|(name, _)| !is_harmless(name)) {
             return Err(unsupported(format_args!("the parameter {name:?}")));
         }
+
         for (name, value) in &self.headers {
             let name = name.as_str();
             let matters =
                 ["x-amz-", "if-"].iter().any(|prefix| name.starts_with(prefix)) || ["range", "content-range"].contains(&name);
-            let is_default =
-                || DEFAULTS.iter().any(|default| default.0 == name && default.1.as_bytes().eq_ignore_ascii_case(value.as_bytes()));
+            let is_default = || {
+                DEFAULTS
+                    .iter()
+                    .any(|&(header, default)| header == name && default.as_bytes().eq_ignore_ascii_case(value.as_bytes()))
+            };
             // Metadata that a request does not store is sent by clients that reuse their options.
             if matters && !INFORMATIVE_HEADERS.contains(&name) && !name.starts_with("x-amz-meta-") && !is_default() {
                 return Err(match name {

@@ -43,17 +43,20 @@ pub(super) fn finished_document(text: &str) -> Response {
 /// Like [`document`], for work that may outlast a client's timeout. The response then starts with status 200 and spaces, and may end
 /// with an error document, as clients expect of a copy. The headers that the work gives then come too late.
 pub(super) async fn slow_document(work: impl Future<Output = Result<(HeaderMap, Xml), Error>> + 'static) -> Answer {
-    let (mut work, interval) = (Box::pin(work), Duration::from_millis(KEEP_ALIVE_MS));
+    let mut work = Box::pin(work);
+    let interval = Duration::from_millis(KEEP_ALIVE_MS);
     if let Ok(result) = timeout(interval, &mut work).await {
         return result.map(|(headers, xml)| (headers, document(xml)).into_response());
     }
+
     let (sender, receiver) = mpsc::unbounded_channel();
     spawn_for_requester(async move {
         let mut filler = DECLARATION;
         while sender.send(filler.into()).is_ok() {
             if let Ok(result) = timeout(interval, &mut work).await {
                 let xml = result.map_or_else(|error| error_document(&error), |(_, xml)| xml);
-                return drop(sender.send(xml.finish().into()));
+                let _ = sender.send(xml.finish().into());
+                return;
             }
             filler = " ";
         }

@@ -31,9 +31,9 @@ use tokio::time::timeout;
 
 /// The state of one thread.
 pub(super) struct App {
-    /// It has all rights, and a limit on its reads.
+    /// A client with all rights, and a limit on its reads.
     pub client: LocalClient,
-    /// Another such, so that the reads of objects do not wait for those of listings.
+    /// A second such client, so that the reads of objects do not wait for those of listings.
     pub listing_client: LocalClient,
     pub buckets: Rc<Buckets>,
     pub domains: Vec<Domain>,
@@ -45,7 +45,7 @@ pub(super) struct App {
 pub(super) struct Call<'a> {
     pub app: &'a App,
     pub request: Request,
-    /// It has the caller's rights.
+    /// A client with the caller's rights.
     pub client: LocalClient,
     pub is_anonymous: bool,
     incoming: &'a mut Incoming,
@@ -66,6 +66,7 @@ impl App {
             Err(error) => Err(error),
         }
         .unwrap_or_else(|error| response::error(&error));
+
         if !response.status().is_success() && !incoming.is_end_stream() && (awaits_continue || !discard(&mut incoming).await) {
             // hyper closes the connection instead of reading the rest, and the client must not reuse it.
             set_header(&mut response, "connection", "close");
@@ -108,7 +109,8 @@ impl App {
 
     async fn serve(&self, request: Request, incoming: &mut Incoming) -> Response {
         let origin = request.headers.get(ORIGIN).cloned();
-        let (bucket, method) = (request.bucket.clone(), request.method.clone());
+        let bucket = request.bucket.clone();
+        let method = request.method.clone();
         let answer = match self.dispatch(request, incoming).await {
             // Clients do not retry after a 403.
             Err(error) if error.code == Code::InvalidAccessKeyId && self.may_lack_tokens().await => {
@@ -116,10 +118,12 @@ impl App {
             }
             answer => answer,
         };
+
         let mut response = answer.unwrap_or_else(|error| {
             tracing::debug!(%method, ?bucket, %error, "an S3 request failed");
             response::error(&error)
         });
+
         if (origin.is_some() || response.status().is_success())
             && let Ok(bucket) = self.buckets.open(self.client.clone(), &bucket).await
         {
@@ -147,9 +151,11 @@ impl App {
         let access = self.client.access();
         let secrets = |key: &str| access.s3_secrets(key);
         let found = authenticate(&mut request, wall_ms(), secrets).inspect_err(|_| access.count_failed_authentication())?;
+
         let is_anonymous = found.identity.is_none();
         let client = self.client.acting_as(found.identity.unwrap_or_else(|| access.anonymous(None)));
-        let (content_hash, chain) = (found.content_hash, found.chain);
+        let content_hash = found.content_hash;
+        let chain = found.chain;
         Ok(Call { app: self, request, client, is_anonymous, incoming, content_hash, chain, permit: None })
     }
 }
@@ -174,11 +180,12 @@ impl Call<'_> {
 
     async fn route(&mut self) -> Answer {
         let (subresource, value) = self.request.take_subresource();
-        let (method, is_copy) = (self.request.method.clone(), self.request.headers.contains_key("x-amz-copy-source"));
+        let method = self.request.method.clone();
+        let is_copy = self.request.headers.contains_key("x-amz-copy-source");
         if ![Method::GET, Method::HEAD, Method::PUT, Method::POST, Method::DELETE].contains(&method) {
             return Err(Code::MethodNotAllowed.because("S3 has no such method"));
         }
-        let operation = (method.as_str(), subresource.as_str());
+
         let unknown = || unsupported(format_args!("{method}{}{subresource}", if subresource.is_empty() { "" } else { " with ?" }));
         // The handlers are boxed, so that the future of a small request is not as large as that of the largest.
         if self.request.bucket.is_empty() {
@@ -192,10 +199,11 @@ impl Call<'_> {
             let advice = "start the peers with --s3-domain if the bucket is in the host name";
             return Err(Code::InvalidRequest.because(format!("this request names no object; {advice}")));
         }
+
         if self.request.name.is_empty() {
-            return Box::pin(self.route_bucket(operation)).await.unwrap_or_else(|| Err(unknown()));
+            return Box::pin(self.route_bucket(method.as_str(), &subresource)).await.unwrap_or_else(|| Err(unknown()));
         }
-        match operation {
+        match (method.as_str(), subresource.as_str()) {
             ("GET" | "HEAD", "") => Box::pin(object::get(self)).await,
             ("PUT", "") if is_copy => Box::pin(copy::object(self)).await,
             ("PUT", "") => Box::pin(object::put(self)).await,
@@ -215,8 +223,8 @@ impl Call<'_> {
         }
     }
 
-    async fn route_bucket(&mut self, operation: (&str, &str)) -> Option<Answer> {
-        Some(match operation {
+    async fn route_bucket(&mut self, method: &str, subresource: &str) -> Option<Answer> {
+        Some(match (method, subresource) {
             ("GET", "") => list::objects(self).await,
             ("GET", "versions") => list::versions(self).await,
             ("GET", "uploads") => list::uploads(self).await,
@@ -284,6 +292,7 @@ impl Call<'_> {
         if length > bytes_max as u64 {
             return Err(Code::MaxMessageLengthExceeded.because(format!("this body may have {bytes_max} bytes, got {length}")));
         }
+
         let permit = budget.reserve_document(&client, &bucket, length as usize)?;
         let (document, _) = data.read_all().await?;
         self.permit = Some(permit);

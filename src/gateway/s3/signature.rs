@@ -52,6 +52,14 @@ struct Claim {
     expires: Option<u64>,
 }
 
+/// The fields of a signature as the client sent them.
+struct ClaimFields<'a> {
+    credential: Option<&'a str>,
+    time: Option<&'a str>,
+    signed_headers: Option<&'a str>,
+    signature: Option<&'a str>,
+}
+
 /// Verifies a request's signature, if it has one, and takes all that belongs to it. `secrets` gives those of an access key.
 pub(super) fn authenticate<T>(
     request: &mut Request,
@@ -59,31 +67,36 @@ pub(super) fn authenticate<T>(
     secrets: impl FnOnce(&str) -> Vec<(String, T)>,
 ) -> Result<Authenticated<T>, Error> {
     let secrets = |access_key: &str| known(secrets(access_key));
-    let presigned = ["X-Amz-Algorithm", "AWSAccessKeyId"].map(|name| request.parameter(name).is_some());
-    let claim = match (request.take_header("authorization"), presigned) {
-        (Some(header), [false, false]) => Some(Claim::of_header(&header, request)?),
-        (None, [true, false]) => Some(Claim::of_query(request)?),
-        (None, [false, _]) => None,
+    let is_presigned_v4 = request.parameter("X-Amz-Algorithm").is_some();
+    let is_presigned_v2 = request.parameter("AWSAccessKeyId").is_some();
+    let claim = match request.take_header("authorization") {
+        Some(header) if !is_presigned_v4 && !is_presigned_v2 => Some(Claim::of_header(&header, request)?),
+        None if is_presigned_v4 && !is_presigned_v2 => Some(Claim::of_query(request)?),
+        None if !is_presigned_v4 => None,
         _ => return Err(Code::InvalidArgument.because("a request may have only one kind of signature")),
     };
+
     let declared = request.headers.get(CONTENT_HASH).map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned());
     let declared = declared.or_else(|| request.parameter("X-Amz-Content-Sha256").map(str::to_string));
     let is_in_header = claim.as_ref().is_some_and(|claim| claim.expires.is_none());
     let content_hash = declared.unwrap_or_else(|| if is_in_header { EMPTY_SHA256 } else { UNSIGNED_PAYLOAD }.to_string());
+
     let (identity, chain) = match claim {
         Some(claim) => {
             let (identity, chain) = claim.verify(request, &content_hash, secrets(&claim.access_key)?)?;
             claim.check_time(now_ms)?;
             (Some(identity), Some(Box::new(chain)))
         }
-        None if presigned[1] => (Some(signature_v2::verify(request, now_ms, secrets)?), None),
+        None if is_presigned_v2 => (Some(signature_v2::verify(request, now_ms, secrets)?), None),
         None => (None, None),
     };
+
     // The SDK for JavaScript presigns the checksum of the empty body that it has at that time, whatever is uploaded later.
     if request.parameter("x-amz-checksum-crc32") == Some("AAAAAA==") {
         request.take_parameter("x-amz-checksum-crc32");
         request.take_parameter("x-amz-sdk-checksum-algorithm");
     }
+
     request.hoist(|name| name.starts_with("x-amz-"))?;
     for name in SIGNATURE_HEADERS.into_iter().chain([CONTENT_HASH]) {
         request.headers.remove(name);
@@ -100,8 +113,13 @@ pub(super) fn authenticate_form<T>(fields: &Fields, secrets: impl FnOnce(&str) -
     let signer = match (field("x-amz-algorithm"), field("awsaccesskeyid").zip(field("signature"))) {
         (Some(ALGORITHM), None) => {
             let signature = field("x-amz-signature").ok_or_else(unsigned)?;
-            let claim = Claim::new([field("x-amz-credential"), field("x-amz-date"), Some(""), Some(signature)], None)
-                .map_err(|reason| Code::InvalidArgument.because(reason))?;
+            let given = ClaimFields {
+                credential: field("x-amz-credential"),
+                time: field("x-amz-date"),
+                signed_headers: Some(""),
+                signature: Some(signature),
+            };
+            let claim = Claim::new(given, None).map_err(|reason| Code::InvalidArgument.because(reason))?;
             known(secrets(&claim.access_key))?.into_iter().find(|(secret, _)| claim.chain(secret).advance(policy, signature))
         }
         (None, Some((access_key, signature))) => {
@@ -142,6 +160,7 @@ impl Claim {
         let fields = header.strip_prefix(ALGORITHM).ok_or_else(|| {
             Code::InvalidRequest.because(format!("the Authorization header must be a signature of version 4 ({ALGORITHM})"))
         })?;
+
         let field = |name: &str| fields.split(',').find_map(|field| field.trim().strip_prefix(name)?.strip_prefix('='));
         let text = |name: &str| request.headers.get(name)?.to_str().ok();
         let from_date = || {
@@ -149,8 +168,14 @@ impl Claim {
             Some(time.to_string().replace(['-', ':'], ""))
         };
         let time = text("x-amz-date").map(str::to_string).or_else(from_date).unwrap_or_default();
-        Claim::new([field("Credential"), Some(&time), field("SignedHeaders"), field("Signature")], None)
-            .map_err(|reason| Code::AuthorizationHeaderMalformed.because(reason))
+
+        let given = ClaimFields {
+            credential: field("Credential"),
+            time: Some(&time),
+            signed_headers: field("SignedHeaders"),
+            signature: field("Signature"),
+        };
+        Claim::new(given, None).map_err(|reason| Code::AuthorizationHeaderMalformed.because(reason))
     }
 
     fn of_query(request: &Request) -> Result<Claim, Error> {
@@ -162,22 +187,44 @@ impl Claim {
                 "X-Amz-Algorithm must be {ALGORITHM}, and X-Amz-Expires at most {PRESIGNED_SECONDS_MAX}"
             )));
         }
-        let fields = ["X-Amz-Credential", "X-Amz-Date", "X-Amz-SignedHeaders", "X-Amz-Signature"];
-        Claim::new(fields.map(|name| request.parameter(name)), expires).map_err(malformed)
+
+        let given = ClaimFields {
+            credential: request.parameter("X-Amz-Credential"),
+            time: request.parameter("X-Amz-Date"),
+            signed_headers: request.parameter("X-Amz-SignedHeaders"),
+            signature: request.parameter("X-Amz-Signature"),
+        };
+        Claim::new(given, expires).map_err(malformed)
     }
 
-    fn new(fields: [Option<&str>; 4], expires: Option<u64>) -> Result<Claim, String> {
-        let [Some(credential), Some(time), Some(signed_headers), Some(signature)] = fields else {
+    fn new(given: ClaimFields<'_>, expires: Option<u64>) -> Result<Claim, String> {
+        let ClaimFields {
+            credential: Some(credential),
+            time: Some(time),
+            signed_headers: Some(signed_headers),
+            signature: Some(signature),
+        } = given
+        else {
             return Err("a signature needs a credential, a date and signed headers".into());
         };
+
         let (access_key, scope) = credential.split_once('/').unwrap_or_default();
-        let date = time.get(..8).filter(|_| parse_time(time).is_some()).ok_or("the date must have the form 20240131T235959Z")?;
+        let date = match time.get(..8) {
+            Some(date) if parse_time(time).is_some() => date,
+            _ => return Err("the date must have the form 20240131T235959Z".into()),
+        };
         if !matches!(scope.split('/').collect::<Vec<_>>()[..], [first, _, "s3", "aws4_request"] if first == date) {
             return Err(format!("the credential must be ACCESS_KEY/{date}/REGION/s3/aws4_request"));
         }
-        let [access_key, scope, time, signed_headers, signature] =
-            [access_key, scope, time, signed_headers, signature].map(String::from);
-        Ok(Claim { access_key, scope, time, signed_headers, signature, expires })
+
+        Ok(Claim {
+            access_key: access_key.into(),
+            scope: scope.into(),
+            time: time.into(),
+            signed_headers: signed_headers.into(),
+            signature: signature.into(),
+            expires,
+        })
     }
 
     fn check_time(&self, now_ms: u64) -> Result<(), Error> {
@@ -195,6 +242,7 @@ impl Claim {
         let normalized = percent_encode(&percent_decode_str(request.uri.path()).collect::<Vec<u8>>(), IN_PATH).to_string();
         // Some clients sign the path as they have escaped it. Both forms name the same key.
         let paths = [Some(&normalized[..]), Some(request.uri.path()).filter(|path| *path != normalized)];
+
         for (secret, identity) in secrets {
             let mut chain = self.chain(&secret);
             let is_signed = paths.into_iter().flatten().any(|path| {
@@ -229,11 +277,13 @@ impl Claim {
         if !signed.is_sorted_by(|a, b| a < b) || signed.iter().any(|name| name.bytes().any(|byte| byte.is_ascii_uppercase())) {
             return Err(Code::AuthorizationHeaderMalformed.because("signed headers must be lowercase and sorted, each once"));
         }
+
         let parameters = request.parameters.iter().filter(|(name, _)| name != "X-Amz-Signature");
         let mut pairs: Vec<_> =
             parameters.map(|(name, value)| [name, value].map(|text| utf8_percent_encode(text, IN_QUERY).to_string())).collect();
         pairs.sort_unstable();
         let mut canonical = (pairs.iter().map(|pair| pair.join("=")).collect::<Vec<_>>().join("&") + "\n").into_bytes();
+
         for name in signed {
             let lines: Vec<Vec<u8>> = request.headers.get_all(name).iter().map(|line| collapse_spaces(line.as_bytes())).collect();
             canonical.extend([name.as_bytes(), b":", &lines.join(&b','), b"\n"].concat());
@@ -285,9 +335,11 @@ fn collapse_spaces(value: &[u8]) -> Vec<u8> {
 
 /// Parses `YYYYMMDDThhmmssZ` into Unix milliseconds.
 fn parse_time(text: &str) -> Option<u64> {
-    let part =
-        |range: std::ops::Range<usize>| Some(text).filter(|text| text.len() == 16 && text.is_ascii()).map(|text| &text[range]);
-    let extended = format!("{}-{}-{}:{}:{}", part(0..4)?, part(4..6)?, part(6..11)?, part(11..13)?, part(13..16)?);
+    if text.len() != 16 || !text.is_ascii() {
+        return None;
+    }
+
+    let extended = format!("{}-{}-{}:{}:{}", &text[0..4], &text[4..6], &text[6..11], &text[11..13], &text[13..16]);
     parse_iso_time(&extended)
 }
 

@@ -28,6 +28,7 @@ pub(super) fn verify<T>(
         return Err(Code::AccessDenied.because("a presigned URL needs AWSAccessKeyId, Expires and Signature"));
     };
     request.hoist(|name| name.starts_with("x-amz-") || ["content-md5", "content-type"].contains(&name))?;
+
     let value = |name: &str| request.headers.get_all(name).iter().map(HeaderValue::as_bytes).collect::<Vec<_>>().join(&b',');
     let mut head =
         [request.method.as_str().as_bytes(), &value("content-md5"), &value("content-type"), expires.as_bytes(), b""].join(&b'\n');
@@ -38,6 +39,7 @@ pub(super) fn verify<T>(
     if request.is_virtual {
         head.extend(format!("/{}", request.bucket).bytes());
     }
+
     let query = signed_query(request);
     // Clients differ on whether a bucket's path ends with a slash.
     let slashes: &[&str] = if request.name.is_empty() { &["", "/"] } else { &[""] };

@@ -13,9 +13,9 @@ const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
 /// A parsed element. Namespaces and attributes are dropped.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Element {
-    /// Its local name.
+    /// The element's name, without a namespace prefix.
     pub name: String,
-    /// Its own text, with all whitespace.
+    /// The text directly inside the element, with all whitespace.
     pub text: String,
     /// The elements within it.
     pub children: Vec<Element>,
@@ -37,8 +37,10 @@ impl Element {
         let text = str::from_utf8(document).map_err(|_| malformed("it is not UTF-8"))?;
         let mut reader = Reader::from_str(text.trim_start_matches('\u{feff}'));
         reader.config_mut().expand_empty_elements = true;
+
         // The first stands for the document.
-        let (mut open, mut elements) = (vec![Element::default()], 0);
+        let mut open = vec![Element::default()];
+        let mut elements = 0;
         loop {
             let event = reader.read_event().map_err(malformed)?;
             let current = open.last_mut().expect("the reader matches each end tag with a start");
@@ -68,6 +70,7 @@ impl Element {
                 Event::Eof => break,
             }
         }
+
         match &mut open[..] {
             [Element { text, children, .. }] if text.trim().is_empty() && matches!(&children[..], [only] if only.name == root) => {
                 Ok(children.remove(0))

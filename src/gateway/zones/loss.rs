@@ -20,6 +20,7 @@ pub(super) struct Loss {
 pub(super) fn by_zone(topology: &Topology, running: &BTreeMap<MemberId, usize>, zones: usize) -> Vec<Loss> {
     let voters: Vec<MemberId> = topology.config().voters().into_iter().collect();
     let mut losses = vec![Loss::default(); zones];
+
     // A partition is evaluated only for the zones of its owners. For all other zones it stays as it is now.
     let mut present = Loss::default();
     for route in topology.routes() {
@@ -29,6 +30,7 @@ pub(super) fn by_zone(topology: &Topology, running: &BTreeMap<MemberId, usize>, 
             losses[zone].count(now, Survivors { running, lost_zone: Some(zone) }.condition_of(route));
         }
     }
+
     for (zone, loss) in losses.iter_mut().enumerate() {
         loss.partitions_without_majority += present.partitions_without_majority;
         loss.partitions_without_replica += present.partitions_without_replica;

@@ -52,6 +52,7 @@ impl Zones {
         if names.len() < 2 {
             return None;
         }
+
         let names: Vec<&str> = names.into_iter().map(|(_, name)| name).collect();
         let position_of = |zone: &str| names.iter().position(|name| *name == zone);
         let positions: BTreeMap<_, _> = members().filter_map(|member| Some((member.member, position_of(&member.zone)?))).collect();
@@ -65,7 +66,9 @@ impl Zones {
             let mut round_trips: Vec<_> =
                 measured.map(|((_, other), ms)| ZoneRoundTrip { zone: names[*other].to_string(), ms: *ms }).collect();
             round_trips.sort_by_key(|round_trip| round_trip.ms);
-            let (name, survives_loss) = (names[position].to_string(), loss == Loss::default());
+
+            let name = names[position].to_string();
+            let survives_loss = loss == Loss::default();
             Zone { name, members: count(&positions), up: count(&running), round_trips, survives_loss, loss }
         };
         let zones = loss::by_zone(topology, &running, names.len()).into_iter().enumerate().map(zone).collect();
@@ -91,6 +94,7 @@ impl Zones {
             }
             _ => format!("does not survive the loss of {}", vital.iter().map(|zone| zone.label()).collect::<Vec<_>>().join(" or ")),
         };
+
         let down: usize = self.iter().map(|zone| zone.members - zone.up).sum();
         if down == 0 {
             return format!("the cluster {verdict}");
@@ -107,6 +111,7 @@ impl Zones {
             stops_ring_changes.then(|| "ring changes stop".to_string()),
         ];
         let effects: Vec<String> = effects.into_iter().flatten().collect();
+
         match zone.up {
             _ if !effects.is_empty() => format!("no: {}", effects.join(", ")),
             0 => "yes, it is down".to_string(),
@@ -155,6 +160,7 @@ fn median_round_trips(
             }
         }
     }
+
     let median = |mut samples: Vec<u64>| {
         samples.sort_unstable();
         samples[(samples.len() - 1) / 2]

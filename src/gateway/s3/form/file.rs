@@ -15,7 +15,7 @@ pub(in crate::gateway::s3) struct File<S> {
     lengths: RangeInclusive<u64>,
     /// The data that was read ahead.
     start: Vec<u8>,
-    /// A lower bound on its length, which is exact once it has ended.
+    /// A lower bound on the file's length, which is exact once the file has ended.
     pub bytes_min: u64,
     bytes_read: u64,
     pub has_ended: bool,

@@ -20,7 +20,7 @@ const EXEMPT_PREFIXES: [&str; 2] = ["x-amz-checksum-", "x-ignore-"];
 #[derive(Debug)]
 pub struct FormPolicy {
     expires_ms: u64,
-    /// Each has the lowercase name of its field. All must hold.
+    /// The conditions, each with the lowercase name of its field. All must hold.
     pub conditions: Vec<(String, Pattern)>,
     /// The allowed lengths of the file, in bytes.
     pub lengths: RangeInclusive<u64>,

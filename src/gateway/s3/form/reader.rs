@@ -29,7 +29,7 @@ pub type Fields = BTreeMap<String, String>;
 pub struct FormReader<S> {
     input: Input<S>,
     parts: Multipart<'static>,
-    /// `None` after its end.
+    /// The file's field; `None` after its end.
     file: Option<Field<'static>>,
 }
 
