@@ -36,12 +36,16 @@ impl From<ChangeBody> for NumberedChange {
     }
 }
 
-impl TryFrom<NumberedChange> for ChangeBody {
-    type Error = String;
+#[derive(Debug, thiserror::Error)]
+#[error("unknown membership change {0}")]
+pub(super) struct UnknownChange(u8);
 
-    fn try_from(body: NumberedChange) -> Result<ChangeBody, String> {
+impl TryFrom<NumberedChange> for ChangeBody {
+    type Error = UnknownChange;
+
+    fn try_from(body: NumberedChange) -> Result<ChangeBody, UnknownChange> {
         if body.number != FORMED {
-            return Err(format!("unknown membership change {}", body.number));
+            return Err(UnknownChange(body.number));
         }
         let FormedBody { cluster, secret: Bytes16(secret), partitions, replicas, placement_rule, founders } = body.formed;
         Ok(ChangeBody(Change::Formed { cluster, secret, partitions, replicas, placement_rule, founders }))

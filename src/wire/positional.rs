@@ -16,6 +16,19 @@ use serde::{Deserialize, Serialize};
 /// Nesting limit: far above any real body, and far too low to overflow the stack.
 const BODY_DEPTH_MAX: usize = 16;
 
+/// Why a body cannot be decoded.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum BodyError {
+    #[error("invalid or truncated")]
+    Invalid,
+    #[error("trailing bytes after the body's array")]
+    TrailingBytes,
+    #[error("expected an array")]
+    NotAnArray,
+    #[error(transparent)]
+    Field(Error),
+}
+
 /// Writes a struct as an array, straight into the send buffer.
 pub(super) fn write(out: &mut BytesMut, body: &impl Serialize) {
     BodyWriter::write(out, |out| {
@@ -25,23 +38,23 @@ pub(super) fn write(out: &mut BytesMut, body: &impl Serialize) {
 
 /// Decodes a struct from an array, ignoring extra trailing elements.
 pub(super) fn read<T: DeserializeOwned>(kind: Kind, body: &[u8]) -> Result<T, WireError> {
-    parse(body).map_err(|what| WireError::Malformed { kind, what })
+    parse(body).map_err(|error| WireError::Malformed { kind, what: error.to_string() })
 }
 
-/// Like `read`. The error describes what is malformed.
-pub(super) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, String> {
+/// Like `read`, for a frame that has no [`Kind`].
+pub(super) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, BodyError> {
     match skip_values(body, 1) {
         Some([]) => {}
-        Some(_) => return Err("trailing bytes after the body's array".into()),
-        None => return Err("invalid or truncated".into()),
+        Some(_) => return Err(BodyError::TrailingBytes),
+        None => return Err(BodyError::Invalid),
     }
 
     let mut rest = body;
-    let length = rmp::decode::read_array_len(&mut rest).map_err(|_| "expected an array")?;
+    let length = rmp::decode::read_array_len(&mut rest).map_err(|_| BodyError::NotAnArray)?;
     let mut values = rmp_serde::Deserializer::from_read_ref(rest);
     values.set_max_depth(BODY_DEPTH_MAX);
     let elements = Elements { values: &mut values, left: length };
-    T::deserialize(SeqAccessDeserializer::new(elements)).map_err(|error| error.to_string())
+    T::deserialize(SeqAccessDeserializer::new(elements)).map_err(BodyError::Field)
 }
 
 /// The elements of the outermost array.

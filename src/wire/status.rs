@@ -57,11 +57,15 @@ impl From<SyncBody> for (u8, u32) {
     }
 }
 
-impl TryFrom<(u8, u32)> for SyncBody {
-    type Error = String;
+#[derive(Debug, thiserror::Error)]
+#[error("unknown sync mode {0}")]
+struct UnknownSyncMode(u8);
 
-    fn try_from((number, interval_ms): (u8, u32)) -> Result<SyncBody, String> {
-        sync_from_wire(number, interval_ms).map(SyncBody).ok_or_else(|| format!("unknown sync mode {number}"))
+impl TryFrom<(u8, u32)> for SyncBody {
+    type Error = UnknownSyncMode;
+
+    fn try_from((number, interval_ms): (u8, u32)) -> Result<SyncBody, UnknownSyncMode> {
+        sync_from_wire(number, interval_ms).map(SyncBody).ok_or(UnknownSyncMode(number))
     }
 }
 

@@ -121,7 +121,7 @@ pub fn decode_lock(frame: &Frame) -> Result<LockMessage, ExtensionError> {
     }
 
     let (body, mut payload) = frame.parts();
-    let (time, ping, pong) = positional::parse(body).map_err(|what| invalid(&what))?;
+    let (time, ping, pong) = positional::parse(body).map_err(|error| invalid(&error.to_string()))?;
     let mut message = LockMessage { time, ping, pong, ..LockMessage::default() };
     while !payload.is_empty() {
         take_record(&mut payload, &mut message).ok_or_else(|| invalid("a record is truncated or has an unknown tag"))?;

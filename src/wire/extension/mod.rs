@@ -267,14 +267,21 @@ pub(super) fn decode<T: DeserializeOwned>(kind: ExtensionKind, frame: &Frame) ->
 }
 
 fn decode_body<T: DeserializeOwned>(kind: ExtensionKind, frame: &Frame) -> Result<T, ExtensionError> {
-    let decoded = match frame.parts() {
-        _ if frame.kind() != kind as u8 => Err(format!("it has kind {}", frame.kind())),
-        (body, _) if body.len() > kind.body_bytes_max() => Err(format!("its body exceeds {} bytes", kind.body_bytes_max())),
-        (body, []) => positional::parse(body),
-        _ => Err("unexpected payload".to_string()),
-    };
     // Serde quotes unknown variant names in full.
-    decoded.map_err(|what| ExtensionError { kind, what: printable(&what) })
+    let invalid = |what: &str| ExtensionError { kind, what: printable(what) };
+    if frame.kind() != kind as u8 {
+        return Err(invalid(&format!("it has kind {}", frame.kind())));
+    }
+
+    let (body, payload) = frame.parts();
+    if body.len() > kind.body_bytes_max() {
+        return Err(invalid(&format!("its body exceeds {} bytes", kind.body_bytes_max())));
+    }
+    if !payload.is_empty() {
+        return Err(invalid("unexpected payload"));
+    }
+
+    positional::parse(body).map_err(|error| invalid(&error.to_string()))
 }
 
 #[cfg(test)]

@@ -75,7 +75,7 @@ pub fn decode_values(frame: &Frame) -> Result<ValueMessage, ExtensionError> {
     }
 
     let (body, payload) = frame.parts();
-    let (operation, is_answer) = positional::parse(body).map_err(|what| invalid(&what))?;
+    let (operation, is_answer) = positional::parse(body).map_err(|error| invalid(&error.to_string()))?;
     let operation = OperationId(operation);
     let payload = Bytes::copy_from_slice(payload);
 
