@@ -2,7 +2,7 @@
 
 use super::handle::{Client, Outcome};
 use super::routing::{Routed, Target};
-use super::stream::{OPEN_TIMEOUT, Received, STEP_TIMEOUT, Stream, unexpected_frame, within};
+use super::stream::{OPEN_TIMEOUT, Received, STEP_TIMEOUT, Stream, StreamError, within};
 use crate::message::{Failure, FailureKind, Manifest, Quorum, Verifier};
 use crate::wire::{DownloadRequest, StreamReply, StreamRequest};
 use bytes::Bytes;
@@ -96,13 +96,13 @@ impl Routed for DownloadRequest {
     }
 }
 
-async fn open(client: &Client, address: &str, request: &DownloadRequest) -> Result<Result<Opened, Failure>, String> {
+async fn open(client: &Client, address: &str, request: &DownloadRequest) -> Result<Result<Opened, Failure>, StreamError> {
     let (mut stream, mut reply) =
         client.open_stream(address, &StreamRequest::Download(Box::new(request.clone())), STEP_TIMEOUT).await?;
 
     if matches!(&reply, StreamReply::Sending(_, manifest) if Some(manifest.id) == request.object) {
         match within(STEP_TIMEOUT, stream.receiver.next()).await? {
-            Received::Data(piece) if piece.is_empty() => return Err(unexpected_frame()),
+            Received::Data(piece) if piece.is_empty() => return Err(StreamError::UnexpectedFrame),
             Received::Data(piece) => return Ok(Ok(Some((stream, piece)))),
             Received::Reply(next) => reply = *next,
         }
@@ -111,7 +111,7 @@ async fn open(client: &Client, address: &str, request: &DownloadRequest) -> Resu
     match reply {
         StreamReply::Found(_) | StreamReply::Missing(_) => Ok(Ok(None)),
         StreamReply::Failed(failure) => Ok(Err(failure)),
-        _ => Err(unexpected_frame()),
+        _ => Err(StreamError::UnexpectedFrame),
     }
 }
 

@@ -1,8 +1,9 @@
 //! Hedged reads and avoidance of stalled peers.
 
-use super::channel::{CallError, Channel};
+use super::ClientError;
+use super::channel::Channel;
 use super::endpoint::Endpoint;
-use super::handle::{Client, Outcome, describe_call_error};
+use super::handle::{Client, Outcome};
 use super::ring::RingView;
 use super::routing::Destination;
 use crate::hedging::Budget;
@@ -18,6 +19,15 @@ const BUDGET_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The client moves on to another owner after `connect_timeout / DIAL_TIMEOUT_DIVISOR`.
 const DIAL_TIMEOUT_DIVISOR: u32 = 8;
 
+/// Why a request got no connection to a peer.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum DialError {
+    #[error(transparent)]
+    Failed(ClientError),
+    #[error("{address} did not respond in time")]
+    TimedOut { address: String },
+}
+
 impl Client {
     /// The next owner that is not avoided.
     pub(super) fn next_healthy_owner<'a>(
@@ -32,19 +42,19 @@ impl Client {
         owners.find(|endpoint| !endpoint.is_avoided())
     }
 
-    /// Connects to a peer, or returns a human-readable error. A stalled peer accepts connections but never sends its hello,
-    /// so if another owner is available this waits only briefly and lets the dial continue in the background.
-    pub(super) async fn dial(&self, endpoint: &Arc<Endpoint>, has_backup: bool) -> Result<Arc<Channel>, String> {
+    /// Connects to a peer. A stalled peer accepts connections but never sends its hello, so if another owner is available this
+    /// waits only briefly and lets the dial continue in the background.
+    pub(super) async fn dial(&self, endpoint: &Arc<Endpoint>, has_backup: bool) -> Result<Arc<Channel>, DialError> {
         if !has_backup {
-            return endpoint.channel(self.connector()).await.map_err(|error| error.to_string());
+            return endpoint.channel(self.connector()).await.map_err(DialError::Failed);
         }
 
         let dialled = endpoint.clone();
         let connector = self.connector().clone();
         let dialling = tokio::spawn(async move { dialled.channel(&connector).await });
         match tokio::time::timeout(self.options().connect_timeout / DIAL_TIMEOUT_DIVISOR, dialling).await {
-            Ok(Ok(dialled)) => dialled.map_err(|error| error.to_string()),
-            _ => Err(describe_call_error(endpoint.address(), &CallError::TimedOut)),
+            Ok(Ok(dialled)) => dialled.map_err(DialError::Failed),
+            _ => Err(DialError::TimedOut { address: endpoint.address().to_string() }),
         }
     }
 

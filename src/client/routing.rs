@@ -128,9 +128,9 @@ impl Client {
             };
             let channel = match dialled {
                 Ok(channel) => channel,
-                Err(reason) => {
+                Err(error) => {
                     self.refresh_ring();
-                    append_reason(&mut tried, &reason);
+                    append_reason(&mut tried, &error.to_string());
                     continue;
                 }
             };

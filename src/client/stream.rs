@@ -1,14 +1,14 @@
-//! The dedicated connection of an upload or download. An error here is the reason why the connection is unusable.
+//! The dedicated connection of an upload or download.
 
-use super::Client;
 use super::dial::{Dialed, dial, refusal};
+use super::{Client, ClientError};
 use crate::limits::{FRAME_BYTES_MAX, OBJECT_RETRY_MS, STREAM_IDLE_MS, STREAM_PIECE_BYTES};
 use crate::message::{Failure, FailureKind, Reply};
 use crate::object::ObjectUsage;
 use crate::transport::{Reader, Socket, Writer};
 use crate::wire::{
-    ExtensionKind, StreamReply, StreamRequest, decode_reply, decode_stream_data, decode_stream_reply, encode_stream_data,
-    encode_stream_request, take_frame,
+    ExtensionError, ExtensionKind, StreamReply, StreamRequest, WireError, decode_reply, decode_stream_data, decode_stream_reply,
+    encode_stream_data, encode_stream_request, take_frame,
 };
 use bytes::{Bytes, BytesMut};
 use std::time::Duration;
@@ -43,6 +43,28 @@ pub(super) enum Received {
     Reply(Box<StreamReply>),
 }
 
+/// Why a stream's connection is unusable.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum StreamError {
+    #[error(transparent)]
+    Dial(#[from] ClientError),
+    #[error("it needs an upgrade for values above 1 MiB")]
+    Unsupported,
+    /// The peer sent a refusal with this message.
+    #[error("{0}")]
+    Refused(String),
+    #[error(transparent)]
+    Framing(#[from] WireError),
+    #[error(transparent)]
+    Malformed(ExtensionError),
+    #[error("the peer sent an unexpected frame")]
+    UnexpectedFrame,
+    #[error("the peer did not respond in time")]
+    TimedOut,
+    #[error("the connection was lost")]
+    Lost,
+}
+
 impl Client {
     /// The large objects that the peer at `address` collects. The sum over all peers counts each once.
     ///
@@ -52,7 +74,7 @@ impl Client {
         let reason = match self.open_stream(address, &StreamRequest::Usage, self.options().deadline).await {
             Ok((_, StreamReply::Usage(usage))) => return Ok(usage),
             Ok((_, StreamReply::Failed(failure))) => return Err(failure),
-            Ok(_) => unexpected_frame(),
+            Ok(_) => StreamError::UnexpectedFrame,
             Err(reason) => reason,
         };
         Err(Failure::new(FailureKind::Unavailable, format!("{address}: {reason}")))
@@ -64,11 +86,10 @@ impl Client {
         address: &str,
         request: &StreamRequest,
         wait: Duration,
-    ) -> Result<(Stream, StreamReply), String> {
-        let Dialed { socket: Socket { reader, writer }, read_buffer, protocol, .. } =
-            dial(address, self.connector()).await.map_err(|error| error.to_string())?;
+    ) -> Result<(Stream, StreamReply), StreamError> {
+        let Dialed { socket: Socket { reader, writer }, read_buffer, protocol, .. } = dial(address, self.connector()).await?;
         if !ExtensionKind::StreamRequest.is_in(protocol) {
-            return Err("it needs an upgrade for values above 1 MiB".into());
+            return Err(StreamError::Unsupported);
         }
 
         let mut sender = Sender { socket: writer, buffer: BytesMut::new() };
@@ -80,31 +101,31 @@ impl Client {
 }
 
 impl Sender {
-    pub(super) async fn request(&mut self, request: &StreamRequest) -> Result<(), String> {
-        encode_stream_request(REQUEST_ID, request, &mut self.buffer).map_err(|error| error.to_string())?;
+    pub(super) async fn request(&mut self, request: &StreamRequest) -> Result<(), StreamError> {
+        encode_stream_request(REQUEST_ID, request, &mut self.buffer)?;
         within(STEP_TIMEOUT, self.flush()).await
     }
 
-    pub(super) async fn data(&mut self, data: &[u8]) -> Result<(), String> {
-        encode_stream_data(REQUEST_ID, data, &mut self.buffer).map_err(|error| error.to_string())?;
+    pub(super) async fn data(&mut self, data: &[u8]) -> Result<(), StreamError> {
+        encode_stream_data(REQUEST_ID, data, &mut self.buffer)?;
         within(STEP_TIMEOUT, self.flush()).await
     }
 
-    async fn flush(&mut self) -> Result<(), String> {
-        self.socket.write_all_buf(&mut self.buffer).await.map_err(|_| lost())
+    async fn flush(&mut self) -> Result<(), StreamError> {
+        self.socket.write_all_buf(&mut self.buffer).await.map_err(|_| StreamError::Lost)
     }
 }
 
 impl Receiver {
     /// Receives the next frame. Cancel safe.
-    pub(super) async fn next(&mut self) -> Result<Received, String> {
+    pub(super) async fn next(&mut self) -> Result<Received, StreamError> {
         let frame = loop {
-            if let Some(frame) = take_frame(&mut self.buffer, FRAME_BYTES_MAX).map_err(|error| error.to_string())? {
+            if let Some(frame) = take_frame(&mut self.buffer, FRAME_BYTES_MAX)? {
                 break frame;
             }
             self.buffer.reserve(STREAM_PIECE_BYTES);
             if self.socket.read_buf(&mut self.buffer).await.unwrap_or(0) == 0 {
-                return Err(lost());
+                return Err(StreamError::Lost);
             }
         };
 
@@ -113,27 +134,19 @@ impl Receiver {
         }
         let reply = decode_stream_reply(&frame).or_else(|error| match decode_reply(&frame) {
             Ok(Reply::Failed(failure)) => Ok(StreamReply::Failed(failure)),
-            _ => Err(refusal(&frame).unwrap_or_else(|| error.to_string())),
+            _ => Err(refusal(&frame).map_or(StreamError::Malformed(error), StreamError::Refused)),
         });
         Ok(Received::Reply(Box::new(reply?)))
     }
 
-    pub(super) async fn reply(&mut self) -> Result<StreamReply, String> {
+    pub(super) async fn reply(&mut self) -> Result<StreamReply, StreamError> {
         match self.next().await? {
             Received::Reply(reply) => Ok(*reply),
-            Received::Data(_) => Err(unexpected_frame()),
+            Received::Data(_) => Err(StreamError::UnexpectedFrame),
         }
     }
 }
 
-pub(super) async fn within<T>(wait: Duration, step: impl Future<Output = Result<T, String>>) -> Result<T, String> {
-    timeout(wait, step).await.unwrap_or_else(|_| Err("the peer did not respond in time".into()))
-}
-
-pub(super) fn unexpected_frame() -> String {
-    "the peer sent an unexpected frame".into()
-}
-
-fn lost() -> String {
-    "the connection was lost".into()
+pub(super) async fn within<T>(wait: Duration, step: impl Future<Output = Result<T, StreamError>>) -> Result<T, StreamError> {
+    timeout(wait, step).await.map_err(|_| StreamError::TimedOut)?
 }

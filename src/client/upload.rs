@@ -2,7 +2,7 @@
 
 use super::handle::{Client, Outcome, RESPONSE_GRACE};
 use super::routing::{Routed, Target};
-use super::stream::{OPEN_TIMEOUT, STEP_TIMEOUT, Stream, unexpected_frame, within};
+use super::stream::{OPEN_TIMEOUT, STEP_TIMEOUT, Stream, StreamError, within};
 use crate::limits::{OBJECT_CHUNK_BYTES, STREAM_IDLE_MS};
 use crate::message::{Failure, FailureKind, Mutation, PROTOCOL_ATTRIBUTES, PROTOCOL_SNAPSHOTS};
 use crate::object::Publication;
@@ -149,13 +149,13 @@ impl Client {
 }
 
 /// Interprets the last reply. Only an upload that was sent completely can take effect.
-fn verdict(reply: Result<StreamReply, String>, is_complete: bool) -> Result<Verdict, Failure> {
+fn verdict(reply: Result<StreamReply, StreamError>, is_complete: bool) -> Result<Verdict, Failure> {
     let reason = match reply {
         Ok(StreamReply::Transacted(outcome)) if !outcome.results.is_empty() && (is_complete || !outcome.succeeded()) => {
             return Verdict::of(outcome);
         }
         Ok(StreamReply::Failed(failure)) => return Err(failure),
-        Ok(_) => unexpected_frame(),
+        Ok(_) => StreamError::UnexpectedFrame,
         Err(reason) => reason,
     };
 
