@@ -146,7 +146,7 @@ fn parse_key(json: &RawValue) -> Result<Bytes, Problem> {
         Some(b'{') => decode_base64(&parse_object::<Base64>(json)?.base64)?,
         _ => return Err(bad_body(r#"a key is a string or {"base64": "..."}"#)),
     };
-    check_key(&key).map_err(|detail| Problem::new(Kind::BadKey, detail).next("a key must be 1 to 4096 bytes"))?;
+    check_key(&key).map_err(|error| Problem::new(Kind::BadKey, error.to_string()).next("a key must be 1 to 4096 bytes"))?;
     Ok(key.into())
 }
 

@@ -14,6 +14,20 @@ pub(super) struct KeyPath {
     pub(super) path: Path,
 }
 
+/// Why a key is invalid.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum KeyError {
+    #[error("the key is empty")]
+    Empty,
+    #[error("the key has {bytes} bytes, and at most {KEY_BYTES_MAX} are allowed")]
+    TooLong { bytes: usize },
+}
+
+/// A percent sign that is not followed by two hexadecimal digits.
+#[derive(Debug, thiserror::Error)]
+#[error("{0:?} is not valid percent-encoding: write a literal percent sign as %25")]
+pub(super) struct InvalidEscape(String);
+
 /// Parses everything after `prefix`, including slashes, as a key.
 pub(super) fn key_after_prefix(prefix: &str, url_path: &str) -> Result<Bytes, Problem> {
     key(url_path.strip_prefix(prefix).unwrap_or_default())
@@ -29,17 +43,17 @@ pub(super) fn parse_document_url(url_path: &str) -> Result<KeyPath, Problem> {
 }
 
 fn key(text: &str) -> Result<Bytes, Problem> {
-    let key = percent_decode(text).map_err(|detail| Problem::new(Kind::BadKey, detail))?;
-    check_key(&key).map_err(|detail| Problem::new(Kind::BadKey, detail))?;
+    let key = percent_decode(text).map_err(|error| Problem::new(Kind::BadKey, error.to_string()))?;
+    check_key(&key).map_err(|error| Problem::new(Kind::BadKey, error.to_string()))?;
     Ok(key.into())
 }
 
 /// Validates the length of a key.
-pub(super) fn check_key(key: &[u8]) -> Result<(), String> {
+pub(super) fn check_key(key: &[u8]) -> Result<(), KeyError> {
     match key.len() {
-        0 => Err("the key is empty".to_string()),
+        0 => Err(KeyError::Empty),
         1..=KEY_BYTES_MAX => Ok(()),
-        bytes => Err(format!("the key has {bytes} bytes, and at most {KEY_BYTES_MAX} are allowed")),
+        bytes => Err(KeyError::TooLong { bytes }),
     }
 }
 
@@ -48,17 +62,17 @@ fn name(text: &str) -> Result<String, Problem> {
         let problem = Problem::new(Kind::BadPath, "a path segment is empty");
         return Err(problem.next("remove the extra slash; access a member with an empty name through its parent object"));
     }
-    let name = percent_decode(text).map_err(|detail| Problem::new(Kind::BadPath, detail))?;
+    let name = percent_decode(text).map_err(|error| Problem::new(Kind::BadPath, error.to_string()))?;
     String::from_utf8(name).map_err(|_| Problem::new(Kind::BadPath, format!("the name {text:?} is not UTF-8")))
 }
 
-/// Percent-decodes a URL component. The error names the invalid escape.
-pub(super) fn percent_decode(text: &str) -> Result<Vec<u8>, String> {
+/// Percent-decodes a URL component.
+pub(super) fn percent_decode(text: &str) -> Result<Vec<u8>, InvalidEscape> {
     for (index, _) in text.match_indices('%') {
         let digits = text.as_bytes().get(index + 1..index + 3);
         if !digits.is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit)) {
             let escape: String = text[index..].chars().take(3).collect();
-            return Err(format!("{escape:?} is not valid percent-encoding: write a literal percent sign as %25"));
+            return Err(InvalidEscape(escape));
         }
     }
     Ok(percent_encoding::percent_decode_str(text).collect())

@@ -129,7 +129,7 @@ fn digits(text: &str) -> Option<u64> {
 
 /// Percent-decodes with `+` as a space, as in form encoding.
 fn decode(text: &str) -> Result<Vec<u8>, Problem> {
-    percent_decode(&text.replace('+', " ")).map_err(bad_query)
+    percent_decode(&text.replace('+', " ")).map_err(|error| bad_query(error.to_string()))
 }
 
 fn bad_query(detail: impl Into<String>) -> Problem {

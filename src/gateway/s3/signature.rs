@@ -60,6 +60,17 @@ struct ClaimFields<'a> {
     signature: Option<&'a str>,
 }
 
+/// Why the fields of a signature are malformed. The error code depends on where the client sent them.
+#[derive(Debug, thiserror::Error)]
+enum ClaimError {
+    #[error("a signature needs a credential, a date and signed headers")]
+    Incomplete,
+    #[error("the date must have the form 20240131T235959Z")]
+    BadDate,
+    #[error("the credential must be ACCESS_KEY/{date}/REGION/s3/aws4_request")]
+    BadScope { date: String },
+}
+
 /// Verifies a request's signature, if it has one, and takes all that belongs to it. `secrets` gives those of an access key.
 pub(super) fn authenticate<T>(
     request: &mut Request,
@@ -119,7 +130,7 @@ pub(super) fn authenticate_form<T>(fields: &Fields, secrets: impl FnOnce(&str) -
                 signed_headers: Some(""),
                 signature: Some(signature),
             };
-            let claim = Claim::new(given, None).map_err(|reason| Code::InvalidArgument.because(reason))?;
+            let claim = Claim::new(given, None).map_err(|error| Code::InvalidArgument.because(error.to_string()))?;
             known(secrets(&claim.access_key))?.into_iter().find(|(secret, _)| claim.chain(secret).advance(policy, signature))
         }
         (None, Some((access_key, signature))) => {
@@ -175,7 +186,7 @@ impl Claim {
             signed_headers: field("SignedHeaders"),
             signature: field("Signature"),
         };
-        Claim::new(given, None).map_err(|reason| Code::AuthorizationHeaderMalformed.because(reason))
+        Claim::new(given, None).map_err(|error| Code::AuthorizationHeaderMalformed.because(error.to_string()))
     }
 
     fn of_query(request: &Request) -> Result<Claim, Error> {
@@ -194,10 +205,10 @@ impl Claim {
             signed_headers: request.parameter("X-Amz-SignedHeaders"),
             signature: request.parameter("X-Amz-Signature"),
         };
-        Claim::new(given, expires).map_err(malformed)
+        Claim::new(given, expires).map_err(|error| malformed(error.to_string()))
     }
 
-    fn new(given: ClaimFields<'_>, expires: Option<u64>) -> Result<Claim, String> {
+    fn new(given: ClaimFields<'_>, expires: Option<u64>) -> Result<Claim, ClaimError> {
         let ClaimFields {
             credential: Some(credential),
             time: Some(time),
@@ -205,16 +216,16 @@ impl Claim {
             signature: Some(signature),
         } = given
         else {
-            return Err("a signature needs a credential, a date and signed headers".into());
+            return Err(ClaimError::Incomplete);
         };
 
         let (access_key, scope) = credential.split_once('/').unwrap_or_default();
         let date = match time.get(..8) {
             Some(date) if parse_time(time).is_some() => date,
-            _ => return Err("the date must have the form 20240131T235959Z".into()),
+            _ => return Err(ClaimError::BadDate),
         };
         if !matches!(scope.split('/').collect::<Vec<_>>()[..], [first, _, "s3", "aws4_request"] if first == date) {
-            return Err(format!("the credential must be ACCESS_KEY/{date}/REGION/s3/aws4_request"));
+            return Err(ClaimError::BadScope { date: date.into() });
         }
 
         Ok(Claim {
