@@ -1,7 +1,7 @@
 //! Counters: no increment is lost, and none is counted twice.
 
 use super::*;
-use crate::limits::{AMOUNTS_KEPT, EXPIRY_GRACE_MS, SIBLINGS_MAX};
+use crate::limits::{AMOUNTS_KEPT, DELETE_LINGER_MS, EXPIRY_GRACE_MS, SIBLINGS_MAX};
 use crate::message::{Attempt, Expire, FailureKind, Reply};
 
 fn increment(key: &str, path: &str, amount: i64) -> Request {
@@ -295,7 +295,7 @@ fn idle_counters_are_not_tracked_forever() {
 }
 
 #[test]
-fn delete_resets_a_counter_but_a_concurrent_compaction_survives() {
+fn delete_resets_a_counter_and_is_refused_if_its_context_has_missed_a_compaction() {
     let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     written(cluster.request(owners[0], increment("k", "", 5)));
@@ -306,9 +306,48 @@ fn delete_resets_a_counter_but_a_concurrent_compaction_survives() {
     assert_eq!(cluster.found(owners[2], "k").value, counter("1"));
     let seen_now = cluster.found(owners[0], "k").context;
     written(cluster.request(owners[0], increment("k", "", 1)));
-    written(cluster.request(owners[1], remove("k", "", &seen)));
-    written(cluster.request(owners[1], remove("k", "", &seen_now)));
-    assert_eq!(cluster.found(owners[2], "k").value, counter("2"), "the delete had not seen the compaction");
+    for context in [seen, seen_now] {
+        assert_eq!(failed(cluster.request(owners[1], remove("k", "", &context))).kind, FailureKind::TooManySiblings);
+    }
+    assert_eq!(cluster.found(owners[2], "k").value, counter("2"));
+}
+
+#[test]
+fn delete_with_a_context_leaves_exactly_the_later_increments() {
+    let mut cluster = TestCluster::upgraded(3);
+    for (key, path, deleted_path) in [("root", "", ""), ("field", "n", "n"), ("document", "n", "")] {
+        written(cluster.request(0, increment(key, path, 100)));
+        let seen = cluster.found(0, key).context;
+        for node in 0..3 {
+            written(cluster.request(node, increment(key, path, 1)));
+        }
+
+        written(cluster.request(1, remove(key, deleted_path, &seen)));
+        let Reply::Found(found) = cluster.request(2, get(key, path)) else { panic!("expected a value") };
+        assert_eq!(found.value, counter("3"), "{key}");
+    }
+}
+
+#[test]
+fn only_the_delete_of_a_counter_waits_for_every_owner() {
+    let mut cluster = TestCluster::upgraded(3);
+    cluster.put(0, "value", "1", &NONE);
+    written(cluster.request(0, increment("on disk", "", 1)));
+    let members = Vec::from_iter((0..1_000).map(|number| format!(r#""member {number}":1"#)));
+    cluster.put(0, "collection", &format!("{{{}}}", members.join(",")), &NONE);
+    written(cluster.request(0, increment("collection", "n", 1)));
+    restart(&mut cluster, 0);
+    cluster.wait(5_000);
+
+    cluster.filter = Box::new(|to, message| to != 0 || !matches!(message, Message::Apply(_)));
+    written(cluster.request(1, increment("not received", "", 1)));
+
+    cluster.filter = Box::new(|to, message| to != 2 || !matches!(message, Message::Apply(_)));
+    for (key, waits) in [("not received", true), ("on disk", true), ("collection", true), ("value", false)] {
+        let began_ms = cluster.now.monotonic_ms;
+        written(cluster.request(0, remove(key, "", &NONE)));
+        assert_eq!(cluster.now.monotonic_ms >= began_ms + DELETE_LINGER_MS, waits, "{key}");
+    }
 }
 
 #[test]
