@@ -269,6 +269,7 @@ impl PeerSpec {
         arguments.extend(args.resp_w.map(|w| format!("--resp-w={}", quorum_text(w))));
 
         if let Some(file) = &global.secret_file {
+            let file = std::path::absolute(file).unwrap_or_else(|_| file.clone());
             arguments.extend(["--secret-file".to_string(), file.display().to_string()]);
         }
         if let Some(TlsFiles { ca, certificate, key }) = args.security().map(|files| files.peer(&name)) {
