@@ -20,6 +20,7 @@ mod large_reads;
 mod libraries;
 mod linearizable;
 mod metered;
+mod modes;
 mod multi;
 mod near_limit;
 mod objects;

@@ -1,0 +1,135 @@
+//! A command means the same alone, in a block, in a script and on a linearizable key.
+
+use crate::harness::{Cluster, Frontend};
+use crate::resp_client::Redis;
+
+/// Each creates one kind of value. In all commands, `#` stands for the key.
+const VALUES: &[&str] = &[
+    "DEL #",
+    "SET # text",
+    "SET # 7 EXAT 4000000000",
+    "SET # 9223372036854775807",
+    "SET # gone PXAT 1",
+    "INCRBY # 7",
+    "INCRBY # 7; EXPIREAT # 4000000000",
+    "INCRBY # 9223372036854775807",
+    "SADD # a",
+    "SADD # a b; EXPIREAT # 4000000000",
+    "HSET # a 9223372036854775807",
+    "HSET # a 1 b text; EXPIREAT # 4000000000",
+    "ZADD # 1 a",
+    "ZADD # 1 a 1 b 3 c; EXPIREAT # 4000000000",
+    r#"JSON.SET # $ {"a":1,"b":{"c":[2]}}"#,
+    "JSON.SET # $ {}",
+    "JSON.SET # $ [1]",
+    "JSON.SET # $ 7",
+];
+
+const COMMANDS: &[&str] = &[
+    "DEL #; DEL # #2; UNLINK #; EXISTS # #2 #; TOUCH #; TYPE #; RENAME # #2; RENAME # #; RENAMENX # #2",
+    "TTL #; PTTL #; EXPIRETIME #; PEXPIRETIME #; PERSIST #; EXPIRE # 1000000; EXPIRE # 0; EXPIRE # 1000000000000",
+    "EXPIRE # 1000000 NX; EXPIRE # 1000000 GT; PEXPIRE # 1000000000 LT; EXPIREAT # 4100000000; EXPIREAT # 1",
+    "EXPIREAT # 9000000000000; PEXPIREAT # 4100000000000 XX",
+    "GET #; MGET # #2; STRLEN #; GETRANGE # 1 2; SUBSTR # 0 -2; GETDEL #; GETSET # v; GETEX #; GETEX # EX 1000000; GETEX # PERSIST",
+    "SET # v; SET # v NX; SET # v XX GET; SET # v KEEPTTL; SET # v IFEQ 7; SET # v PXAT 1; SET # v EXAT 9000000000000",
+    "SETNX # v; SETEX # 1000000 v; PSETEX # 1000000000 v; MSET # v #2 w; MSETNX # v #2 w; APPEND # 0; DELEX # IFEQ 7; DELIFEQ # 7",
+    "INCR #; DECR #; INCRBY # 0; DECRBY # -9223372036854775808; INCRBYFLOAT # 0.5",
+    "SADD # a z; SREM # a z; SCARD #; SISMEMBER # a; SMISMEMBER # a z; SMEMBERS #; SSCAN # 0",
+    "HSET # a 5 z 6; HMSET # z 6; HSETNX # a 5; HDEL # a z; HINCRBY # a 1; HINCRBY # b 1; HINCRBYFLOAT # a 0.5",
+    "HGET # a; HMGET # b z; HEXISTS # a; HSTRLEN # b; HLEN #; HKEYS #; HVALS #; HGETALL #; HSCAN # 0",
+    "ZADD # 5 a 6 z; ZADD # GT CH 0 a 9 b; ZADD # XX INCR 1 a; ZINCRBY # 0.5 a; ZREM # a z",
+    "ZPOPMIN #; ZPOPMAX # 2; ZMPOP 2 #2 # MIN; ZREMRANGEBYRANK # 0 0; ZREMRANGEBYSCORE # 2 3; ZREMRANGEBYLEX # - (b",
+    "ZCARD #; ZCOUNT # 1 2; ZLEXCOUNT # - +; ZSCORE # a; ZMSCORE # a z; ZRANK # b; ZREVRANK # a; ZSCAN # 0",
+    "ZRANGE # 0 1 WITHSCORES; ZREVRANGE # 0 1; ZRANGEBYSCORE # 1 2; ZREVRANGEBYSCORE # 3 1; ZRANGEBYLEX # - +; ZREVRANGEBYLEX # + -",
+    "JSON.GET #; JSON.GET # $.a; JSON.SET # $ 1; JSON.SET # $.a 2; JSON.SET # $.z 2 NX; JSON.DEL # $.a; JSON.DEL #",
+];
+
+/// Reads all that a command may have changed.
+const STATE: &str = "TYPE #; GET #; SMEMBERS #; ZRANGE # 0 -1 WITHSCORES; TTL #";
+
+#[derive(Clone, Copy, PartialEq, Debug)]
+enum Mode {
+    Alone,
+    Block,
+    Script,
+    Linearizable,
+}
+
+fn commands() -> impl Iterator<Item = &'static str> {
+    COMMANDS.iter().flat_map(|line| line.split("; "))
+}
+
+/// For each command, its reply and then the state of its keys.
+async fn run(redis: &mut Redis, mode: Mode, value: usize) -> Vec<Vec<String>> {
+    let mut pipeline = Vec::new();
+    let mut results = Vec::new();
+    for (index, command) in commands().enumerate() {
+        let key = format!("{mode:?}:{{{value}-{index}}}");
+        let mut push = |lines: &str| {
+            pipeline.extend(lines.replace('#', &key).split("; ").map(String::from));
+            pipeline.len()
+        };
+
+        push(VALUES[value]);
+        let state = push(&match mode {
+            Mode::Alone | Mode::Linearizable => command.to_string(),
+            Mode::Block => format!("MULTI; {command}; EXEC"),
+            Mode::Script => format!("EVAL return(redis.pcall(unpack(ARGV))) 2 # #2 {command}"),
+        });
+        if command.contains("#2") {
+            push(&STATE.replace('#', "#2"));
+        }
+        results.push(state - 1..push(STATE));
+    }
+
+    let replies = redis.pipeline(&pipeline).await;
+    let normalize = |at: usize| {
+        let mut reply = replies[at].as_str();
+        if pipeline[at] == "EXEC" {
+            reply = reply.strip_prefix('[').and_then(|items| items.strip_suffix(']')).unwrap_or(reply);
+        }
+        reply.replace(&format!("{mode:?}:"), "")
+    };
+    results.into_iter().map(|range| range.map(normalize).collect()).collect()
+}
+
+/// A TTL runs down between the modes. As in Redis, Lua rounds the largest integers to 2^63, which then wraps around. Stored numbers
+/// are read as text, and must be equal.
+fn is_same(a: &str, b: &str) -> bool {
+    let number = |reply: &str| reply.strip_prefix(':')?.parse::<i64>().ok();
+    a == b || number(a).zip(number(b)).is_some_and(|(a, b)| a.wrapping_sub(b).unsigned_abs() <= a.unsigned_abs() / 5_000)
+}
+
+#[tokio::test]
+async fn every_command_has_one_reply_and_one_effect_in_all_modes() {
+    let flags = ["--sync", "never", "--resp-allow", "scripts", "--resp-linearizable", "Linearizable:"];
+    let cluster = Cluster::new("resp-modes", 1).serving(&[Frontend::Resp]).flags(&flags).form().await;
+    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
+    assert_all_commands_are_listed(&mut redis).await;
+
+    let mut differences = Vec::new();
+    for (value, setup) in VALUES.iter().enumerate() {
+        let alone = run(&mut redis, Mode::Alone, value).await;
+        for mode in [Mode::Block, Mode::Script, Mode::Linearizable] {
+            for ((command, expected), actual) in commands().zip(&alone).zip(run(&mut redis, mode, value).await) {
+                if let Some((expected, actual)) = expected.iter().zip(&actual).find(|(a, b)| !is_same(a, b)) {
+                    differences.push(format!("{setup}; {command}: {expected} alone, {actual} as {mode:?}"));
+                }
+            }
+        }
+    }
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
+}
+
+async fn assert_all_commands_are_listed(redis: &mut Redis) {
+    let names = redis.call("COMMAND LIST").await;
+    let mut untested = Vec::new();
+    for name in names.trim_matches(['[', ']']).split(' ') {
+        let info = redis.call(&format!("COMMAND INFO {name}")).await;
+        let uses_data = info.contains("[+write") || info.contains("[+readonly");
+        if uses_data && !commands().any(|command| command.starts_with(&format!("{} ", name.to_uppercase()))) {
+            untested.push(name);
+        }
+    }
+    assert_eq!(untested, ["dbsize", "flushall", "flushdb", "keys", "scan"], "only commands without a key are left out");
+}
