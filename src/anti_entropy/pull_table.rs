@@ -239,3 +239,20 @@ impl Pulls {
         self.pending_sync.retain(|pull| pull.partition != partition);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_pull_starts_while_too_many_results_wait_for_the_disk() {
+        let finished =
+            || FinishedPull { after: Lsn(1), partition: PartitionId(0), partner: MemberId(1), began: 0, partner_is_complete: true };
+        let mut pulls = Pulls::default();
+        pulls.pending_sync.resize_with(PULLS_AWAITING_SYNC_MAX, finished);
+        assert_eq!(pulls.free_slots(), 0);
+
+        assert!(pulls.pop_durable(Lsn(1)).is_some());
+        assert_eq!(pulls.free_slots(), 1);
+    }
+}

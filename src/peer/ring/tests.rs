@@ -2,6 +2,7 @@
 
 use crate::membership::{AdminReply, AdminRequest, Command, Consent, PROTOCOL, Phase, Proposal, RingConfig};
 use crate::message::FailureKind;
+use crate::message::lock::{LockId, LockMode, LockRequest, LockedCall};
 use crate::peer::testing::*;
 
 const KEYS: usize = 40;
@@ -128,6 +129,24 @@ impl Ring {
         (0..KEYS).for_each(|key| assert_eq!(self.cluster.found(node, &format!("k{key}")).value, json(&value.to_string())));
     }
 
+    /// Starts a put that runs once it has the key's lock. Returns the id of both.
+    fn begin_locked_put(&mut self, node: usize, key: &str) -> u64 {
+        self.cluster.requests += 1;
+        let id = self.cluster.requests;
+        self.cluster.after_lock.insert(id, put(key, "1", &NONE));
+
+        let lock = LockRequest { id: LockId(id), mode: LockMode::Exclusive, keys: [bytes(key)].into() };
+        let call = Call::Locked(Box::new(LockedCall::Acquire(lock)));
+        self.cluster.step(node, Event::Call { from: Origin { client: 1, request: id }, call });
+        self.cluster.run();
+        id
+    }
+
+    fn unlock(&mut self, node: usize, id: u64) {
+        self.cluster.step(node, Event::Unlock(vec![(LockId(id), 1)]));
+        self.cluster.run();
+    }
+
     /// Waits until exactly these members remain, and hold nothing but one replica per owner.
     fn settle_on(&mut self, nodes: &[usize]) {
         self.until(|ring| {
@@ -139,6 +158,26 @@ impl Ring {
                 && stores().map(Store::keys).sum::<u64>() == (KEYS * nodes.len().min(3)) as u64
         });
         assert_eq!(self.config(nodes[0]).members.len(), nodes.len());
+    }
+}
+
+#[test]
+fn a_founder_confirms_the_formation_only_once_it_is_durable() {
+    let mut cluster = Ring::new(1, 1).cluster;
+    let founders = vec![cluster.founder(1)];
+    let change = Change::Formed { cluster: ClusterId(8), secret: [9; 16], partitions: 8, replicas: 3, placement_rule: 1, founders };
+    let now = cluster.now;
+    let peer = cluster.peer_mut(1);
+
+    // The second request is a retry.
+    for request in [1, 2] {
+        let mut outbox = Vec::new();
+        step(peer, now, requested(Origin { client: 1, request }, Request::Form(Form { change: change.clone() })), &mut outbox);
+        let barrier = outbox.iter().find_map(|effect| match effect {
+            Effect::Respond { response: Response::Request(Reply::Formed), after, .. } => Some(*after),
+            _ => None,
+        });
+        assert!(barrier.expect("the peer accepts") > peer.durable_lsn());
     }
 }
 
@@ -215,6 +254,53 @@ fn a_sole_member_can_cancel_after_its_joiners_die() {
     ring.write_all(0, 1);
     ring.settle_on(&[0]);
     ring.check_all(0, 1);
+}
+
+#[test]
+fn a_joiner_refuses_the_cancel_that_would_evict_it() {
+    let mut ring = Ring::new(3, 1);
+    ring.commit(0, ring.reshape(&[0, 1, 2, 3]));
+    ring.until(|ring| ring.config(0).phase() == Some(Phase::DualWrite));
+
+    ring.propose(3, Command::Cancel);
+    assert!(matches!(ring.reply(3), AdminReply::Refused(reason) if reason.contains("would remove p3")));
+    ring.settle_on(&[0, 1, 2, 3]);
+}
+
+#[test]
+fn commands_stay_ordered_when_a_cancel_evicts_one_of_their_lock_servers() {
+    for is_grant_forced in [false, true] {
+        let mut ring = Ring::new(3, 3);
+        ring.commit(0, ring.reshape(&[0, 1, 2, 3, 4, 5]));
+        ring.until(|ring| (0..3).all(|node| ring.config(node).phase() >= Some(Phase::DualWrite)));
+        // The joiners finish starting. Without control messages, the phase stays.
+        ring.cluster.wait(1_000);
+
+        // Servers are asked in the order of their ids, so the second command waits at this joiner.
+        let view = &ring.cluster.peer(0).env.cluster;
+        let with_joiner_first = |key: String| {
+            let route = view.route(view.partition_of(key.as_bytes()));
+            let joiner = (3..6).find(|node| ring.cluster.id(*node) == route.target()[0])?;
+            (route.target()[0] < route.old()[0]).then_some((key, joiner))
+        };
+        let (key, joiner) = (0..KEYS).map(|key| format!("k{key}")).find_map(with_joiner_first).expect("there is such a key");
+        let holder = ring.begin_locked_put(0, &key);
+        let waiter = ring.begin_locked_put(1, &key);
+        written(ring.cluster.replies.remove(&holder).unwrap());
+
+        if is_grant_forced {
+            ring.cluster.step(joiner, Event::LinkDown { member: ring.cluster.id(0) });
+            ring.cluster.run();
+        }
+        ring.commit(0, Command::Cancel);
+        ring.until(|ring| !ring.config(1).is_participant(ring.cluster.id(joiner)));
+        assert!(ring.cluster.after_lock.contains_key(&waiter), "the lock is still held at the first owner");
+
+        ring.unlock(0, holder);
+        written(ring.cluster.replies.remove(&waiter).unwrap());
+        ring.unlock(1, waiter);
+        assert_eq!([0, 1].map(|node| ring.cluster.peer(node).unordered_commands()), [0, 0]);
+    }
 }
 
 #[test]

@@ -122,3 +122,29 @@ fn repair_allows_startup_and_deletes_nothing() {
 fn empty_directory_reports_no_store() {
     assert_eq!(check(&MemoryDisk::default()), Err(CheckError::NoStore));
 }
+
+#[test]
+fn torn_write_before_a_dropped_segment_is_no_damage() {
+    let mut harness = Harness::new(1);
+    harness.checkpoint_from(1 << 30);
+    let write_batch = |harness: &mut Harness| {
+        (1..4).for_each(|number| harness.step((3, 2, 900 + number)));
+        harness.write();
+    };
+
+    // A power cut tears the first record of a batch, and leaves the others intact.
+    write_batch(&mut harness);
+    harness.corrupt_in_log(b"901 x");
+    harness.restart();
+    let dropped = segment_path(harness.store.log().current_segment());
+    write_batch(&mut harness);
+    harness.restart();
+    write_batch(&mut harness);
+
+    let mut files = harness.disk.clone_files();
+    files.remove(&dropped).expect("the segment exists");
+    harness.disk.restore(&files);
+    for segment in segments::check_segments(&harness.disk).expect("the check runs") {
+        assert_eq!(segment.damage, []);
+    }
+}

@@ -210,6 +210,20 @@ fn clock_skew_is_reported() {
 }
 
 #[test]
+fn clock_is_wrong_only_against_a_majority_that_agrees() {
+    let cluster = TestCluster::new(3);
+    let mut status = cluster.peer(0).status(cluster.now).gossip;
+    status.clock_trouble = Some("the clocks differ".into());
+
+    for (offsets_s, is_wrong) in [([120, 121], true), ([120, 240], false), ([-120, 120], false), ([0, 120], false)] {
+        for (view, offset_s) in status.others.iter_mut().zip(offsets_s) {
+            view.wall_offset_ms = Some(offset_s * 1_000);
+        }
+        assert_eq!(status.has_wrong_clock(), is_wrong, "{offsets_s:?}");
+    }
+}
+
+#[test]
 fn idle_peer_wakes_only_a_few_times_per_second() {
     let mut cluster = TestCluster::new(3);
     cluster.wait(10_000);

@@ -30,7 +30,7 @@ fn record_in_mid_wal(cluster: &TestCluster, node: usize) -> (String, usize) {
 }
 
 /// Starts a peer as `serve --quarantine` does.
-fn start_with_quarantine(cluster: &mut TestCluster, node: usize) {
+pub(super) fn start_with_quarantine(cluster: &mut TestCluster, node: usize) {
     cluster.options.log.quarantine = true;
     cluster.start(node);
     cluster.options.log.quarantine = false;
@@ -115,6 +115,22 @@ fn quarantine_salvages_corruption_at_any_offset() {
         }
     }
     cluster.machines[0].disk.restore(&intact);
+}
+
+#[test]
+fn wal_that_has_lost_all_records_fails_startup_and_recommends_a_replacement() {
+    let (cluster, _) = with_one_down();
+    let disk = &cluster.machines[0].disk;
+    let first_mark = 4_096;
+    for (path, mut bytes) in disk.files("log/") {
+        bytes[first_mark..].fill(0);
+        disk.put(&path, bytes);
+    }
+
+    for quarantine in [false, true] {
+        let error = Store::open(disk, &options(&cluster, quarantine)).map(drop).expect_err("the members are unknown");
+        assert!(error.to_string().contains("--replace"), "{error}");
+    }
 }
 
 #[test]

@@ -1,8 +1,9 @@
 //! Retries of writes whose first attempt the coordinator has lost or failed to apply.
 
-use super::corruption::{alarms, corrupt_value, read_with_r1};
+use super::corruption::{alarms, corrupt_value, read_with_r1, start_with_quarantine};
 use super::*;
 use crate::message::{Attempt, FailureKind};
+use crate::storage::store_refusal;
 
 /// Runs a put that reaches only the first peer and ends with an unknown outcome. Returns its retry.
 fn unreplicated_first_attempt(cluster: &mut TestCluster, key: &str, json: &str, number: u64) -> Request {
@@ -36,7 +37,7 @@ fn retry_of_a_write_lost_to_corruption_is_not_acknowledged() {
 }
 
 #[test]
-fn retry_applies_a_delete_that_the_local_replica_rejected() {
+fn retry_applies_a_delete_of_a_corrupt_record_at_the_other_replicas() {
     let mut cluster = TestCluster::new(3);
     cluster.put(0, "key", "\"needle\"", &NONE);
     let Request::Remove(delete) = remove("key", "", &cluster.found(0, "key").context) else { unreachable!() };
@@ -52,6 +53,29 @@ fn retry_applies_a_delete_that_the_local_replica_rejected() {
     let receipt = written(cluster.request(0, attempt_with(Some(first))));
     assert_eq!(receipt.covered.len(), 1);
     (0..3).for_each(|node| assert!(matches!(cluster.get(node, "key"), Reply::Missing(_)), "at {node}"));
+}
+
+#[test]
+fn retry_applies_a_rejected_delete_of_a_sibling_that_its_coordinator_had_missed() {
+    let mut cluster = TestCluster::new(3);
+    let stale = cluster.put(0, "key", "1", &NONE).context;
+    cluster.put(0, "key", "\"needle\"", &stale);
+    cluster.filter = Box::new(|to, _| to != 0);
+    let sibling = cluster.put(1, "key", "2", &stale).context;
+    let Request::Remove(delete) = remove("key", "", &sibling) else { unreachable!() };
+    let attempt_with = |first| Request::Remove(Remove { retry: Some(Retry { session: 5, number: 1, first }), ..delete.clone() });
+
+    // The delete supersedes nothing here, so the local state does not show that it was rejected.
+    cluster.filter = Box::new(|_, _| false);
+    corrupt_value(&mut cluster, 0, "needle");
+    assert_eq!(failed(cluster.request(0, attempt_with(None))).kind, FailureKind::Unknown);
+    cluster.filter = Box::new(|_, _| true);
+    cluster.wait(2_000);
+    assert_eq!(cluster.found(0, "key").dots.len(), 2);
+
+    let first = Attempt { member: cluster.id(0), start: cluster.peer(0).identity().start };
+    written(cluster.request(0, attempt_with(Some(first))));
+    assert_eq!(cluster.found(1, "key").value, json("\"needle\""));
 }
 
 #[test]
@@ -89,4 +113,46 @@ fn retry_of_a_write_lost_with_a_dropped_partition_is_not_acknowledged() {
             false => assert_eq!(written(reply).acks.len(), 2),
         }
     }
+}
+
+#[test]
+fn retry_of_a_put_that_no_replica_has_applied_is_not_acknowledged() {
+    let mut cluster = TestCluster::new(3);
+    let stale = cluster.put(0, "key", "1", &NONE).context;
+    cluster.put(0, "key", "\"needle\"", &stale);
+    let Request::Put(sibling) = put("key", "2", &stale) else { unreachable!() };
+    let attempt_with = |first| Request::Put(Put { retry: Some(Retry { session: 5, number: 1, first }), ..sibling.clone() });
+
+    // The put gets its dot from the index, but cannot be merged with the corrupt record.
+    cluster.filter = Box::new(|to, _| to == 0);
+    corrupt_value(&mut cluster, 0, "needle");
+    assert_eq!(failed(cluster.request(0, attempt_with(None))).kind, FailureKind::Unknown);
+    cluster.filter = Box::new(|_, _| true);
+    cluster.wait(2_000);
+
+    let first = Attempt { member: cluster.id(0), start: cluster.peer(0).identity().start };
+    let reply = cluster.request(0, attempt_with(Some(first)));
+    assert_eq!(cluster.found(1, "key").value, json("\"needle\""));
+    assert_eq!(failed(reply).kind, FailureKind::Unknown);
+}
+
+#[test]
+fn rebuilt_peer_does_not_forward_the_retry_of_its_own_write() {
+    let mut cluster = TestCluster::new(3);
+    let attempt_with = |first| {
+        let retry = Some(Retry { session: 5, number: 1, first });
+        Request::Update(Update { retry, ..Update::increment(bytes("key"), "", 1) })
+    };
+    let first = written(cluster.request(0, attempt_with(None))).coordinator;
+
+    cluster.kill(0);
+    store_refusal(&cluster.machines[0].disk, "an old copy").expect("the marker is written");
+    start_with_quarantine(&mut cluster, 0);
+    cluster.connect(0);
+    // Until the others have confirmed its ring, it coordinates nothing.
+    cluster.peer_mut(0).env.cluster.set_confirmed(false);
+
+    let reply = cluster.request(0, attempt_with(Some(first)));
+    assert_eq!(cluster.found(1, "key").value, Some(Value::Counter(bytes("1"))));
+    assert_eq!(failed(reply).kind, FailureKind::Unknown);
 }

@@ -216,3 +216,21 @@ fn reclaiming_advances_with_requests_when_no_timer_fires() {
     }
     assert_eq!(keys(&cluster), [1]);
 }
+
+/// The manifest of a large object is a typed value, and its chunks stay for as long as it does.
+#[test]
+fn an_expired_value_stays_to_hide_an_older_sibling_unless_it_is_typed() {
+    for (content_type, versions_left) in [("", 2), ("text/plain", 1)] {
+        let mut cluster = TestCluster::upgraded(1);
+        let stale = cluster.put(0, "k", "1", &NONE).context;
+        cluster.put(0, "k", "2", &stale);
+        let Request::Put(sibling) = put("k", "3", &stale) else { unreachable!() };
+        let body = Body::of_type(content_type, bytes("3")).unwrap();
+        written(cluster.request(0, Request::Put(Put { body, ttl_ms: 1_000, ..sibling })));
+
+        cluster.wait(EXPIRY_GRACE_MS + 5_000);
+        let partition = cluster.peer(0).env.cluster.partition_of(b"k");
+        let (entry, _) = cluster.peer_mut(0).replica.store_mut().read(partition, b"k").unwrap();
+        assert_eq!(entry.live().len(), versions_left, "{content_type}");
+    }
+}

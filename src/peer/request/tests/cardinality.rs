@@ -159,6 +159,13 @@ fn a_large_collection_is_hashed_again_in_steps() {
 #[test]
 fn repairs_of_collections_that_evict_each_other_end() {
     let mut cluster = filled(2_000);
+    // Without a restart, the evicted records would still be read from the log's tail in memory.
+    cluster.kill(2);
+    cluster.start(2);
+    cluster.peer_mut(2).replica.store_mut().set_collection_bytes_min(0);
+    cluster.connect(2);
+    cluster.wait(2_000);
+
     cluster.filter = Box::new(|to, message| to != 2 || message.applies().is_empty());
     written(cluster.request(0, add([2_000])));
     written(cluster.request(0, set("doc", "new", "1", &NONE)));

@@ -67,6 +67,19 @@ fn with_two_owners_down_a_hit_succeeds_and_a_miss_is_unavailable() {
 }
 
 #[test]
+fn value_that_expires_while_one_owner_waits_for_fallbacks_is_not_reported_missing() {
+    let (mut cluster, order) = five_peers();
+    written(cluster.request(order[0], put_with_ttl("k", "1", 1_000)));
+    cluster.kill(order[1]);
+    cluster.kill(order[2]);
+
+    cluster.step(order[0], requested(Origin { client: 1, request: 99 }, get("k", "")));
+    cluster.now.wall_ms += 2_000;
+    cluster.run();
+    assert_eq!(failed(cluster.replies.remove(&99).expect("all have responded")).kind, FailureKind::Unavailable);
+}
+
+#[test]
 fn expiry_change_does_not_rewrite_a_replica_that_only_a_fallback_confirms() {
     let (mut cluster, order) = five_peers();
     let written = cluster.put(order[0], "k", r#"{"a":1}"#, &NONE);

@@ -4,6 +4,7 @@ use super::Stage;
 use super::picker::QUIET_MS_MAX;
 use crate::ring::PartitionId;
 use crate::storage::index::usage::Usage;
+use crate::storage::log::segment::{HEADER_BYTES, segment_path};
 use crate::storage::testing::harness::{Harness, check_property, copy, open, state, steps};
 use crate::storage::{DiskJob, Location, Store, check, execute};
 use crate::vclock::version::{Life, Version};
@@ -341,4 +342,37 @@ fn an_idle_store_of_many_slices_finds_the_garbage_in_any() {
         assert!(harness.store.garbage() < allowed, "{} bytes of garbage, {allowed} allowed", harness.store.garbage());
         assert_counted(&harness.store);
     }
+}
+
+#[test]
+fn segment_without_records_stays_while_replay_reads_the_seal_that_names_it() {
+    let mut harness = Harness::new(1);
+    harness.checkpoint_from(1 << 30);
+    let sealed = harness.store.log().current_segment();
+    let mut keys = (0..).map(|number| Bytes::from(format!("key {number}")));
+    while harness.store.log().current_segment() == sealed {
+        put(&mut harness, &keys.next().unwrap());
+        harness.run_until_idle();
+    }
+
+    // A power cut tears the first write to the next segment, so the log continues in a third.
+    let torn = segment_path(harness.store.log().current_segment());
+    let (_, mut bytes) = harness.disk.files(&torn).remove(0);
+    bytes[HEADER_BYTES as usize + 8..].fill(0);
+    harness.disk.put(&torn, bytes);
+    harness.restart();
+
+    // The store is never idle, which would start a checkpoint. It writes enough to recycle any segment that it releases.
+    harness.compact_from(1);
+    let key = keys.next().unwrap();
+    for _ in 0..100 {
+        put(&mut harness, &key);
+        harness.ms += 1;
+        harness.write();
+        while let Some(job) = harness.store.take_background_job(harness.ms, 0) {
+            harness.store.on_disk(execute(&harness.disk, &mut harness.files, job));
+        }
+    }
+    assert_eq!(open(&copy(&harness.disk), 900).0.keys(), harness.store.keys());
+    assert!(harness.store.log().full_segments(0).any(|(segment, _)| segment_path(segment.id) == torn));
 }
