@@ -2,8 +2,10 @@
 //!
 //! [`History::record_expiry`] checks that all copies have the same expiry time.
 
-use super::Violation;
-use crate::history::{History, KeyId, Values};
+use super::{Violation, explained};
+use crate::history::{History, KeyId, Outcome, Values, Write};
+use crate::plan::EPOCH_MS;
+use henge::limits::EXPIRY_GRACE_MS;
 use henge::vclock::{Entry, Kind, Version};
 
 /// Checks the values in a response sent when the peer's clock read `wall_ms` (Unix milliseconds).
@@ -34,4 +36,31 @@ pub fn check_purged(peer: &str, key: KeyId, entry: &Entry, due_ms: u64) -> Vec<V
         format!("{peer} keeps {} of key {}, due for purging {since} s ago", version.dot, key.0)
     };
     kept.map(|version| Violation::new("expiry", what(version))).collect()
+}
+
+/// Until some clock passes its purge time, an acknowledged value is either superseded or `held` by an owner, even if hidden.
+/// `wall_ms` is the latest reading of any clock (Unix milliseconds).
+pub fn check_no_early_purge(history: &History, key: KeyId, held: &Values, wall_ms: u64, clocks_jumped: bool) -> Option<Violation> {
+    // An expired value that was superseded while hidden still explains the absence of the values that it superseded.
+    let written = history.of_key(key).flat_map(|write| write.values.iter().map(move |value| (write, value)));
+    let unseen = written.filter(|(write, (path, _))| may_be_superseded_while_hidden(history, write, path, clocks_jumped));
+    let accounted_for: Values = held.iter().copied().chain(unseen.map(|(_, (_, value))| *value)).collect();
+    let explained = explained(history, (key, ""), &accounted_for, u64::MAX, wall_ms.saturating_sub(EXPIRY_GRACE_MS));
+
+    let acked = history.of_key(key).filter(|write| write.is_acked());
+    let (path, value) = acked.flat_map(|write| &write.values).find(|(_, value)| !explained.contains(value))?;
+    Some(Violation::new("expiry", format!("{value} of key {} path `{path}` was purged early; left {held:?}", key.0)))
+}
+
+/// Whether a later write may have superseded this expired value. A causal context includes stored values that were hidden from
+/// the client because they had expired.
+fn may_be_superseded_while_hidden(history: &History, expired: &Write, path: &str, clocks_jumped: bool) -> bool {
+    let latest_wall_ms = |later: &Write| if clocks_jumped { u64::MAX } else { EPOCH_MS + later.invoked / 1_000 + 1 };
+    history.of_key(expired.key).any(|later| {
+        later.context.is_some()
+            && later.outcome != Outcome::Refused
+            && later.invoked > expired.invoked
+            && later.scope.may_replace(path)
+            && expired.may_have_expired(latest_wall_ms(later))
+    })
 }

@@ -1,8 +1,8 @@
 //! End-of-run checks that expired values are purged everywhere, and never early.
 
 use super::World;
-use crate::history::{KeyId, Outcome, Values, Write, key_name};
-use crate::oracle::{Violation, expiry, explained};
+use crate::history::{Values, key_name};
+use crate::oracle::expiry;
 use crate::plan::EPOCH_MS;
 use henge::limits::EXPIRY_GRACE_MS;
 use henge::message::FetchMode;
@@ -48,43 +48,12 @@ impl World {
                 held.extend(self.dots.values(partition, &dots));
                 self.violations.extend(expiry::check_purged(&self.nodes[owner].name, key, &entry, due_ms));
             }
-            self.check_no_early_purge(key, &held);
+            let wall_ms = self.latest_wall();
+            self.violations.extend(expiry::check_no_early_purge(&self.history, key, &held, wall_ms, self.clocks_jumped));
             kept.extend(held);
         }
         let acked = self.history.writes().iter().filter(|write| write.is_acked() && write.expiry.is_known);
         let due = acked.filter(|write| write.may_have_expired(due_ms)).flat_map(|write| &write.values);
         self.stats.dropped = due.filter(|(_, value)| !kept.contains(value)).count() as u64;
-    }
-
-    /// Whether a later write may have superseded this expired value. A causal context includes stored values that were hidden from
-    /// the client because they had expired.
-    fn may_be_superseded_while_hidden(&self, expired: &Write, path: &str) -> bool {
-        let latest_wall_ms = |later: &Write| if self.clocks_jumped { u64::MAX } else { EPOCH_MS + later.invoked / 1_000 + 1 };
-        let covers = |later: &&Write| {
-            later.context.is_some()
-                && later.outcome != Outcome::Refused
-                && later.invoked > expired.invoked
-                && later.scope.may_replace(path)
-                && expired.may_have_expired(latest_wall_ms(later))
-        };
-        self.history.of_key(expired.key).any(|later| covers(&later))
-    }
-
-    /// Expiry oracle: until some clock passes its purge time, an acknowledged value is either superseded or held by an owner, even
-    /// if hidden.
-    fn check_no_early_purge(&mut self, key: KeyId, held: &Values) {
-        let wall_ms = self.latest_wall().saturating_sub(EXPIRY_GRACE_MS);
-        // An expired value that was superseded while hidden still explains the absence of the values that it superseded.
-        let written = self.history.of_key(key).flat_map(|write| write.values.iter().map(move |value| (write, value)));
-        let unseen =
-            written.filter(|(write, (path, _))| self.may_be_superseded_while_hidden(write, path)).map(|(_, (_, value))| *value);
-        let accounted_for: Values = held.iter().copied().chain(unseen).collect();
-        let explained = explained(&self.history, (key, ""), &accounted_for, u64::MAX, wall_ms);
-        let acked = self.history.of_key(key).filter(|write| write.is_acked());
-        let missing: Vec<_> = acked.flat_map(|write| &write.values).filter(|(_, value)| !explained.contains(value)).collect();
-        if let Some((path, value)) = missing.first() {
-            let what = format!("{value} of key {} path `{path}` was purged early; left {held:?}", key.0);
-            self.violations.push(Violation::new("expiry", what));
-        }
     }
 }

@@ -6,11 +6,17 @@ use super::testing::{Fixture, ids, put, read};
 use henge::vclock::{Entry, Version};
 use sim::history::KeyId;
 use sim::oracle::expiry;
+use sim::plan::EPOCH_MS;
 
 impl Fixture {
     /// A peer returns these values of key 0 at wall-clock time `wall_ms`.
     fn shows(&mut self, values: &[u64], wall_ms: u64) {
         self.violations.extend(expiry::check_response(&self.history, ("A", wall_ms), KeyId(0), &ids(values)));
+    }
+
+    /// A second into the run, long before any purge is due, the owners hold only these values of key 0.
+    fn holds(&mut self, values: &[u64]) {
+        self.violations.extend(expiry::check_no_early_purge(&self.history, KeyId(0), &ids(values), EPOCH_MS + 1_000, false));
     }
 
     /// An owner still holds a value that expires at `expiry_ms`, when everything expired by `due_ms` must have been dropped.
@@ -80,6 +86,25 @@ pub const TRIALS: &[Trial] = &[
         anomaly: "an owner keeps a value that expired long ago",
         expected: &[("expiry", "A keeps 0000000000000001:0.1 of key 0, due for purging 4 s ago")],
         build: |fixture| fixture.keeps_until(fixture.either(5_001, 1_000), 5_000),
+    },
+    Trial {
+        anomaly: "a value is purged early, and was not yet hidden from the next writer",
+        expected: &[("expiry", "v1 of key 0 path `` was purged early")],
+        build: |fixture| {
+            fixture.write(put(1).until_ms(EPOCH_MS + fixture.either(15, 500)));
+            fixture.write(put(2).context(&[]));
+            fixture.holds(&[2]);
+        },
+    },
+    Trial {
+        anomaly: "a value is gone with a hidden one that had not superseded it",
+        expected: &[("expiry", "v1 of key 0 path `` was purged early")],
+        build: |fixture| {
+            fixture.write(put(1));
+            fixture.write(put(2).context(fixture.either(&[1], &[])).until_ms(EPOCH_MS + 25));
+            fixture.write(put(3).context(&[]));
+            fixture.holds(&[3]);
+        },
     },
     Trial {
         anomaly: "two copies of a value expire at different moments",

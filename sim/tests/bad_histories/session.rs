@@ -31,6 +31,15 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
+        anomaly: "a session reads a value that it has superseded, although R + W > N",
+        expected: &[("quorum-read", "v1 of key 0, replaced by a write acknowledged")],
+        build: |fixture| {
+            fixture.write(put(1));
+            fixture.write(put(2).context(&[1]));
+            fixture.read(read(&[1, 2]).from(fixture.either(1, 2)).in_session(&[1, 2]));
+        },
+    },
+    Trial {
         anomaly: "a session asks for a path, and its leaf is gone",
         expected: &[("session", "the session had seen v1 of key 0, but the response lacks it")],
         build: |fixture| {
