@@ -94,8 +94,8 @@ fn night_stage(kind: StageKind, first: u64, seconds: u64) -> Stage {
 /// The stages of the gate. None depends on timing or the machine, so the result is reproducible.
 const GATE: [(&str, &str); 5] = [
     ("regressions", "regressions"),
-    ("seeds", "run --seeds 0..1200 --coverage"),
-    ("repeat", "repeat --seeds 1200..1250"),
+    ("seeds", "run --seeds 0..1300 --coverage"),
+    ("repeat", "repeat --seeds 1300..1350"),
     ("crash", "crash --histories 1 --every 16"),
     ("mutants", "mutants --quick"),
 ];
