@@ -20,7 +20,7 @@
 //! | [`node`] | one simulated machine: peer, disk and clocks |
 //! | [`world`] | the event loop: drives nodes and clients, injects faults, calls the oracles |
 //! | [`scenarios`] | scripted runs |
-//! | [`runner`] | batches of seeds, shrinking and regression seeds |
+//! | [`runner`] | batches of seeds, and shrinking |
 //! | [`gossip`] | gossip alone, with hundreds of peers |
 //! | [`model`] | exhaustive model checking of ring changes, transactions and large objects |
 //! | [`crash`] | exhaustive crash testing of storage |

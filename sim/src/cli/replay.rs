@@ -8,7 +8,6 @@ use sim::plan::features::Features;
 use sim::plan::schedule::{Kind, OccurrenceList, Selection};
 use sim::runner::batch::{install_panic_hook, replay_line};
 use sim::runner::case::Case;
-use sim::runner::regressions;
 use sim::runner::shrink::{Limit, shrink};
 use sim::trace::filter::TraceFilter;
 use std::process::ExitCode;
@@ -153,8 +152,5 @@ pub fn shrink_and_print(case: &Case, limit: Limit, mutant_option: &str) -> bool 
     shrunk.faults().for_each(|fault| println!("{fault}"));
     println!("{violation}");
     println!("replay it with: {}{mutant_option}", replay_line(&shrunk.case));
-    if case.env_bug == EnvBug::None && mutant_option.is_empty() {
-        println!("add it to sim/regressions.txt: {}", regressions::line(&shrunk.case, &violation.to_string()));
-    }
     true
 }

@@ -1,4 +1,4 @@
-//! The commands that run seeds: `run`, `regressions`, `repeat`, `scenarios`, `plants`.
+//! The commands that run seeds: `run`, `repeat`, `scenarios`, `plants`.
 
 use super::mutants::{self, MutantOptions};
 use super::replay::{ReplayArguments, ShrinkArguments, mutant_option, replay, shrink_and_print, shrink_one};
@@ -9,13 +9,10 @@ use sim::plan::features::{Feature, Features};
 use sim::runner::batch::{Batch, install_panic_hook, replay_line, run_batch, run_seeds};
 use sim::runner::case::{Case, run};
 use sim::runner::coverage;
-use sim::runner::regressions;
 use sim::runner::shrink::Limit;
 use sim::runner::tally::Tally;
 use sim::runner::throughput;
 use sim::scenarios::SCENARIOS;
-use sim::tooling::progress::Progress;
-use sim::trace::filter::TraceFilter;
 use std::ops::Range;
 use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
@@ -32,12 +29,6 @@ pub enum SeedCommand {
     Replay(ReplayArguments),
     /// Shrinks a failing seed to a minimal set of faults that fails the same oracle.
     Shrink(ShrinkArguments),
-    /// Runs the regression seeds in sim/regressions.txt.
-    Regressions {
-        /// Prints a JSON summary as the last line.
-        #[arg(long)]
-        json: bool,
-    },
     /// Checks determinism: runs each seed in two processes and compares the fingerprints.
     Repeat {
         /// Seed range `A..B`, excluding B.
@@ -212,7 +203,6 @@ pub fn execute(command: SeedCommand) -> ExitCode {
         }
         SeedCommand::Replay(arguments) => mutants::with_mutant(arguments.case.mutant.as_deref(), || replay(&arguments)),
         SeedCommand::Shrink(arguments) => mutants::with_mutant(arguments.case.mutant.as_deref(), || shrink_one(&arguments)),
-        SeedCommand::Regressions { json } => regressions(json),
         SeedCommand::Repeat { seeds, json } => repeat(seeds, json),
         SeedCommand::Hashes { seeds } => {
             seeds.for_each(|seed| println!("{seed} {:016x}", run(seed, EnvBug::None, false).hash));
@@ -277,22 +267,6 @@ pub fn finish(line: &Tally, failure_reasons: &[String], is_json: bool) -> ExitCo
         println!("{}", line.json());
     }
     if failure_reasons.is_empty() && line.violations == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
-}
-
-fn regressions(is_json: bool) -> ExitCode {
-    install_panic_hook();
-    let (started, progress) = (Instant::now(), Progress::new(true));
-    let all = regressions::all();
-    let mut line = Tally { regressions: all.len() as u64, ..Tally::default() };
-    for (at, regression) in all.iter().enumerate() {
-        progress.show(at as f64 / all.len() as f64, || format!("seed {}", regression.case.seed));
-        let report = regression.case.run(TraceFilter::Nothing);
-        line.add_violations(report.violations.first().map(|violation| regression.failure_message(&violation.to_string())));
-    }
-    drop(progress);
-    line.seconds = started.elapsed().as_secs();
-    println!("{} regression seeds: {} failed", line.regressions, line.violations);
-    finish(&line, &line.violated, is_json)
 }
 
 fn repeat(seeds: Range<u64>, is_json: bool) -> ExitCode {

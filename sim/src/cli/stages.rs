@@ -122,7 +122,6 @@ pub fn run_all(stages: &[Stage]) -> Tally {
 fn row(name: &str, line: &Tally) -> String {
     let (mutants, faults) = (format!("{} of ", line.planted_found), line.real_faults.values().sum::<u64>());
     let counts = [
-        (line.regressions, "regression seeds"),
         (line.asked, "requests"),
         (line.acked, "writes acknowledged"),
         (line.reads, "reads checked"),

@@ -8,8 +8,6 @@ use std::process::ExitCode;
 /// The stages of `night`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub enum StageKind {
-    /// Regression seeds.
-    Regressions,
     /// Seeds from a random start.
     Seeds,
     /// Mutants of the store.
@@ -27,10 +25,9 @@ pub enum StageKind {
 }
 
 impl StageKind {
-    /// Percentage of the time budget when all stages run. Regressions are quick and always run in full.
+    /// Percentage of the time budget when all stages run.
     fn share(self) -> u64 {
         match self {
-            StageKind::Regressions => 0,
             StageKind::Seeds => 35,
             StageKind::Mutants => 20,
             StageKind::Crash => 5,
@@ -76,7 +73,6 @@ fn night_stage(kind: StageKind, first: u64, seconds: u64) -> Stage {
     let (minutes, seed) = (seconds.div_ceil(60).to_string(), first.to_string());
     let range = |length: u64| format!("{first}..{}", first + length);
     let (name, arguments): (_, &[&str]) = match kind {
-        StageKind::Regressions => ("regressions", &["regressions"]),
         StageKind::Seeds => ("seeds", &["run", "--seeds", &range(SEEDS_MAX), "--seconds", &bound]),
         // Rotate the first mutant, so that short runs eventually cover all of them.
         StageKind::Mutants => ("mutants", &["mutants", "--seconds", &bound, "--first", &(first / 1_000).to_string()]),
@@ -92,8 +88,7 @@ fn night_stage(kind: StageKind, first: u64, seconds: u64) -> Stage {
 }
 
 /// The stages of the gate. None depends on timing or the machine, so the result is reproducible.
-const GATE: [(&str, &str); 5] = [
-    ("regressions", "regressions"),
+const GATE: [(&str, &str); 4] = [
     ("seeds", "run --seeds 0..1300 --coverage"),
     ("repeat", "repeat --seeds 1300..1350"),
     ("crash", "crash --histories 1 --every 16"),

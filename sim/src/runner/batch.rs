@@ -2,7 +2,6 @@
 
 use super::case::{Case, run_plan};
 use super::coverage::Pairs;
-use super::regressions;
 use crate::plan::features::Features;
 use crate::plan::{EnvBug, Plan};
 use crate::tooling::progress::Progress;
@@ -197,11 +196,7 @@ impl Summary {
         for (seed, violations) in self.failures.iter().take(REPORTED_MAX) {
             println!("seed {seed}:");
             violations.iter().take(3).for_each(|violation| println!("  {violation}"));
-            let case = batch.case(*seed);
-            println!("  replay it with: {}", replay_line(&case));
-            if batch.env_bug == EnvBug::None {
-                println!("  add it to sim/regressions.txt: {}", regressions::line(&case, &violations[0]));
-            }
+            println!("  replay it with: {}", replay_line(&batch.case(*seed)));
         }
         if self.failures.len() > REPORTED_MAX {
             let more: Vec<String> = self.failures.keys().skip(REPORTED_MAX).take(40).map(u64::to_string).collect();

@@ -3,7 +3,6 @@
 pub mod batch;
 pub mod case;
 pub mod coverage;
-pub mod regressions;
 pub mod shrink;
 pub mod tally;
 pub mod throughput;

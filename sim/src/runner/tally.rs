@@ -27,9 +27,6 @@ pub struct Tally {
     /// Faults in simulation, by kind.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub faults: BTreeMap<String, u64>,
-    /// Regression seeds run.
-    #[serde(skip_serializing_if = "is_zero")]
-    pub regressions: u64,
     /// Seeds that were run twice, in two processes.
     #[serde(skip_serializing_if = "is_zero")]
     pub repeated: u64,
@@ -114,7 +111,6 @@ impl Tally {
         self.asked += other.asked;
         self.acked += other.acked;
         self.reads += other.reads;
-        self.regressions += other.regressions;
         self.repeated += other.repeated;
         self.planted_found += other.planted_found;
         self.planted_tried += other.planted_tried;
