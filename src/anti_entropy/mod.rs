@@ -18,6 +18,7 @@
 
 mod clock_gaps;
 mod compat;
+mod context_page;
 mod gap_detection;
 mod orphans;
 mod pull;

@@ -1,13 +1,13 @@
 //! The responding side of a pull. Responses are independent of each other, except that explicit contexts must be read atomically
 //! with the clock. Contexts that do not fit in one response are therefore paged from a snapshot.
 
+use super::context_page::ContextPage;
 use super::response_bytes_max;
 use super::walk;
 use crate::limits::{
-    CONTEXT_PAGE_BYTES, FETCH_KEYS_MAX, FETCH_RESPONSE_BYTES, FETCHES_SERVED_MAX, SNAPSHOT_IDLE_TIMEOUT_MS, SNAPSHOTS_MAX,
-    WINDOW_FACTOR_MAX,
+    FETCH_KEYS_MAX, FETCH_RESPONSE_BYTES, FETCHES_SERVED_MAX, SNAPSHOT_IDLE_TIMEOUT_MS, SNAPSHOTS_MAX, WINDOW_FACTOR_MAX,
 };
-use crate::message::{Compare, Compared, Declined, Entries, ExchangeMessage, FetchEntries, KeyContext, OperationId, Walk, Walked};
+use crate::message::{Compare, Compared, Declined, Entries, ExchangeMessage, FetchEntries, OperationId, Walk, Walked};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{Store, clock_digest};
 use crate::vclock::{DotSet, Entry, pack};
@@ -28,7 +28,10 @@ pub struct PullResponder {
 struct Snapshot {
     requester: MemberId,
     first: Compared,
-    pages: Vec<Vec<KeyContext>>,
+    /// The pages after the first. Those that the requester has passed are empty.
+    pages: Vec<ContextPage>,
+    /// The highest page that it has requested.
+    latest_page: u32,
     used_ms: u64,
 }
 
@@ -65,21 +68,24 @@ impl PullResponder {
             let Some(snapshot) = self.snapshots.get_mut(&request.snapshot).filter(|snapshot| snapshot.requester == from) else {
                 return declined("the contexts of this exchange are no longer available");
             };
-            let page = request.page as usize;
-            let Some(contexts) = page.checked_sub(1).and_then(|at| snapshot.pages.get(at)).cloned() else {
+            if !(1..=snapshot.pages.len()).contains(&(request.page as usize)) {
                 return declined("there is no such page of contexts");
-            };
+            }
             snapshot.used_ms = now_ms;
+
+            // A request for an earlier page is a late duplicate, to which a duplicate of the latest response is as good an answer.
+            let page = request.page.max(snapshot.latest_page);
+            snapshot.latest_page = page;
+            let at = page as usize - 1;
+            snapshot.pages[..at].fill_with(ContextPage::default);
+
             // Keep the snapshot after its last page, because the response may be lost.
-            let next = if page == snapshot.pages.len() { 0 } else { request.snapshot };
-            let first = &snapshot.first;
-            return ExchangeMessage::Compared(Compared { page: request.page, contexts, snapshot: next, ..first.clone() });
+            let next = if at + 1 == snapshot.pages.len() { 0 } else { request.snapshot };
+            let contexts = snapshot.pages[at].unpack();
+            return ExchangeMessage::Compared(Compared { page, contexts, snapshot: next, ..snapshot.first.clone() });
         }
+
         let partition = PartitionId(request.partition);
-        let mut pages = pages(store.explicit_contexts(partition));
-        for context in pages.iter_mut().flatten() {
-            context.hash = store.state_hash(partition, &context.key);
-        }
         let (root, clock) = (store.root(partition), store.clock(partition).clone());
         let digest = clock_digest(&clock);
         let mut first = Compared {
@@ -93,18 +99,20 @@ impl PullResponder {
             snapshot: 0,
             complete,
         };
-        let mut rest = pages.split_off(pages.len().min(1));
-        if !rest.is_empty() {
+
+        let mut contexts = store.key_contexts(partition).peekable();
+        let first_page = ContextPage::take(&mut contexts).unwrap_or_default();
+        if contexts.peek().is_some() {
             if self.snapshots.len() >= SNAPSHOTS_MAX {
                 return declined("too many exchanges with large context lists are in progress");
             }
             self.last_snapshot_id += 1;
-            rest.iter_mut().for_each(Vec::shrink_to_fit);
-            let snapshot = Snapshot { requester: from, first: first.clone(), pages: rest, used_ms: now_ms };
+            let pages = std::iter::from_fn(|| ContextPage::take(&mut contexts)).collect();
+            let snapshot = Snapshot { requester: from, first: first.clone(), pages, latest_page: 0, used_ms: now_ms };
             self.snapshots.insert(self.last_snapshot_id, snapshot);
             first.snapshot = self.last_snapshot_id;
         }
-        first.contexts = pages.pop().unwrap_or_default();
+        first.contexts = first_page.unpack();
         first.clock = (digest != request.known).then_some(clock);
         ExchangeMessage::Compared(first)
     }
@@ -186,21 +194,4 @@ impl PullResponder {
     pub fn forget(&mut self, member: MemberId) {
         self.snapshots.retain(|_, snapshot| snapshot.requester != member);
     }
-}
-
-/// Splits contexts into pages of one response each. The caller fills in the hashes.
-fn pages(contexts: &BTreeMap<Bytes, DotSet>) -> Vec<Vec<KeyContext>> {
-    let mut pages: Vec<Vec<KeyContext>> = Vec::new();
-    let mut bytes = usize::MAX;
-    for (key, context) in contexts {
-        let context = KeyContext { key: key.clone(), hash: 0, context: context.clone() };
-        let size = context.approx_bytes();
-        if bytes.saturating_add(size) > CONTEXT_PAGE_BYTES {
-            pages.push(Vec::new());
-            bytes = 0;
-        }
-        bytes += size;
-        pages.last_mut().expect("the first context starts a page").push(context);
-    }
-    pages
 }

@@ -61,6 +61,11 @@ impl DotSet {
         self.intervals.len()
     }
 
+    /// The memory that the set has allocated.
+    pub(crate) fn heap_bytes(&self) -> usize {
+        if self.intervals.spilled() { self.intervals.capacity() * size_of::<Interval>() } else { 0 }
+    }
+
     /// The actors in order, each with its intervals in order.
     #[inline]
     pub fn runs(&self) -> impl Iterator<Item = (Actor, &[Interval])> {

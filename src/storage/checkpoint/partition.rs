@@ -66,7 +66,7 @@ impl PartitionEncoder {
         index.partition_mut(partition).begin_snapshot();
         encoder.put_chunks(index, budget);
         encoder.writer.rows(block::CONTEXTS, index.partition(partition).contexts().iter(), |out, (key, context)| {
-            put_slice(out, key);
+            put_slice(out, &key);
             put_slice(out, &encode_dots(context));
         });
 
@@ -215,7 +215,7 @@ impl PartitionDecoder {
     fn decode_context(&mut self, reader: &mut Reader<'_>) -> Option<()> {
         let key = reader.slice()?;
         let context = decode_dots_exact(reader.slice()?)?;
-        self.state.restore_context(key, context);
+        self.state.set_context(key, context);
         Some(())
     }
 

@@ -1,6 +1,7 @@
 //! The in-memory index: the membership list, and each partition's trie, clock, contexts and register.
 
 mod aliases;
+pub(super) mod contexts;
 mod detached;
 pub(super) mod expiry;
 pub(super) mod hints;

@@ -1,5 +1,6 @@
 //! A partition's in-memory state: its trie, its clock, and the few explicit contexts that the clock does not yet subsume.
 
+use super::contexts::Contexts;
 use super::expiry::{Expiry, FormerExpiries};
 use super::usage::Usage;
 use super::walk::KeyWalk;
@@ -10,7 +11,6 @@ use crate::storage::meta::completeness::ReplicaCompleteness;
 use crate::storage::trie::{LeafRef, Summary, Trie};
 use crate::vclock::{Actor, Dot, DotSet, Generation, Interval};
 use bytes::Bytes;
-use std::collections::BTreeMap;
 
 /// One partition of a store. Nothing in here is shared with another partition.
 #[derive(Debug, Default)]
@@ -34,9 +34,7 @@ pub(in crate::storage) struct Partition {
     clock_lsn: Lsn,
     /// Explicit contexts of live and deleted keys: the dots in a key's causal context that are not in the clock.
     /// Few keys have one, so a side table keeps trie slots at 24 bytes.
-    contexts: BTreeMap<Bytes, DotSet>,
-    /// Approximate memory of `contexts`: its size at the last strip plus all insertions since.
-    context_bytes: usize,
+    contexts: Contexts,
     /// Whether this replica is complete.
     completeness: ReplicaCompleteness,
     /// Dots issued in this generation. Never reset within it (mutant `drop_counter`).
@@ -351,14 +349,8 @@ impl Partition {
     }
 
     #[inline]
-    pub fn contexts(&self) -> &BTreeMap<Bytes, DotSet> {
+    pub fn contexts(&self) -> &Contexts {
         &self.contexts
-    }
-
-    /// Adds a context from a checkpoint file. Its memory is counted by the next `strip_contexts`.
-    #[inline]
-    pub fn restore_context(&mut self, key: &[u8], context: DotSet) {
-        self.contexts.insert(Bytes::copy_from_slice(key), context);
     }
 
     #[inline]
@@ -369,11 +361,9 @@ impl Partition {
     }
 
     /// Replaces the explicit context of a key.
-    pub fn set_context(&mut self, key: &Bytes, context: DotSet) {
+    pub fn set_context(&mut self, key: &[u8], context: DotSet) {
         if !context.is_empty() {
-            // Copy the key to avoid pinning a large buffer.
-            self.context_bytes += context_bytes(key, &context);
-            self.contexts.insert(Bytes::copy_from_slice(key), context);
+            self.contexts.insert(key, context);
         } else {
             self.remove_context(key);
         }
@@ -381,26 +371,19 @@ impl Partition {
 
     /// Removes the clock's dots from all contexts and drops those that become empty.
     pub fn strip_contexts(&mut self) {
-        let clock = &self.clock;
-        let mut bytes = 0;
-        self.contexts.retain(|key, context| {
-            context.trim(clock);
-            bytes += context_bytes(key, context);
-            !context.is_empty()
-        });
-        self.context_bytes = bytes;
+        self.contexts.strip(&self.clock);
     }
 
     /// Approximate memory of keys, versions, expiries and contexts. Includes unloaded keys, or new keys could use up the memory
     /// needed to reload them.
     pub fn bytes(&self) -> usize {
-        self.unloaded.map_or_else(|| self.trie.bytes(), |trie| trie.bytes) + self.context_bytes
+        self.unloaded.map_or_else(|| self.trie.bytes(), |trie| trie.bytes) + self.contexts.bytes()
     }
 
     /// Approximate memory of the explicit contexts and the clock. Both grow with each write while the replica lacks earlier ones.
     #[inline]
     pub fn causal_bytes(&self) -> usize {
-        self.context_bytes + self.clock_bytes()
+        self.contexts.bytes() + self.clock_bytes()
     }
 
     #[inline]
@@ -418,12 +401,6 @@ impl Partition {
 const ISSUED_MAX: u32 = u32::MAX - 1;
 
 const LOADED: &str = "a partition's index must be loaded before a lookup";
-
-/// Memory of one explicit context, including map and allocation overhead.
-fn context_bytes(key: &[u8], context: &DotSet) -> usize {
-    const OVERHEAD_BYTES: usize = 256;
-    OVERHEAD_BYTES + key.len() + context.interval_count() * size_of::<Interval>()
-}
 
 #[cfg(test)]
 mod tests {

@@ -88,12 +88,12 @@ pub(in crate::storage) fn digest(index: &Index, fences: &Fences) -> u64 {
         encode_dot_set(partition.clock(), &mut buffer);
         hasher.put(&mut buffer);
 
-        for (key, context) in partition.contexts() {
+        for (key, context) in partition.contexts().iter() {
             let mut context = context.clone();
             context.subtract(partition.clock());
             if !context.is_empty() {
                 hasher.write_usize_le(key.len());
-                hasher.write(key);
+                hasher.write(&key);
                 encode_dot_set(&context, &mut buffer);
                 hasher.put(&mut buffer);
             }

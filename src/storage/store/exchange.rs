@@ -1,7 +1,7 @@
 //! Storage support for anti-entropy: Merkle hashes, key listings, explicit contexts, and merging another owner's partition clock.
 
 use super::{Store, StoreError};
-use crate::message::Lsn;
+use crate::message::{KeyContext, Lsn};
 use crate::ring::PartitionId;
 use crate::storage::index::location_of;
 use crate::storage::index::watches::LateArrivals;
@@ -39,11 +39,22 @@ impl Store {
         self.index.partition(partition).trie().get(key).map_or(0, |slot| slot.hash)
     }
 
-    /// A partition's explicit contexts, stripped of the dots in its clock.
+    /// A copy of a partition's explicit contexts, stripped of the dots in its clock.
     pub fn explicit_contexts(&mut self, partition: PartitionId) -> &BTreeMap<Bytes, DotSet> {
-        let state = self.index.partition_mut(partition);
-        state.strip_contexts();
-        state.contexts()
+        self.copied_contexts = self.key_contexts(partition).map(|listed| (listed.key, listed.context)).collect();
+        &self.copied_contexts
+    }
+
+    /// The same contexts one by one, each with the hash of its key's live state.
+    pub(crate) fn key_contexts(&mut self, partition: PartitionId) -> impl Iterator<Item = KeyContext> {
+        self.index.partition_mut(partition).strip_contexts();
+
+        let store = &*self;
+        store.index.partition(partition).contexts().iter().map(move |(key, context)| KeyContext {
+            hash: store.state_hash(partition, &key),
+            key: key.into(),
+            context: context.clone(),
+        })
     }
 
     /// How many of the first `keys` have records that fit in `bytes_max` together; 0 while the partition is unloaded.

@@ -38,7 +38,9 @@ impl Store {
         self.budget.account(self.usage(external_bytes, buffer_bytes), self.log.appended_bytes());
         if self.budget.has_costly_contexts() {
             // Writes that merely overtake each other leave contexts too, which must not count against a replica that is current.
-            self.strip_contexts();
+            for partition in self.index.partitions_mut().iter_mut().filter(|partition| partition.contexts().has_grown()) {
+                partition.strip_contexts();
+            }
             self.budget.account(self.usage(external_bytes, buffer_bytes), self.log.appended_bytes());
         }
 

@@ -61,6 +61,7 @@ use bytes::Bytes;
 use collections::Work;
 use near_limit::NearLimit;
 use read::LookupHint;
+use std::collections::BTreeMap;
 use steps::Steps;
 
 /// A peer's open store. It performs no I/O itself and issues disk jobs instead.
@@ -81,6 +82,8 @@ pub struct Store {
     unsynced: Unsynced,
     /// Late-arrival tracking for running pulls.
     watches: Watches,
+    /// The last result of [`Store::explicit_contexts`], which returns a reference.
+    copied_contexts: BTreeMap<Bytes, DotSet>,
     objects: ObjectTracker,
     /// The generations whose messages are rejected, by actor.
     fences: Fences,
@@ -179,6 +182,7 @@ impl Store {
             dedup: Vec::new(),
             unsynced: Unsynced::default(),
             watches: Default::default(),
+            copied_contexts: BTreeMap::new(),
             objects: ObjectTracker::default(),
             fences: Fences::default(),
             members: Members::default(),
@@ -369,7 +373,7 @@ impl Store {
     #[inline(always)]
     pub fn plain_state(&self, partition: PartitionId, key: &Bytes, lookup: LookupHint) -> Option<PlainKeyState> {
         let state = self.index.partition(partition);
-        if !state.contexts().is_empty() && state.contexts().contains_key(key) {
+        if !state.contexts().is_empty() && state.contexts().get(key).is_some() {
             return None;
         }
 
