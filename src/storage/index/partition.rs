@@ -24,6 +24,8 @@ pub(in crate::storage) struct Partition {
     record_bytes: u64,
     /// Keys with an expiry, by database. Internal ones do not count.
     expiring_keys: [u32; DatabaseId::COUNT],
+    /// The total length of those keys. Copies of them take this much, however little the trie does.
+    expiring_key_bytes: usize,
     /// Present while a checkpoint walks the expiries.
     former_expiries: Option<FormerExpiries>,
     /// True if its keys were accessed since the last unload check.
@@ -198,11 +200,18 @@ impl Partition {
         self.expiring_keys.iter().copied().map(u64::from).sum()
     }
 
+    /// The total length of those keys.
+    pub fn expiring_key_bytes(&self) -> usize {
+        self.expiring_key_bytes
+    }
+
     /// Counts a key whose expiry has been added or removed.
     pub fn count_expiry(&mut self, key: &[u8], old: Option<Expiry>, new: Option<Expiry>) {
         if !is_internal_key(key) {
             let count = &mut self.expiring_keys[DatabaseId::of(key).index()];
             *count = *count + u32::from(new.is_some()) - u32::from(old.is_some());
+            self.expiring_key_bytes += new.map_or(0, |_| key.len());
+            self.expiring_key_bytes -= old.map_or(0, |_| key.len());
         }
     }
 

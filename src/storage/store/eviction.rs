@@ -16,6 +16,8 @@ const GARBAGE_SHARE: u64 = 4;
 const ROUND_SHARE: u64 = 64;
 /// A round copies its keys, so they take at most 1/n of the memory.
 const ROUND_MEMORY_SHARE: u64 = 32;
+/// The memory of such a copy, apart from the key itself.
+const COPY_OVERHEAD_BYTES: u64 = 128;
 
 /// What one round of eviction should free.
 #[derive(Clone, Copy, Debug)]
@@ -41,8 +43,11 @@ impl Store {
         let index_bytes = self.index.partitions().iter().map(Partition::bytes).sum::<usize>() as u64;
         let keys_for = |excess: u64, total: u64| excess.div_ceil((total / keys).max(1));
         let wanted = keys_for(memory_bytes, index_bytes).max(keys_for(disk_bytes, live_bytes)) + self.expiring_keys() / ROUND_SHARE;
+
+        let key_bytes = self.index.partitions().iter().map(Partition::expiring_key_bytes).sum::<usize>() as u64;
+        let copy_bytes = key_bytes / self.expiring_keys().max(1) + COPY_OVERHEAD_BYTES;
         Some(Excess {
-            keys: wanted.min(keys_for(self.memory().bytes_max as u64 / ROUND_MEMORY_SHARE, index_bytes)),
+            keys: wanted.min((self.memory().bytes_max as u64 / ROUND_MEMORY_SHARE).div_ceil(copy_bytes)),
             record_bytes: (memory_bytes == 0).then_some(disk_bytes + live_bytes / ROUND_SHARE),
         })
     }
