@@ -8,6 +8,7 @@
 //! | `pull` | The requesting side of a pull |
 //! | `walk` | The Merkle walk, which finds the keys that differ |
 //! | `responder` | The responding side: context snapshots, and responses waiting for disk reads |
+//! | `context_page` | The packed pages of those snapshots |
 //! | `scheduler` | Pull scheduling and results |
 //! | `throttle` | Rate limiting under client load |
 //! | `clock_gaps` | Clock gap sealing |

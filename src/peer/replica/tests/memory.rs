@@ -98,7 +98,7 @@ fn the_contexts_of_deletes_do_not_block_the_repair_that_frees_them() {
 
     // Half of the contexts are above the limit.
     let excess = cluster.peer(2).store().memory().held - MEMORY_BYTES / 8 * 7;
-    cluster.limit_memory(2, OVERHEAD_CRITICAL - excess + 300_000);
+    cluster.limit_memory(2, OVERHEAD_CRITICAL - excess + 140_000);
     cluster.wait(70_000);
     assert_eq!((cluster.peer(2).store().keys(), cluster.peer(2).store().contexts()), (100, 0));
 }
