@@ -34,8 +34,10 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 type Author = (Actor, Generation);
 
-/// The usual size of a key and its times.
-const EXPIRY_ROW_BYTES: usize = 64;
+/// The usual size of a row of expiries, apart from its key.
+const EXPIRY_ROW_BYTES: usize = 24;
+/// The same for a row of contexts.
+const CONTEXT_ROW_BYTES: usize = 80;
 
 /// Encodes a snapshot of a partition.
 #[derive(Debug)]
@@ -54,7 +56,9 @@ impl PartitionEncoder {
         let mut encoder = PartitionEncoder { partition, writer, expiries: KeyWalk::default() };
 
         let state = index.partition(partition);
-        encoder.writer.reserve(state.trie_bytes() + state.trie().expiring() as usize * EXPIRY_ROW_BYTES);
+        let expiry_bytes = state.expiring_key_bytes() + state.trie().expiring() as usize * EXPIRY_ROW_BYTES;
+        let context_bytes = state.contexts().key_bytes() + state.contexts().len() * CONTEXT_ROW_BYTES;
+        encoder.writer.reserve(state.trie_bytes() + state.clock_bytes() + expiry_bytes + context_bytes);
         encoder.writer.block(block::METADATA, |out| {
             out.put_u32_le(state.trie().root_bits());
             out.put_u8(u8::from(!state.is_complete()));

@@ -40,6 +40,9 @@ impl Store {
         if part > 0 && !self.ensure_loaded(PartitionId(part as u16 - 1)) {
             return None;
         }
+        if part > 0 && self.should_postpone_checkpoint(PartitionId(part as u16 - 1)) {
+            return None;
+        }
 
         // The checkpoint points only to `Entry` records, and replay skips the deltas before it, so write collections back first.
         let mut written_back = part;

@@ -152,6 +152,14 @@ impl Store {
         self.budget.has_room_for_repair(key_bytes.saturating_mul(missing_keys as usize))
     }
 
+    /// True if a checkpoint file would take scarce memory for contexts that a running pull is about to free. The file is built in
+    /// memory, and has their whole keys.
+    pub(super) fn should_postpone_checkpoint(&self, partition: PartitionId) -> bool {
+        self.has_costly_contexts()
+            && self.watches.has_partition(partition)
+            && self.index.partition(partition).contexts().key_bytes() > self.budget.context_bytes_max() / 2
+    }
+
     /// While memory is scarce, the partitions in which a pull would free explicit contexts.
     pub(crate) fn partitions_with_costly_contexts(&self) -> impl Iterator<Item = PartitionId> {
         let partitions = if self.budget.is_nearly_short() && !self.budget.is_exhausted() { self.index.partitions() } else { &[] };
