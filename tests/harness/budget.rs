@@ -2,17 +2,20 @@
 
 use super::{Cluster, Frontend};
 use crate::resp_client::Redis;
+use henge::limits::MEMORY_BYTES_MIN;
 use std::cell::Cell;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// The `--memory` of each peer.
+/// The usual `--memory` of each peer.
 const MEMORY_BYTES: u64 = 256 << 20;
 const PROBE_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A cluster that serves Redis and HTTP with a small `--memory`.
 pub struct Budget {
     pub cluster: Cluster,
+    /// The resident size that no peer may reach.
+    peak_bytes_max: u64,
 }
 
 /// How long a load made another client wait. Times are those that the peer has spent on a processor, so that a busy machine does
@@ -28,7 +31,17 @@ impl Budget {
     pub async fn form(name: &str, count: usize, flags: &[&str]) -> Budget {
         let memory = format!("{}MiB", MEMORY_BYTES >> 20);
         let cluster = Cluster::new(name, count).serving(&[Frontend::Resp, Frontend::Http]);
-        Budget { cluster: cluster.flags(&["--memory", &memory]).flags(flags).form().await }
+        Budget { cluster: cluster.flags(&["--memory", &memory]).flags(flags).form().await, peak_bytes_max: MEMORY_BYTES }
+    }
+
+    /// Forms three peers with the least `--memory`, whose keys under `cache:` are a cache. Since that fills the memory by design, they
+    /// may briefly exceed it by a tenth.
+    pub async fn form_cache(name: &str, partitions: usize) -> Budget {
+        let memory = format!("{}MiB", MEMORY_BYTES_MIN >> 20);
+        let flags = ["--memory", &memory, "--sync", "never", "--evict", "cache:"];
+        let cluster = Cluster::new(name, 3).serving(&[Frontend::Resp]).flags(&flags);
+        let cluster = cluster.form_with(&["--partitions", &partitions.to_string()]).await;
+        Budget { cluster, peak_bytes_max: MEMORY_BYTES_MIN / 10 * 11 }
     }
 
     /// A client of the first peer.
@@ -60,7 +73,7 @@ impl Budget {
         let ((), longest_ticks) = tokio::join!(load, probes);
 
         for peer in &self.cluster.peers {
-            peer.assert_peak_memory_below(MEMORY_BYTES);
+            peer.assert_peak_memory_below(self.peak_bytes_max);
         }
         self.cluster.check_events();
         Waits { longest_ticks, load_ticks: peer.processor_ticks() - began }

@@ -94,3 +94,46 @@ async fn one_database_can_be_a_cache() {
     )
     .await;
 }
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_peer_that_returns_to_a_cache_that_has_turned_over_stays_near_its_memory_and_refuses_no_write() {
+    use crate::harness::budget::Budget;
+    use crate::harness::until;
+
+    /// A little more than the cache holds.
+    const TURNOVER: u64 = 30_000;
+
+    /// Half of each key is a prefix that the trie stores once, and the other half fills the memory.
+    async fn write(redis: &mut Redis, numbers: std::ops::Range<u64>) {
+        let half = "x".repeat(2_000);
+        for first in numbers.step_by(100) {
+            let commands = Vec::from_iter((first..first + 100).map(|number| format!("SET cache:{half}{number}{half} v EX 9000")));
+            for reply in redis.pipeline(&commands).await {
+                assert_eq!(reply, "+OK", "after {first} keys");
+            }
+        }
+    }
+
+    let mut budget = Budget::form_cache("resp-eviction-return", 64).await;
+    let mut redis = budget.redis().await;
+    write(&mut redis, 0..TURNOVER).await;
+    assert!(budget.cluster.peers[2].stop().await.success());
+    write(&mut redis, TURNOVER..2 * TURNOVER).await;
+    assert!(budget.cluster.peers[0].status().await.unwrap().member.keys < TURNOVER);
+
+    budget.cluster.peers[2].start().await;
+    budget.cluster.linked().await;
+    let peers = &budget.cluster.peers;
+    let load = async {
+        let mut returned = Redis::connect(peers[2].resp()).await;
+        tokio::join!(write(&mut redis, 100_000..105_000), write(&mut returned, 105_000..110_000));
+        until("the peer has caught up", async || {
+            let current = peers[0].status().await?.member;
+            let returned = peers[2].status().await?.member;
+            (returned.contexts == 0 && returned.keys == current.keys).then_some(())
+        })
+        .await;
+    };
+    budget.run(load).await;
+}
