@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 
 /// The state of all threads.
 pub(super) struct Shared {
@@ -36,6 +36,10 @@ pub(super) struct Shared {
     overdraft: AtomicI64,
     /// Has one permit, for the connection that may complete a reply of several large values although the buffers are full.
     pub(super) reply_overdraft: Arc<Semaphore>,
+    /// Has a permit for each byte of a further budget, for the replies of blocks. They need not take turns, since their size is known.
+    pub(super) block_overdraft: Arc<Semaphore>,
+    /// Notified repeatedly while a reply waits for either of those.
+    pub(super) overdraft_wanted: Notify,
     last_http_warning: Mutex<Option<Instant>>,
     last_client_id: AtomicI64,
 }
@@ -90,6 +94,7 @@ impl Shared {
         sentinel: Sentinel,
     ) -> Arc<Shared> {
         let commands = Arc::new(redis::Global::new(rand::random()));
+        let budget = limits::UNSENT_BYTES_MAX.min(bytes_max);
         Arc::new(Shared {
             scripts: ScriptLanes::start(policy, &commands, bytes_max),
             commands,
@@ -99,11 +104,13 @@ impl Shared {
             command_stats: CommandStats::new(),
             connections_max,
             address,
-            budget: limits::UNSENT_BYTES_MAX.min(bytes_max),
+            budget,
             buffered_bytes: AtomicUsize::new(0),
             subscription_bytes: AtomicUsize::new(0),
             overdraft: AtomicI64::new(0),
             reply_overdraft: Arc::new(Semaphore::new(1)),
+            block_overdraft: Arc::new(Semaphore::new(budget.min(Semaphore::MAX_PERMITS))),
+            overdraft_wanted: Notify::new(),
             last_http_warning: Mutex::new(None),
             last_client_id: AtomicI64::new(0),
         })

@@ -1,8 +1,8 @@
 //! Decides when a connection has room for a large reply: that of a read, a write that returns a value, or a block.
 //!
 //! Its oldest command may start one, and later ones as far as a small window allows, so that replies do not pile up. Far above the
-//! buffer budget, a connection must also have sent its earlier replies. Only one at a time may then collect values of over 1 MiB
-//! together, as MGET and EXEC do.
+//! buffer budget, a connection must also have sent its earlier replies. A reply of several large values then needs an *overdraft*.
+//! Blocks share one of a limited size. The other is for one reply of any size.
 
 use super::frontend::Shared;
 use crate::abandonment::ConnectionWatch;
@@ -24,13 +24,32 @@ use tokio::time::{Sleep, sleep};
 const BUDGET_FACTOR: usize = 2;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
+/// The purpose of a reservation.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Need {
+    /// One value, after which its command may read more.
+    Value,
+    /// The same for several values that have arrived together.
+    Values,
+    /// All replies of a block.
+    Block,
+}
+
+/// The room for one reply.
+#[derive(Clone, Copy, Default)]
+struct Reservation {
+    bytes: usize,
+    /// True if it was last made for a block's replies, so that the read of the block's keys is next.
+    covers_read: bool,
+}
+
 /// The large reads of one connection.
 pub(super) struct LargeReads {
     shared: Arc<Shared>,
     turn: Arc<Turn>,
     watch: Arc<ConnectionWatch>,
     /// The bytes that reads have charged to the buffer budget, by the number of the reply that they belong to.
-    reservations: Mutex<BTreeMap<usize, usize>>,
+    reservations: Mutex<BTreeMap<usize, Reservation>>,
     /// The sum of the reservations.
     reserved_bytes: AtomicUsize,
     /// The number of the next reply. Only the replies that are taken while there are reservations count.
@@ -62,7 +81,7 @@ impl LargeReads {
     #[inline]
     pub(super) fn on_reply(&self) {
         if self.reserved_bytes.load(Relaxed) > 0
-            && let Some(bytes) = lock(&self.reservations).remove(&self.next_reply.fetch_add(1, Relaxed))
+            && let Some(Reservation { bytes, .. }) = lock(&self.reservations).remove(&self.next_reply.fetch_add(1, Relaxed))
         {
             self.reserved_bytes.fetch_sub(bytes, Relaxed);
             self.shared.update_buffered(bytes, 0);
@@ -79,6 +98,11 @@ impl LargeReads {
         }
     }
 
+    /// True if other connections may have to wait until the client has taken its reply.
+    pub(super) fn has_overdraft(&self) -> bool {
+        lock(&self.overdraft).is_some()
+    }
+
     fn has_room_ahead(&self, bytes: usize) -> bool {
         self.reserved_bytes.load(Relaxed) + bytes <= REPLY_WINDOW_BYTES && bytes <= self.shared.spare_bytes()
     }
@@ -87,7 +111,7 @@ impl LargeReads {
         self.shared.buffered_bytes() + bytes <= BUDGET_FACTOR * self.shared.budget
     }
 
-    fn has_room_for_oldest(&self, bytes: usize, is_one_value: bool) -> bool {
+    fn has_room_for_oldest(&self, bytes: usize, need: Need) -> bool {
         if self.fits(bytes) {
             return true;
         }
@@ -96,18 +120,28 @@ impl LargeReads {
         }
 
         // The holder of the overdraft may be a client that does not read, which must not hold up ordinary replies.
-        let earlier_bytes = lock(&self.reservations).get(&self.next_reply.load(Relaxed)).copied();
-        if is_one_value && earlier_bytes.is_none_or(|earlier| earlier + bytes <= REPLY_BYTES_PER_COST * VALUE_BYTES_MAX) {
+        let earlier = lock(&self.reservations).get(&self.next_reply.load(Relaxed)).copied();
+        let is_one_value = need == Need::Value || bytes <= VALUE_BYTES_MAX;
+        let may_grow =
+            |earlier: Reservation| earlier.covers_read || earlier.bytes + bytes <= REPLY_BYTES_PER_COST * VALUE_BYTES_MAX;
+        if is_one_value && earlier.is_none_or(may_grow) {
             return true;
         }
 
         // Without an exception, unfinished replies could fill the buffers and wait for each other.
         let mut overdraft = lock(&self.overdraft);
+        if overdraft.is_none()
+            && need == Need::Block
+            && let Ok(bytes) = u32::try_from(bytes)
+        {
+            *overdraft = self.shared.block_overdraft.clone().try_acquire_many_owned(bytes).ok();
+        }
         if overdraft.is_none() {
             *overdraft = self.shared.reply_overdraft.clone().try_acquire_owned().ok();
         }
         if overdraft.is_none() {
             self.watch.on_lack_of_memory();
+            self.shared.overdraft_wanted.notify_waiters();
         }
         overdraft.is_some()
     }
@@ -120,22 +154,26 @@ impl LargeReads {
     }
 
     /// Reserves room for the reply of the command that is being polled. False if it must wait.
-    fn reserve(&self, bytes: usize, is_one_value: bool, waker: &Waker) -> bool {
+    fn reserve(&self, bytes: usize, need: Need, waker: &Waker) -> bool {
         // The connection polls all its commands after it takes a reply.
         if !self.turn.is_oldest() && !self.has_room_ahead(bytes) {
             return false;
         }
-        if self.turn.is_oldest() && !self.has_room_for_oldest(bytes, is_one_value) {
+        if self.turn.is_oldest() && !self.has_room_for_oldest(bytes, need) {
             self.wake_later(waker);
             return false;
         }
 
-        self.charge(bytes);
+        self.charge(bytes, need);
         true
     }
 
-    fn charge(&self, bytes: usize) {
-        *lock(&self.reservations).entry(self.next_reply.load(Relaxed) + self.turn.ahead()).or_default() += bytes;
+    fn charge(&self, bytes: usize, need: Need) {
+        let mut reservations = lock(&self.reservations);
+        let reservation = reservations.entry(self.next_reply.load(Relaxed) + self.turn.ahead()).or_default();
+        reservation.bytes += bytes;
+        reservation.covers_read = need == Need::Block;
+
         self.reserved_bytes.fetch_add(bytes, Relaxed);
         self.shared.update_buffered(0, bytes);
     }
@@ -148,11 +186,11 @@ impl ReadGate for LargeReads {
     }
 
     fn admits_write(&self, cost: usize, waker: &Waker) -> bool {
-        self.reserve(REPLY_BYTES_PER_COST * cost, true, waker)
+        self.reserve(REPLY_BYTES_PER_COST * cost, Need::Value, waker)
     }
 
     fn admits_replies(&self, bytes: usize, waker: &Waker) -> bool {
-        self.reserve(bytes, bytes <= VALUE_BYTES_MAX, waker)
+        self.reserve(bytes, Need::Block, waker)
     }
 
     fn keeps_response(&self, bytes: usize, waker: &Waker) -> bool {
@@ -162,10 +200,10 @@ impl ReadGate for LargeReads {
 
         // Fetching it again is costly, so the window does not apply.
         if self.fits(bytes) {
-            self.charge(bytes);
+            self.charge(bytes, Need::Values);
             return true;
         }
-        self.admits_replies(bytes, waker)
+        self.reserve(bytes, Need::Values, waker)
     }
 }
 
