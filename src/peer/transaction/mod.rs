@@ -172,10 +172,13 @@ impl Transactions {
         }
     }
 
-    /// True for a forwarded transaction that may have arrived before. Otherwise records its arrival.
+    /// True for a forwarded write that may have arrived before. Otherwise records its arrival.
     pub fn is_repeated(&mut self, from: MemberId, generation: Generation, message: &ConsensusMessage) -> bool {
-        let (ConsensusMessage::Forward { id, .. } | ConsensusMessage::Attempt { id, .. }) = message else { return false };
-        !self.arrivals.is_new(from, (generation, *id))
+        let (ConsensusMessage::Forward { id, transaction } | ConsensusMessage::Attempt { id, transaction, .. }) = message else {
+            return false;
+        };
+        // A read may run twice, and later transactions pass a large one while it waits for room on its link.
+        !transaction.is_read_only() && !self.arrivals.is_new(from, (generation, *id))
     }
 
     /// Handles a message from a member, which may be this peer.
