@@ -57,6 +57,9 @@ pub const CLIENT_PAUSE_BYTES: usize = 4 << 20;
 pub(crate) const LARGE_READ_COST_MIN: usize = 32 << 10;
 /// The large replies for which a connection reads ahead (bytes). Without that, each would cost a round trip between peers.
 pub(crate) const REPLY_WINDOW_BYTES: usize = 8 << 20;
+/// The large replies to forwarded reads take up to 1/n of the memory limit on an owner's links, and as much while they wait for the
+/// rest of their calls. With the default limit, that is a full window for each of four links.
+pub(crate) const FORWARDED_REPLY_SHARE: usize = 32;
 /// The memory of a large reply, as a multiple of the cost of its read.
 pub(crate) const REPLY_BYTES_PER_COST: usize = 4;
 /// A connection with pending output and no write progress for this long is closed (milliseconds).

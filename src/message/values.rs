@@ -3,6 +3,7 @@
 //! A request or a [`Reply`] takes four cache lines. With thousands in flight, moving them costs more than serving them.
 
 use super::{Failure, Found, OperationId, Reply, Value};
+use crate::limits::{LARGE_READ_COST_MIN, REPLY_BYTES_PER_COST};
 use crate::ring::PartitionId;
 use bytes::Bytes;
 
@@ -19,7 +20,12 @@ pub enum BriefReply {
     /// Any other reply, and one whose quorum includes a fallback node.
     Other(Box<Reply>),
     /// The value of this key is too large to be read together with others. The caller must ask for it alone.
-    Large(Bytes),
+    Large {
+        /// The key.
+        key: Bytes,
+        /// The cost of reading it, unless the store of this peer can tell.
+        cost: Option<u32>,
+    },
 }
 
 /// One peer's part in a batch of reads that another coordinates.
@@ -57,7 +63,33 @@ impl From<Failure> for BriefReply {
     }
 }
 
+impl Found {
+    /// The cost of reading this, much as its owner would have given it. `None` unless that is a large read.
+    pub(crate) fn large_read_cost(&self) -> Option<u32> {
+        let cost = |value: &Value| match value {
+            Value::Bytes(bytes) => bytes.len() / REPLY_BYTES_PER_COST,
+            Value::Typed(typed) => typed.as_packed().len() / REPLY_BYTES_PER_COST,
+            Value::Json(text) | Value::Counter(text) => text.len(),
+            Value::Set(members) => members.as_packed().len(),
+        };
+        if_large(self.value.iter().chain(self.conflicts.iter().flat_map(|conflict| &conflict.values)).map(cost).sum())
+    }
+}
+
+fn if_large(cost: usize) -> Option<u32> {
+    (cost >= LARGE_READ_COST_MIN).then(|| u32::try_from(cost).unwrap_or(u32::MAX))
+}
+
 impl BriefReply {
+    /// See [`Found::large_read_cost`].
+    pub(crate) fn large_read_cost(&self) -> Option<u32> {
+        match self {
+            BriefReply::Bytes(bytes) => if_large(bytes.len() / REPLY_BYTES_PER_COST),
+            BriefReply::Other(reply) if let Reply::Found(found) = &**reply => found.large_read_cost(),
+            _ => None,
+        }
+    }
+
     /// Moves what it needs out of `reply`, which must not be used afterwards.
     #[inline]
     pub fn take(reply: &mut Reply) -> BriefReply {

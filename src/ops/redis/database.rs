@@ -280,7 +280,7 @@ impl<B: RedisBackend> Database<B> {
                 BriefReply::Bytes(_) => hits += 1,
                 BriefReply::Missing => misses += 1,
                 BriefReply::Other(other) => hits += u64::from(matches!(**other, Reply::Found(_))),
-                BriefReply::Large(_) => {}
+                BriefReply::Large { .. } => {}
             }
         }
 

@@ -147,7 +147,7 @@ impl<B: RedisBackend> Runner for Database<B> {
                     BriefReply::Bytes(_) => Err(wrong_type()),
                     BriefReply::Other(reply) => read_as.reply(self.finish_get(*reply)?),
                     BriefReply::Missing => read_as.reply(None),
-                    BriefReply::Large(key) => Ok(Response::Unread(key, read_as)),
+                    BriefReply::Large { key, .. } => Ok(Response::Unread(key, read_as)),
                 };
 
                 let replies = self.counted(self.backend.read_all(keys).await).into_iter();

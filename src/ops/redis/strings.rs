@@ -73,7 +73,7 @@ impl Values {
             BriefReply::Bytes(value) => self.push(Some(Text::Inline(value))),
             BriefReply::Missing => self.push(None),
             BriefReply::Other(reply) => self.push_found(db.finish_get(*reply)?),
-            BriefReply::Large(_) => Err(unexpected_reply().into()),
+            BriefReply::Large { .. } => Err(unexpected_reply().into()),
         }
     }
 
@@ -98,7 +98,7 @@ async fn read_batch(db: &Database<impl RedisBackend>, keys: Vec<Bytes>) -> Vec<B
 
     let mut left_out = Vec::new();
     for (index, reply) in replies.iter().enumerate() {
-        if let BriefReply::Large(key) = reply {
+        if let BriefReply::Large { key, .. } = reply {
             left_out.push((index, key.clone()));
         }
     }

@@ -8,11 +8,13 @@
 
 use super::read_mode::ReadMode;
 use crate::consensus::ConsensusMessage;
-use crate::limits::LARGE_READ_COST_MIN;
-use crate::message::{Get, Message, OperationId, Part, Request, Transaction, is_chunk_key};
+use crate::limits::{FORWARDED_REPLY_SHARE, LARGE_READ_COST_MIN, REPLY_BYTES_PER_COST};
+use crate::message::values::BriefReply;
+use crate::message::{Get, Lsn, Message, OperationId, Part, Reply, Request, Transaction, is_chunk_key};
 use crate::peer::cluster::Cluster;
+use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
-use crate::peer::{Call, PeerMessage};
+use crate::peer::{Call, PeerMessage, outgoing};
 use crate::ring::PartitionId;
 use crate::storage::LookupHint;
 use crate::vclock::sorted::RankQuery;
@@ -55,6 +57,21 @@ pub(in crate::peer) fn forwarded_large_read(
         }
         _ => None,
     }
+}
+
+/// Ends one of a call's reads without the large value that an owner has sent, if too many already wait for the rest of their calls.
+/// True if it did.
+pub(super) fn leave_out_unless_room(cx: &mut Cx<'_>, replica: &Replica, to: outgoing::Part, key: &Bytes, reply: &Reply) -> bool {
+    let Reply::Found(found) = reply else { return false };
+    let Some(cost) = found.large_read_cost() else { return false };
+
+    let bytes_max = replica.store().memory().bytes_max / FORWARDED_REPLY_SHARE;
+    if cx.outgoing.groups.reserve(to, REPLY_BYTES_PER_COST * cost as usize, bytes_max) {
+        return false;
+    }
+
+    cx.outgoing.groups.reply(to, BriefReply::Large { key: key.clone(), cost: Some(cost) }, Lsn(0), cx.outbox);
+    true
 }
 
 /// Of a transaction that writes, only the values that it returns count.

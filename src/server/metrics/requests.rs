@@ -419,7 +419,7 @@ fn brief_outcome(reply: &BriefReply) -> Option<usize> {
         BriefReply::Bytes(_) => Some(0),
         BriefReply::Missing => Some(2),
         BriefReply::Other(reply) => Some(outcome(reply)),
-        BriefReply::Large(_) => None,
+        BriefReply::Large { .. } => None,
     }
 }
 

@@ -2,9 +2,9 @@
 //! caller has no room for a large response, the port drops it, and treats the call as if the driver had handed it back.
 
 use super::{Admitted, Completion, ReadGate, Stage, State, Work};
-use crate::limits::{LARGE_READ_COST_MIN, REPLY_BYTES_PER_COST};
+use crate::limits::REPLY_BYTES_PER_COST;
 use crate::message::values::BriefReply;
-use crate::message::{Found, Reply, Request, Value};
+use crate::message::{Found, Reply, Request};
 use crate::peer::{Call, Response};
 use bytes::Bytes;
 use slotmap::DefaultKey;
@@ -70,22 +70,25 @@ impl State {
         let Stage::Done(Completion::Response(response)) = &mut slot.stage else { return };
         let Some(read) = slot.copy.take() else { return };
 
-        let cost = cost_of_response(response);
-        if cost == 0 || gate.keeps_response(REPLY_BYTES_PER_COST * cost, waker) {
-            return;
-        }
+        let unfit_cost =
+            cost_of_response(response).filter(|cost| !gate.keeps_response(REPLY_BYTES_PER_COST * *cost as usize, waker));
 
         match (&read.call, &mut **response) {
             (Call::Reads(keys), Response::Values(replies)) if keys.len() > 1 => {
                 for (key, reply) in keys.iter().zip(replies) {
-                    let cost = cost_of_brief(reply);
-                    if cost > 0 {
-                        self.dropped.insert(key, narrow(cost));
-                        *reply = BriefReply::Large(key.clone());
+                    if unfit_cost.is_some()
+                        && let Some(cost) = reply.large_read_cost()
+                    {
+                        *reply = BriefReply::Large { key: key.clone(), cost: Some(cost) };
+                    }
+                    // The peer drops values too, while it collects the response.
+                    if let BriefReply::Large { cost: Some(cost), .. } = reply {
+                        self.dropped.insert(key, *cost);
                     }
                 }
             }
-            _ => slot.stage = defer(read.frontend, Work::Call(Box::new(read.call)), narrow(cost)),
+            _ if let Some(cost) = unfit_cost => slot.stage = defer(read.frontend, Work::Call(Box::new(read.call)), cost),
+            _ => {}
         }
     }
 }
@@ -97,38 +100,15 @@ pub(super) fn defer(frontend: &'static str, work: Work, cost: u32) -> Stage {
     Stage::Deferred(Box::new(Admitted { id: 0, frontend, work }))
 }
 
-fn narrow(cost: usize) -> u32 {
-    u32::try_from(cost).unwrap_or(u32::MAX)
-}
-
-/// The cost of a response's large values, much as their owner would have given it.
-fn cost_of_response(response: &Response) -> usize {
+/// The cost of a response's large values, if it has any.
+fn cost_of_response(response: &Response) -> Option<u32> {
     match response {
-        Response::Values(replies) => replies.iter().map(cost_of_brief).sum(),
-        Response::Request(Reply::Found(found)) => cost_of_found(found),
-        Response::Transaction(Ok(outcome)) => outcome.results.iter().flat_map(|result| &result.previous).map(cost_of_found).sum(),
-        _ => 0,
+        Response::Values(replies) => replies.iter().filter_map(BriefReply::large_read_cost).reduce(u32::saturating_add),
+        Response::Request(Reply::Found(found)) => found.large_read_cost(),
+        Response::Transaction(Ok(outcome)) => {
+            let values = outcome.results.iter().flat_map(|result| &result.previous);
+            values.filter_map(Found::large_read_cost).reduce(u32::saturating_add)
+        }
+        _ => None,
     }
-}
-
-fn cost_of_brief(reply: &BriefReply) -> usize {
-    match reply {
-        BriefReply::Bytes(bytes) => if_large(bytes.len() / REPLY_BYTES_PER_COST),
-        BriefReply::Other(reply) if let Reply::Found(found) = &**reply => cost_of_found(found),
-        _ => 0,
-    }
-}
-
-fn cost_of_found(found: &Found) -> usize {
-    let cost = |value: &Value| match value {
-        Value::Bytes(bytes) => bytes.len() / REPLY_BYTES_PER_COST,
-        Value::Typed(typed) => typed.as_packed().len() / REPLY_BYTES_PER_COST,
-        Value::Json(text) | Value::Counter(text) => text.len(),
-        Value::Set(members) => members.as_packed().len(),
-    };
-    if_large(found.value.iter().chain(found.conflicts.iter().flat_map(|conflict| &conflict.values)).map(cost).sum())
-}
-
-fn if_large(cost: usize) -> usize {
-    if cost >= LARGE_READ_COST_MIN { cost } else { 0 }
 }

@@ -308,7 +308,7 @@ impl Requests {
         match read.reader {
             Reader::Admitted(params) => self.finish_confirmed(cx, replica, *params, lookup),
             Reader::Value { to, key } if is_left_out(cx, replica, to, read.partition, &key, lookup) => {
-                cx.outgoing.groups.reply(to, BriefReply::Large(key), Lsn(0), cx.outbox);
+                cx.outgoing.groups.reply(to, BriefReply::Large { key, cost: None }, Lsn(0), cx.outbox);
             }
             Reader::Value { to, key } => {
                 cx.stats.counts_mut().gets += 1;
@@ -351,7 +351,7 @@ impl Requests {
             Reader::Value { to, key } => {
                 let owned = cx.cluster.partition_to_serve(&key).ok().filter(|partition| cx.cluster.is_owner(*partition));
                 if owned.is_some_and(|partition| is_left_out(cx, replica, to, partition, &key, LookupHint::default())) {
-                    return cx.outgoing.groups.reply(to, BriefReply::Large(key), Lsn(0), cx.outbox);
+                    return cx.outgoing.groups.reply(to, BriefReply::Large { key, cost: None }, Lsn(0), cx.outbox);
                 }
 
                 let to = ReplyTo::Part(to);
