@@ -1,6 +1,7 @@
 //! The write half of a connection: send queue and backpressure.
 
 use super::bulk_queue::BulkQueue;
+use super::driver::Signals;
 use crate::limits;
 use crate::transport::Writer;
 use crate::wire::{BatchRecord, OpenBatch};
@@ -72,6 +73,9 @@ pub(super) struct Connection {
     paused: Cell<bool>,
     /// Wakes the reader task when backpressure eases or the connection closes.
     wake: Notify,
+    written_bytes: Cell<u64>,
+    /// Present while the driver waits for a blocked queue to advance.
+    progress: Cell<Option<Rc<Signals>>>,
 }
 
 impl Connection {
@@ -89,6 +93,8 @@ impl Connection {
             closed: Cell::new(false),
             paused: Cell::new(false),
             wake: Notify::new(),
+            written_bytes: Cell::new(0),
+            progress: Cell::new(None),
         })
     }
 
@@ -143,6 +149,16 @@ impl Connection {
         self.queue.borrow().len()
     }
 
+    /// All that the socket has taken from the queue so far.
+    pub(super) fn written_bytes(&self) -> u64 {
+        self.written_bytes.get()
+    }
+
+    /// Requests one flush when the socket next takes more of a blocked queue.
+    pub(super) fn request_flush_on_progress(&self, signals: Rc<Signals>) {
+        self.progress.set(Some(signals));
+    }
+
     /// Writes as much of the queue as the socket accepts, usually in one system call, and spawns a task to drain the rest.
     pub(super) fn flush(self: &Rc<Self>) {
         self.flush_scheduled.set(false);
@@ -175,6 +191,7 @@ impl Connection {
             match self.socket.try_write(&queue) {
                 Ok(written) => {
                     queue.advance(written);
+                    self.written_bytes.update(|bytes| bytes + written as u64);
                     bulk.on_written(written);
                     self.budget.subtract(written);
                 }
@@ -266,7 +283,13 @@ impl Drop for Connection {
 async fn drain(connection: Rc<Connection>) {
     let drain_timeout = Duration::from_millis(limits::DRAIN_DEADLINE_MS);
     loop {
-        match tokio::time::timeout(drain_timeout, connection.socket.writable()).await {
+        let writable = tokio::time::timeout(drain_timeout, connection.socket.writable()).await;
+        // The flusher runs on this thread, and so after the write.
+        if let Some(signals) = connection.progress.take() {
+            signals.request_flush();
+        }
+
+        match writable {
             Ok(Ok(())) if connection.is_closed() => break,
             Ok(Ok(())) if connection.try_write() => break,
             Ok(Ok(())) => connection.resume(),

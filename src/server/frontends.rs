@@ -14,6 +14,7 @@ use crate::membership::PROTOCOL;
 use crate::peer::{Call, Event, Origin};
 use std::future::poll_fn;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 use tokio::task::spawn_local;
 
@@ -78,6 +79,12 @@ impl Frontends {
 
     pub(super) fn mailboxes(&self) -> &Mailboxes {
         self.template.mailboxes()
+    }
+
+    /// The memory of the commands, replies and messages that the frontends hold.
+    pub(super) fn buffered_bytes(&self) -> usize {
+        let connections: usize = self.registered.iter().map(|client| client.buffered_bytes().load(Relaxed)).sum();
+        connections + self.mailboxes().bytes()
     }
 
     pub(super) fn access(&self) -> &Arc<Access> {

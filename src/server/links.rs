@@ -2,7 +2,7 @@
 //! because the first may not have its current address.
 
 use super::connection::Connection;
-use super::driver::{Driver, SharedDriver, pace_forwarded_reads};
+use super::driver::{Driver, SharedDriver};
 use super::handshake::{self, Credentials, DialError, Established};
 use super::link_input::LinkInput;
 use super::snapshots;
@@ -116,14 +116,17 @@ fn submit_frames(
             let message = decode_message(&frame).map_err(|error| error.to_string())?;
             driver.on_link_message(member, generation, PeerMessage::Data(message));
         }
+
+        // A batch is limited only in its number of messages, and holds all their frames until it runs.
+        if frame.bytes().len() > limits::SOCKET_READ_BYTES_MAX {
+            break;
+        }
     }
     Ok(true)
 }
 
 /// Spawns a task to maintain the link to each other member. Never returns.
 pub(super) async fn maintain_links(driver: SharedDriver, credentials: Credentials) {
-    tokio::task::spawn_local(pace_forwarded_reads(driver.clone()));
-
     let maintained = Rc::new(RefCell::new(BTreeSet::new()));
     let signals = driver.borrow().signals.clone();
     loop {

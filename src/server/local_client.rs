@@ -48,6 +48,7 @@ pub struct LocalClient {
     lifecycle: LifecycleWatch,
     objects: Objects,
     open: Arc<AtomicUsize>,
+    buffered_bytes: Arc<AtomicUsize>,
     common: Arc<Common>,
     read_gate: Option<Arc<dyn ReadGate>>,
 }
@@ -159,6 +160,7 @@ impl LocalClient {
             lifecycle,
             objects,
             open,
+            buffered_bytes: Arc::default(),
             common,
             read_gate: None,
         }
@@ -183,9 +185,9 @@ impl LocalClient {
         }
     }
 
-    /// A client for the frontend of this name, with its own count of connections.
+    /// A client for the frontend of this name, with its own counts of connections and buffered bytes.
     pub(super) fn named(&self, name: &'static str) -> LocalClient {
-        LocalClient { name, open: Arc::default(), ..self.clone() }
+        LocalClient { name, open: Arc::default(), buffered_bytes: Arc::default(), ..self.clone() }
     }
 
     /// A client that, with its clones, has at most `count` requests in the peer, and as many transactions and calls that request
@@ -429,6 +431,11 @@ impl LocalClient {
     /// Memory limit for all of this frontend's connections together, in bytes.
     pub fn bytes_max(&self) -> usize {
         self.common.bytes_max
+    }
+
+    /// Where the frontend counts the bytes that its connections hold. The peer's cache makes room for them.
+    pub(crate) fn buffered_bytes(&self) -> &Arc<AtomicUsize> {
+        &self.buffered_bytes
     }
 
     /// Counts a new connection until the returned guard is dropped.

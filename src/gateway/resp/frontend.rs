@@ -7,6 +7,7 @@ use super::sentinel::Sentinel;
 use crate::gateway::authenticator::Authenticator;
 use crate::limits;
 use crate::ops::redis::{self, Policy};
+use crate::server::LocalClient;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -29,7 +30,7 @@ pub(super) struct Shared {
     /// The buffer budget of all connections together (bytes). Each thread may exceed it by one read of a socket.
     pub(super) budget: usize,
     /// Bytes buffered by all connections: partial and in-flight commands, and unsent responses.
-    buffered_bytes: AtomicUsize,
+    buffered_bytes: Arc<AtomicUsize>,
     /// The memory of all subscriptions. They last long, so they do not count towards the buffer budget.
     pub(super) subscription_bytes: AtomicUsize,
     /// The one connection that may exceed the buffer budget to complete its current command, or 0.
@@ -85,15 +86,15 @@ impl PerThread {
 }
 
 impl Shared {
-    /// `bytes_max` is the frontend's memory limit.
     pub(super) fn new(
         address: String,
         connections_max: usize,
-        bytes_max: usize,
+        client: &LocalClient,
         policy: &Policy,
         sentinel: Sentinel,
     ) -> Arc<Shared> {
         let commands = Arc::new(redis::Global::new(rand::random()));
+        let bytes_max = client.bytes_max();
         let budget = limits::UNSENT_BYTES_MAX.min(bytes_max);
         Arc::new(Shared {
             scripts: ScriptLanes::start(policy, &commands, bytes_max),
@@ -105,7 +106,7 @@ impl Shared {
             connections_max,
             address,
             budget,
-            buffered_bytes: AtomicUsize::new(0),
+            buffered_bytes: client.buffered_bytes().clone(),
             subscription_bytes: AtomicUsize::new(0),
             overdraft: AtomicI64::new(0),
             reply_overdraft: Arc::new(Semaphore::new(1)),

@@ -76,7 +76,7 @@ pub(crate) fn gateway_with_policy(
         let address = listener.local_addr().map(|address| address.to_string()).unwrap_or_default();
         let authenticator = Authenticator::new(&listener, client.clone(), options.token);
         let public_address = listener.local_addr().ok().and_then(|bound| sentinel.public_address(bound, &client));
-        let shared = Shared::new(address, connections_max, client.bytes_max(), &policy, sentinel);
+        let shared = Shared::new(address, connections_max, &client, &policy, sentinel);
         let monitor = shared.sentinel.monitor.clone().run(client.clone(), public_address);
         let start_thread = move |client: LocalClient| {
             let requests_max = (RESP_REQUESTS_MAX / client.workers().len()).max(RESP_THREAD_REQUESTS_MIN);

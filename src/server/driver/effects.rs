@@ -69,7 +69,6 @@ impl Driver {
     }
 
     fn send(&mut self, to: &[MemberId], message: &PeerMessage) {
-        self.end_forwarded_read(to, message);
         match message {
             PeerMessage::Data(message) if self.peer.take_is_bulk(to, message) => self.send_bulk(to, message),
             PeerMessage::Data(message) => self.send_data(to, message),
@@ -99,6 +98,7 @@ impl Driver {
                 self.send_extension(ExtensionKind::Control, to, &|out| wire::encode_control(message, out))
             }
         }
+        self.end_forwarded_read(to, message);
     }
 
     /// Skips members whose protocol lacks this kind of frame. A link may have been replaced since the peer's last event.

@@ -1,21 +1,19 @@
 //! Paces the large reads that another peer forwards. That peer cannot know their size, and may send thousands at once. Their
 //! replies would overflow the link, so each waits until the link has room. Other messages pass it.
 
-use super::{Driver, SharedDriver};
+use super::Driver;
 use crate::consensus::ConsensusMessage;
-use crate::limits::{REPLY_BYTES_PER_COST, REPLY_WINDOW_BYTES};
+use crate::limits::{FORWARDED_REPLY_SHARE, REPLY_BYTES_PER_COST, REPLY_WINDOW_BYTES};
 use crate::message::{Message, OperationId};
 use crate::peer::{Event, PeerMessage};
 use crate::ring::MemberId;
 use crate::vclock::Generation;
 use std::collections::VecDeque;
-use std::time::Duration;
-
-const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The large reads of one link.
 #[derive(Default)]
 pub(super) struct ForwardedReads {
+    /// From their start until the socket has taken their replies.
     running: Vec<Read>,
     /// Oldest first. The sender's limit on requests in flight bounds them.
     waiting: VecDeque<(Read, Event)>,
@@ -28,17 +26,8 @@ struct Read {
     bytes: usize,
     /// When its sender has given it up (monotonic milliseconds).
     deadline_ms: u64,
-}
-
-/// Starts the reads that wait, as their links drain. Never returns.
-pub(in crate::server) async fn pace_forwarded_reads(driver: SharedDriver) {
-    let signals = driver.borrow().signals.clone();
-    loop {
-        signals.read_waits.notified().await;
-        while driver.borrow_mut().start_all_forwarded_reads() {
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-    }
+    /// Once its reply is queued, the link's count of written bytes at which that has left.
+    sent_at: Option<u64>,
 }
 
 impl Driver {
@@ -50,13 +39,12 @@ impl Driver {
         let Some((id, cost, deadline_ms)) = large else { return self.enqueue(event) };
         let Some(link) = self.links.get_mut(&from) else { return };
 
-        link.reads.waiting.push_back((Read { id, bytes: REPLY_BYTES_PER_COST * cost, deadline_ms }, event));
-        if self.start_forwarded_reads(from) {
-            self.signals.read_waits.notify_one();
-        }
+        link.reads.waiting.push_back((Read { id, bytes: REPLY_BYTES_PER_COST * cost, deadline_ms, sent_at: None }, event));
+        self.has_forwarded_reads = true;
+        self.signals.request_flush();
     }
 
-    /// Frees the room of a forwarded read, if this message answers one. The link's queue counts the reply from now on.
+    /// Notes where a forwarded read ends in its link's queue, if this message, which has just been queued, answers one.
     #[inline]
     pub(super) fn end_forwarded_read(&mut self, to: &[MemberId], message: &PeerMessage) {
         let answered = match message {
@@ -69,38 +57,54 @@ impl Driver {
             },
             _ => return,
         };
-        if let Some(link) = to.first().and_then(|member| self.links.get_mut(member)) {
-            link.reads.running.retain(|read| read.id != answered);
+        if let Some(link) = to.first().and_then(|member| self.links.get_mut(member))
+            && let Some(read) = link.reads.running.iter_mut().find(|read| read.id == answered)
+        {
+            read.sent_at = Some(link.connection.written_bytes() + link.connection.urgent_bytes() as u64);
         }
     }
 
-    /// True if a read still waits.
-    fn start_all_forwarded_reads(&mut self) -> bool {
-        let mut has_waiting = false;
-        for member in Vec::from_iter(self.links.keys().copied()) {
-            has_waiting |= self.start_forwarded_reads(member);
+    /// Starts the reads that have room. Each flush calls this, and a blocked link requests a flush when it advances.
+    #[inline]
+    pub(super) fn start_forwarded_reads(&mut self, now_ms: u64) {
+        if !self.has_forwarded_reads {
+            return;
         }
-        has_waiting
+
+        let mut readers = Vec::new();
+        for (member, link) in &mut self.links {
+            let ForwardedReads { running, waiting } = &mut link.reads;
+            running.retain(|read| read.sent_at.map_or(now_ms < read.deadline_ms, |end| link.connection.written_bytes() < end));
+            if !running.is_empty() || !waiting.is_empty() {
+                readers.push(*member);
+            }
+        }
+        self.has_forwarded_reads = !readers.is_empty();
+
+        // Each link has a share of its own, so that a frozen member holds up no other.
+        let bytes_max = self.peer.store().memory().bytes_max / FORWARDED_REPLY_SHARE;
+        for member in &readers {
+            self.start_reads_of(*member, REPLY_WINDOW_BYTES.min(bytes_max / readers.len()), now_ms);
+        }
     }
 
-    /// Starts as many of a member's reads as its link has room for. True if one still waits.
-    fn start_forwarded_reads(&mut self, member: MemberId) -> bool {
-        let now_ms = self.clock.now().monotonic_ms;
-
+    fn start_reads_of(&mut self, member: MemberId, window_bytes: usize, now_ms: u64) {
         // Each read may run a batch, which may close the link.
         while let Some(link) = self.links.get_mut(&member).filter(|link| !link.connection.is_closed()) {
             let ForwardedReads { running, waiting } = &mut link.reads;
-            running.retain(|read| now_ms < read.deadline_ms);
-
-            let bytes = link.connection.urgent_bytes() + running.iter().map(|read| read.bytes).sum::<usize>();
-            let may_leave = |(read, _): &mut (Read, Event)| bytes < REPLY_WINDOW_BYTES || read.deadline_ms <= now_ms;
-            let Some((read, event)) = waiting.pop_front_if(may_leave) else { return !waiting.is_empty() };
+            let bytes: usize = running.iter().map(|read| read.bytes).sum();
+            let has_room = bytes <= window_bytes && link.connection.urgent_bytes() < REPLY_WINDOW_BYTES;
+            let Some((read, event)) = waiting.pop_front_if(|(read, _)| has_room || read.deadline_ms <= now_ms) else {
+                if !waiting.is_empty() {
+                    link.connection.request_flush_on_progress(self.signals.clone());
+                }
+                return;
+            };
 
             if now_ms < read.deadline_ms {
                 running.push(read);
                 self.enqueue(event);
             }
         }
-        false
     }
 }

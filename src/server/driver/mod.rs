@@ -11,7 +11,6 @@ mod reservations;
 mod ring;
 mod signals;
 
-pub(super) use forwarded_reads::pace_forwarded_reads;
 pub(super) use signals::Signals;
 
 use super::access::{Access, Principal, TokenReplica};
@@ -74,6 +73,8 @@ pub(super) struct Driver {
     pub(super) zone_delay: Option<Duration>,
     links: BTreeMap<MemberId, LinkState>,
     next_link: u64,
+    /// False if no link has a large read.
+    has_forwarded_reads: bool,
     held_replies: DurabilityQueue<(Origin, Response)>,
     held_messages: DurabilityQueue<(Recipients, PeerMessage)>,
     /// Connections with queued data for the flusher.
@@ -179,6 +180,7 @@ impl Driver {
             zone_delay: None,
             links: BTreeMap::new(),
             next_link: 0,
+            has_forwarded_reads: false,
             held_replies: DurabilityQueue::default(),
             held_messages: DurabilityQueue::default(),
             unflushed: Vec::new(),
@@ -211,6 +213,7 @@ impl Driver {
             connection.flush();
         }
         let now_ms = self.clock.now().monotonic_ms;
+        self.start_forwarded_reads(now_ms);
         if now_ms >= self.reported_ms + PARTIAL_REPORT_INTERVAL_MS {
             self.reported_ms = now_ms;
             self.report_partial_calls();
@@ -224,7 +227,7 @@ impl Driver {
         self.frontends.completions.flush();
         let links: usize = self.links.values().map(|link| link.connection.queued_bytes()).sum();
         let streams = self.frontends.objects().fit_budget(self.peer.store().spare_memory());
-        let buffers = self.unsent.bytes() + self.partial_frames.bytes() + links + streams + self.frontends.mailboxes().bytes();
+        let buffers = self.unsent.bytes() + self.partial_frames.bytes() + links + streams + self.frontends.buffered_bytes();
         let connections = self.clients.len() * CONNECTION_BYTES + self.peer.channel_stats().memory_bytes;
         self.peer.set_memory_overhead_with_buffers(limits::MEMORY_BYTES_BASELINE + connections, buffers);
         if now_ms >= self.measured_ms + MEMORY_SAMPLE_INTERVAL_MS {

@@ -12,8 +12,6 @@ pub(in crate::server) struct Signals {
     pub(in crate::server) members: Notify,
     /// A link closed, so its dialler should reconnect.
     pub(in crate::server) link_down: Notify,
-    /// A large read that another peer has forwarded waits for room.
-    pub(super) read_waits: Notify,
     /// A peer without a link has introduced itself, so a dial may succeed now.
     pub(in crate::server) introduced: Notify,
     /// The process must stop: immediately if `halted` is set, otherwise gracefully.
