@@ -29,9 +29,14 @@ pub struct Waits {
 impl Budget {
     /// Forms a cluster of `count` peers, which get these further flags.
     pub async fn form(name: &str, count: usize, flags: &[&str]) -> Budget {
-        let memory = format!("{}MiB", MEMORY_BYTES >> 20);
+        Budget::form_with_memory(name, count, MEMORY_BYTES, flags).await
+    }
+
+    /// Like [`Budget::form`], with another `--memory`.
+    pub async fn form_with_memory(name: &str, count: usize, memory_bytes: u64, flags: &[&str]) -> Budget {
+        let memory = format!("{}MiB", memory_bytes >> 20);
         let cluster = Cluster::new(name, count).serving(&[Frontend::Resp, Frontend::Http]);
-        Budget { cluster: cluster.flags(&["--memory", &memory]).flags(flags).form().await, peak_bytes_max: MEMORY_BYTES }
+        Budget { cluster: cluster.flags(&["--memory", &memory]).flags(flags).form().await, peak_bytes_max: memory_bytes }
     }
 
     /// Forms three peers with the least `--memory`, whose keys under `cache:` are a cache. Since that fills the memory by design, they

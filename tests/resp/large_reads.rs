@@ -3,6 +3,7 @@
 use crate::harness::budget::Budget;
 use crate::resp_client::{Redis, encoded};
 use futures_util::future::join_all;
+use rustix::process::Signal;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -35,7 +36,10 @@ async fn assert_pipeline(address: &str, small: (&str, &[u8]), large: &[(String, 
     stream.write_all(&Vec::from_iter(commands)).await.unwrap();
     for (command, expected) in exchanges {
         let mut reply = vec![0; expected.len()];
-        stream.read_exact(&mut reply).await.unwrap();
+        // An error is shorter than the expected reply, whose end would never come.
+        let start = stream.read(&mut reply).await.unwrap();
+        assert!(reply[0] == expected[0], "{command}: {}", reply[..start.min(200)].escape_ascii());
+        stream.read_exact(&mut reply[start..]).await.unwrap();
         assert!(reply == *expected, "{command}: {}", reply[..reply.len().min(200)].escape_ascii());
     }
 }
@@ -187,6 +191,40 @@ async fn large_reads_at_peers_that_do_not_own_the_keys_stay_within_the_memory() 
             }
         }
         assert_eq!(visited, 2);
+    };
+    budget.run(load).await;
+}
+
+/// Five peers with the least memory, and `count` large strings from `k0` on. Returns the reply to a read of one.
+async fn spread_strings(name: &str, count: usize) -> (Budget, String) {
+    let budget = Budget::form_with_memory(name, 5, 128 << 20, &["--sync", "never"]).await;
+    let value = "x".repeat(900_000);
+    let mut redis = budget.redis().await;
+    for number in 0..count {
+        assert_eq!(redis.call_args(&["SET", &format!("k{number}"), &value]).await, "+OK");
+    }
+    (budget, format!("${}\r\n{value}\r\n", value.len()))
+}
+
+#[tokio::test]
+async fn large_reads_from_several_owners_stay_within_the_memory_also_while_one_is_frozen() {
+    const KEYS: usize = 20;
+    let (mut budget, reply) = spread_strings("resp-large-spread", KEYS).await;
+    let reads = Vec::from_iter((0..KEYS).map(|number| (format!("GET k{number}"), reply.as_bytes())));
+    budget.run(assert_pipelines(budget.cluster.peers[0].resp(), 24, &reads)).await;
+
+    budget.cluster.peers[4].signal(Signal::STOP);
+    budget.run(assert_pipelines(budget.cluster.peers[0].resp(), 24, &reads)).await;
+}
+
+#[tokio::test]
+async fn contended_changes_of_the_expiry_of_large_strings_are_slowed_and_not_refused() {
+    const KEYS: usize = 24;
+    let (budget, reply) = spread_strings("resp-large-getex", KEYS).await;
+    let commands = Vec::from_iter((0..KEYS).map(|number| (format!("GETEX k{number} EX 1000"), reply.as_bytes())));
+
+    let load = async {
+        join_all(budget.cluster.peers.iter().map(|peer| assert_pipelines(peer.resp(), 1, &commands))).await;
     };
     budget.run(load).await;
 }
