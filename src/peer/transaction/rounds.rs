@@ -10,7 +10,7 @@ use crate::broken::mutant;
 use crate::consensus::receipts::Receipts;
 use crate::consensus::{ConsensusMessage, Proposer, Stage, Ticket};
 use crate::coordinator::{Changes, Environment, Evaluator};
-use crate::limits::RECEIPT_BYTES_MAX;
+use crate::limits::{RECEIPT_BYTES_MAX, RESEND_BYTES_MAX};
 use crate::membership::Phase;
 use crate::membership::paxos::Ballot;
 use crate::message::{Acks, Applied, Attempt, OperationId};
@@ -330,7 +330,7 @@ impl Rounds {
             return Continue(());
         };
 
-        let bytes: usize = self.proposer.batch().deltas().iter().map(|delta| delta.key.len() + delta.entry.len()).sum();
+        let bytes = self.batch_bytes();
         let delay_ms = if bytes <= LAZY_SETTLE_BYTES_MAX { CHECK_MS } else { 0 };
         self.unsettled = (bytes > 0).then_some((self.proposer.ballot(), cx.now.monotonic_ms + delay_ms));
 
@@ -441,6 +441,10 @@ impl Rounds {
         }
     }
 
+    fn batch_bytes(&self) -> usize {
+        self.proposer.batch().deltas().iter().map(|delta| delta.key.len() + delta.entry.len()).sum()
+    }
+
     fn advance_barrier(&mut self, from: Barrier, to: Barrier) {
         if self.barrier == from {
             self.barrier = to;
@@ -454,6 +458,8 @@ impl Rounds {
         let interval_ms = match self.sent.filter(|sent| sent.stage == stage && sent.ballot == ballot) {
             Some(sent) if cx.now.monotonic_ms < sent.due_ms => return Break(Some(sent.due_ms)),
             Some(sent) => (2 * sent.interval_ms).min(RESEND_MS_MAX),
+            // A large batch is more likely queued than lost, and each copy lengthens that queue.
+            None if matches!(stage, Stage::Accepting | Stage::Committing) && self.batch_bytes() > RESEND_BYTES_MAX => RESEND_MS_MAX,
             None => CHECK_MS,
         };
 
