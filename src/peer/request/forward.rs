@@ -8,7 +8,6 @@ use super::Requests;
 use super::admit::{deadline, deadline_of};
 use super::drain::DRAIN_NOTICE;
 use super::hedge::probe_slow_owners;
-use super::large_read::leave_out_unless_room;
 use super::locked::key_of;
 use super::operation::{Machine, Operation, ReplyTo, send_reply};
 use super::pending_transaction::{CallLock, PendingCall};
@@ -328,9 +327,7 @@ impl Requests {
                 // Nothing was written, so the next attempt counts as a first attempt at any coordinator.
                 self.dedup.cancel_forward(session, number);
             }
-            if let (ReplyTo::Part(part), Some(Request::Get(get))) = (operation.to, forwarding.request())
-                && leave_out_unless_room(cx, replica, part, &get.key, &forwarded.reply)
-            {
+            if self.large_replies.leave_out_unless_room(cx, replica, from, operation.to, forwarding, &forwarded.reply) {
                 return;
             }
         }

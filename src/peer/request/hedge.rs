@@ -66,7 +66,7 @@ impl Requests {
 
             // An unresponsive member stalls more reads than the budget allows for, so those hedges bypass it.
             let is_overdue = self.waits_for_overdue(cx, id);
-            if cx.latency.take_hedge(is_overdue) {
+            if !self.is_behind_large_replies(cx, id) && cx.latency.take_hedge(is_overdue) {
                 if let Some(Machine::Read { read, .. }) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) {
                     read.query_next_owner(id, cx.now.monotonic_ms, cx.outgoing.messages());
                 } else {
@@ -75,6 +75,12 @@ impl Requests {
             }
             self.plan_next_hedge(cx, id);
         }
+    }
+
+    /// A hedge would fetch such a value twice, and delay the others further.
+    fn is_behind_large_replies(&self, cx: &Cx<'_>, id: OperationId) -> bool {
+        let Some(Machine::Forward(forwarding)) = self.operations.get(&id).map(|operation| &operation.machine) else { return false };
+        self.large_replies.cost_if_queued(cx, forwarding).is_some()
     }
 
     fn waits_for_overdue(&self, cx: &Cx<'_>, id: OperationId) -> bool {

@@ -6,23 +6,77 @@
 //! Only an owner of the key knows its size. It paces the large reads that other peers forward, and those learn the size from the
 //! reply.
 
+use super::forward::Forwarding;
+use super::operation::ReplyTo;
 use super::read_mode::ReadMode;
 use crate::consensus::ConsensusMessage;
-use crate::limits::{FORWARDED_REPLY_SHARE, LARGE_READ_COST_MIN, REPLY_BYTES_PER_COST};
+use crate::limits::{FORWARDED_REPLY_SHARE, LARGE_READ_COST_MIN, REPLY_BYTES_PER_COST, SILENCE_MS};
 use crate::message::values::BriefReply;
 use crate::message::{Get, Lsn, Message, OperationId, Part, Reply, Request, Transaction, is_chunk_key};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
-use crate::peer::{Call, PeerMessage, outgoing};
-use crate::ring::PartitionId;
+use crate::peer::{Call, PeerMessage};
+use crate::ring::{MemberId, PartitionId};
 use crate::storage::LookupHint;
 use crate::vclock::sorted::RankQuery;
 use crate::vclock::{MemberQuery, MemberReport};
 use bytes::Bytes;
+use std::collections::BTreeMap;
 
 /// A page or range of up to this many members is small, whatever the size of its collection.
 const SMALL_MEMBERS_MAX: u32 = 256;
+
+/// The latest large value that each owner has sent for a frontend's reads of whole values.
+#[derive(Default, Debug)]
+pub(super) struct LargeReplies(BTreeMap<MemberId, LargeReply>);
+
+#[derive(Debug)]
+struct LargeReply {
+    cost: u32,
+    /// Until when the owner counts as busy with such replies (monotonic milliseconds).
+    until_ms: u64,
+}
+
+impl LargeReplies {
+    /// Handles the reply to a forwarded read. If too many large values already wait for the rest of their calls, ends the read
+    /// without its value, and returns true.
+    pub fn leave_out_unless_room(
+        &mut self,
+        cx: &mut Cx<'_>,
+        replica: &Replica,
+        from: MemberId,
+        to: ReplyTo,
+        forwarding: &Forwarding,
+        reply: &Reply,
+    ) -> bool {
+        let (ReplyTo::Part(part), Reply::Found(found)) = (to, reply) else { return false };
+        let Some(cost) = found.large_read_cost() else { return false };
+
+        self.0.retain(|_, earlier| cx.now.monotonic_ms < earlier.until_ms);
+        self.0.insert(from, LargeReply { cost, until_ms: cx.now.monotonic_ms + SILENCE_MS });
+
+        let bytes_max = replica.store().memory().bytes_max / FORWARDED_REPLY_SHARE;
+        !cx.outgoing.groups.reserve(part, REPLY_BYTES_PER_COST * cost as usize, bytes_max) && leave_out(cx, to, forwarding, cost)
+    }
+
+    /// The likely cost of a late read, if its owner is still sending the large values of earlier ones.
+    pub fn cost_if_queued(&self, cx: &Cx<'_>, forwarding: &Forwarding) -> Option<u32> {
+        let mut latest = forwarding.waits_for().filter_map(|(owner, _)| self.0.get(&owner));
+        latest.find(|reply| cx.now.monotonic_ms < reply.until_ms).map(|reply| reply.cost)
+    }
+}
+
+/// Tells the caller to repeat a forwarded read as a large one. False unless it is one of several reads of a call.
+pub(super) fn leave_out(cx: &mut Cx<'_>, to: ReplyTo, forwarding: &Forwarding, cost: u32) -> bool {
+    let (ReplyTo::Part(part), Some(Request::Get(get))) = (to, forwarding.request()) else { return false };
+    if cx.outgoing.groups.is_alone(part) {
+        return false;
+    }
+
+    cx.outgoing.groups.reply(part, BriefReply::Large { key: get.key.clone(), cost: Some(cost) }, Lsn(0), cx.outbox);
+    true
+}
 
 /// The cost of a call if it is a large read, and otherwise `None`. A call for several whole values is never large, because it
 /// leaves out the large ones.
@@ -57,21 +111,6 @@ pub(in crate::peer) fn forwarded_large_read(
         }
         _ => None,
     }
-}
-
-/// Ends one of a call's reads without the large value that an owner has sent, if too many already wait for the rest of their calls.
-/// True if it did.
-pub(super) fn leave_out_unless_room(cx: &mut Cx<'_>, replica: &Replica, to: outgoing::Part, key: &Bytes, reply: &Reply) -> bool {
-    let Reply::Found(found) = reply else { return false };
-    let Some(cost) = found.large_read_cost() else { return false };
-
-    let bytes_max = replica.store().memory().bytes_max / FORWARDED_REPLY_SHARE;
-    if cx.outgoing.groups.reserve(to, REPLY_BYTES_PER_COST * cost as usize, bytes_max) {
-        return false;
-    }
-
-    cx.outgoing.groups.reply(to, BriefReply::Large { key: key.clone(), cost: Some(cost) }, Lsn(0), cx.outbox);
-    true
 }
 
 /// Of a transaction that writes, only the values that it returns count.

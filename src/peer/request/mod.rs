@@ -50,6 +50,7 @@ use crate::storage::DedupEntry;
 use batched_read::{BatchedReads, PartitionHashes};
 use bytes::Bytes;
 use drain::Drain;
+use large_read::LargeReplies;
 use operation::{Caller, Machine};
 use pending_transaction::PendingCall;
 use rand::rngs::ChaCha8Rng;
@@ -76,6 +77,7 @@ pub(super) struct Requests {
     pub defers_chunks: bool,
     batched_reads: BatchedReads,
     waiting_reads: WaitingReads,
+    large_replies: LargeReplies,
     /// Random salt, drawn per batch, that selects the replicas its reads query.
     batch_salt: u128,
     rng: ChaCha8Rng,
@@ -120,6 +122,7 @@ impl Requests {
             defers_chunks: false,
             batched_reads: BatchedReads::default(),
             waiting_reads: WaitingReads::default(),
+            large_replies: LargeReplies::default(),
             batch_salt: 0,
             rng: ChaCha8Rng::seed_from_u64(seed),
             drain: Drain::default(),

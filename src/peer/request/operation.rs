@@ -3,6 +3,7 @@
 
 use super::expiry_rewrite::ExpiryRewrite;
 use super::forward::Forwarding;
+use super::large_read::leave_out;
 use super::prior_read::PriorRead;
 use super::read::read_failure;
 use super::read_mode::ReadMode;
@@ -322,6 +323,15 @@ impl Requests {
         let Some(operation) = self.operations.get(&id) else { return };
         if matches!(operation.machine, Machine::Why { .. }) {
             self.finish_why(cx, replica, id);
+            return;
+        }
+
+        // A burst of large reads may outlast their timeout. The frontend paces them once it knows their cost.
+        if let Machine::Forward(forwarding) = &operation.machine
+            && let Some(cost) = self.large_replies.cost_if_queued(cx, forwarding)
+            && leave_out(cx, operation.to, forwarding, cost)
+        {
+            self.operations.remove(&id);
             return;
         }
 
