@@ -276,7 +276,7 @@ async fn a_client_that_takes_no_reply_is_disconnected_if_another_needs_the_memor
     budget.run(assert_pipelines(peer.resp(), 1, &block(reads, &encoded(&[value.as_str(); LONG_BLOCK_VALUES])))).await;
 
     assert!(stuck.read_to_end(&mut Vec::new()).await.unwrap() < UNREAD_VALUES * value.len());
-    assert!(peer.stderr().contains("closed a Redis client whose unread reply held up others"), "it has only timed out");
+    assert!(peer.stderr().contains("closed a Redis client that held up others"), "it has only timed out");
 }
 
 /// Takes at most 10 MB of replies a second.

@@ -256,7 +256,7 @@ impl Connection {
                 }
                 Event::OverdraftWanted => {
                     if has_expired(self.blocked_since, limits::RESP_OVERDRAFT_STALL_MS) {
-                        tracing::warn!(address = %self.session.info.address, "closed a Redis client whose unread reply held up others");
+                        tracing::warn!(address = %self.session.info.address, "closed a Redis client that held up others");
                         return Ok(());
                     }
                 }

@@ -37,7 +37,7 @@ pub(super) struct Shared {
     overdraft: AtomicI64,
     /// Has one permit, for the connection that may complete a reply of several large values although the buffers are full.
     pub(super) reply_overdraft: Arc<Semaphore>,
-    /// Has a permit for each byte of a further budget, for the replies of blocks. They need not take turns, since their size is known.
+    /// Has a permit for each byte of a further budget, for the replies of blocks. Their size is known in advance.
     pub(super) block_overdraft: Arc<Semaphore>,
     /// Notified repeatedly while a reply waits for either of those.
     pub(super) overdraft_wanted: Notify,

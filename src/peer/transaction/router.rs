@@ -48,7 +48,7 @@ impl Transactions {
             return;
         }
 
-        // Another owner would only compete with the overloaded one. As in a lock's queue, the wait does not count towards the timeout.
+        // Another owner would only compete with the overloaded one. The wait does not count towards the timeout.
         if refusal.as_ref().is_some_and(|failure| failure.kind == FailureKind::Overloaded) && may_restart(cx, &call) {
             call.restarts += 1;
             call.deadline_ms = cx.now.monotonic_ms + REQUEST_DEADLINE_MS;
