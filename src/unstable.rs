@@ -19,6 +19,7 @@ pub use crate::ops::{
 pub use crate::peer::eviction::EvictionPolicy;
 pub use crate::peer::interface::{Call, Effect, Event, PeerMessage, Response};
 pub use crate::ring::database::DatabaseId;
+pub use crate::server::run::DRAIN_TIMEOUT;
 pub use crate::vclock::sorted::{RankQuery, Score, escape_scores, unescape_scores};
 
 /// The S3 operations, and the parsers of their frontend.

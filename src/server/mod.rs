@@ -39,7 +39,7 @@ mod reader;
 pub(crate) mod refusal;
 mod requester;
 mod round_trip;
-mod run;
+pub(crate) mod run;
 mod seeds;
 mod snapshots;
 mod stream_input;

@@ -421,7 +421,7 @@ fn watch_stdin() -> oneshot::Receiver<()> {
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time for in-flight requests and locks to finish before the WAL is closed. A request that is cut short has an unknown outcome,
 /// and each of two stages waits for the whole queue of a hot key.
-const DRAIN_TIMEOUT: Duration = Duration::from_millis(3 * limits::REQUEST_DEADLINE_MS);
+pub const DRAIN_TIMEOUT: Duration = Duration::from_millis(3 * limits::REQUEST_DEADLINE_MS);
 /// Time for clients to get their last responses and disconnect.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time for which a removed peer keeps redirecting its clients, so that they have no write in flight when it exits.

@@ -4,8 +4,8 @@ use super::{Event, World};
 use crate::plan::schedule::OccurrenceId;
 use crate::rng::SimRng;
 
-/// How long a draining peer waits before it stops regardless, as in the server (microseconds).
-const DRAIN_TIMEOUT: u64 = 15_000_000;
+/// How long a draining peer waits before it stops regardless (microseconds).
+const DRAIN_TIMEOUT: u64 = henge::unstable::DRAIN_TIMEOUT.as_micros() as u64;
 /// How often a rolling restart checks whether it can go on (microseconds).
 const POLL_INTERVAL: u64 = 30_000;
 
