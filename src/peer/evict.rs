@@ -59,7 +59,7 @@ impl Peer {
     }
 
     #[inline]
-    fn has_cache(&self) -> bool {
+    pub(crate) fn has_cache(&self) -> bool {
         !self.requests.eviction_policy.prefixes.is_empty()
     }
 

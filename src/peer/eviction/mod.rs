@@ -35,6 +35,8 @@ const TRANSACTIONS_IN_FLIGHT_MAX: usize = 64;
 const IN_FLIGHT_SHARE: usize = 32;
 /// The memory of a key in flight, apart from its record.
 const KEY_OVERHEAD_BYTES: u64 = 1 << 10;
+/// A key in flight is copied into its lock, and into the messages and log records of each stage of its round.
+const KEY_COPIES: u64 = 8;
 /// The pause after a round that has evicted nothing.
 const RETRY_MS: u64 = 250;
 /// A round is barren if it evicts less than 1/n of the keys that it wanted. The other owners take their shares too.
@@ -314,7 +316,7 @@ fn take_transaction(store: &Store, victims: &mut Vec<Victim>) -> (Transaction, u
         && let Some(victim) = victims.pop()
     {
         if let Some(size) = victim.record_bytes(store) {
-            bytes += size + KEY_OVERHEAD_BYTES;
+            bytes += size + KEY_COPIES * victim.key.len() as u64 + KEY_OVERHEAD_BYTES;
             operations.push(KeyOperation::new(victim.key).then(Mutation::Evict));
         }
     }

@@ -229,7 +229,8 @@ impl Driver {
         let streams = self.frontends.objects().fit_budget(self.peer.store().spare_memory());
         let buffers = self.unsent.bytes() + self.partial_frames.bytes() + links + streams + self.frontends.buffered_bytes();
         let connections = self.clients.len() * CONNECTION_BYTES + self.peer.channel_stats().memory_bytes;
-        self.peer.set_memory_overhead_with_buffers(limits::MEMORY_BYTES_BASELINE + connections, buffers);
+        let eviction = if self.peer.has_cache() { limits::MEMORY_BYTES_FOR_EVICTION } else { 0 };
+        self.peer.set_memory_overhead_with_buffers(limits::MEMORY_BYTES_BASELINE + eviction + connections, buffers);
         if now_ms >= self.measured_ms + MEMORY_SAMPLE_INTERVAL_MS {
             self.measured_ms = now_ms;
             let window_factor = self.peer.window_factor();
