@@ -14,10 +14,15 @@ pub fn check_dial_address(address: &str) -> Result<(), &'static str> {
     if address.len() > MEMBER_ADDRESS_BYTES_MAX || address.contains(char::is_control) {
         return Err("it is too long or contains control characters");
     }
+
     let port = match address.parse::<SocketAddr>() {
         Ok(socket) => Some(socket.port()),
         Err(_) => {
-            let (host, port) = address.rsplit_once(':').filter(|_| !address.ends_with(']')).ok_or("the port is missing")?;
+            let (host, port) = match address.rsplit_once(':') {
+                // In `[::1]`, the last colon is part of the host.
+                Some(parts) if !address.ends_with(']') => parts,
+                _ => return Err("the port is missing"),
+            };
             let port = port.parse().ok();
             if port.is_some() && !is_host(host) {
                 return Err("the host is neither a name nor an IP address");

@@ -36,6 +36,7 @@ impl BulkQueue {
         if self.frames.is_empty() || (!queue.is_empty() && self.overtaken_by < BULK_SHARE_DIVISOR * FRAGMENT_BYTES) {
             return;
         }
+
         self.overtaken_by = 0;
         let end = queue.len() + FRAGMENT_BYTES;
         while queue.len() < end
@@ -47,6 +48,7 @@ impl BulkQueue {
             } else {
                 queue.extend_from_slice(piece);
             }
+
             self.bytes -= piece.len();
             frame.advance(piece.len());
             self.frames.pop_front_if(|(frame, _)| frame.is_empty());

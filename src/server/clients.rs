@@ -180,6 +180,7 @@ fn submit_frames(driver: &SharedDriver, reader: &mut FrameReader, client: Client
         if driver.peer.is_overloaded() && !(has_waited && index == 0) {
             return NextAction::Backoff;
         }
+
         match reader.next_frame() {
             Ok(Some(frame)) if ExtensionKind::StreamRequest.matches(&frame, client.protocol) => {
                 if let Some(stream) = submit_stream_request(&mut driver, &frame, client) {
@@ -238,6 +239,7 @@ fn submit_stream_request(driver: &mut Driver, frame: &Frame, client: Client<'_>)
         Ok(StreamRequest::End(_)) => Err(misplaced("no upload is in progress on this connection")),
         Err(error) => Err(StreamReply::Failed(bad_request(error))),
     };
+
     let reply = match transfer {
         Ok(transfer) => match driver.begin_stream(client.id) {
             Some(local) => return Some(NextAction::Stream(Box::new(local), frame.id(), transfer)),
@@ -245,6 +247,7 @@ fn submit_stream_request(driver: &mut Driver, frame: &Frame, client: Client<'_>)
         },
         Err(reply) => reply,
     };
+
     driver.begin_request(client.id);
     driver.end_request(client.id, |out| encode_stream_reply(frame.id(), &reply, out));
     None

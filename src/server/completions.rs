@@ -93,7 +93,9 @@ impl Completions {
     /// Ends the calls of all ports.
     pub(super) fn fail_all(&mut self) {
         self.flush();
-        self.ports().for_each(|port| port.fail_all());
+        for port in self.ports() {
+            port.fail_all();
+        }
     }
 }
 

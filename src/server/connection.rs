@@ -180,6 +180,7 @@ impl Connection {
         if queue.len() > RETAINED_BYTES_MAX {
             self.last_burst.set(self.last_burst.get().map(|_| Instant::now()));
         }
+
         let mut bulk = self.bulk.borrow_mut();
         loop {
             let before = queue.len();
@@ -188,6 +189,7 @@ impl Connection {
             if queue.is_empty() {
                 break;
             }
+
             match self.socket.try_write(&queue) {
                 Ok(written) => {
                     queue.advance(written);
@@ -204,6 +206,7 @@ impl Connection {
                 }
             }
         }
+
         // Release the memory left by a burst. `capacity` would miss the part that has been written.
         if queue.try_reclaim(RETAINED_BYTES_MAX + 1) && self.last_burst.get().is_none_or(|last| last.elapsed() > BURST_GAP_MAX) {
             *queue = BytesMut::new();

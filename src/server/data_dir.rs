@@ -26,6 +26,7 @@ pub(super) fn check(dir: &Path) -> Result<(), String> {
             dir.display()
         ));
     }
+
     if names.is_empty() || names.iter().any(|name| name.starts_with("NODE.") || name == "LOCK") {
         return Ok(());
     }

@@ -73,9 +73,13 @@ impl DiskThreads {
     pub fn start(disk: Arc<FileDisk>) -> io::Result<(DiskThreads, UnboundedReceiver<DiskDone>)> {
         let (done, results) = unbounded_channel();
         let metrics = DiskMetrics { log: histogram(), other: histogram() };
-        let log = spawn_pool("henge-log", (1, 1), &disk, &done, &metrics.log)?;
-        let reads = spawn_pool("henge-disk", (DISK_THREADS, DISK_QUEUE_DEPTH), &disk, &done, &metrics.other)?;
-        let maintenance = spawn_pool("henge-upkeep", (MAINTENANCE_THREADS, 1), &disk, &done, &metrics.other)?;
+
+        let log = spawn_pool("henge-log", PoolSize { threads: 1, batch_max: 1 }, &disk, &done, &metrics.log)?;
+        let size = PoolSize { threads: DISK_THREADS, batch_max: DISK_QUEUE_DEPTH };
+        let reads = spawn_pool("henge-disk", size, &disk, &done, &metrics.other)?;
+        let size = PoolSize { threads: MAINTENANCE_THREADS, batch_max: 1 };
+        let maintenance = spawn_pool("henge-upkeep", size, &disk, &done, &metrics.other)?;
+
         Ok((
             DiskThreads {
                 log,
@@ -171,17 +175,24 @@ impl InlineReadBackoff {
 /// Caps the backoff: if every read misses, one in `2^BACKOFF_EXPONENT_MAX` is still tried inline.
 const BACKOFF_EXPONENT_MAX: u32 = 6;
 
+#[derive(Clone, Copy)]
+struct PoolSize {
+    threads: usize,
+    /// The most jobs that a thread takes from the queue at once.
+    batch_max: usize,
+}
+
 /// Spawns a pool of `count` threads, each taking up to `batch_max` jobs at a time.
 fn spawn_pool(
     name: &str,
-    (count, batch_max): (usize, usize),
+    size: PoolSize,
     disk: &Arc<FileDisk>,
     done: &UnboundedSender<DiskDone>,
     latency: &Histogram,
 ) -> io::Result<Pool> {
     let jobs = Pool(Arc::default());
-    for _ in 0..count {
-        spawn_worker(name, disk, (jobs.0.clone(), batch_max), done, latency.clone())?;
+    for _ in 0..size.threads {
+        spawn_worker(name, disk, jobs.0.clone(), size.batch_max, done, latency.clone())?;
     }
     Ok(jobs)
 }
@@ -189,18 +200,24 @@ fn spawn_pool(
 fn spawn_worker(
     name: &str,
     disk: &Arc<FileDisk>,
-    (jobs, batch_max): (Arc<Queue>, usize),
+    jobs: Arc<Queue>,
+    batch_max: usize,
     done: &UnboundedSender<DiskDone>,
     latency: Histogram,
 ) -> io::Result<()> {
-    let (disk, done) = (disk.clone(), done.clone());
+    let disk = disk.clone();
+    let done = done.clone();
     let work = move || {
         let mut files = OpenFiles::default();
         while let Some(batch) = jobs.next_batch(batch_max) {
             if batch.len() > 1 {
-                let reads = batch.iter().filter_map(|job| if let DiskJob::Read(read) = job { Some(read) } else { None });
-                reads.for_each(|read| begin_read(&*disk, &mut files, read));
+                for job in &batch {
+                    if let DiskJob::Read(read) = job {
+                        begin_read(&*disk, &mut files, read);
+                    }
+                }
             }
+
             for job in batch {
                 let started = Instant::now();
                 let result = execute(&*disk, &mut files, job);
@@ -211,6 +228,7 @@ fn spawn_worker(
             }
         }
     };
+
     thread::Builder::new().name(name.to_string()).spawn(work).map(drop)
 }
 

@@ -29,9 +29,11 @@ pub(super) fn connection_limits(gateways: usize) -> ConnectionLimits {
     if descriptors < raised && setrlimit(Resource::Nofile, Rlimit { current: Some(raised), maximum }).is_ok() {
         descriptors = raised;
     }
+
     let divided = divide(descriptors, gateways as u64);
     if descriptors < wanted {
-        let (native, per_frontend) = (divided.native, divided.per_frontend);
+        let native = divided.native;
+        let per_frontend = divided.per_frontend;
         tracing::warn!(
             handles = descriptors,
             wanted,

@@ -71,6 +71,7 @@ impl FileDisk {
     pub fn open(root: &Path) -> Result<FileDisk, FileDiskError> {
         let failed = |error| FileDiskError::Io { root: root.into(), error };
         data_dir::create(root).map_err(failed)?;
+
         let path = root.join("LOCK");
         let mut lock =
             File::options().read(true).write(true).create(true).truncate(false).mode(FILE_MODE).open(path).map_err(failed)?;
@@ -84,12 +85,14 @@ impl FileDisk {
             }
             Err(TryLockError::Error(error)) => return Err(failed(error)),
         }
+
         // Overwritten in place, which needs no new block. The pid is informational, so a full disk does not prevent the start.
         let pid = format!("{}\n", std::process::id());
         match lock.write_all_at(pid.as_bytes(), 0).and_then(|()| lock.set_len(pid.len() as u64)) {
             Err(error) if is_full(&error) => drop(lock.set_len(0)),
             written => written.map_err(failed)?,
         }
+
         Ok(FileDisk { root: root.into(), shared: Mutex::default(), _lock: lock })
     }
 
@@ -141,6 +144,7 @@ impl Disk for FileDisk {
         {
             return Ok(OpenFile { file, path: path.into() });
         }
+
         let mut options = File::options();
         match mode {
             Mode::Read => options.read(true),
@@ -148,6 +152,7 @@ impl Disk for FileDisk {
             Mode::Create => options.read(true).write(true).create(true).truncate(true).mode(FILE_MODE),
         };
         let file = Arc::new(options.open(self.root.join(path)).map_err(|e| error(Call::Open, path, e))?);
+
         if mode == Mode::Write {
             // These files get random single-record reads, so readahead is wasted. The advice is best effort.
             #[cfg(target_os = "linux")]
@@ -209,7 +214,8 @@ impl Disk for FileDisk {
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError> {
         // Hold the lock so that no thread gets a cached handle for either path during the rename.
         let mut shared = self.shared();
-        [from, to].into_iter().for_each(|path| drop(shared.remove(path)));
+        shared.remove(from);
+        shared.remove(to);
         fs::rename(self.root.join(from), self.root.join(to)).map_err(|e| error(Call::Rename, from, e))
     }
 

@@ -118,12 +118,15 @@ pub(super) fn serve_ports(driver: &SharedDriver) {
 }
 
 async fn serve_port(driver: SharedDriver, index: u8, calls: Calls) {
-    let (port, mut batch) = (&calls.0, Batch::default());
+    let port = &calls.0;
+    let mut batch = Batch::default();
     let mut backlog_since = None;
     loop {
         poll_fn(|context| port.poll_batch(context, &mut batch)).await;
         let disconnects = driver.borrow().frontends.disconnects;
-        batch.queries.drain(..).for_each(|query| answer(&mut driver.borrow_mut(), query));
+        for query in batch.queries.drain(..) {
+            answer(&mut driver.borrow_mut(), query);
+        }
         if !batch.calls.is_empty() {
             yield_to_log(&driver, &mut backlog_since).await;
         }
@@ -204,6 +207,7 @@ fn admit(driver: &mut Driver, port: u8, Admitted { id, frontend, work }: Admitte
             (Recipient(port).origin(id), call)
         }
     };
+
     let weight = call.weight();
     driver.admit(from, frontend, PROTOCOL, call);
     weight

@@ -87,17 +87,20 @@ pub(super) async fn accept(
     address: String,
     credentials: &Credentials,
 ) -> Option<(Caller, Established)> {
-    let (access, deadline) = (&credentials.access, Instant::now() + Duration::from_millis(limits::HELLO_DEADLINE_MS));
+    let access = &credentials.access;
+    let deadline = Instant::now() + Duration::from_millis(limits::HELLO_DEADLINE_MS);
     tcp::configure(&stream);
     let tls = access.tls.as_ref().map(ServerTls::native_config);
     let socket = timeout_at(deadline, transport::accept(stream, tls)).await.ok()?;
     if let Some(error) = socket.as_ref().err().and_then(TlsError::of) {
         log_refusal(driver, &address, &Refused::tls(error.to_string()));
     }
+
     let mut handshake = Handshake::new(socket.ok()?, false);
     match timeout_at(deadline, handshake.accept(driver, credentials)).await {
         Ok(Ok(client @ Caller::Client(_))) => {
-            let (unsent, partial_frames) = (driver.borrow().unsent.clone(), driver.borrow().partial_frames.clone());
+            let unsent = driver.borrow().unsent.clone();
+            let partial_frames = driver.borrow().partial_frames.clone();
             let mut established = handshake.finish(address, unsent);
             established.reader.restrict(limits::REQUEST_FRAME_BYTES_MAX, partial_frames);
             return Some((client, established));
@@ -124,6 +127,7 @@ fn log_refusal(driver: &SharedDriver, address: &str, refused: &Refused) {
     if refused.is_for_credentials() {
         driver.borrow().access.count_failed_authentication();
     }
+
     let is_new = match refused.code {
         RefusalCode::NoHello => false,
         // The message quotes numbers that an unauthenticated caller can vary at will.
@@ -179,7 +183,8 @@ async fn connect(
     credentials: &Credentials,
 ) -> Result<(Handshake, Result<NodeIdentity, HandshakeError>), String> {
     let dialling = async {
-        let (host, tls) = (host_of(credentials.seed.as_deref().unwrap_or(address)), credentials.access.tls.as_ref());
+        let host = host_of(credentials.seed.as_deref().unwrap_or(address));
+        let tls = credentials.access.tls.as_ref();
         let socket = transport::connect(address, host, tls.map(ServerTls::dialler)).await;
         let mut handshake = Handshake::new(socket.map_err(|error| printable(&error.to_string()))?, !credentials.has_secret());
         let remote = handshake.dial(ours, credentials).await;
@@ -220,17 +225,22 @@ impl Handshake {
         if theirs.role != Role::Client || self.protocol < PROTOCOL_ACCESS {
             check_secrets(credentials, &theirs)?;
         }
-        let (ours, evidence) =
-            (hello(driver, credentials), Evidence { has_certificate: self.socket.is_certified(), ..Evidence::default() });
+
+        let ours = hello(driver, credentials);
+        let evidence = Evidence { has_certificate: self.socket.is_certified(), ..Evidence::default() };
         if !theirs.has_secret {
             let caller = admit(driver, &theirs, evidence).map_err(HandshakeError::Refuse)?;
             self.send(|out| encode_hello(&ours, out)).await?;
             return Ok(caller);
         }
+
         self.send(|out| encode_hello(&ours, out)).await?;
-        let (offer, body, channel) = (self.frame().await?, ours.body(), self.socket.channel_binding());
+        let offer = self.frame().await?;
+        let body = ours.body();
+        let channel = self.socket.channel_binding();
         let authentication = self.authentication(credentials, Hellos { dialer: first.body(), acceptor: &body }, &channel);
         let presented = authentication.verify_offer(&offer).map_err(HandshakeError::Refuse)?;
+
         match admit(driver, &theirs, Evidence { has_secret: presented.has_secret, token: presented.token.as_ref(), ..evidence }) {
             Ok(caller) => self.write(&presented.response).await.map(|()| caller),
             Err(refused) => {
@@ -267,8 +277,10 @@ impl Handshake {
         let theirs = decode_hello(&response).map_err(|error| HandshakeError::Refuse(Refused::hello(&error)))?;
         check_secrets(credentials, &theirs)?;
         self.protocol = theirs.protocol();
+
         if credentials.has_secret() {
-            let (body, channel) = (ours.body(), self.socket.channel_binding());
+            let body = ours.body();
+            let channel = self.socket.channel_binding();
             let authentication = self.authentication(credentials, Hellos { dialer: &body, acceptor: response.body() }, &channel);
             self.send(|out| authentication.offer(None, out)).await?;
             self.is_trusted = authentication.verify_response(&self.frame().await?);
@@ -276,6 +288,7 @@ impl Handshake {
                 return Err(HandshakeError::Refuse(Refused::secret_wrong()));
             }
         }
+
         // A refusal normally arrives together with the proof. If it comes later, the link's reader handles it.
         if let Ok(Some(next)) = take_frame(&mut self.inbox.clone(), limits::FRAME_BYTES_BEFORE_HELLO_MAX)
             && let Some(refused) = refusal(&next)
@@ -300,6 +313,7 @@ impl Handshake {
                     None => Ok(frame),
                 };
             }
+
             match self.socket.reader.read_buf(&mut self.inbox).await {
                 Ok(0) => return Err(HandshakeError::Broken("it closed the connection during the handshake".to_string())),
                 Ok(_) => {}
@@ -415,7 +429,8 @@ fn validate_peer(driver: &SharedDriver, remote: &NodeIdentity, protocol: u16) ->
     let driver = driver.borrow();
     let (code, message) = match driver.peer.validate_handshake(remote) {
         HandshakeVerdict::Welcome if protocol < driver.cluster_protocol() => {
-            let (name, needed) = (&remote.name, driver.cluster_protocol());
+            let name = &remote.name;
+            let needed = driver.cluster_protocol();
             (RefusalCode::Version, format!("{name} supports protocol {protocol}, but its cluster requires {needed}; upgrade it"))
         }
         HandshakeVerdict::Welcome => return Ok(()),

@@ -37,7 +37,8 @@ impl LinkInput {
     pub(super) fn set_delay(&mut self, delay: Duration, bytes_max: usize) {
         if !delay.is_zero() || self.line.is_some() {
             let line = self.line.get_or_insert_default();
-            (line.delay, line.bytes_max) = (delay, bytes_max);
+            line.delay = delay;
+            line.bytes_max = bytes_max;
         }
     }
 

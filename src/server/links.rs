@@ -24,14 +24,16 @@ use std::time::{Duration, Instant};
 /// Serves a link until it closes or is replaced.
 pub(super) async fn serve_link(driver: SharedDriver, other: NodeIdentity, established: Established) {
     let Established { reader, connection, protocol } = established;
-    let (member, generation) = (other.member, other.start);
+    let member = other.member;
     let Some(link_id) = driver.borrow_mut().add_link(&other, protocol, connection.clone()) else { return connection.close() };
+    let link = Link { member, generation: other.start, link_id, protocol };
     connection.keep_buffer_between_bursts();
+
     let mut reassembly = Reassembly::default();
     let mut input = LinkInput::new(reader);
     while !connection.is_closed() {
         driver.borrow().apply_zone_delay(member, &mut input);
-        match submit_frames(&driver, &mut input, &mut reassembly, &connection, (member, generation), link_id, protocol) {
+        match submit_frames(&driver, &mut input, &mut reassembly, &connection, link) {
             Ok(true) => tokio::task::yield_now().await,
             Ok(false) => {
                 if !input.read(&connection).await {
@@ -44,8 +46,19 @@ pub(super) async fn serve_link(driver: SharedDriver, other: NodeIdentity, establ
             }
         }
     }
+
     driver.borrow_mut().remove_link(member, link_id);
     connection.close();
+}
+
+/// Identifies a link and the process at its other end.
+#[derive(Clone, Copy)]
+struct Link {
+    member: MemberId,
+    generation: Generation,
+    link_id: u64,
+    /// The negotiated protocol version.
+    protocol: u16,
 }
 
 /// Submits buffered messages, up to one connection's share of a batch. Returns true if there may be more.
@@ -54,10 +67,9 @@ fn submit_frames(
     input: &mut LinkInput,
     reassembly: &mut Reassembly,
     connection: &Connection,
-    (member, generation): (MemberId, Generation),
-    link_id: u64,
-    protocol: u16,
+    link: Link,
 ) -> Result<bool, String> {
+    let Link { member, generation, link_id, protocol } = link;
     let mut driver = driver.borrow_mut();
     let mut messages = 0;
     while messages < limits::FRAMES_PER_BATCH_MAX {
@@ -68,17 +80,20 @@ fn submit_frames(
         if connection.is_closed() {
             return Ok(false);
         }
+
         let Some(mut frame) = input.next_frame().map_err(|error| error.to_string())? else { return Ok(false) };
         if ExtensionKind::Fragment.matches(&frame, protocol) {
             let Some(whole) = reassembly.push(&frame).map_err(|error| error.to_string())? else { continue };
             frame = whole;
         }
+
         if let Some(refused) = handshake::refusal(&frame) {
             if refused.code == RefusalCode::OldStart {
                 driver.signals.halt_stale(handshake::describe_refusal(&connection.address, &refused));
             }
             return Err(refused.message);
         }
+
         let received = |message| Event::Message { from: member, generation, message };
         if ExtensionKind::Batch.matches(&frame, protocol) {
             // An earlier message may make the peer notice a long pause, and close its links.
@@ -133,7 +148,9 @@ pub(super) async fn maintain_links(driver: SharedDriver, credentials: Credential
         let members: Vec<MemberId> = driver.borrow().peer.members().iter().map(|founder| founder.member).collect();
         for member in members {
             if driver.borrow().wants_link(member) && maintained.borrow_mut().insert(member) {
-                let (driver, credentials, maintained) = (driver.clone(), credentials.clone(), maintained.clone());
+                let driver = driver.clone();
+                let credentials = credentials.clone();
+                let maintained = maintained.clone();
                 tokio::task::spawn_local(async move {
                     maintain_link(driver, member, credentials).await;
                     maintained.borrow_mut().remove(&member);
@@ -152,9 +169,11 @@ async fn maintain_link(driver: SharedDriver, member: MemberId, credentials: Cred
     let mut last_hurried: Option<Instant> = None;
     let mut backoff_ms = limits::REDIAL_MS_MIN;
     let mut dialer = Dialer { member, last_errors: BTreeMap::new(), occupants: BTreeMap::new(), rounds: 0 };
+
     while driver.borrow().wants_link(member) {
         let started = Instant::now();
         wait_for_no_link(&driver, member).await;
+
         // Let the member with the smaller ID dial first: simultaneous dials would replace each other's link.
         let defers = me > member;
         let own_turn = Instant::now() + Duration::from_millis(limits::REVERSE_DIAL_DELAY_MS);
@@ -167,9 +186,11 @@ async fn maintain_link(driver: SharedDriver, member: MemberId, credentials: Cred
         if defers && is_linked_by(own_turn, &driver, member).await {
             continue;
         }
+
         if driver.borrow().wants_link(member) && !driver.borrow().has_link(member) {
             dialer.dial_round(&driver, &credentials).await;
         }
+
         if started.elapsed() >= Duration::from_millis(limits::REDIAL_MS_MAX) && dialer.last_errors.is_empty() {
             // The link was stable, so the member will probably be back soon.
             backoff_ms = limits::REDIAL_MS_MIN;
@@ -198,7 +219,10 @@ async fn is_linked_by(deadline: Instant, driver: &SharedDriver, member: MemberId
 async fn introduce(driver: &SharedDriver, member: MemberId, credentials: &Credentials) {
     let address = {
         let driver = driver.borrow();
-        let Some(recorded) = driver.peer.address_of(member).filter(|_| driver.wants_link(member)) else { return };
+        let Some(recorded) = driver.peer.address_of(member) else { return };
+        if !driver.wants_link(member) {
+            return;
+        }
         with_default_port(recorded, &driver.peer.identity().address)
     };
     snapshots::exchange(driver, &address, credentials).await;
@@ -230,6 +254,7 @@ impl Dialer {
                 );
                 continue;
             }
+
             let address = with_default_port(&candidate, &driver.borrow().peer.identity().address);
             // Any address but the member's current one may be an alias of a member that is already linked.
             if index > 0 {
@@ -245,6 +270,7 @@ impl Dialer {
                     }
                 }
             }
+
             match handshake::dial(driver, &address, credentials).await {
                 Ok((other, established)) if other.member == self.member => {
                     self.last_errors.clear();

@@ -112,8 +112,11 @@ pub(super) async fn accept_loop(driver: SharedDriver, listener: TcpListener, cre
                     reject(&stream, connections_max);
                     continue;
                 }
-                let (driver, credentials, pending, guard) =
-                    (driver.clone(), credentials.clone(), handshakes.clone(), OpenGuard::new(&open));
+
+                let driver = driver.clone();
+                let credentials = credentials.clone();
+                let pending = handshakes.clone();
+                let guard = OpenGuard::new(&open);
                 let task = tokio::task::spawn_local(async move {
                     let accepted = handshake::accept(&driver, stream, address.to_string(), &credentials).await;
                     pending.borrow_mut().remove(&id);

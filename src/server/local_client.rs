@@ -146,7 +146,8 @@ impl LocalClient {
         workers: Arc<[Worker]>,
         bytes_max: usize,
     ) -> LocalClient {
-        let (lane, open) = (LaneId::DEFAULT, Arc::default());
+        let lane = LaneId::DEFAULT;
+        let open = Arc::default();
         let mailboxes = Arc::new(Mailboxes::new(bytes_max));
         let common = Arc::new(Common { access, workers, mailboxes, last_lock_id: AtomicU64::new(0), bytes_max });
         LocalClient {

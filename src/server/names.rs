@@ -13,7 +13,9 @@ impl DisplayNames {
         // The second pass, with whole ids, resolves collisions that the first one leaves.
         for digits in [8, 32] {
             let mut uses = BTreeMap::<String, usize>::new();
-            names.values().for_each(|name| *uses.entry(name.clone()).or_default() += 1);
+            for name in names.values() {
+                *uses.entry(name.clone()).or_default() += 1;
+            }
             for (member, name) in names.iter_mut().filter(|(_, name)| uses[name.as_str()] > 1) {
                 *name = format!("{name}-{:.digits$}", member.to_string());
             }
@@ -27,8 +29,12 @@ impl DisplayNames {
 
     /// Renames the other members that `status` mentions.
     pub(crate) fn apply(&self, status: &mut Status) {
-        status.links.iter_mut().for_each(|link| link.name = self.name_of(link.member));
-        status.member.debts.iter_mut().for_each(|backlog| backlog.name = self.name_of(backlog.member));
+        for link in &mut status.links {
+            link.name = self.name_of(link.member);
+        }
+        for backlog in &mut status.member.debts {
+            backlog.name = self.name_of(backlog.member);
+        }
     }
 }
 

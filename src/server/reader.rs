@@ -129,6 +129,7 @@ impl FrameReader {
         while self.inbox.len() > limits::PARTIAL_FRAME_BYTES_EXEMPT && self.charge.total.is_exceeded() {
             sleep(MEMORY_POLL_INTERVAL).await;
         }
+
         let read = tokio::select! {
             biased;
             read = poll_fn(|context| self.poll_read(context)) => read,
@@ -149,6 +150,7 @@ impl FrameReader {
             let bytes = self.make_room();
             return poll_read_buf(Pin::new(&mut self.socket), context, &mut (&mut self.inbox).limit(bytes));
         }
+
         let socket = Pin::new(&mut self.socket);
         // An idle connection must not keep the shared buffer alive.
         self.inbox = BytesMut::new();

@@ -70,6 +70,7 @@ async fn serve_local(
 ) -> Result<(), ServeError> {
     let mut shutdown = ShutdownSignals::listen(&config);
     check_with(&config, &options, &gateways).await?;
+
     let connections = connection_limits(gateways.len());
     let reserved = reserve(&config, &options).await?;
     let mut reserved_frontends = Vec::new();
@@ -78,14 +79,17 @@ async fn serve_local(
     }
     let address = reserved.address.clone();
     options.advertised.get_or_init(|| address.clone());
+
     let (peer, disk, clock) = open_peer(&config, &options, address.clone())?;
     let pauses = clock.pause_detector(peer.interruptions());
     let _pause_watch = pauses.clone().start_thread().map_err(|error| ServeError::Threads { reason: error.to_string() })?;
+
     let http = reserved_frontends.iter().find(|(_, gateway)| gateway.name == "http");
     let http_address = http.and_then(|(port, gateway)| {
         let derived = || advertised_http(&gateway.listen, port.local_addr, &address, is_local(&config, reserved.local_addr));
         options.http_advertise.clone().or_else(derived)
     });
+
     let own_addresses = [Some(&address), http_address.as_ref(), http.map(|(_, gateway)| &gateway.listen)];
     let own_hosts = own_addresses.into_iter().flatten().map(|address| host_of(address).to_string()).collect();
     let access = Arc::new(Access::new(&config, &options, own_hosts));
@@ -93,11 +97,13 @@ async fn serve_local(
     let _renewal = RenewalWatch::start(&access).map_err(|error| ServeError::Threads { reason: error.to_string() })?;
     let tokens = TokenReplica::open(&disk, access.clone())?;
     access.declare_listener(NATIVE_FLAG, &reserved.local_addr.to_string(), config.secret.is_some() || access.requires_tls());
+
     let listener = reserved.listen()?;
     let marker_disk = disk.clone();
     let (threads, results) = DiskThreads::start(disk).map_err(|error| ServeError::Threads { reason: error.to_string() })?;
     let signals = Rc::new(Signals::default());
     let identity = peer.identity();
+
     let lifecycle = Lifecycle::new(pauses);
     let port = Arc::new(Port::default());
     let objects = Objects::new(
@@ -107,11 +113,13 @@ async fn serve_local(
         lifecycle.watch(),
         access.unrestricted().clone(),
     );
+
     let frontend_threads = options.frontend_threads(&config);
     let (_threads, workers) =
         Threads::start(frontend_threads, &port).map_err(|error| ServeError::Threads { reason: error.to_string() })?;
     spawn_local(port.clone().relay());
     let frontends = Frontends::new(port, workers, buffer_limit(config.memory_bytes) / 2, lifecycle, objects, access.clone());
+
     let request_metrics = RequestMetrics::new(identity.member, config.slow_request);
     let driver = Rc::new(RefCell::new(Driver::new(peer, clock, threads, signals.clone(), frontends, request_metrics, tokens)));
     driver.borrow_mut().http_address = http_address;
@@ -119,6 +127,7 @@ async fn serve_local(
     if let Some(delay) = options.zone_delay {
         tracing::warn!(?delay, "--zone-delay slows all messages from other zones; use it only for experiments");
     }
+
     let credentials = Credentials::new(access);
     spawn_local(store_tokens(driver.clone(), Arc::downgrade(&marker_disk)));
     spawn_local(forward_disk_results(driver.clone(), results));
@@ -126,6 +135,7 @@ async fn serve_local(
     if config.found {
         bootstrap_single_member(&driver, &config);
     }
+
     spawn_local(serve_surveys(driver.clone(), credentials.clone()));
     spawn_seed_dialers(&driver, &credentials, &options.seeds);
     spawn_local(maintain_links(driver.clone(), credentials.clone()));
@@ -133,11 +143,13 @@ async fn serve_local(
     serve_ports(&driver);
     spawn_local(collect_garbage(driver.clone()));
     let frontend_tasks = start_frontends(&driver, reserved_frontends, connections.per_frontend)?;
+
     tracing::info!(
         name = %config.name, %address, member = %identity.member, start = identity.start.0, dir = %config.dir.display(),
         frontend_threads, "ready"
     );
     ready();
+
     let shutdown_requested = tokio::select! {
         () = signals.stop.notified() => false,
         () = shutdown.next() => true,
@@ -149,6 +161,7 @@ async fn serve_local(
         tracing::error!(%error, "cannot record that the other peers refused this data directory");
     }
     drop(marker_disk);
+
     let is_removed = driver.borrow().peer.is_removed();
     if is_removed {
         // Idle clients never disconnect, so a timeout is normal.
@@ -156,6 +169,7 @@ async fn serve_local(
     }
     accepting.abort();
     let mut stopped = stop(&driver).await;
+
     let final_responses = async {
         for gateway in frontend_tasks {
             // A task that panicked also counts as finished.
@@ -170,6 +184,7 @@ async fn serve_local(
     if timeout(CLOSE_TIMEOUT, final_responses).await.is_err() {
         tracing::warn!("some clients have not read their final responses");
     }
+
     driver.borrow_mut().release();
     if let (Ok(()), Some(reason)) = (&stopped, signals.restart_reason())
         && !shutdown_requested
@@ -204,7 +219,8 @@ fn start_frontends(
 ) -> Result<Vec<JoinHandle<()>>, ServeError> {
     let mut frontend_tasks = Vec::new();
     for (reserved, gateway) in frontends {
-        let (name, address) = (gateway.name, reserved.address.clone());
+        let name = gateway.name;
+        let address = reserved.address.clone();
         let client = driver.borrow_mut().frontends.register(name);
         frontend_tasks.push(spawn_local((gateway.serve)(reserved.listen()?, client, connections_max)));
         tracing::info!(door = name, %address, "open");
@@ -220,6 +236,7 @@ fn open_peer(config: &Config, options: &ServeOptions, address: String) -> Result
     })?);
     data_dir::warn_if_exposed(&config.dir);
     refusal::discard_if_stale(&disk).map_err(OpenError::from).map_err(open_error)?;
+
     let log = OpenOptions { quarantine: config.quarantine, ..OpenOptions::new(wall_ms(), rand::random()) };
     if let Some(Replacement { member, last, changes }) = &config.replace {
         match &options.replace_in {
@@ -227,6 +244,7 @@ fn open_peer(config: &Config, options: &ServeOptions, address: String) -> Result
             None => replace(&*disk, &log, (*member, *last), changes).map_err(open_error)?,
         }
     }
+
     let store_options = StoreOptions { sync: config.sync, cache_bytes: config.memory_bytes, log };
     let (mut store, recovery) = Store::open(&*disk, &store_options).map_err(open_error)?;
     refusal::clear(&disk).map_err(OpenError::from).map_err(open_error)?;
@@ -241,11 +259,15 @@ fn open_peer(config: &Config, options: &ServeOptions, address: String) -> Result
             "log replay complete"
         );
     }
-    let (name, zone, weight) = (config.name.clone(), config.zone.clone(), config.weight);
+
+    let name = config.name.clone();
+    let zone = config.zone.clone();
+    let weight = config.weight;
     let clock = Clock::start();
     let mut peer = Peer::new(store, PeerConfig { name, address, zone, weight, hedges: config.hedges }, rand::random(), clock.now());
     peer.set_repair_rate(options.repair_rate);
     peer.set_eviction_policy(options.eviction.clone());
+
     if peer.is_removed() {
         let reason = format!(
             "the peer in {} has left or was removed from its cluster, and serves nothing; to add it again, start it with an empty \
@@ -254,6 +276,7 @@ fn open_peer(config: &Config, options: &ServeOptions, address: String) -> Result
         );
         return Err(ServeError::Store { reason });
     }
+
     warn_if_placed_otherwise(&peer, config);
     Ok((peer, disk, clock))
 }
@@ -291,17 +314,21 @@ async fn forward_disk_results(driver: SharedDriver, mut results: UnboundedReceiv
     let mut done = Vec::new();
     while results.recv_many(&mut done, limits::FRAMES_PER_BATCH_MAX).await > 0 {
         let mut driver = driver.borrow_mut();
-        done.drain(..).for_each(|result| driver.enqueue(Event::Disk(result)));
+        for result in done.drain(..) {
+            driver.enqueue(Event::Disk(result));
+        }
     }
 }
 
 /// The flusher task, which also runs the peer's timer. There is no periodic tick, so an idle peer uses no CPU.
 async fn run_flusher(driver: SharedDriver) {
-    let (signals, clock) = (driver.borrow().signals.clone(), driver.borrow().clock.clone());
+    let signals = driver.borrow().signals.clone();
+    let clock = driver.borrow().clock.clone();
     // Placeholder deadline, reset when the peer requests a wake-up.
     let sleep = sleep_until(Instant::now() + Duration::from_secs(86_400));
     tokio::pin!(sleep);
     let mut armed = None;
+
     // The first flush arms the timer. A peer without links or clients gets no input that would cause one.
     signals.request_flush();
     loop {
@@ -316,6 +343,7 @@ async fn run_flusher(driver: SharedDriver) {
             std::thread::yield_now();
             tokio::task::yield_now().await;
         }
+
         let next = {
             let mut driver = driver.borrow_mut();
             if due {
@@ -324,6 +352,7 @@ async fn run_flusher(driver: SharedDriver) {
             }
             driver.flush()
         };
+
         if let Some(wake) = next
             && armed.is_none_or(|earlier| wake < earlier || due)
         {
@@ -339,6 +368,7 @@ fn bootstrap_single_member(driver: &SharedDriver, config: &Config) {
     if !driver.peer.members().is_empty() {
         return;
     }
+
     let identity = driver.peer.identity();
     let founder = MemberInfo {
         member: identity.member,
@@ -355,6 +385,7 @@ fn bootstrap_single_member(driver: &SharedDriver, config: &Config) {
         placement_rule: limits::PLACEMENT_RULE,
         founders: vec![founder],
     };
+
     // No client has this ID, so the response is discarded.
     let from = Origin { client: u64::MAX, request: 0 };
     driver.step(Event::Call { from, call: Call::Request(Request::Form(Form { change })) });

@@ -42,11 +42,15 @@ async fn dial_seed(driver: &SharedDriver, credentials: &Credentials, seed: &str)
         Ok(addresses) => addresses,
         Err(error) => return vec![error.to_string()],
     };
-    let (mut dials, credentials) = (JoinSet::new(), credentials.for_seed(seed));
+
+    let mut dials = JoinSet::new();
+    let credentials = credentials.for_seed(seed);
     for address in addresses {
-        let (driver, credentials) = (driver.clone(), credentials.clone());
+        let driver = driver.clone();
+        let credentials = credentials.clone();
         dials.spawn_local(async move { (address, link_if_needed(&driver, &credentials, &address.to_string()).await) });
     }
+
     let mut errors = Vec::new();
     for (address, result) in dials.join_all().await {
         match result {

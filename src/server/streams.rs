@@ -33,6 +33,7 @@ pub(super) async fn serve_stream(
     let (index, _assignment) = Worker::assign(client.workers());
     let worker = &client.workers()[index];
     let client = client.on(worker);
+
     // The request has been read already, so a long pause must be noticed from now, and not from when the task starts.
     let disconnected = client.disconnected();
     let task = move || async move {
@@ -63,7 +64,9 @@ async fn upload(client: &LocalClient, request: UploadRequest, source: Frames<'_>
     let guard = Guard { scope: Scope::Path(path), conditions, wants_value, last_writer_wins };
     let options = WriteOptions { expiry, guard, context, w, strict, deadline_ms, wants_context: true };
     let upload = Upload { key, content_type, length, options };
-    let (is_restore, mut publication) = (matches!(mutation, Some(Mutation::Restore(..))), upload.publication());
+
+    let is_restore = matches!(mutation, Some(Mutation::Restore(..)));
+    let mut publication = upload.publication();
     publication.operation.mutation = mutation;
     match client.objects().upload(publication, length, source).await? {
         Stored::Small(..) if is_restore => {
@@ -93,6 +96,7 @@ async fn download(client: &LocalClient, request: DownloadRequest, sender: Sender
         Ok(Lookup::Missing(missing)) => return Ok(StreamReply::Missing(missing)),
         Err(failure) => return Ok(StreamReply::Failed(failure)),
     };
+
     let manifest = match object {
         Some(id) => found.manifests().find(|manifest| manifest.id == id),
         None => found.value.as_ref().and_then(Manifest::of),
@@ -103,6 +107,7 @@ async fn download(client: &LocalClient, request: DownloadRequest, sender: Sender
             "the value is a multipart S3 object, which this client cannot verify; read it over HTTP, or upgrade the client";
         return Ok(StreamReply::Failed(Failure::new(FailureKind::BadRequest, message)));
     }
+
     let mut stream = client.objects().download(manifest.clone(), range);
     sender.reply(StreamReply::Sending(found, manifest)).await?;
     limit_unsent(sender.socket.tcp());
@@ -113,6 +118,7 @@ async fn download(client: &LocalClient, request: DownloadRequest, sender: Sender
             Some(Err(failure)) => return Ok(StreamReply::Failed(failure)),
             None => return Ok(StreamReply::End),
         }
+
         tokio::select! {
             biased;
             sent = sender.send(frame, DOWNLOAD_IDLE_TIMEOUT) => sent?,

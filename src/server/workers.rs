@@ -43,15 +43,19 @@ pub(crate) fn available_cores() -> usize {
 impl Threads {
     /// Starts `count` threads. With 0, the only worker is the calling thread, with the port `own`.
     pub(super) fn start(count: u8, own: &Arc<Port>) -> io::Result<(Threads, Arc<[Worker]>)> {
-        let (mut threads, mut workers) = (Threads::default(), Vec::new());
+        let mut threads = Threads::default();
+        let mut workers = Vec::new();
         if count == 0 {
             let (worker, jobs) = Worker::new(own.clone());
             spawn_local(run_jobs(jobs));
             workers.push(worker);
         }
+
         for _ in 0..count {
-            let ((worker, jobs), (stop, stopped)) = (Worker::new(Arc::default()), oneshot::channel());
-            let (runtime, port) = (tokio::runtime::Builder::new_current_thread().enable_all().build()?, worker.port.clone());
+            let (worker, jobs) = Worker::new(Arc::default());
+            let (stop, stopped) = oneshot::channel();
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+            let port = worker.port.clone();
             let thread = std::thread::Builder::new().name("henge-frontend".into()).spawn(move || {
                 let tasks = LocalSet::new();
                 tasks.spawn_local(port.relay());
@@ -62,6 +66,7 @@ impl Threads {
                 let _context = runtime.enter();
                 drop(tasks);
             })?;
+
             threads.0.push((stop, thread));
             workers.push(worker);
         }
@@ -110,6 +115,7 @@ impl Worker {
                 let _ = sender.send(output);
             });
         };
+
         // If the thread has stopped, the job is dropped together with the sender.
         let _ = self.jobs.send(Box::new(job));
         async move { output.await.ok() }

@@ -68,7 +68,7 @@ impl CommandStats {
 impl Unanswered {
     #[inline]
     pub fn push(&mut self, name: Option<&'static str>) {
-        let open = self.streaks.back_mut().filter(|_| self.is_open);
+        let open = if self.is_open { self.streaks.back_mut() } else { None };
         match open {
             Some(last) if last.name == name => last.calls += 1,
             _ => {

@@ -147,6 +147,7 @@ impl Connection {
             }
         };
         tokio::pin!(stopping);
+
         loop {
             if self.backlog.is_due(&self.watch) && self.input.len() > 0 && self.session.is_authenticated() {
                 Box::pin(self.read_backlog()).await.or_else(|error| self.on_socket_error(error))?;
@@ -161,6 +162,7 @@ impl Connection {
             self.write()?;
             self.update_budget();
             self.renew_leases();
+
             let is_drained = self.queue.is_empty() && !self.streamed.is_active() && self.out.is_empty();
             if is_drained && self.rejected == Some(0) && needs_input {
                 self.rejected = None;
@@ -168,6 +170,7 @@ impl Connection {
             if is_drained && self.closing && self.rejected.is_none() {
                 return self.close().await;
             }
+
             let has_capacity = self.has_capacity();
             if (!needs_input && has_capacity) || (is_drained && self.rejected.is_some()) {
                 // Let other tasks run between batches.
@@ -178,13 +181,16 @@ impl Connection {
                 // Do not time out a partial command while our own backpressure pauses reading.
                 self.partial_since = None;
             }
+
             let can_buffer = self.can_buffer_response();
             let wants_input =
                 has_capacity || (!can_buffer && !self.closing && !self.input.at_eof() && self.session.is_authenticated());
             let reads = wants_input && if has_capacity { self.may_read() } else { self.shared.has_spare_budget() };
             let lacks_memory = wants_input && !reads;
             let deadline = self.deadline(lacks_memory);
-            let (is_streaming, client) = (self.streamed.is_active(), self.session.commands.backend());
+
+            let is_streaming = self.streamed.is_active();
+            let client = self.session.commands.backend();
             self.scripts.set_output(self.output());
             let takes_messages = self.takes_messages();
             let follows_switches = takes_messages && self.session.subscriptions.follows_switches();
@@ -263,7 +269,8 @@ impl Connection {
                 Event::Timeout
                     if lacks_memory && self.rejected.is_none() && has_expired(self.blocked_since, limits::DRAIN_DEADLINE_MS) =>
                 {
-                    (self.rejected, self.blocked_since) = (Some(0), None);
+                    self.rejected = Some(0);
+                    self.blocked_since = None;
                 }
                 Event::Timeout => {
                     if let Some(reason) = self.timeout_reason() {
@@ -318,10 +325,14 @@ impl Connection {
             self.renew_at = None;
             return;
         }
-        let (objects, now) = (self.session.local_client().objects(), Instant::now());
+
+        let objects = self.session.local_client().objects();
+        let now = Instant::now();
         if self.renew_at.take_if(|due| *due <= now).is_some() {
             let ids: BTreeSet<_> = self.queue.responses().chain(self.streamed.waiting()).flat_map(Response::objects).collect();
-            ids.into_iter().for_each(|id| objects.renew(id));
+            for id in ids {
+                objects.renew(id);
+            }
         }
         self.renew_at.get_or_insert(now + objects.renewal_interval());
     }
@@ -331,7 +342,9 @@ impl Connection {
         tracing::debug!(address = %self.session.info.address, reason, "truncated a Redis reply");
         self.queue.abandon();
         self.scripts.set_output(Output::Closed);
-        (self.streamed, self.rejected, self.closing) = (StreamedReply::default(), None, true);
+        self.streamed = StreamedReply::default();
+        self.rejected = None;
+        self.closing = true;
     }
 
     /// A client that closes without reading its replies resets the connection. What it has sent can still be read, up to the end.
@@ -374,6 +387,7 @@ impl Connection {
             if !self.has_capacity() || *dispatched > limits::RESP_IN_FLIGHT_MAX {
                 return false;
             }
+
             let bounds = if self.session.is_authenticated() { Bounds::CLIENT } else { Bounds::UNAUTHENTICATED };
             match self.input.next_frame(bounds) {
                 Ok(Some(frame)) => {
@@ -570,13 +584,10 @@ impl Connection {
 
     /// The connection's timers as `(start, timeout in milliseconds, close reason)`.
     fn timers(&self) -> [(Option<Instant>, u64, &'static str); 3] {
+        let blocked_since = if self.may_stall() { None } else { self.blocked_since };
         [
             (self.partial_since, limits::FRAME_DEADLINE_MS, "timed out reading a command"),
-            (
-                self.blocked_since.filter(|_| !self.may_stall()),
-                limits::DRAIN_DEADLINE_MS,
-                "the client is not reading its responses",
-            ),
+            (blocked_since, limits::DRAIN_DEADLINE_MS, "the client is not reading its responses"),
             (self.session.unauthenticated_since(), limits::RESP_AUTH_DEADLINE_MS, "the client did not authenticate in time"),
         ]
     }

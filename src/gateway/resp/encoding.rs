@@ -106,7 +106,9 @@ fn push_type(protocol: Protocol) -> u8 {
 
 fn put_items(out: &mut BytesMut, type_byte: u8, items: &[Response], protocol: Protocol) {
     put_length(out, type_byte, items.len());
-    items.iter().for_each(|item| item.write(protocol, out));
+    for item in items {
+        item.write(protocol, out);
+    }
 }
 
 fn put_line(out: &mut BytesMut, type_byte: u8, text: &[u8]) {
@@ -139,6 +141,7 @@ fn put_number(out: &mut BytesMut, type_byte: u8, number: i64) {
     let mut text = [0; 23];
     let mut start = text.len() - 2;
     text[start..].copy_from_slice(b"\r\n");
+
     let mut rest = number.unsigned_abs();
     loop {
         start -= 1;
@@ -148,6 +151,7 @@ fn put_number(out: &mut BytesMut, type_byte: u8, number: i64) {
             break;
         }
     }
+
     if number < 0 {
         start -= 1;
         text[start] = b'-';

@@ -154,14 +154,17 @@ impl Framing {
             self.arg = Some(bytes);
             return self.discard_arg(inbox, bounds);
         };
+
         let dropped = remaining.min(inbox.len());
         inbox.advance(dropped);
         self.arg = Some(remaining - dropped);
+
         match inbox.get(..2) {
             None => return Ok(false),
             Some(b"\r\n") => inbox.advance(2),
             Some(_) => return Err(FramingError::NoEnd),
         }
+
         self.args_left -= 1;
         self.arg = None;
         Ok(true)
@@ -173,6 +176,7 @@ impl Framing {
             if self.args_left == 0 && !self.parse_first_line(inbox, bounds)? {
                 return Ok(None);
             }
+
             if self.args_left == 0 {
                 // An inline command or an empty array.
                 let line = inbox.split_to(std::mem::take(&mut self.offset)).freeze();
@@ -182,11 +186,13 @@ impl Framing {
                 }
                 return Ok(Some((args, line.len())));
             }
+
             while self.args_left > 0 {
                 if !self.next_arg(inbox, bounds)? {
                     return Ok(None);
                 }
             }
+
             let command = inbox.split_to(std::mem::take(&mut self.offset)).freeze();
             let args = self.args.drain(..).map(|arg| command.slice(arg)).collect();
             return Ok(Some((args, command.len())));
@@ -211,6 +217,7 @@ impl Framing {
                 }
             };
         }
+
         let error = FramingError::Words { most: bounds.args };
         let Some((length, next)) = length(inbox, &error)? else { return Ok(false) };
         self.offset = next;
@@ -230,6 +237,7 @@ impl Framing {
             self.arg = Some(bytes);
             return self.next_arg(inbox, bounds);
         };
+
         let end = self.offset + bytes;
         if inbox.len() < end + 2 {
             return Ok(false);
@@ -237,6 +245,7 @@ impl Framing {
         if &inbox[end..end + 2] != b"\r\n" {
             return Err(FramingError::NoEnd);
         }
+
         self.args.push(self.offset..end);
         self.offset = end + 2;
         self.args_left -= 1;

@@ -91,6 +91,7 @@ impl Input {
                 }
                 return Ok(Some(frame));
             }
+
             let chunk = self.backlog.front();
             if chunk.is_empty() {
                 return Ok(None);

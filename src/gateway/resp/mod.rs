@@ -71,6 +71,7 @@ pub(crate) fn gateway_with_policy(
         busy: b"-ERR max number of clients reached\r\n",
         plaintext: b"-ERR this port requires TLS: use rediss:// or redis-cli --tls\r\n",
     };
+
     let sentinel = Sentinel::new(discovery, &listen, policy.quorums);
     let serve = move |listener: TcpListener, client: LocalClient, connections_max| {
         let address = listener.local_addr().map(|address| address.to_string()).unwrap_or_default();
@@ -78,12 +79,14 @@ pub(crate) fn gateway_with_policy(
         let public_address = listener.local_addr().ok().and_then(|bound| sentinel.public_address(bound, &client));
         let shared = Shared::new(address, connections_max, &client, &policy, sentinel);
         let monitor = shared.sentinel.monitor.clone().run(client.clone(), public_address);
+
         let start_thread = move |client: LocalClient| {
             let requests_max = (RESP_REQUESTS_MAX / client.workers().len()).max(RESP_THREAD_REQUESTS_MIN);
             let thread =
                 Rc::new(PerThread::new(&shared, authenticator.with_client(client.limited_to(requests_max)), policy.clone()));
             move |socket, address| connection::serve(thread.clone(), socket, address)
         };
+
         Box::pin(async move {
             tokio::select! {
                 () = serve_listener(listener, client, connections_max, REFUSALS, start_thread) => {}
@@ -91,5 +94,6 @@ pub(crate) fn gateway_with_policy(
             }
         }) as _
     };
+
     Gateway { name: "resp", listen, insecure, serve: Box::new(serve) }
 }

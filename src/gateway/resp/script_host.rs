@@ -127,7 +127,9 @@ impl ScriptHost {
 
     async fn reserve(&self) -> Option<OwnedSemaphorePermit> {
         // A pipeline queues again for each command, behind the other connections.
-        if let Some(held) = self.reservation.take().filter(|_| self.result_bytes.get() > 0) {
+        if let Some(held) = self.reservation.take()
+            && self.result_bytes.get() > 0
+        {
             return Some(held);
         }
 

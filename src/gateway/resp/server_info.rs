@@ -52,6 +52,7 @@ pub(super) async fn config(client: LocalClient, shared: Arc<Shared>, args: Args)
     if !subcommand.eq_ignore_ascii_case(b"GET") || patterns.is_empty() {
         return Err(Response::error("ERR only CONFIG GET is supported: options are set at startup, see `henge serve --help`"));
     }
+
     let usage = client.usage().await.ok_or_else(stopping)?;
     let options: [(&'static str, String); 11] = [
         ("appendonly", "yes".into()),
@@ -66,9 +67,11 @@ pub(super) async fn config(client: LocalClient, shared: Arc<Shared>, args: Args)
         ("slave-read-only", "no".into()),
         ("timeout", "0".into()),
     ];
+
     if patterns.iter().map(|pattern| pattern.len() + 1).sum::<usize>() > limits::RESP_PATTERN_BYTES_MAX {
         return Err(PatternTooLong.into());
     }
+
     let patterns: Vec<Pattern> =
         patterns.iter().map(|pattern| Pattern::new(&pattern.to_ascii_lowercase())).collect::<Result<_, _>>()?;
     let wanted = |name: &str| patterns.iter().any(|pattern| pattern.matches(name.as_bytes()));

@@ -118,6 +118,7 @@ impl Session {
     pub(super) fn new(thread: &Rc<PerThread>, address: SocketAddr, arrival: Arrival, large_reads: Arc<LargeReads>) -> Session {
         let info = Arc::new(ClientInfo::new(thread.shared.next_client_id(), address.to_string(), arrival.local.to_string()));
         thread.shared.clients().insert(info.id, info.clone());
+
         let mut session = Session {
             thread: thread.clone(),
             commands: redis::Session::new(thread.authenticator.unrestricted().clone(), thread.commands.clone()),
@@ -131,6 +132,7 @@ impl Session {
             large_reads,
             since: Instant::now(),
         };
+
         session.act_as(thread.authenticator.anonymous());
         session
     }
@@ -225,6 +227,7 @@ impl Session {
             };
             rest = tail;
         }
+
         let mut name = None;
         while let [option, tail @ ..] = rest {
             rest = match tail {
@@ -239,16 +242,19 @@ impl Session {
                 _ => return Err(Response::error(format!("ERR Syntax error in HELLO option '{}'", option.escape_ascii()))),
             };
         }
+
         if !self.is_authenticated() {
             return Err(Response::error(
                 "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option \
                  can be used to authenticate the client and select the RESP protocol version at the same time",
             ));
         }
+
         if let Some(name) = name {
             self.info.details().name = name;
         }
         self.set_protocol(protocol);
+
         let number = if protocol == Protocol::Three { 3 } else { 2 };
         Ok(Response::Map(vec![
             (Response::bulk("server"), Response::bulk("redis")),
@@ -300,6 +306,7 @@ impl Session {
                 .map_err(|_| Response::error("ERR Invalid client ID"))?,
             _ => return Err(syntax_error()),
         };
+
         // Other applications' addresses and client names are for admins only.
         let is_admin = self.local_client().principal().may(Action::Admin);
         let user = self.info.details().user.clone();
@@ -310,6 +317,7 @@ impl Session {
     /// `CLIENT …`.
     fn client(&mut self, args: &Args) -> CommandResult {
         self.record_activity();
+
         let info = &self.info;
         let subcommand = args[1].to_ascii_uppercase();
         match (&subcommand[..], &args[2..]) {

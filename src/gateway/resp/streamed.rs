@@ -88,6 +88,7 @@ impl StreamedReply {
                 (Err(failure), None) => return Poll::Ready(Err(failure)),
             },
         }
+
         if !self.is_active() {
             // Frees the array.
             *self = StreamedReply::default();

@@ -156,6 +156,7 @@ impl Access {
                 .or_else(guest)
                 .ok_or_else(|| Refused::credentials(UNKNOWN_TOKEN));
         }
+
         match (has_certificate || !self.requires_tls(), has_secret, self.secrets.is_empty()) {
             (true, true, _) | (true, _, true) => Ok(self.peer.clone()),
             (false, true, _) => Ok(self.secret_holder.clone()),
@@ -182,7 +183,8 @@ impl Access {
     }
 
     pub(crate) fn report(&self) -> SecurityReport {
-        let (open_listeners, tokens) = (lock(&self.open_listeners).clone(), lock(&self.tokens).len() as u32);
+        let open_listeners = lock(&self.open_listeners).clone();
+        let tokens = lock(&self.tokens).len() as u32;
         let frontend_certificate = self.frontend_tls.as_ref().map(|tls| tls.certificate().validity);
         SecurityReport { tls: self.tls.as_ref().map(ServerTls::report), open_listeners, tokens, frontend_certificate }
     }
@@ -197,6 +199,7 @@ impl Access {
         let mut tokens = lock(&self.tokens);
         let mut previous = std::mem::take(&mut *tokens);
         let mut s3_secrets: HashMap<String, Vec<_>> = HashMap::new();
+
         for (record, secret) in table.with_secrets() {
             let authority = Authority::Granted(record.grant.clone());
             let principal = tokens.entry(record.hash).or_insert_with(|| match previous.get(&record.hash) {
@@ -207,8 +210,11 @@ impl Access {
                 s3_secrets.entry(record.name.clone()).or_default().push((secret, principal.clone()));
             }
         }
+
         *lock(&self.s3_secrets) = s3_secrets;
-        previous.values().for_each(Principal::revoke);
+        for principal in previous.values() {
+            principal.revoke();
+        }
     }
 
     fn look_up(&self, presented: &[u8], client_token: Option<&Token>) -> Option<Principal> {

@@ -36,7 +36,8 @@ pub(super) enum Authority {
 
 impl Principal {
     pub(super) fn new(name: &str, authority: Authority, failures: Arc<Failures>) -> Principal {
-        let (name, is_revoked) = (name.to_string(), AtomicBool::new(false));
+        let name = name.to_string();
+        let is_revoked = AtomicBool::new(false);
         Principal(Arc::new(Identity { name, authority, is_revoked, revocation: Notify::new(), failures }))
     }
 
@@ -92,7 +93,9 @@ impl Principal {
     pub(crate) fn redact(&self, reply: &mut Reply) {
         match reply {
             Reply::Description(description) if !self.may(Action::Peer) => {
-                description.changes.iter_mut().for_each(|Change::Formed { secret, .. }| *secret = [0; 16]);
+                for Change::Formed { secret, .. } in &mut description.changes {
+                    *secret = [0; 16];
+                }
             }
             Reply::Status(status) => self.redact_status(status),
             _ => {}

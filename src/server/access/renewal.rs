@@ -15,10 +15,12 @@ pub(in crate::server) struct RenewalWatch {
 impl RenewalWatch {
     /// `None` without TLS. The files are read on a thread of their own, since their file system may hang.
     pub(in crate::server) fn start(access: &Access) -> io::Result<Option<RenewalWatch>> {
-        let (peer, frontend) = (access.tls.clone(), access.frontend_tls.clone());
+        let peer = access.tls.clone();
+        let frontend = access.frontend_tls.clone();
         if peer.is_none() && frontend.is_none() {
             return Ok(None);
         }
+
         let (_stop, stopped) = mpsc::channel();
         std::thread::Builder::new().name("henge-tls".into()).spawn(move || {
             while stopped.recv_timeout(Duration::from_millis(TLS_FILE_POLL_MS)) == Err(RecvTimeoutError::Timeout) {

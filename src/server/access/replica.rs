@@ -45,6 +45,7 @@ impl TokenReplica {
             Err(error) if error.kind() == ErrorKind::NotFound => TokenTable::default(),
             Err(error) => return Err(unusable(error.to_string())),
         };
+
         access.install(&table);
         let digest = table.digest();
         Ok(TokenReplica { access, table, digest, stored: digest, actor: rand::random(), progress: watch::Sender::default() })
@@ -92,12 +93,14 @@ pub(in crate::server) async fn store_tokens(driver: SharedDriver, disk: Weak<Fil
             let Ok(()) = progress.changed().await else { return };
             continue;
         };
+
         let Some(disk) = disk.upgrade() else { return };
         let Ok(written) = tokio::task::spawn_blocking(move || replace_file(&disk, &contents)).await else { return };
         match written {
             Ok(()) => {
                 let mut driver = driver.borrow_mut();
-                (driver.tokens.stored, has_failed) = (digest, false);
+                driver.tokens.stored = digest;
+                has_failed = false;
                 driver.tokens.progress.send_replace(());
                 driver.announce_stored_tokens();
             }

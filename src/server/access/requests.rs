@@ -30,14 +30,17 @@ pub(in crate::server) async fn serve_access_request(
 
 /// `None` if the table has changed.
 fn apply(driver: &SharedDriver, principal: &Principal, address: &str, request: AccessRequest) -> Option<AccessReply> {
-    let (mut driver, by) = (driver.borrow_mut(), principal.name());
+    let mut driver = driver.borrow_mut();
+    let by = principal.name();
     if let Err(failure) = driver.authorize_management(principal, address, request.action()) {
         return Some(AccessReply::Refused(failure.message));
     }
+
     let refusal = match driver.check_admission() {
         Ok(()) if driver.peer.topology().is_none() => Some("this peer belongs to no cluster yet; form or join one first".into()),
         admission => admission.err().map(|failure| failure.message),
     };
+
     match (request, refusal) {
         (AccessRequest::Report, _) => return Some(AccessReply::Report(driver.access.report())),
         (_, Some(reason)) => return Some(AccessReply::Refused(reason)),
@@ -60,6 +63,7 @@ fn apply(driver: &SharedDriver, principal: &Principal, address: &str, request: A
             tracing::info!(token = %name, %by, %address, "token revoked");
         }
     }
+
     driver.broadcast_tokens();
     None
 }
@@ -69,7 +73,9 @@ async fn await_members(driver: &SharedDriver) -> AccessReply {
     let deadline = Instant::now() + Duration::from_millis(TOKEN_CHANGE_DEADLINE_MS);
     let mut progress = driver.borrow().tokens.watch();
     // Each table that this peer has from now on includes the change.
-    let (mut digests, mut confirmed) = (BTreeSet::new(), BTreeSet::new());
+    let mut digests = BTreeSet::new();
+    let mut confirmed = BTreeSet::new();
+
     loop {
         digests.insert(driver.borrow().tokens.digest());
         let reports = driver.borrow().stored_token_digests();
@@ -79,6 +85,7 @@ async fn await_members(driver: &SharedDriver) -> AccessReply {
             break;
         }
     }
+
     let driver = driver.borrow();
     let names = DisplayNames::new(driver.peer.members());
     let members = driver.peer.topology().into_iter().flat_map(|topology| topology.config().participants());

@@ -33,6 +33,7 @@ impl Driver {
             Event::Message { message: PeerMessage::Values(ValueMessage::Answers(_, answers)), .. } => answers.len(),
             _ => 0,
         };
+
         self.inbox.push((event, frontend));
         let has_room = self.batch_size < limits::INPUTS_PER_BATCH_MAX && self.batch_responses < limits::RESPONSES_PER_BATCH_MAX;
         if has_room { self.signals.request_flush() } else { self.run_batch() }
@@ -64,13 +65,16 @@ impl Driver {
             // Nothing may be appended after the clean-shutdown marker, so keep only the WAL's own completions.
             inbox.retain(|(event, _)| matches!(event, Event::Disk(DiskDone::Written(_) | DiskDone::Prepared(_))));
         }
+
         if !inbox.is_empty() && self.signals.halted.borrow().is_none() {
-            let (now, began) = (self.clock.now(), Instant::now());
+            let now = self.clock.now();
+            let began = Instant::now();
             self.request_metrics.refresh_clock();
             let mut hints = match batch_size {
                 0..=1 => LookupHints::default(),
                 _ => self.peer.prefetch_batch(inbox.iter().map(|(event, _)| event)),
             };
+
             for (event, frontend) in &mut inbox {
                 match event {
                     Event::Call { from, call } => {
@@ -83,6 +87,7 @@ impl Driver {
                     Event::Message { from, message, .. } if tracing::enabled!(tracing::Level::DEBUG) => self.trace(*from, message),
                     _ => {}
                 }
+
                 self.step_metrics.add_event(event);
                 self.peer.handle_event(now, event, &mut hints, &mut self.outbox);
                 if matches!(self.outbox.last(), Some(Effect::Halt { .. })) {
@@ -90,10 +95,12 @@ impl Driver {
                     break;
                 }
             }
+
             self.peer.finish_batch(now, &mut self.outbox);
             self.execute_effects();
             self.step_metrics.end_step(began.elapsed(), self.peer.take_costly_key().as_deref());
         }
+
         self.frontends.completions.requesters.clear();
         inbox.clear();
         self.inbox = inbox;

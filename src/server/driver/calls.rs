@@ -32,7 +32,8 @@ impl Driver {
         let requester = call.is_write().then(|| watch.clone() as SharedRequester);
 
         state.in_flight += 1;
-        let (from, protocol) = (Origin { client, request: id }, state.protocol);
+        let from = Origin { client, request: id };
+        let protocol = state.protocol;
         let authorized = match &call {
             Call::Request(request) => state.principal.authorize(Action::of_request(request)).inspect(|()| {
                 if matches!(request, Request::Form(_)) {
@@ -41,7 +42,8 @@ impl Driver {
             }),
             Call::Transaction(transaction) => state.principal.authorize_transaction(transaction),
             Call::Admin(request) => {
-                let (principal, address) = (state.principal.clone(), state.connection.address.clone());
+                let principal = state.principal.clone();
+                let address = state.connection.address.clone();
                 self.authorize_admin(&principal, &address, request)
             }
             Call::Locked(_) | Call::Reads(_) | Call::Updates(_) | Call::Folders(..) | Call::Channels(_) => {

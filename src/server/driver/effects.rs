@@ -12,6 +12,7 @@ impl Driver {
     /// Executes the held effects whose LSN is now durable, and then those of the latest batch.
     pub(super) fn execute_effects(&mut self) {
         self.request_metrics.refresh_clock();
+
         let durable = self.peer.durable_lsn();
         while let Some((to, message)) = self.held_messages.pop_durable(durable) {
             self.send(&to, &message);
@@ -19,6 +20,7 @@ impl Driver {
         while let Some((to, mut response)) = self.held_replies.pop_durable(durable) {
             self.respond(to, &mut response);
         }
+
         let mut outbox = std::mem::take(&mut self.outbox);
         let recipient = |effect: &Effect| if let Effect::Respond { to, .. } = effect { Some(*to) } else { None };
         self.request_metrics.prefetch(outbox.iter().filter_map(recipient));
@@ -32,6 +34,7 @@ impl Driver {
         }
         outbox.clear();
         self.outbox = outbox;
+
         self.signals.request_flush();
     }
 
@@ -98,6 +101,7 @@ impl Driver {
                 self.send_extension(ExtensionKind::Control, to, &|out| wire::encode_control(message, out))
             }
         }
+
         self.end_forwarded_read(to, message);
     }
 
@@ -116,6 +120,7 @@ impl Driver {
         if !self.record.encode(message) {
             return self.send_frame(to, |_| true, |out| wire::encode_message(message, out));
         }
+
         for (member, LinkState { connection, protocol, .. }) in to.iter().filter_map(|member| self.links.get_key_value(member)) {
             let needs_flush = if ExtensionKind::Batch.is_in(*protocol) {
                 connection.queue_record(&self.record)

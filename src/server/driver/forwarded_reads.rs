@@ -57,6 +57,7 @@ impl Driver {
             },
             _ => return,
         };
+
         if let Some(link) = to.first().and_then(|member| self.links.get_mut(member))
             && let Some(read) = link.reads.running.iter_mut().find(|read| read.id == answered)
         {

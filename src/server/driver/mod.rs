@@ -157,6 +157,7 @@ impl Driver {
         if peer.topology().is_some() {
             access.dismiss_guests();
         }
+
         let limit = buffer_limit(peer.store().memory().bytes_max);
         Driver {
             me: peer.identity().member,
@@ -201,6 +202,7 @@ impl Driver {
     pub(super) fn flush(&mut self) -> Option<u64> {
         self.run_batch();
         self.signals.flush_due.set(false);
+
         if self.signals.halted.borrow().is_none() {
             let now = self.clock.now();
             if let Some(job) = self.peer.take_log_write(now)
@@ -212,12 +214,14 @@ impl Driver {
         for connection in self.unflushed.drain(..) {
             connection.flush();
         }
+
         let now_ms = self.clock.now().monotonic_ms;
         self.start_forwarded_reads(now_ms);
         if now_ms >= self.reported_ms + PARTIAL_REPORT_INTERVAL_MS {
             self.reported_ms = now_ms;
             self.report_partial_calls();
         }
+
         // Before the completions, so that the next holder of a lock sees the time that came with its grant.
         for port in self.frontends.completions.ports() {
             port.set_hybrid_ms(self.peer.hybrid_ms());
@@ -225,21 +229,26 @@ impl Driver {
             port.set_forwards_reads(self.peer.forwards_reads());
         }
         self.frontends.completions.flush();
+
         let links: usize = self.links.values().map(|link| link.connection.queued_bytes()).sum();
         let streams = self.frontends.objects().fit_budget(self.peer.store().spare_memory());
         let buffers = self.unsent.bytes() + self.partial_frames.bytes() + links + streams + self.frontends.buffered_bytes();
         let connections = self.clients.len() * CONNECTION_BYTES + self.peer.channel_stats().memory_bytes;
         let eviction = if self.peer.has_cache() { limits::MEMORY_BYTES_FOR_EVICTION } else { 0 };
         self.peer.set_memory_overhead_with_buffers(limits::MEMORY_BYTES_BASELINE + eviction + connections, buffers);
+
         if now_ms >= self.measured_ms + MEMORY_SAMPLE_INTERVAL_MS {
             self.measured_ms = now_ms;
             let window_factor = self.peer.window_factor();
-            self.frontends.completions.ports().for_each(|port| port.set_window_factor(window_factor));
+            for port in self.frontends.completions.ports() {
+                port.set_window_factor(window_factor);
+            }
             self.peer.set_refusing_streams(self.frontends.objects().is_refusing());
             if let Some(resident) = metrics::resident_bytes() {
                 self.peer.set_resident_memory(resident as usize);
             }
         }
+
         self.peer.next_wake()
     }
 
@@ -292,6 +301,7 @@ impl Driver {
             steps: &self.step_metrics,
             links: self.links.iter().map(|(member, link)| (*member, link.connection.queued_bytes())).collect(),
         };
+
         metrics::render(
             &self.peer,
             now,
@@ -337,10 +347,12 @@ impl Driver {
         if !is_allowed || self.peer.validate_handshake(remote) != HandshakeVerdict::Welcome {
             return None;
         }
+
         if let Some(old) = self.links.remove(&remote.member) {
             old.connection.close();
             self.step(Event::LinkDown { member: remote.member });
         }
+
         self.peer.accept_handshake(remote);
         self.next_link += 1;
         self.links.insert(
@@ -356,6 +368,7 @@ impl Driver {
             },
         );
         tracing::info!(member = %remote.member, name = %remote.name, protocol, "link up");
+
         self.announce_addresses(remote.member);
         self.offer_tokens(remote.member);
         self.step(Event::LinkUp { member: remote.member, actor: remote.actor, generation: remote.start, protocol });
@@ -375,7 +388,10 @@ impl Driver {
     /// Closes and deregisters all links and clients, so that their buffered input is never processed.
     fn disconnect_all(&mut self) {
         self.frontends.disconnect_all();
-        self.clients.drain().for_each(|(_, state)| state.connection.close());
+        for (_, state) in self.clients.drain() {
+            state.connection.close();
+        }
+
         self.request_metrics.remove_all_clients();
         while let Some((member, link)) = self.links.pop_first() {
             link.connection.close();
@@ -436,7 +452,9 @@ impl Driver {
     /// Closes the WAL, after which only its final writes run. Also closes the links, so that other peers stop relying on this one.
     pub(super) fn stop(&mut self) {
         self.run_batch();
-        self.links.values().for_each(|link| link.connection.close());
+        for link in self.links.values() {
+            link.connection.close();
+        }
         self.phase = Phase::Stopping;
         self.peer.stop();
         self.signals.request_flush();

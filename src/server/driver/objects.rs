@@ -33,6 +33,7 @@ pub(super) fn adapt_to_protocol(found: &mut Found, protocol: u16) -> Result<(), 
     if protocol >= PROTOCOL_ATTRIBUTES {
         return Ok(());
     }
+
     if found.is_snapshot_with_attributes() {
         // That client would replace the message of a `BadRequest`.
         return Err(Failure::new(
@@ -40,8 +41,13 @@ pub(super) fn adapt_to_protocol(found: &mut Found, protocol: u16) -> Result<(), 
             "the key holds an S3 object, which this client cannot back up; upgrade it",
         ));
     }
+
     found.remove_attributes();
-    let Some(manifest) = found.manifests().next().filter(|_| !ExtensionKind::StreamRequest.is_in(protocol)) else { return Ok(()) };
+    if ExtensionKind::StreamRequest.is_in(protocol) {
+        return Ok(());
+    }
+
+    let Some(manifest) = found.manifests().next() else { return Ok(()) };
     let message = format!(
         "the value has {} bytes, which this client cannot stream; read it over HTTP, or upgrade and use `henge get -o FILE`",
         manifest.length

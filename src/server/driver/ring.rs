@@ -60,6 +60,7 @@ impl Driver {
         if !self.peer.is_departing() {
             return None;
         }
+
         let is_retry = match request {
             Request::Ring | Request::Status | Request::Describe | Request::Form(_) => return None,
             Request::Get(_) | Request::List(_) | Request::Why(_) => false,
@@ -72,6 +73,7 @@ impl Driver {
         if is_retry && !self.peer.is_removed() {
             return None;
         }
+
         // The Rust client of protocol 1 fetches the ring again only on `NotFormed`, and gives up at its second `Unavailable`.
         let is_in_ring = self.peer.topology()?.config().serving().iter().any(|founder| founder.member == self.me);
         let needs_ring = protocol < PROTOCOL_RING_CHANGES && !is_in_ring && !is_retry;

@@ -117,6 +117,7 @@ pub(in crate::server) fn render(
     // Members with one name would overwrite each other's series.
     let names = DisplayNames::new(peer.members());
     names.apply(&mut status);
+
     requests(&mut scrape, request_metrics, queues);
     queue_depths(&mut scrape, queues, &status, peer.load(), peer.store().pending_bytes());
     let help = "Time for the core thread to handle one batch of requests, messages and timers";
@@ -126,6 +127,7 @@ pub(in crate::server) fn render(
         "Live members, including this one, that are silent, or have a stalled or full disk or a wrong clock",
         peer.stuck_members(),
     );
+
     transactions(&mut scrape, peer.transaction_stats());
     let help = "Redis writes that ran without the lock of their key's first owner, and may have merged with others";
     scrape.counter("resp_unordered_commands", help, peer.unordered_commands());
@@ -133,14 +135,17 @@ pub(in crate::server) fn render(
     scrape.counter("pubsub_messages", "Messages that this peer's clients have published", peer.channel_stats().published);
     let help = "Copies of those messages that were not sent, because a member with subscribers was unreachable";
     scrape.counter("pubsub_skipped_messages", help, peer.channel_stats().skipped);
+
     objects(&mut scrape, object_usage, queues);
     contents(&mut scrape, &status, peer.store().collections_near_limit());
     on_disk(&mut scrape, peer.store());
     hints(&mut scrape, &status, peer);
     repair(&mut scrape, &status);
+
     membership(&mut scrape, &status, queues);
     let round_trips = peer.round_trips().into_iter().map(|(member, ms)| (names.name_of(member), ms as f64 / 1e3));
     scrape.seconds_by_label("link_round_trip", "Shortest recent round trip to a linked member", "member", round_trips);
+
     let report = peer.ring_report();
     ring(&mut scrape, &report, &names);
     // A peer without a cluster must not report 0: the alert takes the lowest value of all peers.
@@ -149,12 +154,14 @@ pub(in crate::server) fn render(
         let count = topology.partitions_without_majority(|member| live.contains(&member));
         scrape.gauge("partitions_without_majority", "Partitions of which this peer cannot reach a majority of the owners", count);
     }
+
     security(&mut scrape, access);
     if let Some(disk) = disk {
         scrape.registry.register_with_unit("log_write", "Time to write and sync a WAL batch", Unit::Seconds, disk.log.clone());
         let help = "Duration of other disk jobs, such as cold reads and segment preparation";
         scrape.registry.register_with_unit("disk_job", help, Unit::Seconds, disk.other.clone());
     }
+
     let mut text = String::new();
     encode(&mut text, &scrape.registry).expect("writing to a String cannot fail");
     let process = process();
@@ -165,11 +172,14 @@ pub(in crate::server) fn render(
 }
 
 fn security(scrape: &mut Scrape, access: &Access) {
-    let (report, failures) = (access.report(), &access.failures);
+    let report = access.report();
+    let failures = &access.failures;
     scrape.gauge("tokens", "Live tokens", report.tokens);
+
     let checks = [("authentication", &failures.authentication), ("authorization", &failures.authorization)];
     let counts = checks.map(|(check, count)| (check.to_string(), count.load(Ordering::Relaxed)));
     scrape.counters("access_denied", "Refused credentials, and requests beyond a token's rights", "check", counts);
+
     let expiries = report.certificates().map(|(label, validity)| (label.to_string(), validity.not_after as f64));
     scrape.seconds_by_label(
         "tls_certificate_expiry_timestamp",
@@ -214,6 +224,7 @@ fn requests(scrape: &mut Scrape, request_metrics: &RequestMetrics, queues: &Queu
         requests.get_or_create(&labels).inc_by(count);
     }
     scrape.registry.register("requests", "Completed requests, by kind, frontend (door) and outcome", requests);
+
     let latencies = |select: fn(&Series) -> &LatencyHistogram| {
         Latencies(all_series.iter().map(|series| (series.labels, select(series).clone())).collect())
     };
@@ -222,6 +233,7 @@ fn requests(scrape: &mut Scrape, request_metrics: &RequestMetrics, queues: &Queu
     let help =
         "Time from receiving a request to reaching its quorum; the remaining request time is spent waiting for the local disk";
     scrape.registry.register_with_unit("quorum_wait", help, Unit::Seconds, latencies(|series| &series.quorum));
+
     scrape.counter("slow_requests", "Requests that took longer than --slow-ms", request_metrics.slow);
     scrape.counter("siblings_shown", "Reads that returned siblings", request_metrics.siblings);
     scrape.counter("siblings_hidden", "Siblings hidden from responses by last-writer-wins", request_metrics.hidden);
@@ -249,6 +261,7 @@ fn transactions(scrape: &mut Scrape, stats: TransactionStats) {
     ];
     let outcomes = outcomes.map(|(outcome, count)| (outcome.to_string(), count));
     scrape.counters("transactions", "Completed transactions of this peer's clients, by outcome", "outcome", outcomes);
+
     scrape.counter("consensus_prepares", "Prepare phases that this peer started", stats.prepares);
     scrape.counter("consensus_batches", "Batches of writes that this peer proposed", stats.batches);
     scrape.counter("consensus_preemptions", "Rounds interrupted by another proposer", stats.preemptions);
@@ -278,17 +291,20 @@ fn contents(scrape: &mut Scrape, status: &Status, collections_near_limit: usize)
     scrape.gauge("partitions_owned", "Partitions that this peer owns", member.partitions);
     scrape.gauge("partitions_incomplete", "Partitions with lost data that has not been restored yet", member.incomplete_partitions);
     scrape.gauge("open_gaps", "Gaps from past generations in the partition clocks", member.open_gaps);
+
     scrape.bytes("log", "Size of the log", member.log_bytes);
     scrape.bytes("trie", "Memory used by keys and their versions, without values", member.trie_bytes);
     scrape.bytes("memory_max", "Memory limit of the process (--memory)", member.memory_bytes_max);
     scrape.bytes("memory_held", "Memory that cannot be evicted, mostly keys and their versions", member.memory_held_bytes);
     scrape.bytes("memory_cache", "Memory used by the record cache", member.memory_cache_bytes);
+
     scrape.gauge("alarms", "Active alarms; see `henge status`", member.alarms.len() as u64);
     scrape.gauge(
         "collections_near_limit",
         "Collections above three quarters of a limit; the log names them",
         collections_near_limit,
     );
+
     scrape.seconds("uptime", "Time since this peer started", member.uptime_ms);
     let labels = vec![
         ("version", member.version.clone()),
@@ -308,9 +324,11 @@ fn on_disk(scrape: &mut Scrape, store: &Store) {
     );
     let help = "Idle partitions whose index is unloaded to its checkpoint file";
     scrape.gauge("partitions_unloaded", help, store.unloaded() as u64);
+
     scrape.gauge("disk_full", "1 while the disk has no space for the WAL", u64::from(store.is_full()));
     scrape.bytes("garbage", "Disk space used by obsolete records", store.garbage());
     scrape.counter("compacted_bytes", "Bytes copied by compaction", store.compacted_bytes());
+
     let scrubbed = store.scrub_metrics();
     scrape.counter("scrub_rounds", "Completed scrub passes", scrubbed.rounds);
     scrape.counter("scrubbed_bytes", "Bytes scrubbed", scrubbed.bytes);
@@ -320,6 +338,7 @@ fn on_disk(scrape: &mut Scrape, store: &Store) {
 fn hints(scrape: &mut Scrape, status: &Status, peer: &Peer) {
     let member = &status.member;
     scrape.gauge("hints_full", "1 while hint storage is full and new hints are rejected", u64::from(member.hints_full));
+
     let backlogs = || member.debts.iter();
     scrape.gauges(
         "hints",
@@ -335,6 +354,7 @@ fn hints(scrape: &mut Scrape, status: &Status, peer: &Peer) {
     );
     let oldest = backlogs().map(|backlog| (backlog.name.clone(), backlog.oldest_ms as f64 / 1e3));
     scrape.seconds_by_label("hint_oldest", "Age of the oldest hint, by target", "owner", oldest);
+
     let delivered = status.links.iter().map(|link| (link.name.clone(), peer.delivered_hints(link.member)));
     scrape.counters("hints_paid", "Hinted keys delivered to their targets", "owner", delivered);
 }
@@ -350,6 +370,7 @@ fn repair(scrape: &mut Scrape, status: &Status) {
         "Shared partitions that matched every other owner at the last anti-entropy exchange",
         member.in_step,
     );
+
     let name = |member: MemberId| {
         status.links.iter().find(|link| link.member == member).map_or_else(|| member.to_string(), |link| link.name.clone())
     };
@@ -363,6 +384,7 @@ fn repair(scrape: &mut Scrape, status: &Status) {
     per_owner("comparison_keys", "Keys fetched by anti-entropy", |exchange| exchange.keys);
     per_owner("comparison_sent_bytes", "Bytes of anti-entropy requests", |exchange| exchange.sent_bytes);
     per_owner("comparison_received_bytes", "Bytes of anti-entropy responses", |exchange| exchange.received_bytes);
+
     let round_times = exchanges().filter_map(|(label_value, exchange)| Some((label_value, exchange.all_within_ms? as f64 / 1e3)));
     scrape.seconds_by_label(
         "comparison_round",
@@ -375,6 +397,7 @@ fn repair(scrape: &mut Scrape, status: &Status) {
 fn membership(scrape: &mut Scrape, status: &Status, queues: &Queues<'_>) {
     let links = status.links.iter().map(|link| (link.name.clone(), i64::from(link.up)));
     scrape.gauges("link_up", "1 while there is a connection to the member", "member", links);
+
     let gossip = &status.gossip;
     let count = |state: ViewState| gossip.others.iter().filter(|view| view.state == state).count() as i64;
     let states = [("alive", ViewState::Alive), ("suspect", ViewState::Suspect), ("dead", ViewState::Dead)];
@@ -386,11 +409,13 @@ fn membership(scrape: &mut Scrape, status: &Status, queues: &Queues<'_>) {
     );
     scrape.gauge("gossip_local_health", "Local health score of the failure detector, from 0 (healthy) to 7", gossip.local_health);
     scrape.gauge("gossip_incarnation", "Gossip incarnation number in this generation", gossip.incarnation);
+
     let name = |member: MemberId| {
         status.links.iter().find(|link| link.member == member).map_or_else(|| member.to_string(), |link| link.name.clone())
     };
     let queued = queues.links.iter().map(|(member, bytes)| (name(*member), *bytes as i64));
     scrape.gauges("link_queue_bytes", "Messages queued for a member", "member", queued);
+
     let offsets = gossip.others.iter().filter_map(|view| Some((name(view.member), view.wall_offset_ms? as f64 / 1e3)));
     scrape.seconds_by_label("clock_offset", "How far a member's clock is ahead of this one's", "member", offsets);
     scrape.gauge("clock_trouble", "1 while this peer does not trust its own clock", u64::from(gossip.clock_trouble.is_some()));
@@ -400,9 +425,11 @@ fn ring(scrape: &mut Scrape, report: &RingReport, names: &DisplayNames) {
     let Some(config) = report.ring.as_ref().map(|ring| &ring.config) else { return };
     scrape.gauge("ring_epoch", "Epoch of the ring configuration", config.epoch);
     scrape.gauge("cluster_protocol", "Protocol version that every member must support", config.protocol);
+
     let phases = std::iter::once(None).chain(Phase::ALL.map(Some));
     let phases = phases.map(|phase| (phase.map_or("stable", Phase::name).to_string(), i64::from(phase == config.phase())));
     scrape.gauges("ring_phase", "1 for the current phase of a ring change, or for stable", "phase", phases);
+
     let mut per_member = |name: &str, help: &str, value: fn(&MemberReport) -> i64| {
         let values = report.members.iter().map(|report| (names.name_of(report.member.member), value(report)));
         scrape.gauges(name, help, "member", values);
@@ -421,6 +448,7 @@ fn process() -> String {
     let mut append = |name: &str, kind: &str, help: &str, suffix: &str, value: f64| {
         text.push_str(&format!("# HELP {name} {help}.\n# TYPE {name} {kind}\n{name}{suffix} {value}\n"));
     };
+
     if let Some(resident) = resident_bytes() {
         append("process_resident_memory_bytes", "gauge", "Resident memory", "", resident);
     }
@@ -445,6 +473,7 @@ fn cpu_seconds() -> Option<f64> {
     // The parenthesised command name may contain spaces. User and system time are the 12th and 13th fields after it, in hundredths
     // of a second.
     let mut fields = text.rsplit_once(')')?.1.split_whitespace().skip(11);
-    let (user, system) = (fields.next()?.parse::<f64>().ok()?, fields.next()?.parse::<f64>().ok()?);
+    let user = fields.next()?.parse::<f64>().ok()?;
+    let system = fields.next()?.parse::<f64>().ok()?;
     Some((user + system) / 100.0)
 }

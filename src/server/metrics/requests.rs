@@ -241,10 +241,12 @@ impl RequestMetrics {
             Call::Folders(list, _) => ("list", list.prefix.clone()),
             Call::Admin(_) | Call::Channels(_) => return from,
         };
+
         let id = RequestId { member: self.me, operation };
         if !matches!(call, Call::Locked(call) if call.request().is_none()) {
             tracing::debug!(request = %id, door = frontend, kind, key = %display_key(&key), "request started");
         }
+
         let series = self.series_index(Labels { kind, door: frontend }) as u32;
         let tracked = InFlight { from, series, key, operation, started_ns: self.now, ready_ns: None };
         Origin { request: self.in_flight.insert(tracked).data().as_ffi(), ..from }
@@ -253,7 +255,9 @@ impl RequestMetrics {
     /// Loads the entries of requests that are about to end. They have left the CPU cache, and here their misses overlap.
     #[inline]
     pub(in crate::server) fn prefetch(&self, origins: impl Iterator<Item = Origin>) {
-        origins.filter_map(|origin| self.in_flight.get(slot_key(origin.request))).for_each(|tracked| prefetch(&tracked.key));
+        for tracked in origins.filter_map(|origin| self.in_flight.get(slot_key(origin.request))) {
+            prefetch(&tracked.key);
+        }
     }
 
     /// The client's own origin for one that [`RequestMetrics::begin`] has returned, unless it has disconnected.
@@ -283,7 +287,9 @@ impl RequestMetrics {
             Response::Transaction(reply) if is_tracked(origin) => {
                 let from = self.finish(origin, [transaction_outcome(reply)])?;
                 let results = reply.iter().flat_map(|outcome| &outcome.results);
-                results.filter_map(|result| result.previous.as_ref()).for_each(|found| self.count_siblings(found));
+                for found in results.filter_map(|result| result.previous.as_ref()) {
+                    self.count_siblings(found);
+                }
                 Some(from)
             }
             Response::Values(replies) => {
@@ -321,20 +327,26 @@ impl RequestMetrics {
         // A response that was never held spent no time waiting for local durability.
         let elapsed = self.now - started_ns;
         let quorum = ready_ns.map_or(elapsed, |ready_ns| ready_ns.get() - started_ns);
+
         let series = &mut self.series[series as usize];
-        let (mut count, mut worst) = (0, 0);
+        let mut count = 0;
+        let mut worst = 0;
         for outcome in outcomes {
             series.requests[outcome] += 1;
-            (count, worst) = (count + 1, worst.max(outcome));
+            count += 1;
+            worst = worst.max(outcome);
         }
         series.latency.observe_many(elapsed, count);
         series.quorum.observe_many(quorum, count);
+
         if Duration::from_nanos(elapsed) >= self.slow_threshold {
             self.slow += count;
-            let (Labels { kind, door: frontend }, outcome) = (series.labels, OUTCOMES[worst]);
+            let Labels { kind, door: frontend } = series.labels;
+            let outcome = OUTCOMES[worst];
             if self.log_limiter.allow() {
                 let id = RequestId { member: self.me, operation };
-                let (took_ms, quorum_ms) = (elapsed / 1_000_000, quorum / 1_000_000);
+                let took_ms = elapsed / 1_000_000;
+                let quorum_ms = quorum / 1_000_000;
                 tracing::warn!(
                     request = %id, door = frontend, kind, key = %display_key(&key), outcome, took_ms, quorum_ms,
                     batch = (count > 1).then_some(count),

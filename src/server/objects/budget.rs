@@ -44,9 +44,11 @@ impl Budget {
 
     /// Limits streams to their floor plus half of the memory that is free for new keys. Returns their usage above the floor.
     pub fn fit(&self, free_bytes: usize, window_factor: usize) -> usize {
-        let (mut ledger, floor) = (self.ledger(), self.memory_bytes / FLOOR_SHARE);
+        let mut ledger = self.ledger();
+        let floor = self.memory_bytes / FLOOR_SHARE;
         ledger.set_limit((floor + free_bytes / 2).min(self.memory_bytes / CEILING_SHARE), window_factor);
-        ledger.load().1.saturating_sub(floor)
+        let (_, bytes) = ledger.load();
+        bytes.saturating_sub(floor)
     }
 
     /// Waits for a stream's admission.
@@ -62,6 +64,7 @@ impl Budget {
     ) -> Result<Reservation, Failure> {
         let started = Instant::now();
         let reservation = self.enqueue(direction, bytes);
+
         while reservation.state() == State::Queued {
             if started.elapsed() >= patience {
                 self.ledger().refused_at = Some(Instant::now());

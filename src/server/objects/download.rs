@@ -89,8 +89,11 @@ pub fn limit_unsent(socket: &TcpStream) {
 
 pub(super) fn start(objects: &Objects, manifest: Manifest, range: Range<u64>) -> ObjectStream {
     let range = range.start..range.end.min(manifest.length).max(range.start);
-    let ((sender, pieces), (report, failure), demand) = (mpsc::channel(1), watch::channel(None), Arc::new(Notify::new()));
+    let (sender, pieces) = mpsc::channel(1);
+    let (report, failure) = watch::channel(None);
+    let demand = Arc::new(Notify::new());
     let stream = ObjectStream { remaining: range.end - range.start, demand: demand.clone(), has_demanded: false, pieces, failure };
+
     let objects = objects.clone();
     tokio::spawn(async move {
         let bytes = manifest.chunk_bytes as usize + FRONTEND_BYTES;

@@ -133,7 +133,9 @@ impl Stream {
 
     /// How far it is past the point at which it may be evicted.
     fn overdue(&self, now: Instant) -> Option<Duration> {
-        self.waiting_since.filter(|_| self.state == State::Admitted)?;
+        if self.waiting_since.is_none() || self.state != State::Admitted {
+            return None;
+        }
         (self.lag + self.current_wait(now)).checked_sub(LAG_MAX)
     }
 }
@@ -170,7 +172,9 @@ impl Ledger {
             State::Admitted => lane.bytes -= bytes,
             State::Evicted => {
                 lane.bytes -= bytes;
-                self.lanes.iter_mut().for_each(|lane| lane.queue.rotate_right(lane.queue.len().min(1)));
+                for lane in &mut self.lanes {
+                    lane.queue.rotate_right(lane.queue.len().min(1));
+                }
             }
         }
         self.admit();
@@ -193,10 +197,12 @@ impl Ledger {
             return;
         }
         self.next_eviction = Some(now + EVICTION_INTERVAL);
+
         let mut wanted = [0; 2];
         for stream in self.streams.values().filter(|stream| stream.state != State::Evicted) {
             wanted[stream.direction as usize] += stream.bytes;
         }
+
         let mut laggards: Vec<&mut Stream> = self.streams.values_mut().filter(|stream| stream.overdue(now).is_some()).collect();
         laggards.sort_by_key(|stream| Reverse(stream.overdue(now)));
         for stream in laggards {
@@ -239,7 +245,8 @@ impl Ledger {
                 *bytes == 0 || (total + needed <= self.bytes_max && *bytes + needed <= self.lane_bytes_max)
             }) {
                 let stream = &mut self.streams[id];
-                (*bytes, total) = (*bytes + stream.bytes, total + stream.bytes);
+                *bytes += stream.bytes;
+                total += stream.bytes;
                 stream.enter(State::Admitted);
             }
         }

@@ -64,6 +64,7 @@ pub(super) async fn run(
     source: impl Source,
 ) -> Result<Stored, UploadError> {
     declared_length.map(Publication::check_length).transpose()?;
+
     // A restored object stays one, and S3 makes the smallest.
     let is_restore = matches!(publication.operation.mutation, Some(Mutation::Restore(..)));
     let small_bytes_max = if is_restore { S3_INLINE_BYTES_MAX } else { Body::verbatim_bytes_max(&publication.content_type) };
@@ -71,16 +72,20 @@ pub(super) async fn run(
     let buffer_bytes = if may_be_small { VALUE_BYTES_MAX } else { CHUNK_BYTES };
     let reservation =
         objects.unless_interrupted(objects.budget.reserve(Direction::Upload, buffer_bytes + source.piece_bytes_max())).await?;
+
     let mut receiver = Receiver::new(source, declared_length, &reservation, None);
     if let Some(outcome) = objects.unless_interrupted(receiver.receive(&objects.backend, publication, may_be_small)).await? {
         return Ok(Stored::ConditionFailed(outcome));
     }
+
     // Publication is not interrupted, since that would leave its outcome unknown.
-    let (rest, checksum) = (Bytes::from(receiver.buffer.into_boxed_slice()), receiver.source.checksum());
+    let rest = Bytes::from(receiver.buffer.into_boxed_slice());
+    let checksum = receiver.source.checksum();
     let Some(mut upload) = receiver.writer.upload else {
         Publication::check_checksum(checksum, XxHash3_64::oneshot(&rest))?;
         return Ok(Stored::Small(rest, reservation));
     };
+
     upload.write(rest).await?;
     let published = upload.finish(checksum).await?;
     Ok(if published.outcome.succeeded() { Stored::Object(published) } else { Stored::ConditionFailed(published.outcome) })
@@ -129,11 +134,13 @@ impl<S: Source> Receiver<'_, S, Upload<PeerBackend>> {
         if !has_more && self.buffer.len() <= Body::verbatim_bytes_max(&publication.content_type) {
             return Ok(None);
         }
+
         backend.check_admission().await?;
         match Upload::begin(backend.clone(), publication).await? {
             Ok(upload) => self.writer.upload = Some(upload),
             Err(outcome) => return Ok(Some(outcome)),
         }
+
         if may_be_small {
             self.flush().await?;
             self.writer.reservation.release(VALUE_BYTES_MAX - CHUNK_BYTES);
@@ -174,6 +181,7 @@ impl<'a, S: Source, W: AsMut<ChunkWriter<PeerBackend>>> Receiver<'a, S, W> {
             if !self.piece.is_empty() {
                 return Ok(true);
             }
+
             // Even an empty slice may keep its allocation alive.
             self.piece = Bytes::new();
             match self.read().await? {
@@ -185,15 +193,18 @@ impl<'a, S: Source, W: AsMut<ChunkWriter<PeerBackend>>> Receiver<'a, S, W> {
     }
 
     async fn read(&mut self) -> Result<Option<Bytes>, UploadError> {
-        let (reservation, mut next) = (self.writer.reservation, pin!(self.source.next()));
+        let reservation = self.writer.reservation;
+        let mut next = pin!(self.source.next());
         let piece = loop {
             if let Some(piece) = self.writer.until_upkeep(reservation.wait_for_client(&mut next)).await? {
                 break piece.ok_or(UploadError::Stalled)??;
             }
         };
+
         let bytes = piece.as_ref().map_or(0, Bytes::len);
         reservation.record_progress(bytes);
         self.length += bytes as u64;
+
         match self.declared_length {
             Some(declared) if self.length > declared || (piece.is_none() && self.length < declared) => {
                 let message = format!("got {} bytes instead of the declared {declared}", self.length);
@@ -215,7 +226,11 @@ struct Writer<'a, W> {
 impl<W: AsMut<ChunkWriter<PeerBackend>>> Writer<'_, W> {
     /// Sends whole chunks, and waits until they are stored or the window covers them.
     async fn write(&mut self, chunks: Vec<u8>) -> Result<(), Failure> {
-        let Some(upload) = self.upload.as_mut().map(W::as_mut).filter(|_| !chunks.is_empty()) else { return Ok(()) };
+        let Some(upload) = self.upload.as_mut().map(W::as_mut) else { return Ok(()) };
+        if chunks.is_empty() {
+            return Ok(());
+        }
+
         upload.write(chunks.into()).await?;
         upload.shrink_window_to(self.reservation.open_window()).await?;
         // Lets the peer start on the chunk, and serve other requests, before a fast client fills the window.

@@ -256,7 +256,9 @@ impl Port {
         state.relay = Some(context.waker().clone());
         let driver = if state.batch.is_empty() { None } else { state.driver.take() };
         drop(state);
-        callers.drain(..).chain(driver).for_each(Waker::wake);
+        for waker in callers.drain(..).chain(driver) {
+            waker.wake();
+        }
     }
 
     #[inline]
@@ -316,7 +318,9 @@ impl Port {
     pub(super) fn set_window_factor(&self, factor: usize) {
         if self.window_factor.swap(factor, Ordering::Relaxed) != factor {
             let mut state = self.lock();
-            state.lanes.iter_mut().filter_map(|lane| lane.window.as_mut()).for_each(|window| window.set_factor(factor));
+            for window in state.lanes.iter_mut().filter_map(|lane| lane.window.as_mut()) {
+                window.set_factor(factor);
+            }
             wake_relay(state);
         }
     }
@@ -328,11 +332,14 @@ impl Port {
 
     /// Ends all queued and running calls, and those that are submitted before the relay runs again.
     pub(super) fn fail_all(&self) {
-        let (mut state, mut callers) = (self.lock(), Vec::new());
+        let mut state = self.lock();
+        let mut callers = Vec::new();
+
         let untaken = Vec::from_iter(state.batch.calls.drain(..).map(|call| (call.id, Completion::Rejected)));
         state.requesters.clear();
         state.completions.extend(untaken);
         state.distribute_completions(&mut callers);
+
         state.slots.retain(|_, slot| {
             match slot.stage {
                 Stage::Queued(..) | Stage::Deferred(_) => slot.stage = Stage::Done(Completion::Rejected),
@@ -342,10 +349,16 @@ impl Port {
             callers.extend(slot.caller.take());
             !slot.is_abandoned
         });
-        state.lanes.iter_mut().for_each(|lane| (lane.queue, lane.running) = (VecDeque::new(), 0));
+
+        for lane in &mut state.lanes {
+            lane.queue = VecDeque::new();
+            lane.running = 0;
+        }
         state.is_fenced = true;
         wake_relay(state);
-        callers.into_iter().for_each(Waker::wake);
+        for caller in callers {
+            caller.wake();
+        }
     }
 
     /// Ends all calls and queries, and rejects later ones.
@@ -385,16 +398,20 @@ impl State {
             let key = DefaultKey::from(KeyData::from_ffi(id.wrapping_sub(self.id_offset)));
             let Some(slot) = self.slots.get_mut(key) else { continue };
             let Stage::Running(weight, sent) = slot.stage else { continue };
+
             let lane = &mut self.lanes[usize::from(slot.lane)];
             lane.running -= weight;
             if let Completion::Partial(weight) = completion {
-                (lane.running, slot.stage) = (lane.running + weight, Stage::Running(weight, sent));
+                lane.running += weight;
+                slot.stage = Stage::Running(weight, sent);
                 continue;
             }
+
             if let Some(((sent_at, ahead), window)) = sent.zip(lane.window.as_mut()) {
                 window.record(sent_at.elapsed(), ahead);
                 lane.running_max = window.size();
             }
+
             slot.stage = match completion {
                 Completion::Deferred(work) => Stage::Deferred(work),
                 completion => Stage::Done(completion),
@@ -439,7 +456,9 @@ impl State {
     fn free_slots(&mut self) {
         // The low half of an id is a slot's index.
         self.id_offset = self.id_offset.wrapping_add(std::mem::take(&mut self.slots).capacity() as u64 + 1);
-        self.lanes.iter_mut().for_each(|lane| lane.queue = VecDeque::new());
+        for lane in &mut self.lanes {
+            lane.queue = VecDeque::new();
+        }
     }
 }
 

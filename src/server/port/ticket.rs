@@ -85,9 +85,11 @@ impl<P: Deref<Target = Port>> Ticket<P> {
         let lane = usize::from(slot.lane);
         let is_cancelled = matches!(slot.stage, Stage::Queued(..)) && state.lanes[lane].running_max != usize::MAX;
         if !is_cancelled && !matches!(slot.stage, Stage::Done(_) | Stage::Deferred(_)) {
-            (slot.is_abandoned, slot.caller) = (true, None);
+            slot.is_abandoned = true;
+            slot.caller = None;
             return;
         }
+
         state.remove(self.key);
         // While a lane is stalled, clients that reconnect would otherwise grow its queue without limit.
         let queue = &mut state.lanes[lane].queue;

@@ -88,7 +88,9 @@ impl Census {
         }
 
         for &(partition, database, keys) in &report.database_keys {
-            if let Some(database) = DatabaseId::new(database.into()).filter(|_| added.contains(&partition)) {
+            if let Some(database) = DatabaseId::new(database.into())
+                && added.contains(&partition)
+            {
                 self.counts[0] = self.counts[0].saturating_sub(keys.into());
                 self.counts[database.index()] = self.counts[database.index()].saturating_add(keys.into());
             }

@@ -79,8 +79,10 @@ pub(super) async fn serve_surveys(driver: SharedDriver, credentials: Credentials
         let mut surveyor = Surveyor { driver: &driver, credentials: &credentials, probes: BTreeMap::new(), cached: None };
         loop {
             let survey = surveyor.current().await;
-            // A caller may have stopped waiting.
-            requests.waiting.take().into_iter().for_each(|responder| drop(responder.send(survey.clone())));
+            for responder in requests.waiting.take() {
+                // A caller may have stopped waiting.
+                let _ = responder.send(survey.clone());
+            }
             if timeout(Duration::from_millis(SURVEY_IDLE_MS), requests.arrived.notified()).await.is_err() {
                 break;
             }
@@ -113,6 +115,7 @@ impl Surveyor<'_> {
     async fn take(&mut self) -> Survey {
         let report = self.driver.borrow().peer.ring_report();
         let topology = self.driver.borrow().peer.topology().cloned();
+
         let mut known = std::mem::take(&mut self.probes);
         for other in report.members.iter().map(|seen| &seen.member).filter(|member| member.member != report.me.member) {
             let key = (other.member, other.address.clone());
@@ -120,8 +123,10 @@ impl Surveyor<'_> {
             probe.ask(other, self.credentials);
             self.probes.insert(key, probe);
         }
+
         let deadline = Instant::now() + Duration::from_millis(SURVEY_WAIT_MS);
-        let (mut statuses, mut round_trips) = (BTreeMap::new(), BTreeMap::new());
+        let mut statuses = BTreeMap::new();
+        let mut round_trips = BTreeMap::new();
         for ((member, _), probe) in &mut self.probes {
             let response = probe.latest(deadline).await;
             if let Ok(response) = &response {
@@ -129,6 +134,7 @@ impl Surveyor<'_> {
             }
             statuses.insert(*member, response.map(|response| response.status));
         }
+
         let driver = self.driver.borrow();
         statuses.insert(report.me.member, Ok(driver.peer.status(driver.clock.now())));
         round_trips.insert(report.me.member, driver.peer.round_trips());

@@ -84,6 +84,7 @@ async fn fetch_status(
     {
         return Ok(response);
     }
+
     let (remote, connection) = dial_as_client(&member.address, &credentials).await?;
     if remote.member != member.member {
         return Err(describe_stranger(&member, remote.cluster));
@@ -102,7 +103,9 @@ async fn request_status(mut established: Established) -> Result<(Response, Estab
         }
     });
     encoded.map_err(|error| error.to_string())?;
-    let (mut reply, mut round_trips) = (None, RoundTrips::new());
+
+    let mut reply = None;
+    let mut round_trips = RoundTrips::new();
     for _ in 0..1 + usize::from(has_round_trips) {
         let frame = established.round_trip().await?;
         if frame.id() == STATUS_ID {
@@ -111,6 +114,7 @@ async fn request_status(mut established: Established) -> Result<(Response, Estab
             round_trips = measured;
         }
     }
+
     match reply {
         Some(Reply::Status(status)) => Ok((Response { status: *status, round_trips }, established)),
         Some(Reply::Failed(failure)) => Err(failure.message),
