@@ -55,6 +55,15 @@ pub enum Action<'a> {
     Peer,
 }
 
+/// Why a grant is invalid.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum GrantError {
+    #[error("an admin token cannot be limited to prefixes, since it could create a token without the limit")]
+    AdminWithPrefixes,
+    #[error("a token has at most {TOKEN_PREFIXES_MAX} prefixes, each of 1 to {TOKEN_PREFIX_BYTES_MAX} bytes")]
+    PrefixLimits,
+}
+
 impl Grant {
     /// These rights on all keys.
     pub fn of(rights: Rights) -> Grant {
@@ -66,12 +75,16 @@ impl Grant {
     /// # Errors
     /// A message for the operator.
     pub fn validate(&self) -> Result<(), String> {
+        self.check().map_err(|error| error.to_string())
+    }
+
+    pub(super) fn check(&self) -> Result<(), GrantError> {
         if self.rights == Rights::Admin && !self.prefixes.is_empty() {
-            return Err("an admin token cannot be limited to prefixes, since it could create a token without the limit".into());
+            return Err(GrantError::AdminWithPrefixes);
         }
         let is_valid = |prefix: &Bytes| (1..=TOKEN_PREFIX_BYTES_MAX).contains(&prefix.len());
         if self.prefixes.len() > TOKEN_PREFIXES_MAX || !self.prefixes.iter().all(is_valid) {
-            return Err(format!("a token has at most {TOKEN_PREFIXES_MAX} prefixes, each of 1 to {TOKEN_PREFIX_BYTES_MAX} bytes"));
+            return Err(GrantError::PrefixLimits);
         }
         Ok(())
     }

@@ -6,6 +6,7 @@
 //! A token's S3 secret is a second entry of the same name under the next dot, with the secret in place of the hash. Older releases
 //! thus store, replicate and revoke it, and no client can present it to them, since that would take a preimage.
 
+use super::grant::GrantError;
 use super::{Grant, S3Secret, TokenHash};
 use crate::broken::mutant;
 use crate::limits::{TOKEN_NAME_BYTES_MAX, TOKENS_MAX};
@@ -50,17 +51,34 @@ pub enum TokenSync {
     Table(TokenTable),
 }
 
+/// Why a token cannot be created.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CreateError {
+    #[error("a token's name has 1 to {TOKEN_NAME_BYTES_MAX} ASCII letters, digits or characters of -_.@")]
+    InvalidName,
+    #[error(transparent)]
+    InvalidGrant(#[from] GrantError),
+    #[error("token {name} exists already; revoke it, or choose another name")]
+    Exists { name: String },
+    #[error("a cluster has at most {TOKENS_MAX} tokens; revoke one")]
+    TableFull,
+}
+
 impl TokenRecord {
     /// Checks the name and the grant.
     ///
     /// # Errors
     /// A message for the operator.
     pub fn validate(&self) -> Result<(), String> {
+        self.check().map_err(|error| error.to_string())
+    }
+
+    fn check(&self) -> Result<(), CreateError> {
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.@".contains(&byte);
         if !(1..=TOKEN_NAME_BYTES_MAX).contains(&self.name.len()) || !self.name.bytes().all(is_allowed) {
-            return Err(format!("a token's name has 1 to {TOKEN_NAME_BYTES_MAX} ASCII letters, digits or characters of -_.@"));
+            return Err(CreateError::InvalidName);
         }
-        self.grant.validate()
+        Ok(self.grant.check()?)
     }
 }
 
@@ -85,17 +103,22 @@ impl TokenTable {
     /// # Errors
     /// A message for the operator, if the record is invalid, its name or hash is taken, or the table is full.
     pub fn create(&mut self, actor: u64, record: TokenRecord) -> Result<(), String> {
-        self.create_with_secret(actor, record, None)
+        self.create_with_secret(actor, record, None).map_err(|error| error.to_string())
     }
 
     /// Like [`TokenTable::create`]. A secret counts as a token of its own towards the limit.
-    pub(crate) fn create_with_secret(&mut self, actor: u64, record: TokenRecord, secret: Option<S3Secret>) -> Result<(), String> {
-        record.validate()?;
+    pub(crate) fn create_with_secret(
+        &mut self,
+        actor: u64,
+        record: TokenRecord,
+        secret: Option<S3Secret>,
+    ) -> Result<(), CreateError> {
+        record.check()?;
         match self.with_secrets().find(|(known, _)| known.name == record.name || known.hash == record.hash) {
             Some(known) if known == (&record, secret) => return Ok(()),
-            Some((known, _)) => return Err(format!("token {} exists already; revoke it, or choose another name", known.name)),
+            Some((known, _)) => return Err(CreateError::Exists { name: known.name.clone() }),
             None if self.tokens.len() + usize::from(secret.is_some()) >= TOKENS_MAX => {
-                return Err(format!("a cluster has at most {TOKENS_MAX} tokens; revoke one"));
+                return Err(CreateError::TableFull);
             }
             None => {}
         }

@@ -6,7 +6,7 @@ use rustix::fs::{Access, access};
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Only the owner has access: the log holds the cluster's key as well as the data.
 pub(super) const DIR_MODE: u32 = 0o700;
@@ -16,25 +16,36 @@ pub(super) const FILE_MODE: u32 = 0o600;
 const VOLUME_ENTRIES: [&str; 8] =
     ["lost+found", ".snapshot", ".snapshots", ".zfs", ".DS_Store", ".fseventsd", ".Spotlight-V100", ".Trashes"];
 
-/// Checks, without writing, that `dir` is a peer's directory, is empty, or can be created. The error is a message for the operator.
-pub(super) fn check(dir: &Path) -> Result<(), String> {
-    let names = list_writable(dir).map_err(|error| FileDiskError::Io { root: dir.into(), error }.to_string())?;
+/// Why a directory cannot serve as the data directory.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum DataDirError {
+    #[error(transparent)]
+    Inaccessible(#[from] FileDiskError),
+    #[error(
+        "the file system of {} cannot sync directories, so a power cut could lose acknowledged writes; give --dir a directory \
+         on a local file system, such as ext4 or XFS",
+        .dir.display()
+    )]
+    NoDirectorySync { dir: PathBuf },
+    #[error(
+        "the directory {} is not empty and is not a henge data directory ({}); give --dir an empty or new directory",
+        .dir.display(),
+        .examples.join(", ")
+    )]
+    NotEmpty { dir: PathBuf, examples: Vec<String> },
+}
+
+/// Checks, without writing, that `dir` is a peer's directory, is empty, or can be created.
+pub(super) fn check(dir: &Path) -> Result<(), DataDirError> {
+    let names = list_writable(dir).map_err(|error| FileDiskError::Io { root: dir.into(), error })?;
     if lacks_directory_sync(dir) {
-        return Err(format!(
-            "the file system of {} cannot sync directories, so a power cut could lose acknowledged writes; give --dir a directory \
-             on a local file system, such as ext4 or XFS",
-            dir.display()
-        ));
+        return Err(DataDirError::NoDirectorySync { dir: dir.into() });
     }
 
     if names.is_empty() || names.iter().any(|name| name.starts_with("NODE.") || name == "LOCK") {
         return Ok(());
     }
-    Err(format!(
-        "the directory {} is not empty and is not a henge data directory ({}); give --dir an empty or new directory",
-        dir.display(),
-        names[..names.len().min(3)].join(", ")
-    ))
+    Err(DataDirError::NotEmpty { dir: dir.into(), examples: names.into_iter().take(3).collect() })
 }
 
 /// Tries `dir`, or else its nearest existing ancestor.

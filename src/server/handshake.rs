@@ -15,6 +15,7 @@ use crate::wire::{
     decode_refused, encode_hello, encode_refused, printable, take_frame,
 };
 use bytes::BytesMut;
+use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -61,22 +62,38 @@ pub(super) struct Established {
 /// Why a dial did not establish a link.
 pub(super) enum DialError {
     /// The reason is logged and the dial retried.
-    Failed(String),
+    Failed(ConnectError),
     /// Like `Failed`, but one side refused the other. They may disagree about the membership.
-    Refused(String),
+    Refused(ConnectError),
     /// The remote peer has seen a newer generation of this member, or another process with the same one. This process must stop.
     StaleDataDir(String),
 }
 
+/// Why an outgoing connection was not established. The message may quote the remote side, so it is made printable.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ConnectError {
+    #[error("{}", printable(&.0.to_string()))]
+    Transport(io::Error),
+    #[error("{}", printable(&.0.to_string()))]
+    Handshake(HandshakeError),
+    #[error("handshake timed out")]
+    TimedOut,
+}
+
 /// How a handshake failed.
-enum HandshakeError {
+#[derive(Debug, thiserror::Error)]
+pub(super) enum HandshakeError {
     /// We refuse the remote side.
+    #[error("{}", .0.message)]
     Refuse(Refused),
     /// The remote side refused us.
+    #[error("{}", .0.message)]
     Refused(Refused),
     /// It sent a refusal without proving the secret. Only the message is kept, for the log.
+    #[error("refused before authentication: {0}")]
     UnprovenRefusal(String),
     /// The connection closed or the input was malformed.
+    #[error("{0}")]
     Broken(String),
 }
 
@@ -163,12 +180,12 @@ pub(super) async fn dial(
 
 /// Learns which peer listens at `address`, by a client's handshake. Dialling it as a peer would replace an existing link to that
 /// member and fail the requests in flight on it.
-pub(super) async fn identify(address: &str, credentials: &Credentials) -> Result<NodeIdentity, String> {
+pub(super) async fn identify(address: &str, credentials: &Credentials) -> Result<NodeIdentity, ConnectError> {
     dial_as_client(address, credentials).await.map(|(remote, _)| remote)
 }
 
 /// Opens a client connection, which a peer accepts whatever its membership.
-pub(super) async fn dial_as_client(address: &str, credentials: &Credentials) -> Result<(NodeIdentity, Established), String> {
+pub(super) async fn dial_as_client(address: &str, credentials: &Credentials) -> Result<(NodeIdentity, Established), ConnectError> {
     let ours = Hello { versions: Versions::OURS, has_secret: credentials.has_secret(), nonce: rand::random(), role: Role::Client };
     match connect(address, &ours, credentials).await? {
         (handshake, Ok(remote)) => Ok((remote, handshake.finish(address.to_string(), BufferBudget::default()))),
@@ -181,16 +198,16 @@ async fn connect(
     address: &str,
     ours: &Hello,
     credentials: &Credentials,
-) -> Result<(Handshake, Result<NodeIdentity, HandshakeError>), String> {
+) -> Result<(Handshake, Result<NodeIdentity, HandshakeError>), ConnectError> {
     let dialling = async {
         let host = host_of(credentials.seed.as_deref().unwrap_or(address));
         let tls = credentials.access.tls.as_ref();
         let socket = transport::connect(address, host, tls.map(ServerTls::dialler)).await;
-        let mut handshake = Handshake::new(socket.map_err(|error| printable(&error.to_string()))?, !credentials.has_secret());
+        let mut handshake = Handshake::new(socket.map_err(ConnectError::Transport)?, !credentials.has_secret());
         let remote = handshake.dial(ours, credentials).await;
         Ok((handshake, remote))
     };
-    timeout(Duration::from_millis(limits::CONNECT_TIMEOUT_MS), dialling).await.map_err(|_| "handshake timed out")?
+    timeout(Duration::from_millis(limits::CONNECT_TIMEOUT_MS), dialling).await.map_err(|_| ConnectError::TimedOut)?
 }
 
 /// Formats a fatal refusal with its sender's address.
@@ -342,16 +359,11 @@ impl Handshake {
     }
 
     /// Closes a failed dial, and returns the reason for the log.
-    async fn fail(self, error: HandshakeError) -> String {
-        printable(&match error {
-            HandshakeError::Refuse(refused) => {
-                self.refuse(&refused).await;
-                refused.message
-            }
-            HandshakeError::Refused(refused) => refused.message,
-            HandshakeError::UnprovenRefusal(message) => format!("refused before authentication: {message}"),
-            HandshakeError::Broken(reason) => reason,
-        })
+    async fn fail(self, error: HandshakeError) -> ConnectError {
+        if let HandshakeError::Refuse(refused) = &error {
+            self.refuse(refused).await;
+        }
+        ConnectError::Handshake(error)
     }
 
     fn into_link(self, address: String) -> Established {

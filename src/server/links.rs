@@ -11,9 +11,9 @@ use crate::peer::{Event, NodeIdentity, PeerMessage};
 use crate::ring::MemberId;
 use crate::vclock::Generation;
 use crate::wire::{
-    ExtensionKind, Reassembly, RefusalCode, decode_batch, decode_channels, decode_consensus, decode_control, decode_folders,
-    decode_frontend_addresses, decode_heartbeat, decode_lock, decode_message, decode_partial_fetch, decode_retired,
-    decode_token_sync, decode_values,
+    ExtensionError, ExtensionKind, Reassembly, RefusalCode, WireError, decode_batch, decode_channels, decode_consensus,
+    decode_control, decode_folders, decode_frontend_addresses, decode_heartbeat, decode_lock, decode_message, decode_partial_fetch,
+    decode_retired, decode_token_sync, decode_values,
 };
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -61,6 +61,19 @@ struct Link {
     protocol: u16,
 }
 
+/// Why this peer closes a link.
+#[derive(Debug, thiserror::Error)]
+enum LinkError {
+    #[error("replaced by another link to the same member")]
+    Replaced,
+    #[error("{message}")]
+    Refused { message: String },
+    #[error(transparent)]
+    Wire(#[from] WireError),
+    #[error(transparent)]
+    Extension(#[from] ExtensionError),
+}
+
 /// Submits buffered messages, up to one connection's share of a batch. Returns true if there may be more.
 fn submit_frames(
     driver: &SharedDriver,
@@ -68,22 +81,22 @@ fn submit_frames(
     reassembly: &mut Reassembly,
     connection: &Connection,
     link: Link,
-) -> Result<bool, String> {
+) -> Result<bool, LinkError> {
     let Link { member, generation, link_id, protocol } = link;
     let mut driver = driver.borrow_mut();
     let mut messages = 0;
     while messages < limits::FRAMES_PER_BATCH_MAX {
         messages += 1;
         if !driver.is_current_link(member, link_id) {
-            return Err("replaced by another link to the same member".to_string());
+            return Err(LinkError::Replaced);
         }
         if connection.is_closed() {
             return Ok(false);
         }
 
-        let Some(mut frame) = input.next_frame().map_err(|error| error.to_string())? else { return Ok(false) };
+        let Some(mut frame) = input.next_frame()? else { return Ok(false) };
         if ExtensionKind::Fragment.matches(&frame, protocol) {
-            let Some(whole) = reassembly.push(&frame).map_err(|error| error.to_string())? else { continue };
+            let Some(whole) = reassembly.push(&frame)? else { continue };
             frame = whole;
         }
 
@@ -91,44 +104,43 @@ fn submit_frames(
             if refused.code == RefusalCode::OldStart {
                 driver.signals.halt_stale(handshake::describe_refusal(&connection.address, &refused));
             }
-            return Err(refused.message);
+            return Err(LinkError::Refused { message: refused.message });
         }
 
         let received = |message| Event::Message { from: member, generation, message };
         if ExtensionKind::Batch.matches(&frame, protocol) {
             // An earlier message may make the peer notice a long pause, and close its links.
             for message in decode_batch(&frame).take_while(|_| !connection.is_closed()) {
-                driver.on_link_message(member, generation, PeerMessage::Data(message.map_err(|error| error.to_string())?));
+                driver.on_link_message(member, generation, PeerMessage::Data(message?));
                 messages += 1;
             }
         } else if ExtensionKind::Consensus.matches(&frame, protocol) {
-            let message = decode_consensus(&frame).map_err(|error| error.to_string())?;
+            let message = decode_consensus(&frame)?;
             driver.on_link_message(member, generation, PeerMessage::Consensus(Box::new(message)));
         } else if ExtensionKind::Lock.matches(&frame, protocol) {
-            driver.enqueue(received(PeerMessage::Lock(Box::new(decode_lock(&frame).map_err(|error| error.to_string())?))));
+            driver.enqueue(received(PeerMessage::Lock(Box::new(decode_lock(&frame)?))));
         } else if ExtensionKind::Values.matches(&frame, protocol) {
-            driver.enqueue(received(PeerMessage::Values(decode_values(&frame).map_err(|error| error.to_string())?)));
+            driver.enqueue(received(PeerMessage::Values(decode_values(&frame)?)));
         } else if ExtensionKind::Heartbeat.matches(&frame, protocol) {
-            let heartbeat = decode_heartbeat(&frame).map_err(|error| error.to_string())?;
+            let heartbeat = decode_heartbeat(&frame)?;
             driver.enqueue(received(PeerMessage::Heartbeat(Box::new(heartbeat))));
         } else if ExtensionKind::PartialFetch.matches(&frame, protocol) {
-            driver.enqueue(received(PeerMessage::PartialFetch(decode_partial_fetch(&frame).map_err(|error| error.to_string())?)));
+            driver.enqueue(received(PeerMessage::PartialFetch(decode_partial_fetch(&frame)?)));
         } else if ExtensionKind::Folders.matches(&frame, protocol) {
-            driver
-                .enqueue(received(PeerMessage::Folders(decode_folders(&frame).map(Box::new).map_err(|error| error.to_string())?)));
+            driver.enqueue(received(PeerMessage::Folders(decode_folders(&frame).map(Box::new)?)));
         } else if ExtensionKind::Retired.matches(&frame, protocol) {
-            driver.enqueue(received(PeerMessage::Retired(decode_retired(&frame).map_err(|error| error.to_string())?)));
+            driver.enqueue(received(PeerMessage::Retired(decode_retired(&frame)?)));
         } else if ExtensionKind::Channels.matches(&frame, protocol) {
-            driver.enqueue(received(PeerMessage::Channels(decode_channels(&frame).map_err(|error| error.to_string())?)));
+            driver.enqueue(received(PeerMessage::Channels(decode_channels(&frame)?)));
         } else if ExtensionKind::Control.matches(&frame, protocol) {
-            let message = decode_control(&frame).map_err(|error| error.to_string())?;
+            let message = decode_control(&frame)?;
             driver.step_alone(received(PeerMessage::Control(Box::new(message))));
         } else if ExtensionKind::HttpAddress.matches(&frame, protocol) {
-            driver.on_addresses(member, decode_frontend_addresses(&frame).map_err(|error| error.to_string())?);
+            driver.on_addresses(member, decode_frontend_addresses(&frame)?);
         } else if ExtensionKind::TokenSync.matches(&frame, protocol) {
-            driver.on_token_sync(member, &decode_token_sync(&frame).map_err(|error| error.to_string())?);
+            driver.on_token_sync(member, &decode_token_sync(&frame)?);
         } else {
-            let message = decode_message(&frame).map_err(|error| error.to_string())?;
+            let message = decode_message(&frame)?;
             driver.on_link_message(member, generation, PeerMessage::Data(message));
         }
 
@@ -265,7 +277,7 @@ impl Dialer {
                     }
                     Ok(_) => {}
                     Err(reason) => {
-                        self.log_failure(index, &candidate, reason);
+                        self.log_failure(index, &candidate, reason.to_string());
                         continue;
                     }
                 }
@@ -290,10 +302,10 @@ impl Dialer {
                 Err(DialError::Refused(reason)) => {
                     snapshots::exchange(driver, &address, credentials).await;
                     if driver.borrow().wants_link(self.member) {
-                        self.log_failure(index, &candidate, reason);
+                        self.log_failure(index, &candidate, reason.to_string());
                     }
                 }
-                Err(DialError::Failed(reason)) => self.log_failure(index, &candidate, reason),
+                Err(DialError::Failed(reason)) => self.log_failure(index, &candidate, reason.to_string()),
             }
         }
     }

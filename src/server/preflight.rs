@@ -29,7 +29,7 @@ pub async fn check_with(config: &Config, options: &ServeOptions, gateways: &[Gat
     for listen in addresses {
         bind_any_port(listen).map_err(|error| ServeError::Listen { listen, reason: error.to_string() })?;
     }
-    data_dir::check(&config.dir).map_err(|reason| ServeError::Store { reason })
+    data_dir::check(&config.dir).map_err(|error| ServeError::Store { reason: error.to_string() })
 }
 
 fn overlap(a: SocketAddr, b: SocketAddr) -> bool {

@@ -2,13 +2,14 @@
 //! and a member that was down of new members.
 
 use super::driver::{NATIVE, SharedDriver};
-use super::handshake::{self, Credentials, Established};
+use super::handshake::{self, ConnectError, Credentials, Established};
 use super::port::{Completion, LaneId, Work};
+use super::round_trip::RoundTripError;
 use crate::limits::CONNECT_TIMEOUT_MS;
 use crate::membership::{AdminReply, AdminRequest, Snapshot};
 use crate::peer::{Call, NodeIdentity, Response};
 use crate::ring::Change;
-use crate::wire::{ExtensionKind, decode_admin_reply, encode_admin_request};
+use crate::wire::{ExtensionError, ExtensionKind, WireError, decode_admin_reply, encode_admin_request};
 use std::future::poll_fn;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -20,20 +21,39 @@ pub(super) async fn exchange(driver: &SharedDriver, address: &str, credentials: 
     }
 }
 
-async fn try_exchange(driver: &SharedDriver, address: &str, credentials: &Credentials) -> Result<(), String> {
+/// Why no snapshots were exchanged.
+#[derive(Debug, thiserror::Error)]
+enum ExchangeError {
+    #[error("it supports only protocol 1")]
+    OldProtocol,
+    #[error("it is not in this cluster")]
+    NotInCluster,
+    #[error("timed out")]
+    TimedOut,
+    #[error(transparent)]
+    Connect(#[from] ConnectError),
+    #[error(transparent)]
+    RoundTrip(#[from] RoundTripError),
+    #[error(transparent)]
+    Wire(#[from] WireError),
+    #[error(transparent)]
+    Extension(#[from] ExtensionError),
+}
+
+async fn try_exchange(driver: &SharedDriver, address: &str, credentials: &Credentials) -> Result<(), ExchangeError> {
     let (remote, established) = handshake::dial_as_client(address, credentials).await?;
     // A refused dial does not reveal who has refused it, but this connection does.
     let now = driver.borrow().clock.now();
     driver.borrow_mut().peer.on_found_at(address, &remote, now);
 
     if !ExtensionKind::AdminRequest.is_in(established.protocol) {
-        return Err("it supports only protocol 1".into());
+        return Err(ExchangeError::OldProtocol);
     }
     // Unlike `Peer::ring_snapshot`, this waits for the disk. A sole voter's decision could otherwise be undone by a crash.
-    let ours = exchange_locally(driver, None).await.filter(|ours| may_receive(&remote, ours)).ok_or("it is not in this cluster")?;
+    let ours = exchange_locally(driver, None).await.filter(|ours| may_receive(&remote, ours)).ok_or(ExchangeError::NotInCluster)?;
     let call = call(established, AdminRequest::Exchange(Some(ours)));
     if let AdminReply::Snapshot(theirs) =
-        timeout(Duration::from_millis(CONNECT_TIMEOUT_MS), call).await.map_err(|_| "timed out")??
+        timeout(Duration::from_millis(CONNECT_TIMEOUT_MS), call).await.map_err(|_| ExchangeError::TimedOut)??
     {
         exchange_locally(driver, theirs).await;
     }
@@ -58,9 +78,9 @@ async fn exchange_locally(driver: &SharedDriver, offered: Option<Snapshot>) -> O
     if let AdminReply::Snapshot(snapshot) = *reply { snapshot } else { None }
 }
 
-async fn call(mut established: Established, request: AdminRequest) -> Result<AdminReply, String> {
+async fn call(mut established: Established, request: AdminRequest) -> Result<AdminReply, ExchangeError> {
     let mut encoded = Ok(());
     established.connection.queue(|out| encoded = encode_admin_request(0, &request, out));
-    encoded.map_err(|error| error.to_string())?;
-    decode_admin_reply(&established.round_trip().await?).map_err(|error| error.to_string())
+    encoded?;
+    Ok(decode_admin_reply(&established.round_trip().await?)?)
 }

@@ -49,6 +49,28 @@ impl From<TlsError> for io::Error {
     }
 }
 
+/// Why a certificate is not accepted. The message completes "the certificate …".
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CertificateProblem {
+    #[error("cannot be checked: {0}")]
+    InvalidHost(TlsError),
+    #[error("{}", certificate_problem(.0))]
+    Rejected(CertificateError),
+    #[error("has an unreadable issuer")]
+    UnreadableIssuer,
+    #[error("is invalid: {0}")]
+    Other(Error),
+}
+
+impl From<Error> for CertificateProblem {
+    fn from(error: Error) -> CertificateProblem {
+        match error {
+            Error::InvalidCertificate(error) => CertificateProblem::Rejected(error),
+            other => CertificateProblem::Other(other),
+        }
+    }
+}
+
 /// Completes "the certificate …".
 pub(super) fn certificate_problem(error: &CertificateError) -> String {
     use CertificateError::*;

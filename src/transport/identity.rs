@@ -1,6 +1,6 @@
 //! The certificate chain and key that a listener presents.
 
-use super::error::certificate_problem;
+use super::error::CertificateProblem;
 use super::establish::{host_of, server_name};
 use super::{TlsError, pem};
 use crate::auth::Validity;
@@ -94,16 +94,9 @@ pub(super) fn key_error(Flags { certificate, key }: Flags, error: Error) -> TlsE
     }
 }
 
-/// Checks that a certificate is valid for the host of `address`. The error completes "the certificate …".
-pub(super) fn verify_name(certificate: &CertificateDer<'_>, address: &str) -> Result<(), String> {
-    let name = server_name(host_of(address)).map_err(|error| format!("cannot be checked: {error}"))?;
-    ParsedCertificate::try_from(certificate).and_then(|parsed| verify_server_name(&parsed, &name)).map_err(problem)
-}
-
-/// Completes "the certificate …".
-pub(super) fn problem(error: Error) -> String {
-    match error {
-        Error::InvalidCertificate(error) => certificate_problem(&error),
-        other => format!("is invalid: {other}"),
-    }
+/// Checks that a certificate is valid for the host of `address`.
+pub(super) fn verify_name(certificate: &CertificateDer<'_>, address: &str) -> Result<(), CertificateProblem> {
+    let name = server_name(host_of(address)).map_err(CertificateProblem::InvalidHost)?;
+    let parsed = ParsedCertificate::try_from(certificate)?;
+    Ok(verify_server_name(&parsed, &name)?)
 }

@@ -1,8 +1,9 @@
 //! The TLS configuration of a peer, which can be reloaded while it runs.
 
 use super::client_tls::client_config;
+use super::error::CertificateProblem;
 use super::establish::host_of;
-use super::identity::{FrontendCertificate, Identity, PEER_FLAGS, problem, provider, verify_name};
+use super::identity::{FrontendCertificate, Identity, PEER_FLAGS, provider, verify_name};
 use super::pem_files::PemFiles;
 use super::{ClientTls, TlsError, pem};
 use crate::auth::{TlsReport, Validity};
@@ -125,12 +126,12 @@ fn parse(path: &Path, [ca, certificate, key]: &[Vec<u8>; 3], address: Option<&st
     let roots = Arc::new(pem::roots(&authorities)?);
     let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider()).allow_unauthenticated().build();
     let verifier = verifier.map_err(|error| TlsError::new(format!("cannot use --tls-ca: {error}")))?;
-    let invalid = |problem: String| TlsError::new(format!("the certificate in {} {problem}", path.display()));
+    let invalid = |problem: CertificateProblem| TlsError::new(format!("the certificate in {} {problem}", path.display()));
     verify_own(&identity.chain, &roots, &*verifier, address).map_err(invalid)?;
 
     let issuers = authorities.iter().filter(|authority| identity.chain.iter().any(|issued| pem::is_issuer(authority, issued)));
     let ca = issuers.filter_map(|issuer| pem::validity(issuer)).max_by_key(|validity| validity.not_after);
-    let ca = ca.ok_or_else(|| invalid("has an unreadable issuer".into()))?;
+    let ca = ca.ok_or_else(|| invalid(CertificateProblem::UnreadableIssuer))?;
     Ok((Listeners { native: identity.for_native(verifier)?, frontend: identity.for_frontends()?, ca }, dialler))
 }
 
@@ -140,11 +141,11 @@ fn verify_own(
     roots: &RootCertStore,
     as_client: &dyn ClientCertVerifier,
     address: Option<&str>,
-) -> Result<(), String> {
+) -> Result<(), CertificateProblem> {
     let (own, intermediates, now) = (&chain[0], &chain[1..], UnixTime::now());
-    as_client.verify_client_cert(own, intermediates, now).map_err(problem)?;
-    let (parsed, algorithms) = (ParsedCertificate::try_from(own).map_err(problem)?, provider().signature_verification_algorithms);
-    verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, algorithms.all).map_err(problem)?;
+    as_client.verify_client_cert(own, intermediates, now)?;
+    let (parsed, algorithms) = (ParsedCertificate::try_from(own)?, provider().signature_verification_algorithms);
+    verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, algorithms.all)?;
     // A wildcard address has an error of its own: it needs `--advertise`.
     let is_wildcard = |address| host_of(address).parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
     match address {

@@ -2,6 +2,7 @@
 
 #[cfg(feature = "server")]
 use super::close_probe::CloseProbe;
+use super::error::CertificateProblem;
 use super::identity::verify_name;
 use super::session::{Session, with_buffer};
 use bytes::BufMut;
@@ -70,8 +71,8 @@ impl Socket {
         self.writer.session.lock().is_some_and(|session| session.tls.peer_certificates().is_some())
     }
 
-    /// Checks that the remote side's certificate, if any, names the host of `address`. The error completes "the certificate …".
-    pub(crate) fn verify_name(&self, address: &str) -> Result<(), String> {
+    /// Checks that the remote side's certificate, if any, names the host of `address`.
+    pub(crate) fn verify_name(&self, address: &str) -> Result<(), CertificateProblem> {
         let session = self.writer.session.lock();
         let certificate = session.as_ref().and_then(|session| session.tls.peer_certificates()?.first());
         certificate.map_or(Ok(()), |certificate| verify_name(certificate, address))

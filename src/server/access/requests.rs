@@ -51,8 +51,8 @@ fn apply(driver: &SharedDriver, principal: &Principal, address: &str, request: A
         }
         (ref request @ (AccessRequest::Create(ref record) | AccessRequest::CreateWithSecret(ref record, _)), _) => {
             let secret = if let AccessRequest::CreateWithSecret(_, secret) = request { Some(*secret) } else { None };
-            if let Err(reason) = driver.tokens.update(|table, actor| table.create_with_secret(actor, record.clone(), secret)) {
-                return Some(AccessReply::Refused(reason));
+            if let Err(error) = driver.tokens.update(|table, actor| table.create_with_secret(actor, record.clone(), secret)) {
+                return Some(AccessReply::Refused(error.to_string()));
             }
             tracing::info!(token = %record.name, grant = %record.grant, s3 = secret.is_some(), %by, %address, "token created");
         }

@@ -3,10 +3,11 @@
 use crate::limits::SURVEY_TIMEOUT_MS;
 use crate::membership::{AdminReply, AdminRequest, PROTOCOL_ROUND_TRIPS, RoundTrips};
 use crate::message::{Reply, Request, Status};
-use crate::ring::MemberInfo;
-use crate::server::handshake::{Credentials, Established, dial_as_client};
+use crate::ring::{ClusterId, MemberInfo};
+use crate::server::handshake::{ConnectError, Credentials, Established, dial_as_client};
 use crate::server::names::describe_stranger;
-use crate::wire::{decode_admin_reply, decode_reply, encode_admin_request, encode_request};
+use crate::server::round_trip::RoundTripError;
+use crate::wire::{WireError, decode_admin_reply, decode_reply, encode_admin_request, encode_request};
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -19,6 +20,25 @@ pub(super) struct Response {
     pub(super) round_trips: RoundTrips,
 }
 
+/// Why a member gave no status.
+#[derive(Debug, thiserror::Error)]
+enum ProbeError {
+    #[error("no response within {} s", SURVEY_TIMEOUT_MS / 1_000)]
+    TimedOut,
+    #[error("{}", describe_stranger(.expected, *.cluster))]
+    Stranger { expected: Box<MemberInfo>, cluster: Option<ClusterId> },
+    #[error("{message}")]
+    Failed { message: String },
+    #[error("unexpected response to a status request")]
+    UnexpectedResponse,
+    #[error(transparent)]
+    Connect(#[from] ConnectError),
+    #[error(transparent)]
+    RoundTrip(#[from] RoundTripError),
+    #[error(transparent)]
+    Wire(#[from] WireError),
+}
+
 const STATUS_ID: u64 = 0;
 const ROUND_TRIPS_ID: u64 = 1;
 
@@ -28,7 +48,8 @@ pub(super) struct Probe {
     /// The connection, between requests.
     idle: Option<Established>,
     /// At most one request, which may outlast the survey that started it.
-    in_flight: JoinSet<Result<(Response, Established), String>>,
+    in_flight: JoinSet<Result<(Response, Established), ProbeError>>,
+    /// The latest response, or the text that the console shows in its place.
     latest: Option<Result<Response, String>>,
     /// False for a member that failed or was late last time. Waiting for it again would delay every survey.
     is_prompt: bool,
@@ -42,8 +63,7 @@ impl Probe {
         if self.in_flight.is_empty() {
             let request = fetch_status(self.idle.take(), member.clone(), credentials.clone());
             self.in_flight.spawn_local(async {
-                let timed_out = |_| format!("no response within {} s", SURVEY_TIMEOUT_MS / 1_000);
-                timeout(Duration::from_millis(SURVEY_TIMEOUT_MS), request).await.map_err(timed_out)?
+                timeout(Duration::from_millis(SURVEY_TIMEOUT_MS), request).await.map_err(|_| ProbeError::TimedOut)?
             });
         }
     }
@@ -65,11 +85,14 @@ impl Probe {
         }
     }
 
-    fn record(&mut self, result: Result<(Response, Established), String>) {
-        self.latest = Some(result.map(|(response, connection)| {
-            self.idle = Some(connection);
-            response
-        }));
+    fn record(&mut self, result: Result<(Response, Established), ProbeError>) {
+        self.latest = Some(match result {
+            Ok((response, connection)) => {
+                self.idle = Some(connection);
+                Ok(response)
+            }
+            Err(error) => Err(error.to_string()),
+        });
     }
 }
 
@@ -77,7 +100,7 @@ async fn fetch_status(
     idle: Option<Established>,
     member: MemberInfo,
     credentials: Credentials,
-) -> Result<(Response, Established), String> {
+) -> Result<(Response, Established), ProbeError> {
     // A member that has restarted since the last request has closed the connection, but is not down.
     if let Some(connection) = idle
         && let Ok(response) = request_status(connection).await
@@ -87,13 +110,13 @@ async fn fetch_status(
 
     let (remote, connection) = dial_as_client(&member.address, &credentials).await?;
     if remote.member != member.member {
-        return Err(describe_stranger(&member, remote.cluster));
+        return Err(ProbeError::Stranger { expected: Box::new(member), cluster: remote.cluster });
     }
     request_status(connection).await
 }
 
 /// Sends both requests at once, since the member may be far away.
-async fn request_status(mut established: Established) -> Result<(Response, Established), String> {
+async fn request_status(mut established: Established) -> Result<(Response, Established), ProbeError> {
     let has_round_trips = established.protocol >= PROTOCOL_ROUND_TRIPS;
     let mut encoded = Ok(());
     established.connection.queue(|out| {
@@ -102,14 +125,14 @@ async fn request_status(mut established: Established) -> Result<(Response, Estab
             encoded = encode_admin_request(ROUND_TRIPS_ID, &AdminRequest::RoundTrips, out);
         }
     });
-    encoded.map_err(|error| error.to_string())?;
+    encoded?;
 
     let mut reply = None;
     let mut round_trips = RoundTrips::new();
     for _ in 0..1 + usize::from(has_round_trips) {
         let frame = established.round_trip().await?;
         if frame.id() == STATUS_ID {
-            reply = Some(decode_reply(&frame).map_err(|error| error.to_string())?);
+            reply = Some(decode_reply(&frame)?);
         } else if let Ok(AdminReply::RoundTrips(measured)) = decode_admin_reply(&frame) {
             round_trips = measured;
         }
@@ -117,7 +140,7 @@ async fn request_status(mut established: Established) -> Result<(Response, Estab
 
     match reply {
         Some(Reply::Status(status)) => Ok((Response { status: *status, round_trips }, established)),
-        Some(Reply::Failed(failure)) => Err(failure.message),
-        _ => Err("unexpected response to a status request".into()),
+        Some(Reply::Failed(failure)) => Err(ProbeError::Failed { message: failure.message }),
+        _ => Err(ProbeError::UnexpectedResponse),
     }
 }
