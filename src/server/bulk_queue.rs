@@ -7,11 +7,18 @@ use std::collections::VecDeque;
 
 #[derive(Default)]
 pub(super) struct BulkQueue {
-    /// Encoded frames, each with whether it is sent in fragments. Part of the first may be gone.
-    frames: VecDeque<(Bytes, bool)>,
+    /// Part of the first frame may be gone.
+    frames: VecDeque<Queued>,
     bytes: usize,
     /// Bytes that the link has written since the last fragment, while another was waiting.
     overtaken_by: usize,
+}
+
+struct Queued {
+    /// The rest of the encoded frame.
+    frame: Bytes,
+    /// True if it is sent in fragments.
+    is_split: bool,
 }
 
 impl BulkQueue {
@@ -23,7 +30,7 @@ impl BulkQueue {
     pub fn push(&mut self, frame: Bytes, may_split: bool) {
         self.bytes += frame.len();
         let is_split = may_split && frame.len() > FRAGMENT_BYTES;
-        self.frames.push_back((frame, is_split));
+        self.frames.push_back(Queued { frame, is_split });
     }
 
     pub fn on_written(&mut self, bytes: usize) {
@@ -40,7 +47,7 @@ impl BulkQueue {
         self.overtaken_by = 0;
         let end = queue.len() + FRAGMENT_BYTES;
         while queue.len() < end
-            && let Some((frame, is_split)) = self.frames.front_mut()
+            && let Some(Queued { frame, is_split }) = self.frames.front_mut()
         {
             let piece = &frame[..if *is_split { frame.len().min(FRAGMENT_BYTES) } else { frame.len() }];
             if *is_split {
@@ -51,7 +58,7 @@ impl BulkQueue {
 
             self.bytes -= piece.len();
             frame.advance(piece.len());
-            self.frames.pop_front_if(|(frame, _)| frame.is_empty());
+            self.frames.pop_front_if(|queued| queued.frame.is_empty());
         }
     }
 }

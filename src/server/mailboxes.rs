@@ -42,8 +42,15 @@ struct Mailbox {
     /// The size of the messages in `backlog` and `loans`.
     bytes: usize,
     dropped: Option<Dropped>,
-    /// The connection's task, and whether it waits for messages or only for being dropped.
-    waiter: Option<(Waker, bool)>,
+    waiter: Option<Waiter>,
+}
+
+/// A connection's task that waits on its mailbox.
+#[derive(Debug)]
+struct Waiter {
+    waker: Waker,
+    /// False if it waits only for being dropped.
+    wants_messages: bool,
 }
 
 /// Messages that count towards [`Mailboxes::bytes`] until they are dropped.
@@ -201,7 +208,7 @@ impl Mailbox {
 
         self.bytes += entry.charged.message_bytes;
         self.backlog.push_back(entry);
-        if let Some((waker, _)) = self.waiter.take_if(|(_, wants_messages)| *wants_messages) {
+        if let Some(Waiter { waker, .. }) = self.waiter.take_if(|waiter| waiter.wants_messages) {
             waker.wake();
         }
     }
@@ -218,7 +225,7 @@ impl Mailbox {
     fn close(&mut self, reason: Dropped) {
         let dropped = self.dropped.or(Some(reason));
         let old = std::mem::replace(self, Mailbox { dropped, ..Mailbox::default() });
-        if let Some((waker, _)) = old.waiter {
+        if let Some(Waiter { waker, .. }) = old.waiter {
             waker.wake();
         }
     }
@@ -279,7 +286,7 @@ impl Subscriber {
             return Poll::Ready(Ok(()));
         }
 
-        mailbox.waiter = Some((context.waker().clone(), wants_messages));
+        mailbox.waiter = Some(Waiter { waker: context.waker().clone(), wants_messages });
         Poll::Pending
     }
 

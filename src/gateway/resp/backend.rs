@@ -93,7 +93,7 @@ impl RedisBackend for LocalClient {
     async fn upload(&self, publication: Publication, prefix: Option<Manifest>, data: Bytes) -> Result<Uploaded, Failure> {
         let objects = self.objects().for_received_value();
         let length = prefix.as_ref().map_or(0, |object| object.length) + data.len() as u64;
-        let source = Joined(prefix.map(|object| objects.source(object, 0..u64::MAX)), data);
+        let source = Joined { prefix: prefix.map(|object| objects.source(object, 0..u64::MAX)), data };
         Ok(match objects.upload(publication, Some(length), source).await? {
             Stored::Small(bytes, _) => Uploaded::Small(bytes),
             Stored::Object(Published { outcome, .. }) | Stored::ConditionFailed(outcome) => Uploaded::Object(outcome),
@@ -114,19 +114,22 @@ impl RedisBackend for LocalClient {
 }
 
 /// An optional source that can be read past its end, followed by data in memory.
-struct Joined<S>(Option<S>, Bytes);
+struct Joined<S> {
+    prefix: Option<S>,
+    data: Bytes,
+}
 
 impl<S: Source> Source for Joined<S> {
     async fn next(&mut self) -> io::Result<Option<Bytes>> {
-        if let Some(prefix) = &mut self.0
+        if let Some(prefix) = &mut self.prefix
             && let Some(piece) = prefix.next().await?
         {
             return Ok(Some(piece));
         }
-        self.1.next().await
+        self.data.next().await
     }
 
     fn piece_bytes_max(&self) -> usize {
-        self.0.as_ref().map_or(self.1.piece_bytes_max(), S::piece_bytes_max)
+        self.prefix.as_ref().map_or(self.data.piece_bytes_max(), S::piece_bytes_max)
     }
 }

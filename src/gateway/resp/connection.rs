@@ -135,6 +135,15 @@ pub(super) async fn serve(thread: Rc<PerThread>, socket: Socket, address: Socket
     on_behalf_of(watch, poll_fn(|context| connection.queue.poll(context))).await;
 }
 
+/// A timeout that closes the connection.
+struct Timer {
+    /// `None` while it is not running.
+    since: Option<Instant>,
+    timeout_ms: u64,
+    /// Logged when it expires.
+    reason: &'static str,
+}
+
 impl Connection {
     async fn run(&mut self, lifecycle: &LocalClient) -> Result<()> {
         let shared = self.shared.clone();
@@ -582,25 +591,32 @@ impl Connection {
         self.buffered_bytes = now;
     }
 
-    /// The connection's timers as `(start, timeout in milliseconds, close reason)`.
-    fn timers(&self) -> [(Option<Instant>, u64, &'static str); 3] {
+    fn timers(&self) -> [Timer; 3] {
         let blocked_since = if self.may_stall() { None } else { self.blocked_since };
         [
-            (self.partial_since, limits::FRAME_DEADLINE_MS, "timed out reading a command"),
-            (blocked_since, limits::DRAIN_DEADLINE_MS, "the client is not reading its responses"),
-            (self.session.unauthenticated_since(), limits::RESP_AUTH_DEADLINE_MS, "the client did not authenticate in time"),
+            Timer { since: self.partial_since, timeout_ms: limits::FRAME_DEADLINE_MS, reason: "timed out reading a command" },
+            Timer {
+                since: blocked_since,
+                timeout_ms: limits::DRAIN_DEADLINE_MS,
+                reason: "the client is not reading its responses",
+            },
+            Timer {
+                since: self.session.unauthenticated_since(),
+                timeout_ms: limits::RESP_AUTH_DEADLINE_MS,
+                reason: "the client did not authenticate in time",
+            },
         ]
     }
 
     /// The time of the next timeout, lease renewal or memory budget poll.
     fn deadline(&self, lacks_memory: bool) -> Option<Instant> {
-        let deadlines = self.timers().into_iter().filter_map(|(since, ms, _)| Some(since? + Duration::from_millis(ms)));
+        let deadlines = self.timers().into_iter().filter_map(|timer| Some(timer.since? + Duration::from_millis(timer.timeout_ms)));
         deadlines.chain(self.renew_at).chain(lacks_memory.then(|| Instant::now() + MEMORY_POLL_INTERVAL)).min()
     }
 
     /// The close reason, if a timeout has expired.
     fn timeout_reason(&self) -> Option<&'static str> {
-        self.timers().into_iter().find_map(|(since, ms, reason)| has_expired(since, ms).then_some(reason))
+        self.timers().into_iter().find_map(|timer| has_expired(timer.since, timer.timeout_ms).then_some(timer.reason))
     }
 }
 

@@ -116,7 +116,8 @@ const BUCKETS: [f64; 16] =
 
 /// `BUCKETS` in nanoseconds.
 const BUCKETS_NS: [u64; BUCKETS.len()] = {
-    let (mut bounds, mut index) = ([0; BUCKETS.len()], 0);
+    let mut bounds = [0; BUCKETS.len()];
+    let mut index = 0;
     while index < bounds.len() {
         bounds[index] = (BUCKETS[index] * 1e9) as u64;
         index += 1;
