@@ -111,7 +111,10 @@ fn read_context(world: &mut World, peer: usize, key: &str) -> Bytes {
     });
     match world.run_task(peer, async move |task| Frontend::new(task).call(get).await) {
         Some(Reply::Found(found)) => found.context,
-        other => panic!("a read in a healthy cluster has returned {other:?}"),
+        other => {
+            expect(world, "scenario", false, &format!("the read of {key} has returned {other:?}"));
+            Bytes::new()
+        }
     }
 }
 
