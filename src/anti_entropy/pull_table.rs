@@ -14,6 +14,8 @@ use std::num::NonZeroU64;
 
 /// The responses that all pulls together may have outstanding.
 const WINDOW_BYTES: usize = PULL_REQUESTS_MAX * FETCH_RESPONSE_BYTES;
+/// The memory that a pull may take, above all for a partner that catches up and has a context for each key.
+const PULL_MEMORY_BYTES: usize = 8 << 20;
 
 /// The pulls that this peer has started.
 #[derive(Default, Debug)]
@@ -31,6 +33,8 @@ pub(crate) struct Pulls {
     urgent: BTreeSet<PartitionId>,
     /// True while memory is scarce and waits for pulls to finish, which makes all of them urgent.
     frees_memory: bool,
+    /// How many pulls fit in the memory that is left, once that is known.
+    affordable: Option<usize>,
     /// While pulls yield to clients: the shortest response time of each source (milliseconds).
     best_ms: Option<BTreeMap<MemberId, u64>>,
 }
@@ -135,7 +139,8 @@ impl Pulls {
 
     /// How many more pulls may start.
     pub fn free_slots(&self) -> usize {
-        self.pulls_max().min(PULLS_AWAITING_SYNC_MAX.saturating_sub(self.pending_sync.len())).saturating_sub(self.in_flight.len())
+        let pulls_max = self.pulls_max().min(self.affordable.unwrap_or(PULLS_MAX));
+        pulls_max.min(PULLS_AWAITING_SYNC_MAX.saturating_sub(self.pending_sync.len())).saturating_sub(self.in_flight.len())
     }
 
     fn pulls_max(&self) -> usize {
@@ -146,6 +151,9 @@ impl Pulls {
     /// Ends all but the oldest pulls once memory is scarce. The others start again later, and keep the entries that they have merged.
     pub fn fit_to_memory(&mut self, now_ms: u64, store: &mut Store, rounds: &mut PullScheduler) {
         self.frees_memory = store.has_costly_contexts();
+        mutant!(CostlyPullsTakeTurns, return);
+
+        self.affordable = Some((store.spare_memory() / PULL_MEMORY_BYTES).max(COSTLY_PULLS_MAX));
         while self.in_flight.len() > self.pulls_max()
             && let Some(youngest) = self.in_flight.keys().next_back().copied()
         {
