@@ -306,8 +306,6 @@ rules! {
     ProposerSkipsLock("proposer_skips_lock", "peer", Gate),
     /// That transaction times out in a long queue.
     AttemptOutwaitsTimeout("attempt_outwaits_timeout", "peer", Gate),
-    /// A proposer queues any number of writes to large values for its rounds, where they time out.
-    LargeWritesUnpaced("large_writes_unpaced", "peer", Gate),
     /// A starting or stopping owner is the only lock server.
     LockAtOneStage("lock_at_one_stage", "peer", Gate),
     /// A peer acknowledges a stage while it holds locks from before.

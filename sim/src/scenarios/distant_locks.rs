@@ -7,10 +7,8 @@ use super::ring_changes::{expect, finish};
 use super::sites::{self, neighbour};
 use crate::oracle::Violation;
 use crate::oracle::redis::OK;
-use crate::plan::Plan;
 use crate::plan::redis::RedisPlan;
 use crate::world::World;
-use crate::world::redis::{Connection, Frontend};
 use henge::unstable::redis::Response;
 
 /// More than the syncs and local messages of a command, and less than any round trip between sites (microseconds).
@@ -127,30 +125,6 @@ pub(super) fn handover_in_a_long_queue(seed: u64, print_trace: bool) -> Vec<Viol
     for holder in holders {
         world.join(holder);
     }
-    finish(world)
-}
-
-/// Each GETEX of a large value takes a round of its own, and together they take longer than their timeout.
-pub(super) fn burst_of_large_writes(seed: u64, print_trace: bool) -> Vec<Violation> {
-    const COMMANDS: usize = 48;
-    let mut world = start(Plan { is_upgraded: true, ..sites::plan(seed, RedisPlan::default()) }, print_trace);
-    let send = |world: &mut World, peer: usize, command: String| {
-        world.spawn(peer, async move |task| Connection::new(&Frontend::new(task)).send_all(vec![command]).await)
-    };
-
-    let value = "x".repeat(530_000);
-    let set = send(&mut world, 0, format!("SET large {value}"));
-    world.join(set);
-    wait(&mut world, SECOND);
-
-    let peers = (0..world.nodes.len()).cycle().take(COMMANDS);
-    let started = Vec::from_iter(peers.map(|peer| send(&mut world, peer, "GETEX large EX 1000".to_string())));
-    let expected = Some(vec![Response::Bulk(value.into())]);
-    let failed = started.into_iter().map(|reply| world.join(reply)).filter(|reply| *reply != expected).count();
-    expect(&mut world, "redis", failed == 0, &format!("{failed} of {COMMANDS} commands have failed"));
-
-    let delete = send(&mut world, 0, "DEL large".to_string());
-    world.join(delete);
     finish(world)
 }
 

@@ -42,10 +42,6 @@ pub(in crate::peer) struct PendingCall {
     pub lock: CallLock,
     /// Present for a write once the cluster has receipts.
     pub ticket: Option<Ticket>,
-    /// The size of the large values for which this peer has made room.
-    pub large_bytes: usize,
-    /// How often its timeout has started over, because its proposer was overloaded.
-    pub restarts: u8,
 }
 
 impl PendingCall {

@@ -19,8 +19,6 @@ pub(super) struct InFlight {
     declined: Vec<(PendingCall, Failure)>,
     calls: usize,
     call_bytes: usize,
-    /// The sum of [`PendingCall::large_bytes`].
-    large_bytes: usize,
     pub tickets: Tickets,
     pub stats: TransactionStats,
 }
@@ -29,30 +27,11 @@ impl InFlight {
     pub fn open_call(&mut self, caller: Caller, transaction: Transaction, deadline_ms: u64) -> PendingCall {
         self.calls += 1;
         self.call_bytes += transaction.bytes();
-        PendingCall {
-            caller,
-            transaction,
-            deadline_ms,
-            tried: Recipients::new(),
-            lock: CallLock::None,
-            ticket: None,
-            large_bytes: 0,
-            restarts: 0,
-        }
+        PendingCall { caller, transaction, deadline_ms, tried: Recipients::new(), lock: CallLock::None, ticket: None }
     }
 
     pub fn len(&self) -> usize {
         self.calls
-    }
-
-    pub fn large_bytes(&self) -> usize {
-        self.large_bytes
-    }
-
-    /// Counts the large values of a call until it ends.
-    pub fn add_large_bytes(&mut self, call: &mut PendingCall, bytes: usize) {
-        call.large_bytes += bytes;
-        self.large_bytes += bytes;
     }
 
     pub fn is_overloaded(&self) -> bool {
@@ -128,7 +107,6 @@ impl InFlight {
         }
 
         self.calls -= 1;
-        self.large_bytes -= call.large_bytes;
         self.call_bytes -= call.transaction.bytes();
         call.caller
     }

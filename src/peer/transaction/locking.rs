@@ -18,7 +18,7 @@ use crate::peer::request::pending_transaction::{CallLock, Caller, PendingCall};
 use std::collections::BTreeMap;
 
 /// The share of its timeout for which another peer's transaction waits here.
-pub(super) const PATIENCE_MS: u64 = REQUEST_DEADLINE_MS / 4;
+const PATIENCE_MS: u64 = REQUEST_DEADLINE_MS / 4;
 
 #[derive(Default, Debug)]
 pub(super) struct LockWaits {
@@ -83,7 +83,7 @@ impl Transactions {
     /// Ends all waits after a very long pause. A write that started now would replace those of the meantime.
     pub fn cancel_waiting(&mut self, cx: &mut Cx<'_>) {
         self.lock_waits.due_ms.clear();
-        for call in std::mem::take(&mut self.lock_waits.waiting).into_values().chain(self.large_writes.take_all()) {
+        for call in std::mem::take(&mut self.lock_waits.waiting).into_values() {
             let failure = Failure::new(FailureKind::Unknown, "the command was cancelled. It may or may not take effect");
             self.in_flight.reply(cx, call, Err(failure));
         }

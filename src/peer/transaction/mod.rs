@@ -1,14 +1,13 @@
 //! Transactions: connects `crate::consensus` to links, timers and the store.
 //!
-//! A transaction passes `admit`, `router`, `pacing` and `locking` to its proposer, and waits in that partition's `queue`. `rounds`
-//! takes it through `read`, evaluation, the votes of each `acceptor`, and `commit`. `recovery` and `sweep` maintain the registers.
+//! A transaction passes `admit`, `router` and `locking` to its proposer, and waits in that partition's `queue`. `rounds` then takes
+//! it through `read`, evaluation, the votes of each `acceptor`, and `commit`. `recovery` and `sweep` maintain the registers.
 
 mod acceptor;
 mod admit;
 mod commit;
 mod in_flight;
 mod locking;
-mod pacing;
 mod queue;
 mod read;
 mod recovery;
@@ -46,7 +45,6 @@ use acceptor::{ReadServer, is_voter, respond, vote};
 use admit::validate;
 use in_flight::InFlight;
 use locking::LockWaits;
-use pacing::LargeWrites;
 use recovery::Recovery;
 use rounds::Rounds;
 use router::Arrivals;
@@ -59,9 +57,8 @@ use sweep::Sweep;
 pub(super) struct Transactions {
     in_flight: InFlight,
     arrivals: Arrivals,
-    large_writes: LargeWrites,
     lock_waits: LockWaits,
-    /// The calls that have tried all owners or met an overloaded one, and when they start over (monotonic milliseconds).
+    /// The calls that have tried all owners, and when they start over (monotonic milliseconds).
     paused: VecDeque<(u64, PendingCall)>,
     schedule: Schedule,
     reads: ReadServer,
@@ -116,7 +113,6 @@ impl Transactions {
             self.route(cx, replica, requests, call, None);
         }
         self.end_long_waits(cx);
-        self.advance_large_writes(cx);
 
         for diverted in requests.take_diverted() {
             match diverted {
@@ -365,7 +361,6 @@ impl Transactions {
     pub fn is_due(&self, now: Now) -> bool {
         self.schedule.is_dirty()
             || self.in_flight.has_declined()
-            || self.large_writes.may_start(self.in_flight.large_bytes())
             || self.next_wake().is_some_and(|due_ms| due_ms <= now.monotonic_ms)
     }
 
@@ -376,7 +371,6 @@ impl Transactions {
             self.schedule.next_wake(),
             self.recovery.next_wake(),
             self.sweep.next_wake(),
-            self.large_writes.next_wake(),
             self.lock_waits.next_wake(),
             self.in_flight.tickets.next_wake(),
             paused,

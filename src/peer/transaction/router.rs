@@ -6,7 +6,6 @@ use super::Transactions;
 use super::admit::{check_proposer, describe_missing, has_quorum, no_quorum};
 use super::in_flight::unknown_outcome;
 use crate::broken::mutant;
-use crate::limits::{RECEIPT_RETENTION_MS, REQUEST_DEADLINE_MS};
 use crate::message::{Failure, FailureKind, OperationId, PROTOCOL_COLLECTION_TRANSACTIONS, PROTOCOL_SNAPSHOTS, Transaction};
 use crate::peer::cluster::Cluster;
 use crate::peer::cluster::health::Purpose;
@@ -20,12 +19,8 @@ use crate::ring::MemberId;
 use crate::vclock::Generation;
 use std::collections::BTreeMap;
 
-/// The pause before a transaction asks all owners again, after an unknown outcome or an overload.
+/// The pause before a transaction with an unknown outcome asks all owners again.
 const RETRY_PAUSE_MS: u64 = 100;
-/// How often a Redis transaction starts over at an overloaded proposer. Behind large writes, that takes half a minute.
-const RESTARTS_MAX: u8 = 24;
-// A receipt must outlast all attempts: the first, the restarts, and one after the wait for the locks.
-const _: () = assert!((RESTARTS_MAX as u64 + 2) * REQUEST_DEADLINE_MS < RECEIPT_RETENTION_MS);
 
 impl Transactions {
     /// Passes a transaction of this peer's clients to its next owner, which may be this peer. `refusal` is the last owner's.
@@ -48,15 +43,6 @@ impl Transactions {
             return;
         }
 
-        // Another owner would only compete with the overloaded one. The wait does not count towards the timeout.
-        if refusal.as_ref().is_some_and(|failure| failure.kind == FailureKind::Overloaded) && may_restart(cx, &call) {
-            call.restarts += 1;
-            call.deadline_ms = cx.now.monotonic_ms + REQUEST_DEADLINE_MS;
-            call.tried.clear();
-            self.paused.push_back((cx.now.monotonic_ms + RETRY_PAUSE_MS, call));
-            return;
-        }
-
         while cx.now.monotonic_ms < call.deadline_ms
             && let Some(owner) = cx
                 .health()
@@ -65,7 +51,7 @@ impl Transactions {
             if let CallLock::Needed(need) = call.lock
                 && (owner == cluster.me() || call.ticket.is_none())
             {
-                self.pace(cx, replica.store(), partition, call, need);
+                self.lock_waits.new.push((call, need));
                 return;
             }
 
@@ -112,15 +98,10 @@ impl Transactions {
         let partition = call.partition(cx.cluster);
         match (check_proposer(cx, replica, partition, &call.transaction), call.lock) {
             (Err(failure), _) => self.in_flight.decline(cx, call, failure),
-            (Ok(()), CallLock::Needed(need)) => self.pace(cx, replica.store(), partition, call, need),
+            (Ok(()), CallLock::Needed(need)) => self.lock_waits.new.push((call, need)),
             (Ok(()), _) => self.schedule.get_or_create(partition, replica.store()).push(call),
         }
     }
-}
-
-/// True for a Redis transaction that holds no lock, and has not timed out.
-fn may_restart(cx: &Cx<'_>, call: &PendingCall) -> bool {
-    matches!(call.lock, CallLock::Needed(_)) && call.restarts < RESTARTS_MAX && cx.now.monotonic_ms < call.deadline_ms
 }
 
 /// True if a client of this peer has given up a write that no proposer can have run. A retry goes on, because its receipt is what

@@ -142,7 +142,6 @@ pub const DIRECTED: &[Directed] = &[
         run: distant_locks::handover_in_a_long_queue,
         detects: &[Rule::HandoverTimesOut, Rule::AttemptOutwaitsTimeout],
     },
-    Directed { name: "a burst of large writes", run: distant_locks::burst_of_large_writes, detects: &[Rule::LargeWritesUnpaced] },
     Directed {
         name: "a handover outlasts its sender",
         run: distant_locks::handover_outlasts_its_sender,
