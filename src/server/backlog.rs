@@ -46,18 +46,21 @@ impl Backlog {
     /// Waits until the socket is readable. False if all delayed input is among the `buffered_bytes`.
     pub(crate) async fn has_more(&mut self, socket: &Reader, buffered_bytes: usize) -> io::Result<bool> {
         let interval_end = self.interval_end.get_or_insert_with(Instant::now);
-        while buffered_bytes < BYTES_MAX {
+        if buffered_bytes >= BYTES_MAX {
+            return Ok(false);
+        }
+
+        loop {
             if let Ok(ready) = timeout_at(*interval_end, socket.readable()).await {
                 return ready.map(|()| true);
             }
             if buffered_bytes < self.earlier_bytes + BYTES_MIN {
-                break;
+                return Ok(false);
             }
 
             self.earlier_bytes = buffered_bytes;
             *interval_end = Instant::now() + INTERVAL;
         }
-        Ok(false)
     }
 }
 
