@@ -98,11 +98,6 @@ impl LargeReads {
         }
     }
 
-    /// True if other connections may have to wait until the client has taken its reply.
-    pub(super) fn has_overdraft(&self) -> bool {
-        lock(&self.overdraft).is_some()
-    }
-
     fn has_room_ahead(&self, bytes: usize) -> bool {
         self.reserved_bytes.load(Relaxed) + bytes <= REPLY_WINDOW_BYTES && bytes <= self.shared.spare_bytes()
     }
@@ -141,7 +136,6 @@ impl LargeReads {
         }
         if overdraft.is_none() {
             self.watch.on_lack_of_memory();
-            self.shared.overdraft_wanted.notify_waiters();
         }
         overdraft.is_some()
     }
