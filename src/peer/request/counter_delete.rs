@@ -7,6 +7,7 @@
 use super::Requests;
 use super::operation::{Caller, Machine, Operation, PendingWrite, ReplyTo};
 use super::prepare::{NotPrepared, rejection};
+use super::prior_read::PriorRead;
 use super::write::{WriteRound, paces_uploads};
 use crate::broken::mutant;
 use crate::coordinator::{Intent, PrepareError, View, Write};
@@ -45,7 +46,14 @@ impl PendingWrite {
         let is_whole = matches!(self.intent, Intent::Whole(_));
         let mut probed_paths = Vec::new();
         if let Some(signed) = self.signed.as_deref() {
-            if !amounts.is_empty() && has_folded_since(signed, &amounts, self.reported.as_deref(), view) {
+            // An owner sends its own amounts ahead of its report. One that is still missing here belongs to a transaction in
+            // progress, unless this replica is behind.
+            let lacks_reported =
+                self.reported.as_ref().is_some_and(|dots| unseen(dots, view).dots().any(|dot| !covers(signed, dot)));
+            if amounts.is_empty() && lacks_reported && self.may_read_majority(cx, &Path::ROOT) {
+                return Err(NotPrepared::ReadFirst(Path::ROOT, PriorRead::Optional));
+            }
+            if !amounts.is_empty() && (lacks_reported || has_folded_since(signed, &amounts, view)) {
                 return Err(rejection(PrepareError::CounterChanged).into());
             }
 
@@ -69,13 +77,8 @@ impl PendingWrite {
 }
 
 /// True if an amount that a context does not cover may include one that it does.
-fn has_folded_since(signed: &SignedContext, amounts: &[&Version], reported: Option<&DotSet>, view: View<'_>) -> bool {
+fn has_folded_since(signed: &SignedContext, amounts: &[&Version], view: View<'_>) -> bool {
     mutant!(FoldedCounterDeleted, return false);
-
-    // An owner sends its own amounts ahead of its report. One that is still missing here is that of a transaction in progress.
-    if reported.is_some_and(|reported| unseen(reported, view).dots().any(|dot| !covers(signed, dot))) {
-        return true;
-    }
 
     let mut gone = signed.live.clone();
     gone.subtract(&view.entry.dots().collect());

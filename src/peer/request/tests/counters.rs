@@ -329,6 +329,19 @@ fn delete_with_a_context_leaves_exactly_the_later_increments() {
 }
 
 #[test]
+fn an_owner_that_has_missed_a_counter_also_refuses_a_context_from_before_its_compaction() {
+    let mut cluster = TestCluster::upgraded(3);
+    cluster.filter = Box::new(|to, message| to != 2 || !matches!(message, Message::Apply(_)));
+    let seen = written(cluster.request(0, increment("k", "", 100))).context;
+    for _ in 0..AMOUNTS_KEPT {
+        written(cluster.request(0, increment("k", "", 1)));
+    }
+
+    cluster.filter = Box::new(|_, _| true);
+    assert_eq!(failed(cluster.request(2, remove("k", "", &seen))).kind, FailureKind::TooManySiblings);
+}
+
+#[test]
 fn only_the_delete_of_a_counter_waits_for_every_owner() {
     let mut cluster = TestCluster::upgraded(3);
     cluster.put(0, "value", "1", &NONE);
