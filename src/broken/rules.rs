@@ -404,6 +404,8 @@ rules! {
     HeldUpForwardRuns("held_up_forward_runs", "peer", Gate),
     /// A write fails when its key's only owner returns it, although its client still waits.
     ReturnedForwardFails("returned_forward_fails", "peer", Gate),
+    /// A key's only owner proposes a transaction that a pause has held up.
+    HeldUpAttemptRuns("held_up_attempt_runs", "peer", Gate),
     /// An owner runs a SET that was handed over, although a pause or a cut has held it up in the wait for its lock.
     HeldUpHandoverRuns("held_up_handover_runs", "peer", Gate),
     /// A combined write of a hot key includes the commands that their clients have given up.

@@ -159,7 +159,7 @@ pub(super) fn coordinator_is_frozen(seed: u64, print_trace: bool) -> Vec<Violati
 
 /// The same with one replica, so that the sender has no other owner to turn to.
 pub(super) fn only_owner_is_frozen(seed: u64, print_trace: bool) -> Vec<Violation> {
-    let world = start(Plan { replicas: 1, redis: Some(RedisPlan::default()), ..plan(seed, 3) }, print_trace);
+    let mut world = start(Plan { replicas: 1, is_upgraded: true, redis: Some(RedisPlan::default()), ..plan(seed, 3) }, print_trace);
     let owner = world.owners_of(world.partition_of(X.as_bytes()))[0];
     let forwarder = (owner + 1) % 3;
     let send_to_frozen = |world: &mut World, write| {
@@ -170,7 +170,13 @@ pub(super) fn only_owner_is_frozen(seed: u64, print_trace: bool) -> Vec<Violatio
         sent
     };
 
-    check_forwarded_sets(world, (owner + 2) % 3, send_to_frozen)
+    let next = (owner + 2) % 3;
+    let patient = send_to_frozen(&mut world, "SET $ first NX");
+    expect_reply(&mut world, patient, "OK", "a SET NX whose client waits");
+    let abandoned = send_to_frozen(&mut world, "SET $ old XX");
+    move_on(&mut world, abandoned, "SET XX", next, |_| {});
+
+    check_forwarded_sets(world, next, send_to_frozen)
 }
 
 /// An owner with a wrong clock forwards the write to another, which has just frozen.

@@ -47,7 +47,7 @@ use in_flight::InFlight;
 use locking::LockWaits;
 use recovery::Recovery;
 use rounds::Rounds;
-use router::Arrivals;
+use router::{Arrivals, must_return};
 use schedule::Schedule;
 use std::collections::VecDeque;
 use sweep::Sweep;
@@ -167,6 +167,11 @@ impl Transactions {
             self.in_flight.decline(cx, call, arrived_late(cx.cluster, FailureKind::Unavailable));
         } else if let Err(failure) = validate(cx.cluster, replica, requests, &self.in_flight, &call.transaction) {
             self.in_flight.decline(cx, call, failure);
+        } else if let Caller::Peer(sender, id) = call.caller
+            && must_return(cx, sender, &call)
+        {
+            self.in_flight.close_call(cx, call);
+            cx.send_consensus([sender], ConsensusMessage::Moved { id });
         } else {
             self.propose(cx, replica, call);
         }

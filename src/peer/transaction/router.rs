@@ -116,6 +116,16 @@ pub(super) fn is_abandoned(cx: &Cx<'_>, call: &PendingCall) -> bool {
     !call.is_retry() && to.is_abandoned(cx)
 }
 
+/// True for a write that a pause or a cut has held up on its way to the only owner. Its sender routes it again if its client still
+/// waits. With other owners, the sender has already turned to one of those.
+pub(super) fn must_return(cx: &Cx<'_>, sender: MemberId, call: &PendingCall) -> bool {
+    mutant!(HeldUpAttemptRuns, return false);
+    call.ticket.is_some()
+        && cx.interruptions.is_recent()
+        && cx.cluster.heartbeats.delay_ms(sender, cx.now.monotonic_ms) > 0
+        && cx.cluster.owners_of(call.partition(cx.cluster)).len() == 1
+}
+
 /// An older owner would close the link on a message that it cannot decode.
 fn check_protocol(cluster: &Cluster, owner: MemberId, transaction: &Transaction) -> Result<(), Failure> {
     let protocol = cluster.protocol_of(owner);

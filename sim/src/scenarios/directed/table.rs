@@ -251,7 +251,7 @@ pub const DIRECTED: &[Directed] = &[
     Directed {
         name: "a client times out behind the only owner",
         run: abandonment::only_owner_is_frozen,
-        detects: &[Rule::HeldUpForwardRuns, Rule::ReturnedForwardFails],
+        detects: &[Rule::HeldUpForwardRuns, Rule::ReturnedForwardFails, Rule::HeldUpAttemptRuns],
     },
     Directed {
         name: "a client times out at an owner that forwards",
