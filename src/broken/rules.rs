@@ -647,6 +647,8 @@ rules! {
     DeletedAmountsFolded("deleted_amounts_folded", "peer", Gate),
     /// A transaction does the same.
     TransactionFoldsDeleted("transaction_folds_deleted", "coordinator", Gate),
+    /// Each write of a block to one key is a delta of its own.
+    BlockAppliedInSteps("block_applied_in_steps", "coordinator", Gate),
     /// A delete is not told of the amounts that a transaction is about to commit.
     ProposedAmountsUnreported("proposed_amounts_unreported", "peer", Gate),
     /// A delete with a context does not keep the owners from compacting its amounts.

@@ -1,9 +1,9 @@
 //! Directed runs in which the requests of other frontends meet Redis commands, or small quorums.
 
 use super::directed::{SECOND, start, wait};
-use super::ring_changes::{expect, finish};
+use super::ring_changes::{block, expect, finish};
 use super::sites::{self, TAG};
-use super::transactions::{self, block_applies};
+use super::transactions::{self, X, block_applies};
 use crate::oracle::Violation;
 use crate::plan::Plan;
 use crate::plan::redis::RedisPlan;
@@ -11,9 +11,10 @@ use crate::workload::redis::Request;
 use crate::world::World;
 use crate::world::redis::{Connection, Frontend};
 use bytes::Bytes;
-use henge::message::{Body, FailureKind, Get, Quorum, Reply};
+use henge::message::{Apply, Body, FailureKind, Get, Quorum, Reply};
 use henge::unstable::redis::{Quorums, Response};
 use henge::unstable::{Backend, Change, Scan, Write, WriteOptions};
+use henge::vclock::unpack;
 
 /// Less than the delay between any two sites (microseconds).
 const STEP: u64 = 15_000;
@@ -116,6 +117,30 @@ fn read_context(world: &mut World, peer: usize, key: &str) -> Bytes {
             Bytes::new()
         }
     }
+}
+
+/// A block creates a key and deletes it again, while the replicas receive no deletes.
+pub(super) fn plain_read_meets_a_block(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let plan = Plan { is_upgraded: true, redis: Some(RedisPlan::default()), ..transactions::plan(seed, 3) };
+    let mut world = start(plan, print_trace);
+    let is_delete = |apply: &Apply| unpack(&apply.entry).is_ok_and(|entry| entry.dots().next().is_none());
+    block(&mut world, move |_, _, message| message.applies().iter().any(is_delete));
+
+    let commands = [format!("INCR {X}"), format!("PEXPIREAT {X} 1")];
+    let sent = world.send_pipeline(0, vec![Request::Block(commands.into())]);
+    wait(&mut world, SECOND / 2);
+
+    for peer in 0..3 {
+        let quorums = Quorums { r: Quorum::Exactly(1), ..Quorums::default() };
+        let read = async move |task| Connection::with_quorums(&Frontend::new(task), quorums).send(format!("GET {X}")).await;
+        let value = world.run_task(peer, read);
+        expect(&mut world, "redis", value == Some(Response::Null), &format!("a read has found {value:?} in the middle of a block"));
+    }
+
+    block(&mut world, |_, _, _| false);
+    let replies = format!("{:?}", world.join(sent.replies));
+    expect(&mut world, "redis", replies.contains("[Integer(1), Integer(1)]"), &format!("the block has returned {replies}"));
+    finish(world)
 }
 
 /// Each owner alone has one key. A scan of all replicas must list them all, as a read of all replicas finds them.

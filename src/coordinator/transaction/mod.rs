@@ -1,5 +1,6 @@
 //! Evaluates transactions on the result of a quorum read, and collects the deltas that a consensus round then orders.
 
+mod coalesce;
 mod condition;
 mod dry_run;
 mod evict;
@@ -50,7 +51,7 @@ pub(crate) struct Environment<'a> {
 /// The effects of one or more transactions.
 #[derive(Default, Debug)]
 pub(crate) struct Changes {
-    /// Deltas of one key stay separate: a dot that no replica ever saw live would leave a hole in the clocks.
+    /// Those of different transactions stay separate: a dot that no replica ever saw live would leave a hole in the clocks.
     pub deltas: Vec<Delta>,
     /// The number of dots used.
     pub dots: u32,
@@ -161,6 +162,7 @@ impl<'a> Evaluator<'a> {
         }
 
         if !transaction.is_bulk_restore() {
+            self.coalesce(&mut changes, &mut entries);
             changes.write_back_deletes(&entries)?;
         }
         let fencing_token = if changes.deltas.is_empty() { 0 } else { self.next_fencing_token() };

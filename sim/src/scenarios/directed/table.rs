@@ -635,6 +635,11 @@ pub const DIRECTED: &[Directed] = &[
         run: frontends::counter_is_deleted_with_a_context,
         detects: &[Rule::CounterDeleteUnprobed, Rule::FoldedCounterDeleted],
     },
+    Directed {
+        name: "a plain read meets a block",
+        run: frontends::plain_read_meets_a_block,
+        detects: &[Rule::BlockAppliedInSteps],
+    },
     Directed { name: "a scan asks all replicas", run: frontends::scan_of_all_replicas, detects: &[Rule::ScanReadsMajority] },
     Directed {
         name: "a key is created again under skew",
