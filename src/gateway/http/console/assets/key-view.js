@@ -60,7 +60,9 @@ function show(entry, why, title, reload) {
   const erase = async () => {
     // A busy counter changes all the time, which a delete with its context would not get past.
     const keepsLaterWrites = value?.kind !== "counter";
-    const note = keepsLaterWrites ? "A write made since you opened it is kept." : "That includes the increments since you opened it.";
+    const note = keepsLaterWrites
+      ? "A write made since you opened it is kept."
+      : "That includes the increments since you opened it.";
     const body = [html("p", { class: "data" }, keyTitle(key)), html("p", { class: "dim" }, note)];
     const action = () => remove(entry, keepsLaterWrites);
     if (!(await openForm({ title: "Delete this key?", body, submit: "Delete", tone: "danger", action }))) return;
