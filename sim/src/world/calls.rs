@@ -15,6 +15,8 @@ const GRACE: u64 = 1_000_000;
 
 /// The client id of the calls that a frontend passes to its peer without delay.
 pub(super) const LOCAL_CLIENT: u64 = 751;
+/// The same, if its calls are delayed like those of a remote client.
+pub(super) const DELAYED_CLIENT: u64 = 750;
 
 /// A message from a client.
 #[derive(Clone, Debug)]
@@ -79,6 +81,8 @@ pub(super) struct Calls {
     pending: BTreeMap<Origin, (usize, Handler)>,
     /// The transactions to which no peer has replied, including those that their clients have given up.
     unanswered: BTreeSet<Origin>,
+    /// The transactions on their way from a frontend to its own peer, whose options a frame would leave out.
+    pub unencoded: BTreeMap<Origin, Transaction>,
 }
 
 impl World {
@@ -104,6 +108,9 @@ impl World {
             Call::Transaction(transaction) => match frames::of_transaction(origin.request, transaction) {
                 Ok(frame) => {
                     self.calls.unanswered.insert(origin);
+                    if matches!(client, LOCAL_CLIENT | DELAYED_CLIENT | Origin::OBJECTS_CLIENT) {
+                        self.calls.unencoded.insert(origin, transaction.clone());
+                    }
                     self.after(delay, Event::Request { node, incarnation, origin, frame });
                 }
                 Err(error) => self.report_codec_error(&error, &format!("{transaction:?}")),

@@ -229,6 +229,7 @@ impl World {
     }
 
     pub(super) fn on_request(&mut self, n: usize, incarnation: u64, origin: Origin, frame: Bytes) {
+        let unencoded = self.calls.unencoded.remove(&origin);
         let node = &self.nodes[n];
         if node.incarnation != incarnation || node.peer.is_none() || node.stopping {
             let delay = self.plan.network.base_delay(self.link_rngs.link(n, n));
@@ -246,7 +247,8 @@ impl World {
                 );
                 self.enqueue(n, PeerEvent::Call { from: origin, call: PeerCall::Request(request) });
             }
-            Ok(Call::Transaction(transaction)) => {
+            Ok(Call::Transaction(decoded)) => {
+                let transaction = unencoded.unwrap_or(decoded);
                 self.trace.frame(&Category::Consensus, self.time, format_args!("ask {n} {origin:?}"), &frame, || {
                     describe(trace::transactions::request(&transaction))
                 });

@@ -2,7 +2,7 @@
 
 use crate::plan::Plan;
 use crate::workload::redis::races::LINEARIZABLE_PREFIX;
-use crate::world::calls::LOCAL_CLIENT;
+use crate::world::calls::{DELAYED_CLIENT, LOCAL_CLIENT};
 use crate::world::tasks::{Task, written_key};
 use bytes::Bytes;
 use henge::auth::Action;
@@ -20,8 +20,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The client id of calls that are delayed like those of a remote client.
-const DELAYED_CLIENT: u64 = 750;
 /// The chunks that a download fetches ahead.
 const PREFETCH: usize = 2;
 
