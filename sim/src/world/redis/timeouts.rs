@@ -29,7 +29,7 @@ const WRITES: [&[&str]; 6] =
 /// Bounds the cost of a run with many faults.
 const ATTEMPTS_MAX: usize = 100;
 /// The writes that each affected member gets at the start of a long fault.
-const WRITES_PER_MEMBER: usize = 3;
+const WRITES_PER_MEMBER: usize = 6;
 /// Bounds the search for a key whose owners the fault affects.
 const KEYS_TRIED_MAX: usize = 8;
 
@@ -107,6 +107,12 @@ impl World {
                 self.send_impatient_write(node, self.next_impatient_key(0));
             }
         }
+    }
+
+    /// Lengthens half of the cuts in a run with these clients, since few would otherwise last until a timeout.
+    pub(in crate::world) fn outlast_timeouts(&mut self, length: u64) -> u64 {
+        let is_long = self.redis.timeouts.rng.as_mut().is_some_and(|rng| rng.chance(0.5));
+        if is_long { length.max(HOLD_UP + 2 * PATIENCE_MAX) } else { length }
     }
 
     /// Sends writes that a pause or a cut of this length, which has just begun, is likely to hold up.
