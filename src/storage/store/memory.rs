@@ -15,6 +15,7 @@ impl Store {
     /// Sets the memory limit for the whole process.
     pub(super) fn set_memory(&mut self, bytes_max: usize) {
         self.budget.set_bytes_max(bytes_max);
+        self.compaction.set_memory(bytes_max);
     }
 
     /// True if the log has grown enough that another memory accounting pass is due.

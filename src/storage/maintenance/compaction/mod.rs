@@ -40,7 +40,7 @@ pub(in crate::storage) use job::{copy, drop_segments, gather};
 
 use super::context::Cx;
 use crate::broken::mutant;
-use crate::limits::{COMPACTION_BYTES_MIN, COMPACTION_STEP_BYTES};
+use crate::limits::{COMPACTION_BYTES_MIN, COMPACTION_STEP_BYTES, MEMORY_BYTES_MIN};
 use crate::message::Lsn;
 use crate::ring::PartitionId;
 use crate::storage::io::disk::{DiskError, Reason};
@@ -83,6 +83,8 @@ pub(in crate::storage) struct Compaction {
     bytes_min: u64,
     /// Bytes per scan at full speed.
     piece_bytes: usize,
+    /// Bytes per scan that the memory allows.
+    piece_bytes_max: usize,
     /// The rate chosen at the last evaluation.
     rate: Rate,
     /// When the next piece is due.
@@ -182,6 +184,7 @@ impl Compaction {
             empty: BTreeMap::new(),
             bytes_min: COMPACTION_BYTES_MIN,
             piece_bytes: COMPACTION_STEP_BYTES,
+            piece_bytes_max: usize::MAX,
             rate: Rate::Full,
             next: Due::default(),
             is_full: false,
@@ -198,6 +201,10 @@ impl Compaction {
         self.piece_bytes = piece_bytes;
     }
 
+    pub fn set_memory(&mut self, bytes: usize) {
+        self.piece_bytes_max = bytes.max(MEMORY_BYTES_MIN as usize) / PIECE_SHARE;
+    }
+
     /// True if enough is buffered to justify a copy and its sync before the scan ends.
     fn has_enough(&self) -> bool {
         let has_pieces = |count: usize| self.live_records.source.len() >= count * self.piece();
@@ -207,7 +214,7 @@ impl Compaction {
 
     /// Bytes per scan at the current rate.
     fn piece(&self) -> usize {
-        self.piece_bytes / self.rate.divisor()
+        (self.piece_bytes / self.rate.divisor()).min(self.piece_bytes_max)
     }
 
     /// Makes the next step due immediately, because writes are waiting for space.
@@ -553,6 +560,8 @@ fn key_of(source: &Bytes, at: u32, size: u32) -> (PartitionId, &[u8]) {
     }
 }
 
+/// A piece takes at most 1/n of the memory. The buffers of a scan, a copy and its log record add up to about 60 pieces.
+const PIECE_SHARE: usize = 2_048;
 /// Minimum size of all but a victim's last copy, since each copy costs a sync.
 const PIECES_PER_COPY: usize = 2;
 /// Size at which a copy starts even if it has only a few large records.
