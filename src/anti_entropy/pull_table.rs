@@ -28,6 +28,8 @@ pub(crate) struct Pulls {
     throttle: Throttle,
     /// No request is sent before this time (monotonic milliseconds).
     pub paused_until_ms: u64,
+    /// No request is sent until the log has caught up. Unlike a write, a pull does not otherwise wait for the disk.
+    waits_for_log: bool,
     has_remote_clients: bool,
     /// See [`Pulls::expedite`].
     urgent: BTreeSet<PartitionId>,
@@ -71,7 +73,8 @@ impl Pulls {
 
     /// The next timeout or end of throttling (monotonic milliseconds).
     pub fn next_wake(&self) -> Option<u64> {
-        let resume = (!self.ready.is_empty() && self.bytes_in_flight() < WINDOW_BYTES).then(|| self.resume_ms());
+        let can_send = !self.ready.is_empty() && !self.waits_for_log && self.bytes_in_flight() < WINDOW_BYTES;
+        let resume = can_send.then(|| self.resume_ms());
         self.in_flight.values().filter_map(Pull::due_ms).chain(resume).min()
     }
 
@@ -189,7 +192,8 @@ impl Pulls {
 
     /// Advances the next ready pull, if the limits allow. `outstanding` counts the bytes in flight.
     pub fn poll(&mut self, now_ms: u64, store: &mut Store, outstanding: &mut usize) -> Option<(OperationId, PullAction)> {
-        while *outstanding < WINDOW_BYTES && self.resume_ms() <= now_ms {
+        self.waits_for_log = store.is_repair_backlog_full();
+        while !self.waits_for_log && *outstanding < WINDOW_BYTES && self.resume_ms() <= now_ms {
             let id = self.ready.pop_front()?;
             let Some(pull) = self.in_flight.get_mut(&id) else { continue };
             let next = pull.next(now_ms, store);

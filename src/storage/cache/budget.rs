@@ -178,6 +178,11 @@ impl Budget {
     pub fn pending_bytes_max(&self) -> usize {
         LOG_PENDING_BYTES_MAX.min(self.bytes_max / PENDING_SHARE)
     }
+
+    /// The backlog up to which repair may add to it.
+    pub fn repair_pending_bytes_max(&self) -> usize {
+        (self.spare_bytes() / BACKLOG_COPIES).min(self.pending_bytes_max()).max(REPAIR_PENDING_BYTES_MIN)
+    }
 }
 
 /// 1/n of the budget is reserved for untracked memory.
@@ -192,6 +197,10 @@ const TAIL_SHARE: usize = 4;
 const TAIL_BYTES_MAX: usize = 64 << 20;
 /// Up to 1/n of the budget may be queued for the disk.
 const PENDING_SHARE: usize = 8;
+/// A backlog takes up to this multiple of its size, since its buffer grows by doubling.
+const BACKLOG_COPIES: usize = 4;
+/// Repair may always queue this much for the disk, or a full peer could never catch up.
+const REPAIR_PENDING_BYTES_MIN: usize = 1 << 20;
 /// 1/n of the budget is headroom for data from other peers once clients' new keys are rejected.
 const REPAIR_SHARE: usize = 16;
 /// Eviction keeps 1/n of the budget for new keys. That also leaves some for hints.

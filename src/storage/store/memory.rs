@@ -105,6 +105,11 @@ impl Store {
         self.pending_bytes() >= self.budget.pending_bytes_max()
     }
 
+    /// True if repair must wait for the backlog to shrink.
+    pub(crate) fn is_repair_backlog_full(&self) -> bool {
+        self.pending_bytes() >= self.budget.repair_pending_bytes_max()
+    }
+
     /// True if the backlog is half way to that point. The other half is for the work that has been admitted meanwhile.
     pub(crate) fn is_write_backlog_high(&self) -> bool {
         self.pending_bytes() >= self.budget.pending_bytes_max() / 2
