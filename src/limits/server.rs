@@ -75,7 +75,7 @@ pub const MEMORY_BYTES_MIN: u64 = 128 << 20;
 pub const MEMORY_BYTES_BASELINE: usize = 24 << 20;
 /// Further memory that a peer with a cache sets aside (bytes). Such a peer is always full, so it has no cached records to give up for
 /// the buffers of eviction, repair and checkpoints, which the allocator keeps for a second after they are freed.
-pub(crate) const MEMORY_BYTES_FOR_EVICTION: usize = 16 << 20;
+pub(crate) const MEMORY_BYTES_FOR_EVICTION: usize = 24 << 20;
 /// Input that one side may send during a TLS handshake (bytes). Fits a post-quantum key share and a long certificate chain.
 pub const TLS_HANDSHAKE_BYTES_MAX: usize = 32 << 10;
 /// Maximum size of a PEM file (bytes). Fits a system's bundle of CAs several times.
