@@ -11,6 +11,9 @@ use crate::ring::{Change, ClusterId, Founder};
 use crate::server::names::DisplayNames;
 use std::collections::BTreeMap;
 
+/// Older founders cannot read a protocol from the cluster's id, and start at 1.
+const PROTOCOL_IN_CLUSTER_ID: u16 = 6;
+
 /// The flags of `henge form`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
@@ -174,15 +177,18 @@ pub(super) async fn form(addresses: &[String], replicas: u8, partitions: u16, co
     Ok(Formed { change, members: config.participants().count(), replicas, new, bootstrapped })
 }
 
-/// The protocol that a new cluster requires: the current one, unless a founder is too old to read that from the cluster's id.
+/// The protocol that a new cluster requires: the newest that all founders have.
 async fn initial_protocol(addresses: &[String], connector: &Connector) -> Result<u16, Exit> {
+    let mut common = PROTOCOL;
     for address in addresses {
-        if Admin::connect_with(address, connector).await?.protocol() < PROTOCOL {
+        let protocol = Admin::connect_with(address, connector).await?.protocol();
+        if protocol < PROTOCOL {
             output::eprint_line(format!("warning: {address} runs an older release; upgrade it, and run `henge cluster upgrade`"));
-            return Ok(1);
         }
+        common = common.min(protocol);
     }
-    Ok(PROTOCOL)
+
+    Ok(if common < PROTOCOL_IN_CLUSTER_ID { 1 } else { common })
 }
 
 /// The newest configuration among these peers. Peers that predate ring changes have the initial one.

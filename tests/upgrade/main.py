@@ -77,7 +77,7 @@ def upgrade(cluster: Cluster, workload: Workload, old: Path, joiner: Peer, relea
         workload.report(f"{joiner.name} joined the mixed cluster")
 
     steps = [(first, old), (third, cluster.program), (first, cluster.program)]
-    if len(cluster.members) > REPLICAS and not release.has_newest_protocol:
+    if len(cluster.members) > REPLICAS and not release.has_protocol_6:
         # Such a release counts a hint towards W while another owner restarts, and a read at that owner can then miss the write.
         steps = [(third, cluster.program), (first, old), (first, cluster.program)]
 
@@ -104,11 +104,18 @@ def resize(cluster: Cluster, workload: Workload, joiners: list[Peer]) -> None:
     require(native_errors(workload) == errors, "requests of old clients failed during a ring change")
 
 
-def refuse_old_binary(cluster: Cluster, old: Path) -> None:
+def refuse_old_binary(cluster: Cluster, old: Path, release: Release) -> None:
     founder = cluster.members[0]
     founder.stop()
-    require(not founder.try_start(old), "the old release opened a data directory of the newest format")
-    print(f"{founder.name} can no longer roll back: {founder.last_log_line()}")
+    if release.has_protocol_6:
+        founder.start(old)
+        wait_until("the old peer to be refused", lambda: "but its cluster requires" in founder.log.read_text())
+        require(not cluster.is_healthy(), "the old release linked with a cluster of the newest protocol")
+        founder.stop()
+    else:
+        require(not founder.try_start(old), "the old release opened a data directory of the newest format")
+    print(f"{founder.name} can no longer roll back")
+
     founder.start(cluster.program)
     wait_until("links between all members", cluster.is_healthy)
     [joiner] = cluster.start_peers(1, old)
@@ -133,8 +140,7 @@ def run(cluster: Cluster, release: Release, old: Path) -> None:
         restart(cluster, workload, cluster.members[1], cluster.program)
         workload.report(f"restarted {cluster.members[1].name}")
 
-    if not release.has_newest_protocol:
-        refuse_old_binary(cluster, old)
+    refuse_old_binary(cluster, old, release)
     workload.verify()
     for peer in cluster.started:
         require("panicked" not in peer.log.read_text(), f"{peer.name} panicked; see {peer.log}")

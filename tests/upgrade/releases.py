@@ -23,8 +23,8 @@ class Release:
     has_transactions: bool = True
     has_scripts: bool = True
     has_s3: bool = True
-    # If so, `henge cluster upgrade` changes nothing, and a rollback stays possible.
-    has_newest_protocol: bool = False
+    # If so, it opens the newest storage format, and waits for an owner that restarts.
+    has_protocol_6: bool = False
 
     def program(self) -> Path:
         """Builds the release's binary, unless an earlier run has."""
@@ -49,7 +49,7 @@ RELEASES = {
     ),
     "0.2.0": Release("0969e6ec434972e7b478cc95cecbd4162d5acc39", has_scripts=False, has_s3=False),
     "0.3.0": Release("28a986527b757dd7765b2816ed3eaed742b6b024"),
-    "0.4.0": Release("04bad0d46300c59764064158cd1b9079acb5f9c6", has_newest_protocol=True),
+    "0.4.0": Release("04bad0d46300c59764064158cd1b9079acb5f9c6", has_protocol_6=True),
 }
 
 

@@ -8,6 +8,9 @@ const SKEW_STREAM: u64 = 1 << 46;
 const HEARTBEAT_STREAM: u64 = SKEW_STREAM + 1;
 const OLD_PEER_STREAM: u64 = SKEW_STREAM + 2;
 
+/// That of release 0.4.0.
+const LAST_RELEASED_PROTOCOL: u16 = 6;
+
 /// A peer that runs the current code, but links at the protocol of an earlier release.
 #[derive(Clone, Copy, Debug)]
 pub struct OldPeer {
@@ -47,6 +50,11 @@ impl Plan {
                 let upgrade_after = is_upgraded.then(|| rng.below(self.fault_phase / 2));
                 self.old_peers.push(OldPeer { node, upgrade_after });
             }
+        }
+
+        if rng.chance(0.5) {
+            self.old_protocol = LAST_RELEASED_PROTOCOL;
+            self.is_upgraded = true;
         }
     }
 }

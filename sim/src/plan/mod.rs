@@ -132,11 +132,13 @@ pub struct Plan {
     pub skew_ms_max: u64,
     /// The peers that still link at an earlier protocol.
     pub old_peers: Vec<OldPeer>,
+    /// That protocol.
+    pub old_protocol: u16,
     /// See [`Feature::Restarts`].
     pub has_rolling_restarts: bool,
     /// See [`Feature::Web`].
     pub has_web_clients: bool,
-    /// Whether the cluster requires the current protocol from its start.
+    /// Whether the cluster starts at the newest protocol of all its founders, which is at least 6. Otherwise it starts at 1.
     pub is_upgraded: bool,
 }
 
@@ -486,6 +488,7 @@ impl Plan {
             sites: None,
             skew_ms_max: 0,
             old_peers: Vec::new(),
+            old_protocol: if seed.is_multiple_of(2) { 4 } else { 5 },
             has_rolling_restarts: false,
             has_web_clients: false,
             is_upgraded: true,

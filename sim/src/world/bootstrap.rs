@@ -65,8 +65,9 @@ impl World {
     fn bootstrap_change(&self) -> Change {
         let mut rng = SimRng::new(self.plan.seed, 3);
         let random = u128::from(rng.next_u64()) << 64 | u128::from(rng.next_u64());
+        let protocol = if self.plan.old_peers.is_empty() { PROTOCOL } else { self.plan.old_protocol };
         Change::Formed {
-            cluster: if self.plan.is_upgraded { ClusterId::with_protocol(random as u64, PROTOCOL) } else { ClusterId(random) },
+            cluster: if self.plan.is_upgraded { ClusterId::with_protocol(random as u64, protocol) } else { ClusterId(random) },
             secret: (u128::from(rng.next_u64()) << 64 | u128::from(rng.next_u64())).to_le_bytes(),
             partitions: self.plan.partitions,
             replicas: self.plan.replicas,

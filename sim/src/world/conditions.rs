@@ -4,8 +4,6 @@ use super::{Event, World};
 use crate::plan::schedule::Kind;
 use henge::membership::{Command, PROTOCOL};
 
-/// Those of releases 0.2.0 and 0.3.0.
-const OLD_PROTOCOLS: [u16; 2] = [4, 5];
 /// The time between attempts to upgrade the cluster (microseconds).
 const UPGRADE_INTERVAL: u64 = 1_000_000;
 
@@ -29,7 +27,7 @@ impl World {
         // A process keeps its release while it drains.
         let is_old_process = |n: &usize| self.nodes[*n].old_incarnation == Some(self.nodes[*n].incarnation);
         let has_old_end = self.plan.old_peers.iter().any(|old| [a, b].contains(&old.node)) || [a, b].iter().any(is_old_process);
-        if has_old_end { OLD_PROTOCOLS[self.plan.seed as usize % OLD_PROTOCOLS.len()] } else { PROTOCOL }
+        if has_old_end { self.plan.old_protocol } else { PROTOCOL }
     }
 
     fn upgrade(&mut self, n: usize) {

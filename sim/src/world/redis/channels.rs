@@ -8,7 +8,6 @@ use crate::rng::SimRng;
 use crate::workload::redis::Request;
 use crate::world::tasks::Task;
 use crate::world::{Event, World};
-use henge::membership::PROTOCOL;
 use henge::unstable::redis::Response;
 use henge::unstable::{Call, ChannelCall, Delivery, Event as PeerEvent, SubscriberId, Topic};
 use std::collections::BTreeSet;
@@ -99,7 +98,8 @@ impl World {
 
     /// An older release refuses these commands.
     fn has_channels(&self, node: usize) -> bool {
-        self.negotiate(node, node) == PROTOCOL
+        const PROTOCOL_CHANNELS: u16 = 6;
+        self.negotiate(node, node) >= PROTOCOL_CHANNELS
     }
 
     /// The active subscribers whose process still serves them.
