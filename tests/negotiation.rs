@@ -95,6 +95,33 @@ async fn a_protocol_1_link_carries_only_its_own_kinds_and_is_refused_after_an_up
     assert_eq!(dial(&cluster.peers[0], &hello, 1).await.refused().await.code, RefusalCode::Version);
 }
 
+/// A peer's hello as the releases before 0.4.0 encode it, which is without the last field.
+fn outdated_hello(hello: &Hello, max: u16) -> Vec<u8> {
+    let mut body = Hello { versions: Versions { min: 1, max }, ..hello.clone() }.body().to_vec();
+    assert_eq!((body[0], body.pop()), (0x9f, Some(0xc3)));
+    body[0] = 0x9e;
+
+    let length = body.len() as u32;
+    [&(13 + length).to_be_bytes()[..], &[wire::Kind::Hello as u8], &[0; 8], &length.to_be_bytes(), &body].concat()
+}
+
+#[tokio::test]
+async fn a_peer_of_0_3_0_or_older_is_refused_with_the_step_to_take() {
+    const ADVICE: [&str; 2] = ["runs henge 0.3.0 or older", "upgrade every peer to 0.4.0 first"];
+    let mut cluster = Cluster::new("negotiation-outdated", 2).form_at_protocol_1().await;
+    let (_, hello) = client(&cluster.peers[1], 1).await;
+    cluster.peers[1].kill().await;
+
+    for protocol in [1, 4, 5] {
+        let mut link = RawConnection::open(&cluster.peers[0].address).await;
+        link.send(&outdated_hello(&hello, protocol)).await;
+        let refused = link.refused().await;
+        assert_eq!(refused.code, RefusalCode::Version);
+        assert_contains(&refused.message, &ADVICE);
+    }
+    until("the warning", async || cluster.peers[0].stderr().contains(ADVICE[1]).then_some(())).await;
+}
+
 #[tokio::test]
 async fn a_member_of_protocol_4_prevents_a_change_of_n() {
     let mut cluster = Cluster::new("negotiation-replicas", 2).form_at_protocol_1().await;

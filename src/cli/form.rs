@@ -181,7 +181,10 @@ pub(super) async fn form(addresses: &[String], replicas: u8, partitions: u16, co
 async fn initial_protocol(addresses: &[String], connector: &Connector) -> Result<u16, Exit> {
     let mut common = PROTOCOL;
     for address in addresses {
-        let protocol = Admin::connect_with(address, connector).await?.protocol();
+        let protocol = Admin::connect_with(address, connector)
+            .await?
+            .member_protocol()
+            .map_err(|error| Exit::new(Exit::REFUSED, error.to_string()))?;
         if protocol < PROTOCOL {
             output::eprint_line(format!("warning: {address} runs an older release; upgrade it, and run `henge cluster upgrade`"));
         }

@@ -47,7 +47,8 @@ impl Connection {
 
     /// Like [`Connection::open`], with a token or TLS.
     pub async fn open_with(address: &str, connector: &Connector) -> Result<Connection, ClientError> {
-        let Dialed { socket: Socket { reader: socket, writer }, read_buffer, attempt, protocol } = dial(address, connector).await?;
+        let Dialed { socket: Socket { reader: socket, writer }, read_buffer, attempt, protocol, .. } =
+            dial(address, connector).await?;
         let reader = Reader { address: address.to_string(), socket, read_buffer, is_dismissed: false };
         Ok(Connection { attempt, protocol, reader, writer, out: BytesMut::new(), next_id: 0 })
     }

@@ -7,7 +7,7 @@ use crate::message::Attempt;
 use crate::transport::{self, Socket, TlsError, host_of};
 use crate::wire::{
     Authentication, Frame, Hello, Hellos, Kind, RefusalCode, Role, Secret, Versions, decode_hello, decode_refused, encode_hello,
-    printable, take_frame,
+    is_from_outdated_peer, printable, take_frame,
 };
 use bytes::BytesMut;
 use std::io;
@@ -22,6 +22,8 @@ pub(super) struct Dialed {
     pub(super) attempt: Attempt,
     /// The negotiated protocol version.
     pub(super) protocol: u16,
+    /// The peer runs 0.3.0 or older.
+    pub(super) is_outdated: bool,
 }
 
 /// Connects and performs the handshake within the connect timeout.
@@ -29,10 +31,9 @@ pub(super) async fn dial(address: &str, connector: &Connector) -> Result<Dialed,
     let timeout = connector.options.connect_timeout;
     let opened = tokio::time::timeout(timeout, async {
         let socket = transport::connect(address, host_of(address), connector.tls.as_ref()).await;
-        let mut handshake =
+        let handshake =
             Handshake { address, socket: socket.map_err(|error| failed(address, &error))?, read_buffer: BytesMut::new() };
-        let (attempt, protocol) = handshake.run(connector).await?;
-        Ok(Dialed { socket: handshake.socket, read_buffer: handshake.read_buffer, attempt, protocol })
+        handshake.run(connector).await
     });
 
     let timed_out = || ClientError::Unreachable { tried: format!("{address}: no response within {} ms", timeout.as_millis()) };
@@ -53,7 +54,7 @@ struct Handshake<'a> {
 }
 
 impl Handshake<'_> {
-    async fn run(&mut self, connector: &Connector) -> Result<(Attempt, u16), ClientError> {
+    async fn run(mut self, connector: &Connector) -> Result<Dialed, ClientError> {
         let secrets: Vec<Secret> = connector.options.secret.iter().chain(&connector.old_secret).cloned().collect();
         let token = connector.token.as_ref();
         let has_credentials = token.is_some() || !secrets.is_empty();
@@ -90,7 +91,13 @@ impl Handshake<'_> {
             }
         }
 
-        Ok((Attempt { member: identity.member, start: identity.start }, theirs.protocol()))
+        Ok(Dialed {
+            socket: self.socket,
+            read_buffer: self.read_buffer,
+            attempt: Attempt { member: identity.member, start: identity.start },
+            protocol: theirs.protocol(),
+            is_outdated: is_from_outdated_peer(&response),
+        })
     }
 
     async fn write(&mut self, bytes: &[u8]) {

@@ -11,8 +11,8 @@ use crate::limits;
 use crate::peer::{HandshakeVerdict, NodeIdentity};
 use crate::transport::{self, ServerTls, Socket, TlsError, host_of, linger, tcp};
 use crate::wire::{
-    Authentication, Frame, Hello, Hellos, Identity, Kind, RefusalCode, Refused, Role, Versions, WireError, decode_hello,
-    decode_refused, encode_hello, encode_refused, printable, take_frame,
+    Authentication, Frame, Hello, Hellos, Identity, Kind, OutdatedPeer, RefusalCode, Refused, Role, Versions, WireError,
+    decode_hello, decode_refused, encode_hello, encode_refused, is_from_outdated_peer, printable, take_frame,
 };
 use bytes::BytesMut;
 use std::io;
@@ -166,9 +166,7 @@ pub(super) async fn dial(
     credentials: &Credentials,
 ) -> Result<(NodeIdentity, Established), DialError> {
     let (handshake, remote) = connect(address, &hello(driver, credentials), credentials).await.map_err(DialError::Failed)?;
-    match remote
-        .and_then(|remote| validate_peer(driver, &remote, handshake.protocol).map(|()| remote).map_err(HandshakeError::Refuse))
-    {
+    match remote.and_then(|remote| validate_peer(driver, &remote, &handshake).map(|()| remote).map_err(HandshakeError::Refuse)) {
         Ok(remote) => Ok((remote, handshake.into_link(address.to_string()))),
         Err(HandshakeError::Refused(refused)) if refused.code == RefusalCode::OldStart => {
             Err(DialError::StaleDataDir(describe_refusal(address, &refused)))
@@ -225,11 +223,20 @@ struct Handshake {
     is_trusted: bool,
     /// The negotiated version, once the other side's hello has arrived.
     protocol: u16,
+    /// That hello came from an [`OutdatedPeer`].
+    is_outdated: bool,
 }
 
 impl Handshake {
     fn new(socket: Socket, is_trusted: bool) -> Handshake {
-        Handshake { socket, inbox: BytesMut::new(), before_refusal: BytesMut::new(), is_trusted, protocol: Versions::OURS.min }
+        Handshake {
+            socket,
+            inbox: BytesMut::new(),
+            before_refusal: BytesMut::new(),
+            is_trusted,
+            protocol: Versions::OURS.min,
+            is_outdated: false,
+        }
     }
 
     /// The acceptor's side. A caller that announces credentials gets our identity, but must present them before it learns whether it
@@ -238,6 +245,7 @@ impl Handshake {
         let first = self.frame().await?;
         let theirs = decode_hello(&first).map_err(|error| HandshakeError::Refuse(Refused::hello(&error)))?;
         self.protocol = theirs.protocol();
+        self.is_outdated = is_from_outdated_peer(&first);
         self.check_transport(&credentials.access, &theirs).map_err(HandshakeError::Refuse)?;
         if theirs.role != Role::Client || self.protocol < PROTOCOL_ACCESS {
             check_secrets(credentials, &theirs)?;
@@ -246,7 +254,7 @@ impl Handshake {
         let ours = hello(driver, credentials);
         let evidence = Evidence { has_certificate: self.socket.is_certified(), ..Evidence::default() };
         if !theirs.has_secret {
-            let caller = admit(driver, &theirs, evidence).map_err(HandshakeError::Refuse)?;
+            let caller = admit(driver, self, &theirs, evidence).map_err(HandshakeError::Refuse)?;
             self.send(|out| encode_hello(&ours, out)).await?;
             return Ok(caller);
         }
@@ -258,7 +266,12 @@ impl Handshake {
         let authentication = self.authentication(credentials, Hellos { dialer: first.body(), acceptor: &body }, &channel);
         let presented = authentication.verify_offer(&offer).map_err(HandshakeError::Refuse)?;
 
-        match admit(driver, &theirs, Evidence { has_secret: presented.has_secret, token: presented.token.as_ref(), ..evidence }) {
+        match admit(
+            driver,
+            self,
+            &theirs,
+            Evidence { has_secret: presented.has_secret, token: presented.token.as_ref(), ..evidence },
+        ) {
             Ok(caller) => self.write(&presented.response).await.map(|()| caller),
             Err(refused) => {
                 if refused.code == RefusalCode::OldStart {
@@ -294,6 +307,7 @@ impl Handshake {
         let theirs = decode_hello(&response).map_err(|error| HandshakeError::Refuse(Refused::hello(&error)))?;
         check_secrets(credentials, &theirs)?;
         self.protocol = theirs.protocol();
+        self.is_outdated = is_from_outdated_peer(&response);
 
         if credentials.has_secret() {
             let body = ours.body();
@@ -418,12 +432,12 @@ fn identity(hello: &Hello) -> Option<NodeIdentity> {
 }
 
 /// Authenticates a caller, and only then validates the identity that a peer claims.
-fn admit(driver: &SharedDriver, theirs: &Hello, evidence: Evidence<'_>) -> Result<Caller, Refused> {
+fn admit(driver: &SharedDriver, handshake: &Handshake, theirs: &Hello, evidence: Evidence<'_>) -> Result<Caller, Refused> {
     let principal = driver.borrow().access.admit(evidence)?;
     let Some(remote) = identity(theirs) else { return Ok(Caller::Client(principal)) };
     principal.authorize(Action::Peer).map_err(|failure| Refused::credentials(failure.message))?;
 
-    if let Err(refused) = validate_peer(driver, &remote, theirs.protocol()) {
+    if let Err(refused) = validate_peer(driver, &remote, handshake) {
         let now = driver.borrow().clock.now();
         driver.borrow_mut().peer.on_refused_link(&remote, now);
         return Err(refused);
@@ -437,7 +451,8 @@ fn check_secrets(credentials: &Credentials, theirs: &Hello) -> Result<(), Handsh
 }
 
 /// Validates a remote peer's identity and the negotiated version.
-fn validate_peer(driver: &SharedDriver, remote: &NodeIdentity, protocol: u16) -> Result<(), Refused> {
+fn validate_peer(driver: &SharedDriver, remote: &NodeIdentity, handshake: &Handshake) -> Result<(), Refused> {
+    let protocol = handshake.protocol;
     let driver = driver.borrow();
     let (code, message) = match driver.peer.validate_handshake(remote) {
         HandshakeVerdict::Welcome if protocol < driver.cluster_protocol() => {
@@ -445,6 +460,7 @@ fn validate_peer(driver: &SharedDriver, remote: &NodeIdentity, protocol: u16) ->
             let needed = driver.cluster_protocol();
             (RefusalCode::Version, format!("{name} supports protocol {protocol}, but its cluster requires {needed}; upgrade it"))
         }
+        HandshakeVerdict::Welcome if handshake.is_outdated => (RefusalCode::Version, OutdatedPeer(&remote.name).to_string()),
         HandshakeVerdict::Welcome => return Ok(()),
         HandshakeVerdict::Copy(message) => (RefusalCode::OldStart, message),
         HandshakeVerdict::Refused(message) if driver.peer.identity().cluster != remote.cluster => {

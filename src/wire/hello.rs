@@ -7,7 +7,7 @@ use super::{Frame, Kind, WireError};
 use crate::limits::FRAME_BYTES_BEFORE_HELLO_MAX;
 use crate::membership::PROTOCOL;
 use crate::ring::{ClusterId, MemberId};
-use crate::vclock::{Actor, Generation};
+use crate::vclock::{Actor, Generation, PROTOCOL_LIVES};
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -107,7 +107,16 @@ struct HelloBody {
     name: String,
     previous: Option<Generation>,
     earlier: Vec<Generation>,
+    /// Set by a peer that offers only versions before 6, as a program that calls `Peer::step` does. Nothing else tells it from a
+    /// release that cannot decode lives and deadlines.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    reads_lives: bool,
 }
+
+/// A peer that cannot decode the entries that this release writes.
+#[derive(Debug, thiserror::Error)]
+#[error("{0} runs henge 0.3.0 or older, which cannot share a cluster with 0.5.0 or later; upgrade every peer to 0.4.0 first")]
+pub(crate) struct OutdatedPeer<'a>(pub &'a str);
 
 impl Hello {
     /// The version negotiated with this hello's sender. [`decode_hello`] has checked that both sides support it.
@@ -156,6 +165,12 @@ pub fn decode_hello(frame: &Frame) -> Result<Hello, WireError> {
     positional::read::<HelloBody>(Kind::Hello, frame.body())?.try_into()
 }
 
+/// True for the hello of an [`OutdatedPeer`].
+pub(crate) fn is_from_outdated_peer(hello: &Frame) -> bool {
+    positional::parse::<HelloBody>(hello.body())
+        .is_ok_and(|body| body.role == PEER && body.version_max < PROTOCOL_LIVES && !body.reads_lives)
+}
+
 /// The first three fields, which no version of the protocol changes.
 fn read_versions(frame: &Frame) -> Result<Versions, WireError> {
     let mut body = BodyReader::new(Kind::Hello, frame.bytes(), frame.body());
@@ -180,6 +195,7 @@ impl From<Hello> for HelloBody {
         };
         HelloBody {
             magic: MAGIC.into(),
+            reads_lives: role == PEER && hello.versions.max < PROTOCOL_LIVES,
             version_min: hello.versions.min,
             version_max: hello.versions.max,
             role,

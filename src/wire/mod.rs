@@ -75,6 +75,7 @@ pub use extension::{decode_heartbeat, encode_heartbeat};
 pub use frame::{Frame, take_frame};
 pub(crate) use frame::{HEADER_BYTES, declared_frame_bytes};
 pub use hello::{Hello, Identity, Role, Versions, decode_hello, encode_hello};
+pub(crate) use hello::{OutdatedPeer, is_from_outdated_peer};
 pub use kind::Kind;
 pub use peer::{decode_message, encode_message};
 pub(crate) use printable::{escaped, escaped_except, needs_escape, printable};
