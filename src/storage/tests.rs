@@ -178,7 +178,7 @@ fn records(examples: &mut BTreeMap<&'static str, Vec<u8>>) {
             Record::HintPaid { partition: PARTITION, epoch: 0, member: MEMBER.0, position: Lsn(41), key: b"user7" },
         ),
         ("record-membership", Record::Membership { index: 0, change: &change }),
-        ("record-ring-state", Record::ring_state(&state, &ring_state)),
+        ("record-ring-state", Record::ring_state(&state, &ring_state, false)),
         ("record-register", Record::register(PartitionId(PARTITION), &register(&entry).encode())),
         ("record-partition-dropped", Record::PartitionDropped { partition: PARTITION, epoch: 0 }),
         ("record-mark", Record::Mark { durable: Lsn(41), start: GENERATION, clean: true }),
@@ -258,6 +258,7 @@ fn checkpoint(examples: &mut BTreeMap<&'static str, Vec<u8>>) {
     let view = GlobalState {
         membership: &[],
         ring_state: None,
+        allows_lives: false,
         registers: &Default::default(),
         fences: &fences,
         members: &members,

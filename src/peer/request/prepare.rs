@@ -299,6 +299,7 @@ impl Requests {
         let mut draft = self.draft(cx, replica, pending, local, is_repeated)?;
         draft.extend_context(&expired::deleted_by(cx, replica.store(), pending, entry));
 
+        replica.store_mut().allow_lives();
         let first = issue_dots(cx.cluster, replica, pending.partition, draft.dots())?;
         if is_increment && !draft.superseded().is_empty() {
             draft.extend_context(&self.counter_compaction.superseded_by(&pending.key, draft.superseded()));

@@ -5,7 +5,7 @@ mod proposal;
 mod tests;
 
 use super::{Effect, Now, Origin, PeerMessage, Response};
-use crate::membership::{AdminReply, Agent, RingConfig, RingState};
+use crate::membership::{AdminReply, Agent, RingState};
 use crate::message::Lsn;
 use crate::storage::Store;
 use proposal::PendingCommand;
@@ -65,11 +65,9 @@ impl RingControl {
         }
     }
 
-    /// Starts the agent if the store belongs to a cluster, which is durable at `stored_at`. A peer that has never voted stores no
-    /// state, so that it can still be rolled back to a release without ring changes.
+    /// Starts the agent if the store belongs to a cluster, which is durable at `stored_at`.
     pub fn start(&mut self, now: Now, store: &Store, stored_at: Lsn) {
-        let Some(formed) = store.membership().first() else { return };
-        let state = store.ring_state().cloned().unwrap_or_else(|| RingState::new(RingConfig::initial(formed), Some(store.actor())));
+        let Some(state) = store.ring_state_or_initial() else { return };
 
         self.agent = Some(Agent::new(store.member(), store.actor(), state.clone()));
         self.stored = Some(state);

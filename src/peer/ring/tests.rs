@@ -328,13 +328,15 @@ fn a_minority_continues_only_by_force() {
 }
 
 #[test]
-fn nothing_is_stored_while_a_member_runs_protocol_1() {
+fn nothing_is_proposed_while_a_member_runs_protocol_1() {
     let mut ring = Ring::new(3, 1);
     let old = ring.cluster.id(2);
     ring.cluster.peer_mut(0).env.cluster.set_protocol(old, 1);
     ring.propose(0, ring.reshape(&[0, 1, 2, 3]));
     assert!(matches!(ring.reply(0), AdminReply::Refused(reason) if reason.contains("upgrade every peer")));
-    assert!((0..3).all(|node| ring.cluster.peer(node).store().ring_state().is_none()));
+    assert!((0..3).all(|node| {
+        ring.cluster.peer(node).ring.agent().is_some_and(|agent| agent.config().epoch == 0 && agent.rounds_seen() == 0)
+    }));
 }
 
 #[test]
@@ -344,7 +346,9 @@ fn n_does_not_change_while_a_member_runs_protocol_4() {
     ring.cluster.peer_mut(0).env.cluster.set_protocol(old, 4);
     ring.propose(0, Command::Replicate(ring.config(0).members.clone(), 2));
     assert!(matches!(ring.reply(0), AdminReply::Refused(reason) if reason.contains("without protocol 5")));
-    assert!((0..3).all(|node| ring.cluster.peer(node).store().ring_state().is_none()));
+    assert!((0..3).all(|node| {
+        ring.cluster.peer(node).ring.agent().is_some_and(|agent| agent.config().epoch == 0 && agent.rounds_seen() == 0)
+    }));
 }
 
 #[test]

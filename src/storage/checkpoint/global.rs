@@ -26,6 +26,7 @@ use std::ops::Range;
 pub(in crate::storage) struct GlobalState<'a> {
     pub membership: &'a [Change],
     pub ring_state: Option<&'a RingState>,
+    pub allows_lives: bool,
     pub registers: &'a Registers,
     pub fences: &'a Fences,
     pub members: &'a Members,
@@ -36,7 +37,7 @@ pub(in crate::storage) struct GlobalState<'a> {
 impl GlobalState<'_> {
     /// The oldest format that can hold this state.
     fn version(&self) -> u32 {
-        if self.ring_state.is_some_and(|state| state.config().has_lives()) {
+        if self.allows_lives {
             VERSION_LIVES
         } else if self.ring_state.is_some_and(RingState::needs_format_6) {
             VERSION_ATTRIBUTES
@@ -95,8 +96,9 @@ fn encode_tables(header: &Header, global: &GlobalState<'_>) -> Writer {
         let change = rmp_serde::to_vec(change).expect("a membership change always serializes");
         Batch::push(out, &Record::Membership { index: index as u32, change: &change });
     });
-    writer
-        .rows(block::RECORDS, global.ring_state.iter(), |out, state| Batch::push(out, &Record::ring_state(state, &state.encode())));
+    writer.rows(block::RECORDS, global.ring_state.iter(), |out, state| {
+        Batch::push(out, &Record::ring_state(state, &state.encode(), global.allows_lives))
+    });
     writer.rows(block::RECORDS, global.registers.iter(), |out, (partition, register)| {
         Batch::push(out, &Record::register(partition, &register.encode()));
     });

@@ -413,6 +413,7 @@ impl Checkpoints {
                 let view = GlobalState {
                     membership: index.membership(),
                     ring_state: index.ring_state(),
+                    allows_lives: index.allows_lives(),
                     registers: index.registers(),
                     fences,
                     members,

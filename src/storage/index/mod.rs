@@ -36,6 +36,8 @@ use usage::Usage;
 pub(super) struct Index {
     membership: Vec<Change>,
     ring_state: Option<RingState>,
+    /// The directory has format 7, which releases that cannot decode lives refuse.
+    allows_lives: bool,
     partitions: Vec<Partition>,
     registers: Registers,
     /// Hints for owners that are down.
@@ -117,7 +119,16 @@ impl Index {
     }
 
     pub fn set_ring_state(&mut self, state: RingState) {
+        self.allows_lives |= state.config().has_lives();
         self.ring_state = Some(state);
+    }
+
+    pub fn allows_lives(&self) -> bool {
+        self.allows_lives
+    }
+
+    pub fn allow_lives(&mut self) {
+        self.allows_lives = true;
     }
 
     /// The number of members in the newest known configuration.

@@ -316,9 +316,9 @@ pub(in crate::storage) const REPAIR_MARKER_BYTES: usize = FRAME_BYTES + 4 + 7 * 
 pub(in crate::storage) const ENDED_BYTES: usize = 12;
 
 impl<'a> Record<'a> {
-    /// The record for an encoded ring state.
-    pub(in crate::storage) fn ring_state(state: &RingState, encoded: &'a [u8]) -> Record<'a> {
-        let index = if state.config().has_lives() {
+    /// The record for an encoded ring state. With `allows_lives` it has format 7 whatever the protocol.
+    pub(in crate::storage) fn ring_state(state: &RingState, encoded: &'a [u8], allows_lives: bool) -> Record<'a> {
+        let index = if allows_lives || state.config().has_lives() {
             LIVES_RING_STATE_INDEX
         } else if state.needs_format_6() {
             UPGRADED_RING_STATE_INDEX

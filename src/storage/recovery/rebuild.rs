@@ -68,7 +68,8 @@ pub(in crate::storage) fn rebuild<D: Disk>(
 
     let first = newest_segment(disk)?.max(identity.segment) + 1;
     let mut log = NewLog::begin(disk, options, rng, first, identity.start)?;
-    log.append_metadata(&formed, &ring_state, &salvaged.fences, &salvaged.members)?;
+    // The salvaged entries may have lives, even if the record that allowed them is lost.
+    log.append_metadata(&formed, Record::ring_state(&ring_state, &ring_state.encode(), true), &salvaged.fences, &salvaged.members)?;
 
     let mut deltas = std::mem::take(&mut salvaged.deltas);
     for (key_id @ (partition, key), latest) in &salvaged.entries {
@@ -176,7 +177,13 @@ pub fn replace_in<D: Disk>(
     let mut rng = ChaCha8Rng::seed_from_u64(!options.seed);
     let first = newest_segment(disk)? + 1;
     let mut log = NewLog::begin(disk, options, &mut rng, first, last)?;
-    log.append_metadata(formed, &RingState::new(config.clone(), None), &BTreeMap::new(), &Members::default())?;
+    let ring_state = RingState::new(config.clone(), None);
+    log.append_metadata(
+        formed,
+        Record::ring_state(&ring_state, &ring_state.encode(), false),
+        &BTreeMap::new(),
+        &Members::default(),
+    )?;
     let segment = log.finish()?;
 
     let actor = Actor(rng.next_u64());
@@ -243,14 +250,14 @@ impl<'a, D: Disk> NewLog<'a, D> {
     fn append_metadata(
         &mut self,
         formed: &Change,
-        ring_state: &RingState,
+        ring_state: Record<'_>,
         fences: &BTreeMap<Actor, (MemberId, Generation)>,
         members: &Members,
     ) -> Result<(), OpenError> {
         let Change::Formed { partitions, .. } = formed;
         let mut batch = BytesMut::new();
         Batch::push(&mut batch, &Record::Membership { index: 0, change: &encode_change(formed) });
-        Batch::push(&mut batch, &Record::ring_state(ring_state, &ring_state.encode()));
+        Batch::push(&mut batch, &ring_state);
         for (actor, (member, below)) in fences {
             Batch::push(&mut batch, &Record::Fence { actor: *actor, member: *member, below: *below });
         }

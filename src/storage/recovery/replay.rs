@@ -328,9 +328,13 @@ impl Replay {
         }
 
         match record {
-            Record::Membership { index: RING_STATE_INDEX..=LIVES_RING_STATE_INDEX, change } => {
+            Record::Membership { index: format @ RING_STATE_INDEX..=LIVES_RING_STATE_INDEX, change } => {
                 let state = RingState::decode(change).ok_or("its ring state cannot be decoded")?;
-                self.index.as_mut().ok_or("it comes before the membership list")?.set_ring_state(state);
+                let index = self.index.as_mut().ok_or("it comes before the membership list")?;
+                index.set_ring_state(state);
+                if *format == LIVES_RING_STATE_INDEX {
+                    index.allow_lives();
+                }
                 Ok(())
             }
             Record::Membership { index: index @ FIRST_REGISTER_INDEX..=LAST_REGISTER_INDEX, change } => {

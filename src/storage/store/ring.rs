@@ -1,7 +1,7 @@
 //! The cluster's formation, the ring state, and the sizes from which ring changes are planned.
 
 use super::Store;
-use crate::membership::{PartitionUsage, Resources, RingState};
+use crate::membership::{PartitionUsage, Resources, RingConfig, RingState};
 use crate::message::Lsn;
 use crate::ring::{Change, PartitionId};
 use crate::storage::codec::encode_change;
@@ -29,7 +29,7 @@ impl Store {
 
         let mut batch = BytesMut::new();
         Batch::push(&mut batch, &Record::Membership { index: 0, change: &encode_change(formed) });
-        Batch::push(&mut batch, &Record::ring_state(state, &state.encode()));
+        Batch::push(&mut batch, &Record::ring_state(state, &state.encode(), self.index.allows_lives()));
         for partition in 0..incomplete {
             Batch::push(&mut batch, &Record::Standing { partition, epoch: 0, incomplete: true, compared: &[] });
         }
@@ -55,7 +55,7 @@ impl Store {
         position
     }
 
-    /// The newest ring state. `None` until the store has voted, joined a running cluster, or been rebuilt.
+    /// The newest ring state. `None` until the store has allowed lives, voted, joined a running cluster, or been rebuilt.
     pub fn ring_state(&self) -> Option<&RingState> {
         self.index.ring_state()
     }
@@ -64,10 +64,27 @@ impl Store {
     /// the store is not formed.
     pub fn set_ring_state(&mut self, state: &RingState) -> Lsn {
         assert!(!self.index.membership().is_empty(), "a ring state follows the formation");
-        let (position, _) = self.append(&Record::ring_state(state, &state.encode()));
+        let (position, _) = self.append(&Record::ring_state(state, &state.encode(), self.index.allows_lives()));
         self.want_sync(position);
         self.index.set_ring_state(state.clone());
         position
+    }
+
+    /// The ring state, which a formed store need not have logged yet.
+    pub(crate) fn ring_state_or_initial(&self) -> Option<RingState> {
+        let formed = self.membership().first()?;
+        Some(self.ring_state().cloned().unwrap_or_else(|| RingState::new(RingConfig::initial(formed), Some(self.actor()))))
+    }
+
+    /// Moves the directory to format 7. This must precede any record with lives or deadlines, which 0.3.0 would take for corrupt.
+    #[inline]
+    pub(crate) fn allow_lives(&mut self) {
+        if !self.index.allows_lives()
+            && let Some(state) = self.ring_state_or_initial()
+        {
+            self.index.allow_lives();
+            self.set_ring_state(&state);
+        }
     }
 
     /// True if the partition has any key, context or clock here. Hints do not count.

@@ -56,6 +56,22 @@ fn a_vote_for_another_n_raises_the_checkpoint_version() {
 }
 
 #[test]
+fn a_directory_that_allows_lives_keeps_format_7_at_any_protocol() {
+    let mut harness = with_checkpoint();
+    harness.store.allow_lives();
+    harness.write();
+
+    // The first restart finds the format in the log, and the second in the checkpoint.
+    for epoch in [1, 2] {
+        harness.restart();
+        let state = harness.set_epoch(epoch);
+        harness.checkpoint();
+        let path = checkpoint_path(manifest_of(&harness.disk).entries[&Part::Global].number);
+        assert_eq!((state.config().protocol, harness.disk.clone_files()[&path][8]), (1, 7));
+    }
+}
+
+#[test]
 fn a_corrupt_ring_state_is_rewritten_from_memory() {
     let mut harness = Harness::new(1);
     harness.set_epoch(1);
