@@ -599,6 +599,8 @@ rules! {
     BlockTtlByLocalClock("block_ttl_by_local_clock", "ops", Gate),
     /// A script's TIME is the wall clock of its peer.
     ScriptTimeLocal("script_time_local", "ops", Gate),
+    /// A cluster with members that run 0.4.0 stays below protocol 6, so that they go on writing expiry marks.
+    LivesUnrequired("lives_unrequired", "peer", Gate),
     /// An upgraded cluster still changes an expiry by writing the value again.
     LivesUnused("lives_unused", "peer", Gate),
     /// A deadline also ends the value with which a stale replica has replaced the key.

@@ -5,6 +5,7 @@ use crate::broken::mutant;
 use crate::membership::{AdminReply, AdminRequest, Control, Phase, Progress, RingConfig, RingState, Snapshot, Topology};
 use crate::message::Lsn;
 use crate::ring::{Change, MemberId};
+use crate::vclock::PROTOCOL_LIVES;
 
 impl Peer {
     pub(super) fn on_control_message(&mut self, now: Now, from: MemberId, message: Control) {
@@ -127,6 +128,11 @@ impl Peer {
     pub(super) fn poll_ring(&mut self, now: Now, outbox: &mut Vec<Effect>) {
         self.follow_agent(now, outbox);
 
+        let should_require_lives = self.should_require_lives();
+        if should_require_lives && let Err(obstacle) = self.start_upgrade(now, PROTOCOL_LIVES) {
+            tracing::debug!(%obstacle, "cannot require protocol {PROTOCOL_LIVES} yet");
+        }
+
         let cx = &mut self.env.cx(now, outbox);
         let (done, total) = self.repair.anti_entropy.transfer_progress();
         let progress = Progress { done, total, has_clients: cx.stats.has_clients(now) };
@@ -149,9 +155,22 @@ impl Peer {
         self.follow_agent(now, outbox);
         self.repair.anti_entropy.yield_to_clients(self.ring.agent().is_some_and(|agent| agent.has_clients()));
 
-        self.ring.persist(now, self.replica.store_mut(), self.repair.anti_entropy.has_replicas_to_drop());
+        self.ring.persist(now, self.replica.store_mut(), should_require_lives || self.repair.anti_entropy.has_replicas_to_drop());
         // The drop must follow its configuration in the WAL.
         self.repair.anti_entropy.drop_former_replicas(now, &self.env.cluster, &mut self.replica);
+    }
+
+    /// Until its cluster requires protocol 6, a member that runs 0.4.0 writes expiry marks, which concurrent lives do not follow,
+    /// and leaves its directory open to 0.3.0. That release supports 6, so requiring it rules out no rollback.
+    fn should_require_lives(&self) -> bool {
+        mutant!(LivesUnrequired, return false);
+        let Some(agent) = self.ring.agent() else { return false };
+        if agent.config().has_lives() || agent.config().phase().is_some() || !agent.has_quorum() {
+            return false;
+        }
+
+        // A member that has not linked yet sorts first. It may be a program that calls `Peer::step`, which 6 would shut out.
+        self.env.cluster.last_protocols().min().flatten() == Some(PROTOCOL_LIVES)
     }
 
     /// After a rollback, lets the writes in flight stop waiting for the joiners. The configuration must be durable, because a

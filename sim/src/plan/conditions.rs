@@ -54,7 +54,8 @@ impl Plan {
 
         if rng.chance(0.5) {
             self.old_protocol = LAST_RELEASED_PROTOCOL;
-            self.is_upgraded = true;
+            // Otherwise the peers raise the protocol themselves.
+            self.is_upgraded = rng.chance(0.7);
         }
     }
 }

@@ -26,6 +26,7 @@ mod scale;
 mod scarce_memory;
 mod sites;
 mod transactions;
+mod upgrades;
 
 pub use channels::channels_under_faults;
 pub use clocks::everyday_idioms;

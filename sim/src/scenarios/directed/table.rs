@@ -8,7 +8,7 @@ use super::{
 use crate::scenarios::{
     abandonment, channels, clocks, distant_locks, eviction, extensions, failover, frontends, isolation, lifetimes, objects,
     ordering, prior_reads, redis, replica_repair, replication_factor, restarts, rewrites, ring_changes, s3, scale, scarce_memory,
-    sites, transactions,
+    sites, transactions, upgrades,
 };
 use henge::broken::Rule;
 
@@ -217,6 +217,11 @@ pub const DIRECTED: &[Directed] = &[
         name: "all sites extend one TTL",
         run: extensions::all_sites_extend_one_expiry,
         detects: &[Rule::ExpiryMultipliesCopies],
+    },
+    Directed {
+        name: "the last member reaches protocol 6",
+        run: upgrades::last_member_reaches_protocol_6,
+        detects: &[Rule::LivesUnrequired],
     },
     Directed { name: "a window ends during an INCR", run: clocks::limiter::<0>, detects: &[Rule::IncrementIgnoresRead] },
     Directed { name: "timestamps are a window ahead", run: clocks::limiter::<5_000>, detects: &[Rule::TtlMissesAmounts] },
