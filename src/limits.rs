@@ -335,7 +335,7 @@ pub const COLLECTION_REHASH_MS: u64 = 2_000;
 /// Interval between the read repairs that partial reads start (milliseconds). Each reads a whole collection, and most differences
 /// are only writes in flight.
 pub const COLLECTION_REPAIR_MS: u64 = 1_000;
-/// For this long after startup, a member that has not linked yet is assumed to run an older release (milliseconds).
+/// Unused. Earlier releases logged no delta for this long after startup, unless every member had linked (milliseconds).
 pub const PROTOCOL_UNKNOWN_MS: u64 = 10_000;
 /// Minimum WAL bytes per full checkpoint cycle: about one second of replay at startup.
 pub const CHECKPOINT_BYTES_MIN: u64 = 256 << 20;

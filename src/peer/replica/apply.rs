@@ -4,10 +4,8 @@ use super::deletes::proposed_amounts;
 use super::{Blocked, Replica, Task};
 use crate::broken::mutant;
 use crate::coordinator::select_scope;
-use crate::limits::{CLOCK_AHEAD_MS_MAX, KEY_BYTES_MAX, PROTOCOL_UNKNOWN_MS};
-use crate::message::{
-    Applied, Apply, DotFilter, DotReport, Lsn, Message, OperationId, PROTOCOL_PARTIAL_READS, Scope, is_internal_key, is_record_key,
-};
+use crate::limits::{CLOCK_AHEAD_MS_MAX, KEY_BYTES_MAX};
+use crate::message::{Applied, Apply, DotFilter, DotReport, Lsn, Message, OperationId, Scope, is_internal_key, is_record_key};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::outgoing::AckClass;
@@ -20,8 +18,6 @@ use smallvec::smallvec;
 
 /// A skewed clock affects every write, so the warning about it is rate-limited.
 const CLOCK_WARNING_INTERVAL_MS: u64 = 60_000;
-/// The protocol version of the first release that reads storage format 5.
-const PROTOCOL_HINT_DELTAS: u16 = 5;
 
 /// The refusal of a deadline that came without its values. Coordinators recognize the text, so it is part of the protocol.
 pub(in crate::peer) const LACKS_VALUES: &str = "the replica lacks the values of a deadline";
@@ -186,16 +182,12 @@ impl Replica {
         if let Some(outcome) = self.replace_in_steps(partition, apply, dedup_entry, method)? {
             return Ok(outcome);
         }
-        Ok(apply_general(cx, &mut self.store, self.started_ms, partition, lookup, apply, dedup_entry)?)
+        Ok(apply_general(cx, &mut self.store, partition, lookup, apply, dedup_entry)?)
     }
 
     /// Stores an entry as a hint for its targets.
     fn apply_as_hint(&mut self, cx: &Cx<'_>, partition: PartitionId, apply: &Apply) -> Result<ApplyOutcome, StoreError> {
-        if may_log_hint_deltas(cx.cluster) {
-            self.store.patch_hint(partition, &apply.key, &apply.entry, apply.hint_targets(), cx.now.wall_ms)
-        } else {
-            self.store.store_hint(partition, &apply.key, &apply.entry, apply.hint_targets(), cx.now.wall_ms)
-        }
+        self.store.patch_hint(partition, &apply.key, &apply.entry, apply.hint_targets(), cx.now.wall_ms)
     }
 
     /// Advances the hybrid clock past a stored entry, and returns the write's ack.
@@ -314,7 +306,6 @@ impl Replica {
 fn apply_general(
     cx: &Cx<'_>,
     store: &mut Store,
-    started_ms: u64,
     partition: PartitionId,
     lookup: LookupHint,
     Apply { key, entry, naming, .. }: &Apply,
@@ -336,21 +327,10 @@ fn apply_general(
         _ => None,
     };
 
-    // Older releases cannot replay a delta, so none is logged while an upgrade may still be rolled back.
-    let is_upgraded = |protocol: Option<u16>| match protocol {
-        Some(protocol) => protocol >= PROTOCOL_PARTIAL_READS,
-        None => monotonic_ms >= started_ms + PROTOCOL_UNKNOWN_MS,
-    };
-    match reported.filter(|_| cx.cluster.last_protocols().all(is_upgraded)) {
+    match reported {
         Some(reported) => store.apply_patch(partition, (key, &reported), entry, dedup_entry, monotonic_ms),
         None => store.apply_entry(partition, key, lookup, entry, dedup_entry),
     }
-}
-
-/// True if no member may still run an older release. A hint's target is down, so it may not have linked since this peer started.
-fn may_log_hint_deltas(cluster: &Cluster) -> bool {
-    cluster.topology().is_some_and(|topology| topology.config().protocol >= PROTOCOL_HINT_DELTAS)
-        || cluster.last_protocols().all(|protocol| protocol >= Some(PROTOCOL_HINT_DELTAS))
 }
 
 /// The live dots that a write without a context should have superseded here but did not. They are reported to the coordinator.

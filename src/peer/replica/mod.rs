@@ -41,8 +41,6 @@ pub(super) struct Replica {
     last_ticket: u64,
     /// Earliest time for the next warning about a write from the future (monotonic milliseconds).
     next_warning_ms: u64,
-    /// When the peer started (monotonic milliseconds).
-    started_ms: u64,
     /// Scans waiting for a partition's index to load.
     deferred_scans: Vec<(MemberId, FolderAsk)>,
     pub expiry: ExpirySweep,
@@ -126,7 +124,6 @@ impl Replica {
             tickets: BTreeMap::new(),
             last_ticket: 0,
             next_warning_ms: 0,
-            started_ms: now.monotonic_ms,
             deferred_scans: Vec::new(),
             expiry: ExpirySweep::new(now),
             declined: Vec::new(),

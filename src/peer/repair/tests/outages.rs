@@ -61,35 +61,25 @@ fn a_hint_costs_what_its_change_costs() {
 }
 
 #[test]
-fn a_hint_that_is_needed_for_w_costs_what_its_change_costs_once_all_peers_are_upgraded() {
-    // A fallback node that starts during the outage does not know the release of the peer that is down.
-    for (protocol, has_restarted) in [(PROTOCOL, false), (4, false), (PROTOCOL, true)] {
-        let mut cluster = cluster(4);
-        let [owner, second, down, fallback] = cluster.owners("k").try_into().unwrap();
-        cluster.kill(second);
-        cluster.protocol = protocol;
-        restart(&mut cluster, second);
-        cluster.kill(down);
-        if has_restarted {
-            cluster.kill(fallback);
-            restart(&mut cluster, fallback);
-            cluster.wait(15_000);
-        }
-        written(cluster.request(owner, add(0..3_000)));
-        let is_upgraded = protocol == PROTOCOL && !has_restarted;
-        let (changes, before) = (if is_upgraded { 1_000 } else { 10 }, cluster.peer(fallback).store().work().log_bytes);
-        for number in 3_000..3_000 + changes {
-            let Request::Update(update) = add(number..number + 1) else { unreachable!() };
-            written(cluster.request(owner, Request::Update(Update { w: Quorum::All, ..update })));
-        }
-        let bytes = (cluster.peer(fallback).store().work().log_bytes - before) / u64::from(changes);
-        assert_eq!(bytes < 400, is_upgraded, "{bytes}");
-        cluster.filter = Box::new(|_, message| !matches!(message, Message::Comparing(_)));
-        cluster.kill(fallback);
-        [fallback, down].into_iter().for_each(|node| restart(&mut cluster, node));
-        cluster.wait(1_000);
-        assert!(matches!(local_value(&mut cluster, down), Value::Set(members) if members.len() == 3_000 + changes as usize));
+fn a_hint_that_is_needed_for_w_costs_what_its_change_costs() {
+    let mut cluster = cluster(4);
+    let [owner, _, down, fallback] = cluster.owners("k").try_into().unwrap();
+    cluster.kill(down);
+    written(cluster.request(owner, add(0..3_000)));
+
+    let before = cluster.peer(fallback).store().work().log_bytes;
+    for number in 3_000..4_000 {
+        let Request::Update(update) = add(number..number + 1) else { unreachable!() };
+        written(cluster.request(owner, Request::Update(Update { w: Quorum::All, ..update })));
     }
+    let bytes = (cluster.peer(fallback).store().work().log_bytes - before) / 1_000;
+    assert!(bytes < 400, "{bytes}");
+
+    cluster.filter = Box::new(|_, message| !matches!(message, Message::Comparing(_)));
+    cluster.kill(fallback);
+    [fallback, down].into_iter().for_each(|node| restart(&mut cluster, node));
+    cluster.wait(1_000);
+    assert!(matches!(local_value(&mut cluster, down), Value::Set(members) if members.len() == 4_000));
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! One member of a collection costs one member, and means what it would in a small value.
 
 use super::*;
-use crate::limits::{COLLECTION_REHASH_MS, DOCUMENT_BYTES_MAX, PROTOCOL_UNKNOWN_MS};
+use crate::limits::{COLLECTION_REHASH_MS, DOCUMENT_BYTES_MAX};
 use crate::message::{Condition, Expiry, FailureKind, KeyOperation, Mutation, Transaction};
 use crate::vclock::{Path, Selection};
 use rand::rngs::ChaCha8Rng;
@@ -166,37 +166,6 @@ fn requests_on_a_collection_mean_what_they_mean_on_a_small_value_also_among_olde
         assert!(results.iter().all(|result| *result == results[0]), "step {step}: {call:?}\n{results:#?}");
     }
     assert!(clusters[1].peer(0).store().work().deltas > 200);
-}
-
-#[test]
-fn no_delta_is_logged_until_the_last_member_is_upgraded() {
-    let mut cluster = cluster(3, 0);
-    written(cluster.request(0, add(0..100)));
-    let mut members = 100..;
-    let mut logs_delta = |cluster: &mut TestCluster| {
-        let before = cluster.peer(0).store().work().deltas;
-        written(cluster.request(0, add(members.next())));
-        cluster.peer(0).store().work().deltas > before
-    };
-    let upgrade = |cluster: &mut TestCluster, node: usize| {
-        cluster.kill(node);
-        cluster.start(node);
-        cluster.peer_mut(node).replica.store_mut().set_collection_bytes_min(0);
-        cluster.protocol = crate::membership::PROTOCOL;
-        cluster.connect(node);
-    };
-    upgrade(&mut cluster, 1);
-    assert!(!logs_delta(&mut cluster));
-    cluster.kill(2);
-    cluster.wait(PROTOCOL_UNKNOWN_MS);
-    assert!(!logs_delta(&mut cluster), "the member that is down was old when it was last linked");
-    upgrade(&mut cluster, 0);
-    assert!(!logs_delta(&mut cluster), "it has not linked yet");
-    cluster.wait(PROTOCOL_UNKNOWN_MS);
-    assert!(logs_delta(&mut cluster), "a member that stays down does not slow collections for ever");
-    cluster.start(2);
-    cluster.connect(2);
-    assert!(logs_delta(&mut cluster));
 }
 
 #[test]
