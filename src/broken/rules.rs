@@ -89,10 +89,6 @@ rules! {
     SampleUnwitnessed("sample_unwitnessed", "coordinator", Gate),
     /// The expiry of a key is that of its first member to expire.
     KeyExpiresEarly("key_expires_early", "coordinator", Gate),
-    /// Each change of the expiry resets the extension's timestamp.
-    ExtensionRestarts("extension_restarts", "coordinator", Gate),
-    /// A change of expiry rewrites each of the copies that concurrent ones have left.
-    ExpiryMultipliesCopies("expiry_multiplies_copies", "coordinator", Gate),
 
     /// Applying an entry adds the dots of its context to the clock, in addition to those of its live versions.
     AddContext("add_context", "storage", Gate),
@@ -591,8 +587,6 @@ rules! {
     IncrementMissesLocalString("increment_misses_local_string", "coordinator", Gate),
     /// DEL removes only the versions of its read, although too few owners have answered that.
     DeleteTrustsSloppyRead("delete_trusts_sloppy_read", "coordinator", Gate),
-    /// A write with a small W keeps its site's expiry, even if the majority has extended that.
-    InheritedExpiryUnmarked("inherited_expiry_unmarked", "coordinator", Gate),
     /// An INCR whose TTL ends after its read starts the next count, but reports the last.
     IncrementIgnoresRead("increment_ignores_read", "coordinator", Gate),
     /// EXPIRE in a block or script counts from the frontend's clock instead of the proposer's.
@@ -601,8 +595,6 @@ rules! {
     ScriptTimeLocal("script_time_local", "ops", Gate),
     /// A cluster with members that run 0.4.0 stays below protocol 6, so that they go on writing expiry marks.
     LivesUnrequired("lives_unrequired", "peer", Gate),
-    /// An upgraded cluster still changes an expiry by writing the value again.
-    LivesUnused("lives_unused", "peer", Gate),
     /// A deadline also ends the value with which a stale replica has replaced the key.
     DeadlineGovernsLaterLife("deadline_governs_later_life", "vclock", Gate),
     /// A deadline extends a delayed member that expired with an earlier life of the key.

@@ -4,14 +4,12 @@ mod amount;
 mod deadline;
 mod life;
 mod limits;
-mod marks;
 mod scores;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use amount::FoldScope;
 pub(crate) use life::Lifetime;
-pub(crate) use marks::steps::Planner;
 
 use super::write::{Plan, ReceiptContext};
 use crate::broken::mutant;
@@ -24,9 +22,9 @@ use crate::vclock::{
     DocumentEdit, DocumentError, Dot, DotSet, Dots, Entry, Interval, Kind, Leaf, Path, PathError, SignedContext, Size, Timestamp,
     elements, leaves_from_json, merge_patch, pack, prepare_edit, remove, set,
 };
+use amount::draft_amount;
 use bytes::Bytes;
-use marks::expiry::draft_expiry;
-use marks::increment::draft_increment;
+use deadline::draft_deadline;
 use smallvec::{SmallVec, smallvec};
 use std::sync::Arc;
 
@@ -232,9 +230,13 @@ impl Intent {
         let draft = match self {
             Intent::Whole(leaves) => draft_whole(leaves, view, signed),
             Intent::Changes(changes) => draft_patch(changes, view, signed)?,
-            Intent::Increment { path, amount, ends: has_ttl } => draft_increment(path, *amount, *has_ttl, view, signed),
+            Intent::Increment { path, amount, ends: has_ttl } => {
+                let draft =
+                    draft_amount(path, *amount, *has_ttl, view, Lifetime::before_plan(*has_ttl, view)).passing_context(signed);
+                if *has_ttl { Draft { expiry_ms: None, ..draft } } else { draft }
+            }
             // The value does not grow, so the size checks are skipped.
-            Intent::Expire { never } => return draft_expiry(*never, view, signed),
+            Intent::Expire { never } => return draft_deadline(view, signed, Lifetime::before_plan(!never, view)),
         };
 
         draft.check(view, !matches!(self, Intent::Whole(_)), Size::default())?;
@@ -410,12 +412,12 @@ impl Draft {
         let dot_of = |n: usize| Dot { actor: first.actor, counter: first.counter + n as u64 };
         let dots: Dots = (0..self.leaves.len()).map(dot_of).collect();
         let mut times = self.times.into_iter();
-        let versions = self.leaves.into_iter().zip(&dots).map(|(leaf, dot)| {
-            // An amount without a life has a counter TTL instead.
-            let expiry_ms =
-                if leaf.kind == Kind::Amount && self.life == Life::OWN { 0 } else { self.expiry_ms.unwrap_or(expiry_ms) };
-            Version { life: self.life, ..leaf.stamp(*dot, times.next().flatten().unwrap_or(time), expiry_ms) }
-        });
+        let expiry_ms = self.expiry_ms.unwrap_or(expiry_ms);
+        let versions = self
+            .leaves
+            .into_iter()
+            .zip(&dots)
+            .map(|(leaf, dot)| Version { life: self.life, ..leaf.stamp(*dot, times.next().flatten().unwrap_or(time), expiry_ms) });
 
         let mut context = self.context;
         mutant!(

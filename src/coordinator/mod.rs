@@ -27,7 +27,7 @@ pub use compat::*;
 pub use counter_compaction::CounterCompaction;
 pub use dedup::{Acknowledged, DedupTable, FirstAttempt, RecordedWrite};
 pub use draft::{Draft, DraftError, Intent, View};
-pub(crate) use draft::{FoldScope, Lifetime, Planner};
+pub(crate) use draft::{FoldScope, Lifetime};
 pub use fallback::PreferenceList;
 pub(crate) use prepare::PrepareError;
 pub use read::{LocalRead, Merged, RankedOwners, Read, ReadFailure, ReadFilter, ReadTargets, Responsiveness, Verdict, repair};

@@ -83,7 +83,7 @@ impl RingConfig {
         self.protocol >= crate::vclock::PROTOCOL_ATTRIBUTES
     }
 
-    /// True if writes have lives and deadlines, likewise.
+    /// True if members that run 0.4.0 write lives and deadlines too. Later releases always do.
     pub(crate) fn has_lives(&self) -> bool {
         self.protocol >= crate::vclock::PROTOCOL_LIVES
     }

@@ -22,7 +22,7 @@ impl KeyRead {
     /// A key that is certainly missing. A smaller read may have missed an extension.
     pub const MISSING: KeyRead = KeyRead { expiry_ms: None, is_majority: true };
 
-    /// The `ttl_ms` of the write. Release 0.3.0 refuses it as too long, and writes nothing.
+    /// The `ttl_ms` of the write.
     pub fn encode(self) -> u64 {
         let found = self.expiry_ms.map_or(0, |expiry_ms| FOUND | expiry_ms.min(TIME_MS_MAX));
         FLAGS | found | if self.is_majority { MAJORITY } else { 0 }

@@ -13,7 +13,7 @@ impl Peer {
     /// Makes keys a cache. Like the next two methods, it may change in any release.
     #[doc(hidden)]
     pub fn set_eviction_policy(&mut self, policy: EvictionPolicy) {
-        if !policy.prefixes.is_empty() && self.topology().is_some() && !self.env.cluster.has_lives() {
+        if !policy.prefixes.is_empty() && self.topology().is_some() && !self.env.cluster.allows_eviction() {
             tracing::warn!("no key is evicted until all peers run this release and `henge cluster upgrade` has ended");
         }
 

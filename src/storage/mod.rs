@@ -71,7 +71,6 @@ pub use meta::identity::{Identity, IdentityError, load_identity, store_identity}
 pub use recovery::open_log::{OpenError, OpenOptions, Opened, open};
 pub use recovery::rebuild::{REFUSED_FILE, replace, replace_in, store_refusal};
 pub use recovery::scan::Recovered;
-pub(crate) use store::collections::Slice;
 pub use store::collections::{Part, Work};
 pub(crate) use store::eviction::Excess;
 pub use store::exchange::clock_digest;

@@ -8,7 +8,7 @@ use super::version::Version;
 use super::{Entry, Kind, Leaf, Path, Timestamp};
 use crate::broken::mutant;
 
-/// The protocol that a cluster must require before its values have lives and deadlines.
+/// The protocol of the first release with lives and deadlines.
 pub(crate) const PROTOCOL_LIVES: u16 = 6;
 
 /// The path of the versions that change the expiry of a whole key.

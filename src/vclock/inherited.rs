@@ -1,4 +1,4 @@
-//! The marks with which expiries were changed before deadlines. Stored data keeps them, and a cluster writes them until it
+//! The marks with which expiries were changed before deadlines. Stored data keeps them, and 0.4.0 writes them until its cluster
 //! requires protocol 6. Each is a [`Kind::Term`] without bytes.
 //!
 //! A *counter TTL* ends the amounts at its path that were written before it ends. Two kinds of *marker* let a value that has
@@ -82,7 +82,7 @@ pub(crate) fn tagged(versions: &[Version]) -> impl Iterator<Item = &Version> {
 }
 
 /// `versions` must be sorted by path.
-pub(crate) fn extensions(versions: &[Version]) -> impl Iterator<Item = &Version> + Clone {
+fn extensions(versions: &[Version]) -> impl Iterator<Item = &Version> + Clone {
     at_path(versions, &EXPIRY_PATH).iter().filter(|version| is_mark(version))
 }
 

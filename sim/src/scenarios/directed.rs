@@ -14,7 +14,7 @@ use crate::oracle::Violation;
 use crate::plan::conditions::OldPeer;
 use crate::plan::{ClientPlan, EnvBug, Plan};
 use crate::runner::case::run_plan;
-use crate::workload::crdt::{increment, read_crdt};
+use crate::workload::crdt::{compacting_increment, read_crdt};
 use crate::workload::{Operation, Workload, remove};
 use crate::world::{Action, World};
 use henge::broken::Rule;
@@ -325,7 +325,7 @@ fn unreplicated_counter_compaction(seed: u64, print_trace: bool) -> Vec<Violatio
     let mut world = start_cluster((seed, print_trace), 3, 4);
     let (a, b) = (0, 1);
     let (adder, reader) = (world.add_counter_client(0), world.add_counter_client(1));
-    request(&mut world, adder, a, |_| increment(PLAIN, 0, Quorum::All));
+    request(&mut world, adder, a, |_| compacting_increment(PLAIN, 0, Quorum::All));
     let first = Dot { actor: world.nodes[a].actor, counter: world.nodes[a].start.base() + 2 };
     let is_second_compaction = move |entry: Entry| entry.versions().iter().any(|version| version.dot > first);
     let carries_second_compaction =
@@ -337,10 +337,10 @@ fn unreplicated_counter_compaction(seed: u64, print_trace: bool) -> Vec<Violatio
             false => Action::Send,
         }
     });
-    world.submit(adder, a, |_| increment(PLAIN, 0, Quorum::Default));
+    world.submit(adder, a, |_| compacting_increment(PLAIN, 0, Quorum::Default));
     world.wait_until("the first compaction times out", World::clients_are_done);
     wait(&mut world, SECOND);
-    world.submit(adder, a, |_| increment(PLAIN, 0, Quorum::Default));
+    world.submit(adder, a, |_| compacting_increment(PLAIN, 0, Quorum::Default));
     world.wait_until("the second compaction is acknowledged", World::clients_are_done);
     wait(&mut world, SECOND);
     world.intercept(move |from, to, _| if from == a || to == a { Action::Drop } else { Action::Send });
@@ -357,17 +357,17 @@ fn forgotten_counter_compaction(seed: u64, print_trace: bool) -> Vec<Violation> 
     let mut world = start_cluster((seed, print_trace), 3, 4);
     let a = 0;
     let [before, during, after] = [0, 1, 2].map(|digit| world.add_counter_client(digit));
-    request(&mut world, before, a, |_| increment(PLAIN, 0, Quorum::All));
+    request(&mut world, before, a, |_| compacting_increment(PLAIN, 0, Quorum::All));
     wait(&mut world, SECOND);
 
     world.intercept(|_, _, message| if exchange_partition(message).is_some() { Action::Drop } else { Action::Send });
-    world.submit(during, a, |_| increment(PLAIN, 1, Quorum::All));
+    world.submit(during, a, |_| compacting_increment(PLAIN, 1, Quorum::All));
     cut_power_before_sync(&mut world, a);
     world.stop_client(during);
 
     world.wait_until("all peers reconnect", World::is_fully_connected);
     wait(&mut world, SECOND);
-    request(&mut world, after, a, |_| increment(PLAIN, 2, Quorum::All));
+    request(&mut world, after, a, |_| compacting_increment(PLAIN, 2, Quorum::All));
 
     world.stop_intercepting();
     world.heal_and_check();

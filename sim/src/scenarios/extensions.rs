@@ -79,7 +79,7 @@ pub(super) fn session_slides(seed: u64, print_trace: bool) -> Vec<Violation> {
     finish(world)
 }
 
-/// Without locks, each site rewrites the same versions.
+/// Without locks, each site changes the same expiry.
 pub(super) fn all_sites_extend_one_expiry(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, owners) = start_sites(seed, print_trace);
     run(&mut world, owners[0], MAJORITY, "SET #t 1");
@@ -91,8 +91,8 @@ pub(super) fn all_sites_extend_one_expiry(seed: u64, print_trace: bool) -> Vec<V
         }
         wait(&mut world, SECOND);
     }
-    // Each site leaves a deadline beside the value, or else a copy of it.
-    let versions_max = owners.len() + usize::from(world.plan.is_upgraded);
+    // Each site leaves a deadline beside the value.
+    let versions_max = owners.len() + 1;
     let copies = world.fetch_entry(owners[0], &format!("{TAG}t").into(), FetchMode::Full).map_or(0, |entry| entry.versions().len());
     expect(&mut world, "site", (1..=versions_max).contains(&copies), &format!("the key has {copies} versions"));
     finish(world)

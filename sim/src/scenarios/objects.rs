@@ -3,6 +3,7 @@
 //! Anti-entropy is blocked until the end, when the object oracle reads every visible object and looks for garbage.
 
 use super::directed::{SECOND, start, wait};
+use super::prior_reads::call;
 use super::ring_changes::{expect, finish};
 use super::transactions::{self, MOMENT, block_applies, sever};
 use crate::node::Down;
@@ -10,12 +11,13 @@ use crate::oracle::Violation;
 use crate::plan::Plan;
 use crate::plan::objects::ObjectPlan;
 use crate::plan::tuning::Tuning;
+use crate::world::calls::Call;
 use crate::world::objects::{DownloadSpec, UploadEnd, UploadSpec, object_key};
 use crate::world::tasks::Promise;
 use crate::world::{Action, World};
 use bytes::Bytes;
 use henge::consensus::ConsensusMessage;
-use henge::message::{Failure, InternalKey, Quorum, SyncMode};
+use henge::message::{Failure, InternalKey, KeyOperation, Quorum, SyncMode, Transaction};
 use henge::object::Settings;
 use std::fmt::Debug;
 
@@ -163,6 +165,27 @@ pub(super) fn expire_races_with_delete(seed: u64, print_trace: bool) -> Vec<Viol
     sever(&mut world, b, c);
     delete(&mut world, a);
     wait(&mut world, LEASE + SECOND);
+    finish(world)
+}
+
+/// Peer c clears the TTL, but replicates nothing until a transaction has run after the old expiry, as a retirement does.
+pub(super) fn persist_races_with_expiry(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [a, b, c]) = start_owners(plan(seed, 3), print_trace);
+    store(&mut world, a, object());
+    let expire = world.spawn(a, async |task| task.expire(key(), Some(1_000)).await);
+    expect_result(&mut world, expire, ());
+    wait(&mut world, MOMENT);
+
+    block_applies(&mut world, move |from, _, _| from == c);
+    let persist = world.spawn(c, async |task| task.expire(key(), None).await);
+    wait(&mut world, MOMENT);
+    sever(&mut world, a, c);
+    wait(&mut world, SECOND);
+    call(&mut world, a, Call::Transaction(Transaction::new([KeyOperation::new(key())])));
+
+    world.stop_intercepting();
+    expect_result(&mut world, persist, ());
+    expect_objects(&mut world, b, 1);
     finish(world)
 }
 

@@ -36,30 +36,37 @@ pub(crate) fn array_edits_at_stale_owners(seed: u64, print_trace: bool) -> Vec<V
     world.violations
 }
 
-/// An owner misses the removal of a field, and is asked for a TTL while it reaches only the fallback node.
+/// An owner misses the removal of one field and the extension of another. It is asked for a TTL, and during its read it loses
+/// all but the fallback node.
 pub(crate) fn expiry_at_stale_owner(seed: u64, print_trace: bool) -> Vec<Violation> {
     let mut world = start_cluster((seed, print_trace), 4, 4);
     let owners = world.owners_of(world.partition_of(&KEY));
     let stale = owners[0];
     let merge = |json: &'static str| Request::Update(Update::of(KEY, PatchBody::Merge { json: json.into() }));
     world.send_request(1, stale, Origin { client: 900, request: 0 }, &merge(r#"{"kept":1,"removed":2}"#));
+    let short_lived = Update { ttl_ms: 5_000, ..Update::of(KEY, PatchBody::Merge { json: r#"{"extended":3}"#.into() }) };
+    world.send_request(1, stale, Origin { client: 900, request: 3 }, &Request::Update(short_lived));
     wait(&mut world, 2 * SECOND);
     world.intercept(move |_, to, message| {
         let is_lost = matches!(message, Message::Comparing(..)) || (to == stale && !message.applies().is_empty());
         if is_lost { Action::Drop } else { Action::Send }
     });
     world.send_request(1, owners[1], Origin { client: 900, request: 1 }, &merge(r#"{"removed":null}"#));
-    wait(&mut world, 2 * SECOND);
-    owners[1..].iter().for_each(|owner| world.go_down_for(*owner, Down::Kill, 20 * SECOND));
-    wait(&mut world, 5 * SECOND);
+    world.send_request(1, owners[1], Origin { client: 900, request: 4 }, &Request::Expire(Expire::of(KEY, 0)));
+    wait(&mut world, 4 * SECOND);
+
+    let others = [owners[1], owners[2]];
+    world.intercept(move |from, to, _| if to == stale && others.contains(&from) { Action::Drop } else { Action::Send });
     let expire = Expire::of(KEY, world.latest_wall() + 86_400_000);
     world.send_request(1, stale, Origin { client: 900, request: 2 }, &Request::Expire(expire));
+    wait(&mut world, SECOND / 10);
+    others.iter().for_each(|owner| world.go_down_for(*owner, Down::Kill, 20 * SECOND));
     wait(&mut world, 5 * SECOND);
     world.stop_intercepting();
     wait(&mut world, 150 * SECOND);
     for peer in owners {
         let value = stored_value(&mut world, peer);
-        if value != Some(Value::Json(r#"{"kept":1}"#.into())) {
+        if value != Some(Value::Json(r#"{"extended":3,"kept":1}"#.into())) {
             world
                 .violations
                 .push(Violation::new("collection", format!("after a removal and a new TTL, peer {peer} holds {value:?}")));

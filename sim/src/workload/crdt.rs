@@ -7,6 +7,9 @@ use crate::rng::SimRng;
 use bytes::Bytes;
 use henge::message::{Get, Quorum, Request, Update};
 
+/// The `ttl` of a write whose key a majority has shown to be permanent (spec/protocol.md §4).
+pub(super) const READ_AS_PERMANENT: u64 = 0b111 << 61 | 0b11 << 48;
+
 /// Generates one client's requests.
 #[derive(Debug)]
 pub struct CrdtWorkload {
@@ -51,6 +54,15 @@ impl CrdtWorkload {
 /// Adds one to a digit of a counter.
 pub fn increment(key: KeyId, digit: usize, quorum: Quorum) -> Operation {
     change(key, Update::increment(key_name(key), path_of(key), 1 << (DIGIT * digit as u32)), quorum)
+}
+
+/// Like [`increment`], but it reports a majority read as a Redis command does, and so always compacts.
+pub fn compacting_increment(key: KeyId, digit: usize, quorum: Quorum) -> Operation {
+    let mut operation = increment(key, digit, quorum);
+    if let Request::Update(update) = &mut operation.request {
+        update.ttl_ms = READ_AS_PERMANENT;
+    }
+    operation
 }
 
 fn change(key: KeyId, update: Update, quorum: Quorum) -> Operation {

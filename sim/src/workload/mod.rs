@@ -35,7 +35,7 @@ impl Operation {
     pub fn ttl_ms(&self) -> u64 {
         match &self.request {
             Request::Put(put) => put.ttl_ms,
-            Request::Update(update) => update.ttl_ms,
+            Request::Update(update) if update.ttl_ms != crdt::READ_AS_PERMANENT => update.ttl_ms,
             _ => 0,
         }
     }

@@ -108,7 +108,7 @@ impl<'a> View<'a> {
     }
 
     /// Another peer or an earlier generation may have folded its own amounts already.
-    pub(super) fn may_fold(self, dot: Dot) -> bool {
+    fn may_fold(self, dot: Dot) -> bool {
         let Some(bound) = self.folds else { return false };
         mutant!(FoldsOlder, return dot.actor == bound.actor);
         mutant!(FoldsOthers, return dot.actor != bound.actor || dot.counter > bound.counter);

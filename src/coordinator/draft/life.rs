@@ -10,7 +10,7 @@ use crate::vclock::version::{Life, Version};
 use crate::vclock::{Deadline, DotSet, Expiries, Kind, Newest, SignedContext, Size, end_ms};
 use std::cmp::Reverse;
 
-/// What a write needs besides its [`View`], once the cluster requires protocol 6.
+/// What a write needs besides its [`View`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Lifetime {
     /// The requested expiry in Unix milliseconds; 0 for never.
@@ -22,6 +22,15 @@ pub(crate) struct Lifetime {
     pub is_cut_off: bool,
     /// If the view of a change of expiry is a collection's summary: a bound on all its values, and its digest.
     pub collection: Option<(Newest, u64)>,
+}
+
+impl Lifetime {
+    /// For [`Intent::draft`], whose caller names the expiry only in [`Draft::plan`]. The earliest possible one stands in for it,
+    /// so the deadline governs all that it has found, and shortens nothing that is written later.
+    pub(super) fn before_plan(expires: bool, view: View<'_>) -> Lifetime {
+        let expiry_ms = if expires { view.wall_ms.saturating_add(1) } else { 0 };
+        Lifetime { expiry_ms, kept: None, folding: FoldScope::ALL, is_cut_off: false, collection: None }
+    }
 }
 
 /// The stored value whose life an addition continues.

@@ -1,5 +1,8 @@
 //! Laws of lives and deadlines, on three replicas of one key that exchange their states at random.
 
+mod counter_ttl;
+mod marks;
+
 use super::*;
 use crate::message::{KeyRead, KeySnapshot};
 use crate::vclock::testing::check;

@@ -16,7 +16,6 @@ mod stages;
 mod tests;
 
 use super::{Now, PeerConfig};
-use crate::broken::mutant;
 use crate::membership::{Phase, Topology};
 use crate::ring::{MemberId, MemberInfo, Placement};
 use crate::storage::Store;
@@ -112,10 +111,9 @@ impl Cluster {
         self.topology.as_ref()
     }
 
-    /// True if the cluster requires the protocol of lives and deadlines.
+    /// Below protocol 6, a member that runs 0.4.0 does not order PERSIST with evictions, and a link may not carry them.
     #[inline]
-    pub fn has_lives(&self) -> bool {
-        mutant!(LivesUnused, return false);
+    pub fn allows_eviction(&self) -> bool {
         self.topology.as_ref().is_some_and(|topology| topology.config().has_lives())
     }
 

@@ -149,8 +149,7 @@ impl Eviction {
 
     fn begin_round(&mut self, health: Health<'_>, store: &Store) -> Stage {
         let cluster = health.cluster;
-        // An older proposer cannot decode an eviction.
-        if !cluster.has_lives() || cluster.stages.own() > heartbeat::Stage::Serving {
+        if !cluster.allows_eviction() || cluster.stages.own() > heartbeat::Stage::Serving {
             self.barren_rounds = BARREN_ROUNDS_MAX;
             return Stage::Idle;
         }

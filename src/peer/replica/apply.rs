@@ -258,7 +258,7 @@ impl Replica {
             return Ok(None);
         }
         match self.store.begin_replacement(partition, key, entry)? {
-            Some(replacement) => Err(Blocked::Unfinished(Some(replacement))),
+            Some(replacement) => Err(Blocked::Unfinished(replacement)),
             None => Ok(None),
         }
     }

@@ -87,8 +87,8 @@ pub(super) enum Task {
 pub(super) enum Blocked {
     /// Earlier tasks for the key are queued, or the partition's index is being loaded.
     NotReady,
-    /// The task needs more steps: those that prepare this replacement or, with `None`, steps that the task takes itself.
-    Unfinished(Option<Box<Replacement>>),
+    /// The task needs the steps that prepare this replacement.
+    Unfinished(Box<Replacement>),
     Store(StoreError),
 }
 

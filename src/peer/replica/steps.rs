@@ -17,12 +17,10 @@ type KeyId = (PartitionId, Bytes);
 
 #[derive(Default, Debug)]
 pub(super) struct Steps {
-    /// A task with a replacement resumes when that is ready. Any other resumes at each step.
-    queue: VecDeque<(KeyId, Option<Box<Replacement>>)>,
+    /// Each task resumes when its replacement is ready.
+    queue: VecDeque<(KeyId, Box<Replacement>)>,
     /// When the next step is due, in monotonic milliseconds.
     due_ms: u64,
-    /// True while the oldest task is being resumed.
-    is_resuming: bool,
     /// The replacement for the task that is being resumed.
     pub ready: Option<Box<Replacement>>,
 }
@@ -34,19 +32,14 @@ impl Steps {
 }
 
 impl Replica {
-    pub(super) fn wait_for_step(&mut self, now: Now, partition: PartitionId, task: Task, replacement: Option<Box<Replacement>>) {
+    pub(super) fn wait_for_step(&mut self, now: Now, partition: PartitionId, task: Task, replacement: Box<Replacement>) {
         let key_id = (partition, task.key().clone());
         self.hold(key_id.clone(), STEPPING, VecDeque::from([task]));
 
         if self.steps.queue.is_empty() {
             self.steps.due_ms = now.monotonic_ms + 1;
         }
-        if self.steps.is_resuming {
-            // The oldest task keeps its place, so that no other builds up partial results.
-            self.steps.queue.push_front((key_id, replacement));
-        } else {
-            self.steps.queue.push_back((key_id, replacement));
-        }
+        self.steps.queue.push_back((key_id, replacement));
     }
 
     pub fn is_stepping(&self, partition: PartitionId, key: &Bytes) -> bool {
@@ -67,21 +60,17 @@ impl Replica {
 
         let (key_id, mut replacement) = self.steps.queue.pop_front()?;
         self.steps.due_ms = now.monotonic_ms + 1;
-        if let Some(pending) = &mut replacement
-            && !self.store.advance_replacement(key_id.0, &key_id.1, pending)
-        {
+        if !self.store.advance_replacement(key_id.0, &key_id.1, &mut replacement) {
             self.steps.queue.push_front((key_id, replacement));
             return None;
         }
 
-        self.steps.ready = replacement;
-        self.steps.is_resuming = true;
+        self.steps.ready = Some(replacement);
         Some((key_id.0, self.release(&key_id, STEPPING)))
     }
 
     /// Ends the step. Drops its replacement if the write was rejected or has to wait for something else.
     pub fn end_step(&mut self) {
         self.steps.ready = None;
-        self.steps.is_resuming = false;
     }
 }

@@ -23,7 +23,7 @@ use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::LookupHint;
-use crate::vclock::{PROTOCOL_LIVES, Path, SignedContext};
+use crate::vclock::{Path, SignedContext};
 use bytes::Bytes;
 
 /// A rejection before the request had any effect: the kind, the message and the retry delay in milliseconds.
@@ -132,9 +132,6 @@ impl Requests {
             target = self.forward_to(cx, replica, to, partition, purpose, Some(&write))?.map(|owner| (owner, None));
         }
         if let Some((owner, lock)) = target {
-            if cx.cluster.protocol_of(owner) < Some(PROTOCOL_LIVES) {
-                write.expiry = write.expiry.without_read(is_increment);
-            }
             self.forward(cx, replica, to, owner, write.encode(), lock.as_ref());
             return Ok(());
         }
@@ -150,7 +147,7 @@ impl Requests {
         let intent = Intent::of(write.change, write.expiry).map_err(|error| rejection(error.into()))?;
 
         // Replicas reclaim a value unless one of a majority of the owners has its extension.
-        let mut needs_majority = is_expiry && cx.cluster.has_lives();
+        let mut needs_majority = is_expiry;
         mutant!(DeadlineOnMinority, needs_majority = false);
         if needs_majority {
             write.strict = true;
@@ -218,7 +215,6 @@ impl Requests {
             id,
             caught_up: has_read.then(|| Box::new((Path::ROOT, PriorRead::Majority))),
             reported: None,
-            expiry_rewrite: None,
             first_attempt,
         };
 

@@ -10,7 +10,6 @@ mod counter_delete;
 mod cut_off;
 mod drain;
 mod expired;
-mod expiry_rewrite;
 mod folding;
 pub(super) mod forward;
 mod hedge;

@@ -1,7 +1,6 @@
 //! A coordinator's in-flight operations: deadlines, retransmission and completion. `write`, `read` and `forward` advance
 //! them.
 
-use super::expiry_rewrite::ExpiryRewrite;
 use super::forward::Forwarding;
 use super::large_read::leave_out;
 use super::prior_read::PriorRead;
@@ -129,7 +128,6 @@ pub(in crate::peer) struct PendingWrite {
     /// For a retry, the dedup entry of the first attempt. The key's current state is replicated again, unless
     /// `waits_for_first_attempt` or `repeated_delete` applies.
     pub first_attempt: Option<Box<RecordedWrite>>,
-    pub expiry_rewrite: Option<Box<ExpiryRewrite>>,
 }
 
 impl PendingWrite {

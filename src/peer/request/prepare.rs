@@ -4,7 +4,6 @@
 
 use super::admit::Rejection;
 use super::counter_delete::await_all_owners;
-use super::expiry_rewrite::rewrite_in_steps;
 use super::folding::folding;
 use super::operation::{Caller, Machine, PendingWrite, ReplyTo, send_reply};
 use super::prior_read::{PriorRead, live_majority};
@@ -12,18 +11,18 @@ use super::retry::plan_retry;
 use super::write::{WriteRound, paces_uploads};
 use super::{Diverted, Requests, expired};
 use crate::broken::mutant;
-use crate::coordinator::{Draft, DraftError, Intent, Lifetime, Plan, Planner, PrepareError, View, Write, WriteConcern};
+use crate::coordinator::{Draft, DraftError, Intent, Lifetime, Plan, PrepareError, View, Write, WriteConcern};
 use crate::limits::{EXPIRY_CHANGE_MS_MAX, OBJECT_LINGER_MS, RETRY_AFTER_MS};
 use crate::message::{
-    Condition, Expiry, Failure, FailureKind, KeyOperation, KeyRead, Lsn, Manifest, Missing, Mutation, OperationId, Reply,
-    Transaction, is_internal_key,
+    Condition, Expiry, Failure, FailureKind, KeyOperation, Lsn, Manifest, Missing, Mutation, OperationId, Reply, Transaction,
+    is_internal_key,
 };
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::{Blocked, Replica, Task};
 use crate::ring::PartitionId;
 use crate::storage::{LookupHint, Store, StoreError};
-use crate::vclock::{Dot, DotSet, Entry, Kind, Newest, Path, Selection, SignedContext, Size};
+use crate::vclock::{Dot, DotSet, Entry, Newest, Path, Selection, SignedContext, Size};
 use bytes::Bytes;
 
 /// As much of a key's local state as a write needs.
@@ -31,8 +30,6 @@ enum LocalState {
     /// For a plain value that replaces at most one: the dot of that version. See [`Plan::plain`].
     Plain(Option<Dot>),
     Entry(Box<LocalEntry>),
-    /// The write itself, if it was prepared in steps.
-    Encoded(Box<Planner>),
 }
 
 /// An entry or a part of it.
@@ -110,7 +107,7 @@ impl PendingWrite {
 
     /// `None` if the write needs the whole collection.
     fn read_part(&self, cx: &Cx<'_>, store: &mut Store) -> Result<Option<LocalEntry>, StoreError> {
-        let is_deadline = matches!(self.intent, Intent::Expire { .. }) && cx.cluster.has_lives();
+        let is_deadline = matches!(self.intent, Intent::Expire { .. });
         let collection = if is_deadline { store.read_newest(self.partition, &self.key)? } else { None };
 
         let Some(mut selection) = collection.map(|_| Selection::summary()).or_else(|| self.intent.selection()) else {
@@ -195,10 +192,7 @@ impl Requests {
         }
 
         let lookup = LookupHint::default();
-        let state = match rewrite_in_steps(cx, replica, pending)? {
-            Some(planner) => LocalState::Encoded(planner),
-            None => pending.read_state(cx, replica.store_mut(), lookup)?,
-        };
+        let state = pending.read_state(cx, replica.store_mut(), lookup)?;
 
         if let Some(Machine::PendingWrite(pending)) = self.operations.remove(&id).map(|operation| operation.machine) {
             self.continue_write(cx, replica, caller, *pending, state, lookup);
@@ -223,7 +217,6 @@ impl Requests {
         let prepared = match state {
             LocalState::Plain(current) => prepare_plain(cx, replica, &pending, current, caller.wants_context),
             LocalState::Entry(local) => self.prepare_general(cx, replica, &pending, &local),
-            LocalState::Encoded(planner) => prepare_encoded(cx, replica, &pending, *planner),
         };
 
         match prepared {
@@ -342,20 +335,16 @@ impl Requests {
             None
         };
         let view = View { folds: compaction_bound, ..as_view(cx, replica, entry, *partition) };
-        // Other peers may have learned of the upgrade first.
-        let has_lives = cx.cluster.has_lives() || entry.has_lives();
 
         let signed = pending.signed.as_deref();
         let drafted = if is_repeated {
             // The first attempt has taken effect, so its retry must not be rejected or turn into an array edit.
             intent.draft(view, signed).map_err(PrepareError::from)
-        } else if has_lives {
+        } else {
             let folding = folding(cx, pending, view)?;
             let is_cut_off = !cx.health().has_majority(*partition);
             let lifetime = Lifetime { expiry_ms: pending.expiry_ms, kept: pending.kept, folding, is_cut_off, collection };
             intent.prepare_in_life(view, signed, lifetime)
-        } else {
-            intent.prepare(as_read(view, pending), signed, pending.expiry_ms != 0)
         };
         let drafted = drafted.and_then(|draft| Ok(draft.with_omitted(view, signed, omitted)?));
         let mut draft = drafted.map_err(|error| match error {
@@ -377,12 +366,6 @@ impl Requests {
             draft.supersede(reported);
         }
 
-        let mut needs_markers = !has_lives && pending.expiry_ms != 0 && pending.kept.is_some_and(|read| !read.is_majority);
-        mutant!(InheritedExpiryUnmarked, needs_markers = false);
-        if needs_markers {
-            draft = draft.with_markers();
-        }
-
         if matches!(intent, Intent::Expire { .. }) {
             if !entry.has_winner(cx.now.wall_ms) {
                 return Err(NotPrepared::Reply(Box::new(missing(cx.cluster, replica, pending, entry))));
@@ -391,16 +374,10 @@ impl Requests {
             let mut has_object = entry.live().iter().any(|version| Manifest::stored_in(version).is_some());
             mutant!(ExpireRevives, has_object = false);
             // An eviction that has already read the key would delete it in spite of a plain write.
-            let mut leaves_cache = pending.expiry_ms == 0 && cx.cluster.has_lives() && self.eviction_policy.covers(key);
+            let mut leaves_cache = pending.expiry_ms == 0 && cx.cluster.allows_eviction() && self.eviction_policy.covers(key);
             mutant!(PersistRacesEviction, leaves_cache = false);
             if has_object || leaves_cache {
                 return Err(NotPrepared::NeedsTransaction);
-            }
-
-            if !has_lives && (1..=cx.now.wall_ms).contains(&pending.expiry_ms) {
-                // A counter's TTL hides only amounts written before it ends, so a time in the past must remove them.
-                let amounts = entry.live().iter().filter(|version| version.kind == Kind::Amount);
-                draft.supersede(&amounts.map(|version| version.dot).collect());
             }
         }
         Ok(draft)
@@ -420,12 +397,6 @@ fn prepare_plain(
     let version = leaf.stamp(dot, cx.clock.issue(cx.now.wall_ms), pending.expiry_ms);
     let clock = replica.store().clock(pending.partition);
     Ok(Prepared { plan: Plan::plain(pending.key.clone(), &version, current, clock, wants_context), first_dot: Some(dot) })
-}
-
-#[cold]
-fn prepare_encoded(cx: &Cx<'_>, replica: &mut Replica, pending: &PendingWrite, planner: Planner) -> Result<Prepared, NotPrepared> {
-    let first = issue_dots(cx.cluster, replica, pending.partition, planner.dots())?;
-    Ok(Prepared { plan: planner.finish(pending.key.clone(), first), first_dot: Some(first) })
 }
 
 /// Issues consecutive dots and returns the first.
@@ -448,16 +419,6 @@ pub(super) fn as_view<'a>(cx: &Cx<'_>, replica: &'a Replica, entry: &'a Entry, p
     let clock = clock_for(cx.cluster, replica, partition);
     let time = cx.clock.next(cx.now.wall_ms);
     View { entry, clock, folds: None, wall_ms: cx.now.wall_ms, time }
-}
-
-/// Before protocol 6, the view of an increment at the instant of its read.
-fn as_read<'a>(view: View<'a>, pending: &PendingWrite) -> View<'a> {
-    match pending.kept.filter(|_| matches!(pending.intent, Intent::Increment { .. })) {
-        Some(KeyRead { expiry_ms: Some(expiry_ms @ 1..), .. }) => view.before(expiry_ms),
-        // Only a stale replica still has amounts to compact.
-        Some(KeyRead::MISSING) => View { folds: None, ..view },
-        _ => view,
-    }
 }
 
 #[cold]

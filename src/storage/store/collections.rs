@@ -26,8 +26,8 @@ use crate::storage::log::record::Record;
 use crate::storage::meta::dedup::DedupEntry;
 use crate::vclock::version::Version;
 use crate::vclock::{
-    Dot, DotSet, EXPIRY_PATH, Entry, IndexedEntry, LeafHasher, MemberQuery, MemberReport, Newest, Path, Selection, Size, pack,
-    unpack, version_hash,
+    Dot, DotSet, Entry, IndexedEntry, LeafHasher, MemberQuery, MemberReport, Newest, Path, Selection, Size, pack, unpack,
+    version_hash,
 };
 use bytes::Bytes;
 
@@ -51,16 +51,6 @@ pub struct Part {
     pub hash: u64,
     /// The LSN that must be durable before responding.
     pub position: Lsn,
-}
-
-/// All versions of some consecutive paths of a collection, and its extensions.
-#[derive(Debug)]
-pub(crate) struct Slice {
-    pub entry: Entry,
-    /// The first path after the slice, if any.
-    pub next: Option<Path>,
-    /// See [`Store::collection_digest`].
-    pub digest: u64,
 }
 
 /// The work of a store since it was opened.
@@ -173,28 +163,6 @@ impl Store {
         let newest = lifetimes.is_regular().then(|| (lifetimes.newest(), collection.hash_sum));
         self.keep_collection(partition, key, collection);
         Ok(newest)
-    }
-
-    /// True for a collection with more versions than one step may process.
-    pub(crate) fn exceeds_one_step(&mut self, partition: PartitionId, key: &[u8]) -> Result<bool, StoreError> {
-        let Some((key, collection)) = self.take_collection(partition, key)? else { return Ok(false) };
-        let versions = collection.versions.totals().size().leaves;
-        self.keep_collection(partition, key, collection);
-        Ok(versions > self.steps.keys)
-    }
-
-    /// One step's worth of a collection that is in use, from a path on.
-    pub(crate) fn read_slice(&mut self, partition: PartitionId, key: &[u8], from: &Path) -> Option<Slice> {
-        let (key, collection) = self.collections.remove(partition, key)?;
-        let (mut versions, next) = collection.versions.slice(from, self.steps.keys);
-        let digest = collection.hash_sum;
-        if let Err(at) = versions.binary_search_by(|version| version.path.cmp(&EXPIRY_PATH)) {
-            versions.splice(at..at, collection.versions.key_expiries());
-        }
-
-        let entry = Entry::from_sorted(versions, self.index.context(partition, &key));
-        self.keep_collection(partition, key, collection);
-        Some(Slice { entry, next, digest })
     }
 
     /// A digest of all versions of a collection that is in use. Unlike the hash in its slot, it is always equal for equal states.

@@ -46,11 +46,6 @@ impl Steps {
 }
 
 impl Store {
-    /// The number of keys or versions that one step may process.
-    pub(crate) fn step_budget(&self) -> usize {
-        self.steps.keys
-    }
-
     /// Takes a step, if one is due. Returns the next job of a checkpoint.
     pub(super) fn take_step(&mut self, monotonic_ms: u64) -> Option<DiskJob> {
         if self.steps.resume_ms.is_some_and(|resume_ms| monotonic_ms < resume_ms) {

@@ -3,7 +3,7 @@
 use super::{BLOCK_LEAVES, EXPIRY, LEAVES, LIVES, LOGICAL, ROW_FOLLOWS, ROW_SHIFT, VersionRef};
 use crate::vclock::varint::put;
 use crate::vclock::version::Life;
-use crate::vclock::{Actor, Dot, DotSet, Entry, Leaf, Path, Timestamp, encode_dot_set};
+use crate::vclock::{Actor, Dot, DotSet, Entry, encode_dot_set};
 use bytes::Bytes;
 use smallvec::SmallVec;
 
@@ -98,49 +98,6 @@ impl Encoder {
 
     pub fn finish(self) -> Bytes {
         self.out.into()
-    }
-}
-
-/// Encodes two or more leaves, a few at a time. Their dots are consecutive, and are chosen at the end.
-#[derive(Debug)]
-pub(crate) struct Packer {
-    min_time_ms: u64,
-    count: usize,
-    table: Vec<u8>,
-    body: Vec<u8>,
-    previous: Path,
-}
-
-impl Packer {
-    /// `oldest` is the lowest timestamp of all leaves.
-    pub fn new(oldest: Timestamp) -> Packer {
-        Packer { min_time_ms: oldest.wall_ms(), count: 0, table: Vec::new(), body: Vec::new(), previous: Path::ROOT }
-    }
-
-    /// Leaves must be added in the order of their paths.
-    pub fn add(&mut self, leaf: Leaf, time: Timestamp, expiry_ms: u64) {
-        if self.count > 0 && self.count.is_multiple_of(BLOCK_LEAVES) {
-            self.table.extend(block_offset(self.body.len()));
-        }
-
-        put_path(self.count, self.previous.as_bytes(), leaf.path.as_bytes(), &mut self.body);
-        // A sequence number is encoded as its distance from the first.
-        let version = leaf.stamp(Dot { actor: Actor(0), counter: self.count as u64 }, time, expiry_ms);
-        let row = Row { author: Author { actor: Actor(0), generation: 0 }, min_sequence: 0 };
-        put_version((&version).into(), &[row], self.min_time_ms, None, &mut self.body);
-
-        self.count += 1;
-        self.previous = version.path;
-    }
-
-    pub fn finish(self, first: Dot, context: &DotSet) -> Bytes {
-        let (author, min_sequence) = split(first);
-
-        let mut out = Vec::new();
-        put_prefix(self.count, false, context, &mut out);
-        put_rows(&[Row { author, min_sequence }], &mut out);
-        put(&mut out, self.min_time_ms);
-        [out, self.table, self.body].concat().into()
     }
 }
 

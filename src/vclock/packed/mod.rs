@@ -44,7 +44,6 @@ mod tests;
 pub(super) use decode::{Blocks, Run};
 pub(crate) use decode::{Unpacker, live_bytes};
 pub(super) use encode::Encoder;
-pub(crate) use encode::Packer;
 pub use plain::{PlainHeader, WithoutContext, pack_plain, plain, plain_with_context, without_context};
 
 use super::version::{Life, Version};

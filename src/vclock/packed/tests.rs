@@ -330,20 +330,15 @@ fn the_largest_document_packs_and_unpacks() {
 }
 
 #[test]
-fn encoding_in_steps_gives_the_same_bytes() {
-    check("entries packed in steps", 1_000, (entry(), entry(), 1..1_000u64), |(entry, other, first)| {
-        let Some(oldest) = entry.live().iter().skip(1).map(|version| version.time).min() else { return Ok(()) };
-        let (mut packer, mut versions) = (Packer::new(oldest.min(entry.live()[0].time)), entry.live().to_vec());
-        for (version, counter) in versions.iter_mut().zip((7 << 32 | first)..) {
-            version.dot = Dot { actor: Actor(5), counter };
-            version.life = Life::OWN;
-            let Version { path, kind, value, time, expiry_ms, .. } = version.clone();
-            packer.add(crate::vclock::Leaf { path, kind, value }, time, expiry_ms);
+fn replacing_the_context_of_a_packed_entry_gives_the_same_bytes() {
+    check("replaced contexts", 1_000, (entry(), entry()), |(entry, other)| {
+        if entry.live().len() > 1 {
+            let (unpacker, _) = Unpacker::if_larger(&pack(&entry), 1).unwrap();
+            prop_assert_eq!(
+                unpacker.with_context(other.context()),
+                pack(&Entry::of(entry.live().to_vec(), other.context().clone()))
+            );
         }
-        let packed = packer.finish(versions[0].dot, entry.context());
-        prop_assert_eq!(&packed, &pack(&Entry::of(versions.clone(), entry.context().clone())));
-        let (unpacker, _) = Unpacker::if_larger(&packed, 1).unwrap();
-        prop_assert_eq!(unpacker.with_context(other.context()), pack(&Entry::of(versions, other.context().clone())));
         Ok(())
     });
 }

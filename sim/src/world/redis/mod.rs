@@ -104,7 +104,7 @@ impl World {
             (Role::Adding, plan.adding_clients),
             (Role::Expiry, plan.expiry_clients),
             (Role::Racing, plan.racing_clients),
-            // Their guarantees begin with the upgrade, and need clocks within the tolerated minute.
+            // Their guarantees need a cluster of protocol 6, and clocks within the tolerated minute.
             (Role::Idioms, if self.plan.is_upgraded && !plan.has_clock_faults { 2 * plan.adding_clients } else { 0 }),
             (Role::Channels, if self.plan.has_web_clients && plan.racing_clients > 0 { 2 } else { 0 }),
             // Under faults the other racing clients prefer linearizable keys. Plain replies can be checked only with exact clocks.

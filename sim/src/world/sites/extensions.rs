@@ -13,8 +13,6 @@ use std::rc::Rc;
 
 const PREFIX: &str = "extended";
 const SHORT_TTL_MS: u64 = 4_000;
-/// With at least this `compaction_piece_bytes`, one step of a store covers all versions of such a key.
-const SINGLE_STEP_BYTES: usize = 16 << 10;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stage {
@@ -34,11 +32,6 @@ pub(super) struct ExpiringKey {
 }
 
 impl World {
-    /// True if the command's key gets new expiries in steps of a few members. It can then wait for longer than a round trip.
-    pub(super) fn may_wait_for_steps(&self, command: &str) -> bool {
-        !self.plan.is_upgraded && command.contains(PREFIX) && self.plan.tuning.bounds.compaction_piece_bytes < SINGLE_STEP_BYTES
-    }
-
     /// May send the next command for the current key, beside a client's own.
     pub(super) fn advance_expiring_key(&mut self, node: usize, rng: &mut SimRng) {
         if !self.plan.has_exact_clocks() || rng.chance(0.6) {

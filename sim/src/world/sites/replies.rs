@@ -53,7 +53,7 @@ impl World {
         self.stats.cut_off_commands += u64::from(outages().any(|outage| (outage.start..outage.end).contains(&sent.start)));
         self.stats.local_commands += 1;
         let nearest = (0..self.nodes.len()).map(|other| self.plan.distance(sent.node, other)).filter(|delay| *delay > 0).min();
-        let is_slow = nearest.is_some_and(|delay| self.time - sent.start >= 2 * delay) && !self.may_wait_for_steps(&sent.command);
+        let is_slow = nearest.is_some_and(|delay| self.time - sent.start >= 2 * delay);
         let may_lack_owner = self.sites.restarted_at.get(&zone).is_some_and(|time| sent.start < time + RECOVERY);
         if matches!(sent.response, Response::Error(_)) || (is_slow && !may_lack_owner) {
             self.report_reply(sent, "its site has an owner");

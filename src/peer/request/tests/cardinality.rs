@@ -3,7 +3,7 @@
 use super::collections::{add, cost, filled, found};
 use super::*;
 use crate::limits::{COLLECTION_REHASH_MS, EXPIRY_GRACE_MS};
-use crate::message::{Expire, TTL_ABSOLUTE};
+use crate::message::Expire;
 use crate::vclock::{PageRequest, Selection};
 
 fn cardinality(cluster: &mut TestCluster, node: usize, key: &str, page: PageRequest) -> Found {
@@ -46,9 +46,10 @@ fn replicas_that_differ_are_merged_and_repaired_before_they_are_counted() {
 
 #[test]
 fn a_collection_is_deleted_replaced_and_reclaimed_without_decoding_its_members() {
+    // The deadline is one more version.
     let removals: [fn(&mut TestCluster); 3] = [
-        |cluster| assert_eq!(written(cluster.request(1, remove("set", "", &NONE))).covered.len(), 2_001),
-        |cluster| assert_eq!(cluster.put(1, "set", "1", &NONE).covered.len(), 2_001),
+        |cluster| assert_eq!(written(cluster.request(1, remove("set", "", &NONE))).covered.len(), 2_002),
+        |cluster| assert_eq!(cluster.put(1, "set", "1", &NONE).covered.len(), 2_002),
         |cluster| cluster.wait(EXPIRY_GRACE_MS + 20_000),
     ];
     for (index, removal) in removals.iter().enumerate() {
@@ -64,41 +65,42 @@ fn a_collection_is_deleted_replaced_and_reclaimed_without_decoding_its_members()
     }
 }
 
+/// Replaces a key with a document of this many fields.
+fn replacement(key: &str, fields: u64) -> Request {
+    put(key, &format!("{{{}}}", Vec::from_iter((0..fields).map(|n| format!(r#""new{n}":1"#))).join(",")), &NONE)
+}
+
 #[test]
-fn a_new_expiry_goes_in_steps_at_every_owner_while_writes_and_counts_wait() {
+fn a_replacement_goes_in_steps_at_every_replica_while_writes_and_counts_wait() {
     let mut cluster = filled(20_000);
-    written(cluster.request(0, add([7])));
-    (0..3).for_each(|node| drop(cardinality(&mut cluster, node, "set", PageRequest::default())));
-    let decoded = |cluster: &TestCluster| [0, 1, 2].map(|node| cluster.peer(node).store().work().decoded_versions);
-    let (expiry_ms, mut before) = (cluster.now.wall_ms + 10_000, decoded(&cluster));
-    let Request::Update(update) = add([20_000]) else { unreachable!() };
-    let add = Request::Update(Update { ttl_ms: expiry_ms | TTL_ABSOLUTE, ..update });
-    let requests = [Request::Expire(Expire::of(bytes("set"), expiry_ms)), add].map(|request| cluster.begin(0, request));
+    (0..3).for_each(|node| drop(cardinality(&mut cluster, node, "doc", PageRequest::default())));
+    let decoded = |cluster: &TestCluster| [1, 2].map(|node| cluster.peer(node).store().work().decoded_versions);
+    let mut before = decoded(&cluster);
+    let requests = [replacement("doc", 20_000), set("doc", "last", "1", &NONE)].map(|request| cluster.begin(0, request));
+
     let mut counts = Vec::new();
     for step in 0..50 {
-        counts.push(cluster.begin(step % 3, get("set", &PageRequest::default().to_path())));
+        counts.push(cluster.begin(step % 3, get("doc", &PageRequest::default().to_path())));
         let after = decoded(&cluster);
-        assert!((0..3).all(|node| after[node] - before[node] < 8_000), "from {before:?} to {after:?}");
+        assert!((0..2).all(|node| after[node] - before[node] < 8_000), "from {before:?} to {after:?}");
         before = after;
         advance(&mut cluster, 1, &[]);
     }
+
     let receipts = requests.map(|request| written(cluster.replies.remove(&request).unwrap()));
     assert_eq!(receipts.map(|receipt| (receipt.dots.len(), receipt.covered.len())), [(20_000, 20_000), (1, 0)]);
     assert!(counts.iter().all(|count| found(cluster.replies.remove(count).unwrap()).cardinality().unwrap().members >= 20_000));
-    let partition = cluster.peer(0).env.cluster.partition_of(b"set");
+    let partition = cluster.peer(0).env.cluster.partition_of(b"doc");
     for node in 0..3 {
-        let (entry, _) = cluster.peer_mut(node).replica.store_mut().read(partition, b"set").unwrap();
-        let expiring = entry.live().iter().filter(|version| version.expiry_ms == expiry_ms).count();
-        assert_eq!((expiring, entry.live().len()), (20_001, 20_001));
+        assert_eq!(cluster.peer_mut(node).replica.store_mut().read(partition, b"doc").unwrap().0.live().len(), 20_001);
     }
 }
 
 #[test]
 fn long_writes_finish_one_after_the_other() {
     let mut cluster = filled(100);
-    cluster.peer_mut(0).replica.store_mut().set_step_budget(10);
-    let expiry_ms = cluster.now.wall_ms + 10_000;
-    let requests = ["set", "doc"].map(|key| cluster.begin(0, Request::Expire(Expire::of(bytes(key), expiry_ms))));
+    (0..3).for_each(|node| cluster.peer_mut(node).replica.store_mut().set_step_budget(5));
+    let requests = ["set", "doc"].map(|key| cluster.begin(0, replacement(key, 100)));
     let [first, second] = requests.map(|request| {
         let is_done = |_: &u32| {
             advance(&mut cluster, 1, &[]);
@@ -117,26 +119,6 @@ fn a_count_waits_for_a_collection_that_is_only_on_disk() {
     cluster.connect(0);
     cluster.wait(3_000);
     assert_eq!(cardinality(&mut cluster, 0, "set", PageRequest::default()).cardinality().unwrap().members, 2_000);
-}
-
-#[test]
-fn a_new_expiry_has_the_same_effect_in_steps_of_any_size() {
-    let [whole, stepped @ ..] = [usize::MAX >> 8, 1, 7].map(|budget| {
-        let mut cluster = filled(20);
-        (0..3).for_each(|node| cluster.peer_mut(node).replica.store_mut().set_step_budget(budget));
-        let (partition, start_ms) = (cluster.peer(0).env.cluster.partition_of(b"doc"), cluster.now.wall_ms);
-        let increment = Update::of(bytes("doc"), PatchBody::Increment { path: "n".into(), amount: 1 });
-        let changes = [set("doc", "a.b", "1", &NONE), Request::Update(increment), set("doc", "3", "[]", &NONE)];
-        Vec::from_iter(changes.into_iter().zip([start_ms + 90_000, start_ms + 80_000, 0]).map(|(change, expiry_ms)| {
-            written(cluster.request(1, change));
-            written(cluster.request(0, Request::Expire(Expire::of(bytes("doc"), expiry_ms))));
-            cluster.wait(2_000);
-            let (entry, _) = cluster.peer_mut(2).replica.store_mut().read(partition, b"doc").unwrap();
-            let versions = entry.live().iter().cloned();
-            Vec::from_iter(versions.map(|version| (version.path, version.kind, version.value, version.expiry_ms)))
-        }))
-    });
-    assert!(stepped.iter().all(|stepped| *stepped == whole), "{whole:?} {stepped:?}");
 }
 
 #[test]

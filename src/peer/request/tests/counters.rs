@@ -2,10 +2,16 @@
 
 use super::*;
 use crate::limits::{AMOUNTS_KEPT, DELETE_LINGER_MS, EXPIRY_GRACE_MS, SIBLINGS_MAX};
-use crate::message::{Attempt, Expire, FailureKind, Reply};
+use crate::message::{Attempt, Expire, FailureKind, KeyRead, Reply};
 
 fn increment(key: &str, path: &str, amount: i64) -> Request {
     Request::Update(Update::increment(bytes(key), path, amount))
+}
+
+/// An increment as Redis commands send it after their majority read, which always compacts.
+fn compacting(key: &str, path: &str, amount: i64) -> Request {
+    let ttl_ms = KeyRead { expiry_ms: Some(0), is_majority: true }.encode();
+    Request::Update(Update { ttl_ms, ..Update::increment(bytes(key), path, amount) })
 }
 
 fn with_retry(request: Request, number: u64, first: Option<Attempt>) -> Request {
@@ -53,13 +59,13 @@ fn restart(cluster: &mut TestCluster, node: usize) {
 fn counter_sums_increments_and_keeps_one_version_per_coordinator() {
     let mut cluster = TestCluster::new(3);
     for n in 1..=100 {
-        let receipt = written(cluster.request(0, increment("k", "", n)));
+        let receipt = written(cluster.request(0, compacting("k", "", n)));
         assert_eq!((receipt.dots.len(), receipt.covered.len()), (1, usize::from(n > 1)));
     }
     let found = cluster.found(1, "k");
     assert_eq!((found.value, found.dots.len(), found.conflicts.len()), (counter("5050"), 1, 0));
-    written(cluster.request(1, increment("k", "", -50)));
-    written(cluster.request(2, increment("k", "", 0)));
+    written(cluster.request(1, compacting("k", "", -50)));
+    written(cluster.request(2, compacting("k", "", 0)));
     let found = cluster.found(0, "k");
     assert_eq!((found.value, found.dots.len()), (counter("5000"), 3), "other actors' amounts are not compacted");
 }
@@ -98,19 +104,19 @@ fn retried_increment_counts_once() {
         let identity = cluster.peer(owners[0]).identity();
         Attempt { member: identity.member, start: identity.start }
     });
-    written(cluster.request(owners[0], increment("k", "", 100)));
+    written(cluster.request(owners[0], compacting("k", "", 100)));
     // The increment reaches no other replica.
     cluster.filter = Box::new(|_, message| !matches!(message, Message::Apply(_)));
-    let failure = failed(cluster.request(owners[0], with_retry(increment("k", "", 7), 1, None)));
+    let failure = failed(cluster.request(owners[0], with_retry(compacting("k", "", 7), 1, None)));
     assert_eq!(failure.kind, FailureKind::Unknown);
     cluster.filter = Box::new(|_, _| true);
     // A later increment compacts it before the retry.
-    written(cluster.request(owners[0], increment("k", "", 1_000)));
+    written(cluster.request(owners[0], compacting("k", "", 1_000)));
     for _ in 0..2 {
-        written(cluster.request(owners[0], with_retry(increment("k", "", 7), 1, first)));
+        written(cluster.request(owners[0], with_retry(compacting("k", "", 7), 1, first)));
         assert_eq!(cluster.found(owners[2], "k").value, counter("1107"));
     }
-    assert_eq!(failed(cluster.request(owners[0], with_retry(increment("k", "", 8), 1, first))).kind, FailureKind::BadRequest);
+    assert_eq!(failed(cluster.request(owners[0], with_retry(compacting("k", "", 8), 1, first))).kind, FailureKind::BadRequest);
 }
 
 #[test]
@@ -119,7 +125,7 @@ fn session_reads_its_increments_after_compaction() {
     let owners = cluster.owners("k");
     let lagging = owners[2];
     cluster.filter = Box::new(move |to, message| !matches!(message, Message::Apply(_)) || to != lagging);
-    let receipts: Vec<Receipt> = (1..=3).map(|n| written(cluster.request(owners[0], increment("k", "", n)))).collect();
+    let receipts: Vec<Receipt> = (1..=3).map(|n| written(cluster.request(owners[0], compacting("k", "", n)))).collect();
     cluster.filter = Box::new(|_, _| true);
     for (receipt, r) in receipts.iter().zip([1, 1, 2]) {
         let Request::Get(mut get) = get("k", "") else { unreachable!() };
@@ -135,8 +141,8 @@ fn retry_at_a_stale_owner_preserves_the_session_guarantee() {
     let owners = cluster.owners("k");
     let lagging = owners[2];
     cluster.filter = Box::new(move |to, message| !matches!(message, Message::Apply(_)) || to != lagging);
-    let context = written(cluster.request(owners[0], increment("k", "", 1))).context;
-    let Request::Update(update) = increment("k", "", 10) else { unreachable!() };
+    let context = written(cluster.request(owners[0], compacting("k", "", 1))).context;
+    let Request::Update(update) = compacting("k", "", 10) else { unreachable!() };
     let attempt = |first| with_retry(Request::Update(Update { context: context.clone(), ..update.clone() }), 1, first);
     let first = written(cluster.request(lagging, attempt(None)));
     let again = written(cluster.request(lagging, attempt(Some(first.coordinator))));
@@ -154,19 +160,19 @@ fn increments_of_an_earlier_generation_are_neither_compacted_nor_lost() {
     let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     let node = owners[0];
-    written(cluster.request(node, increment("k", "", 1)));
+    written(cluster.request(node, compacting("k", "", 1)));
     // A compacting increment reaches one other owner, and its coordinator loses it in a power failure.
     let other = owners[1];
     let before = cluster.machines[node].disk.clone_files();
     cluster.filter = Box::new(move |to, message| !matches!(message, Message::Apply(_)) || to == other);
-    written(cluster.request(node, increment("k", "", 10)));
+    written(cluster.request(node, compacting("k", "", 10)));
     cluster.filter = Box::new(|_, _| true);
     cluster.kill(node);
     cluster.machines[node].disk.restore(&before);
     cluster.now.wall_ms += 2_000;
     cluster.start(node);
     cluster.connect(node);
-    written(cluster.request(node, increment("k", "", 100)));
+    written(cluster.request(node, compacting("k", "", 100)));
     assert_eq!(cluster.found(owners[2], "k").value, counter("111"));
     cluster.wait(1_000);
     assert_eq!(value_at_each_owner(&mut cluster, "k"), vec![counter("111"); 3]);
@@ -177,8 +183,8 @@ fn counter_accepts_increments_after_more_restarts_than_the_sibling_limit() {
     let mut cluster = TestCluster::new(3);
     let node = cluster.owners("k")[0];
     for n in 0..SIBLINGS_MAX + 6 {
-        written(cluster.request(node, increment("k", "", 1)));
-        written(cluster.request(node, increment("k", "", 1)));
+        written(cluster.request(node, compacting("k", "", 1)));
+        written(cluster.request(node, compacting("k", "", 1)));
         if n % 10 == 0 {
             assert_eq!(cluster.found(node, "k").value, counter(&(2 * n + 2).to_string()));
         }
@@ -218,15 +224,15 @@ fn compacting_an_unreplicated_compaction_does_not_double_count() {
     let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     for n in 0..2 {
-        written(cluster.request(owners[0], with_w(increment("k", "", 1), Quorum::All)));
+        written(cluster.request(owners[0], with_w(compacting("k", "", 1), Quorum::All)));
         // The first compaction reaches no other replica.
         cluster.filter = Box::new(|_, message| !matches!(message, Message::Apply(_)));
-        let lost = failed(cluster.request(owners[0], with_retry(increment("k", "", 10), n, None)));
+        let lost = failed(cluster.request(owners[0], with_retry(compacting("k", "", 10), n, None)));
         assert_eq!(lost.kind, FailureKind::Unknown);
         // The second compaction includes the first, and reaches one other replica.
         let other = owners[1];
         cluster.filter = Box::new(move |to, message| !matches!(message, Message::Apply(_)) || to == other);
-        written(cluster.request(owners[0], increment("k", "", 100)));
+        written(cluster.request(owners[0], compacting("k", "", 100)));
         cluster.filter = Box::new(|_, _| true);
         // The amount on the replica that missed both must not be added to the compacted total.
         let author = cluster.id(owners[0]);
@@ -261,7 +267,7 @@ fn a_counter_out_of_range_stays_readable_and_can_be_brought_back() {
     let mut cluster = TestCluster::new(3);
     cluster.filter = Box::new(|to, message| to == 2 || !matches!(message, Message::Apply(_)));
     for node in 0..2 {
-        written(cluster.request(node, increment("k", "", i64::MAX)));
+        written(cluster.request(node, compacting("k", "", i64::MAX)));
     }
     cluster.filter = Box::new(|_, _| true);
     assert_eq!(cluster.found(2, "k").value, counter("18446744073709551614"));
@@ -289,7 +295,7 @@ fn stale_or_expired_amounts_cause_no_overflow_error() {
 fn idle_counters_are_not_tracked_forever() {
     let mut cluster = TestCluster::new(3);
     for n in 0..1_000 {
-        written(cluster.request(0, increment(&format!("k{}", n / 2), "", 1)));
+        written(cluster.request(0, compacting(&format!("k{}", n / 2), "", 1)));
     }
     assert!(cluster.peer(0).requests.counter_compaction.tracked_keys() < 200);
 }
@@ -298,14 +304,14 @@ fn idle_counters_are_not_tracked_forever() {
 fn delete_resets_a_counter_and_is_refused_if_its_context_has_missed_a_compaction() {
     let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
-    written(cluster.request(owners[0], increment("k", "", 5)));
+    written(cluster.request(owners[0], compacting("k", "", 5)));
     let seen = cluster.found(owners[0], "k").context;
     written(cluster.request(owners[1], remove("k", "", &NONE)));
     assert!(matches!(cluster.get(owners[0], "k"), Reply::Missing(_)));
-    written(cluster.request(owners[0], increment("k", "", 1)));
+    written(cluster.request(owners[0], compacting("k", "", 1)));
     assert_eq!(cluster.found(owners[2], "k").value, counter("1"));
     let seen_now = cluster.found(owners[0], "k").context;
-    written(cluster.request(owners[0], increment("k", "", 1)));
+    written(cluster.request(owners[0], compacting("k", "", 1)));
     for context in [seen, seen_now] {
         assert_eq!(failed(cluster.request(owners[1], remove("k", "", &context))).kind, FailureKind::TooManySiblings);
     }
@@ -367,11 +373,11 @@ fn only_the_delete_of_a_counter_waits_for_every_owner() {
 fn fallback_nodes_accept_increments_without_compacting() {
     let mut cluster = TestCluster::new(6);
     let order = cluster.owners("k");
-    written(cluster.request(order[0], increment("k", "", 1)));
+    written(cluster.request(order[0], compacting("k", "", 1)));
     order[..3].iter().for_each(|node| cluster.kill(*node));
     cluster.wait(10_000);
     for _ in 0..3 {
-        let receipt = written(cluster.request(order[3], increment("k", "", 10)));
+        let receipt = written(cluster.request(order[3], compacting("k", "", 10)));
         assert!(receipt.covered.is_empty() && !receipt.stood_in.is_empty());
     }
     cluster.now.wall_ms += 2_000;
@@ -408,7 +414,7 @@ fn counter_expires_as_a_whole_and_restarts_from_zero() {
     assert_eq!(cluster.found(owners[0], "k").expiry_ms, 0);
     cluster.wait(EXPIRY_GRACE_MS + 3_000);
     assert_eq!(cluster.found(owners[0], "k").value, counter("7"));
-    assert_eq!(cluster.found(owners[0], "k").dots.len(), 1, "expired versions are reclaimed");
+    assert_eq!(cluster.found(owners[0], "k").dots.len(), 2, "only the last amount and its deadline are left");
 }
 
 #[test]
@@ -432,7 +438,7 @@ fn increment_with_a_ttl_sets_the_counter_ttl() {
 #[test]
 fn an_increment_during_a_delete_does_not_carry_the_old_total_over() {
     let mut cluster = TestCluster::new(3);
-    let increment = |amount| Request::Update(Update::increment(bytes("k"), "", amount));
+    let increment = |amount| compacting("k", "", amount);
     written(cluster.request(0, increment(1_000)));
     submit_batch(&mut cluster, 0, [remove("k", "", &NONE), increment(1)]);
     assert_eq!(cluster.found(1, "k").value, Some(Value::Counter(bytes("1"))));

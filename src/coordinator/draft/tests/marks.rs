@@ -1,11 +1,7 @@
+//! Entries with the marks of earlier releases (see `vclock::inherited`).
+
 use super::*;
-use crate::coordinator::Intent;
-use crate::limits::DOCUMENT_LEAVES_MAX;
-use crate::message::KeySnapshot;
-use crate::vclock::testing::check;
-use crate::vclock::{Actor, Dot, DotSet, Entry, IndexedEntry, Path, Selection, Totals, elements, pack, unpack, without_markers};
-use bytes::Bytes;
-use proptest::prelude::*;
+use crate::vclock::{EXPIRY_PATH, without_markers};
 use std::collections::BTreeSet;
 
 fn view(entry: &Entry, wall_ms: u64) -> View<'_> {
@@ -22,9 +18,29 @@ fn adding(members: std::ops::Range<usize>) -> Intent {
     Intent::Changes(elements(&Path::ROOT, &Vec::from_iter(members.map(|n| Bytes::from(n.to_string()))), &[]).unwrap())
 }
 
+fn mark(path: &Path) -> Leaf {
+    Leaf { path: path.clone(), kind: Kind::Term, value: Bytes::new() }
+}
+
 fn write(entry: &mut Entry, intent: Intent, wall_ms: u64, expiry_ms: u64, is_inherited: bool) {
-    let draft = intent.draft(view(entry, wall_ms), None).unwrap();
-    apply(entry, if is_inherited { draft.with_markers() } else { draft }, wall_ms, expiry_ms);
+    let mut draft = intent.draft(view(entry, wall_ms), None).unwrap();
+    if is_inherited {
+        draft.leaves = draft.leaves.iter().flat_map(|leaf| [leaf.clone(), mark(&leaf.path)]).collect();
+    }
+    apply(entry, draft, wall_ms, expiry_ms);
+}
+
+/// Changes the expiry of a live set as 0.3.0 does: it writes each member again, and an extension that continues the last one.
+fn extend(entry: &mut Entry, wall_ms: u64, expiry_ms: u64) {
+    let mut draft = Draft::new(Leaves::new(), entry.dots().collect());
+    for Version { path, kind, value, time, .. } in without_markers(entry.live()).cloned() {
+        draft.leaves.push(Leaf { path, kind, value });
+        draft.times.push(Some(time));
+    }
+
+    draft.leaves.push(mark(&EXPIRY_PATH));
+    draft.times.push(entry.live().iter().find(|version| version.is_key_expiry()).map(|extension| extension.time));
+    apply(entry, draft, wall_ms, expiry_ms);
 }
 
 #[test]
@@ -45,7 +61,7 @@ fn every_member_ends_at_the_last_expiry() {
                 // Changes of expiry see each other.
                 1 => {
                     last_ms += 1;
-                    write(&mut replicas[0], Intent::Expire { never: false }, now_ms, last_ms, false);
+                    extend(&mut replicas[0], now_ms, last_ms);
                 }
                 _ => entry.merge(other),
             }
@@ -74,7 +90,7 @@ fn only_an_inherited_expiry_follows_and_only_an_extension_from_before_it() {
         write(&mut entry, adding(0..1), 1, 100, is_inherited);
         write(&mut other, adding(1..2), 2, 200, false);
         if let Some(wall_ms) = extended_ms {
-            write(&mut other, Intent::Expire { never: true }, wall_ms, 0, false);
+            extend(&mut other, wall_ms, 0);
         }
         entry.merge(other);
         assert_eq!(entry.expiries().of(&entry.live()[0]), expected_ms);
@@ -85,7 +101,7 @@ fn only_an_inherited_expiry_follows_and_only_an_extension_from_before_it() {
 fn an_extension_is_no_member() {
     let mut entry = Entry::default();
     write(&mut entry, adding(0..1), 1, 100, false);
-    write(&mut entry, Intent::Expire { never: true }, 2, 0, false);
+    extend(&mut entry, 2, 0);
     let mut emptied = entry.clone();
     write(&mut emptied, Intent::Changes(elements(&Path::ROOT, &[], &["0".into()]).unwrap()), 3, 0, false);
     assert!(emptied.has_only_key_expiries() && Totals::of(&emptied).lifetimes.expiry_ms() == Some((1, 1)));
@@ -108,7 +124,19 @@ fn a_marker_stays_out_of_backups_and_ends_no_counter() {
     write(&mut entry, adding(0..1), 1, 100, true);
     assert_eq!(KeySnapshot::of(&entry, 2).live(), &entry.live()[..1]);
     let path = entry.live()[0].path.clone();
-    write(&mut entry, Intent::Increment { path, amount: 1, ends: false }, 2, 0, false);
+    apply(&mut entry, Draft::new(smallvec![Leaf::amount(&path, 1, false)], Dots::new()), 2, 0);
     let amount = &entry.live()[2];
     assert_eq!((amount.kind, entry.expiries().of(amount)), (Kind::Amount, 0));
+}
+
+#[test]
+fn an_amount_ends_with_the_first_counter_ttl_that_follows_it_or_has_its_timestamp() {
+    for (written_ms, expected_ms) in [(99, 100), (100, 200), (199, 200), (200, 0), (499, 0), (500, 100), (501, 0)] {
+        let mut entry = Entry::default();
+        let dated = |leaf, ms| Draft { times: vec![Some(Timestamp::from_wall_ms(ms))], ..Draft::new(smallvec![leaf], Dots::new()) };
+        apply(&mut entry, dated(Leaf::amount(&Path::ROOT, 1, false), written_ms), 1, 0);
+        apply(&mut entry, dated(mark(&Path::ROOT), 500), 2, 100);
+        apply(&mut entry, dated(mark(&Path::ROOT), 150), 3, 200);
+        assert_eq!(entry.expiries().of(&entry.live()[0]), expected_ms, "written at {written_ms}");
+    }
 }

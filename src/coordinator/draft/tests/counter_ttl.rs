@@ -1,9 +1,6 @@
+//! Counters with a TTL through [`Intent::draft`], which learns the expiry last.
+
 use super::*;
-use crate::coordinator::Intent;
-use crate::vclock::testing::check;
-use crate::vclock::{Actor, Dot, DotSet, Entry, unpack};
-use bytes::Bytes;
-use proptest::prelude::*;
 
 const HOUR_MS: u64 = 3_600_000;
 const EXPIRE: Intent = Intent::Expire { never: false };
@@ -77,13 +74,14 @@ fn a_counter_expires_as_on_one_clock_however_far_timestamps_are_ahead() {
 
 #[test]
 fn an_ended_ttl_spares_the_increment_of_a_peer_that_does_not_know_it() {
-    for lead_ms in [20_000, HOUR_MS] {
+    for lead_ms in [0, 20_000, HOUR_MS] {
         let mut counter = Counter { wall_ms: 1_000, ..Counter::default() };
         counter.write(increment(false), lead_ms, 0);
         counter.write(EXPIRE, lead_ms, 2_000);
 
-        let mut other = Counter { wall_ms: 3_000, ..Counter::default() };
-        other.write(increment(false), 0, 0);
+        // A deadline ends by the hybrid clock, which both peers share.
+        let mut other = Counter { wall_ms: 3_000, dots: 1_000, ..Counter::default() };
+        other.write(increment(false), lead_ms, 0);
         other.entry.merge(counter.entry);
         assert_eq!(other.value(), 1);
     }
