@@ -5,6 +5,7 @@ target/debug/henge. The old one is built from git, unless HENGE_OLD names it.
 """
 
 import argparse
+import os
 from pathlib import Path
 
 import peers
@@ -18,21 +19,41 @@ from peers import (
     temporary_cluster,
     wait_until,
 )
+from protocol_client import Client
 from redis_stories import redis_loads
-from releases import RELEASES, Release
+from releases import RELEASES
 from s3_stories import s3_load
 from workload import Load, Workload
 
 REPLICAS = 3
 NATIVE_CLIENTS = 4
+PARTITIONS = 256
+PLACEMENT_RULE = 1
+# Two kinds of request, and one of membership change.
+DESCRIBE = 23
+FORM = 24
+FORMATION = 1
 
 peers.TIMEOUT_S = 300
 
 
-def create_loads(cluster: Cluster, release: Release, old: Path) -> list[Load]:
-    loads = redis_loads(cluster, release)
-    if release.has_s3:
-        loads.append(s3_load(cluster, old))
+def form_at_protocol_1(cluster: Cluster, old: Path) -> None:
+    """Forms the cluster as 0.3.0 does, with an id that names no protocol."""
+    cluster.members = cluster.start_peers(REPLICAS, old)
+    clients = [Client(peer.address) for peer in cluster.members]
+    founders = [client.ask(DESCRIBE)[1][0] for client in clients]
+    change = [FORMATION, [os.urandom(16), os.urandom(16), PARTITIONS, REPLICAS, PLACEMENT_RULE, founders]]
+    for client in clients:
+        client.ask(FORM, [change])
+    wait_until("links between all members", cluster.is_healthy)
+
+
+def required_protocol(cluster: Cluster) -> int:
+    return cluster.run("cluster", "status")[0]["protocol"]
+
+
+def create_loads(cluster: Cluster, old: Path) -> list[Load]:
+    loads = [*redis_loads(cluster), s3_load(cluster, old)]
     for number in range(NATIVE_CLIENTS):
         loads.append(NativeLoad(f"native-{number}", cluster, old))
     return loads
@@ -64,24 +85,30 @@ def refused_join(cluster: Cluster, joiner: Peer, culprit: Peer) -> str:
     return result.stderr.strip()
 
 
-def upgrade(cluster: Cluster, workload: Workload, old: Path, joiner: Peer, release: Release) -> None:
+def upgrade_with_member_down(cluster: Cluster, workload: Workload, old: Path) -> None:
+    """The new peer cannot raise the protocol yet, so it writes deadlines while an old one writes expiry marks."""
+    first, _, third = cluster.members
+    third.stop()
+    for program in (cluster.program, old, cluster.program):
+        first.stop()
+        first.start(program)
+        workload.report(f"{'rolled back' if program == old else 'upgraded'} {first.name} while {third.name} is down")
+    require(required_protocol(cluster) < 6, f"the protocol was raised without {third.name}")
+
+    third.start(old)
+    wait_until("links between all members", cluster.is_healthy)
+    wait_until("the peers to require protocol 6", lambda: required_protocol(cluster) == 6)
+    workload.report(f"{third.name} returned, and the cluster requires protocol 6")
+
+
+def upgrade(cluster: Cluster, workload: Workload, old: Path, joiner: Peer) -> None:
     first, second, third = cluster.members
-    for peer in (first, second):
-        restart(cluster, workload, peer, cluster.program)
-        workload.report(f"upgraded {peer.name}")
+    restart(cluster, workload, second, cluster.program)
+    workload.report(f"upgraded {second.name}")
+    cluster.join([joiner])
+    workload.report(f"{joiner.name} joined the mixed cluster")
 
-    if release.has_fixed_ring:
-        workload.report(f"a join is refused: {refused_join(cluster, joiner, third)}")
-    else:
-        cluster.join([joiner])
-        workload.report(f"{joiner.name} joined the mixed cluster")
-
-    steps = [(first, old), (third, cluster.program), (first, cluster.program)]
-    if len(cluster.members) > REPLICAS and not release.has_protocol_6:
-        # Such a release counts a hint towards W while another owner restarts, and a read at that owner can then miss the write.
-        steps = [(third, cluster.program), (first, old), (first, cluster.program)]
-
-    for peer, program in steps:
+    for peer, program in [(first, old), (third, cluster.program), (first, cluster.program)]:
         restart(cluster, workload, peer, program)
         workload.report(f"{'rolled back' if program == old else 'upgraded'} {peer.name}")
 
@@ -104,16 +131,13 @@ def resize(cluster: Cluster, workload: Workload, joiners: list[Peer]) -> None:
     require(native_errors(workload) == errors, "requests of old clients failed during a ring change")
 
 
-def refuse_old_binary(cluster: Cluster, old: Path, release: Release) -> None:
+def refuse_old_binary(cluster: Cluster, old: Path) -> None:
     founder = cluster.members[0]
     founder.stop()
-    if release.has_protocol_6:
-        founder.start(old)
-        wait_until("the old peer to be refused", lambda: "but its cluster requires" in founder.log.read_text())
-        require(not cluster.is_healthy(), "the old release linked with a cluster of the newest protocol")
-        founder.stop()
-    else:
-        require(not founder.try_start(old), "the old release opened a data directory of the newest format")
+    founder.start(old)
+    wait_until("the old peer to be refused", lambda: "but its cluster requires" in founder.log.read_text())
+    require(not cluster.is_healthy(), "the old release linked with a cluster of the newest protocol")
+    founder.stop()
     print(f"{founder.name} can no longer roll back")
 
     founder.start(cluster.program)
@@ -122,25 +146,25 @@ def refuse_old_binary(cluster: Cluster, old: Path, release: Release) -> None:
     print(f"an old peer cannot join: {refused_join(cluster, joiner, joiner)}")
 
 
-def run(cluster: Cluster, release: Release, old: Path) -> None:
-    cluster.form(REPLICAS, old)
+def run(cluster: Cluster, old: Path) -> None:
+    form_at_protocol_1(cluster, old)
     joiners = cluster.start_peers(3)
-    workload = Workload(create_loads(cluster, release, old))
+    workload = Workload(create_loads(cluster, old))
 
     with workload.running():
         workload.report(f"formed {REPLICAS} peers of the old release")
-        upgrade(cluster, workload, old, joiners[0], release)
+        upgrade_with_member_down(cluster, workload, old)
+        upgrade(cluster, workload, old, joiners[0])
         resize(cluster, workload, joiners)
-        if not release.has_fixed_ring:
-            restart(cluster, workload, cluster.members[0], old)
-            workload.report(f"rolled back {cluster.members[0].name} after the ring changes")
-            restart(cluster, workload, cluster.members[0], cluster.program)
+        restart(cluster, workload, cluster.members[0], old)
+        workload.report(f"rolled back {cluster.members[0].name} after the ring changes")
+        restart(cluster, workload, cluster.members[0], cluster.program)
         cluster.run("cluster", "upgrade", "--yes")
         workload.report("required the newest protocol")
         restart(cluster, workload, cluster.members[1], cluster.program)
         workload.report(f"restarted {cluster.members[1].name}")
 
-    refuse_old_binary(cluster, old, release)
+    refuse_old_binary(cluster, old)
     workload.verify()
     for peer in cluster.started:
         require("panicked" not in peer.log.read_text(), f"{peer.name} panicked; see {peer.log}")
@@ -155,10 +179,8 @@ def main() -> None:
     require(new.exists(), f"{new} is missing: run `cargo test --workspace --no-run`, or set HENGE")
     old = from_environment("HENGE_OLD") or release.program()
 
-    flags = ["--resp-allow", "scripts"] if release.has_scripts else []
-    frontends = ["resp", "s3"] if release.has_s3 else ["resp"]
-    with temporary_cluster(new, flags, frontends=frontends) as cluster:
-        run(cluster, release, old)
+    with temporary_cluster(new, ["--resp-allow", "scripts"], frontends=["resp", "s3"]) as cluster:
+        run(cluster, old)
     print("passed: no write lost or repeated, no delete undone, and every planted fault detected")
 
 

@@ -1,7 +1,7 @@
 """Stories for redis-py.
 
 They keep to docs/use/guarantees.md under faults, which include a graceful stop: no key has both plain and atomic writes, a
-counter is not incremented after its expiry was changed or it was deleted, and the replies of writes are not checked.
+counter is not incremented after it was deleted, and the replies of writes are not checked.
 """
 
 import time
@@ -15,7 +15,6 @@ from peers import Cluster, Peer
 from redis import Redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
-from releases import Release
 from stories import Story, StoryLoad, Unanswered, Write
 from workload import Load
 
@@ -28,16 +27,12 @@ NEVER = -1
 SHORT_TTL_MS = 20
 
 
-def redis_loads(cluster: Cluster, release: Release) -> list[Load]:
-    stories = [STRING, COUNTER, SET, EXTENDED, EXPIRED]
-    if release.has_hashes:
-        stories.append(HASH)
-    plain = StoryLoad("redis-plain", cluster, connect, stories)
-    if not release.has_transactions:
-        return [plain]
-
-    stories = [BLOCK, SCRIPT] if release.has_scripts else [BLOCK]
-    return [plain, StoryLoad("redis-atomic", cluster, connect, stories)]
+def redis_loads(cluster: Cluster) -> list[Load]:
+    return [
+        StoryLoad("redis-plain", cluster, connect, [STRING, COUNTER, SET, HASH]),
+        StoryLoad("redis-expiry", cluster, connect, [EXTENDED, EXPIRED, WINDOW, SESSION]),
+        StoryLoad("redis-atomic", cluster, connect, [BLOCK, SCRIPT]),
+    ]
 
 
 @cache
@@ -74,6 +69,11 @@ def read_hash(client: Redis, key: str) -> Hashable:
 def read_with_expiry(client: Redis, key: str) -> Hashable:
     value = client.get(key)
     return None if value is None else (value, client.pexpiretime(key))
+
+
+def read_hash_with_expiry(client: Redis, key: str) -> Hashable:
+    fields = read_hash(client, key)
+    return None if fields is None else (fields, client.pexpiretime(key))
 
 
 def expire(client: Redis, key: str) -> None:
@@ -163,6 +163,28 @@ EXPIRED = Story(
     Redis.get,
     [
         Write(command("SET", "login"), "login"),
+        Write(expire, None),
+    ],
+)
+WINDOW = Story(
+    "window",
+    read_with_expiry,
+    [
+        Write(command("INCR"), ("1", NEVER), is_idempotent=False),
+        Write(command("PEXPIREAT", TOMORROW_MS), ("1", TOMORROW_MS)),
+        Write(command("INCR"), ("2", TOMORROW_MS), is_idempotent=False),
+        Write(command("PEXPIREAT", NEXT_WEEK_MS), ("2", NEXT_WEEK_MS)),
+        Write(expire, None),
+    ],
+)
+SESSION = Story(
+    "session",
+    read_hash_with_expiry,
+    [
+        Write(command("HSET", "a", 1), ("a=1", NEVER)),
+        Write(command("PEXPIREAT", TOMORROW_MS), ("a=1", TOMORROW_MS)),
+        Write(command("HSET", "b", 2), ("a=1 b=2", TOMORROW_MS)),
+        Write(Redis.persist, ("a=1 b=2", NEVER)),
         Write(expire, None),
     ],
 )

@@ -18,13 +18,6 @@ DEV_PROFILE = re.compile(r"^\[profile\.dev[.\]].*?(?=^\[|\Z)", re.MULTILINE | re
 class Release:
     # In full, because git cannot fetch an abbreviation.
     commit: str
-    has_fixed_ring: bool = False
-    has_hashes: bool = True
-    has_transactions: bool = True
-    has_scripts: bool = True
-    has_s3: bool = True
-    # If so, it opens the newest storage format, and waits for an owner that restarts.
-    has_protocol_6: bool = False
 
     def program(self) -> Path:
         """Builds the release's binary, unless an earlier run has."""
@@ -38,19 +31,7 @@ class Release:
         return program
 
 
-RELEASES = {
-    "0.1.0": Release(
-        "8fc7e31e6e8495f55dec94f32f6708fdb516da19",
-        has_fixed_ring=True,
-        has_hashes=False,
-        has_transactions=False,
-        has_scripts=False,
-        has_s3=False,
-    ),
-    "0.2.0": Release("0969e6ec434972e7b478cc95cecbd4162d5acc39", has_scripts=False, has_s3=False),
-    "0.3.0": Release("28a986527b757dd7765b2816ed3eaed742b6b024"),
-    "0.4.0": Release("04bad0d46300c59764064158cd1b9079acb5f9c6", has_protocol_6=True),
-}
+RELEASES = {"0.4.0": Release("04bad0d46300c59764064158cd1b9079acb5f9c6")}
 
 
 def git(*arguments: str) -> subprocess.CompletedProcess[str]:

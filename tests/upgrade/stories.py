@@ -79,7 +79,7 @@ class StoryLoad(Load):
                 self.advance(key)
 
     def verify(self, ledger: Ledger) -> None:
-        """Reads at the oldest member, which has been rolled back if the release allows it, and at the newest."""
+        """Reads at the oldest member, which has been rolled back, and at the newest."""
         for peer in (self.cluster.members[0], self.cluster.members[-1]):
             for name in ledger.allowed:
                 self.check(ledger, self.keys[name], peer)
