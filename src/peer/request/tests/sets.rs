@@ -95,9 +95,9 @@ fn expiry_can_be_set_and_cleared_and_preserves_timestamps() {
     cluster.wait(1_000);
     let expiry_ms = cluster.now.wall_ms + 10_000;
     let receipt = written(expire(&mut cluster, 1, "k", expiry_ms));
-    assert_eq!((receipt.dots.len(), receipt.covered.len()), (2, 2));
+    assert_eq!((receipt.dots.len(), receipt.covered.len()), (1, 0), "it writes only a deadline");
     let found = cluster.found(2, "k");
-    assert_eq!((found.value, found.expiry_ms, found.dots), (json(r#"{"a":1,"b":{"c":[1]}}"#), expiry_ms, receipt.dots));
+    assert_eq!((found.value, found.expiry_ms), (json(r#"{"a":1,"b":{"c":[1]}}"#), expiry_ms));
     // Setting an expiry keeps the versions' timestamps, so values written after the original still sort later.
     let owner = cluster.owners("k")[0];
     let partition = cluster.peer(owner).env.cluster.partition_of(b"k");
@@ -110,7 +110,12 @@ fn expiry_can_be_set_and_cleared_and_preserves_timestamps() {
         .read(partition, b"k")
         .expect("the read succeeds")
         .0;
-    assert!(entry.live().iter().all(|version| version.time.wall_ms() + 1_000 <= cluster.now.wall_ms));
+    assert!(
+        entry
+            .live()
+            .iter()
+            .all(|version| receipt.dots.contains(&version.dot) || version.time.wall_ms() + 1_000 <= cluster.now.wall_ms)
+    );
     written(cluster.request(0, set("k", "a", "2", &NONE)));
     let found = cluster.found(2, "k");
     assert_eq!(found.expiry_ms, expiry_ms, "the earliest expiry of any leaf");
