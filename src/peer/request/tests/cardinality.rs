@@ -56,6 +56,8 @@ fn a_collection_is_deleted_replaced_and_reclaimed_without_decoding_its_members()
         for is_in_use in [false, true] {
             let mut cluster = filled(2_001);
             written(cluster.request(0, Request::Expire(Expire::of(bytes("set"), cluster.now.wall_ms + 10_000))));
+            // The deadline is logged as a delta, after which the collection is hashed again.
+            cluster.wait(COLLECTION_REHASH_MS + 100);
             (0..3).filter(|_| is_in_use).for_each(|node| drop(cluster.request(node, get("set", &Selection::sample_path([])))));
             let [.., before] = cost(&cluster);
             removal(&mut cluster);
