@@ -56,7 +56,7 @@ pub(super) enum NotPrepared {
     ProbeFirst(Vec<Path>),
     /// The write is a retried delete, which reports the result of its first attempt.
     WaitsForFirstAttempt,
-    /// The write changes a large object's expiry. A plain write could revive a deleted manifest whose chunks are being collected.
+    /// The write changes a large object's expiry. A plain write could be acknowledged while a collector retires the object.
     NeedsTransaction,
     /// The write ends with this reply.
     Reply(Box<Reply>),
