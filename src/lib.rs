@@ -57,6 +57,9 @@ pub mod membership;
 
 pub mod message;
 
+#[cfg(feature = "server")]
+mod evaluate;
+
 #[cfg_attr(doc, doc(hidden))]
 pub mod consensus;
 

@@ -10,7 +10,8 @@ pub use crate::message::folders::FolderAsk;
 pub use crate::message::heartbeat::{Faults, Heartbeat, Stage, StageReport};
 pub use crate::message::key_group::{KeyGroup, ObjectChanges};
 pub use crate::message::lock::{Acquire, Grant, LockId, LockMessage, LockMode, LockName, LockNeed, LockRequest, LockedCall};
-pub use crate::message::update::{KeyUpdate, Locking, Update, UpdateCall, UpdateEffect, UpdateError, UpdateReply};
+pub use crate::message::operation::{Operation, OperationError, Outcome};
+pub use crate::message::update::{KeyUpdate, Locking, UpdateCall, UpdateReply};
 pub use crate::message::values::{BriefReply, ValueAnswer, ValueMessage, ValueQuery};
 pub use crate::ops::patch::{Patch, PatchError};
 pub use crate::ops::{
@@ -27,4 +28,9 @@ pub mod s3 {
     pub use crate::gateway::s3::parsers::*;
     pub use crate::object::writer::ChunkWriter;
     pub use crate::ops::s3::*;
+}
+
+/// The operation that a step of a transaction has in place of a mutation.
+pub fn operation_of(step: &crate::message::KeyOperation) -> Option<&Operation> {
+    step.operation.as_deref()
 }

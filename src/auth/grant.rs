@@ -147,7 +147,7 @@ impl<'a> Action<'a> {
 
     /// The action of one step of a transaction.
     pub fn of_operation(operation: &'a KeyOperation) -> Action<'a> {
-        if operation.mutation.is_some() { Action::Write(&operation.key) } else { Action::Read(&operation.key) }
+        if operation.may_write() { Action::Write(&operation.key) } else { Action::Read(&operation.key) }
     }
 
     /// The action of a membership request.

@@ -330,6 +330,8 @@ rules! {
     WriteAwaitsProposer("write_awaits_proposer", "peer", Gate),
     /// A refused retry is reported as not written.
     RefusalHidesAttempt("refusal_hides_attempt", "peer", Gate),
+    /// An operation that a proposer may have run is run again as a block, because the next proposer is older.
+    RetriedOperationFallsBack("retried_operation_falls_back", "peer", Gate),
     /// The receipts of a burst stay until their sender writes again.
     IdleSenderKeepsReceipts("idle_sender_keeps_receipts", "peer", Gate),
     /// Every attempt of a transaction runs.

@@ -142,9 +142,13 @@ fn encode_whole(reply: &TransactionReply) -> Option<Bytes> {
     Some(out.into())
 }
 
-/// The tags and numbers alone, which take at most 50 bytes for each operation.
+/// The tags, numbers and outcomes alone. They take at most 50 bytes for each operation, apart from the digits of a float.
 fn encode_abridged(outcome: &TransactionOutcome) -> Option<Bytes> {
-    let results = outcome.results.iter().map(|result| KeyResult { previous: None, receipt: None, ..*result }).collect();
+    let results = outcome
+        .results
+        .iter()
+        .map(|result| KeyResult { previous: None, receipt: None, outcome: result.outcome.clone(), ..*result })
+        .collect();
     let reply: TransactionReply = Ok(TransactionOutcome { results, is_abridged: true, ..*outcome });
     rmp_serde::to_vec(&reply).ok().map(Bytes::from)
 }

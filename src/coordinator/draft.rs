@@ -20,7 +20,7 @@ use crate::message::{Body, Change, DotFilter, DotReport, PatchBody, Scope, Write
 use crate::vclock::version::{Life, Version, Versions};
 use crate::vclock::{
     DocumentEdit, DocumentError, Dot, DotSet, Dots, Entry, Interval, Kind, Leaf, Path, PathError, SignedContext, Size, Timestamp,
-    elements, leaves_from_json, merge_patch, pack, prepare_edit, remove, set,
+    elements, leaves_from_json, merge_patch, pack, prepare_edit, remove, set, set_members,
 };
 use amount::draft_amount;
 use bytes::Bytes;
@@ -139,16 +139,23 @@ impl Intent {
     /// The intent of any plain write.
     #[inline]
     pub(crate) fn of(change: Change, expiry: WriteExpiry) -> Result<Intent, DraftError> {
-        let patch = match change {
-            Change::Put(body) => return Intent::put(&body),
-            Change::Delete { path } => return Intent::remove(&path),
-            Change::Expire => return Ok(Intent::Expire { never: !expiry.is_set() }),
-            Change::Set { path, json } => PatchBody::Set { path, json },
-            Change::Merge(json) => PatchBody::Merge { json },
-            Change::Increment { path, amount } => PatchBody::Increment { path, amount },
-            Change::Elements { path, add, remove } => PatchBody::Elements { path, add, remove },
-        };
-        Intent::update(&patch, expiry.is_set())
+        Ok(match change {
+            Change::Put(body) => Intent::put(&body)?,
+            Change::Delete { path } => Intent::remove(&path)?,
+            Change::Expire => Intent::Expire { never: !expiry.is_set() },
+            Change::Set { path, json } => Intent::Changes(set(Path::parse(&path)?, &json)?),
+            Change::Merge(json) => Intent::Changes(merge_patch(&json)?),
+            Change::Members(members) => Intent::Changes(set_members(members)?),
+            Change::Increment { path, amount } => Intent::Increment { path: Path::parse(&path)?, amount, ends: expiry.is_set() },
+            Change::Elements { path, add, remove } => match add.len() + remove.len() {
+                0 => return Err(DraftError::NoMember),
+                members @ 1..=DOCUMENT_LEAVES_MAX if members * path.len() > DOCUMENT_PATH_BYTES_MAX => {
+                    return Err(DocumentError::PathsTooLong.into());
+                }
+                1..=DOCUMENT_LEAVES_MAX => Intent::Changes(elements(&Path::parse(&path)?, &add, &remove)?),
+                members => return Err(DraftError::TooManyMembers(members)),
+            },
+        })
     }
 
     /// The intent of a put. Fails if the value is invalid or too large.
@@ -172,21 +179,7 @@ impl Intent {
 
     /// The intent of an update; `expires` is true if it has a TTL. Fails if the patch is invalid or exceeds a limit.
     pub fn update(patch: &PatchBody, expires: bool) -> Result<Intent, DraftError> {
-        Ok(Intent::Changes(match patch {
-            PatchBody::Set { path, json } => set(Path::parse(path)?, json)?,
-            PatchBody::Merge { json } => merge_patch(json)?,
-            PatchBody::Increment { path, amount } => {
-                return Ok(Intent::Increment { path: Path::parse(path)?, amount: *amount, ends: expires });
-            }
-            PatchBody::Elements { path, add, remove } => match add.len() + remove.len() {
-                0 => return Err(DraftError::NoMember),
-                members @ 1..=DOCUMENT_LEAVES_MAX if members * path.len() > DOCUMENT_PATH_BYTES_MAX => {
-                    return Err(DocumentError::PathsTooLong.into());
-                }
-                1..=DOCUMENT_LEAVES_MAX => elements(&Path::parse(path)?, add, remove)?,
-                members => return Err(DraftError::TooManyMembers(members)),
-            },
-        }))
+        Intent::of(Change::of(patch.clone()), if expires { WriteExpiry::After(1) } else { WriteExpiry::Unset })
     }
 
     /// True if preparing the write needs the stored entry, so the coordinator must be an owner.

@@ -2,7 +2,9 @@
 
 use super::Intent;
 use crate::broken::mutant;
-use crate::message::{Condition, Expiry, KeyOperation, Mutation, PatchBody, Scope};
+use crate::evaluate;
+use crate::message::operation::Edit;
+use crate::message::{Change, Condition, Expiry, KeyOperation, Mutation, Scope, WriteExpiry};
 use crate::vclock::{DocumentEdit, Path, Selection};
 
 impl Intent {
@@ -50,6 +52,11 @@ fn select_edit(change: &DocumentEdit, selection: &mut Selection) {
 
 /// Selects the versions needed to evaluate an operation. `None` if it needs the whole entry or is invalid.
 pub(crate) fn select_operation(operation: &KeyOperation, selection: &mut Selection) -> Option<()> {
+    if let Some(operation) = &operation.operation {
+        evaluate::select(operation, selection);
+        return (!selection.is_whole()).then_some(());
+    }
+
     // A digest covers the whole key.
     if operation.uses_snapshots() {
         return None;
@@ -72,24 +79,16 @@ pub(crate) fn select_operation(operation: &KeyOperation, selection: &mut Selecti
         }
     }
 
-    let (intent, expiry) = match &operation.mutation {
+    let Edit { change, expiry } = match &operation.mutation {
         None => return (!selection.is_whole()).then_some(()),
-        Some(Mutation::Delete(path)) => (Intent::remove(path), Expiry::Never),
-        Some(Mutation::Set(path, json, expiry)) => {
-            (Intent::update(&PatchBody::Set { path: path.clone(), json: json.clone() }, false), *expiry)
-        }
-        Some(Mutation::Merge(json, expiry)) => (Intent::update(&PatchBody::Merge { json: json.clone() }, false), *expiry),
-        Some(Mutation::Elements(path, add, remove, expiry)) => {
-            (Intent::update(&PatchBody::Elements { path: path.clone(), add: add.clone(), remove: remove.clone() }, false), *expiry)
-        }
-        Some(Mutation::AddToField(path, _)) => (Intent::remove(path), Expiry::Keep),
-        Some(_) => return None,
+        Some(Mutation::AddToField(path, _)) => Edit { change: Change::Delete { path: path.clone() }, expiry: Expiry::Keep },
+        Some(mutation) => Edit::of(mutation).filter(|edit| !matches!(edit.change, Change::Put(_)))?,
     };
 
     if expiry == Expiry::Keep {
         selection.add_sample();
     }
-    intent.ok()?.select(selection)
+    Intent::of(change, WriteExpiry::Unset).ok()?.select(selection)
 }
 
 /// Selects every version that a write of this scope creates or replaces.

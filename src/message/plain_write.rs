@@ -1,6 +1,7 @@
 //! A plain write as typed data, and its encoding as one of four requests.
 
 use super::{Body, Expire, Expiry, KeyRead, PatchBody, Put, Quorum, Remove, Request, Retry, TTL_ABSOLUTE, TTL_INHERITED, Update};
+use crate::vclock::{Path, write_string};
 use bytes::Bytes;
 use std::hash::Hasher;
 
@@ -41,6 +42,8 @@ pub enum Change {
     },
     /// Applies an RFC 7396 merge patch to the whole document.
     Merge(Bytes),
+    /// Makes the value an object, and gives these of its members a JSON string or number each.
+    Members(Vec<(Path, Bytes)>),
     Delete {
         path: String,
     },
@@ -123,6 +126,7 @@ impl PlainWrite {
             }
             Change::Set { path, json } => PatchBody::Set { path, json },
             Change::Merge(json) => PatchBody::Merge { json },
+            Change::Members(members) => PatchBody::Merge { json: patch_of(&members) },
             Change::Increment { path, amount } => PatchBody::Increment { path, amount },
             Change::Elements { path, add, remove } => PatchBody::Elements { path, add, remove },
         };
@@ -148,7 +152,7 @@ impl PlainWrite {
             Change::Put(Body::Typed(_)) => 7,
             Change::Put(_) => 1,
             Change::Delete { .. } => 2,
-            Change::Set { .. } | Change::Merge(_) => 3,
+            Change::Set { .. } | Change::Merge(_) | Change::Members(_) => 3,
             Change::Expire => 4,
             Change::Increment { .. } => 5,
             Change::Elements { .. } => 6,
@@ -168,6 +172,7 @@ impl PlainWrite {
         match &self.change {
             Change::Put(Body::Bytes(bytes) | Body::Json(bytes)) | Change::Merge(bytes) => hasher.write(bytes),
             Change::Put(Body::Typed(typed)) => hasher.write(typed.as_packed()),
+            Change::Members(members) => hasher.write(&patch_of(members)),
             Change::Delete { path } => hasher.write(path.as_bytes()),
             Change::Set { path, json } => {
                 hasher.write(path.as_bytes());
@@ -197,7 +202,7 @@ impl PlainWrite {
 impl Change {
     pub(crate) const DELETE_KEY: Change = Change::Delete { path: String::new() };
 
-    fn of(patch: PatchBody) -> Change {
+    pub(crate) fn of(patch: PatchBody) -> Change {
         match patch {
             PatchBody::Set { path, json } => Change::Set { path, json },
             PatchBody::Merge { json } => Change::Merge(json),
@@ -205,6 +210,21 @@ impl Change {
             PatchBody::Elements { path, add, remove } => Change::Elements { path, add, remove },
         }
     }
+}
+
+/// The merge patch with the effect of [`Change::Members`].
+pub(super) fn patch_of(members: &[(Path, Bytes)]) -> Bytes {
+    let mut json = vec![b'{'];
+    for (index, (path, value)) in members.iter().enumerate() {
+        if index > 0 {
+            json.push(b',');
+        }
+        write_string(&path.segments().next().unwrap_or_default(), &mut json);
+        json.push(b':');
+        json.extend_from_slice(value);
+    }
+    json.push(b'}');
+    json.into()
 }
 
 impl WriteExpiry {

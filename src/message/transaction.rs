@@ -1,11 +1,16 @@
 //! Transactions: read keys of one partition, test them and write, as one linearizable operation.
 
+use super::operation::{Operation, OperationResult};
 use super::{Body, ETag, Failure, FailureKind, Found, KeySnapshot, ObjectId, Receipt, RestoreMode, Value, is_record_key};
+use crate::limits::TTL_MS_MAX;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 /// The first protocol version with [`Condition::HasType`], [`Mutation::Elements`] and [`Mutation::AddToField`].
 pub(crate) const PROTOCOL_COLLECTION_TRANSACTIONS: u16 = 4;
+
+/// What a step or a condition counts as, besides its data (bytes).
+const OVERHEAD: usize = 64;
 
 /// Operations that run in order, each on the result of the last. If one fails or its condition is false, none has any effect.
 ///
@@ -57,6 +62,9 @@ pub struct KeyOperation {
     pub wants_value: bool,
     /// Whether that value's conflicts are resolved by last-writer-wins.
     pub last_writer_wins: bool,
+    /// A Redis command's write, in place of a path, conditions and a mutation. Only peers exchange it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) operation: Option<Box<Operation>>,
 }
 
 /// A test of a value. An expired value is absent. Tests of contents, type and expiry apply to the last writer's sibling. A set or
@@ -199,12 +207,28 @@ pub struct KeyResult {
     pub receipt: Option<Receipt>,
     /// The new length after [`Mutation::Append`], or the sum after [`Mutation::Add`] or [`Mutation::AddToField`].
     pub number: Option<i64>,
+    /// The result of [`KeyOperation::operation`], in place of tags, a receipt and a number.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) outcome: Option<OperationResult>,
 }
 
 impl Transaction {
     /// A transaction with the default timeout.
     pub fn new(operations: impl IntoIterator<Item = KeyOperation>) -> Transaction {
         Transaction { operations: operations.into_iter().collect(), deadline_ms: 0, accepts_abridged: false, detail: Detail::Full }
+    }
+
+    /// The transaction that runs one operation.
+    pub(crate) fn of_operation(key: Bytes, operation: Operation) -> Transaction {
+        let wants_value = operation.returns_previous();
+        let step =
+            KeyOperation { wants_value, last_writer_wins: true, operation: Some(Box::new(operation)), ..KeyOperation::new(key) };
+        Transaction { accepts_abridged: !wants_value, detail: Detail::Values, ..Transaction::new([step]) }
+    }
+
+    /// True if only a peer with `PROTOCOL_OPERATIONS` can decode it.
+    pub(crate) fn uses_operations(&self) -> bool {
+        self.operations.iter().any(|step| step.operation.is_some())
     }
 
     pub(crate) fn with_detail(self, detail: Detail) -> Transaction {
@@ -218,7 +242,7 @@ impl Transaction {
 
     /// True if it has no mutation, and so can always be repeated.
     pub fn is_read_only(&self) -> bool {
-        self.operations.iter().all(|operation| operation.mutation.is_none())
+        !self.operations.iter().any(KeyOperation::may_write)
     }
 
     /// True if it only restores keys, none of which depends on another.
@@ -292,12 +316,20 @@ impl KeyOperation {
         KeyOperation { wants_value: true, ..self }
     }
 
+    pub(crate) fn may_write(&self) -> bool {
+        self.mutation.is_some() || self.operation.is_some()
+    }
+
     pub(crate) fn is_eviction(&self) -> bool {
         matches!(self.mutation, Some(Mutation::Evict))
     }
 
     /// True if the operation may need more space.
     pub(crate) fn adds_data(&self) -> bool {
+        if let Some(operation) = &self.operation {
+            return operation.adds_data();
+        }
+
         let only_removes = matches!(&self.mutation, Some(Mutation::Elements(_, add, ..)) if add.is_empty());
         !matches!(self.mutation, None | Some(Mutation::Delete(_) | Mutation::Evict)) && !only_removes && !is_record_key(&self.key)
     }
@@ -317,15 +349,11 @@ impl KeyOperation {
     }
 
     fn bytes(&self) -> usize {
-        const OVERHEAD: usize = 64;
         /// Small enough that the largest set fits one transaction.
         const MEMBER_OVERHEAD: usize = 16;
 
-        let conditions = self.conditions.iter().map(|condition| match condition {
-            Condition::Matches(tags) | Condition::NoneMatches(tags) => OVERHEAD * (1 + tags.len()),
-            Condition::Equals(value) | Condition::Differs(value) => OVERHEAD + value.len(),
-            _ => OVERHEAD,
-        });
+        let conditions = self.conditions.iter().map(Condition::bytes);
+        let operation = self.operation.as_ref().map_or(0, |operation| OVERHEAD + operation.bytes(MEMBER_OVERHEAD));
         let size = |body: &Body| match body {
             Body::Bytes(value) | Body::Json(value) => value.len(),
             Body::Typed(typed) => typed.as_packed().len(),
@@ -341,7 +369,17 @@ impl KeyOperation {
             }
             Some(Mutation::Expire(_) | Mutation::Add(_) | Mutation::Evict) | None => 0,
         };
-        OVERHEAD + self.key.len() + self.path.len() + conditions.sum::<usize>() + mutation
+        OVERHEAD + self.key.len() + self.path.len() + conditions.sum::<usize>() + mutation + operation
+    }
+}
+
+impl Condition {
+    pub(super) fn bytes(&self) -> usize {
+        match self {
+            Condition::Matches(tags) | Condition::NoneMatches(tags) => OVERHEAD * (1 + tags.len()),
+            Condition::Equals(value) | Condition::Differs(value) => OVERHEAD + value.len(),
+            _ => OVERHEAD,
+        }
     }
 }
 
@@ -356,6 +394,25 @@ impl Expiry {
     /// The expiry for a time to live in milliseconds, where 0 means never.
     pub fn from_ttl(ttl_ms: u64) -> Expiry {
         if ttl_ms == 0 { Expiry::Never } else { Expiry::After(ttl_ms) }
+    }
+
+    /// Limits an absolute time to the longest TTL.
+    #[inline]
+    pub(crate) fn clamped(self, wall_ms: u64) -> Expiry {
+        match self {
+            Expiry::At(at_ms) if at_ms.saturating_sub(wall_ms) >= TTL_MS_MAX => Expiry::After(TTL_MS_MAX),
+            other => other,
+        }
+    }
+
+    /// Unix milliseconds, or 0 for never. `current_ms` is the expiry of the value, if there is one.
+    pub(crate) fn time_ms(self, current_ms: Option<u64>, wall_ms: u64) -> u64 {
+        match self {
+            Expiry::Never => 0,
+            Expiry::After(ttl_ms) => wall_ms.saturating_add(ttl_ms),
+            Expiry::At(at_ms) => at_ms.max(1),
+            Expiry::Keep => current_ms.unwrap_or(0),
+        }
     }
 }
 

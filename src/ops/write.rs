@@ -108,7 +108,7 @@ impl Guard {
     pub(crate) fn into_operation(self, key: Bytes) -> KeyOperation {
         let Guard { scope, conditions, wants_value, last_writer_wins } = self;
         let path = if let Scope::Path(path) = scope { path } else { String::new() };
-        KeyOperation { key, path, conditions, mutation: None, wants_value, last_writer_wins }
+        KeyOperation { path, conditions, wants_value, last_writer_wins, ..KeyOperation::new(key) }
     }
 }
 
@@ -191,22 +191,6 @@ impl Write {
         };
 
         Ok(Transaction { deadline_ms, ..Transaction::new(operations) })
-    }
-}
-
-impl Change {
-    /// The same change in a transaction. There, an increment keeps the expiry and leaves digits instead of a counter.
-    pub(super) fn into_mutation(self, expiry: Expiry) -> Mutation {
-        match self {
-            Change::Put(body) => Mutation::Put(body, expiry),
-            Change::Set { path, json } => Mutation::Set(path, json, expiry),
-            Change::Merge(json) => Mutation::Merge(json, expiry),
-            Change::Delete { path } => Mutation::Delete(path),
-            Change::Increment { path, amount } if path.is_empty() => Mutation::Add(amount),
-            Change::Increment { path, amount } => Mutation::AddToField(path, amount),
-            Change::Elements { path, add, remove } => Mutation::Elements(path, add, remove, expiry),
-            Change::Expire => Mutation::Expire(expiry),
-        }
     }
 }
 

@@ -40,7 +40,9 @@ pub use document::{
     Conflict, DocumentEdit, DocumentError, Leaf, Members, PreparedEdit, Rendered, Value, elements, leaves_from_json, merge_patch,
     prepare_edit, remove, render, set, strip_bom,
 };
-pub(crate) use document::{Contents, ExpiryOf, Outline, array, bytes_text, is_leaf_text, render_with, write_string};
+pub(crate) use document::{
+    Contents, ExpiryOf, KeyType, Outline, array, bytes_text, is_leaf_text, render_with, set_members, write_string,
+};
 pub use dot::{Actor, Dot, Dots, Generation};
 pub use dot_set::{DotSet, Interval};
 pub use dot_set_codec::{decode_dot_set, encode_dot_set};

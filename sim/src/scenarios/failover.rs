@@ -6,11 +6,13 @@ use super::transactions::{MOMENT, X, audit, create, delete, hold, let_settle, ow
 use crate::node::Down;
 use crate::oracle::Violation;
 use crate::plan::Plan;
+use crate::plan::conditions::OldPeer;
 use crate::plan::redis::RedisPlan;
 use crate::workload::redis::Request;
 use crate::world::World;
 use crate::world::redis::{Connection, Frontend};
 use henge::consensus::ConsensusMessage;
+use henge::unstable::redis::Response;
 
 fn start_owners(seed: u64, print_trace: bool) -> (World, [usize; 3]) {
     let world = start(Plan { is_upgraded: true, redis: Some(RedisPlan::default()), ..plan(seed, 3) }, print_trace);
@@ -50,6 +52,26 @@ pub(super) fn retry_finds_no_majority(seed: u64, print_trace: bool) -> Vec<Viola
     sever(&mut world, c, a);
     wait(&mut world, 11 * SECOND);
     audit(world)
+}
+
+/// The proposer of an operation freezes before it replies, and the next owner has protocol 6.
+pub(super) fn retry_meets_an_older_owner(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (_, [a, b, c]) = start_owners(seed, false);
+    let old_peers = vec![OldPeer { node: b, upgrade_after: None }];
+    let plan = Plan { is_upgraded: true, old_peers, old_protocol: 6, redis: Some(RedisPlan::default()), ..plan(seed, 3) };
+    let mut world = start(plan, print_trace);
+    let increment = async |task| Connection::new(&Frontend::new(task)).send(format!("HINCRBY {X} n 1")).await;
+
+    hold(&mut world, move |from, _, message| from == a && matches!(message, ConsensusMessage::Forwarded { .. }));
+    let first = world.spawn(c, increment);
+    wait(&mut world, MOMENT);
+    world.nodes[a].paused_until = world.time + 3 * SECOND;
+
+    // The second runs as a block.
+    let replies = [world.join(first), world.run_task(c, increment)];
+    let expected = [1, 2].map(|sum| Some(Response::Integer(sum)));
+    expect(&mut world, "redis", replies == expected, &format!("two increments have returned {replies:?}"));
+    finish(world)
 }
 
 /// A retry finds its condition false. That has become true when the first proposer wakes, and c may have dropped the receipt.

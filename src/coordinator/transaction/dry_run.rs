@@ -5,12 +5,14 @@ use crate::coordinator::PrepareError;
 use crate::coordinator::draft::DraftError;
 use crate::coordinator::reply::{ReplicaCounts, Target, render_reply};
 use crate::coordinator::selection::select_operation;
+use crate::evaluate::{self, Evaluation, KeyView};
 use crate::limits::DOCUMENT_BYTES_MAX;
+use crate::message::operation::{Operation, OperationError};
 use crate::message::{Attempt, Failure, Found, Part, Reply, Transaction, TransactionReply};
 use crate::ring::MemberId;
 use crate::vclock::{
-    Actor, DocumentError, Dot, DotSet, Entry, Generation, HybridClock, IndexedEntry, Kind, Leaf, Path, Selection, SigningKey,
-    SigningKeys, Size, Timestamp, Value, element_name, leaves_from_json, pack,
+    Actor, DocumentError, Dot, DotSet, Entry, Generation, HybridClock, IndexedEntry, Kind, Leaf, Outline, Path, Selection,
+    SigningKey, SigningKeys, Size, Timestamp, Value, element_name, leaves_from_json, pack,
 };
 use bytes::Bytes;
 use serde_json::value::RawValue;
@@ -68,6 +70,19 @@ impl DryRun {
         Some(render_reply(entry, ReplicaCounts::default(), key, Target::Path(path, None), self.wall_ms, true))
     }
 
+    /// Evaluates an operation, but leaves its edit to the caller. `None` for a key that was not copied.
+    pub fn evaluate(&self, key: &[u8], operation: &Operation) -> Option<Result<Evaluation, OperationError>> {
+        let part = self.indexed.get(key).map(|indexed| {
+            let mut selection = Selection::default();
+            evaluate::select(operation, &mut selection);
+            part_of(indexed, Some(&selection).filter(|selection| !selection.is_whole())).entry
+        });
+
+        let entry = part.as_ref().unwrap_or(&self.keys.get(key)?.entry);
+        let outline = Outline::of_key(entry, self.wall_ms);
+        Some(evaluate::evaluate(operation, &KeyView::of_versions(entry, outline.as_ref(), self.wall_ms)))
+    }
+
     /// The size of a key's copy, on which the cost of reading it depends.
     pub fn size(&self, key: &[u8]) -> Size {
         if let Some(indexed) = self.indexed.get(key) {
@@ -87,7 +102,7 @@ impl DryRun {
             *self.keys.get_mut(key).expect("it was copied") = part;
         }
 
-        let reply = self.evaluate(transaction);
+        let reply = self.run_on_parts(transaction);
 
         for (key, before) in parts {
             let after = self.keys.get(&key).expect("it was copied");
@@ -103,7 +118,7 @@ impl DryRun {
         reply
     }
 
-    fn evaluate(&mut self, transaction: &Transaction) -> TransactionReply {
+    fn run_on_parts(&mut self, transaction: &Transaction) -> TransactionReply {
         let environment = Environment {
             wall_ms: self.wall_ms,
             first_dot: self.take_dots(0),
@@ -111,7 +126,6 @@ impl DryRun {
             signing_keys: SigningKeys { newest: SigningKey { number: 0, secret: [0; 16] }, previous: None },
             coordinator: Attempt { member: MemberId(0), start: Generation(0) },
             answered: 0,
-            has_lives: true,
             is_being_deleted: &|_, _| false,
         };
 
@@ -180,3 +194,6 @@ fn leaves(value: &Value) -> Result<Vec<Leaf>, DraftError> {
         Value::Set(members) => members.iter().map(element).collect(),
     }
 }
+
+#[cfg(test)]
+mod tests;

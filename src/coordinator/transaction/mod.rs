@@ -1,36 +1,26 @@
 //! Evaluates transactions on the result of a quorum read, and collects the deltas that a consensus round then orders.
 
 mod coalesce;
-mod condition;
 mod dry_run;
 mod evict;
 mod keys;
 mod restore;
+mod step;
 
-use super::reply::{ReplicaCounts, Target, render_reply};
-use super::{FoldScope, Intent, Lifetime, PrepareError, View, Written, receipt};
 use crate::broken::mutant;
 use crate::consensus::Delta;
 use crate::limits::{CLOCK_AHEAD_MS_MAX, ROUND_BYTES_MAX, ROUND_BYTES_TARGET, ROUND_SEARCH_BYTES_MAX};
 use crate::message::{
-    Acks, Attempt, Detail, Failure, FailureKind, KeyOperation, KeyResult, Mutation, Reply, RestoreMode, Restored, Transaction,
-    TransactionOutcome, TransactionReply,
+    Attempt, Detail, Failure, FailureKind, KeyOperation, KeyResult, Transaction, TransactionOutcome, TransactionReply,
 };
-use crate::vclock::version::Version;
-use crate::vclock::{
-    Dot, DotSet, Entry, HybridClock, Kind, Path, Selection, SignedContext, SigningKeys, Timestamp, has_no_versions, pack, unpack,
-};
+use crate::vclock::{Dot, DotSet, Entry, HybridClock, SigningKeys, has_no_versions, pack, unpack};
 use bytes::Bytes;
-use condition::{Current, Resolved};
 pub(crate) use dry_run::DryRun;
 pub(crate) use keys::{MergedKey, MergedKeys};
-use restore::{Stamp, restore};
 use smallvec::SmallVec;
 
 /// Fencing tokens are at least this multiple of the Unix time in milliseconds, so they keep rising even if a register is lost.
 const TOKENS_PER_MS: u64 = 1_000;
-/// An upper bound on the size of one dot in a response.
-const DOT_BYTES: usize = 24;
 
 /// The proposer's inputs to an evaluation.
 pub(crate) struct Environment<'a> {
@@ -42,8 +32,6 @@ pub(crate) struct Environment<'a> {
     pub answered: u8,
     /// The next dot that the store will issue.
     pub first_dot: Dot,
-    /// True if the cluster requires protocol 6.
-    pub has_lives: bool,
     /// True if a plain delete may be about to remove this amount of this key.
     pub is_being_deleted: &'a dyn Fn(&[u8], Dot) -> bool,
 }
@@ -144,7 +132,7 @@ impl<'a> Evaluator<'a> {
             }
 
             let at = entries.binary_search_by_key(&&operation.key, |(key, _)| key).expect("inserted above");
-            let evaluated = self.run_operation(operation, &mut entries[at].1, &mut changes);
+            let evaluated = self.run_step(operation, &mut entries[at].1, &mut changes);
             // A transaction that fails still counts towards the size of the round.
             self.changes.bytes = changes.bytes;
             let (result, failed_condition) = evaluated?;
@@ -205,145 +193,6 @@ impl<'a> Evaluator<'a> {
             merged.is_divergent = false;
         }
         Ok(entry)
-    }
-
-    /// Returns the result, and the index of the first false condition.
-    fn run_operation(
-        &mut self,
-        operation: &KeyOperation,
-        entry: &mut Entry,
-        changes: &mut Changes,
-    ) -> Result<(KeyResult, Option<u32>), Failure> {
-        let wall_ms = self.env.wall_ms;
-        let lww = operation.last_writer_wins;
-        let (path, sample) =
-            Selection::parse_path(&operation.path).map_err(|error| Failure::new(FailureKind::BadRequest, error.to_string()))?;
-        let current_of = |entry: &Entry| match &sample {
-            Some(sample) => Current::sampled(entry, sample, wall_ms, lww),
-            None => Current::at(entry, &path, wall_ms, lww),
-        };
-        let signing_keys = (self.detail == Detail::Full).then_some(self.env.signing_keys);
-        let target = if sample.is_some() { Target::Sample(None) } else { Target::Path(&path, signing_keys) };
-
-        // Each operation renders the whole key, so its versions count against the round like a result.
-        changes.reserve(entry.live().len() * DOT_BYTES)?;
-        let searched = |version: &Version| match version.kind {
-            Kind::Array if version.is_array_above(&path) => version.value.len(),
-            _ => version.path.as_bytes().len(),
-        };
-        self.searched_bytes += entry.live().iter().map(searched).sum::<usize>();
-
-        let current = current_of(entry);
-        let etag = current.etag(lww);
-        let mut result = KeyResult { previous_etag: etag, etag, ..KeyResult::default() };
-
-        let replicas = ReplicaCounts { answered: self.env.answered, agreed: self.env.answered, stood_in: 0 };
-        let failed = operation.conditions.iter().position(|condition| !current.satisfies(entry, condition));
-        if operation.wants_value
-            && (failed.is_some() || self.detail != Detail::FailedValue)
-            && let Reply::Found(found) = render_reply(entry, replicas, &operation.key, target, wall_ms, lww)
-        {
-            let bytes = |version: &Version| version.path.as_bytes().len() + version.value.len() + DOT_BYTES;
-            changes.reserve(entry.live().iter().map(bytes).sum::<usize>() + found.context.len())?;
-            result.previous = Some(found);
-        }
-
-        if let Some(failed) = failed {
-            return Ok((result, Some(failed as u32)));
-        }
-
-        if let Some(Mutation::Restore(packed, mode)) = &operation.mutation {
-            let restored = self.restore(&operation.key, entry, packed, *mode, changes)?;
-            result.etag = None;
-            result.number = Some(restored as i64);
-        } else if let Some(mutation) = &operation.mutation {
-            let whole = if path.is_root() { current } else { Current::at(entry, &Path::ROOT, wall_ms, lww) };
-            self.mutate(&operation.key, entry, &whole, mutation, changes, &mut result)?;
-            result.etag = if self.detail == Detail::Full { current_of(entry).etag(lww) } else { None };
-        }
-
-        Ok((result, None))
-    }
-
-    fn mutate(
-        &mut self,
-        key: &Bytes,
-        entry: &mut Entry,
-        current: &Current,
-        mutation: &Mutation,
-        changes: &mut Changes,
-        result: &mut KeyResult,
-    ) -> Result<(), Failure> {
-        let has_lives = self.env.has_lives || entry.has_lives();
-        let Resolved { intent, expiry_ms, kept, number } = current.resolve(entry, mutation, has_lives)?;
-        let Environment { wall_ms, first_dot, coordinator, signing_keys, .. } = self.env;
-
-        let context = if let Mutation::PutWithContext(_, _, context) = mutation { Some(context) } else { None };
-        let signed = context.map(|context| SignedContext::verify(context, &signing_keys, key)).transpose();
-        let signed = signed.map_err(|error| Failure::new(FailureKind::BadContext, error.to_string()))?;
-
-        let time = self.env.clock.issue(wall_ms);
-        let view = View { entry, clock: &DotSet::new(), folds: None, wall_ms, time };
-        let mut draft = if has_lives {
-            let lifetime = Lifetime { expiry_ms, kept, folding: self.fold_scope(key, entry), is_cut_off: false, collection: None };
-            intent.prepare_in_life(view, signed.as_ref(), lifetime)?
-        } else {
-            intent.prepare(view, signed.as_ref(), expiry_ms != 0 && kept.is_none())?
-        };
-        let omitted = self.keys.get(key).expect("the key was stabilized").omitted;
-        if matches!(intent, Intent::Increment { .. }) && omitted.leaves == 0 {
-            // A replica that has missed the previous fold would count its amounts twice.
-            draft.extend_context(&superseded_in(entry));
-        }
-        let draft = draft.with_omitted(view, signed.as_ref(), omitted).map_err(PrepareError::from)?;
-
-        let first = Dot { counter: first_dot.counter + u64::from(changes.dots), ..first_dot };
-        changes.dots += draft.dots();
-        let plan = draft.plan(key.clone(), first, time, expiry_ms);
-        if !plan.dots.is_empty() || !plan.covered.is_empty() {
-            entry.merge(unpack(&plan.entry).expect("a locally packed entry is valid"));
-            changes.push(key, plan.entry)?;
-        }
-
-        result.number = number;
-        if self.detail != Detail::Full {
-            return Ok(());
-        }
-
-        let written =
-            Written { acks: Acks::new(), stood_in: Vec::new(), dots: plan.dots, covered: plan.covered, shown: plan.shown };
-        let receipt = receipt(written, coordinator, key, Some(signing_keys));
-        changes.reserve((receipt.dots.len() + receipt.covered.len()) * DOT_BYTES + receipt.context.len())?;
-        result.receipt = Some(receipt);
-        Ok(())
-    }
-
-    /// An amount that is being deleted would escape its delete under a new dot.
-    fn fold_scope(&self, key: &[u8], entry: &Entry) -> FoldScope {
-        mutant!(TransactionFoldsDeleted, return FoldScope::Transacted(Timestamp(0)));
-        let amounts = entry.live().iter().filter(|version| version.kind == Kind::Amount);
-        let held = amounts.filter(|amount| (self.env.is_being_deleted)(key, amount.dot));
-        FoldScope::Transacted(held.map(|amount| amount.time.successor()).max().unwrap_or(Timestamp(0)))
-    }
-
-    fn restore(
-        &mut self,
-        key: &Bytes,
-        entry: &mut Entry,
-        packed: &Bytes,
-        mode: RestoreMode,
-        changes: &mut Changes,
-    ) -> Result<Restored, Failure> {
-        let Environment { wall_ms, first_dot, .. } = self.env;
-        let first_dot = Dot { counter: first_dot.counter + u64::from(changes.dots), ..first_dot };
-        let (restored, delta) = restore(entry, packed, mode, Stamp { first_dot, time: self.env.clock.issue(wall_ms), wall_ms })?;
-
-        if let Some(delta) = delta {
-            changes.dots += delta.live().len() as u32;
-            changes.push(key, pack(&delta))?;
-            entry.merge(delta);
-        }
-        Ok(restored)
     }
 
     fn next_fencing_token(&mut self) -> u64 {

@@ -28,7 +28,7 @@ pub(crate) struct Observed {
 }
 
 impl Answer {
-    /// Decodes a value that has been rendered: by another coordinator, in a transaction, or from a block's copy.
+    /// Decodes a value that has been rendered by another coordinator or in a transaction.
     pub fn of_found(found: Option<Found>) -> Answer {
         let Some(Found { value, hidden, dots, expiry_ms, context, stood_in, .. }) = found else { return Answer::Missing };
         let Some(contents) = value.as_ref().and_then(Contents::parse) else { return malformed().into() };

@@ -1,62 +1,30 @@
-//! String commands that read and write atomically, such as SET NX and APPEND. Each takes effect in one transaction.
+//! String commands that read and write atomically, such as SET NX and APPEND.
 
 use super::backend::RedisBackend;
 use super::database::Database;
-use super::expiry::clamp;
-use super::objects::execute;
 use super::response::{CommandResult, Response, wrong_arity, wrong_type};
-use super::string_guard::{execute_on_string, require_string};
-use super::string_options::{GetexOptions, SetOptions};
+use super::string_options::{GetexOptions, exchange};
 use super::strings::distinct_pairs;
-use super::text::{TEXT_BYTES_MAX, text_reply};
+use super::text::{require_string, text_reply};
 use super::unsupported;
 use crate::limits::VALUE_BYTES_MAX;
-use crate::message::{Body, Condition, Detail, Expiry, KeyOperation, Mutation, Transaction};
+use crate::message::operation::{Action, Conditional, Operation, Returns};
+use crate::message::{Condition, Detail, Expiry, KeyOperation, Transaction};
 use crate::ops::Backend;
 use crate::ring::routing_key;
 use bytes::Bytes;
 
-const DELETE: Mutation = Mutation::Delete(String::new());
-
-fn put(value: &Bytes, expiry: Expiry) -> Mutation {
-    Mutation::Put(Body::Bytes(value.clone()), expiry)
+fn create(value: &Bytes) -> Conditional {
+    Conditional::new([Condition::Absent], Action::Put(value.clone(), Expiry::Never), Returns::Flag)
 }
 
-fn create(key: &Bytes, value: &Bytes) -> KeyOperation {
-    KeyOperation::new(key.clone()).when(Condition::Absent).then(put(value, Expiry::Never))
-}
-
-/// An operation on a key that must exist.
-fn on_existing(key: &Bytes) -> KeyOperation {
-    KeyOperation::new(key.clone()).when(Condition::Present)
-}
-
-/// Replies with the previous string, whether or not the operation's other conditions held.
-async fn exchange(db: &Database<impl RedisBackend>, mut operation: KeyOperation) -> CommandResult {
-    // A value that is too large to return must not be changed.
-    operation.conditions.insert(0, Condition::NoObjectAbove(TEXT_BYTES_MAX));
-    let previous = execute_on_string(db, operation.returning_value()).await?.previous;
-    db.count_lookup(previous.is_some());
-    text_reply(previous)
-}
-
-/// SET with a condition, `GET` or a large value.
-pub(super) async fn set(db: &Database<impl RedisBackend>, key: &Bytes, value: &Bytes, options: SetOptions) -> CommandResult {
-    let SetOptions { condition, returns_previous, expiry } = options;
-    let compares = matches!(condition, Some(Condition::Equals(_) | Condition::Differs(_)));
-    let mut operation = KeyOperation::new(key.clone()).then(put(value, clamp(expiry, db.wall_ms())));
-    operation.conditions.extend(condition);
-
-    if returns_previous {
-        return exchange(db, operation).await;
-    }
-    let outcome = if compares { execute_on_string(db, operation).await? } else { execute(db, operation).await? };
-    Ok(if outcome.failed.is_none() { Response::OK } else { Response::Null })
+fn delete_if(comparison: Condition) -> Operation {
+    Conditional::new([Condition::Present, comparison], Action::Delete, Returns::Flag).on_string().into()
 }
 
 /// `SETNX key value`.
-pub(super) async fn setnx(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    Ok(execute(db, create(&args[1], &args[2])).await?.flag())
+pub(super) fn setnx(args: &[Bytes]) -> Result<Operation, Response> {
+    Ok(create(&args[2]).into())
 }
 
 /// `MSETNX key value …`. Keys that share a partition only by chance are refused too, so that the result is the same on any cluster.
@@ -73,30 +41,32 @@ pub(super) async fn msetnx(db: &Database<impl RedisBackend>, args: &[Bytes]) -> 
                 "ERR a value above {VALUE_BYTES_MAX} bytes cannot be written atomically with other keys: use SETNX or MSET"
             )));
         }
-        return Ok(execute(db, create(key, value)).await?.flag());
+        return db.run(key, create(value).into()).await;
     }
 
-    let transaction =
-        Transaction::new(pairs.into_iter().map(|(key, value)| create(key, value))).accepting_abridged().with_detail(Detail::Values);
-    let outcome = db.transact(transaction).await?;
+    let wall_ms = db.wall_ms();
+    let steps = pairs.into_iter().map(|(key, value)| create(value).to_step(key, wall_ms));
+    let outcome = db.transact(Transaction::new(steps).accepting_abridged().with_detail(Detail::Values)).await?;
     Ok(Response::Integer(outcome.succeeded().into()))
 }
 
 /// `GETSET key value`.
-pub(super) async fn getset(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    exchange(db, KeyOperation::new(args[1].clone()).then(put(&args[2], Expiry::Never))).await
+pub(super) fn getset(args: &[Bytes]) -> Result<Operation, Response> {
+    Ok(exchange(None, Action::Put(args[2].clone(), Expiry::Never)))
 }
 
 /// `GETDEL key`.
-pub(super) async fn getdel(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    exchange(db, on_existing(&args[1]).then(DELETE)).await
+pub(super) fn getdel(_: &[Bytes]) -> Result<Operation, Response> {
+    Ok(exchange(Some(Condition::Present), Action::Delete))
 }
 
 /// `GETEX key [EX s | PX ms | EXAT s | PXAT ms | PERSIST]`. Without options it is a plain read.
 pub(super) async fn getex(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
     match GetexOptions::parse(&args[2..])?.expiry {
         None => text_reply(db.get(&args[1]).await?),
-        Some(Ok(expiry)) => exchange(db, on_existing(&args[1]).then(Mutation::Expire(clamp(expiry, db.wall_ms())))).await,
+        Some(Ok(expiry)) => {
+            db.run(&args[1], exchange(Some(Condition::Present), Action::Expire(expiry.clamped(db.wall_ms())))).await
+        }
         Some(Err(invalid)) => {
             let found = db.get(&args[1]).await?;
             require_string(found.as_ref())?;
@@ -106,46 +76,40 @@ pub(super) async fn getex(db: &Database<impl RedisBackend>, args: &[Bytes]) -> C
 }
 
 /// `APPEND key value`.
-pub(super) async fn append(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    execute_on_string(db, KeyOperation::new(args[1].clone()).then(Mutation::Append(args[2].clone()))).await?.number()
+pub(super) fn append(args: &[Bytes]) -> Result<Operation, Response> {
+    Ok(Operation::Append(args[2].clone()))
 }
 
 /// Valkey's `DELIFEQ key value`.
-pub(super) async fn delifeq(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    let operation = on_existing(&args[1]).when(Condition::Equals(args[2].clone())).then(DELETE);
-    Ok(execute_on_string(db, operation).await?.flag())
+pub(super) fn delifeq(args: &[Bytes]) -> Result<Operation, Response> {
+    Ok(delete_if(Condition::Equals(args[2].clone())))
 }
 
 /// `DELEX key [IFEQ value | IFNE value]`.
 pub(super) async fn delex(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    match &args[1..] {
-        [key] => Ok(Response::Integer(delete(db, key).await?.into())),
+    let result = match &args[1..] {
+        [key] => db.run(key, Conditional::new([Condition::Present], Action::Delete, Returns::Flag).into()).await,
         [key, option, value] => compare_and_delete(db, key, option, value).await,
         _ => Err(wrong_arity("delex")),
+    };
+    if result == Err(wrong_type()) {
+        return Err(Response::error("ERR Key should be of string type if conditions are specified"));
     }
-}
-
-/// Deletes a key of any type. Returns true if it existed.
-pub(super) async fn delete(db: &Database<impl RedisBackend>, key: &Bytes) -> Result<bool, Response> {
-    Ok(db.apply(on_existing(key).then(DELETE)).await?.failed.is_none())
+    result
 }
 
 async fn compare_and_delete(db: &Database<impl RedisBackend>, key: &Bytes, option: &[u8], value: &Bytes) -> CommandResult {
-    let lookup = on_existing(key);
-    let operation = match &option.to_ascii_uppercase()[..] {
-        b"IFEQ" => lookup.when(Condition::Equals(value.clone())).then(DELETE),
-        b"IFNE" => lookup.when(Condition::Differs(value.clone())).then(DELETE),
-        b"IFDEQ" | b"IFDNE" => return Err(Response::error(unsupported::DIGEST)),
-        // Redis reports an unknown option only if the key holds a string.
-        _ => lookup,
-    };
-    let is_unknown = operation.mutation.is_none();
-
-    match execute_on_string(db, operation).await {
-        Err(error) if error == wrong_type() => Err(Response::error("ERR Key should be of string type if conditions are specified")),
-        Ok(outcome) if is_unknown && outcome.failed.is_none() => {
-            Err(Response::error("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE"))
+    match &option.to_ascii_uppercase()[..] {
+        b"IFEQ" => db.run(key, delete_if(Condition::Equals(value.clone()))).await,
+        b"IFNE" => db.run(key, delete_if(Condition::Differs(value.clone()))).await,
+        b"IFDEQ" | b"IFDNE" => Err(Response::error(unsupported::DIGEST)),
+        _ => {
+            // Redis reports an unknown option only if the key holds a string.
+            let found = db.apply(KeyOperation::new(key.clone()).returning_value()).await?.previous;
+            require_string(found.as_ref())?;
+            found.map_or(Ok(Response::Integer(0)), |_| {
+                Err(Response::error("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE"))
+            })
         }
-        outcome => Ok(outcome?.flag()),
     }
 }

@@ -11,6 +11,7 @@ use crate::abandonment::{Requester, SharedRequester};
 use crate::broken::mutant;
 use crate::limits::RESP_COMBINED_BYTES_MAX;
 use crate::message::lock::LockMode;
+use crate::message::operation::Operation;
 use bytes::Bytes;
 use smallvec::SmallVec;
 use std::cell::{Cell, RefCell};
@@ -31,6 +32,10 @@ pub(super) trait Job: Clone {
     /// Runs at least one job as one write, and returns a reply for each.
     async fn run_all(db: &Database<impl RedisBackend>, keys: &[Bytes], jobs: &[Self]) -> Result<Vec<Response>, Response>;
 }
+
+/// An operation that runs as a block, because its proposer cannot evaluate it.
+#[derive(Clone)]
+pub(super) struct Unproposed(pub Operation);
 
 /// The groups that still accept members, by a hash of their keys and kind.
 pub(super) struct Groups<J>(RefCell<BTreeMap<u64, Rc<Group<J>>>>);
@@ -115,7 +120,10 @@ impl<J: Job> Groups<J> {
 }
 
 async fn run_alone<J: Job>(db: &Database<impl RedisBackend>, keys: &[Bytes], job: J) -> CommandResult {
-    Ok(J::run_all(db, keys, &[job]).await?.swap_remove(0))
+    match J::run_all(db, keys, &[job]).await?.swap_remove(0) {
+        error @ Response::Error(_) => Err(error),
+        reply => Ok(reply),
+    }
 }
 
 impl<J: Job> Group<J> {

@@ -7,34 +7,32 @@
 
 use super::response::Response;
 use super::strings::parse_integer;
-use crate::message::update::Update;
+use crate::evaluate::FLOAT_BYTES_MAX;
+use crate::message::operation::Operation;
 use bytes::Bytes;
 
 /// `INCR key`.
-pub(super) fn incr(_: &[Bytes]) -> Result<Update, Response> {
-    Ok(Update::Add(1))
+pub(super) fn incr(_: &[Bytes]) -> Result<Operation, Response> {
+    Ok(Operation::Add(1))
 }
 
 /// `DECR key`.
-pub(super) fn decr(_: &[Bytes]) -> Result<Update, Response> {
-    Ok(Update::Add(-1))
+pub(super) fn decr(_: &[Bytes]) -> Result<Operation, Response> {
+    Ok(Operation::Add(-1))
 }
 
 /// `INCRBY key amount`.
-pub(super) fn incrby(args: &[Bytes]) -> Result<Update, Response> {
-    parse_integer(&args[2]).map(Update::Add)
+pub(super) fn incrby(args: &[Bytes]) -> Result<Operation, Response> {
+    parse_integer(&args[2]).map(Operation::Add)
 }
 
 /// `DECRBY key amount`.
-pub(super) fn decrby(args: &[Bytes]) -> Result<Update, Response> {
-    parse_integer(&args[2])?.checked_neg().map(Update::Add).ok_or_else(|| Response::error("ERR decrement would overflow"))
+pub(super) fn decrby(args: &[Bytes]) -> Result<Operation, Response> {
+    parse_integer(&args[2])?.checked_neg().map(Operation::Add).ok_or_else(|| Response::error("ERR decrement would overflow"))
 }
 
-/// The reply with a counter's new value. A sum that is still outside the range of a RESP integer is sent as a bulk string.
-pub(super) fn reply(sum: i128) -> Response {
-    i64::try_from(sum).map_or_else(|_| Response::Bulk(sum.to_string().into()), Response::Integer)
-}
-
-pub(super) fn overflow() -> Response {
-    Response::error("ERR increment or decrement would overflow")
+/// `INCRBYFLOAT key amount`.
+pub(super) fn incrbyfloat(args: &[Bytes]) -> Result<Operation, Response> {
+    // The start of a very long amount is as invalid as all of it, and fits a transaction.
+    Ok(Operation::AddFloat(args[2].slice(..args[2].len().min(FLOAT_BYTES_MAX))))
 }

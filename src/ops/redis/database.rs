@@ -4,15 +4,15 @@ use super::backend::RedisBackend;
 use super::lock::Hold;
 use super::multi::{self, Stage, Watches};
 use super::quorums::Quorums;
-use super::response::{CommandResult, Response};
+use super::response::Response;
 use super::script::Host;
 use super::shared::Shared;
 use crate::broken::mutant;
 use crate::message::lock::LockNeed;
+use crate::message::operation::Operation;
 use crate::message::values::BriefReply;
 use crate::message::{
-    Condition, DatabaseId, Detail, Failure, Found, KeyOperation, PlainRead, Quorum, Reply, Request, Transaction,
-    TransactionOutcome, TransactionReply, key_name,
+    DatabaseId, Detail, Failure, Found, KeyOperation, PlainRead, Quorum, Reply, Request, Transaction, TransactionReply, key_name,
 };
 use crate::ops::{Backend, Consistency, Lookup, Part, Read, Runtime, unexpected_reply};
 use crate::vclock::PageRequest;
@@ -242,24 +242,25 @@ impl<B: RedisBackend> Database<B> {
         self.read(key, Part::sample_of(members))
     }
 
-    /// Runs one operation as a transaction.
-    pub(super) async fn apply(&self, operation: KeyOperation) -> Result<Outcome, Failure> {
-        let conditions = operation.conditions.clone();
-        let transaction = Transaction::new([KeyOperation { last_writer_wins: true, ..operation }]).with_detail(Detail::Values);
-        self.interpret(&conditions, self.transact(transaction).await?)
+    /// Runs a native transaction of one step.
+    pub(super) async fn apply(&self, step: KeyOperation) -> Result<Applied, Failure> {
+        let transaction = Transaction::new([KeyOperation { last_writer_wins: true, ..step }]).with_detail(Detail::Values);
+        let mut outcome = self.transact(transaction).await?;
+        let previous = outcome.results.pop().ok_or_else(unexpected_reply)?.previous;
+
+        self.record_hidden(previous.as_ref());
+        Ok(Applied { is_met: outcome.succeeded(), previous })
     }
 
-    /// Interprets the outcome of one operation with these conditions.
-    pub(super) fn interpret(&self, conditions: &[Condition], mut outcome: TransactionOutcome) -> Result<Outcome, Failure> {
-        let result = outcome.results.pop().ok_or_else(unexpected_reply)?;
-        let failed = outcome.failed_condition.map(|index| conditions.get(index as usize).cloned().ok_or_else(unexpected_reply));
-
-        self.record_hidden(result.previous.as_ref());
-        Ok(Outcome { failed: failed.transpose()?, previous: result.previous, number: result.number })
+    /// Counts the hit or miss of an operation that also reads.
+    pub(super) fn count_previous(&self, operation: &Operation, previous: Option<&Found>) {
+        if operation.returns_previous() {
+            self.count_lookup(previous.is_some());
+        }
     }
 
     #[inline]
-    fn record_hidden(&self, found: Option<&Found>) {
+    pub(super) fn record_hidden(&self, found: Option<&Found>) {
         self.count_hidden(found.map_or(0, |found| found.hidden));
     }
 
@@ -305,22 +306,9 @@ fn read_of(key: &Bytes) -> Read {
 }
 
 /// The result of a transaction on one key.
-pub(super) struct Outcome {
-    /// The first false condition. Nothing was written then.
-    pub(super) failed: Option<Condition>,
+pub(super) struct Applied {
+    /// False if a condition was false. Nothing was written then.
+    pub(super) is_met: bool,
     /// The previous value, if there was one and it was requested.
     pub(super) previous: Option<Found>,
-    pub(super) number: Option<i64>,
-}
-
-impl Outcome {
-    /// The reply 1 if the mutation was applied, otherwise 0.
-    pub(super) fn flag(&self) -> Response {
-        Response::Integer(self.failed.is_none().into())
-    }
-
-    /// The reply with the new length or sum.
-    pub(super) fn number(&self) -> CommandResult {
-        Ok(Response::Integer(self.number.ok_or_else(unexpected_reply)?))
-    }
 }

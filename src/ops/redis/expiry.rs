@@ -4,10 +4,9 @@ use super::backend::RedisBackend;
 use super::database::Database;
 use super::response::{CommandResult, Response};
 use super::strings::parse_integer;
-use crate::broken::mutant;
 use crate::limits::TTL_MS_MAX;
-use crate::message::update::Update;
-use crate::message::{Condition, Expiry, KeyOperation, Mutation};
+use crate::message::operation::{Action, Conditional, Operation, Returns};
+use crate::message::{Condition, Expiry};
 use bytes::Bytes;
 
 pub(super) const WRONG_CLOCK: &str = "UNAVAILABLE this peer cannot tell the time. Correct its clock, or use another peer";
@@ -28,72 +27,54 @@ pub(super) fn parse_expiry(unit: &[u8], time: &[u8], command: &str) -> Result<Ex
     }
 }
 
-/// Limits an absolute time to the longest TTL, as an update does.
-pub(super) fn clamp(expiry: Expiry, now_ms: u64) -> Expiry {
-    match expiry {
-        Expiry::At(at) if at.saturating_sub(now_ms) >= TTL_MS_MAX => Expiry::After(TTL_MS_MAX),
-        other => other,
-    }
-}
-
 fn invalid(command: &str) -> Response {
     Response::error(format!("ERR invalid expire time in '{command}' command"))
 }
 
 /// `EXPIRE key seconds [NX | XX | GT | LT]`.
-pub(super) async fn expire(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    set(db, args, 1_000, true, "expire").await
+pub(super) fn expire(args: &[Bytes]) -> Result<Operation, Response> {
+    expire_after(args, 1_000, "expire")
 }
 
 /// `PEXPIRE key milliseconds [NX | XX | GT | LT]`.
-pub(super) async fn pexpire(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    set(db, args, 1, true, "pexpire").await
+pub(super) fn pexpire(args: &[Bytes]) -> Result<Operation, Response> {
+    expire_after(args, 1, "pexpire")
 }
 
 /// `EXPIREAT key seconds [NX | XX | GT | LT]`.
 pub(super) async fn expireat(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    set(db, args, 1_000, false, "expireat").await
+    db.run(&args[1], expire_at(args, 1_000, "expireat", db.wall_ms())?).await
 }
 
 /// `PEXPIREAT key milliseconds [NX | XX | GT | LT]`.
 pub(super) async fn pexpireat(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    set(db, args, 1, false, "pexpireat").await
+    db.run(&args[1], expire_at(args, 1, "pexpireat", db.wall_ms())?).await
 }
 
-async fn set(
-    db: &Database<impl RedisBackend>,
-    args: &[Bytes],
-    factor: i64,
-    from_now: bool,
-    command: &'static str,
-) -> CommandResult {
+fn expire_after(args: &[Bytes], unit_ms: i64, command: &str) -> Result<Operation, Response> {
     let options = ExpireOptions::parse(&args[3..])?;
-    let base_ms = if from_now { i64::try_from(db.wall_ms()).unwrap_or(i64::MAX) } else { 0 };
-    let at =
-        parse_integer(&args[2])?.checked_mul(factor).and_then(|time| time.checked_add(base_ms)).ok_or_else(|| invalid(command))?;
+    Ok(match parse_ms(&args[2], unit_ms, command)? {
+        0 => options.in_the_past(),
+        // Redis adds the current time, and refuses a sum that overflows.
+        ttl_ms if ttl_ms > i64::MAX.unsigned_abs() - TTL_MS_MAX => return Err(invalid(command)),
+        ttl_ms if options.is_plain(ttl_ms) => Operation::ExpireAfter(ttl_ms),
+        ttl_ms => options.conditional(Expiry::After(ttl_ms)),
+    })
+}
 
-    // The proposer's clock ends the TTLs of blocks and scripts, so it must start them too.
-    let mut starts_at_commit = db.is_staged() && from_now;
-    mutant!(BlockTtlByLocalClock, starts_at_commit = false);
-    // A transaction refuses such a time only if the key exists. An update could also be combined with a later one, and succeed.
-    let is_too_late = at > 0 && at.unsigned_abs() > db.wall_ms().saturating_add(TTL_MS_MAX);
+fn expire_at(args: &[Bytes], unit_ms: i64, command: &str, wall_ms: u64) -> Result<Operation, Response> {
+    let options = ExpireOptions::parse(&args[3..])?;
+    Ok(match parse_ms(&args[2], unit_ms, command)? {
+        0 => options.in_the_past(),
+        at_ms if options.is_plain(at_ms.saturating_sub(wall_ms)) => Operation::ExpireAt { at_ms, is_past: at_ms <= wall_ms },
+        at_ms => options.conditional(Expiry::At(at_ms)),
+    })
+}
 
-    if options != ExpireOptions::default() || db.is_linearizable(&args[1]) || starts_at_commit || is_too_late {
-        let expiry = if at <= base_ms {
-            Expiry::At(1)
-        } else if from_now {
-            Expiry::After(at.abs_diff(base_ms))
-        } else {
-            Expiry::At(at.unsigned_abs())
-        };
-        let operation = KeyOperation { conditions: options.conditions(expiry), ..KeyOperation::new(args[1].clone()) };
-        return Ok(db.apply(operation.then(Mutation::Expire(expiry))).await?.flag());
-    }
-
-    let is_past = !from_now && at.unsigned_abs() <= db.wall_ms();
-    // A non-positive time has passed on every peer's clock, so delete the key, as Redis does.
-    let update = if at <= base_ms { Update::Delete } else { Update::ExpireAt { at_ms: at.unsigned_abs(), is_past } };
-    db.update(&args[1], update).await
+/// A negative time becomes 0.
+fn parse_ms(time: &[u8], unit_ms: i64, command: &str) -> Result<u64, Response> {
+    let ms = parse_integer(time)?.checked_mul(unit_ms).ok_or_else(|| invalid(command))?;
+    Ok(ms.max(0).unsigned_abs())
 }
 
 /// The options of the EXPIRE commands.
@@ -127,8 +108,18 @@ impl ExpireOptions {
         Ok(options)
     }
 
-    /// The conditions for changing a key's expiry to `new`. Each is false for a missing key.
-    fn conditions(&self, new: Expiry) -> Vec<Condition> {
+    /// A transaction refuses too long a TTL only if the key exists. A plain write could also be combined with a later one, and succeed.
+    fn is_plain(&self, ttl_ms: u64) -> bool {
+        *self == ExpireOptions::default() && ttl_ms <= TTL_MS_MAX
+    }
+
+    /// A time that has passed on every peer's clock deletes the key, as in Redis.
+    fn in_the_past(&self) -> Operation {
+        if self.is_plain(0) { Operation::Delete } else { self.conditional(Expiry::At(1)) }
+    }
+
+    /// Each of its conditions is false for a missing key.
+    fn conditional(&self, new: Expiry) -> Operation {
         let conditions = [
             (*self == ExpireOptions::default()).then_some(Condition::Present),
             self.nx.then_some(Condition::Persistent),
@@ -136,13 +127,13 @@ impl ExpireOptions {
             self.gt.then_some(Condition::ExpiresBefore(new)),
             self.lt.then_some(Condition::ExpiresAfter(new)),
         ];
-        conditions.into_iter().flatten().collect()
+        Conditional::new(conditions.into_iter().flatten(), Action::Expire(new), Returns::Flag).into()
     }
 }
 
 /// `PERSIST key`: returns 1 if the key had an expiry. Afterwards none of its members has one.
-pub(super) fn persist(_: &[Bytes]) -> Result<Update, Response> {
-    Ok(Update::Persist)
+pub(super) fn persist(_: &[Bytes]) -> Result<Operation, Response> {
+    Ok(Operation::Persist)
 }
 
 /// `TTL key`.
@@ -201,7 +192,7 @@ mod tests {
         for stood_in in [0, 1] {
             let backend = backend([Reply::Found(sample.clone()), Reply::Found(Found { stood_in, ..sample.clone() })], []);
             let db = Database::new(backend, Shared::new(Default::default(), 0).into());
-            assert_eq!(run(db.update(&"k".into(), Update::Persist)).is_err(), stood_in > 0);
+            assert_eq!(run(db.run(&"k".into(), Operation::Persist)).is_err(), stood_in > 0);
         }
     }
 

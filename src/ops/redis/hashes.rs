@@ -4,16 +4,13 @@
 
 use super::backend::RedisBackend;
 use super::database::Database;
-use super::lock::Swaps;
 use super::member_scan;
 use super::response::{CommandResult, Response, wrong_arity, wrong_type};
-use super::shape::{Attempt, Shape};
 use super::strings::{bounded, parse_integer};
 use crate::limits::{DOCUMENT_BYTES_MAX, PATH_BYTES_MAX};
-use crate::message::update::{Update, patch_bytes};
-use crate::message::{Condition, Expiry, Found, KeyOperation, Mutation, Value, ValueType};
-use crate::ops::unexpected_reply;
-use crate::vclock::{Contents, DocumentError, PageRequest, Path, element_member, element_text};
+use crate::message::operation::{Field, Operation};
+use crate::message::{Found, Value};
+use crate::vclock::{DocumentError, PageRequest, Path, element_member, element_text};
 use bytes::Bytes;
 use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
@@ -67,100 +64,70 @@ fn from_json(json: &RawValue) -> Bytes {
     }
 }
 
-/// True for an object that HSET could have written. Other documents have the type `string`, since only GET shows them in full.
-pub(super) fn is_hash(value: &Value) -> bool {
-    ValueType::of(value) == ValueType::Map && Contents::parse(value).is_some_and(|contents| contents.is_hash())
-}
-
-pub(super) fn field_path(name: &[u8]) -> Result<Path, Response> {
-    let too_long = |_| {
-        Response::error(format!(
-            "ERR a field or member must be under {PATH_BYTES_MAX} bytes, or about half that if it is not UTF-8"
-        ))
-    };
-    Path::ROOT.push(&element_text(name)).map_err(too_long)
-}
-
-fn to_json(value: &[u8]) -> serde_json::Value {
-    element_text(value).into()
+/// Refuses a name that is too long for a path.
+pub(super) fn check_field(name: &[u8]) -> Result<(), Response> {
+    // Escaping little more than doubles a name.
+    if name.len() < PATH_BYTES_MAX / 4 || Path::ROOT.push(&element_text(name)).is_ok() {
+        return Ok(());
+    }
+    Err(Response::error(format!(
+        "ERR a field or member must be under {PATH_BYTES_MAX} bytes, or about half that if it is not UTF-8"
+    )))
 }
 
 /// `HSET key field value …`: returns the number of new fields.
-pub(super) fn hset(args: &[Bytes]) -> Result<Update, Response> {
+pub(super) fn hset(args: &[Bytes]) -> Result<Operation, Response> {
     set_fields(args, "hset")
 }
 
 /// `HMSET key field value …`.
 pub(super) async fn hmset(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    db.update(&args[1], set_fields(args, "hmset")?).await.map(|_| Response::OK)
+    db.run(&args[1], set_fields(args, "hmset")?).await.map(|_| Response::OK)
 }
 
-fn set_fields(args: &[Bytes], command: &str) -> Result<Update, Response> {
+fn set_fields(args: &[Bytes], command: &str) -> Result<Operation, Response> {
     let (pairs, []) = args[2..].as_chunks() else { return Err(wrong_arity(command)) };
 
     let mut fields = BTreeMap::new();
     for [name, value] in pairs {
-        field_path(name)?;
+        check_field(name)?;
         fields.insert(name.clone(), value.clone());
     }
 
     // The peer would refuse it too, but only after encoding all of it while other requests wait.
-    let bytes = patch_bytes(&fields);
+    let operation = Operation::SetFields(fields);
+    let bytes = 1 + operation.bytes(r#""":"","#.len());
     if bytes > DOCUMENT_BYTES_MAX {
         return Err(Response::error(format!("ERR {}", DocumentError::TooLarge { bytes })));
     }
-    Ok(Update::SetFields(fields))
+    Ok(operation)
 }
 
 /// `HSETNX key field value`.
-pub(super) async fn hsetnx(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    let key = &args[1];
-    let path = field_path(&args[2])?.to_text();
-    let set = Mutation::Set(path.clone(), to_json(&args[3]).to_string().into(), Expiry::Keep);
-    let create = KeyOperation::new(key.clone()).at(path).when(Condition::Absent).then(set);
-
-    let mut shape = Shape::Object;
-    let mut swaps = Swaps::optimistic(db, key);
-    loop {
-        match shape.transact(swaps.next().await?, key, vec![create.clone()]).await? {
-            Attempt::Applied(_) => return Ok(Response::Integer(1)),
-            Attempt::Unmet(_) => return Ok(Response::Integer(0)),
-            Attempt::OtherShape(Shape::Leaf) => return Err(wrong_type()),
-            Attempt::OtherShape(actual) => shape = actual,
-        }
-    }
+pub(super) fn hsetnx(args: &[Bytes]) -> Result<Operation, Response> {
+    Ok(Operation::CreateField(field_of(args)?))
 }
 
 /// `HINCRBY key field amount`.
-pub(super) async fn hincrby(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    let key = &args[1];
+pub(super) fn hincrby(args: &[Bytes]) -> Result<Operation, Response> {
     let amount = parse_integer(&args[3])?;
-    let path = field_path(&args[2])?.to_text();
+    check_field(&args[2])?;
+    Ok(Operation::AddToField(args[2].clone(), amount))
+}
 
-    let mut add = KeyOperation::new(key.clone()).at(path.clone()).then(Mutation::AddToField(path.clone(), amount));
-    // Another frontend may have made the field a counter. A string would conflict with its further increments.
-    if !db.is_linearizable(key) {
-        add.conditions.push(Condition::NotACounter);
-    }
+/// `HINCRBYFLOAT key field amount`.
+pub(super) fn hincrbyfloat(args: &[Bytes]) -> Result<Operation, Response> {
+    Ok(Operation::AddFloatToField(field_of(args)?))
+}
 
-    let mut shape = Shape::Object;
-    let mut swaps = Swaps::optimistic(db, key);
-    loop {
-        let db = swaps.next().await?;
-        match shape.transact(db, key, vec![add.clone()]).await? {
-            Attempt::Applied(sum) => return Ok(Response::Integer(sum.ok_or_else(unexpected_reply)?)),
-            Attempt::Unmet(_) if db.is_exclusive() => return db.update(key, Update::AddAt(path, amount)).await,
-            // The field is a counter, whose read and increment are separate requests and need the exclusive lock.
-            Attempt::Unmet(_) => swaps.stop_sharing(),
-            Attempt::OtherShape(Shape::Leaf) => return Err(wrong_type()),
-            Attempt::OtherShape(actual) => shape = actual,
-        }
-    }
+fn field_of(args: &[Bytes]) -> Result<Box<Field>, Response> {
+    check_field(&args[2])?;
+    Ok(Box::new(Field { name: args[2].clone(), value: args[3].clone() }))
 }
 
 /// `HDEL key field …`: returns the number of fields removed.
-pub(super) fn hdel(args: &[Bytes]) -> Result<Update, Response> {
-    Ok(Update::RemoveFields(args[2..].iter().cloned().collect()))
+pub(super) fn hdel(args: &[Bytes]) -> Result<Operation, Response> {
+    Ok(Operation::RemoveFields(args[2..].iter().cloned().collect()))
 }
 
 /// Replies with a function of the value of one field.

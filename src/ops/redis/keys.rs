@@ -1,16 +1,14 @@
 //! Commands for keys of any type, such as DEL, EXISTS and TYPE.
 
-use super::atomic;
 use super::backend::RedisBackend;
 use super::database::Database;
-use super::hashes::is_hash;
-use super::response::{CommandResult, Response};
+use super::response::{CommandResult, Response, wrong_arity};
 use super::strings::Failures;
 use crate::concurrent::for_each_concurrent;
 use crate::limits::{KEY_BYTES_MAX, RESP_CONCURRENT_KEYS};
-use crate::message::update::Update;
+use crate::message::operation::Operation;
 use crate::message::{Found, Value};
-use crate::vclock::PageRequest;
+use crate::vclock::{KeyType, PageRequest};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 
@@ -40,12 +38,14 @@ pub(super) async fn del(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Com
     failures.outcome(Response::count(removed))
 }
 
+/// The operation of a DEL with one key.
+pub(super) fn del_one(args: &[Bytes]) -> Result<Operation, Response> {
+    if args.len() == 2 { Ok(Operation::Delete) } else { Err(wrong_arity("del")) }
+}
+
 /// Deletes a key. Returns true if it existed.
 pub(super) async fn remove(db: &Database<impl RedisBackend>, key: &Bytes) -> Result<bool, Response> {
-    if db.is_linearizable(key) {
-        return Box::pin(atomic::delete(db, key)).await;
-    }
-    Ok(db.update(key, Update::Delete).await? == Response::Integer(1))
+    Ok(db.run(key, Operation::Delete).await? == Response::Integer(1))
 }
 
 /// `EXISTS key …` and `TOUCH key …`: counts the existing keys, including duplicates.
@@ -74,11 +74,11 @@ pub(super) async fn type_name(db: &Database<impl RedisBackend>, key: &Bytes) -> 
     let found = db.cardinality(key, PageRequest::default()).await?;
     let may_be_hash = found.as_ref().and_then(Found::cardinality).is_none_or(|cardinality| cardinality.has_only_strings);
 
-    Ok(match found.map(|found| found.value) {
-        None => "none",
-        Some(Some(Value::Set(_))) => "set",
-        Some(Some(value)) if may_be_hash && is_hash(&value) => "hash",
-        Some(Some(value)) if value.is_sorted_set() => "zset",
-        Some(_) => "string",
+    let Some(found) = found else { return Ok("none") };
+    Ok(match found.value.as_ref().map(Value::key_type) {
+        Some(KeyType::Set) => "set",
+        Some(KeyType::Hash) if may_be_hash => "hash",
+        Some(KeyType::SortedSet) => "zset",
+        _ => "string",
     })
 }

@@ -2,9 +2,7 @@
 
 use super::backend::RedisBackend;
 use super::database::{Database, Mode};
-use super::response::Response;
 use crate::broken::mutant;
-use crate::limits::RESP_SWAP_ATTEMPTS_MAX;
 use crate::message::Quorum;
 use crate::message::lock::{LockMode, LockRequest};
 use bytes::Bytes;
@@ -89,49 +87,5 @@ impl<B: RedisBackend> Drop for LockGuard<B> {
     #[inline]
     fn drop(&mut self) {
         self.backend.unlock(self.hold.borrow().id, self.commands);
-    }
-}
-
-/// The attempts of a command that writes only if a key is in the state that it assumed or read. Later attempts hold the key's
-/// exclusive lock, so that they can lose only to other frontends.
-pub(super) struct Swaps<'a, B: RedisBackend> {
-    db: &'a Database<B>,
-    key: &'a Bytes,
-    locked: Option<Locked<B>>,
-    started: usize,
-    /// The number of attempts before the lock is taken.
-    optimistic: usize,
-}
-
-impl<'a, B: RedisBackend> Swaps<'a, B> {
-    /// For a command that assumes the key's shape. A command that loses a race to create the key needs three attempts.
-    pub(super) fn optimistic(db: &'a Database<B>, key: &'a Bytes) -> Swaps<'a, B> {
-        Swaps { db, key, locked: None, started: 0, optimistic: 3 }
-    }
-
-    /// For a command whose attempts are too costly to lose.
-    pub(super) fn exclusive(db: &'a Database<B>, key: &'a Bytes) -> Swaps<'a, B> {
-        Swaps { optimistic: 0, ..Swaps::optimistic(db, key) }
-    }
-
-    /// Makes the remaining attempts exclusive.
-    pub(super) fn stop_sharing(&mut self) {
-        self.optimistic = 0;
-    }
-
-    /// The keys for the next attempt. Fails after the last.
-    pub(super) async fn next(&mut self) -> Result<&Database<B>, Response> {
-        if self.started == RESP_SWAP_ATTEMPTS_MAX {
-            let message =
-                format!("RETRY other clients changed the value {RESP_SWAP_ATTEMPTS_MAX} times meanwhile; nothing was written");
-            return Err(Response::error(message));
-        }
-
-        if self.started >= self.optimistic && self.locked.is_none() {
-            self.locked = self.db.lock_unless_held(self.key).await;
-        }
-
-        self.started += 1;
-        Ok(self.locked.as_deref().unwrap_or(self.db))
     }
 }

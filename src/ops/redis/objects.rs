@@ -4,63 +4,90 @@
 //! and APPEND read it here, and then write on the condition that its ETag is unchanged.
 
 use super::backend::{RedisBackend, Uploaded};
-use super::database::{Database, Mode, Outcome};
-use super::lock::Swaps;
-use super::response::Response;
-use super::string_guard::require_string;
-use super::text::{TEXT_BYTES_MAX, Text};
-use crate::limits::{S3_INLINE_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::message::{
-    Body, Condition, ETag, Expiry, Failure, FailureKind, Found, KeyOperation, KeyResult, Manifest, Mutation, Value,
-};
+use super::database::{Database, Mode};
+use super::response::{CommandResult, Response};
+use super::text::{TEXT_BYTES_MAX, Text, outcome_reply, require_string};
+use crate::limits::{RESP_SWAP_ATTEMPTS_MAX, S3_INLINE_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::message::operation::{Action, Operation};
+use crate::message::{Body, Condition, ETag, Expiry, Failure, Found, KeyOperation, Manifest, Mutation, Value};
 use crate::object::Publication;
 use bytes::Bytes;
 
 /// No object is shorter.
 const OBJECT_BYTES_MIN: usize = S3_INLINE_BYTES_MAX + 1;
 
-/// Like [`Database::apply`], for strings of any size. A comparison must be the last condition.
-pub(super) async fn execute(db: &Database<impl RedisBackend>, mut operation: KeyOperation) -> Result<Outcome, Response> {
-    match operation.conditions.last().cloned() {
-        Some(ref comparison @ (Condition::Equals(ref operand) | Condition::Differs(ref operand)))
-            if operand.len() >= OBJECT_BYTES_MIN =>
-        {
-            operation.conditions.pop();
-            Box::pin(compare_and_write(db, operation, comparison, operand)).await
+/// True if an operation writes a large value, or may compare one.
+#[inline]
+pub(super) fn is_large(operation: &Operation) -> bool {
+    match operation {
+        Operation::Put(value, _) | Operation::Append(value) => value.len() > VALUE_BYTES_MAX,
+        Operation::If(conditional) => {
+            matches!(&conditional.action, Action::Put(value, _) if value.len() > VALUE_BYTES_MAX)
+                || conditional.conditions.last().is_some_and(may_equal_object)
         }
-        _ if let Some(Mutation::Append(suffix)) = &operation.mutation => match db.apply(operation.clone()).await {
-            Err(failure) if failure.kind == FailureKind::TooLarge => Box::pin(append(db, &operation.key, suffix)).await,
-            outcome => Ok(outcome?),
-        },
-        _ => Ok(write(db, operation).await?),
+        _ => false,
     }
 }
 
-async fn compare_and_write(
-    db: &Database<impl RedisBackend>,
-    operation: KeyOperation,
-    comparison: &Condition,
-    operand: &[u8],
-) -> Result<Outcome, Response> {
-    let mut swaps = Swaps::exclusive(db, &operation.key);
-    loop {
-        let db = swaps.next().await?;
-        let read = db.apply(KeyOperation { mutation: None, ..operation.clone() }.returning_value()).await?;
-        if read.failed.is_some() {
-            return Ok(read);
+fn may_equal_object(condition: &Condition) -> bool {
+    matches!(condition, Condition::Equals(operand) | Condition::Differs(operand) if operand.len() >= OBJECT_BYTES_MIN)
+}
+
+/// Requires: the operation [is large](is_large). A comparison is its last condition, and needs a string.
+pub(super) async fn run(db: &Database<impl RedisBackend>, key: &Bytes, operation: Operation) -> CommandResult {
+    if let Operation::Append(suffix) = &operation {
+        return append(db, key, suffix).await;
+    }
+
+    let conditional = operation.to_conditional().expect("any other large operation is on the whole key");
+    let mut step = conditional.to_step(key, db.wall_ms());
+    if !conditional.needs_string {
+        return Ok(conditional.returns.outcome(write(db, step).await?).into());
+    }
+
+    let comparison = step.conditions.pop_if(|condition| may_equal_object(condition));
+    swap(db, key, async |db| {
+        let read = db.apply(KeyOperation { mutation: None, ..step.clone() }.returning_value()).await?;
+        require_string(read.previous.as_ref())?;
+
+        let is_met = read.is_met && compare(db, read.previous.clone(), comparison.as_ref()).await?;
+        if is_met && !write(db, step.clone().when(unchanged(read.previous.as_ref()))).await? {
+            return Ok(None);
         }
 
-        let current = read.previous.clone().map(Text::of).transpose()?.unwrap_or_default();
-        if equals(db, current, operand).await? != matches!(comparison, Condition::Equals(_)) {
-            return Ok(Outcome { failed: Some(comparison.clone()), ..read });
-        }
+        db.count_previous(&operation, read.previous.as_ref());
+        outcome_reply(&operation, conditional.returns.outcome(is_met), read.previous).map(Some)
+    })
+    .await
+}
 
-        let swap = KeyOperation { wants_value: false, ..operation.clone() }.when(unchanged(read.previous.as_ref()));
-        if write(db, swap).await?.failed.is_none() {
-            return Ok(read);
+/// Repeats a read and a write until no other write has come between them. The key's lock leaves only those of other frontends.
+async fn swap<B: RedisBackend>(
+    db: &Database<B>,
+    key: &Bytes,
+    attempt: impl AsyncFn(&Database<B>) -> Result<Option<Response>, Response>,
+) -> CommandResult {
+    let locked = db.lock_unless_held(key).await;
+    let db = locked.as_deref().unwrap_or(db);
+    for _ in 0..RESP_SWAP_ATTEMPTS_MAX {
+        if let Some(reply) = attempt(db).await? {
+            return Ok(reply);
         }
         db.lock_again().await;
     }
+
+    let message = format!("RETRY other clients changed the value {RESP_SWAP_ATTEMPTS_MAX} times meanwhile; nothing was written");
+    Err(Response::error(message))
+}
+
+/// True if there is no comparison, or if it holds.
+async fn compare(db: &Database<impl RedisBackend>, found: Option<Found>, comparison: Option<&Condition>) -> Result<bool, Response> {
+    let text = found.map(Text::of).transpose()?.unwrap_or_default();
+    Ok(match comparison {
+        Some(Condition::Equals(operand)) => equals(db, text, operand).await?,
+        Some(Condition::Differs(operand)) => !equals(db, text, operand).await?,
+        _ => true,
+    })
 }
 
 async fn equals(db: &Database<impl RedisBackend>, text: Text, operand: &[u8]) -> Result<bool, Failure> {
@@ -80,10 +107,8 @@ async fn equals(db: &Database<impl RedisBackend>, text: Text, operand: &[u8]) ->
 }
 
 /// APPEND by rewriting the whole value, which keeps its content type and expiry.
-async fn append(db: &Database<impl RedisBackend>, key: &Bytes, suffix: &Bytes) -> Result<Outcome, Response> {
-    let mut swaps = Swaps::exclusive(db, key);
-    loop {
-        let db = swaps.next().await?;
+pub(super) async fn append(db: &Database<impl RedisBackend>, key: &Bytes, suffix: &Bytes) -> CommandResult {
+    swap(db, key, async |db| {
         let found = db.apply(KeyOperation::new(key.clone()).returning_value()).await?.previous;
         require_string(found.as_ref())?;
 
@@ -103,15 +128,13 @@ async fn append(db: &Database<impl RedisBackend>, key: &Bytes, suffix: &Bytes) -
             )));
         }
 
-        let outcome = match prefix {
+        let is_written = match prefix {
             Text::Inline(bytes) => upload(db, publication, None, [bytes, suffix.clone()].concat().into()).await?,
             Text::Object(manifest) => upload(db, publication, Some(*manifest), suffix.clone()).await?,
         };
-        if outcome.failed.is_none() {
-            return Ok(Outcome { number: Some(length as i64), ..outcome });
-        }
-        db.lock_again().await;
-    }
+        Ok(is_written.then_some(Response::Integer(length as i64)))
+    })
+    .await
 }
 
 fn content_type(found: &Found) -> Option<String> {
@@ -120,11 +143,12 @@ fn content_type(found: &Found) -> Option<String> {
 }
 
 /// The condition that a key is still as it was found.
-pub(super) fn unchanged(found: Option<&Found>) -> Condition {
+fn unchanged(found: Option<&Found>) -> Condition {
     found.map_or(Condition::Absent, |found| Condition::Matches(vec![ETag::of(&found.dots, true)]))
 }
 
-async fn write(db: &Database<impl RedisBackend>, operation: KeyOperation) -> Result<Outcome, Failure> {
+/// Returns false if a condition was false.
+async fn write(db: &Database<impl RedisBackend>, operation: KeyOperation) -> Result<bool, Failure> {
     match &operation.mutation {
         Some(Mutation::Put(Body::Bytes(value), expiry)) if value.len() > VALUE_BYTES_MAX => {
             let value = value.clone();
@@ -132,17 +156,17 @@ async fn write(db: &Database<impl RedisBackend>, operation: KeyOperation) -> Res
             let publication = Publication { operation, content_type: String::new(), expiry, context: Bytes::new() };
             Box::pin(upload(db, publication, None, value)).await
         }
-        _ => db.apply(operation).await,
+        _ => Ok(db.apply(operation).await?.is_met),
     }
 }
 
-/// Writes the data of the object `prefix`, if there is one, followed by `data`.
+/// Like [`write`], with the data of the object `prefix`, if there is one, followed by `data`.
 async fn upload(
     db: &Database<impl RedisBackend>,
     mut publication: Publication,
     prefix: Option<Manifest>,
     data: Bytes,
-) -> Result<Outcome, Failure> {
+) -> Result<bool, Failure> {
     if let Mode::Staged(stage) = &db.mode {
         return Err(stage.refuse(format!("it writes a value above {VALUE_BYTES_MAX} bytes")));
     }
@@ -153,14 +177,10 @@ async fn upload(
     publication.operation.last_writer_wins = true;
     let Publication { operation, content_type, expiry, .. } = publication.clone();
     match db.backend.upload(publication, prefix, data).await? {
-        // Another client has shortened the value since APPEND found it too large.
         Uploaded::Small(bytes) => {
             let body = Body::verbatim(&content_type, bytes.clone()).unwrap_or(Body::Bytes(bytes));
-            db.apply(operation.then(Mutation::Put(body, expiry))).await
+            Ok(db.apply(operation.then(Mutation::Put(body, expiry))).await?.is_met)
         }
-        Uploaded::Object(outcome) if operation.wants_value && outcome.succeeded() && outcome.results == [KeyResult::default()] => {
-            Err(Failure::new(FailureKind::Unknown, "the value was written, but the reply with the previous one was lost"))
-        }
-        Uploaded::Object(outcome) => db.interpret(&operation.conditions, outcome),
+        Uploaded::Object(outcome) => Ok(outcome.succeeded()),
     }
 }

@@ -3,18 +3,16 @@
 use super::backend::RedisBackend;
 use super::command::{Args, Command};
 use super::database::Database;
-use super::expiry::parse_expiry;
 use super::hashes::Hash;
+use super::objects;
 use super::property::PlainForm;
 use super::queue::CommandFuture;
 use super::response::{CommandResult, Response, wrong_type};
 use super::sets::as_set;
-use super::string_options::SetOptions;
 use super::text::{Text, text_reply};
-use crate::limits::VALUE_BYTES_MAX;
-use crate::message::update::{KeyUpdate, Update};
+use crate::message::Found;
+use crate::message::update::KeyUpdate;
 use crate::message::values::BriefReply;
-use crate::message::{Expiry, Found};
 use bytes::Bytes;
 use std::mem::take;
 use std::rc::Rc;
@@ -76,31 +74,14 @@ impl Plain {
     /// Moves a command out of its arguments if it is plain. Its handler reports any error. Requires: its arity has been checked.
     #[inline]
     pub(super) fn take<B: RedisBackend>(db: &Database<B>, command: &Command<B>, args: &mut Args) -> Option<Plain> {
-        let form = command.plain?;
-        let is_batched = if matches!(form, PlainForm::Get(_)) { db.batches_read(&args[1]) } else { db.batches_write(&args[1]) };
-        if !is_batched {
-            return None;
+        match command.plain? {
+            PlainForm::Get(read_as) => db.batches_read(&args[1]).then(|| Plain::Get(take(&mut args[1]), read_as)),
+            PlainForm::Update(_) if !db.batches_write(&args[1]) => None,
+            PlainForm::Update(parse) => {
+                let operation = parse(args).ok().filter(|operation| operation.is_plain() && !objects::is_large(operation))?;
+                Some(Plain::Update(KeyUpdate { key: take(&mut args[1]), operation }))
+            }
         }
-
-        let ttl = |unit: &[u8], args: &Args| parse_expiry(unit, &args[2], command.name).ok();
-        let put = |expiry, value: &mut Bytes| (value.len() <= VALUE_BYTES_MAX).then(|| Update::Put(take(value), expiry));
-        let expire = |expiry| if let Expiry::After(ms) = expiry { Some(Update::ExpireAfter(ms)) } else { None };
-
-        let update = match form {
-            PlainForm::Get(read_as) => return Some(Plain::Get(take(&mut args[1]), read_as)),
-            PlainForm::Set => match SetOptions::parse(&args[3..]).ok()? {
-                SetOptions { condition: None, returns_previous: false, expiry } => put(expiry, &mut args[2])?,
-                _ => return None,
-            },
-            PlainForm::SetSeconds => put(ttl(b"EX", args)?, &mut args[3])?,
-            PlainForm::SetMilliseconds => put(ttl(b"PX", args)?, &mut args[3])?,
-            PlainForm::ExpireSeconds if args.len() == 3 => expire(ttl(b"EX", args)?)?,
-            PlainForm::ExpireMilliseconds if args.len() == 3 => expire(ttl(b"PX", args)?)?,
-            PlainForm::Delete if args.len() == 2 => Update::Delete,
-            PlainForm::ExpireSeconds | PlainForm::ExpireMilliseconds | PlainForm::Delete => return None,
-            PlainForm::Update(parse) => parse(args).ok()?,
-        };
-        Some(Plain::Update(KeyUpdate { key: take(&mut args[1]), update }))
     }
 
     /// The key that the command reads or writes.
@@ -129,7 +110,7 @@ impl Run {
 
         match (self, command) {
             (Run::Gets(keys, read_as), Plain::Get(key, next)) if *read_as == next => push(keys, key),
-            (Run::Updates(all), Plain::Update(next)) if all[0].update.request_kind() == next.update.request_kind() => {
+            (Run::Updates(all), Plain::Update(next)) if all[0].operation.request_kind() == next.operation.request_kind() => {
                 push(all, next)
             }
             (_, command) => return Err(command),

@@ -2,7 +2,7 @@
 
 use super::plain::ReadAs;
 use super::response::Response;
-use crate::message::update::Update;
+use crate::message::operation::Operation;
 use bytes::Bytes;
 
 /// The group of a command, as in Redis's documentation.
@@ -55,20 +55,8 @@ pub(super) enum Flag {
 pub(super) enum PlainForm {
     /// `key`
     Get(ReadAs),
-    /// `key value [option …]`
-    Set,
-    /// `key seconds value`
-    SetSeconds,
-    /// `key milliseconds value`
-    SetMilliseconds,
-    /// `key seconds`
-    ExpireSeconds,
-    /// `key milliseconds`
-    ExpireMilliseconds,
-    /// `key`, without further keys
-    Delete,
-    /// Any arguments that this function accepts.
-    Update(fn(&[Bytes]) -> Result<Update, Response>),
+    /// Any arguments for which this function returns a plain operation.
+    Update(fn(&[Bytes]) -> Result<Operation, Response>),
 }
 
 /// The arguments that name set members or hash fields, for a command that depends on no other members.

@@ -1,6 +1,7 @@
 //! The responses of commands, and the errors that they share.
 
 use super::plain::ReadAs;
+use crate::message::operation::{OperationError, Outcome};
 use crate::message::{Failure, FailureKind, Manifest, ObjectId};
 use crate::vclock::sorted::Score;
 use bytes::Bytes;
@@ -137,6 +138,33 @@ impl From<Failure> for Response {
             after => format!(" (retry in {after} ms)"),
         };
         Response::error(format!("{code} {}{retry_hint}", failure.message))
+    }
+}
+
+impl From<OperationError> for Response {
+    fn from(error: OperationError) -> Response {
+        match error {
+            OperationError::WrongType => wrong_type(),
+            other => Failure::from(other).into(),
+        }
+    }
+}
+
+impl From<Outcome> for Response {
+    #[inline]
+    fn from(outcome: Outcome) -> Response {
+        match outcome {
+            Outcome::Stored => Response::OK,
+            Outcome::Unmet => Response::Null,
+            Outcome::Flag(flag) => Response::Integer(flag.into()),
+            // Concurrent increments can take a counter outside the range of a RESP integer.
+            Outcome::Number(number) => {
+                number.try_into().map_or_else(|_| Response::Bulk(number.to_string().into()), Response::Integer)
+            }
+            Outcome::Text(digits) => Response::Bulk(digits),
+            Outcome::Score(score) => Response::Double(score),
+            Outcome::Changed(names) => Response::count(names.len()),
+        }
     }
 }
 

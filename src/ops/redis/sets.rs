@@ -7,7 +7,7 @@ use super::member_scan;
 use super::response::{CommandResult, Response, wrong_type};
 use crate::coordinator::DraftError;
 use crate::limits::DOCUMENT_LEAVES_MAX;
-use crate::message::update::Update;
+use crate::message::operation::Operation;
 use crate::message::{Found, Value};
 use crate::vclock::PageRequest;
 use bytes::Bytes;
@@ -29,17 +29,17 @@ pub(super) fn as_set(found: Option<Found>) -> Result<Members, Response> {
 }
 
 /// `SADD key member …`: returns the number of new members.
-pub(super) fn sadd(args: &[Bytes]) -> Result<Update, Response> {
+pub(super) fn sadd(args: &[Bytes]) -> Result<Operation, Response> {
     let members: Members = args[2..].iter().cloned().collect();
     if members.len() > DOCUMENT_LEAVES_MAX {
         return Err(Response::error(format!("ERR {}", DraftError::TooManyMembers(members.len()))));
     }
-    Ok(Update::AddMembers(members))
+    Ok(Operation::AddMembers(members))
 }
 
 /// `SREM key member …`: returns the number of members removed.
-pub(super) fn srem(args: &[Bytes]) -> Result<Update, Response> {
-    Ok(Update::RemoveMembers(args[2..].iter().cloned().collect()))
+pub(super) fn srem(args: &[Bytes]) -> Result<Operation, Response> {
+    Ok(Operation::RemoveMembers(args[2..].iter().cloned().collect()))
 }
 
 /// `SISMEMBER key member`.

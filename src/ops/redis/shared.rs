@@ -1,6 +1,6 @@
 //! The state that the connections to one listener share.
 
-use super::combine::Groups;
+use super::combine::{Groups, Unproposed};
 use super::cursors::Cursors;
 use super::feature::Feature;
 use super::multi::Block;
@@ -30,6 +30,7 @@ pub struct Shared {
     pub(super) replicas: ReplicaCount,
     pub(super) updates: Updates,
     pub(super) blocks: Groups<Block>,
+    pub(super) unproposed: Groups<Unproposed>,
     /// Kept between scripts, on a thread that runs them.
     pub(super) interpreter: Cell<Option<Vm>>,
     pub(super) global: Arc<Global>,
@@ -62,6 +63,7 @@ impl Shared {
             replicas: ReplicaCount::default(),
             updates: Updates::default(),
             blocks: Groups::default(),
+            unproposed: Groups::default(),
             interpreter: Cell::new(None),
             global,
         }

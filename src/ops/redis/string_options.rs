@@ -2,7 +2,9 @@
 
 use super::expiry::parse_expiry;
 use super::response::{Response, syntax_error};
+use super::text::TEXT_BYTES_MAX;
 use super::unsupported;
+use crate::message::operation::{Action, Conditional, Operation, Returns};
 use crate::message::{Condition, Expiry};
 use bytes::Bytes;
 
@@ -39,6 +41,26 @@ impl SetOptions {
         let expiry = expiry.chosen().unwrap_or(Ok(Expiry::Never))?;
         Ok(SetOptions { condition: condition.chosen(), returns_previous, expiry })
     }
+
+    #[inline]
+    pub(super) fn into_operation(self, value: Bytes) -> Operation {
+        let SetOptions { condition, returns_previous, expiry } = self;
+        match condition {
+            _ if returns_previous => exchange(condition, Action::Put(value, expiry)),
+            None => Operation::Put(value, expiry),
+            Some(condition) => {
+                let needs_string = matches!(condition, Condition::Equals(_) | Condition::Differs(_));
+                Conditional { needs_string, ..Conditional::new([condition], Action::Put(value, expiry), Returns::Status) }.into()
+            }
+        }
+    }
+}
+
+/// An operation that replies with the previous string, whether or not its condition holds.
+pub(super) fn exchange(condition: Option<Condition>, action: Action) -> Operation {
+    // A value that is too large to return must not be changed.
+    let conditions = [Condition::NoObjectAbove(TEXT_BYTES_MAX)].into_iter().chain(condition);
+    Conditional::new(conditions, action, Returns::Previous).on_string().into()
 }
 
 /// The options of GETEX.

@@ -1,16 +1,17 @@
 //! String commands, such as GET and SET.
 
-use super::atomic;
 use super::backend::RedisBackend;
 use super::database::Database;
 use super::expiry::parse_expiry;
 use super::keys::check_key;
 use super::response::{CommandResult, Response, wrong_arity};
 use super::string_options::SetOptions;
-use super::text::{Text, get_text, text_reply};
+use super::text::{Text, text_reply};
 use crate::concurrent::for_each_concurrent;
+use crate::evaluate;
 use crate::limits::{self, RESP_CONCURRENT_KEYS};
-use crate::message::update::{KeyUpdate, Update};
+use crate::message::operation::{Operation, OperationError};
+use crate::message::update::KeyUpdate;
 use crate::message::values::BriefReply;
 use crate::message::{Expiry, Found, Reply, Value};
 use crate::ops::{Part, unexpected_reply};
@@ -150,33 +151,18 @@ pub(super) fn bounded(response: Response) -> CommandResult {
 }
 
 /// `SET key value [NX | XX | IFEQ value | IFNE value] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]`.
-pub(super) async fn set(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    match SetOptions::parse(&args[3..])? {
-        SetOptions { condition: None, returns_previous: false, expiry } => {
-            put(db, &args[1], &args[2], expiry).await.map(|()| Response::OK)
-        }
-        options => Box::pin(atomic::set(db, &args[1], &args[2], options)).await,
-    }
+pub(super) fn set(args: &[Bytes]) -> Result<Operation, Response> {
+    Ok(SetOptions::parse(&args[3..])?.into_operation(args[2].clone()))
 }
 
 /// `SETEX key seconds value`.
-pub(super) async fn setex(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    set_with_ttl(db, args, b"EX", "setex").await
+pub(super) fn setex(args: &[Bytes]) -> Result<Operation, Response> {
+    Ok(Operation::Put(args[3].clone(), parse_expiry(b"EX", &args[2], "setex")?))
 }
 
 /// `PSETEX key milliseconds value`.
-pub(super) async fn psetex(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    set_with_ttl(db, args, b"PX", "psetex").await
-}
-
-async fn set_with_ttl(
-    db: &Database<impl RedisBackend>,
-    args: &[Bytes],
-    unit: &'static [u8],
-    command: &'static str,
-) -> CommandResult {
-    let expiry = parse_expiry(unit, &args[2], command)?;
-    put(db, &args[1], &args[3], expiry).await.map(|()| Response::OK)
+pub(super) fn psetex(args: &[Bytes]) -> Result<Operation, Response> {
+    Ok(Operation::Put(args[3].clone(), parse_expiry(b"PX", &args[2], "psetex")?))
 }
 
 /// `MSET key value …`. Not atomic; for a duplicate key, the last value wins.
@@ -186,7 +172,7 @@ pub(super) async fn mset(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Co
     let mut failures = Failures::default();
 
     let write =
-        |&(key, value): &(&Bytes, &Bytes)| KeyUpdate { key: key.clone(), update: Update::Put(value.clone(), Expiry::Never) };
+        |&(key, value): &(&Bytes, &Bytes)| KeyUpdate { key: key.clone(), operation: Operation::Put(value.clone(), Expiry::Never) };
     let calls = plain.chunks(RESP_CONCURRENT_KEYS / MSET_CALLS).map(|pairs| db.update_all(pairs.iter().map(write).collect()));
     for_each_concurrent(MSET_CALLS, calls, |_, responses| {
         for response in responses {
@@ -196,8 +182,8 @@ pub(super) async fn mset(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Co
     })
     .await;
 
-    let others = others.into_iter().map(|(key, value)| put(db, key, value, Expiry::Never));
-    for_each_concurrent(RESP_CONCURRENT_KEYS, others, |_, done| failures.record(done)).await;
+    let others = others.into_iter().map(|(key, value)| db.run(key, Operation::Put(value.clone(), Expiry::Never)));
+    for_each_concurrent(RESP_CONCURRENT_KEYS, others, |_, done| failures.record(done.map(drop))).await;
 
     failures.outcome(Response::OK)
 }
@@ -253,13 +239,9 @@ impl Failures {
     }
 }
 
-/// Writes a value, superseding the key's current contents.
-async fn put(db: &Database<impl RedisBackend>, key: &Bytes, value: &Bytes, expiry: Expiry) -> Result<(), Response> {
-    if value.len() > limits::VALUE_BYTES_MAX || db.is_linearizable(key) {
-        let options = SetOptions { condition: None, returns_previous: false, expiry };
-        return Box::pin(atomic::set(db, key, value, options)).await.map(drop);
-    }
-    db.update(key, Update::Put(value.clone(), expiry)).await.map(drop)
+/// Reads a key as a string; `None` if it is missing.
+async fn get_text(db: &Database<impl RedisBackend>, key: &Bytes) -> Result<Option<Text>, Response> {
+    db.get(key).await?.map(Text::of).transpose()
 }
 
 /// `STRLEN key`.
@@ -295,11 +277,8 @@ fn range(length: u64, start: i64, end: i64) -> Range<u64> {
     start as u64..end as u64 + 1
 }
 
-/// An integer in the only spelling that Redis accepts: no plus, no leading zeros, no `-0`.
 pub(crate) fn parse_integer(arg: &[u8]) -> Result<i64, Response> {
-    let is_canonical = matches!(arg, b"0" | [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..]);
-    let number = std::str::from_utf8(arg).ok().filter(|_| is_canonical).and_then(|text| text.parse().ok());
-    number.ok_or_else(|| Response::error("ERR value is not an integer or out of range"))
+    Ok(evaluate::parse_integer(arg).ok_or(OperationError::NotAnInteger)?)
 }
 
 #[cfg(test)]

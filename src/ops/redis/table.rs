@@ -18,8 +18,8 @@ use super::property::Group::{
 };
 use super::property::{Members, PlainForm, TypeGuard};
 use super::{
-    atomic, channels, counters, expiry, floats, flush, hashes, json, keys, rename, scan, script, sets, sorted_sets as zsets,
-    strings, unsupported,
+    atomic, channels, counters, expiry, flush, hashes, json, keys, rename, scan, script, sets, sorted_sets as zsets, strings,
+    unsupported,
 };
 
 /// Turns a handler into a function that returns a future which owns the arguments.
@@ -38,10 +38,10 @@ macro_rules! run_staged {
     };
 }
 
-/// The handler of a command that is one update of its first key, given the function that parses that update.
-macro_rules! update {
+/// The handler of a command that is one operation on its first key, given the function that parses it.
+macro_rules! operation {
     ($parse:path) => {
-        |db, args| Box::pin(async move { db.update(&args[1], $parse(&args)?).await })
+        |db, args| Box::pin(async move { db.run(&args[1], $parse(&args)?).await })
     };
 }
 
@@ -104,7 +104,7 @@ impl<B: RedisBackend> Command<B> {
     /// Sorted by name for binary search.
     pub(super) const ALL: &'static [Command<B>] = &[
         refuse("acl", unsupported::SERVER),
-        command("append", Strings, 3, First, Write(run!(atomic::append)), "Appends to a value."),
+        command("append", Strings, 3, First, Write(operation!(atomic::append)), "Appends to a value."),
         refuse("asking", unsupported::CLUSTER),
         local("auth", Connection, -2, Local::Auth, "Authenticates with a token.").flags(&[NoAuth, NoBlock]),
         refuse("bgrewriteaof", unsupported::SERVER),
@@ -130,17 +130,17 @@ impl<B: RedisBackend> Command<B> {
         refuse("copy", unsupported::COPY),
         command("dbsize", Generic, 1, Keys::None, Scan(run!(scan::dbsize)), "Returns the number of keys."),
         refuse("debug", unsupported::SERVER),
-        command("decr", Strings, 2, First, Write(update!(counters::decr)), "Decrements a number by one.")
+        command("decr", Strings, 2, First, Write(operation!(counters::decr)), "Decrements a number by one.")
             .plain(PlainForm::Update(counters::decr))
             .type_guard(TypeGuard::Always),
-        command("decrby", Strings, 3, First, Write(update!(counters::decrby)), "Decrements a number by an amount.")
+        command("decrby", Strings, 3, First, Write(operation!(counters::decrby)), "Decrements a number by an amount.")
             .plain(PlainForm::Update(counters::decrby))
             .type_guard(TypeGuard::Always),
         command("del", Generic, -2, All, Write(run!(keys::del)), "Deletes keys, not atomically.")
-            .plain(PlainForm::Delete)
+            .plain(PlainForm::Update(keys::del_one))
             .type_guard(TypeGuard::Always),
         command("delex", Strings, -2, First, Write(run!(atomic::delex)), "Deletes a key atomically; supports IFEQ and IFNE."),
-        command("delifeq", Strings, 3, First, Write(run!(atomic::delifeq)), "Deletes a key if it has the given value."),
+        command("delifeq", Strings, 3, First, Write(operation!(atomic::delifeq)), "Deletes a key if it has the given value."),
         refuse("digest", unsupported::DIGEST),
         command("discard", Transactions, 1, Keys::None, Transaction(Control::Discard), "Drops a block.").flags(&[NotQueued]),
         refuse("dump", unsupported::DUMP),
@@ -155,8 +155,8 @@ impl<B: RedisBackend> Command<B> {
         command("exec", Transactions, 1, Keys::None, Transaction(Control::Exec), "Runs a block, atomically within one hash tag.")
             .flags(&[NotQueued]),
         command("exists", Generic, -2, All, Read(run!(keys::exists)), "Counts how many of the given keys exist."),
-        command("expire", Generic, -3, First, Write(run!(expiry::expire)), "Sets a key's TTL in seconds.")
-            .plain(PlainForm::ExpireSeconds)
+        command("expire", Generic, -3, First, Write(operation!(expiry::expire)), "Sets a key's TTL in seconds.")
+            .plain(PlainForm::Update(expiry::expire))
             .type_guard(TypeGuard::WithoutOptions),
         command("expireat", Generic, -3, First, Write(run!(expiry::expireat)), "Sets a key's expiry as a Unix time in seconds.")
             .type_guard(TypeGuard::WithoutOptions),
@@ -200,11 +200,11 @@ impl<B: RedisBackend> Command<B> {
         command("get", Strings, 2, First, Read(run!(strings::get)), "Returns the value of a key.")
             .plain(PlainForm::Get(ReadAs::Text)),
         refuse("getbit", unsupported::BITS),
-        command("getdel", Strings, 2, First, Write(run!(atomic::getdel)), "Deletes a key and returns its value."),
+        command("getdel", Strings, 2, First, Write(operation!(atomic::getdel)), "Deletes a key and returns its value."),
         command("getex", Strings, -2, First, Write(run!(atomic::getex)), "Returns a value and optionally changes its expiry."),
         command("getrange", Strings, 4, First, Read(run!(strings::getrange)), "Returns a byte range of a value."),
-        command("getset", Strings, 3, First, Write(run!(atomic::getset)), "Sets a value and returns the previous one."),
-        command("hdel", Hashes, -3, First, Write(update!(hashes::hdel)), "Deletes fields of a hash.")
+        command("getset", Strings, 3, First, Write(operation!(atomic::getset)), "Sets a value and returns the previous one."),
+        command("hdel", Hashes, -3, First, Write(operation!(hashes::hdel)), "Deletes fields of a hash.")
             .plain(PlainForm::Update(hashes::hdel))
             .members(Members::All),
         local("hello", Connection, -1, Local::Hello, "Selects the protocol, authenticates and names the client.")
@@ -219,10 +219,10 @@ impl<B: RedisBackend> Command<B> {
             .plain(PlainForm::Get(ReadAs::Hash)),
         refuse_in("hgetdel", Hashes, unsupported::HASH),
         refuse_in("hgetex", Hashes, unsupported::HASH),
-        command("hincrby", Hashes, 4, First, Write(run!(hashes::hincrby)), "Increments a field atomically.")
+        command("hincrby", Hashes, 4, First, Write(operation!(hashes::hincrby)), "Increments a field atomically.")
             .members(Members::First)
             .type_guard(TypeGuard::Always),
-        command("hincrbyfloat", Hashes, 4, First, Write(run_staged!(floats::hincrbyfloat)), "Adds a float to a field atomically.")
+        command("hincrbyfloat", Hashes, 4, First, Write(operation!(hashes::hincrbyfloat)), "Adds a float to a field atomically.")
             .members(Members::First),
         command("hkeys", Hashes, 2, First, Read(read!(ReadAs::FieldNames)), "Returns the fields of a hash.")
             .plain(PlainForm::Get(ReadAs::FieldNames)),
@@ -239,25 +239,25 @@ impl<B: RedisBackend> Command<B> {
         refuse_in("hpttl", Hashes, unsupported::FIELD_EXPIRY),
         refuse_in("hrandfield", Hashes, unsupported::RANDOM_FIELD),
         command("hscan", Hashes, -3, First, Read(run!(hashes::hscan)), "Iterates over the fields and values of a hash."),
-        command("hset", Hashes, -4, First, Write(update!(hashes::hset)), "Sets fields of a hash, and counts the new ones.")
+        command("hset", Hashes, -4, First, Write(operation!(hashes::hset)), "Sets fields of a hash, and counts the new ones.")
             .plain(PlainForm::Update(hashes::hset))
             .members(Members::Pairs)
             .type_guard(TypeGuard::Always),
         refuse_in("hsetex", Hashes, unsupported::HASH),
-        command("hsetnx", Hashes, 4, First, Write(run!(hashes::hsetnx)), "Sets a field if it does not exist.")
+        command("hsetnx", Hashes, 4, First, Write(operation!(hashes::hsetnx)), "Sets a field if it does not exist.")
             .members(Members::First),
         command("hstrlen", Hashes, 3, First, Read(run!(hashes::hstrlen)), "Returns the length of a field's value in bytes.")
             .members(Members::First),
         refuse_in("httl", Hashes, unsupported::FIELD_EXPIRY),
         command("hvals", Hashes, 2, First, Read(read!(ReadAs::FieldValues)), "Returns the values of a hash.")
             .plain(PlainForm::Get(ReadAs::FieldValues)),
-        command("incr", Strings, 2, First, Write(update!(counters::incr)), "Increments a number by one.")
+        command("incr", Strings, 2, First, Write(operation!(counters::incr)), "Increments a number by one.")
             .plain(PlainForm::Update(counters::incr))
             .type_guard(TypeGuard::Always),
-        command("incrby", Strings, 3, First, Write(update!(counters::incrby)), "Increments a number by an amount.")
+        command("incrby", Strings, 3, First, Write(operation!(counters::incrby)), "Increments a number by an amount.")
             .plain(PlainForm::Update(counters::incrby))
             .type_guard(TypeGuard::Always),
-        command("incrbyfloat", Strings, 3, First, Write(run_staged!(floats::incrbyfloat)), "Adds a float to a number atomically."),
+        command("incrbyfloat", Strings, 3, First, Write(operation!(counters::incrbyfloat)), "Adds a float to a number atomically."),
         local("info", Server, -1, Local::Info, "Returns this peer's status and statistics.").flags(&[Introspection]),
         refuse_in("json.arrappend", Json, unsupported::JSON),
         refuse_in("json.arrindex", Json, unsupported::JSON),
@@ -266,7 +266,7 @@ impl<B: RedisBackend> Command<B> {
         refuse_in("json.arrpop", Json, unsupported::JSON),
         refuse_in("json.arrtrim", Json, unsupported::JSON),
         refuse_in("json.clear", Json, unsupported::JSON),
-        command("json.del", Json, -2, First, Write(run!(json::del)), "Deletes a document, or a path of it."),
+        command("json.del", Json, -2, First, Write(operation!(json::del)), "Deletes a document, or a path of it."),
         refuse_in("json.forget", Json, unsupported::JSON),
         command("json.get", Json, -2, First, Read(run!(json::get)), "Returns a document, or paths of it.").flags(&[SeveralReads]),
         refuse_in("json.merge", Json, unsupported::JSON),
@@ -275,7 +275,7 @@ impl<B: RedisBackend> Command<B> {
         refuse_in("json.numincrby", Json, unsupported::JSON),
         refuse_in("json.objkeys", Json, unsupported::JSON),
         refuse_in("json.objlen", Json, unsupported::JSON),
-        command("json.set", Json, -4, First, Write(run!(json::set)), "Sets a document, or a path of it."),
+        command("json.set", Json, -4, First, Write(operation!(json::set)), "Sets a document, or a path of it."),
         refuse_in("json.strappend", Json, unsupported::JSON),
         refuse_in("json.strlen", Json, unsupported::JSON),
         refuse_in("json.toggle", Json, unsupported::JSON),
@@ -325,10 +325,10 @@ impl<B: RedisBackend> Command<B> {
         command("multi", Transactions, 1, Keys::None, Transaction(Control::Multi), "Starts a block of commands.")
             .flags(&[NotQueued]),
         refuse("object", unsupported::SERVER),
-        command("persist", Generic, 2, First, Write(update!(expiry::persist)), "Removes a key's expiry.")
+        command("persist", Generic, 2, First, Write(operation!(expiry::persist)), "Removes a key's expiry.")
             .plain(PlainForm::Update(expiry::persist)),
-        command("pexpire", Generic, -3, First, Write(run!(expiry::pexpire)), "Sets a key's TTL in milliseconds.")
-            .plain(PlainForm::ExpireMilliseconds)
+        command("pexpire", Generic, -3, First, Write(operation!(expiry::pexpire)), "Sets a key's TTL in milliseconds.")
+            .plain(PlainForm::Update(expiry::pexpire))
             .type_guard(TypeGuard::WithoutOptions),
         command(
             "pexpireat",
@@ -351,8 +351,8 @@ impl<B: RedisBackend> Command<B> {
         refuse("pfcount", unsupported::KIND),
         refuse("pfmerge", unsupported::KIND),
         local("ping", Server, -1, Local::Ping, "Tests the connection.").flags(&[WhileSubscribed]),
-        command("psetex", Strings, 4, First, Write(run!(strings::psetex)), "Sets a value with a TTL in milliseconds.")
-            .plain(PlainForm::SetMilliseconds)
+        command("psetex", Strings, 4, First, Write(operation!(strings::psetex)), "Sets a value with a TTL in milliseconds.")
+            .plain(PlainForm::Update(strings::psetex))
             .type_guard(TypeGuard::Always),
         local("psubscribe", PubSub, -2, Local::Psubscribe, "Subscribes to channels by pattern.").flags(&[NoBlock, WhileSubscribed]),
         refuse("psync", unsupported::SERVER),
@@ -376,7 +376,7 @@ impl<B: RedisBackend> Command<B> {
         refuse("rpoplpush", unsupported::LIST),
         refuse("rpush", unsupported::LIST),
         refuse("rpushx", unsupported::LIST),
-        command("sadd", Sets, -3, First, Write(update!(sets::sadd)), "Adds members to a set.")
+        command("sadd", Sets, -3, First, Write(operation!(sets::sadd)), "Adds members to a set.")
             .plain(PlainForm::Update(sets::sadd))
             .members(Members::All)
             .type_guard(TypeGuard::Always),
@@ -388,14 +388,14 @@ impl<B: RedisBackend> Command<B> {
         refuse("sdiffstore", unsupported::SET),
         local("select", Server, 2, Local::Select, "Selects a database, from 0 to 15."),
         local("sentinel", Server, -2, Local::Sentinel, "Names this peer as the master, if it is ready.").flags(&[NoBlock]),
-        command("set", Strings, -3, First, Write(run!(strings::set)), "Sets a value, with an optional condition and expiry.")
-            .plain(PlainForm::Set)
+        command("set", Strings, -3, First, Write(operation!(strings::set)), "Sets a value, with an optional condition and expiry.")
+            .plain(PlainForm::Update(strings::set))
             .type_guard(TypeGuard::UnlessSetReads),
         refuse("setbit", unsupported::BITS),
-        command("setex", Strings, 4, First, Write(run!(strings::setex)), "Sets a value with a TTL in seconds.")
-            .plain(PlainForm::SetSeconds)
+        command("setex", Strings, 4, First, Write(operation!(strings::setex)), "Sets a value with a TTL in seconds.")
+            .plain(PlainForm::Update(strings::setex))
             .type_guard(TypeGuard::Always),
-        command("setnx", Strings, 3, First, Write(run!(atomic::setnx)), "Sets a value if the key does not exist.")
+        command("setnx", Strings, 3, First, Write(operation!(atomic::setnx)), "Sets a value if the key does not exist.")
             .type_guard(TypeGuard::Always),
         refuse("setrange", unsupported::SETRANGE),
         refuse("shutdown", unsupported::SERVER),
@@ -423,7 +423,7 @@ impl<B: RedisBackend> Command<B> {
         refuse("spop", unsupported::SET),
         refuse("spublish", unsupported::CHANNEL),
         refuse("srandmember", unsupported::SET),
-        command("srem", Sets, -3, First, Write(update!(sets::srem)), "Removes members from a set.")
+        command("srem", Sets, -3, First, Write(operation!(sets::srem)), "Removes members from a set.")
             .plain(PlainForm::Update(sets::srem))
             .members(Members::All),
         command("sscan", Sets, -3, First, Read(run!(sets::sscan)), "Iterates over the members of a set."),
@@ -441,7 +441,7 @@ impl<B: RedisBackend> Command<B> {
         command("ttl", Generic, 2, First, Read(run!(expiry::ttl)), "Returns a key's remaining TTL in seconds."),
         command("type", Generic, 2, First, Read(run!(keys::kind)), "Returns the type of a key's value."),
         command("unlink", Generic, -2, All, Write(run!(keys::del)), "Deletes keys, not atomically.")
-            .plain(PlainForm::Delete)
+            .plain(PlainForm::Update(keys::del_one))
             .type_guard(TypeGuard::Always),
         local("unsubscribe", PubSub, -1, Local::Unsubscribe, "Ends subscriptions to channels.").flags(&[NoBlock, WhileSubscribed]),
         command("unwatch", Transactions, 1, Keys::None, Transaction(Control::Unwatch), "Forgets the watched keys."),
@@ -464,14 +464,14 @@ impl<B: RedisBackend> Command<B> {
         refuse("xrevrange", unsupported::LIST),
         refuse("xsetid", unsupported::LIST),
         refuse("xtrim", unsupported::LIST),
-        command("zadd", SortedSets, -4, First, Write(run!(zsets::zadd)), "Adds members, or changes their scores.")
-            .plain(PlainForm::Update(zsets::plain_zadd))
+        command("zadd", SortedSets, -4, First, Write(operation!(zsets::zadd)), "Adds members, or changes their scores.")
+            .plain(PlainForm::Update(zsets::zadd))
             .members(Members::Scored),
         command("zcard", SortedSets, 2, First, Read(run!(zsets::zcard)), "Returns the size of a sorted set."),
         command("zcount", SortedSets, 4, First, Read(run!(zsets::zcount)), "Counts the members in a range of scores."),
         refuse("zdiff", unsupported::SORTED),
         refuse("zdiffstore", unsupported::SORTED),
-        command("zincrby", SortedSets, 4, First, Write(run_staged!(zsets::zincrby)), "Adds to a score atomically.")
+        command("zincrby", SortedSets, 4, First, Write(operation!(zsets::zincrby)), "Adds to a score atomically.")
             .members(Members::Scored),
         refuse("zinter", unsupported::SORTED),
         refuse("zintercard", unsupported::SORTED),
@@ -488,7 +488,7 @@ impl<B: RedisBackend> Command<B> {
         command("zrangebyscore", SortedSets, -4, First, Read(run!(zsets::zrangebyscore)), "Returns a range of scores."),
         refuse("zrangestore", unsupported::SORTED),
         command("zrank", SortedSets, -3, First, Read(run!(zsets::zrank)), "Returns the rank of a member."),
-        command("zrem", SortedSets, -3, First, Write(update!(zsets::zrem)), "Removes members from a sorted set.")
+        command("zrem", SortedSets, -3, First, Write(operation!(zsets::zrem)), "Removes members from a sorted set.")
             .plain(PlainForm::Update(zsets::zrem))
             .members(Members::All),
         command("zremrangebylex", SortedSets, 4, First, Write(run!(zsets::zremrangebylex)), "Removes a range of names."),

@@ -1,11 +1,11 @@
 //! A stored value as a Redis string.
 
-use super::backend::RedisBackend;
-use super::database::Database;
 use super::response::{CommandResult, Response, wrong_type};
 use crate::limits::RESP_COMMAND_BYTES_MAX;
+use crate::message::operation::{Operation, Outcome};
 use crate::message::{Found, Manifest, Value};
 use crate::prefetch::prefetch_bytes;
+use crate::vclock::KeyType;
 use bytes::Bytes;
 use std::ops::Range;
 
@@ -77,9 +77,17 @@ impl Text {
     }
 }
 
-/// Reads a key as a string; `None` if it is missing.
-pub(super) async fn get_text(db: &Database<impl RedisBackend>, key: &Bytes) -> Result<Option<Text>, Response> {
-    db.get(key).await?.map(Text::of).transpose()
+/// Fails with `-WRONGTYPE` unless TYPE would report `string` or `none`.
+pub(super) fn require_string(found: Option<&Found>) -> Result<(), Response> {
+    match found.and_then(|found| found.value.as_ref()).map(Value::key_type) {
+        None | Some(KeyType::String) => Ok(()),
+        Some(_) => Err(wrong_type()),
+    }
+}
+
+/// The reply to an operation that has found this previous value.
+pub(super) fn outcome_reply(operation: &Operation, outcome: Outcome, previous: Option<Found>) -> CommandResult {
+    if operation.returns_previous() { text_reply(previous) } else { Ok(outcome.into()) }
 }
 
 /// The reply of GET for the result of a read.

@@ -4,7 +4,8 @@ use crate::limits::{LOCK_COHORT_MS_MAX, LOCK_TICK_MS, LOCK_WAIT_MS_MAX, SILENCE_
 use crate::membership::PROTOCOL;
 use crate::message::heartbeat::Stage;
 use crate::message::lock::{LockId, LockMode, LockRequest, LockedCall, PROTOCOL_LOCKS};
-use crate::message::update::{KeyUpdate, Update, UpdateCall, UpdateEffect, UpdateError};
+use crate::message::operation::{Operation, OperationError, Outcome};
+use crate::message::update::{KeyUpdate, UpdateCall};
 use crate::peer::LookupHints;
 use crate::peer::testing::*;
 
@@ -59,7 +60,7 @@ fn begin_put(cluster: &mut TestCluster, node: usize, json: &str) -> u64 {
 
 fn begin_increment(cluster: &mut TestCluster, node: usize) -> u64 {
     cluster.requests += 1;
-    let updates = vec![KeyUpdate { key: bytes(KEY), update: Update::Add(1) }];
+    let updates = vec![KeyUpdate { key: bytes(KEY), operation: Operation::Add(1) }];
     let call = Call::Updates(UpdateCall { updates, ..UpdateCall::default() });
     cluster.step(node, Event::Call { from: Origin { client: 1, request: cluster.requests }, call });
     cluster.run();
@@ -70,7 +71,7 @@ fn begin_increment(cluster: &mut TestCluster, node: usize) -> u64 {
 fn increment_to(cluster: &mut TestCluster, node: usize, count: i128) -> bool {
     cluster.take_sent();
     let id = begin_increment(cluster, node);
-    assert_eq!(cluster.update_replies[&id][0].result, Ok(UpdateEffect::Sum(count)));
+    assert_eq!(cluster.update_replies[&id][0].result, Ok(Outcome::Number(count)));
     cluster.take_sent().iter().any(|(_, message)| matches!(message, Message::Fetch(_) | Message::Confirm(_)))
 }
 
@@ -225,7 +226,7 @@ fn call_that_waited_through_a_very_long_pause_writes_nothing() {
     cluster.now.monotonic_ms += 2 * STALE_MS;
     cluster.step(b, Event::Wake);
     cluster.step(b, Event::LinkDown { member: cluster.id(a) });
-    assert!(matches!(cluster.update_replies[&late][0].result, Err(UpdateError::Failed(_))));
+    assert!(matches!(cluster.update_replies[&late][0].result, Err(OperationError::Failed(_))));
     cluster.wait(LOCK_TICK_MS);
     assert_eq!(cluster.found(c, KEY).value, json("1"));
 }

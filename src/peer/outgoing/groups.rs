@@ -1,7 +1,8 @@
 //! Collects the replies to the requests of one call, which get one response.
 
 use crate::message::Lsn;
-use crate::message::update::{UpdateEffect, UpdateReply};
+use crate::message::operation::Outcome;
+use crate::message::update::UpdateReply;
 use crate::message::values::BriefReply;
 use crate::peer::{Effect, Origin, Response};
 use slotmap::{DefaultKey, SlotMap};
@@ -106,7 +107,7 @@ impl PartReply for BriefReply {
 }
 
 impl PartReply for UpdateReply {
-    const PLACEHOLDER: UpdateReply = UpdateReply::of(Ok(UpdateEffect::Found(false)));
+    const PLACEHOLDER: UpdateReply = UpdateReply::of(Ok(Outcome::Flag(false)));
 
     fn into_response(replies: Vec<UpdateReply>) -> Response {
         Response::Updates(replies)

@@ -74,7 +74,7 @@ pub(super) fn check_proposer(
         refuse(FailureKind::Storage, "has a full disk")
     } else if store.is_short_of_memory() && transaction.operations.iter().any(is_new_key) {
         refuse(FailureKind::OutOfMemory, "has no memory left for new keys: start it with a larger --memory, or remove keys")
-    } else if store.must_catch_up(partition) && transaction.operations.iter().any(|operation| operation.mutation.is_some()) {
+    } else if store.must_catch_up(partition) && !transaction.is_read_only() {
         refuse(FailureKind::OutOfMemory, "has missed writes, and has no memory left to catch up: give it a larger --memory")
     } else if let Some(skew) = cluster.clock_skew_warning(cx.now) {
         // A round deletes the versions that its clock shows as expired.

@@ -417,7 +417,6 @@ impl Rounds {
             coordinator: Attempt { member: store.member(), start: store.generation() },
             answered: (cx.cluster.owners_of(self.partition).len() / 2 + 1) as u8,
             first_dot,
-            has_lives: true,
             is_being_deleted: &|key, dot| replica.reported_amounts.last(key, dot.actor, now_ms) >= Some(dot),
         };
         let mut evaluator = Evaluator::new(env, read.into_keys(), self.proposer.batch().fencing_token());

@@ -6,7 +6,11 @@ use super::Transactions;
 use super::admit::{check_proposer, describe_missing, has_quorum, no_quorum};
 use super::in_flight::unknown_outcome;
 use crate::broken::mutant;
-use crate::message::{Failure, FailureKind, OperationId, PROTOCOL_COLLECTION_TRANSACTIONS, PROTOCOL_SNAPSHOTS, Transaction};
+use crate::message::operation::{OperationError, PROTOCOL_OPERATIONS};
+use crate::message::{
+    Failure, FailureKind, KeyResult, OperationId, PROTOCOL_COLLECTION_TRANSACTIONS, PROTOCOL_SNAPSHOTS, Transaction,
+    TransactionOutcome,
+};
 use crate::peer::cluster::Cluster;
 use crate::peer::cluster::health::Purpose;
 use crate::peer::env::Cx;
@@ -48,6 +52,11 @@ impl Transactions {
                 .health()
                 .best_owner(partition, Purpose::Transaction, |owner| can_take_part(cluster, owner) && !call.tried.contains(&owner))
         {
+            if falls_back(cluster, owner, &call) {
+                self.in_flight.reply(cx, call, Ok(older_proposer()));
+                return;
+            }
+
             if let CallLock::Needed(need) = call.lock
                 && (owner == cluster.me() || call.ticket.is_none())
             {
@@ -126,12 +135,27 @@ pub(super) fn must_return(cx: &Cx<'_>, sender: MemberId, call: &PendingCall) -> 
         && cx.cluster.owners_of(call.partition(cx.cluster)).len() == 1
 }
 
+/// True if the frontend must run an operation itself, because its proposer cannot. One that an earlier proposer may have run must
+/// instead go on to an owner that can find its receipt.
+fn falls_back(cluster: &Cluster, owner: MemberId, call: &PendingCall) -> bool {
+    let is_older = cluster.protocol_of(owner) < Some(PROTOCOL_OPERATIONS) && call.transaction.uses_operations();
+    mutant!(RetriedOperationFallsBack, return is_older);
+    is_older && !call.is_retry()
+}
+
+fn older_proposer() -> TransactionOutcome {
+    let result = KeyResult { outcome: Some(Err(OperationError::OlderProposer)), ..KeyResult::default() };
+    TransactionOutcome { results: vec![result], failed_condition: Some(0), fencing_token: 0, is_abridged: false }
+}
+
 /// An older owner would close the link on a message that it cannot decode.
 fn check_protocol(cluster: &Cluster, owner: MemberId, transaction: &Transaction) -> Result<(), Failure> {
     let protocol = cluster.protocol_of(owner);
     let purpose = if protocol < Some(PROTOCOL_SNAPSHOTS) && transaction.uses_snapshots() {
         "to restore backups"
-    } else if protocol < Some(PROTOCOL_COLLECTION_TRANSACTIONS) && transaction.uses_collections() {
+    } else if (protocol < Some(PROTOCOL_COLLECTION_TRANSACTIONS) && transaction.uses_collections())
+        || (protocol < Some(PROTOCOL_OPERATIONS) && transaction.uses_operations())
+    {
         "for this transaction"
     } else {
         return Ok(());

@@ -14,7 +14,8 @@ use super::request::operation::{ReplyTo, send_reply};
 use super::transaction::Transactions;
 use crate::coordinator::update::{Answer, Isolation, Step, UpdateMachine};
 use crate::message::lock::LockId;
-use crate::message::update::{Locking, Update, UpdateCall, UpdateReply};
+use crate::message::operation::Operation;
+use crate::message::update::{Locking, UpdateCall, UpdateReply};
 use crate::message::{Expiry, Failure, FailureKind, Lsn, OperationId, Quorum, Reply};
 use crate::ring::MemberId;
 use crate::storage::LookupHint;
@@ -67,7 +68,8 @@ impl Updates {
 
         for (to, update) in self.calls.open(from, updates.len(), cx.outbox).zip(updates) {
             // The protocol hands over only this kind of SET.
-            let may_hand_over = w == Quorum::Default && matches!(update.update, Update::Put(_, Expiry::Never | Expiry::After(_)));
+            let may_hand_over =
+                w == Quorum::Default && matches!(update.operation, Operation::Put(_, Expiry::Never | Expiry::After(_)));
             let machine = UpdateMachine::new(update, isolation, r, w, cx.now.wall_ms);
             let id = self.running.insert(Running { machine, to, lock: Lock::Nobody, logged_as, stall_ms });
             cx.outgoing.requesters.add_update(id, from);

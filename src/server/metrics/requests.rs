@@ -1,7 +1,8 @@
 //! Request metrics by kind, frontend and outcome, and the slow request log.
 
 use crate::message::lock::LockedCall;
-use crate::message::update::{UpdateEffect, UpdateError, UpdateReply};
+use crate::message::operation::{OperationError, Outcome};
+use crate::message::update::UpdateReply;
 use crate::message::values::BriefReply;
 use crate::message::{
     Expire, Failure, Found, Get, List, OperationId, Put, Remove, Reply, Request, Transaction, TransactionReply, Update, Why,
@@ -237,7 +238,7 @@ impl RequestMetrics {
             },
             Call::Reads(keys) => ("get", keys.first().cloned().unwrap_or_default()),
             Call::Updates(call) => {
-                call.updates.first().map_or(("other", Bytes::new()), |first| (first.update.request_kind(), first.key.clone()))
+                call.updates.first().map_or(("other", Bytes::new()), |first| (first.operation.request_kind(), first.key.clone()))
             }
             Call::Folders(list, _) => ("list", list.prefix.clone()),
             Call::Admin(_) | Call::Channels(_) => return from,
@@ -306,7 +307,7 @@ impl RequestMetrics {
             }
             Response::Updates(replies) => {
                 // An update that needs a lock is counted when it is sent again.
-                let ended = replies.iter().filter(|reply| !matches!(reply.result, Err(UpdateError::NeedsLock)));
+                let ended = replies.iter().filter(|reply| !matches!(reply.result, Err(OperationError::NeedsTransaction)));
                 let from = self.finish(origin, ended.map(update_outcome))?;
                 self.hidden += replies.iter().map(|reply| u64::from(reply.hidden)).sum::<u64>();
                 Some(from)
@@ -438,8 +439,8 @@ fn brief_outcome(reply: &BriefReply) -> Option<usize> {
 
 fn update_outcome(reply: &UpdateReply) -> usize {
     match &reply.result {
-        Ok(UpdateEffect::Found(false)) => 2,
-        Err(UpdateError::Failed(failure)) => failure_outcome(failure),
+        Ok(Outcome::Flag(false)) => 2,
+        Err(OperationError::Failed(failure)) => failure_outcome(failure),
         _ => 0,
     }
 }

@@ -3,7 +3,7 @@
 use super::json::{self, Json};
 use super::{DocumentError, Leaf, LeafBuilder, leaves_from_json};
 use crate::broken::mutant;
-use crate::limits::DOCUMENT_LEAVES_MAX;
+use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENT_LEAVES_MAX};
 use crate::vclock::version::Version;
 use crate::vclock::{Dot, Entry, Kind, Path, PathError, element_name};
 use bytes::Bytes;
@@ -107,6 +107,26 @@ pub fn merge_patch(text: &[u8]) -> Result<Vec<DocumentEdit>, DocumentError> {
         }
     };
     Ok(steps.items.into_iter().map(change).collect())
+}
+
+/// The steps of the merge patch that gives these members of the root a string or number each, within the limits of such a patch.
+pub(crate) fn set_members(members: Vec<(Path, Bytes)>) -> Result<Vec<DocumentEdit>, DocumentError> {
+    // A path is one byte longer than its name.
+    let bytes = 1 + members.iter().map(|(path, json)| path.as_bytes().len() - 1 + json.len() + r#""":,"#.len()).sum::<usize>();
+    if bytes > DOCUMENT_BYTES_MAX {
+        return Err(DocumentError::TooLarge { bytes });
+    }
+    if members.len() >= DOCUMENT_LEAVES_MAX {
+        return Err(DocumentError::TooManyLeaves);
+    }
+
+    let mut steps = Vec::with_capacity(1 + members.len());
+    steps.push(DocumentEdit::Object { path: Path::ROOT });
+    for (path, value) in members {
+        let leaves = vec![Leaf { path: path.clone(), kind: Kind::Scalar, value }];
+        steps.push(DocumentEdit::Set { path, leaves });
+    }
+    Ok(steps)
 }
 
 enum Step {

@@ -21,8 +21,9 @@ mod tests;
 pub use json::strip_bom;
 pub(crate) use json::{normalize, write_string};
 pub use members::Members;
+pub(crate) use merge_patch::set_members;
 pub use merge_patch::{DocumentEdit, PreparedEdit, elements, merge_patch, prepare_edit, remove, set};
-pub(crate) use render::outline::{Contents, Outline};
+pub(crate) use render::outline::{Contents, KeyType, Outline};
 pub use render::{Conflict, Rendered, Value, render};
 pub(crate) use render::{ExpiryOf, bytes_text, render_with};
 

@@ -52,6 +52,7 @@ pub(super) fn assert_golden<T: PartialEq + Debug>(
         include_str!("../../../tests/golden/frames-4-parts.txt"),
         include_str!("../../../tests/golden/frames-5.txt"),
         include_str!("../../../tests/golden/frames-6.txt"),
+        include_str!("../../../tests/golden/frames-7.txt"),
     ];
     let golden: Vec<&str> = files.into_iter().flat_map(str::lines).filter_map(|line| line.strip_prefix(&prefix)).collect();
     assert_eq!(golden.len(), samples.len());

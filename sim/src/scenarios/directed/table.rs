@@ -25,6 +25,11 @@ pub const DIRECTED: &[Directed] = &[
     },
     Directed { name: "a retry finds no majority", run: failover::retry_finds_no_majority, detects: &[Rule::RefusalHidesAttempt] },
     Directed {
+        name: "a retry meets an older owner",
+        run: failover::retry_meets_an_older_owner,
+        detects: &[Rule::RetriedOperationFallsBack],
+    },
+    Directed {
         name: "a first attempt wakes after its retry",
         run: failover::first_attempt_wakes,
         detects: &[Rule::IdleRetryUnrecorded, Rule::ClosedTicketRuns],

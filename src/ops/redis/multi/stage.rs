@@ -3,17 +3,13 @@
 use super::atomic::operation;
 use crate::broken::mutant;
 use crate::coordinator::DryRun;
-use crate::coordinator::update::{Answer, Isolation, Step, UpdateMachine};
+use crate::evaluate::Evaluation;
 use crate::limits::{RESP_STAGED_MESSAGE_BYTES_MAX, RESP_STAGED_READ_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
 use crate::message::channel::Published;
-use crate::message::update::{KeyUpdate, UpdateReply};
-use crate::message::{
-    Condition, Detail, Expiry, Failure, FailureKind, Found, KeyOperation, Mutation, PlainWrite, Quorum, Reply, Transaction,
-    TransactionReply, WriteExpiry,
-};
-use crate::ops::redis::expiry::clamp;
+use crate::message::operation::{Edit, Operation, OperationError, Outcome};
+use crate::message::{Detail, Expiry, Failure, FailureKind, Found, KeyOperation, Mutation, Reply, Transaction, TransactionReply};
 use crate::ops::redis::response::Response;
-use crate::ops::{Change, Lookup, Part, unexpected_reply};
+use crate::ops::{Lookup, Part, unexpected_reply};
 use crate::vclock::Path;
 use bytes::Bytes;
 use std::cell::{Cell, OnceCell, RefCell};
@@ -233,40 +229,35 @@ impl Stage {
         self.messages.take()
     }
 
-    /// Runs an update on the copy.
-    pub(in crate::ops::redis) fn update(&self, update: KeyUpdate) -> UpdateReply {
-        let mut machine = UpdateMachine::new(update, Isolation::Copy, Quorum::Default, Quorum::Default, self.wall_ms);
-        loop {
-            let answer = match machine.step() {
-                Step::Read(read) => self.read(&read.key, &read.part).map_or_else(Answer::from, Answer::of_found),
-                Step::Write(write) => self.write(write).unwrap_or_else(Answer::from),
-                Step::Transact(transaction) => self.transact(transaction).into(),
-            };
-            if let Some(reply) = machine.advance(answer, self.wall_ms) {
-                return reply;
-            }
+    /// Evaluates an operation, and commits its edit to the copy. Also returns the previous value, if the reply needs it.
+    pub(in crate::ops::redis) fn run(
+        &self,
+        key: &Bytes,
+        operation: &Operation,
+    ) -> Result<(Outcome, Option<Found>), OperationError> {
+        let Evaluation { edit, outcome } = self.copy.borrow().evaluate(key, operation).ok_or_else(unexpected_reply)??;
+        let previous = self.previous_value(key, operation)?;
+
+        if let Some(Edit { change, expiry }) = edit {
+            let mutation = Edit { change, expiry: self.expiry_to_commit(expiry) }.into_mutation(operation);
+            self.transact(Transaction::new([KeyOperation::new(key.clone()).then(mutation)]).with_detail(Detail::Values))?;
         }
+        Ok((outcome, previous))
     }
 
-    fn write(&self, PlainWrite { key, change, expiry, .. }: PlainWrite) -> Result<Answer, Failure> {
-        let expiry = match expiry {
-            WriteExpiry::After(ms) => Expiry::After(ms),
-            WriteExpiry::At(ms) | WriteExpiry::Inherited(ms) => Expiry::At(ms),
-            WriteExpiry::AsRead(_) => Expiry::Keep,
-            WriteExpiry::Unset | WriteExpiry::Clear => Expiry::Never,
-        };
+    fn previous_value(&self, key: &Bytes, operation: &Operation) -> Result<Option<Found>, Failure> {
+        if operation.returns_previous() { self.read(key, &Part::Whole) } else { Ok(None) }
+    }
 
-        let operation = KeyOperation::new(key);
-        let operation = match change {
-            Change::Expire => operation.when(Condition::Present).then(Mutation::Expire(expiry)),
-            Change::Put(body) => operation.then(Mutation::Put(body, clamp(expiry, self.wall_ms))),
-            // Every command that updates a value keeps its expiry.
-            update => operation.then(update.into_mutation(Expiry::Keep)),
-        };
-
-        let outcome = self.transact(Transaction::new([operation]).with_detail(Detail::Values))?;
-        let written = Answer::Written { has_replaced: outcome.fencing_token != 0, is_sloppy: false };
-        Ok(if outcome.succeeded() { written } else { Answer::Missing })
+    /// A TTL stays relative. The proposer's clock ends the TTLs of blocks and scripts, so it must start them too.
+    fn expiry_to_commit(&self, expiry: Expiry) -> Expiry {
+        mutant!(
+            BlockTtlByLocalClock,
+            if let Expiry::After(ttl_ms) = expiry {
+                return Expiry::At(self.wall_ms + ttl_ms);
+            }
+        );
+        expiry
     }
 
     /// Evaluates a transaction. Only its mutations are recorded: the commit has conditions of its own.
@@ -302,7 +293,7 @@ impl Stage {
             && *expiry == Expiry::Keep
             && let Some(Reply::Found(found)) = self.copy.borrow().read(&operation.key, &Path::ROOT, Some(&[]))
         {
-            *expiry = if found.expiry_ms == 0 { Expiry::Never } else { clamp(Expiry::At(found.expiry_ms), self.wall_ms) };
+            *expiry = if found.expiry_ms == 0 { Expiry::Never } else { Expiry::At(found.expiry_ms).clamped(self.wall_ms) };
         }
     }
 }

@@ -1,6 +1,7 @@
 use super::*;
 use crate::message::Expiry;
-use crate::message::update::{KeyUpdate, Update};
+use crate::message::operation::Operation;
+use crate::message::update::KeyUpdate;
 use crate::ops::redis::plain::ReadAs;
 use bytes::Bytes;
 use std::cell::RefCell;
@@ -171,7 +172,7 @@ fn get_behind_a_write_waits_alone_and_a_write_waits_for_a_run() {
 }
 
 fn set(key: &'static str) -> Plain {
-    Plain::Update(KeyUpdate { key: key.into(), update: Update::Put("v".into(), Expiry::Never) })
+    Plain::Update(KeyUpdate { key: key.into(), operation: Operation::Put("v".into(), Expiry::Never) })
 }
 
 #[test]

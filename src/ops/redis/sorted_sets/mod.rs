@@ -10,7 +10,7 @@ mod ranges;
 mod read;
 mod take;
 
-pub(super) use add::{plain_zadd, zadd, zincrby, zrem};
+pub(super) use add::{zadd, zincrby, zrem};
 pub(super) use pop::{popped_keys, zmpop, zpopmax, zpopmin, zremrangebylex, zremrangebyrank, zremrangebyscore};
 pub(super) use ranges::{
     zcard, zcount, zlexcount, zrange, zrangebylex, zrangebyscore, zrank, zrevrange, zrevrangebylex, zrevrangebyscore, zrevrank,

@@ -1,31 +1,23 @@
 //! Reads scores by name, and runs queries of the order.
 
+use crate::evaluate::scores_in;
+use crate::message::Found;
 use crate::message::lock::LockMode;
 use crate::message::ranks::RankReply;
-use crate::message::{Found, Value};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::database::Database;
 use crate::ops::redis::member_scan;
-use crate::ops::redis::response::{CommandResult, Response, wrong_type};
+use crate::ops::redis::response::{CommandResult, Response};
 use crate::ops::{Part, unexpected_reply};
-use crate::vclock::element_member;
 use crate::vclock::sorted::{RankQuery, Ranked, Ranking, Score, Scored};
 use bytes::Bytes;
-use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 
 /// All or some members of a sorted set.
 pub(super) type Scores = BTreeMap<Bytes, Score>;
 
-/// A missing key has no members. Those that another kind of write has added to a sorted set are left out.
 pub(super) fn scores_of(found: Option<Found>) -> Result<Scores, Response> {
-    let Some(found) = found else { return Ok(Scores::new()) };
-    let Some(Value::Json(json)) = &found.value else { return Err(wrong_type()) };
-    let members: BTreeMap<String, &RawValue> = serde_json::from_slice(json).map_err(|_| wrong_type())?;
-
-    let scores = members.iter().filter_map(|(name, json)| Some((element_member(name), Score::from_json(json.get().as_bytes())?)));
-    let scores = Scores::from_iter(scores);
-    if scores.is_empty() && !members.is_empty() { Err(wrong_type()) } else { Ok(scores) }
+    Ok(scores_in(found.and_then(|found| found.value).as_ref())?)
 }
 
 /// The result of a query, from the reply to it or from the whole value.
@@ -57,7 +49,7 @@ pub(super) async fn read_ranks(db: &Database<impl RedisBackend>, key: &Bytes, qu
     ranked_in(found, &query)
 }
 
-pub(super) fn score_reply(score: Option<&Score>) -> Response {
+fn score_reply(score: Option<&Score>) -> Response {
     score.copied().map_or(Response::Null, Response::Double)
 }
 

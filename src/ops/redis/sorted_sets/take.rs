@@ -7,7 +7,7 @@ use super::read::{ranked_in, scores_of};
 use crate::broken::mutant;
 use crate::limits::RESP_SWAP_ATTEMPTS_MAX;
 use crate::message::lock::LockMode;
-use crate::message::update::Update;
+use crate::message::operation::Operation;
 use crate::ops::Part;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::database::Database;
@@ -150,7 +150,7 @@ async fn remove_unchanged<B: RedisBackend>(
 
 async fn remove(db: &Database<impl RedisBackend>, key: &Bytes, members: &[Scored]) -> Result<(), Response> {
     if !members.is_empty() {
-        db.update(key, Update::RemoveScores(members.iter().map(|member| member.name.clone()).collect())).await?;
+        db.run(key, Operation::RemoveScores(members.iter().map(|member| member.name.clone()).collect())).await?;
     }
     Ok(())
 }

@@ -4,7 +4,8 @@ use super::*;
 use crate::limits::{DIGEST_READ_IDLE_MS, VALUE_ANSWER_BYTES_MAX};
 use crate::membership::PROTOCOL;
 use crate::message::Expiry;
-use crate::message::update::{KeyUpdate, Update, UpdateCall, UpdateEffect, UpdateReply};
+use crate::message::operation::{Operation, Outcome};
+use crate::message::update::{KeyUpdate, UpdateCall, UpdateReply};
 use crate::message::values::{BriefReply, PROTOCOL_VALUES, ValueMessage, ValueQuery};
 use bytes::Bytes;
 
@@ -28,14 +29,14 @@ fn begin(cluster: &mut TestCluster, node: usize, call: Call) -> u64 {
 
 fn begin_writes(cluster: &mut TestCluster, node: usize, keys: &[Bytes], value: impl Fn(&Bytes) -> Bytes, ttl_ms: u64) -> u64 {
     let expiry = if ttl_ms == 0 { Expiry::Never } else { Expiry::After(ttl_ms) };
-    let updates = keys.iter().map(|key| KeyUpdate { key: key.clone(), update: Update::Put(value(key), expiry) }).collect();
+    let updates = keys.iter().map(|key| KeyUpdate { key: key.clone(), operation: Operation::Put(value(key), expiry) }).collect();
     begin(cluster, node, Call::Updates(UpdateCall { updates, ..UpdateCall::default() }))
 }
 
 /// Whether each write has a quorum of owners.
 fn finish_writes(cluster: &mut TestCluster, id: u64) -> Vec<bool> {
     cluster.run();
-    cluster.update_replies[&id].iter().map(|reply| *reply == UpdateReply::of(Ok(UpdateEffect::Stored))).collect()
+    cluster.update_replies[&id].iter().map(|reply| *reply == UpdateReply::of(Ok(Outcome::Stored))).collect()
 }
 
 fn finish(cluster: &mut TestCluster, id: u64) -> Vec<BriefReply> {
@@ -131,8 +132,8 @@ fn other_peer_gets_a_changed_collection_without_forwarding() {
     let mut cluster = cluster(4, PROTOCOL);
     let other = cluster.owners("key 0")[3];
     for members in [0..2_000, 2_000..2_001] {
-        let update = Update::AddMembers(members.map(|number| Bytes::from(number.to_string())).collect());
-        let updates = vec![KeyUpdate { key: "key 0".into(), update }];
+        let operation = Operation::AddMembers(members.map(|number| Bytes::from(number.to_string())).collect());
+        let updates = vec![KeyUpdate { key: "key 0".into(), operation }];
         begin(&mut cluster, other, Call::Updates(UpdateCall { updates, ..UpdateCall::default() }));
         cluster.run();
     }

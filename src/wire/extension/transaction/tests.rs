@@ -7,8 +7,10 @@ use crate::limits::{REQUEST_FRAME_BYTES_MAX, ROUND_BYTES_MAX, TRANSACTION_BYTES_
 use crate::membership::paxos::{Acceptor, Ballot};
 use crate::message::Detail;
 use crate::message::lock::LockNeed;
+use crate::message::operation::{Action, Conditional, Field, JsonWrite, Operation, OperationError, Outcome, Returns, ScoreOptions};
 use crate::message::*;
 use crate::ring::MemberId;
+use crate::vclock::sorted::Score;
 use crate::vclock::{Actor, Dot, Dots, Generation, Size};
 use crate::wire::extension::tests::{assert_golden, frame, selection};
 use bytes::Bytes;
@@ -50,9 +52,74 @@ fn outcome() -> TransactionOutcome {
         context: "c".into(),
         stood_in: Vec::new(),
     };
-    let result =
-        KeyResult { previous_etag: Some(etag()), previous: Some(found), etag: None, receipt: Some(receipt), number: Some(-1) };
+    let result = KeyResult {
+        previous_etag: Some(etag()),
+        previous: Some(found),
+        etag: None,
+        receipt: Some(receipt),
+        number: Some(-1),
+        outcome: None,
+    };
     TransactionOutcome { results: vec![result], failed_condition: None, fencing_token: 11, is_abridged: false }
+}
+
+fn all_operations() -> Transaction {
+    let name = || Bytes::from("n");
+    let field = || Box::new(Field { name: name(), value: "1".into() });
+    let path = || crate::vclock::Path::parse("p").unwrap();
+    let operations = [
+        Operation::Put(name(), Expiry::Never),
+        Operation::Delete,
+        Operation::ExpireAfter(9),
+        Operation::ExpireAt { at_ms: 9, is_past: true },
+        Operation::Persist,
+        Conditional::new([Condition::Absent], Action::Put(name(), Expiry::After(9)), Returns::Status).into(),
+        Conditional::new([], Action::Delete, Returns::Previous).on_string().into(),
+        Conditional::new([], Action::Expire(Expiry::Never), Returns::Flag).into(),
+        Operation::Add(-1),
+        Operation::AddFloat("1".into()),
+        Operation::Append(name()),
+        Operation::AddMembers([name()].into()),
+        Operation::RemoveMembers([name()].into()),
+        Operation::SetFields([(name(), "1".into())].into()),
+        Operation::CreateField(field()),
+        Operation::AddToField(name(), -1),
+        Operation::AddFloatToField(field()),
+        Operation::RemoveFields([name()].into()),
+        Operation::SetScores([(name(), Score::default())].into()),
+        Operation::SetScoresIf(ScoreOptions { only_new: true, ..ScoreOptions::default() }, vec![(name(), Score::default())]),
+        Operation::RemoveScores([name()].into()),
+        Operation::SetJson(Box::new(JsonWrite {
+            path: path(),
+            is_element: false,
+            json: "1".into(),
+            may_create: true,
+            may_replace: false,
+        })),
+        Operation::DeleteJson(path()),
+    ];
+    Transaction::new(operations.into_iter().flat_map(|operation| Transaction::of_operation("k".into(), operation).operations))
+}
+
+fn all_outcomes() -> TransactionOutcome {
+    use OperationError::*;
+    let outcomes = [
+        Outcome::Stored,
+        Outcome::Unmet,
+        Outcome::Flag(true),
+        Outcome::Number(-1),
+        Outcome::Text("1".into()),
+        Outcome::Score(Score::default()),
+    ];
+    let of_integers = [Overflow, NotAnInteger, FieldNotAnInteger];
+    let of_floats = [NotAFloat, FieldNotAFloat, InfiniteAmount, InfiniteSum, NotAScore];
+    let errors = [WrongType, MissingRoot, MissingElement].into_iter().chain(of_integers).chain(of_floats);
+
+    let results = outcomes.into_iter().map(Ok).chain(errors.map(Err));
+    TransactionOutcome {
+        results: results.map(|result| KeyResult { outcome: Some(result), ..KeyResult::default() }).collect(),
+        ..outcome()
+    }
 }
 
 fn batch(entry: Bytes) -> Batch {
@@ -174,6 +241,8 @@ fn consensus_messages_match_the_golden_file() {
         },
         ConsensusMessage::Contended { id },
         ConsensusMessage::Accept { partition, ballot, batch: with_receipts },
+        ConsensusMessage::Forward { id, transaction: all_operations() },
+        ConsensusMessage::Forwarded { id, reply: Ok(all_outcomes()) },
     ];
     assert_golden(ExtensionKind::Consensus, &samples, encode_consensus, decode_consensus);
 }

@@ -1,65 +1,19 @@
-//! INCRBYFLOAT and HINCRBYFLOAT. A sum of floats depends on its order, so each is a block that rewrites the digits.
+//! The arithmetic of INCRBYFLOAT and HINCRBYFLOAT.
 //!
-//! Like Redis, these commands add in x86's extended precision and print 17 decimals, so 0.1 and 0.2 give 0.3.
+//! Like Redis, they add in x86's extended precision and print 17 decimals, so 0.1 and 0.2 give 0.3.
 
-use super::backend::RedisBackend;
-use super::database::Database;
-use super::hashes;
-use super::response::{CommandResult, Response};
-use super::string_guard::require_string;
-use super::text::{Text, text_reply};
-use crate::message::Expiry;
-use crate::message::update::Update;
+use crate::message::operation::OperationError;
 use bytes::Bytes;
 use num_bigint::BigUint;
 use rustc_apfloat::ieee::X87DoubleExtended as Extended;
 use rustc_apfloat::{Float, Round, Status};
 
 const DECIMALS: usize = 17;
-/// As in Redis. It fits the largest number in full.
-const TEXT_BYTES_MAX: usize = 5 << 10;
+/// A text of this length is no float, as in Redis. That fits the largest number in full.
+pub(crate) const FLOAT_BYTES_MAX: usize = 5 << 10;
 
-/// `INCRBYFLOAT key amount`, on a copy of the key.
-pub(super) async fn incrbyfloat(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    let found = db.get(&args[1]).await?;
-    require_string(found.as_ref())?;
-
-    let before = parse_reply(text_reply(found)?).ok_or_else(not_a_float)?;
-    let sum = add(before, parse(&args[2]).ok_or_else(not_a_float)?)?;
-
-    db.update(&args[1], Update::Put(sum.clone(), Expiry::Keep)).await?;
-    Text::Inline(sum).reply()
-}
-
-/// `HINCRBYFLOAT key field amount`, on a copy of the key.
-pub(super) async fn hincrbyfloat(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    let amount = parse(&args[3]).ok_or_else(not_a_float)?;
-    if amount.is_infinite() {
-        return Err(Response::error("ERR value is NaN or Infinity"));
-    }
-
-    let before = parse_reply(hashes::hget(db, &args[..3]).await?);
-    let sum = add(before.ok_or_else(|| Response::error("ERR hash value is not a float"))?, amount)?;
-
-    db.update(&args[1], Update::SetFields([(args[2].clone(), sum.clone())].into())).await?;
-    Ok(Response::Bulk(sum))
-}
-
-fn not_a_float() -> Response {
-    Response::error("ERR value is not a valid float")
-}
-
-/// A missing value is 0.
-fn parse_reply(reply: Response) -> Option<Extended> {
-    match reply {
-        Response::Null => Some(Extended::ZERO),
-        Response::Bulk(digits) => parse(&digits),
-        _ => None,
-    }
-}
-
-fn parse(digits: &[u8]) -> Option<Extended> {
-    let text = std::str::from_utf8(digits).ok().filter(|text| text.len() < TEXT_BYTES_MAX)?;
+pub(super) fn parse(digits: &[u8]) -> Option<Extended> {
+    let text = std::str::from_utf8(digits).ok().filter(|text| text.len() < FLOAT_BYTES_MAX)?;
 
     // The standard library checks the syntax, because the parser of `Extended` is more lenient.
     let rough: f64 = text.parse().ok().filter(|rough: &f64| !rough.is_nan())?;
@@ -74,10 +28,10 @@ fn parse(digits: &[u8]) -> Option<Extended> {
     (!parsed.status.intersects(Status::OVERFLOW | Status::UNDERFLOW)).then_some(parsed.value)
 }
 
-fn add(before: Extended, amount: Extended) -> Result<Bytes, Response> {
+pub(super) fn add(before: Extended, amount: Extended) -> Result<Bytes, OperationError> {
     let sum = (before + amount).value;
     if !sum.is_finite() {
-        return Err(Response::error("ERR increment would produce NaN or Infinity"));
+        return Err(OperationError::InfiniteSum);
     }
     Ok(format(sum).into())
 }

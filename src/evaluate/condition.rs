@@ -1,0 +1,137 @@
+//! The value at a path, and the conditions that test it.
+
+use crate::broken::mutant;
+use crate::message::{Condition, ETag, Expiry, KeySnapshot, Manifest, ObjectId, ValueType};
+use crate::vclock::{Dot, Entry, ExpiryOf, Path, Rendered, Selection, Value, end_ms, render_with, tagged};
+use bytes::Bytes;
+use std::cell::OnceCell;
+
+/// The value at a path at one instant, with conflicts resolved by last-writer-wins.
+pub(crate) struct Current<'a> {
+    entry: &'a Entry,
+    rendered: Option<Rendered>,
+    /// The large objects among all versions of the key, including those that `rendered` hides.
+    objects: OnceCell<Vec<ObjectId>>,
+    /// The ETags without and with last-writer-wins. Cached, because they are expensive for a document.
+    etags: [OnceCell<ETag>; 2],
+    digest: OnceCell<u128>,
+    wall_ms: u64,
+    pub(super) last_writer_wins: bool,
+}
+
+impl<'a> Current<'a> {
+    pub fn at(entry: &'a Entry, path: &Path, wall_ms: u64, last_writer_wins: bool) -> Current<'a> {
+        let render = |lww| render_with(entry, path, wall_ms, lww, ExpiryOf::WholeValue);
+        // An element that only an older sibling array has still exists, and has a tag. So does the sibling of an expired winner,
+        // unless the client sees only winners.
+        let has_losers = !(last_writer_wins && path.is_root());
+        Current {
+            rendered: render(true).or_else(|| has_losers.then(|| render(false))?),
+            entry,
+            objects: OnceCell::new(),
+            etags: Default::default(),
+            digest: OnceCell::new(),
+            wall_ms,
+            last_writer_wins,
+        }
+    }
+
+    /// Like [`Current::at`] for the root, but the tag covers only the sampled paths. It thus does not depend on how much of the key
+    /// was read, or on changes to its other members.
+    pub fn sampled(entry: &'a Entry, sample: &Selection, wall_ms: u64, last_writer_wins: bool) -> Current<'a> {
+        let expiries = entry.expiries();
+        let covered =
+            tagged(entry.live()).filter(|version| sample.covers(&version.path) && !expiries.has_expired(version, wall_ms));
+        let mut dots: Vec<Dot> = covered.map(|version| version.dot).collect();
+
+        // No condition requires a sorted set, so the tag of a part of one differs from that of any other type.
+        let whole = Current::at(entry, &Path::ROOT, wall_ms, last_writer_wins);
+        if !sample.is_whole() && whole.is_sorted_set() {
+            dots.push(Dot::LOWEST);
+        }
+        Current { etags: [false, true].map(|lww| ETag::of(&dots, lww).into()), ..whole }
+    }
+
+    pub fn etag(&self, last_writer_wins: bool) -> Option<ETag> {
+        let rendered = self.rendered.as_ref()?;
+        let cached = &self.etags[usize::from(last_writer_wins)];
+        Some(*cached.get_or_init(|| ETag::of(&rendered.dots, last_writer_wins)))
+    }
+
+    pub fn satisfies(&self, condition: &Condition) -> bool {
+        let has_tag = |tags: &[ETag]| [false, true].into_iter().filter_map(|lww| self.etag(lww)).any(|tag| tags.contains(&tag));
+        let end = |expiry: Expiry| end_ms(expiry.time_ms(self.expiry_ms(), self.wall_ms));
+        let exists = self.exists();
+
+        match condition {
+            Condition::Absent => !exists,
+            Condition::Present => exists,
+            Condition::Matches(tags) => has_tag(tags),
+            Condition::NoneMatches(tags) => !has_tag(tags),
+            Condition::Equals(bytes) => self.bytes().as_ref() == Some(bytes),
+            Condition::Differs(bytes) => self.bytes().as_ref() != Some(bytes),
+            Condition::HasType(wanted) => self.value().map(ValueType::of) == Some(*wanted) && !self.is_sorted_set(),
+            Condition::NotASet => !matches!(self.value(), Some(Value::Set(_))),
+            Condition::NotACounter => !self.is_counter(),
+            Condition::ExpiresBefore(expiry) => exists && end(Expiry::Keep) < end(*expiry),
+            Condition::ExpiresAfter(expiry) => exists && end(Expiry::Keep) > end(*expiry),
+            Condition::NoObjectAbove(bytes) => self.manifest().is_none_or(|manifest| manifest.length <= *bytes),
+            Condition::LacksObject(id) => !self.has_object(*id),
+            Condition::DigestDiffers(digest) => {
+                self.digest.get_or_init(|| KeySnapshot::of(self.entry, self.wall_ms).digest()) != digest
+            }
+            Condition::Persistent => self.expiry_ms() == Some(0),
+        }
+    }
+
+    /// The value at another path of the same key.
+    pub fn at_path(&self, path: &Path) -> Current<'a> {
+        Current::at(self.entry, path, self.wall_ms, self.last_writer_wins)
+    }
+
+    /// Unix milliseconds, 0 for never; `None` if there is no value.
+    pub fn expiry_ms(&self) -> Option<u64> {
+        self.rendered.as_ref().map(|rendered| rendered.expiry_ms)
+    }
+
+    pub(super) fn exists(&self) -> bool {
+        self.rendered.is_some()
+    }
+
+    pub(super) fn value(&self) -> Option<&Value> {
+        self.rendered.as_ref()?.value.as_ref()
+    }
+
+    fn is_sorted_set(&self) -> bool {
+        self.value().is_some_and(Value::is_sorted_set)
+    }
+
+    pub(super) fn is_counter(&self) -> bool {
+        matches!(self.value(), Some(Value::Counter(_)))
+    }
+
+    pub(super) fn manifest(&self) -> Option<Manifest> {
+        Manifest::of(self.value()?)
+    }
+
+    fn bytes(&self) -> Option<Bytes> {
+        match self.value()? {
+            Value::Bytes(bytes) | Value::Json(bytes) | Value::Counter(bytes) => Some(bytes.clone()),
+            Value::Typed(typed) => self.manifest().is_none().then(|| typed.bytes()),
+            Value::Set(_) => None,
+        }
+    }
+
+    /// The bytes, or `missing` if there is no value. A set or a large object has none.
+    pub(super) fn bytes_or(&self, missing: &'static [u8]) -> Bytes {
+        if self.exists() { self.bytes().unwrap_or_default() } else { Bytes::from_static(missing) }
+    }
+
+    fn has_object(&self, id: ObjectId) -> bool {
+        let objects = self
+            .objects
+            .get_or_init(|| self.entry.live().iter().filter_map(Manifest::stored_in).map(|manifest| manifest.id).collect());
+        mutant!(SiblingObjectIgnored, return objects.first() == Some(&id));
+        objects.contains(&id)
+    }
+}

@@ -1,0 +1,75 @@
+//! Operations on hashes, which are JSON objects with one string per field.
+
+use super::condition::Current;
+use super::evaluation::Evaluation;
+use super::floats;
+use super::members::{self, added, path_of};
+use super::strings::{increment, is_counted, parse_integer};
+use super::view::KeyView;
+use crate::message::Change;
+use crate::message::operation::{Field, OperationError, Outcome};
+use crate::vclock::{Path, element_text, write_string};
+use bytes::Bytes;
+use rustc_apfloat::Float;
+use std::collections::BTreeMap;
+
+/// What a missing field counts as.
+const ZERO: &[u8] = b"\"0\"";
+
+pub(super) fn set(key: &KeyView<'_>, fields: &BTreeMap<Bytes, Bytes>) -> Result<Evaluation, OperationError> {
+    let outcome = added(fields.keys(), key.fields()?);
+    members::set(fields.iter().map(|(name, value)| (name, to_json(value))), outcome)
+}
+
+pub(super) fn create(key: &KeyView<'_>, Field { name, value }: &Field) -> Result<Evaluation, OperationError> {
+    if field_at(key, &path_of(name)?)?.exists() {
+        return Ok(Evaluation::unchanged(Outcome::Flag(false)));
+    }
+    members::set([(name, to_json(value))], Outcome::Flag(true))
+}
+
+pub(super) fn add(key: &KeyView<'_>, name: &[u8], amount: i64) -> Result<Evaluation, OperationError> {
+    let path = path_of(name)?;
+    add_at(&field_at(key, &path)?, &path, amount)
+}
+
+/// The field stays a string, a number or a counter.
+pub(super) fn add_at(field: &Current<'_>, path: &Path, amount: i64) -> Result<Evaluation, OperationError> {
+    let json = field.bytes_or(ZERO);
+    let before = parse_integer(unquoted(&json)).ok_or(OperationError::FieldNotAnInteger)?;
+    let sum = before.checked_add(amount).ok_or(OperationError::Overflow)?;
+    if is_counted(field.is_counter()) {
+        return Ok(increment(path, amount, sum.into()));
+    }
+
+    let json = if json.starts_with(b"\"") { format!("\"{sum}\"") } else { sum.to_string() };
+    Ok(Evaluation::update(Change::Set { path: path.to_text(), json: json.into() }, Outcome::Number(sum.into())))
+}
+
+pub(super) fn add_float(key: &KeyView<'_>, Field { name, value }: &Field) -> Result<Evaluation, OperationError> {
+    let amount = floats::parse(value).ok_or(OperationError::NotAFloat)?;
+    if amount.is_infinite() {
+        return Err(OperationError::InfiniteAmount);
+    }
+
+    let json = field_at(key, &path_of(name)?)?.bytes_or(ZERO);
+    let sum = floats::add(floats::parse(unquoted(&json)).ok_or(OperationError::FieldNotAFloat)?, amount)?;
+    members::set([(name, to_json(&sum))], Outcome::Text(sum))
+}
+
+/// Fails unless the key is a hash.
+fn field_at<'a>(key: &KeyView<'a>, path: &Path) -> Result<Current<'a>, OperationError> {
+    key.fields()?;
+    key.at(path)
+}
+
+/// A value that is not UTF-8 is escaped like a set member.
+fn to_json(value: &[u8]) -> Bytes {
+    let mut json = Vec::with_capacity(value.len() + 2);
+    write_string(&element_text(value), &mut json);
+    json.into()
+}
+
+fn unquoted(json: &[u8]) -> &[u8] {
+    if let [b'"', text @ .., b'"'] = json { text } else { json }
+}

@@ -1,0 +1,105 @@
+//! A key as an operation sees it, and the types that each group of commands accepts.
+
+use super::condition::Current;
+use crate::broken::mutant;
+use crate::message::Found;
+use crate::message::operation::OperationError;
+use crate::vclock::{Contents, Entry, KeyType, Outline, Path};
+use bytes::Bytes;
+
+/// A key at one instant, with conflicts resolved by last-writer-wins. It may lack the members that the operation does not name.
+#[derive(Clone, Copy)]
+pub(crate) struct KeyView<'a> {
+    /// `None` if the key is missing.
+    pub(super) outline: Option<&'a Outline>,
+    source: Source<'a>,
+    /// Unix milliseconds.
+    pub(super) wall_ms: u64,
+}
+
+#[derive(Clone, Copy)]
+enum Source<'a> {
+    /// Nothing is known.
+    Unread,
+    /// A quorum read, for which this many fallback nodes stood in. It shows no values, since they may change before the write.
+    Quorum { stood_in: u8 },
+    /// The edit is committed only to exactly these versions.
+    Versions(&'a Entry),
+}
+
+impl<'a> KeyView<'a> {
+    /// For an operation whose edit does not depend on the key.
+    #[inline]
+    pub fn unread(wall_ms: u64) -> KeyView<'a> {
+        KeyView { outline: None, source: Source::Unread, wall_ms }
+    }
+
+    /// The view of a lock's holder.
+    pub fn of_read(outline: Option<&'a Outline>, stood_in: u8, wall_ms: u64) -> KeyView<'a> {
+        KeyView { outline, source: Source::Quorum { stood_in }, wall_ms }
+    }
+
+    /// The view of a proposer or a block. `outline` is [that of the key](Outline::of_key).
+    pub fn of_versions(entry: &'a Entry, outline: Option<&'a Outline>, wall_ms: u64) -> KeyView<'a> {
+        KeyView { outline, source: Source::Versions(entry), wall_ms }
+    }
+
+    /// The write of an unread key finds out for itself.
+    pub(super) fn may_exist(&self) -> bool {
+        self.outline.is_some() || matches!(self.source, Source::Unread)
+    }
+
+    /// Fails if the view may be stale, for an operation that would then skip its write and yet report success.
+    pub(super) fn require_current(&self) -> Result<&Self, OperationError> {
+        mutant!(StaleSampleTrusted, return Ok(self));
+        if let Source::Quorum { stood_in } = self.source {
+            Found::check_stood_in(stood_in)?;
+        }
+        Ok(self)
+    }
+
+    pub(super) fn contents(&self) -> Option<&'a Contents> {
+        self.outline.map(|outline| &outline.contents)
+    }
+
+    /// The value at a path.
+    pub(super) fn at(&self, path: &Path) -> Result<Current<'a>, OperationError> {
+        let Source::Versions(entry) = self.source else { return Err(OperationError::NeedsTransaction) };
+        Ok(Current::at(entry, path, self.wall_ms, true))
+    }
+
+    /// The value of a string.
+    pub(super) fn string(&self) -> Result<Current<'a>, OperationError> {
+        match self.contents().map(Contents::key_type) {
+            None | Some(KeyType::String) => self.at(&Path::ROOT),
+            Some(_) => Err(OperationError::WrongType),
+        }
+    }
+
+    /// The members of a set.
+    pub(super) fn members(&self) -> Result<&'a [Bytes], OperationError> {
+        match self.contents() {
+            None => Ok(&[]),
+            Some(Contents::Set(members)) => Ok(members),
+            Some(_) => Err(OperationError::WrongType),
+        }
+    }
+
+    /// The fields of a hash, or of any other object but a sorted set.
+    pub(super) fn fields(&self) -> Result<&'a [Bytes], OperationError> {
+        match self.contents() {
+            None => Ok(&[]),
+            Some(contents @ Contents::Map { names, .. }) if contents.key_type() != KeyType::SortedSet => Ok(names),
+            Some(_) => Err(OperationError::WrongType),
+        }
+    }
+
+    /// The members of a sorted set. If a hash and a sorted set were created concurrently, the commands of both work on the result.
+    pub(super) fn scored(&self) -> Result<&'a [Bytes], OperationError> {
+        match self.contents() {
+            None => Ok(&[]),
+            Some(Contents::Map { names, scores, .. }) if *scores > 0 || names.is_empty() => Ok(names),
+            Some(_) => Err(OperationError::WrongType),
+        }
+    }
+}
