@@ -2,7 +2,7 @@
 
 use super::backend::RedisBackend;
 use super::database::Database;
-use super::response::{CommandResult, Response, wrong_arity, wrong_type};
+use super::response::{CommandResult, ErrorCode, Response, wrong_arity};
 use super::string_options::{GetexOptions, exchange};
 use super::strings::distinct_pairs;
 use super::text::{require_string, text_reply};
@@ -92,7 +92,7 @@ pub(super) async fn delex(db: &Database<impl RedisBackend>, args: &[Bytes]) -> C
         [key, option, value] => compare_and_delete(db, key, option, value).await,
         _ => Err(wrong_arity("delex")),
     };
-    if result == Err(wrong_type()) {
+    if result.as_ref().is_err_and(|error| error.error_code() == Some(ErrorCode::WrongType)) {
         return Err(Response::error("ERR Key should be of string type if conditions are specified"));
     }
     result

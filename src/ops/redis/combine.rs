@@ -6,7 +6,7 @@
 
 use super::backend::RedisBackend;
 use super::database::Database;
-use super::response::{CommandResult, Response};
+use super::response::{ErrorCode, Response};
 use crate::abandonment::{Requester, SharedRequester};
 use crate::broken::mutant;
 use crate::limits::RESP_COMBINED_BYTES_MAX;
@@ -23,6 +23,9 @@ use std::task::{Poll, Waker};
 
 /// A command, or a block of them, that can run as one with others.
 pub(super) trait Job: Clone {
+    /// Why a job has failed. An error that a whole group shares reaches each job as a `Response`.
+    type Error: From<Response> + Into<Response>;
+
     /// True if the two can be in one group.
     fn combines_with(&self, other: &Self) -> bool;
 
@@ -30,7 +33,7 @@ pub(super) trait Job: Clone {
     fn bytes(&self) -> usize;
 
     /// Runs at least one job as one write, and returns a reply for each.
-    async fn run_all(db: &Database<impl RedisBackend>, keys: &[Bytes], jobs: &[Self]) -> Result<Vec<Response>, Response>;
+    async fn run_all(db: &Database<impl RedisBackend>, keys: &[Bytes], jobs: &[Self]) -> Result<Vec<Response>, Self::Error>;
 }
 
 /// An operation that runs as a block, because its proposer cannot evaluate it.
@@ -61,8 +64,8 @@ struct Leader<'a, J> {
 }
 
 /// The reply to a job.
-pub(super) struct Combined {
-    pub result: CommandResult,
+pub(super) struct Combined<J: Job> {
+    pub result: Result<Response, J::Error>,
     /// True if the job led a group that no other job joined.
     pub was_alone: bool,
 }
@@ -80,7 +83,7 @@ impl<J: Job> Groups<J> {
     }
 
     /// Runs a job under the exclusive locks of its keys. `hash` must be the same for the jobs that it may be combined with.
-    pub(super) async fn run(&self, db: &Database<impl RedisBackend>, hash: u64, keys: &[Bytes], job: J) -> Combined {
+    pub(super) async fn run(&self, db: &Database<impl RedisBackend>, hash: u64, keys: &[Bytes], job: J) -> Combined<J> {
         let reply = match self.join(hash, keys, &job) {
             Some((group, index)) => {
                 group.requesters.borrow_mut().extend(db.backend.requester());
@@ -97,7 +100,7 @@ impl<J: Job> Groups<J> {
         };
 
         let result = match reply {
-            Some(error @ Response::Error(_)) => Err(error),
+            Some(error @ Response::Error(_)) => Err(error.into()),
             Some(reply) => Ok(reply),
             None => run_alone(&*db.lock(keys.iter().cloned(), LockMode::Exclusive).await, keys, job).await,
         };
@@ -119,9 +122,9 @@ impl<J: Job> Groups<J> {
     }
 }
 
-async fn run_alone<J: Job>(db: &Database<impl RedisBackend>, keys: &[Bytes], job: J) -> CommandResult {
+async fn run_alone<J: Job>(db: &Database<impl RedisBackend>, keys: &[Bytes], job: J) -> Result<Response, J::Error> {
     match J::run_all(db, keys, &[job]).await?.swap_remove(0) {
-        error @ Response::Error(_) => Err(error),
+        error @ Response::Error(_) => Err(error.into()),
         reply => Ok(reply),
     }
 }
@@ -160,7 +163,7 @@ impl<J: Job> Group<J> {
 
 impl<J: Job> Leader<'_, J> {
     /// Returns the leader's result if it had no follower. Otherwise leaves the replies in the group.
-    async fn run(self, db: &Database<impl RedisBackend>) -> Option<CommandResult> {
+    async fn run(self, db: &Database<impl RedisBackend>) -> Option<Result<Response, J::Error>> {
         let Group { keys, jobs, requesters, replies, .. } = &*self.group;
         let mut locked = db.lock(keys.iter().cloned(), LockMode::Exclusive).await;
         self.close();
@@ -179,7 +182,8 @@ impl<J: Job> Leader<'_, J> {
         requesters.extend(db.backend.requester());
         let requesters = Arc::new(requesters);
 
-        let mut all = match db.backend.on_behalf_of(requesters.clone(), J::run_all(&locked, keys, &jobs)).await {
+        let result = db.backend.on_behalf_of(requesters.clone(), J::run_all(&locked, keys, &jobs)).await;
+        let mut all = match result.map_err(Into::<Response>::into) {
             Ok(all) => all,
             // The other clients still wait, so their jobs run alone.
             Err(error) if error.is_unavailable() && requesters.has_given_up() => Vec::new(),
@@ -216,8 +220,7 @@ impl<J> Drop for Leader<'_, J> {
 /// True for an error of a combined write that each of its commands would have had. Any other error means that nothing was written,
 /// and may be due to one command, their total size or the leader's rights.
 fn is_common(error: &Response) -> bool {
-    let codes = ["UNKNOWN ", "UNAVAILABLE ", "RETRY ", "WRONGTYPE "];
-    matches!(error, Response::Error(text) if codes.iter().any(|code| text.starts_with(code)))
+    matches!(error.error_code(), Some(ErrorCode::Unknown | ErrorCode::Unavailable | ErrorCode::Retry | ErrorCode::WrongType))
 }
 
 #[cfg(test)]

@@ -28,6 +28,8 @@ pub(super) async fn run(db: &Database<impl RedisBackend>, key: &Bytes, operation
 }
 
 impl Job for Unproposed {
+    type Error = Response;
+
     /// Operations of two kinds may depend on whether the first removes the key's last member, which a sample does not show.
     fn combines_with(&self, other: &Unproposed) -> bool {
         std::mem::discriminant(&self.0) == std::mem::discriminant(&other.0)

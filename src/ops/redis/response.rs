@@ -48,6 +48,39 @@ pub enum Response {
     Unread(Bytes, ReadAs),
 }
 
+/// The first word of an error.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ErrorCode {
+    /// `ERR`.
+    Generic,
+    NoAuth,
+    NoPerm,
+    Retry,
+    Unavailable,
+    Unknown,
+    WrongType,
+    /// One that no decision depends on.
+    Other,
+}
+
+impl ErrorCode {
+    /// The code and the message of an error.
+    pub(super) fn split(error: &str) -> (ErrorCode, &str) {
+        let (word, message) = error.split_once(' ').unwrap_or(("", error));
+        let code = match word {
+            "ERR" => ErrorCode::Generic,
+            "NOAUTH" => ErrorCode::NoAuth,
+            "NOPERM" => ErrorCode::NoPerm,
+            "RETRY" => ErrorCode::Retry,
+            "UNAVAILABLE" => ErrorCode::Unavailable,
+            "UNKNOWN" => ErrorCode::Unknown,
+            "WRONGTYPE" => ErrorCode::WrongType,
+            _ => ErrorCode::Other,
+        };
+        (code, message)
+    }
+}
+
 impl Response {
     pub(crate) const OK: Response = Response::Simple("OK");
 
@@ -70,14 +103,20 @@ impl Response {
         Response::Array([ms / 1_000, ms % 1_000 * 1_000].map(|number| Response::Bulk(number.to_string().into())).into())
     }
 
+    /// `None` unless it is an error.
+    #[inline]
+    pub(super) fn error_code(&self) -> Option<ErrorCode> {
+        if let Response::Error(text) = self { Some(ErrorCode::split(text).0) } else { None }
+    }
+
     /// True for the error after which a write may or may not apply.
     pub(crate) fn is_unknown(&self) -> bool {
-        matches!(self, Response::Error(text) if text.starts_with("UNKNOWN "))
+        self.error_code() == Some(ErrorCode::Unknown)
     }
 
     /// True for the error of a command that has written nothing, and may succeed later or at another peer.
     pub(crate) fn is_unavailable(&self) -> bool {
-        matches!(self, Response::Error(text) if text.starts_with("UNAVAILABLE "))
+        self.error_code() == Some(ErrorCode::Unavailable)
     }
 
     /// True if it must be sent as a `StreamedReply`.

@@ -184,6 +184,8 @@ impl<B: RedisBackend> Database<B> {
 }
 
 impl Job for Operation {
+    type Error = Response;
+
     fn combines_with(&self, other: &Operation) -> bool {
         self.kind() == other.kind()
     }

@@ -23,9 +23,6 @@ use bytes::Bytes;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The start of the error for a block that exceeds the limits of a transaction.
-pub(super) const TOO_LARGE: &str = "EXECABORT Transaction discarded as too large for one write: ";
-
 /// The keys of a conditional write, and how it checks them.
 pub(super) struct Plan<'a> {
     /// Distinct, and including the watched ones.
@@ -39,7 +36,7 @@ pub(super) struct Plan<'a> {
 }
 
 /// Why commands have no replies. Only after `Failed` may anything have been written.
-pub(super) enum NotRun {
+pub(in crate::ops::redis) enum NotRun {
     /// They exceed the limits of a transaction, for this reason.
     TooLarge(String),
     /// A watched key has changed.
@@ -55,10 +52,18 @@ impl From<Failure> for NotRun {
     }
 }
 
+impl From<Response> for NotRun {
+    fn from(error: Response) -> NotRun {
+        NotRun::Failed(error)
+    }
+}
+
 impl From<NotRun> for Response {
     fn from(not_run: NotRun) -> Response {
         match not_run {
-            NotRun::TooLarge(reason) => Response::error(format!("{TOO_LARGE}{reason}")),
+            NotRun::TooLarge(reason) => {
+                Response::error(format!("EXECABORT Transaction discarded as too large for one write: {reason}"))
+            }
             NotRun::Tripped => Response::NullArray,
             NotRun::Contended => Response::error(format!(
                 "RETRY other clients changed the keys {RESP_EXEC_ATTEMPTS_MAX} times meanwhile; nothing was written"

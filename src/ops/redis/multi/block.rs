@@ -3,7 +3,7 @@
 //! A block without WATCH holds the locks of its keys from its read to its commit, so other Redis commands cannot make it start
 //! over. Blocks that wait for the same keys run on one copy, and share a commit.
 
-use super::atomic::{self, NotRun, Plan, TOO_LARGE};
+use super::atomic::{self, NotRun, Plan};
 use super::job::Progress;
 use super::replies::Replies;
 use super::{Stage, offload};
@@ -16,7 +16,7 @@ use crate::ops::redis::combine::Job;
 use crate::ops::redis::command::{Args, Command, Handler};
 use crate::ops::redis::database::Database;
 use crate::ops::redis::property::{Group, Members, TypeGuard};
-use crate::ops::redis::response::{CommandResult, Response};
+use crate::ops::redis::response::Response;
 use crate::ops::redis::script::{Abort, Lane, Script};
 use crate::ops::{Backend, Part, Runtime};
 use bytes::Bytes;
@@ -48,6 +48,9 @@ pub(in crate::ops::redis) struct Block {
 /// The tag that each watched key must have.
 pub(super) type Watched<'a> = BTreeMap<&'a Bytes, Option<ETag>>;
 
+/// An array of replies, or a null one if a watch has tripped.
+type BlockResult = Result<Response, NotRun>;
+
 impl Block {
     pub(super) fn new<B: RedisBackend>(db: &Database<B>, commands: Arc<[Args]>, script: Option<Arc<Script>>) -> Block {
         let mut has_scripts = false;
@@ -66,14 +69,14 @@ impl Block {
         self.authorizer.is_some()
     }
 
-    /// Returns an array of replies, or a null one if a watch has tripped. `keys` are sorted, and include the watched ones.
-    pub(super) async fn run<B: RedisBackend>(self, db: &Database<B>, keys: &[Bytes], watched: &Watched<'_>) -> CommandResult {
+    /// `keys` are sorted, and include the watched ones.
+    pub(super) async fn run<B: RedisBackend>(self, db: &Database<B>, keys: &[Bytes], watched: &Watched<'_>) -> BlockResult {
         let progress = self.progress.clone();
         let mut result = self.run_in_either_lane(db, keys, watched).await;
 
         let unfit_bytes = progress.borrow().unfit_bytes;
         if let Some(bytes) = unfit_bytes
-            && matches!(&result, Err(Response::Error(error)) if error.starts_with(TOO_LARGE))
+            && matches!(result, Err(NotRun::TooLarge(_)))
         {
             progress.take();
             db.backend.reserve_replies(bytes).await;
@@ -88,7 +91,7 @@ impl Block {
         result
     }
 
-    async fn run_in_either_lane<B: RedisBackend>(&self, db: &Database<B>, keys: &[Bytes], watched: &Watched<'_>) -> CommandResult {
+    async fn run_in_either_lane<B: RedisBackend>(&self, db: &Database<B>, keys: &[Bytes], watched: &Watched<'_>) -> BlockResult {
         let result = self.clone().run_in_lane(db, keys, watched).await;
         if self.progress.borrow().failure.is_none() {
             return result;
@@ -99,19 +102,19 @@ impl Block {
         Box::pin(Block { lane: Lane::Heavy, ..self.clone() }.run_heavy(db, keys, watched)).await
     }
 
-    async fn run_heavy<B: RedisBackend>(self, db: &Database<B>, keys: &[Bytes], watched: &Watched<'_>) -> CommandResult {
+    async fn run_heavy<B: RedisBackend>(self, db: &Database<B>, keys: &[Bytes], watched: &Watched<'_>) -> BlockResult {
         // A block without scripts gets here if it shared a failed job with blocks that have scripts.
         let Some(host) = db.script_host.as_ref().filter(|_| self.has_scripts()) else {
             return self.run_in_lane(db, keys, watched).await;
         };
 
-        host.begin_heavy().await.map_err(Abort::from)?;
+        host.begin_heavy().await.map_err(|error| Response::from(Abort::from(error)))?;
         let result = self.run_in_lane(db, keys, watched).await;
         host.end_heavy(result.as_ref().map_or(0, Response::bytes));
         result
     }
 
-    async fn run_in_lane<B: RedisBackend>(self, db: &Database<B>, keys: &[Bytes], watched: &Watched<'_>) -> CommandResult {
+    async fn run_in_lane<B: RedisBackend>(self, db: &Database<B>, keys: &[Bytes], watched: &Watched<'_>) -> BlockResult {
         let writes = self
             .commands::<B>()
             .any(|(command, args)| matches!(command.handler, Handler::Write(_)) || command.is_writing_script(db, args));
@@ -163,6 +166,8 @@ impl Block {
 }
 
 impl Job for Block {
+    type Error = NotRun;
+
     fn combines_with(&self, other: &Block) -> bool {
         self.lane == Lane::Light && other.lane == Lane::Light
     }
@@ -171,8 +176,8 @@ impl Job for Block {
         self.bytes
     }
 
-    async fn run_all(db: &Database<impl RedisBackend>, keys: &[Bytes], jobs: &[Block]) -> Result<Vec<Response>, Response> {
-        Ok(commit_all(db, keys, jobs, &Watched::new(), RESP_EXEC_ATTEMPTS_MAX).await?)
+    async fn run_all(db: &Database<impl RedisBackend>, keys: &[Bytes], jobs: &[Block]) -> Result<Vec<Response>, NotRun> {
+        commit_all(db, keys, jobs, &Watched::new(), RESP_EXEC_ATTEMPTS_MAX).await
     }
 }
 

@@ -20,7 +20,7 @@ use super::feature::Feature;
 use super::keys::check_key;
 use super::property::Flag;
 use super::queue::{CommandFuture, KeyAccess};
-use super::response::{CommandResult, Response};
+use super::response::{CommandResult, ErrorCode, Response};
 use super::script::Script;
 use super::select::parse_database;
 use super::turn::Turn;
@@ -30,7 +30,7 @@ use crate::limits::{PARTIAL_FRAME_BYTES_EXEMPT, RESP_BLOCK_BYTES_MAX, RESP_BLOCK
 use crate::message::Transaction;
 use crate::ops::{Backend, Part};
 use crate::ring::routing_key;
-use atomic::TOO_LARGE;
+use atomic::NotRun;
 pub(super) use atomic::{operation, run_on_copy, try_on_copy};
 pub(super) use block::Block;
 use block::Watched;
@@ -122,14 +122,15 @@ impl<B: RedisBackend> Multi<B> {
     pub(super) fn refuse(&mut self, command: Option<&Command<B>>, error: Response) -> Response {
         self.abort();
 
-        let is_exec = matches!(command.and_then(Command::control), Some(Control::Exec));
-        match error {
-            Response::Error(reason) if is_exec && !reason.starts_with("NO") => {
-                *self = Multi::default();
-                Response::error(format!("EXECABORT Transaction discarded because of: {}", reason.trim_start_matches("ERR ")))
-            }
-            error => error,
-        }
+        let (Some(Control::Exec), Response::Error(text)) = (command.and_then(Command::control), &error) else { return error };
+        let reason = match ErrorCode::split(text) {
+            (ErrorCode::NoAuth | ErrorCode::NoPerm, _) => return error,
+            (ErrorCode::Generic, message) => message,
+            _ => &text[..],
+        };
+
+        *self = Multi::default();
+        Response::error(format!("EXECABORT Transaction discarded because of: {reason}"))
     }
 
     /// Records a command that was dropped from a pipeline. The rest of its block must not run, neither in it nor outside.
@@ -384,12 +385,9 @@ async fn run<B: RedisBackend>(
                 let reply = |item| if let Item::Done(response) = item { Some(response) } else { replies.next() };
                 return Ok(Response::Array(items.into_iter().filter_map(reply).collect()));
             }
-            Err(Response::Error(error)) if error.starts_with(TOO_LARGE) => {
-                if !may_batch(&db, &watches) {
-                    return Err(Response::error(format!("{error}. {BATCH_ADVICE}")));
-                }
-            }
-            result => return result,
+            Err(NotRun::TooLarge(_)) if may_batch(&db, &watches) => {}
+            Err(NotRun::TooLarge(reason)) => return Err(NotRun::TooLarge(format!("{reason}. {BATCH_ADVICE}")).into()),
+            result => return Ok(result?),
         }
     }
 
@@ -431,11 +429,10 @@ async fn run_single<B: RedisBackend>(db: &Database<B>, args: Args, script: Optio
 
     match Block::new(db, [args].into(), script).run(db, &keys, &Watched::new()).await {
         Ok(Response::Array(mut replies)) => Ok(replies.swap_remove(0)),
-        Err(Response::Error(error)) if error.starts_with(TOO_LARGE) => {
-            let reason = &error[TOO_LARGE.len()..];
+        Err(NotRun::TooLarge(reason)) => {
             Err(Response::error(format!("ERR the command is too large for one linearizable operation: {reason}")))
         }
-        result => result,
+        result => Ok(result?),
     }
 }
 
