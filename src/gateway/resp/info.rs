@@ -84,7 +84,7 @@ fn describe_process(report: &mut Report<'_>, shared: &Shared, mode: &str, member
     report.line("connected_clients", shared.clients().len());
     report.line("maxclients", shared.connections_max);
     report.line("pubsub_clients", shared.clients().values().filter(|client| client.is_subscriber()).count());
-    report.line("scan_cursors", shared.commands.cursors().len());
+    report.line("scan_cursors", shared.commands.reads.cursors().len());
 
     report.section("Memory");
     report.line("used_memory", usage.resident_bytes);
@@ -105,11 +105,11 @@ fn describe_activity(report: &mut Report<'_>, shared: &Shared, usage: &Usage) {
     report.line("total_connections_received", shared.stats.connections.load(Relaxed));
     report.line("total_commands_processed", shared.stats.commands.load(Relaxed));
     report.line("total_error_replies", shared.stats.errors.load(Relaxed));
-    report.line("keyspace_hits", shared.commands.hits.load(Relaxed));
-    report.line("keyspace_misses", shared.commands.misses.load(Relaxed));
+    report.line("keyspace_hits", shared.commands.reads.hits.load(Relaxed));
+    report.line("keyspace_misses", shared.commands.reads.misses.load(Relaxed));
     report.line("client_output_buffer_limit_disconnections", shared.stats.slow_subscribers.load(Relaxed));
-    report.line("conflicts_resolved", shared.commands.resolved.load(Relaxed));
-    report.line("conflicts_hidden_siblings", shared.commands.hidden.load(Relaxed));
+    report.line("conflicts_resolved", shared.commands.reads.resolved.load(Relaxed));
+    report.line("conflicts_hidden_siblings", shared.commands.reads.hidden.load(Relaxed));
     report.line("evicted_keys", usage.evicted_keys.unwrap_or(0));
 
     report.section(COMMANDS);

@@ -3,8 +3,7 @@
 use super::backend::RedisBackend;
 use super::database::{Database, Mode};
 use super::glob::Pattern;
-use super::response::{CommandResult, Response};
-use super::strings::bounded;
+use super::response::{CommandResult, Response, bounded};
 use crate::auth::Action;
 use crate::broken::mutant;
 use crate::limits::CHANNEL_BYTES_MAX;

@@ -1,13 +1,14 @@
 //! Command metadata and lookup.
 
+use super::arguments::parse_integer;
 use super::backend::RedisBackend;
 use super::database::Database;
 use super::feature::Feature;
-use super::multi::Control;
 use super::property::{Flag, Group, Members, PlainForm, TypeGuard};
-use super::queue::{CommandFuture, KeyAccess};
-use super::{script, sorted_sets};
+use super::response::{CommandFuture, Response};
+use super::{sorted_sets, unsupported};
 use crate::auth::{Action, Rights};
+use crate::limits::VALUE_BYTES_MAX;
 use crate::message::Failure;
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -69,7 +70,7 @@ pub(super) enum Handler<B> {
     /// Writes its keys.
     Write(Run<B>),
     /// Runs or manages scripts, if [`Feature::Scripts`] is allowed. The commands of a script are authorized as it calls them.
-    Script(Run<B>),
+    Script,
     /// Publishes, or counts subscribers.
     Channel(Run<B>),
     /// Scans the key space.
@@ -80,6 +81,16 @@ pub(super) enum Handler<B> {
     Transaction(Control),
     /// Unsupported; holds the error message.
     Unsupported(&'static str),
+}
+
+/// The commands that control a block.
+#[derive(Clone, Copy)]
+pub(super) enum Control {
+    Multi,
+    Exec,
+    Discard,
+    Watch,
+    Unwatch,
 }
 
 /// The commands that concern the connection or the server.
@@ -106,6 +117,12 @@ pub enum Local {
     Subscribe,
     Time,
     Unsubscribe,
+}
+
+/// The keys that `EVAL script numkeys key … arg …` declares.
+pub(super) fn declared_keys(args: &[Bytes]) -> Result<&[Bytes], Response> {
+    let count = usize::try_from(parse_integer(&args[2])?).map_err(|_| Response::error("ERR Number of keys can't be negative"))?;
+    args[3..].get(..count).ok_or_else(|| Response::error("ERR Number of keys can't be greater than number of args"))
 }
 
 /// The first eight bytes of a name in lower case, as an integer with the same order.
@@ -159,7 +176,7 @@ impl<B: RedisBackend> Command<B> {
     }
 
     /// True if an argument may be larger than an ordinary value. [`Group::Other`] is refused whatever its arguments are.
-    pub(super) fn accepts_large_arguments(&self) -> bool {
+    fn accepts_large_arguments(&self) -> bool {
         matches!(self.group, Group::Strings | Group::Other)
     }
 
@@ -170,7 +187,7 @@ impl<B: RedisBackend> Command<B> {
 
     /// True for the forms of EVAL. SCRIPT, which declares no keys, only manages scripts.
     pub(super) fn runs_script(&self) -> bool {
-        matches!(self.handler, Handler::Script(_)) && matches!(self.keys, Keys::Counted)
+        matches!(self.handler, Handler::Script) && matches!(self.keys, Keys::Counted)
     }
 
     /// True for a script that is not read-only, and has keys that the user may write.
@@ -201,8 +218,8 @@ impl<B: RedisBackend> Command<B> {
             Handler::Write(_) | Handler::Flush(_) => &["write"],
             Handler::Read(_) | Handler::Scan(_) => &["readonly"],
             Handler::Channel(_) => &["pubsub"],
-            Handler::Script(_) if self.runs_script() => &["noscript", "movablekeys"],
-            Handler::Script(_) => &["noscript"],
+            Handler::Script if self.runs_script() => &["noscript", "movablekeys"],
+            Handler::Script => &["noscript"],
             _ if !self.needs_authentication() => &["fast", "no_auth"],
             _ => &["fast"],
         }
@@ -213,19 +230,37 @@ impl<B: RedisBackend> Command<B> {
         self.group.name()
     }
 
+    /// The checks of a command that has the right number of arguments, whether a client or a script sends it.
+    #[inline]
+    pub(super) fn check(&self, db: &Database<B>, args: &Args) -> Result<(), Response> {
+        // Only string values may be larger. Other arguments, such as patterns, are processed without yielding.
+        if args.iter().any(|arg| arg.len() > VALUE_BYTES_MAX) && !self.accepts_large_arguments() {
+            return Err(Response::error(format!("ERR an argument of '{}' must be at most {VALUE_BYTES_MAX} bytes", self.name)));
+        }
+
+        self.authorize(db, args)?;
+        match self.handler {
+            Handler::Unsupported(reason) => Err(Response::error(reason)),
+            Handler::Flush(_) if !db.listener.policy.allowed.contains(&Feature::Flush) => Err(Response::error(unsupported::FLUSH)),
+            Handler::Script if !db.listener.policy.allowed.contains(&Feature::Scripts) => Err(Response::error(unsupported::SCRIPT)),
+            Handler::Write(_) if matches!(self.group, Group::SortedSets) => sorted_sets::require_upgrade(db.backend.as_ref()),
+            _ => Ok(()),
+        }
+    }
+
     /// Checks all keys before the command starts, so that it is never half applied. The backend checks each request again, which is
     /// the only check of a scan's range.
-    pub(super) fn authorize(&self, db: &Database<B>, args: &Args) -> Result<(), Failure> {
+    fn authorize(&self, db: &Database<B>, args: &Args) -> Result<(), Failure> {
         let backend = &db.backend;
         match self.handler {
             _ if !self.needs_authentication() => Ok(()),
             Handler::Read(_) => self.keys(args).try_for_each(|key| backend.authorize(Action::Read(key))),
             Handler::Write(_) => self.keys(args).try_for_each(|key| backend.authorize(Action::Write(key))),
-            Handler::Transaction(_) | Handler::Script(_) => {
+            Handler::Transaction(_) | Handler::Script => {
                 backend.authorize(Action::Status)?;
                 self.keys(args).try_for_each(|key| backend.authorize(Action::Read(key)))
             }
-            Handler::Flush(_) if db.shared.policy.allowed.contains(&Feature::Flush) => {
+            Handler::Flush(_) if db.listener.policy.allowed.contains(&Feature::Flush) => {
                 // Only a token for the whole database covers the empty name.
                 let whole = db.selected.key(b"");
                 let action = if self.has(Flag::AllDatabases) { Action::Unlimited(Rights::Write) } else { Action::Write(&whole) };
@@ -238,24 +273,6 @@ impl<B: RedisBackend> Command<B> {
             Handler::Local(_) | Handler::Channel(_) | Handler::Scan(_) | Handler::Flush(_) | Handler::Unsupported(_) => {
                 backend.authorize(Action::Status)
             }
-        }
-    }
-
-    /// True if it must keep its place among all of a connection's messages.
-    pub(super) fn may_publish(&self, db: &Database<B>, args: &Args) -> bool {
-        self.has(Flag::Publishes) || (self.runs_script() && script::may_publish(db, self, args))
-    }
-
-    pub(super) fn access(&self, db: &Database<B>, args: &Args) -> KeyAccess {
-        match self.handler {
-            Handler::Channel(_) => KeyAccess::Channels,
-            Handler::Script(_) if self.may_publish(db, args) => KeyAccess::All { writes: true },
-            Handler::Scan(_) => KeyAccess::All { writes: false },
-            Handler::Flush(_) => KeyAccess::All { writes: true },
-            Handler::Read(_) => KeyAccess::keys(self.keys(args), false),
-            Handler::Script(_) => KeyAccess::keys(self.keys(args), !self.has(Flag::ReadOnlyScript)),
-            Handler::Write(_) => KeyAccess::keys(self.keys(args), true),
-            _ => KeyAccess::Nothing,
         }
     }
 
@@ -272,7 +289,7 @@ impl<B: RedisBackend> Command<B> {
             Keys::All => (1..args.len()).step_by(1),
             Keys::Pairs => (1..args.len()).step_by(2),
             Keys::CountedFirst => (2..2 + sorted_sets::popped_keys(args).map_or(0, <[Bytes]>::len)).step_by(1),
-            Keys::Counted => (3..3 + script::declared_keys(args).map_or(0, <[Bytes]>::len)).step_by(1),
+            Keys::Counted => (3..3 + declared_keys(args).map_or(0, <[Bytes]>::len)).step_by(1),
         }
     }
 }

@@ -5,8 +5,8 @@
 //!
 //! A number that was written as a string stays a string, and each increment is a transaction.
 
+use super::arguments::parse_integer;
 use super::response::Response;
-use super::strings::parse_integer;
 use crate::evaluate::FLOAT_BYTES_MAX;
 use crate::message::operation::Operation;
 use bytes::Bytes;

@@ -1,12 +1,11 @@
 //! A command's access to the keys. Every read resolves siblings by last-writer-wins.
 
 use super::backend::RedisBackend;
+use super::listener::Listener;
 use super::lock::Hold;
-use super::multi::{self, Stage, Watches};
+use super::multi::{Stage, Watches, step_on};
 use super::quorums::Quorums;
 use super::response::Response;
-use super::script::Host;
-use super::shared::Shared;
 use crate::broken::mutant;
 use crate::message::lock::LockNeed;
 use crate::message::operation::Operation;
@@ -23,13 +22,12 @@ use std::sync::atomic::Ordering;
 /// The keys as one command sees them. It keeps the rights that it started with across a later `AUTH`.
 pub(crate) struct Database<B> {
     pub(super) backend: Rc<B>,
-    pub(super) shared: Rc<Shared>,
+    pub(super) listener: Rc<Listener>,
     pub(super) mode: Mode,
     /// For commands that name no keys. The keys of the others include their database.
     pub(super) selected: DatabaseId,
     /// For plain requests.
     pub(super) quorums: Quorums,
-    pub(super) script_host: Option<Rc<dyn Host>>,
 }
 
 /// Where a command's reads and writes go.
@@ -89,33 +87,37 @@ impl<B: RedisBackend> Backend for Database<B> {
 }
 
 impl<B: RedisBackend> Database<B> {
-    pub(super) fn new(backend: B, shared: Rc<Shared>) -> Database<B> {
+    pub(super) fn new(backend: B, listener: Rc<Listener>) -> Database<B> {
         Database {
             backend: Rc::new(backend),
-            quorums: shared.policy.quorums,
-            shared,
+            quorums: listener.policy.quorums,
+            listener,
             mode: Mode::Direct,
             selected: DatabaseId::DEFAULT,
-            script_host: None,
         }
+    }
+
+    /// A database with a listener of its own.
+    #[cfg(test)]
+    pub(super) fn with_policy(backend: B, policy: super::listener::Policy) -> Database<B> {
+        Database::new(backend, Rc::new(Listener::new(policy, super::listener::Reads::new(0).into())))
     }
 
     #[inline]
     pub(super) fn in_mode(&self, mode: Mode) -> Database<B> {
         Database {
             backend: self.backend.clone(),
-            shared: self.shared.clone(),
+            listener: self.listener.clone(),
             mode,
             selected: self.selected,
             quorums: self.quorums,
-            script_host: self.script_host.clone(),
         }
     }
 
     /// True if every command on the key must be a conditional operation. False on a copy, whose commit is conditional already.
     #[inline]
     pub(super) fn is_linearizable(&self, key: &[u8]) -> bool {
-        self.shared.policy.linearizable.iter().any(|prefix| key_name(key).starts_with(prefix))
+        self.listener.policy.linearizable.iter().any(|prefix| key_name(key).starts_with(prefix))
             && !matches!(self.mode, Mode::Staged(_))
     }
 
@@ -159,8 +161,8 @@ impl<B: RedisBackend> Database<B> {
     async fn read_watched(&self, watches: &Watches, key: &Bytes, part: Part) -> Result<Option<Found>, Failure> {
         mutant!(WatchedReadSloppy, return self.peek(key, part).await);
 
-        let tag = watches.contains(key).then(|| multi::operation(key, &Part::whole_sample()));
-        let operations = [multi::operation(key, &part).returning_value()].into_iter().chain(tag);
+        let tag = watches.contains(key).then(|| step_on(key, &Part::whole_sample()));
+        let operations = [step_on(key, &part).returning_value()].into_iter().chain(tag);
         let mut results = self.backend.transact(Transaction::new(operations)).await?.results.into_iter();
 
         let read = results.next().ok_or_else(unexpected_reply)?;
@@ -266,9 +268,9 @@ impl<B: RedisBackend> Database<B> {
 
     /// Counts a hit or a miss. A copy does not, since its commands may run several times.
     pub(super) fn count_lookup(&self, is_hit: bool) {
-        let global = &self.shared.global;
+        let reads = &self.listener.reads;
         if !self.is_staged() {
-            if is_hit { &global.hits } else { &global.misses }.fetch_add(1, Ordering::Relaxed);
+            if is_hit { &reads.hits } else { &reads.misses }.fetch_add(1, Ordering::Relaxed);
         }
     }
 
@@ -285,8 +287,8 @@ impl<B: RedisBackend> Database<B> {
             }
         }
 
-        self.shared.global.hits.fetch_add(hits, Ordering::Relaxed);
-        self.shared.global.misses.fetch_add(misses, Ordering::Relaxed);
+        self.listener.reads.hits.fetch_add(hits, Ordering::Relaxed);
+        self.listener.reads.misses.fetch_add(misses, Ordering::Relaxed);
         replies
     }
 
@@ -294,8 +296,8 @@ impl<B: RedisBackend> Database<B> {
     #[inline]
     pub(super) fn count_hidden(&self, siblings: u32) {
         if siblings > 0 {
-            self.shared.global.resolved.fetch_add(1, Ordering::Relaxed);
-            self.shared.global.hidden.fetch_add(u64::from(siblings), Ordering::Relaxed);
+            self.listener.reads.resolved.fetch_add(1, Ordering::Relaxed);
+            self.listener.reads.hidden.fetch_add(u64::from(siblings), Ordering::Relaxed);
         }
     }
 }

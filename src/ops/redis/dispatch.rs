@@ -3,19 +3,16 @@
 use super::backend::RedisBackend;
 use super::command::{Args, Command, Handler, Local};
 use super::database::{Database, Mode};
-use super::feature::Feature;
 use super::multi::{self, Multi};
 use super::plain::{Plain, Runner};
-use super::property::{Flag, Group};
-use super::queue::{CommandFuture, KeyAccess};
+use super::property::Flag;
+use super::queue::KeyAccess;
 use super::quorums::Quorums;
-use super::response::{CommandResult, Response, wrong_arity};
-use super::script::Host;
+use super::response::{CommandFuture, CommandResult, Response, wrong_arity};
+use super::script::{self, Host};
 use super::select::{parse_database, qualify_keys};
-use super::shared::Shared;
+use super::shared::{Environment, Shared};
 use super::turn::Turn;
-use super::{sorted_sets, unsupported};
-use crate::limits::VALUE_BYTES_MAX;
 use crate::message::{DatabaseId, Quorum};
 use bytes::Bytes;
 use std::rc::Rc;
@@ -50,6 +47,7 @@ pub trait Connection {
 /// A connection's rights, watches and open block.
 pub struct Session<B: RedisBackend> {
     pub(super) db: Rc<Database<B>>,
+    pub(super) env: Environment,
     pub(crate) multi: Multi<B>,
     /// That of the connection's queue.
     pub(crate) turn: Arc<Turn>,
@@ -74,7 +72,13 @@ pub enum Step {
 impl<B: RedisBackend> Session<B> {
     /// The state of a new connection.
     pub fn new(backend: B, shared: Rc<Shared>) -> Session<B> {
-        Session { db: Rc::new(Database::new(backend, shared)), multi: Multi::default(), turn: Arc::default(), last_command: None }
+        Session {
+            db: Rc::new(Database::new(backend, shared.listener.clone())),
+            env: Environment { shared, script_host: None },
+            multi: Multi::default(),
+            turn: Arc::default(),
+            last_command: None,
+        }
     }
 
     /// The backend of new commands.
@@ -89,7 +93,7 @@ impl<B: RedisBackend> Session<B> {
 
     /// Runs later scripts on this host.
     pub(crate) fn set_script_host(&mut self, host: Rc<dyn Host>) {
-        self.db = Rc::new(Database { script_host: Some(host), ..self.db.in_mode(Mode::Direct) });
+        self.env.script_host = Some(host);
     }
 
     /// `SELECT index`.
@@ -119,7 +123,7 @@ impl<B: RedisBackend> Session<B> {
 
     /// `READWRITE`: later commands have the listener's quorums.
     pub fn reset_quorums(&mut self) {
-        self.set_quorums(self.db.shared.policy.quorums);
+        self.set_quorums(self.db.listener.policy.quorums);
     }
 
     fn set_quorums(&mut self, quorums: Quorums) {
@@ -182,26 +186,8 @@ fn admit<C: Connection>(
 
     let db = &connection.session().db;
     qualify_keys(db.selected, command, args)?;
-    check(db, command, args)?;
+    command.check(db, args)?;
     Ok(command)
-}
-
-/// The checks of a command that has the right number of arguments, whether a client or a script sends it.
-#[inline]
-pub(super) fn check<B: RedisBackend>(db: &Database<B>, command: &Command<B>, args: &Args) -> Result<(), Response> {
-    // Only string values may be larger. Other arguments, such as patterns, are processed without yielding.
-    if args.iter().any(|arg| arg.len() > VALUE_BYTES_MAX) && !command.accepts_large_arguments() {
-        return Err(Response::error(format!("ERR an argument of '{}' must be at most {VALUE_BYTES_MAX} bytes", command.name)));
-    }
-
-    command.authorize(db, args)?;
-    match command.handler {
-        Handler::Unsupported(reason) => Err(Response::error(reason)),
-        Handler::Flush(_) if !db.shared.policy.allowed.contains(&Feature::Flush) => Err(Response::error(unsupported::FLUSH)),
-        Handler::Script(_) if !db.shared.policy.allowed.contains(&Feature::Scripts) => Err(Response::error(unsupported::SCRIPT)),
-        Handler::Write(_) if matches!(command.group, Group::SortedSets) => sorted_sets::require_upgrade(db.backend.as_ref()),
-        _ => Ok(()),
-    }
 }
 
 /// Runs an admitted command, or creates its future.
@@ -210,15 +196,15 @@ pub(super) fn start<C: Connection>(connection: &mut C, command: &Command<C::Back
         Handler::Local(local) => connection.run(local, args),
         Handler::Transaction(control) => multi::control(connection, control, &args).unwrap_or_else(Step::Response),
         Handler::Scan(run) | Handler::Flush(run) | Handler::Read(run) | Handler::Write(run) | Handler::Channel(run) => {
-            let Session { db, multi, .. } = connection.session();
-            let access = command.access(db, &args);
+            let Session { db, env, multi, .. } = connection.session();
+            let access = command.access(&env.shared, &args);
             let db = multi.attach_watches(db);
-            Step::Async(multi::wrap_linearizable(&db, command, &args).unwrap_or_else(|| run(db, args)), access)
+            Step::Async(multi::wrap_in_block(env, &db, command, &args).unwrap_or_else(|| run(db, args)), access)
         }
-        Handler::Script(run) => {
-            let Session { db, multi, .. } = connection.session();
-            let access = command.access(db, &args);
-            Step::Async(run(multi.attach_watches(db), args), access)
+        Handler::Script => {
+            let Session { db, env, multi, .. } = connection.session();
+            let access = command.access(&env.shared, &args);
+            Step::Async(script::start(env, multi.attach_watches(db), command, args), access)
         }
         Handler::Unsupported(reason) => Step::Response(Response::error(reason)),
     }

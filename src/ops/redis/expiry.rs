@@ -1,9 +1,9 @@
 //! Key expiry: SET's time options and the EXPIRE and TTL commands.
 
+use super::arguments::parse_integer;
 use super::backend::RedisBackend;
 use super::database::Database;
 use super::response::{CommandResult, Response};
-use super::strings::parse_integer;
 use crate::limits::TTL_MS_MAX;
 use crate::message::operation::{Action, Conditional, Operation, Returns};
 use crate::message::{Condition, Expiry};
@@ -181,7 +181,6 @@ async fn report_expiry(db: &Database<impl RedisBackend>, args: &[Bytes], convert
 mod tests {
     use super::*;
     use crate::message::{Found, Reply};
-    use crate::ops::redis::Shared;
     use crate::ops::testing::{backend, found, run};
     use crate::vclock::{Actor, Dot};
 
@@ -191,7 +190,7 @@ mod tests {
         let sample = Found { dots, ..found(r#"{"a":"1","b":"2"}"#, 0) };
         for stood_in in [0, 1] {
             let backend = backend([Reply::Found(sample.clone()), Reply::Found(Found { stood_in, ..sample.clone() })], []);
-            let db = Database::new(backend, Shared::new(Default::default(), 0).into());
+            let db = Database::with_policy(backend, Default::default());
             assert_eq!(run(db.run(&"k".into(), Operation::Persist)).is_err(), stood_in > 0);
         }
     }

@@ -2,11 +2,11 @@
 
 use super::backend::RedisBackend;
 use super::database::Database;
+use super::failures::Failures;
 use super::keys::remove;
 use super::quorums::Quorums;
 use super::response::{CommandResult, Response, syntax_error};
 use super::scan::fetch_page;
-use super::strings::Failures;
 use crate::auth::{BucketKey, Role};
 use crate::concurrent::for_each_concurrent;
 use crate::limits::RESP_CONCURRENT_KEYS;
@@ -42,7 +42,7 @@ async fn flush(db: &Database<impl RedisBackend>, args: &[Bytes], scope: Scope) -
     tracing::info!(by = db.backend.user(), ?scope, db = %db.selected, "deleting all keys for a Redis client");
 
     // Like the read inside any other write, the scan ignores READONLY.
-    let reader = db.with_quorums(if db.writes_to_minority().await { db.shared.policy.quorums } else { Quorums::default() });
+    let reader = db.with_quorums(if db.writes_to_minority().await { db.listener.policy.quorums } else { Quorums::default() });
     let first = if scope == Scope::Everything { DatabaseId::DEFAULT } else { db.selected };
     let mut scan = Scan::of(first.key(b""));
     let mut failures = Failures::default();
@@ -136,11 +136,11 @@ async fn delete(db: &Database<impl RedisBackend>, key: &Bytes, scope: Scope) -> 
 mod tests {
     use super::*;
     use crate::message::{FailureKind, KeyResult, Listed, Quorum, Reply, Request, TransactionOutcome, TransactionReply};
-    use crate::ops::redis::{Policy, Shared};
+    use crate::ops::redis::Policy;
     use crate::ops::testing::{MockBackend, backend, found, run};
 
     fn database(backend: &MockBackend) -> Database<MockBackend> {
-        Database::new(backend.clone(), Shared::new(Policy::default(), 0).into())
+        Database::with_policy(backend.clone(), Policy::default())
     }
 
     /// A page that is not the last.
@@ -181,7 +181,7 @@ mod tests {
         for w in [Quorum::Default, Quorum::Exactly(1)] {
             let backend = backend([Reply::Failed(Failure::new(FailureKind::BadRequest, "refused"))], []);
             let policy = Policy { quorums: Quorums { r: Quorum::Exactly(1), w }, ..Policy::default() };
-            assert!(run(flushdb(&Database::new(backend.clone(), Shared::new(policy, 0).into()), &["FLUSHDB".into()])).is_err());
+            assert!(run(flushdb(&Database::with_policy(backend.clone(), policy), &["FLUSHDB".into()])).is_err());
             assert!(matches!(&backend.requests.borrow()[..], [Request::List(list)] if list.r == w));
         }
     }

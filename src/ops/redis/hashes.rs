@@ -2,11 +2,11 @@
 //!
 //! Names and values that are not UTF-8 are escaped like set members. A member that is not a string reads as its JSON text.
 
+use super::arguments::parse_integer;
 use super::backend::RedisBackend;
 use super::database::Database;
 use super::member_scan;
-use super::response::{CommandResult, Response, wrong_arity, wrong_type};
-use super::strings::{bounded, parse_integer};
+use super::response::{CommandResult, Response, bounded, wrong_arity, wrong_type};
 use crate::limits::{DOCUMENT_BYTES_MAX, PATH_BYTES_MAX};
 use crate::message::operation::{Field, Operation};
 use crate::message::{Found, Value};

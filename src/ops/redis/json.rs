@@ -3,8 +3,7 @@
 use super::backend::RedisBackend;
 use super::database::Database;
 use super::json_path::JsonPath;
-use super::response::{CommandResult, Response, syntax_error, wrong_arity, wrong_type};
-use super::strings::response_too_large;
+use super::response::{CommandResult, Response, response_too_large, syntax_error, wrong_arity, wrong_type};
 use crate::limits::RESP_RESPONSE_BYTES_MAX;
 use crate::message::Value;
 use crate::message::operation::{JsonWrite, Operation};

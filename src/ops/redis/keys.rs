@@ -1,24 +1,17 @@
 //! Commands for keys of any type, such as DEL, EXISTS and TYPE.
 
+use super::arguments::check_key;
 use super::backend::RedisBackend;
 use super::database::Database;
+use super::failures::Failures;
 use super::response::{CommandResult, Response, wrong_arity};
-use super::strings::Failures;
 use crate::concurrent::for_each_concurrent;
-use crate::limits::{KEY_BYTES_MAX, RESP_CONCURRENT_KEYS};
+use crate::limits::RESP_CONCURRENT_KEYS;
 use crate::message::operation::Operation;
 use crate::message::{Found, Value};
 use crate::vclock::{KeyType, PageRequest};
 use bytes::Bytes;
 use std::collections::BTreeSet;
-
-/// Refuses an invalid key, so that a write of several keys can fail before it has changed any.
-pub(super) fn check_key(key: &[u8]) -> Result<(), Response> {
-    match key.len() {
-        1..=KEY_BYTES_MAX => Ok(()),
-        length => Err(Response::error(format!("ERR a key must be 1 to {KEY_BYTES_MAX} bytes, got {length}"))),
-    }
-}
 
 /// `DEL key …` and `UNLINK key …`: returns the number of keys that existed.
 pub(super) async fn del(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {

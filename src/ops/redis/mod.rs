@@ -5,6 +5,8 @@
 //! Every write holds a `lock` on its key: a plain one through `update`, a transaction through `Database::transact`. Only a
 //! listener with small `quorums` writes without locks.
 
+mod access;
+mod arguments;
 mod atomic;
 mod backend;
 mod channels;
@@ -15,6 +17,7 @@ mod cursors;
 mod database;
 mod dispatch;
 mod expiry;
+mod failures;
 mod feature;
 mod flush;
 pub mod glob;
@@ -22,6 +25,7 @@ mod hashes;
 mod json;
 pub mod json_path;
 mod keys;
+mod listener;
 mod lock;
 mod member_scan;
 mod multi;
@@ -47,19 +51,21 @@ mod text;
 mod turn;
 mod unsupported;
 mod update;
+mod whole_reads;
 
+pub(crate) use arguments::parse_integer;
 pub use backend::{Authorizer, RedisBackend, Uploaded};
 pub(crate) use channels::SWITCH_MASTER;
 pub(crate) use command::Command;
 pub use command::{Args, Local};
 pub use dispatch::{Connection, Session, Step, dispatch};
 pub use feature::{Feature, ParseFeatureError};
+pub use listener::Policy;
 pub use plain::{Plain, Run, Runner};
-pub use queue::{CommandFuture, KeyAccess, Queue};
+pub use queue::{KeyAccess, Queue};
 pub use quorums::Quorums;
 pub(crate) use response::syntax_error;
-pub use response::{CommandResult, Response};
+pub use response::{CommandFuture, CommandResult, Response};
 pub(crate) use shared::Global;
-pub use shared::{Policy, Shared};
-pub(crate) use strings::parse_integer;
+pub use shared::Shared;
 pub(crate) use turn::Turn;

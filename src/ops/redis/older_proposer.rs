@@ -24,7 +24,7 @@ pub(super) async fn run(db: &Database<impl RedisBackend>, key: &Bytes, operation
         return Ok(conditional.returns.outcome(applied.is_met).into());
     }
 
-    db.shared.unproposed.run(db, XxHash3_64::oneshot(key), slice::from_ref(key), Unproposed(operation)).await.result
+    db.listener.unproposed.run(db, XxHash3_64::oneshot(key), slice::from_ref(key), Unproposed(operation)).await.result
 }
 
 impl Job for Unproposed {

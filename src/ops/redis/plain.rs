@@ -3,14 +3,10 @@
 use super::backend::RedisBackend;
 use super::command::{Args, Command};
 use super::database::Database;
-use super::hashes::Hash;
 use super::objects;
 use super::property::PlainForm;
-use super::queue::CommandFuture;
-use super::response::{CommandResult, Response, wrong_type};
-use super::sets::as_set;
-use super::text::{Text, text_reply};
-use crate::message::Found;
+use super::response::{CommandFuture, ReadAs, Response, wrong_type};
+use super::text::Text;
 use crate::message::update::KeyUpdate;
 use crate::message::values::BriefReply;
 use bytes::Bytes;
@@ -34,34 +30,6 @@ pub enum Run {
     Gets(Vec<Bytes>, ReadAs),
     /// The writes, which have distinct keys.
     Updates(Vec<KeyUpdate>),
-}
-
-/// The reply that a command makes of a whole value.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum ReadAs {
-    /// `GET`.
-    Text,
-    /// `HGETALL`.
-    Hash,
-    /// `HKEYS`.
-    FieldNames,
-    /// `HVALS`.
-    FieldValues,
-    /// `SMEMBERS`.
-    Set,
-}
-
-impl ReadAs {
-    pub(super) fn reply(self, found: Option<Found>) -> CommandResult {
-        let pair = |(name, value)| (Response::Bulk(name), Response::Bulk(value));
-        Ok(match self {
-            ReadAs::Text => text_reply(found)?,
-            ReadAs::Hash => Response::Map(Hash::of(found)?.fields.into_iter().map(pair).collect()),
-            ReadAs::FieldNames => Response::Array(Hash::of(found)?.fields.into_keys().map(Response::Bulk).collect()),
-            ReadAs::FieldValues => Response::Array(Hash::of(found)?.fields.into_values().map(Response::Bulk).collect()),
-            ReadAs::Set => Response::Set(as_set(found)?.into_iter().map(Response::Bulk).collect()),
-        })
-    }
 }
 
 /// Starts runs.

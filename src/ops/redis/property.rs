@@ -1,7 +1,6 @@
 //! The properties of a command, which are columns of the command table.
 
-use super::plain::ReadAs;
-use super::response::Response;
+use super::response::{ReadAs, Response};
 use crate::message::operation::Operation;
 use bytes::Bytes;
 
@@ -44,6 +43,8 @@ pub(super) enum Flag {
     OneTransaction,
     /// Reads its key several times, and so needs a block to be linearizable.
     SeveralReads,
+    /// Takes several steps that must be atomic on any key, and so runs as a block even on its own.
+    AlwaysBlock,
     /// Is not limited to the selected database.
     AllDatabases,
     /// Sends a message to the channel in its first argument.

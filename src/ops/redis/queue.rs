@@ -7,20 +7,16 @@
 //! If it comes upon large values, it is split, and each of those is read alone.
 
 use super::plain::{Plain, Run, Runner};
-use super::response::{CommandResult, Response};
+use super::response::{CommandFuture, Response};
 use super::turn::Turn;
 use crate::broken::mutant;
 use crate::limits::{RESP_IN_FLIGHT_BYTES_MAX, VALUE_BYTES_MAX};
 use smallvec::{SmallVec, smallvec};
 use std::collections::VecDeque;
-use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use twox_hash::XxHash3_64;
-
-/// A command's future. It does nothing until polled.
-pub type CommandFuture = Pin<Box<dyn Future<Output = CommandResult>>>;
 
 /// The keys that a command accesses.
 #[derive(Clone, PartialEq, Eq, Debug)]

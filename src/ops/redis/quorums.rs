@@ -52,7 +52,7 @@ impl<B: RedisBackend> Database<B> {
             Quorum::Exactly(1) => true,
             // Boxed, so that the future of an ordered write stays small.
             Quorum::Exactly(w) => {
-                Box::pin(self.shared.replicas.get(&*self.backend)).await.is_some_and(|replicas| usize::from(w) <= replicas / 2)
+                Box::pin(self.listener.replicas.get(&*self.backend)).await.is_some_and(|replicas| usize::from(w) <= replicas / 2)
             }
         }
     }
@@ -84,7 +84,7 @@ impl<B: RedisBackend> Database<B> {
 mod tests {
     use super::*;
     use crate::message::RingTable;
-    use crate::ops::redis::{Policy, Shared};
+    use crate::ops::redis::Policy;
     use crate::ops::testing::{backend, run};
     use crate::ring::ClusterId;
 
@@ -93,7 +93,7 @@ mod tests {
         for (w, replicas, is_minority) in [(2, 3, false), (2, 4, true), (3, 6, true), (4, 6, false), (4, 3, false)] {
             let ring = RingTable { owners: vec![(0..replicas).collect()], cluster: ClusterId(1), replicas: 7, members: Vec::new() };
             let policy = Policy { quorums: Quorums { w: Quorum::Exactly(w), ..Quorums::default() }, ..Policy::default() };
-            let db = Database::new(backend([Reply::Ring(ring)], []), Shared::new(policy, 0).into());
+            let db = Database::with_policy(backend([Reply::Ring(ring)], []), policy);
             assert_eq!([(); 2].map(|()| run(db.writes_to_minority())), [is_minority; 2], "W = {w} of {replicas}");
         }
     }

@@ -1,8 +1,8 @@
 //! RENAME and RENAMENX, between keys that share a hash tag. Each is a block that writes one key and deletes the other.
 
+use super::arguments::check_key;
 use super::backend::RedisBackend;
 use super::database::Database;
-use super::keys::check_key;
 use super::response::{CommandResult, Response};
 use crate::limits::{DOCUMENT_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::message::{Body, Expiry, KeyOperation, Manifest, Mutation, Value};

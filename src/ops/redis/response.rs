@@ -1,15 +1,19 @@
 //! The responses of commands, and the errors that they share.
 
-use super::plain::ReadAs;
+use crate::limits::RESP_RESPONSE_BYTES_MAX;
 use crate::message::operation::{OperationError, Outcome};
-use crate::message::{Failure, FailureKind, Manifest, ObjectId};
+use crate::message::{Failure, FailureKind, Manifest, ObjectId, key_name};
 use crate::vclock::sorted::Score;
 use bytes::Bytes;
 use std::borrow::Cow;
 use std::ops::Range;
+use std::pin::Pin;
 
 /// A success or error response.
 pub type CommandResult = Result<Response, Response>;
+
+/// A command's future. It does nothing until polled.
+pub type CommandFuture = Pin<Box<dyn Future<Output = CommandResult>>>;
 
 /// The response to a command.
 #[derive(Clone, PartialEq, Debug)]
@@ -46,6 +50,21 @@ pub enum Response {
     Pushes(Vec<Vec<Response>>),
     /// In the result of a run, a key that is too large to be read with others. The queue reads it alone, so no client gets this.
     Unread(Bytes, ReadAs),
+}
+
+/// The reply that a command makes of a whole value.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ReadAs {
+    /// `GET`.
+    Text,
+    /// `HGETALL`.
+    Hash,
+    /// `HKEYS`.
+    FieldNames,
+    /// `HVALS`.
+    FieldValues,
+    /// `SMEMBERS`.
+    Set,
 }
 
 /// The first word of an error.
@@ -218,6 +237,21 @@ pub(super) fn wrong_arity(command: &str) -> Response {
 
 pub(super) fn wrong_type() -> Response {
     Response::error("WRONGTYPE Operation against a key holding the wrong kind of value")
+}
+
+/// The error for a response that is too large to buffer.
+pub(super) fn response_too_large(advice: &str) -> Response {
+    Response::error(format!("ERR the response exceeds {} bytes: {advice}", RESP_RESPONSE_BYTES_MAX))
+}
+
+/// Refuses a response that is too large to buffer.
+pub(super) fn bounded(response: Response) -> CommandResult {
+    if response.bytes() > RESP_RESPONSE_BYTES_MAX { Err(response_too_large("ask for less at a time")) } else { Ok(response) }
+}
+
+/// A key as its client names it.
+pub(super) fn name_reply(key: &Bytes) -> Response {
+    Response::Bulk(key.slice_ref(key_name(key)))
 }
 
 #[cfg(test)]

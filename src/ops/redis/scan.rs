@@ -1,12 +1,11 @@
 //! SCAN, KEYS and DBSIZE. They list keys in order from a read quorum of each partition.
 
+use super::arguments::parse_integer;
 use super::backend::RedisBackend;
 use super::database::Database;
 use super::glob::Pattern;
 use super::keys::type_name;
-use super::response::{CommandResult, Response, syntax_error};
-use super::select::name_reply;
-use super::strings::{parse_integer, response_too_large};
+use super::response::{CommandResult, Response, name_reply, response_too_large, syntax_error};
 use crate::concurrent::for_each_concurrent;
 use crate::limits::{KEY_BYTES_MAX, RESP_CONCURRENT_KEYS};
 use crate::limits::{RESP_COUNTED_KEYS_MAX, RESP_RESPONSE_BYTES_MAX, SCAN_PAGE_KEYS_MAX};
@@ -79,7 +78,7 @@ pub(super) async fn scan(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Co
     let scan = ScanOptions::parse(&args[2..])?;
     let after = match cursor {
         0 => Bytes::new(),
-        _ => db.shared.global.cursors().resume_key(db.backend.user(), cursor).ok_or_else(|| {
+        _ => db.listener.reads.cursors().resume_key(db.backend.user(), cursor).ok_or_else(|| {
             Response::error(
                 "ERR invalid cursor: it has expired, predates a restart or belongs to another peer or token; restart the scan at 0 \
                      and stay on one peer",
@@ -93,9 +92,9 @@ pub(super) async fn scan(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Co
 
     let page = fetch_page(db, &scan.scan_after(db.selected, after)).await?;
     let next = if let Some(next) = page.next {
-        db.shared.global.cursors().advance(db.backend.user(), cursor, next.after)
+        db.listener.reads.cursors().advance(db.backend.user(), cursor, next.after)
     } else {
-        db.shared.global.cursors().finish(db.backend.user(), cursor);
+        db.listener.reads.cursors().finish(db.backend.user(), cursor);
         0
     };
 

@@ -1,11 +1,11 @@
 //! SELECT, and the keys that a command's names have in the selected database. Handlers see only those keys.
 
+use super::arguments::parse_integer;
 use super::backend::RedisBackend;
 use super::command::{Args, Command};
 use super::response::Response;
-use super::strings::parse_integer;
 use crate::limits::KEY_BYTES_MAX;
-use crate::message::{DatabaseId, is_reserved_name, key_name};
+use crate::message::{DatabaseId, is_reserved_name};
 use bytes::Bytes;
 
 /// The argument of SELECT.
@@ -38,9 +38,4 @@ fn qualify(database: DatabaseId, name: &[u8]) -> Result<Bytes, Response> {
         )));
     }
     Ok(key)
-}
-
-/// A key as its client names it.
-pub(super) fn name_reply(key: &Bytes) -> Response {
-    Response::Bulk(key.slice_ref(key_name(key)))
 }

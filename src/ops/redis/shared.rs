@@ -1,54 +1,33 @@
-//! The state that the connections to one listener share.
+//! The state that blocks and scripts need besides their keys: per connection, per thread and per listener.
 
-use super::combine::{Groups, Unproposed};
-use super::cursors::Cursors;
-use super::feature::Feature;
+use super::combine::Groups;
+use super::listener::{Listener, Policy, Reads};
 use super::multi::Block;
-use super::quorums::{Quorums, ReplicaCount};
-use super::script::{Cache, Vm};
-use super::update::Updates;
-use bytes::Bytes;
+use super::script::{Cache, Host, Vm};
 use std::cell::Cell;
-use std::sync::atomic::AtomicU64;
+use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The settings of a listener's commands.
-#[derive(Clone, Default, Debug)]
-pub struct Policy {
-    /// The optional commands that are enabled.
-    pub allowed: Vec<Feature>,
-    /// Commands on keys with one of these prefixes, in any database, are conditional operations.
-    pub linearizable: Vec<Bytes>,
-    /// The quorums of plain commands on other keys.
-    pub quorums: Quorums,
+/// Where the blocks and scripts of one connection run.
+#[derive(Clone)]
+pub(super) struct Environment {
+    pub(super) shared: Rc<Shared>,
+    pub(super) script_host: Option<Rc<dyn Host>>,
 }
 
-/// The state of one thread's connections. Commands are combined within a thread; locks order them with those of other threads, as
-/// with those of other peers.
+/// The state of one thread's connections.
 pub struct Shared {
-    pub(super) policy: Policy,
-    pub(super) replicas: ReplicaCount,
-    pub(super) updates: Updates,
+    pub(super) listener: Rc<Listener>,
     pub(super) blocks: Groups<Block>,
-    pub(super) unproposed: Groups<Unproposed>,
     /// Kept between scripts, on a thread that runs them.
     pub(super) interpreter: Cell<Option<Vm>>,
-    pub(super) global: Arc<Global>,
+    global: Arc<Global>,
 }
 
 /// The state of all threads.
 pub(crate) struct Global {
-    /// A client with a pool continues its scan on any connection.
-    cursors: Mutex<Cursors>,
+    pub(crate) reads: Arc<Reads>,
     scripts: Mutex<Cache>,
-    /// Reads that have found their key.
-    pub(crate) hits: AtomicU64,
-    /// Reads of missing keys.
-    pub(crate) misses: AtomicU64,
-    /// Reads resolved by last-writer-wins.
-    pub(crate) resolved: AtomicU64,
-    /// Siblings hidden by those reads.
-    pub(crate) hidden: AtomicU64,
 }
 
 impl Shared {
@@ -58,36 +37,18 @@ impl Shared {
     }
 
     pub(crate) fn for_thread(policy: Policy, global: Arc<Global>) -> Shared {
-        Shared {
-            policy,
-            replicas: ReplicaCount::default(),
-            updates: Updates::default(),
-            blocks: Groups::default(),
-            unproposed: Groups::default(),
-            interpreter: Cell::new(None),
-            global,
-        }
+        let listener = Rc::new(Listener::new(policy, global.reads.clone()));
+        Shared { listener, blocks: Groups::default(), interpreter: Cell::new(None), global }
+    }
+
+    pub(super) fn scripts(&self) -> MutexGuard<'_, Cache> {
+        self.global.scripts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Global {
     /// See [`Shared::new`] for `random`.
     pub(crate) fn new(random: u64) -> Global {
-        Global {
-            cursors: Mutex::new(Cursors::new(random)),
-            scripts: Mutex::default(),
-            hits: AtomicU64::new(0),
-            misses: AtomicU64::new(0),
-            resolved: AtomicU64::new(0),
-            hidden: AtomicU64::new(0),
-        }
-    }
-
-    pub(super) fn scripts(&self) -> MutexGuard<'_, Cache> {
-        self.scripts.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(crate) fn cursors(&self) -> MutexGuard<'_, Cursors> {
-        self.cursors.lock().unwrap_or_else(PoisonError::into_inner)
+        Global { reads: Arc::new(Reads::new(random)), scripts: Mutex::default() }
     }
 }

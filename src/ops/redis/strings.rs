@@ -1,16 +1,16 @@
 //! String commands, such as GET and SET.
 
+use super::arguments::{check_key, parse_integer};
 use super::backend::RedisBackend;
 use super::database::Database;
 use super::expiry::parse_expiry;
-use super::keys::check_key;
-use super::response::{CommandResult, Response, wrong_arity};
+use super::failures::Failures;
+use super::response::{CommandResult, Response, response_too_large, wrong_arity};
 use super::string_options::SetOptions;
 use super::text::{Text, text_reply};
 use crate::concurrent::for_each_concurrent;
-use crate::evaluate;
 use crate::limits::{self, RESP_CONCURRENT_KEYS};
-use crate::message::operation::{Operation, OperationError};
+use crate::message::operation::Operation;
 use crate::message::update::KeyUpdate;
 use crate::message::values::BriefReply;
 use crate::message::{Expiry, Found, Reply, Value};
@@ -136,20 +136,6 @@ async fn read_plain_keys(db: &Database<impl RedisBackend>, keys: Vec<Bytes>) -> 
     replies
 }
 
-/// The error for a response that is too large to buffer.
-pub(super) fn response_too_large(advice: &str) -> Response {
-    Response::error(format!("ERR the response exceeds {} bytes: {advice}", limits::RESP_RESPONSE_BYTES_MAX))
-}
-
-/// Refuses a response that is too large to buffer.
-pub(super) fn bounded(response: Response) -> CommandResult {
-    if response.bytes() > limits::RESP_RESPONSE_BYTES_MAX {
-        Err(response_too_large("ask for less at a time"))
-    } else {
-        Ok(response)
-    }
-}
-
 /// `SET key value [NX | XX | IFEQ value | IFNE value] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]`.
 pub(super) fn set(args: &[Bytes]) -> Result<Operation, Response> {
     Ok(SetOptions::parse(&args[3..])?.into_operation(args[2].clone()))
@@ -200,45 +186,6 @@ pub(super) fn distinct_pairs<'a>(pairs: &'a [Bytes], command: &str) -> Result<BT
     Ok(pairs.chunks_exact(2).map(|pair| (&pair[0], &pair[1])).collect())
 }
 
-/// The results of a write of several keys.
-#[derive(Default)]
-pub(super) struct Failures {
-    keys: usize,
-    failed: usize,
-    first: Option<Response>,
-    /// True if a write succeeded or has an unknown outcome.
-    may_have_written: bool,
-}
-
-impl Failures {
-    /// Records one result. Always returns true, so that `for_each_concurrent` continues.
-    pub(super) fn record(&mut self, done: Result<(), Response>) -> bool {
-        self.keys += 1;
-        self.may_have_written |= done.as_ref().err().is_none_or(Response::is_unknown);
-        if let Err(error) = done {
-            self.failed += 1;
-            self.first.get_or_insert(error);
-        }
-        true
-    }
-
-    pub(super) fn is_empty(&self) -> bool {
-        self.failed == 0
-    }
-
-    /// Returns `response` if no key failed. Only `-UNKNOWN` leaves open that some were written, so other codes are replaced.
-    pub(super) fn outcome(self, response: Response) -> CommandResult {
-        let Failures { keys, failed, first, may_have_written } = self;
-        match first {
-            None => Ok(response),
-            Some(Response::Error(first)) if keys > 1 && may_have_written => Err(Response::error(format!(
-                "UNKNOWN the command may have applied in part, so repeat it: {failed} of {keys} keys failed, the first with {first}"
-            ))),
-            Some(error) => Err(error),
-        }
-    }
-}
-
 /// Reads a key as a string; `None` if it is missing.
 async fn get_text(db: &Database<impl RedisBackend>, key: &Bytes) -> Result<Option<Text>, Response> {
     db.get(key).await?.map(Text::of).transpose()
@@ -277,10 +224,6 @@ fn range(length: u64, start: i64, end: i64) -> Range<u64> {
     start as u64..end as u64 + 1
 }
 
-pub(crate) fn parse_integer(arg: &[u8]) -> Result<i64, Response> {
-    Ok(evaluate::parse_integer(arg).ok_or(OperationError::NotAnInteger)?)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -303,13 +246,5 @@ mod tests {
         }
         assert_eq!(range(0, 0, -1), 0..0);
         assert_eq!(range(1 << 40, 1 << 32, -1), 1 << 32..1 << 40);
-    }
-
-    #[test]
-    fn integers_reject_fractions_plus_signs_and_overflow() {
-        assert_eq!((parse_integer(b"-5"), parse_integer(b"9223372036854775807")), (Ok(-5), Ok(i64::MAX)));
-        for invalid in [&b""[..], b"+5", b"1.0", b"9223372036854775808", b" 1", b"x"] {
-            assert!(parse_integer(invalid).is_err(), "{}", invalid.escape_ascii());
-        }
     }
 }

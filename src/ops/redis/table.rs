@@ -6,35 +6,24 @@
 use super::backend::RedisBackend;
 use super::command::Handler::{self, Channel, Flush, Read, Scan, Script, Transaction, Write};
 use super::command::Keys::{self, All, Counted, CountedFirst, First, Pairs};
-use super::command::{Command, Local};
-use super::multi::{self, Control};
-use super::plain::ReadAs;
+use super::command::{Command, Control, Local};
 use super::property::Flag::{
-    self, AllDatabases, Introspection, NoAuth, NoBlock, NotQueued, OneTransaction, Publishes, ReadOnlyScript, ScriptByDigest,
-    SeveralReads, WhileSubscribed,
+    self, AllDatabases, AlwaysBlock, Introspection, NoAuth, NoBlock, NotQueued, OneTransaction, Publishes, ReadOnlyScript,
+    ScriptByDigest, SeveralReads, WhileSubscribed,
 };
 use super::property::Group::{
     self, Connection, Generic, Hashes, Json, PubSub, Scripting, Server, Sets, SortedSets, Strings, Transactions,
 };
 use super::property::{Members, PlainForm, TypeGuard};
+use super::response::ReadAs;
 use super::{
-    atomic, channels, counters, expiry, flush, hashes, json, keys, rename, scan, script, sets, sorted_sets as zsets, strings,
-    unsupported,
+    atomic, channels, counters, expiry, flush, hashes, json, keys, rename, scan, sets, sorted_sets as zsets, strings, unsupported,
 };
 
 /// Turns a handler into a function that returns a future which owns the arguments.
 macro_rules! run {
     ($handler:path) => {
         |db, args| Box::pin(async move { $handler(&db, &args).await })
-    };
-}
-
-/// The same for a handler that must run on a copy of its keys.
-macro_rules! run_staged {
-    ($handler:path) => {
-        |db, args| {
-            Box::pin(async move { if db.is_staged() { $handler(&db, &args).await } else { multi::run_as_block(&db, args).await } })
-        }
     };
 }
 
@@ -61,7 +50,7 @@ const fn command<B>(
     summary: &'static str,
 ) -> Command<B> {
     // Guarding values is always safe, so a command that may write has to opt in to guarding only types.
-    let type_guard = if matches!(handler, Handler::Write(_) | Handler::Script(_)) { TypeGuard::Never } else { TypeGuard::Always };
+    let type_guard = if matches!(handler, Handler::Write(_) | Handler::Script) { TypeGuard::Never } else { TypeGuard::Always };
     Command { name, group, arity, keys, handler, summary, flags: &[], plain: None, members: None, type_guard }
 }
 
@@ -145,12 +134,10 @@ impl<B: RedisBackend> Command<B> {
         command("discard", Transactions, 1, Keys::None, Transaction(Control::Discard), "Drops a block.").flags(&[NotQueued]),
         refuse("dump", unsupported::DUMP),
         local("echo", Server, 2, Local::Echo, "Returns its argument."),
-        command("eval", Scripting, -3, Counted, Script(script::eval), "Runs a Lua script atomically."),
-        command("eval_ro", Scripting, -3, Counted, Script(script::eval), "Runs a Lua script that only reads.")
-            .flags(&[ReadOnlyScript]),
-        command("evalsha", Scripting, -3, Counted, Script(script::eval), "Runs a cached script atomically.")
-            .flags(&[ScriptByDigest]),
-        command("evalsha_ro", Scripting, -3, Counted, Script(script::eval), "Runs a cached script that only reads.")
+        command("eval", Scripting, -3, Counted, Script, "Runs a Lua script atomically."),
+        command("eval_ro", Scripting, -3, Counted, Script, "Runs a Lua script that only reads.").flags(&[ReadOnlyScript]),
+        command("evalsha", Scripting, -3, Counted, Script, "Runs a cached script atomically.").flags(&[ScriptByDigest]),
+        command("evalsha_ro", Scripting, -3, Counted, Script, "Runs a cached script that only reads.")
             .flags(&[ReadOnlyScript, ScriptByDigest]),
         command("exec", Transactions, 1, Keys::None, Transaction(Control::Exec), "Runs a block, atomically within one hash tag.")
             .flags(&[NotQueued]),
@@ -366,8 +353,9 @@ impl<B: RedisBackend> Command<B> {
         refuse("randomkey", unsupported::RANDOM),
         local("readonly", Server, 1, Local::Readonly, "Makes the connection's reads ask one replica."),
         local("readwrite", Server, 1, Local::Readwrite, "Restores the listener's read quorum."),
-        command("rename", Generic, 3, All, Write(run_staged!(rename::rename)), "Renames a key within its hash tag."),
-        command("renamenx", Generic, 3, All, Write(run_staged!(rename::renamenx)), "Renames a key, unless the new name exists."),
+        command("rename", Generic, 3, All, Write(run!(rename::rename)), "Renames a key within its hash tag.").flags(&[AlwaysBlock]),
+        command("renamenx", Generic, 3, All, Write(run!(rename::renamenx)), "Renames a key, unless the new name exists.")
+            .flags(&[AlwaysBlock]),
         refuse("replicaof", unsupported::SERVER),
         local("reset", Connection, 1, Local::Reset, "Resets the connection state.").flags(&[NoAuth, NotQueued, WhileSubscribed]),
         refuse("restore", unsupported::DUMP),
@@ -383,7 +371,7 @@ impl<B: RedisBackend> Command<B> {
         refuse("save", unsupported::SERVER),
         command("scan", Generic, -2, Keys::None, Scan(run!(scan::scan)), "Iterates over keys in order."),
         command("scard", Sets, 2, First, Read(run!(sets::scard)), "Returns the size of a set."),
-        command("script", Scripting, -2, Keys::None, Script(script::manage), "Loads, tests or forgets this peer's cached scripts."),
+        command("script", Scripting, -2, Keys::None, Script, "Loads, tests or forgets this peer's cached scripts."),
         refuse("sdiff", unsupported::SET),
         refuse("sdiffstore", unsupported::SET),
         local("select", Server, 2, Local::Select, "Selects a database, from 0 to 15."),

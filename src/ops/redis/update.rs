@@ -95,7 +95,7 @@ impl<B: RedisBackend> Database<B> {
             return Box::pin(self.update_unordered(key, operation)).await;
         }
 
-        let Some(_running) = self.shared.updates.start_alone(key, &operation) else {
+        let Some(_running) = self.listener.updates.start_alone(key, &operation) else {
             return Box::pin(self.update_in_group(key, operation)).await;
         };
         reply(self.send_update(key, operation, Locking::Acquire, self.locked_quorums()).await)
@@ -105,7 +105,7 @@ impl<B: RedisBackend> Database<B> {
         // A change of expiry rewrites every version. From a stale replica, that would restore removed ones.
         let mut needs_majority = matches!(operation, Operation::ExpireAfter(_) | Operation::ExpireAt { .. } | Operation::Persist);
         mutant!(MinorityChangesExpiry, needs_majority = false);
-        let quorums = if needs_majority { Quorums::default() } else { self.shared.policy.quorums };
+        let quorums = if needs_majority { Quorums::default() } else { self.listener.policy.quorums };
 
         match self.send_update(key, operation.clone(), Locking::Unordered, quorums).await {
             Err(OperationError::NeedsTransaction) => {
@@ -126,7 +126,7 @@ impl<B: RedisBackend> Database<B> {
     }
 
     async fn update_in_group(&self, key: &Bytes, operation: Operation) -> CommandResult {
-        let updates = &self.shared.updates;
+        let updates = &self.listener.updates;
         let hash = operation.hash(key);
         let (slot, tag) = updates.slot(hash);
 
@@ -145,7 +145,7 @@ impl<B: RedisBackend> Database<B> {
         let mut running = Vec::with_capacity(updates.len());
         let mut hot_indexes = Vec::new();
         let hot = Vec::from_iter(updates.extract_if(.., |KeyUpdate { key, operation }| {
-            let mut alone = self.shared.updates.start_alone(key, operation);
+            let mut alone = self.listener.updates.start_alone(key, operation);
             mutant!(SetUnlocked, alone = None);
             mutant!(UpdateUnlocked, alone = None);
 

@@ -3,7 +3,7 @@
 use crate::message::{Attempt, Failure, FailureKind, Found, Members, Missing, PatchBody, Receipt, Reply, Request, Value};
 use crate::ops::redis::command::{Command, Handler};
 use crate::ops::redis::database::Database;
-use crate::ops::redis::{CommandFuture, Policy, Response, Shared};
+use crate::ops::redis::{CommandFuture, Policy, Response};
 use crate::ops::testing::{MockBackend, backend, found};
 use crate::ring::MemberId;
 use crate::vclock::Generation;
@@ -34,7 +34,7 @@ fn poll(command: &mut CommandFuture) -> Option<Response> {
 
 /// Starts commands that wait as one group. An earlier copy of the first makes their key hot, and is then dropped.
 fn group(backend: &MockBackend, lines: &[&'static str]) -> Vec<CommandFuture> {
-    let db = Rc::new(Database::new(backend.clone(), Rc::new(Shared::new(Policy::default(), 0))));
+    let db = Rc::new(Database::with_policy(backend.clone(), Policy::default()));
     let start = |line: &&'static str| {
         let Handler::Write(run) = Command::find(line.split(' ').next().unwrap().as_bytes()).unwrap().handler else {
             panic!("{line}")

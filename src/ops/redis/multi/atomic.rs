@@ -10,7 +10,8 @@
 //! it start over. It returns the values that it found, and the commands run again on those values to compute their replies.
 
 use super::Stage;
-use super::block::Watched;
+use super::stage::step_on;
+use super::watch::Watched;
 use crate::broken::mutant;
 use crate::limits::{RESP_EXEC_ATTEMPTS_MAX, RESP_EXEC_PAUSE_MS_MAX};
 use crate::message::{Condition, Detail, ETag, Failure, FailureKind, KeyOperation, KeyResult, Mutation, Transaction, ValueType};
@@ -81,11 +82,6 @@ struct Staged<T> {
     output: T,
     writes: Vec<(Bytes, Mutation)>,
     has_error: bool,
-}
-
-/// An operation that reports a key's tag and expiry, with siblings resolved as in other commands.
-pub(in crate::ops::redis) fn operation(key: &Bytes, sample: &Part) -> KeyOperation {
-    KeyOperation { last_writer_wins: true, ..sample.of(key) }
 }
 
 /// Runs one command on a copy of a part of its key, and commits its writes.
@@ -182,7 +178,7 @@ async fn read(db: &Database<impl RedisBackend>, keys: &[Bytes], sample: &Part) -
         return Ok(Snapshot::new());
     }
 
-    let operations = keys.iter().map(|key| operation(key, sample).returning_value());
+    let operations = keys.iter().map(|key| step_on(key, sample).returning_value());
     let outcome = db.transact(Transaction::new(operations)).await?;
     if let Mode::Watching(watches) = &db.mode {
         for (key, result) in keys.iter().zip(&outcome.results) {
@@ -226,12 +222,12 @@ async fn commit(
 ) -> Result<Option<Snapshot>, Failure> {
     // An operation on the root would read the whole key.
     let mut operations: Vec<KeyOperation> =
-        writes.into_iter().map(|(key, mutation)| operation(&key, &Part::SUMMARY).then(mutation)).collect();
+        writes.into_iter().map(|(key, mutation)| step_on(&key, &Part::SUMMARY).then(mutation)).collect();
 
     let mut guarded = Vec::new();
     for (key, read) in snapshot {
         let first = operations.iter().position(|operation| operation.key == *key).unwrap_or_else(|| {
-            operations.push(operation(key, sample));
+            operations.push(step_on(key, sample));
             operations.len() - 1
         });
 

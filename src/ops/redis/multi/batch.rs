@@ -1,19 +1,27 @@
 //! Runs a block like a pipeline: in order on each key, and concurrently otherwise.
 
 use super::replies::Replies;
-use super::{Item, wrap_linearizable};
+use super::{Item, wrap_in_block};
 use crate::limits::{RESP_IN_FLIGHT_BYTES_MAX, RESP_IN_FLIGHT_MAX};
 use crate::ops::redis::backend::RedisBackend;
+use crate::ops::redis::command::{Args, Command, Handler};
 use crate::ops::redis::database::Database;
 use crate::ops::redis::queue::Queue;
-use crate::ops::redis::response::Response;
+use crate::ops::redis::response::{CommandFuture, Response};
+use crate::ops::redis::script;
+use crate::ops::redis::shared::Environment;
 use crate::ops::redis::turn::Turn;
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
 
 /// `turn` is that of the connection's queue.
-pub(super) async fn run<B: RedisBackend>(db: &Rc<Database<B>>, items: Vec<Item<B>>, turn: Arc<Turn>) -> Response {
+pub(super) async fn run<B: RedisBackend>(
+    env: &Environment,
+    db: &Rc<Database<B>>,
+    items: Vec<Item<B>>,
+    turn: Arc<Turn>,
+) -> Response {
     let mut items = items.into_iter();
     let mut queue = Queue::within(turn);
     // Each large read waits for its own room.
@@ -25,9 +33,9 @@ pub(super) async fn run<B: RedisBackend>(db: &Rc<Database<B>>, items: Vec<Item<B
         {
             match item {
                 Item::Done(response) => queue.push_response(response, ()),
-                Item::Pending(command, run, args) => {
-                    let access = command.access(db, &args);
-                    let future = wrap_linearizable(db, command, &args).unwrap_or_else(|| run(db.clone(), args));
+                Item::Pending(command, args) => {
+                    let access = command.access(&env.shared, &args);
+                    let future = wrap_in_block(env, db, command, &args).unwrap_or_else(|| start(env, db.clone(), command, args));
                     queue.push(future, access, (), 0);
                 }
             }
@@ -41,5 +49,15 @@ pub(super) async fn run<B: RedisBackend>(db: &Rc<Database<B>>, items: Vec<Item<B
         while let Some((response, ())) = queue.take() {
             replies.push(response);
         }
+    }
+}
+
+fn start<B: RedisBackend>(env: &Environment, db: Rc<Database<B>>, command: &Command<B>, args: Args) -> CommandFuture {
+    match command.handler {
+        Handler::Read(run) | Handler::Write(run) | Handler::Scan(run) | Handler::Flush(run) | Handler::Channel(run) => {
+            run(db, args)
+        }
+        Handler::Script => script::start(env, db, command, args),
+        Handler::Local(_) | Handler::Transaction(_) | Handler::Unsupported(_) => unreachable!("{} is never pending", command.name),
     }
 }

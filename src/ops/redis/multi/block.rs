@@ -6,10 +6,10 @@
 use super::atomic::{self, NotRun, Plan};
 use super::job::Progress;
 use super::replies::Replies;
+use super::watch::Watched;
 use super::{Stage, offload};
 use crate::broken::mutant;
 use crate::limits::{RESP_COMBINED_BYTES_MAX, RESP_EXEC_ATTEMPTS_MAX, TRANSACTION_OPERATIONS_MAX};
-use crate::message::ETag;
 use crate::message::channel::ChannelCall;
 use crate::ops::redis::backend::{Authorizer, RedisBackend};
 use crate::ops::redis::combine::Job;
@@ -18,10 +18,10 @@ use crate::ops::redis::database::Database;
 use crate::ops::redis::property::{Group, Members, TypeGuard};
 use crate::ops::redis::response::Response;
 use crate::ops::redis::script::{Abort, Lane, Script};
+use crate::ops::redis::shared::Environment;
 use crate::ops::{Backend, Part, Runtime};
 use bytes::Bytes;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use twox_hash::XxHash3_64;
@@ -32,6 +32,8 @@ const COMMAND_BYTES: usize = 2 * RESP_COMBINED_BYTES_MAX / TRANSACTION_OPERATION
 /// The commands of a block that access keys or channels.
 #[derive(Clone)]
 pub(in crate::ops::redis) struct Block {
+    /// That of its connection. A group runs in that of its leader, which is its first block.
+    pub(super) env: Environment,
     pub(super) commands: Arc<[Args]>,
     /// The script of a block that is one command.
     pub(super) script: Option<Arc<Script>>,
@@ -45,24 +47,26 @@ pub(in crate::ops::redis) struct Block {
     bytes: usize,
 }
 
-/// The tag that each watched key must have.
-pub(super) type Watched<'a> = BTreeMap<&'a Bytes, Option<ETag>>;
-
 /// An array of replies, or a null one if a watch has tripped.
 type BlockResult = Result<Response, NotRun>;
 
 impl Block {
-    pub(super) fn new<B: RedisBackend>(db: &Database<B>, commands: Arc<[Args]>, script: Option<Arc<Script>>) -> Block {
+    pub(super) fn new<B: RedisBackend>(
+        env: Environment,
+        db: &Database<B>,
+        commands: Arc<[Args]>,
+        script: Option<Arc<Script>>,
+    ) -> Block {
         let mut has_scripts = false;
         let mut bytes = 0;
         for args in commands.iter() {
             let command = Command::<B>::of(args);
-            has_scripts |= matches!(command.handler, Handler::Script(_));
+            has_scripts |= matches!(command.handler, Handler::Script);
             bytes += command_bytes(command, args);
         }
 
         let authorizer = has_scripts.then(|| db.backend.authorizer());
-        Block { commands, script, authorizer, lane: Lane::Light, has_room: false, progress: Rc::default(), bytes }
+        Block { env, commands, script, authorizer, lane: Lane::Light, has_room: false, progress: Rc::default(), bytes }
     }
 
     fn has_scripts(&self) -> bool {
@@ -104,7 +108,7 @@ impl Block {
 
     async fn run_heavy<B: RedisBackend>(self, db: &Database<B>, keys: &[Bytes], watched: &Watched<'_>) -> BlockResult {
         // A block without scripts gets here if it shared a failed job with blocks that have scripts.
-        let Some(host) = db.script_host.as_ref().filter(|_| self.has_scripts()) else {
+        let Some(host) = self.env.script_host.clone().filter(|_| self.has_scripts()) else {
             return self.run_in_lane(db, keys, watched).await;
         };
 
@@ -132,7 +136,8 @@ impl Block {
         }
 
         let hash = keys.iter().fold(0, |hash, key| XxHash3_64::oneshot_with_seed(hash, key));
-        db.shared.blocks.run(db, hash, keys, self).await.result
+        let shared = self.env.shared.clone();
+        shared.blocks.run(db, hash, keys, self).await.result
     }
 
     fn commands<B: RedisBackend>(&self) -> impl Iterator<Item = (&'static Command<B>, &Args)> {

@@ -102,10 +102,10 @@ impl Job {
                 self.cluster_protocol,
                 self.fetched.clone(),
             );
-            let db = Rc::new(Database::new(backend, shared.clone()).in_mode(Mode::Staged(stage.clone())));
+            let db = Rc::new(Database::new(backend, shared.listener.clone()).in_mode(Mode::Staged(stage.clone())));
 
             let savepoint = stage.savepoint();
-            let mut result = self.run_program(&mut program, &db, &stage, &clock);
+            let mut result = self.run_program(&mut program, shared, &db, &stage, &clock);
             match (db.backend.missing_object.get(), self.lane) {
                 (Some(_), Lane::Light) => result = Err(Abort::LargeValue),
                 (Some(object), Lane::Heavy) => outcome.missing_object = Some(object.clone()),
@@ -131,6 +131,7 @@ impl Job {
     fn run_program(
         &self,
         program: &mut Program,
+        shared: &Shared,
         db: &Rc<Database<Detached>>,
         stage: &Rc<Stage>,
         clock: &Rc<dyn Clock>,
@@ -161,7 +162,7 @@ impl Job {
             let savepoint = stage.savepoint();
             let result = match exhausted.get(&index) {
                 Some(abort) => Err(abort.clone()),
-                None => script::run_staged(db, stage, &meter, program.script.clone(), command, args),
+                None => script::run_staged(shared, db, stage, &meter, program.script.clone(), command, args),
             };
             let abort = match result {
                 Ok(reply) if result_bytes + reply.bytes() <= result_bytes_max => {

@@ -12,17 +12,18 @@ mod replies;
 mod stage;
 mod watch;
 
+use super::arguments::check_key;
 use super::backend::RedisBackend;
-use super::command::{Args, Command, Handler, Local, Run};
+use super::command::{Args, Command, Control, Handler, Local};
 use super::database::{Database, Mode};
 use super::dispatch::{self, Connection, Session, Step};
 use super::feature::Feature;
-use super::keys::check_key;
 use super::property::Flag;
-use super::queue::{CommandFuture, KeyAccess};
-use super::response::{CommandResult, ErrorCode, Response};
+use super::queue::KeyAccess;
+use super::response::{CommandFuture, CommandResult, ErrorCode, Response};
 use super::script::Script;
 use super::select::parse_database;
+use super::shared::Environment;
 use super::turn::Turn;
 use super::unsupported;
 use crate::broken::mutant;
@@ -31,32 +32,21 @@ use crate::message::Transaction;
 use crate::ops::{Backend, Part};
 use crate::ring::routing_key;
 use atomic::NotRun;
-pub(super) use atomic::{operation, run_on_copy, try_on_copy};
+pub(super) use atomic::{run_on_copy, try_on_copy};
 pub(super) use block::Block;
-use block::Watched;
 use bytes::Bytes;
 pub(crate) use job::{Job, Outcome};
-pub(super) use stage::Stage;
+pub(super) use stage::{Stage, step_on};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
-use watch::Watch;
 pub(super) use watch::Watches;
+use watch::{Watch, Watched};
 
 /// Approximate memory of a queued argument or a watch, besides its data.
 const OVERHEAD_BYTES: usize = 128;
 /// Approximate size of the reply to INFO.
 const INFO_BYTES: usize = 1 << 10;
-
-/// The commands that control a block.
-#[derive(Clone, Copy)]
-pub(super) enum Control {
-    Multi,
-    Exec,
-    Discard,
-    Watch,
-    Unwatch,
-}
 
 /// A connection's transaction state.
 pub(crate) struct Multi<B: 'static> {
@@ -79,7 +69,7 @@ enum State<B: 'static> {
 enum Item<B: 'static> {
     /// The reply of a command that concerns the connection or the server, and has already run.
     Done(Response),
-    Pending(&'static Command<B>, Run<B>, Args),
+    Pending(&'static Command<B>, Args),
 }
 
 impl<B> Default for Multi<B> {
@@ -259,7 +249,7 @@ fn watch(connection: &mut impl Connection, keys: &[Bytes]) -> Result<Step, Respo
 
     let db = session.db.clone();
     let read = async move {
-        let outcome = db.transact(Transaction::new(new.keys().map(|key| operation(key, &Part::whole_sample())))).await?;
+        let outcome = db.transact(Transaction::new(new.keys().map(|key| step_on(key, &Part::whole_sample())))).await?;
         for (watch, result) in new.values().zip(outcome.results) {
             watch.set(Watch::Seen(result.previous_etag));
         }
@@ -272,6 +262,7 @@ fn watch(connection: &mut impl Connection, keys: &[Bytes]) -> Result<Step, Respo
 fn exec(connection: &mut impl Connection) -> Result<Step, Response> {
     let session = connection.session();
     let db = session.db.clone();
+    let env = session.env.clone();
     let turn = session.turn.clone();
     let bytes = session.multi.bytes();
     let Multi { block, watches, lacks_watch, .. } = std::mem::take(&mut session.multi);
@@ -294,17 +285,17 @@ fn exec(connection: &mut impl Connection) -> Result<Step, Response> {
         )));
     }
 
-    let is_barrier = scans || commands.iter().any(|(command, args)| command.may_publish(&db, args));
+    let is_barrier = scans || commands.iter().any(|(command, args)| command.may_publish(&env.shared, args));
     let access = if is_barrier { KeyAccess::All { writes: true } } else { KeyAccess::keys(keys.iter().map(|key| &key[..]), true) };
     let mut info_bytes = 0;
     let items = commands.into_iter().map(|(command, args)| start(connection, command, args, &mut info_bytes)).collect();
-    Ok(Step::Block(Box::pin(run(db, items, is_one_group.then_some(keys), watches, turn)), access, bytes))
+    Ok(Step::Block(Box::pin(run(env, db, items, is_one_group.then_some(keys), watches, turn)), access, bytes))
 }
 
 const BATCH_ADVICE: &str = "With --resp-allow batch-multi, a peer runs such a block as a non-atomic batch, unless it uses WATCH";
 
 fn may_batch(db: &Database<impl RedisBackend>, watches: &Watches) -> bool {
-    watches.0.is_empty() && db.shared.policy.allowed.contains(&Feature::BatchMulti)
+    watches.0.is_empty() && db.listener.policy.allowed.contains(&Feature::BatchMulti)
 }
 
 fn failed_watch() -> Response {
@@ -324,14 +315,8 @@ fn start<C: Connection>(
     args: Args,
     info_bytes: &mut usize,
 ) -> Started<C::Backend> {
-    if let Handler::Read(run)
-    | Handler::Write(run)
-    | Handler::Script(run)
-    | Handler::Scan(run)
-    | Handler::Flush(run)
-    | Handler::Channel(run) = command.handler
-    {
-        return Started::Item(Item::Pending(command, run, args));
+    if !matches!(command.handler, Handler::Local(_) | Handler::Transaction(_) | Handler::Unsupported(_)) {
+        return Started::Item(Item::Pending(command, args));
     }
 
     let is_info = command.has(Flag::Introspection);
@@ -354,6 +339,7 @@ fn start<C: Connection>(
 
 /// `group` holds the keys, if they share a hash tag.
 async fn run<B: RedisBackend>(
+    env: Environment,
     db: Rc<Database<B>>,
     started: Vec<Started<B>>,
     group: Option<BTreeSet<Bytes>>,
@@ -378,8 +364,8 @@ async fn run<B: RedisBackend>(
             };
         }
 
-        let pending = items.iter().filter_map(|item| if let Item::Pending(.., args) = item { Some(args.clone()) } else { None });
-        match Block::new(&db, pending.collect(), None).run(&db, &Vec::from_iter(keys), &tags).await {
+        let pending = items.iter().filter_map(|item| if let Item::Pending(_, args) = item { Some(args.clone()) } else { None });
+        match Block::new(env.clone(), &db, pending.collect(), None).run(&db, &Vec::from_iter(keys), &tags).await {
             Ok(Response::Array(replies)) => {
                 let mut replies = replies.into_iter();
                 let reply = |item| if let Item::Done(response) = item { Some(response) } else { replies.next() };
@@ -391,43 +377,47 @@ async fn run<B: RedisBackend>(
         }
     }
 
-    Ok(batch::run(&db, items, turn).await)
+    Ok(batch::run(&env, &db, items, turn).await)
 }
 
-/// Runs a command as a block if it is on linearizable keys of one hash tag, and would otherwise take several operations.
+/// Runs a command as a block, if it needs one.
 #[inline]
-pub(super) fn wrap_linearizable<B: RedisBackend>(db: &Rc<Database<B>>, command: &Command<B>, args: &Args) -> Option<CommandFuture> {
-    if !command.keys(args).any(|key| db.is_linearizable(key)) {
+pub(super) fn wrap_in_block<B: RedisBackend>(
+    env: &Environment,
+    db: &Rc<Database<B>>,
+    command: &Command<B>,
+    args: &Args,
+) -> Option<CommandFuture> {
+    if !command.has(Flag::AlwaysBlock) && !is_linearizable_compound(db, command, args) {
         return None;
+    }
+    Some(Box::pin(run_as_block(env.clone(), db.clone(), args.clone(), None)))
+}
+
+/// True if a command is on linearizable keys of one hash tag, and takes several operations.
+#[inline]
+fn is_linearizable_compound<B: RedisBackend>(db: &Database<B>, command: &Command<B>, args: &Args) -> bool {
+    if !command.keys(args).any(|key| db.is_linearizable(key)) {
+        return false;
     }
 
     let keys: BTreeSet<Bytes> = command.keys(args).map(Bytes::copy_from_slice).collect();
     let is_compound = (keys.len() > 1 && !command.has(Flag::OneTransaction)) || command.has(Flag::SeveralReads);
-    if !is_compound || !share_tag(keys.iter()) {
-        return None;
-    }
-
-    let db = db.clone();
-    let args = args.clone();
-    Some(Box::pin(async move { run_as_block(&db, args).await }))
+    is_compound && share_tag(keys.iter())
 }
 
-/// Runs one command as a block. Requires: it reads or writes keys.
-pub(super) async fn run_as_block<B: RedisBackend>(db: &Database<B>, args: Args) -> CommandResult {
-    run_single(db, args, None).await
-}
-
-/// Like [`run_as_block`], for a command whose script has been looked up. The block keeps the script, which the cache may evict.
-pub(super) async fn run_script<B: RedisBackend>(db: &Database<B>, args: Args, script: Arc<Script>) -> CommandResult {
-    run_single(db, args, Some(script)).await
-}
-
-async fn run_single<B: RedisBackend>(db: &Database<B>, args: Args, script: Option<Arc<Script>>) -> CommandResult {
+/// Runs one command as a block. If its script has been looked up, the block keeps it, since the cache may evict it.
+pub(super) async fn run_as_block<B: RedisBackend>(
+    env: Environment,
+    db: Rc<Database<B>>,
+    args: Args,
+    script: Option<Arc<Script>>,
+) -> CommandResult {
     let command = Command::<B>::of(&args);
     let keys = Vec::from_iter(BTreeSet::from_iter(command.keys(&args).map(Bytes::copy_from_slice)));
     require_one_tag(&keys)?;
 
-    match Block::new(db, [args].into(), script).run(db, &keys, &Watched::new()).await {
+    match Block::new(env, &db, [args].into(), script).run(&db, &keys, &Watched::new()).await {
         Ok(Response::Array(mut replies)) => Ok(replies.swap_remove(0)),
         Err(NotRun::TooLarge(reason)) => {
             Err(Response::error(format!("ERR the command is too large for one linearizable operation: {reason}")))

@@ -15,6 +15,7 @@ use std::rc::Rc;
 
 /// Runs blocks of one lane on a new stage, and returns a reply for each.
 pub(super) async fn stage_all(db: &Database<impl RedisBackend>, stage: &Stage, blocks: &[Block]) -> Vec<Response> {
+    let env = &blocks[0].env;
     let mut fetched = Fetched::default();
     loop {
         // If every block has failed, do not wait for a script thread: none may be free.
@@ -24,9 +25,9 @@ pub(super) async fn stage_all(db: &Database<impl RedisBackend>, stage: &Stage, b
         }
 
         let job = job_of(db, stage, blocks, fetched.clone());
-        let result = match &db.script_host {
+        let result = match &env.script_host {
             Some(host) => host.run(job).await.map_err(Abort::from),
-            None => Ok(job.run(&db.shared, Rc::new(CountingClock::default()))),
+            None => Ok(job.run(&env.shared, Rc::new(CountingClock::default()))),
         };
         let outcome = match result {
             Ok(outcome) => outcome,
@@ -69,7 +70,7 @@ fn job_of(db: &Database<impl RedisBackend>, stage: &Stage, blocks: &[Block], fet
     let lane = blocks[0].lane;
     let result_bytes_max = match lane {
         Lane::Light => RESP_LIGHT_SCRIPT_RESULT_BYTES_MAX,
-        Lane::Heavy => db.script_host.as_ref().map_or(RESP_RESPONSE_BYTES_MAX, |host| host.result_bytes_max()),
+        Lane::Heavy => blocks[0].env.script_host.as_ref().map_or(RESP_RESPONSE_BYTES_MAX, |host| host.result_bytes_max()),
     };
 
     let programs = blocks.iter().map(|block| Program {

@@ -1,6 +1,5 @@
 //! Replaces the backend while the commands of a block run on a copy of their keys, and records their writes.
 
-use super::atomic::operation;
 use crate::broken::mutant;
 use crate::coordinator::DryRun;
 use crate::evaluate::Evaluation;
@@ -142,7 +141,7 @@ impl Stage {
         writes.truncate(savepoint.writes);
         let repeated = copy_of(&self.values, self.wall_ms).and_then(|mut copy| {
             for (key, mutation) in writes.iter().cloned() {
-                copy.run(&Transaction::new([operation(&key, &Part::SUMMARY).then(mutation)]))?;
+                copy.run(&Transaction::new([step_on(&key, &Part::SUMMARY).then(mutation)]))?;
             }
             Ok(copy)
         });
@@ -296,6 +295,11 @@ impl Stage {
             *expiry = if found.expiry_ms == 0 { Expiry::Never } else { Expiry::At(found.expiry_ms).clamped(self.wall_ms) };
         }
     }
+}
+
+/// A step of a transaction that reports a key's tag and expiry, with siblings resolved as in other commands.
+pub(in crate::ops::redis) fn step_on(key: &Bytes, sample: &Part) -> KeyOperation {
+    KeyOperation { last_writer_wins: true, ..sample.of(key) }
 }
 
 fn copy_of(values: &[(Bytes, Option<Found>)], wall_ms: u64) -> Result<DryRun, Failure> {

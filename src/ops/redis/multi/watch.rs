@@ -16,6 +16,9 @@ use std::rc::Rc;
 #[derive(Clone, Default)]
 pub(in crate::ops::redis) struct Watches(pub(super) BTreeMap<Bytes, Rc<Cell<Watch>>>);
 
+/// The tag that each watched key must have.
+pub(super) type Watched<'a> = BTreeMap<&'a Bytes, Option<ETag>>;
+
 /// The state of one watched key.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum Watch {

@@ -2,7 +2,7 @@ use super::*;
 use crate::message::Expiry;
 use crate::message::operation::Operation;
 use crate::message::update::KeyUpdate;
-use crate::ops::redis::plain::ReadAs;
+use crate::ops::redis::response::ReadAs;
 use bytes::Bytes;
 use std::cell::RefCell;
 use std::task::Waker;

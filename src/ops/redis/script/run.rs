@@ -11,7 +11,7 @@ use crate::ops::redis::multi::Stage;
 use crate::ops::redis::property::Flag;
 use crate::ops::redis::response::{CommandResult, Response};
 use crate::ops::redis::select::{parse_database, qualify_keys};
-use crate::ops::redis::{dispatch, unsupported};
+use crate::ops::redis::unsupported;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -42,7 +42,7 @@ impl Invocation {
 
         let database = self.keys.first().map(|key| DatabaseId::of(key));
         let qualified = qualify_keys(database.unwrap_or_default(), command, &mut args);
-        if let Err(refusal) = qualified.and_then(|()| dispatch::check(&self.db, command, &args)) {
+        if let Err(refusal) = qualified.and_then(|()| command.check(&self.db, &args)) {
             return match command.handler {
                 // In Redis it would have succeeded, so the script is not prepared to keep its earlier writes.
                 Handler::Unsupported(reason) if !is_protected => Err(Abort::Unsupported(reason)),

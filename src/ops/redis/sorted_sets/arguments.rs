@@ -1,8 +1,8 @@
 //! Scores and ranges as commands spell them.
 
 use crate::limits::PATH_BYTES_MAX;
+use crate::ops::redis::arguments::parse_integer;
 use crate::ops::redis::response::Response;
-use crate::ops::redis::strings::parse_integer;
 use crate::vclock::sorted::{Boundary, Score, Span};
 use bytes::Bytes;
 

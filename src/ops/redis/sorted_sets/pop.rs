@@ -3,11 +3,10 @@
 use super::arguments::{By, saturate};
 use super::read::pairs_reply;
 use super::take::take;
+use crate::ops::redis::arguments::parse_integer;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::database::Database;
-use crate::ops::redis::response::{CommandResult, Response, syntax_error};
-use crate::ops::redis::select::name_reply;
-use crate::ops::redis::strings::parse_integer;
+use crate::ops::redis::response::{CommandResult, Response, name_reply, syntax_error};
 use crate::vclock::sorted::{RankQuery, Scored, Span};
 use bytes::Bytes;
 

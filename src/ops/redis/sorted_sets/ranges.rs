@@ -2,10 +2,10 @@
 
 use super::arguments::{By, saturate, shortened};
 use super::read::{pairs_reply, read_ranks};
+use crate::ops::redis::arguments::parse_integer;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::database::Database;
 use crate::ops::redis::response::{CommandResult, Response, syntax_error};
-use crate::ops::redis::strings::parse_integer;
 use crate::vclock::sorted::{RankQuery, Span};
 use bytes::Bytes;
 

@@ -1,0 +1,31 @@
+//! The arguments that commands of all groups have.
+
+use super::response::Response;
+use crate::evaluate;
+use crate::limits::KEY_BYTES_MAX;
+use crate::message::operation::OperationError;
+
+/// Refuses an invalid key, so that a write of several keys can fail before it has changed any.
+pub(super) fn check_key(key: &[u8]) -> Result<(), Response> {
+    match key.len() {
+        1..=KEY_BYTES_MAX => Ok(()),
+        length => Err(Response::error(format!("ERR a key must be 1 to {KEY_BYTES_MAX} bytes, got {length}"))),
+    }
+}
+
+pub(crate) fn parse_integer(arg: &[u8]) -> Result<i64, Response> {
+    Ok(evaluate::parse_integer(arg).ok_or(OperationError::NotAnInteger)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn integers_reject_fractions_plus_signs_and_overflow() {
+        assert_eq!((parse_integer(b"-5"), parse_integer(b"9223372036854775807")), (Ok(-5), Ok(i64::MAX)));
+        for invalid in [&b""[..], b"+5", b"1.0", b"9223372036854775808", b" 1", b"x"] {
+            assert!(parse_integer(invalid).is_err(), "{}", invalid.escape_ascii());
+        }
+    }
+}
