@@ -322,7 +322,7 @@ mod tests {
 
     #[test]
     fn the_workload_has_every_write_command_of_the_table() {
-        let table = include_str!("../../../../src/ops/redis/table.rs");
+        let table = include_str!("../../../../src/ops/redis/session/table.rs");
         let writes = table.split("command(").filter(|entry| entry.contains("Write(") && entry.trim_start().starts_with('"'));
         let mut supported = BTreeSet::from_iter(writes.filter_map(|entry| Some(entry.split('"').nth(1)?.to_uppercase())));
         supported.insert("EVAL".into());

@@ -1,0 +1,105 @@
+//! JSON.GET, JSON.SET and JSON.DEL on documents, with the replies of RedisJSON. Each write is one transaction.
+
+use crate::limits::RESP_RESPONSE_BYTES_MAX;
+use crate::message::Value;
+use crate::message::operation::{JsonWrite, Operation};
+use crate::ops::Part;
+use crate::ops::redis::backend::RedisBackend;
+use crate::ops::redis::execution::database::Database;
+use crate::ops::redis::json_path::JsonPath;
+use crate::ops::redis::response::{CommandResult, Response, response_too_large, syntax_error, wrong_arity, wrong_type};
+use crate::vclock::sorted::{escape_scores, unescape_scores};
+use crate::vclock::{Path, bytes_text, leaves_from_json};
+use bytes::Bytes;
+use std::collections::BTreeMap;
+
+fn parse_path(text: &[u8]) -> Result<JsonPath, Response> {
+    JsonPath::parse(text).map_err(|error| Response::error(format!("ERR invalid JSON path: {error}")))
+}
+
+/// The JSON text at a path of a document.
+async fn read(db: &Database<impl RedisBackend>, key: &Bytes, path: &Path) -> Result<Option<String>, Response> {
+    Ok(match db.read(key, Part::Path(path.to_text())).await?.and_then(|found| found.value) {
+        None => None,
+        Some(Value::Json(json) | Value::Counter(json)) => Some(String::from_utf8_lossy(&unescape_scores(json)).into_owned()),
+        Some(Value::Set(members)) => {
+            Some(members.iter().map(|member| bytes_text(&member)).collect::<serde_json::Value>().to_string())
+        }
+        Some(Value::Bytes(_) | Value::Typed(_)) => return Err(wrong_type()),
+    })
+}
+
+/// `JSON.GET key [NOESCAPE] [path …]`. Several paths give an object with a member for each.
+pub(crate) async fn get(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    let mut paths = BTreeMap::new();
+    for arg in &args[2..] {
+        match &arg.to_ascii_uppercase()[..] {
+            b"NOESCAPE" => {}
+            b"INDENT" | b"NEWLINE" | b"SPACE" | b"FORMAT" => {
+                return Err(Response::error("ERR JSON.GET has no formatting options: format the reply in the client"));
+            }
+            _ => {
+                paths.insert(String::from_utf8_lossy(arg), parse_path(arg)?);
+            }
+        }
+    }
+    if paths.is_empty() {
+        paths.insert(".".into(), parse_path(b".")?);
+    }
+
+    match db.sample(&args[1], &[]).await?.map(|found| found.value) {
+        None => return Ok(Response::Null),
+        Some(Some(Value::Json(_))) => {}
+        Some(_) => return Err(wrong_type()),
+    }
+
+    let is_legacy = paths.values().all(|path| path.is_legacy);
+    let mut members = Vec::new();
+    let mut bytes = 0;
+    for (text, JsonPath { path, .. }) in &paths {
+        let json = match read(db, &args[1], path).await? {
+            json if !is_legacy => format!("[{}]", json.unwrap_or_default()),
+            Some(json) => json,
+            None if path.is_root() => return Ok(Response::Null),
+            None => return Err(Response::error(format!("ERR Path '{text}' does not exist"))),
+        };
+        if paths.len() == 1 {
+            return Ok(Response::Bulk(json.into()));
+        }
+
+        bytes += json.len();
+        if bytes > RESP_RESPONSE_BYTES_MAX {
+            return Err(response_too_large("ask for fewer paths at a time"));
+        }
+        members.push(format!("{}:{json}", serde_json::Value::from(&text[..])));
+    }
+
+    Ok(Response::Bulk(format!("{{{}}}", members.join(",")).into()))
+}
+
+/// `JSON.SET key path json [NX | XX]`. The key keeps its expiry.
+pub(crate) fn set(args: &[Bytes]) -> Result<Operation, Response> {
+    let path = parse_path(&args[2])?.path;
+    let json = escape_scores(args[3].clone());
+    let (may_create, may_replace) = match &args[4..] {
+        [] => (true, true),
+        [option] if option.eq_ignore_ascii_case(b"NX") => (true, false),
+        [option] if option.eq_ignore_ascii_case(b"XX") => (false, true),
+        _ => return Err(syntax_error()),
+    };
+
+    // Invalid JSON is an error even if nothing would be written.
+    leaves_from_json(&json, &path).map_err(|error| Response::error(format!("ERR {error}")))?;
+
+    let is_element = JsonPath::ends_with_index(&args[2]);
+    Ok(Operation::SetJson(Box::new(JsonWrite { path, is_element, json, may_create, may_replace })))
+}
+
+/// `JSON.DEL key [path]`: returns 1 if there was a value.
+pub(crate) fn del(args: &[Bytes]) -> Result<Operation, Response> {
+    match &args[2..] {
+        [] => Ok(Operation::DeleteJson(Path::ROOT)),
+        [path] => Ok(Operation::DeleteJson(parse_path(path)?.path)),
+        _ => Err(wrong_arity("json.del")),
+    }
+}

@@ -1,0 +1,77 @@
+//! Commands for keys of any type, such as DEL, EXISTS and TYPE.
+
+use super::failures::Failures;
+use crate::concurrent::for_each_concurrent;
+use crate::limits::RESP_CONCURRENT_KEYS;
+use crate::message::operation::Operation;
+use crate::message::{Found, Value};
+use crate::ops::redis::arguments::check_key;
+use crate::ops::redis::backend::RedisBackend;
+use crate::ops::redis::execution::database::Database;
+use crate::ops::redis::response::{CommandResult, Response, wrong_arity};
+use crate::vclock::{KeyType, PageRequest};
+use bytes::Bytes;
+use std::collections::BTreeSet;
+
+/// `DEL key …` and `UNLINK key …`: returns the number of keys that existed.
+pub(crate) async fn del(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    for key in &args[1..] {
+        check_key(key)?;
+    }
+
+    let keys: BTreeSet<&Bytes> = args[1..].iter().collect();
+    let mut removed = 0;
+    let mut failures = Failures::default();
+    for_each_concurrent(RESP_CONCURRENT_KEYS, keys.into_iter().map(|key| remove(db, key)), |_, done| {
+        removed += usize::from(matches!(done, Ok(true)));
+        failures.record(done.map(drop))
+    })
+    .await;
+
+    failures.outcome(Response::count(removed))
+}
+
+/// The operation of a DEL with one key.
+pub(crate) fn del_one(args: &[Bytes]) -> Result<Operation, Response> {
+    if args.len() == 2 { Ok(Operation::Delete) } else { Err(wrong_arity("del")) }
+}
+
+/// Deletes a key. Returns true if it existed.
+pub(super) async fn remove(db: &Database<impl RedisBackend>, key: &Bytes) -> Result<bool, Response> {
+    Ok(db.run(key, Operation::Delete).await? == Response::Integer(1))
+}
+
+/// `EXISTS key …` and `TOUCH key …`: counts the existing keys, including duplicates.
+pub(crate) async fn exists(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    let mut existing = 0;
+    let mut failure = None;
+    for_each_concurrent(RESP_CONCURRENT_KEYS, args[1..].iter().map(|key| db.sample(key, &[])), |_, found| {
+        match found {
+            Ok(found) => existing += usize::from(found.is_some()),
+            Err(error) => failure = Some(error),
+        }
+        failure.is_none()
+    })
+    .await;
+
+    failure.map_or(Ok(Response::count(existing)), Err)
+}
+
+/// `TYPE key`.
+pub(crate) async fn kind(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    Ok(Response::Simple(type_name(db, &args[1]).await?))
+}
+
+/// The Redis type name of a key's value.
+pub(super) async fn type_name(db: &Database<impl RedisBackend>, key: &Bytes) -> Result<&'static str, Response> {
+    let found = db.cardinality(key, PageRequest::default()).await?;
+    let may_be_hash = found.as_ref().and_then(Found::cardinality).is_none_or(|cardinality| cardinality.has_only_strings);
+
+    let Some(found) = found else { return Ok("none") };
+    Ok(match found.value.as_ref().map(Value::key_type) {
+        Some(KeyType::Set) => "set",
+        Some(KeyType::Hash) if may_be_hash => "hash",
+        Some(KeyType::SortedSet) => "zset",
+        _ => "string",
+    })
+}

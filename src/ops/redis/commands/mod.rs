@@ -1,0 +1,22 @@
+//! One function for each command, which either parses its arguments into an `Operation` or is given a `Database`.
+//!
+//! They reach the keys in no other way, so the same ones run alone, under a WATCH, in a block and in a script. `CONTRIBUTING.md`
+//! shows how to add one.
+
+pub(super) mod atomic;
+pub(super) mod channels;
+pub(super) mod counters;
+pub(super) mod expiry;
+mod failures;
+pub(super) mod flush;
+pub(super) mod hashes;
+pub(super) mod json;
+pub(super) mod keys;
+mod member_scan;
+pub(super) mod rename;
+pub(super) mod scan;
+pub(super) mod sets;
+pub(super) mod sorted_sets;
+mod string_options;
+pub(super) mod strings;
+mod whole_reads;

@@ -1,0 +1,87 @@
+//! RENAME and RENAMENX, between keys that share a hash tag. Each is a block that writes one key and deletes the other.
+
+use crate::limits::{DOCUMENT_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::message::{Body, Expiry, KeyOperation, Manifest, Mutation, Value};
+use crate::ops::redis::arguments::check_key;
+use crate::ops::redis::backend::RedisBackend;
+use crate::ops::redis::execution::database::Database;
+use crate::ops::redis::response::{CommandResult, Response};
+use bytes::Bytes;
+use serde_json::value::RawValue;
+use std::collections::BTreeMap;
+
+/// `RENAME key newkey`, on a copy of the keys.
+pub(crate) async fn rename(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    move_value(db, &args[1], &args[2], true).await.map(|_| Response::OK)
+}
+
+/// `RENAMENX key newkey`, on a copy of the keys.
+pub(crate) async fn renamenx(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    Ok(Response::Integer(move_value(db, &args[1], &args[2], false).await?.into()))
+}
+
+/// Returns true if the value has moved.
+async fn move_value(db: &Database<impl RedisBackend>, from: &Bytes, to: &Bytes, may_replace: bool) -> Result<bool, Response> {
+    check_key(to)?;
+    let found = db.get(from).await?;
+    let expiry = found.as_ref().filter(|found| found.expiry_ms != 0).map_or(Expiry::Never, |found| Expiry::At(found.expiry_ms));
+    let value = found.and_then(|found| found.value).ok_or_else(|| Response::error("ERR no such key"))?;
+
+    let is_taken = db.get(to).await?.is_some();
+    if from == to || (is_taken && !may_replace) {
+        return Ok(false);
+    }
+    if Manifest::of(&value).is_some() {
+        return Err(Response::error(format!(
+            "ERR a string above {VALUE_BYTES_MAX} bytes, or an S3 object in chunks, cannot be renamed: SET it again"
+        )));
+    }
+
+    let delete = |key: &Bytes| KeyOperation::new(key.clone()).then(Mutation::Delete(String::new()));
+    let mut remainder = None;
+    let write = match value {
+        Value::Bytes(bytes) | Value::Counter(bytes) => Mutation::Put(Body::Bytes(bytes), expiry),
+        Value::Typed(typed) => Mutation::Put(Body::Typed(typed), expiry),
+        Value::Json(json) if let Some((first, patch)) = split_oversized(&json) => {
+            remainder = Some(Mutation::Merge(patch, Expiry::Keep));
+            Mutation::Put(Body::Json(first), expiry)
+        }
+        Value::Json(json) => Mutation::Put(Body::Json(json), expiry),
+        Value::Set(members) => {
+            // Unlike a put, adding members would keep those that the target already has.
+            db.apply(delete(to)).await?;
+            Mutation::Elements(String::new(), members.iter().collect(), Vec::new(), expiry)
+        }
+    };
+
+    for mutation in [write].into_iter().chain(remainder) {
+        db.apply(KeyOperation::new(to.clone()).then(mutation)).await?;
+    }
+    db.apply(delete(from)).await?;
+    Ok(true)
+}
+
+/// A hash or sorted set can be within its limits although its text, with all its punctuation, exceeds that of one write. Splits
+/// such an object into a smaller one and a merge patch.
+fn split_oversized(json: &[u8]) -> Option<(Bytes, Bytes)> {
+    if json.len() <= DOCUMENT_BYTES_MAX {
+        return None;
+    }
+
+    let mut members: BTreeMap<String, &RawValue> = serde_json::from_slice(json).ok()?;
+    let mut room = DOCUMENT_BYTES_MAX - "{}".len();
+    let patch = BTreeMap::from_iter(members.extract_if(.., |name, value| {
+        let bytes = encode(name).len() + value.get().len() + ":,".len();
+        // A patch would drop a null, also one inside an object.
+        let is_taken = bytes <= room && !value.get().starts_with(['n', '{']);
+        if is_taken {
+            room -= bytes;
+        }
+        is_taken
+    }));
+    Some((encode(&members), encode(&patch)))
+}
+
+fn encode(value: &impl serde::Serialize) -> Bytes {
+    serde_json::to_vec(value).expect("it was parsed from JSON").into()
+}

@@ -1,0 +1,76 @@
+//! Reads scores by name, and runs queries of the order.
+
+use crate::evaluate::scores_in;
+use crate::message::Found;
+use crate::message::lock::LockMode;
+use crate::message::ranks::RankReply;
+use crate::ops::redis::backend::RedisBackend;
+use crate::ops::redis::commands::member_scan;
+use crate::ops::redis::execution::database::Database;
+use crate::ops::redis::response::{CommandResult, Response};
+use crate::ops::{Part, unexpected_reply};
+use crate::vclock::sorted::{RankQuery, Ranked, Ranking, Score, Scored};
+use bytes::Bytes;
+use std::collections::BTreeMap;
+
+/// All or some members of a sorted set.
+pub(super) type Scores = BTreeMap<Bytes, Score>;
+
+pub(super) fn scores_of(found: Option<Found>) -> Result<Scores, Response> {
+    Ok(scores_in(found.and_then(|found| found.value).as_ref())?)
+}
+
+/// The result of a query, from the reply to it or from the whole value.
+pub(super) fn ranked_in(found: Option<Found>, query: &RankQuery) -> Result<Ranked, Response> {
+    match found.as_ref().map_or(RankReply::Whole, Found::ranks) {
+        RankReply::Ranked(ranked) => Ok(ranked),
+        RankReply::Declined => Err(unexpected_reply().into()),
+        RankReply::Whole => {
+            let scores = scores_of(found)?;
+            let ranking = Ranking::new(scores.iter().map(|(name, score)| Scored { score: *score, name: name.clone() }).collect());
+            Ok(query.evaluate(&ranking, |name| scores.get(name).copied()))
+        }
+    }
+}
+
+pub(super) async fn read_ranks(db: &Database<impl RedisBackend>, key: &Bytes, query: RankQuery) -> Result<Ranked, Response> {
+    if !db.reads_plainly(key) {
+        return ranked_in(db.read(key, Part::Whole).await?, &query);
+    }
+
+    let mut found = db.read(key, Part::Ranks(Box::new(RankQuery { may_decline: true, ..query.clone() }))).await?;
+    // The replicas of a set that keeps changing never agree, and merging them costs all its members. The lock pauses the writes.
+    if found.as_ref().is_some_and(Found::declines_ranks) {
+        let mut locked = db.lock([key.clone()], LockMode::Shared).await;
+        locked.count_commands(0);
+        locked.set_read_quorum(db.quorums.r);
+        found = locked.peek(key, Part::Ranks(Box::new(query.clone()))).await?;
+    }
+    ranked_in(found, &query)
+}
+
+fn score_reply(score: Option<&Score>) -> Response {
+    score.copied().map_or(Response::Null, Response::Double)
+}
+
+pub(super) fn pairs_reply(members: Vec<Scored>) -> Response {
+    Response::Pairs(members.into_iter().map(|member| (Response::Bulk(member.name), Response::Double(member.score))).collect())
+}
+
+/// `ZSCORE key member`.
+pub async fn zscore(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    Ok(score_reply(scores_of(db.sample(&args[1], &args[2..]).await?)?.get(&args[2])))
+}
+
+/// `ZMSCORE key member …`.
+pub async fn zmscore(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    let scores = scores_of(db.sample(&args[1], &args[2..]).await?)?;
+    Ok(Response::Array(args[2..].iter().map(|name| score_reply(scores.get(name))).collect()))
+}
+
+/// `ZSCAN key cursor [MATCH pattern] [COUNT count]`.
+pub async fn zscan(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    let members_of =
+        |found| Ok(scores_of(found)?.into_iter().map(|(name, score)| (name, Some(score.to_string().into()))).collect());
+    member_scan::scan(db, args, members_of).await
+}

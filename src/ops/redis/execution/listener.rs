@@ -1,0 +1,68 @@
+//! The settings and the state that the commands of one listener share.
+
+use super::combine::{Groups, Unproposed};
+use super::cursors::Cursors;
+use super::quorums::{Quorums, ReplicaCount};
+use super::update::Updates;
+use crate::ops::redis::feature::Feature;
+use bytes::Bytes;
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// The settings of a listener's commands.
+#[derive(Clone, Default, Debug)]
+pub struct Policy {
+    /// The optional commands that are enabled.
+    pub allowed: Vec<Feature>,
+    /// Commands on keys with one of these prefixes, in any database, are conditional operations.
+    pub linearizable: Vec<Bytes>,
+    /// The quorums of plain commands on other keys.
+    pub quorums: Quorums,
+}
+
+/// A listener as one thread sees it. Commands are combined within a thread; locks order them with those of other threads, as with
+/// those of other peers.
+pub(crate) struct Listener {
+    pub(crate) policy: Policy,
+    pub(super) replicas: ReplicaCount,
+    pub(super) updates: Updates,
+    pub(super) unproposed: Groups<Unproposed>,
+    pub(crate) reads: Arc<Reads>,
+}
+
+/// The cursors and the read statistics of all threads.
+pub(crate) struct Reads {
+    /// A client with a pool continues its scan on any connection.
+    cursors: Mutex<Cursors>,
+    /// Reads that have found their key.
+    pub(crate) hits: AtomicU64,
+    /// Reads of missing keys.
+    pub(crate) misses: AtomicU64,
+    /// Reads resolved by last-writer-wins.
+    pub(crate) resolved: AtomicU64,
+    /// Siblings hidden by those reads.
+    pub(crate) hidden: AtomicU64,
+}
+
+impl Listener {
+    pub(crate) fn new(policy: Policy, reads: Arc<Reads>) -> Listener {
+        Listener { policy, replicas: ReplicaCount::default(), updates: Updates::default(), unproposed: Groups::default(), reads }
+    }
+}
+
+impl Reads {
+    /// See [`Cursors::new`] for `random`.
+    pub(crate) fn new(random: u64) -> Reads {
+        Reads {
+            cursors: Mutex::new(Cursors::new(random)),
+            hits: AtomicU64::new(0),
+            misses: AtomicU64::new(0),
+            resolved: AtomicU64::new(0),
+            hidden: AtomicU64::new(0),
+        }
+    }
+
+    pub(crate) fn cursors(&self) -> MutexGuard<'_, Cursors> {
+        self.cursors.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

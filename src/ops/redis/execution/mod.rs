@@ -1,0 +1,19 @@
+//! Reads keys and commits operations, through a `Database`.
+//!
+//! `operation` chooses how a write is committed. Every write holds a `lock` on its key: a plain one through `update`, a transaction
+//! through `Database::transact`. Only a listener with small `quorums` writes without locks. `optimistic` runs several steps on a
+//! `stage`, which is a copy of their keys, and commits them as one write.
+
+pub(super) mod combine;
+mod cursors;
+pub(super) mod database;
+pub(super) mod listener;
+mod lock;
+pub(super) mod objects;
+mod older_proposer;
+mod operation;
+pub(super) mod optimistic;
+pub(super) mod quorums;
+pub(super) mod stage;
+mod update;
+pub(super) mod watch;

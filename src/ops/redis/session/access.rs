@@ -1,0 +1,28 @@
+//! What a command must wait for in its connection's queue.
+
+use super::command::{Args, Command, Handler};
+use super::property::Flag;
+use super::queue::KeyAccess;
+use super::script;
+use super::shared::Shared;
+use crate::ops::redis::backend::RedisBackend;
+
+impl<B: RedisBackend> Command<B> {
+    /// True if it must keep its place among all of a connection's messages.
+    pub(super) fn may_publish(&self, shared: &Shared, args: &Args) -> bool {
+        self.has(Flag::Publishes) || (self.runs_script() && script::may_publish(shared, self, args))
+    }
+
+    pub(super) fn access(&self, shared: &Shared, args: &Args) -> KeyAccess {
+        match self.handler {
+            Handler::Channel(_) => KeyAccess::Channels,
+            Handler::Script if self.may_publish(shared, args) => KeyAccess::All { writes: true },
+            Handler::Scan(_) => KeyAccess::All { writes: false },
+            Handler::Flush(_) => KeyAccess::All { writes: true },
+            Handler::Read(_) => KeyAccess::keys(self.keys(args), false),
+            Handler::Script => KeyAccess::keys(self.keys(args), !self.has(Flag::ReadOnlyScript)),
+            Handler::Write(_) => KeyAccess::keys(self.keys(args), true),
+            _ => KeyAccess::Nothing,
+        }
+    }
+}

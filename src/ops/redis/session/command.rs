@@ -1,0 +1,328 @@
+//! Command metadata and lookup.
+
+use super::property::{Flag, Group, Members, PlainForm, TypeGuard};
+use crate::auth::{Action, Rights};
+use crate::limits::VALUE_BYTES_MAX;
+use crate::message::Failure;
+use crate::ops::redis::arguments::parse_integer;
+use crate::ops::redis::backend::RedisBackend;
+use crate::ops::redis::commands::sorted_sets;
+use crate::ops::redis::execution::database::Database;
+use crate::ops::redis::feature::Feature;
+use crate::ops::redis::response::{CommandFuture, Response};
+use crate::ops::redis::unsupported;
+use bytes::Bytes;
+use smallvec::SmallVec;
+use std::iter::StepBy;
+use std::ops::Range;
+use std::rc::Rc;
+use std::sync::OnceLock;
+
+/// A command name followed by its arguments.
+pub type Args = SmallVec<[Bytes; 4]>;
+
+/// The handler of a command on keys.
+pub(super) type Run<B> = fn(Rc<Database<B>>, Args) -> CommandFuture;
+
+/// A Redis command, supported or not.
+pub(crate) struct Command<B> {
+    /// Lower-case name.
+    pub(crate) name: &'static str,
+    /// Argument count, including the name. A negative value `-n` means at least `n`.
+    pub(crate) arity: i64,
+    /// Description for `COMMAND DOCS`.
+    pub(crate) summary: &'static str,
+    /// Key positions.
+    pub(super) keys: Keys,
+    /// The handler.
+    pub(super) handler: Handler<B>,
+    pub(super) group: Group,
+    pub(super) flags: &'static [Flag],
+    /// `None` if the command is never part of a run.
+    pub(super) plain: Option<PlainForm>,
+    /// `None` if the command may depend on its whole key.
+    pub(super) members: Option<Members>,
+    pub(super) type_guard: TypeGuard,
+}
+
+/// The arguments of a command that are keys.
+#[derive(Clone, Copy)]
+pub(super) enum Keys {
+    /// No keys.
+    None,
+    /// The first argument after the name.
+    First,
+    /// All arguments after the name.
+    All,
+    /// Alternating keys and values.
+    Pairs,
+    /// The second argument is the number of keys that follow it.
+    Counted,
+    /// The same, with the number as the first argument.
+    CountedFirst,
+}
+
+/// A command's category and handler.
+pub(super) enum Handler<B> {
+    /// The frontend runs it.
+    Local(Local),
+    /// Reads its keys.
+    Read(Run<B>),
+    /// Writes its keys.
+    Write(Run<B>),
+    /// Runs or manages scripts, if [`Feature::Scripts`] is allowed. The commands of a script are authorized as it calls them.
+    Script,
+    /// Publishes, or counts subscribers.
+    Channel(Run<B>),
+    /// Scans the key space.
+    Scan(Run<B>),
+    /// Deletes all keys, if [`Feature::Flush`] is allowed.
+    Flush(Run<B>),
+    /// Controls a MULTI block. It only reads its own keys.
+    Transaction(Control),
+    /// Unsupported; holds the error message.
+    Unsupported(&'static str),
+}
+
+/// The commands that control a block.
+#[derive(Clone, Copy)]
+pub(super) enum Control {
+    Multi,
+    Exec,
+    Discard,
+    Watch,
+    Unwatch,
+}
+
+/// The commands that concern the connection or the server.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[allow(missing_docs, reason = "each is the command of that name")]
+pub enum Local {
+    Auth,
+    Client,
+    Command,
+    Config,
+    Echo,
+    Hello,
+    Info,
+    Ping,
+    Psubscribe,
+    Punsubscribe,
+    Quit,
+    Readonly,
+    Readwrite,
+    Reset,
+    Role,
+    Select,
+    Sentinel,
+    Subscribe,
+    Time,
+    Unsubscribe,
+}
+
+/// The keys that `EVAL script numkeys key … arg …` declares.
+pub(super) fn declared_keys(args: &[Bytes]) -> Result<&[Bytes], Response> {
+    let count = usize::try_from(parse_integer(&args[2])?).map_err(|_| Response::error("ERR Number of keys can't be negative"))?;
+    args[3..].get(..count).ok_or_else(|| Response::error("ERR Number of keys can't be greater than number of args"))
+}
+
+/// The first eight bytes of a name in lower case, as an integer with the same order.
+fn prefix(name: &[u8]) -> u64 {
+    name.iter().zip((0..8).rev()).fold(0, |prefix, (byte, place)| prefix | u64::from(byte.to_ascii_lowercase()) << (8 * place))
+}
+
+impl<B: RedisBackend> Command<B> {
+    /// Looks up a command by name, ignoring case.
+    pub(crate) fn find(name: &[u8]) -> Option<&'static Command<B>> {
+        // The names are the same for every backend.
+        static PREFIXES: OnceLock<Vec<u64>> = OnceLock::new();
+        let prefixes = PREFIXES.get_or_init(|| Self::ALL.iter().map(|command| prefix(command.name.as_bytes())).collect());
+
+        let wanted = prefix(name);
+        let first = prefixes.partition_point(|prefix| *prefix < wanted);
+        let candidates = prefixes[first..].iter().take_while(|prefix| **prefix == wanted).count();
+        Self::ALL[first..first + candidates].iter().find(|command| command.name.as_bytes().eq_ignore_ascii_case(name))
+    }
+
+    /// Looks up a command that has been admitted, and so is in the table.
+    pub(super) fn of(args: &[Bytes]) -> &'static Command<B> {
+        Self::find(&args[0]).expect("the command has been admitted")
+    }
+
+    pub(crate) fn names() -> impl Iterator<Item = &'static str> {
+        Self::ALL.iter().map(|command| command.name)
+    }
+
+    pub(crate) fn supported() -> impl Iterator<Item = &'static Command<B>> {
+        Self::ALL.iter().filter(|command| command.is_supported())
+    }
+
+    pub(super) fn has(&self, flag: Flag) -> bool {
+        self.flags.contains(&flag)
+    }
+
+    pub(super) fn needs_authentication(&self) -> bool {
+        !self.has(Flag::NoAuth)
+    }
+
+    pub(crate) fn is_supported(&self) -> bool {
+        !matches!(self.handler, Handler::Unsupported(_))
+    }
+
+    /// True if it takes this many arguments, including its name.
+    #[inline]
+    pub(super) fn accepts_count(&self, count: usize) -> bool {
+        let count = i64::try_from(count).unwrap_or(i64::MAX);
+        if self.arity >= 0 { count == self.arity } else { count >= -self.arity }
+    }
+
+    /// True if an argument may be larger than an ordinary value. [`Group::Other`] is refused whatever its arguments are.
+    fn accepts_large_arguments(&self) -> bool {
+        matches!(self.group, Group::Strings | Group::Other)
+    }
+
+    /// The command's role in a MULTI block, if it controls one.
+    pub(super) fn control(&self) -> Option<Control> {
+        if let Handler::Transaction(control) = self.handler { Some(control) } else { None }
+    }
+
+    /// True for the forms of EVAL. SCRIPT, which declares no keys, only manages scripts.
+    pub(super) fn runs_script(&self) -> bool {
+        matches!(self.handler, Handler::Script) && matches!(self.keys, Keys::Counted)
+    }
+
+    /// True for a script that is not read-only, and has keys that the user may write.
+    pub(super) fn is_writing_script(&self, db: &Database<B>, args: &Args) -> bool {
+        let may_write = |key| db.backend.may(Action::Write(key));
+        self.runs_script() && !self.has(Flag::ReadOnlyScript) && self.keys(args).any(may_write)
+    }
+
+    /// False if it runs at once, also after MULTI.
+    pub(super) fn is_queued(&self) -> bool {
+        !self.has(Flag::NotQueued)
+    }
+
+    /// Key positions as `(first, last, step)`. A negative `last` counts from the end.
+    pub(crate) fn key_positions(&self) -> (i64, i64, i64) {
+        match self.keys {
+            Keys::None | Keys::Counted | Keys::CountedFirst => (0, 0, 0),
+            Keys::First => (1, 1, 1),
+            Keys::All => (1, -1, 1),
+            Keys::Pairs => (1, -1, 2),
+        }
+    }
+
+    /// The flags reported by `COMMAND INFO`.
+    pub(crate) fn info_flags(&self) -> &'static [&'static str] {
+        match self.handler {
+            Handler::Write(_) if matches!(self.keys, Keys::CountedFirst) => &["write", "movablekeys"],
+            Handler::Write(_) | Handler::Flush(_) => &["write"],
+            Handler::Read(_) | Handler::Scan(_) => &["readonly"],
+            Handler::Channel(_) => &["pubsub"],
+            Handler::Script if self.runs_script() => &["noscript", "movablekeys"],
+            Handler::Script => &["noscript"],
+            _ if !self.needs_authentication() => &["fast", "no_auth"],
+            _ => &["fast"],
+        }
+    }
+
+    /// The group reported by `COMMAND DOCS`.
+    pub(crate) fn group_name(&self) -> &'static str {
+        self.group.name()
+    }
+
+    /// The checks of a command that has the right number of arguments, whether a client or a script sends it.
+    #[inline]
+    pub(super) fn check(&self, db: &Database<B>, args: &Args) -> Result<(), Response> {
+        // Only string values may be larger. Other arguments, such as patterns, are processed without yielding.
+        if args.iter().any(|arg| arg.len() > VALUE_BYTES_MAX) && !self.accepts_large_arguments() {
+            return Err(Response::error(format!("ERR an argument of '{}' must be at most {VALUE_BYTES_MAX} bytes", self.name)));
+        }
+
+        self.authorize(db, args)?;
+        match self.handler {
+            Handler::Unsupported(reason) => Err(Response::error(reason)),
+            Handler::Flush(_) if !db.listener.policy.allowed.contains(&Feature::Flush) => Err(Response::error(unsupported::FLUSH)),
+            Handler::Script if !db.listener.policy.allowed.contains(&Feature::Scripts) => Err(Response::error(unsupported::SCRIPT)),
+            Handler::Write(_) if matches!(self.group, Group::SortedSets) => sorted_sets::require_upgrade(db.backend.as_ref()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks all keys before the command starts, so that it is never half applied. The backend checks each request again, which is
+    /// the only check of a scan's range.
+    fn authorize(&self, db: &Database<B>, args: &Args) -> Result<(), Failure> {
+        let backend = &db.backend;
+        match self.handler {
+            _ if !self.needs_authentication() => Ok(()),
+            Handler::Read(_) => self.keys(args).try_for_each(|key| backend.authorize(Action::Read(key))),
+            Handler::Write(_) => self.keys(args).try_for_each(|key| backend.authorize(Action::Write(key))),
+            Handler::Transaction(_) | Handler::Script => {
+                backend.authorize(Action::Status)?;
+                self.keys(args).try_for_each(|key| backend.authorize(Action::Read(key)))
+            }
+            Handler::Flush(_) if db.listener.policy.allowed.contains(&Feature::Flush) => {
+                // Only a token for the whole database covers the empty name.
+                let whole = db.selected.key(b"");
+                let action = if self.has(Flag::AllDatabases) { Action::Unlimited(Rights::Write) } else { Action::Write(&whole) };
+                backend.authorize(action).map_err(|denied| Failure {
+                    message: format!("{}; a flush needs write rights on all keys that it deletes", denied.message),
+                    ..denied
+                })
+            }
+            Handler::Channel(_) if self.has(Flag::Publishes) => backend.authorize(Action::Publish(&args[1])),
+            Handler::Local(_) | Handler::Channel(_) | Handler::Scan(_) | Handler::Flush(_) | Handler::Unsupported(_) => {
+                backend.authorize(Action::Status)
+            }
+        }
+    }
+
+    pub(super) fn keys<'a>(&self, args: &'a Args) -> impl ExactSizeIterator<Item = &'a [u8]> + use<'a, B> {
+        let args = args.as_slice();
+        self.key_indexes(args).map(|index| &args[index][..])
+    }
+
+    #[inline]
+    pub(super) fn key_indexes(&self, args: &[Bytes]) -> StepBy<Range<usize>> {
+        match self.keys {
+            Keys::None => (0..0).step_by(1),
+            Keys::First => (1..2).step_by(1),
+            Keys::All => (1..args.len()).step_by(1),
+            Keys::Pairs => (1..args.len()).step_by(2),
+            Keys::CountedFirst => (2..2 + sorted_sets::popped_keys(args).map_or(0, <[Bytes]>::len)).step_by(1),
+            Keys::Counted => (3..3 + declared_keys(args).map_or(0, <[Bytes]>::len)).step_by(1),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ops::testing::MockBackend;
+
+    const COMMANDS: &[Command<MockBackend>] = Command::ALL;
+
+    fn find(name: &[u8]) -> Option<&'static Command<MockBackend>> {
+        Command::find(name)
+    }
+
+    #[test]
+    fn table_is_sorted_and_lookup_ignores_case() {
+        assert!(COMMANDS.is_sorted_by(|a, b| a.name < b.name));
+        assert_eq!(find(b"GeT").map(|command| command.name), Some("get"));
+        assert!(COMMANDS.iter().all(|command| find(command.name.as_bytes()).is_some()));
+        for name in [&b""[..], b"get\0", b"sismemberx", b"ge", b"gett", &[b'x'; 1_000], b"g\xffet"] {
+            assert!(find(name).is_none());
+        }
+    }
+
+    #[test]
+    fn unsupported_commands_have_explanatory_errors() {
+        let unsupported: Vec<_> = COMMANDS.iter().filter(|command| !command.is_supported()).collect();
+        assert!(unsupported.len() > 50);
+        for command in unsupported {
+            let Handler::Unsupported(reason) = command.handler else { unreachable!("filtered to unsupported commands") };
+            assert!(reason.starts_with("ERR ") && reason.len() > 40, "{}: {reason}", command.name);
+        }
+    }
+}

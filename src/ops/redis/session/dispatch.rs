@@ -1,0 +1,223 @@
+//! Checks a connection's commands, and starts or queues them.
+
+use super::command::{Args, Command, Handler, Local};
+use super::multi::{self, Multi};
+use super::plain::{Plain, Runner};
+use super::property::Flag;
+use super::queue::KeyAccess;
+use super::script::{self, Host};
+use super::select::{parse_database, qualify_keys};
+use super::shared::{Environment, Shared};
+use super::turn::Turn;
+use crate::message::{DatabaseId, Quorum};
+use crate::ops::redis::backend::RedisBackend;
+use crate::ops::redis::execution::database::{Database, Mode};
+use crate::ops::redis::execution::quorums::Quorums;
+use crate::ops::redis::response::{CommandFuture, CommandResult, Response, wrong_arity};
+use bytes::Bytes;
+use std::rc::Rc;
+use std::sync::Arc;
+
+/// The frontend's side of a client connection.
+pub trait Connection {
+    /// Its access to the cluster.
+    type Backend: RedisBackend;
+
+    /// The state that its commands keep.
+    fn session(&mut self) -> &mut Session<Self::Backend>;
+
+    /// True if the client has authenticated or no token is required.
+    fn is_authenticated(&self) -> bool;
+
+    /// True if it has subscriptions in RESP 2, where a client cannot tell their messages from replies.
+    fn is_subscriber_only(&self) -> bool {
+        false
+    }
+
+    /// True if it may buffer more commands that cannot run yet.
+    fn has_spare_budget(&self) -> bool;
+
+    /// Records the name of its latest command.
+    fn record_command(&self, name: &'static str);
+
+    /// Runs a command that concerns the connection or the server.
+    fn run(&mut self, command: Local, args: Args) -> Step;
+}
+
+/// A connection's rights, watches and open block.
+pub struct Session<B: RedisBackend> {
+    pub(super) db: Rc<Database<B>>,
+    pub(super) env: Environment,
+    pub(crate) multi: Multi<B>,
+    /// That of the connection's queue.
+    pub(crate) turn: Arc<Turn>,
+    /// Pipelines tend to repeat a command, so this saves searches of the table.
+    last_command: Option<&'static Command<B>>,
+}
+
+/// The result of dispatching a command.
+pub enum Step {
+    /// An immediate response.
+    Response(Response),
+    /// Asynchronous work to queue.
+    Async(CommandFuture, KeyAccess),
+    /// A command for [`Queue::push_plain`](super::queue::Queue::push_plain).
+    Plain(Plain, Rc<dyn Runner>),
+    /// The same as `Async` for a MULTI block, with the memory that its commands take (bytes).
+    Block(CommandFuture, KeyAccess, usize),
+    /// A final response, after which the connection closes.
+    Close(Response),
+}
+
+impl<B: RedisBackend> Session<B> {
+    /// The state of a new connection.
+    pub fn new(backend: B, shared: Rc<Shared>) -> Session<B> {
+        Session {
+            db: Rc::new(Database::new(backend, shared.listener.clone())),
+            env: Environment { shared, script_host: None },
+            multi: Multi::default(),
+            turn: Arc::default(),
+            last_command: None,
+        }
+    }
+
+    /// The backend of new commands.
+    pub(crate) fn backend(&self) -> &B {
+        &self.db.backend
+    }
+
+    /// Gives later commands other rights.
+    pub(crate) fn set_backend(&mut self, backend: B) {
+        self.db = Rc::new(Database { backend: Rc::new(backend), ..self.db.in_mode(Mode::Direct) });
+    }
+
+    /// Runs later scripts on this host.
+    pub(crate) fn set_script_host(&mut self, host: Rc<dyn Host>) {
+        self.env.script_host = Some(host);
+    }
+
+    /// `SELECT index`.
+    pub fn select(&mut self, index: &[u8]) -> CommandResult {
+        self.db = Rc::new(Database { selected: parse_database(index)?, ..self.db.in_mode(Mode::Direct) });
+        Ok(Response::OK)
+    }
+
+    /// The name of the command that was dispatched last; `None` if it is unknown.
+    pub(crate) fn last_command(&self) -> Option<&'static str> {
+        self.last_command.map(|command| command.name)
+    }
+
+    pub(crate) fn selected(&self) -> DatabaseId {
+        self.db.selected
+    }
+
+    /// The quorums of later commands.
+    pub(crate) fn quorums(&self) -> Quorums {
+        self.db.quorums
+    }
+
+    /// `READONLY`: later commands that only read ask one replica.
+    pub fn read_one_replica(&mut self) {
+        self.set_quorums(Quorums { r: Quorum::Exactly(1), ..self.db.quorums });
+    }
+
+    /// `READWRITE`: later commands have the listener's quorums.
+    pub fn reset_quorums(&mut self) {
+        self.set_quorums(self.db.listener.policy.quorums);
+    }
+
+    fn set_quorums(&mut self, quorums: Quorums) {
+        self.db = Rc::new(Database { quorums, ..self.db.in_mode(Mode::Direct) });
+    }
+
+    #[inline]
+    fn take_plain(&self, command: &Command<B>, args: &mut Args) -> Option<Plain> {
+        if self.multi.has_watches() { None } else { Plain::take(&self.db, command, args) }
+    }
+
+    #[inline]
+    fn find(&mut self, name: &[u8]) -> Option<&'static Command<B>> {
+        let repeated = self.last_command.filter(|last| last.name.as_bytes().eq_ignore_ascii_case(name));
+        self.last_command = repeated.or_else(|| Command::find(name));
+        self.last_command
+    }
+}
+
+/// Dispatches a command. `args` must not be empty.
+pub fn dispatch<C: Connection>(connection: &mut C, mut args: Args) -> Step {
+    let found = connection.session().find(&args[0]);
+    let command = match admit(connection, found, &mut args) {
+        Ok(command) => command,
+        Err(error) => return Step::Response(connection.session().multi.refuse(found, error)),
+    };
+
+    if connection.session().multi.is_open() && command.is_queued() {
+        return Step::Response(multi::enqueue(connection, command, &args));
+    }
+
+    match connection.session().take_plain(command, &mut args) {
+        Some(plain) => Step::Plain(plain, connection.session().db.clone()),
+        None => start(connection, command, args),
+    }
+}
+
+/// The checks that a command must pass to be run, or to be queued after MULTI.
+fn admit<C: Connection>(
+    connection: &mut C,
+    found: Option<&'static Command<C::Backend>>,
+    args: &mut Args,
+) -> Result<&'static Command<C::Backend>, Response> {
+    if !connection.is_authenticated() && found.is_none_or(Command::needs_authentication) {
+        return Err(Response::error("NOAUTH Authentication required."));
+    }
+
+    let command = found.ok_or_else(|| unknown(args))?;
+    connection.record_command(command.name);
+    if !command.accepts_count(args.len()) {
+        return Err(wrong_arity(command.name));
+    }
+
+    if connection.is_subscriber_only() && !command.has(Flag::WhileSubscribed) {
+        return Err(Response::error(format!(
+            "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",
+            command.name
+        )));
+    }
+
+    let db = &connection.session().db;
+    qualify_keys(db.selected, command, args)?;
+    command.check(db, args)?;
+    Ok(command)
+}
+
+/// Runs an admitted command, or creates its future.
+pub(super) fn start<C: Connection>(connection: &mut C, command: &Command<C::Backend>, args: Args) -> Step {
+    match command.handler {
+        Handler::Local(local) => connection.run(local, args),
+        Handler::Transaction(control) => multi::control(connection, control, &args).unwrap_or_else(Step::Response),
+        Handler::Scan(run) | Handler::Flush(run) | Handler::Read(run) | Handler::Write(run) | Handler::Channel(run) => {
+            let Session { db, env, multi, .. } = connection.session();
+            let access = command.access(&env.shared, &args);
+            let db = multi.attach_watches(db);
+            Step::Async(multi::wrap_in_block(env, &db, command, &args).unwrap_or_else(|| run(db, args)), access)
+        }
+        Handler::Script => {
+            let Session { db, env, multi, .. } = connection.session();
+            let access = command.access(&env.shared, &args);
+            Step::Async(script::start(env, multi.attach_watches(db), command, args), access)
+        }
+        Handler::Unsupported(reason) => Step::Response(Response::error(reason)),
+    }
+}
+
+fn unknown(args: &Args) -> Response {
+    /// Maximum bytes echoed per argument.
+    const ECHO_BYTES_MAX: usize = 64;
+
+    let escape = |arg: &Bytes| arg[..arg.len().min(ECHO_BYTES_MAX)].escape_ascii().to_string();
+    let mut arguments = String::new();
+    for arg in args[1..].iter().take(3) {
+        arguments.push_str(&format!("'{}' ", escape(arg)));
+    }
+    Response::error(format!("ERR unknown command '{}', with args beginning with: {arguments}", escape(&args[0])))
+}

@@ -1,0 +1,189 @@
+//! Runs blocks with scripts on a copy of their keys. A job is self-contained, so it can run on any thread, and all blocks of a
+//! commit cost one trip to that thread, however many commands they call.
+
+use super::replies::Replies;
+use crate::broken::mutant;
+use crate::limits::RESP_LIGHT_SCRIPT_RESULT_BYTES_MIN;
+use crate::message::Manifest;
+use crate::message::channel::Published;
+use crate::ops::redis::backend::Authorizer;
+use crate::ops::redis::execution::database::{Database, Mode};
+use crate::ops::redis::execution::stage::{Effects, Origin, Stage};
+use crate::ops::redis::response::Response;
+use crate::ops::redis::session::command::{Args, Command, Handler};
+use crate::ops::redis::session::script::{self, Abort, Clock, Detached, Fetched, Lane, Meter, Script};
+use crate::ops::redis::session::shared::Shared;
+use bytes::Bytes;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::Arc;
+
+/// One attempt of the blocks that share a commit.
+pub(crate) struct Job {
+    pub(crate) lane: Lane,
+    pub(super) origin: Origin,
+    pub(super) programs: Vec<Program>,
+    pub(super) fetched: Fetched,
+    pub(super) cluster_protocol: Option<u16>,
+    /// The limit on the results of each block's scripts together, in bytes.
+    pub(super) result_bytes_max: usize,
+    /// The memory that is left for the results of all blocks, in bytes. Small results are accepted even if none is left.
+    pub(crate) room_bytes: usize,
+}
+
+/// The commands of one block.
+pub(super) struct Program {
+    pub commands: Arc<[Args]>,
+    /// The script of a block that is one command, which has been looked up already.
+    pub script: Option<Arc<Script>>,
+    pub authorizer: Authorizer,
+    /// A random number from 0 to 1.
+    pub seed: f64,
+    /// True if its replies may be large.
+    pub has_room: bool,
+    pub progress: Progress,
+}
+
+/// What a block keeps between attempts. It does not run into the same limits again if its commit starts over.
+#[derive(Clone, Default)]
+pub(super) struct Progress {
+    /// Why the whole block has no effect in this lane.
+    pub failure: Option<Abort>,
+    /// The scripts that have exhausted a limit, by the index of their command.
+    exhausted: BTreeMap<usize, Abort>,
+    /// The size of its replies, if they have been dropped for lack of room.
+    pub unfit_bytes: Option<usize>,
+    /// Those of the latest attempt.
+    pub messages: Vec<Published>,
+    /// See [`Outcome::hold_until_committed`].
+    _reservation: Option<Arc<dyn Send + Sync>>,
+}
+
+/// The result of a [`Job`].
+#[derive(Default)]
+pub(crate) struct Outcome {
+    /// One for each block.
+    pub(super) replies: Vec<(Response, Progress)>,
+    pub(super) effects: Effects,
+    /// If set, the rest is void, and the job must run again with this object.
+    pub(super) missing_object: Option<Manifest>,
+    /// The channels for which PUBLISH has replied 0, because their receivers had not been counted.
+    pub(super) uncounted: BTreeSet<Bytes>,
+}
+
+impl Outcome {
+    /// The size of its replies and messages.
+    pub(crate) fn bytes(&self) -> usize {
+        self.replies
+            .iter()
+            .map(|(reply, progress)| reply.bytes() + progress.messages.iter().map(Published::bytes).sum::<usize>())
+            .sum()
+    }
+
+    /// Keeps a reservation of memory until the replies go to their connections, or are discarded.
+    pub(crate) fn hold_until_committed(&mut self, reservation: Arc<dyn Send + Sync>) {
+        for (_, progress) in &mut self.replies {
+            progress._reservation = Some(reservation.clone());
+        }
+    }
+}
+
+impl Job {
+    /// `shared` is the state of the calling thread.
+    pub(crate) fn run(mut self, shared: &Rc<Shared>, clock: Rc<dyn Clock>) -> Outcome {
+        let stage = Rc::new(self.origin.stage());
+        let mut outcome = Outcome::default();
+
+        for mut program in std::mem::take(&mut self.programs) {
+            let backend = Detached::new(
+                program.authorizer.clone(),
+                program.seed,
+                stage.wall_ms(),
+                self.cluster_protocol,
+                self.fetched.clone(),
+            );
+            let db = Rc::new(Database::new(backend, shared.listener.clone()).in_mode(Mode::Staged(stage.clone())));
+
+            let savepoint = stage.savepoint();
+            let mut result = self.run_program(&mut program, shared, &db, &stage, &clock);
+            match (db.backend.missing_object.get(), self.lane) {
+                (Some(_), Lane::Light) => result = Err(Abort::LargeValue),
+                (Some(object), Lane::Heavy) => outcome.missing_object = Some(object.clone()),
+                (None, _) => {}
+            }
+            if let Err(abort) = &result {
+                stage.roll_back(savepoint);
+                program.progress.failure = Some(abort.clone());
+            }
+
+            program.progress.messages = stage.take_messages();
+            outcome.uncounted.extend(db.backend.uncounted.take());
+
+            let reply = result.unwrap_or_else(Response::from);
+            self.room_bytes = self.room_bytes.saturating_sub(reply.bytes());
+            outcome.replies.push((reply, program.progress));
+        }
+
+        outcome.effects = stage.take_effects();
+        outcome
+    }
+
+    fn run_program(
+        &self,
+        program: &mut Program,
+        shared: &Shared,
+        db: &Rc<Database<Detached>>,
+        stage: &Rc<Stage>,
+        clock: &Rc<dyn Clock>,
+    ) -> Result<Response, Abort> {
+        let Progress { failure, exhausted, .. } = &mut program.progress;
+        if let Some(abort) = failure {
+            return Err(abort.clone());
+        }
+
+        let mut replies = Replies::new(program.has_room);
+        let mut result_bytes = 0;
+        let result_bytes_max = self.room_bytes.clamp(RESP_LIGHT_SCRIPT_RESULT_BYTES_MIN, self.result_bytes_max);
+        let mut meter = Meter::start(self.lane, clock.clone());
+        for (index, args) in program.commands.iter().enumerate().take_while(|_| stage.refusal().is_none()) {
+            // The time limit of the light lane is for a whole block.
+            if self.lane == Lane::Heavy {
+                meter = Meter::start(self.lane, clock.clone());
+            }
+            meter.check()?;
+
+            let command = Command::<Detached>::of(args);
+            if let Handler::Read(run) | Handler::Write(run) | Handler::Channel(run) = command.handler {
+                stage.begin_command(command.keys(args));
+                replies.push(Detached::complete(run(db.clone(), args.clone())).unwrap_or_else(|error| error));
+                continue;
+            }
+
+            let savepoint = stage.savepoint();
+            let result = match exhausted.get(&index) {
+                Some(abort) => Err(abort.clone()),
+                None => script::run_staged(shared, db, stage, &meter, program.script.clone(), command, args),
+            };
+            let abort = match result {
+                Ok(reply) if result_bytes + reply.bytes() <= result_bytes_max => {
+                    result_bytes += reply.bytes();
+                    replies.push_result(reply);
+                    continue;
+                }
+                Ok(_) => Abort::LargeResults(result_bytes_max),
+                Err(abort) => abort,
+            };
+
+            if abort.is_exhaustion() {
+                if self.lane == Lane::Light {
+                    return Err(abort);
+                }
+                exhausted.insert(index, abort.clone());
+            }
+            replies.push(abort.into());
+            mutant!(AbortedScriptWrites, continue);
+            stage.roll_back(savepoint);
+        }
+        Ok(replies.finish(stage, &mut program.progress))
+    }
+}

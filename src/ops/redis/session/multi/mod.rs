@@ -1,0 +1,427 @@
+//! MULTI, EXEC, DISCARD, WATCH and UNWATCH.
+//!
+//! This file collects a connection's block. `block` runs it as one conditional write, through `execution::optimistic`;
+//! `batch` runs it as a pipeline. If it has scripts, `offload` makes it a `job` for another thread.
+
+mod batch;
+mod block;
+mod job;
+mod offload;
+mod replies;
+
+use super::command::{Args, Command, Control, Handler, Local};
+use super::dispatch::{self, Connection, Session, Step};
+use super::property::Flag;
+use super::queue::KeyAccess;
+use super::script::Script;
+use super::select::parse_database;
+use super::shared::Environment;
+use super::turn::Turn;
+use crate::broken::mutant;
+use crate::limits::{PARTIAL_FRAME_BYTES_EXEMPT, RESP_BLOCK_BYTES_MAX, RESP_BLOCK_INFO_BYTES_MAX, RESP_WATCHED_KEYS_MAX};
+use crate::message::Transaction;
+use crate::ops::redis::arguments::check_key;
+use crate::ops::redis::backend::RedisBackend;
+use crate::ops::redis::execution::database::{Database, Mode};
+use crate::ops::redis::execution::optimistic::NotRun;
+use crate::ops::redis::execution::stage::step_on;
+use crate::ops::redis::execution::watch::{Watch, Watched, Watches};
+use crate::ops::redis::feature::Feature;
+use crate::ops::redis::response::{CommandFuture, CommandResult, ErrorCode, Response};
+use crate::ops::redis::unsupported;
+use crate::ops::{Backend, Part};
+use crate::ring::routing_key;
+pub(super) use block::Block;
+use bytes::Bytes;
+pub(crate) use job::{Job, Outcome};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::Arc;
+
+/// Approximate memory of a queued argument or a watch, besides its data.
+const OVERHEAD_BYTES: usize = 128;
+/// Approximate size of the reply to INFO.
+const INFO_BYTES: usize = 1 << 10;
+
+/// A connection's transaction state.
+pub(crate) struct Multi<B: 'static> {
+    block: State<B>,
+    block_bytes: usize,
+    watches: Rc<Watches>,
+    watch_bytes: usize,
+    /// A WATCH was refused. A client that pipelines it must not get an unguarded write.
+    lacks_watch: bool,
+}
+
+enum State<B: 'static> {
+    Closed,
+    Open(Vec<(&'static Command<B>, Args)>),
+    /// A command was refused, so EXEC will fail.
+    Aborted,
+}
+
+/// A command of a block that EXEC has started.
+enum Item<B: 'static> {
+    /// The reply of a command that concerns the connection or the server, and has already run.
+    Done(Response),
+    Pending(&'static Command<B>, Args),
+}
+
+impl<B> Default for Multi<B> {
+    fn default() -> Multi<B> {
+        Multi { block: State::Closed, block_bytes: 0, watches: Rc::default(), watch_bytes: 0, lacks_watch: false }
+    }
+}
+
+impl<B: RedisBackend> Multi<B> {
+    /// True between MULTI and EXEC.
+    pub(super) fn is_open(&self) -> bool {
+        !matches!(self.block, State::Closed)
+    }
+
+    /// The memory of the block and the watches.
+    pub(crate) fn bytes(&self) -> usize {
+        self.block_bytes + self.watch_bytes
+    }
+
+    #[inline]
+    pub(super) fn has_watches(&self) -> bool {
+        !self.watches.0.is_empty()
+    }
+
+    /// The database for a command outside a block.
+    #[inline]
+    pub(super) fn attach_watches(&self, db: &Rc<Database<B>>) -> Rc<Database<B>> {
+        if self.has_watches() { Rc::new(db.in_mode(Mode::Watching(self.watches.clone()))) } else { db.clone() }
+    }
+
+    /// Makes the open block fail, if there is one.
+    pub(crate) fn abort(&mut self) {
+        if self.is_open() {
+            self.block = State::Aborted;
+            self.block_bytes = 0;
+        }
+    }
+
+    /// Records that a command failed its checks, and returns the reply. `command` is `None` if it is unknown.
+    pub(super) fn refuse(&mut self, command: Option<&Command<B>>, error: Response) -> Response {
+        self.abort();
+
+        let (Some(Control::Exec), Response::Error(text)) = (command.and_then(Command::control), &error) else { return error };
+        let reason = match ErrorCode::split(text) {
+            (ErrorCode::NoAuth | ErrorCode::NoPerm, _) => return error,
+            (ErrorCode::Generic, message) => message,
+            _ => &text[..],
+        };
+
+        *self = Multi::default();
+        Response::error(format!("EXECABORT Transaction discarded because of: {reason}"))
+    }
+
+    /// Records a command that was dropped from a pipeline. The rest of its block must not run, neither in it nor outside.
+    pub(crate) fn skip(&mut self, name: &[u8]) {
+        match Command::<B>::find(name).and_then(Command::control) {
+            Some(Control::Multi) => {
+                self.block = State::Aborted;
+                self.block_bytes = 0;
+            }
+            Some(Control::Exec | Control::Discard) => *self = Multi::default(),
+            Some(Control::Watch) if !self.is_open() => self.lacks_watch = true,
+            _ => self.abort(),
+        }
+    }
+
+    /// Checks that the state may grow by `bytes`.
+    fn admit(&self, has_spare_budget: bool, bytes: usize) -> Result<(), Response> {
+        let total = self.bytes() + bytes;
+        if total > RESP_BLOCK_BYTES_MAX {
+            return Err(Response::error(format!(
+                "ERR a MULTI block must be at most {RESP_BLOCK_BYTES_MAX} bytes: send smaller ones"
+            )));
+        }
+        if total > PARTIAL_FRAME_BYTES_EXEMPT && !has_spare_budget {
+            return Err(Response::error(
+                "RETRY the transaction exceeds this peer's client buffers: send smaller ones or raise --memory",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Returns the watches of the keys that were not watched yet.
+    fn add_watches(&mut self, has_spare_budget: bool, keys: &[Bytes]) -> Result<Watches, Response> {
+        for key in keys {
+            check_key(key)?;
+        }
+        if !share_tag(keys.iter().chain(self.watches.0.keys().next())) {
+            return Err(Response::error(
+                "CROSSSLOT Keys in request don't hash to the same slot: watched keys must share a {hash tag}",
+            ));
+        }
+
+        let new = keys.iter().filter(|key| !self.watches.0.contains_key(*key));
+        let new: BTreeMap<_, _> = new.map(|key| (Bytes::copy_from_slice(key), Rc::default())).collect();
+        if self.watches.0.len() + new.len() > RESP_WATCHED_KEYS_MAX {
+            return Err(Response::error(format!("ERR at most {RESP_WATCHED_KEYS_MAX} keys can be watched")));
+        }
+
+        let bytes = memory(new.keys());
+        self.admit(has_spare_budget, bytes)?;
+        self.watch_bytes += bytes;
+        Rc::make_mut(&mut self.watches).0.extend(new.clone());
+        Ok(Watches(new))
+    }
+}
+
+fn memory<'a>(items: impl Iterator<Item = &'a Bytes>) -> usize {
+    items.map(|item| item.len() + OVERHEAD_BYTES).sum()
+}
+
+/// Keys that share a partition only by chance do not count, so that the result is the same on any cluster.
+fn share_tag<'a>(keys: impl Iterator<Item = &'a Bytes>) -> bool {
+    let mut tags = keys.map(|key| routing_key(key));
+    tags.next().is_none_or(|first| tags.all(|tag| tag == first))
+}
+
+/// Adds an admitted command to the open block.
+pub(super) fn enqueue<C: Connection>(connection: &mut C, command: &'static Command<C::Backend>, args: &Args) -> Response {
+    let bytes = memory(args.iter());
+    let has_spare_budget = connection.has_spare_budget();
+    let Session { db, multi, .. } = connection.session();
+
+    if matches!(command.handler, Handler::Local(Local::Select)) && parse_database(&args[1]).is_ok_and(|other| other != db.selected)
+    {
+        return multi.refuse(Some(command), Response::error(unsupported::SELECT_IN_BLOCK));
+    }
+    if command.has(Flag::NoBlock) {
+        return multi.refuse(Some(command), Response::error("ERR Command not allowed inside a transaction"));
+    }
+    if let Err(error) = multi.admit(has_spare_budget, bytes) {
+        return multi.refuse(Some(command), error);
+    }
+
+    if let State::Open(commands) = &mut multi.block {
+        // A slice would keep its whole input buffer alive.
+        commands.push((command, args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect()));
+        multi.block_bytes += bytes;
+    }
+    Response::Simple("QUEUED")
+}
+
+/// Runs a command that controls a block.
+pub(super) fn control(connection: &mut impl Connection, command: Control, args: &Args) -> Result<Step, Response> {
+    let multi = &mut connection.session().multi;
+    match (command, multi.is_open()) {
+        (Control::Multi, false) => multi.block = State::Open(Vec::new()),
+        (Control::Multi, true) => return Err(Response::error("ERR MULTI calls can not be nested")),
+        (Control::Exec, true) => return exec(connection),
+        (Control::Exec, false) => return Err(Response::error("ERR EXEC without MULTI")),
+        (Control::Discard, true) | (Control::Unwatch, _) => *multi = Multi::default(),
+        (Control::Discard, false) => return Err(Response::error("ERR DISCARD without MULTI")),
+        (Control::Watch, false) => return watch(connection, &args[1..]),
+        (Control::Watch, true) => return Err(Response::error("ERR WATCH inside MULTI is not allowed")),
+    }
+    Ok(Step::Response(Response::OK))
+}
+
+/// `WATCH key …`: a linearizable read of the keys' tags.
+fn watch(connection: &mut impl Connection, keys: &[Bytes]) -> Result<Step, Response> {
+    let has_spare_budget = connection.has_spare_budget();
+    let session = connection.session();
+    let new = match session.multi.add_watches(has_spare_budget, keys) {
+        Ok(Watches(new)) => new,
+        Err(error) => {
+            session.multi.lacks_watch = true;
+            return Err(error);
+        }
+    };
+    if new.is_empty() {
+        return Ok(Step::Response(Response::OK));
+    }
+
+    // WATCH is a barrier: a pipelined read of any key with this hash tag could otherwise overtake it, and return an older value.
+    let mut access = KeyAccess::All { writes: false };
+    mutant!(WatchOvertaken, access = KeyAccess::keys(new.keys().map(|key| &key[..]), true));
+
+    let db = session.db.clone();
+    let read = async move {
+        let outcome = db.transact(Transaction::new(new.keys().map(|key| step_on(key, &Part::whole_sample())))).await?;
+        for (watch, result) in new.values().zip(outcome.results) {
+            watch.set(Watch::Seen(result.previous_etag));
+        }
+        Ok(Response::OK)
+    };
+    Ok(Step::Async(Box::pin(read), access))
+}
+
+/// `EXEC`.
+fn exec(connection: &mut impl Connection) -> Result<Step, Response> {
+    let session = connection.session();
+    let db = session.db.clone();
+    let env = session.env.clone();
+    let turn = session.turn.clone();
+    let bytes = session.multi.bytes();
+    let Multi { block, watches, lacks_watch, .. } = std::mem::take(&mut session.multi);
+
+    let State::Open(commands) = block else {
+        return Err(Response::error("EXECABORT Transaction discarded because of previous errors."));
+    };
+    if lacks_watch {
+        return Err(failed_watch());
+    }
+
+    let named = commands.iter().flat_map(|(command, args)| command.keys(args));
+    let keys: BTreeSet<Bytes> = named.map(Bytes::copy_from_slice).chain(watches.0.keys().cloned()).collect();
+    let scans = commands.iter().any(|(command, _)| matches!(command.handler, Handler::Scan(_) | Handler::Flush(_)));
+    let is_one_group = !scans && share_tag(keys.iter());
+    if !is_one_group && !may_batch(&db, &watches) {
+        return Err(Response::error(format!(
+            "CROSSSLOT Keys in request don't hash to the same slot: a transaction is atomic only on one key or one {{hash tag}}. \
+             {BATCH_ADVICE}"
+        )));
+    }
+
+    let is_barrier = scans || commands.iter().any(|(command, args)| command.may_publish(&env.shared, args));
+    let access = if is_barrier { KeyAccess::All { writes: true } } else { KeyAccess::keys(keys.iter().map(|key| &key[..]), true) };
+    let mut info_bytes = 0;
+    let items = commands.into_iter().map(|(command, args)| start(connection, command, args, &mut info_bytes)).collect();
+    Ok(Step::Block(Box::pin(run(env, db, items, is_one_group.then_some(keys), watches, turn)), access, bytes))
+}
+
+const BATCH_ADVICE: &str = "With --resp-allow batch-multi, a peer runs such a block as a non-atomic batch, unless it uses WATCH";
+
+fn may_batch(db: &Database<impl RedisBackend>, watches: &Watches) -> bool {
+    watches.0.is_empty() && db.listener.policy.allowed.contains(&Feature::BatchMulti)
+}
+
+fn failed_watch() -> Response {
+    Response::error("EXECABORT Transaction discarded because a WATCH failed: watch the keys again")
+}
+
+/// A command of a block, or the future of one that concerns the server.
+enum Started<B: 'static> {
+    Item(Item<B>),
+    Local(CommandFuture),
+}
+
+/// `info_bytes` counts the replies that describe the server.
+fn start<C: Connection>(
+    connection: &mut C,
+    command: &'static Command<C::Backend>,
+    args: Args,
+    info_bytes: &mut usize,
+) -> Started<C::Backend> {
+    if !matches!(command.handler, Handler::Local(_) | Handler::Transaction(_) | Handler::Unsupported(_)) {
+        return Started::Item(Item::Pending(command, args));
+    }
+
+    let is_info = command.has(Flag::Introspection);
+    if is_info && *info_bytes > RESP_BLOCK_INFO_BYTES_MAX {
+        return Started::Item(Item::Done(Response::error(
+            "ERR not executed: too many CLIENT, COMMAND, CONFIG and INFO commands in the block",
+        )));
+    }
+
+    let (bytes, started) = match dispatch::start(connection, command, args) {
+        Step::Response(response) | Step::Close(response) => (response.bytes(), Started::Item(Item::Done(response))),
+        Step::Async(future, _) | Step::Block(future, ..) => (INFO_BYTES, Started::Local(future)),
+        Step::Plain(..) => unreachable!("a command on keys is pending"),
+    };
+    if is_info {
+        *info_bytes += bytes;
+    }
+    started
+}
+
+/// `group` holds the keys, if they share a hash tag.
+async fn run<B: RedisBackend>(
+    env: Environment,
+    db: Rc<Database<B>>,
+    started: Vec<Started<B>>,
+    group: Option<BTreeSet<Bytes>>,
+    watches: Rc<Watches>,
+    turn: Arc<Turn>,
+) -> CommandResult {
+    let mut items = Vec::with_capacity(started.len());
+    for command in started {
+        items.push(match command {
+            Started::Item(item) => item,
+            Started::Local(future) => Item::Done(future.await.unwrap_or_else(|error| error)),
+        });
+    }
+
+    if let Some(keys) = group {
+        let mut tags = Watched::new();
+        for (key, watch) in &watches.0 {
+            match watch.get() {
+                Watch::Pending => return Err(failed_watch()),
+                Watch::Tripped => return Ok(Response::NullArray),
+                Watch::Seen(tag) => tags.insert(key, tag),
+            };
+        }
+
+        let pending = items.iter().filter_map(|item| if let Item::Pending(_, args) = item { Some(args.clone()) } else { None });
+        match Block::new(env.clone(), &db, pending.collect(), None).run(&db, &Vec::from_iter(keys), &tags).await {
+            Ok(Response::Array(replies)) => {
+                let mut replies = replies.into_iter();
+                let reply = |item| if let Item::Done(response) = item { Some(response) } else { replies.next() };
+                return Ok(Response::Array(items.into_iter().filter_map(reply).collect()));
+            }
+            Err(NotRun::TooLarge(_)) if may_batch(&db, &watches) => {}
+            Err(NotRun::TooLarge(reason)) => return Err(NotRun::TooLarge(format!("{reason}. {BATCH_ADVICE}")).into()),
+            result => return Ok(result?),
+        }
+    }
+
+    Ok(batch::run(&env, &db, items, turn).await)
+}
+
+/// Runs a command as a block, if it needs one.
+#[inline]
+pub(super) fn wrap_in_block<B: RedisBackend>(
+    env: &Environment,
+    db: &Rc<Database<B>>,
+    command: &Command<B>,
+    args: &Args,
+) -> Option<CommandFuture> {
+    if !command.has(Flag::AlwaysBlock) && !is_linearizable_compound(db, command, args) {
+        return None;
+    }
+    Some(Box::pin(run_as_block(env.clone(), db.clone(), args.clone(), None)))
+}
+
+/// True if a command is on linearizable keys of one hash tag, and takes several operations.
+#[inline]
+fn is_linearizable_compound<B: RedisBackend>(db: &Database<B>, command: &Command<B>, args: &Args) -> bool {
+    if !command.keys(args).any(|key| db.is_linearizable(key)) {
+        return false;
+    }
+
+    let keys: BTreeSet<Bytes> = command.keys(args).map(Bytes::copy_from_slice).collect();
+    let is_compound = (keys.len() > 1 && !command.has(Flag::OneTransaction)) || command.has(Flag::SeveralReads);
+    is_compound && share_tag(keys.iter())
+}
+
+/// Runs one command as a block. If its script has been looked up, the block keeps it, since the cache may evict it.
+pub(super) async fn run_as_block<B: RedisBackend>(
+    env: Environment,
+    db: Rc<Database<B>>,
+    args: Args,
+    script: Option<Arc<Script>>,
+) -> CommandResult {
+    let command = Command::<B>::of(&args);
+    let keys = Vec::from_iter(BTreeSet::from_iter(command.keys(&args).map(Bytes::copy_from_slice)));
+    require_one_tag(&keys)?;
+
+    match Block::new(env, &db, [args].into(), script).run(&db, &keys, &Watched::new()).await {
+        Ok(Response::Array(mut replies)) => Ok(replies.swap_remove(0)),
+        Err(NotRun::TooLarge(reason)) => {
+            Err(Response::error(format!("ERR the command is too large for one linearizable operation: {reason}")))
+        }
+        result => Ok(result?),
+    }
+}
+
+pub(super) fn require_one_tag(keys: &[Bytes]) -> Result<(), Response> {
+    let refusal = "CROSSSLOT Keys in request don't hash to the same slot: they must share a {hash tag}; nothing was written";
+    if share_tag(keys.iter()) { Ok(()) } else { Err(Response::error(refusal)) }
+}

@@ -1,0 +1,70 @@
+//! Collects the replies of a block.
+//!
+//! Their size is not known in advance, and a block cannot wait for memory while it holds locks. So it first runs as if they were
+//! small. If they are not, they are only measured, and nothing is committed. The block then waits for room, and runs again.
+
+use super::job::Progress;
+use crate::limits::RESP_RESPONSE_BYTES_MAX;
+use crate::ops::redis::execution::stage::Stage;
+use crate::ops::redis::response::Response;
+
+/// A block needs no room for replies up to this size (bytes). A full pipeline of them fits the buffers of its connection.
+const SMALL_BYTES_MAX: usize = 128 << 10;
+
+/// The replies of a block, up to the size limit.
+pub(super) struct Replies {
+    items: Vec<Response>,
+    bytes: usize,
+    /// Beyond this size, all replies are dropped.
+    room_bytes: usize,
+}
+
+impl Replies {
+    /// `has_room` is true if they may be large.
+    pub(super) fn new(has_room: bool) -> Replies {
+        Replies { items: Vec::new(), bytes: 0, room_bytes: if has_room { usize::MAX } else { SMALL_BYTES_MAX } }
+    }
+
+    pub(super) fn push(&mut self, response: Response) {
+        self.bytes += response.bytes();
+        if self.bytes > self.room_bytes {
+            self.items.clear();
+            return;
+        }
+
+        self.items.push(match response {
+            Response::Bulk(_)
+            | Response::Array(_)
+            | Response::Map(_)
+            | Response::Pairs(_)
+            | Response::Set(_)
+            | Response::Text(_)
+            | Response::Status(_)
+                if self.bytes > RESP_RESPONSE_BYTES_MAX =>
+            {
+                Response::error("UNKNOWN the command ran, but the reply of EXEC is too large: send smaller blocks")
+            }
+            response => response,
+        });
+    }
+
+    /// Adds the result of a script, for which its lane has made room.
+    pub(super) fn push_result(&mut self, result: Response) {
+        self.room_bytes = self.room_bytes.saturating_add(result.bytes());
+        self.push(result);
+    }
+
+    /// The reply of a block that has run on this stage. If replies have been dropped, the stage refuses to commit.
+    pub(super) fn finish(self, stage: &Stage, progress: &mut Progress) -> Response {
+        if self.bytes > self.room_bytes {
+            progress.unfit_bytes = Some(self.bytes.min(RESP_RESPONSE_BYTES_MAX));
+            stage.refuse("its replies need room".into());
+        }
+        self.into_array()
+    }
+
+    /// Requires: they have room, or the stage has been told.
+    pub(super) fn into_array(self) -> Response {
+        Response::Array(self.items)
+    }
+}

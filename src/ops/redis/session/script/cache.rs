@@ -1,0 +1,158 @@
+//! The scripts that a peer knows by their digests. Clients send a script again after `-NOSCRIPT`, so none is stored or replicated.
+
+use crate::limits::{RESP_SCRIPT_BYTES_MAX, RESP_SCRIPT_CACHE_BYTES_MAX};
+use crate::ops::redis::response::Response;
+use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+/// Approximate memory of an entry, besides its source.
+const OVERHEAD_BYTES: usize = 256;
+
+/// A script, ready to be compiled.
+pub(in crate::ops::redis::session) struct Script {
+    /// In lower-case hex.
+    pub sha1: String,
+    pub original: Box<[u8]>,
+    /// The length of its `#!` line, or 0.
+    header: usize,
+    /// True once it has compiled within the time of the light lane.
+    pub compiles_quickly: AtomicBool,
+    /// False if its first line has the flag `no-writes`.
+    pub may_write: bool,
+    pub names_publish: bool,
+}
+
+/// Evicts the least recently used script.
+#[derive(Default)]
+pub(in crate::ops::redis::session) struct Cache {
+    /// Each with the time of its last use.
+    scripts: BTreeMap<String, (Arc<Script>, u64)>,
+    by_use: BTreeMap<u64, Arc<Script>>,
+    uses: u64,
+    bytes: usize,
+}
+
+pub(super) fn sha1_hex(bytes: &[u8]) -> String {
+    let digits =
+        digest(&SHA1_FOR_LEGACY_USE_ONLY, bytes).as_ref().iter().flat_map(|byte| [byte >> 4, byte & 15]).collect::<Vec<_>>();
+    digits.into_iter().map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)])).collect()
+}
+
+pub(super) fn names_publish(source: &[u8]) -> bool {
+    const NAME: &[u8] = b"publish";
+    memchr::memchr2_iter(b'p', b'P', source)
+        .any(|at| source.get(at..at + NAME.len()).is_some_and(|word| word.eq_ignore_ascii_case(NAME)))
+}
+
+impl Script {
+    pub fn new(original: &[u8]) -> Result<Script, Response> {
+        if original.len() > RESP_SCRIPT_BYTES_MAX {
+            return Err(Response::error(format!("ERR a script must be at most {RESP_SCRIPT_BYTES_MAX} bytes")));
+        }
+        let header = if original.starts_with(b"#!") { memchr::memchr(b'\n', original).unwrap_or(original.len()) } else { 0 };
+        let may_write = header == 0 || allows_writes(&String::from_utf8_lossy(&original[2..header]))?;
+        Ok(Script {
+            sha1: sha1_hex(original),
+            original: original.into(),
+            header,
+            compiles_quickly: AtomicBool::new(false),
+            may_write,
+            names_publish: names_publish(original),
+        })
+    }
+
+    /// The source without its `#!` line.
+    pub fn code(&self) -> &[u8] {
+        &self.original[self.header..]
+    }
+
+    fn bytes(&self) -> usize {
+        OVERHEAD_BYTES + self.original.len()
+    }
+}
+
+pub(super) fn compile_error(reason: impl std::fmt::Display) -> Response {
+    Response::error(format!("ERR Error compiling script (new function): {reason}"))
+}
+
+/// Parses `lua [flags=FLAG,…]`. The other flags concern states that a peer is never in.
+fn allows_writes(header: &str) -> Result<bool, Response> {
+    let mut words = header.split_ascii_whitespace();
+    if words.next() != Some("lua") {
+        return Err(Response::error(format!("ERR Unexpected engine in script shebang: #!{header:.64}")));
+    }
+
+    let mut may_write = true;
+    for word in words {
+        let flags = word.strip_prefix("flags=");
+        for flag in flags.ok_or_else(|| Response::error(format!("ERR Unknown lua shebang option: {word:.64}")))?.split(',') {
+            match flag {
+                "no-writes" => may_write = false,
+                "" | "allow-oom" | "allow-stale" | "no-cluster" | "allow-cross-slot-keys" => {}
+                _ => return Err(Response::error(format!("ERR Unexpected flag in script shebang: {flag:.64}"))),
+            }
+        }
+    }
+    Ok(may_write)
+}
+
+impl Cache {
+    /// `sha1` may be in either case.
+    pub(super) fn get(&mut self, sha1: &[u8]) -> Option<Arc<Script>> {
+        let sha1 = std::str::from_utf8(sha1).ok().filter(|sha1| sha1.len() == 40)?.to_ascii_lowercase();
+        let (script, last_use) = self.scripts.get_mut(&sha1)?;
+        self.uses += 1;
+        self.by_use.remove(&std::mem::replace(last_use, self.uses));
+        self.by_use.insert(self.uses, script.clone());
+        Some(script.clone())
+    }
+
+    /// Spares another script with the same digest.
+    pub(super) fn remove(&mut self, script: &Script) {
+        if let Some((known, last_use)) = self.scripts.get(&script.sha1)
+            && known.original == script.original
+        {
+            self.by_use.remove(last_use);
+            self.scripts.remove(&script.sha1);
+            self.bytes -= script.bytes();
+        }
+    }
+
+    /// Keeps a known script with the same digest, so that a collision cannot replace another client's.
+    pub(super) fn insert(&mut self, script: Arc<Script>) {
+        if self.scripts.contains_key(&script.sha1) {
+            return;
+        }
+
+        self.uses += 1;
+        self.bytes += script.bytes();
+        self.scripts.insert(script.sha1.clone(), (script.clone(), self.uses));
+        self.by_use.insert(self.uses, script);
+
+        while self.bytes > RESP_SCRIPT_CACHE_BYTES_MAX
+            && let Some((_, oldest)) = self.by_use.pop_first()
+        {
+            self.scripts.remove(&oldest.sha1);
+            self.bytes -= oldest.bytes();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn least_recently_used_scripts_make_room() {
+        let script = |number: usize| Arc::new(Script::new(format!("return {number} --{:10000}", "").as_bytes()).unwrap());
+        let (mut cache, [used, unused]) = (Cache::default(), [0, 1].map(script));
+        for number in 0..RESP_SCRIPT_CACHE_BYTES_MAX / 10_000 {
+            cache.insert(script(number));
+            assert!(cache.get(used.sha1.to_uppercase().as_bytes()).is_some() && cache.bytes <= RESP_SCRIPT_CACHE_BYTES_MAX);
+        }
+        assert!(cache.get(unused.sha1.as_bytes()).is_none());
+        assert_eq!(cache.scripts.len(), cache.by_use.len());
+    }
+}

@@ -1,0 +1,193 @@
+//! Lua scripts: EVAL, EVALSHA and SCRIPT. `docs/use/scripts.md` has their guarantees and limits.
+//!
+//! A script is a block whose commands are found as it runs. It runs on a copy of its keys, where `redis.call` reaches the usual
+//! handlers and never waits. Its writes are then committed as one conditional write, with those of the scripts that waited with it.
+//!
+//! The interpreter never runs on a thread that serves clients, not even to compile: see `host`.
+
+mod abort;
+mod bit;
+pub mod brackets;
+mod cache;
+mod detached;
+mod host;
+mod json;
+mod library;
+mod meter;
+pub mod pattern;
+mod random;
+mod run;
+mod values;
+mod vm;
+
+pub(crate) use super::multi::{Job, Outcome};
+pub(super) use abort::Abort;
+pub(super) use cache::{Cache, Script};
+pub(super) use detached::{Detached, Fetched, Objects};
+pub(super) use host::CountingClock;
+pub(crate) use host::{Clock, Host, HostError, HostFuture, Lane};
+pub(super) use meter::Meter;
+pub(super) use vm::Vm;
+
+use super::command::{Args, Command, declared_keys};
+use super::multi;
+use super::property::Flag;
+use super::shared::{Environment, Shared};
+use crate::auth::{Action, Rights};
+use crate::limits::TRANSACTION_OPERATIONS_MAX;
+use crate::ops::redis::arguments::check_key;
+use crate::ops::redis::backend::RedisBackend;
+use crate::ops::redis::execution::database::Database;
+use crate::ops::redis::execution::stage::Stage;
+use crate::ops::redis::response::{CommandFuture, CommandResult, Response};
+use crate::ops::{Backend, Runtime};
+use bytes::Bytes;
+use cache::{names_publish, sha1_hex};
+use random::Random;
+use run::Invocation;
+use std::cell::Cell;
+use std::future::ready;
+use std::rc::Rc;
+use std::sync::Arc;
+
+/// `EVAL`, `EVALSHA`, their `_RO` forms and `SCRIPT`. They use the cache at once, and so in the order of a pipeline.
+pub(super) fn start<B: RedisBackend>(
+    env: &Environment,
+    db: Rc<Database<B>>,
+    command: &Command<B>,
+    mut args: Args,
+) -> CommandFuture {
+    if !command.runs_script() && !is_load(command, &args) {
+        return Box::pin(ready(manage(&env.shared, &db, &args)));
+    }
+
+    let script = match find(&env.shared, command, &args) {
+        Ok(script) => script,
+        Err(error) => return Box::pin(ready(Err(error))),
+    };
+    if command.runs_script() && !script.may_write {
+        args[0] = "eval_ro".into();
+    }
+    Box::pin(multi::run_as_block(env.clone(), db, args, Some(script)))
+}
+
+/// True if a script or one of its arguments names PUBLISH.
+pub(super) fn may_publish<B: RedisBackend>(shared: &Shared, command: &Command<B>, args: &[Bytes]) -> bool {
+    if args[3..].iter().any(|arg| arg.eq_ignore_ascii_case(b"publish")) {
+        return true;
+    }
+    if !command.has(Flag::ScriptByDigest) {
+        return names_publish(&args[1]);
+    }
+    // An earlier command of its block may load it.
+    shared.scripts().get(&args[1]).is_none_or(|script| script.names_publish)
+}
+
+/// Runs any of these commands in a job. `found` is its script, if that has been looked up.
+pub(super) fn run_staged(
+    shared: &Shared,
+    db: &Rc<Database<Detached>>,
+    stage: &Rc<Stage>,
+    meter: &Meter,
+    found: Option<Arc<Script>>,
+    command: &Command<Detached>,
+    args: &[Bytes],
+) -> Result<Response, Abort> {
+    if !command.runs_script() && !is_load(command, args) {
+        return Ok(manage(shared, db, args).unwrap_or_else(|error| error));
+    }
+    let script = match found.map_or_else(|| find(shared, command, args), Ok) {
+        Ok(script) => script,
+        Err(error) => return Ok(error),
+    };
+
+    let vm = shared.interpreter.take().map_or_else(Vm::new, Ok)?;
+    let reply = match vm.compile(&script, meter)? {
+        Err(error) => {
+            shared.scripts().remove(&script);
+            error
+        }
+        Ok(_) if is_load(command, args) => Response::Bulk(script.sha1.clone().into()),
+        Ok(function) => {
+            let keys = declared_keys(args).unwrap_or_default();
+            let invocation = Invocation {
+                db: db.clone(),
+                stage: stage.clone(),
+                keys: keys.into(),
+                is_read_only: command.has(Flag::ReadOnlyScript) || !script.may_write,
+                script,
+                meter: meter.clone(),
+                random: Random::from_fraction(db.runtime().random_fraction()),
+                error_line: Cell::new(None),
+            };
+            vm.run(function, invocation, &args[3 + keys.len()..])?
+        }
+    };
+
+    shared.interpreter.set(vm.recycle());
+    Ok(reply)
+}
+
+/// True for `SCRIPT LOAD`. Requires: the command runs or manages scripts.
+fn is_load(command: &Command<impl RedisBackend>, args: &[Bytes]) -> bool {
+    !command.runs_script() && matches!(args, [_, action, _] if action.eq_ignore_ascii_case(b"load"))
+}
+
+fn check_keys(args: &[Bytes]) -> Result<(), Response> {
+    let keys = declared_keys(args)?;
+    if keys.len() > TRANSACTION_OPERATIONS_MAX {
+        return Err(Response::error(format!("ERR a script can declare at most {TRANSACTION_OPERATIONS_MAX} keys")));
+    }
+
+    for key in keys {
+        check_key(key)?;
+    }
+    multi::require_one_tag(keys)
+}
+
+fn find<B: RedisBackend>(shared: &Shared, command: &Command<B>, args: &[Bytes]) -> Result<Arc<Script>, Response> {
+    if is_load(command, args) {
+        return load(shared, &args[2]);
+    }
+
+    check_keys(args)?;
+    if !command.has(Flag::ScriptByDigest) {
+        return load(shared, &args[1]);
+    }
+    shared.scripts().get(&args[1]).ok_or_else(|| Response::error("NOSCRIPT No matching script. Please use EVAL."))
+}
+
+/// Adds a script to the cache. It is removed again if it does not compile.
+fn load(shared: &Shared, source: &[u8]) -> Result<Arc<Script>, Response> {
+    let known = shared.scripts().get(sha1_hex(source).as_bytes());
+    if let Some(script) = known.filter(|script| *script.original == *source) {
+        return Ok(script);
+    }
+
+    let script = Arc::new(Script::new(source)?);
+    shared.scripts().insert(script.clone());
+    Ok(script)
+}
+
+/// `SCRIPT EXISTS`, `FLUSH` and `KILL`.
+fn manage(shared: &Shared, db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    let is_mode = |mode: &Bytes| mode.eq_ignore_ascii_case(b"SYNC") || mode.eq_ignore_ascii_case(b"ASYNC");
+    match (&args[1].to_ascii_uppercase()[..], &args[2..]) {
+        (b"EXISTS", digests @ [_, ..]) => {
+            let mut cache = shared.scripts();
+            Ok(Response::Array(digests.iter().map(|sha1| Response::Integer(cache.get(sha1).is_some().into())).collect()))
+        }
+        (b"FLUSH", modes) if modes.len() <= 1 && modes.iter().all(is_mode) => {
+            // The cache is that of all clients.
+            db.backend.authorize(Action::Unlimited(Rights::Write))?;
+            *shared.scripts() = Cache::default();
+            Ok(Response::OK)
+        }
+        (b"FLUSH", _) => Err(Response::error("ERR SCRIPT FLUSH only support SYNC|ASYNC option")),
+        (b"KILL", []) => Err(Response::error("NOTBUSY No scripts in execution right now. Long ones are stopped at their limits")),
+        _ => Err(Response::error(format!(
+            "ERR unknown subcommand or wrong number of arguments for '{}'. Try SCRIPT LOAD, EXISTS, FLUSH",
+            args[1][..args[1].len().min(64)].escape_ascii()
+        ))),
+    }
+}

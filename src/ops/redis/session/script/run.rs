@@ -1,0 +1,89 @@
+//! A running script, and the commands that it calls on the copy of its keys.
+
+use super::random::Random;
+use super::{Abort, Detached, Meter, Script};
+use crate::limits::VALUE_BYTES_MAX;
+use crate::message::{DatabaseId, key_name};
+use crate::ops::redis::commands::expiry::WRONG_CLOCK;
+use crate::ops::redis::execution::database::Database;
+use crate::ops::redis::execution::stage::Stage;
+use crate::ops::redis::response::{CommandResult, Response};
+use crate::ops::redis::session::command::{Args, Command, Handler, Local};
+use crate::ops::redis::session::property::Flag;
+use crate::ops::redis::session::select::{parse_database, qualify_keys};
+use crate::ops::redis::unsupported;
+use std::cell::Cell;
+use std::rc::Rc;
+use std::sync::Arc;
+
+/// One call of a script.
+pub(super) struct Invocation {
+    /// In [`Mode::Staged`](crate::ops::redis::execution::database::Mode::Staged).
+    pub db: Rc<Database<Detached>>,
+    pub stage: Rc<Stage>,
+    pub script: Arc<Script>,
+    pub keys: Args,
+    pub is_read_only: bool,
+    pub meter: Meter,
+    pub random: Random,
+    /// The line of the error that ended the script.
+    pub error_line: Cell<Option<usize>>,
+}
+
+impl Invocation {
+    /// `redis.call` or `redis.pcall`.
+    pub fn call(&self, mut args: Args, is_protected: bool) -> Result<CommandResult, Abort> {
+        let error = |text: &'static str| Ok(Err(Response::error(text)));
+        let Some(name) = args.first() else { return error("ERR Please specify at least one argument for this redis lib call") };
+        let Some(command) = Command::find(name) else { return error("ERR Unknown Redis command called from script") };
+        if !command.accepts_count(args.len()) {
+            return error("ERR Wrong number of args calling Redis command from script");
+        }
+
+        let database = self.keys.first().map(|key| DatabaseId::of(key));
+        let qualified = qualify_keys(database.unwrap_or_default(), command, &mut args);
+        if let Err(refusal) = qualified.and_then(|()| command.check(&self.db, &args)) {
+            return match command.handler {
+                // In Redis it would have succeeded, so the script is not prepared to keep its earlier writes.
+                Handler::Unsupported(reason) if !is_protected => Err(Abort::Unsupported(reason)),
+                _ if args.iter().any(|arg| arg.len() > VALUE_BYTES_MAX) => Err(Abort::LargeObject),
+                _ => Ok(Err(refusal)),
+            };
+        }
+
+        if self.is_read_only && (matches!(command.handler, Handler::Write(_)) || command.has(Flag::Publishes)) {
+            return error("ERR Write commands are not allowed from read-only scripts.");
+        }
+
+        let run = match command.handler {
+            Handler::Read(run) | Handler::Write(run) => run,
+            Handler::Channel(run) if command.has(Flag::Publishes) => run,
+            Handler::Scan(_) | Handler::Flush(_) => return Err(Abort::Unsupported(unsupported::SCAN_IN_SCRIPT)),
+            Handler::Local(Local::Time) => {
+                let time_ms = self.stage.script_time_ms.ok_or(Abort::Unsupported(WRONG_CLOCK))?;
+                return Ok(Ok(Response::time(time_ms)));
+            }
+            Handler::Local(Local::Ping | Local::Echo) => {
+                return Ok(Ok(args.get(1).cloned().map_or(Response::Simple("PONG"), Response::Bulk)));
+            }
+            Handler::Local(Local::Select) => {
+                return match parse_database(&args[1]) {
+                    Ok(other) if database.is_some_and(|own| own != other) => Err(Abort::Unsupported(unsupported::SELECT_IN_BLOCK)),
+                    parsed => Ok(parsed.map(|_| Response::OK)),
+                };
+            }
+            Handler::Local(Local::Info | Local::Command) | Handler::Channel(_) if !is_protected => {
+                return Err(Abort::Unsupported(unsupported::INFO_IN_SCRIPT));
+            }
+            _ => return error("ERR This Redis command is not allowed from script"),
+        };
+        if let Some(key) = command.keys(&args).find(|key| !self.keys.iter().any(|declared| declared == key)) {
+            let name = key_name(key);
+            return Err(Abort::UndeclaredKey(name[..name.len().min(64)].escape_ascii().to_string()));
+        }
+
+        self.stage.begin_command(command.keys(&args));
+        let result = Detached::complete(run(self.db.clone(), args));
+        self.stage.refusal().map_or(Ok(result), |reason| Err(Abort::TooLarge(reason.clone())))
+    }
+}

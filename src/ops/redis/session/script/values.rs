@@ -1,0 +1,159 @@
+//! Conversions between Lua values and responses, as in Redis with RESP 2.
+
+use super::{Abort, Meter};
+use crate::limits::{RESP_SCRIPT_DEPTH_MAX, RESP_SCRIPT_LINE_BYTES_MAX, RESP_SCRIPT_VALUE_BYTES_MAX};
+use crate::ops::redis::response::Response;
+use crate::ops::redis::session::command::Args;
+use bytes::Bytes;
+use mlua::{Function, Lua, Table, Value};
+
+/// Approximate memory of one element, besides its data.
+const ELEMENT_BYTES: usize = 96;
+/// The name of `string.format` in the registry.
+pub(super) const FORMAT: &str = "format";
+
+/// Limits a conversion, which the interpreter's own limits do not cover. A table may contain itself, or another many times.
+pub(super) struct Converter<'a> {
+    pub lua: &'a Lua,
+    meter: &'a Meter,
+    bytes_left: usize,
+}
+
+impl<'a> Converter<'a> {
+    pub fn new(lua: &'a Lua, meter: &'a Meter) -> Converter<'a> {
+        Converter { lua, meter, bytes_left: meter.memory_max.min(RESP_SCRIPT_VALUE_BYTES_MAX) }
+    }
+
+    pub fn check_room(&self, bytes: usize) -> Result<(), Abort> {
+        if bytes > self.bytes_left { Err(Abort::LargeValue) } else { Ok(()) }
+    }
+
+    /// Counts an element with this much data. Even a small one may be slow, if its hash collides with many others.
+    pub fn charge(&mut self, bytes: usize) -> Result<(), Abort> {
+        self.check_room(ELEMENT_BYTES + bytes)?;
+        self.bytes_left -= ELEMENT_BYTES + bytes;
+        self.meter.check()
+    }
+
+    pub fn string(&mut self, bytes: &[u8]) -> Result<Value, Abort> {
+        self.charge(bytes.len())?;
+        Ok(Value::String(self.lua.create_string(bytes)?))
+    }
+
+    /// Holds one element at a time, since the references of the host to Lua values are limited.
+    pub fn list<T>(
+        &mut self,
+        items: impl IntoIterator<Item = T>,
+        convert: impl Fn(&mut Self, T) -> Result<Value, Abort>,
+    ) -> Result<Value, Abort> {
+        let list = self.lua.create_table()?;
+        for item in items {
+            self.charge(0)?;
+            list.raw_push(convert(self, item)?)?;
+        }
+        Ok(Value::Table(list))
+    }
+
+    /// The value that `redis.call` returns.
+    pub fn response_to_lua(&mut self, response: &Response) -> Result<Value, Abort> {
+        let lua = self.lua;
+        let tagged = |tag: &str, text: &str| Ok(Value::Table(lua.create_table_from([(tag, text)])?));
+
+        match response {
+            Response::Simple(text) => tagged("ok", text),
+            Response::Status(text) => tagged("ok", text),
+            Response::Error(text) => tagged("err", text),
+            Response::Integer(number) => Ok(Value::Number(*number as f64)),
+            Response::Double(score) => self.string(score.to_string().as_bytes()),
+            Response::Bulk(bytes) => self.string(bytes),
+            Response::Text(text) => self.string(text.as_bytes()),
+            Response::Object(..) => Err(Abort::LargeObject),
+            Response::Pushes(_) => unreachable!("scripts cannot subscribe"),
+            Response::Unread(..) => unreachable!("scripts form no runs"),
+            Response::Null | Response::NullArray => Ok(Value::Boolean(false)),
+            Response::Array(items) | Response::Set(items) => self.list(items, Self::response_to_lua),
+            Response::Map(pairs) | Response::Pairs(pairs) => {
+                self.list(pairs.iter().flat_map(|(name, value)| [name, value]), Self::response_to_lua)
+            }
+        }
+    }
+
+    /// The arguments of `redis.call`. `None` unless all are strings or numbers.
+    pub fn arguments(&mut self, values: impl Iterator<Item = mlua::Result<Value>>) -> Result<Option<Args>, Abort> {
+        let mut args = Args::new();
+        for value in values {
+            let value = value?;
+            args.push(match value {
+                Value::String(text) => self.bytes(&text.as_bytes())?,
+                Value::Integer(number) if number.unsigned_abs() < 10_u64.pow(17) => number.to_string().into(),
+                Value::Integer(_) | Value::Number(_) => {
+                    let format: Function = self.lua.named_registry_value(FORMAT)?;
+                    format.call::<String>(("%.17g", value))?.into()
+                }
+                _ => return Ok(None),
+            });
+        }
+        Ok(Some(args))
+    }
+
+    fn bytes(&mut self, bytes: &[u8]) -> Result<Bytes, Abort> {
+        self.charge(bytes.len())?;
+        Ok(Bytes::copy_from_slice(bytes))
+    }
+
+    /// The reply for a script's result, which is inside `depth` tables.
+    pub fn lua_to_response(&mut self, value: Value, depth: usize) -> Result<Response, Abort> {
+        self.charge(0)?;
+        Ok(match value {
+            Value::Boolean(true) => Response::Integer(1),
+            Value::Integer(number) => Response::Integer(number),
+            // Redis casts without a range check, which gives this value on x86.
+            Value::Number(number) if number.is_nan() || number.abs() >= i64::MAX as f64 => Response::Integer(i64::MIN),
+            Value::Number(number) => Response::Integer(number as i64),
+            Value::String(text) => Response::Bulk(self.bytes(&text.as_bytes())?),
+            Value::Table(_) if depth == RESP_SCRIPT_DEPTH_MAX => return Err(Abort::DeepValue),
+            Value::Table(table) => self.table_to_response(&table, depth + 1)?,
+            _ => Response::Null,
+        })
+    }
+
+    fn table_to_response(&mut self, table: &Table, depth: usize) -> Result<Response, Abort> {
+        let mut line = |tag: &str| -> Result<Option<String>, Abort> {
+            let Value::String(text) = table.raw_get(tag)? else { return Ok(None) };
+            let line = line_of(&text.as_bytes());
+            self.charge(line.len()).map(|()| Some(line))
+        };
+
+        if let Some(error) = line("err")? {
+            return Ok(Response::error(error));
+        }
+        if let Some(status) = line("ok")? {
+            return Ok(Response::Status(status));
+        }
+
+        match table.raw_get("double")? {
+            Value::Integer(number) => return Ok(Response::Bulk((number as f64).to_string().into())),
+            Value::Number(number) => return Ok(Response::Bulk(self.bytes(number.to_string().as_bytes())?)),
+            _ => {}
+        }
+
+        if let Value::Table(map) = table.raw_get("map")? {
+            let pairs = map.pairs().map(|pair| {
+                let (name, value) = pair?;
+                Ok((self.lua_to_response(name, depth)?, self.lua_to_response(value, depth)?))
+            });
+            return pairs.collect::<Result<_, _>>().map(Response::Map);
+        }
+        if let Value::Table(set) = table.raw_get("set")? {
+            let members = set.pairs::<Value, Value>().map(|pair| self.lua_to_response(pair?.0, depth));
+            return members.collect::<Result<_, _>>().map(Response::Set);
+        }
+
+        table.sequence_values().map(|item| self.lua_to_response(item?, depth)).collect::<Result<_, _>>().map(Response::Array)
+    }
+}
+
+/// The text of an error or a status.
+pub(super) fn line_of(text: &[u8]) -> String {
+    String::from_utf8_lossy(&text[..text.len().min(RESP_SCRIPT_LINE_BYTES_MAX)]).into_owned()
+}

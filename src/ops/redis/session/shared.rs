@@ -1,0 +1,54 @@
+//! The state that blocks and scripts need besides their keys: per connection, per thread and per listener.
+
+use super::multi::Block;
+use super::script::{Cache, Host, Vm};
+use crate::ops::redis::execution::combine::Groups;
+use crate::ops::redis::execution::listener::{Listener, Policy, Reads};
+use std::cell::Cell;
+use std::rc::Rc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// Where the blocks and scripts of one connection run.
+#[derive(Clone)]
+pub(super) struct Environment {
+    pub(super) shared: Rc<Shared>,
+    pub(super) script_host: Option<Rc<dyn Host>>,
+}
+
+/// The state of one thread's connections.
+pub struct Shared {
+    pub(super) listener: Rc<Listener>,
+    pub(super) blocks: Groups<Block>,
+    /// Kept between scripts, on a thread that runs them.
+    pub(super) interpreter: Cell<Option<Vm>>,
+    global: Arc<Global>,
+}
+
+/// The state of all threads.
+pub(crate) struct Global {
+    pub(crate) reads: Arc<Reads>,
+    scripts: Mutex<Cache>,
+}
+
+impl Shared {
+    /// The state of a listener with one thread. `random` makes the cursors of SCAN distinct from those of other peers.
+    pub fn new(policy: Policy, random: u64) -> Shared {
+        Shared::for_thread(policy, Arc::new(Global::new(random)))
+    }
+
+    pub(crate) fn for_thread(policy: Policy, global: Arc<Global>) -> Shared {
+        let listener = Rc::new(Listener::new(policy, global.reads.clone()));
+        Shared { listener, blocks: Groups::default(), interpreter: Cell::new(None), global }
+    }
+
+    pub(super) fn scripts(&self) -> MutexGuard<'_, Cache> {
+        self.global.scripts.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Global {
+    /// See [`Shared::new`] for `random`.
+    pub(crate) fn new(random: u64) -> Global {
+        Global { reads: Arc::new(Reads::new(random)), scripts: Mutex::default() }
+    }
+}

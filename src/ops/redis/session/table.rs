@@ -1,0 +1,503 @@
+//! The table of all commands.
+//!
+//! A row has a command's name, group, arity, keys, handler and summary, followed by the columns that differ from their defaults.
+//! Other modules read these columns instead of comparing names.
+
+use super::command::Handler::{self, Channel, Flush, Read, Scan, Script, Transaction, Write};
+use super::command::Keys::{self, All, Counted, CountedFirst, First, Pairs};
+use super::command::{Command, Control, Local};
+use super::property::Flag::{
+    self, AllDatabases, AlwaysBlock, Introspection, NoAuth, NoBlock, NotQueued, OneTransaction, Publishes, ReadOnlyScript,
+    ScriptByDigest, SeveralReads, WhileSubscribed,
+};
+use super::property::Group::{
+    self, Connection, Generic, Hashes, Json, PubSub, Scripting, Server, Sets, SortedSets, Strings, Transactions,
+};
+use super::property::{Members, PlainForm, TypeGuard};
+use crate::ops::redis::backend::RedisBackend;
+use crate::ops::redis::commands::{
+    atomic, channels, counters, expiry, flush, hashes, json, keys, rename, scan, sets, sorted_sets as zsets, strings,
+};
+use crate::ops::redis::response::ReadAs;
+use crate::ops::redis::unsupported;
+
+/// Turns a handler into a function that returns a future which owns the arguments.
+macro_rules! run {
+    ($handler:path) => {
+        |db, args| Box::pin(async move { $handler(&db, &args).await })
+    };
+}
+
+/// The handler of a command that is one operation on its first key, given the function that parses it.
+macro_rules! operation {
+    ($parse:path) => {
+        |db, args| Box::pin(async move { db.run(&args[1], $parse(&args)?).await })
+    };
+}
+
+/// The handler of a command that reads its whole key.
+macro_rules! read {
+    ($read_as:path) => {
+        |db, args| Box::pin(async move { $read_as.reply(db.get(&args[1]).await?) })
+    };
+}
+
+const fn command<B>(
+    name: &'static str,
+    group: Group,
+    arity: i64,
+    keys: Keys,
+    handler: Handler<B>,
+    summary: &'static str,
+) -> Command<B> {
+    // Guarding values is always safe, so a command that may write has to opt in to guarding only types.
+    let type_guard = if matches!(handler, Handler::Write(_) | Handler::Script) { TypeGuard::Never } else { TypeGuard::Always };
+    Command { name, group, arity, keys, handler, summary, flags: &[], plain: None, members: None, type_guard }
+}
+
+const fn local<B>(name: &'static str, group: Group, arity: i64, local: Local, summary: &'static str) -> Command<B> {
+    command(name, group, arity, Keys::None, Handler::Local(local), summary)
+}
+
+const fn refuse<B>(name: &'static str, reason: &'static str) -> Command<B> {
+    refuse_in(name, Group::Other, reason)
+}
+
+const fn refuse_in<B>(name: &'static str, group: Group, reason: &'static str) -> Command<B> {
+    command(name, group, -1, Keys::None, Handler::Unsupported(reason), "not supported")
+}
+
+/// The optional columns of a row.
+impl<B> Command<B> {
+    const fn flags(mut self, flags: &'static [Flag]) -> Command<B> {
+        self.flags = flags;
+        self
+    }
+
+    const fn plain(mut self, form: PlainForm) -> Command<B> {
+        self.plain = Some(form);
+        self
+    }
+
+    const fn members(mut self, members: Members) -> Command<B> {
+        self.members = Some(members);
+        self
+    }
+
+    const fn type_guard(mut self, type_guard: TypeGuard) -> Command<B> {
+        self.type_guard = type_guard;
+        self
+    }
+}
+
+impl<B: RedisBackend> Command<B> {
+    /// Sorted by name for binary search.
+    pub(super) const ALL: &'static [Command<B>] = &[
+        refuse("acl", unsupported::SERVER),
+        command("append", Strings, 3, First, Write(operation!(atomic::append)), "Appends to a value."),
+        refuse("asking", unsupported::CLUSTER),
+        local("auth", Connection, -2, Local::Auth, "Authenticates with a token.").flags(&[NoAuth, NoBlock]),
+        refuse("bgrewriteaof", unsupported::SERVER),
+        refuse("bgsave", unsupported::SERVER),
+        refuse("bitcount", unsupported::BITS),
+        refuse("bitfield", unsupported::BITS),
+        refuse("bitfield_ro", unsupported::BITS),
+        refuse("bitop", unsupported::BITS),
+        refuse("bitpos", unsupported::BITS),
+        refuse("blmove", unsupported::LIST),
+        refuse("blmpop", unsupported::LIST),
+        refuse("blpop", unsupported::LIST),
+        refuse("brpop", unsupported::LIST),
+        refuse("brpoplpush", unsupported::LIST),
+        refuse("bzmpop", unsupported::BLOCKING),
+        refuse("bzpopmax", unsupported::BLOCKING),
+        refuse("bzpopmin", unsupported::BLOCKING),
+        local("client", Server, -2, Local::Client, "Inspects and configures client connections.").flags(&[Introspection]),
+        refuse("cluster", unsupported::CLUSTER),
+        local("command", Server, -1, Local::Command, "Describes the supported commands.").flags(&[Introspection]),
+        local("config", Server, -2, Local::Config, "Returns the equivalents of some Redis options (CONFIG GET only).")
+            .flags(&[Introspection]),
+        refuse("copy", unsupported::COPY),
+        command("dbsize", Generic, 1, Keys::None, Scan(run!(scan::dbsize)), "Returns the number of keys."),
+        refuse("debug", unsupported::SERVER),
+        command("decr", Strings, 2, First, Write(operation!(counters::decr)), "Decrements a number by one.")
+            .plain(PlainForm::Update(counters::decr))
+            .type_guard(TypeGuard::Always),
+        command("decrby", Strings, 3, First, Write(operation!(counters::decrby)), "Decrements a number by an amount.")
+            .plain(PlainForm::Update(counters::decrby))
+            .type_guard(TypeGuard::Always),
+        command("del", Generic, -2, All, Write(run!(keys::del)), "Deletes keys, not atomically.")
+            .plain(PlainForm::Update(keys::del_one))
+            .type_guard(TypeGuard::Always),
+        command("delex", Strings, -2, First, Write(run!(atomic::delex)), "Deletes a key atomically; supports IFEQ and IFNE."),
+        command("delifeq", Strings, 3, First, Write(operation!(atomic::delifeq)), "Deletes a key if it has the given value."),
+        refuse("digest", unsupported::DIGEST),
+        command("discard", Transactions, 1, Keys::None, Transaction(Control::Discard), "Drops a block.").flags(&[NotQueued]),
+        refuse("dump", unsupported::DUMP),
+        local("echo", Server, 2, Local::Echo, "Returns its argument."),
+        command("eval", Scripting, -3, Counted, Script, "Runs a Lua script atomically."),
+        command("eval_ro", Scripting, -3, Counted, Script, "Runs a Lua script that only reads.").flags(&[ReadOnlyScript]),
+        command("evalsha", Scripting, -3, Counted, Script, "Runs a cached script atomically.").flags(&[ScriptByDigest]),
+        command("evalsha_ro", Scripting, -3, Counted, Script, "Runs a cached script that only reads.")
+            .flags(&[ReadOnlyScript, ScriptByDigest]),
+        command("exec", Transactions, 1, Keys::None, Transaction(Control::Exec), "Runs a block, atomically within one hash tag.")
+            .flags(&[NotQueued]),
+        command("exists", Generic, -2, All, Read(run!(keys::exists)), "Counts how many of the given keys exist."),
+        command("expire", Generic, -3, First, Write(operation!(expiry::expire)), "Sets a key's TTL in seconds.")
+            .plain(PlainForm::Update(expiry::expire))
+            .type_guard(TypeGuard::WithoutOptions),
+        command("expireat", Generic, -3, First, Write(run!(expiry::expireat)), "Sets a key's expiry as a Unix time in seconds.")
+            .type_guard(TypeGuard::WithoutOptions),
+        command(
+            "expiretime",
+            Generic,
+            2,
+            First,
+            Read(run!(expiry::expiretime)),
+            "Returns a key's expiry as a Unix time in seconds.",
+        ),
+        refuse("failover", unsupported::SERVER),
+        refuse("fcall", unsupported::FUNCTION),
+        refuse("fcall_ro", unsupported::FUNCTION),
+        command(
+            "flushall",
+            Server,
+            -1,
+            Keys::None,
+            Flush(run!(flush::flushall)),
+            "Deletes all keys and S3 buckets, not atomically; needs --resp-allow flush.",
+        )
+        .flags(&[AllDatabases]),
+        command(
+            "flushdb",
+            Server,
+            -1,
+            Keys::None,
+            Flush(run!(flush::flushdb)),
+            "Deletes the database's keys outside S3 buckets, not atomically; needs --resp-allow flush.",
+        ),
+        refuse("function", unsupported::FUNCTION),
+        refuse("geoadd", unsupported::KIND),
+        refuse("geodist", unsupported::KIND),
+        refuse("geohash", unsupported::KIND),
+        refuse("geopos", unsupported::KIND),
+        refuse("georadius", unsupported::KIND),
+        refuse("georadiusbymember", unsupported::KIND),
+        refuse("geosearch", unsupported::KIND),
+        refuse("geosearchstore", unsupported::KIND),
+        command("get", Strings, 2, First, Read(run!(strings::get)), "Returns the value of a key.")
+            .plain(PlainForm::Get(ReadAs::Text)),
+        refuse("getbit", unsupported::BITS),
+        command("getdel", Strings, 2, First, Write(operation!(atomic::getdel)), "Deletes a key and returns its value."),
+        command("getex", Strings, -2, First, Write(run!(atomic::getex)), "Returns a value and optionally changes its expiry."),
+        command("getrange", Strings, 4, First, Read(run!(strings::getrange)), "Returns a byte range of a value."),
+        command("getset", Strings, 3, First, Write(operation!(atomic::getset)), "Sets a value and returns the previous one."),
+        command("hdel", Hashes, -3, First, Write(operation!(hashes::hdel)), "Deletes fields of a hash.")
+            .plain(PlainForm::Update(hashes::hdel))
+            .members(Members::All),
+        local("hello", Connection, -1, Local::Hello, "Selects the protocol, authenticates and names the client.")
+            .flags(&[NoAuth, NoBlock]),
+        command("hexists", Hashes, 3, First, Read(run!(hashes::hexists)), "Tests whether a hash has a field.")
+            .members(Members::First),
+        refuse_in("hexpire", Hashes, unsupported::FIELD_EXPIRY),
+        refuse_in("hexpireat", Hashes, unsupported::FIELD_EXPIRY),
+        refuse_in("hexpiretime", Hashes, unsupported::FIELD_EXPIRY),
+        command("hget", Hashes, 3, First, Read(run!(hashes::hget)), "Returns the value of a field.").members(Members::First),
+        command("hgetall", Hashes, 2, First, Read(read!(ReadAs::Hash)), "Returns the fields and values of a hash.")
+            .plain(PlainForm::Get(ReadAs::Hash)),
+        refuse_in("hgetdel", Hashes, unsupported::HASH),
+        refuse_in("hgetex", Hashes, unsupported::HASH),
+        command("hincrby", Hashes, 4, First, Write(operation!(hashes::hincrby)), "Increments a field atomically.")
+            .members(Members::First)
+            .type_guard(TypeGuard::Always),
+        command("hincrbyfloat", Hashes, 4, First, Write(operation!(hashes::hincrbyfloat)), "Adds a float to a field atomically.")
+            .members(Members::First),
+        command("hkeys", Hashes, 2, First, Read(read!(ReadAs::FieldNames)), "Returns the fields of a hash.")
+            .plain(PlainForm::Get(ReadAs::FieldNames)),
+        command("hlen", Hashes, 2, First, Read(run!(hashes::hlen)), "Returns the number of fields in a hash."),
+        command("hmget", Hashes, -3, First, Read(run!(hashes::hmget)), "Returns the values of several fields.")
+            .members(Members::All),
+        command("hmset", Hashes, -4, First, Write(run!(hashes::hmset)), "Sets fields of a hash.")
+            .members(Members::Pairs)
+            .type_guard(TypeGuard::Always),
+        refuse_in("hpersist", Hashes, unsupported::FIELD_EXPIRY),
+        refuse_in("hpexpire", Hashes, unsupported::FIELD_EXPIRY),
+        refuse_in("hpexpireat", Hashes, unsupported::FIELD_EXPIRY),
+        refuse_in("hpexpiretime", Hashes, unsupported::FIELD_EXPIRY),
+        refuse_in("hpttl", Hashes, unsupported::FIELD_EXPIRY),
+        refuse_in("hrandfield", Hashes, unsupported::RANDOM_FIELD),
+        command("hscan", Hashes, -3, First, Read(run!(hashes::hscan)), "Iterates over the fields and values of a hash."),
+        command("hset", Hashes, -4, First, Write(operation!(hashes::hset)), "Sets fields of a hash, and counts the new ones.")
+            .plain(PlainForm::Update(hashes::hset))
+            .members(Members::Pairs)
+            .type_guard(TypeGuard::Always),
+        refuse_in("hsetex", Hashes, unsupported::HASH),
+        command("hsetnx", Hashes, 4, First, Write(operation!(hashes::hsetnx)), "Sets a field if it does not exist.")
+            .members(Members::First),
+        command("hstrlen", Hashes, 3, First, Read(run!(hashes::hstrlen)), "Returns the length of a field's value in bytes.")
+            .members(Members::First),
+        refuse_in("httl", Hashes, unsupported::FIELD_EXPIRY),
+        command("hvals", Hashes, 2, First, Read(read!(ReadAs::FieldValues)), "Returns the values of a hash.")
+            .plain(PlainForm::Get(ReadAs::FieldValues)),
+        command("incr", Strings, 2, First, Write(operation!(counters::incr)), "Increments a number by one.")
+            .plain(PlainForm::Update(counters::incr))
+            .type_guard(TypeGuard::Always),
+        command("incrby", Strings, 3, First, Write(operation!(counters::incrby)), "Increments a number by an amount.")
+            .plain(PlainForm::Update(counters::incrby))
+            .type_guard(TypeGuard::Always),
+        command("incrbyfloat", Strings, 3, First, Write(operation!(counters::incrbyfloat)), "Adds a float to a number atomically."),
+        local("info", Server, -1, Local::Info, "Returns this peer's status and statistics.").flags(&[Introspection]),
+        refuse_in("json.arrappend", Json, unsupported::JSON),
+        refuse_in("json.arrindex", Json, unsupported::JSON),
+        refuse_in("json.arrinsert", Json, unsupported::JSON),
+        refuse_in("json.arrlen", Json, unsupported::JSON),
+        refuse_in("json.arrpop", Json, unsupported::JSON),
+        refuse_in("json.arrtrim", Json, unsupported::JSON),
+        refuse_in("json.clear", Json, unsupported::JSON),
+        command("json.del", Json, -2, First, Write(operation!(json::del)), "Deletes a document, or a path of it."),
+        refuse_in("json.forget", Json, unsupported::JSON),
+        command("json.get", Json, -2, First, Read(run!(json::get)), "Returns a document, or paths of it.").flags(&[SeveralReads]),
+        refuse_in("json.merge", Json, unsupported::JSON),
+        refuse_in("json.mget", Json, unsupported::JSON),
+        refuse_in("json.mset", Json, unsupported::JSON),
+        refuse_in("json.numincrby", Json, unsupported::JSON),
+        refuse_in("json.objkeys", Json, unsupported::JSON),
+        refuse_in("json.objlen", Json, unsupported::JSON),
+        command("json.set", Json, -4, First, Write(operation!(json::set)), "Sets a document, or a path of it."),
+        refuse_in("json.strappend", Json, unsupported::JSON),
+        refuse_in("json.strlen", Json, unsupported::JSON),
+        refuse_in("json.toggle", Json, unsupported::JSON),
+        refuse_in("json.type", Json, unsupported::JSON),
+        command("keys", Generic, 2, Keys::None, Scan(run!(scan::keys)), "Returns all keys that match a pattern."),
+        refuse("lastsave", unsupported::SERVER),
+        refuse("latency", unsupported::SERVER),
+        refuse("lcs", unsupported::BITS),
+        refuse("lindex", unsupported::LIST),
+        refuse("linsert", unsupported::LIST),
+        refuse("llen", unsupported::LIST),
+        refuse("lmove", unsupported::LIST),
+        refuse("lmpop", unsupported::LIST),
+        refuse("lpop", unsupported::LIST),
+        refuse("lpos", unsupported::LIST),
+        refuse("lpush", unsupported::LIST),
+        refuse("lpushx", unsupported::LIST),
+        refuse("lrange", unsupported::LIST),
+        refuse("lrem", unsupported::LIST),
+        refuse("lset", unsupported::LIST),
+        refuse("ltrim", unsupported::LIST),
+        refuse("memory", unsupported::SERVER),
+        command(
+            "mget",
+            Strings,
+            -2,
+            All,
+            Read(|db, args| Box::pin(strings::mget(db, args.into_vec()))),
+            "Returns the values of several keys, read independently.",
+        ),
+        refuse("migrate", unsupported::DUMP),
+        refuse("module", unsupported::SERVER),
+        refuse("monitor", unsupported::MONITOR),
+        refuse("move", unsupported::COPY),
+        command("mset", Strings, -3, Pairs, Write(run!(strings::mset)), "Sets several keys, not atomically.")
+            .type_guard(TypeGuard::Always),
+        refuse("msetex", unsupported::MSETEX),
+        command(
+            "msetnx",
+            Strings,
+            -3,
+            Pairs,
+            Write(run!(atomic::msetnx)),
+            "Sets keys that share a hash tag, if none of them exists.",
+        )
+        .flags(&[OneTransaction]),
+        command("multi", Transactions, 1, Keys::None, Transaction(Control::Multi), "Starts a block of commands.")
+            .flags(&[NotQueued]),
+        refuse("object", unsupported::SERVER),
+        command("persist", Generic, 2, First, Write(operation!(expiry::persist)), "Removes a key's expiry.")
+            .plain(PlainForm::Update(expiry::persist)),
+        command("pexpire", Generic, -3, First, Write(operation!(expiry::pexpire)), "Sets a key's TTL in milliseconds.")
+            .plain(PlainForm::Update(expiry::pexpire))
+            .type_guard(TypeGuard::WithoutOptions),
+        command(
+            "pexpireat",
+            Generic,
+            -3,
+            First,
+            Write(run!(expiry::pexpireat)),
+            "Sets a key's expiry as a Unix time in milliseconds.",
+        )
+        .type_guard(TypeGuard::WithoutOptions),
+        command(
+            "pexpiretime",
+            Generic,
+            2,
+            First,
+            Read(run!(expiry::pexpiretime)),
+            "Returns a key's expiry as a Unix time in milliseconds.",
+        ),
+        refuse("pfadd", unsupported::KIND),
+        refuse("pfcount", unsupported::KIND),
+        refuse("pfmerge", unsupported::KIND),
+        local("ping", Server, -1, Local::Ping, "Tests the connection.").flags(&[WhileSubscribed]),
+        command("psetex", Strings, 4, First, Write(operation!(strings::psetex)), "Sets a value with a TTL in milliseconds.")
+            .plain(PlainForm::Update(strings::psetex))
+            .type_guard(TypeGuard::Always),
+        local("psubscribe", PubSub, -2, Local::Psubscribe, "Subscribes to channels by pattern.").flags(&[NoBlock, WhileSubscribed]),
+        refuse("psync", unsupported::SERVER),
+        command("pttl", Generic, 2, First, Read(run!(expiry::pttl)), "Returns a key's remaining TTL in milliseconds."),
+        command("publish", PubSub, 3, Keys::None, Channel(run!(channels::publish)), "Sends a message to a channel.")
+            .flags(&[Publishes]),
+        command("pubsub", PubSub, -2, Keys::None, Channel(run!(channels::pubsub)), "Lists or counts the cluster's subscriptions."),
+        local("punsubscribe", PubSub, -1, Local::Punsubscribe, "Ends subscriptions to patterns.")
+            .flags(&[NoBlock, WhileSubscribed]),
+        local("quit", Connection, -1, Local::Quit, "Closes the connection.").flags(&[NoAuth, NotQueued, WhileSubscribed]),
+        refuse("randomkey", unsupported::RANDOM),
+        local("readonly", Server, 1, Local::Readonly, "Makes the connection's reads ask one replica."),
+        local("readwrite", Server, 1, Local::Readwrite, "Restores the listener's read quorum."),
+        command("rename", Generic, 3, All, Write(run!(rename::rename)), "Renames a key within its hash tag.").flags(&[AlwaysBlock]),
+        command("renamenx", Generic, 3, All, Write(run!(rename::renamenx)), "Renames a key, unless the new name exists.")
+            .flags(&[AlwaysBlock]),
+        refuse("replicaof", unsupported::SERVER),
+        local("reset", Connection, 1, Local::Reset, "Resets the connection state.").flags(&[NoAuth, NotQueued, WhileSubscribed]),
+        refuse("restore", unsupported::DUMP),
+        local("role", Server, 1, Local::Role, "Returns the role of every peer: master."),
+        refuse("rpop", unsupported::LIST),
+        refuse("rpoplpush", unsupported::LIST),
+        refuse("rpush", unsupported::LIST),
+        refuse("rpushx", unsupported::LIST),
+        command("sadd", Sets, -3, First, Write(operation!(sets::sadd)), "Adds members to a set.")
+            .plain(PlainForm::Update(sets::sadd))
+            .members(Members::All)
+            .type_guard(TypeGuard::Always),
+        refuse("save", unsupported::SERVER),
+        command("scan", Generic, -2, Keys::None, Scan(run!(scan::scan)), "Iterates over keys in order."),
+        command("scard", Sets, 2, First, Read(run!(sets::scard)), "Returns the size of a set."),
+        command("script", Scripting, -2, Keys::None, Script, "Loads, tests or forgets this peer's cached scripts."),
+        refuse("sdiff", unsupported::SET),
+        refuse("sdiffstore", unsupported::SET),
+        local("select", Server, 2, Local::Select, "Selects a database, from 0 to 15."),
+        local("sentinel", Server, -2, Local::Sentinel, "Names this peer as the master, if it is ready.").flags(&[NoBlock]),
+        command("set", Strings, -3, First, Write(operation!(strings::set)), "Sets a value, with an optional condition and expiry.")
+            .plain(PlainForm::Update(strings::set))
+            .type_guard(TypeGuard::UnlessSetReads),
+        refuse("setbit", unsupported::BITS),
+        command("setex", Strings, 4, First, Write(operation!(strings::setex)), "Sets a value with a TTL in seconds.")
+            .plain(PlainForm::Update(strings::setex))
+            .type_guard(TypeGuard::Always),
+        command("setnx", Strings, 3, First, Write(operation!(atomic::setnx)), "Sets a value if the key does not exist.")
+            .type_guard(TypeGuard::Always),
+        refuse("setrange", unsupported::SETRANGE),
+        refuse("shutdown", unsupported::SERVER),
+        refuse("sinter", unsupported::SET),
+        refuse("sintercard", unsupported::SET),
+        refuse("sinterstore", unsupported::SET),
+        command("sismember", Sets, 3, First, Read(run!(sets::sismember)), "Tests whether a set contains a member.")
+            .members(Members::All),
+        refuse("slaveof", unsupported::SERVER),
+        refuse("slowlog", unsupported::SERVER),
+        command("smembers", Sets, 2, First, Read(read!(ReadAs::Set)), "Returns the members of a set.")
+            .plain(PlainForm::Get(ReadAs::Set)),
+        command(
+            "smismember",
+            Sets,
+            -3,
+            First,
+            Read(run!(sets::smismember)),
+            "Tests whether a set contains each of several members.",
+        )
+        .members(Members::All),
+        refuse("smove", unsupported::SET),
+        refuse("sort", unsupported::LIST),
+        refuse("sort_ro", unsupported::LIST),
+        refuse("spop", unsupported::SET),
+        refuse("spublish", unsupported::CHANNEL),
+        refuse("srandmember", unsupported::SET),
+        command("srem", Sets, -3, First, Write(operation!(sets::srem)), "Removes members from a set.")
+            .plain(PlainForm::Update(sets::srem))
+            .members(Members::All),
+        command("sscan", Sets, -3, First, Read(run!(sets::sscan)), "Iterates over the members of a set."),
+        refuse("ssubscribe", unsupported::CHANNEL),
+        command("strlen", Strings, 2, First, Read(run!(strings::strlen)), "Returns the length of a value in bytes."),
+        local("subscribe", PubSub, -2, Local::Subscribe, "Subscribes to channels.").flags(&[NoBlock, WhileSubscribed]),
+        command("substr", Strings, 4, First, Read(run!(strings::getrange)), "Alias of GETRANGE."),
+        refuse("sunion", unsupported::SET),
+        refuse("sunionstore", unsupported::SET),
+        refuse("sunsubscribe", unsupported::CHANNEL),
+        refuse("swapdb", unsupported::DATABASE),
+        refuse("sync", unsupported::SERVER),
+        local("time", Server, 1, Local::Time, "Returns this peer's wall-clock time."),
+        command("touch", Generic, -2, All, Read(run!(keys::exists)), "Counts how many of the given keys exist."),
+        command("ttl", Generic, 2, First, Read(run!(expiry::ttl)), "Returns a key's remaining TTL in seconds."),
+        command("type", Generic, 2, First, Read(run!(keys::kind)), "Returns the type of a key's value."),
+        command("unlink", Generic, -2, All, Write(run!(keys::del)), "Deletes keys, not atomically.")
+            .plain(PlainForm::Update(keys::del_one))
+            .type_guard(TypeGuard::Always),
+        local("unsubscribe", PubSub, -1, Local::Unsubscribe, "Ends subscriptions to channels.").flags(&[NoBlock, WhileSubscribed]),
+        command("unwatch", Transactions, 1, Keys::None, Transaction(Control::Unwatch), "Forgets the watched keys."),
+        refuse("wait", unsupported::WAIT),
+        refuse("waitaof", unsupported::WAIT),
+        command("watch", Transactions, -2, All, Transaction(Control::Watch), "Makes the next EXEC depend on keys being unchanged.")
+            .flags(&[NotQueued]),
+        refuse("xack", unsupported::LIST),
+        refuse("xadd", unsupported::LIST),
+        refuse("xautoclaim", unsupported::LIST),
+        refuse("xclaim", unsupported::LIST),
+        refuse("xdel", unsupported::LIST),
+        refuse("xgroup", unsupported::LIST),
+        refuse("xinfo", unsupported::LIST),
+        refuse("xlen", unsupported::LIST),
+        refuse("xpending", unsupported::LIST),
+        refuse("xrange", unsupported::LIST),
+        refuse("xread", unsupported::LIST),
+        refuse("xreadgroup", unsupported::LIST),
+        refuse("xrevrange", unsupported::LIST),
+        refuse("xsetid", unsupported::LIST),
+        refuse("xtrim", unsupported::LIST),
+        command("zadd", SortedSets, -4, First, Write(operation!(zsets::zadd)), "Adds members, or changes their scores.")
+            .plain(PlainForm::Update(zsets::zadd))
+            .members(Members::Scored),
+        command("zcard", SortedSets, 2, First, Read(run!(zsets::zcard)), "Returns the size of a sorted set."),
+        command("zcount", SortedSets, 4, First, Read(run!(zsets::zcount)), "Counts the members in a range of scores."),
+        refuse("zdiff", unsupported::SORTED),
+        refuse("zdiffstore", unsupported::SORTED),
+        command("zincrby", SortedSets, 4, First, Write(operation!(zsets::zincrby)), "Adds to a score atomically.")
+            .members(Members::Scored),
+        refuse("zinter", unsupported::SORTED),
+        refuse("zintercard", unsupported::SORTED),
+        refuse("zinterstore", unsupported::SORTED),
+        command("zlexcount", SortedSets, 4, First, Read(run!(zsets::zlexcount)), "Counts the members in a range of names."),
+        command("zmpop", SortedSets, -4, CountedFirst, Write(run!(zsets::zmpop)), "Pops from the first key that has members."),
+        command("zmscore", SortedSets, -3, First, Read(run!(zsets::zmscore)), "Returns the scores of several members.")
+            .members(Members::All),
+        command("zpopmax", SortedSets, -2, First, Write(run!(zsets::zpopmax)), "Removes and returns the highest members."),
+        command("zpopmin", SortedSets, -2, First, Write(run!(zsets::zpopmin)), "Removes and returns the lowest members."),
+        refuse("zrandmember", unsupported::SORTED),
+        command("zrange", SortedSets, -4, First, Read(run!(zsets::zrange)), "Returns a range by rank, score or name."),
+        command("zrangebylex", SortedSets, -4, First, Read(run!(zsets::zrangebylex)), "Returns a range of names."),
+        command("zrangebyscore", SortedSets, -4, First, Read(run!(zsets::zrangebyscore)), "Returns a range of scores."),
+        refuse("zrangestore", unsupported::SORTED),
+        command("zrank", SortedSets, -3, First, Read(run!(zsets::zrank)), "Returns the rank of a member."),
+        command("zrem", SortedSets, -3, First, Write(operation!(zsets::zrem)), "Removes members from a sorted set.")
+            .plain(PlainForm::Update(zsets::zrem))
+            .members(Members::All),
+        command("zremrangebylex", SortedSets, 4, First, Write(run!(zsets::zremrangebylex)), "Removes a range of names."),
+        command("zremrangebyrank", SortedSets, 4, First, Write(run!(zsets::zremrangebyrank)), "Removes a range of ranks."),
+        command("zremrangebyscore", SortedSets, 4, First, Write(run!(zsets::zremrangebyscore)), "Removes a range of scores."),
+        command("zrevrange", SortedSets, -4, First, Read(run!(zsets::zrevrange)), "ZRANGE in descending order."),
+        command("zrevrangebylex", SortedSets, -4, First, Read(run!(zsets::zrevrangebylex)), "ZRANGEBYLEX in descending order."),
+        command(
+            "zrevrangebyscore",
+            SortedSets,
+            -4,
+            First,
+            Read(run!(zsets::zrevrangebyscore)),
+            "ZRANGEBYSCORE in descending order.",
+        ),
+        command("zrevrank", SortedSets, -3, First, Read(run!(zsets::zrevrank)), "ZRANK in descending order."),
+        command("zscan", SortedSets, -3, First, Read(run!(zsets::zscan)), "Iterates over members and their scores."),
+        command("zscore", SortedSets, 3, First, Read(run!(zsets::zscore)), "Returns the score of a member.")
+            .members(Members::First),
+        refuse("zunion", unsupported::SORTED),
+        refuse("zunionstore", unsupported::SORTED),
+    ];
+}
