@@ -230,6 +230,27 @@ fn subsystems_have_no_import_cycles() {
 }
 
 #[test]
+fn redis_layers_import_only_those_below() {
+    for (file, code) in production_sources(Path::new("src/ops/redis")) {
+        let upward = upward_redis_imports(&file, &code);
+        assert!(upward.is_empty(), "{} imports {upward:?}; see the layers in src/ops/redis/mod.rs", file.display());
+    }
+}
+
+#[test]
+fn upward_redis_imports_are_found() {
+    for (file, code, expected) in [
+        ("text.rs", "use super::execution::database::Database;", 1),
+        ("execution/lock.rs", "use crate::ops::redis::{commands::keys, text};", 1),
+        ("commands/keys.rs", "fn f() { super::super::session::f() }", 1),
+        ("commands/keys.rs", "use crate::ops::redis::Session;", 1),
+        ("session/table.rs", "use crate::ops::redis::commands::keys;", 0),
+    ] {
+        assert_eq!(upward_redis_imports(&Path::new("src/ops/redis").join(file), code).len(), expected, "{code}");
+    }
+}
+
+#[test]
 fn peer_subsystems_do_not_extend_peer() {
     let root = Path::new("src/peer");
     for (file, code) in production_sources(root) {
@@ -349,17 +370,39 @@ fn subsystem_imports(root: &Path, sources: &BTreeMap<PathBuf, String>) -> Import
     for (file, code) in sources {
         let module = module_path(file);
         let Some(from) = module.get(base.len()).filter(|name| subsystems.contains(*name)) else { continue };
-        let relative = paths_after("super::", code).into_iter().map(|path| {
-            let levels = path.iter().take_while(|name| **name == "super").count();
-            [&module[..module.len().saturating_sub(levels + 1)], &path[levels..]].concat()
-        });
-        for path in relative.chain(paths_after("crate::", code)).filter(|path| path.starts_with(&base)) {
+        for path in absolute_paths(&module, code).into_iter().filter(|path| path.starts_with(&base)) {
             if let Some(to) = path.get(base.len()).and_then(|name| owners.get(name)).filter(|to| *to != from) {
                 imports.insert((from.to_string(), to.to_string()), format!("{} uses {}", file.display(), path.join("::")));
             }
         }
     }
     imports
+}
+
+/// The paths that the code of `module` names through `super::` or `crate::`, from the root of the crate.
+fn absolute_paths<'a>(module: &[&'a str], code: &'a str) -> Vec<Vec<&'a str>> {
+    let relative = paths_after("super::", code).into_iter().map(|path| {
+        let levels = path.iter().take_while(|name| **name == "super").count();
+        [&module[..module.len().saturating_sub(levels + 1)], &path[levels..]].concat()
+    });
+    relative.chain(paths_after("crate::", code)).collect()
+}
+
+/// The imports of a file in `ops/redis` that lead to a higher layer.
+fn upward_redis_imports(file: &Path, code: &str) -> Vec<String> {
+    let layer_of = |path: &[&str]| match path {
+        ["ops", "redis", name, ..] if Path::new(&format!("src/ops/redis/{name}.rs")).exists() => 0,
+        ["ops", "redis", "execution", ..] => 1,
+        ["ops", "redis", "commands", ..] => 2,
+        ["ops", "redis", "session", ..] => 3,
+        // `mod.rs`, which re-exports from all layers.
+        ["ops", "redis", ..] => 4,
+        _ => 0,
+    };
+
+    let module = module_path(file);
+    let upward = absolute_paths(&module, code).into_iter().filter(|path| layer_of(path) > layer_of(&module));
+    upward.map(|path| path.join("::")).collect()
 }
 
 /// Prunes imports without a predecessor or a successor until only those on or between cycles remain.
