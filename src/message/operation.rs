@@ -183,7 +183,7 @@ pub enum OperationError {
     #[error("the operation needs a transaction")]
     NeedsTransaction,
     /// The frontend must evaluate it on a copy of the key.
-    #[error("the key's proposer predates protocol {PROTOCOL_OPERATIONS}")]
+    #[error("an owner of the key predates protocol {PROTOCOL_OPERATIONS}")]
     OlderProposer,
     #[error("{}", .0.message)]
     Failed(Box<Failure>),
@@ -233,6 +233,9 @@ impl Operation {
             Operation::AddToField(name, _) => Part::sample_of([name]),
             Operation::SetScores(scores) => Part::sample_of(scores.keys()),
             Operation::SetScoresIf(_, scores) => Part::sample_of(scores.iter().map(|(name, _)| name)),
+            Operation::SetJson(write) => Part::Sample(vec![write.path.first_segment().unwrap_or_default()]),
+            // A member of the root may be its last.
+            Operation::DeleteJson(path) if path.depth() > 1 => Part::Sample(Vec::from_iter(path.first_segment())),
             _ => Part::whole_sample(),
         }
     }

@@ -54,7 +54,7 @@ pub(super) fn retry_finds_no_majority(seed: u64, print_trace: bool) -> Vec<Viola
     audit(world)
 }
 
-/// The proposer of an operation freezes before it replies, and the next owner has protocol 6.
+/// The proposer of an operation freezes before it replies, and an owner of protocol 6 has returned meanwhile.
 pub(super) fn retry_meets_an_older_owner(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (_, [a, b, c]) = start_owners(seed, false);
     let old_peers = vec![OldPeer { node: b, upgrade_after: None }];
@@ -62,9 +62,11 @@ pub(super) fn retry_meets_an_older_owner(seed: u64, print_trace: bool) -> Vec<Vi
     let mut world = start(plan, print_trace);
     let increment = async |task| Connection::new(&Frontend::new(task)).send(format!("HINCRBY {X} n 1")).await;
 
+    world.go_down_for(b, Down::Kill, 2 * SECOND);
+    wait(&mut world, 3 * SECOND / 2);
     hold(&mut world, move |from, _, message| from == a && matches!(message, ConsensusMessage::Forwarded { .. }));
     let first = world.spawn(c, increment);
-    wait(&mut world, MOMENT);
+    wait(&mut world, 2 * SECOND);
     world.nodes[a].paused_until = world.time + 3 * SECOND;
 
     // The second runs as a block.

@@ -19,7 +19,7 @@ use crate::peer::replica::Replica;
 use crate::peer::request::Requests;
 use crate::peer::request::operation::ReplyTo;
 use crate::peer::request::pending_transaction::{CallLock, Caller, PendingCall, can_take_part};
-use crate::ring::MemberId;
+use crate::ring::{MemberId, PartitionId};
 use crate::vclock::Generation;
 use std::collections::BTreeMap;
 
@@ -47,16 +47,16 @@ impl Transactions {
             return;
         }
 
+        if falls_back(cluster, partition, &call) {
+            self.in_flight.reply(cx, call, Ok(older_proposer()));
+            return;
+        }
+
         while cx.now.monotonic_ms < call.deadline_ms
             && let Some(owner) = cx
                 .health()
                 .best_owner(partition, Purpose::Transaction, |owner| can_take_part(cluster, owner) && !call.tried.contains(&owner))
         {
-            if falls_back(cluster, owner, &call) {
-                self.in_flight.reply(cx, call, Ok(older_proposer()));
-                return;
-            }
-
             if let CallLock::Needed(need) = call.lock
                 && (owner == cluster.me() || call.ticket.is_none())
             {
@@ -135,12 +135,13 @@ pub(super) fn must_return(cx: &Cx<'_>, sender: MemberId, call: &PendingCall) -> 
         && cx.cluster.owners_of(call.partition(cx.cluster)).len() == 1
 }
 
-/// True if the frontend must run an operation itself, because its proposer cannot. One that an earlier proposer may have run must
-/// instead go on to an owner that can find its receipt.
-fn falls_back(cluster: &Cluster, owner: MemberId, call: &PendingCall) -> bool {
-    let is_older = cluster.protocol_of(owner) < Some(PROTOCOL_OPERATIONS) && call.transaction.uses_operations();
-    mutant!(RetriedOperationFallsBack, return is_older);
-    is_older && !call.is_retry()
+/// True if the frontend must run an operation itself, because an owner could not take over as its proposer. One that may have run
+/// already must instead go on to an owner that can find its receipt.
+fn falls_back(cluster: &Cluster, partition: PartitionId, call: &PendingCall) -> bool {
+    let is_older = |owner| cluster.protocol_of(owner).is_some_and(|protocol| protocol < PROTOCOL_OPERATIONS);
+    let has_older_owner = call.transaction.uses_operations() && cluster.route(partition).writers().any(is_older);
+    mutant!(RetriedOperationFallsBack, return has_older_owner);
+    has_older_owner && !call.is_retry()
 }
 
 fn older_proposer() -> TransactionOutcome {

@@ -1,5 +1,6 @@
 //! Metrics of transactions.
 
+use crate::message::operation::OperationError;
 use crate::message::{FailureKind, TransactionReply};
 
 /// Counters since startup, and two gauges. Outcomes are counted by the peer that the client contacted.
@@ -32,7 +33,12 @@ impl TransactionStats {
     pub(super) fn count(&mut self, reply: &TransactionReply) {
         match reply {
             Ok(outcome) if outcome.succeeded() => self.succeeded += 1,
-            Ok(_) => self.condition_failed += 1,
+            Ok(outcome) => match outcome.results.last().and_then(|result| result.outcome.as_ref()) {
+                // It is sent again in another form.
+                Some(Err(OperationError::OlderProposer)) => {}
+                Some(Err(_)) => self.failed += 1,
+                _ => self.condition_failed += 1,
+            },
             Err(failure) if failure.kind == FailureKind::Unknown => self.unknown += 1,
             Err(_) => self.failed += 1,
         }

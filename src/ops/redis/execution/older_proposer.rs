@@ -2,12 +2,13 @@
 
 use super::combine::{Job, Unproposed};
 use super::database::{Database, Mode};
+use super::objects;
 use super::optimistic::run_on_copy;
 use crate::limits::{RESP_COMBINED_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
 use crate::message::Part;
 use crate::message::operation::Operation;
 use crate::ops::redis::backend::RedisBackend;
-use crate::ops::redis::response::{CommandResult, Response};
+use crate::ops::redis::response::{CommandResult, ErrorCode, Response};
 use crate::ops::redis::text::outcome_reply;
 use bytes::Bytes;
 use std::slice;
@@ -24,7 +25,15 @@ pub(super) async fn run(db: &Database<impl RedisBackend>, key: &Bytes, operation
         return Ok(conditional.returns.outcome(applied.is_met).into());
     }
 
-    db.listener.unproposed.run(db, XxHash3_64::oneshot(key), slice::from_ref(key), Unproposed(operation)).await.result
+    let combined =
+        db.listener.unproposed.run(db, XxHash3_64::oneshot(key), slice::from_ref(key), Unproposed(operation.clone())).await;
+    match (combined.result, operation) {
+        // The value may be too large for a block. Nothing was written, and any other reason will recur.
+        (Err(error), Operation::Append(suffix)) if error.error_code() == Some(ErrorCode::Generic) => {
+            objects::append(db, key, &suffix).await
+        }
+        (result, _) => result,
+    }
 }
 
 impl Job for Unproposed {

@@ -40,8 +40,10 @@ impl<B: RedisBackend> Database<B> {
                 self.count_previous(&operation, previous.as_ref());
                 outcome_reply(&operation, outcome, previous)
             }
-            (Err(error), Operation::Append(suffix)) if needs_rewrite(&error) => Box::pin(objects::append(self, key, suffix)).await,
-            (Err(OperationError::OlderProposer), _) => Box::pin(older_proposer::run(self, key, operation)).await,
+            (Err(error), Operation::Append(suffix)) if is_too_large(&error) => Box::pin(objects::append(self, key, suffix)).await,
+            (Err(error), _) if !self.is_staged() && needs_block(&error, &operation) => {
+                Box::pin(older_proposer::run(self, key, operation)).await
+            }
             (Err(error), _) => Err(error.into()),
         }
     }
@@ -56,10 +58,11 @@ impl<B: RedisBackend> Database<B> {
     }
 }
 
-/// True if APPEND must read and write the whole value, which may be too large for a transaction or a block.
-fn needs_rewrite(error: &OperationError) -> bool {
-    match error {
-        OperationError::Failed(failure) => failure.kind == FailureKind::TooLarge,
-        other => *other == OperationError::OlderProposer,
-    }
+fn is_too_large(error: &OperationError) -> bool {
+    matches!(error, OperationError::Failed(failure) if failure.kind == FailureKind::TooLarge)
+}
+
+/// A removal may name more members than fit a transaction. A block sends only those that exist.
+fn needs_block(error: &OperationError, operation: &Operation) -> bool {
+    *error == OperationError::OlderProposer || (is_too_large(error) && operation.removed_names().is_some())
 }
