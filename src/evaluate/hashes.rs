@@ -8,7 +8,7 @@ use super::strings::{increment, is_counted, parse_integer};
 use super::view::KeyView;
 use crate::message::Change;
 use crate::message::operation::{Field, OperationError, Outcome};
-use crate::vclock::{Path, element_text, write_string};
+use crate::vclock::{Contents, Path, counter_add, element_text, write_string};
 use bytes::Bytes;
 use rustc_apfloat::Float;
 use std::collections::BTreeMap;
@@ -30,7 +30,15 @@ pub(super) fn create(key: &KeyView<'_>, Field { name, value }: &Field) -> Result
 
 pub(super) fn add(key: &KeyView<'_>, name: &[u8], amount: i64) -> Result<Evaluation, OperationError> {
     let path = path_of(name)?;
-    add_at(&field_at(key, &path)?, &path, amount)
+    let field = field_at(key, &path)?;
+
+    // Unlike a mutation, this can bring back a counter that concurrent increments have taken out of range.
+    if is_counted(field.is_counter())
+        && let Some(Contents::Counter(before)) = field.value().and_then(Contents::parse)
+    {
+        return Ok(increment(&path, amount, counter_add(before, amount).ok_or(OperationError::Overflow)?));
+    }
+    add_at(&field, &path, amount)
 }
 
 /// The field stays a string, a number or a counter.

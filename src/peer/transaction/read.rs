@@ -12,7 +12,7 @@ use crate::peer::env::Cx;
 use crate::peer::request::pending_transaction::{PendingCall, can_take_part};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::Store;
-use crate::vclock::{DotSet, Entry, Selection, Size, unpack};
+use crate::vclock::{DotSet, Entry, Kind, Selection, Size, unpack};
 use bytes::Bytes;
 use smallvec::smallvec;
 use std::collections::{BTreeMap, BTreeSet};
@@ -117,7 +117,8 @@ impl QuorumRead {
         self.merged.is_some() && self.votes.is_read_quorum(cluster.route(PartitionId(self.request.partition)))
     }
 
-    /// Starts over without selections if a part would have to be written back, or if its witness may have expired.
+    /// Starts over without selections if a part would have to be written back, if its witness may have expired, or if its
+    /// amounts may be folded.
     pub fn restart_for_whole_keys(&mut self, cx: &mut Cx<'_>) -> bool {
         let needs_whole = |MergedKey { entry, is_divergent, .. }: &MergedKey| {
             mutant!(PartWrittenBack, return false);
@@ -127,7 +128,9 @@ impl QuorumRead {
         };
 
         let mut keys = self.merged.iter().flatten().zip(&self.selections);
-        let restarts = keys.any(|((merged, _), selection)| selection.is_some() && needs_whole(merged));
+        let restarts = keys.any(|((merged, _), selection)| {
+            selection.as_ref().is_some_and(|selection| needs_whole(merged) || may_fold(&merged.entry, selection))
+        });
         if restarts {
             self.selections.clear();
             self.restart(cx);
@@ -180,6 +183,11 @@ impl QuorumRead {
             can_take_part(cluster, *owner) && !self.votes.contains(*owner) && !self.refusals.contains_key(owner)
         })
     }
+}
+
+/// A fold also names the amounts of earlier folds, or a replica that has missed one would count them twice. A part does not show them.
+fn may_fold(part: &Entry, selection: &Selection) -> bool {
+    part.live().iter().any(|version| version.kind == Kind::Amount && version.is_transacted() && selection.covers(&version.path))
 }
 
 /// The part of a key that the calls need; `None` for all of it. A transaction on several keys writes back their whole contexts.
