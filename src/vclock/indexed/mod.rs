@@ -124,10 +124,16 @@ impl IndexedEntry {
             versions.extend(self.at(&path));
         }
 
-        // An edit inside an array depends on every version that conflicts with the array.
+        // An edit inside an array depends on every version that conflicts with the array. So does the choice between an
+        // object and a value at its path.
+        let competes = |version: &Version| {
+            !matches!(version.kind, Kind::Term | Kind::EmptyMap)
+                && !version.path.is_root()
+                && selection.objects.contains(&version.path)
+        };
         let mut selection = selection.clone();
-        for array in versions.iter().filter(|version| version.kind == Kind::Array) {
-            selection.add_subtree(&array.path);
+        for value in versions.iter().filter(|version| version.kind == Kind::Array || competes(version)) {
+            selection.add_subtree(&value.path);
         }
         if selection.is_whole() {
             return None;
