@@ -28,17 +28,18 @@ pub(super) fn expire(key: &KeyView<'_>, expiry: Expiry) -> Evaluation {
 /// On a permanent key it reports no change, even if it writes.
 pub(super) fn persist(key: &KeyView<'_>) -> Result<Evaluation, OperationError> {
     Ok(match key.require_current()?.outline {
-        Some(outline) if outline.expiry_ms != 0 || has_parts(outline) => {
+        Some(outline) if outline.expiry_ms != 0 || has_parts(key, outline) => {
             Evaluation::write(Change::Expire, Expiry::Never, Outcome::Flag(outline.expiry_ms != 0))
         }
         _ => Evaluation::unchanged(Outcome::Flag(false)),
     })
 }
 
-/// The parts of a permanent key may have expiries of their own.
-fn has_parts(outline: &Outline) -> bool {
+/// The parts of a permanent key may have expiries of their own. The dots of a string also count its deadline, so they are
+/// only a reason for the holder of its lock to look closer.
+fn has_parts(key: &KeyView<'_>, outline: &Outline) -> bool {
     mutant!(PersistSkipsMembers, return false);
-    outline.dots.len() > 1 || matches!(outline.contents, Contents::Set(_) | Contents::Map { .. })
+    (outline.dots.len() > 1 && !key.has_versions()) || matches!(outline.contents, Contents::Set(_) | Contents::Map { .. })
 }
 
 pub(super) fn write_if(key: &KeyView<'_>, conditional: &Conditional) -> Result<Evaluation, OperationError> {

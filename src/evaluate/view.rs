@@ -49,6 +49,10 @@ impl<'a> KeyView<'a> {
         self.outline.is_some() || matches!(self.source, Source::Unread)
     }
 
+    pub(super) fn has_versions(&self) -> bool {
+        matches!(self.source, Source::Versions(_))
+    }
+
     /// Fails if the view may be stale, for an operation that would then skip its write and yet report success.
     pub(super) fn require_current(&self) -> Result<&Self, OperationError> {
         mutant!(StaleSampleTrusted, return Ok(self));

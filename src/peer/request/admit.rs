@@ -185,7 +185,7 @@ impl Requests {
             }
         }
 
-        let mut expiry_ms = resolve_expiry(cx, write.expiry.without_read(is_increment))?;
+        let mut expiry_ms = resolve_expiry(cx, requested_expiry(cx, write.expiry, is_increment))?;
         mutant!(AbsoluteExpiryLate, expiry_ms += u64::from(!is_expiry && matches!(write.expiry, WriteExpiry::At(_))));
 
         let caller = Caller {
@@ -336,6 +336,17 @@ fn check_memory(
         if is_new_key { "new keys" } else { "new expiries" }
     );
     Err(Rejection(FailureKind::OutOfMemory, message, 0))
+}
+
+/// An expiry that is kept may have been set to the longest TTL by a faster clock, which is no reason to refuse the write.
+#[inline]
+fn requested_expiry(cx: &Cx<'_>, expiry: WriteExpiry, is_increment: bool) -> WriteExpiry {
+    match (expiry, expiry.without_read(is_increment)) {
+        (WriteExpiry::AsRead(_), WriteExpiry::At(at_ms) | WriteExpiry::Inherited(at_ms)) => {
+            WriteExpiry::At(at_ms.min(cx.now.wall_ms.saturating_add(TTL_MS_MAX)))
+        }
+        (_, requested) => requested,
+    }
 }
 
 /// A write's expiry time (Unix milliseconds), or 0 for none. Rejects one that is too far away.
