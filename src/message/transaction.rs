@@ -240,7 +240,7 @@ impl Transaction {
         Transaction { accepts_abridged: true, ..self }
     }
 
-    /// True if it has no mutation, and so can always be repeated.
+    /// True if it writes nothing, and so can always be repeated.
     pub fn is_read_only(&self) -> bool {
         !self.operations.iter().any(KeyOperation::may_write)
     }

@@ -227,7 +227,7 @@ impl Workload {
         }
     }
 
-    /// A script, or another command that is a block of its own.
+    /// A script, or a command that is a block of its own, at least beside an older owner.
     fn write_on_copy(&self, key: &str, choices: &mut SimRng) -> String {
         let ([a, b], value) = (self.group.keys(), self.value);
         match choices.weighted(&[4, 2, 1, 2, 2, 1, 1]) {
