@@ -248,7 +248,7 @@ impl WriteExpiry {
         }
     }
 
-    /// The nearest form that a coordinator knows before protocol 6.
+    /// The expiry that the new values get. An increment takes that of its counter instead.
     pub fn without_read(self, is_increment: bool) -> WriteExpiry {
         match self {
             WriteExpiry::AsRead(KeyRead { expiry_ms: Some(at_ms @ 1..), is_majority }) if !is_increment => {
