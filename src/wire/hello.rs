@@ -109,13 +109,16 @@ struct HelloBody {
     earlier: Vec<Generation>,
     /// Set by a peer that offers only versions before 6, as a program that calls `Peer::step` does. Nothing else tells it from a
     /// release that cannot decode lives and deadlines.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    reads_lives: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    reads_lives: Option<bool>,
 }
 
 /// A peer that cannot decode the entries that this release writes.
 #[derive(Debug, thiserror::Error)]
-#[error("{0} runs henge 0.3.0 or older, which cannot share a cluster with 0.5.0 or later; upgrade every peer to 0.4.0 first")]
+#[error(
+    "{0} runs henge 0.3.0 or older, which cannot share a cluster with 0.5.0 or later; upgrade every peer to 0.4.0 first. If it is \
+     your own program, rebuild it with 0.5.0"
+)]
 pub(crate) struct OutdatedPeer<'a>(pub &'a str);
 
 impl Hello {
@@ -168,7 +171,7 @@ pub fn decode_hello(frame: &Frame) -> Result<Hello, WireError> {
 /// True for the hello of an [`OutdatedPeer`].
 pub(crate) fn is_from_outdated_peer(hello: &Frame) -> bool {
     positional::parse::<HelloBody>(hello.body())
-        .is_ok_and(|body| body.role == PEER && body.version_max < PROTOCOL_LIVES && !body.reads_lives)
+        .is_ok_and(|body| body.role == PEER && body.version_max < PROTOCOL_LIVES && body.reads_lives != Some(true))
 }
 
 /// The first three fields, which no version of the protocol changes.
@@ -195,7 +198,7 @@ impl From<Hello> for HelloBody {
         };
         HelloBody {
             magic: MAGIC.into(),
-            reads_lives: role == PEER && hello.versions.max < PROTOCOL_LIVES,
+            reads_lives: (role == PEER && hello.versions.max < PROTOCOL_LIVES).then_some(true),
             version_min: hello.versions.min,
             version_max: hello.versions.max,
             role,

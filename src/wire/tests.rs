@@ -39,6 +39,18 @@ fn every_sample_round_trips() {
 }
 
 #[test]
+fn the_hello_of_an_outdated_peer_decodes_and_is_recognized() {
+    let golden = include_str!("../../tests/golden/hello-released.txt").trim();
+    let bytes = Vec::from_iter((0..golden.len()).step_by(2).map(|at| u8::from_str_radix(&golden[at..at + 2], 16).unwrap()));
+    let released = frame_of(bytes);
+    let sample = testing::one_of_each().into_iter().find(|sample| matches!(sample, Sample::Hello(_))).unwrap();
+
+    assert_eq!(decode(&released).unwrap(), sample);
+    assert!(is_from_outdated_peer(&released));
+    assert!(!is_from_outdated_peer(&frame_of(encode(&sample))));
+}
+
+#[test]
 fn frames_decode_in_order_for_any_chunk_size() {
     let all = testing::one_of_each();
     let stream: Vec<u8> = all.iter().flat_map(|sample| encode(sample).to_vec()).collect();
@@ -226,7 +238,9 @@ fn a_missing_field_is_an_error_in_every_kind() {
         let frame = frame_of(encode(&sample));
         let mut rest = frame.body();
         let fields = rmp::decode::read_array_len(&mut rest).expect("every body is an array");
-        if let Some(fewer) = fields.checked_sub(1) {
+        // The last field of this hello is optional.
+        let dropped = if matches!(sample, Sample::Hello(_)) { 2 } else { 1 };
+        if let Some(fewer) = fields.checked_sub(dropped) {
             let mut short = Vec::new();
             rmp::encode::write_array_len(&mut short, fewer).expect("writing to a Vec cannot fail");
             let mut values = rest;
