@@ -39,7 +39,8 @@ pub(super) fn persist(key: &KeyView<'_>) -> Result<Evaluation, OperationError> {
 /// only a reason for the holder of its lock to look closer.
 fn has_parts(key: &KeyView<'_>, outline: &Outline) -> bool {
     mutant!(PersistSkipsMembers, return false);
-    (outline.dots.len() > 1 && !key.has_versions()) || matches!(outline.contents, Contents::Set(_) | Contents::Map { .. })
+    let may_differ = !key.has_versions() || matches!(outline.contents, Contents::Counter(_));
+    (outline.dots.len() > 1 && may_differ) || matches!(outline.contents, Contents::Set(_) | Contents::Map { .. })
 }
 
 pub(super) fn write_if(key: &KeyView<'_>, conditional: &Conditional) -> Result<Evaluation, OperationError> {
