@@ -2,20 +2,19 @@
 
 mod replicas;
 
-use crate::harness::fixture::Driver;
 use crate::harness::process::run;
 use crate::harness::s3::{Credentials, S3};
-use crate::harness::{Cluster, Folder, Frontend, henge, tools, until};
+use crate::harness::{Folder, henge, tools, until};
 use crate::s3::contents;
 use henge::server::file_disk::FileDisk;
-use henge::storage::{StoreBounds, check};
+use henge::storage::check;
 use std::process::Command;
 
 const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/format-6");
 
-async fn tar(mode: &str, folder: &Folder) {
+async fn unpack(folder: &Folder) {
     let output =
-        run(Command::new("tar").args([mode, &format!("{FIXTURE}/peer.tar.gz"), "-C"]).arg(folder.path()).arg("peer-1")).await;
+        run(Command::new("tar").args(["-xzf", &format!("{FIXTURE}/peer.tar.gz"), "-C"]).arg(folder.path()).arg("peer-1")).await;
     assert_eq!(output.code, Some(0), "{output:?}");
 }
 
@@ -25,7 +24,7 @@ async fn the_fixture_opens_with_its_objects_and_the_collector_keeps_them() {
         return;
     }
     let folder = Folder::new("format6-open");
-    tar("-xzf", &folder).await;
+    unpack(&folder).await;
     let report = check(&FileDisk::open(&folder.path().join("peer-1")).unwrap()).unwrap();
     assert!(report.findings.is_empty() && report.holds.as_ref().is_some_and(|holds| holds.has_images), "{report:?}");
     let mut peer = S3::peer(&folder, "peer-1", &["--object-lease", "1s"]);
@@ -35,26 +34,4 @@ async fn the_fixture_opens_with_its_objects_and_the_collector_keeps_them() {
     })
     .await;
     contents::assert(&S3::of(&peer, Credentials::parse(&std::fs::read_to_string(format!("{FIXTURE}/credentials.txt")).unwrap())));
-}
-
-#[tokio::test]
-#[ignore = "overwrites the fixture"]
-async fn generate_fixture() {
-    let mut cluster = Cluster::new("format6-generate", 1).serving(&[Frontend::S3]).form_at_protocol_1().await;
-    let clients = S3::clients(&cluster).await;
-    contents::write(&clients[0]);
-    cluster.peers[0].kill().await;
-    let mut driver = Driver::open(FileDisk::open(&cluster.peers[0].dir).unwrap(), 1);
-    driver.store.set_bounds(StoreBounds { checkpoint_bytes_min: 1, ..StoreBounds::default() });
-    driver.idle_for_a_minute();
-    let state = driver.store.ring_state().unwrap().clone();
-    driver.store.set_ring_state(&state);
-    driver.write_log();
-    tar("-czf", &cluster.folder).await;
-    let Credentials { access_key, secret } = &clients[0].credentials;
-    std::fs::write(
-        format!("{FIXTURE}/credentials.txt"),
-        format!("AWS_ACCESS_KEY_ID={access_key}\nAWS_SECRET_ACCESS_KEY={secret}\n"),
-    )
-    .unwrap();
 }

@@ -56,7 +56,7 @@ pub fn increment(key: KeyId, digit: usize, quorum: Quorum) -> Operation {
     change(key, Update::increment(key_name(key), path_of(key), 1 << (DIGIT * digit as u32)), quorum)
 }
 
-/// Like [`increment`], but it reports a majority read as a Redis command does, and so always compacts.
+/// Like [`increment`], but it reports a majority read as a Redis command does, and so compacts at once.
 pub fn compacting_increment(key: KeyId, digit: usize, quorum: Quorum) -> Operation {
     let mut operation = increment(key, digit, quorum);
     if let Request::Update(update) = &mut operation.request {

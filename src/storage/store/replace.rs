@@ -1,6 +1,6 @@
 //! Deletes, replaces and expires collections by their dots alone, which takes a fraction of the time to decode their versions.
 //!
-//! A successor that is large itself, as after a change of expiry, is validated, hashed and indexed in steps before it takes effect.
+//! A successor that is large itself is validated, hashed and indexed in steps before it takes effect.
 
 use super::collections::{VERSION_BYTES, expiry_of};
 use super::{ApplyOutcome, KeyState, Store, StoreError};

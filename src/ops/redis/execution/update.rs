@@ -102,7 +102,7 @@ impl<B: RedisBackend> Database<B> {
     }
 
     async fn update_unordered(&self, key: &Bytes, operation: Operation) -> CommandResult {
-        // A change of expiry rewrites every version. From a stale replica, that would restore removed ones.
+        // A change of expiry applies to every acknowledged write, which a stale replica may lack.
         let mut needs_majority = matches!(operation, Operation::ExpireAfter(_) | Operation::ExpireAt { .. } | Operation::Persist);
         mutant!(MinorityChangesExpiry, needs_majority = false);
         let quorums = if needs_majority { Quorums::default() } else { self.listener.policy.quorums };

@@ -8,7 +8,7 @@ fn increment(key: &str, path: &str, amount: i64) -> Request {
     Request::Update(Update::increment(bytes(key), path, amount))
 }
 
-/// An increment as Redis commands send it after their majority read, which always compacts.
+/// An increment as Redis commands send it after their majority read, which compacts at once.
 fn compacting(key: &str, path: &str, amount: i64) -> Request {
     let ttl_ms = KeyRead { expiry_ms: Some(0), is_majority: true }.encode();
     Request::Update(Update { ttl_ms, ..Update::increment(bytes(key), path, amount) })
