@@ -2,7 +2,7 @@
 
 use super::metered::{Metered, race};
 use super::{assert_replies, last_reply};
-use crate::harness::{Folder, Process, free_base_port, until};
+use crate::harness::{Cluster, Folder, Frontend, Process, free_base_port, until};
 use crate::resp_client::Redis;
 use rustix::process::Signal;
 
@@ -91,4 +91,16 @@ async fn commands_on_several_keys_of_one_hash_tag_are_atomic() {
     }
     up.signal(Signal::TERM);
     up.wait().await;
+}
+
+#[tokio::test]
+async fn writes_that_find_little_to_change_are_neither_refused_nor_seen_by_watch() {
+    let cluster =
+        Cluster::new("resp-linearizable-idle", 1).serving(&[Frontend::Resp]).flags(&["--resp-linearizable", ""]).form().await;
+    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
+    let absent = String::from_iter((0..3_000).map(|number| format!(" {number:01000}")));
+    assert_replies(&mut redis, &[("SADD s a b", ":2"), (&format!("SREM s a{absent}"), ":1"), ("SMEMBERS s", "[b]")]).await;
+
+    assert_replies(&mut redis, &[("SET k v EX 900", "+OK"), ("PERSIST k", ":1"), ("WATCH k", "+OK"), ("PERSIST k", ":0")]).await;
+    assert_replies(&mut redis, &[("MULTI", "+OK"), ("GET k", "+QUEUED"), ("EXEC", "[v]")]).await;
 }

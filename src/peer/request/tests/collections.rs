@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::limits::{COLLECTION_REHASH_MS, DOCUMENT_BYTES_MAX};
+use crate::message::operation::{self, JsonWrite, Outcome};
 use crate::message::{Condition, Expiry, FailureKind, KeyOperation, Mutation, Transaction};
 use crate::vclock::{Path, Selection};
 use rand::rngs::ChaCha8Rng;
@@ -269,4 +270,42 @@ fn a_collection_survives_lost_messages_and_crashes_and_its_replicas_converge() {
     assert!((1..3).all(|node| cluster.peer(node).store().summary(partition) == cluster.peer(0).store().summary(partition)));
     let Some(Value::Json(document)) = cluster.found(0, "doc").value else { panic!("not a document") };
     assert_eq!(serde_json::from_slice::<BTreeMap<u64, u64>>(&document).unwrap(), model);
+}
+
+fn outcome_of(cluster: &mut TestCluster, node: usize, operation: operation::Operation) -> Outcome {
+    let mut results = cluster.transact(node, Transaction::of_operation(bytes("doc"), operation)).unwrap().results;
+    results.remove(0).outcome.unwrap().unwrap()
+}
+
+#[test]
+fn a_replica_that_misses_an_increment_of_a_field_counts_none_twice() {
+    let mut cluster = filled(50);
+    let owners = cluster.owners("doc");
+    let lagging = *owners[1..].iter().max().unwrap();
+    written(cluster.request(owners[0], Request::Update(Update::increment(bytes("doc"), "n", 1))));
+
+    for (amount, sum) in [(10, 11), (100, 111), (1_000, 1_111)] {
+        cluster.filter = Box::new(move |to, message| amount != 100 || to != lagging || message.applies().is_empty());
+        let outcome = outcome_of(&mut cluster, owners[0], operation::Operation::AddToField(bytes("n"), amount));
+        assert_eq!(outcome, Outcome::Number(sum));
+    }
+
+    let Request::Get(mut read) = get("doc", "n") else { unreachable!() };
+    read.r = Quorum::Exactly(1);
+    let Reply::Found(found) = cluster.request(lagging, Request::Get(read)) else { panic!("the field is missing") };
+    assert_eq!(found.value, Some(Value::Counter(bytes("1111"))));
+}
+
+#[test]
+fn a_member_is_added_to_an_object_that_has_won_against_a_scalar() {
+    let mut cluster = filled(50);
+    let context = cluster.found(0, "doc").context;
+    for (path, json) in [("a.x", "1"), ("a", "2"), ("a.y", "3")] {
+        let update = Update::of(bytes("doc"), PatchBody::Set { path: path.into(), json: json.into() });
+        written(cluster.request(0, Request::Update(Update { context: context.clone(), ..update })));
+    }
+
+    let write =
+        JsonWrite { path: Path::parse("a.z").unwrap(), is_element: false, json: bytes("4"), may_create: true, may_replace: true };
+    assert_eq!(outcome_of(&mut cluster, 0, operation::Operation::SetJson(Box::new(write))), Outcome::Stored);
 }
