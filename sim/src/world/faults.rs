@@ -257,7 +257,7 @@ impl World {
         let directions = self.network.draw_cut(shape, self.plan.network.one_way, &mut rng);
         let flaps = if rng.chance(self.plan.network.flapping) { rng.between(2, 8) } else { 1 };
         let length = rng.log_uniform(20_000, 3_000_000) / flaps;
-        let length = if flaps == 1 { self.outlast_timeouts(length) } else { length };
+        let length = if flaps == 1 { self.outlast_timeouts(length, &mut rng) } else { length };
         if !directions.is_empty() {
             self.record(name, |world| {
                 let times = if flaps > 1 { format!(", {flaps} times") } else { String::new() };

@@ -110,8 +110,8 @@ impl World {
     }
 
     /// Lengthens half of the cuts in a run with these clients, since few would otherwise last until a timeout.
-    pub(in crate::world) fn outlast_timeouts(&mut self, length: u64) -> u64 {
-        let is_long = self.redis.timeouts.rng.as_mut().is_some_and(|rng| rng.chance(0.5));
+    pub(in crate::world) fn outlast_timeouts(&self, length: u64, rng: &mut SimRng) -> u64 {
+        let is_long = self.has_impatient_clients() && rng.chance(0.5);
         if is_long { length.max(HOLD_UP + 2 * PATIENCE_MAX) } else { length }
     }
 
