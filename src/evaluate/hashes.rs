@@ -13,7 +13,7 @@ use bytes::Bytes;
 use rustc_apfloat::Float;
 use std::collections::BTreeMap;
 
-/// What a missing field counts as.
+/// The initial value of a missing field.
 const ZERO: &[u8] = b"\"0\"";
 
 pub(super) fn set(key: &KeyView<'_>, fields: &BTreeMap<Bytes, Bytes>) -> Result<Evaluation, OperationError> {

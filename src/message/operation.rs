@@ -127,7 +127,7 @@ pub struct JsonWrite {
     pub(crate) may_replace: bool,
 }
 
-/// What an operation writes, once it has been evaluated.
+/// The write that results from evaluating an operation.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Edit {
     pub change: Change,

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// The first protocol version with [`Condition::HasType`], [`Mutation::Elements`] and [`Mutation::AddToField`].
 pub(crate) const PROTOCOL_COLLECTION_TRANSACTIONS: u16 = 4;
 
-/// What a step or a condition counts as, besides its data (bytes).
+/// The size of a step or a condition without its data (bytes).
 const OVERHEAD: usize = 64;
 
 /// Operations that run in order, each on the result of the last. If one fails or its condition is false, none has any effect.

@@ -10,7 +10,7 @@ use crate::vclock::version::{Life, Version};
 use crate::vclock::{Deadline, DotSet, Expiries, Kind, Newest, SignedContext, Size, end_ms};
 use std::cmp::Reverse;
 
-/// What a write needs besides its [`View`].
+/// The inputs of a write besides its [`View`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Lifetime {
     /// The requested expiry in Unix milliseconds; 0 for never.

@@ -1,4 +1,4 @@
-//! What a command must wait for in its connection's queue.
+//! The dependencies of a command in its connection's queue.
 
 use super::command::{Args, Command, Handler};
 use super::property::Flag;
