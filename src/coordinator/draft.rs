@@ -19,8 +19,8 @@ use crate::limits::{
 use crate::message::{Body, Change, DotFilter, DotReport, PatchBody, Scope, WriteExpiry};
 use crate::vclock::version::{Life, Version, Versions};
 use crate::vclock::{
-    DocumentEdit, DocumentError, Dot, DotSet, Dots, Entry, Interval, Kind, Leaf, Path, PathError, SignedContext, Size, Timestamp,
-    elements, leaves_from_json, merge_patch, pack, prepare_edit, remove, set, set_members,
+    DocumentEdit, DocumentError, Dot, DotSet, Dots, Entry, ExpiresAt, Interval, Kind, Leaf, Path, PathError, SignedContext, Size,
+    Timestamp, elements, leaves_from_json, merge_patch, pack, prepare_edit, remove, set, set_members,
 };
 use amount::draft_amount;
 use bytes::Bytes;
@@ -127,8 +127,8 @@ pub struct Draft {
     receipt: DotSet,
     /// Live dots of the client's context that the patch does not supersede.
     remaining: DotSet,
-    /// Overrides the expiry of the request (milliseconds since 1970; 0: never).
-    expiry_ms: Option<u64>,
+    /// Overrides the expiry of the request.
+    expires_at: Option<ExpiresAt>,
     /// The life of the new values.
     life: Life,
     /// Stored versions that are replicated with the new ones.
@@ -226,7 +226,7 @@ impl Intent {
             Intent::Increment { path, amount, ends: has_ttl } => {
                 let draft =
                     draft_amount(path, *amount, *has_ttl, view, Lifetime::before_plan(*has_ttl, view)).passing_context(signed);
-                if *has_ttl { Draft { expiry_ms: None, ..draft } } else { draft }
+                if *has_ttl { Draft { expires_at: None, ..draft } } else { draft }
             }
             // The value does not grow, so the size checks are skipped.
             Intent::Expire { never } => return draft_deadline(view, signed, Lifetime::before_plan(!never, view)),
@@ -307,7 +307,7 @@ impl Draft {
             superseded,
             scope: None,
             remaining: DotSet::new(),
-            expiry_ms: None,
+            expires_at: None,
             life: Life::OWN,
             carried: Vec::new(),
         }
@@ -354,7 +354,7 @@ impl Draft {
     pub(super) fn inheriting_expiry(mut self, entry: &Entry) -> Draft {
         let superseded = entry.live().iter().filter(|version| self.context.contains(version.dot));
         let expiries = entry.expiries();
-        self.expiry_ms = superseded.map(|version| expiries.of(version)).max_by_key(|expiry_ms| (*expiry_ms == 0, *expiry_ms));
+        self.expires_at = superseded.map(|version| expiries.of(version)).max();
         self
     }
 
@@ -402,15 +402,19 @@ impl Draft {
     /// Builds the plan, assigning consecutive dots from `first`, one per leaf in path order. `expiry_ms` is in milliseconds since
     /// 1970; 0 means never.
     pub fn plan(self, key: Bytes, first: Dot, time: Timestamp, expiry_ms: u64) -> Plan {
+        self.into_plan(key, first, time, ExpiresAt::from_stored(expiry_ms))
+    }
+
+    pub(crate) fn into_plan(self, key: Bytes, first: Dot, time: Timestamp, expires_at: ExpiresAt) -> Plan {
         let dot_of = |n: usize| Dot { actor: first.actor, counter: first.counter + n as u64 };
         let dots: Dots = (0..self.leaves.len()).map(dot_of).collect();
         let mut times = self.times.into_iter();
-        let expiry_ms = self.expiry_ms.unwrap_or(expiry_ms);
+        let expires_at = self.expires_at.unwrap_or(expires_at);
         let versions = self
             .leaves
             .into_iter()
             .zip(&dots)
-            .map(|(leaf, dot)| Version { life: self.life, ..leaf.stamp(*dot, times.next().flatten().unwrap_or(time), expiry_ms) });
+            .map(|(leaf, dot)| Version { life: self.life, ..leaf.stamp(*dot, times.next().flatten().unwrap_or(time), expires_at) });
 
         let mut context = self.context;
         mutant!(

@@ -39,7 +39,7 @@ mod tests {
     use super::*;
     use crate::coordinator::View;
     use crate::message::Body;
-    use crate::vclock::{Actor, Entry, Timestamp};
+    use crate::vclock::{Actor, Entry, ExpiresAt, Timestamp};
     use rand::rngs::ChaCha8Rng;
     use rand::{RngExt, SeedableRng};
 
@@ -54,11 +54,15 @@ mod tests {
             let clock: DotSet =
                 dots.map(|_| Dot { actor: Actor(rng.random_range(1..4)), counter: rng.random_range(1..9) }).collect();
             let current = clock.dots().nth(rng.random_range(0..9));
-            let entry = Entry::of(Vec::from_iter(current.map(|dot| leaf.clone().stamp(dot, Timestamp(1), 0))), DotSet::new());
+            let entry = Entry::of(
+                Vec::from_iter(current.map(|dot| leaf.clone().stamp(dot, Timestamp(1), ExpiresAt::NEVER))),
+                DotSet::new(),
+            );
             let (dot, time, expiry_ms) = (Dot { actor: Actor(1), counter: 9 }, Timestamp(2), rng.random_range(0..3));
             let view = View { entry: &entry, clock: &clock, folds: None, wall_ms: 0, time };
             let general = intent.prepare(view, None, expiry_ms > 0).unwrap().plan("k".into(), dot, time, expiry_ms);
-            let plain = Plan::plain("k".into(), &leaf.clone().stamp(dot, time, expiry_ms), current, &clock, true);
+            let plain =
+                Plan::plain("k".into(), &leaf.clone().stamp(dot, time, ExpiresAt::from_stored(expiry_ms)), current, &clock, true);
             assert_eq!(format!("{plain:?}"), format!("{general:?}"));
         }
     }

@@ -9,7 +9,7 @@ use crate::message::{Failure, FailureKind};
 use crate::vclock::array::{self, BadIndex};
 use crate::vclock::version::Version;
 use crate::vclock::{
-    Actor, DocumentEdit, Dot, DotSet, Entry, Kind, Leaf, Path, SignedContext, Timestamp, Value, counter_add, render, set,
+    Actor, DocumentEdit, Dot, DotSet, Entry, ExpiresAt, Kind, Leaf, Path, SignedContext, Timestamp, Value, counter_add, render, set,
 };
 use bytes::Bytes;
 
@@ -169,7 +169,8 @@ fn unexpired(view: View<'_>) -> impl Iterator<Item = &Version> {
 
 /// The JSON text that was split into these leaves.
 fn json_of(leaves: &[Leaf], path: &Path) -> Bytes {
-    let version = |(counter, leaf): (u64, &Leaf)| leaf.clone().stamp(Dot { actor: Actor(0), counter }, Timestamp(0), 0);
+    let version =
+        |(counter, leaf): (u64, &Leaf)| leaf.clone().stamp(Dot { actor: Actor(0), counter }, Timestamp(0), ExpiresAt::NEVER);
     let entry = Entry::of((1..).zip(leaves).map(version).collect::<Vec<_>>(), DotSet::new());
     match render(&entry, path, 0, false).and_then(|rendered| rendered.value) {
         Some(Value::Json(json)) => json,

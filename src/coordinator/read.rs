@@ -16,7 +16,7 @@ use crate::broken::mutant;
 use crate::message::{Agreed, Apply, Fetch, FetchMode, Fetched, Message, OperationId, PartialFetch};
 use crate::ring::MemberId;
 use crate::vclock::version::Version;
-use crate::vclock::{Dot, DotSet, Entry, Kind, Path, Selection, Totals, pack, pack_without_values, unpack};
+use crate::vclock::{Dot, DotSet, Entry, ExpiresAt, Kind, Path, Selection, Totals, pack, pack_without_values, unpack};
 use bytes::Bytes;
 use smallvec::SmallVec;
 use std::sync::Arc;
@@ -165,9 +165,9 @@ impl ReadFilter {
         entry.live().iter().any(|version| self.is_visible(version, expiries.of(version)))
     }
 
-    /// True if a live version that expires at `expiry_ms` (milliseconds since 1970; 0: never) is part of the result.
-    pub(super) fn is_visible(&self, version: &Version, expiry_ms: u64) -> bool {
-        self.selects(version) && version.kind != Kind::Term && (expiry_ms == 0 || expiry_ms > self.wall_ms)
+    /// True if a live version with this effective expiry is part of the result.
+    pub(super) fn is_visible(&self, version: &Version, expires_at: ExpiresAt) -> bool {
+        self.selects(version) && version.kind != Kind::Term && !expires_at.has_passed(self.wall_ms)
     }
 
     /// True if a version is at or below the path, or is an array with a value there.

@@ -5,7 +5,8 @@ use super::update::{Answer, Observed};
 use super::write::{ReceiptContext, Written};
 use crate::message::{Attempt, Found, KeySnapshot, Missing, Receipt, Reply, Value};
 use crate::vclock::{
-    Dot, DotSet, Dots, Entry, ExpiryOf, Outline, Path, PlainHeader, SignedContext, SigningKeys, render_with, without_markers,
+    Dot, DotSet, Dots, Entry, ExpiresAt, ExpiryOf, Outline, Path, PlainHeader, SignedContext, SigningKeys, render_with,
+    without_markers,
 };
 use bytes::Bytes;
 use smallvec::smallvec;
@@ -133,7 +134,7 @@ pub(crate) fn snapshot_reply(merged: &Merged, wall_ms: u64, bytes_max: u32) -> R
         agreed,
         dots: Dots::new(),
         stood_in,
-        expiry_ms: 0,
+        expiry_ms: ExpiresAt::NEVER.to_stored(),
     })
 }
 
@@ -192,8 +193,15 @@ mod tests {
             [(Kind::Bytes, 0, true), (Kind::Bytes, 11, true), (Kind::Bytes, NOW_MS, false), (Kind::Scalar, 0, false)]
         {
             let (dot, value) = (Dot { actor: Actor(1), counter: 2 }, Bytes::from_static(b"1"));
-            let version =
-                Version { dot, path: Path::ROOT, kind, value: value.clone(), time: Timestamp(3), expiry_ms, life: Life::OWN };
+            let version = Version {
+                dot,
+                path: Path::ROOT,
+                kind,
+                value: value.clone(),
+                time: Timestamp(3),
+                expires_at: ExpiresAt::from_stored(expiry_ms),
+                life: Life::OWN,
+            };
             let entry = Entry::of([version], DotSet::new());
             let fast = plain_found(&plain(&pack(&entry)).expect("the entry is a plain value"), value, 2, NOW_MS);
             let merged = Merged { entry, answered: 2, agreed: 2, stood_in: 0, behind: Vec::new() };

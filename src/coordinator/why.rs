@@ -200,7 +200,7 @@ impl WhyQuery {
             kind: version.kind as u8,
             bytes: value_bytes(version) as u32,
             wall_ms: version.time.wall_ms(),
-            expiry_ms: Expiries::at(state.live(), &version.path).of(version),
+            expiry_ms: Expiries::at(state.live(), &version.path).of(version).to_stored(),
             held_by: members_in(presence.live),
             fate: status,
             gone_at: members_in(presence.superseded),

@@ -2,7 +2,7 @@
 
 use crate::broken::mutant;
 use crate::message::{Condition, ETag, Expiry, KeySnapshot, Manifest, ObjectId, ValueType};
-use crate::vclock::{Dot, Entry, ExpiryOf, Path, Rendered, Selection, Value, end_ms, render_with, tagged};
+use crate::vclock::{Dot, Entry, ExpiresAt, ExpiryOf, Path, Rendered, Selection, Value, render_with, tagged};
 use bytes::Bytes;
 use std::cell::OnceCell;
 
@@ -60,7 +60,7 @@ impl<'a> Current<'a> {
 
     pub fn satisfies(&self, condition: &Condition) -> bool {
         let has_tag = |tags: &[ETag]| [false, true].into_iter().filter_map(|lww| self.etag(lww)).any(|tag| tags.contains(&tag));
-        let end = |expiry: Expiry| end_ms(expiry.time_ms(self.expiry_ms(), self.wall_ms));
+        let end = |expiry: Expiry| expiry.resolve(self.expires_at(), self.wall_ms).saturating_ms();
         let exists = self.exists();
 
         match condition {
@@ -80,7 +80,7 @@ impl<'a> Current<'a> {
             Condition::DigestDiffers(digest) => {
                 self.digest.get_or_init(|| KeySnapshot::of(self.entry, self.wall_ms).digest()) != digest
             }
-            Condition::Persistent => self.expiry_ms() == Some(0),
+            Condition::Persistent => self.expires_at() == Some(ExpiresAt::NEVER),
         }
     }
 
@@ -89,9 +89,9 @@ impl<'a> Current<'a> {
         Current::at(self.entry, path, self.wall_ms, self.last_writer_wins)
     }
 
-    /// Unix milliseconds, 0 for never; `None` if there is no value.
-    pub fn expiry_ms(&self) -> Option<u64> {
-        self.rendered.as_ref().map(|rendered| rendered.expiry_ms)
+    /// `None` if there is no value.
+    pub fn expires_at(&self) -> Option<ExpiresAt> {
+        self.rendered.as_ref().map(Rendered::expires_at)
     }
 
     pub(super) fn exists(&self) -> bool {

@@ -28,8 +28,8 @@ pub(super) fn expire(key: &KeyView<'_>, expiry: Expiry) -> Evaluation {
 /// On a permanent key it reports no change, even if it writes.
 pub(super) fn persist(key: &KeyView<'_>) -> Result<Evaluation, OperationError> {
     Ok(match key.require_current()?.outline {
-        Some(outline) if outline.expiry_ms != 0 || has_parts(key, outline) => {
-            Evaluation::write(Change::Expire, Expiry::Never, Outcome::Flag(outline.expiry_ms != 0))
+        Some(outline) if !outline.expires_at.is_never() || has_parts(key, outline) => {
+            Evaluation::write(Change::Expire, Expiry::Never, Outcome::Flag(!outline.expires_at.is_never()))
         }
         _ => Evaluation::unchanged(Outcome::Flag(false)),
     })

@@ -4,7 +4,7 @@ use crate::message::{Lsn, OperationId};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::PendingHint;
 use crate::vclock::version::{Life, Version};
-use crate::vclock::{Actor, Dot, DotSet, Entry, Kind, Path, Timestamp, pack, unpack};
+use crate::vclock::{Actor, Dot, DotSet, Entry, ExpiresAt, Kind, Path, Timestamp, pack, unpack};
 use bytes::Bytes;
 
 const TARGET: MemberId = MemberId(1);
@@ -140,7 +140,7 @@ fn expired_version_is_delivered_as_its_dot_only() {
         kind: Kind::Bytes,
         value: Bytes::from_static(b"x"),
         time: Timestamp(0),
-        expiry_ms,
+        expires_at: ExpiresAt::from_stored(expiry_ms),
         life: Life::OWN,
     };
     let entry = |versions: &[(u64, u64)], expired: &[u64]| {

@@ -2,7 +2,7 @@
 
 use super::{ActorAsk, ActorDenial, ExchangeMessage, FenceAsk, FencePromise, Gossip, ReplicaDiagnostics, Reply, Request, SyncMode};
 use crate::ring::{MemberId, PartitionId};
-use crate::vclock::{Dots, Entry, Path, Selection, Timestamp};
+use crate::vclock::{Dots, Entry, ExpiresAt, Path, Selection, Timestamp};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use smallvec::{SmallVec, smallvec};
@@ -332,6 +332,13 @@ pub struct ScanItem {
     pub hash: u64,
     /// When its last version expires, in Unix milliseconds; 0 for never.
     pub hidden_ms: u64,
+}
+
+impl ScanItem {
+    #[inline]
+    pub(crate) fn hidden_at(&self) -> ExpiresAt {
+        ExpiresAt::from_stored(self.hidden_ms)
+    }
 }
 
 /// A forwarded client request. A request is forwarded at most once.

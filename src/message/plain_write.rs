@@ -1,7 +1,7 @@
 //! A plain write as typed data, and its encoding as one of four requests.
 
 use super::{Body, Expire, Expiry, KeyRead, PatchBody, Put, Quorum, Remove, Request, Retry, TTL_ABSOLUTE, TTL_INHERITED, Update};
-use crate::vclock::{Path, write_string};
+use crate::vclock::{ExpiresAt, Path, write_string};
 use bytes::Bytes;
 use std::hash::Hasher;
 
@@ -93,7 +93,7 @@ impl PlainWrite {
                 PlainWrite { key, change, expiry: WriteExpiry::Unset, context, w, strict, deadline_ms, retry, wants_context: true }
             }
             Request::Expire(Expire { key, expiry_ms, context, w, deadline_ms, retry, strict }) => {
-                let expiry = if expiry_ms == 0 { WriteExpiry::Clear } else { WriteExpiry::At(expiry_ms) };
+                let expiry = ExpiresAt::from_stored(expiry_ms).unix_ms().map_or(WriteExpiry::Clear, WriteExpiry::At);
                 PlainWrite { key, change: Change::Expire, expiry, context, w, strict, deadline_ms, retry, wants_context: true }
             }
             Request::Update(Update { key, patch, context, w, deadline_ms, retry, strict, ttl_ms }) => {
@@ -243,7 +243,7 @@ impl WriteExpiry {
     pub fn kept(self) -> Option<KeyRead> {
         match self {
             WriteExpiry::AsRead(read) => Some(read),
-            WriteExpiry::Inherited(expiry_ms) => Some(KeyRead { expiry_ms: Some(expiry_ms), is_majority: false }),
+            WriteExpiry::Inherited(at_ms) => Some(KeyRead { expires_at: Some(ExpiresAt::at(at_ms)), is_majority: false }),
             _ => None,
         }
     }
@@ -251,11 +251,11 @@ impl WriteExpiry {
     /// The expiry that the new values get. An increment takes that of its counter instead.
     pub fn without_read(self, is_increment: bool) -> WriteExpiry {
         match self {
-            WriteExpiry::AsRead(KeyRead { expiry_ms: Some(at_ms @ 1..), is_majority }) if !is_increment => {
-                if is_majority {
-                    WriteExpiry::At(at_ms)
-                } else {
-                    WriteExpiry::Inherited(at_ms)
+            WriteExpiry::AsRead(KeyRead { expires_at: Some(expires_at), is_majority }) if !is_increment => {
+                match expires_at.unix_ms() {
+                    Some(at_ms) if is_majority => WriteExpiry::At(at_ms),
+                    Some(at_ms) => WriteExpiry::Inherited(at_ms),
+                    None => WriteExpiry::Unset,
                 }
             }
             WriteExpiry::AsRead(_) => WriteExpiry::Unset,

@@ -2,8 +2,8 @@
 
 use super::{Conflict, Found, Value};
 use crate::msgpack;
-use crate::vclock::Dots;
 use crate::vclock::sorted::{RankQuery, Ranked};
+use crate::vclock::{Dots, ExpiresAt};
 use bytes::Bytes;
 
 /// Starts the path of such a read, and names the conflict in which its result travels. It is not a valid path, so earlier releases
@@ -49,7 +49,7 @@ impl Found {
             agreed: 1,
             dots: Dots::new(),
             stood_in: 0,
-            expiry_ms: 0,
+            expiry_ms: ExpiresAt::NEVER.to_stored(),
         }
     }
 

@@ -4,7 +4,7 @@ use super::request::Attempt;
 use super::why::Explained;
 use crate::limits::CLOCK_AHEAD_MS_MAX;
 use crate::ring::{Change, ClusterId, Founder, MemberId};
-use crate::vclock::{Dots, Generation};
+use crate::vclock::{Dots, ExpiresAt, Generation};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
@@ -112,6 +112,11 @@ pub struct Found {
 }
 
 impl Found {
+    #[inline]
+    pub(crate) fn expires_at(&self) -> ExpiresAt {
+        ExpiresAt::from_stored(self.expiry_ms)
+    }
+
     /// Fails unless R complete owners responded, so that the value reflects every write that an overlapping quorum acknowledged.
     pub(crate) fn require_owners(&self) -> Result<(), Failure> {
         Found::check_stood_in(self.stood_in)

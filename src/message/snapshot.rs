@@ -3,7 +3,7 @@
 use super::{Found, Get, Manifest, Quorum, Reply, Value};
 use crate::vclock::version::{Life, Version, Versions};
 use crate::vclock::{
-    Actor, Dot, DotSet, Entry, Kind, Leaf, PackError, Timestamp, Typed, end_ms, is_leaf_text, pack, unpack, without_markers,
+    Actor, Dot, DotSet, Entry, ExpiresAt, Kind, Leaf, PackError, Timestamp, Typed, is_leaf_text, pack, unpack, without_markers,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -17,7 +17,7 @@ pub const PROTOCOL_SNAPSHOTS: u16 = 4;
 /// Starts the path of a [`Get`] that returns a snapshot. It is not a valid path, so earlier releases refuse it.
 const SNAPSHOT_PATH: &str = "\\snapshot:";
 /// The expiry of a version that only hides its siblings.
-const EXPIRED_MS: u64 = 1;
+const EXPIRED: ExpiresAt = ExpiresAt::EARLIEST;
 /// An upper bound on the encoded size of a version, without its path and value.
 const VERSION_OVERHEAD_BYTES: usize = 64;
 
@@ -93,13 +93,13 @@ impl KeySnapshot {
         // Backups have neither lives, deadlines nor markers, so that every release can restore them.
         let mut versions = Versions::new();
         for version in without_markers(entry.live()).filter(is_live).filter(|version| !has_lives || version.kind != Kind::Term) {
-            let expiry_ms = if version.kind == Kind::Amount && !has_lives { version.expiry_ms } else { expiries.of(version) };
-            versions.push(Version { expiry_ms, life: Life::OWN, ..writable(version) });
+            let expires_at = if version.kind == Kind::Amount && !has_lives { version.expires_at } else { expiries.of(version) };
+            versions.push(Version { expires_at, life: Life::OWN, ..writable(version) });
         }
         for expired in entry.live().iter().filter(|version| version.is_plain() && version.kind != Kind::Typed && !is_live(version))
         {
-            if has_more || end_ms(expiries.obsolete_ms(entry.live(), expired)) > wall_ms {
-                versions.push(Version { expiry_ms: EXPIRED_MS, life: Life::OWN, ..expired.clone() });
+            if has_more || !expiries.obsolete_at(entry.live(), expired).has_passed(wall_ms) {
+                versions.push(Version { expires_at: EXPIRED, life: Life::OWN, ..expired.clone() });
             }
         }
         if has_lives {
@@ -185,7 +185,7 @@ impl KeySnapshot {
         let hash = |version: &Version| {
             let mut hasher = SipHasher13::new();
             hasher.write(&[version.kind as u8]);
-            hasher.write(&expiries.of(version).to_le_bytes());
+            hasher.write(&expiries.of(version).to_stored().to_le_bytes());
             hasher.write(&(version.path.as_bytes().len() as u64).to_le_bytes());
             hasher.write(version.path.as_bytes());
             match Manifest::stored_in(version) {
@@ -198,7 +198,7 @@ impl KeySnapshot {
             }
             hasher.finish128().as_u128()
         };
-        let is_value = |version: &&Version| version.kind != Kind::Term && version.expiry_ms != EXPIRED_MS;
+        let is_value = |version: &&Version| version.kind != Kind::Term && version.expires_at != EXPIRED;
         self.live().iter().filter(is_value).map(hash).fold(0, u128::wrapping_add)
     }
 
@@ -301,15 +301,16 @@ fn move_expiries_to_counter_ttls(versions: &mut Versions) {
 
     let mut ttls = Vec::new();
     for at_path in versions.chunk_by_mut(|a, b| a.path == b.path) {
-        let longest = at_path.iter().filter(|version| is_amount(version)).max_by_key(|amount| end_ms(amount.expiry_ms));
+        let longest = at_path.iter().filter(|version| is_amount(version)).max_by_key(|amount| amount.expires_at);
         let Some(longest) = longest.cloned() else { continue };
 
         // A counter TTL applies to the amounts from before its end.
-        let latest = Timestamp::from_wall_ms(end_ms(longest.expiry_ms)).predecessor();
+        let latest = Timestamp::from_wall_ms(longest.expires_at.saturating_ms()).predecessor();
         for amount in at_path.iter_mut().filter(|version| is_amount(version)) {
-            *amount = Leaf::amount(&amount.path, amount.amount(), false).stamp(amount.dot, amount.time.min(latest), 0);
+            *amount =
+                Leaf::amount(&amount.path, amount.amount(), false).stamp(amount.dot, amount.time.min(latest), ExpiresAt::NEVER);
         }
-        if longest.expiry_ms != 0 {
+        if !longest.expires_at.is_never() {
             ttls.extend(free_dots.next().map(|dot| Version { dot, kind: Kind::Term, value: Bytes::new(), ..longest }));
         }
     }
@@ -324,13 +325,13 @@ fn writable(version: &Version) -> Version {
     }
 }
 
-fn is_valid(Version { path, kind, value, expiry_ms, .. }: &Version) -> bool {
+fn is_valid(Version { path, kind, value, expires_at, .. }: &Version) -> bool {
     let is_opaque = path.is_root() && value.len() <= crate::limits::VALUE_BYTES_MAX;
     match kind {
         Kind::Bytes => is_opaque,
         Kind::Typed => is_opaque && Typed::from_packed(value.clone()).is_ok_and(|typed| typed.check_writable().is_ok()),
         Kind::Scalar | Kind::Array => is_leaf_text(*kind, value, path),
-        Kind::Amount => value.len() == size_of::<i64>() && *expiry_ms == 0,
+        Kind::Amount => value.len() == size_of::<i64>() && expires_at.is_never(),
         Kind::Element => value.is_empty() && !path.is_root(),
         Kind::EmptyMap | Kind::Term => value.is_empty(),
     }

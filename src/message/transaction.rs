@@ -3,6 +3,7 @@
 use super::operation::{Operation, OperationResult};
 use super::{Body, ETag, Failure, FailureKind, Found, KeySnapshot, ObjectId, Receipt, RestoreMode, Value, is_record_key};
 use crate::limits::TTL_MS_MAX;
+use crate::vclock::ExpiresAt;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -405,13 +406,18 @@ impl Expiry {
         }
     }
 
-    /// Unix milliseconds, or 0 for never. `current_ms` is the expiry of the value, if there is one.
-    pub(crate) fn time_ms(self, current_ms: Option<u64>, wall_ms: u64) -> u64 {
+    /// The expiry that sets exactly this time.
+    pub(crate) fn exactly(expires_at: ExpiresAt) -> Expiry {
+        expires_at.unix_ms().map_or(Expiry::Never, Expiry::At)
+    }
+
+    /// `current` is the expiry of the value, if there is one.
+    pub(crate) fn resolve(self, current: Option<ExpiresAt>, wall_ms: u64) -> ExpiresAt {
         match self {
-            Expiry::Never => 0,
-            Expiry::After(ttl_ms) => wall_ms.saturating_add(ttl_ms),
-            Expiry::At(at_ms) => at_ms.max(1),
-            Expiry::Keep => current_ms.unwrap_or(0),
+            Expiry::Never => ExpiresAt::NEVER,
+            Expiry::After(ttl_ms) => ExpiresAt::at(wall_ms.saturating_add(ttl_ms)),
+            Expiry::At(at_ms) => ExpiresAt::at(at_ms),
+            Expiry::Keep => current.unwrap_or(ExpiresAt::NEVER),
         }
     }
 }

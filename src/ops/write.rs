@@ -136,9 +136,9 @@ impl Write {
             deadline_ms: self.options.deadline_ms,
             ..Read::of(self.key.clone())
         };
-        let expiry_ms = read.send(backend).await?.into_found().map(|found| found.expiry_ms);
+        let expires_at = read.send(backend).await?.into_found().map(|found| found.expires_at());
 
-        let expiry = WriteExpiry::AsRead(KeyRead { expiry_ms, is_majority: true });
+        let expiry = WriteExpiry::AsRead(KeyRead { expires_at, is_majority: true });
         Written::of(backend.call(self.with_expiry(expiry)).await)
     }
 

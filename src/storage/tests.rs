@@ -25,8 +25,8 @@ use crate::storage::meta::identity::{Identity, decode, encode};
 use crate::storage::meta::members::Members;
 use crate::vclock::version::{Life, Version};
 use crate::vclock::{
-    Actor, Deadline, Dot, DotSet, EXPIRY_PATH, Entry, Generation, Interval, Kind, Path, SignedContext, SigningKey, SigningKeys,
-    Timestamp, Typed, decode_dot_set, encode_dot_set, pack, unpack,
+    Actor, Deadline, Dot, DotSet, EXPIRY_PATH, Entry, ExpiresAt, Generation, Interval, Kind, Path, SignedContext, SigningKey,
+    SigningKeys, Timestamp, Typed, decode_dot_set, encode_dot_set, pack, unpack,
 };
 use bytes::{Bytes, BytesMut};
 use std::collections::BTreeMap;
@@ -47,7 +47,15 @@ fn dot(actor: Actor, n: u64) -> Dot {
 
 fn version(dot: Dot, path: &str, kind: Kind, value: &'static str, time: u64) -> Version {
     let path = Path::parse(path).expect("a path");
-    Version { dot, path, kind, value: Bytes::from_static(value.as_bytes()), time: Timestamp(time), expiry_ms: 0, life: Life::OWN }
+    Version {
+        dot,
+        path,
+        kind,
+        value: Bytes::from_static(value.as_bytes()),
+        time: Timestamp(time),
+        expires_at: ExpiresAt::NEVER,
+        life: Life::OWN,
+    }
 }
 
 fn at(milliseconds: u64) -> u64 {
@@ -73,7 +81,7 @@ fn some_dots() -> DotSet {
 
 fn entry_with_context() -> Entry {
     let mut version = version(dot(ADA, 5), "", Kind::Scalar, "\"hi\"", at(0));
-    version.expiry_ms = WALL_MS + 60_000;
+    version.expires_at = ExpiresAt::at(WALL_MS + 60_000);
     Entry::of(vec![version], [dot(BOB, 2)].into_iter().collect())
 }
 
@@ -93,10 +101,10 @@ fn with_life() -> Version {
 
 fn with_deadline() -> Entry {
     let time = Timestamp(at(2));
-    let expiry_ms = WALL_MS + 60_000;
+    let expires_at = ExpiresAt::at(WALL_MS + 60_000);
     let deadline =
-        Deadline { expiry_ms, time, last_born: Timestamp(at(0)), since_ms: WALL_MS, until: Timestamp(at(60_000)), digest: 0 };
-    Entry::of(vec![with_life(), deadline.to_leaf(EXPIRY_PATH.clone()).stamp(dot(ADA, 3), time, expiry_ms)], DotSet::new())
+        Deadline { expires_at, time, last_born: Timestamp(at(0)), since_ms: WALL_MS, until: Timestamp(at(60_000)), digest: 0 };
+    Entry::of(vec![with_life(), deadline.to_leaf(EXPIRY_PATH.clone()).stamp(dot(ADA, 3), time, expires_at)], DotSet::new())
 }
 
 fn encoded(seen: &DotSet) -> Vec<u8> {

@@ -49,8 +49,9 @@ impl Version {
     /// be dated after the expiry, and the TTL then identifies it by having the same timestamp. The TTL must not apply to the times
     /// in between, at which other peers may yet write.
     pub(crate) fn expires_amount_at(&self, time: Timestamp) -> bool {
-        let is_before_expiry = time.wall_ms() < self.expiry_ms;
+        let Some(at_ms) = self.expires_at.unix_ms() else { return false };
+        let is_before_expiry = time.wall_ms() < at_ms;
         mutant!(TtlMissesAmounts, return is_before_expiry);
-        is_before_expiry || (time == self.time && self.expiry_ms != 0)
+        is_before_expiry || time == self.time
     }
 }

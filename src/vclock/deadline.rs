@@ -5,7 +5,7 @@
 
 use super::packed::VersionRef;
 use super::version::Version;
-use super::{Entry, Kind, Leaf, Path, Timestamp};
+use super::{Entry, ExpiresAt, Kind, Leaf, Path, Timestamp};
 use crate::broken::mutant;
 
 /// The protocol of the first release with lives and deadlines.
@@ -14,10 +14,10 @@ pub(crate) const PROTOCOL_LIVES: u16 = 6;
 /// The path of the versions that change the expiry of a whole key.
 pub(crate) static EXPIRY_PATH: Path = Path::from_static(b"\x7fhenge:extension\x7f\0");
 
-/// A decoded deadline. Expiries are Unix milliseconds, and 0 is never.
+/// A decoded deadline.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Deadline {
-    pub expiry_ms: u64,
+    pub expires_at: ExpiresAt,
     /// When it was written.
     pub time: Timestamp,
     /// The start of the latest life that it found.
@@ -49,10 +49,10 @@ impl Newest {
 
 impl Deadline {
     #[inline]
-    pub(super) fn decode(VersionRef { kind, value, time, expiry_ms, .. }: VersionRef<'_>) -> Option<Deadline> {
+    pub(super) fn decode(VersionRef { kind, value, time, expires_at, .. }: VersionRef<'_>) -> Option<Deadline> {
         let (Kind::Term, ([last_born, since_ms, until, digest], [])) = (kind, value.as_chunks()) else { return None };
         Some(Deadline {
-            expiry_ms,
+            expires_at,
             time,
             last_born: Timestamp(u64::from_le_bytes(*last_born)),
             since_ms: u64::from_le_bytes(*since_ms),
@@ -63,17 +63,17 @@ impl Deadline {
 
     /// True if a value takes this deadline's expiry in place of its own.
     #[inline]
-    pub fn governs(&self, value: Newest, own_expiry_ms: u64) -> bool {
+    pub fn governs(&self, value: Newest, own_expiry: ExpiresAt) -> bool {
         // A replica that has missed the deadline may have replaced the key.
         let mut is_later_life = value.born > self.last_born;
         mutant!(DeadlineGovernsLaterLife, is_later_life = false);
 
         // A value can arrive after its key has expired and been created again.
-        let mut had_expired = end_ms(own_expiry_ms) <= self.since_ms;
+        let mut had_expired = own_expiry.has_passed(self.since_ms);
         mutant!(DeadlineRevivesExpired, had_expired = false);
 
         // A site that has missed a shorter TTL still acknowledges writes after its end.
-        let mut is_written_later = value.written > self.until && end_ms(own_expiry_ms) > end_ms(self.expiry_ms);
+        let mut is_written_later = value.written > self.until && own_expiry > self.expires_at;
         mutant!(DeadlineHidesLaterWrite, is_written_later = false);
 
         !(is_later_life || had_expired || is_written_later)
@@ -109,10 +109,4 @@ impl Entry {
     pub(crate) fn has_lives(&self) -> bool {
         self.live().iter().any(|version| version.has_life() || version.is_deadline())
     }
-}
-
-/// Orders expiry times, of which 0 is the latest.
-#[inline]
-pub(crate) fn end_ms(expiry_ms: u64) -> u64 {
-    if expiry_ms == 0 { u64::MAX } else { expiry_ms }
 }

@@ -201,7 +201,8 @@ impl Eq for Entry {}
 impl Version {
     /// Sort key within an entry, and tie-breaker between versions that share a dot.
     fn sort_key(&self) -> (&Path, Dot, Kind, &Bytes, Timestamp, u64, Life) {
-        (&self.path, self.dot, self.kind, &self.value, self.time, self.expiry_ms, self.life)
+        // Every release must break a tie in the same way, so expiries compare in their stored form.
+        (&self.path, self.dot, self.kind, &self.value, self.time, self.expires_at.to_stored(), self.life)
     }
 }
 

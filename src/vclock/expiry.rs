@@ -1,8 +1,8 @@
-//! When each version of an entry expires, and when it may be dropped. Times are Unix milliseconds, and 0 is never.
+//! When each version of an entry expires, and when it may be dropped.
 
 use super::inherited::Marks;
 use super::version::Version;
-use super::{Deadline, DotSet, EXPIRY_PATH, Entry, Kind, Newest, Path, end_ms};
+use super::{Deadline, DotSet, EXPIRY_PATH, Entry, ExpiresAt, Kind, Newest, Path};
 use crate::broken::mutant;
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
@@ -60,13 +60,13 @@ impl Expiries {
     }
 
     #[inline]
-    pub fn of(&self, version: &Version) -> u64 {
-        if self.of_key.is_empty() && self.of_paths.is_none() { version.expiry_ms } else { self.apply_to(version) }
+    pub fn of(&self, version: &Version) -> ExpiresAt {
+        if self.of_key.is_empty() && self.of_paths.is_none() { version.expires_at } else { self.apply_to(version) }
     }
 
     #[inline]
     pub fn has_expired(&self, version: &Version, wall_ms: u64) -> bool {
-        (1..=wall_ms).contains(&self.of(version))
+        self.of(version).has_passed(wall_ms)
     }
 
     /// True if last-writer-wins hides one of these versions behind a later sibling that has expired.
@@ -76,35 +76,35 @@ impl Expiries {
 
     /// When one of these versions no longer has any effect: when it has expired, and so have the siblings that it masks.
     #[inline]
-    pub fn obsolete_ms(&self, versions: &[Version], version: &Version) -> u64 {
-        let mut obsolete_ms = self.of(version);
-        mutant!(ExpiredWinnerReclaimed, return obsolete_ms);
+    pub fn obsolete_at(&self, versions: &[Version], version: &Version) -> ExpiresAt {
+        let mut obsolete_at = self.of(version);
+        mutant!(ExpiredWinnerReclaimed, return obsolete_at);
 
-        if obsolete_ms != 0 && version.is_plain() {
+        if !obsolete_at.is_never() && version.is_plain() {
             for loser in plain_values(versions).filter(|loser| self.masks(version, loser)) {
-                obsolete_ms = std::cmp::max_by_key(obsolete_ms, self.of(loser), |expiry_ms| end_ms(*expiry_ms));
+                obsolete_at = obsolete_at.max(self.of(loser));
             }
         }
-        obsolete_ms
+        obsolete_at
     }
 
     /// A winner that a deadline has ended is reclaimed with that deadline, so it can mask nothing. Nor does a typed one,
     /// which may be a large object whose chunks would have to stay.
     fn masks(&self, winner: &Version, loser: &Version) -> bool {
-        let can_stay = || winner.kind != Kind::Typed && self.of(winner) == winner.expiry_ms;
+        let can_stay = || winner.kind != Kind::Typed && self.of(winner) == winner.expires_at;
         (winner.time, winner.dot) > (loser.time, loser.dot) && can_stay() && winner.value != loser.value
     }
 
-    fn apply_to(&self, version: &Version) -> u64 {
-        let own_ms = self.of_paths.as_ref().map_or(version.expiry_ms, |changes| changes.marks.expiry_of(version));
+    fn apply_to(&self, version: &Version) -> ExpiresAt {
+        let own_expiry = self.of_paths.as_ref().map_or(version.expires_at, |changes| changes.marks.expiry_of(version));
         if version.kind == Kind::Term {
-            return own_ms;
+            return own_expiry;
         }
 
         // Of concurrent deadlines the longest holds, so that no extension is lost.
         let longest = |deadlines: &[Deadline]| {
-            let governing = deadlines.iter().filter(|deadline| deadline.governs(Newest::of(version), own_ms));
-            governing.map(|deadline| (deadline.time, deadline.expiry_ms)).max_by_key(|(_, expiry_ms)| end_ms(*expiry_ms))
+            let governing = deadlines.iter().filter(|deadline| deadline.governs(Newest::of(version), own_expiry));
+            governing.map(|deadline| (deadline.time, deadline.expires_at)).max_by_key(|(_, expires_at)| *expires_at)
         };
         let of_key = longest(&self.of_key);
         let of_counter = self
@@ -114,7 +114,9 @@ impl Expiries {
             .filter(|_| version.kind == Kind::Amount);
 
         // A counter's deadline cannot supersede that of its key, which other members need. The newer of the two holds.
-        of_key.max(of_counter.and_then(|deadlines| longest(deadlines))).map_or(own_ms, |(_, expiry_ms)| expiry_ms)
+        // Every release must break a tie in the same way, so expiries compare in their stored form.
+        let both = of_key.into_iter().chain(of_counter.and_then(|deadlines| longest(deadlines)));
+        both.max_by_key(|(time, expires_at)| (*time, expires_at.to_stored())).map_or(own_expiry, |(_, expires_at)| expires_at)
     }
 }
 
@@ -133,7 +135,7 @@ impl Entry {
         let mut expired = Vec::new();
         for version in self.live() {
             let is_marker = (version.is_key_expiry() && !version.is_deadline()) || marked.contains(version.dot);
-            if (version.kind != Kind::Term || is_marker) && (1..=wall_ms).contains(&expiries.obsolete_ms(self.live(), version)) {
+            if (version.kind != Kind::Term || is_marker) && expiries.obsolete_at(self.live(), version).has_passed(wall_ms) {
                 expired.push(version.dot);
             }
         }
@@ -154,8 +156,12 @@ impl Entry {
 }
 
 /// When the expiries of a key without values count as obsolete. The delay of reclaiming lets concurrent additions arrive first.
-pub(crate) fn unused_ms(key_expiries: &[Version]) -> u64 {
-    key_expiries.iter().filter_map(Version::deadline).map(|deadline| deadline.time.wall_ms()).fold(1, u64::max)
+pub(crate) fn unused_at(key_expiries: &[Version]) -> ExpiresAt {
+    key_expiries
+        .iter()
+        .filter_map(Version::deadline)
+        .map(|deadline| ExpiresAt::at(deadline.time.wall_ms()))
+        .fold(ExpiresAt::EARLIEST, Ord::max)
 }
 
 /// `versions` must be sorted by path.

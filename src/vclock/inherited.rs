@@ -11,7 +11,7 @@
 //!   from before it belongs to an earlier life of the key.
 
 use super::version::Version;
-use super::{Dot, EXPIRY_PATH, Entry, Kind, Path, Timestamp, at_path, end_ms};
+use super::{Dot, EXPIRY_PATH, Entry, ExpiresAt, Kind, Path, Timestamp, at_path};
 use crate::broken::mutant;
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 pub(super) struct Marks {
     counter_ttls: Vec<Version>,
     /// The versions that outlive their inherited expiry.
-    extended: BTreeMap<Dot, u64>,
+    extended: BTreeMap<Dot, ExpiresAt>,
 }
 
 impl Marks {
@@ -28,9 +28,9 @@ impl Marks {
     pub fn new(versions: &[Version], of_key: &[Version]) -> Marks {
         let mut extended = BTreeMap::new();
         for [value, marker] in marked_values(versions) {
-            let expiry_ms = inherited_expiry(versions, of_key, value);
-            if expiry_ms != value.expiry_ms {
-                extended.extend([(value.dot, expiry_ms), (marker.dot, expiry_ms)]);
+            let expires_at = inherited_expiry(versions, of_key, value);
+            if expires_at != value.expires_at {
+                extended.extend([(value.dot, expires_at), (marker.dot, expires_at)]);
             }
         }
         Marks { counter_ttls: without_markers(versions).filter(|version| is_mark(version)).cloned().collect(), extended }
@@ -38,19 +38,19 @@ impl Marks {
 
     /// The expiry of a version unless a deadline governs it.
     #[inline]
-    pub fn expiry_of(&self, version: &Version) -> u64 {
-        if version.kind == Kind::Amount && !version.has_life() && version.expiry_ms == 0 {
+    pub fn expiry_of(&self, version: &Version) -> ExpiresAt {
+        if version.kind == Kind::Amount && !version.has_life() && version.expires_at.is_never() {
             return counter_ttl(&self.counter_ttls, &version.path, version.time);
         }
-        self.extended.get(&version.dot).copied().unwrap_or(version.expiry_ms)
+        self.extended.get(&version.dot).copied().unwrap_or(version.expires_at)
     }
 }
 
-/// The earliest counter TTL that applies to an amount with this path and timestamp, in Unix milliseconds; 0 for none.
+/// The earliest counter TTL that applies to an amount with this path and timestamp.
 #[inline]
-pub(crate) fn counter_ttl(versions: &[Version], path: &Path, time: Timestamp) -> u64 {
+pub(crate) fn counter_ttl(versions: &[Version], path: &Path, time: Timestamp) -> ExpiresAt {
     let ttls = without_markers(at_path(versions, path)).filter(|other| is_mark(other) && other.expires_amount_at(time));
-    ttls.map(|ttl| ttl.expiry_ms).min().unwrap_or(0)
+    ttls.map(|ttl| ttl.expires_at).min().unwrap_or(ExpiresAt::NEVER)
 }
 
 fn is_mark(version: &Version) -> bool {
@@ -61,7 +61,7 @@ fn is_marker_of(value: &Version, marker: &Version) -> bool {
     is_mark(marker)
         && !value.kind.is_counter()
         && marker.dot == Dot { counter: value.dot.counter.wrapping_add(1), ..value.dot }
-        && (marker.time, marker.expiry_ms, &marker.path) == (value.time, value.expiry_ms, &value.path)
+        && (marker.time, marker.expires_at, &marker.path) == (value.time, value.expires_at, &value.path)
 }
 
 /// Each value with an inherited expiry, and its marker. `versions` must be sorted by path, then dot.
@@ -87,22 +87,22 @@ fn extensions(versions: &[Version]) -> impl Iterator<Item = &Version> + Clone {
 }
 
 /// Applies extensions, each given as its start and its expiry, to an inherited expiry. Times are Unix milliseconds.
-fn extend(inherited_ms: u64, spans: impl Iterator<Item = (u64, u64)>) -> u64 {
+fn extend(inherited: ExpiresAt, spans: impl Iterator<Item = (u64, ExpiresAt)>) -> ExpiresAt {
     // An expiry from before the extension's start belongs to an earlier life of the key.
     let applies = |start_ms: u64| {
         mutant!(NewKeyExtendsOld, return true);
-        start_ms < inherited_ms
+        !inherited.has_passed(start_ms)
     };
-    let expiries = spans.filter(|(start_ms, _)| applies(*start_ms)).map(|(_, expiry_ms)| expiry_ms);
-    expiries.fold(inherited_ms, |a, b| std::cmp::max_by_key(a, b, |expiry_ms| end_ms(*expiry_ms)))
+    let expiries = spans.filter(|(start_ms, _)| applies(*start_ms)).map(|(_, expires_at)| expires_at);
+    expiries.fold(inherited, Ord::max)
 }
 
 /// The effective expiry of a marked value and its marker. `versions` must be sorted by path.
-fn inherited_expiry(versions: &[Version], of_key: &[Version], value: &Version) -> u64 {
+fn inherited_expiry(versions: &[Version], of_key: &[Version], value: &Version) -> ExpiresAt {
     // A string gets no extension, so that it stays a single version. Its new expiry shows in the rewritten copy of the old value.
     let siblings = versions.iter().take_while(|other| value.path.is_root() && other.path.is_root());
     let replaced = siblings.filter(|other| !other.kind.is_counter() && other.time < value.time);
-    extend(value.expiry_ms, extensions(of_key).chain(replaced).map(|other| (other.time.wall_ms(), other.expiry_ms)))
+    extend(value.expires_at, extensions(of_key).chain(replaced).map(|other| (other.time.wall_ms(), other.expires_at)))
 }
 
 impl Entry {

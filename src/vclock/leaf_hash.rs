@@ -41,8 +41,8 @@ impl LeafHasher {
     }
 
     #[inline]
-    pub(super) fn add_ref(&mut self, VersionRef { dot, path, kind, value, expiry_ms, .. }: VersionRef<'_>) {
-        self.0.write(&fixed_fields(dot, kind, expiry_ms, path.len(), value));
+    pub(super) fn add_ref(&mut self, VersionRef { dot, path, kind, value, expires_at, .. }: VersionRef<'_>) {
+        self.0.write(&fixed_fields(dot, kind, expires_at.to_stored(), path.len(), value));
         self.0.write(path);
     }
 
@@ -100,7 +100,7 @@ fn fixed_fields(dot: Dot, kind: Kind, expiry_ms: u64, path_bytes: usize, value: 
 mod tests {
     use super::*;
     use crate::vclock::testing::{check, entry, version};
-    use crate::vclock::{DotSet, Path};
+    use crate::vclock::{DotSet, ExpiresAt, Path};
     use proptest::prelude::*;
 
     const KEY: [u8; 16] = *b"0123456789abcdef";
@@ -108,9 +108,9 @@ mod tests {
     #[test]
     fn plain_fast_path_gives_the_same_hash() {
         check("plain hashes", 2_000, (version(Just(Path::ROOT)), any::<Vec<u8>>()), |(version, key)| {
-            let Version { dot, kind, value, expiry_ms, .. } = version.clone();
+            let Version { dot, kind, value, expires_at, .. } = version.clone();
             let entry = Entry::of(vec![version], DotSet::new());
-            prop_assert_eq!(leaf_hash(&key, &entry, &KEY), plain_leaf_hash(&key, dot, kind, expiry_ms, &value, &KEY));
+            prop_assert_eq!(leaf_hash(&key, &entry, &KEY), plain_leaf_hash(&key, dot, kind, expires_at.to_stored(), &value, &KEY));
             Ok(())
         });
     }
@@ -133,7 +133,7 @@ mod tests {
                 2 => version.path = version.path.push("more").unwrap(),
                 3 => version.kind = if version.kind == Kind::Scalar { Kind::Array } else { Kind::Scalar },
                 4 => version.value = [&version.value[..], b"!"].concat().into(),
-                5 => version.expiry_ms ^= 1,
+                5 => version.expires_at = ExpiresAt::from_stored(version.expires_at.to_stored() ^ 1),
                 6 => prop_assert_ne!(leaf_hash(b"kez", &entry, &KEY), hash),
                 _ => prop_assert_ne!(leaf_hash(b"key", &entry, b"0123456789abcdeg"), hash),
             }

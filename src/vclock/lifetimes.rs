@@ -1,8 +1,8 @@
-//! The expiries of a collection's values, kept up to date one path at a time. Times are Unix milliseconds, and 0 is never.
+//! The expiries of a collection's values, kept up to date one path at a time.
 
 use super::totals::{Multiset, count_in};
 use super::version::Version;
-use super::{EXPIRY_PATH, Expiries, Kind, Newest, end_ms, unused_ms};
+use super::{EXPIRY_PATH, ExpiresAt, Expiries, Kind, Newest, unused_at};
 use bytes::Bytes;
 
 #[derive(Default, Debug)]
@@ -10,14 +10,14 @@ pub(crate) struct Lifetimes {
     /// The deadlines and extensions under which the values were counted.
     of_key: Vec<Version>,
     /// The effective expiries of the values.
-    expiries: Multiset<u64>,
+    expiries: Multiset<ExpiresAt>,
     /// When the versions become obsolete, except for those in `of_key` and those that never do.
-    obsolete: Multiset<u64>,
+    obsolete: Multiset<ExpiresAt>,
     /// Versions that may affect the expiry of others at their path: terms, and values at the root.
     irregular: usize,
     /// Bounds on all values so far. A removal does not tighten them.
     newest: Newest,
-    first_own_ms: u64,
+    first_own_expiry: ExpiresAt,
 }
 
 impl Lifetimes {
@@ -36,26 +36,27 @@ impl Lifetimes {
             if version.kind != Kind::Term {
                 count_in(&mut self.expiries, expiries.of(version), step);
                 self.newest = self.newest.join(Newest::of(version));
-                self.first_own_ms = std::cmp::min_by_key(self.first_own_ms, version.expiry_ms, |ms| end_ms(*ms));
+                self.first_own_expiry = self.first_own_expiry.min(version.expires_at);
             }
-            if let obsolete_ms @ 1.. = expiries.obsolete_ms(versions, version) {
-                count_in(&mut self.obsolete, obsolete_ms, step);
+            let obsolete_at = expiries.obsolete_at(versions, version);
+            if !obsolete_at.is_never() {
+                count_in(&mut self.obsolete, obsolete_at, step);
             }
         }
     }
 
     /// Adopts new versions at [`EXPIRY_PATH`], if one of them governs every value. Otherwise all must be counted again.
     pub fn try_change(&mut self, of_key: &[Version]) -> bool {
-        let longest = of_key.iter().filter_map(Version::deadline).max_by_key(|deadline| end_ms(deadline.expiry_ms));
+        let longest = of_key.iter().filter_map(Version::deadline).max_by_key(|deadline| deadline.expires_at);
         let Some(deadline) = longest.filter(|_| self.is_regular()) else { return false };
-        if !deadline.governs(self.newest, self.first_own_ms) || !deadline.governs(self.newest, 0) {
+        if !deadline.governs(self.newest, self.first_own_expiry) || !deadline.governs(self.newest, ExpiresAt::NEVER) {
             return false;
         }
 
         let values: usize = self.expiries.values().sum();
-        self.expiries = Multiset::from_iter((values > 0).then_some((deadline.expiry_ms, values)));
+        self.expiries = Multiset::from_iter((values > 0).then_some((deadline.expires_at, values)));
         self.obsolete = self.expiries.clone();
-        self.obsolete.remove(&0);
+        self.obsolete.remove(&ExpiresAt::NEVER);
         self.of_key = detached(of_key);
         true
     }
@@ -79,16 +80,19 @@ impl Lifetimes {
         self.newest
     }
 
-    /// When the first version becomes obsolete, and when the last value expires. `None` if no version ever does.
-    pub fn expiry_ms(&self) -> Option<(u64, u64)> {
+    /// When the first version becomes obsolete.
+    pub fn first_obsolete_at(&self) -> ExpiresAt {
         if self.expiries.is_empty() && self.is_regular() && !self.of_key.is_empty() {
-            return Some((unused_ms(&self.of_key), 1));
+            return unused_at(&self.of_key);
         }
 
-        let of_key = self.of_key.iter().map(|version| version.expiry_ms).filter(|expiry_ms| *expiry_ms != 0);
-        let first_ms = self.obsolete.keys().take(1).copied().chain(of_key).min()?;
-        let last_ms = if self.expiries.contains_key(&0) { 0 } else { self.expiries.keys().next_back().copied().unwrap_or(1) };
-        Some((first_ms, last_ms))
+        let of_key = self.of_key.iter().map(|version| version.expires_at);
+        self.obsolete.keys().take(1).copied().chain(of_key).min().unwrap_or(ExpiresAt::NEVER)
+    }
+
+    /// When the last value expires.
+    pub fn hidden_at(&self) -> ExpiresAt {
+        self.expiries.keys().next_back().copied().unwrap_or(ExpiresAt::EARLIEST)
     }
 
     /// The number of map entries, for memory accounting.
@@ -100,7 +104,7 @@ impl Lifetimes {
     #[cfg(test)]
     pub fn clear_bounds(&mut self) {
         self.newest = Newest::default();
-        self.first_own_ms = 0;
+        self.first_own_expiry = ExpiresAt::NEVER;
     }
 }
 

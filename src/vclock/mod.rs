@@ -11,6 +11,7 @@ mod dot_set;
 mod dot_set_codec;
 mod element;
 mod entry;
+mod expires_at;
 mod expiry;
 mod indexed;
 mod inherited;
@@ -34,7 +35,7 @@ pub(crate) mod version;
 
 pub use compat::*;
 pub use counter::counter_add;
-pub(crate) use deadline::{Deadline, EXPIRY_PATH, Newest, PROTOCOL_LIVES, end_ms};
+pub(crate) use deadline::{Deadline, EXPIRY_PATH, Newest, PROTOCOL_LIVES};
 pub(crate) use document::normalize as normalize_json;
 pub use document::{
     Conflict, DocumentEdit, DocumentError, Leaf, Members, PreparedEdit, Rendered, Value, elements, leaves_from_json, merge_patch,
@@ -50,7 +51,8 @@ pub(crate) use element::element_text;
 pub use element::{element_member, element_name};
 pub use entry::Entry;
 pub(crate) use entry::strip_context;
-pub(crate) use expiry::{Expiries, at_path, unused_ms};
+pub(crate) use expires_at::ExpiresAt;
+pub(crate) use expiry::{Expiries, at_path, unused_at};
 #[doc(hidden)]
 pub use indexed::PageRequest;
 pub(crate) use indexed::{Cardinality, IndexedEntry, Indexer, MemberQuery, MemberReport, member_position};

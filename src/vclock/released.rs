@@ -1,7 +1,7 @@
 //! The released form of a version, which has no life, and the functions that take or return it. henge itself does not use them.
 
 use super::version::{self, Life};
-use super::{Dot, DotSet, Entry, Expiries, Kind, Leaf, Path, Size, Timestamp, counter_ttl};
+use super::{Dot, DotSet, Entry, ExpiresAt, Expiries, Kind, Leaf, Path, Size, Timestamp, counter_ttl};
 use bytes::Bytes;
 use smallvec::SmallVec;
 use std::sync::OnceLock;
@@ -44,13 +44,13 @@ impl std::fmt::Debug for Converted {
 
 impl Version {
     fn from_stored(stored: &version::Version) -> Version {
-        let version::Version { dot, path, kind, value, time, expiry_ms, life: _ } = stored.clone();
-        Version { dot, path, kind, value, time, expiry_ms }
+        let version::Version { dot, path, kind, value, time, expires_at, life: _ } = stored.clone();
+        Version { dot, path, kind, value, time, expiry_ms: expires_at.to_stored() }
     }
 
     pub(crate) fn to_stored(&self) -> version::Version {
         let Version { dot, path, kind, value, time, expiry_ms } = self.clone();
-        version::Version { dot, path, kind, value, time, expiry_ms, life: Life::OWN }
+        version::Version { dot, path, kind, value, time, expires_at: ExpiresAt::from_stored(expiry_ms), life: Life::OWN }
     }
 
     pub(crate) fn all_to_stored<'a>(versions: impl IntoIterator<Item = &'a Version>) -> Vec<version::Version> {
@@ -79,14 +79,14 @@ impl Entry {
     pub fn expiry_of(&self, version: &Version) -> u64 {
         let found = self.live().binary_search_by_key(&(&version.path, version.dot), |other| (&other.path, other.dot));
         let life = found.map_or(Life::OWN, |at| self.live()[at].life);
-        Expiries::at(self.live(), &version.path).of(&version::Version { life, ..version.to_stored() })
+        Expiries::at(self.live(), &version.path).of(&version::Version { life, ..version.to_stored() }).to_stored()
     }
 }
 
 impl Leaf {
     /// The version that this leaf becomes when it is written.
     pub fn into_version(self, dot: Dot, time: Timestamp, expiry_ms: u64) -> Version {
-        Version::from_stored(&self.stamp(dot, time, expiry_ms))
+        Version::from_stored(&self.stamp(dot, time, ExpiresAt::from_stored(expiry_ms)))
     }
 }
 
@@ -100,10 +100,10 @@ impl Size {
 /// The effective expiry of `version` among `versions`, which must be sorted by path. Unix milliseconds; 0 for never. Only
 /// [`Entry::expiry_of`] knows the lives of values.
 pub fn effective_expiry(versions: &[Version], version: &Version) -> u64 {
-    Expiries::new(&Version::all_to_stored(versions)).of(&version.to_stored())
+    Expiries::new(&Version::all_to_stored(versions)).of(&version.to_stored()).to_stored()
 }
 
 /// The expiry of an increment that was written at this path and time before protocol 6, in Unix milliseconds; 0 for never.
 pub fn increment_expiry(versions: &[Version], path: &Path, time: Timestamp) -> u64 {
-    counter_ttl(&Version::all_to_stored(versions), path, time)
+    counter_ttl(&Version::all_to_stored(versions), path, time).to_stored()
 }

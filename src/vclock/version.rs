@@ -1,6 +1,6 @@
 //! Versions: the immutable leaves of which an entry consists.
 
-use super::{Dot, Path, Timestamp};
+use super::{Dot, ExpiresAt, Path, Timestamp};
 use bytes::Bytes;
 use smallvec::SmallVec;
 
@@ -17,8 +17,8 @@ pub(crate) struct Version {
     pub value: Bytes,
     /// Hybrid logical time of the write; see [`Timestamp`].
     pub time: Timestamp,
-    /// The expiry that it was written with, in Unix milliseconds; 0 for never. [`Expiries`](super::Expiries) has the effective one.
-    pub expiry_ms: u64,
+    /// The expiry that it was written with. [`Expiries`](super::Expiries) has the effective one.
+    pub expires_at: ExpiresAt,
     pub life: Life,
 }
 

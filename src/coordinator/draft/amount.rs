@@ -9,7 +9,7 @@ use crate::broken::mutant;
 use crate::limits::AMOUNTS_KEPT_MAX;
 use crate::message::KeyRead;
 use crate::vclock::version::{Life, Version};
-use crate::vclock::{Dot, Dots, EXPIRY_PATH, Expiries, Kind, Leaf, Newest, Path, Timestamp, at_path, end_ms};
+use crate::vclock::{Dot, Dots, EXPIRY_PATH, ExpiresAt, Expiries, Kind, Leaf, Newest, Path, Timestamp, at_path};
 use smallvec::smallvec;
 
 /// The amounts that an increment folds. Each has one writer that may fold it, since two would count it twice.
@@ -29,9 +29,9 @@ impl FoldScope {
 
 pub(super) fn draft_amount(path: &Path, amount: i64, has_ttl: bool, view: View<'_>, lifetime: Lifetime) -> Draft {
     let expiries = view.entry.expiries();
-    let read_ms = lifetime.kept.and_then(|read| read.expiry_ms).unwrap_or(0);
+    let as_read = lifetime.kept.and_then(|read| read.expires_at).unwrap_or(ExpiresAt::NEVER);
     let is_live = |version: &Version| {
-        lifetime.kept != Some(KeyRead::MISSING) && !expiries.has_expired(version, view.wall_ms.min(end_ms(read_ms) - 1))
+        lifetime.kept != Some(KeyRead::MISSING) && !expiries.has_expired(version, view.wall_ms.min(as_read.last_live_ms()))
     };
     let witness = longest_lived(view.amounts(path), &expiries).map(|version| Witness { version, is_live: is_live(version) });
     let current = witness.filter(|witness| witness.is_live).map(|witness| witness.version);
@@ -49,8 +49,8 @@ pub(super) fn draft_amount(path: &Path, amount: i64, has_ttl: bool, view: View<'
 
     let is_transacted = matches!(lifetime.folding, FoldScope::Transacted(_));
     let mut draft = Draft::new(smallvec![Leaf::amount(path, sum, is_transacted)], superseded);
-    draft.expiry_ms = Some(if has_ttl { lifetime.expiry_ms } else { current.map_or(read_ms, |current| expiries.of(current)) });
-    mutant!(AmountDropsExpiry, draft.expiry_ms = Some(lifetime.expiry_ms));
+    draft.expires_at = Some(if has_ttl { lifetime.expires_at } else { current.map_or(as_read, |current| expiries.of(current)) });
+    mutant!(AmountDropsExpiry, draft.expires_at = Some(lifetime.expires_at));
 
     // Sites that create a counter at the same time share its life. Any explicit life exempts the amount from counter TTLs.
     draft.life = if has_ttl { Life(view.time) } else { Life::FIRST };
@@ -58,21 +58,21 @@ pub(super) fn draft_amount(path: &Path, amount: i64, has_ttl: bool, view: View<'
 
     let mut draft = draft.continuing(witness, view, lifetime);
     if has_ttl && current.is_some() {
-        draft.add_counter_deadline(path, view, &expiries, lifetime.expiry_ms);
+        draft.add_counter_deadline(path, view, &expiries, lifetime.expires_at);
     }
     draft
 }
 
 impl Draft {
     /// Gives the other amounts of a counter the expiry of the new one.
-    fn add_counter_deadline(&mut self, path: &Path, view: View<'_>, expiries: &Expiries, expiry_ms: u64) {
+    fn add_counter_deadline(&mut self, path: &Path, view: View<'_>, expiries: &Expiries, expires_at: ExpiresAt) {
         let counter = || at_path(view.entry.live(), path).iter().filter(|version| version.kind.is_counter());
         let found = counter().chain(at_path(view.entry.live(), &EXPIRY_PATH));
-        let deadline = next_deadline(found, expiries, Newest { born: self.life.0, ..Newest::default() }, view, expiry_ms);
+        let deadline = next_deadline(found, expiries, Newest { born: self.life.0, ..Newest::default() }, view, expires_at);
 
         let is_revived = |version: &Version| {
             let has_expired = version.kind == Kind::Amount && expiries.has_expired(version, view.wall_ms);
-            has_expired && deadline.governs(Newest::of(version), version.expiry_ms)
+            has_expired && deadline.governs(Newest::of(version), version.expires_at)
         };
         self.supersede(&counter().filter(|version| version.is_deadline() || is_revived(version)).map(|old| old.dot).collect());
         self.leaves.push(deadline.to_leaf(path.clone()));

@@ -3,7 +3,7 @@
 use super::{Draft, DraftError, Lifetime, View, check_seen};
 use crate::broken::mutant;
 use crate::vclock::version::Version;
-use crate::vclock::{Deadline, Dots, EXPIRY_PATH, Expiries, Kind, Newest, SignedContext, Timestamp, end_ms};
+use crate::vclock::{Deadline, Dots, EXPIRY_PATH, ExpiresAt, Expiries, Kind, Newest, SignedContext, Timestamp};
 use smallvec::smallvec;
 
 /// Requires: the view has the versions of a majority.
@@ -16,10 +16,10 @@ pub(super) fn draft_deadline(view: View<'_>, signed: Option<&SignedContext>, lif
     }
 
     // A time in the past deletes the values, so that no concurrent extension keeps them.
-    let is_past = end_ms(lifetime.expiry_ms) <= view.wall_ms;
+    let is_past = lifetime.expires_at.has_passed(view.wall_ms);
     let (newest, digest) = lifetime.collection.unwrap_or_default();
     let digest = if is_past { 0 } else { digest };
-    let deadline = Deadline { digest, ..next_deadline(view.entry.live(), &expiries, newest, view, lifetime.expiry_ms) };
+    let deadline = Deadline { digest, ..next_deadline(view.entry.live(), &expiries, newest, view, lifetime.expires_at) };
 
     // The new deadline would govern some of the expired values. An expired counter TTL and a live extension stay, for the values
     // from before protocol 6 that have yet to arrive.
@@ -59,13 +59,13 @@ pub(super) fn next_deadline<'a>(
     expiries: &Expiries,
     mut newest: Newest,
     view: View<'_>,
-    expiry_ms: u64,
+    expires_at: ExpiresAt,
 ) -> Deadline {
-    let mut since_ms = view.wall_ms.min(end_ms(expiry_ms) - 1);
+    let mut since_ms = view.wall_ms.min(expires_at.last_live_ms());
     for version in versions {
         newest = newest.join(Newest::of(version));
         if !expiries.has_expired(version, view.wall_ms) {
-            since_ms = since_ms.min(end_ms(version.expiry_ms) - 1);
+            since_ms = since_ms.min(version.expires_at.last_live_ms());
             mutant!(DeadlineForgetsEarlier, continue);
             since_ms = since_ms.min(version.deadline().map_or(u64::MAX, |earlier| earlier.since_ms));
         }
@@ -73,7 +73,7 @@ pub(super) fn next_deadline<'a>(
 
     // A write without a context replaces what is older, and must not replace the deadline alone.
     let time = view.time.max(newest.written.successor());
-    let ttl_ms = end_ms(expiry_ms).saturating_sub(view.wall_ms);
+    let ttl_ms = expires_at.saturating_ms().saturating_sub(view.wall_ms);
     let until = Timestamp::from_wall_ms(view.time.wall_ms().saturating_add(ttl_ms)).predecessor().max(time);
-    Deadline { expiry_ms, time, last_born: newest.born, since_ms, until, digest: 0 }
+    Deadline { expires_at, time, last_born: newest.born, since_ms, until, digest: 0 }
 }

@@ -7,14 +7,14 @@ use crate::broken::mutant;
 use crate::coordinator::PrepareError;
 use crate::message::KeyRead;
 use crate::vclock::version::{Life, Version};
-use crate::vclock::{Deadline, DotSet, Expiries, Kind, Newest, SignedContext, Size, end_ms};
+use crate::vclock::{Deadline, DotSet, ExpiresAt, Expiries, Kind, Newest, SignedContext, Size};
 use std::cmp::Reverse;
 
 /// The inputs of a write besides its [`View`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Lifetime {
-    /// The requested expiry in Unix milliseconds; 0 for never.
-    pub expiry_ms: u64,
+    /// The requested expiry.
+    pub expires_at: ExpiresAt,
     /// Present if the write keeps its key's expiry.
     pub kept: Option<KeyRead>,
     pub folding: FoldScope,
@@ -28,8 +28,8 @@ impl Lifetime {
     /// For [`Intent::draft`], whose caller names the expiry only in [`Draft::plan`]. The earliest possible one stands in for it,
     /// so the deadline governs all that it has found, and shortens nothing that is written later.
     pub(super) fn before_plan(expires: bool, view: View<'_>) -> Lifetime {
-        let expiry_ms = if expires { view.wall_ms.saturating_add(1) } else { 0 };
-        Lifetime { expiry_ms, kept: None, folding: FoldScope::ALL, is_cut_off: false, collection: None }
+        let expires_at = if expires { ExpiresAt::at(view.wall_ms.saturating_add(1)) } else { ExpiresAt::NEVER };
+        Lifetime { expires_at, kept: None, folding: FoldScope::ALL, is_cut_off: false, collection: None }
     }
 }
 
@@ -57,22 +57,22 @@ impl Intent {
                 draft.check(view, true, Size::default())?;
                 return self.keep_scores(draft, view);
             }
-            _ => self.keep_scores(self.prepare(view, signed, lifetime.expiry_ms != 0 && lifetime.kept.is_none())?, view)?,
+            _ => self.keep_scores(self.prepare(view, signed, !lifetime.expires_at.is_never() && lifetime.kept.is_none())?, view)?,
         };
 
         let values = view.entry.live().iter().filter(|version| version.kind != Kind::Term);
         let (longest, is_live) = match lifetime.kept {
             _ if draft.leaves.is_empty() => return Ok(draft),
             // An edited array, or the object that a removal has emptied, continues what it replaces.
-            _ if draft.expiry_ms.is_some() => {
+            _ if draft.expires_at.is_some() => {
                 (longest_lived(values.filter(|value| draft.context.contains(value.dot)), &view.entry.expiries()), true)
             }
             // The write has the expiry that was read. A longer-lived value may have arrived since, and with its later life the
             // write would miss a concurrent extension of that expiry.
             Some(read) => {
-                let mut horizon_ms = read.expiry_ms.unwrap_or(0);
-                mutant!(AdditionTakesUnreadLife, horizon_ms = 0);
-                (longest_lived_until(values, &view.entry.expiries(), horizon_ms), read.expiry_ms.is_some())
+                let mut horizon = read.expires_at.unwrap_or(ExpiresAt::NEVER);
+                mutant!(AdditionTakesUnreadLife, horizon = ExpiresAt::NEVER);
+                (longest_lived_until(values, &view.entry.expiries(), horizon), read.expires_at.is_some())
             }
             None => (None, false),
         };
@@ -84,12 +84,16 @@ impl Intent {
 
 /// Of equals it picks the oldest life, which a concurrent deadline is most likely to have found.
 pub(super) fn longest_lived<'a>(values: impl Iterator<Item = &'a Version>, expiries: &Expiries) -> Option<&'a Version> {
-    longest_lived_until(values, expiries, 0)
+    longest_lived_until(values, expiries, ExpiresAt::NEVER)
 }
 
-/// Like [`longest_lived`], but all values that live until `horizon_ms` are equals.
-fn longest_lived_until<'a>(values: impl Iterator<Item = &'a Version>, expiries: &Expiries, horizon_ms: u64) -> Option<&'a Version> {
-    values.max_by_key(|value| (end_ms(expiries.of(value)).min(end_ms(horizon_ms)), Reverse(value.born())))
+/// Like [`longest_lived`], but all values that live until `horizon` are equals.
+fn longest_lived_until<'a>(
+    values: impl Iterator<Item = &'a Version>,
+    expiries: &Expiries,
+    horizon: ExpiresAt,
+) -> Option<&'a Version> {
+    values.max_by_key(|value| (expiries.of(value).min(horizon), Reverse(value.born())))
 }
 
 impl Draft {
@@ -100,7 +104,7 @@ impl Draft {
         self.life = witness.map_or(self.life, |witness| Life(witness.version.born()));
 
         let new = Newest { born: self.life.start(view.time), written: view.time };
-        let expiry_ms = self.expiry_ms.unwrap_or(lifetime.expiry_ms);
+        let expires_at = self.expires_at.unwrap_or(lifetime.expires_at);
         let applies = |term: &&Version| {
             term.is_key_expiry() || self.leaves.first().is_some_and(|leaf| leaf.kind == Kind::Amount && leaf.path == term.path)
         };
@@ -109,15 +113,15 @@ impl Draft {
 
         // A deadline from a faster clock can reach beyond this write's timestamp, although the write has seen and rejected it.
         let is_wanted = |deadline: &Deadline| {
-            witness.is_some_and(|Witness { version, is_live }| is_live && deadline.governs(Newest::of(version), version.expiry_ms))
+            witness.is_some_and(|Witness { version, is_live }| is_live && deadline.governs(Newest::of(version), version.expires_at))
         };
-        let unwanted = deadlines.clone().filter(|deadline| deadline.governs(new, expiry_ms) && !is_wanted(deadline));
+        let unwanted = deadlines.clone().filter(|deadline| deadline.governs(new, expires_at) && !is_wanted(deadline));
         let Some(until) = unwanted.clone().map(|deadline| deadline.until).max() else { return self };
         mutant!(DeadlineCapturesNewValue, return self);
 
         // A later timestamp keeps the life, but pushes the hybrid clocks ahead. So only a site that may miss extensions uses it.
-        let have_ended = unwanted.clone().all(|deadline| end_ms(deadline.expiry_ms) <= view.wall_ms);
-        if lifetime.is_cut_off && have_ended && expiry_ms == 0 && witness.is_some() {
+        let have_ended = unwanted.clone().all(|deadline| deadline.expires_at.has_passed(view.wall_ms));
+        if lifetime.is_cut_off && have_ended && expires_at.is_never() && witness.is_some() {
             self.times = vec![Some(until.successor()); self.leaves.len()];
         } else {
             self.life = Life(deadlines.map(|deadline| deadline.last_born.successor()).fold(view.time, Ord::max));

@@ -6,7 +6,7 @@ mod marks;
 use super::*;
 use crate::message::{KeyRead, KeySnapshot};
 use crate::vclock::testing::check;
-use crate::vclock::{Actor, ExpiryOf, IndexedEntry, Selection, Totals, Value, render_with, unpack};
+use crate::vclock::{Actor, ExpiresAt, ExpiryOf, IndexedEntry, Selection, Totals, Value, render_with, unpack};
 use proptest::prelude::*;
 
 fn value_and_expiry(entry: &Entry, wall_ms: u64) -> Option<(Option<Value>, u64)> {
@@ -19,13 +19,14 @@ fn write(entry: &mut Entry, replica: usize, intent: Intent, wall_ms: u64, expiry
     let time = Timestamp::from_wall_ms(wall_ms + 50 * replica as u64);
     let view = View { entry, clock: &DotSet::new(), folds: Some(Dot { actor, counter: 0 }), wall_ms, time };
 
-    let read = KeyRead { expiry_ms: value_and_expiry(entry, wall_ms).map(|found| found.1), is_majority: false };
+    let read =
+        KeyRead { expires_at: value_and_expiry(entry, wall_ms).map(|found| ExpiresAt::from_stored(found.1)), is_majority: false };
     let kept = expiry_ms.is_none().then_some(read);
-    let expiry_ms = expiry_ms.or(read.expiry_ms).unwrap_or(0);
-    let lifetime = Lifetime { expiry_ms, kept, folding: FoldScope::ALL, is_cut_off: replica == 2, collection: None };
+    let expires_at = expiry_ms.map(ExpiresAt::from_stored).or(read.expires_at).unwrap_or(ExpiresAt::NEVER);
+    let lifetime = Lifetime { expires_at, kept, folding: FoldScope::ALL, is_cut_off: replica == 2, collection: None };
 
     let draft = intent.prepare_in_life(view, None, lifetime).unwrap();
-    let plan = draft.plan(Bytes::new(), Dot { actor, counter: 2 * wall_ms }, time, expiry_ms);
+    let plan = draft.into_plan(Bytes::new(), Dot { actor, counter: 2 * wall_ms }, time, expires_at);
     entry.merge(unpack(&plan.entry).unwrap());
 }
 
@@ -39,7 +40,7 @@ fn addition(is_counter: bool, member: u64) -> Intent {
 fn live_values(entry: &Entry, wall_ms: u64) -> Vec<(Dot, u64)> {
     let expiries = entry.expiries();
     let values = entry.live().iter().filter(|version| version.kind != Kind::Term && !expiries.has_expired(version, wall_ms));
-    values.map(|version| (version.dot, expiries.of(version))).collect()
+    values.map(|version| (version.dot, expiries.of(version).to_stored())).collect()
 }
 
 fn steps() -> impl Strategy<Value = (bool, Vec<(u8, usize, usize, u64)>)> {
@@ -132,8 +133,9 @@ fn check_forms(before: &Entry, entry: &Entry, now_ms: u64) -> Result<(), TestCas
     let Some(mut indexed) = IndexedEntry::new(pack(before), before) else { return Ok(()) };
     let only_in = |a: &Entry, b: &Entry| Vec::from_iter(a.live().iter().filter(|version| !b.is_live(version.dot)).cloned());
     indexed.change(&only_in(before, entry), &only_in(entry, before));
-    let expected = Totals::of(entry).lifetimes.expiry_ms();
-    prop_assert_eq!(indexed.totals().lifetimes.expiry_ms(), expected);
+    let expected = Totals::of(entry).lifetimes;
+    prop_assert_eq!(indexed.totals().lifetimes.first_obsolete_at(), expected.first_obsolete_at());
+    prop_assert_eq!(indexed.totals().lifetimes.hidden_at(), expected.hidden_at());
 
     if let Some((summary, _)) = indexed.select(&Selection::summary()) {
         let expiry_of = |entry: &Entry| value_and_expiry(entry, now_ms).map(|found| found.1);

@@ -1,7 +1,7 @@
 use super::*;
 use crate::message::Recipients;
 use crate::vclock::version::{Life, Version};
-use crate::vclock::{Actor, Timestamp, pack_without_values};
+use crate::vclock::{Actor, ExpiresAt, Timestamp, pack_without_values};
 
 const ID: OperationId = OperationId(1);
 /// Members 4 and 5 are the fallback nodes.
@@ -118,7 +118,7 @@ fn version(n: u64, path: &str) -> Version {
         kind: Kind::Scalar,
         value: Bytes::copy_from_slice(n.to_string().as_bytes()),
         time: Timestamp(n),
-        expiry_ms: 0,
+        expires_at: ExpiresAt::NEVER,
         life: Life::OWN,
     }
 }
@@ -241,7 +241,7 @@ fn documents_siblings_and_paths_need_a_complete_owner() {
         (entry_with(&[(1, "")]), path.clone()),
         (entry_with(&[(1, "a")]), path),
         (Entry::of(vec![Version { kind: Kind::EmptyMap, ..version(1, "") }], DotSet::new()), Path::ROOT),
-        (Entry::of(vec![Version { expiry_ms: 1_000, ..version(1, "") }], DotSet::new()), Path::ROOT),
+        (Entry::of(vec![Version { expires_at: ExpiresAt::at(1_000), ..version(1, "") }], DotSet::new()), Path::ROOT),
     ] {
         let mut scenario = scenario_of(2, targets(&[1, 2, 3], &[]), path, DotSet::new());
         assert!(scenario.full(4, &stored).is_none() && scenario.full(5, &stored).is_none(), "{stored:?}");
@@ -302,7 +302,7 @@ fn incomplete_owner_counts_for_a_found_value_at_the_deadline() {
 #[test]
 fn value_expiring_during_a_read_needs_the_quorum_for_absence() {
     let expiring = || {
-        let version = Version { expiry_ms: 1_500, ..version(1, "") };
+        let version = Version { expires_at: ExpiresAt::at(1_500), ..version(1, "") };
         Entry::of(vec![version], DotSet::new())
     };
     for (wall_ms, is_found) in [(1_499, true), (1_500, false)] {

@@ -97,5 +97,5 @@ pub(super) fn merge<'a>(
 }
 
 fn is_visible(item: &ScanItem, wall_ms: u64) -> bool {
-    item.hidden_ms == 0 || item.hidden_ms > wall_ms
+    !item.hidden_at().has_passed(wall_ms)
 }

@@ -11,8 +11,8 @@ use crate::message::operation::{Operation, OperationError};
 use crate::message::{Attempt, Failure, Found, Part, Reply, Transaction, TransactionReply};
 use crate::ring::MemberId;
 use crate::vclock::{
-    Actor, DocumentError, Dot, DotSet, Entry, Generation, HybridClock, IndexedEntry, Kind, Leaf, Outline, Path, Selection,
-    SigningKey, SigningKeys, Size, Timestamp, Value, element_name, leaves_from_json, pack,
+    Actor, DocumentError, Dot, DotSet, Entry, ExpiresAt, Generation, HybridClock, IndexedEntry, Kind, Leaf, Outline, Path,
+    Selection, SigningKey, SigningKeys, Size, Timestamp, Value, element_name, leaves_from_json, pack,
 };
 use bytes::Bytes;
 use serde_json::value::RawValue;
@@ -39,14 +39,12 @@ impl DryRun {
             DryRun { keys: MergedKeys::default(), indexed: BTreeMap::new(), clock: HybridClock::default(), wall_ms, dots: 0 };
         let mut keys = Vec::with_capacity(values.size_hint().0);
         for (key, found) in values {
-            let expiry_ms = found.map_or(0, |found| found.expiry_ms);
-            if expiry_ms != 0 {
-                // The value was live when it was read, by another clock.
-                run.wall_ms = run.wall_ms.min(expiry_ms - 1);
-            }
+            let expires_at = found.map_or(ExpiresAt::NEVER, Found::expires_at);
+            // The value was live when it was read, by another clock.
+            run.wall_ms = run.wall_ms.min(expires_at.last_live_ms());
 
             let leaves = found.and_then(|found| found.value.as_ref()).map_or(Ok(Vec::new()), leaves).map_err(PrepareError::from)?;
-            let versions: Vec<_> = leaves.into_iter().map(|leaf| leaf.stamp(run.take_dots(1), Timestamp(0), expiry_ms)).collect();
+            let versions: Vec<_> = leaves.into_iter().map(|leaf| leaf.stamp(run.take_dots(1), Timestamp(0), expires_at)).collect();
             let entry = Entry::of(versions, DotSet::new());
             run.indexed.extend(index(&entry).map(|indexed| (key.clone(), indexed)));
             keys.push((key.clone(), MergedKey { entry, is_divergent: false, omitted: Size::default() }));

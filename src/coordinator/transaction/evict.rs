@@ -42,5 +42,5 @@ fn expires_whole(entry: &Entry) -> bool {
     mutant!(PermanentKeyEvicted, return !entry.live().is_empty());
     let expiries = entry.expiries();
     let mut values = entry.live().iter().filter(|version| version.kind != Kind::Term).peekable();
-    values.peek().is_some() && values.all(|version| expiries.of(version) != 0)
+    values.peek().is_some() && values.all(|version| !expiries.of(version).is_never())
 }

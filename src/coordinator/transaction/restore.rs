@@ -25,13 +25,13 @@ pub(super) fn restore(
 ) -> Result<(Restored, Option<Entry>), Failure> {
     let snapshot = KeySnapshot::decode(packed).and_then(|snapshot| snapshot.validate().map(|()| snapshot));
     let snapshot = snapshot.map_err(|error| Failure::new(FailureKind::BadRequest, format!("invalid snapshot: {error}")))?;
-    if snapshot.live().iter().any(|version| version.expiry_ms > stamp.wall_ms.saturating_add(TTL_MS_MAX)) {
+    if snapshot.live().iter().any(|version| version.expires_at.exceeds_ttl(TTL_MS_MAX, stamp.wall_ms)) {
         return Err(PrepareError::TtlTooLong.into());
     }
     // Check the limits first, because they bound the cost of the remaining steps.
     check_limits(snapshot.entry(), packed.len())?;
 
-    let may_have_expired = snapshot.live().iter().any(|version| version.expiry_ms != 0 || version.kind == Kind::Term);
+    let may_have_expired = snapshot.live().iter().any(|version| !version.expires_at.is_never() || version.kind == Kind::Term);
     let snapshot =
         if may_have_expired { KeySnapshot::of_part(snapshot.entry(), stamp.wall_ms, mode == RestoreMode::Add) } else { snapshot };
     let held = KeySnapshot::of(entry, stamp.wall_ms);

@@ -13,7 +13,7 @@ use crate::message::{
     RestoreMode, Restored, WriteExpiry,
 };
 use crate::vclock::version::Version;
-use crate::vclock::{Dot, DotSet, Entry, Kind, Outline, Path, Selection, SignedContext, Timestamp, pack, unpack};
+use crate::vclock::{Dot, DotSet, Entry, ExpiresAt, Kind, Outline, Path, Selection, SignedContext, Timestamp, pack, unpack};
 use bytes::Bytes;
 
 /// An upper bound on the size of one dot in a response.
@@ -25,8 +25,7 @@ type StepResult = Result<(KeyResult, Option<u32>), Failure>;
 /// An edit as an ordinary write.
 struct Write {
     intent: Intent,
-    /// Unix milliseconds; 0 for never.
-    expiry_ms: u64,
+    expires_at: ExpiresAt,
     /// Present if that is the key's current expiry.
     kept: Option<KeyRead>,
     /// The versions that it supersedes, unless that is all.
@@ -34,22 +33,22 @@ struct Write {
 }
 
 impl Write {
-    /// `current_ms` is the expiry of the key, if it exists.
-    fn of(Edit { change, expiry }: Edit, current_ms: Option<u64>, wall_ms: u64) -> Result<Write, PrepareError> {
-        let expiry_ms = expiry.time_ms(current_ms, wall_ms);
-        if expiry != Expiry::Keep && expiry_ms > wall_ms.saturating_add(TTL_MS_MAX) {
+    /// `current` is the expiry of the key, if it exists.
+    fn of(Edit { change, expiry }: Edit, current: Option<ExpiresAt>, wall_ms: u64) -> Result<Write, PrepareError> {
+        let expires_at = expiry.resolve(current, wall_ms);
+        if expiry != Expiry::Keep && expires_at.exceeds_ttl(TTL_MS_MAX, wall_ms) {
             return Err(PrepareError::TtlTooLong);
         }
 
         let intent = match change {
-            Change::Expire if (1..=wall_ms).contains(&expiry_ms) => {
-                return Write::of(Edit { change: Change::DELETE_KEY, expiry: Expiry::Never }, current_ms, wall_ms);
+            Change::Expire if expires_at.has_passed(wall_ms) => {
+                return Write::of(Edit { change: Change::DELETE_KEY, expiry: Expiry::Never }, current, wall_ms);
             }
-            Change::Expire => Intent::Expire { never: expiry_ms == 0 },
+            Change::Expire => Intent::Expire { never: expires_at.is_never() },
             change => Intent::of(change, WriteExpiry::Unset)?,
         };
-        let kept = (expiry == Expiry::Keep).then_some(KeyRead { expiry_ms: current_ms, is_majority: true });
-        Ok(Write { intent, expiry_ms, kept, signed: None })
+        let kept = (expiry == Expiry::Keep).then_some(KeyRead { expires_at: current, is_majority: true });
+        Ok(Write { intent, expires_at, kept, signed: None })
     }
 }
 
@@ -84,7 +83,7 @@ impl Evaluator<'_> {
         let result = KeyResult { previous, outcome: Some(Ok(outcome.counted())), ..KeyResult::default() };
 
         let Some(edit) = edit else { return Ok((result, Some(0))) };
-        self.write(&step.key, entry, Write::of(edit, outline.map(|outline| outline.expiry_ms), wall_ms)?, changes)?;
+        self.write(&step.key, entry, Write::of(edit, outline.map(|outline| outline.expires_at), wall_ms)?, changes)?;
         Ok((result, None))
     }
 
@@ -115,7 +114,7 @@ impl Evaluator<'_> {
 
         let whole = if path.is_root() { current } else { current.at_path(&Path::ROOT) };
         let Evaluation { edit, outcome } = evaluate_mutation(mutation, &whole)?;
-        let mut write = Write::of(edit.expect("every mutation writes"), whole.expiry_ms(), wall_ms)?;
+        let mut write = Write::of(edit.expect("every mutation writes"), whole.expires_at(), wall_ms)?;
         if let Mutation::PutWithContext(_, _, context) = mutation {
             let signed = SignedContext::verify(context, &self.env.signing_keys, &step.key);
             write.signed = Some(signed.map_err(|error| Failure::new(FailureKind::BadContext, error.to_string()))?);
@@ -164,12 +163,12 @@ impl Evaluator<'_> {
 
     /// Applies a write to the entry, and records its delta.
     fn write(&mut self, key: &Bytes, entry: &mut Entry, write: Write, changes: &mut Changes) -> Result<Written, Failure> {
-        let Write { intent, expiry_ms, kept, signed } = write;
+        let Write { intent, expires_at, kept, signed } = write;
         let Environment { wall_ms, first_dot, .. } = self.env;
         let time = self.env.clock.issue(wall_ms);
         let view = View { entry, clock: &DotSet::new(), folds: None, wall_ms, time };
 
-        let lifetime = Lifetime { expiry_ms, kept, folding: self.fold_scope(key, entry), is_cut_off: false, collection: None };
+        let lifetime = Lifetime { expires_at, kept, folding: self.fold_scope(key, entry), is_cut_off: false, collection: None };
         let mut draft = intent.prepare_in_life(view, signed.as_ref(), lifetime)?;
         let omitted = self.keys.get(key).expect("the key was stabilized").omitted;
         if matches!(intent, Intent::Increment { .. }) && omitted.leaves == 0 {
@@ -180,7 +179,7 @@ impl Evaluator<'_> {
 
         let first = Dot { counter: first_dot.counter + u64::from(changes.dots), ..first_dot };
         changes.dots += draft.dots();
-        let plan = draft.plan(key.clone(), first, time, expiry_ms);
+        let plan = draft.into_plan(key.clone(), first, time, expires_at);
         if !plan.dots.is_empty() || !plan.covered.is_empty() {
             entry.merge(unpack(&plan.entry).expect("a locally packed entry is valid"));
             changes.push(key, plan.entry)?;

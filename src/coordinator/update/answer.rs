@@ -1,7 +1,7 @@
 //! The results of an update's steps.
 
 use crate::message::{Failure, FailureKind, Found, Reply, TransactionOutcome, TransactionReply};
-use crate::vclock::{Contents, Outline};
+use crate::vclock::{Contents, ExpiresAt, Outline};
 use bytes::Bytes;
 
 /// Thousands wait at the end of a batch, so the large variants are boxed.
@@ -32,7 +32,11 @@ impl Answer {
     pub fn of_found(found: Option<Found>) -> Answer {
         let Some(Found { value, hidden, dots, expiry_ms, context, stood_in, .. }) = found else { return Answer::Missing };
         let Some(contents) = value.as_ref().and_then(Contents::parse) else { return malformed().into() };
-        Answer::Found(Box::new(Observed { outline: Outline { contents, hidden, dots, expiry_ms }, context, stood_in }))
+        Answer::Found(Box::new(Observed {
+            outline: Outline { contents, hidden, dots, expires_at: ExpiresAt::from_stored(expiry_ms) },
+            context,
+            stood_in,
+        }))
     }
 
     /// The result of a read; `None` if the value is missing.

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::limits::TTL_MS_MAX;
-use crate::vclock::{Contents, Outline};
+use crate::vclock::{Contents, ExpiresAt, Outline};
 
 const NOW_MS: u64 = 5_000;
 
@@ -11,7 +11,7 @@ fn start(operation: Operation, isolation: Isolation, w: Quorum) -> UpdateMachine
 }
 
 fn found(contents: Contents, expiry_ms: u64) -> Answer {
-    let outline = Outline { contents, hidden: 0, dots: Default::default(), expiry_ms };
+    let outline = Outline { contents, hidden: 0, dots: Default::default(), expires_at: ExpiresAt::from_stored(expiry_ms) };
     Answer::Found(Box::new(Observed { outline, context: "context".into(), stood_in: 0 }))
 }
 

@@ -91,7 +91,7 @@ impl UpdateMachine {
     fn expiry_of(&self, edit: &Edit, value: Option<&Observed>, wall_ms: u64) -> Result<WriteExpiry, Failure> {
         Ok(match (&edit.change, edit.expiry) {
             (Change::Expire, Expiry::Never) => WriteExpiry::Clear,
-            (Change::Expire, expiry) => WriteExpiry::At(expiry.time_ms(None, wall_ms)),
+            (Change::Expire, expiry) => WriteExpiry::At(expiry.resolve(None, wall_ms).to_stored()),
             // An increment takes effect at the instant of its read, so it ends with the count that it reports even if the TTL runs
             // out before it is written.
             (Change::Increment { .. }, _) => {
@@ -105,9 +105,9 @@ impl UpdateMachine {
 
     /// The expiry that a write to this value keeps.
     fn kept_expiry(&self, value: Option<&Observed>) -> Result<WriteExpiry, Failure> {
-        if let Some(value) = value.filter(|value| value.outline.expiry_ms != 0) {
+        if let Some(value) = value.filter(|value| !value.outline.expires_at.is_never()) {
             // A stale replica may have an expiry that is about to end, although the key has since been replaced or extended.
-            mutant!(KeptExpiryStale, return Ok(WriteExpiry::At(value.outline.expiry_ms)));
+            mutant!(KeptExpiryStale, return Ok(WriteExpiry::At(value.outline.expires_at.to_stored())));
             value.require_owners()?;
         }
         Ok(WriteExpiry::AsRead(self.key_read(value)))
@@ -115,7 +115,7 @@ impl UpdateMachine {
 
     fn key_read(&self, value: Option<&Observed>) -> KeyRead {
         let is_majority = self.isolation != Isolation::Unordered && !self.has_sloppy_read;
-        KeyRead { expiry_ms: value.map(|value| value.outline.expiry_ms), is_majority }
+        KeyRead { expires_at: value.map(|value| value.outline.expires_at), is_majority }
     }
 
     #[inline]
@@ -148,7 +148,7 @@ impl UpdateMachine {
 
         // A stale replica may lack a member's expiry.
         whole.require_owners()?;
-        if whole.outline.expiry_ms == 0 {
+        if whole.outline.expires_at.is_never() {
             return Ok(Break(outcome));
         }
         Ok(Continue(State::Writing { change: Change::Expire, expiry: WriteExpiry::Clear, context: Bytes::new(), outcome }))

@@ -1,6 +1,6 @@
 use super::*;
 use crate::vclock::version::Life;
-use crate::vclock::{DotSet, Timestamp, pack};
+use crate::vclock::{DotSet, ExpiresAt, Timestamp, pack};
 
 const ID: OperationId = OperationId(1);
 
@@ -11,7 +11,15 @@ fn dot(n: u64) -> Dot {
 fn version(n: u64, path: &str) -> Version {
     let value = Bytes::copy_from_slice(n.to_string().as_bytes());
     let path = Path::parse(path).expect("a path");
-    Version { dot: dot(n), path, kind: Kind::Scalar, value, time: Timestamp::from_wall_ms(n), expiry_ms: 0, life: Life::OWN }
+    Version {
+        dot: dot(n),
+        path,
+        kind: Kind::Scalar,
+        value,
+        time: Timestamp::from_wall_ms(n),
+        expires_at: ExpiresAt::NEVER,
+        life: Life::OWN,
+    }
 }
 
 fn entry_with(versions: &[Version], superseded: &[u64]) -> Entry {
@@ -78,7 +86,7 @@ fn distinguishes_siblings_from_independent_leaves() {
 
 #[test]
 fn filters_by_path_and_reports_expired_versions() {
-    let held = || Some(entry_with(&[version(1, "a"), Version { expiry_ms: 900, ..version(2, "b") }], &[]));
+    let held = || Some(entry_with(&[version(1, "a"), Version { expires_at: ExpiresAt::at(900), ..version(2, "b") }], &[]));
     let found = report("b", [held(), held(), held(), None, None]);
     assert_eq!((found.versions.len(), status(&found, 2).0), (1, Fate::Expired));
     assert_eq!(results(&found, 2), [(Says::Missing, true); 3]);

@@ -95,7 +95,7 @@ impl Outcome {
             value: found.value.as_ref().map(ValueJson::new),
             conflicts: ConflictJson::all(&found.conflicts),
             conflict_kinds: found.conflicts.iter().map(|conflict| conflict.values.iter().map(kind_of).collect()).collect(),
-            ttl: (found.expiry_ms != 0).then(|| found.expiry_ms.saturating_sub(wall_ms()).div_ceil(1_000).max(1)),
+            ttl: found.expires_at().unix_ms().map(|at_ms| at_ms.saturating_sub(wall_ms()).div_ceil(1_000).max(1)),
             hidden: lww.then_some(found.hidden),
             stood_in: Some(found.stood_in).filter(|count| *count > 0),
             context: Some(SignedContext::to_text(&found.context)),

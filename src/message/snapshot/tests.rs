@@ -3,7 +3,7 @@
 use super::*;
 use crate::message::ObjectId;
 use crate::vclock::version::Life;
-use crate::vclock::{Actor, Dot, Path, element_name, render};
+use crate::vclock::{Actor, Dot, ExpiresAt, Path, element_name, render};
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 
@@ -12,7 +12,7 @@ pub(crate) const END_MS: u64 = 20;
 
 pub(crate) fn version(path: &str, kind: Kind, value: impl Into<Bytes>) -> Version {
     let (dot, path) = (Dot { actor: Actor(1), counter: 1 }, Path::parse(path).unwrap());
-    Version { dot, path, kind, value: value.into(), time: Timestamp(1), expiry_ms: 0, life: Life::OWN }
+    Version { dot, path, kind, value: value.into(), time: Timestamp(1), expires_at: ExpiresAt::NEVER, life: Life::OWN }
 }
 
 pub(crate) fn snapshot(versions: impl IntoIterator<Item = Version>) -> KeySnapshot {
@@ -46,7 +46,7 @@ pub(crate) fn random_snapshot(rng: &mut ChaCha8Rng) -> KeySnapshot {
             _ => version(path, Kind::Amount, i64::from(number).to_le_bytes().to_vec()),
         };
         if version.kind == Kind::Term || (version.kind != Kind::Amount && rng.random_bool(0.3)) {
-            version.expiry_ms = rng.random_range(1..END_MS);
+            version.expires_at = ExpiresAt::at(rng.random_range(1..END_MS));
         }
         version.dot.actor = Actor(rng.random_range(1..4));
         Version { time: Timestamp::from_wall_ms(rng.random_range(0..END_MS)), ..version }
@@ -97,7 +97,7 @@ fn the_digest_depends_on_contents_alone() {
     assert_eq!(digest(object(b"x", 1)), digest(object(b"x", 2)));
     assert_ne!(digest(object(b"x", 1)), digest(object(b"y", 1)));
     let others = [version("b", Kind::Scalar, "1"), version("a", Kind::Scalar, "2"), version("a", Kind::Array, "1")];
-    for other in others.into_iter().chain([Version { expiry_ms: 1, ..base.clone() }]) {
+    for other in others.into_iter().chain([Version { expires_at: ExpiresAt::at(1), ..base.clone() }]) {
         assert_ne!(digest(other), digest(base.clone()));
     }
     assert_eq!(digest(base), 0x0399_0a8d_df1d_d01c_8bfa_5882_b80a_7486, "clients and peers of different releases must agree on it");
@@ -118,7 +118,7 @@ fn versions_that_no_write_produces_are_invalid() {
         version("a", Kind::Array, "{}"),
         version("a", Kind::Array, deep),
         version("a", Kind::Amount, "1"),
-        Version { expiry_ms: 1, ..version("a", Kind::Amount, "12345678") },
+        Version { expires_at: ExpiresAt::at(1), ..version("a", Kind::Amount, "12345678") },
         version("", Kind::Element, ""),
         version("a", Kind::EmptyMap, "x"),
     ] {

@@ -7,6 +7,7 @@ use super::{EvictionPolicy, RecentReads};
 use crate::limits::TRANSACTION_OPERATIONS_MAX;
 use crate::ring::PartitionId;
 use crate::storage::{KeyWalk, Store};
+use crate::vclock::ExpiresAt;
 use bytes::Bytes;
 use std::collections::BinaryHeap;
 
@@ -20,7 +21,7 @@ const RUN_KEYS: usize = 128;
 #[derive(PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Victim {
     is_in_use: bool,
-    pub expiry_ms: u64,
+    pub expires_at: ExpiresAt,
     pub partition: PartitionId,
     pub key: Bytes,
 }
@@ -28,7 +29,7 @@ pub(super) struct Victim {
 impl Victim {
     /// `None` if its expiry has changed since the search.
     pub fn record_bytes(&self, store: &Store) -> Option<u64> {
-        store.size_if_expiring(self.partition, &self.key, self.expiry_ms)
+        store.size_if_expiring(self.partition, &self.key, self.expires_at)
     }
 }
 
@@ -67,13 +68,13 @@ impl Search {
             }
 
             let latest = self.found.peek().filter(|latest| self.found.len() == wanted && !latest.is_in_use);
-            let by_ms = latest.map_or(self.horizon_ms.unwrap_or(u64::MAX), |latest| latest.expiry_ms - 1);
+            let by_ms = latest.map_or(self.horizon_ms.unwrap_or(u64::MAX), |latest| latest.expires_at.last_live_ms());
             let is_wanted = |start: &[u8]| policy.may_allow(start, buckets);
-            let visit = |key: &[u8], expiry_ms| {
-                let is_in_use = expiry_ms > self.wall_ms && reads.contains(key);
+            let visit = |key: &[u8], expires_at: ExpiresAt| {
+                let is_in_use = !expires_at.has_passed(self.wall_ms) && reads.contains(key);
                 // There may be idle keys beyond the horizon.
                 if policy.covers(key) && !(is_in_use && self.horizon_ms.is_some()) {
-                    self.found.push(Victim { is_in_use, expiry_ms, partition, key: Bytes::copy_from_slice(key) });
+                    self.found.push(Victim { is_in_use, expires_at, partition, key: Bytes::copy_from_slice(key) });
                 }
                 if self.found.len() > wanted {
                     self.found.pop();
@@ -90,8 +91,9 @@ impl Search {
 
     /// A guess at how far the next round must look. Without one, a search visits about six times the keys that it returns.
     pub fn next_horizon_ms(&self) -> Option<u64> {
-        let latest_ms = self.found.peek().filter(|latest| self.found.len() > self.wanted / 2 && !latest.is_in_use)?.expiry_ms;
-        let earliest_ms = self.found.iter().map(|victim| victim.expiry_ms).min()?;
+        let latest_ms =
+            self.found.peek().filter(|latest| self.found.len() > self.wanted / 2 && !latest.is_in_use)?.expires_at.unix_ms()?;
+        let earliest_ms = self.found.iter().map(|victim| victim.expires_at).min()?.unix_ms()?;
         latest_ms.checked_add((latest_ms - earliest_ms).checked_mul(2)?)
     }
 

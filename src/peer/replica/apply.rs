@@ -369,7 +369,7 @@ fn superseded_dots(filter: &DotFilter, entry: &Entry) -> Dots {
     let continued = entry.live().iter().find(|version| version.has_life() && written.contains(version.dot));
     let is_needed = |version: &Version| {
         let governs =
-            version.deadline().zip(continued).is_some_and(|(deadline, new)| deadline.governs(Newest::of(new), new.expiry_ms));
+            version.deadline().zip(continued).is_some_and(|(deadline, new)| deadline.governs(Newest::of(new), new.expires_at));
         mutant!(KeptExpiryDropsDeadline, return false);
         version.is_key_expiry() && (governs || !filter.scope.set.contains(&Path::ROOT))
     };

@@ -23,7 +23,7 @@ use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::LookupHint;
-use crate::vclock::{Path, SignedContext};
+use crate::vclock::{ExpiresAt, Path, SignedContext};
 use bytes::Bytes;
 
 /// A rejection before the request had any effect: the kind, the message and the retry delay in milliseconds.
@@ -185,8 +185,13 @@ impl Requests {
             }
         }
 
-        let mut expiry_ms = resolve_expiry(cx, requested_expiry(cx, write.expiry, is_increment))?;
-        mutant!(AbsoluteExpiryLate, expiry_ms += u64::from(!is_expiry && matches!(write.expiry, WriteExpiry::At(_))));
+        let mut expires_at = resolve_expiry(cx, requested_expiry(cx, write.expiry, is_increment))?;
+        mutant!(
+            AbsoluteExpiryLate,
+            if !is_expiry && matches!(write.expiry, WriteExpiry::At(_)) {
+                expires_at = ExpiresAt::at(expires_at.to_stored() + 1);
+            }
+        );
 
         let caller = Caller {
             resumed: None,
@@ -210,7 +215,7 @@ impl Requests {
             signed,
             quorum: write.w,
             concern,
-            expiry_ms,
+            expires_at,
             kept: write.expiry.kept(),
             id,
             caught_up: has_read.then(|| Box::new((Path::ROOT, PriorRead::Majority))),
@@ -349,21 +354,21 @@ fn requested_expiry(cx: &Cx<'_>, expiry: WriteExpiry, is_increment: bool) -> Wri
     }
 }
 
-/// A write's expiry time (Unix milliseconds), or 0 for none. Rejects one that is too far away.
+/// A write's expiry time. Rejects one that is too far away.
 #[inline]
-fn resolve_expiry(cx: &Cx<'_>, expiry: WriteExpiry) -> Result<u64, Rejection> {
-    let expiry_ms = match expiry {
-        WriteExpiry::Unset | WriteExpiry::AsRead(_) => return Ok(0),
+fn resolve_expiry(cx: &Cx<'_>, expiry: WriteExpiry) -> Result<ExpiresAt, Rejection> {
+    let expires_at = match expiry {
+        WriteExpiry::Unset | WriteExpiry::AsRead(_) => return Ok(ExpiresAt::NEVER),
         WriteExpiry::After(ttl_ms) if ttl_ms > TTL_MS_MAX => return Err(rejection(PrepareError::TtlTooLong)),
-        WriteExpiry::After(ttl_ms) => cx.now.wall_ms.saturating_add(ttl_ms),
-        WriteExpiry::At(time_ms) | WriteExpiry::Inherited(time_ms) => time_ms,
-        WriteExpiry::Clear => 0,
+        WriteExpiry::After(ttl_ms) => ExpiresAt::at(cx.now.wall_ms.saturating_add(ttl_ms)),
+        WriteExpiry::At(time_ms) | WriteExpiry::Inherited(time_ms) => ExpiresAt::from_stored(time_ms),
+        WriteExpiry::Clear => ExpiresAt::NEVER,
     };
 
     // A skewed coordinator could expire values early on every replica, and cannot tell which values have already expired and must
     // not get a new expiry.
     check_clock(cx, "set an expiry")?;
-    if expiry_ms > cx.now.wall_ms.saturating_add(TTL_MS_MAX) { Err(rejection(PrepareError::TtlTooLong)) } else { Ok(expiry_ms) }
+    if expires_at.exceeds_ttl(TTL_MS_MAX, cx.now.wall_ms) { Err(rejection(PrepareError::TtlTooLong)) } else { Ok(expires_at) }
 }
 
 pub(super) fn check_clock(cx: &Cx<'_>, action: &str) -> Result<(), Rejection> {

@@ -20,7 +20,7 @@ use crate::peer::outgoing::{Part, UpdateId};
 use crate::peer::replica::{LocalCardinality, Replica};
 use crate::peer::{CHECK_MS, Effect, Now, Origin, Response};
 use crate::ring::{MemberId, PartitionId};
-use crate::vclock::{DotSet, Path, Selection, SignedContext};
+use crate::vclock::{DotSet, ExpiresAt, Path, Selection, SignedContext};
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -115,8 +115,7 @@ pub(in crate::peer) struct PendingWrite {
     pub signed: Option<Box<SignedContext>>,
     pub quorum: Quorum,
     pub concern: WriteConcern,
-    /// The expiry time (Unix milliseconds), or 0 for none.
-    pub expiry_ms: u64,
+    pub expires_at: ExpiresAt,
     /// Present if the write keeps its key's expiry.
     pub kept: Option<KeyRead>,
     /// Present if the client may retry the write.

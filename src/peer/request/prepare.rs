@@ -22,7 +22,7 @@ use crate::peer::env::Cx;
 use crate::peer::replica::{Blocked, Replica, Task};
 use crate::ring::PartitionId;
 use crate::storage::{LookupHint, Store, StoreError};
-use crate::vclock::{Dot, DotSet, Entry, Newest, Path, Selection, SignedContext, Size};
+use crate::vclock::{Dot, DotSet, Entry, ExpiresAt, Newest, Path, Selection, SignedContext, Size};
 use bytes::Bytes;
 
 /// As much of a key's local state as a write needs.
@@ -264,7 +264,7 @@ impl Requests {
                 self.reply_to_retried_delete(cx, replica, id);
             }
             Err(NotPrepared::NeedsTransaction) => {
-                self.diverted.push(Diverted::Request(caller, expiry_transaction(pending.key, pending.expiry_ms)))
+                self.diverted.push(Diverted::Request(caller, expiry_transaction(pending.key, pending.expires_at)))
             }
             Err(NotPrepared::Reply(reply)) => send_reply(cx, caller.to, *reply, Lsn(0)),
         }
@@ -299,7 +299,7 @@ impl Requests {
             self.counter_compaction.begin(&pending.key, first, draft.context().clone());
         }
 
-        let plan = draft.plan(pending.key.clone(), first, cx.clock.issue(cx.now.wall_ms), pending.expiry_ms);
+        let plan = draft.into_plan(pending.key.clone(), first, cx.clock.issue(cx.now.wall_ms), pending.expires_at);
         Ok(Prepared { plan, first_dot: Some(first) })
     }
 
@@ -343,7 +343,7 @@ impl Requests {
         } else {
             let folding = folding(cx, pending, view)?;
             let is_cut_off = !cx.health().has_majority(*partition);
-            let lifetime = Lifetime { expiry_ms: pending.expiry_ms, kept: pending.kept, folding, is_cut_off, collection };
+            let lifetime = Lifetime { expires_at: pending.expires_at, kept: pending.kept, folding, is_cut_off, collection };
             intent.prepare_in_life(view, signed, lifetime)
         };
         let drafted = drafted.and_then(|draft| Ok(draft.with_omitted(view, signed, omitted)?));
@@ -374,7 +374,8 @@ impl Requests {
             let mut has_object = entry.live().iter().any(|version| Manifest::stored_in(version).is_some());
             mutant!(ExpireRevives, has_object = false);
             // An eviction that has already read the key would delete it in spite of a plain write.
-            let mut leaves_cache = pending.expiry_ms == 0 && cx.cluster.allows_eviction() && self.eviction_policy.covers(key);
+            let mut leaves_cache =
+                pending.expires_at.is_never() && cx.cluster.allows_eviction() && self.eviction_policy.covers(key);
             mutant!(PersistRacesEviction, leaves_cache = false);
             if has_object || leaves_cache {
                 return Err(NotPrepared::NeedsTransaction);
@@ -394,7 +395,7 @@ fn prepare_plain(
 ) -> Result<Prepared, NotPrepared> {
     let leaf = pending.intent.plain_leaf().expect("only a plain write reads a plain state").clone();
     let dot = issue_dots(cx.cluster, replica, pending.partition, 1)?;
-    let version = leaf.stamp(dot, cx.clock.issue(cx.now.wall_ms), pending.expiry_ms);
+    let version = leaf.stamp(dot, cx.clock.issue(cx.now.wall_ms), pending.expires_at);
     let clock = replica.store().clock(pending.partition);
     Ok(Prepared { plan: Plan::plain(pending.key.clone(), &version, current, clock, wants_context), first_dot: Some(dot) })
 }
@@ -422,8 +423,8 @@ pub(super) fn as_view<'a>(cx: &Cx<'_>, replica: &'a Replica, entry: &'a Entry, p
 }
 
 #[cold]
-fn expiry_transaction(key: Bytes, expiry_ms: u64) -> Transaction {
-    let expiry = if expiry_ms == 0 { Expiry::Never } else { Expiry::At(expiry_ms) };
+fn expiry_transaction(key: Bytes, expires_at: ExpiresAt) -> Transaction {
+    let expiry = Expiry::exactly(expires_at);
     Transaction::new([KeyOperation::new(key).when(Condition::Present).then(Mutation::Expire(expiry))])
 }
 

@@ -4,7 +4,7 @@ use super::Index;
 use super::partition::Partition;
 use crate::ring::PartitionId;
 use crate::storage::trie::LeafRef;
-use crate::vclock::{Entry, Kind, end_ms, unused_ms};
+use crate::vclock::{Entry, ExpiresAt, Kind, unused_at};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -15,31 +15,30 @@ impl Expiry {
     #[must_use]
     pub fn from_entry(entry: &Entry) -> Option<Expiry> {
         if entry.has_only_key_expiries() {
-            return Some(Expiry { first_ms: unused_ms(entry.live()), hidden_ms: 1 });
+            return Expiry::new(unused_at(entry.live()), ExpiresAt::EARLIEST);
         }
 
         let expiries = entry.expiries();
-        let obsolete = entry.live().iter().map(|version| expiries.obsolete_ms(entry.live(), version));
-        let first_ms = obsolete.filter(|obsolete_ms| *obsolete_ms != 0).min()?;
+        let obsolete = entry.live().iter().map(|version| expiries.obsolete_at(entry.live(), version));
+        let first = obsolete.min().filter(|first| !first.is_never())?;
 
         // A deadline alone does not keep the key visible.
         let times = entry.live().iter().filter(|version| version.kind != Kind::Term).map(|version| expiries.of(version));
-        let hidden_ms = times.max_by_key(|expiry_ms| end_ms(*expiry_ms)).unwrap_or(1);
-        Some(Expiry { first_ms, hidden_ms })
+        Expiry::new(first, times.max().unwrap_or(ExpiresAt::EARLIEST))
     }
 
     /// The expiry times of a single version; `None` if `expiry_ms` is 0.
     #[must_use]
     pub fn from_plain(expiry_ms: u64) -> Option<Expiry> {
-        (expiry_ms != 0).then_some(Expiry { first_ms: expiry_ms, hidden_ms: expiry_ms })
+        let expires_at = ExpiresAt::from_stored(expiry_ms);
+        Expiry::new(expires_at, expires_at)
     }
 }
 
 /// True if a live version has expired at `wall_ms`. Reads hide it immediately; replicas drop it later.
 #[must_use]
 pub fn has_expired(entry: &Entry, version: &crate::vclock::Version, wall_ms: u64) -> bool {
-    let expiry_ms = entry.expiry_of(version);
-    expiry_ms != 0 && expiry_ms <= wall_ms
+    ExpiresAt::from_stored(entry.expiry_of(version)).has_passed(wall_ms)
 }
 
 /// The times that the changed keys of a partition had when its checkpoint began.
@@ -89,7 +88,7 @@ mod tests {
             kind: Kind::Scalar,
             value: Bytes::from_static(b"1"),
             time: Timestamp::default(),
-            expiry_ms: *expiry_ms,
+            expires_at: ExpiresAt::from_stored(*expiry_ms),
             life: Life::OWN,
         };
         Expiry::from_entry(&Entry::of(times.iter().enumerate().map(version).collect::<Vec<_>>(), DotSet::new()))

@@ -438,7 +438,8 @@ struct Delta {
 }
 
 pub(super) fn expiry_of(collection: &Collection) -> Option<Expiry> {
-    collection.versions.totals().lifetimes.expiry_ms().map(|(first_ms, hidden_ms)| Expiry { first_ms, hidden_ms })
+    let lifetimes = &collection.versions.totals().lifetimes;
+    Expiry::new(lifetimes.first_obsolete_at(), lifetimes.hidden_at())
 }
 
 #[cfg(test)]

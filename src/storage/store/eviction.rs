@@ -6,6 +6,7 @@ use crate::message::DatabaseId;
 use crate::ring::PartitionId;
 use crate::storage::index::partition::Partition;
 use crate::storage::index::walk::KeyWalk;
+use crate::vclock::ExpiresAt;
 use bytes::Bytes;
 
 /// The segments that hold no live data yet: the active one, the next, and two spares.
@@ -105,19 +106,19 @@ impl Store {
         by_ms: u64,
         is_wanted: impl Fn(&[u8]) -> bool,
         budget: &mut usize,
-        mut visit: impl FnMut(&[u8], u64),
+        mut visit: impl FnMut(&[u8], ExpiresAt),
     ) -> bool {
         walk.advance_expiring(self.index.partition_mut(partition).trie_mut(), by_ms, is_wanted, budget, |key, expiry| {
-            // A deadline without values has the time 1.
-            if (2..=by_ms).contains(&expiry.hidden_ms) {
-                visit(key, expiry.hidden_ms);
+            // A deadline without values has the earliest time.
+            if expiry.hidden_at() > ExpiresAt::EARLIEST && expiry.hidden_at().has_passed(by_ms) {
+                visit(key, expiry.hidden_at());
             }
         })
     }
 
     /// The approximate size of a key's record, if the key still expires at this time.
-    pub(crate) fn size_if_expiring(&self, partition: PartitionId, key: &[u8], expiry_ms: u64) -> Option<u64> {
-        self.index.expiry(partition, key).filter(|expiry| expiry.hidden_ms == expiry_ms)?;
+    pub(crate) fn size_if_expiring(&self, partition: PartitionId, key: &[u8], expires_at: ExpiresAt) -> Option<u64> {
+        self.index.expiry(partition, key).filter(|expiry| expiry.hidden_at() == expires_at)?;
         Some(self.index.location(partition, key)?.bytes_max() as u64)
     }
 }

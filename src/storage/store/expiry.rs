@@ -108,7 +108,7 @@ impl Store {
 
         let expiries = entry.expiries();
         let is_all_gone = is_plain || entry.has_only_key_expiries();
-        let is_gone = |version: &&Version| is_all_gone || (1..=by_ms).contains(&expiries.obsolete_ms(entry.live(), version));
+        let is_gone = |version: &&Version| is_all_gone || expiries.obsolete_at(entry.live(), version).has_passed(by_ms);
         let mut gone: DotSet = entry.live().iter().filter(is_gone).map(|version| version.dot).collect();
         mutant!(ExpireAll, gone = entry.live().iter().map(|version| version.dot).collect());
         if gone.is_empty() {
@@ -123,7 +123,7 @@ impl Store {
 
     /// The dots of a collection, if all of its versions may be reclaimed.
     fn expired_collection(&mut self, partition: PartitionId, key: &[u8], by_ms: u64) -> Result<Option<DotSet>, StoreError> {
-        if self.index.expiry(partition, key).is_none_or(|expiry| !(1..=by_ms).contains(&expiry.hidden_ms)) {
+        if self.index.expiry(partition, key).is_none_or(|expiry| !expiry.hidden_at().has_passed(by_ms)) {
             return Ok(None);
         }
 

@@ -54,8 +54,8 @@ use crate::storage::meta::identity::{Identity, IdentityState};
 use crate::storage::meta::members::Members;
 use crate::storage::trie::{LeafRef, Summary};
 use crate::vclock::{
-    Actor, Dot, DotSet, Entry, Generation, Kind, PackError, PlainHeader, Timestamp, WithoutContext, pack, plain_with_context,
-    unpack, without_context,
+    Actor, Dot, DotSet, Entry, ExpiresAt, Generation, Kind, PackError, PlainHeader, Timestamp, WithoutContext, pack,
+    plain_with_context, unpack, without_context,
 };
 use bytes::Bytes;
 use collections::Work;
@@ -126,6 +126,13 @@ pub struct ListedKey {
     pub hash: u64,
     /// When its last version expires, in Unix milliseconds; 0 for never.
     pub hidden_ms: u64,
+}
+
+impl ListedKey {
+    #[inline]
+    pub(crate) fn hidden_at(&self) -> ExpiresAt {
+        ExpiresAt::from_stored(self.hidden_ms)
+    }
 }
 
 /// The result of applying an entry.

@@ -12,7 +12,7 @@ use crate::storage::log::location::Location;
 use crate::storage::log::record::Record;
 use crate::storage::trie::{Descent, LeafRef, Slot, Trie, descend_interleaved};
 use crate::vclock::version::{Life, Version};
-use crate::vclock::{Dot, Entry, Kind, LiveDots, PackError, Path, PlainHeader, Timestamp, pack, plain, unpack};
+use crate::vclock::{Dot, Entry, ExpiresAt, Kind, LiveDots, PackError, Path, PlainHeader, Timestamp, pack, plain, unpack};
 use bytes::{Buf, Bytes};
 use smallvec::SmallVec;
 use std::cmp::Reverse;
@@ -288,7 +288,7 @@ impl Store {
     pub(crate) fn scan_page(&self, request: &FolderAsk) -> (Vec<ListedKey>, bool) {
         let FolderAsk { scan: request, delimiter, wall_ms } = request;
         let range = ScanRange { prefix: request.prefix.clone(), after: request.after.clone(), delimiter: delimiter.clone() };
-        let is_visible = |listed: &ListedKey| listed.hidden_ms == 0 || listed.hidden_ms > *wall_ms;
+        let is_visible = |listed: &ListedKey| !listed.hidden_at().has_passed(*wall_ms);
         let skip_folder =
             |listed: &ListedKey| range.folder_of(&listed.key).filter(|_| is_visible(listed)).map(cursor_behind_folder);
 
@@ -342,7 +342,8 @@ impl Store {
             && let Some(Reverse((key, at, hash))) = heads.pop()
         {
             heads.extend(next(at, None));
-            let hidden_ms = self.index.expiry(partitions[at], &key).map_or(0, |expiry| expiry.hidden_ms);
+            let hidden_ms =
+                self.index.expiry(partitions[at], &key).map_or(ExpiresAt::NEVER, |expiry| expiry.hidden_at()).to_stored();
             let last = ListedKey { key, hash, hidden_ms };
 
             if let Some(cursor) = skip(&last) {
@@ -403,7 +404,7 @@ fn dot_only_version(dot: Dot) -> Version {
         kind: Kind::Bytes,
         value: Bytes::new(),
         time: Timestamp::default(),
-        expiry_ms: 0,
+        expires_at: ExpiresAt::NEVER,
         life: Life::OWN,
     }
 }

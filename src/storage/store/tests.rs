@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::storage::testing::harness::Harness;
-use crate::vclock::Path;
 use crate::vclock::version::{Life, Version};
+use crate::vclock::{ExpiresAt, Path};
 
 const PARTITION: PartitionId = PartitionId(1);
 const KEY: Bytes = Bytes::from_static(b"key");
@@ -12,7 +12,8 @@ const KEY: Bytes = Bytes::from_static(b"key");
 fn replace(store: &mut Store, path: &str, kind: Kind) -> bool {
     let dot = store.issue_dots(PARTITION, 1);
     let path = Path::parse(path).unwrap();
-    let version = Version { dot, path, kind, value: "12345678".into(), time: Timestamp(1), expiry_ms: 0, life: Life::OWN };
+    let version =
+        Version { dot, path, kind, value: "12345678".into(), time: Timestamp(1), expires_at: ExpiresAt::NEVER, life: Life::OWN };
     store.apply(PARTITION, &KEY, &pack(&Entry::of([version], store.clock(PARTITION).clone())), None).unwrap();
 
     let location = store.index.location(PARTITION, &KEY).unwrap();

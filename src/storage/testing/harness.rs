@@ -12,7 +12,7 @@ use crate::storage::{
     execute, repair,
 };
 use crate::vclock::version::{Life, Version};
-use crate::vclock::{Actor, Dot, DotSet, Entry, Generation, Kind, Path, Timestamp, pack};
+use crate::vclock::{Actor, Dot, DotSet, Entry, ExpiresAt, Generation, Kind, Path, Timestamp, pack};
 use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -269,7 +269,7 @@ impl Harness {
             kind: if path.is_empty() { Kind::Bytes } else { Kind::Scalar },
             value: Bytes::from(format!("\"{number} {}\"", "x".repeat(usize::from(number % 300)))),
             time,
-            expiry_ms,
+            expires_at: ExpiresAt::from_stored(expiry_ms),
             life: Life::OWN,
         };
         let foreign = Dot {

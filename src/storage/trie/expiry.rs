@@ -7,6 +7,7 @@ use super::column::Column;
 use super::handle::Handle;
 use super::{LeafRef, Trie, node};
 use crate::prefetch::prefetch_bytes;
+use crate::vclock::ExpiresAt;
 use std::ops::ControlFlow;
 
 /// The expiry times of a key, in Unix milliseconds.
@@ -16,6 +17,19 @@ pub struct Expiry {
     pub first_ms: u64,
     /// When its last version, and thus the key, expires; 0 if some version never does.
     pub hidden_ms: u64,
+}
+
+impl Expiry {
+    /// `None` if no version ever becomes obsolete.
+    #[inline]
+    pub(crate) fn new(first: ExpiresAt, hidden: ExpiresAt) -> Option<Expiry> {
+        Some(Expiry { first_ms: first.unix_ms()?, hidden_ms: hidden.to_stored() })
+    }
+
+    #[inline]
+    pub(crate) fn hidden_at(&self) -> ExpiresAt {
+        ExpiresAt::from_stored(self.hidden_ms)
+    }
 }
 
 /// The times of all slots. Both times of an inner node are its bound, which is never after those of its entries.

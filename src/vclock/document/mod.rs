@@ -31,6 +31,7 @@ use super::path::push_segment;
 use super::version::{Life, Version};
 use super::{Dot, Kind, Path, Timestamp};
 use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENT_DEPTH_MAX, DOCUMENT_LEAVES_MAX, DOCUMENT_PATH_BYTES_MAX, PATH_BYTES_MAX};
+use crate::vclock::ExpiresAt;
 use bytes::Bytes;
 use json::{Json, Parsed};
 use std::ops::Range;
@@ -99,8 +100,8 @@ impl Leaf {
     }
 
     /// The version that this leaf becomes when it is written.
-    pub(crate) fn stamp(self, dot: Dot, time: Timestamp, expiry_ms: u64) -> Version {
-        Version { dot, path: self.path, kind: self.kind, value: self.value, time, expiry_ms, life: Life::OWN }
+    pub(crate) fn stamp(self, dot: Dot, time: Timestamp, expires_at: ExpiresAt) -> Version {
+        Version { dot, path: self.path, kind: self.kind, value: self.value, time, expires_at, life: Life::OWN }
     }
 }
 

@@ -7,7 +7,7 @@ use super::members::Members;
 use crate::broken::mutant;
 use crate::vclock::path::segment_name;
 use crate::vclock::version::Version;
-use crate::vclock::{Dot, Dots, Entry, Expiries, Kind, Path, Timestamp, Typed, element_member, tagged};
+use crate::vclock::{Dot, Dots, Entry, ExpiresAt, Expiries, Kind, Path, Timestamp, Typed, element_member, tagged};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use smallvec::{SmallVec, smallvec};
@@ -56,6 +56,13 @@ pub struct Rendered {
     pub expiry_ms: u64,
 }
 
+impl Rendered {
+    #[inline]
+    pub(crate) fn expires_at(&self) -> ExpiresAt {
+        ExpiresAt::from_stored(self.expiry_ms)
+    }
+}
+
 /// The members of a set or document expire one by one, so a value has two expiry times.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) enum ExpiryOf {
@@ -84,7 +91,7 @@ pub fn render(entry: &Entry, at: &Path, now_ms: u64, last_writer_wins: bool) -> 
     render_with(entry, at, now_ms, last_writer_wins, ExpiryOf::FirstPart)
 }
 
-/// Like [`render`], with a choice of what [`Rendered::expiry_ms`] reports.
+/// Like [`render`], with a choice of what [`Rendered::expires_at`] reports.
 pub(crate) fn render_with(entry: &Entry, at: &Path, now_ms: u64, last_writer_wins: bool, expiry: ExpiryOf) -> Option<Rendered> {
     if let [version] = entry.live()
         && matches!(version.kind, Kind::Bytes | Kind::Typed)
@@ -94,14 +101,14 @@ pub(crate) fn render_with(entry: &Entry, at: &Path, now_ms: u64, last_writer_win
         // Fast path for a plain value.
         let value = Some(bytes_value(version));
         let dots = smallvec![version.dot];
-        let rendered = Rendered { value, conflicts: Vec::new(), hidden: 0, dots, expiry_ms: version.expiry_ms };
+        let rendered = Rendered { value, conflicts: Vec::new(), hidden: 0, dots, expiry_ms: version.expires_at.to_stored() };
         return (!entry.expiries().has_expired(version, now_ms)).then_some(rendered);
     }
 
     with_visible(entry, at, now_ms, last_writer_wins, |expiries, visible, dots| {
         let mut renderer = Renderer { expiries, expiry, ..Renderer::default() };
         let value = renderer.value_at(visible, at.as_bytes().len(), last_writer_wins);
-        Rendered { value, conflicts: renderer.conflicts, hidden: renderer.hidden, dots, expiry_ms: renderer.expiry_ms }
+        Rendered { value, conflicts: renderer.conflicts, hidden: renderer.hidden, dots, expiry_ms: renderer.expires_at.to_stored() }
     })
 }
 
@@ -224,14 +231,14 @@ struct Renderer {
     out: Vec<u8>,
     conflicts: Vec<Conflict>,
     hidden: u32,
-    expiry_ms: u64,
+    expires_at: ExpiresAt,
 }
 
 impl Renderer {
     /// The value at the requested path; `None` if that path is in conflict.
     fn value_at(&mut self, versions: &[&Version], depth: usize, last_writer_wins: bool) -> Option<Value> {
         if let Some(leaf) = single_leaf(versions, depth) {
-            self.expiry_ms = self.expiries.of(leaf);
+            self.expires_at = self.expiries.of(leaf);
             return Some(Value::Json(leaf.value.clone()));
         }
 
@@ -242,24 +249,22 @@ impl Renderer {
     /// Resolves the requested path, and records its expiry.
     fn choose<'a>(&mut self, versions: &[&'a Version], depth: usize, last_writer_wins: bool) -> Option<Candidate<'a>> {
         let Some(candidate) = self.resolve(candidates(versions, depth), depth, last_writer_wins) else {
-            self.expiry_ms = self.expiry_of(versions, self.expiry);
+            self.expires_at = self.expiry_of(versions, self.expiry);
             return None;
         };
 
         // Equal siblings are one value, which remains visible until the last of them expires.
         let expiry = if candidate.shape == Shape::Leaf { ExpiryOf::WholeValue } else { self.expiry };
-        self.expiry_ms = self.expiry_of(&candidate.versions, expiry);
+        self.expires_at = self.expiry_of(&candidate.versions, expiry);
         Some(candidate)
     }
 
-    /// Unix milliseconds; 0 for never.
-    fn expiry_of(&self, versions: &[&Version], mut expiry: ExpiryOf) -> u64 {
+    fn expiry_of(&self, versions: &[&Version], mut expiry: ExpiryOf) -> ExpiresAt {
         mutant!(KeyExpiresEarly, expiry = ExpiryOf::FirstPart);
         let expiries = versions.iter().map(|version| self.expiries.of(version));
-        let never_is_last = |expiry_ms: &u64| (*expiry_ms == 0, *expiry_ms);
         match expiry {
-            ExpiryOf::FirstPart => expiries.min_by_key(never_is_last).unwrap_or(0),
-            ExpiryOf::WholeValue => expiries.max_by_key(never_is_last).unwrap_or(0),
+            ExpiryOf::FirstPart => expiries.min().unwrap_or(ExpiresAt::NEVER),
+            ExpiryOf::WholeValue => expiries.max().unwrap_or(ExpiresAt::NEVER),
         }
     }
 

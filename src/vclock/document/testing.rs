@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::vclock::testing::name;
-use crate::vclock::{Actor, DotSet, Entry, pack, unpack};
+use crate::vclock::{Actor, DotSet, Entry, ExpiresAt, pack, unpack};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 
@@ -160,7 +160,11 @@ impl TestKey {
         let (mut versions, context) = std::mem::take(&mut self.entry).split();
         for leaf in leaves {
             self.counter += 1;
-            versions.push(leaf.stamp(Dot { actor: Actor(self.actor), counter: self.counter }, Timestamp(self.counter << 16), 0));
+            versions.push(leaf.stamp(
+                Dot { actor: Actor(self.actor), counter: self.counter },
+                Timestamp(self.counter << 16),
+                ExpiresAt::NEVER,
+            ));
         }
         // Round-trip through the packed encoding on every write.
         self.entry = unpack(&pack(&Entry::of(versions, context))).unwrap();

@@ -3,7 +3,7 @@
 use super::*;
 use crate::vclock::testing::{check, entry, path};
 use crate::vclock::version::Life;
-use crate::vclock::{Actor, LeafHasher, Timestamp, Value, element_member, element_name, leaf_hash, pack, render};
+use crate::vclock::{Actor, ExpiresAt, LeafHasher, Timestamp, Value, element_member, element_name, leaf_hash, pack, render};
 use proptest::prelude::*;
 
 /// Indexes the first entry and changes it: every version whose counter is a multiple of 3 goes, and those of the others come.
@@ -34,16 +34,11 @@ fn versions_totals_and_lookups_by_dot_match_the_decoded_entry() {
         prop_assert_eq!(&indexed.to_entry(DotSet::new()), &expected);
         prop_assert_eq!(format!("{:?}", indexed.totals()), format!("{totals:?}"));
         prop_assert_eq!(indexed.totals().size(), Size::measure(expected.live()));
-        let first_ms = expected
-            .live()
-            .iter()
-            .map(|version| expected.expiries().obsolete_ms(expected.live(), version))
-            .filter(|expiry_ms| *expiry_ms != 0)
-            .min();
+        let first = expected.live().iter().map(|version| expected.expiries().obsolete_at(expected.live(), version)).min();
         let values = expected.live().iter().filter(|version| version.kind != Kind::Term);
-        // Wrapping makes 0, for never, the latest.
-        let last_ms = values.map(|version| expected.expiries().of(version)).max_by_key(|expiry_ms| expiry_ms.wrapping_sub(1));
-        prop_assert_eq!(indexed.totals().lifetimes.expiry_ms(), first_ms.map(|first_ms| (first_ms, last_ms.unwrap_or(1))));
+        let last = values.map(|version| expected.expiries().of(version)).max();
+        prop_assert_eq!(indexed.totals().lifetimes.first_obsolete_at(), first.unwrap_or(ExpiresAt::NEVER));
+        prop_assert_eq!(indexed.totals().lifetimes.hidden_at(), last.unwrap_or(ExpiresAt::EARLIEST));
         let dots: DotSet = expected.dots().filter(|dot| dot.counter % 4 != 0).collect();
         let found = Entry::of(indexed.with_dots(&dots), DotSet::new());
         prop_assert!(found.live().iter().eq(expected.live().iter().filter(|version| dots.contains(version.dot))));
@@ -88,7 +83,7 @@ fn a_selection_that_would_decode_the_entry_many_times_gives_up() {
     let version = |counter: u64| {
         let leaf =
             crate::vclock::Leaf { path: parent.push(&counter.to_string()).unwrap(), kind: Kind::Element, value: Bytes::new() };
-        leaf.stamp(Dot { actor: crate::vclock::Actor(1), counter }, crate::vclock::Timestamp(1), 0)
+        leaf.stamp(Dot { actor: crate::vclock::Actor(1), counter }, crate::vclock::Timestamp(1), ExpiresAt::NEVER)
     };
     let entry = Entry::of((1..=2_000).map(version).collect::<Vec<_>>(), DotSet::new());
     let indexed = IndexedEntry::new(pack(&entry), &entry).unwrap();
@@ -135,7 +130,7 @@ fn a_cardinality_and_its_pages_match_the_rendered_value_after_every_change() {
                     kind,
                     value: value.into(),
                     time: Timestamp(time),
-                    expiry_ms: 0,
+                    expires_at: ExpiresAt::NEVER,
                     life: Life::OWN,
                 }
             };

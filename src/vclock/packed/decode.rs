@@ -12,7 +12,7 @@ use crate::limits::DOCUMENT_PATH_BYTES_MAX;
 use crate::vclock::path::check_encoded;
 use crate::vclock::varint::{take, take_array, take_bytes, take_count};
 use crate::vclock::version::{Life, Version, Versions};
-use crate::vclock::{Actor, Dot, DotSet, Entry, Generation, Kind, Path, Timestamp, decode_dot_set};
+use crate::vclock::{Actor, Dot, DotSet, Entry, ExpiresAt, Generation, Kind, Path, Timestamp, decode_dot_set};
 use bytes::Bytes;
 use smallvec::SmallVec;
 use std::borrow::Cow;
@@ -62,7 +62,7 @@ struct Leaf {
     n: u32,
     kind: Kind,
     time: Timestamp,
-    expiry_ms: u64,
+    expires_at: ExpiresAt,
     life: Life,
     /// Range within `Header::body`.
     value: Range<usize>,
@@ -246,7 +246,7 @@ impl Cursor<'_, '_> {
         if logical > 0xffff {
             return Err(PackError::Number);
         }
-        let expiry_ms = if flags & EXPIRY == 0 { 0 } else { take_nonzero(rest)? };
+        let expires_at = if flags & EXPIRY == 0 { ExpiresAt::NEVER } else { ExpiresAt::at(take_nonzero(rest)?) };
         if self.header.has_lives {
             self.life.0.0 ^= take(rest)?;
         }
@@ -257,7 +257,7 @@ impl Cursor<'_, '_> {
 
         let dot = Dot { actor: author.actor, counter: author.generation.base() | u64::from(n) };
         let time = Timestamp(wall_ms << 16 | logical);
-        Ok(Leaf { dot, row, n, kind, time, expiry_ms, life: self.life, value: start..start + length })
+        Ok(Leaf { dot, row, n, kind, time, expires_at, life: self.life, value: start..start + length })
     }
 }
 
@@ -320,9 +320,9 @@ impl<'a> Collector<'a> {
             }
         };
 
-        let Leaf { dot, kind, time, expiry_ms, life, value, .. } = leaf;
+        let Leaf { dot, kind, time, expires_at, life, value, .. } = leaf;
         let value = self.packed.slice(self.body + value.start..self.body + value.end);
-        self.versions.push(Version { dot, path, kind, value, time, expiry_ms, life });
+        self.versions.push(Version { dot, path, kind, value, time, expires_at, life });
         Ok(())
     }
 
@@ -372,8 +372,8 @@ impl<'a> Blocks<'a> {
     #[inline]
     pub fn for_each_leaf(&self, mut visit: impl FnMut(VersionRef<'_>)) -> Result<(), PackError> {
         let mut cursor = self.header.cursor(0)?;
-        while let Some((Leaf { dot, kind, time, expiry_ms, life, value, .. }, _)) = cursor.next()? {
-            visit(VersionRef { dot, path: &cursor.path, kind, value: &self.header.body[value], time, expiry_ms, life });
+        while let Some((Leaf { dot, kind, time, expires_at, life, value, .. }, _)) = cursor.next()? {
+            visit(VersionRef { dot, path: &cursor.path, kind, value: &self.header.body[value], time, expires_at, life });
         }
         Ok(())
     }

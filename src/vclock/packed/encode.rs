@@ -160,7 +160,7 @@ fn put_version(version: VersionRef<'_>, rows: &[Row], min_time_ms: u64, previous
     let row = rows.binary_search_by_key(&author, |row| row.author).expect("the table has every author");
 
     let logical = version.time.0 & 0xffff;
-    let expiry_flag = if version.expiry_ms == 0 { 0 } else { EXPIRY };
+    let expiry_flag = if version.expires_at.is_never() { 0 } else { EXPIRY };
     let logical_flag = if logical == 0 { 0 } else { LOGICAL };
     out.push(version.kind as u8 | expiry_flag | logical_flag | (row.min(ROW_FOLLOWS) as u8) << ROW_SHIFT);
     if row >= ROW_FOLLOWS {
@@ -172,8 +172,8 @@ fn put_version(version: VersionRef<'_>, rows: &[Row], min_time_ms: u64, previous
     if logical != 0 {
         put(out, logical);
     }
-    if version.expiry_ms != 0 {
-        put(out, version.expiry_ms);
+    if let Some(at_ms) = version.expires_at.unix_ms() {
+        put(out, at_ms);
     }
     if let Some(Life(previous)) = previous_life {
         put(out, version.life.0.0 ^ previous.0);

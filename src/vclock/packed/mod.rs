@@ -48,6 +48,7 @@ pub use plain::{PlainHeader, WithoutContext, pack_plain, plain, plain_with_conte
 
 use super::version::{Life, Version};
 use super::{Dot, Entry, Kind, Path, PathError, Timestamp};
+use crate::vclock::ExpiresAt;
 use bytes::Bytes;
 
 /// Why an entry or dot set cannot be decoded. The source peer or disk is faulty, and no part of the input may be used.
@@ -107,14 +108,14 @@ pub(super) struct VersionRef<'a> {
     pub kind: Kind,
     pub value: &'a [u8],
     pub time: Timestamp,
-    pub expiry_ms: u64,
+    pub expires_at: ExpiresAt,
     pub life: Life,
 }
 
 impl<'a> From<&'a Version> for VersionRef<'a> {
     #[inline]
-    fn from(Version { dot, path, kind, value, time, expiry_ms, life }: &'a Version) -> VersionRef<'a> {
-        VersionRef { dot: *dot, path: path.as_bytes(), kind: *kind, value, time: *time, expiry_ms: *expiry_ms, life: *life }
+    fn from(Version { dot, path, kind, value, time, expires_at, life }: &'a Version) -> VersionRef<'a> {
+        VersionRef { dot: *dot, path: path.as_bytes(), kind: *kind, value, time: *time, expires_at: *expires_at, life: *life }
     }
 }
 

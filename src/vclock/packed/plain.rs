@@ -5,7 +5,7 @@ use crate::broken::mutant;
 use crate::vclock::dot_set_codec::{each_interval, encode_dot_set_with};
 use crate::vclock::varint::{encoded_len, put, take_bytes, take_count};
 use crate::vclock::version::{Life, Version};
-use crate::vclock::{Actor, Dot, DotSet, Entry, Interval, Kind, Path, Timestamp, decode_dot_set};
+use crate::vclock::{Actor, Dot, DotSet, Entry, ExpiresAt, Interval, Kind, Path, Timestamp, decode_dot_set};
 use bytes::Bytes;
 use smallvec::SmallVec;
 use std::ops::Range;
@@ -31,10 +31,15 @@ pub struct PlainHeader {
 }
 
 impl PlainHeader {
+    #[inline]
+    pub(crate) fn expires_at(&self) -> ExpiresAt {
+        ExpiresAt::from_stored(self.expiry_ms)
+    }
+
     /// True if the value is plain bytes, and has not expired at this Unix time in milliseconds.
     #[inline]
     pub(crate) fn is_bytes_at(&self, wall_ms: u64) -> bool {
-        self.kind == Kind::Bytes && (self.expiry_ms == 0 || self.expiry_ms > wall_ms)
+        self.kind == Kind::Bytes && !self.expires_at().has_passed(wall_ms)
     }
 }
 
@@ -127,7 +132,7 @@ pub fn without_context<'a>(packed: &'a [u8], plain: &PlainHeader) -> WithoutCont
 /// Overwrites `out` with an entry of one non-expiring version at the root path, and returns its header.
 pub fn pack_plain((dot, time): (Dot, Timestamp), kind: Kind, value: &[u8], context: &DotSet, out: &mut Vec<u8>) -> PlainHeader {
     out.clear();
-    encode(VersionRef { dot, path: &[], kind, value, time, expiry_ms: 0, life: Life::OWN }, context, out);
+    encode(VersionRef { dot, path: &[], kind, value, time, expires_at: ExpiresAt::NEVER, life: Life::OWN }, context, out);
     PlainHeader { dot, kind, time, expiry_ms: 0, value: out.len() - value.len()..out.len() }
 }
 
@@ -139,7 +144,7 @@ pub(super) fn pack_root_version(version: &Version, context: &DotSet, omit_values
     out.into()
 }
 
-fn encode(VersionRef { dot, kind, value, time, expiry_ms, life, .. }: VersionRef<'_>, context: &DotSet, out: &mut Vec<u8>) {
+fn encode(VersionRef { dot, kind, value, time, expires_at, life, .. }: VersionRef<'_>, context: &DotSet, out: &mut Vec<u8>) {
     // Sized for the usual case of one interval for each of a few owners.
     let mut encoded_context: SmallVec<[u8; 128]> = SmallVec::new();
     if !context.is_empty() {
@@ -147,14 +152,14 @@ fn encode(VersionRef { dot, kind, value, time, expiry_ms, life, .. }: VersionRef
     }
 
     let form = if context.is_empty() { PLAIN } else { PLAIN_CONTEXT };
-    let mut has_expiry = expiry_ms != 0;
+    let mut has_expiry = !expires_at.is_never();
     mutant!(ExpiryUnpacked, has_expiry &= context.is_empty());
     let tag = form | kind as u8 | if has_expiry { EXPIRY } else { 0 } | if life == Life::OWN { 0 } else { LIVES };
     let header_bytes = header_bytes(tag);
 
     let mut header = [0; HEADER_BYTES_MAX];
     header[0] = tag;
-    for (at, word) in [(1, dot.actor.0), (9, dot.counter), (17, time.0), (HEADER_BYTES, expiry_ms)] {
+    for (at, word) in [(1, dot.actor.0), (9, dot.counter), (17, time.0), (HEADER_BYTES, expires_at.to_stored())] {
         header[at..at + 8].copy_from_slice(&word.to_be_bytes());
     }
     if life != Life::OWN {
@@ -192,7 +197,10 @@ pub(super) fn unpack_root_version(packed: &Bytes) -> Result<Entry, PackError> {
     }
 
     let value = packed.slice(packed.len() - rest.len()..);
-    Ok(Entry::of([Version { dot, path: Path::ROOT, kind, value, time, expiry_ms, life }], context))
+    Ok(Entry::of(
+        [Version { dot, path: Path::ROOT, kind, value, time, expires_at: ExpiresAt::from_stored(expiry_ms), life }],
+        context,
+    ))
 }
 
 fn read_u64(bytes: &[u8], at: usize) -> Option<u64> {

@@ -4,7 +4,7 @@ use super::*;
 use crate::limits::DOCUMENT_LEAVES_MAX;
 use crate::vclock::testing::{check, entry, mangled, path, version};
 use crate::vclock::version::{Life, Version};
-use crate::vclock::{Actor, Dot, DotSet, Interval, Timestamp, leaves_from_json, prepare_edit, render, set};
+use crate::vclock::{Actor, Dot, DotSet, ExpiresAt, Interval, Timestamp, leaves_from_json, prepare_edit, render, set};
 use proptest::prelude::*;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
@@ -101,14 +101,17 @@ fn plain_header_matches_the_entry() {
         let header = plain_with_context(&with_context, |interval| context.insert_interval(interval)).unwrap();
         let stripped = without_context(&with_context, &header).pieces().concat();
         prop_assert_eq!((&stripped[..], &context), (&packed[..], other.context()));
-        if version.expiry_ms == 0 && !version.has_life() {
+        if version.expires_at.is_never() && !version.has_life() {
             let mut buffer = vec![1, 2, 3];
             let packed_header = pack_plain((version.dot, version.time), version.kind, &version.value, &context, &mut buffer);
             prop_assert_eq!((&buffer[..], packed_header), (&with_context[..], header));
         }
         let PlainHeader { dot, kind, time, expiry_ms, value } = plain(&packed).unwrap();
         let value = packed.slice(value);
-        prop_assert_eq!(Version { dot, path: Path::ROOT, kind, value, time, expiry_ms, life: version.life }, version);
+        prop_assert_eq!(
+            Version { dot, path: Path::ROOT, kind, value, time, expires_at: ExpiresAt::from_stored(expiry_ms), life: version.life },
+            version
+        );
         let is_plain = matches!(other.live(), [version] if version.path.is_root()) && other.context().is_empty();
         prop_assert_eq!(plain(&pack(&other)).is_some(), is_plain);
         Ok(())
@@ -143,7 +146,7 @@ fn selecting_finds_siblings_that_fill_more_than_a_block() {
         kind: Kind::Scalar,
         value: Bytes::from(n.to_string()),
         time: Timestamp(n),
-        expiry_ms: 0,
+        expires_at: ExpiresAt::NEVER,
         life: Life::OWN,
     };
     let versions =
@@ -164,7 +167,7 @@ fn duplicate_dot_is_rejected() {
         kind: Kind::Scalar,
         value: Bytes::from_static(b"1"),
         time: Timestamp(1 << 16),
-        expiry_ms: 0,
+        expires_at: ExpiresAt::NEVER,
         life: Life::OWN,
     };
     // `Entry::of` removes duplicates, so forge one: decrementing the right byte turns dot 6 into dot 5.
@@ -192,7 +195,7 @@ fn oversized_counts_and_paths_are_rejected() {
         kind: Kind::EmptyMap,
         value: Bytes::new(),
         time: Timestamp(0),
-        expiry_ms: 0,
+        expires_at: ExpiresAt::NEVER,
         life: Life::OWN,
     };
     let packed = pack(&Entry::of((0..leaves).map(version).collect::<Vec<_>>(), DotSet::new()));
@@ -209,7 +212,7 @@ fn all_three_forms_match_golden_bytes() {
         kind: Kind::Scalar,
         value: Bytes::from_static(value.as_bytes()),
         time: Timestamp(ms << 16 | logical),
-        expiry_ms: 0,
+        expires_at: ExpiresAt::NEVER,
         life: Life::OWN,
     };
     let plain = Version { kind: Kind::Bytes, ..version("", 0xaa, 0x68f0_0000, 7, 0x0199_0000_0000, 0, "hi") };
@@ -220,7 +223,7 @@ fn all_three_forms_match_golden_bytes() {
     context.insert_interval(Interval { actor: Actor(0xbb), first: 3, last: 5 });
     context.insert_interval(Interval { actor: Actor(0xbb), first: 9, last: 9 });
     let context_hex = ["01", "00000000000000bb", "02", "0302", "0200"].concat();
-    let expiring = Version { expiry_ms: 1, ..plain };
+    let expiring = Version { expires_at: ExpiresAt::at(1), ..plain };
     let (header, value) = plain_hex.split_at(48);
     let expected = ["28", header, "0000000000000001", "0e", &context_hex, value].concat();
     assert_eq!(hex(pack(&Entry::of(vec![expiring], context.clone()))), expected);
@@ -228,7 +231,7 @@ fn all_three_forms_match_golden_bytes() {
     let leaves = vec![
         version("name", 0xaa, 0x100, 8, 1_000, 0, "\"x\""),
         version("name.age", 0xbb, 0x200, 2, 1_005, 3, "1"),
-        Version { expiry_ms: 77, ..version("nape", 0xaa, 0x102, 9, 1_200, 0, "") },
+        Version { expires_at: ExpiresAt::at(77), ..version("nape", 0xaa, 0x102, 9, 1_200, 0, "") },
     ];
     let table = ["02", "00000000000000aa", "02", "800208", "0109", "00000000000000bb", "01", "800402"].concat();
     let leaf = |parts: [&str; 2]| parts.concat();
@@ -253,7 +256,7 @@ fn entry_from_json(text: &str, seed: u64) -> Entry {
         leaf.stamp(
             Dot { actor: Actor(seed << 48 | 0xabcd), counter: 1_760_000_000 << 32 | (n + 1) },
             Timestamp(1_760_000_000_000 << 16),
-            0,
+            ExpiresAt::NEVER,
         )
     };
     Entry::of((0..).zip(leaves).map(version).collect::<Vec<_>>(), DotSet::new())
@@ -297,7 +300,7 @@ fn version_data_stays_below_twelve_bytes_a_leaf_after_a_thousand_updates() {
             let prepared = prepare_edit(&entry, &set(path, update.to_string().as_bytes()).unwrap());
             let (mut versions, context) = entry.split();
             versions.retain(|version| !prepared.covers.contains(&version.dot));
-            versions.extend(prepared.leaves.into_iter().map(|leaf| leaf.stamp(dot, Timestamp(now_ms << 16), 0)));
+            versions.extend(prepared.leaves.into_iter().map(|leaf| leaf.stamp(dot, Timestamp(now_ms << 16), ExpiresAt::NEVER)));
             entry = Entry::of(versions, context);
         }
         assert!(worst <= 12.0, "{worst}");

@@ -1,6 +1,6 @@
 use super::*;
 use crate::vclock::version::{Life, Version};
-use crate::vclock::{Actor, Dot, DotSet, Entry, IndexedEntry, Kind, Path, Timestamp, element_name, is_leaf_text, pack};
+use crate::vclock::{Actor, Dot, DotSet, Entry, ExpiresAt, IndexedEntry, Kind, Path, Timestamp, element_name, is_leaf_text, pack};
 use bytes::Bytes;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
@@ -70,7 +70,7 @@ fn an_index_ranks_the_newest_score_of_each_member_after_every_change() {
                 kind: Kind::Scalar,
                 value: member.score.to_json().into(),
                 time: Timestamp(rng.random_range(0..50)),
-                expiry_ms: 0,
+                expires_at: ExpiresAt::NEVER,
                 life: Life::OWN,
             };
             (version, member)

@@ -4,6 +4,7 @@ pub(super) mod model;
 
 use super::version::{Life, Version};
 use super::{Actor, Dot, DotSet, Entry, Interval, Kind, Path, Timestamp};
+use crate::vclock::ExpiresAt;
 use bytes::Bytes;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestCaseError, TestRng, TestRunner};
@@ -77,7 +78,7 @@ pub(super) fn version(path: impl Strategy<Value = Path>) -> impl Strategy<Value 
         kind,
         value: value.into(),
         time: Timestamp(time),
-        expiry_ms,
+        expires_at: ExpiresAt::from_stored(expiry_ms),
         life: Life(Timestamp(life)),
     })
 }
@@ -138,7 +139,7 @@ pub(super) fn mangled(valid: impl Strategy<Value = Bytes>) -> impl Strategy<Valu
 /// A version of the given leaf with `number` as its value.
 pub(super) fn version_of(dot: Dot, leaf: u8, number: u32) -> Version {
     let (kind, value) = (Kind::Scalar, Bytes::from([&[leaf][..], &number.to_be_bytes()[..]].concat()));
-    Version { dot, path: path_of(leaf), kind, value, time: Timestamp(number.into()), expiry_ms: 0, life: Life::OWN }
+    Version { dot, path: path_of(leaf), kind, value, time: Timestamp(number.into()), expires_at: ExpiresAt::NEVER, life: Life::OWN }
 }
 
 /// The leaf and the number of a version made by `version_of`.

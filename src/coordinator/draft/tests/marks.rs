@@ -1,7 +1,7 @@
 //! Entries with the marks of earlier releases (see `vclock::inherited`).
 
 use super::*;
-use crate::vclock::{EXPIRY_PATH, without_markers};
+use crate::vclock::{EXPIRY_PATH, ExpiresAt, without_markers};
 use std::collections::BTreeSet;
 
 fn view(entry: &Entry, wall_ms: u64) -> View<'_> {
@@ -54,7 +54,7 @@ fn every_member_ends_at_the_last_expiry() {
             let (other, entry) = (replicas[other].clone(), &mut replicas[at]);
             match action {
                 0 => {
-                    let kept_ms = Totals::of(entry).lifetimes.expiry_ms().unwrap().1;
+                    let kept_ms = Totals::of(entry).lifetimes.hidden_at().to_stored();
                     write(entry, adding(members..members + 1), now_ms, kept_ms, true);
                     members += 1;
                 }
@@ -69,12 +69,13 @@ fn every_member_ends_at_the_last_expiry() {
         let mut merged = Entry::default();
         replicas.into_iter().for_each(|replica| merged.merge(replica));
         for version in merged.live() {
-            prop_assert_eq!(merged.expiries().of(version), last_ms);
+            prop_assert_eq!(merged.expiries().of(version), ExpiresAt::at(last_ms));
             let (part, _) = IndexedEntry::new(pack(&merged), &merged).unwrap().select(&Selection::of(&version.path)).unwrap();
-            prop_assert_eq!(Entry::of(part, DotSet::new()).expiries().of(version), last_ms);
+            prop_assert_eq!(Entry::of(part, DotSet::new()).expiries().of(version), ExpiresAt::at(last_ms));
         }
-        prop_assert!(KeySnapshot::of(&merged, 100).live().iter().all(|version| version.expiry_ms == last_ms));
-        prop_assert_eq!(Totals::of(&merged).lifetimes.expiry_ms(), Some((last_ms, last_ms)));
+        prop_assert!(KeySnapshot::of(&merged, 100).live().iter().all(|version| version.expires_at == ExpiresAt::at(last_ms)));
+        let lifetimes = Totals::of(&merged).lifetimes;
+        prop_assert_eq!([lifetimes.first_obsolete_at(), lifetimes.hidden_at()], [ExpiresAt::at(last_ms); 2]);
         prop_assert_eq!(BTreeSet::from_iter(without_markers(merged.live()).map(|version| &version.path)).len(), members);
         prop_assert!(Totals::of(&merged).is_uniform());
         Ok(())
@@ -93,7 +94,7 @@ fn only_an_inherited_expiry_follows_and_only_an_extension_from_before_it() {
             extend(&mut other, wall_ms, 0);
         }
         entry.merge(other);
-        assert_eq!(entry.expiries().of(&entry.live()[0]), expected_ms);
+        assert_eq!(entry.expiries().of(&entry.live()[0]).to_stored(), expected_ms);
     }
 }
 
@@ -104,7 +105,9 @@ fn an_extension_is_no_member() {
     extend(&mut entry, 2, 0);
     let mut emptied = entry.clone();
     write(&mut emptied, Intent::Changes(elements(&Path::ROOT, &[], &["0".into()]).unwrap()), 3, 0, false);
-    assert!(emptied.has_only_key_expiries() && Totals::of(&emptied).lifetimes.expiry_ms() == Some((1, 1)));
+    assert!(emptied.has_only_key_expiries());
+    let lifetimes = Totals::of(&emptied).lifetimes;
+    assert_eq!([lifetimes.first_obsolete_at(), lifetimes.hidden_at()], [ExpiresAt::EARLIEST; 2]);
     write(&mut entry, Intent::remove("0").unwrap(), 3, 0, false);
     assert_eq!(entry.live()[0].kind, Kind::EmptyMap);
 }
@@ -126,7 +129,7 @@ fn a_marker_stays_out_of_backups_and_ends_no_counter() {
     let path = entry.live()[0].path.clone();
     apply(&mut entry, Draft::new(smallvec![Leaf::amount(&path, 1, false)], Dots::new()), 2, 0);
     let amount = &entry.live()[2];
-    assert_eq!((amount.kind, entry.expiries().of(amount)), (Kind::Amount, 0));
+    assert_eq!((amount.kind, entry.expiries().of(amount)), (Kind::Amount, ExpiresAt::NEVER));
 }
 
 #[test]
@@ -137,6 +140,6 @@ fn an_amount_ends_with_the_first_counter_ttl_that_follows_it_or_has_its_timestam
         apply(&mut entry, dated(Leaf::amount(&Path::ROOT, 1, false), written_ms), 1, 0);
         apply(&mut entry, dated(mark(&Path::ROOT), 500), 2, 100);
         apply(&mut entry, dated(mark(&Path::ROOT), 150), 3, 200);
-        assert_eq!(entry.expiries().of(&entry.live()[0]), expected_ms, "written at {written_ms}");
+        assert_eq!(entry.expiries().of(&entry.live()[0]).to_stored(), expected_ms, "written at {written_ms}");
     }
 }

@@ -1,6 +1,6 @@
 use super::*;
 use crate::message::snapshot::tests::{END_MS, random_snapshot, reads, snapshot, version};
-use crate::vclock::Actor;
+use crate::vclock::{Actor, ExpiresAt};
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 
@@ -87,7 +87,7 @@ fn invalid_and_excessive_snapshots_are_refused() {
     };
     for (versions, kind) in [
         (vec![version("a", Kind::Scalar, "{")], FailureKind::BadRequest),
-        (vec![Version { expiry_ms: u64::MAX, ..small.clone() }], FailureKind::BadRequest),
+        (vec![Version { expires_at: ExpiresAt::at(u64::MAX), ..small.clone() }], FailureKind::BadRequest),
         (vec![small; RESTORED_SIBLINGS_MAX + 1], FailureKind::TooLarge),
     ] {
         assert_eq!(add(&mut Key::default(), snapshot(versions)), Err(kind));

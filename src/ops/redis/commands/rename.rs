@@ -24,7 +24,7 @@ pub(crate) async fn renamenx(db: &Database<impl RedisBackend>, args: &[Bytes]) -
 async fn move_value(db: &Database<impl RedisBackend>, from: &Bytes, to: &Bytes, may_replace: bool) -> Result<bool, Response> {
     check_key(to)?;
     let found = db.get(from).await?;
-    let expiry = found.as_ref().filter(|found| found.expiry_ms != 0).map_or(Expiry::Never, |found| Expiry::At(found.expiry_ms));
+    let expiry = found.as_ref().map_or(Expiry::Never, |found| Expiry::exactly(found.expires_at()));
     let value = found.and_then(|found| found.value).ok_or_else(|| Response::error("ERR no such key"))?;
 
     let is_taken = db.get(to).await?.is_some();

@@ -288,7 +288,7 @@ impl Stage {
             && *expiry == Expiry::Keep
             && let Some(Reply::Found(found)) = self.copy.borrow().read(&operation.key, &Path::ROOT, Some(&[]))
         {
-            *expiry = if found.expiry_ms == 0 { Expiry::Never } else { Expiry::At(found.expiry_ms).clamped(self.wall_ms) };
+            *expiry = Expiry::exactly(found.expires_at()).clamped(self.wall_ms);
         }
     }
 }

@@ -2,6 +2,7 @@ use super::*;
 use crate::message::FailureKind;
 use crate::message::{Apply, DebtStatus, DotReport, OperationId};
 use crate::storage::StoreBounds;
+use crate::vclock::ExpiresAt;
 use crate::vclock::version::Life;
 
 impl TestCluster {
@@ -211,7 +212,8 @@ fn hint_updated_during_delivery_is_not_lost() {
         let dot = peer.replica.store_mut().issue_dots(partition, 1);
         let (path, value) = (crate::vclock::Path::ROOT, bytes("2"));
         let (kind, time) = (crate::vclock::Kind::Scalar, crate::vclock::Timestamp(1));
-        let version = crate::vclock::version::Version { dot, path, kind, value, time, expiry_ms: 0, life: Life::OWN };
+        let version =
+            crate::vclock::version::Version { dot, path, kind, value, time, expires_at: ExpiresAt::NEVER, life: Life::OWN };
         crate::vclock::pack(&crate::vclock::Entry::of(vec![version], Default::default()))
     };
     let apply = Apply { operation: OperationId(0), key, entry, naming: DotReport::Nothing, owed: hint_targets, relief: false };

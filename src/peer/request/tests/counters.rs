@@ -3,6 +3,7 @@
 use super::*;
 use crate::limits::{AMOUNTS_KEPT, DELETE_LINGER_MS, EXPIRY_GRACE_MS, SIBLINGS_MAX};
 use crate::message::{Attempt, Expire, FailureKind, KeyRead, Reply};
+use crate::vclock::ExpiresAt;
 
 fn increment(key: &str, path: &str, amount: i64) -> Request {
     Request::Update(Update::increment(bytes(key), path, amount))
@@ -10,7 +11,7 @@ fn increment(key: &str, path: &str, amount: i64) -> Request {
 
 /// An increment as Redis commands send it after their majority read, which compacts at once.
 fn compacting(key: &str, path: &str, amount: i64) -> Request {
-    let ttl_ms = KeyRead { expiry_ms: Some(0), is_majority: true }.encode();
+    let ttl_ms = KeyRead { expires_at: Some(ExpiresAt::NEVER), is_majority: true }.encode();
     Request::Update(Update { ttl_ms, ..Update::increment(bytes(key), path, amount) })
 }
 

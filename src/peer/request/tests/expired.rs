@@ -4,6 +4,7 @@ use super::*;
 use crate::limits::{DOCUMENT_LEAVES_MAX, SIBLINGS_MAX};
 use crate::message::{Expire, FailureKind, KeyRead};
 use crate::peer::Origin;
+use crate::vclock::ExpiresAt;
 use std::ops::Range;
 
 pub(super) fn increment(cluster: &mut TestCluster, node: usize, ttl_ms: u64) {
@@ -43,7 +44,7 @@ fn an_increment_ends_with_the_count_that_it_has_read() {
     let expiry_ms = expire_in(&mut cluster, 1_000);
 
     cluster.wait(1_500);
-    increment(&mut cluster, 0, KeyRead { expiry_ms: Some(expiry_ms), is_majority: true }.encode());
+    increment(&mut cluster, 0, KeyRead { expires_at: Some(ExpiresAt::at(expiry_ms)), is_majority: true }.encode());
     assert_eq!(count(&mut cluster), None);
 
     increment(&mut cluster, 0, KeyRead::MISSING.encode());

@@ -1,7 +1,7 @@
 use super::*;
 use crate::message::{FailureKind, Fetched};
 use crate::vclock::version::{Life, Version};
-use crate::vclock::{Actor, Dot, DotSet, Entry, Kind, Path, Timestamp, pack};
+use crate::vclock::{Actor, Dot, DotSet, Entry, ExpiresAt, Kind, Path, Timestamp, pack};
 
 /// A five-peer cluster, and its peers in order: the three owners of "k", then the two fallback nodes.
 fn five_peers() -> (TestCluster, Vec<usize>) {
@@ -15,7 +15,15 @@ fn hint() -> Entry {
     let dot = Dot { actor: Actor(77), counter: Generation(5).base() + 1 };
     let (kind, value) = (Kind::Scalar, bytes("7"));
     Entry::of(
-        vec![Version { dot, path: Path::ROOT, kind, value, time: Timestamp::from_wall_ms(1), expiry_ms: 0, life: Life::OWN }],
+        vec![Version {
+            dot,
+            path: Path::ROOT,
+            kind,
+            value,
+            time: Timestamp::from_wall_ms(1),
+            expires_at: ExpiresAt::NEVER,
+            life: Life::OWN,
+        }],
         DotSet::new(),
     )
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::vclock::version::{Life, Version};
-use crate::vclock::{Kind, Path, Timestamp};
+use crate::vclock::{ExpiresAt, Kind, Path, Timestamp};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 
@@ -52,7 +52,15 @@ fn hint_key(partition: u16, key: u8) -> HintKey {
 }
 
 fn version(dot: Dot) -> Version {
-    Version { dot, path: Path::ROOT, kind: Kind::Bytes, value: Bytes::new(), time: Timestamp(0), expiry_ms: 0, life: Life::OWN }
+    Version {
+        dot,
+        path: Path::ROOT,
+        kind: Kind::Bytes,
+        value: Bytes::new(),
+        time: Timestamp(0),
+        expires_at: ExpiresAt::NEVER,
+        life: Life::OWN,
+    }
 }
 
 #[test]

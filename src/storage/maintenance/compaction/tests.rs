@@ -8,7 +8,7 @@ use crate::storage::log::segment::{HEADER_BYTES, segment_path};
 use crate::storage::testing::harness::{Harness, check_property, copy, open, state, steps};
 use crate::storage::{DiskJob, Location, Store, check, execute};
 use crate::vclock::version::{Life, Version};
-use crate::vclock::{Entry, Kind, Path, Timestamp, pack};
+use crate::vclock::{Entry, ExpiresAt, Kind, Path, Timestamp, pack};
 use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -229,7 +229,15 @@ fn put(harness: &mut Harness, key: &Bytes) {
 
 fn put_value(harness: &mut Harness, key: &Bytes, value: Bytes) {
     let dot = harness.store.issue_dots(PARTITION, 1);
-    let version = Version { dot, path: Path::ROOT, kind: Kind::Bytes, value, time: Timestamp(1), expiry_ms: 0, life: Life::OWN };
+    let version = Version {
+        dot,
+        path: Path::ROOT,
+        kind: Kind::Bytes,
+        value,
+        time: Timestamp(1),
+        expires_at: ExpiresAt::NEVER,
+        life: Life::OWN,
+    };
     let entry = pack(&Entry::of(vec![version], harness.store.clock(PARTITION).clone()));
     harness.with_reads(|store| store.apply(PARTITION, key, &entry, None)).expect("the entry is applied");
 }

@@ -5,7 +5,7 @@ use crate::storage::checkpoint::{Part as CheckpointPart, checkpoint_path};
 use crate::storage::testing::harness::{Harness, OTHER, THIRD, WALL_MS, check_property, copy, manifest_of, options};
 use crate::storage::{check, segment_path};
 use crate::vclock::version::Life;
-use crate::vclock::{Actor, Kind, Path, Timestamp};
+use crate::vclock::{Actor, ExpiresAt, Kind, Path, Timestamp};
 use proptest::collection::vec;
 
 const PARTITION: PartitionId = PartitionId(1);
@@ -24,7 +24,7 @@ fn member(number: u64) -> Version {
         kind: Kind::Element,
         value: Bytes::new(),
         time: Timestamp(number),
-        expiry_ms,
+        expires_at: ExpiresAt::from_stored(expiry_ms),
         life: Life::OWN,
     }
 }

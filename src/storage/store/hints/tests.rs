@@ -5,7 +5,7 @@ use crate::storage::checkpoint::{Part, checkpoint_path};
 use crate::storage::testing::harness::{Harness, OTHER, THIRD, WALL_MS, check_property, manifest_of};
 use crate::storage::{check, segment_path};
 use crate::vclock::version::{Life, Version};
-use crate::vclock::{Dot, Kind, Path, Timestamp};
+use crate::vclock::{Dot, ExpiresAt, Kind, Path, Timestamp};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -25,7 +25,7 @@ fn change(added: impl IntoIterator<Item = u64>, removed: impl IntoIterator<Item 
             kind: Kind::Element,
             value: Bytes::new(),
             time: Timestamp(number),
-            expiry_ms: 0,
+            expires_at: ExpiresAt::NEVER,
             life: Life::OWN,
         }
     };

@@ -7,7 +7,7 @@ use crate::ring::PartitionId;
 use crate::storage::testing::harness::{Harness, WALL_MS, idle_for_a_minute, reopen_with_default_limits};
 use crate::storage::{DiskJob, KeyState, StoreError, check, execute};
 use crate::vclock::version::{Life, Version};
-use crate::vclock::{Dot, DotSet, Entry, Kind, Path, Timestamp, pack};
+use crate::vclock::{Dot, DotSet, Entry, ExpiresAt, Kind, Path, Timestamp, pack};
 use bytes::Bytes;
 use std::ops::Range;
 
@@ -31,7 +31,7 @@ fn put(harness: &mut Harness, key: &Bytes, bytes: usize, expiry_ms: u64) -> Dot 
         kind: Kind::Bytes,
         value: vec![7; bytes].into(),
         time: Timestamp(1),
-        expiry_ms,
+        expires_at: ExpiresAt::from_stored(expiry_ms),
         life: Life::OWN,
     };
     harness.store.apply(HOME, key, &pack(&Entry::of([version], DotSet::new())), None).unwrap();

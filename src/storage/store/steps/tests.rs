@@ -5,7 +5,7 @@ use crate::storage::segment_path;
 use crate::storage::testing::harness::{Harness, WALL_MS, check_property, copy, open, state, steps};
 use crate::storage::{DedupEntry, DiskEvent, execute};
 use crate::vclock::version::{Life, Version};
-use crate::vclock::{Entry, Kind, Path, Timestamp, pack};
+use crate::vclock::{Entry, ExpiresAt, Kind, Path, Timestamp, pack};
 
 const PARTITION: PartitionId = PartitionId(1);
 const KEYS: usize = 2_000;
@@ -17,7 +17,15 @@ fn key(number: usize) -> Bytes {
 
 fn put(harness: &mut Harness, number: usize, expiry_ms: u64) {
     let (dot, time) = (harness.store.issue_dots(PARTITION, 1), Timestamp(1));
-    let version = Version { dot, path: Path::ROOT, kind: Kind::Bytes, value: key(number), time, expiry_ms, life: Life::OWN };
+    let version = Version {
+        dot,
+        path: Path::ROOT,
+        kind: Kind::Bytes,
+        value: key(number),
+        time,
+        expires_at: ExpiresAt::from_stored(expiry_ms),
+        life: Life::OWN,
+    };
     let entry = pack(&Entry::of([version], harness.store.clock(PARTITION).clone()));
     let covered = Default::default();
     let dedup_entry = DedupEntry { session: 1, number: dot.counter, digest: 0, wall_ms: WALL_MS, first: dot, count: 1, covered };

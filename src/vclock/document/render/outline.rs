@@ -4,7 +4,7 @@ use super::{ExpiryOf, Renderer, Shape, Value, candidates, distinct_paths, last_m
 use crate::vclock::path::segment_name;
 use crate::vclock::sorted::Score;
 use crate::vclock::version::Version;
-use crate::vclock::{Dots, Entry, Path, element_member};
+use crate::vclock::{Dots, Entry, ExpiresAt, Path, element_member};
 use bytes::Bytes;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ pub(crate) struct Outline {
     pub contents: Contents,
     pub hidden: u32,
     pub dots: Dots,
-    pub expiry_ms: u64,
+    pub expires_at: ExpiresAt,
 }
 
 #[derive(Clone, PartialEq, Debug)]
@@ -54,7 +54,7 @@ impl Outline {
         with_visible(entry, at, now_ms, true, |expiries, visible, dots| {
             let mut renderer = Renderer { expiries, expiry, ..Renderer::default() };
             let contents = renderer.contents_at(visible, at.as_bytes().len());
-            Outline { contents, hidden: renderer.hidden, dots, expiry_ms: renderer.expiry_ms }
+            Outline { contents, hidden: renderer.hidden, dots, expires_at: renderer.expires_at }
         })
     }
 }
@@ -105,7 +105,7 @@ fn is_score(json: &[u8]) -> bool {
 impl Renderer {
     fn contents_at(&mut self, versions: &[&Version], depth: usize) -> Contents {
         if let Some(leaf) = single_leaf(versions, depth) {
-            self.expiry_ms = self.expiries.of(leaf);
+            self.expires_at = self.expiries.of(leaf);
             return Contents::Leaf;
         }
 
@@ -178,7 +178,7 @@ mod tests {
                     kind,
                     value: Bytes::from_static(value),
                     time: Timestamp(rng.random_range(1..9)),
-                    expiry_ms: rng.random_range(0..5),
+                    expires_at: ExpiresAt::from_stored(rng.random_range(0..5)),
                     life: Life::OWN,
                 }
             }));
@@ -190,7 +190,7 @@ mod tests {
                     contents: Contents::parse(&rendered.value.unwrap()).unwrap(),
                     hidden: rendered.hidden,
                     dots: rendered.dots,
-                    expiry_ms: rendered.expiry_ms,
+                    expires_at: ExpiresAt::from_stored(rendered.expiry_ms),
                 });
                 assert_eq!(Outline::of(&entry, &path, 1, expiry), expected, "{entry:?}");
             }

@@ -1,6 +1,7 @@
 //! Tests the rendering of siblings, expiry, counters and sets.
 
 use super::*;
+use crate::vclock::ExpiresAt;
 use crate::vclock::version::Life;
 
 #[test]
@@ -127,7 +128,7 @@ fn expired_versions_are_hidden_by_the_readers_clock() {
         kind: Kind::Scalar,
         value: Bytes::from(n.to_string()),
         time: Timestamp(n),
-        expiry_ms,
+        expires_at: ExpiresAt::from_stored(expiry_ms),
         life: Life::OWN,
     };
     let entry = Entry::of(vec![version("a", 1, 1_000), version("a", 2, 0), version("b.c", 3, 500)], DotSet::new());
@@ -142,7 +143,7 @@ fn expired_versions_are_hidden_by_the_readers_clock() {
 fn render_accounts_for_every_live_version() {
     let conflicts = Cell::new(0);
     check("rendered entries", 4_000, (crate::vclock::testing::entry(), path()), |(entry, at)| {
-        let live = |v: &&Version| at.contains(&v.path) && (entry.expiries().of(v) == 0 || entry.expiries().of(v) > 50);
+        let live = |v: &&Version| at.contains(&v.path) && !entry.expiries().has_expired(v, 50);
         let dots: Vec<Dot> = entry.live().iter().filter(live).map(|v| v.dot).collect();
         for last_writer_wins in [false, true] {
             let Some(rendered) = render(&entry, &at, 50, last_writer_wins) else {

@@ -2,7 +2,7 @@
 
 use super::{Leaf, header};
 use crate::vclock::packed::{VersionRef, plain};
-use crate::vclock::{Deadline, EXPIRY_PATH, Kind, Newest, end_ms};
+use crate::vclock::{Deadline, EXPIRY_PATH, Kind, Newest};
 use bytes::{Buf, Bytes};
 use std::ops::Range;
 
@@ -30,19 +30,19 @@ fn beside_deadline(packed: &[u8], wall_ms: u64) -> Option<Range<usize>> {
     cursor.rest = cursor.rest.strip_prefix(&[0])?;
     let string = cursor.next_leaf().ok().filter(|leaf| leaf.kind == Kind::Bytes)?;
     cursor.rest = cursor.rest.strip_prefix(&[0, path.len() as u8])?.strip_prefix(path)?;
-    let Leaf { dot, kind, time, expiry_ms, life, value, .. } = cursor.next_leaf().ok()?;
+    let Leaf { dot, kind, time, expires_at, life, value, .. } = cursor.next_leaf().ok()?;
 
-    let deadline = Deadline::decode(VersionRef { dot, path, kind, value: &header.body[value], time, expiry_ms, life })?;
-    let is_governed = deadline.governs(Newest { born: string.life.start(string.time), written: string.time }, string.expiry_ms);
+    let deadline = Deadline::decode(VersionRef { dot, path, kind, value: &header.body[value], time, expires_at, life })?;
+    let is_governed = deadline.governs(Newest { born: string.life.start(string.time), written: string.time }, string.expires_at);
     let body = packed.len() - header.body.len();
-    (is_governed && end_ms(expiry_ms) > wall_ms).then_some(body + string.value.start..body + string.value.end)
+    (is_governed && !expires_at.has_passed(wall_ms)).then_some(body + string.value.start..body + string.value.end)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::vclock::version::{Life, Version};
-    use crate::vclock::{self, Actor, Dot, DotSet, Entry, Path, Timestamp, Value, pack, render};
+    use crate::vclock::{self, Actor, Dot, DotSet, Entry, ExpiresAt, Path, Timestamp, Value, pack, render};
     use rand::rngs::ChaCha8Rng;
     use rand::{RngExt, SeedableRng};
 
@@ -52,11 +52,12 @@ mod tests {
         let mut found = 0;
         for _ in 0..2_000 {
             let [time, life, last_born, until] = [(); 4].map(|()| Timestamp(rng.random_range(0..4)));
-            let [own_ms, expiry_ms, since_ms, wall_ms] = [(); 4].map(|()| rng.random_range(0..4));
+            let [own_expiry, expires_at] = [(); 2].map(|()| ExpiresAt::from_stored(rng.random_range(0..4)));
+            let [since_ms, wall_ms] = [(); 2].map(|()| rng.random_range(0..4));
             let dot = |counter| Dot { actor: Actor(counter), counter };
-            let string = Version { life: Life(life), ..vclock::Leaf::bytes("value".into()).stamp(dot(1), time, own_ms) };
-            let deadline = Deadline { expiry_ms, time, last_born, since_ms, until, digest: 0 }.to_leaf(EXPIRY_PATH.clone());
-            let entry = Entry::of(vec![string, deadline.stamp(dot(2), time, expiry_ms)], DotSet::new());
+            let string = Version { life: Life(life), ..vclock::Leaf::bytes("value".into()).stamp(dot(1), time, own_expiry) };
+            let deadline = Deadline { expires_at, time, last_born, since_ms, until, digest: 0 }.to_leaf(EXPIRY_PATH.clone());
+            let entry = Entry::of(vec![string, deadline.stamp(dot(2), time, expires_at)], DotSet::new());
 
             if let Ok(value) = live_bytes(pack(&entry), wall_ms) {
                 assert_eq!(render(&entry, &Path::ROOT, wall_ms, true).unwrap().value, Some(Value::Bytes(value)));

@@ -5,7 +5,7 @@ use crate::ring::PartitionId;
 use crate::storage::testing::harness::{Harness, copy, idle_for_a_minute, open, reopen_with_default_limits, state};
 use crate::storage::{DiskEvent, DiskJob, check, execute};
 use crate::vclock::version::{Life, Version};
-use crate::vclock::{DotSet, Entry, Kind, Path, Timestamp, pack};
+use crate::vclock::{DotSet, Entry, ExpiresAt, Kind, Path, Timestamp, pack};
 use bytes::Bytes;
 
 /// Writes and caches values, interleaving the four partitions in the log.
@@ -13,8 +13,15 @@ fn fill(harness: &mut Harness, keys: u16, value_bytes: usize) {
     for number in 0..keys {
         let (partition, key) = (PartitionId(number % 4), Bytes::from(format!("key {number}")));
         let (dot, value) = (harness.store.issue_dots(partition, 1), vec![7; value_bytes].into());
-        let version =
-            Version { dot, path: Path::ROOT, kind: Kind::Bytes, value, time: Timestamp(1), expiry_ms: 0, life: Life::OWN };
+        let version = Version {
+            dot,
+            path: Path::ROOT,
+            kind: Kind::Bytes,
+            value,
+            time: Timestamp(1),
+            expires_at: ExpiresAt::NEVER,
+            life: Life::OWN,
+        };
         harness.store.apply(partition, &key, &pack(&Entry::of([version], DotSet::new())), None).unwrap();
         harness.store.read(partition, &key).unwrap();
     }
