@@ -24,7 +24,7 @@ use crate::message::{Compare, Compared, Entries, ExchangeMessage, FetchEntries, 
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::trie::Nibbles;
 use crate::storage::{LateArrivals, Store, clock_digest};
-use crate::vclock::{DotSet, Generation, pack, unpack};
+use crate::vclock::{DotSet, Generation, PackError, pack, unpack};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 
@@ -37,6 +37,25 @@ pub struct PullMetrics {
     pub sent_bytes: u64,
     /// Approximate response bytes.
     pub received_bytes: u64,
+}
+
+/// Why a partner's response ends the pull.
+#[derive(Debug, thiserror::Error)]
+enum BadResponse {
+    #[error("requested {requested} prefixes, received {answered}")]
+    PrefixCount { requested: usize, answered: usize },
+    #[error(transparent)]
+    Walk(#[from] walk::InvalidResponse),
+    #[error("the received clock does not match its digest")]
+    ClockMismatch,
+    #[error("received entries without their partition clock")]
+    NoClock,
+    #[error("the response contains none of the requested keys")]
+    NoKeys,
+    #[error("received an unrequested entry")]
+    UnrequestedEntry,
+    #[error("cannot decode a received entry: {0}")]
+    Entry(#[from] PackError),
 }
 
 impl PullMetrics {
@@ -314,14 +333,13 @@ impl Pull {
     pub fn on_response(&mut self, response: ExchangeMessage, store: &mut Store) -> Result<Vec<PulledItem>, String> {
         self.metrics.received_bytes += response.approx_bytes();
         let Some(request) = self.request.take() else { return Ok(Vec::new()) };
-        match (response, &request.message) {
-            (ExchangeMessage::Declined(declined), _) => Err(declined.reason),
+        let items = match (response, &request.message) {
+            (ExchangeMessage::Declined(declined), _) => return Err(declined.reason),
             (ExchangeMessage::Compared(compared), ExchangeMessage::Compare(compare)) if compared.page == compare.page => {
                 Ok(self.on_root_response(compared, store))
             }
             (ExchangeMessage::Walked(walked), ExchangeMessage::Walk(_)) if walked.ask == request.request_id => {
-                self.on_walk_response(walked, request.prefixes, store)?;
-                Ok(Vec::new())
+                self.on_walk_response(walked, request.prefixes, store).map(|()| Vec::new())
             }
             (ExchangeMessage::Entries(entries), ExchangeMessage::FetchEntries(fetch)) if entries.ask == request.request_id => {
                 self.on_entries(entries, &fetch.keys)
@@ -331,7 +349,8 @@ impl Pull {
                 self.request = Some(request);
                 Ok(Vec::new())
             }
-        }
+        };
+        items.map_err(|error| error.to_string())
     }
 
     fn on_root_response(&mut self, compared: Compared, store: &mut Store) -> Vec<PulledItem> {
@@ -370,10 +389,10 @@ impl Pull {
         Some(PulledItem::Context { key, hash, context })
     }
 
-    fn on_walk_response(&mut self, walked: Walked, prefixes: Vec<Nibbles>, store: &Store) -> Result<(), String> {
+    fn on_walk_response(&mut self, walked: Walked, prefixes: Vec<Nibbles>, store: &Store) -> Result<(), BadResponse> {
         let answered = walked.steps.len();
         if answered == 0 || answered > prefixes.len() {
-            return Err(format!("requested {} prefixes, received {answered}", prefixes.len()));
+            return Err(BadResponse::PrefixCount { requested: prefixes.len(), answered });
         }
 
         let mut subtrees = Vec::new();
@@ -381,8 +400,7 @@ impl Pull {
         let mut compared = 0;
         while compared < answered && bytes < WALK_DIFFERENCES_BYTES {
             let mut diff = Differences::default();
-            walk::compare(store, self.partition, &prefixes[compared], &walked.steps[compared], &mut diff)
-                .map_err(|error| error.to_string())?;
+            walk::compare(store, self.partition, &prefixes[compared], &walked.steps[compared], &mut diff)?;
 
             compared += 1;
             bytes += diff.bytes();
@@ -396,25 +414,25 @@ impl Pull {
         Ok(())
     }
 
-    fn on_entries(&mut self, entries: Entries, keys: &[Bytes]) -> Result<Vec<PulledItem>, String> {
+    fn on_entries(&mut self, entries: Entries, keys: &[Bytes]) -> Result<Vec<PulledItem>, BadResponse> {
         let Entries { digest, clock, entries, unreadable, .. } = entries;
         if let Some(clock) = clock {
             if clock_digest(&clock) != digest {
-                return Err("the received clock does not match its digest".into());
+                return Err(BadResponse::ClockMismatch);
             }
             self.partner_clock = Some((digest, clock));
         }
         let Some((_, clock)) = self.partner_clock.as_ref().filter(|partner_clock| partner_clock.0 == digest) else {
-            return Err("received entries without their partition clock".into());
+            return Err(BadResponse::NoClock);
         };
         if entries.is_empty() && unreadable.is_empty() {
-            return Err("the response contains none of the requested keys".into());
+            return Err(BadResponse::NoKeys);
         }
         let mut missing: BTreeSet<&Bytes> = keys.iter().collect();
         let mut items = Vec::with_capacity(entries.len());
         for (index, packed) in entries {
-            let Some(key) = keys.get(usize::from(index)) else { return Err("received an unrequested entry".into()) };
-            let mut entry = unpack(&packed).map_err(|error| format!("cannot decode a received entry: {error}"))?;
+            let Some(key) = keys.get(usize::from(index)) else { return Err(BadResponse::UnrequestedEntry) };
+            let mut entry = unpack(&packed)?;
             entry.fill(clock);
             mutant!(EntriesUnfilled, entry = unpack(&packed).expect("decoded above"));
             if missing.remove(key) {

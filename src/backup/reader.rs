@@ -4,7 +4,7 @@ use super::block::BlockReader;
 use super::record::{CANCEL, DATA, END, KEY, START};
 use super::{Losses, Origin, ReadError, Totals};
 use crate::limits::{KEY_BYTES_MAX, RECORD_BYTES_MAX};
-use crate::message::{KeySnapshot, Manifest, Verifier, is_internal_key};
+use crate::message::{KeySnapshot, Manifest, SnapshotError, Verifier, is_internal_key};
 use crate::ring::ClusterId;
 use bytes::{Buf, Bytes};
 use std::collections::VecDeque;
@@ -41,6 +41,25 @@ pub struct Reader<R> {
     /// The last key's objects that lack data, and the progress of the first.
     pending: VecDeque<Manifest>,
     verifier: Verifier,
+}
+
+/// Why a record of an intact block is invalid.
+#[derive(Debug, thiserror::Error)]
+enum BadRecord {
+    #[error("a record of type {0} is out of place")]
+    OutOfPlace(u8),
+    #[error("a key is invalid")]
+    Key,
+    #[error("key \"{}\": {error}", key.escape_ascii())]
+    Snapshot { key: Bytes, error: SnapshotError },
+    #[error("a large object has the wrong length")]
+    ObjectLength,
+    #[error("a large object does not match its checksum")]
+    ObjectChecksum,
+    #[error("its last record is invalid")]
+    End,
+    #[error("it should have {keys} keys and {objects} large objects")]
+    Totals { keys: u64, objects: u64 },
 }
 
 impl<R: Read> Reader<R> {
@@ -84,9 +103,9 @@ impl<R: Read> Reader<R> {
                 Ok(Record::Cancel)
             }
             (END, true) if self.stream.is_at_end()? => self.end(&body),
-            _ => Err(format!("a record of type {tag} is out of place")),
+            _ => Err(BadRecord::OutOfPlace(tag)),
         };
-        record.map_err(|reason| self.damaged(reason))
+        record.map_err(|bad| self.damaged(bad.to_string()))
     }
 
     /// A second reader that continues from here. `open_at` gives it the same backup from a byte offset on.
@@ -108,25 +127,25 @@ impl<R: Read> Reader<R> {
         self.stream.blocks.damaged(reason)
     }
 
-    fn key(&mut self, mut packed: Bytes) -> Result<Record, String> {
+    fn key(&mut self, mut packed: Bytes) -> Result<Record, BadRecord> {
         let length = packed.try_get_u16_le().map_or(0, usize::from);
         let key = packed.split_to(length.min(packed.len()));
         if !(1..=KEY_BYTES_MAX).contains(&length) || is_internal_key(&key) || !key.starts_with(&self.origin.prefix) {
-            return Err("a key is invalid".into());
+            return Err(BadRecord::Key);
         }
-        let snapshot = KeySnapshot::decode(&packed).map_err(|error| format!("key \"{}\": {error}", key.escape_ascii()))?;
+        let snapshot = KeySnapshot::decode(&packed).map_err(|error| BadRecord::Snapshot { key: key.clone(), error })?;
         self.pending.extend(snapshot.objects());
         (self.before_last, self.totals) = (self.totals, self.totals.with(&snapshot));
         Ok(Record::Key { key, snapshot, packed })
     }
 
-    fn data(&mut self, piece: Bytes) -> Result<Record, String> {
+    fn data(&mut self, piece: Bytes) -> Result<Record, BadRecord> {
         let object = &self.pending[0];
         if !(1..=object.length - self.verifier.offset()).contains(&(piece.len() as u64)) {
-            return Err("a large object has the wrong length".into());
+            return Err(BadRecord::ObjectLength);
         }
         if !self.verifier.accepts(object, &piece) {
-            return Err("a large object does not match its checksum".into());
+            return Err(BadRecord::ObjectChecksum);
         }
         if self.pending.pop_front_if(|object| object.length == self.verifier.offset()).is_some() {
             self.verifier = Verifier::starting_at(0);
@@ -134,14 +153,14 @@ impl<R: Read> Reader<R> {
         Ok(Record::Data(piece))
     }
 
-    fn end(&self, body: &[u8]) -> Result<Record, String> {
+    fn end(&self, body: &[u8]) -> Result<Record, BadRecord> {
         let (&[keys, objects, missing_partitions, damaged_keys], []) = body.as_chunks() else {
-            return Err("its last record is invalid".into());
+            return Err(BadRecord::End);
         };
         let [keys, objects, missing_partitions, damaged_keys] =
             [keys, objects, missing_partitions, damaged_keys].map(u64::from_le_bytes);
         if (keys, objects) != (self.totals.keys, self.totals.objects) {
-            return Err(format!("it should have {keys} keys and {objects} large objects"));
+            return Err(BadRecord::Totals { keys, objects });
         }
         Ok(Record::End(self.totals, Losses { missing_partitions, damaged_keys }))
     }

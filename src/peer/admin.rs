@@ -5,7 +5,20 @@ use super::request::operation::{ReplyTo, send_reply, send_uncounted};
 use super::{Effect, Now, Peer};
 use crate::membership::{PROTOCOL, RingConfig, RingState};
 use crate::message::{FailureKind, Lsn, Reply, Request};
-use crate::ring::{Change, Placement};
+use crate::ring::{Change, ClusterId, MemberId, Placement, PlacementError};
+
+/// Why this peer cannot form a cluster.
+#[derive(Debug, thiserror::Error)]
+enum FormError {
+    #[error(transparent)]
+    Placement(#[from] PlacementError),
+    #[error("{name} (member {member:?}) belongs to cluster {current:?} already and cannot be formed into cluster {requested:?}")]
+    AlreadyFormed { name: String, member: MemberId, current: ClusterId, requested: ClusterId },
+    #[error("{name} (member {member:?}) is not a founding member of cluster {cluster:?}")]
+    NotAFounder { name: String, member: MemberId, cluster: ClusterId },
+    #[error("the cluster requires protocol {protocol}: upgrade {name}")]
+    Outdated { name: String, protocol: u16 },
+}
 
 impl Peer {
     pub(super) fn on_admin_request(&mut self, now: Now, to: ReplyTo, request: &Request, outbox: &mut Vec<Effect>) {
@@ -14,7 +27,7 @@ impl Peer {
             Request::Status => (Reply::Status(Box::new(self.status(now))), Lsn(0)),
             Request::Form(form) => match self.form(now, form.change.clone(), outbox) {
                 Ok(after) => (Reply::Formed, after),
-                Err(reason) => (Rejection(FailureKind::BadRequest, reason, 0).into(), Lsn(0)),
+                Err(error) => (Rejection(FailureKind::BadRequest, error.to_string(), 0).into(), Lsn(0)),
             },
             Request::Ring => {
                 // Every client asks when it connects, `henge form` included, so having no ring yet is not counted as a failure.
@@ -28,34 +41,32 @@ impl Peer {
     }
 
     /// Applies the bootstrap membership change (change 0), idempotently. Returns the LSN that must be durable before it is
-    /// acknowledged, or a human-readable error.
-    fn form(&mut self, now: Now, change: Change, outbox: &mut Vec<Effect>) -> Result<Lsn, String> {
-        let placement = Placement::from_changes(std::slice::from_ref(&change)).map_err(|error| error.to_string())?;
+    /// acknowledged.
+    fn form(&mut self, now: Now, change: Change, outbox: &mut Vec<Effect>) -> Result<Lsn, FormError> {
+        let placement = Placement::from_changes(std::slice::from_ref(&change))?;
         if let Some(current) = self.env.cluster.placement() {
             if self.replica.store().membership() == std::slice::from_ref(&change) {
                 return Ok(self.replica.store().appended());
             }
-            return Err(format!(
-                "{} (member {:?}) belongs to cluster {:?} already and cannot be formed into cluster {:?}",
-                self.env.cluster.config().name,
-                self.env.cluster.me(),
-                current.cluster(),
-                placement.cluster()
-            ));
+            return Err(FormError::AlreadyFormed {
+                name: self.env.cluster.config().name.clone(),
+                member: self.env.cluster.me(),
+                current: current.cluster(),
+                requested: placement.cluster(),
+            });
         }
 
         if !placement.members().iter().any(|known| known.member == self.env.cluster.me()) {
-            return Err(format!(
-                "{} (member {:?}) is not a founding member of cluster {:?}",
-                self.env.cluster.config().name,
-                self.env.cluster.me(),
-                placement.cluster()
-            ));
+            return Err(FormError::NotAFounder {
+                name: self.env.cluster.config().name.clone(),
+                member: self.env.cluster.me(),
+                cluster: placement.cluster(),
+            });
         }
 
         let config = RingConfig::initial(&change);
         if config.protocol > PROTOCOL {
-            return Err(format!("the cluster requires protocol {}: upgrade {}", config.protocol, self.env.cluster.config().name));
+            return Err(FormError::Outdated { name: self.env.cluster.config().name.clone(), protocol: config.protocol });
         }
 
         // The record of the ring state keeps older releases from opening the directory.

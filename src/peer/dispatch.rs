@@ -7,7 +7,7 @@ use super::objects::check_access;
 use super::outgoing::{LockUse, abandoned};
 use super::repair::clock_gaps::{on_actor_query, on_fence_request};
 use super::repair::corruption::REPAIR_TICKET;
-use super::replica::Task;
+use super::replica::{Refusal, Task};
 use super::request::forward::{arrived_late, deduct_delay, must_return_if_held_up};
 use super::request::locked::{Locked, key_of};
 use super::request::operation::{ReplyTo, send_reply};
@@ -334,7 +334,9 @@ impl Peer {
             // The other owners may still complete the write.
             Task::SendWholeEntry(..) => {}
             Task::Read(_, id) => self.requests.stop_waiting(cx, &mut self.replica, id),
-            Task::ReadForRound(_, id) => self.transactions.resume_read(cx, &mut self.replica, id, Err(reason.to_string())),
+            Task::ReadForRound(_, id) => {
+                self.transactions.resume_read(cx, &mut self.replica, id, Err(Refusal::Unreadable(reason.to_string())))
+            }
             Task::DeliverHint(_, id) => self.repair.hints.on_hint_unreadable(now, id, reason),
             // The expired version stays hidden, and a later sweep retries.
             Task::Expire(..) | Task::MeasureObjects(_) => {}

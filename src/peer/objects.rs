@@ -104,7 +104,10 @@ impl Peer {
             return Ok(());
         }
 
-        let state = self.start_upgrade(now, PROTOCOL_ATTRIBUTES).err().unwrap_or_else(|| "its upgrade is in progress".into());
+        let state = match self.start_upgrade(now, PROTOCOL_ATTRIBUTES) {
+            Ok(()) => "its upgrade is in progress".to_string(),
+            Err(obstacle) => obstacle.to_string(),
+        };
         let message = format!("nothing was written: S3 objects need a cluster of protocol {PROTOCOL_ATTRIBUTES}, and {state}");
         Err(Failure::new(FailureKind::Unavailable, message))
     }

@@ -1,5 +1,6 @@
 //! Ring requests and control messages, and the dispatch of a new configuration to the other subsystems.
 
+use super::ring::Obstacle;
 use super::{Effect, Now, Origin, Peer, State};
 use crate::broken::mutant;
 use crate::membership::{AdminReply, AdminRequest, Control, Phase, Progress, RingConfig, RingState, Snapshot, Topology};
@@ -43,10 +44,10 @@ impl Peer {
         }
     }
 
-    /// Proposes to raise the cluster's protocol, unless a proposal is in progress. The error is the obstacle.
-    pub(super) fn start_upgrade(&mut self, now: Now, protocol: u16) -> Result<(), String> {
+    /// Proposes to raise the cluster's protocol, unless a proposal is in progress.
+    pub(super) fn start_upgrade(&mut self, now: Now, protocol: u16) -> Result<(), Obstacle> {
         let formed = self.check_ring_writable().and(self.replica.store().membership().first().ok_or("belongs to no cluster yet"));
-        let formed = formed.map_err(|reason| format!("{} {reason}: use another peer", self.env.cluster.config().name))?;
+        let formed = formed.map_err(|reason| Obstacle::Unwritable { name: self.env.cluster.config().name.clone(), reason })?;
         self.ring.start_upgrade(now, &self.env.cluster, formed, protocol)
     }
 

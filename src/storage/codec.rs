@@ -83,7 +83,7 @@ pub fn encode_member(record: &MemberRecord, visit: impl FnOnce(LoggedMember<'_>)
 /// # Errors
 /// A message describing the invalid field.
 pub fn decode_member(logged: &LoggedMember<'_>) -> Result<MemberRecord, String> {
-    members::decode(logged)
+    members::decode(logged).map_err(|error| error.to_string())
 }
 
 /// Encodes a membership change as stored in its log record.

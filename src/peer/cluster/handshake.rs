@@ -73,7 +73,7 @@ impl Cluster {
             return HandshakeVerdict::Myself(format!("{} at {} has dialled itself", me.name, me.address));
         }
         if let Err(reason) = self.check_membership(store, other) {
-            return HandshakeVerdict::Refused(reason);
+            return HandshakeVerdict::Refused(reason.to_string());
         }
 
         let record = self.gossip.record(other.member);

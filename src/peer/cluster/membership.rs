@@ -33,6 +33,33 @@ pub struct NodeIdentity {
     pub name: String,
 }
 
+/// Why another peer is not a member of this peer's cluster. `me` and `other` give the name, address and id of each.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum NotAMember {
+    #[error(
+        "{other} belongs to cluster {theirs:?}, {me} to cluster {mine:?}: check the addresses, or start one of them with a \
+         different data directory"
+    )]
+    OtherCluster { me: String, other: String, mine: ClusterId, theirs: ClusterId },
+    #[error(
+        "{me} belongs to no cluster yet, and {other}, of cluster {theirs:?}, expects one of its members at that address: \
+         start that member from its own data directory, or with `henge serve --replace MEMBER --from ADDR` if that \
+         is lost; or start this peer at another address"
+    )]
+    Unformed { me: String, other: String, theirs: ClusterId },
+    #[error("{me} belongs to no cluster yet, and neither does {other}")]
+    BothUnformed { me: String, other: String },
+    #[error(
+        "{other} has the member id of {me}: one of them is an old or second copy of its data directory; run only one process \
+         per member"
+    )]
+    SameId { me: String, other: String },
+    #[error("{other} is not a member of the cluster of {me}; its address belongs to {holder} (member {member:?})")]
+    AddressTaken { me: String, other: String, holder: String, member: MemberId },
+    #[error("{other} is not a member of the cluster of {me}")]
+    Unknown { me: String, other: String },
+}
+
 impl NodeIdentity {
     /// True if `generation`, an earlier generation of this member, is missing from the data directory's history, which makes the
     /// directory a stale copy. The history is bounded, so the result is false for generations before its oldest entry.
@@ -60,48 +87,38 @@ impl Cluster {
         }
     }
 
-    /// Checks that another peer is a member of the same cluster. The error is human-readable and names both sides.
-    pub(super) fn check_membership(&self, store: &Store, other: &NodeIdentity) -> Result<(), String> {
+    /// Checks that another peer is a member of the same cluster.
+    pub(super) fn check_membership(&self, store: &Store, other: &NodeIdentity) -> Result<(), NotAMember> {
         let me = self.identity(store);
         let describe = |peer: &NodeIdentity| format!("{} at {} (member {:?})", peer.name, peer.address, peer.member);
         match (me.cluster, other.cluster) {
             (Some(mine), Some(theirs)) if mine != theirs => {
-                let message = "check the addresses, or start one of them with a different data directory";
-                return Err(format!(
-                    "{} belongs to cluster {theirs:?}, {} to cluster {mine:?}: {message}",
-                    describe(other),
-                    describe(&me)
-                ));
+                return Err(NotAMember::OtherCluster { me: describe(&me), other: describe(other), mine, theirs });
             }
             (None, Some(theirs)) => {
-                return Err(format!(
-                    "{} belongs to no cluster yet, and {}, of cluster {theirs:?}, expects one of its members at that address: \
-                     start that member from its own data directory, or with `henge serve --replace MEMBER --from ADDR` if that \
-                     is lost; or start this peer at another address",
-                    describe(&me),
-                    describe(other)
-                ));
+                return Err(NotAMember::Unformed { me: describe(&me), other: describe(other), theirs });
             }
             (None, None) => {
-                return Err(format!("{} belongs to no cluster yet, and neither does {}", describe(&me), describe(other)));
+                return Err(NotAMember::BothUnformed { me: describe(&me), other: describe(other) });
             }
             _ => {}
         }
 
         if other.member == me.member {
-            let message = "is an old or second copy of its data directory; run only one process per member";
-            return Err(format!("{} has the member id of {}: one of them {message}", describe(other), describe(&me)));
+            return Err(NotAMember::SameId { me: describe(&me), other: describe(other) });
         }
 
         if !self.members().iter().any(|known| known.member == other.member) {
             let holder = self.members().iter().find(|known| self.address_of(known.member) == Some(&other.address));
-            let holder = holder.map(|holder| format!("; its address belongs to {} (member {:?})", holder.name, holder.member));
-            return Err(format!(
-                "{} is not a member of the cluster of {}{}",
-                describe(other),
-                describe(&me),
-                holder.unwrap_or_default()
-            ));
+            return Err(match holder {
+                Some(holder) => NotAMember::AddressTaken {
+                    me: describe(&me),
+                    other: describe(other),
+                    holder: holder.name.clone(),
+                    member: holder.member,
+                },
+                None => NotAMember::Unknown { me: describe(&me), other: describe(other) },
+            });
         }
         Ok(())
     }

@@ -19,6 +19,17 @@ pub(super) enum Role {
     Owner,
 }
 
+/// Why this peer does not serve a key.
+#[derive(Debug, thiserror::Error)]
+pub(in crate::peer) enum NotServed {
+    #[error("{name} belongs to no cluster yet")]
+    Unformed { name: String },
+    #[error("a key must be 1 to {KEY_BYTES_MAX} bytes, got {0}")]
+    KeyLength(usize),
+    #[error("{name} does not own partition {}", partition.0)]
+    NotOwned { name: String, partition: PartitionId },
+}
+
 impl Role {
     pub fn of(route: &Route, me: MemberId) -> Role {
         if !route.is_holder(me) {
@@ -151,22 +162,22 @@ impl Cluster {
     }
 
     /// The key's partition, or an error if the key is invalid or this peer holds no replica of it.
-    pub fn serves(&self, key: &[u8]) -> Result<PartitionId, String> {
+    pub fn serves(&self, key: &[u8]) -> Result<PartitionId, NotServed> {
         let partition = self.partition_to_serve(key)?;
         if self.is_holder(partition) {
             Ok(partition)
         } else {
-            Err(format!("{} does not own partition {}", self.config.name, partition.0))
+            Err(NotServed::NotOwned { name: self.config.name.clone(), partition })
         }
     }
 
     /// The key's partition, owned or not. Fails if the key is invalid or the cluster is not formed.
-    pub fn partition_to_serve(&self, key: &[u8]) -> Result<PartitionId, String> {
+    pub fn partition_to_serve(&self, key: &[u8]) -> Result<PartitionId, NotServed> {
         let Some(placement) = self.placement() else {
-            return Err(format!("{} belongs to no cluster yet", self.config.name));
+            return Err(NotServed::Unformed { name: self.config.name.clone() });
         };
         if key.is_empty() || key.len() > KEY_BYTES_MAX {
-            return Err(format!("a key must be 1 to {KEY_BYTES_MAX} bytes, got {}", key.len()));
+            return Err(NotServed::KeyLength(key.len()));
         }
         Ok(placement.partition(key))
     }

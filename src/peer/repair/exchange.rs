@@ -6,7 +6,7 @@ use crate::limits::CLOCK_AHEAD_MS_MAX;
 use crate::message::{Declined, ExchangeMessage, Lsn, Message, OperationId};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
-use crate::peer::replica::{Replica, Task};
+use crate::peer::replica::{Refusal, Replica, Task};
 use crate::peer::{Effect, Now};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::StoreError;
@@ -167,7 +167,7 @@ impl AntiEntropy {
         if let Err(blocked) = ready.and_then(|()| Ok(self.try_apply_pulled(cx, replica, partition, pull, &item)?))
             && let Err(reason) = replica.defer(cx, partition, Task::ApplyPulled(pull, item), blocked)
         {
-            self.reject_pulled(pull, reason);
+            self.reject_pulled(pull, reason.to_string());
         }
     }
 
@@ -182,7 +182,7 @@ impl AntiEntropy {
     ) -> Result<(), StoreError> {
         let key = item.key();
         if let Err(reason) = check_pulled_key(cx.cluster, partition, key) {
-            self.reject_pulled(pull, reason);
+            self.reject_pulled(pull, reason.to_string());
             return Ok(());
         }
 
@@ -201,7 +201,7 @@ impl AntiEntropy {
         };
 
         if let Err(reason) = replica.check_space(cx.cluster, partition, key, &packed) {
-            self.reject_pulled(pull, reason);
+            self.reject_pulled(pull, reason.to_string());
             return Ok(());
         }
 
@@ -375,10 +375,10 @@ impl AntiEntropy {
 }
 
 /// Checks that this peer serves a pulled key, and that the key belongs to the partition being pulled.
-fn check_pulled_key(cluster: &Cluster, partition: PartitionId, key: &Bytes) -> Result<(), String> {
+fn check_pulled_key(cluster: &Cluster, partition: PartitionId, key: &Bytes) -> Result<(), Refusal> {
     let actual = cluster.serves(key)?;
     if actual != partition {
-        return Err(format!("received a key of partition {} in an anti-entropy exchange for partition {}", actual.0, partition.0));
+        return Err(Refusal::WrongPartition { actual, pulled: partition });
     }
     Ok(())
 }

@@ -82,7 +82,7 @@ impl HintSender {
         if let Err(blocked) = ready.and_then(|()| Ok(self.try_deliver_hint(cx, replica, id)?))
             && let Err(reason) = replica.defer(cx, partition, Task::DeliverHint(key, id), blocked)
         {
-            self.on_hint_unreadable(cx.now, id, &reason);
+            self.on_hint_unreadable(cx.now, id, &reason.to_string());
         }
     }
 

@@ -1,7 +1,7 @@
 //! Applies replicated writes to the store and acknowledges them.
 
 use super::deletes::proposed_amounts;
-use super::{Blocked, Replica, Task};
+use super::{Blocked, Refusal, Replica, Task};
 use crate::broken::mutant;
 use crate::coordinator::select_scope;
 use crate::limits::{CLOCK_AHEAD_MS_MAX, KEY_BYTES_MAX};
@@ -47,7 +47,7 @@ impl Replica {
             let mut lookup = lookups.next().unwrap_or_default();
             let partition = *lookup.partition.get_or_insert_with(|| cx.cluster.partition_of(&apply.key));
             if let Err(reason) = self.validate_apply(cx.cluster, from, partition, apply) {
-                self.reject_write(cx, from, apply.operation, reason);
+                self.reject_write(cx, from, apply.operation, reason.to_string());
             } else if let Some(ack) = self.apply_in_order(cx, from, lookup, apply, None, Method::Any) {
                 self.acknowledge(cx, from, apply, ack);
             }
@@ -55,7 +55,7 @@ impl Replica {
     }
 
     #[inline]
-    fn validate_apply(&self, cluster: &Cluster, from: MemberId, partition: PartitionId, apply: &Apply) -> Result<(), String> {
+    fn validate_apply(&self, cluster: &Cluster, from: MemberId, partition: PartitionId, apply: &Apply) -> Result<(), Refusal> {
         if cluster.topology().is_none() || !(1..=KEY_BYTES_MAX).contains(&apply.key.len()) {
             cluster.partition_to_serve(&apply.key)?;
         }
@@ -66,7 +66,7 @@ impl Replica {
         }
         mutant!(LaggingReplicaTakesWrites, return self.check_space(cluster, partition, &apply.key, &apply.entry));
         if self.store.must_catch_up(partition) {
-            return Err(format!("{} has missed writes, and has no memory left to catch up", cluster.config().name));
+            return Err(Refusal::Lagging { name: cluster.config().name.clone() });
         }
         self.check_space(cluster, partition, &apply.key, &apply.entry)
     }
@@ -113,7 +113,7 @@ impl Replica {
             Err(blocked) => {
                 let task = Task::Apply(from, apply.clone(), dedup_entry.cloned().map(Box::new), method);
                 if let Err(reason) = self.defer(cx, partition, task, blocked) {
-                    self.reject_write(cx, from, apply.operation, reason);
+                    self.reject_write(cx, from, apply.operation, reason.to_string());
                 }
                 None
             }
@@ -153,14 +153,14 @@ impl Replica {
     /// Rejects an entry from another peer if the disk is full, or if the key is new and memory is exhausted. Deletes free space, so
     /// they are accepted as long as they can be logged.
     #[inline]
-    pub fn check_space(&self, cluster: &Cluster, partition: PartitionId, key: &Bytes, packed: &Bytes) -> Result<(), String> {
+    pub fn check_space(&self, cluster: &Cluster, partition: PartitionId, key: &Bytes, packed: &Bytes) -> Result<(), Refusal> {
         let store = self.store();
         let needs_space = || !is_record_key(key) && unpack(packed).is_ok_and(|entry| !entry.live().is_empty());
         if store.rejects_replica_writes() || (store.is_full() && needs_space()) {
-            return Err(format!("the disk of {} is full", cluster.config().name));
+            return Err(Refusal::DiskFull { name: cluster.config().name.clone() });
         }
         if store.is_out_of_memory() && !store.may_contain(partition, key) && needs_space() {
-            return Err(format!("{} has no memory left for new keys", cluster.config().name));
+            return Err(Refusal::OutOfMemory { name: cluster.config().name.clone() });
         }
         Ok(())
     }

@@ -14,6 +14,7 @@ mod tests;
 pub(super) use apply::{LACKS_VALUES, Method};
 pub(super) use fetch::LocalCardinality;
 
+use super::cluster::ownership::NotServed;
 use super::env::Cx;
 use super::{Effect, Now};
 use crate::anti_entropy::PulledItem;
@@ -80,6 +81,30 @@ pub(super) enum Task {
     ApplyPulled(OperationId, PulledItem),
     /// Read an entry for a pull: the key, the response id and the slot in the response.
     Serve(Bytes, u64, u16),
+}
+
+/// Why the local replica refuses work on a key. `name` is that of this peer.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Refusal {
+    #[error(transparent)]
+    NotServed(#[from] NotServed),
+    #[error("received a key of partition {} in an anti-entropy exchange for partition {}", actual.0, pulled.0)]
+    WrongPartition { actual: PartitionId, pulled: PartitionId },
+    #[error("{name} has missed writes, and has no memory left to catch up")]
+    Lagging { name: String },
+    #[error("the disk of {name} is full")]
+    DiskFull { name: String },
+    #[error("{name} has no memory left for new keys")]
+    OutOfMemory { name: String },
+    #[error("{name} is out of disk space")]
+    RoundLacksSpace { name: String },
+    #[error("{name} is out of memory")]
+    RoundLacksMemory { name: String },
+    #[error("hint storage on {name} is full; rejecting new hints")]
+    HintsFull { name: String },
+    /// The store's released error types describe this only as text.
+    #[error("{0}")]
+    Unreadable(String),
 }
 
 /// Why work on a key cannot run now.
@@ -289,7 +314,7 @@ impl Replica {
 
     /// Queues a task that cannot run now. If waiting would not help, returns the reason to reject it with.
     #[cold]
-    pub fn defer(&mut self, cx: &mut Cx<'_>, partition: PartitionId, task: Task, blocked: Blocked) -> Result<(), String> {
+    pub fn defer(&mut self, cx: &mut Cx<'_>, partition: PartitionId, task: Task, blocked: Blocked) -> Result<(), Refusal> {
         match blocked {
             Blocked::NotReady => self.enqueue(partition, task),
             Blocked::Unfinished(replacement) => self.wait_for_step(cx.now, partition, task, replacement),
@@ -297,9 +322,9 @@ impl Replica {
                 let read = self.wait_for_record(partition, task, location);
                 cx.outbox.push(Effect::Disk(read));
             }
-            Blocked::Store(StoreError::Unreadable(reason)) => return Err(reason),
+            Blocked::Store(StoreError::Unreadable(reason)) => return Err(Refusal::Unreadable(reason)),
             Blocked::Store(StoreError::HintsFull) => {
-                return Err(format!("hint storage on {} is full; rejecting new hints", cx.cluster.config().name));
+                return Err(Refusal::HintsFull { name: cx.cluster.config().name.clone() });
             }
         }
         Ok(())

@@ -154,7 +154,7 @@ impl Requests {
                 let key = pending.key.clone();
                 let id = self.suspend(cx, caller, pending);
                 if let Err(reason) = replica.defer(cx, partition, Task::Prepare(key, id), blocked) {
-                    self.fail(cx, replica, id, FailureKind::Storage, reason, 0);
+                    self.fail(cx, replica, id, FailureKind::Storage, reason.to_string(), 0);
                 }
             }
         }
@@ -173,7 +173,7 @@ impl Requests {
         if let Err(blocked) = ready.and_then(|()| self.try_resume_write(cx, replica, id))
             && let Err(reason) = replica.defer(cx, partition, Task::Prepare(key, id), blocked)
         {
-            self.fail(cx, replica, id, FailureKind::Storage, reason, 0);
+            self.fail(cx, replica, id, FailureKind::Storage, reason.to_string(), 0);
         }
     }
 

@@ -4,6 +4,8 @@ mod proposal;
 #[cfg(test)]
 mod tests;
 
+pub(super) use proposal::Obstacle;
+
 use super::{Effect, Now, Origin, PeerMessage, Response};
 use crate::membership::{AdminReply, Agent, RingState};
 use crate::message::Lsn;

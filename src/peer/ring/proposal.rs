@@ -1,7 +1,7 @@
 //! Decides when to propose: for an operator's command, and to end a phase.
 
 use super::RingControl;
-use crate::membership::{AdminReply, Agent, Command, Consent, PROTOCOL_RING_CHANGES, Proposal, RingConfig};
+use crate::membership::{AdminReply, Agent, Command, Consent, PROTOCOL_RING_CHANGES, PlanError, Proposal, RingConfig};
 use crate::peer::cluster::Cluster;
 use crate::peer::{Now, Origin};
 use crate::ring::Change;
@@ -24,6 +24,30 @@ pub(super) struct PendingCommand {
     deadline_ms: u64,
 }
 
+/// Why a change of the ring cannot be proposed.
+#[derive(Debug, thiserror::Error)]
+pub(in crate::peer) enum Obstacle {
+    #[error("{name} {reason}: use another peer")]
+    Unwritable { name: String, reason: &'static str },
+    #[error(transparent)]
+    Plan(#[from] PlanError),
+    #[error("cancelling would remove {name}: send the command to an established member")]
+    RemovesProposer { name: String },
+    #[error("{name} is up: use `henge cluster leave`, or stop it first")]
+    MemberUp { name: String },
+    #[error("{name} is down, and this needs every remaining member: start it, or remove it")]
+    MemberDown { name: String },
+    #[error("{name} runs a version without protocol {protocol}: upgrade every peer first")]
+    MemberOutdated { name: String, protocol: u16 },
+    #[error("a majority of the members is up: use `henge cluster remove`")]
+    MajorityUp,
+    #[error(
+        "no majority of the members can vote: start more of them or, if they are lost for good, run `henge cluster \
+         recover --force`"
+    )]
+    NoMajority,
+}
+
 impl RingControl {
     /// Validates a command and starts its proposal, or replies at once.
     pub fn on_proposal(&mut self, now: Now, cluster: &Cluster, formed: &Change, client: Origin, proposal: &Proposal) {
@@ -34,12 +58,12 @@ impl RingControl {
         }
 
         if let Err(reason) = self.start_command(now, cluster, formed, Some(client), proposal) {
-            self.reply(client, AdminReply::Refused(reason));
+            self.reply(client, AdminReply::Refused(reason.to_string()));
         }
     }
 
     /// See `Peer::start_upgrade`.
-    pub fn start_upgrade(&mut self, now: Now, cluster: &Cluster, formed: &Change, protocol: u16) -> Result<(), String> {
+    pub fn start_upgrade(&mut self, now: Now, cluster: &Cluster, formed: &Change, protocol: u16) -> Result<(), Obstacle> {
         let epoch = cluster.topology().map_or(0, |topology| topology.config().epoch);
         if self.command.is_some() || self.agent.as_ref().is_none_or(|agent| agent.config().epoch != epoch) {
             return Ok(());
@@ -56,11 +80,11 @@ impl RingControl {
         formed: &Change,
         client: Option<Origin>,
         Proposal { epoch, command, consent }: &Proposal,
-    ) -> Result<(), String> {
+    ) -> Result<(), Obstacle> {
         let Some(agent) = &mut self.agent else { return Ok(()) };
         let Some(topology) = cluster.topology() else { return Ok(()) };
 
-        let config = topology.plan(formed, command, *consent).map_err(|error| error.to_string())?.config().clone();
+        let config = topology.plan(formed, command, *consent)?.config().clone();
         check_members(agent, cluster, command, &config)?;
 
         let is_forced = matches!(command, Command::Recover(_));
@@ -122,10 +146,10 @@ impl RingControl {
 }
 
 /// Refuses a command that the members' reachability or versions rule out.
-fn check_members(agent: &Agent, cluster: &Cluster, command: &Command, next: &RingConfig) -> Result<(), String> {
+fn check_members(agent: &Agent, cluster: &Cluster, command: &Command, next: &RingConfig) -> Result<(), Obstacle> {
     if !next.is_participant(cluster.me()) && *command == Command::Cancel {
         // This peer would stop before it could resend a lost decision.
-        return Err(format!("cancelling would remove {}: send the command to an established member", cluster.config().name));
+        return Err(Obstacle::RemovesProposer { name: cluster.config().name.clone() });
     }
 
     let needs_all = !matches!(command, Command::Remove(_) | Command::Cancel);
@@ -133,14 +157,14 @@ fn check_members(agent: &Agent, cluster: &Cluster, command: &Command, next: &Rin
         let name = cluster.name_of(member);
         let is_live = cluster.is_live(member);
         if is_live && matches!(command, Command::Remove(lost) | Command::Recover(lost) if lost.contains(&member)) {
-            return Err(format!("{name} is up: use `henge cluster leave`, or stop it first"));
+            return Err(Obstacle::MemberUp { name });
         }
         let is_upgraded = matches!(command, Command::Upgrade(protocol) if cluster.last_protocol(member) >= Some(*protocol));
         if !is_live && needs_all && !is_upgraded && next.is_participant(member) {
-            return Err(format!("{name} is down, and this needs every remaining member: start it, or remove it"));
+            return Err(Obstacle::MemberDown { name });
         }
         if is_live && cluster.protocol_of(member) < Some(next.protocol.max(PROTOCOL_RING_CHANGES)) {
-            return Err(format!("{name} runs a version without protocol {}: upgrade every peer first", next.protocol));
+            return Err(Obstacle::MemberOutdated { name, protocol: next.protocol });
         }
     }
 
@@ -149,12 +173,8 @@ fn check_members(agent: &Agent, cluster: &Cluster, command: &Command, next: &Rin
     let may_vote = |voter| cluster.is_live(voter) && agent.status_of(voter).is_none_or(|status| status.can_vote);
     let has_majority = voters.iter().filter(|voter| may_vote(**voter)).count() > voters.len() / 2;
     match (command, has_majority) {
-        (Command::Recover(_), true) => Err("a majority of the members is up: use `henge cluster remove`".into()),
+        (Command::Recover(_), true) => Err(Obstacle::MajorityUp),
         (Command::Recover(_), false) | (_, true) => Ok(()),
-        (_, false) => {
-            Err("no majority of the members can vote: start more of them or, if they are lost for good, run `henge cluster \
-             recover --force`"
-                .into())
-        }
+        (_, false) => Err(Obstacle::NoMajority),
     }
 }

@@ -6,7 +6,7 @@ use crate::limits::ROUND_BYTES_MAX;
 use crate::membership::paxos::Ballot;
 use crate::message::{Lsn, OperationId};
 use crate::peer::env::Cx;
-use crate::peer::replica::{Blocked, Replica, Task};
+use crate::peer::replica::{Blocked, Refusal, Replica, Task};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::Store;
 use crate::vclock::{Selection, Size, pack};
@@ -97,8 +97,9 @@ impl ReadServer {
         let was_voter = is_voter(store, partition);
         let read = ServedRead { from, request, selections, was_voter, states: Vec::new(), omitted: Vec::new(), bytes: 0 };
         if read.request.adds_data && (store.is_full() || lacks_memory) {
-            let reason = format!("{} is out of {}", cx.cluster.config().name, if lacks_memory { "memory" } else { "disk space" });
-            read.finish(cx, replica, Err(reason));
+            let name = cx.cluster.config().name.clone();
+            let refusal = if lacks_memory { Refusal::RoundLacksMemory { name } } else { Refusal::RoundLacksSpace { name } };
+            read.finish(cx, replica, Err(refusal));
             return;
         }
 
@@ -106,7 +107,7 @@ impl ReadServer {
     }
 
     /// Continues a read after its [`Task`] was resumed or rejected.
-    pub fn resume(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: (MemberId, OperationId), result: Result<(), String>) {
+    pub fn resume(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: (MemberId, OperationId), result: Result<(), Refusal>) {
         match self.waiting.remove(&id) {
             Some(read) if result.is_ok() => self.advance(cx, replica, read),
             Some(read) => read.finish(cx, replica, result),
@@ -165,7 +166,7 @@ impl ServedRead {
     }
 
     /// The promise is checked last: if a quorum still holds it, their keys include no part of a later batch.
-    fn finish(self, cx: &mut Cx<'_>, replica: &mut Replica, result: Result<(), String>) {
+    fn finish(self, cx: &mut Cx<'_>, replica: &mut Replica, result: Result<(), Refusal>) {
         let ReadRequest { partition, id, ballot, .. } = self.request;
         let store = replica.store_mut();
         if store.register(PartitionId(partition)).votes().accepted_ballot() == Some(ballot) {
@@ -177,7 +178,8 @@ impl ServedRead {
         mutant!(ReadIgnoresBallot, higher = None);
         // A replica that became a voter during the read may have read some keys before it had recovered them.
         let is_voter = self.was_voter && is_voter(store, PartitionId(partition));
-        let response = ReadResponse { partition, id, is_voter, states: result.map(|()| self.states) };
+        let response =
+            ReadResponse { partition, id, is_voter, states: result.map_err(|refusal| refusal.to_string()).map(|()| self.states) };
         let response = match higher {
             Some(promised) => ConsensusMessage::Rejected { partition, promised },
             None if self.selections.is_empty() => ConsensusMessage::ReadResult(response),

@@ -28,7 +28,7 @@ use super::interface::{Now, Origin};
 use super::lock::Locks;
 use super::outgoing::UpdateId;
 use super::repair::AntiEntropy;
-use super::replica::Replica;
+use super::replica::{Refusal, Replica};
 use super::request::admit::deadline;
 use super::request::forward::arrived_late;
 use super::request::pending_transaction::{CallLock, Caller, PendingCall};
@@ -316,7 +316,13 @@ impl Transactions {
     }
 
     /// Continues or fails a read that was waiting for one of its keys.
-    pub fn resume_read(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: (MemberId, OperationId), result: Result<(), String>) {
+    pub fn resume_read(
+        &mut self,
+        cx: &mut Cx<'_>,
+        replica: &mut Replica,
+        id: (MemberId, OperationId),
+        result: Result<(), Refusal>,
+    ) {
         self.reads.resume(cx, replica, id, result);
     }
 

@@ -15,6 +15,7 @@ use crate::ring::Change;
 use crate::storage::index::registers::Registers;
 use crate::storage::io::varint::{Reader, put_slice};
 use crate::storage::log::corrupt_range::CorruptRange;
+use crate::storage::log::error::BadRecord;
 use crate::storage::log::record::{Batch, Record};
 use crate::storage::meta::fences::Fences;
 use crate::storage::meta::members::{Members, with_logged_member};
@@ -126,12 +127,12 @@ pub(in crate::storage) fn decode_global_block(
     kind: u8,
     body: &[u8],
     repaired: &mut BTreeSet<CorruptRange>,
-    mut visit: impl FnMut(&Record<'_>) -> Result<(), String>,
+    mut visit: impl FnMut(&Record<'_>) -> Result<(), BadRecord>,
 ) -> Result<(), BadFile> {
     match kind {
         block::RECORDS => {
             let batch = Batch::new(body).map_err(|bad| corrupt(bad.to_string()))?;
-            batch.iter().try_for_each(|record| visit(&record)).map_err(BadFile::Corrupt)
+            batch.iter().try_for_each(|record| visit(&record)).map_err(|bad| corrupt(bad.to_string()))
         }
         block::REPAIRED_RANGES => {
             let mut reader = Reader::new(body);

@@ -16,6 +16,7 @@ use crate::broken::mutant;
 use crate::membership::RingState;
 use crate::message::Lsn;
 use crate::ring::{Change, MemberId, PartitionId};
+use crate::storage::log::error::BadRecord;
 use crate::storage::log::fields::decode_targets;
 use crate::storage::log::location::Location;
 use crate::storage::trie::{Descent, LOOKUP_BATCH, LeafRef, Slot, descend_interleaved};
@@ -366,11 +367,11 @@ impl Index {
         logged: LoggedHint<'_>,
         location: Location,
         position: Lsn,
-    ) -> Result<(), String> {
+    ) -> Result<(), BadRecord> {
         let LoggedHint { since_ms, targets, packed, is_delta } = logged;
         mutant!(HintUnreplayed, return Ok(()));
-        let targets = decode_targets(targets).ok_or("its hint targets are not sorted")?;
-        let entry = unpack(&Bytes::copy_from_slice(packed)).map_err(|error| error.to_string())?;
+        let targets = decode_targets(targets).ok_or(BadRecord::UnsortedTargets)?;
+        let entry = unpack(&Bytes::copy_from_slice(packed))?;
 
         // A delta lacks its hint if that was in a repaired range. A later record then replaces both.
         if !(is_delta && self.hints.add_delta(&hint_key, packed, &targets, position)) {

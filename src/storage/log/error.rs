@@ -2,7 +2,9 @@
 
 use super::record::Malformed;
 use crate::message::Lsn;
+use crate::ring::PlacementError;
 use crate::storage::io::disk::DiskError;
+use crate::vclock::PackError;
 
 /// Why a log was not recovered. Nothing was changed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -70,3 +72,28 @@ pub struct LogCorruption {
 pub(in crate::storage) const ADVICE: &str = "Nothing was changed. Check the disk; then restore the file from a backup, or run \
      `henge serve --quarantine` once, with the peer's usual flags: readable data is kept, the corrupt log is moved to quarantine/, \
      and the other owners restore the rest";
+
+/// Why a record with a valid checksum cannot be replayed.
+#[derive(Debug, thiserror::Error)]
+pub(in crate::storage) enum BadRecord {
+    #[error(transparent)]
+    Pack(#[from] PackError),
+    #[error(transparent)]
+    Change(#[from] rmp_serde::decode::Error),
+    #[error(transparent)]
+    Placement(#[from] PlacementError),
+    #[error("its ring state cannot be decoded")]
+    RingState,
+    #[error("its register cannot be decoded")]
+    Register,
+    #[error("its hint cannot be decoded")]
+    Hint,
+    #[error("its hint targets are not sorted")]
+    UnsortedTargets,
+    #[error("it comes before the membership list")]
+    BeforeMembership,
+    #[error("there is no partition {0}")]
+    NoPartition(u16),
+    #[error("it contains a record of an unexpected kind")]
+    UnexpectedKind,
+}

@@ -16,7 +16,7 @@ use crate::limits::{UNLOAD_AFTER_MS, UNLOAD_BYTES_MIN};
 use crate::ring::PartitionId;
 use crate::storage::checkpoint::reader::read_partition;
 use crate::storage::checkpoint::schedule::Checkpoints;
-use crate::storage::checkpoint::{ManifestEntry, PartitionDecoder};
+use crate::storage::checkpoint::{BadFile, ManifestEntry, PartitionDecoder};
 use crate::storage::index::Index;
 use crate::storage::index::partition::Partition;
 use crate::storage::io::disk::Disk;
@@ -36,7 +36,16 @@ pub struct LoadPartition {
 /// The result of loading a partition.
 pub struct PartitionLoaded {
     partition: PartitionId,
-    result: Result<Box<PartitionDecoder>, String>,
+    result: Result<Box<PartitionDecoder>, LoadError>,
+}
+
+/// Why an unloaded partition cannot be loaded again.
+#[derive(Debug, thiserror::Error)]
+pub(in crate::storage) enum LoadError {
+    #[error("{path} cannot be used: {bad}")]
+    File { path: String, bad: BadFile },
+    #[error("its checkpoint file does not match the unloaded index")]
+    Mismatch,
 }
 
 impl fmt::Debug for PartitionLoaded {
@@ -85,8 +94,8 @@ impl Unloader {
         Some(LoadPartition { partition: *partition, entry, actor: identity.actor })
     }
 
-    /// Installs a loaded partition and returns its ID, or an error message.
-    pub fn on_loaded(&mut self, index: &mut Index, done: PartitionLoaded) -> Result<PartitionId, String> {
+    /// Installs a loaded partition and returns its ID.
+    pub fn on_loaded(&mut self, index: &mut Index, done: PartitionLoaded) -> Result<PartitionId, LoadError> {
         self.pending.remove(&done.partition);
         if index.partition(done.partition).is_loaded() {
             // The partition was dropped during the load, and its file may already be gone.
@@ -94,11 +103,7 @@ impl Unloader {
         }
 
         let trie = done.result?.take_trie(index);
-        if index.load(done.partition, trie) {
-            Ok(done.partition)
-        } else {
-            Err("its checkpoint file does not match the unloaded index".to_string())
-        }
+        if index.load(done.partition, trie) { Ok(done.partition) } else { Err(LoadError::Mismatch) }
     }
 
     pub fn request_load(&mut self, partition: PartitionId) {
@@ -152,7 +157,7 @@ impl Unloader {
 /// Reads a partition's keys from its checkpoint file.
 pub(in crate::storage) fn load<D: Disk>(disk: &D, job: &LoadPartition) -> PartitionLoaded {
     let read = read_partition(disk, job.actor, job.partition, job.entry);
-    let result = read.map(Box::new).map_err(|(path, bad)| format!("{path} cannot be used: {bad}"));
+    let result = read.map(Box::new).map_err(|(path, bad)| LoadError::File { path, bad });
     PartitionLoaded { partition: job.partition, result }
 }
 

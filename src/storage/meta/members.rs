@@ -16,9 +16,20 @@ pub(in crate::storage) struct Members {
     records: BTreeMap<MemberId, MemberRecord>,
 }
 
+/// Why a member record is invalid.
+#[derive(Debug, thiserror::Error)]
+pub(in crate::storage) enum BadMember {
+    #[error("its {field} has {bytes} bytes, and at most {max} are allowed")]
+    TooLong { field: &'static str, bytes: usize, max: usize },
+    #[error("its {field} is not UTF-8")]
+    NotUtf8 { field: &'static str },
+    #[error("it has {0} retired actors, and at most {ENDED_ACTORS_MAX} are allowed")]
+    TooManyActors(usize),
+}
+
 impl Members {
-    /// Replays a member record. The error describes the invalid field.
-    pub(in crate::storage) fn replay(&mut self, logged: &LoggedMember<'_>) -> Result<(), String> {
+    /// Replays a member record.
+    pub(in crate::storage) fn replay(&mut self, logged: &LoggedMember<'_>) -> Result<(), BadMember> {
         let record = decode(logged)?;
         if self.records.get(&record.member).is_none_or(|known| record.supersedes(known)) {
             self.records.insert(record.member, record);
@@ -69,12 +80,12 @@ pub(in crate::storage) fn with_logged_member(record: &MemberRecord, visit: impl 
     visit(LoggedMember { member, actor, start: generation, nonce, incarnation, name, address, ended: &ended });
 }
 
-/// Inverse of [`with_logged_member`]. The error describes the invalid field.
-pub(in crate::storage) fn decode(logged: &LoggedMember<'_>) -> Result<MemberRecord, String> {
-    let text = |field: &str, bytes: &[u8], max: usize| match std::str::from_utf8(bytes) {
+/// Inverse of [`with_logged_member`].
+pub(in crate::storage) fn decode(logged: &LoggedMember<'_>) -> Result<MemberRecord, BadMember> {
+    let text = |field: &'static str, bytes: &[u8], max: usize| match std::str::from_utf8(bytes) {
         Ok(text) if text.len() <= max => Ok(text.to_string()),
-        Ok(text) => Err(format!("its {field} has {} bytes, and at most {max} are allowed", text.len())),
-        Err(_) => Err(format!("its {field} is not UTF-8")),
+        Ok(text) => Err(BadMember::TooLong { field, bytes: text.len(), max }),
+        Err(_) => Err(BadMember::NotUtf8 { field }),
     };
     let decode_ended = |bytes: &[u8]| {
         let (actor, last) = bytes.split_at(size_of::<u64>());
@@ -84,7 +95,7 @@ pub(in crate::storage) fn decode(logged: &LoggedMember<'_>) -> Result<MemberReco
 
     let ended: Vec<RetiredActor> = logged.ended.chunks_exact(ENDED_BYTES).map(decode_ended).collect();
     if ended.len() > ENDED_ACTORS_MAX {
-        return Err(format!("it has {} retired actors, and at most {ENDED_ACTORS_MAX} are allowed", ended.len()));
+        return Err(BadMember::TooManyActors(ended.len()));
     }
 
     let LoggedMember { member, actor, start: generation, nonce, incarnation, .. } = *logged;
@@ -143,7 +154,7 @@ mod tests {
                 (LoggedMember { ended: &many, ..logged }, "it has 65 retired actors"),
             ];
             for (logged, expected) in wrong {
-                let reason = members.replay(&logged).expect_err("the record is invalid");
+                let reason = members.replay(&logged).expect_err("the record is invalid").to_string();
                 assert!(reason.contains(expected), "{reason}");
                 members.replay_or_warn(&logged);
             }

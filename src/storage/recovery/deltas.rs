@@ -7,7 +7,7 @@ use crate::ring::PartitionId;
 use crate::storage::index::Index;
 use crate::storage::index::expiry::Expiry;
 use crate::storage::io::disk::Disk;
-use crate::storage::log::error::RecoveryError;
+use crate::storage::log::error::{BadRecord, RecoveryError};
 use crate::storage::log::fields::decode_dots;
 use crate::storage::log::job::{OpenFiles, ReadError, ReadRecord, read_record};
 use crate::storage::log::location::Location;
@@ -44,10 +44,10 @@ pub(in crate::storage) struct DirtyKey {
 
 impl Deltas {
     /// Adds the fields of the next record, and returns them decoded.
-    pub fn push(&mut self, packed: &[u8], gone: &[u8]) -> Result<(Entry, DotSet), String> {
-        let entry = unpack(&Bytes::copy_from_slice(packed)).map_err(|error| error.to_string())?;
+    pub fn push(&mut self, packed: &[u8], gone: &[u8]) -> Result<(Entry, DotSet), BadRecord> {
+        let entry = unpack(&Bytes::copy_from_slice(packed))?;
         self.bytes += packed.len() + gone.len();
-        let gone = decode_dots(gone).map_err(|error| error.to_string())?;
+        let gone = decode_dots(gone)?;
 
         for interval in gone.runs().flat_map(|(_, run)| run) {
             let dot = |counter| Dot { actor: interval.actor, counter };

@@ -9,7 +9,7 @@ use crate::storage::checkpoint::manifest::{Manifest, ManifestCopies, ManifestEnt
 use crate::storage::checkpoint::reader::{read_part, read_partition, read_spare, retry_once};
 use crate::storage::checkpoint::{MANIFEST_PATHS, PartitionDecoder};
 use crate::storage::io::disk::{Call, Disk, DiskError, Reason};
-use crate::storage::log::error::RecoveryError;
+use crate::storage::log::error::{BadRecord, RecoveryError};
 use crate::storage::log::record::Record;
 use crate::storage::meta::identity::Identity;
 use std::collections::BTreeSet;
@@ -210,7 +210,7 @@ fn apply_global_block(replay: &mut Replay, header: &Header, kind: u8, body: &[u8
         Record::Entry { partition, retry: Some(dedup_entry), key: [], entry: [], .. } => {
             replay.on_retry(PartitionId(*partition), dedup_entry)
         }
-        _ => Err("it contains a record of an unexpected kind".to_string()),
+        _ => Err(BadRecord::UnexpectedKind),
     })?;
 
     replay.repaired.extend(repaired);

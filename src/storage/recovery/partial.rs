@@ -20,6 +20,7 @@ use super::deltas::Deltas;
 use crate::message::Lsn;
 use crate::ring::MemberId;
 use crate::storage::index::hints::HintDeltas;
+use crate::storage::log::error::BadRecord;
 use crate::storage::log::fields::{decode_dots, decode_targets};
 use crate::storage::log::record::{HINT_DELTA_EPOCH, Record};
 use crate::vclock::{DotSet, Entry, unpack};
@@ -46,19 +47,19 @@ pub(in crate::storage) struct RecoveredHint {
 
 impl PartialPartition {
     /// Applies the partition's next record.
-    pub(in crate::storage) fn apply(&mut self, position: Lsn, record: &Record<'_>) -> Result<(), String> {
+    pub(in crate::storage) fn apply(&mut self, position: Lsn, record: &Record<'_>) -> Result<(), BadRecord> {
         match record {
             Record::Entry { key, entry, gone, .. } => self.apply_entry(key, entry, gone),
             Record::Delta { key, entry, gone, .. } => {
                 self.deltas.entry(Bytes::copy_from_slice(key)).or_default().push(entry, gone).map(drop)
             }
             Record::Hint { epoch, since_ms, owed: targets, key, entry, .. } => {
-                let targets = decode_targets(targets).ok_or("its hint targets are not sorted")?;
+                let targets = decode_targets(targets).ok_or(BadRecord::UnsortedTargets)?;
                 let mut hint = match self.hints.remove(*key).filter(|_| *epoch == HINT_DELTA_EPOCH) {
                     Some(earlier) => RecoveredHint { position, targets, ..earlier },
                     None => RecoveredHint { position, since_ms: *since_ms, targets, entries: HintDeltas::default() },
                 };
-                hint.entries.push(entry).ok_or("its hint cannot be decoded")?;
+                hint.entries.push(entry).ok_or(BadRecord::Hint)?;
                 self.hints.insert(Bytes::copy_from_slice(key), hint);
                 Ok(())
             }
@@ -72,17 +73,17 @@ impl PartialPartition {
         }
     }
 
-    fn apply_entry(&mut self, key: &[u8], packed: &[u8], gone: &[u8]) -> Result<(), String> {
+    fn apply_entry(&mut self, key: &[u8], packed: &[u8], gone: &[u8]) -> Result<(), BadRecord> {
         let entry = match packed {
             [] => Entry::default(),
-            packed => unpack(&Bytes::copy_from_slice(packed)).map_err(|error| error.to_string())?,
+            packed => unpack(&Bytes::copy_from_slice(packed))?,
         };
         let before = self.take_entry(key);
 
         // Dots that were live before this record and are absent from it have been superseded.
         let mut context: DotSet = before.dots().collect();
         context.union_with(before.context());
-        context.union_with(&decode_dots(gone).map_err(|error| error.to_string())?);
+        context.union_with(&decode_dots(gone)?);
         context.union_with(entry.context());
 
         let (versions, _) = entry.split();

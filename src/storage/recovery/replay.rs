@@ -10,16 +10,16 @@ use super::repair_marker::digest;
 use super::scan::{Recovered, ScanBounds, read_log};
 use crate::broken::mutant;
 use crate::consensus::Register;
-use crate::membership::{Agent, RingState, Topology};
+use crate::membership::{Agent, PlanError, RingState, Topology};
 use crate::message::Lsn;
+use crate::msgpack;
 use crate::ring::{self, PartitionId};
 use crate::storage::checkpoint::Manifest;
 use crate::storage::checkpoint::schedule::{DirtyParts, parts_of};
-use crate::storage::codec::decode_change;
 use crate::storage::index::{Index, LoggedHint};
 use crate::storage::io::disk::Disk;
 use crate::storage::log::corrupt_range::CorruptRange;
-use crate::storage::log::error::RecoveryError;
+use crate::storage::log::error::{BadRecord, RecoveryError};
 use crate::storage::log::fields::decode_dots;
 use crate::storage::log::location::Location;
 use crate::storage::log::record::{
@@ -61,21 +61,20 @@ pub(in crate::storage) fn replay_log<D: Disk>(disk: &D, identity: &Identity) -> 
     if invalid.is_none()
         && let Some(index) = index.as_ref()
     {
-        *invalid = validate_ring_state(index, identity).err();
+        *invalid = validate_ring_state(index, identity).err().map(|error| format!("the stored ring state is invalid: {error}"));
     }
     Ok(replayed)
 }
 
 /// Checks the configurations that the peer may act on: the current one, and the one it has voted for. Superseded ring states are
 /// not checked, because each would cost a placement.
-fn validate_ring_state(index: &Index, identity: &Identity) -> Result<(), String> {
+fn validate_ring_state(index: &Index, identity: &Identity) -> Result<(), PlanError> {
     let Some((formed, state)) = index.membership().first().zip(index.ring_state()) else { return Ok(()) };
     let agent = Agent::new(identity.member, identity.actor, state.clone());
     let accepted = agent.status_of(identity.member).and_then(|status| status.votes.value().cloned());
 
     Topology::new(formed, state.config().clone(), None)
         .and_then(|current| accepted.map_or(Ok(()), |next| Topology::new(formed, next, Some(&current)).map(drop)))
-        .map_err(|error| format!("the stored ring state is invalid: {error}"))
 }
 
 /// Loads the checkpoint and replays the log after it.
@@ -270,7 +269,7 @@ impl Replay {
     }
 
     /// Applies a record embedded in the checkpoint's tables file.
-    pub(in crate::storage) fn apply_from_checkpoint(&mut self, position: Lsn, record: &Record<'_>) -> Result<(), String> {
+    pub(in crate::storage) fn apply_from_checkpoint(&mut self, position: Lsn, record: &Record<'_>) -> Result<(), BadRecord> {
         self.try_record(Location { segment: 0, offset: 0, class: 0 }, position, record)
     }
 
@@ -319,7 +318,7 @@ impl Replay {
         }
     }
 
-    fn try_record(&mut self, location: Location, position: Lsn, record: &Record<'_>) -> Result<(), String> {
+    fn try_record(&mut self, location: Location, position: Lsn, record: &Record<'_>) -> Result<(), BadRecord> {
         if let Some(partial) = self.partial_for(record) {
             return partial.apply(position, record);
         }
@@ -329,8 +328,8 @@ impl Replay {
 
         match record {
             Record::Membership { index: format @ RING_STATE_INDEX..=LIVES_RING_STATE_INDEX, change } => {
-                let state = RingState::decode(change).ok_or("its ring state cannot be decoded")?;
-                let index = self.index.as_mut().ok_or("it comes before the membership list")?;
+                let state = RingState::decode(change).ok_or(BadRecord::RingState)?;
+                let index = self.index.as_mut().ok_or(BadRecord::BeforeMembership)?;
                 index.set_ring_state(state);
                 if *format == LIVES_RING_STATE_INDEX {
                     index.allow_lives();
@@ -338,14 +337,14 @@ impl Replay {
                 Ok(())
             }
             Record::Membership { index: index @ FIRST_REGISTER_INDEX..=LAST_REGISTER_INDEX, change } => {
-                let register = Register::decode(change).ok_or("its register cannot be decoded")?;
+                let register = Register::decode(change).ok_or(BadRecord::Register)?;
                 let partition = register_partition(*index);
                 self.index(partition)?.registers_mut().insert(partition, register, Lsn(0));
                 Ok(())
             }
             Record::Membership { change, .. } => {
-                let change = decode_change(change)?;
-                ring::validate_changes(std::slice::from_ref(&change)).map_err(|error| error.to_string())?;
+                let change = msgpack::decode(change)?;
+                ring::validate_changes(std::slice::from_ref(&change))?;
                 self.index.get_or_insert_default().apply_membership(change);
                 Ok(())
             }
@@ -366,7 +365,7 @@ impl Replay {
             }
             Record::Clock { partition, clock, .. } => {
                 mutant!(ClockUnreplayed, return Ok(()));
-                let clock = decode_dots(clock).map_err(|error| error.to_string())?;
+                let clock = decode_dots(clock)?;
                 self.index(PartitionId(*partition))?.partition_mut(PartitionId(*partition)).clock_mut().union_with(&clock);
                 Ok(())
             }
@@ -409,7 +408,7 @@ impl Replay {
                 Ok(())
             }
             Record::Healed { gap: range, hints, digest: expected } => {
-                let index = self.index.as_mut().ok_or("it comes before the membership list")?;
+                let index = self.index.as_mut().ok_or(BadRecord::BeforeMembership)?;
                 let reflects = &self.reflects;
                 if *hints == 0 {
                     if reflects.is_empty() {
@@ -440,7 +439,7 @@ impl Replay {
         }
     }
 
-    fn on_batch(&mut self, location: Location, position: Lsn, batch: &Batch<'_>) -> Result<(), String> {
+    fn on_batch(&mut self, location: Location, position: Lsn, batch: &Batch<'_>) -> Result<(), BadRecord> {
         for record in batch.iter() {
             self.try_record(location, position, &record)?;
         }
@@ -454,8 +453,8 @@ impl Replay {
         packed: &[u8],
         gone: &[u8],
         location: Location,
-    ) -> Result<(), String> {
-        let gone = decode_dots(gone).map_err(|error| error.to_string())?;
+    ) -> Result<(), BadRecord> {
+        let gone = decode_dots(gone)?;
         if let Some(keys) = self.deltas.get_mut(&partition) {
             keys.remove(key);
         }
@@ -468,7 +467,7 @@ impl Replay {
         } else {
             let entry = match packed {
                 [] => Default::default(),
-                packed => unpack(&Bytes::copy_from_slice(packed)).map_err(|error| error.to_string())?,
+                packed => unpack(&Bytes::copy_from_slice(packed))?,
             };
             let clock = index.partition_mut(partition).clock_mut();
             clock.extend(entry.dots());
@@ -488,7 +487,7 @@ impl Replay {
     }
 
     /// Updates the clock and the key's context. Its versions wait until replay ends.
-    fn on_delta(&mut self, partition: PartitionId, key: &[u8], packed: &[u8], gone: &[u8]) -> Result<(), String> {
+    fn on_delta(&mut self, partition: PartitionId, key: &[u8], packed: &[u8], gone: &[u8]) -> Result<(), BadRecord> {
         mutant!(DeltaUnreplayed, return Ok(()));
         let key = Bytes::copy_from_slice(key);
         let (entry, gone) = self.deltas.entry(partition).or_default().entry(key.clone()).or_default().push(packed, gone)?;
@@ -500,8 +499,8 @@ impl Replay {
         Ok(())
     }
 
-    pub(in crate::storage) fn on_retry(&mut self, partition: PartitionId, dedup_entry: &DedupRecord<'_>) -> Result<(), String> {
-        let superseded = decode_dots(dedup_entry.covered).map_err(|error| error.to_string())?;
+    pub(in crate::storage) fn on_retry(&mut self, partition: PartitionId, dedup_entry: &DedupRecord<'_>) -> Result<(), BadRecord> {
+        let superseded = decode_dots(dedup_entry.covered)?;
         // The actor is that of the versions written. A delete writes none and needs no actor.
         let logged = DedupEntry {
             session: dedup_entry.session,
@@ -517,8 +516,8 @@ impl Replay {
         Ok(())
     }
 
-    fn index(&mut self, partition: PartitionId) -> Result<&mut Index, String> {
-        let index = self.index.as_mut().ok_or("it comes before the membership list")?;
-        if index.has(partition) { Ok(index) } else { Err(format!("there is no partition {}", partition.0)) }
+    fn index(&mut self, partition: PartitionId) -> Result<&mut Index, BadRecord> {
+        let index = self.index.as_mut().ok_or(BadRecord::BeforeMembership)?;
+        if index.has(partition) { Ok(index) } else { Err(BadRecord::NoPartition(partition.0)) }
     }
 }

@@ -7,7 +7,7 @@ use crate::ring::PartitionId;
 use crate::storage::job::{DiskDone, DiskJob};
 use crate::storage::log::job::{ReadError, ReadRecord};
 use crate::storage::log::location::Location;
-use crate::storage::log::record::Record;
+use crate::storage::log::record::{Malformed, Record};
 use bytes::Bytes;
 
 /// The outcome of a disk job, as reported to the peer.
@@ -51,6 +51,15 @@ pub struct ReadFailure {
     pub is_damaged: bool,
     /// The error message.
     pub reason: String,
+}
+
+/// Why a record that was read from disk cannot be cached.
+#[derive(Debug, thiserror::Error)]
+enum WarmError {
+    #[error(transparent)]
+    Malformed(#[from] Malformed),
+    #[error("record {} at {location:?} holds no entry", position.0)]
+    NoEntry { position: Lsn, location: Location },
 }
 
 impl Store {
@@ -214,7 +223,7 @@ impl Store {
                     is_damaged: matches!(error, ReadError::Damaged { .. }),
                     reason: error.to_string(),
                 };
-                let invalid = |reason| ReadFailure { is_damaged: false, reason };
+                let invalid = |error: WarmError| ReadFailure { is_damaged: false, reason: error.to_string() };
                 let result = read.result.map_err(to_failure).and_then(|bytes| self.warm(read.location, &bytes).map_err(invalid));
                 DiskEvent::Record { ticket: read.ticket, result }
             }
@@ -225,8 +234,8 @@ impl Store {
         DiskEvent::Damage { keys: if is_corrupt { self.search_corrupt_keys() } else { Vec::new() } }
     }
 
-    fn warm(&mut self, location: Location, bytes: &Bytes) -> Result<(), String> {
-        match Record::read(bytes).map_err(|error| error.to_string())? {
+    fn warm(&mut self, location: Location, bytes: &Bytes) -> Result<(), WarmError> {
+        match Record::read(bytes)? {
             (_, Record::Entry { key, entry, .. }) if is_chunk_key(key) => {
                 self.cache.hold_chunk(location, bytes.slice_ref(entry));
                 Ok(())
@@ -235,7 +244,7 @@ impl Store {
                 self.cache.insert(location, entry);
                 Ok(())
             }
-            (position, _) => Err(format!("record {} at {location:?} holds no entry", position.0)),
+            (position, _) => Err(WarmError::NoEntry { position, location }),
         }
     }
 
