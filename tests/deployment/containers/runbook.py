@@ -1,12 +1,15 @@
 """Reads the steps of an operating page, and runs them on hosts.
 
 * In a `console` block, `ops# COMMAND` runs on the host `ops`, and `db-N# COMMAND` on each peer's host. The
-  command must succeed and print the lines below it, in which `…` stands for any text. A backslash continues it.
+  command must succeed and print the lines below it, in which `…` stands for any text. On a line of its own, it may also
+  stand for no line. A backslash continues the command.
 * A block that begins with `# PATH, on HOST` is a file to write. `each host` gets it with its own name in place of the first `db-1`.
 * A comment `<!-- test: HOST# COMMAND -->` is a step that the reader does not take, such as causing the fault or checking the data.
 """
 
 import re
+import subprocess
+import time
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -29,9 +32,17 @@ class Command:
 
     def run(self, hosts: Mapping[str, Host]) -> None:
         for name in PEERS if self.host == "db-N" else [self.host]:
-            result = hosts[name].run(self.text)
+            started = time.monotonic()
+            try:
+                result = hosts[name].run(self.text)
+            except subprocess.TimeoutExpired as timeout:
+                # A loop that waits for the cluster prints nothing, so only the status says what it was waiting for.
+                status = hosts["ops"].run("henge status").stdout
+                printed = (timeout.stdout or b"").decode(errors="replace")
+                raise AssertionError(f"timed out: {name}# {self.text}\n{printed}\nThe status is:\n{status}") from None
+
             report = f"{name}# {self.text}\n{result.stdout}"
-            print(report, end="")
+            print(f"[{time.monotonic() - started:.1f} s] {report}", end="")
             assert result.returncode == 0, report
             assert matches(self.printed, result.stdout), f"{report}\nThe page has:\n{self.printed}"
 
@@ -53,9 +64,12 @@ def matches(documented: str, printed: str) -> bool:
 
     def normalize(text: str) -> str:
         text = re.sub(r"\b(?:[0-9a-f]{8})+\b", "ID", text)
-        return re.sub(r"([ ─═╌])\1+", r"\1", text).strip()
+        return re.sub(r"([ ─═╌])\1+", r"\1", text).strip() + "\n"
 
-    pattern = ".*?".join(map(re.escape, normalize(documented).split("…")))
+    def line_pattern(line: str) -> str:
+        return r"(?:.*?\n)?" if line == "…\n" else ".*?".join(map(re.escape, line.split("…")))
+
+    pattern = "".join(map(line_pattern, normalize(documented).splitlines(keepends=True)))
     return re.fullmatch(pattern, normalize(printed), re.DOTALL) is not None
 
 

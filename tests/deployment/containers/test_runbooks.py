@@ -40,3 +40,10 @@ def test_only_ids_widths_and_ellipses_may_differ():
     assert not matches("3 peers", "2 peers")
     assert not matches("", "a warning")
     assert not matches("up\n…", "down\nup")
+
+
+def test_an_ellipsis_on_its_own_line_stands_for_whole_lines_or_none():
+    assert matches("down\n…\n2 peers", "down\n2 peers")
+    assert matches("down\n…\n2 peers", "down\na warning\n2 peers")
+    assert matches("…", "")
+    assert not matches("down\n…\n2 peers", "down\n12 peers")
