@@ -54,15 +54,15 @@ async fn the_settings_of_the_image_compose_and_kubernetes_run_as_plain_processes
 
 #[tokio::test]
 async fn the_commands_of_the_operating_pages_print_the_documented_output() {
-    if ["jq", "prometheus", "promtool"].iter().all(|program| tools::available(program, &["--version"])) {
+    if ["prometheus", "promtool"].iter().all(|program| tools::available(program, &["--version"])) {
         run_in_namespaces("deploy-runbooks", "test_runbooks").await;
     }
 }
 
 /// Runs some of the pytest tests in `containers/`. All their addresses, mounts and processes stay within new namespaces.
 async fn run_in_namespaces(name: &str, selection: &str) {
-    /// Each of the many waits has its own, shorter timeout.
-    const TIMEOUT: Duration = Duration::from_secs(600);
+    /// Each of the many waits has its own, shorter timeout, which should expire first: this one loses pytest's report.
+    const TIMEOUT: Duration = Duration::from_secs(1_800);
     let namespaces = ["--map-root-user", "--net", "--pid", "--fork", "--mount-proc", "--kill-child"];
     let network = ["sh", "-ec", "ip link add type bridge; ip link add type veth"];
     if !tools::available("unshare", &[&namespaces[..], &network].concat())

@@ -14,11 +14,13 @@ import signal
 import subprocess
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from pathlib import Path
 
 DEPLOY = Path(__file__).parents[3] / "docs/deploy"
 MOUNTS = re.compile(r"^/(?=data\b|etc/henge|run/secrets)")
-TIMEOUT_S = 60
+# Only ends a hang. One command may wait for a whole repair or ring change, on a machine that runs other tests too.
+TIMEOUT_S = 180
 
 
 def run(*command: str | Path, **options) -> subprocess.CompletedProcess[str]:
@@ -140,6 +142,10 @@ class Container:
 
     def lose_volume(self) -> None:
         self.kill()
+        # The peer can outlive `unshare`, and keeps its files and ports until it ends. As process 1, the test inherits it.
+        with suppress(ChildProcessError):
+            os.waitpid(-self.process.pid, 0)
+
         volume = self.path(instruction("VOLUME"))
         shutil.rmtree(volume)
         volume.mkdir()

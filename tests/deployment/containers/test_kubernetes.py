@@ -111,7 +111,8 @@ def test_the_pods_form_a_cluster_with_tls_and_return_from_a_full_stop(engine: En
     variable, _, value = shlex.split(documented(FILE, "HENGE_REPLACE="))[4].partition("=")
     first.environment[variable] = value.replace("$(HENGE_NAME)", first.environment["HENGE_NAME"])
     first.start()
-    until("the replacement", lambda: passes(first, "readinessProbe"))
+    # One link makes the pod ready, but until its repair ends, a read needs both other owners.
+    until("the replacement", lambda: first.has_links(len(pods)) and passes(first, "readinessProbe"))
     assert output(*get, env=os.environ | {"REDISCLI_AUTH": token}) == "v"
 
 
