@@ -7,10 +7,12 @@ pub use crate::message::channel::{
     ChannelCall, ChannelEnvelope, ChannelMessage, ChannelReply, Delivery, Published, SubscriberId, Topic,
 };
 pub use crate::message::folders::FolderAsk;
+pub use crate::message::forwarding::ForwardMessage;
 pub use crate::message::heartbeat::{Faults, Heartbeat, Stage, StageReport};
 pub use crate::message::key_group::{KeyGroup, ObjectChanges};
 pub use crate::message::lock::{Acquire, Grant, LockId, LockMessage, LockMode, LockName, LockNeed, LockRequest, LockedCall};
 pub use crate::message::operation::{Operation, OperationError, Outcome};
+pub use crate::message::plain::{PlainReply, PlainRequest};
 pub use crate::message::update::{KeyUpdate, Locking, UpdateCall, UpdateReply};
 pub use crate::message::values::{BriefReply, ValueAnswer, ValueMessage, ValueQuery};
 pub use crate::ops::patch::{Patch, PatchError};
@@ -22,6 +24,7 @@ pub use crate::peer::interface::{Call, Effect, Event, PeerMessage, Response};
 pub use crate::ring::database::DatabaseId;
 pub use crate::server::run::DRAIN_TIMEOUT;
 pub use crate::vclock::sorted::{RankQuery, Score, escape_scores, unescape_scores};
+pub use crate::wire::extension::forwarding::{decode_forwarding, encode_forwarding};
 
 /// The S3 operations, and the parsers of their frontend.
 pub mod s3 {

@@ -189,10 +189,51 @@ fn frontends_leave_requests_on_keys_to_the_operations() {
     let streams = production_sources(Path::new("src/server")).into_iter().filter(|(file, _)| file.ends_with("streams.rs"));
     // The load generator reuses the encoded form of its two operations.
     for (file, code) in frontends.chain(streams).filter(|(file, _)| !file.starts_with("src/cli/bench")) {
-        let requests = ["Put", "Get", "Remove", "Update", "Expire", "List", "Why"].map(|kind| format!("Request::{kind}("));
+        let requests =
+            ["Put", "Get", "Remove", "Update", "Expire", "List", "Why", "Read", "Write"].map(|kind| format!("Request::{kind}("));
         let calls = ["put", "get", "remove", "update", "expire", "list"].map(|method| format!("client.{method}("));
         for word in requests.iter().chain(&calls).map(String::as_str).chain(["TTL_ABSOLUTE", "sample_path"]) {
             assert!(!code.contains(word), "{} has `{word}`; use `crate::ops`", file.display());
+        }
+    }
+}
+
+#[test]
+fn the_core_imports_no_released_request_type() {
+    let frozen = ["Request", "Reply", "Get", "Put", "Remove", "Update", "Expire", "PatchBody", "Forward", "Forwarded"];
+
+    for module in CORE.iter().chain(&["ops"]).filter(|module| **module != "message") {
+        // `ops` also runs in the client, and commits blocks at older proposers, so it builds native transactions.
+        let is_released = |name: &&str| frozen.contains(name) || (*name == "Mutation" && *module != "ops");
+        for (file, code) in production_sources(&Path::new("src").join(module)) {
+            let released = names_from_message(&code).into_iter().find(is_released);
+            assert_eq!(released, None, "{} must leave that type to `message::released`", file.display());
+        }
+    }
+}
+
+/// The names that code takes directly from `crate::message`.
+fn names_from_message(code: &str) -> Vec<&str> {
+    let lists = code.split("crate::message::").skip(1).filter_map(|rest| match rest.strip_prefix('{') {
+        Some(group) => group.split('}').next(),
+        None => rest.split(|char: char| !char.is_alphanumeric()).next(),
+    });
+    lists.flat_map(|list| list.split(',')).filter_map(|name| name.split_whitespace().next()).collect()
+}
+
+#[test]
+fn names_from_message_finds_inline_grouped_and_renamed_imports() {
+    let code = "use crate::message::{A,\n B as C};\nlet x = crate::message::D::new();";
+    assert_eq!(names_from_message(code), ["A", "B", "D"]);
+}
+
+#[test]
+fn only_the_translation_reads_the_text_of_a_failure() {
+    for (file, code) in production_sources(Path::new("src")).iter().filter(|(file, _)| !file.starts_with("src/message/released")) {
+        for text in [".message", ".refused.as_deref()", "error.to_string()"] {
+            for test in [".starts_with(", ".ends_with(", ".contains(", ".strip_prefix(", " == "] {
+                assert!(!code.contains(&format!("{text}{test}")), "{} has `{text}{test}`; match a variant", file.display());
+            }
         }
     }
 }

@@ -4,7 +4,7 @@ use super::{BucketKey, Role};
 use crate::limits::{TOKEN_PREFIX_BYTES_MAX, TOKEN_PREFIXES_MAX};
 use crate::membership::AdminRequest;
 use crate::message::reserved_channels::is_notification_channel;
-use crate::message::{Expire, Get, KeyOperation, Put, Remove, Request, Update, Why, database_suffix, key_name, prefix_covers};
+use crate::message::{KeyOperation, PlainRead, PlainRequest, Why, database_suffix, key_name, prefix_covers};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -132,16 +132,13 @@ fn governed_by(key: &[u8]) -> Option<Vec<u8>> {
 // No wildcard arms: a new request must not compile until it has an action.
 impl<'a> Action<'a> {
     /// The action of a request. `Describe` is harmless once its reply is redacted.
-    pub fn of_request(request: &'a Request) -> Action<'a> {
+    pub(crate) fn of_plain_request(request: &'a PlainRequest) -> Action<'a> {
         match request {
-            Request::Put(Put { key, .. })
-            | Request::Remove(Remove { key, .. })
-            | Request::Update(Update { key, .. })
-            | Request::Expire(Expire { key, .. }) => Action::Write(key),
-            Request::Get(Get { key, .. }) | Request::Why(Why { key, .. }) => Action::Read(key),
-            Request::List(list) => Action::Scan(&list.prefix),
-            Request::Ring | Request::Status | Request::Describe => Action::Status,
-            Request::Form(_) => Action::Peer,
+            PlainRequest::Write(write) => Action::Write(&write.key),
+            PlainRequest::Read(PlainRead { key, .. }) | PlainRequest::Why(Why { key, .. }) => Action::Read(key),
+            PlainRequest::Scan { list, .. } => Action::Scan(&list.prefix),
+            PlainRequest::Ring | PlainRequest::Status | PlainRequest::Describe => Action::Status,
+            PlainRequest::Form(_) => Action::Peer,
         }
     }
 

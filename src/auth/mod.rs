@@ -4,6 +4,7 @@
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
+mod compat;
 mod grant;
 mod request;
 mod table;

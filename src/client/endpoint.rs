@@ -5,6 +5,7 @@ use super::{ClientError, Connector};
 use crate::hedging::Latency;
 use crate::limits;
 use crate::message::Failure;
+use crate::message::released::FailureReason;
 use crate::ring::MemberId;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -163,7 +164,7 @@ impl Endpoint {
         }
 
         // An older peer exits without a dismissal, so send it nothing more. The calls in flight keep the connection open.
-        if failure.is_from_stopping_peer() {
+        if failure.reason() == Some(FailureReason::Stopping) {
             state.channel = None;
         }
     }

@@ -129,7 +129,7 @@ impl Client {
 
     /// Reads a key, or a subtree of its document. Fails as described for [`Client::request`].
     pub async fn get(&self, get: Get) -> Result<Read, Failure> {
-        Read::of(self.request(Request::Get(get)).await)
+        Read::of(self.request(Request::Get(get)).await.into())
     }
 
     /// Lists a page of keys. Fails as described for [`Client::request`].

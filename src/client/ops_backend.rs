@@ -1,15 +1,15 @@
 //! Runs operations over the network.
 
 use super::Client;
-use crate::message::{Reply, Request, Transaction, TransactionReply};
+use crate::message::{PlainReply, PlainRequest, Transaction, TransactionReply};
 use crate::ops::Backend;
 use crate::system::SystemRuntime;
 
 impl Backend for Client {
     type Runtime = SystemRuntime;
 
-    async fn call(&self, mut request: Request) -> Reply {
-        self.request_with_manifests(&mut request).await
+    async fn call(&self, request: PlainRequest) -> PlainReply {
+        self.request_with_manifests(&mut request.into()).await.into()
     }
 
     fn transact(&self, transaction: Transaction) -> impl Future<Output = TransactionReply> {

@@ -1,13 +1,14 @@
-//! Deprecated names, kept for source compatibility.
+//! Deprecated names and the functions on released requests and replies, kept for source compatibility.
 
 use super::{
     CounterCompaction, DedupTable, Draft, DraftError, Effects, FirstAttempt, Intent, LocalRead, Merged, Outcome, PreferenceList,
-    RankedOwners, Read, ReadFilter, ReadTargets, ReceiptContext, RecordedWrite, Verdict, View, WhyQuery, WhyReport, Write,
-    WriteConcern,
+    RankedOwners, Read, ReadFilter, ReadTargets, ReceiptContext, RecordedWrite, Target, Verdict, View, WhyQuery, WhyReport, Write,
+    WriteConcern, plain_reply, read_reply,
 };
-use crate::message::{Agreed, Attempt, OperationId, Retry};
+use crate::message::{Agreed, Attempt, Change, OperationId, PatchBody, Reply, Retry, WriteExpiry};
 use crate::ring::MemberId;
-use crate::vclock::{Actor, Dot, DotSet, Entry, SignedContext};
+use crate::vclock::{Actor, Dot, DotSet, Entry, Path, PlainHeader, SignedContext, SigningKeys};
+use bytes::Bytes;
 
 #[doc(hidden)]
 #[deprecated = "renamed to `WriteConcern`"]
@@ -237,4 +238,29 @@ impl Write {
     pub fn is_hopeless(&self) -> bool {
         self.is_quorum_impossible()
     }
+}
+
+impl Intent {
+    /// The intent of an update; `expires` is true if it has a TTL. Fails if the patch is invalid or exceeds a limit.
+    pub fn update(patch: &PatchBody, expires: bool) -> Result<Intent, DraftError> {
+        Intent::of(Change::of(patch.clone()), if expires { WriteExpiry::After(1) } else { WriteExpiry::Unset })
+    }
+}
+
+/// The response to a get: the value at `path`, or "not found". It has a context only if `signing_keys` is given.
+pub fn found_or_missing(
+    merged: &Merged,
+    key: &[u8],
+    path: &Path,
+    wall_ms: u64,
+    lww: bool,
+    signing_keys: Option<SigningKeys>,
+) -> Reply {
+    read_reply(merged, key, Target::Path(path, signing_keys), wall_ms, lww).into()
+}
+
+/// Like [`found_or_missing`], for a whole-key read of one plain version without a context. Returns `None` if the value is not bytes
+/// or has expired.
+pub fn plain_found(plain: &PlainHeader, value: Bytes, answered: u8, wall_ms: u64) -> Option<Reply> {
+    plain_reply(plain, value, answered, wall_ms).map(Reply::from)
 }

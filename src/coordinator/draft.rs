@@ -16,7 +16,7 @@ use crate::broken::mutant;
 use crate::limits::{
     DOCUMENT_BYTES_MAX, DOCUMENT_LEAVES_MAX, DOCUMENT_PATH_BYTES_MAX, KEY_STATE_BYTES_MAX, SIBLINGS_MAX, VALUE_BYTES_MAX,
 };
-use crate::message::{Body, Change, DotFilter, DotReport, PatchBody, Scope, WriteExpiry};
+use crate::message::{Body, Change, DotFilter, DotReport, Scope, WriteExpiry};
 use crate::vclock::version::{Life, Version, Versions};
 use crate::vclock::{
     DocumentEdit, DocumentError, Dot, DotSet, Dots, Entry, ExpiresAt, Interval, Kind, Leaf, Path, PathError, SignedContext, Size,
@@ -175,11 +175,6 @@ impl Intent {
     pub fn remove(path: &str) -> Result<Intent, DraftError> {
         let path = Path::parse(path)?;
         Ok(if path.is_root() { Intent::Whole(Leaves::new()) } else { Intent::Changes(remove(path)) })
-    }
-
-    /// The intent of an update; `expires` is true if it has a TTL. Fails if the patch is invalid or exceeds a limit.
-    pub fn update(patch: &PatchBody, expires: bool) -> Result<Intent, DraftError> {
-        Intent::of(Change::of(patch.clone()), if expires { WriteExpiry::After(1) } else { WriteExpiry::Unset })
     }
 
     /// True if preparing the write needs the stored entry, so the coordinator must be an owner.

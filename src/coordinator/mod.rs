@@ -5,7 +5,6 @@
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
-mod apply;
 mod compat;
 mod counter_compaction;
 mod dedup;
@@ -31,8 +30,8 @@ pub(crate) use draft::{FoldScope, Lifetime};
 pub use fallback::PreferenceList;
 pub(crate) use prepare::PrepareError;
 pub use read::{LocalRead, Merged, RankedOwners, Read, ReadFailure, ReadFilter, ReadTargets, Responsiveness, Verdict, repair};
-pub(crate) use reply::{Target, read_answer, read_reply, snapshot_reply};
-pub use reply::{found_or_missing, plain_found, receipt};
+pub use reply::receipt;
+pub(crate) use reply::{Target, plain_reply, read_answer, read_reply, snapshot_reply};
 pub use scan::{Scan, ScanStep};
 pub(crate) use selection::{select_operation, select_scope};
 pub use tally::{Tally, quorum_size};

@@ -3,7 +3,7 @@
 use super::read::Merged;
 use super::update::{Answer, Observed};
 use super::write::{ReceiptContext, Written};
-use crate::message::{Attempt, Found, KeySnapshot, Missing, Receipt, Reply, Value};
+use crate::message::{Attempt, Found, KeySnapshot, Missing, PlainReply, Receipt, Value};
 use crate::vclock::{
     Dot, DotSet, Dots, Entry, ExpiresAt, ExpiryOf, Outline, Path, PlainHeader, SignedContext, SigningKeys, render_with,
     without_markers,
@@ -11,24 +11,12 @@ use crate::vclock::{
 use bytes::Bytes;
 use smallvec::smallvec;
 
-/// The response to a get: the value at `path`, or "not found". It has a context only if `signing_keys` is given.
+/// The response to a read of a path or a sample.
 ///
 /// The context of a whole-key read includes every dot seen for the key. That of a path read includes only the returned versions, so
 /// that a whole-key write with it cannot supersede leaves the client did not read. An array is one version, so an element's context
 /// includes its whole array.
-pub fn found_or_missing(
-    merged: &Merged,
-    key: &[u8],
-    path: &Path,
-    wall_ms: u64,
-    lww: bool,
-    signing_keys: Option<SigningKeys>,
-) -> Reply {
-    render_reply(&merged.entry, ReplicaCounts::of(merged), key, Target::Path(path, signing_keys), wall_ms, lww)
-}
-
-/// The response to a read of a path or a sample.
-pub(crate) fn read_reply(merged: &Merged, key: &[u8], target: Target<'_>, wall_ms: u64, lww: bool) -> Reply {
+pub(crate) fn read_reply(merged: &Merged, key: &[u8], target: Target<'_>, wall_ms: u64, lww: bool) -> PlainReply {
     render_reply(&merged.entry, ReplicaCounts::of(merged), key, target, wall_ms, lww)
 }
 
@@ -86,7 +74,7 @@ impl ReplicaCounts {
     }
 }
 
-/// Like [`found_or_missing`], for an entry and its replica counts.
+/// Like [`read_reply`], for an entry and its replica counts.
 #[inline]
 pub(super) fn render_reply(
     entry: &Entry,
@@ -95,14 +83,14 @@ pub(super) fn render_reply(
     target: Target<'_>,
     wall_ms: u64,
     lww: bool,
-) -> Reply {
+) -> PlainReply {
     let rendered = render_with(entry, target.path(), wall_ms, lww, target.expiry());
     let context = target.context(entry, key, rendered.as_ref().map_or(&[], |rendered| &rendered.dots));
 
     let ReplicaCounts { answered, agreed, stood_in } = replicas;
     match rendered {
-        None => Reply::Missing(Missing { context, answered }),
-        Some(rendered) => Reply::Found(Found {
+        None => PlainReply::Missing(Missing { context, answered }),
+        Some(rendered) => PlainReply::Found(Found {
             value: rendered.value,
             conflicts: rendered.conflicts,
             hidden: rendered.hidden,
@@ -116,16 +104,16 @@ pub(super) fn render_reply(
     }
 }
 
-/// The response to a [snapshot read](crate::message::Get::snapshot).
-pub(crate) fn snapshot_reply(merged: &Merged, wall_ms: u64, bytes_max: u32) -> Reply {
+/// The response to a [snapshot read](crate::message::Part::Snapshot).
+pub(crate) fn snapshot_reply(merged: &Merged, wall_ms: u64, bytes_max: u32) -> PlainReply {
     let snapshot = KeySnapshot::of(&merged.entry, wall_ms);
     let &Merged { answered, agreed, stood_in, .. } = merged;
     if snapshot.is_empty() {
-        return Reply::Missing(Missing { context: Bytes::new(), answered });
+        return PlainReply::Missing(Missing { context: Bytes::new(), answered });
     }
 
     let value = Some(snapshot.encode()).filter(|packed| packed.len() <= bytes_max as usize).map(Value::Bytes);
-    Reply::Found(Found {
+    PlainReply::Found(Found {
         value,
         conflicts: Vec::new(),
         hidden: 0,
@@ -138,14 +126,14 @@ pub(crate) fn snapshot_reply(merged: &Merged, wall_ms: u64, bytes_max: u32) -> R
     })
 }
 
-/// Fast path of [`found_or_missing`] for the common case: a whole-key read of one plain version, with no context requested. Returns
+/// Fast path of [`read_reply`] for the common case: a whole-key read of one plain version, with no context requested. Returns
 /// `None` if the value is not bytes or has expired.
-pub fn plain_found(plain: &PlainHeader, value: Bytes, answered: u8, wall_ms: u64) -> Option<Reply> {
+pub(crate) fn plain_reply(plain: &PlainHeader, value: Bytes, answered: u8, wall_ms: u64) -> Option<PlainReply> {
     if !plain.is_bytes_at(wall_ms) {
         return None;
     }
 
-    Some(Reply::Found(Found {
+    Some(PlainReply::Found(Found {
         value: Some(Value::Bytes(value)),
         conflicts: Vec::new(),
         hidden: 0,
@@ -203,9 +191,9 @@ mod tests {
                 life: Life::OWN,
             };
             let entry = Entry::of([version], DotSet::new());
-            let fast = plain_found(&plain(&pack(&entry)).expect("the entry is a plain value"), value, 2, NOW_MS);
+            let fast = plain_reply(&plain(&pack(&entry)).expect("the entry is a plain value"), value, 2, NOW_MS);
             let merged = Merged { entry, answered: 2, agreed: 2, stood_in: 0, behind: Vec::new() };
-            let general = found_or_missing(&merged, b"k", &Path::ROOT, NOW_MS, false, None);
+            let general = read_reply(&merged, b"k", Target::Path(&Path::ROOT, None), NOW_MS, false);
             assert_eq!(fast, is_eligible.then_some(general));
         }
     }

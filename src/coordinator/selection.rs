@@ -3,8 +3,8 @@
 use super::Intent;
 use crate::broken::mutant;
 use crate::evaluate;
-use crate::message::operation::Edit;
-use crate::message::{Change, Condition, Expiry, KeyOperation, Mutation, Scope, WriteExpiry};
+use crate::message::operation::{Edit, StepWrite};
+use crate::message::{Change, Condition, Expiry, KeyOperation, Scope, WriteExpiry};
 use crate::vclock::{DocumentEdit, Path, Selection};
 
 impl Intent {
@@ -79,10 +79,14 @@ pub(crate) fn select_operation(operation: &KeyOperation, selection: &mut Selecti
         }
     }
 
-    let Edit { change, expiry } = match &operation.mutation {
-        None => return (!selection.is_whole()).then_some(()),
-        Some(Mutation::AddToField(path, _)) => Edit { change: Change::Delete { path: path.clone() }, expiry: Expiry::Keep },
-        Some(mutation) => Edit::of(mutation).filter(|edit| !matches!(edit.change, Change::Put(_)))?,
+    if !operation.may_write() {
+        return (!selection.is_whole()).then_some(());
+    }
+    let Edit { change, expiry } = match operation.write()? {
+        StepWrite::Edit(Edit { change: Change::Put(_), .. }) | StepWrite::Add(_) | StepWrite::Append(_) => return None,
+        StepWrite::Edit(edit) => edit,
+        // It depends on the same versions as a delete of the field.
+        StepWrite::AddToField(path, _) => Edit { change: Change::Delete { path: path.into() }, expiry: Expiry::Keep },
     };
 
     if expiry == Expiry::Keep {

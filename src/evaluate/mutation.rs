@@ -3,26 +3,25 @@
 use super::condition::Current;
 use super::evaluation::Evaluation;
 use super::{hashes, strings};
-use crate::message::operation::{Edit, OperationError, Outcome};
-use crate::message::{Failure, FailureKind, Mutation, ValueType};
+use crate::message::operation::{OperationError, Outcome, StepWrite};
+use crate::message::{Failure, FailureKind, ValueType};
 use crate::vclock::Path;
 
-/// Requires: `key` is a whole value, and the mutation is not a restore.
-pub(crate) fn evaluate_mutation(mutation: &Mutation, key: &Current<'_>) -> Result<Evaluation, OperationError> {
+/// Requires: `key` is a whole value.
+pub(crate) fn evaluate_mutation(write: StepWrite<'_>, key: &Current<'_>) -> Result<Evaluation, OperationError> {
     let value_type = key.value().map(ValueType::of);
-    match mutation {
-        Mutation::Add(amount) => strings::add_to_value(key, *amount),
-        Mutation::AddToField(path, amount) => {
+    match write {
+        StepWrite::Edit(edit) => Ok(Evaluation { edit: Some(edit), outcome: Outcome::Stored }),
+        StepWrite::Add(amount) => strings::add_to_value(key, amount),
+        StepWrite::AddToField(path, amount) => {
             let path = Path::parse(path).map_err(|error| bad_request(&error.to_string()))?;
             if value_type.is_some_and(|value_type| value_type != ValueType::Map) {
                 return Err(bad_request("cannot add to a field: the value is not a JSON object"));
             }
-            hashes::add_at(&key.at_path(&path), &path, *amount)
+            hashes::add_at(&key.at_path(&path), &path, amount)
         }
-        Mutation::Append(_) if value_type == Some(ValueType::Set) => Err(bad_request("cannot append to a set")),
-        Mutation::Append(suffix) => strings::append(key, suffix),
-        Mutation::Evict => Err(bad_request("an eviction cannot have conditions or other operations")),
-        _ => Ok(Evaluation { edit: Edit::of(mutation), outcome: Outcome::Stored }),
+        StepWrite::Append(_) if value_type == Some(ValueType::Set) => Err(bad_request("cannot append to a set")),
+        StepWrite::Append(suffix) => strings::append(key, suffix),
     }
 }
 

@@ -1,6 +1,6 @@
 //! The advisory locks that order the Redis writes to a key: a frontend's requests, and the messages between peers.
 
-use super::{OperationId, Request, Transaction};
+use super::{OperationId, PlainRequest, Transaction};
 use crate::ring::MemberId;
 use crate::vclock::Timestamp;
 use bytes::Bytes;
@@ -55,7 +55,7 @@ pub enum LockedCall {
     /// Runs a transaction under the shared locks of its keys.
     Transact(Transaction, LockNeed),
     /// Runs a request on a key whose lock the caller has.
-    Run(Request),
+    Run(PlainRequest),
 }
 
 /// All that one peer has to tell another about locks in one batch.
@@ -75,13 +75,9 @@ pub struct LockMessage {
     pub advanced: Vec<LockId>,
     /// From a lock server: one for each [`Acquire`], unless that is released first.
     pub grants: Vec<Grant>,
-    /// From a holder that is no owner, to the owner that coordinates for it.
+    /// Before protocol 7, from a holder that is no owner to the owner that coordinates for it.
     pub delegations: Vec<Delegation>,
-    /// From older peers. The protocol lets a lock server decline their transactions, and this one does.
-    pub preconditions: Vec<Precondition>,
-    /// From older peers. The protocol lets a lock server ignore them, and this one does.
-    pub offers: Vec<Offer>,
-    /// From a peer that is no owner: the SETs that it is about to forward, whose locks the recipient must take.
+    /// Before protocol 7, from a peer that is no owner: the SETs that it is about to forward, whose locks the recipient must take.
     pub handovers: Vec<OperationId>,
     /// To that peer: those that still wait for their locks.
     pub extensions: Vec<OperationId>,
@@ -120,36 +116,10 @@ pub struct Delegation {
     pub digest: Option<(MemberId, u64)>,
 }
 
-/// Announces a forwarded transaction, which the lock server must decline unless the sender holds this lock.
-#[derive(Clone, Copy, PartialEq, Debug)]
-pub struct Precondition {
-    /// The sender's request.
-    pub id: LockId,
-    /// The lock.
-    pub name: LockName,
-    /// The id under which the transaction will be forwarded.
-    pub operation: OperationId,
-}
-
-/// A write that the lock server may store, if the [`Acquire`] in the same message is granted at once.
-#[derive(Clone, PartialEq, Debug)]
-pub struct Offer {
-    /// The sender's request.
-    pub id: LockId,
-    /// The hash of the key's state that the write replaces. The server must have the same.
-    pub digest: u64,
-    /// The id to acknowledge.
-    pub operation: OperationId,
-    /// The key.
-    pub key: Bytes,
-    /// The packed entry.
-    pub entry: Bytes,
-}
-
 impl LockedCall {
     /// The request that it runs.
     #[inline]
-    pub(crate) fn request(&self) -> Option<&Request> {
+    pub(crate) fn request(&self) -> Option<&PlainRequest> {
         match self {
             LockedCall::Acquire(_) | LockedCall::Transact(..) => None,
             LockedCall::Run(request) => Some(request),

@@ -3,7 +3,6 @@
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
 pub(crate) mod bucket_key;
-mod cardinality;
 pub(crate) mod channel;
 mod compat;
 mod etag;
@@ -11,23 +10,22 @@ mod exchange;
 mod extent;
 mod fence;
 pub(crate) mod folders;
+pub(crate) mod forwarding;
 pub(crate) mod glob;
 mod gossip;
 pub(crate) mod heartbeat;
 pub(crate) mod key_group;
-mod key_read;
 pub(crate) mod lock;
 mod manifest;
 pub(crate) mod operation;
 mod peer;
+pub(crate) mod plain;
 mod plain_read;
 pub(crate) mod plain_write;
-pub(crate) mod ranks;
 pub(crate) mod released;
 mod reply;
 mod request;
 pub(crate) mod reserved_channels;
-pub(crate) mod restart;
 pub(crate) mod snapshot;
 mod transaction;
 pub(crate) mod update;
@@ -49,7 +47,6 @@ pub(crate) use extent::{Chunk, Extent, Verifier};
 pub use fence::{ActorAsk, ActorDenial, FenceAsk, FencePromise};
 #[doc(hidden)]
 pub use gossip::{Gossip, MemberRecord, MemberSummary, MemberUpdate, Probe, Rank, RetiredActor};
-pub(crate) use key_read::KeyRead;
 #[doc(hidden)]
 pub use manifest::{INTERNAL_PREFIX, InternalKey, is_internal_key};
 pub use manifest::{Manifest, ObjectId};
@@ -59,8 +56,9 @@ pub use peer::{
     Agreed, Applied, Apply, Confirm, Confirmed, DotFilter, DotReport, Fetch, FetchMode, Fetched, Forward, Forwarded, Lsn, Message,
     OperationId, OperationOwner, PROTOCOL_PARTIAL_READS, PartialFetch, Recipients, ScanAsk, ScanItem, ScanPage, Scope,
 };
+pub(crate) use plain::{FoundMembers, PlainReply, PlainRequest};
 pub(crate) use plain_read::{Part, PlainRead};
-pub(crate) use plain_write::{Change, PlainWrite, WriteExpiry};
+pub(crate) use plain_write::{Change, KeyRead, PlainWrite, WriteExpiry};
 pub use reply::{
     Ack, Acks, ComparisonStatus, Conflict, DebtStatus, Description, Failure, FailureKind, Found, GossipStatus, LinkStatus, Listed,
     MemberStatus, MemberView, Members, Missing, Receipt, Reply, RequestCounts, RingTable, Status, StoodIn, SyncMode, Typed,

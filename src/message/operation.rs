@@ -134,6 +134,16 @@ pub(crate) struct Edit {
     pub expiry: Expiry,
 }
 
+/// The write of a native transaction's step.
+pub(crate) enum StepWrite<'a> {
+    /// It does not depend on the value.
+    Edit(Edit),
+    Add(i64),
+    /// Adds at a dotted path.
+    AddToField(&'a str, i64),
+    Append(&'a Bytes),
+}
+
 /// The result of an operation, from which the reply of its command follows.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum Outcome {

@@ -1,23 +1,24 @@
-//! A plain write as typed data, and its encoding as one of four requests.
+//! A plain write as typed data.
 
-use super::{Body, Expire, Expiry, KeyRead, PatchBody, Put, Quorum, Remove, Request, Retry, TTL_ABSOLUTE, TTL_INHERITED, Update};
-use crate::vclock::{ExpiresAt, Path, write_string};
+use super::released::patch_of;
+use super::{Body, Expiry, Quorum, Retry, TTL_INHERITED};
+use crate::vclock::{ExpiresAt, Path};
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 use std::hash::Hasher;
 
-/// An unconditional write of one key. The options are those of a [`Put`].
+/// An unconditional write of one key. The options are those of a [`Put`](super::Put).
 #[derive(Clone, PartialEq, Debug)]
-pub(crate) struct PlainWrite {
-    pub key: Bytes,
-    pub change: Change,
-    pub expiry: WriteExpiry,
-    pub context: Bytes,
-    pub w: Quorum,
-    pub strict: bool,
-    pub deadline_ms: u32,
-    pub retry: Option<Retry>,
-    /// Only a put can encode `false`.
-    pub wants_context: bool,
+pub struct PlainWrite {
+    pub(crate) key: Bytes,
+    pub(crate) change: Change,
+    pub(crate) expiry: WriteExpiry,
+    pub(crate) context: Bytes,
+    pub(crate) w: Quorum,
+    pub(crate) strict: bool,
+    pub(crate) deadline_ms: u32,
+    pub(crate) retry: Option<Retry>,
+    pub(crate) wants_context: bool,
 }
 
 /// The hashes of a write's contents.
@@ -30,7 +31,7 @@ pub(crate) struct WriteDigest {
 }
 
 /// The effect of a write. Paths are dotted, and empty for the whole key.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "the variants describe their fields")]
 pub enum Change {
     /// Replaces the whole value.
@@ -63,7 +64,7 @@ pub enum Change {
 }
 
 /// The expiry that a write asks for.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum WriteExpiry {
     /// The write mentions none.
     Unset,
@@ -79,62 +80,30 @@ pub(crate) enum WriteExpiry {
     Clear,
 }
 
+/// The state in which a command found its key. Its reply depends on that, so its write must apply to the same state, also if a TTL
+/// ends in between.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct KeyRead {
+    /// The key's expiry. `None` if it had no live value.
+    pub expires_at: Option<ExpiresAt>,
+    /// True if a majority of the owners responded.
+    pub is_majority: bool,
+}
+
+impl KeyRead {
+    /// A key that is certainly missing. A smaller read may have missed an extension.
+    pub const MISSING: KeyRead = KeyRead { expires_at: None, is_majority: true };
+}
+
 impl PlainWrite {
-    /// `None` if the request is not a write.
+    /// The whole value that it writes, if any.
     #[inline]
-    pub fn decode(request: Request) -> Option<PlainWrite> {
-        Some(match request {
-            Request::Put(Put { key, body, context, w, deadline_ms, retry, strict, ttl_ms, wants_context }) => {
-                let expiry = WriteExpiry::decode(ttl_ms);
-                PlainWrite { key, change: Change::Put(body), expiry, context, w, strict, deadline_ms, retry, wants_context }
-            }
-            Request::Remove(Remove { key, path, context, w, deadline_ms, retry, strict }) => {
-                let change = Change::Delete { path };
-                PlainWrite { key, change, expiry: WriteExpiry::Unset, context, w, strict, deadline_ms, retry, wants_context: true }
-            }
-            Request::Expire(Expire { key, expiry_ms, context, w, deadline_ms, retry, strict }) => {
-                let expiry = ExpiresAt::from_stored(expiry_ms).unix_ms().map_or(WriteExpiry::Clear, WriteExpiry::At);
-                PlainWrite { key, change: Change::Expire, expiry, context, w, strict, deadline_ms, retry, wants_context: true }
-            }
-            Request::Update(Update { key, patch, context, w, deadline_ms, retry, strict, ttl_ms }) => {
-                let expiry = match patch {
-                    // An increment takes no absolute time: a counter's TTL hides only earlier amounts, so the increment would
-                    // outlive a time in the past.
-                    PatchBody::Increment { .. } if ttl_ms != 0 => {
-                        KeyRead::decode(ttl_ms).map_or(WriteExpiry::After(ttl_ms), WriteExpiry::AsRead)
-                    }
-                    _ => WriteExpiry::decode(ttl_ms),
-                };
-                PlainWrite { key, change: Change::of(patch), expiry, context, w, strict, deadline_ms, retry, wants_context: true }
-            }
-            _ => return None,
-        })
-    }
-
-    #[inline]
-    pub fn encode(self) -> Request {
-        let PlainWrite { key, change, expiry, context, w, strict, deadline_ms, retry, wants_context } = self;
-        let ttl_ms = expiry.encode();
-
-        let patch = match change {
-            Change::Put(body) => {
-                return Request::Put(Put { key, body, context, w, deadline_ms, retry, strict, ttl_ms, wants_context });
-            }
-            Change::Delete { path } => return Request::Remove(Remove { key, path, context, w, deadline_ms, retry, strict }),
-            Change::Expire => {
-                return Request::Expire(Expire { key, expiry_ms: expiry.time_ms(), context, w, deadline_ms, retry, strict });
-            }
-            Change::Set { path, json } => PatchBody::Set { path, json },
-            Change::Merge(json) => PatchBody::Merge { json },
-            Change::Members(members) => PatchBody::Merge { json: patch_of(&members) },
-            Change::Increment { path, amount } => PatchBody::Increment { path, amount },
-            Change::Elements { path, add, remove } => PatchBody::Elements { path, add, remove },
-        };
-        Request::Update(Update { key, patch, context, w, deadline_ms, retry, strict, ttl_ms })
+    pub(crate) fn body(&self) -> Option<&Body> {
+        if let Change::Put(body) = &self.change { Some(body) } else { None }
     }
 
     /// Hashes the contents, to tell a retry from another write with the same number.
-    pub fn digest(&self) -> WriteDigest {
+    pub(crate) fn digest(&self) -> WriteDigest {
         // The logged digest shows neither where a path ends and its JSON begins, nor which of two forms has the same bytes.
         let shape = match &self.change {
             Change::Set { path, .. } => 1 + path.len() as u64,
@@ -201,30 +170,6 @@ impl PlainWrite {
 
 impl Change {
     pub(crate) const DELETE_KEY: Change = Change::Delete { path: String::new() };
-
-    pub(crate) fn of(patch: PatchBody) -> Change {
-        match patch {
-            PatchBody::Set { path, json } => Change::Set { path, json },
-            PatchBody::Merge { json } => Change::Merge(json),
-            PatchBody::Increment { path, amount } => Change::Increment { path, amount },
-            PatchBody::Elements { path, add, remove } => Change::Elements { path, add, remove },
-        }
-    }
-}
-
-/// The merge patch with the effect of [`Change::Members`].
-pub(super) fn patch_of(members: &[(Path, Bytes)]) -> Bytes {
-    let mut json = vec![b'{'];
-    for (index, (path, value)) in members.iter().enumerate() {
-        if index > 0 {
-            json.push(b',');
-        }
-        write_string(&path.segments().next().unwrap_or_default(), &mut json);
-        json.push(b':');
-        json.extend_from_slice(value);
-    }
-    json.push(b'}');
-    json.into()
 }
 
 impl WriteExpiry {
@@ -266,60 +211,5 @@ impl WriteExpiry {
     /// True if the write names an expiry.
     pub fn is_set(self) -> bool {
         matches!(self, WriteExpiry::After(_) | WriteExpiry::At(_) | WriteExpiry::Inherited(_))
-    }
-
-    /// The top bit of a TTL marks an absolute time, the next an inherited one, and 0 stands for none.
-    fn decode(ttl_ms: u64) -> WriteExpiry {
-        match ttl_ms {
-            0 => WriteExpiry::Unset,
-            1..=TTL_ABSOLUTE => WriteExpiry::After(ttl_ms),
-            _ if let Some(read) = KeyRead::decode(ttl_ms) => WriteExpiry::AsRead(read),
-            _ if ttl_ms > TTL_ABSOLUTE + TTL_INHERITED => WriteExpiry::Inherited(ttl_ms - TTL_ABSOLUTE - TTL_INHERITED),
-            _ => WriteExpiry::At(ttl_ms - TTL_ABSOLUTE),
-        }
-    }
-
-    fn encode(self) -> u64 {
-        match self {
-            WriteExpiry::Unset | WriteExpiry::Clear => 0,
-            WriteExpiry::After(ttl_ms) => ttl_ms,
-            WriteExpiry::At(time_ms) => time_ms | TTL_ABSOLUTE,
-            WriteExpiry::Inherited(time_ms) => time_ms | TTL_ABSOLUTE | TTL_INHERITED,
-            WriteExpiry::AsRead(read) => read.encode(),
-        }
-    }
-
-    /// The encoding in an [`Expire`], which has no flags.
-    fn time_ms(self) -> u64 {
-        if let WriteExpiry::At(time_ms) = self { time_ms } else { 0 }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// A forwarded write must mean the same at its coordinator, also if it is invalid.
-    #[test]
-    fn every_ttl_survives_decoding_and_encoding() {
-        let key = || Bytes::from("k");
-        let context = || Bytes::from("context");
-        let w = Quorum::All;
-
-        for flags in [0, TTL_INHERITED, TTL_ABSOLUTE, TTL_ABSOLUTE | TTL_INHERITED] {
-            for ttl_ms in [0, 1, (1 << 48) - 1, 1 << 48, 1 << 61, 1 << 61 | 3 << 48 | 9, TTL_INHERITED - 1].map(|ms| ms | flags) {
-                let update =
-                    |patch| Update { key: key(), patch, context: context(), w, deadline_ms: 7, retry: None, strict: true, ttl_ms };
-                let expire =
-                    Expire { key: key(), expiry_ms: ttl_ms, context: context(), w, deadline_ms: 7, retry: None, strict: true };
-                for request in [
-                    Request::Update(update(PatchBody::Merge { json: "{}".into() })),
-                    Request::Update(update(PatchBody::Increment { path: "a".into(), amount: -1 })),
-                    Request::Expire(expire),
-                ] {
-                    assert_eq!(PlainWrite::decode(request.clone()).unwrap().encode(), request);
-                }
-            }
-        }
     }
 }

@@ -431,20 +431,7 @@ impl Failure {
         let is_transient = matches!(kind, FailureKind::Unavailable | FailureKind::Overloaded | FailureKind::Storage);
         Failure { kind, message: message.into(), retry_after_ms: if is_transient { crate::limits::RETRY_AFTER_MS } else { 0 } }
     }
-
-    /// The failure of a request that its sender may not make.
-    pub(crate) fn permission_denied(reason: impl std::fmt::Display) -> Failure {
-        Failure::new(FailureKind::BadRequest, format!("{PERMISSION_DENIED}{reason}"))
-    }
-
-    /// True if the client's token does not allow the request, or has been revoked. The kind is then `BadRequest`.
-    pub fn is_permission_denied(&self) -> bool {
-        self.kind == FailureKind::BadRequest && self.message.starts_with(PERMISSION_DENIED)
-    }
 }
-
-/// Marks a denied request. `FailureKind` cannot gain a variant: programs match it exhaustively.
-const PERMISSION_DENIED: &str = "permission denied: ";
 
 /// The kinds of failure. The discriminants are wire values.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

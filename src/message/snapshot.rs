@@ -1,6 +1,6 @@
 //! The lossless form of one key, which a backup reads from one cluster and restores into another.
 
-use super::{Found, Get, Manifest, Quorum, Reply, Value};
+use super::Manifest;
 use crate::vclock::version::{Life, Version, Versions};
 use crate::vclock::{
     Actor, Dot, DotSet, Entry, ExpiresAt, Kind, Leaf, PackError, Timestamp, Typed, is_leaf_text, pack, unpack, without_markers,
@@ -14,8 +14,6 @@ use std::hash::Hasher;
 /// The protocol version that introduced snapshots.
 pub const PROTOCOL_SNAPSHOTS: u16 = 4;
 
-/// Starts the path of a [`Get`] that returns a snapshot. It is not a valid path, so earlier releases refuse it.
-const SNAPSHOT_PATH: &str = "\\snapshot:";
 /// The expiry of a version that only hides its siblings.
 const EXPIRED: ExpiresAt = ExpiresAt::EARLIEST;
 /// An upper bound on the encoded size of a version, without its path and value.
@@ -253,43 +251,6 @@ impl KeySnapshot {
             }
         }
         versions
-    }
-}
-
-impl Get {
-    /// A read whose value is the key's encoded [`KeySnapshot`], or `None` if that has more than `bytes_max` bytes.
-    pub(crate) fn snapshot(key: Bytes, r: Quorum, bytes_max: u32) -> Get {
-        let path = format!("{SNAPSHOT_PATH}{bytes_max}");
-        Get { key, path, r, session: Bytes::new(), last_writer_wins: false, deadline_ms: 0, wants_context: false }
-    }
-
-    /// The limit given to [`Get::snapshot`]; `None` for the path of any other read.
-    pub(crate) fn parse_snapshot_path(path: &str) -> Option<u32> {
-        path.strip_prefix(SNAPSHOT_PATH)?.parse().ok()
-    }
-}
-
-impl Reply {
-    /// Tells the reader of a snapshot whether its coordinator has other clients. A snapshot hides no siblings, so that count is
-    /// free.
-    pub(crate) fn reporting_clients(mut self, has_clients: bool) -> Reply {
-        if let Reply::Found(found) = &mut self {
-            found.hidden = has_clients.into();
-        }
-        self
-    }
-}
-
-impl Found {
-    /// True for the reply to a snapshot read, the only one without dots, if the key has attributes.
-    pub(crate) fn is_snapshot_with_attributes(&self) -> bool {
-        let Some(Value::Bytes(packed)) = self.value.as_ref().filter(|_| self.dots.is_empty()) else { return false };
-        KeySnapshot::decode(packed).is_ok_and(|snapshot| snapshot.has_attributes())
-    }
-
-    /// See [`Reply::reporting_clients`].
-    pub(crate) fn reports_clients(&self) -> bool {
-        self.hidden != 0
     }
 }
 

@@ -1,10 +1,11 @@
 //! Batches of whole values: a frontend's reads, their brief replies, and the messages between peers.
 //!
-//! A request or a [`Reply`] takes four cache lines. With thousands in flight, moving them costs more than serving them.
+//! A request or a [`PlainReply`] takes four cache lines. With thousands in flight, moving them costs more than serving them.
 
-use super::{Failure, Found, OperationId, Reply, Value};
+use super::{Failure, Found, OperationId, PlainReply, Value};
 use crate::limits::{LARGE_READ_COST_MIN, REPLY_BYTES_PER_COST};
 use crate::ring::PartitionId;
+use crate::vclock::MemberReport;
 use bytes::Bytes;
 
 /// The first protocol version with [`ValueMessage`].
@@ -18,7 +19,7 @@ pub enum BriefReply {
     /// The key does not exist.
     Missing,
     /// Any other reply, and one whose quorum includes a fallback node.
-    Other(Box<Reply>),
+    Other(Box<PlainReply>),
     /// The value of this key is too large to be read together with others. The caller must ask for it alone.
     Large {
         /// The key.
@@ -59,20 +60,39 @@ pub struct ValueAnswer {
 
 impl From<Failure> for BriefReply {
     fn from(failure: Failure) -> BriefReply {
-        BriefReply::Other(Box::new(Reply::Failed(failure)))
+        BriefReply::Other(Box::new(PlainReply::Failed(failure)))
     }
 }
 
 impl Found {
     /// The cost of reading this, much as its owner would have given it. `None` unless that is a large read.
     pub(crate) fn large_read_cost(&self) -> Option<u32> {
+        if_large(self.read_cost())
+    }
+
+    fn read_cost(&self) -> usize {
         let cost = |value: &Value| match value {
             Value::Bytes(bytes) => bytes.len() / REPLY_BYTES_PER_COST,
             Value::Typed(typed) => typed.as_packed().len() / REPLY_BYTES_PER_COST,
             Value::Json(text) | Value::Counter(text) => text.len(),
             Value::Set(members) => members.as_packed().len(),
         };
-        if_large(self.value.iter().chain(self.conflicts.iter().flat_map(|conflict| &conflict.values)).map(cost).sum())
+        self.value.iter().chain(self.conflicts.iter().flat_map(|conflict| &conflict.values)).map(cost).sum()
+    }
+}
+
+impl PlainReply {
+    /// See [`Found::large_read_cost`].
+    pub(crate) fn large_read_cost(&self) -> Option<u32> {
+        match self {
+            PlainReply::Found(found) => found.large_read_cost(),
+            PlainReply::Members(found) => {
+                let ranked = if let MemberReport::Ranks(ranked) = &found.report { &ranked.members[..] } else { &[] };
+                let ranked_bytes: usize = ranked.iter().map(|member| size_of_val(member) + member.name.len()).sum();
+                if_large(found.sample.read_cost() + ranked_bytes / REPLY_BYTES_PER_COST)
+            }
+            _ => None,
+        }
     }
 }
 
@@ -85,22 +105,22 @@ impl BriefReply {
     pub(crate) fn large_read_cost(&self) -> Option<u32> {
         match self {
             BriefReply::Bytes(bytes) => if_large(bytes.len() / REPLY_BYTES_PER_COST),
-            BriefReply::Other(reply) if let Reply::Found(found) = &**reply => found.large_read_cost(),
+            BriefReply::Other(reply) => reply.large_read_cost(),
             _ => None,
         }
     }
 
     /// Moves what it needs out of `reply`, which must not be used afterwards.
     #[inline]
-    pub fn take(reply: &mut Reply) -> BriefReply {
+    pub fn take(reply: &mut PlainReply) -> BriefReply {
         match reply {
-            Reply::Found(Found { value: Some(Value::Bytes(bytes)), hidden: 0, conflicts, stood_in: 0, .. })
+            PlainReply::Found(Found { value: Some(Value::Bytes(bytes)), hidden: 0, conflicts, stood_in: 0, .. })
                 if conflicts.is_empty() =>
             {
                 BriefReply::Bytes(std::mem::take(bytes))
             }
-            Reply::Missing(_) => BriefReply::Missing,
-            other => BriefReply::Other(Box::new(std::mem::replace(other, Reply::Formed))),
+            PlainReply::Missing(_) => BriefReply::Missing,
+            other => BriefReply::Other(Box::new(other.take())),
         }
     }
 }

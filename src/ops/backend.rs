@@ -1,8 +1,7 @@
 //! The interface between the operations and whatever runs them.
 
 use crate::abandonment::SharedRequester;
-use crate::message::{Failure, FailureKind, List, Reply, Request, Transaction, TransactionReply};
-use bytes::Bytes;
+use crate::message::{Failure, FailureKind, PlainReply, PlainRequest, Transaction, TransactionReply};
 use std::time::Duration;
 
 /// Access to a cluster. Large objects appear as their manifests.
@@ -11,12 +10,7 @@ pub trait Backend {
     type Runtime: Runtime;
 
     /// Sends a request to a coordinator.
-    fn call(&self, request: Request) -> impl Future<Output = Reply>;
-
-    /// Scans, and may leave out the keys that are equal to an earlier one up to the first delimiter after the prefix.
-    fn list_folders(&self, list: List, _delimiter: Bytes) -> impl Future<Output = Reply> {
-        self.call(Request::List(list))
-    }
+    fn call(&self, request: PlainRequest) -> impl Future<Output = PlainReply>;
 
     /// Runs a transaction.
     fn transact(&self, transaction: Transaction) -> impl Future<Output = TransactionReply>;
@@ -54,9 +48,9 @@ pub trait Runtime {
 }
 
 /// The failure in a reply that is not of the expected kind.
-pub(crate) fn unexpected(reply: Reply) -> Failure {
-    match reply {
-        Reply::Failed(failure) => failure,
+pub(crate) fn unexpected(reply: impl Into<PlainReply>) -> Failure {
+    match reply.into() {
+        PlainReply::Failed(failure) => failure,
         _ => unexpected_reply(),
     }
 }

@@ -2,8 +2,8 @@
 
 use super::{Backend, Runtime, invalid, unexpected, unexpected_reply};
 use crate::message::{
-    Explained, Failure, FailureKind, Found, KeyOperation, Manifest, Missing, Part, PlainRead, Quorum, Reply, Request, Transaction,
-    Why,
+    Explained, Failure, FailureKind, Found, KeyOperation, Manifest, Missing, Part, PlainRead, PlainReply, PlainRequest, Quorum,
+    Transaction, Why,
 };
 use bytes::Bytes;
 use std::time::Duration;
@@ -75,13 +75,8 @@ impl Read {
             };
 
             match result {
-                // The coordinator predates this kind of read.
-                Err(failure)
-                    if failure.kind == FailureKind::BadRequest
-                        && matches!(part, Part::Sample(_) | Part::Cardinality(_) | Part::Ranks(_)) =>
-                {
-                    part = &Part::Whole
-                }
+                // The coordinator predates samples.
+                Err(failure) if failure.kind == FailureKind::BadRequest && matches!(part, Part::Sample(_)) => part = &Part::Whole,
                 Ok(Lookup::Found(found)) if self.consistency == Consistency::Strict => {
                     found.require_owners()?;
                     return Ok(Lookup::Found(found));
@@ -117,9 +112,9 @@ impl Read {
 
     /// The plain request for this read.
     #[inline]
-    pub(crate) fn into_request(self) -> Request {
+    pub(crate) fn into_request(self) -> PlainRequest {
         let Read { key, part, r, session, last_writer_wins, deadline_ms, wants_context, .. } = self;
-        PlainRead { key, part, r, session, last_writer_wins, deadline_ms, wants_context }.encode()
+        PlainRequest::Read(PlainRead { key, part, r, session, last_writer_wins, deadline_ms, wants_context })
     }
 
     fn with_part(&self, part: &Part) -> Read {
@@ -141,10 +136,10 @@ impl Read {
 
 impl Lookup {
     #[inline]
-    pub(crate) fn of(reply: Reply) -> Result<Lookup, Failure> {
+    pub(crate) fn of(reply: PlainReply) -> Result<Lookup, Failure> {
         match reply {
-            Reply::Found(found) => Ok(Lookup::Found(found)),
-            Reply::Missing(missing) => Ok(Lookup::Missing(missing)),
+            PlainReply::Found(found) => Ok(Lookup::Found(found)),
+            PlainReply::Missing(missing) => Ok(Lookup::Missing(missing)),
             other => Err(unexpected(other)),
         }
     }
@@ -170,8 +165,8 @@ impl Lookup {
 
 /// Asks every live peer for its versions of a path, and explains the result of reading it.
 pub(crate) async fn explain(backend: &impl Backend, key: Bytes, path: String, deadline_ms: u32) -> Result<Box<Explained>, Failure> {
-    match backend.call(Request::Why(Why { key, path, deadline_ms })).await {
-        Reply::Explained(explained) => Ok(explained),
+    match backend.call(PlainRequest::Why(Why { key, path, deadline_ms })).await {
+        PlainReply::Explained(explained) => Ok(explained),
         other => Err(unexpected(other)),
     }
 }

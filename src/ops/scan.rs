@@ -2,7 +2,7 @@
 
 use super::{Backend, unexpected};
 use crate::limits::SCAN_PAGE_KEYS_MAX;
-use crate::message::{DatabaseId, Failure, FailureKind, List, Quorum, Reply, Request};
+use crate::message::{DatabaseId, Failure, FailureKind, List, PlainReply, PlainRequest, Quorum};
 use bytes::Bytes;
 
 /// The position of a scan. It is not a snapshot, but it lists every key that exists throughout.
@@ -42,24 +42,17 @@ impl Scan {
 
     /// Fetches the page at this position. It may be repeated after a failure.
     pub async fn page(&self, backend: &impl Backend) -> Result<Page, ScanError> {
-        self.page_of(backend.call(Request::List(self.request())).await)
+        self.folders(backend, Bytes::new()).await
     }
 
-    /// Like [`Scan::page`], but with [`Backend::list_folders`].
-    #[cfg(feature = "server")]
+    /// Like [`Scan::page`], but may leave out the keys that equal an earlier one up to the first delimiter after the prefix.
     pub(crate) async fn folders(&self, backend: &impl Backend, delimiter: Bytes) -> Result<Page, ScanError> {
-        self.page_of(backend.list_folders(self.request(), delimiter).await)
-    }
-
-    fn request(&self) -> List {
         let Scan { prefix, after, page_keys: limit, r, deadline_ms } = self.clone();
-        List { prefix, after, limit, r, deadline_ms }
-    }
+        let list = List { prefix, after, limit, r, deadline_ms };
 
-    fn page_of(&self, reply: Reply) -> Result<Page, ScanError> {
-        match reply {
-            Reply::Listed(listed) if listed.more && listed.resume_after <= self.after => Err(ScanError::Stalled),
-            Reply::Listed(listed) => {
+        match backend.call(PlainRequest::Scan { list, delimiter }).await {
+            PlainReply::Listed(listed) if listed.more && listed.resume_after <= self.after => Err(ScanError::Stalled),
+            PlainReply::Listed(listed) => {
                 let next = listed.more.then(|| Scan { after: listed.resume_after, ..self.clone() });
                 Ok(Page { keys: listed.keys, next })
             }

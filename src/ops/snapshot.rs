@@ -1,9 +1,9 @@
 //! Reading and restoring keys in their lossless form.
 
-use super::{Backend, Lookup, Verdict, invalid};
+use super::{Backend, Consistency, Lookup, Part, Read, Verdict, invalid};
 use crate::message::{
-    Condition, ETag, Failure, FailureKind, Found, Get, KeyOperation, KeySnapshot, Mutation, Quorum, Request, RestoreMode, Restored,
-    Transaction, Value,
+    Condition, ETag, Failure, FailureKind, Found, KeyOperation, KeySnapshot, Mutation, Quorum, RestoreMode, Restored, Transaction,
+    Value,
 };
 use bytes::Bytes;
 
@@ -19,10 +19,8 @@ pub(crate) enum SnapshotRead {
 /// Reads a key's snapshot from `r` complete owners, unless it has more than `bytes_max` bytes. The flag is true if the
 /// coordinator has other clients.
 pub(crate) async fn read(backend: &impl Backend, key: Bytes, r: Quorum, bytes_max: u32) -> Result<(SnapshotRead, bool), Failure> {
-    let lookup = Lookup::of(backend.call(Request::Get(Get::snapshot(key, r, bytes_max))).await);
-    if let Ok(Lookup::Found(found)) = &lookup {
-        found.require_owners()?;
-    }
+    let lookup =
+        Read { part: Part::Snapshot { bytes_max }, r, consistency: Consistency::Strict, ..Read::of(key) }.send(backend).await;
 
     let has_clients = matches!(&lookup, Ok(Lookup::Found(found)) if found.reports_clients());
     let read = match lookup {

@@ -9,7 +9,9 @@ use crate::message::channel::{ChannelCall, ChannelReply};
 use crate::message::lock::{LockId, LockNeed, LockRequest};
 use crate::message::update::{Locking, UpdateCall, UpdateReply};
 use crate::message::values::BriefReply;
-use crate::message::{Failure, Found, Manifest, PlainRead, Reply, Request, Transaction, TransactionReply, Value};
+use crate::message::{
+    Failure, Found, Manifest, PlainRead, PlainReply, PlainRequest, Request, Transaction, TransactionReply, Value,
+};
 use crate::object::Publication;
 use bytes::Bytes;
 use std::cell::{Cell, RefCell};
@@ -25,7 +27,7 @@ pub(super) struct MockBackend(Rc<State>);
 
 #[derive(Default)]
 pub(super) struct State {
-    pub(super) replies: RefCell<VecDeque<Reply>>,
+    pub(super) replies: RefCell<VecDeque<PlainReply>>,
     pub(super) outcomes: RefCell<VecDeque<TransactionReply>>,
     pub(super) requests: RefCell<Vec<Request>>,
     pub(super) transactions: RefCell<Vec<Transaction>>,
@@ -46,7 +48,7 @@ impl std::ops::Deref for MockBackend {
 }
 
 pub(super) fn backend(
-    replies: impl IntoIterator<Item = Reply>,
+    replies: impl IntoIterator<Item = PlainReply>,
     outcomes: impl IntoIterator<Item = TransactionReply>,
 ) -> MockBackend {
     let backend = MockBackend::default();
@@ -79,8 +81,8 @@ pub(super) fn run<T>(operation: impl Future<Output = T>) -> T {
 impl Backend for MockBackend {
     type Runtime = MockBackend;
 
-    async fn call(&self, request: Request) -> Reply {
-        self.requests.borrow_mut().push(request);
+    async fn call(&self, request: PlainRequest) -> PlainReply {
+        self.requests.borrow_mut().push(request.into());
         self.replies.borrow_mut().pop_front().expect("a scripted reply")
     }
 
@@ -121,7 +123,7 @@ impl MockBackend {
         std::future::poll_fn(|_| if self.withholds_locks.get() { Poll::Pending } else { Poll::Ready(()) }).await;
     }
 
-    async fn call_all(&self, requests: impl Iterator<Item = Request>) -> Vec<BriefReply> {
+    async fn call_all(&self, requests: impl Iterator<Item = PlainRequest>) -> Vec<BriefReply> {
         let mut replies = Vec::new();
         for request in requests {
             replies.push(BriefReply::take(&mut self.call(request).await));
@@ -148,7 +150,7 @@ impl RedisBackend for MockBackend {
     }
 
     async fn read_all(&self, keys: Vec<Bytes>) -> Vec<BriefReply> {
-        self.call_all(keys.into_iter().map(|key| PlainRead::of_value(key).encode())).await
+        self.call_all(keys.into_iter().map(|key| PlainRequest::Read(PlainRead::of_value(key)))).await
     }
 
     async fn update_all(&self, call: UpdateCall) -> Vec<UpdateReply> {
@@ -161,8 +163,8 @@ impl RedisBackend for MockBackend {
             let mut machine = UpdateMachine::new(update, Isolation::Locked, call.r, call.w, self.wall_ms());
             replies.push(loop {
                 let answer = match machine.step() {
-                    Step::Read(read) => self.call(read.encode()).await.into(),
-                    Step::Write(write) => self.call(write.encode()).await.into(),
+                    Step::Read(read) => self.call(PlainRequest::Read(read)).await.into(),
+                    Step::Write(write) => self.call(PlainRequest::Write(write)).await.into(),
                     Step::Transact(transaction) => self.transact(transaction).await.into(),
                 };
                 if let Some(reply) = machine.advance(answer, self.wall_ms()) {
@@ -194,7 +196,7 @@ impl RedisBackend for MockBackend {
         self.transact(transaction).await
     }
 
-    async fn call_locked(&self, request: Request) -> Reply {
+    async fn call_locked(&self, request: PlainRequest) -> PlainReply {
         self.call(request).await
     }
 

@@ -5,7 +5,7 @@ use super::patch::{Patch, PatchError};
 use super::testing::{MockBackend, backend, found, run};
 use super::*;
 use crate::message::{
-    Body, Condition, ETag, Expiry, Failure, FailureKind, Found, KeyResult, Listed, Missing, Mutation, Quorum, Reply, Request,
+    Body, Condition, ETag, Expiry, Failure, FailureKind, Found, KeyResult, Listed, Missing, Mutation, PlainReply, Quorum, Request,
     TTL_ABSOLUTE, TransactionOutcome, TransactionReply, Value,
 };
 use crate::vclock::Path;
@@ -14,8 +14,8 @@ use std::time::Duration;
 
 const KEY: Bytes = Bytes::from_static(b"k");
 
-fn missing() -> Reply {
-    Reply::Missing(Missing { context: Bytes::new(), answered: 2 })
+fn missing() -> PlainReply {
+    PlainReply::Missing(Missing { context: Bytes::new(), answered: 2 })
 }
 
 fn failure(kind: FailureKind) -> Failure {
@@ -50,7 +50,7 @@ fn a_write_is_plain_unless_it_has_a_guard_or_an_expiry_that_only_a_transaction_c
         (Expiry::Never, Guard::of([Condition::Present]), None),
         (Expiry::Never, Guard { wants_value: true, ..Guard::default() }, None),
     ] {
-        let backend = backend([Reply::Failed(failure(FailureKind::Unknown))], [Err(failure(FailureKind::Unknown))]);
+        let backend = backend([PlainReply::Failed(failure(FailureKind::Unknown))], [Err(failure(FailureKind::Unknown))]);
         run(put(WriteOptions { expiry, guard, ..WriteOptions::default() }).send(&backend)).unwrap_err();
         match (&backend.requests.take()[..], &backend.transactions.take()[..]) {
             ([Request::Put(put)], []) => assert_eq!(Some(put.ttl_ms), plain_ttl_ms),
@@ -64,7 +64,7 @@ fn a_write_is_plain_unless_it_has_a_guard_or_an_expiry_that_only_a_transaction_c
 
 #[test]
 fn a_write_that_keeps_the_expiry_reads_it_first_and_is_plain() {
-    let backend = backend([missing(), Reply::Failed(failure(FailureKind::Unknown))], []);
+    let backend = backend([missing(), PlainReply::Failed(failure(FailureKind::Unknown))], []);
     run(put(WriteOptions { expiry: Expiry::Keep, ..WriteOptions::default() }).send(&backend)).unwrap_err();
     assert!(matches!(&backend.requests.take()[..], [Request::Get(_), Request::Put(_)]));
 }
@@ -87,24 +87,24 @@ fn a_strict_read_refuses_a_value_that_fallback_nodes_helped_to_find() {
     for (r, is_refused) in [(Quorum::Default, false), (Quorum::All, true)] {
         let mut read = Read::of(KEY);
         read.set_quorum(r);
-        assert_eq!(run(read.send(&backend([Reply::Found(found("1", 1))], []))).is_err(), is_refused);
+        assert_eq!(run(read.send(&backend([PlainReply::Found(found("1", 1))], []))).is_err(), is_refused);
     }
 }
 
 #[test]
 fn a_sample_that_an_older_coordinator_refuses_is_read_whole_once() {
-    let refused = || Reply::Failed(failure(FailureKind::BadRequest));
+    let refused = || PlainReply::Failed(failure(FailureKind::BadRequest));
     let read = Read { part: Part::SUMMARY, ..Read::of(KEY) };
     for (second, is_ok) in [(missing(), true), (refused(), false)] {
         let backend = backend([refused(), second], []);
         assert_eq!(run(read.send(&backend)).is_ok(), is_ok);
-        assert_eq!(backend.requests.take(), [read.clone().into_request(), Read::of(KEY).into_request()]);
+        assert_eq!(backend.requests.take(), [read.clone().into_request(), Read::of(KEY).into_request()].map(Request::from));
     }
 }
 
 #[test]
 fn a_scan_continues_after_an_empty_page_and_stops_if_its_cursor_does_not_advance() {
-    let empty_page = || Reply::Listed(Listed { keys: Vec::new(), more: true, resume_after: KEY });
+    let empty_page = || PlainReply::Listed(Listed { keys: Vec::new(), more: true, resume_after: KEY });
     let backend = backend([empty_page(), empty_page()], []);
     let next = run(Scan::of(Bytes::new()).page(&backend)).unwrap().next.unwrap();
     assert_eq!(next.after, KEY);

@@ -2,8 +2,8 @@
 
 use super::{Backend, Consistency, Part, Read, invalid, unexpected, unexpected_reply};
 use crate::message::{
-    Change, Condition, ETag, Expiry, Failure, KeyOperation, KeyRead, Mutation, PlainWrite, Quorum, Receipt, Reply, Request,
-    TTL_ABSOLUTE, Transaction, TransactionOutcome, WriteExpiry,
+    Change, Condition, ETag, Expiry, Failure, KeyOperation, KeyRead, Mutation, PlainReply, PlainRequest, PlainWrite, Quorum,
+    Receipt, TTL_ABSOLUTE, Transaction, TransactionOutcome, WriteExpiry,
 };
 use bytes::Bytes;
 
@@ -154,19 +154,26 @@ impl Write {
 
     /// Requires: a plain request can express the write.
     #[inline]
-    pub(crate) fn into_request(self) -> Request {
+    pub(crate) fn into_request(self) -> PlainRequest {
         debug_assert!(self.is_plain());
         let expiry = WriteExpiry::of(self.options.expiry);
         self.with_expiry(expiry)
     }
 
     #[inline]
-    fn with_expiry(self, expiry: WriteExpiry) -> Request {
+    fn with_expiry(self, expiry: WriteExpiry) -> PlainRequest {
         let Write { key, change, options: WriteOptions { context, w, strict, deadline_ms, wants_context, .. } } = self;
+
+        let wants_context = wants_context || !matches!(change, Change::Put(_));
+        let expiry = match change {
+            Change::Delete { .. } => WriteExpiry::Unset,
+            Change::Expire if expiry == WriteExpiry::Unset => WriteExpiry::Clear,
+            _ => expiry,
+        };
 
         // A client that can retry adds its own token.
         let retry = None;
-        PlainWrite { key, change, expiry, context, w, strict, deadline_ms, retry, wants_context }.encode()
+        PlainRequest::Write(PlainWrite { key, change, expiry, context, w, strict, deadline_ms, retry, wants_context })
     }
 
     fn into_transaction(self) -> Result<Transaction, Failure> {
@@ -196,10 +203,10 @@ impl Write {
 
 impl Written {
     #[inline]
-    pub(super) fn of(reply: Reply) -> Result<Written, Failure> {
+    pub(super) fn of(reply: PlainReply) -> Result<Written, Failure> {
         match reply {
-            Reply::Written(receipt) => Ok(Written::Plain(receipt)),
-            Reply::Missing(_) => Ok(Written::Missing),
+            PlainReply::Written(receipt) => Ok(Written::Plain(receipt)),
+            PlainReply::Missing(_) => Ok(Written::Missing),
             other => Err(unexpected(other)),
         }
     }

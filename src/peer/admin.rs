@@ -4,7 +4,7 @@ use super::request::admit::{Rejection, not_formed};
 use super::request::operation::{ReplyTo, send_reply, send_uncounted};
 use super::{Effect, Now, Peer};
 use crate::membership::{PROTOCOL, RingConfig, RingState};
-use crate::message::{FailureKind, Lsn, Reply, Request};
+use crate::message::{FailureKind, Lsn, PlainReply, PlainRequest};
 use crate::ring::{Change, ClusterId, MemberId, Placement, PlacementError};
 
 /// Why this peer cannot form a cluster.
@@ -21,17 +21,17 @@ enum FormError {
 }
 
 impl Peer {
-    pub(super) fn on_admin_request(&mut self, now: Now, to: ReplyTo, request: &Request, outbox: &mut Vec<Effect>) {
+    pub(super) fn on_admin_request(&mut self, now: Now, to: ReplyTo, request: &PlainRequest, outbox: &mut Vec<Effect>) {
         let (reply, after) = match request {
-            Request::Describe => (Reply::Description(self.description()), Lsn(0)),
-            Request::Status => (Reply::Status(Box::new(self.status(now))), Lsn(0)),
-            Request::Form(form) => match self.form(now, form.change.clone(), outbox) {
-                Ok(after) => (Reply::Formed, after),
+            PlainRequest::Describe => (PlainReply::Description(self.description()), Lsn(0)),
+            PlainRequest::Status => (PlainReply::Status(Box::new(self.status(now))), Lsn(0)),
+            PlainRequest::Form(form) => match self.form(now, form.change.clone(), outbox) {
+                Ok(after) => (PlainReply::Formed, after),
                 Err(error) => (Rejection(FailureKind::BadRequest, error.to_string(), 0).into(), Lsn(0)),
             },
-            Request::Ring => {
+            PlainRequest::Ring => {
                 // Every client asks when it connects, `henge form` included, so having no ring yet is not counted as a failure.
-                let reply = self.ring_table().map_or_else(|| not_formed(&self.env.cluster).into(), Reply::Ring);
+                let reply = self.ring_table().map_or_else(|| not_formed(&self.env.cluster).into(), PlainReply::Ring);
                 send_uncounted(&mut self.env.cx(now, outbox), to, reply, Lsn(0));
                 return;
             }

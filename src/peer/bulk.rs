@@ -3,8 +3,7 @@
 //! Later messages overtake them, so they are chosen by content and never by size: consensus and locks rely on the order of writes.
 
 use super::Peer;
-use super::request::DRAIN_NOTICE;
-use super::request::locked::key_of;
+use crate::message::forwarding::{ForwardBody, ForwardMessage};
 use crate::message::{Message, OperationId, is_chunk_key};
 use crate::ring::MemberId;
 use std::collections::VecDeque;
@@ -42,12 +41,22 @@ impl Peer {
             Message::Apply(apply) => {
                 is_chunk_key(&apply.key) || (apply.needs_sync() && self.repair.hints.is_delivery(apply.operation))
             }
-            // Draining needs a message that follows all earlier ones, in both queues.
-            Message::Forward(forward) => forward.operation == DRAIN_NOTICE || key_of(&forward.request).is_some_and(is_chunk_key),
-            Message::Forwarded(forwarded) => forwarded.operation == DRAIN_NOTICE || self.chunk_reads.take(to, forwarded.operation),
+            Message::Forward(request) => self.take_is_bulk_forwarding(to, &(**request).clone().into()),
+            Message::Forwarded(reply) => self.take_is_bulk_forwarding(to, &(**reply).clone().into()),
             Message::Fetched(fetched) => self.chunk_reads.take(to, fetched.operation),
             Message::Agreed(agreed) => self.chunk_reads.take(to, agreed.operation),
             _ => false,
+        }
+    }
+
+    /// Like [`Peer::take_is_bulk`].
+    #[inline]
+    pub(crate) fn take_is_bulk_forwarding(&mut self, to: &[MemberId], message: &ForwardMessage) -> bool {
+        match &message.body {
+            ForwardBody::Request(request, _) => request.key().is_some_and(|key| is_chunk_key(key)),
+            ForwardBody::Reply(_) => self.chunk_reads.take(to, message.id),
+            // Draining needs a message that follows all earlier ones, in both queues.
+            ForwardBody::Drain | ForwardBody::Drained => true,
         }
     }
 }

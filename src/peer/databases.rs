@@ -2,9 +2,8 @@
 
 use super::cluster::Cluster;
 use super::interface::Call;
-use super::request::locked::key_of;
 use crate::broken::mutant;
-use crate::message::{DatabaseId, Failure, FailureKind};
+use crate::message::{DatabaseId, Failure, FailureKind, PlainRequest};
 use crate::ring::database::PROTOCOL_DATABASES;
 
 #[inline]
@@ -29,6 +28,6 @@ fn leaves_default(call: &Call) -> bool {
         _ if let Some(transaction) = call.transaction() => {
             transaction.operations.iter().any(|operation| is_elsewhere(&operation.key))
         }
-        _ => call.request().and_then(key_of).is_some_and(is_elsewhere),
+        _ => call.request().and_then(PlainRequest::key).is_some_and(|key| is_elsewhere(key)),
     }
 }

@@ -4,20 +4,19 @@ use super::databases::check_databases;
 use super::env::Cx;
 use super::lock::choose_coordinator;
 use super::objects::check_access;
-use super::outgoing::{LockUse, abandoned};
+use super::outgoing::abandoned;
 use super::repair::clock_gaps::{on_actor_query, on_fence_request};
 use super::repair::corruption::REPAIR_TICKET;
 use super::replica::{Refusal, Task};
-use super::request::forward::{arrived_late, deduct_delay, must_return_if_held_up};
-use super::request::locked::{Locked, key_of};
-use super::request::operation::{ReplyTo, send_reply};
+use super::request::locked::Locked;
+use super::request::operation::ReplyTo;
 use super::update::{Runners, Updates};
 use super::{Call, Effect, Now, Origin, Peer, PeerMessage, State};
 use crate::membership::AdminRequest;
 use crate::message::channel::ChannelCall;
 use crate::message::folders::FolderAsk;
 use crate::message::lock::LockedCall;
-use crate::message::{Failure, FailureKind, Forward, Lsn, Message, Reply, Request, Transaction};
+use crate::message::{Failure, FailureKind, Lsn, Message, PlainRequest, Transaction};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{LookupHint, ReadFailure};
 use crate::vclock::Generation;
@@ -44,19 +43,12 @@ impl Peer {
             Call::Request(request) => self.on_request(now, ReplyTo::Client(from), request, lookup, outbox),
             Call::Admin(request) => self.on_ring_request(now, from, std::mem::replace(request, AdminRequest::Inspect), outbox),
             Call::Locked(_) => {
-                if let Call::Locked(call) = std::mem::replace(call, Call::Request(Request::Ring)) {
+                if let Call::Locked(call) = std::mem::replace(call, Call::Request(PlainRequest::Ring)) {
                     self.on_locked_call(now, from, *call, lookup, outbox);
                 }
             }
             Call::Reads(keys) => {
                 self.requests.read_values(&mut self.env.cx(now, outbox), &mut self.replica, from, std::mem::take(keys))
-            }
-            Call::Folders(list, delimiter) => {
-                let cx = &mut self.env.cx(now, outbox);
-                if let Err(rejection) = self.requests.start_scan(cx, &self.replica, ReplyTo::Client(from), list, delimiter.clone())
-                {
-                    send_reply(cx, ReplyTo::Client(from), rejection.into(), Lsn(0));
-                }
             }
             Call::Channels(call) => {
                 self.channels.on_call(&mut self.env.cx(now, outbox), from, std::mem::replace(call, ChannelCall::ListTopics))
@@ -104,7 +96,7 @@ impl Peer {
                 self.transactions.on_request(cx, &self.replica, &mut self.requests, from, transaction, Some(need))
             }
             LockedCall::Run(request) => {
-                let partition = lookup.partition.unwrap_or_else(|| cx.cluster.partition_of(key_of(&request).unwrap_or_default()));
+                let partition = lookup.partition.unwrap_or_else(|| cx.cluster.partition_of(request.key().map_or(&[], |key| key)));
                 let locked = Locked { coordinator: choose_coordinator(cx, partition), digest: None };
                 self.requests.admit(cx, &mut self.replica, ReplyTo::Client(from), request, lookup, Some(&locked));
             }
@@ -122,9 +114,11 @@ impl Peer {
         outbox: &mut Vec<Effect>,
     ) {
         let is_accepted = match message {
-            PeerMessage::Data(_) | PeerMessage::PartialFetch(_) | PeerMessage::Values(_) | PeerMessage::Folders(_) => {
-                self.accepts_from(from, generation)
-            }
+            PeerMessage::Data(_)
+            | PeerMessage::Forwarding(_)
+            | PeerMessage::PartialFetch(_)
+            | PeerMessage::Values(_)
+            | PeerMessage::Folders(_) => self.accepts_from(from, generation),
             PeerMessage::Consensus(_) => self.env.cluster.is_linked(from, generation) && self.accepts_from(from, generation),
             PeerMessage::Control(_)
             | PeerMessage::Lock(_)
@@ -142,11 +136,13 @@ impl Peer {
         let cx = &mut self.env.cx(now, outbox);
         let message = match message {
             PeerMessage::Data(message) => message,
+            PeerMessage::Forwarding(mut message) => {
+                return self.on_forwarding(now, from, &mut message, LookupHint::default(), outbox);
+            }
             PeerMessage::PartialFetch(partial) => return self.replica.on_fetch(cx, from, partial.fetch, Some(partial.selection)),
             PeerMessage::Consensus(message) if self.transactions.is_repeated(from, generation, &message) => return,
             PeerMessage::Consensus(message) => {
-                let Peer { transactions, replica, requests, locks, .. } = self;
-                return transactions.on_message(cx, replica, requests, locks, from, *message);
+                return self.transactions.on_message(cx, &mut self.replica, &mut self.requests, from, *message);
             }
             PeerMessage::Folders(request) => return self.replica.on_scan_request(cx, from, &request),
             PeerMessage::Retired(retirements) => return self.on_retirements(now, from, &retirements),
@@ -166,7 +162,7 @@ impl Peer {
             Message::ScanAsk(scan) => {
                 self.replica.on_scan_request(cx, from, &FolderAsk { scan, delimiter: Bytes::new(), wall_ms: now.wall_ms })
             }
-            Message::Forward(mut forward) => self.on_forward(now, from, &mut forward, LookupHint::default(), outbox),
+            Message::Forward(_) | Message::Forwarded(_) => self.on_message(now, from, generation, message.into(), outbox),
             Message::Applied(applied) => {
                 cx.latency.on_applied(from);
                 for id in &applied.operations {
@@ -192,7 +188,6 @@ impl Peer {
             }
             Message::Confirmed(confirmed) => self.requests.on_confirmed(cx, &mut self.replica, from, &confirmed),
             Message::ScanPage(page) => self.requests.on_scan_page(cx, &mut self.replica, from, page),
-            Message::Forwarded(forwarded) => self.requests.on_forwarded(cx, &mut self.replica, from, *forwarded),
             Message::FenceAsk(request) => on_fence_request(cx, &mut self.replica, from, &request),
             Message::FencePromise(promise) => {
                 for partition in self.repair.anti_entropy.on_fence_promise(cx, from, &promise) {
@@ -208,60 +203,20 @@ impl Peer {
         }
     }
 
-    /// Handles a forwarded request, and may move out of it. `lookup` is the prefetched lookup of its key.
-    pub(super) fn on_forward(
+    /// Handles a request from a client or a forwarding peer, and may move out of it. `lookup` is the prefetched lookup of its key.
+    #[inline]
+    pub(super) fn on_request(
         &mut self,
         now: Now,
-        from: MemberId,
-        forward: &mut Forward,
+        to: ReplyTo,
+        request: &mut PlainRequest,
         lookup: LookupHint,
         outbox: &mut Vec<Effect>,
     ) {
-        if let Request::Get(get) = &forward.request {
-            self.chunk_reads.on_request(from, forward.operation, &get.key);
-        }
-        self.requests.on_forward(&mut self.env.cx(now, outbox), from, forward.operation);
-
-        let to = ReplyTo::Peer(from, forward.operation);
-        // Take the announcement before any early return, so that a late request does not leave it behind.
-        let lock = self.locks.announcements.take(from, forward.operation);
-        if lock.is_some() {
-            // The sender's next write may go to another owner, so it needs the timestamp of this one.
-            self.env.outgoing.delegating_holders.insert(from);
-        }
-
-        let cx = &mut self.env.cx(now, outbox);
-        if !deduct_delay(cx, from, &mut forward.request) {
-            // Another attempt of the same write may have been applied.
-            send_reply(cx, to, Reply::Failed(arrived_late(cx.cluster, FailureKind::Unknown)), Lsn(0));
-            return;
-        }
-
-        if cx.interruptions.is_recent() && must_return_if_held_up(cx, from, &mut forward.request) {
-            send_reply(cx, to, Reply::Failed(arrived_late(cx.cluster, FailureKind::Unavailable)), Lsn(0));
-            return;
-        }
-
-        match lock {
-            Some(LockUse::Acquire) if let Request::Put(put) = &forward.request => {
-                self.locks.on_handover(cx, from, forward.operation, put)
-            }
-            Some(LockUse::Held { digest }) if key_of(&forward.request).is_some() => {
-                let locked = Locked { coordinator: None, digest };
-                self.requests.admit(cx, &mut self.replica, to, take(&mut forward.request), lookup, Some(&locked));
-            }
-            _ => self.on_request(now, to, &mut forward.request, lookup, outbox),
-        }
-    }
-
-    /// Handles a request from a client or a forwarding peer, and may move out of it. `lookup` is the prefetched lookup of its key.
-    #[inline]
-    fn on_request(&mut self, now: Now, to: ReplyTo, request: &mut Request, lookup: LookupHint, outbox: &mut Vec<Effect>) {
-        match request {
-            Request::Describe | Request::Status | Request::Form(_) | Request::Ring => {
-                self.on_admin_request(now, to, request, outbox)
-            }
-            _ => self.requests.admit(&mut self.env.cx(now, outbox), &mut self.replica, to, take(request), lookup, None),
+        if request.is_admin() {
+            self.on_admin_request(now, to, request, outbox);
+        } else {
+            self.requests.admit(&mut self.env.cx(now, outbox), &mut self.replica, to, request.take(), lookup, None);
         }
     }
 
@@ -430,9 +385,4 @@ impl Peer {
             self.start_queued_repairs(now, outbox);
         }
     }
-}
-
-/// Moves a request out of its event.
-fn take(request: &mut Request) -> Request {
-    std::mem::replace(request, Request::Ring)
 }

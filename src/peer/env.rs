@@ -95,12 +95,6 @@ impl Cx<'_> {
         self.outgoing.send_consensus(self.cluster, to.into_iter().collect(), message, self.outbox);
     }
 
-    /// A lock message with nothing but the hybrid clock.
-    #[inline]
-    pub fn clock_message(&mut self) -> LockMessage {
-        LockMessage { time: self.clock.next(self.now.wall_ms), ..LockMessage::default() }
-    }
-
     /// Sends a lock message at once, ahead of the queued messages.
     #[inline]
     pub fn send_lock_message(&mut self, to: MemberId, message: LockMessage) {

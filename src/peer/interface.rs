@@ -4,12 +4,13 @@ use crate::consensus::ConsensusMessage;
 use crate::membership::{AdminReply, AdminRequest, Control};
 use crate::message::channel::{ChannelCall, ChannelEnvelope, ChannelReply, Delivery, SubscriberId};
 use crate::message::folders::FolderAsk;
+use crate::message::forwarding::ForwardMessage;
 use crate::message::heartbeat::Heartbeat;
 use crate::message::key_group::Retirements;
 use crate::message::lock::{LockId, LockMessage, LockedCall};
 use crate::message::update::{UpdateCall, UpdateReply};
 use crate::message::values::{BriefReply, ValueMessage};
-use crate::message::{Failure, List, Lsn, Message, PartialFetch, Recipients, Reply, Request, Transaction, TransactionReply};
+use crate::message::{Failure, Lsn, Message, PartialFetch, PlainReply, PlainRequest, Recipients, Transaction, TransactionReply};
 use crate::ring::MemberId;
 use crate::storage::{DiskDone, DiskJob};
 use crate::vclock::{Actor, Generation};
@@ -145,7 +146,7 @@ pub enum Effect {
 #[non_exhaustive]
 pub enum Call {
     /// A plain request.
-    Request(Request),
+    Request(PlainRequest),
     /// A transaction.
     Transaction(Transaction),
     /// A request about the ring. It must be alone in its batch, because a new configuration takes effect at the batch's end.
@@ -156,8 +157,6 @@ pub enum Call {
     Reads(Vec<Bytes>),
     /// A local frontend's updates.
     Updates(UpdateCall),
-    /// A local frontend's scan with this delimiter, which may leave out all but the first key of a folder.
-    Folders(List, Bytes),
     /// A local frontend's publication or subscription.
     Channels(ChannelCall),
 }
@@ -167,8 +166,8 @@ pub enum Call {
 #[non_exhaustive]
 #[allow(clippy::large_enum_variant, reason = "almost all are replies to requests")]
 pub enum Response {
-    /// To a plain request, or a scan of folders.
-    Request(Reply),
+    /// To a plain request.
+    Request(PlainReply),
     /// To a transaction.
     Transaction(TransactionReply),
     /// To a request about the ring.
@@ -187,8 +186,10 @@ pub enum Response {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum PeerMessage {
-    /// Replication, reads, forwarding, repair and gossip.
+    /// Replication, reads, repair and gossip.
     Data(Message),
+    /// A forwarded request or its reply. The driver translates it for a link below protocol 7.
+    Forwarding(Box<ForwardMessage>),
     /// A read of part of a collection, from protocol 4 on.
     PartialFetch(PartialFetch),
     /// A transaction or a step of its round, from protocol 3 on.
@@ -241,24 +242,41 @@ impl PeerMessage {
     }
 }
 
+impl From<Message> for PeerMessage {
+    /// Translates the forwarding of an older link.
+    #[inline]
+    fn from(message: Message) -> PeerMessage {
+        match message {
+            Message::Forward(request) => ForwardMessage::from(*request).into(),
+            Message::Forwarded(reply) => ForwardMessage::from(*reply).into(),
+            other => PeerMessage::Data(other),
+        }
+    }
+}
+
+impl From<ForwardMessage> for PeerMessage {
+    #[inline]
+    fn from(message: ForwardMessage) -> PeerMessage {
+        PeerMessage::Forwarding(Box::new(message))
+    }
+}
+
 impl Effect {
     /// Sends a message to one member.
     #[inline]
-    pub(super) fn send(to: MemberId, message: Message, after: Lsn) -> Effect {
-        Effect::Send { to: smallvec![to], message: PeerMessage::Data(message), after }
+    pub(super) fn send(to: MemberId, message: impl Into<PeerMessage>, after: Lsn) -> Effect {
+        Effect::Send { to: smallvec![to], message: message.into(), after }
     }
 }
 
 impl Call {
     /// The plain request that it runs.
     #[inline]
-    pub(crate) fn request(&self) -> Option<&Request> {
+    pub(crate) fn request(&self) -> Option<&PlainRequest> {
         match self {
             Call::Request(request) => Some(request),
             Call::Locked(call) => call.request(),
-            Call::Transaction(_) | Call::Admin(_) | Call::Reads(_) | Call::Updates(_) | Call::Folders(..) | Call::Channels(_) => {
-                None
-            }
+            Call::Transaction(_) | Call::Admin(_) | Call::Reads(_) | Call::Updates(_) | Call::Channels(_) => None,
         }
     }
 
@@ -276,7 +294,7 @@ impl Call {
     #[inline]
     pub(crate) fn is_write(&self) -> bool {
         matches!(self, Call::Updates(_))
-            || matches!(self.request(), Some(Request::Put(_) | Request::Remove(_) | Request::Update(_) | Request::Expire(_)))
+            || matches!(self.request(), Some(PlainRequest::Write(_)))
             || self.transaction().is_some_and(|transaction| !transaction.is_read_only())
     }
 
@@ -295,7 +313,7 @@ impl Call {
         match self {
             Call::Locked(_) if self.transaction().is_some() => Response::Transaction(Err(failure)),
             Call::Locked(call) if call.request().is_none() => Response::Locked,
-            Call::Request(_) | Call::Locked(_) | Call::Folders(..) => Response::Request(Reply::Failed(failure)),
+            Call::Request(_) | Call::Locked(_) => Response::Request(PlainReply::Failed(failure)),
             Call::Updates(_) => Response::Updates(vec![failure.into(); self.weight()]),
             Call::Reads(_) => Response::Values(vec![failure.into(); self.weight()]),
             Call::Transaction(_) => Response::Transaction(Err(failure)),

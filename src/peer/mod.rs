@@ -24,6 +24,7 @@ mod dispatch;
 mod env;
 mod evict;
 pub(crate) mod eviction;
+mod forwarding;
 pub(crate) mod interface;
 mod lock;
 mod members;
@@ -184,9 +185,9 @@ impl Peer {
                     self.replica.apply_all(&mut self.env.cx(now, outbox), *from, message.applies(), lookup);
                 }
             }
-            Event::Message { from, generation, message: PeerMessage::Data(Message::Forward(forward)) } if is_running => {
+            Event::Message { from, generation, message: PeerMessage::Forwarding(message) } if is_running => {
                 if self.accepts_from(*from, *generation) {
-                    self.on_forward(now, *from, forward, lookup.first().copied().unwrap_or_default(), outbox);
+                    self.on_forwarding(now, *from, message, lookup.first().copied().unwrap_or_default(), outbox);
                 }
             }
             _ => self.handle_owned(now, std::mem::replace(event, Event::Wake), outbox),

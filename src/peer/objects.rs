@@ -9,8 +9,8 @@ use crate::consensus::PROTOCOL_TRANSACTIONS;
 use crate::limits::SCAN_PAGE_KEYS_MAX;
 use crate::message::key_group::{KeyGroup, ObjectChanges, PROTOCOL_RETIRED, Retirements};
 use crate::message::{
-    Expire, Failure, FailureKind, Get, KeyOperation, Lsn, Mutation, ObjectId, PROTOCOL_ATTRIBUTES, PROTOCOL_SPREAD, Remove,
-    Request, Update, Why, check_no_manifest, check_unreserved,
+    Body, Failure, FailureKind, KeyOperation, Lsn, ObjectId, PROTOCOL_ATTRIBUTES, PROTOCOL_SPREAD, PlainRead, PlainRequest, Why,
+    check_no_manifest, check_unreserved,
 };
 use crate::ring::{MemberId, PartitionId};
 use bytes::Bytes;
@@ -98,7 +98,7 @@ impl Peer {
         mutant!(AttributesUngated, return Ok(()));
         let uses_attributes = || match call.transaction() {
             Some(transaction) => transaction.uses_attributes(),
-            None => matches!(call.request(), Some(Request::Put(put)) if put.body.has_attributes()),
+            None => matches!(call.request(), Some(PlainRequest::Write(write)) if write.body().is_some_and(Body::has_attributes)),
         };
         if self.topology().is_none_or(|topology| topology.config().allows_attributes()) || !uses_attributes() {
             return Ok(());
@@ -127,15 +127,13 @@ pub(super) fn check_access(cluster: &Cluster, from: Origin, call: &Call) -> Resu
 }
 
 #[inline]
-fn check_request(request: &Request) -> Result<(), Failure> {
+fn check_request(request: &PlainRequest) -> Result<(), Failure> {
     match request {
-        Request::Put(put) => check_unreserved(&put.key, Some(&put.body)),
-        Request::Get(Get { key, .. })
-        | Request::Remove(Remove { key, .. })
-        | Request::Update(Update { key, .. })
-        | Request::Expire(Expire { key, .. })
-        | Request::Why(Why { key, .. }) => check_unreserved(key, None),
-        Request::List(_) | Request::Ring | Request::Status | Request::Describe | Request::Form(_) => Ok(()),
+        PlainRequest::Write(write) => check_unreserved(&write.key, write.body()),
+        PlainRequest::Read(PlainRead { key, .. }) | PlainRequest::Why(Why { key, .. }) => check_unreserved(key, None),
+        PlainRequest::Scan { .. } | PlainRequest::Ring | PlainRequest::Status | PlainRequest::Describe | PlainRequest::Form(_) => {
+            Ok(())
+        }
     }
 }
 
@@ -143,10 +141,10 @@ fn check_operation(operation: &KeyOperation) -> Result<(), Failure> {
     if operation.is_eviction() {
         return Err(Failure::new(FailureKind::BadRequest, "only peers evict keys; delete the key instead"));
     }
-    if let Some(Mutation::Restore(packed, _)) = &operation.mutation {
+    if let Some((packed, _)) = operation.restored() {
         check_no_manifest(packed)?;
     }
-    check_unreserved(&operation.key, operation.mutation.as_ref().and_then(Mutation::body))
+    check_unreserved(&operation.key, operation.body())
 }
 
 /// Suspends the object layer while an older peer is linked, which would expose internal keys and accept forged manifests.

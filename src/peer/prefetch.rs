@@ -2,7 +2,8 @@
 
 use super::{Call, Event, Peer, PeerMessage};
 use crate::consensus::ConsensusMessage;
-use crate::message::{Agreed, Applied, Fetch, FetchMode, Fetched, Get, Message, Put, Quorum, Request, Update};
+use crate::message::forwarding::ForwardBody;
+use crate::message::{Agreed, Applied, Change, Fetch, FetchMode, Fetched, Message, OperationId, PlainRequest, Quorum};
 use crate::ring::{PartitionId, Placement};
 use crate::storage::{DiskDone, LookupHint, RecordRead};
 use std::slice;
@@ -32,15 +33,7 @@ impl Peer {
     pub fn prefetch_batch<'a>(&'a self, events: impl Iterator<Item = &'a Event> + Clone) -> LookupHints {
         let Some(placement) = self.env.cluster.placement() else { return LookupHints::default() };
 
-        let operation_ids = events.clone().flat_map(|event| match data_message(event) {
-            Some(Message::Applied(Applied { operations, .. })) => operations.as_slice(),
-            Some(Message::Fetched(Fetched { operation, .. }) | Message::Agreed(Agreed { operation, .. })) => {
-                slice::from_ref(operation)
-            }
-            Some(Message::Forwarded(forwarded)) => slice::from_ref(&forwarded.operation),
-            _ => &[],
-        });
-        self.requests.prefetch(operation_ids);
+        self.requests.prefetch(events.clone().flat_map(answered_operations));
 
         // The keys, and whether their values are read.
         let keys = events.flat_map(|event| {
@@ -59,8 +52,8 @@ impl Peer {
                 (key, *mode == FetchMode::Full)
             }
             Event::Call { call: Call::Request(request), .. } => return self.key_of_request(request, placement),
-            Event::Message { message: PeerMessage::Data(Message::Forward(forward)), .. } => {
-                return self.key_of_request(&forward.request, placement);
+            Event::Message { message: PeerMessage::Forwarding(message), .. } => {
+                return self.key_of_request(message.request()?, placement);
             }
             Event::Message { message: PeerMessage::Consensus(message), .. } => match &**message {
                 ConsensusMessage::Attempt { transaction, .. } => (&transaction.operations.first()?.key, true),
@@ -75,24 +68,40 @@ impl Peer {
     }
 
     #[inline]
-    fn key_of_request<'a>(&self, request: &'a Request, placement: &Placement) -> Option<(PartitionId, &'a [u8], bool)> {
-        let (Request::Put(Put { key, .. }) | Request::Update(Update { key, .. }) | Request::Get(Get { key, .. })) = request else {
-            return None;
+    fn key_of_request<'a>(&self, request: &'a PlainRequest, placement: &Placement) -> Option<(PartitionId, &'a [u8], bool)> {
+        let (key, is_read) = match request {
+            PlainRequest::Read(read) => (&read.key, true),
+            PlainRequest::Write(write) => (&write.key, !matches!(write.change, Change::Put(_) | Change::Delete { .. })),
+            _ => return None,
         };
 
         let partition = placement.partition(key);
         // Reads that wait for a partition digest are looked up later, when their responses are built.
         let is_later = match request {
-            Request::Get(get) => {
-                get.r != Quorum::Exactly(1) && self.requests.hashes.is_idle(self.env.now, &self.replica, partition)
+            PlainRequest::Read(read) => {
+                read.r != Quorum::Exactly(1) && self.requests.hashes.is_idle(self.env.now, &self.replica, partition)
             }
             _ => false,
         };
-        Some((partition, if is_later { &[] } else { key }, !matches!(request, Request::Put(_))))
+        Some((partition, if is_later { &[] } else { key }, is_read))
     }
 }
 
 #[inline]
 fn data_message(event: &Event) -> Option<&Message> {
     if let Event::Message { message: PeerMessage::Data(message), .. } = event { Some(message) } else { None }
+}
+
+/// The operations of this peer to which an event responds.
+#[inline]
+fn answered_operations(event: &Event) -> &[OperationId] {
+    let Event::Message { message, .. } = event else { return &[] };
+    match message {
+        PeerMessage::Data(Message::Applied(Applied { operations, .. })) => operations,
+        PeerMessage::Data(Message::Fetched(Fetched { operation, .. }) | Message::Agreed(Agreed { operation, .. })) => {
+            slice::from_ref(operation)
+        }
+        PeerMessage::Forwarding(message) if matches!(message.body, ForwardBody::Reply(_)) => slice::from_ref(&message.id),
+        _ => &[],
+    }
 }

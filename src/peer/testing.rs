@@ -5,7 +5,7 @@ pub(super) use crate::message::{
     Body, Failure, Form, Found, Get, Message, PatchBody, Put, Quorum, Receipt, Remove, Reply, Request, Update,
 };
 pub(super) use crate::message::{List, Retry, SyncMode, Value};
-use crate::message::{Recipients, Transaction, TransactionReply};
+use crate::message::{Part, Recipients, Transaction, TransactionReply};
 pub(super) use crate::ring::{Change, ClusterId, Founder, MemberId, PartitionId};
 pub(super) use crate::storage::memory_disk::MemoryDisk;
 pub(super) use crate::storage::{OpenFiles, OpenOptions, Store, StoreOptions, execute};
@@ -185,7 +185,7 @@ impl TestCluster {
             let from = (peer.identity().member, peer.identity().start);
             let durable = peer.durable_lsn();
             let mut jobs = Vec::new();
-            for effect in std::mem::take(&mut machine.held) {
+            for effect in std::mem::take(&mut machine.held).into_iter().flat_map(in_released_form) {
                 match effect {
                     Effect::Send { to, message: PeerMessage::Data(message), after } if after <= durable => {
                         for to in to {
@@ -201,7 +201,7 @@ impl TestCluster {
                         }
                     }
                     Effect::Respond { to, response: Response::Request(reply), after } if after <= durable => {
-                        drop(self.replies.insert(to.request, reply))
+                        drop(self.replies.insert(to.request, reply.into()))
                     }
                     Effect::Respond { to, response: Response::Values(replies), after } if after <= durable => {
                         drop(self.brief_replies.insert(to.request, replies))
@@ -211,7 +211,7 @@ impl TestCluster {
                     }
                     Effect::Respond { to, response: Response::Locked, .. } => {
                         if let Some(request) = self.after_lock.remove(&to.request) {
-                            let call = Call::Locked(Box::new(crate::message::lock::LockedCall::Run(request)));
+                            let call = Call::Locked(Box::new(crate::message::lock::LockedCall::Run(request.into())));
                             self.step(node, Event::Call { from: to, call });
                         }
                     }
@@ -361,6 +361,15 @@ impl TestCluster {
     }
 }
 
+/// Makes forwarding a [`Message`], which filters can see.
+fn in_released_form(effect: Effect) -> Vec<Effect> {
+    let Effect::Send { to, message: PeerMessage::Forwarding(message), after } = effect else { return vec![effect] };
+    let (announcement, message) = message.into_released();
+
+    let messages = announcement.map(Box::new).map(PeerMessage::Lock).into_iter().chain([PeerMessage::Data(message)]);
+    messages.map(|message| Effect::Send { to: to.clone(), message, after }).collect()
+}
+
 /// Handles an event as a batch of its own.
 pub(super) fn step(peer: &mut Peer, now: Now, mut event: Event, outbox: &mut Vec<Effect>) {
     peer.handle_event(now, &mut event, &mut LookupHints::default(), outbox);
@@ -368,11 +377,11 @@ pub(super) fn step(peer: &mut Peer, now: Now, mut event: Event, outbox: &mut Vec
 }
 
 pub(super) fn received(from: MemberId, generation: Generation, message: Message) -> Event {
-    Event::Message { from, generation, message: PeerMessage::Data(message) }
+    Event::Message { from, generation, message: message.into() }
 }
 
 pub(super) fn requested(from: Origin, request: Request) -> Event {
-    Event::Call { from, call: Call::Request(request) }
+    Event::Call { from, call: Call::Request(request.into()) }
 }
 
 pub(super) fn put(key: &str, json: &str, context: &Bytes) -> Request {
@@ -399,6 +408,10 @@ pub(super) fn get(key: &str, path: &str) -> Request {
         deadline_ms: 0,
         wants_context: true,
     })
+}
+
+pub(super) fn get_snapshot(key: &str, bytes_max: u32) -> Request {
+    get(key, &Part::Snapshot { bytes_max }.to_text())
 }
 
 pub(super) fn set(key: &str, path: &str, json: &str, context: &Bytes) -> Request {

@@ -13,7 +13,7 @@ use super::streams::{Transfer, serve_stream};
 use crate::abandonment::ConnectionWatch;
 use crate::auth::{AccessRequest, Action};
 use crate::limits;
-use crate::message::restart::PROTOCOL_DISMISSAL;
+use crate::message::released::PROTOCOL_DISMISSAL;
 use crate::message::{Failure, FailureKind};
 use crate::peer::{Call, Response};
 use crate::transport::linger;
@@ -223,7 +223,7 @@ fn submit_request(driver: &mut Driver, frame: &Frame, client: Client<'_>) -> Res
         }
     } else {
         match decode_request(frame) {
-            Ok(request) => driver.on_client_call(client, watch, frame.id(), Call::Request(request)),
+            Ok(request) => driver.on_client_call(client, watch, frame.id(), Call::Request(request.into())),
             Err(error) => driver.fail_request(client, frame.id(), error.failure().ok_or(error)?),
         }
     }

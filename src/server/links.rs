@@ -11,9 +11,9 @@ use crate::peer::{Event, NodeIdentity, PeerMessage};
 use crate::ring::MemberId;
 use crate::vclock::Generation;
 use crate::wire::{
-    ExtensionError, ExtensionKind, Reassembly, RefusalCode, WireError, decode_batch, decode_channels, decode_consensus,
-    decode_control, decode_folders, decode_frontend_addresses, decode_heartbeat, decode_lock, decode_message, decode_partial_fetch,
-    decode_retired, decode_token_sync, decode_values,
+    ExtensionError, ExtensionKind, Reassembly, RefusalCode, WireError, decode_channels, decode_consensus, decode_control,
+    decode_folders, decode_forwarding, decode_frontend_addresses, decode_heartbeat, decode_lock, decode_message,
+    decode_mixed_batch, decode_partial_fetch, decode_retired, decode_token_sync, decode_values,
 };
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -110,10 +110,12 @@ fn submit_frames(
         let received = |message| Event::Message { from: member, generation, message };
         if ExtensionKind::Batch.matches(&frame, protocol) {
             // An earlier message may make the peer notice a long pause, and close its links.
-            for message in decode_batch(&frame).take_while(|_| !connection.is_closed()) {
-                driver.on_link_message(member, generation, PeerMessage::Data(message?));
+            for message in decode_mixed_batch(&frame, protocol).take_while(|_| !connection.is_closed()) {
+                driver.on_link_message(member, generation, message?);
                 messages += 1;
             }
+        } else if ExtensionKind::Forwarding.matches(&frame, protocol) {
+            driver.on_link_message(member, generation, decode_forwarding(&frame)?.into());
         } else if ExtensionKind::Consensus.matches(&frame, protocol) {
             let message = decode_consensus(&frame)?;
             driver.on_link_message(member, generation, PeerMessage::Consensus(Box::new(message)));
@@ -141,7 +143,7 @@ fn submit_frames(
             driver.on_token_sync(member, &decode_token_sync(&frame)?);
         } else {
             let message = decode_message(&frame)?;
-            driver.on_link_message(member, generation, PeerMessage::Data(message));
+            driver.on_link_message(member, generation, message.into());
         }
 
         // A batch is limited only in its number of messages, and holds all their frames until it runs.

@@ -17,7 +17,7 @@ use crate::message::channel::{ChannelCall, ChannelReply};
 use crate::message::lock::{LockId, LockNeed, LockRequest, LockedCall};
 use crate::message::update::{Locking, UpdateCall, UpdateReply};
 use crate::message::values::BriefReply;
-use crate::message::{DatabaseId, Failure, List, Reply, Request, Transaction, TransactionReply};
+use crate::message::{DatabaseId, Failure, PlainReply, PlainRequest, Reply, Request, Transaction, TransactionReply};
 use crate::peer::Call;
 use crate::ring::MemberId;
 use crate::ring::database::DatabaseSize;
@@ -70,21 +70,21 @@ pub(crate) struct PendingReply<'a>(Pending<'a>);
 
 #[derive(Debug)]
 enum Pending<'a> {
-    Ready(Option<Box<Reply>>),
+    Ready(Option<Box<PlainReply>>),
     Submitted { ticket: Ticket<&'a Port>, client: &'a LocalClient, is_write: bool },
 }
 
-impl From<Reply> for PendingReply<'_> {
-    fn from(reply: Reply) -> Self {
+impl From<PlainReply> for PendingReply<'_> {
+    fn from(reply: PlainReply) -> Self {
         PendingReply(Pending::Ready(Some(Box::new(reply))))
     }
 }
 
 impl Future for PendingReply<'_> {
-    type Output = Reply;
+    type Output = PlainReply;
 
     #[inline]
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Reply> {
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<PlainReply> {
         Poll::Ready(match &mut self.0 {
             Pending::Ready(reply) => *reply.take().expect("a future is not polled after it completes"),
             Pending::Submitted { ticket, client, is_write } => {
@@ -242,23 +242,18 @@ impl LocalClient {
     /// Sends a request to the local peer and waits for the response, which arrives within the request's timeout. Errors are
     /// returned as `Reply::Failed`. Dropping the future does not cancel a submitted request.
     pub async fn call(&self, request: Request) -> Reply {
-        self.submit(request).await
+        self.submit(request.into()).await.into()
     }
 
     /// Like [`LocalClient::call`], but submits the request at once, so that the future need not hold it.
     #[inline]
-    pub(crate) fn submit(&self, request: Request) -> PendingReply<'_> {
+    pub(crate) fn submit(&self, request: PlainRequest) -> PendingReply<'_> {
         self.submit_as(request, |request| Work::Call(Box::new(Call::Request(request))))
     }
 
     /// Like [`LocalClient::submit`], for a read or write under a lock that the caller has.
-    pub(crate) fn submit_locked(&self, request: Request) -> PendingReply<'_> {
+    pub(crate) fn submit_locked(&self, request: PlainRequest) -> PendingReply<'_> {
         self.submit_as(request, |request| Work::Locked(Box::new(LockedCall::Run(request))))
-    }
-
-    /// Like [`LocalClient::submit`], for a scan that needs only one key of each folder.
-    pub(crate) fn submit_folders(&self, list: List, delimiter: Bytes) -> PendingReply<'_> {
-        self.submit_as(Request::List(list.clone()), |_| Work::Call(Box::new(Call::Folders(list, delimiter))))
     }
 
     /// Submits reads as one call. If one is not allowed, all fail.
@@ -344,12 +339,11 @@ impl LocalClient {
     }
 
     #[inline]
-    fn submit_as(&self, request: Request, into_work: impl FnOnce(Request) -> Work) -> PendingReply<'_> {
-        if let Err(failure) = self.principal().authorize(Action::of_request(&request)) {
-            return Reply::Failed(failure).into();
+    fn submit_as(&self, request: PlainRequest, into_work: impl FnOnce(PlainRequest) -> Work) -> PendingReply<'_> {
+        if let Err(failure) = self.principal().authorize(Action::of_plain_request(&request)) {
+            return PlainReply::Failed(failure).into();
         }
-        let is_write =
-            matches!(request, Request::Put(_) | Request::Remove(_) | Request::Update(_) | Request::Expire(_) | Request::Form(_));
+        let is_write = matches!(request, PlainRequest::Write(_) | PlainRequest::Form(_));
         let ticket = self.port.submit(self.lane, self.name, into_work(request));
         PendingReply(Pending::Submitted { ticket, client: self, is_write })
     }

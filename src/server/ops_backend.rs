@@ -5,22 +5,17 @@ use super::requester::{current_requester, on_behalf_of};
 use super::{LocalClient, PeerBackend};
 use crate::abandonment::SharedRequester;
 use crate::auth::Action;
-use crate::message::{Failure, List, Reply, Request, Transaction, TransactionReply};
+use crate::message::{Failure, PlainReply, PlainRequest, Transaction, TransactionReply};
 use crate::ops::Backend;
 use crate::ops::s3::S3Backend;
 use crate::system::SystemRuntime;
-use bytes::Bytes;
 
 impl Backend for LocalClient {
     type Runtime = SystemRuntime;
 
     #[inline]
-    fn call(&self, request: Request) -> impl Future<Output = Reply> {
+    fn call(&self, request: PlainRequest) -> impl Future<Output = PlainReply> {
         self.submit(request)
-    }
-
-    fn list_folders(&self, list: List, delimiter: Bytes) -> impl Future<Output = Reply> {
-        self.submit_folders(list, delimiter)
     }
 
     fn transact(&self, transaction: Transaction) -> impl Future<Output = TransactionReply> {

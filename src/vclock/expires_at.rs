@@ -1,9 +1,11 @@
 //! The time at which something expires.
 
+use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// A time in Unix milliseconds, or never. Never is the greatest, so `min` picks the first to expire and `max` the last.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(transparent)]
 pub(crate) struct ExpiresAt {
     last_live_ms: u64,
 }

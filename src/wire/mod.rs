@@ -17,7 +17,7 @@ mod compat;
 mod contents;
 mod error;
 mod exchange;
-mod extension;
+pub(crate) mod extension;
 mod fence;
 mod frame;
 mod front_coded;
@@ -44,12 +44,14 @@ pub use extension::access::{
 };
 #[doc(hidden)]
 pub use extension::addresses::{FrontendAddresses, decode_frontend_addresses, encode_frontend_addresses};
+pub(crate) use extension::batch::decode_mixed_batch;
 #[doc(hidden)]
 pub use extension::batch::{BatchRecord, OpenBatch, decode_batch};
 #[doc(hidden)]
 pub use extension::channels::{decode_channels, encode_channels};
 #[doc(hidden)]
 pub use extension::folders::{decode_folders, encode_folders};
+pub(crate) use extension::forwarding::{decode_forwarding, encode_forwarding};
 #[doc(hidden)]
 pub use extension::fragment::{Reassembly, encode_fragment};
 #[doc(hidden)]

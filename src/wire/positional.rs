@@ -4,8 +4,9 @@
 //! first validated against the input, and the outermost array is then decoded element by element, ignoring fields that a newer
 //! version appended.
 
+use super::body_reader::BodyReader;
 use super::body_writer::BodyWriter;
-use super::{Kind, WireError};
+use super::{Kind, WireError, printable};
 use crate::msgpack::skip_values;
 use bytes::BytesMut;
 use rmp_serde::decode::{Error, ReadRefReader};
@@ -31,9 +32,20 @@ pub(super) enum BodyError {
 
 /// Writes a struct as an array, straight into the send buffer.
 pub(super) fn write(out: &mut BytesMut, body: &impl Serialize) {
-    BodyWriter::write(out, |out| {
-        body.serialize(&mut rmp_serde::Serializer::new(out)).expect("serializing a body to memory cannot fail");
-    });
+    BodyWriter::write(out, |out| write_field(out, body));
+}
+
+/// Writes one field of a body that is otherwise encoded by hand.
+pub(super) fn write_field(out: &mut BodyWriter<'_>, value: impl Serialize) {
+    value.serialize(&mut rmp_serde::Serializer::new(out)).expect("serializing to memory cannot fail");
+}
+
+/// The inverse of [`write_field`].
+pub(super) fn read_field<T: DeserializeOwned>(body: &mut BodyReader<'_>, field: &str) -> Result<T, WireError> {
+    let mut value = rmp_serde::Deserializer::from_read_ref(body.value(field)?);
+    value.set_max_depth(BODY_DEPTH_MAX);
+    // Serde quotes unknown variant names in full.
+    T::deserialize(&mut value).map_err(|error| body.malformed(field, &printable(&error.to_string())))
 }
 
 /// Decodes a struct from an array, ignoring extra trailing elements.

@@ -115,7 +115,7 @@ pub(super) fn read_reply(contents: &Contents<'_>) -> Result<Reply, WireError> {
 }
 
 #[inline]
-fn write_written(receipt: &Receipt, out: &mut BodyWriter<'_>) {
+pub(super) fn write_written(receipt: &Receipt, out: &mut BodyWriter<'_>) {
     out.array(6);
     out.attempt(&receipt.coordinator);
     out.list(&receipt.acks, |out, ack| {
@@ -134,7 +134,7 @@ fn write_written(receipt: &Receipt, out: &mut BodyWriter<'_>) {
 }
 
 #[inline]
-fn read_written(body: &mut BodyReader<'_>) -> Result<Receipt, WireError> {
+pub(super) fn read_written(body: &mut BodyReader<'_>) -> Result<Receipt, WireError> {
     Ok(Receipt {
         coordinator: body.attempt("coordinator")?,
         acks: body.small_list("acks", 22, |body| {
@@ -157,7 +157,7 @@ fn read_written(body: &mut BodyReader<'_>) -> Result<Receipt, WireError> {
 }
 
 #[inline]
-fn value_parts(value: &Value) -> (u8, &Bytes) {
+pub(super) fn value_parts(value: &Value) -> (u8, &Bytes) {
     match value {
         Value::Bytes(bytes) => (FORMAT_BYTES, bytes),
         Value::Json(text) => (FORMAT_JSON, text),
@@ -182,7 +182,7 @@ fn value(body: &BodyReader<'_>, format: u8, bytes: Bytes) -> Result<Value, WireE
 }
 
 #[inline]
-fn write_found(found: &Found, out: &mut BodyWriter<'_>) {
+pub(super) fn write_found(found: &Found, out: &mut BodyWriter<'_>) {
     out.array(9);
     out.option(found.value.as_ref(), |out, value| out.number(value_parts(value).0));
     out.list(&found.conflicts, |out, conflict| {
@@ -205,7 +205,7 @@ fn write_found(found: &Found, out: &mut BodyWriter<'_>) {
 }
 
 #[inline]
-fn read_found(body: &mut BodyReader<'_>, contents: &Contents<'_>) -> Result<Found, WireError> {
+pub(super) fn read_found(body: &mut BodyReader<'_>, contents: &Contents<'_>) -> Result<Found, WireError> {
     let value = match body.option(|body| body.number("format"))? {
         Some(format) => Some(value(body, format, contents.payload())?),
         None => {
@@ -243,13 +243,13 @@ fn read_conflict(body: &mut BodyReader<'_>) -> Result<Conflict, WireError> {
     Ok(conflict)
 }
 
-fn write_missing(missing: &Missing, out: &mut BodyWriter<'_>) {
+pub(super) fn write_missing(missing: &Missing, out: &mut BodyWriter<'_>) {
     out.array(2);
     out.bytes(&missing.context);
     out.number(missing.answered);
 }
 
-fn read_missing(body: &mut BodyReader<'_>) -> Result<Missing, WireError> {
+pub(super) fn read_missing(body: &mut BodyReader<'_>) -> Result<Missing, WireError> {
     Ok(Missing { context: body.bytes("context")?, answered: body.number("answered")? })
 }
 

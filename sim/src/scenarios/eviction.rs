@@ -126,7 +126,7 @@ pub(super) fn persist_races(seed: u64, print_trace: bool) -> Vec<Violation> {
     fill(&mut world, a);
     wait(&mut world, 3 * MOMENT);
 
-    let reply = world.spawn(b, async |task| task.call_locally(Call::Request(persist(X))).await.into_reply());
+    let reply = world.spawn(b, async |task| task.call_locally(Call::Request(persist(X).into())).await.into_reply());
     wait(&mut world, MOMENT);
     let held = world.take_held_messages();
     expect(&mut world, "scenario", !held.is_empty(), "no eviction was held");

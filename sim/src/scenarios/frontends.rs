@@ -13,7 +13,7 @@ use crate::world::redis::{Connection, Frontend};
 use bytes::Bytes;
 use henge::message::{Apply, Body, FailureKind, Get, Quorum, Reply};
 use henge::unstable::redis::{Quorums, Response};
-use henge::unstable::{Backend, Change, Scan, Write, WriteOptions};
+use henge::unstable::{Change, Scan, Write, WriteOptions};
 use henge::vclock::unpack;
 
 /// Less than the delay between any two sites (microseconds).
@@ -110,7 +110,7 @@ fn read_context(world: &mut World, peer: usize, key: &str) -> Bytes {
         deadline_ms: 0,
         wants_context: true,
     });
-    match world.run_task(peer, async move |task| Frontend::new(task).call(get).await) {
+    match world.run_task(peer, async move |task| Frontend::new(task).request(get).await) {
         Some(Reply::Found(found)) => found.context,
         other => {
             expect(world, "scenario", false, &format!("the read of {key} has returned {other:?}"));

@@ -13,7 +13,6 @@ use crate::world::sites::LOCAL;
 use bytes::Bytes;
 use henge::limits::EXPIRY_GRACE_MS;
 use henge::message::{Expire, FetchMode, Message, PatchBody, Quorum, Reply, Request, Update};
-use henge::unstable::Backend;
 use henge::unstable::redis::Quorums;
 
 const KEY: Bytes = Bytes::from_static(b"k");
@@ -40,7 +39,7 @@ fn add_members(world: &mut World, key: &str, count: usize) {
 }
 
 fn call(world: &mut World, peer: usize, request: Request) -> Option<Reply> {
-    world.run_task(peer, async move |task| Frontend::new(task).call(request).await)
+    world.run_task(peer, async move |task| Frontend::new(task).request(request).await)
 }
 
 fn cut_off(world: &mut World, side: &[usize]) {
@@ -193,7 +192,7 @@ pub(super) fn deadline_of_uncached_set_is_declined(seed: u64, print_trace: bool)
     };
     block(&mut world, move |from, to, message| is_missed(to, message) || from == SITE);
     let expire = Expire::of(KEY, world.true_wall_ms() + 9_000_000);
-    let pending = world.spawn(0, async move |task| Frontend::new(task).call(Request::Expire(expire)).await);
+    let pending = world.spawn(0, async move |task| Frontend::new(task).request(Request::Expire(expire)).await);
     wait(&mut world, SECOND / 2);
 
     // A set enters the cache of collections with its second write.

@@ -85,8 +85,6 @@ pub fn lock(message: &LockMessage) -> String {
     let releases = message.releases.iter().map(|(id, name)| format!("release {} {:04x}", id.0, name.0 as u16));
     let grants = message.grants.iter().map(|it| format!("grant {}{}", it.id.0, if it.is_forced { " forced" } else { "" }));
     let delegations = message.delegations.iter().map(|it| format!("delegate {:x}", it.operation.0));
-    let preconditions = message.preconditions.iter().map(|it| format!("{:x} needs {}", it.operation.0, it.id.0));
-    let offers = message.offers.iter().map(|it| format!("offer {} {:?} as {:x}", it.id.0, it.key, it.operation.0));
     let handovers = message.handovers.iter().map(|operation| format!("hand over {:x}", operation.0));
     let extensions = message.extensions.iter().map(|operation| format!("extend {:x}", operation.0));
     let pings = [("ping", message.ping), ("pong", message.pong)].into_iter().filter(|(_, number)| *number != 0);
@@ -94,8 +92,6 @@ pub fn lock(message: &LockMessage) -> String {
         .chain(releases)
         .chain(grants)
         .chain(delegations)
-        .chain(preconditions)
-        .chain(offers)
         .chain(handovers)
         .chain(extensions)
         .chain(pings.map(|(name, number)| format!("{name} {number}")));

@@ -137,7 +137,7 @@ impl World {
                     LockedCall::Transact(transaction, _) => {
                         format!("with its locks, {}", trace::transactions::request(transaction))
                     }
-                    LockedCall::Run(request) => format!("under its lock, {}", trace::request(request)),
+                    LockedCall::Run(request) => format!("under its lock, {}", trace::request(&request.clone().into())),
                 },
                 other => format!("{other:?}"),
             };

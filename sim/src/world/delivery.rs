@@ -22,10 +22,30 @@ impl World {
                 .push(Violation::new("liveness", format!("{} sends to {to:?}, which is not a member", self.nodes[from].name)));
             return;
         };
+
+        match payload {
+            PeerMessage::Forwarding(message) if !message.is_in(self.network.link(from, to).protocol) => {
+                let (announcement, message) = message.clone().into_released();
+                if let Some(announcement) = announcement {
+                    self.send_frame(from, to, &PeerMessage::Lock(Box::new(announcement)));
+                }
+                self.send_frame(from, to, &PeerMessage::Data(message));
+            }
+            _ => self.send_frame(from, to, payload),
+        }
+    }
+
+    fn send_frame(&mut self, from: usize, to: usize, payload: &PeerMessage) {
         let frame = match frames::of_payload(payload) {
             Ok(frame) => frame,
             Err(error) => return self.report_codec_error(&error, &format!("{payload:?}")),
         };
+        // Consensus, locks, channels and draining rely on the order of a connection; the other protocols do not.
+        let is_barrier = match payload {
+            PeerMessage::Forwarding(message) => message.clone().into_released().0.is_some(),
+            _ => matches!(payload, PeerMessage::Consensus(_) | PeerMessage::Lock(_) | PeerMessage::Channels(_)),
+        };
+        let payload = &*frames::observed(payload);
         if !self.passes_interceptor(from, to, payload, &frame) {
             return;
         }
@@ -103,9 +123,7 @@ impl World {
             _ => false,
         };
         for delay in duplicate.map(|_| duplicate_delay).into_iter().chain([delay]) {
-            // Consensus, locks, channels and draining rely on the order of a connection; the other protocols do not.
             let order = &mut self.network.link_mut(from, to).order[usize::from(from > to)];
-            let is_barrier = matches!(payload, PeerMessage::Consensus(_) | PeerMessage::Lock(_) | PeerMessage::Channels(_));
             let arrival = if is_bulk {
                 order.bulk_arrival(self.time + delay, is_drain_notice)
             } else {
@@ -178,9 +196,10 @@ impl World {
             Err(error) => return self.report_codec_error(&error, &format!("the message {frame:?}")),
         };
         let names = (&self.nodes[from].name, &self.nodes[to].name);
-        self.trace.event_in(&frames::category(&payload), self.time, format_args!("deliver {from} {to} {session:?}"), || {
+        let observed = frames::observed(&payload);
+        self.trace.event_in(&frames::category(&observed), self.time, format_args!("deliver {from} {to} {session:?}"), || {
             let late = if session.is_none() { " (late duplicate)" } else { "" };
-            format!("{} ⇢ {}{late}: {}", names.0, names.1, frames::describe(&payload))
+            format!("{} ⇢ {}{late}: {}", names.0, names.1, frames::describe(&observed))
         });
         let member = self.nodes[from].member;
         if let PeerMessage::Data(message) = &mut payload {
@@ -188,10 +207,13 @@ impl World {
                 message.applies_mut().iter_mut().for_each(|apply| strip_context(apply, |_| true));
             }
             self.tamper_with_expiry(message);
+        }
+        if let PeerMessage::Data(message) = &*frames::observed(&payload) {
             self.nodes[to].requests.record(member, message);
         }
         let is_control = matches!(payload, PeerMessage::Control(_));
-        let event = PeerEvent::Message { from: member, generation: start, message: payload };
+        let message = if let PeerMessage::Data(message) = payload { message.into() } else { payload };
+        let event = PeerEvent::Message { from: member, generation: start, message };
         if !is_control {
             self.enqueue(to, event);
         } else if !self.nodes[to].drops_control {
@@ -245,7 +267,7 @@ impl World {
                     &frame,
                     || describe(trace::request(&request)),
                 );
-                self.enqueue(n, PeerEvent::Call { from: origin, call: PeerCall::Request(request) });
+                self.enqueue(n, PeerEvent::Call { from: origin, call: PeerCall::Request(request.into()) });
             }
             Ok(Call::Transaction(decoded)) => {
                 let transaction = unencoded.unwrap_or(decoded);

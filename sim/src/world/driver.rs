@@ -1,7 +1,7 @@
 //! The simulated driver: feeds events to peers, holds effects until the WAL releases them, and handles disk jobs, timers, crashes
 //! and restarts.
 
-use super::{Event, RingEvent, Stream, World, calls};
+use super::{Event, RingEvent, Stream, World, calls, frames};
 use crate::disk::Faults;
 use crate::node::{DiskDamage, Down, Held, Started};
 use crate::oracle::Violation;
@@ -78,15 +78,19 @@ impl World {
 
     pub(super) fn route(&mut self, n: usize, effect: Effect) {
         if let Effect::Send { message, .. } = &effect {
-            self.note_begun_writes(message);
+            self.note_begun_writes(&frames::observed(message));
         }
 
         match effect {
-            Effect::Send { to, after, message: PeerMessage::Data(message) } => to.into_iter().for_each(|to| {
-                let requests = self.nodes[n].requests.resolve(to, &message);
-                let effect = Effect::Send { to: [to].into_iter().collect(), after, message: PeerMessage::Data(message.clone()) };
-                self.nodes[n].held.push(Held { after, effect, requests });
-            }),
+            Effect::Send { ref to, after, message: ref payload }
+                if let PeerMessage::Data(message) = &*frames::observed(payload) =>
+            {
+                for &to in to {
+                    let requests = self.nodes[n].requests.resolve(to, message);
+                    let effect = Effect::Send { to: [to].into_iter().collect(), after, message: payload.clone() };
+                    self.nodes[n].held.push(Held { after, effect, requests });
+                }
+            }
             Effect::Send { after, .. } | Effect::Respond { after, .. } => {
                 self.nodes[n].held.push(Held { after, effect, requests: Vec::new() })
             }
@@ -163,7 +167,7 @@ impl World {
         match effect {
             Effect::Send { to, message: PeerMessage::Heartbeat(heartbeat), .. } => return self.send_heartbeat(n, &to, *heartbeat),
             Effect::Send { to, message: payload, .. } => {
-                match &payload {
+                match &*frames::observed(&payload) {
                     PeerMessage::Data(message) => {
                         // `route` created one effect per recipient.
                         self.observe_message(n, message, requests);
@@ -182,6 +186,7 @@ impl World {
                 }
             }
             Effect::Respond { to, response: Response::Request(reply), .. } => {
+                let reply = Reply::from(reply);
                 self.record_receipt(n, to, &reply);
                 self.trace.event_in(&Category::Response(to), self.time, format_args!("reply {n} {to:?}"), || {
                     format!("{} ⇒ client {}.{}: {}", self.nodes[n].name, to.client, to.request, trace::reply(&reply))

@@ -6,7 +6,7 @@ use crate::trace::filter::Category;
 use bytes::{Bytes, BytesMut};
 use henge::limits::FRAME_BYTES_MAX;
 use henge::message::{Message, PartialFetch, Reply, Request, Transaction, TransactionReply};
-use henge::unstable::{Event, PeerMessage};
+use henge::unstable::{Event, PeerMessage, decode_forwarding, encode_forwarding};
 use henge::wire::{
     ExtensionKind, Frame, WireError, decode_channels, decode_consensus, decode_control, decode_folders, decode_heartbeat,
     decode_lock, decode_message, decode_partial_fetch, decode_reply, decode_request, decode_retired, decode_transaction,
@@ -14,6 +14,15 @@ use henge::wire::{
     encode_lock, encode_message, encode_partial_fetch, encode_reply, encode_request, encode_retired, encode_transaction,
     encode_transaction_reply, encode_values, take_frame,
 };
+use std::borrow::Cow;
+
+/// A message as the oracles, filters and traces see it: with forwarding in its released form, whatever the link's protocol.
+pub(super) fn observed(payload: &PeerMessage) -> Cow<'_, PeerMessage> {
+    match payload {
+        PeerMessage::Forwarding(message) => Cow::Owned(PeerMessage::Data(message.clone().into_released().1)),
+        _ => Cow::Borrowed(payload),
+    }
+}
 
 /// The trace category of a message between peers.
 pub(super) fn category(payload: &PeerMessage) -> Category<'_> {
@@ -51,6 +60,7 @@ pub(super) fn describe(payload: &PeerMessage) -> String {
 pub(super) fn of_payload(payload: &PeerMessage) -> Result<Bytes, String> {
     encode(|out| match payload {
         PeerMessage::Data(message) => encode_message(message, out),
+        PeerMessage::Forwarding(message) => encode_forwarding(message, out),
         PeerMessage::Control(control) => encode_control(control, out),
         PeerMessage::Consensus(message) => encode_consensus(message, out),
         PeerMessage::PartialFetch(partial) => encode_partial_fetch(partial, out),
@@ -87,6 +97,9 @@ pub(super) fn of_transaction_reply(id: u64, reply: &TransactionReply) -> Result<
 /// Decodes a message. One that the link's protocol lacks is an error.
 pub(super) fn payload(frame: Bytes, protocol: u16) -> Result<PeerMessage, String> {
     let frame = parse_frame(frame)?;
+    if ExtensionKind::Forwarding.matches(&frame, protocol) {
+        return decode_forwarding(&frame).map(PeerMessage::from).map_err(|error| error.to_string());
+    }
     if ExtensionKind::PartialFetch.matches(&frame, protocol) {
         return decode_partial_fetch(&frame).map(PeerMessage::PartialFetch).map_err(|error| error.to_string());
     }

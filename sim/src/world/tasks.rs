@@ -208,7 +208,7 @@ impl Task {
         self.promise(move |world, resolver| {
             match &call {
                 PeerCall::Locked(call) if let LockedCall::Run(request) = &**call => {
-                    world.named_keys.extend(written_key(request).cloned())
+                    world.named_keys.extend(written_key(&request.clone().into()).cloned())
                 }
                 PeerCall::Locked(call) if let LockedCall::Transact(transaction, _) = &**call => {
                     world.named_keys.extend(transaction.operations.iter().map(|operation| operation.key.clone()))
@@ -225,7 +225,7 @@ impl Task {
         self.call_locally(PeerCall::Locked(Box::new(call)))
     }
 
-    fn send<T: 'static>(&self, client: u64, call: Call, convert: fn(Response) -> T) -> Promise<T> {
+    pub(super) fn send<T: 'static>(&self, client: u64, call: Call, convert: fn(Response) -> T) -> Promise<T> {
         let node = self.node;
         let requester = self.requester();
         self.promise(move |world, resolver| {

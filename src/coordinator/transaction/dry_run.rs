@@ -8,7 +8,7 @@ use crate::coordinator::selection::select_operation;
 use crate::evaluate::{self, Evaluation, KeyView};
 use crate::limits::DOCUMENT_BYTES_MAX;
 use crate::message::operation::{Operation, OperationError};
-use crate::message::{Attempt, Failure, Found, Part, Reply, Transaction, TransactionReply};
+use crate::message::{Attempt, Failure, Found, Part, PlainReply, Transaction, TransactionReply};
 use crate::ring::MemberId;
 use crate::vclock::{
     Actor, DocumentError, Dot, DotSet, Entry, ExpiresAt, Generation, HybridClock, IndexedEntry, Kind, Leaf, Outline, Path,
@@ -58,7 +58,7 @@ impl DryRun {
     }
 
     /// The reply to a last-writer-wins read, which needs only `sample` if there is one. `None` for a key that was not copied.
-    pub fn read(&self, key: &Bytes, path: &Path, sample: Option<&[Path]>) -> Option<Reply> {
+    pub fn read(&self, key: &Bytes, path: &Path, sample: Option<&[Path]>) -> Option<PlainReply> {
         let part = self.indexed.get(key).map(|indexed| {
             let selection = sample.map_or_else(|| Selection::of(path), |paths| Selection::sample(paths.iter().cloned().collect()));
             part_of(indexed, Some(&selection)).entry
@@ -163,7 +163,7 @@ fn selection_of(key: &Bytes, transaction: &Transaction) -> Option<Selection> {
     for operation in transaction.operations.iter().filter(|operation| operation.key == key) {
         // Without a condition or a value to return, its path concerns only its tag.
         let only_writes = operation.conditions.is_empty() && !operation.wants_value && operation.mutation.is_some();
-        let path = if only_writes { Part::SUMMARY.to_wire() } else { operation.path.clone() };
+        let path = if only_writes { Part::SUMMARY.to_text() } else { operation.path.clone() };
         select_operation(&operation.clone().at(path), &mut selection)?;
     }
     Some(selection)

@@ -9,8 +9,8 @@ use crate::evaluate::{Current, Evaluation, KeyView, evaluate, evaluate_mutation}
 use crate::limits::TTL_MS_MAX;
 use crate::message::operation::{Edit, Operation, OperationError, Outcome};
 use crate::message::{
-    Acks, Change, Detail, Expiry, Failure, FailureKind, Found, KeyOperation, KeyRead, KeyResult, Mutation, Receipt, Reply,
-    RestoreMode, Restored, WriteExpiry,
+    Acks, Change, Detail, Expiry, Failure, FailureKind, Found, KeyOperation, KeyRead, KeyResult, PlainReply, Receipt, RestoreMode,
+    Restored, WriteExpiry,
 };
 use crate::vclock::version::Version;
 use crate::vclock::{Dot, DotSet, Entry, ExpiresAt, Kind, Outline, Path, Selection, SignedContext, Timestamp, pack, unpack};
@@ -104,18 +104,23 @@ impl Evaluator<'_> {
             let target = if sample.is_some() { Target::Sample(None) } else { Target::Path(&path, signing_keys) };
             result.previous = self.previous_value(step, entry, target, changes)?;
         }
-        let (None, Some(mutation)) = (failed, &step.mutation) else { return Ok((result, failed.map(|index| index as u32))) };
-
-        result.etag = None;
-        if let Mutation::Restore(packed, mode) = mutation {
-            result.number = Some(self.restore(&step.key, entry, packed, *mode, changes)? as i64);
-            return Ok((result, None));
+        if failed.is_some() || !step.may_write() {
+            return Ok((result, failed.map(|index| index as u32)));
         }
 
+        result.etag = None;
+        if let Some((packed, mode)) = step.restored() {
+            result.number = Some(self.restore(&step.key, entry, packed, mode, changes)? as i64);
+            return Ok((result, None));
+        }
+        let Some(write) = step.write() else {
+            return Err(Failure::new(FailureKind::BadRequest, "an eviction cannot have conditions or other operations"));
+        };
+
         let whole = if path.is_root() { current } else { current.at_path(&Path::ROOT) };
-        let Evaluation { edit, outcome } = evaluate_mutation(mutation, &whole)?;
+        let Evaluation { edit, outcome } = evaluate_mutation(write, &whole)?;
         let mut write = Write::of(edit.expect("every mutation writes"), whole.expires_at(), wall_ms)?;
-        if let Mutation::PutWithContext(_, _, context) = mutation {
+        if let Some(context) = step.context() {
             let signed = SignedContext::verify(context, &self.env.signing_keys, &step.key);
             write.signed = Some(signed.map_err(|error| Failure::new(FailureKind::BadContext, error.to_string()))?);
         }
@@ -154,7 +159,7 @@ impl Evaluator<'_> {
 
         let replicas = ReplicaCounts { answered: self.env.answered, agreed: self.env.answered, stood_in: 0 };
         let reply = render_reply(entry, replicas, &step.key, target, self.env.wall_ms, step.last_writer_wins);
-        let Reply::Found(found) = reply else { return Ok(None) };
+        let PlainReply::Found(found) = reply else { return Ok(None) };
 
         let bytes = |version: &Version| version.path.as_bytes().len() + version.value.len() + DOT_BYTES;
         changes.reserve(entry.live().iter().map(bytes).sum::<usize>() + found.context.len())?;

@@ -1,6 +1,6 @@
 //! The results of an update's steps.
 
-use crate::message::{Failure, FailureKind, Found, Reply, TransactionOutcome, TransactionReply};
+use crate::message::{Failure, FailureKind, Found, PlainReply, TransactionOutcome, TransactionReply};
 use crate::vclock::{Contents, ExpiresAt, Outline};
 use bytes::Bytes;
 
@@ -61,16 +61,16 @@ impl Observed {
     }
 }
 
-impl From<Reply> for Answer {
+impl From<PlainReply> for Answer {
     #[inline]
-    fn from(reply: Reply) -> Answer {
+    fn from(reply: PlainReply) -> Answer {
         match reply {
-            Reply::Found(found) => Answer::of_found(Some(found)),
-            Reply::Missing(_) => Answer::Missing,
-            Reply::Written(receipt) => {
+            PlainReply::Found(found) => Answer::of_found(Some(found)),
+            PlainReply::Missing(_) => Answer::Missing,
+            PlainReply::Written(receipt) => {
                 Answer::Written { has_replaced: !receipt.covered.is_empty(), is_sloppy: !receipt.stood_in.is_empty() }
             }
-            Reply::Failed(failure) => failure.into(),
+            PlainReply::Failed(failure) => failure.into(),
             _ => malformed().into(),
         }
     }

@@ -5,7 +5,7 @@ use crate::message::channel::{ChannelCall, ChannelReply};
 use crate::message::lock::{LockId, LockNeed, LockRequest};
 use crate::message::update::{UpdateCall, UpdateReply};
 use crate::message::values::BriefReply;
-use crate::message::{DatabaseId, Failure, Manifest, Reply, Request, Transaction, TransactionReply};
+use crate::message::{DatabaseId, Failure, Manifest, PlainReply, PlainRequest, Transaction, TransactionReply};
 use crate::object::{Publication, Published};
 use crate::ops::redis::{Authorizer, RedisBackend, Uploaded};
 use crate::ops::s3::{self, UploadId};
@@ -81,7 +81,7 @@ impl RedisBackend for LocalClient {
     }
 
     #[inline]
-    fn call_locked(&self, request: Request) -> impl Future<Output = Reply> {
+    fn call_locked(&self, request: PlainRequest) -> impl Future<Output = PlainReply> {
         self.submit_locked(request)
     }
 

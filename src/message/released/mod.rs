@@ -1,5 +1,18 @@
 //! Translates between the core's types and the forms that released clients and the peers of protocol 6 know.
+//!
+//! Those forms cannot grow, so several of their fields carry a second meaning. Only this directory knows of that.
 
+mod apply;
+mod failure;
+mod forwarding;
 mod mutation;
+mod part;
+mod reply;
+mod request;
+mod ttl;
 
+pub(crate) use apply::LACKS_VALUES;
+pub(crate) use failure::{FailureReason, PROTOCOL_DISMISSAL};
+pub(crate) use forwarding::Announcements;
 pub(crate) use mutation::add_to_string;
+pub(super) use request::patch_of;

@@ -1,8 +1,8 @@
 //! Edits and operations as the mutations of a transaction.
 
-use crate::message::operation::{Action, Conditional, Edit, Operation, Returns};
-use crate::message::plain_write::patch_of;
-use crate::message::{Body, Change, Condition, Detail, Expiry, KeyOperation, Mutation, Transaction};
+use super::patch_of;
+use crate::message::operation::{Action, Conditional, Edit, Operation, Returns, StepWrite};
+use crate::message::{Body, Change, Condition, Detail, Expiry, KeyOperation, Mutation, RestoreMode, Transaction};
 use crate::vclock::{Path, element_text};
 use bytes::Bytes;
 
@@ -22,23 +22,47 @@ impl Change {
     }
 }
 
-impl Edit {
-    /// `None` for a mutation whose edit depends on the value.
-    pub fn of(mutation: &Mutation) -> Option<Edit> {
-        let (change, expiry) = match mutation.clone() {
-            Mutation::Put(body, expiry) | Mutation::PutWithContext(body, expiry, _) => (Change::Put(body), expiry),
-            Mutation::Delete(path) => (Change::Delete { path }, Expiry::Never),
-            Mutation::Set(path, json, expiry) => (Change::Set { path, json }, expiry),
-            Mutation::Merge(json, expiry) => (Change::Merge(json), expiry),
-            Mutation::Elements(path, add, remove, expiry) => (Change::Elements { path, add, remove }, expiry),
-            Mutation::Expire(expiry) => (Change::Expire, expiry),
-            Mutation::Add(_) | Mutation::AddToField(..) | Mutation::Append(_) | Mutation::Restore(..) | Mutation::Evict => {
-                return None;
+impl KeyOperation {
+    /// The write of a step, unless it is a Redis operation, a restore or an eviction.
+    pub(crate) fn write(&self) -> Option<StepWrite<'_>> {
+        let edit = |change, expiry: &Expiry| StepWrite::Edit(Edit { change, expiry: *expiry });
+        Some(match self.mutation.as_ref()? {
+            Mutation::Put(body, expiry) | Mutation::PutWithContext(body, expiry, _) => edit(Change::Put(body.clone()), expiry),
+            Mutation::Delete(path) => edit(Change::Delete { path: path.clone() }, &Expiry::Never),
+            Mutation::Set(path, json, expiry) => edit(Change::Set { path: path.clone(), json: json.clone() }, expiry),
+            Mutation::Merge(json, expiry) => edit(Change::Merge(json.clone()), expiry),
+            Mutation::Elements(path, add, remove, expiry) => {
+                edit(Change::Elements { path: path.clone(), add: add.clone(), remove: remove.clone() }, expiry)
             }
-        };
-        Some(Edit { change, expiry })
+            Mutation::Expire(expiry) => edit(Change::Expire, expiry),
+            Mutation::Add(amount) => StepWrite::Add(*amount),
+            Mutation::AddToField(path, amount) => StepWrite::AddToField(path, *amount),
+            Mutation::Append(suffix) => StepWrite::Append(suffix),
+            Mutation::Restore(..) | Mutation::Evict => return None,
+        })
     }
 
+    /// The signed context whose versions its write supersedes, unless that is all.
+    pub(crate) fn context(&self) -> Option<&Bytes> {
+        if let Some(Mutation::PutWithContext(_, _, context)) = &self.mutation { Some(context) } else { None }
+    }
+
+    /// The whole value that it writes, if any.
+    pub(crate) fn body(&self) -> Option<&Body> {
+        self.mutation.as_ref()?.body()
+    }
+
+    /// The encoded snapshot that it restores, if any.
+    pub(crate) fn restored(&self) -> Option<(&Bytes, RestoreMode)> {
+        if let Some(Mutation::Restore(packed, mode)) = &self.mutation { Some((packed, *mode)) } else { None }
+    }
+
+    pub(crate) fn eviction(key: Bytes) -> KeyOperation {
+        KeyOperation::new(key).then(Mutation::Evict)
+    }
+}
+
+impl Edit {
     /// The mutation with which a block commits the edit of an operation. An addition stays relative: the commit may guard only the
     /// key's type, and a block's copy does not show which numbers are counters.
     pub fn into_mutation(self, operation: &Operation) -> Mutation {

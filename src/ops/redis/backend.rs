@@ -5,7 +5,7 @@ use crate::message::channel::{ChannelCall, ChannelReply};
 use crate::message::lock::{LockId, LockNeed, LockRequest};
 use crate::message::update::{UpdateCall, UpdateReply};
 use crate::message::values::BriefReply;
-use crate::message::{DatabaseId, Failure, Manifest, Reply, Request, Transaction, TransactionOutcome, TransactionReply};
+use crate::message::{DatabaseId, Failure, Manifest, PlainReply, PlainRequest, Transaction, TransactionOutcome, TransactionReply};
 use crate::object::Publication;
 use crate::ops::Backend;
 use crate::ops::s3::UploadId;
@@ -73,7 +73,7 @@ pub trait RedisBackend: Backend + Clone + 'static {
     fn transact_locked(&self, transaction: Transaction, need: LockNeed) -> impl Future<Output = TransactionReply>;
 
     /// Like [`Backend::call`], for a caller that has the lock of the request's key.
-    fn call_locked(&self, request: Request) -> impl Future<Output = Reply>;
+    fn call_locked(&self, request: PlainRequest) -> impl Future<Output = PlainReply>;
 
     /// Releases a lock under which this many commands have run. The lock may not have been granted, or even requested.
     fn unlock(&self, id: LockId, commands: u32);

@@ -181,10 +181,8 @@ impl Peer {
                 return;
             }
             Input::LinkDown { member } => Event::LinkDown { member },
-            Input::Message { from, start, message } => {
-                Event::Message { from, generation: start, message: PeerMessage::Data(message) }
-            }
-            Input::Request { from, request } => Event::Call { from, call: Call::Request(request) },
+            Input::Message { from, start, message } => Event::Message { from, generation: start, message: message.into() },
+            Input::Request { from, request } => Event::Call { from, call: Call::Request(request.into()) },
             Input::Disk(done) => Event::Disk(done),
             Input::Wake => Event::Wake,
         };
@@ -289,6 +287,11 @@ impl Untaken {
         match effect {
             Effect::Send { to, message, after } => match message {
                 PeerMessage::Data(message) => outbox.push(Output::Send { to, message, after }),
+                PeerMessage::Forwarding(message) => {
+                    // No call of this interface uses a lock.
+                    let (_, message) = message.into_released();
+                    outbox.push(Output::Send { to, message, after });
+                }
                 PeerMessage::PartialFetch(partial) => self.partial_fetches.push((to[0], partial)),
                 PeerMessage::Consensus(message) => self.transactions.push(TransactionOutput::Send { to, message: *message }),
                 PeerMessage::Control(message) => self.ring.push(RingOutput::Send { to: to[0], message: *message }),
@@ -301,7 +304,7 @@ impl Untaken {
                 | PeerMessage::Folders(_) => {}
             },
             Effect::Respond { to, response, after } => match response {
-                Response::Request(reply) => outbox.push(Output::Reply { to, reply, after }),
+                Response::Request(reply) => outbox.push(Output::Reply { to, reply: reply.into(), after }),
                 Response::Transaction(reply) => self.transactions.push(TransactionOutput::Reply { to, reply }),
                 Response::Admin(reply) => self.ring.push(RingOutput::Reply { to, reply: *reply }),
                 Response::Locked | Response::Values(_) | Response::Updates(_) | Response::Channels(_) => {}

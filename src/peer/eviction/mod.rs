@@ -20,7 +20,7 @@ use super::replica::Replica;
 use super::{Call, Now, Origin, Response};
 use crate::limits::{ROUND_BYTES_TARGET, SILENCE_MS, TRANSACTION_OPERATIONS_MAX};
 use crate::message::lock::{LockNeed, LockedCall};
-use crate::message::{KeyOperation, Mutation, Transaction, heartbeat};
+use crate::message::{KeyOperation, Transaction, heartbeat};
 use crate::ring::PartitionId;
 use crate::storage::{Excess, Store};
 use buckets::{BUCKET_MS, BucketCheck, KnownBuckets, UNREADABLE_MS};
@@ -316,7 +316,7 @@ fn take_transaction(store: &Store, victims: &mut Vec<Victim>) -> (Transaction, u
     {
         if let Some(size) = victim.record_bytes(store) {
             bytes += size + KEY_COPIES * victim.key.len() as u64 + KEY_OVERHEAD_BYTES;
-            operations.push(KeyOperation::new(victim.key).then(Mutation::Evict));
+            operations.push(KeyOperation::eviction(victim.key));
         }
     }
     (Transaction::new(operations).accepting_abridged(), bytes)

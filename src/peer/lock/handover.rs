@@ -11,7 +11,7 @@ use super::delegation::choose_coordinator;
 use crate::broken::mutant;
 use crate::limits::REQUEST_DEADLINE_MS;
 use crate::message::lock::LockId;
-use crate::message::{FailureKind, OperationId, Put, Request};
+use crate::message::{FailureKind, OperationId, PlainRequest, PlainWrite};
 use crate::peer::cluster::health::Criterion;
 use crate::peer::env::Cx;
 use crate::peer::request::admit::deadline;
@@ -84,16 +84,16 @@ impl Locks {
     }
 
     /// Takes the lock for a SET that was handed over.
-    pub fn on_handover(&mut self, cx: &mut Cx<'_>, sender: MemberId, operation: OperationId, put: &Put) {
+    pub fn on_handover(&mut self, cx: &mut Cx<'_>, sender: MemberId, operation: OperationId, write: &PlainWrite) {
         let id = self.claims.next_own_id();
-        let due_ms = deadline(cx.now, put.deadline_ms).saturating_sub(MARGIN_MS);
+        let due_ms = deadline(cx.now, write.deadline_ms).saturating_sub(MARGIN_MS);
         self.handovers.waiting.insert(id, Waiting { sender, operation, arrived_ms: cx.now.monotonic_ms, due_ms });
         cx.outgoing.handover_locks.insert((sender, operation), id);
 
         // The sender's timeout limits when the write starts, which then has the default.
-        let request = Box::new(Request::Put(Put { deadline_ms: 0, ..put.clone() }));
+        let request = Box::new(PlainRequest::Write(PlainWrite { deadline_ms: 0, ..write.clone() }));
         let waiting = Some(PendingCall::Handover(ReplyTo::Peer(sender, operation), request));
-        self.add_claim(cx, id, Claim { waiting, ..self.exclusive_claim(cx, &put.key) });
+        self.add_claim(cx, id, Claim { waiting, ..self.exclusive_claim(cx, &write.key) });
     }
 
     /// Restarts the timeouts of the waiting SETs, here and at their senders.

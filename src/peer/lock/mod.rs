@@ -20,7 +20,7 @@ pub(super) use delegation::choose_coordinator;
 use super::cluster::Cluster;
 use super::cluster::health::Criterion;
 use super::env::Cx;
-use super::outgoing::{Announcements, UpdateId};
+use super::outgoing::UpdateId;
 use super::replica::Replica;
 use super::request::Requests;
 use super::request::forward::arrived_late;
@@ -30,7 +30,8 @@ use super::{Effect, Origin, Response};
 use crate::broken::mutant;
 use crate::limits::{CLOCK_AHEAD_MS_MAX, LOCK_LEAK_MS, LOCK_TICK_MS, LOCK_WAIT_MS_MAX, SILENCE_MS};
 use crate::message::lock::{Acquire, Grant, LockId, LockMessage, LockMode, LockNeed, LockRequest, PROTOCOL_LOCKS};
-use crate::message::{Failure, FailureKind, Lsn, OperationId, Reply, Transaction};
+use crate::message::released::Announcements;
+use crate::message::{Failure, FailureKind, Lsn, OperationId, PlainReply, Transaction};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::LookupHint;
 use bytes::Bytes;
@@ -258,7 +259,7 @@ impl Locks {
                 self.handovers.end_wait(cx, id);
                 // After any other failure, the sender would try again.
                 let failure = Failure::new(FailureKind::Unknown, "the command was cancelled. It may or may not take effect");
-                send_uncounted(cx, to, Reply::Failed(failure), Lsn(0));
+                send_uncounted(cx, to, PlainReply::Failed(failure), Lsn(0));
             }
             None if claim.is_ordered || !claim.is_counted => {}
             None => self.unordered_commands += u64::from(commands),
@@ -274,7 +275,6 @@ impl Locks {
         }
     }
 
-    /// Ignores the offers of older peers, whose SETs then wait for their grants like any other.
     pub fn on_message(&mut self, cx: &mut Cx<'_>, requests: &mut Requests, from: MemberId, mut message: LockMessage) {
         mutant!(LockWithoutClock, message.time = Default::default());
         if !cx.clock.observe(message.time, cx.now.wall_ms, CLOCK_AHEAD_MS_MAX) {
@@ -480,7 +480,7 @@ impl Locks {
                 PendingCall::Update(update, _) => self.update_grants.push(UpdateGrant { update, partition, digest }),
                 PendingCall::Handover(to, request) => {
                     if let Some(kind) = self.handovers.end_wait(cx, id) {
-                        send_uncounted(cx, to, Reply::Failed(arrived_late(cx.cluster, kind)), Lsn(0));
+                        send_uncounted(cx, to, PlainReply::Failed(arrived_late(cx.cluster, kind)), Lsn(0));
                     } else {
                         let locked = Locked { coordinator: choose_coordinator(cx, partition), digest };
                         requests.admit(cx, replica, to, *request, LookupHint::default(), Some(&locked));

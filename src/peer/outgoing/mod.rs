@@ -3,13 +3,11 @@
 mod acks;
 mod durability_queue;
 mod groups;
-mod lock_use;
 mod requesters;
 
 pub(super) use acks::AckClass;
 pub(crate) use durability_queue::DurabilityQueue;
 pub(super) use groups::{Groups, Part};
-pub(super) use lock_use::{Announcements, LockUse};
 pub(super) use requesters::{Requesters, abandoned};
 
 use super::cluster::Cluster;
@@ -18,9 +16,10 @@ use super::{Effect, PeerMessage};
 use crate::consensus::{ConsensusMessage, PROTOCOL_TRANSACTIONS};
 use crate::coordinator::Effects;
 use crate::coordinator::update::Answer;
+use crate::message::forwarding::ForwardMessage;
 use crate::message::lock::LockId;
 use crate::message::values::BriefReply;
-use crate::message::{Lsn, Message, OperationId, PROTOCOL_PARTIAL_READS, Recipients, Request};
+use crate::message::{Lsn, Message, OperationId, PROTOCOL_PARTIAL_READS, PlainRequest, Recipients};
 use crate::ring::MemberId;
 use acks::PendingAck;
 use smallvec::smallvec;
@@ -46,7 +45,7 @@ pub(super) struct Outgoing {
     pub answers: DurabilityQueue<(UpdateId, Answer)>,
     /// The locks of the updates and handovers that have ended.
     pub ended_locks: DurabilityQueue<LockId>,
-    /// The members that have delegated locked requests over their current link. The clock precedes each receipt for them.
+    /// The members that have delegated locked requests over their current link. Each receipt for them has the clock.
     pub delegating_holders: BTreeSet<MemberId>,
     /// The locks that this peer has taken for forwarded SETs. Each is released with the reply.
     pub handover_locks: BTreeMap<(MemberId, OperationId), LockId>,
@@ -55,6 +54,8 @@ pub(super) struct Outgoing {
     /// Write acks to send at the end of this batch.
     acks: Vec<PendingAck>,
     messages: Effects,
+    /// Forwarded requests and drain notices. They follow the lock messages and the read repairs of their batch.
+    forwards: Vec<(MemberId, Box<ForwardMessage>)>,
     /// An acceptor's responses that wait for the WAL.
     held_votes: DurabilityQueue<(MemberId, ConsensusMessage)>,
 }
@@ -64,6 +65,12 @@ impl Outgoing {
     #[inline]
     pub fn messages(&mut self) -> &mut Effects {
         &mut self.messages
+    }
+
+    /// Queues a forwarded request or a drain notice until [`Outgoing::flush`].
+    #[inline]
+    pub fn forward(&mut self, to: MemberId, message: ForwardMessage) {
+        self.forwards.push((to, Box::new(message)));
     }
 
     /// Releases the lock of a forwarded request, if it has one, once the WAL is durable up to `after`.
@@ -100,6 +107,9 @@ impl Outgoing {
     pub fn flush(&mut self, cluster: &Cluster, latency: &mut LatencyTracker, now_ms: u64, outbox: &mut Vec<Effect>) {
         if !self.messages.sends.is_empty() {
             self.flush_sends(cluster, latency, now_ms, outbox);
+        }
+        if !self.forwards.is_empty() {
+            self.flush_forwards(cluster, latency, now_ms, outbox);
         }
         if !self.messages.partial_fetches.is_empty() {
             self.flush_partial_fetches(cluster, latency, now_ms, outbox);
@@ -147,23 +157,35 @@ impl Outgoing {
             // `None` if latency tracking expects no response.
             let is_read = match &message {
                 Message::Fetch(_) | Message::Confirm(_) => Some(true),
-                Message::Forward(forward) => Some(matches!(forward.request, Request::Get(_))),
                 // A read repair is not acknowledged, and an optional hint need not be.
                 Message::Apply(apply) => (apply.operation != OperationId(0) && !apply.is_optional_hint()).then_some(false),
                 Message::ApplyAll(_) => Some(false),
                 _ => None,
             };
-            let allowance_ms = if matches!(message, Message::Forward(_)) { latency.forward_allowance_ms() } else { 0 };
-            let since_ms = now_ms + allowance_ms;
             for member in &to {
                 match is_read {
-                    Some(true) => latency.on_read_sent(*member, since_ms),
-                    Some(false) => latency.on_write_sent(*member, since_ms),
+                    Some(true) => latency.on_read_sent(*member, now_ms),
+                    Some(false) => latency.on_write_sent(*member, now_ms),
                     None => {}
                 }
             }
 
             outbox.push(Effect::Send { to, message: PeerMessage::Data(message), after: Lsn(0) });
+        }
+    }
+
+    fn flush_forwards(&mut self, cluster: &Cluster, latency: &mut LatencyTracker, now_ms: u64, outbox: &mut Vec<Effect>) {
+        let since_ms = now_ms + latency.forward_allowance_ms();
+        for (to, message) in self.forwards.drain(..) {
+            if to == cluster.me() {
+                self.loopback.push_back(PeerMessage::Forwarding(message));
+            } else if cluster.links().contains_key(&to) {
+                match message.request() {
+                    Some(PlainRequest::Read(_)) => latency.on_read_sent(to, since_ms),
+                    _ => latency.on_write_sent(to, since_ms),
+                }
+                outbox.push(Effect::send(to, PeerMessage::Forwarding(message), Lsn(0)));
+            }
         }
     }
 

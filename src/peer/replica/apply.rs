@@ -5,6 +5,7 @@ use super::{Blocked, Refusal, Replica, Task};
 use crate::broken::mutant;
 use crate::coordinator::select_scope;
 use crate::limits::{CLOCK_AHEAD_MS_MAX, KEY_BYTES_MAX};
+use crate::message::released::LACKS_VALUES;
 use crate::message::{Applied, Apply, DotFilter, DotReport, Lsn, Message, OperationId, Scope, is_internal_key, is_record_key};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
@@ -18,9 +19,6 @@ use smallvec::smallvec;
 
 /// A skewed clock affects every write, so the warning about it is rate-limited.
 const CLOCK_WARNING_INTERVAL_MS: u64 = 60_000;
-
-/// The refusal of a deadline that came without its values. Coordinators recognize the text, so it is part of the protocol.
-pub(in crate::peer) const LACKS_VALUES: &str = "the replica lacks the values of a deadline";
 
 /// The acknowledgement of an applied write.
 pub(in crate::peer) struct WriteAck {

@@ -11,7 +11,7 @@ mod steps;
 #[cfg(test)]
 mod tests;
 
-pub(super) use apply::{LACKS_VALUES, Method};
+pub(super) use apply::Method;
 pub(super) use fetch::LocalCardinality;
 
 use super::cluster::ownership::NotServed;

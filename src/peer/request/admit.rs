@@ -15,7 +15,9 @@ use crate::limits::{
     CONTEXT_BYTES_MAX, KEY_BYTES_MAX, READ_FALLBACKS_MAX, REQUEST_DEADLINE_MS, REQUEST_DEADLINE_MS_MAX, REQUESTS_IN_FLIGHT_MAX,
     RETRY_AFTER_MS, STARTUP_LINKS_MS, TTL_MS_MAX,
 };
-use crate::message::{Change, Failure, FailureKind, Lsn, PlainRead, PlainWrite, Quorum, Reply, Request, WriteExpiry, is_chunk_key};
+use crate::message::{
+    Change, Failure, FailureKind, Lsn, PlainRead, PlainReply, PlainRequest, PlainWrite, Quorum, WriteExpiry, is_chunk_key,
+};
 use crate::peer::Now;
 use crate::peer::cluster::Cluster;
 use crate::peer::cluster::health::Purpose;
@@ -35,32 +37,30 @@ impl From<Rejection> for Failure {
     }
 }
 
-impl From<Rejection> for Reply {
-    fn from(rejection: Rejection) -> Reply {
-        Reply::Failed(rejection.into())
+impl From<Rejection> for PlainReply {
+    fn from(rejection: Rejection) -> PlainReply {
+        PlainReply::Failed(rejection.into())
     }
 }
 
 impl Requests {
-    /// Decodes a data request, and starts or rejects it. `lookup` is the prefetched lookup of its key.
+    /// Starts or rejects a data request. `lookup` is the prefetched lookup of its key.
     #[inline]
     pub fn admit(
         &mut self,
         cx: &mut Cx<'_>,
         replica: &mut Replica,
         to: ReplyTo,
-        request: Request,
+        request: PlainRequest,
         lookup: LookupHint,
         locked: Option<&Locked>,
     ) {
         let admitted = match request {
-            Request::Get(get) => self.admit_read(cx, replica, to, PlainRead::decode(get), lookup, locked),
-            Request::List(list) => self.start_scan(cx, replica, to, &list, Bytes::new()),
-            Request::Why(why) => self.check_serving(cx.cluster, replica).and_then(|()| self.start_why(cx, replica, to, &why)),
-            write => {
-                let write = PlainWrite::decode(write).expect("admin requests are handled by the peer");
-                self.admit_write(cx, replica, to, write, lookup, locked)
-            }
+            PlainRequest::Read(read) => self.admit_read(cx, replica, to, read, lookup, locked),
+            PlainRequest::Write(write) => self.admit_write(cx, replica, to, write, lookup, locked),
+            PlainRequest::Scan { list, delimiter } => self.start_scan(cx, replica, to, &list, delimiter),
+            PlainRequest::Why(why) => self.check_serving(cx.cluster, replica).and_then(|()| self.start_why(cx, replica, to, &why)),
+            _ => unreachable!("admin requests are handled by the peer"),
         };
 
         if let Err(rejection) = admitted {
@@ -119,6 +119,11 @@ impl Requests {
         let is_expiry = matches!(write.change, Change::Expire);
         let is_increment = matches!(write.change, Change::Increment { .. });
 
+        // A counter's TTL hides only earlier amounts, so the increment would outlive a time in the past.
+        if is_increment && matches!(write.expiry, WriteExpiry::At(_) | WriteExpiry::Inherited(_)) {
+            return Err(Rejection(FailureKind::BadRequest, "an increment cannot expire at a fixed time; give it a TTL".into(), 0));
+        }
+
         // A frontend may have computed the time from a skewed clock, and one that is an hour behind would delete the key. Frontends
         // send no retries, which cannot be refused here because they may have been applied.
         if is_expiry && write.expiry.is_set() && write.retry.is_none() {
@@ -132,7 +137,7 @@ impl Requests {
             target = self.forward_to(cx, replica, to, partition, purpose, Some(&write))?.map(|owner| (owner, None));
         }
         if let Some((owner, lock)) = target {
-            self.forward(cx, replica, to, owner, write.encode(), lock.as_ref());
+            self.forward(cx, replica, to, owner, PlainRequest::Write(write), lock);
             return Ok(());
         }
 
@@ -247,7 +252,7 @@ impl Requests {
             target = self.forward_to(cx, replica, to, partition, purpose, None)?.map(|owner| (owner, None));
         }
         if let Some((owner, lock)) = target {
-            self.forward(cx, replica, to, owner, read.encode(), lock.as_ref());
+            self.forward(cx, replica, to, owner, PlainRequest::Read(read), lock);
             return Ok(());
         }
 
@@ -472,20 +477,6 @@ pub(in crate::peer) fn not_formed(cluster: &Cluster) -> Rejection {
 fn bad_key_length(key: &[u8]) -> Rejection {
     let message = format!("a key must be 1 to {KEY_BYTES_MAX} bytes, got {}", key.len());
     Rejection(if key.is_empty() { FailureKind::BadRequest } else { FailureKind::TooLarge }, message, 0)
-}
-
-/// The request's timeout in milliseconds, or 0 if it sets none.
-pub(super) fn deadline_of(request: &Request) -> u32 {
-    match request {
-        Request::Put(put) => put.deadline_ms,
-        Request::Remove(remove) => remove.deadline_ms,
-        Request::Update(update) => update.deadline_ms,
-        Request::Expire(expire) => expire.deadline_ms,
-        Request::Get(get) => get.deadline_ms,
-        Request::List(list) => list.deadline_ms,
-        Request::Why(why) => why.deadline_ms,
-        _ => 0,
-    }
 }
 
 pub(in crate::peer) fn deadline(now: Now, requested_ms: u32) -> u64 {

@@ -7,7 +7,7 @@
 use super::Requests;
 use super::operation::{Machine, send_reply};
 use crate::broken::mutant;
-use crate::message::{FailureKind, Lsn, OperationId, PlainRead, Reply, Request};
+use crate::message::{FailureKind, Lsn, OperationId, PlainReply, PlainRequest};
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
 use crate::ring::MemberId;
@@ -15,8 +15,8 @@ use crate::storage::LookupHint;
 
 impl Requests {
     /// Checks an owner's response to a forwarded write for hints to owners that this peer reaches.
-    pub(super) fn check_forwarded_write(&self, cx: &mut Cx<'_>, owner: MemberId, reply: &Reply) {
-        if let Reply::Written(receipt) = reply
+    pub(super) fn check_forwarded_write(&self, cx: &mut Cx<'_>, owner: MemberId, reply: &PlainReply) {
+        if let PlainReply::Written(receipt) = reply
             && receipt.stood_in.iter().flat_map(|fallback| fallback.hint_targets()).any(|target| cx.cluster.is_live(*target))
         {
             cx.reports.record_cut_off(owner, cx.now.monotonic_ms);
@@ -30,12 +30,12 @@ impl Requests {
         replica: &mut Replica,
         id: OperationId,
         owner: MemberId,
-        reply: &Reply,
+        reply: &PlainReply,
     ) -> bool {
         mutant!(SloppyReadKept, return false);
         let lacked_owners = match reply {
-            Reply::Found(found) => found.stood_in > 0,
-            Reply::Failed(failure) => failure.kind == FailureKind::Unavailable,
+            PlainReply::Found(found) => found.stood_in > 0,
+            PlainReply::Failed(failure) => failure.kind == FailureKind::Unavailable,
             _ => false,
         };
         if !lacked_owners {
@@ -44,20 +44,20 @@ impl Requests {
 
         let Some(operation) = self.operations.get(&id) else { return false };
         let Machine::Forward(forwarding) = &operation.machine else { return false };
-        let Some(Request::Get(get)) = forwarding.request() else { return false };
+        let Some(PlainRequest::Read(read)) = forwarding.request() else { return false };
 
-        let partition = cx.cluster.partition_of(&get.key);
+        let partition = cx.cluster.partition_of(&read.key);
         let owners = cx.cluster.owners_of(partition);
         let may_coordinate = cx.cluster.is_confirmed() && !cx.cluster.is_departing() && cx.now.monotonic_ms < operation.deadline_ms;
-        if !may_coordinate || cx.cluster.count_live(owners) < get.r.capped_size(owners.len()) {
+        if !may_coordinate || cx.cluster.count_live(owners) < read.r.capped_size(owners.len()) {
             return false;
         }
 
-        let read = PlainRead::decode(get.clone());
+        let read = read.clone();
         let to = operation.to;
         let deadline_ms = operation.deadline_ms;
         self.operations.remove(&id);
-        if matches!(reply, Reply::Found(_)) {
+        if matches!(reply, PlainReply::Found(_)) {
             cx.reports.record_cut_off(owner, cx.now.monotonic_ms);
         }
 

@@ -3,20 +3,17 @@
 //! A forwarded write whose link closes has an unknown outcome. So a stopping peer first sends every member a drain notice, after
 //! which that member forwards to other owners. Links deliver in order, which makes the acknowledgement a barrier: all earlier
 //! forwards have arrived, and all earlier replies have been read. The peer repeats the notice until a round passes without work.
-//!
-//! The notice is a forwarded `Ring` request with operation id 0. A peer that predates draining answers it like any other request.
 
 use super::Requests;
 use crate::broken::mutant;
-use crate::message::{Forward, Message, OperationId, Request};
+use crate::message::Lsn;
+use crate::message::forwarding::ForwardMessage;
+use crate::peer::Effect;
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::ring::MemberId;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-
-/// The operation id of a drain notice and of its acknowledgement.
-pub(in crate::peer) const DRAIN_NOTICE: OperationId = OperationId(0);
 
 #[derive(Default, Debug)]
 pub(super) struct Drain {
@@ -30,20 +27,6 @@ struct Round {
     acknowledged: BTreeMap<MemberId, bool>,
     /// A request was in flight during this round, so another one has to follow.
     had_work: bool,
-}
-
-impl Drain {
-    pub(super) fn on_acknowledged(&mut self, from: MemberId) {
-        if let Some(round) = &mut self.round {
-            round.acknowledged.insert(from, true);
-        }
-    }
-
-    pub(super) fn record_work(&mut self) {
-        if let Some(round) = &mut self.round {
-            round.had_work = true;
-        }
-    }
 }
 
 impl Requests {
@@ -63,10 +46,12 @@ impl Requests {
         self.in_flight() == 0 && cluster.links().keys().filter(|member| cluster.is_live(**member)).all(has_acknowledged)
     }
 
-    /// Requires another round of notices, because a transaction was forwarded here.
+    /// Requires another round of notices, because a call was forwarded here.
     #[inline]
     pub fn postpone_drain(&mut self) {
-        self.drain.record_work();
+        if let Some(round) = &mut self.drain.round {
+            round.had_work = true;
+        }
     }
 
     /// Sends the notices that are due. `other_work` counts the transactions in flight and the locks held.
@@ -81,8 +66,7 @@ impl Requests {
         round.acknowledged.retain(|member, _| cx.cluster.links().contains_key(member));
         for member in cx.cluster.links().keys() {
             if let Entry::Vacant(entry) = round.acknowledged.entry(*member) {
-                let notice = Forward { operation: DRAIN_NOTICE, request: Request::Ring };
-                cx.outgoing.messages().send(*member, Message::Forward(Box::new(notice)));
+                cx.outgoing.forward(*member, ForwardMessage::DRAIN);
                 entry.insert(false);
             }
         }
@@ -91,11 +75,19 @@ impl Requests {
         cx.send_queued();
     }
 
-    pub(super) fn on_drain_notice(&mut self, cx: &mut Cx<'_>, from: MemberId) {
+    pub fn on_drain_notice(&mut self, cx: &mut Cx<'_>, from: MemberId) {
         // The acknowledgement must follow the forwards of this batch.
         cx.send_queued();
         if let Some(link) = cx.cluster.links().get(&from) {
             cx.reports.record_draining(from, link.generation);
+        }
+        cx.outbox.push(Effect::send(from, ForwardMessage::DRAINED, Lsn(0)));
+    }
+
+    pub fn on_drained(&mut self, cx: &mut Cx<'_>, from: MemberId) {
+        cx.latency.on_forwarded(from);
+        if let Some(round) = &mut self.drain.round {
+            round.acknowledged.insert(from, true);
         }
     }
 }

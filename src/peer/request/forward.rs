@@ -5,24 +5,21 @@
 //! after a failure without effect, or for a transaction with a ticket.
 
 use super::Requests;
-use super::admit::{deadline, deadline_of};
-use super::drain::DRAIN_NOTICE;
+use super::admit::deadline;
 use super::hedge::probe_slow_owners;
-use super::locked::key_of;
 use super::operation::{Machine, Operation, ReplyTo, send_reply};
 use super::pending_transaction::{CallLock, PendingCall};
 use crate::broken::mutant;
 use crate::consensus::ConsensusMessage;
 use crate::limits::SILENCE_MS;
-use crate::message::{
-    Attempt, Failure, FailureKind, Forward, Forwarded, Lsn, Message, OperationId, Reply, Request, Retry, Transaction,
-};
+use crate::message::forwarding::{ForwardBody, ForwardMessage, LockUse};
+use crate::message::{Attempt, Failure, FailureKind, Lsn, OperationId, PlainReply, PlainRequest, PlainWrite, Transaction};
 use crate::peer::cluster::Cluster;
 use crate::peer::cluster::health::Purpose;
 use crate::peer::env::Cx;
-use crate::peer::outgoing::LockUse;
 use crate::peer::replica::Replica;
 use crate::ring::MemberId;
+use crate::vclock::Timestamp;
 
 /// A forwarded call.
 #[derive(Debug)]
@@ -36,7 +33,7 @@ pub(in crate::peer) struct Forwarding {
 enum ForwardedCall {
     Request {
         /// Kept so that another owner can be tried. `None` for a write that is tied to one coordinator.
-        request: Option<Box<Request>>,
+        request: Option<Box<PlainRequest>>,
         /// The session and sequence number, if this is the first attempt of a write.
         write_id: Option<(u64, u64)>,
     },
@@ -48,11 +45,11 @@ impl Forwarding {
     pub(super) fn is_write(&self) -> bool {
         match self.transaction() {
             Some(call) => !call.transaction.is_read_only(),
-            None => !matches!(self.request(), Some(Request::Get(_))),
+            None => !matches!(self.request(), Some(PlainRequest::Read(_))),
         }
     }
 
-    pub(super) fn request(&self) -> Option<&Request> {
+    pub(super) fn request(&self) -> Option<&PlainRequest> {
         if let ForwardedCall::Request { request, .. } = &self.call { request.as_deref() } else { None }
     }
 
@@ -83,7 +80,7 @@ impl Forwarding {
 impl Requests {
     /// An owner that has not been asked yet.
     pub(super) fn another_owner(&self, cx: &Cx<'_>, forwarding: &Forwarding) -> Option<MemberId> {
-        let key = key_of(forwarding.request()?)?;
+        let key = forwarding.request()?.key()?;
         let purpose = if forwarding.is_write() { Purpose::Write } else { Purpose::Read };
         let is_new = |owner| owner != cx.cluster.me() && forwarding.targets.iter().all(|(target, _)| *target != owner);
         cx.health().best_owner(cx.cluster.partition_of(key), purpose, is_new)
@@ -96,9 +93,9 @@ impl Requests {
         cx: &Cx<'_>,
         replica: &Replica,
         target: MemberId,
-        request: &mut Request,
+        request: &mut PlainRequest,
     ) -> Option<(u64, u64)> {
-        let (key, retry) = write_parts(request)?;
+        let PlainRequest::Write(PlainWrite { key, retry, .. }) = request else { return None };
 
         let mut retry = retry.as_mut();
         mutant!(ForwardUnrecorded, retry = retry.filter(|_| cx.cluster.is_owner(cx.cluster.partition_of(key))));
@@ -118,23 +115,16 @@ impl Requests {
         }
     }
 
-    /// Starts waiting for a call that is about to be sent under the returned id, and announces its use of locks ahead of it.
+    /// Starts waiting for a call that is about to be sent under the returned id.
     fn begin_forward(
         &mut self,
         cx: &mut Cx<'_>,
         to: ReplyTo,
         target: MemberId,
         deadline_ms: u64,
-        lock: Option<&LockUse>,
         call: ForwardedCall,
     ) -> OperationId {
         let id = cx.next_operation_id();
-        if let Some(lock) = lock {
-            let mut message = cx.clock_message();
-            lock.encode(id, &mut message);
-            cx.send_lock_message(target, message);
-        }
-
         let forwarding = Forwarding { targets: vec![(target, Some(cx.now.monotonic_ms))], call };
         self.resend_budget.deposit();
         self.schedule_check(cx.now, id, deadline_ms);
@@ -152,7 +142,7 @@ impl Requests {
 
         let deadline_ms = call.deadline_ms;
         let call = ForwardedCall::Transaction(Box::new(call));
-        let id = self.begin_forward(cx, ReplyTo::Nowhere, target, deadline_ms, None, call);
+        let id = self.begin_forward(cx, ReplyTo::Nowhere, target, deadline_ms, call);
         self.forwarded_transactions += 1;
 
         let message = match ticket {
@@ -184,22 +174,23 @@ impl Requests {
         replica: &Replica,
         to: ReplyTo,
         target: MemberId,
-        mut request: Request,
-        lock: Option<&LockUse>,
+        mut request: PlainRequest,
+        lock: Option<LockUse>,
     ) {
         let write_id = self.track_forwarded_write(cx, replica, target, &mut request);
-        let deadline_ms = deadline(cx.now, deadline_of(&request));
+        let deadline_ms = deadline(cx.now, request.timeout_ms());
 
-        let kept = may_try_next_owner(cx, &mut request, lock).then(|| Box::new(request.clone()));
+        let kept = may_try_next_owner(cx, &request, lock).then(|| Box::new(request.clone()));
 
-        if let Request::Get(get) = &request {
-            let owners = cx.health().classify(cx.cluster.owners_of(cx.cluster.partition_of(&get.key)));
-            probe_slow_owners(cx, &get.key, &owners);
+        if let PlainRequest::Read(read) = &request {
+            let owners = cx.health().classify(cx.cluster.owners_of(cx.cluster.partition_of(&read.key)));
+            probe_slow_owners(cx, &read.key, &owners);
         }
 
-        let is_read = matches!(request, Request::Get(_));
-        let id = self.begin_forward(cx, to, target, deadline_ms, lock, ForwardedCall::Request { request: kept, write_id });
-        cx.outgoing.messages().send(target, Message::Forward(Box::new(Forward { operation: id, request })));
+        let is_read = matches!(request, PlainRequest::Read(_));
+        let id = self.begin_forward(cx, to, target, deadline_ms, ForwardedCall::Request { request: kept, write_id });
+        let clock = lock.map(|lock| clock_to_send(cx, lock));
+        cx.outgoing.forward(target, ForwardMessage { id, clock, body: ForwardBody::Request(request, lock) });
 
         // Whether there is another owner is checked only if the timer fires.
         if is_read && cx.latency.credit_read() {
@@ -228,7 +219,7 @@ impl Requests {
         }
 
         forwarding.targets.push((another, Some(cx.now.monotonic_ms)));
-        cx.outgoing.messages().send(another, Message::Forward(Box::new(Forward { operation: id, request })));
+        cx.outgoing.forward(another, ForwardMessage::new(id, ForwardBody::Request(request, None)));
         true
     }
 
@@ -241,7 +232,7 @@ impl Requests {
         };
         let [(target, _)] = forwarding.targets[..] else { return false };
         let Some(mut request) = forwarding.request().cloned() else { return false };
-        if !is_returnable(&mut request) {
+        if !matches!(&request, PlainRequest::Write(write) if is_returnable(write)) {
             return false;
         }
 
@@ -262,22 +253,9 @@ impl Requests {
         }
     }
 
-    /// Updates the drain state for a request that another peer has forwarded.
-    pub fn on_forward(&mut self, cx: &mut Cx<'_>, from: MemberId, id: OperationId) {
-        match id {
-            DRAIN_NOTICE => self.on_drain_notice(cx, from),
-            _ => self.drain.record_work(),
-        }
-    }
-
     /// Handles the response to a forwarded request. A failure is held back while another owner may still succeed.
-    pub fn on_forwarded(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, from: MemberId, forwarded: Forwarded) {
-        let id = forwarded.operation;
+    pub fn on_forwarded(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, from: MemberId, id: OperationId, reply: PlainReply) {
         cx.latency.on_forwarded(from);
-        if id == DRAIN_NOTICE {
-            self.drain.on_acknowledged(from);
-            return;
-        }
 
         let Some(Machine::Forward(forwarding)) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) else {
             return;
@@ -294,7 +272,7 @@ impl Requests {
         }
 
         // An owner that has just restarted may be linked to this peer before it reaches a quorum.
-        let has_failed = |kind| matches!(&forwarded.reply, Reply::Failed(failure) if failure.kind == kind);
+        let has_failed = |kind| matches!(&reply, PlainReply::Failed(failure) if failure.kind == kind);
         let mut lacks_space = forwarding.is_write() && (has_failed(FailureKind::Storage) || has_failed(FailureKind::OutOfMemory));
         mutant!(FullOwnerFailsWrite, lacks_space = false);
         let is_unavailable = has_failed(FailureKind::Unavailable) || lacks_space;
@@ -307,11 +285,11 @@ impl Requests {
             }
         }
 
-        self.check_forwarded_write(cx, from, &forwarded.reply);
-        if !is_last && matches!(forwarded.reply, Reply::Failed(_)) {
+        self.check_forwarded_write(cx, from, &reply);
+        if !is_last && matches!(reply, PlainReply::Failed(_)) {
             return;
         }
-        if self.take_over_read(cx, replica, id, from, &forwarded.reply) {
+        if self.take_over_read(cx, replica, id, from, &reply) {
             return;
         }
 
@@ -321,17 +299,17 @@ impl Requests {
                 cx.latency.record_forward(member, cx.now.monotonic_ms.saturating_sub(since), false);
             }
             if let Some((session, number)) = forwarding.write_id()
-                && let Reply::Failed(failure) = &forwarded.reply
+                && let PlainReply::Failed(failure) = &reply
                 && failure.kind != FailureKind::Unknown
             {
                 // Nothing was written, so the next attempt counts as a first attempt at any coordinator.
                 self.dedup.cancel_forward(session, number);
             }
-            if self.large_replies.leave_out_unless_room(cx, replica, from, operation.to, forwarding, &forwarded.reply) {
+            if self.large_replies.leave_out_unless_room(cx, replica, from, operation.to, forwarding, &reply) {
                 return;
             }
         }
-        send_reply(cx, operation.to, forwarded.reply, Lsn(0));
+        send_reply(cx, operation.to, reply, Lsn(0));
     }
 
     /// Handles a target becoming unreachable. A read or a transaction moves on; a plain write ends with an unknown outcome.
@@ -359,65 +337,59 @@ impl Requests {
 }
 
 /// False for a write that is tied to the owner to which it is forwarded.
-fn may_try_next_owner(cx: &Cx<'_>, request: &mut Request, lock: Option<&LockUse>) -> bool {
-    match write_parts(request) {
+fn may_try_next_owner(cx: &Cx<'_>, request: &PlainRequest, lock: Option<LockUse>) -> bool {
+    let PlainRequest::Write(write) = request else { return true };
+    if lock == Some(LockUse::Acquire) {
         // The next owner would write without the lock. The update takes it here instead.
-        Some(_) if lock == Some(&LockUse::Acquire) => false,
-        // A retry belongs to the coordinator of its first attempt. A client that has asked an owner takes it for that coordinator.
-        Some((key, Some(retry))) => retry.first.is_none() && !cx.cluster.is_owner(cx.cluster.partition_of(key)),
-        _ => true,
+        return false;
     }
+
+    // A retry belongs to the coordinator of its first attempt. A client that has asked an owner takes it for that coordinator.
+    write.retry.is_none_or(|retry| retry.first.is_none() && !cx.cluster.is_owner(cx.cluster.partition_of(&write.key)))
 }
 
-/// Deducts the delay of a forwarded write from its timeout. Returns false if its sender has given it up, or is about to: it would
-/// replace what the client has written since.
+/// Deducts the delay of a forwarded write from its timeout. Fails if the write could replace what its client has written since.
 #[inline]
-pub(in crate::peer) fn deduct_delay(cx: &Cx<'_>, from: MemberId, request: &mut Request) -> bool {
+pub(in crate::peer) fn check_delay(cx: &Cx<'_>, from: MemberId, write: &mut PlainWrite) -> Result<(), FailureKind> {
     let delay_ms = cx.cluster.heartbeats.delay_ms(from, cx.now.monotonic_ms);
-    let Some(timeout_ms) = write_timeout(request).filter(|_| delay_ms > 0) else { return true };
-    let whole_ms = deadline(cx.now, *timeout_ms) - cx.now.monotonic_ms;
-    *timeout_ms = (whole_ms - whole_ms / 8).saturating_sub(delay_ms) as u32;
-    *timeout_ms > 0
-}
+    if delay_ms == 0 {
+        return Ok(());
+    }
 
-/// True for a delayed write that must go back to its sender after a pause or a cut. Its client may time out long before the sender
-/// does, and only the sender can tell. If the client still waits, the sender forwards the write again.
-pub(in crate::peer) fn must_return_if_held_up(cx: &Cx<'_>, from: MemberId, request: &mut Request) -> bool {
-    mutant!(HeldUpForwardRuns, return false);
-    is_returnable(request) && cx.cluster.heartbeats.delay_ms(from, cx.now.monotonic_ms) > 0
+    let whole_ms = deadline(cx.now, write.deadline_ms) - cx.now.monotonic_ms;
+    write.deadline_ms = (whole_ms - whole_ms / 8).saturating_sub(delay_ms) as u32;
+    if write.deadline_ms == 0 {
+        // Its sender has given it up, or is about to. Another attempt of the same write may have been applied.
+        return Err(FailureKind::Unknown);
+    }
+
+    // After a pause or a cut, its client may time out long before the sender does, and only the sender can tell. If the client still
+    // waits, the sender forwards the write again.
+    mutant!(HeldUpForwardRuns, return Ok(()));
+    if cx.interruptions.is_recent() && is_returnable(write) { Err(FailureKind::Unavailable) } else { Ok(()) }
 }
 
 /// True for a write without a retry token. A client that sends one also sends its own timeout.
-fn is_returnable(request: &mut Request) -> bool {
-    matches!(write_parts(request), Some((_, None)))
-}
-
-/// The key and the retry token of a write.
-fn write_parts(request: &mut Request) -> Option<(&[u8], &mut Option<Retry>)> {
-    Some(match request {
-        Request::Put(put) => (&put.key, &mut put.retry),
-        Request::Update(update) => (&update.key, &mut update.retry),
-        Request::Remove(remove) => (&remove.key, &mut remove.retry),
-        Request::Expire(expire) => (&expire.key, &mut expire.retry),
-        _ => return None,
-    })
+fn is_returnable(write: &PlainWrite) -> bool {
+    write.retry.is_none()
 }
 
 /// Gives a write only the time that is left until its deadline (monotonic milliseconds).
-fn limit_timeout(cx: &Cx<'_>, request: &mut Request, deadline_ms: u64) {
-    if let Some(timeout_ms) = write_timeout(request) {
-        *timeout_ms = deadline_ms.saturating_sub(cx.now.monotonic_ms).max(1) as u32;
+fn limit_timeout(cx: &Cx<'_>, request: &mut PlainRequest, deadline_ms: u64) {
+    if let PlainRequest::Write(write) = request {
+        write.deadline_ms = deadline_ms.saturating_sub(cx.now.monotonic_ms).max(1) as u32;
     }
 }
 
-fn write_timeout(request: &mut Request) -> Option<&mut u32> {
-    match request {
-        Request::Put(put) => Some(&mut put.deadline_ms),
-        Request::Update(update) => Some(&mut update.deadline_ms),
-        Request::Remove(remove) => Some(&mut remove.deadline_ms),
-        Request::Expire(expire) => Some(&mut expire.deadline_ms),
-        _ => None,
-    }
+/// The recipient of a request under a lock must not fall behind the timestamps of earlier holders.
+fn clock_to_send(cx: &Cx<'_>, lock: LockUse) -> Timestamp {
+    mutant!(
+        DelegationWithoutClock,
+        if lock != LockUse::Acquire {
+            return Timestamp(0);
+        }
+    );
+    cx.clock.next(cx.now.wall_ms)
 }
 
 #[cold]

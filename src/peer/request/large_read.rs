@@ -12,7 +12,7 @@ use super::read_mode::ReadMode;
 use crate::consensus::ConsensusMessage;
 use crate::limits::{FORWARDED_REPLY_SHARE, LARGE_READ_COST_MIN, REPLY_BYTES_PER_COST, SILENCE_MS};
 use crate::message::values::BriefReply;
-use crate::message::{Get, Lsn, Message, OperationId, Part, Reply, Request, Transaction, is_chunk_key};
+use crate::message::{Lsn, OperationId, Part, PlainReply, PlainRequest, Transaction, is_chunk_key};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
@@ -48,9 +48,9 @@ impl LargeReplies {
         from: MemberId,
         to: ReplyTo,
         forwarding: &Forwarding,
-        reply: &Reply,
+        reply: &PlainReply,
     ) -> bool {
-        let (ReplyTo::Part(part), Reply::Found(found)) = (to, reply) else { return false };
+        let (ReplyTo::Part(part), PlainReply::Found(found)) = (to, reply) else { return false };
         let Some(cost) = found.large_read_cost() else { return false };
 
         self.0.retain(|_, earlier| cx.now.monotonic_ms < earlier.until_ms);
@@ -69,12 +69,12 @@ impl LargeReplies {
 
 /// Tells the caller to repeat a forwarded read as a large one. False unless it is one of several reads of a call.
 pub(super) fn leave_out(cx: &mut Cx<'_>, to: ReplyTo, forwarding: &Forwarding, cost: u32) -> bool {
-    let (ReplyTo::Part(part), Some(Request::Get(get))) = (to, forwarding.request()) else { return false };
+    let (ReplyTo::Part(part), Some(PlainRequest::Read(read))) = (to, forwarding.request()) else { return false };
     if cx.outgoing.groups.is_alone(part) {
         return false;
     }
 
-    cx.outgoing.groups.reply(part, BriefReply::Large { key: get.key.clone(), cost: Some(cost) }, Lsn(0), cx.outbox);
+    cx.outgoing.groups.reply(part, BriefReply::Large { key: read.key.clone(), cost: Some(cost) }, Lsn(0), cx.outbox);
     true
 }
 
@@ -82,8 +82,8 @@ pub(super) fn leave_out(cx: &mut Cx<'_>, to: ReplyTo, forwarding: &Forwarding, c
 /// leaves out the large ones.
 pub(in crate::peer) fn large_read_cost(cluster: &Cluster, replica: &mut Replica, call: &Call) -> Option<usize> {
     match call {
-        Call::Reads(keys) if keys.len() == 1 => cost_of_part(cluster, replica, &keys[0], ""),
-        Call::Request(Request::Get(Get { key, path, .. })) => cost_of_part(cluster, replica, key, path),
+        Call::Reads(keys) if keys.len() == 1 => cost_of_part(cluster, replica, &keys[0], || Part::Whole),
+        Call::Request(PlainRequest::Read(read)) => cost_of_part(cluster, replica, &read.key, || read.part.clone()),
         _ => cost_of_transaction(cluster, replica, call.transaction()?),
     }
 }
@@ -97,11 +97,11 @@ pub(in crate::peer) fn forwarded_large_read(
 ) -> Option<(OperationId, usize, u32)> {
     match message {
         // Chunks have a congestion window of their own.
-        PeerMessage::Data(Message::Forward(forward))
-            if let Request::Get(get) = &forward.request
-                && !is_chunk_key(&get.key) =>
+        PeerMessage::Forwarding(message)
+            if let Some(PlainRequest::Read(read)) = message.request()
+                && !is_chunk_key(&read.key) =>
         {
-            Some((forward.operation, cost_of_part(cluster, replica, &get.key, &get.path)?, get.deadline_ms))
+            Some((message.id, cost_of_part(cluster, replica, &read.key, || read.part.clone())?, read.deadline_ms))
         }
         PeerMessage::Consensus(message)
             if let ConsensusMessage::Forward { id, transaction } = &**message
@@ -117,7 +117,9 @@ pub(in crate::peer) fn forwarded_large_read(
 fn cost_of_transaction(cluster: &Cluster, replica: &mut Replica, transaction: &Transaction) -> Option<usize> {
     let is_read_only = transaction.is_read_only();
     let reads = transaction.operations.iter().filter(|operation| is_read_only || operation.wants_value);
-    reads.filter_map(|read| cost_of_part(cluster, replica, &read.key, &read.path)).reduce(usize::saturating_add)
+    reads
+        .filter_map(|read| cost_of_part(cluster, replica, &read.key, || Part::from_text(read.path.clone())))
+        .reduce(usize::saturating_add)
 }
 
 /// The cost of reading a whole key, if that is a large read.
@@ -126,10 +128,12 @@ pub(super) fn cost_of_value(replica: &Replica, partition: PartitionId, key: &[u8
     Some(replica.store().read_cost(partition, key, lookup)).filter(|cost| *cost >= LARGE_READ_COST_MIN)
 }
 
-fn cost_of_part(cluster: &Cluster, replica: &mut Replica, key: &Bytes, path: &str) -> Option<usize> {
+fn cost_of_part(cluster: &Cluster, replica: &mut Replica, key: &Bytes, part: impl FnOnce() -> Part) -> Option<usize> {
     let partition = cluster.partition_to_serve(key).ok().filter(|partition| cluster.is_owner(*partition))?;
     let cost = cost_of_value(replica, partition, key, LookupHint::default())?;
-    if Get::parse_snapshot_path(path).is_some() {
+
+    let (mode, path) = ReadMode::of(part()).ok()?;
+    if matches!(mode, ReadMode::Snapshot { .. }) {
         // A backup limits the bytes of its reads itself.
         return None;
     }
@@ -137,7 +141,6 @@ fn cost_of_part(cluster: &Cluster, replica: &mut Replica, key: &Bytes, path: &st
         return Some(cost);
     }
 
-    let (mode, path) = ReadMode::of(Part::Path(path.to_string())).ok()?;
     let is_large = match mode {
         ReadMode::Value => path.is_root(),
         ReadMode::Snapshot { .. } => false,

@@ -4,7 +4,7 @@ use super::cardinality::reply_with_cardinality;
 use super::operation::{ReadParams, send_reply};
 use super::read_mode::ReadMode;
 use super::read_reply::ReadReply;
-use crate::coordinator::{Merged, plain_found};
+use crate::coordinator::{Merged, plain_reply};
 use crate::message::Lsn;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
@@ -22,7 +22,7 @@ pub(super) fn reply_from_local(cx: &mut Cx<'_>, replica: &mut Replica, params: &
         && !params.wants_context
         && !matches!(params.mode, ReadMode::Snapshot { .. })
         && let Some((plain, value)) = replica.read_local_plain(cx.cluster, params.partition, &params.key, lookup)
-        && let Some(reply) = plain_found(&plain, value, answered, cx.now.wall_ms)
+        && let Some(reply) = plain_reply(&plain, value, answered, cx.now.wall_ms)
     {
         send_reply(cx, params.to, reply, Lsn(0));
         return true;

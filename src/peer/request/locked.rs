@@ -1,9 +1,8 @@
 //! Requests that run under the lock of their key (see `peer::lock`).
 
 use crate::broken::mutant;
-use crate::message::{Expire, Get, Put, Remove, Request, Update};
+use crate::message::forwarding::LockUse;
 use crate::peer::env::Cx;
-use crate::peer::outgoing::LockUse;
 use crate::peer::replica::Replica;
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::LookupHint;
@@ -55,18 +54,5 @@ impl Locked {
 
         mutant!(LockDigestUnread, return is_quorum);
         is_quorum && replica.digest_at(cx.cluster, partition, key, lookup) == Some(digest)
-    }
-}
-
-/// The key of a read or a write.
-#[inline]
-pub(in crate::peer) fn key_of(request: &Request) -> Option<&[u8]> {
-    match request {
-        Request::Get(Get { key, .. })
-        | Request::Put(Put { key, .. })
-        | Request::Remove(Remove { key, .. })
-        | Request::Update(Update { key, .. })
-        | Request::Expire(Expire { key, .. }) => Some(key),
-        _ => None,
     }
 }

@@ -34,8 +34,6 @@ mod waiting_read;
 mod why;
 mod write;
 
-pub(super) use drain::DRAIN_NOTICE;
-
 use super::Now;
 use super::env::Cx;
 use super::eviction::{EvictionPolicy, RecentReads};

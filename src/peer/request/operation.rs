@@ -12,8 +12,9 @@ use super::{Diverted, Requests};
 use crate::broken::mutant;
 use crate::coordinator::{Intent, PreferenceList, Read, RecordedWrite, Scan, WhyQuery, Write, WriteConcern};
 use crate::limits::RETRY_AFTER_MS;
+use crate::message::forwarding::{ForwardBody, ForwardMessage};
 use crate::message::values::BriefReply;
-use crate::message::{Failure, FailureKind, Forwarded, KeyRead, Lsn, Message, OperationId, Quorum, Reply};
+use crate::message::{Failure, FailureKind, KeyRead, Lsn, OperationId, PlainReply, Quorum};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::outgoing::{Part, UpdateId};
@@ -385,7 +386,7 @@ impl Requests {
             self.probes.remove(&(write.key().clone(), id));
         }
 
-        let failure = Reply::Failed(Failure { kind, message, retry_after_ms });
+        let failure = PlainReply::Failed(Failure { kind, message, retry_after_ms });
         match operation.to {
             ReplyTo::Write(parent) if matches!(operation.machine, Machine::Write { .. }) => {
                 self.on_probed(cx, replica, parent, &[])
@@ -424,8 +425,8 @@ impl Requests {
 }
 
 /// Sends an operation's result, and counts it if it is a failure.
-pub(in crate::peer) fn send_reply(cx: &mut Cx<'_>, to: ReplyTo, reply: Reply, after: Lsn) {
-    if matches!(reply, Reply::Failed(_)) {
+pub(in crate::peer) fn send_reply(cx: &mut Cx<'_>, to: ReplyTo, reply: PlainReply, after: Lsn) {
+    if matches!(reply, PlainReply::Failed(_)) {
         cx.stats.counts_mut().failed += 1;
     }
     send_uncounted(cx, to, reply, after);
@@ -433,22 +434,17 @@ pub(in crate::peer) fn send_reply(cx: &mut Cx<'_>, to: ReplyTo, reply: Reply, af
 
 /// Sends a reply without counting it.
 #[inline]
-pub(in crate::peer) fn send_uncounted(cx: &mut Cx<'_>, to: ReplyTo, mut reply: Reply, after: Lsn) {
+pub(in crate::peer) fn send_uncounted(cx: &mut Cx<'_>, to: ReplyTo, mut reply: PlainReply, after: Lsn) {
     match to {
         ReplyTo::Client(origin) => cx.outbox.push(Effect::Respond { to: origin, response: Response::Request(reply), after }),
         ReplyTo::Part(part) => cx.outgoing.groups.reply(part, BriefReply::take(&mut reply), after, cx.outbox),
         ReplyTo::Update(id) => cx.outgoing.answers.push(after, (id, reply.into())),
         ReplyTo::Peer(member, operation) => {
             cx.outgoing.end_handover(member, operation, after);
-            let mut needs_clock = matches!(reply, Reply::Written(_)) && cx.outgoing.delegating_holders.contains(&member);
+            let mut needs_clock = matches!(reply, PlainReply::Written(_)) && cx.outgoing.delegating_holders.contains(&member);
             mutant!(DelegateKeepsClock, needs_clock = false);
-            if needs_clock {
-                let clock = cx.clock_message();
-                cx.send_lock_message(member, clock);
-            }
-
-            let message = Message::Forwarded(Box::new(Forwarded { operation, reply }));
-            cx.outbox.push(Effect::send(member, message, after));
+            let clock = needs_clock.then(|| cx.clock.next(cx.now.wall_ms));
+            cx.outbox.push(Effect::send(member, ForwardMessage { id: operation, clock, body: ForwardBody::Reply(reply) }, after));
         }
         ReplyTo::Scan(_) | ReplyTo::Write(_) | ReplyTo::Nowhere => {
             unreachable!("local operations are completed by their own handlers")

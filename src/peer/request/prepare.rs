@@ -14,7 +14,7 @@ use crate::broken::mutant;
 use crate::coordinator::{Draft, DraftError, Intent, Lifetime, Plan, PrepareError, View, Write, WriteConcern};
 use crate::limits::{EXPIRY_CHANGE_MS_MAX, OBJECT_LINGER_MS, RETRY_AFTER_MS};
 use crate::message::{
-    Condition, Expiry, Failure, FailureKind, KeyOperation, Lsn, Manifest, Missing, Mutation, OperationId, Reply, Transaction,
+    Change, Condition, Expiry, Failure, FailureKind, KeyOperation, Lsn, Manifest, Missing, OperationId, PlainReply, Transaction,
     is_internal_key,
 };
 use crate::peer::cluster::Cluster;
@@ -59,7 +59,7 @@ pub(super) enum NotPrepared {
     /// The write changes a large object's expiry. A plain write could be acknowledged while a collector retires the object.
     NeedsTransaction,
     /// The write ends with this reply.
-    Reply(Box<Reply>),
+    Reply(Box<PlainReply>),
 }
 
 impl From<Rejection> for NotPrepared {
@@ -425,16 +425,16 @@ pub(super) fn as_view<'a>(cx: &Cx<'_>, replica: &'a Replica, entry: &'a Entry, p
 #[cold]
 fn expiry_transaction(key: Bytes, expires_at: ExpiresAt) -> Transaction {
     let expiry = Expiry::exactly(expires_at);
-    Transaction::new([KeyOperation::new(key).when(Condition::Present).then(Mutation::Expire(expiry))])
+    Transaction::new([KeyOperation::new(key).when(Condition::Present).then(Change::Expire.into_mutation(expiry))])
 }
 
 /// The response to an expiry request whose majority read found no value.
-fn missing(cluster: &Cluster, replica: &Replica, pending: &PendingWrite, entry: &Entry) -> Reply {
+fn missing(cluster: &Cluster, replica: &Replica, pending: &PendingWrite, entry: &Entry) -> PlainReply {
     let mut entry = entry.clone();
     entry.fill(clock_for(cluster, replica, pending.partition));
     let answered = (cluster.owners_of(pending.partition).len() / 2 + 1) as u8;
     let signed = SignedContext { live: DotSet::new(), context: entry.context().clone() };
-    Reply::Missing(Missing { context: signed.sign(&cluster.signing_keys(), &pending.key), answered })
+    PlainReply::Missing(Missing { context: signed.sign(&cluster.signing_keys(), &pending.key), answered })
 }
 
 /// The client's error for a write that cannot be prepared.

@@ -1,8 +1,7 @@
-//! The kinds of read. On the wire they all share [`Get`], whose path tells them apart.
+//! The kinds of read.
 
-use crate::message::{Get, Part};
-use crate::vclock::sorted::RankQuery;
-use crate::vclock::{MemberQuery, PageRequest, Path, PathError, Selection};
+use crate::message::Part;
+use crate::vclock::{MemberQuery, Path, PathError, Selection};
 use std::sync::Arc;
 
 /// The kind of result that a read returns.
@@ -25,29 +24,14 @@ impl ReadMode {
         let mode = match part {
             Part::Whole => ReadMode::Value,
             Part::Sample(paths) => ReadMode::Sample(Arc::new(Selection::sample(paths.into_iter().collect()))),
-            Part::Cardinality(page) => ReadMode::querying(MemberQuery::Page(page)),
-            Part::Ranks(query) => ReadMode::querying(MemberQuery::Ranks(query)),
-            Part::Path(text) => return ReadMode::parse(&text),
+            Part::Members(query) => ReadMode::querying(query),
+            Part::Snapshot { bytes_max } => ReadMode::Snapshot { bytes_max },
+            Part::Path(text) => return Ok((ReadMode::Value, Path::parse(&text)?)),
         };
         Ok((mode, Path::ROOT))
     }
 
     pub fn querying(query: MemberQuery) -> ReadMode {
         ReadMode::Cardinality { query, attempts: 0 }
-    }
-
-    fn parse(text: &str) -> Result<(ReadMode, Path), PathError> {
-        if let Some(bytes_max) = Get::parse_snapshot_path(text) {
-            return Ok((ReadMode::Snapshot { bytes_max }, Path::ROOT));
-        }
-        if let Some(page) = PageRequest::parse(text) {
-            return Ok((ReadMode::querying(MemberQuery::Page(page)), Path::ROOT));
-        }
-        if let Some(query) = RankQuery::parse(text) {
-            return Ok((ReadMode::querying(MemberQuery::Ranks(Box::new(query))), Path::ROOT));
-        }
-
-        let (path, sample) = Selection::parse_path(text)?;
-        Ok((sample.map_or(ReadMode::Value, |sample| ReadMode::Sample(Arc::new(sample))), path))
     }
 }

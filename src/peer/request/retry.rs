@@ -7,7 +7,7 @@ use super::prepare::{as_view, clock_for};
 use crate::broken::mutant;
 use crate::coordinator::{Draft, FirstAttempt, Plan, ReceiptContext, RecordedWrite};
 use crate::message::plain_write::WriteDigest;
-use crate::message::{DotFilter, DotReport, FailureKind, Lsn, OperationId, Reply, Retry};
+use crate::message::{DotFilter, DotReport, FailureKind, Lsn, OperationId, PlainReply, Retry};
 use crate::peer::Now;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
@@ -101,7 +101,7 @@ impl Requests {
             FirstAttempt::UnderWay => {}
             FirstAttempt::Acknowledged(acknowledged) => {
                 let Some(operation) = self.operations.remove(&id) else { return };
-                send_reply(cx, operation.to, Reply::Written(acknowledged.receipt.clone()), Lsn(0));
+                send_reply(cx, operation.to, PlainReply::Written(acknowledged.receipt.clone()), Lsn(0));
             }
             FirstAttempt::Unknown => {
                 let message = format!(

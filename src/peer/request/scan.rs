@@ -9,7 +9,7 @@ use crate::broken::mutant;
 use crate::coordinator::{Outcome, Scan, ScanStep};
 use crate::limits::{KEY_BYTES_MAX, SCAN_PAGE_KEYS_MAX};
 use crate::message::folders::PROTOCOL_FOLDERS;
-use crate::message::{FailureKind, List, Listed, Lsn, Message, OperationId, Reply, ScanPage, key_name};
+use crate::message::{FailureKind, List, Listed, Lsn, Message, OperationId, PlainReply, ScanPage, key_name};
 use crate::peer::cluster::health::{Criterion, Health};
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
@@ -168,7 +168,7 @@ impl Requests {
     fn finish_scan(&mut self, cx: &mut Cx<'_>, id: OperationId, keys: Vec<Bytes>, resume_after: Option<Bytes>) {
         let Some(operation) = self.operations.remove(&id) else { return };
         let listed = Listed { keys, more: resume_after.is_some(), resume_after: resume_after.unwrap_or_default() };
-        send_reply(cx, operation.to, Reply::Listed(listed), Lsn(0));
+        send_reply(cx, operation.to, PlainReply::Listed(listed), Lsn(0));
     }
 }
 

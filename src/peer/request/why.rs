@@ -5,7 +5,7 @@ use super::admit::{Rejection, deadline, not_formed};
 use super::operation::{Machine, Operation, ReplyTo, send_reply};
 use crate::coordinator::{Outcome, ReadFilter, WhyQuery};
 use crate::limits::KEY_BYTES_MAX;
-use crate::message::{Explained, FailureKind, Lsn, OperationId, Reply, Why};
+use crate::message::{Explained, FailureKind, Lsn, OperationId, PlainReply, Why};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
@@ -88,7 +88,7 @@ impl Requests {
             more: report.more,
             quorums: report.quorums,
         };
-        send_reply(cx, operation.to, Reply::Explained(Box::new(explained)), Lsn(0));
+        send_reply(cx, operation.to, PlainReply::Explained(Box::new(explained)), Lsn(0));
     }
 }
 

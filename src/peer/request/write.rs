@@ -5,10 +5,10 @@ use super::counter_delete::await_all_owners;
 use super::operation::{Machine, Operation, ReplyTo, send_reply};
 use crate::broken::mutant;
 use crate::coordinator::{Acknowledged, Outcome, Write, Written, receipt};
-use crate::message::{Applied, Apply, Attempt, Lsn, Message, OperationId, Reply};
+use crate::message::{Applied, Apply, Attempt, Lsn, Message, OperationId, PlainReply};
 use crate::peer::cluster::health::{Criterion, Health};
 use crate::peer::env::Cx;
-use crate::peer::replica::{LACKS_VALUES, Method, Replica, Task};
+use crate::peer::replica::{Method, Replica, Task};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{DedupEntry, LookupHint};
 use crate::vclock::pack;
@@ -61,7 +61,7 @@ impl Requests {
     pub fn on_write_applied(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, from: MemberId, id: OperationId, applied: &Applied) {
         let Some(operation) = self.operations.get_mut(&id) else { return };
         let Machine::Write { write, .. } = &mut operation.machine else { return };
-        if applied.refused.as_deref() == Some(LACKS_VALUES) {
+        if applied.lacks_values() {
             return self.send_whole_entry(cx, replica, from, id);
         }
 
@@ -172,7 +172,7 @@ impl Requests {
 
         let to = operation.to;
         self.operations.end(&id);
-        send_reply(cx, to, Reply::Written(receipt), Lsn(0));
+        send_reply(cx, to, PlainReply::Written(receipt), Lsn(0));
     }
 }
 

@@ -38,7 +38,7 @@ fn a_backup_is_told_of_other_clients_but_does_not_count_as_one() {
         for _ in 0..20 {
             (0..5).filter(|_| has_clients).for_each(|_| drop(cluster.get(0, "k")));
             for _ in 0..5 {
-                let reply = cluster.request(0, Request::Get(Get::snapshot(bytes("k"), Quorum::Default, u32::MAX)));
+                let reply = cluster.request(0, get_snapshot("k", u32::MAX));
                 reports.push(matches!(reply, Reply::Found(found) if found.reports_clients()));
             }
             cluster.wait(50);

@@ -68,5 +68,5 @@ fn the_acknowledgement_of_a_notice_follows_a_transaction_forwarded_in_its_batch(
         _ => None,
     });
     let sent: Vec<_> = sent.collect();
-    assert!(matches!(sent[..], [PeerMessage::Consensus(_), PeerMessage::Data(Message::Forwarded(_))]), "{sent:?}");
+    assert!(matches!(sent[..], [PeerMessage::Consensus(_), PeerMessage::Forwarding(_)]), "{sent:?}");
 }

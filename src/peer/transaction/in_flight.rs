@@ -5,7 +5,8 @@ use super::tickets::Tickets;
 use crate::consensus::ConsensusMessage;
 use crate::limits::{REQUESTS_IN_FLIGHT_MAX, TRANSACTION_BYTES_IN_FLIGHT_MAX};
 use crate::message::heartbeat::Stage;
-use crate::message::{Failure, FailureKind, Lsn, Missing, Recipients, Reply, Transaction, TransactionReply};
+use crate::message::lock::LockMessage;
+use crate::message::{Failure, FailureKind, Lsn, Missing, PlainReply, Recipients, Transaction, TransactionReply};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::request::operation::send_reply;
@@ -48,7 +49,7 @@ impl InFlight {
         if let (Caller::Peer(to, _), Some(_), CallLock::None) = (call.caller, &call.ticket, call.lock)
             && !is_regular_proposer(cx.cluster, call.partition(cx.cluster))
         {
-            let clock = cx.clock_message();
+            let clock = LockMessage { time: cx.clock.next(cx.now.wall_ms), ..LockMessage::default() };
             cx.send_lock_message(to, clock);
         }
 
@@ -120,11 +121,11 @@ fn is_regular_proposer(cluster: &Cluster, partition: PartitionId) -> bool {
     cluster.owners_of(partition).first() == Some(&cluster.me()) && cluster.stages.own() == Stage::Serving
 }
 
-fn plain_reply(cluster: &Cluster, reply: TransactionReply) -> Reply {
+fn plain_reply(cluster: &Cluster, reply: TransactionReply) -> PlainReply {
     let majority = cluster.owners_of(PartitionId(0)).len() / 2 + 1;
     match reply.map(|mut outcome| outcome.results.pop().and_then(|result| result.receipt)) {
-        Ok(Some(receipt)) => Reply::Written(receipt),
-        Ok(None) => Reply::Missing(Missing { context: bytes::Bytes::new(), answered: majority as u8 }),
-        Err(failure) => Reply::Failed(failure),
+        Ok(Some(receipt)) => PlainReply::Written(receipt),
+        Ok(None) => PlainReply::Missing(Missing { context: bytes::Bytes::new(), answered: majority as u8 }),
+        Err(failure) => PlainReply::Failed(failure),
     }
 }

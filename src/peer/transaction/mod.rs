@@ -25,7 +25,6 @@ pub use stats::TransactionStats;
 use super::cluster::Cluster;
 use super::env::Cx;
 use super::interface::{Now, Origin};
-use super::lock::Locks;
 use super::outgoing::UpdateId;
 use super::repair::AntiEntropy;
 use super::replica::{Refusal, Replica};
@@ -37,7 +36,7 @@ use crate::broken::mutant;
 use crate::consensus::{ConsensusMessage, PROTOCOL_RECEIPTS, ReadResponse};
 use crate::membership::Phase;
 use crate::message::lock::LockNeed;
-use crate::message::{Applied, Failure, FailureKind, OperationId, Transaction};
+use crate::message::{Applied, FailureKind, OperationId, Transaction};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::Store;
 use crate::vclock::Generation;
@@ -192,18 +191,13 @@ impl Transactions {
         cx: &mut Cx<'_>,
         replica: &mut Replica,
         requests: &mut Requests,
-        locks: &mut Locks,
         from: MemberId,
         message: ConsensusMessage,
     ) {
         match message {
             ConsensusMessage::Forward { id, transaction } => {
                 let call = self.open_forwarded(cx, requests, from, id, transaction);
-                if locks.announcements.take_early(from, id) {
-                    self.in_flight.decline(cx, call, Failure::new(FailureKind::Unavailable, "a key may be locked"));
-                } else {
-                    self.start_forwarded(cx, replica, requests, call);
-                }
+                self.start_forwarded(cx, replica, requests, call);
             }
             ConsensusMessage::Attempt { id, transaction, ticket, lock, detail } => {
                 let call = self.open_forwarded(cx, requests, from, id, transaction.with_detail(detail));

@@ -3,8 +3,8 @@
 use crate::limits::{TRANSACTION_OPERATIONS_MAX, VALUE_BYTES_MAX};
 use crate::message::snapshot::tests::object_snapshot;
 use crate::message::{
-    Condition, Detail, Expiry, FailureKind, Get, KeyOperation, KeySnapshot, Mutation, Quorum, Reply, Request, RestoreMode,
-    Restored, Transaction, TransactionOutcome,
+    Condition, Detail, Expiry, FailureKind, KeyOperation, KeySnapshot, Mutation, Reply, Request, RestoreMode, Restored,
+    Transaction, TransactionOutcome,
 };
 use crate::peer::testing::*;
 
@@ -199,7 +199,7 @@ fn keeping_the_expiry_of_a_document_does_not_shorten_its_life() {
 }
 
 fn read_snapshot(cluster: &mut TestCluster, node: usize, key: &str, bytes_max: u32) -> Option<bytes::Bytes> {
-    match cluster.request(node, Request::Get(Get::snapshot(bytes(key), Quorum::Default, bytes_max))) {
+    match cluster.request(node, get_snapshot(key, bytes_max)) {
         Reply::Found(found) => found.value.map(|value| if let Value::Bytes(packed) = value { packed } else { panic!("{value:?}") }),
         other => panic!("{other:?}"),
     }

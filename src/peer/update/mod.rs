@@ -16,7 +16,7 @@ use crate::coordinator::update::{Answer, Isolation, Step, UpdateMachine};
 use crate::message::lock::LockId;
 use crate::message::operation::Operation;
 use crate::message::update::{Locking, UpdateCall, UpdateReply};
-use crate::message::{Expiry, Failure, FailureKind, Lsn, OperationId, Quorum, Reply};
+use crate::message::{Expiry, Failure, FailureKind, Lsn, OperationId, PlainReply, Quorum};
 use crate::ring::MemberId;
 use crate::storage::LookupHint;
 use slotmap::SlotMap;
@@ -181,7 +181,7 @@ impl Updates {
             Step::Read(read) => requests.admit_read(cx, replica, to, read, lookup, locked.as_ref()),
             // The update may have waited long for its lock or its read.
             _ if to.is_abandoned(cx) => {
-                send_reply(cx, to, Reply::Failed(abandoned()), Lsn(0));
+                send_reply(cx, to, PlainReply::Failed(abandoned()), Lsn(0));
                 Ok(())
             }
             Step::Write(write) => requests.admit_write(cx, replica, to, write, lookup, locked.as_ref()),

@@ -3,7 +3,7 @@
 use super::Failures;
 use crate::auth::{Action, Grant, Rights};
 use crate::limits::REVOKED_CLOSE_MS;
-use crate::message::{Failure, Reply, Status, Transaction, key_name};
+use crate::message::{Failure, PlainReply, Status, Transaction, key_name};
 use crate::ring::Change;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -90,14 +90,14 @@ impl Principal {
 
     /// Removes from a reply what this principal must not see.
     #[inline]
-    pub(crate) fn redact(&self, reply: &mut Reply) {
+    pub(crate) fn redact(&self, reply: &mut PlainReply) {
         match reply {
-            Reply::Description(description) if !self.may(Action::Peer) => {
+            PlainReply::Description(description) if !self.may(Action::Peer) => {
                 for Change::Formed { secret, .. } in &mut description.changes {
                     *secret = [0; 16];
                 }
             }
-            Reply::Status(status) => self.redact_status(status),
+            PlainReply::Status(status) => self.redact_status(status),
             _ => {}
         }
     }

@@ -3,6 +3,7 @@
 use super::{Driver, NATIVE, Phase};
 use crate::consensus::ConsensusMessage;
 use crate::limits;
+use crate::message::forwarding::{ForwardBody, ForwardMessage};
 use crate::message::values::ValueMessage;
 use crate::message::{Message, OperationOwner};
 use crate::peer::{Effect, Event, LookupHints, PeerMessage};
@@ -115,6 +116,7 @@ impl Driver {
     fn trace(&self, from: MemberId, message: &PeerMessage) {
         match message {
             PeerMessage::Data(message) => self.trace_data(from, message),
+            PeerMessage::Forwarding(message) => self.trace_forwarding(from, message),
             PeerMessage::PartialFetch(partial) => self.trace_data(from, &Message::Fetch(partial.fetch.clone())),
             PeerMessage::Consensus(message) => self.trace_consensus(from, message),
             PeerMessage::Control(_)
@@ -132,12 +134,18 @@ impl Driver {
         let member = if coordinator == OperationOwner::Sender { from } else { self.me };
         for operation in operations {
             let request = RequestId { member, operation };
-            match message {
-                Message::Forward(_) => {
-                    tracing::debug!(%request, ?from, goes_on_as = %self.upcoming_request(), "forward");
-                }
-                _ => tracing::debug!(%request, ?from, "{kind}"),
+            tracing::debug!(%request, ?from, "{kind}");
+        }
+    }
+
+    fn trace_forwarding(&self, from: MemberId, message: &ForwardMessage) {
+        let request = |member| RequestId { member, operation: message.id };
+        match message.body {
+            ForwardBody::Request(..) => {
+                tracing::debug!(request = %request(from), ?from, goes_on_as = %self.upcoming_request(), "forward")
             }
+            ForwardBody::Reply(_) => tracing::debug!(request = %request(self.me), ?from, "forwarded"),
+            ForwardBody::Drain | ForwardBody::Drained => {}
         }
     }
 

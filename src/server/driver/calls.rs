@@ -7,7 +7,7 @@ use crate::abandonment::{ConnectionWatch, SharedRequester};
 use crate::auth::Action;
 use crate::limits;
 use crate::membership::AdminRequest;
-use crate::message::{Failure, FailureKind, Get, Reply, Request, TransactionReply};
+use crate::message::{Failure, FailureKind, Part, PlainReply, PlainRequest, Reply, TransactionReply};
 use crate::peer::{Call, Event, Origin, Response};
 use crate::ring::database::PROTOCOL_DATABASES;
 use crate::server::clock::PauseDetector;
@@ -35,8 +35,8 @@ impl Driver {
         let from = Origin { client, request: id };
         let protocol = state.protocol;
         let authorized = match &call {
-            Call::Request(request) => state.principal.authorize(Action::of_request(request)).inspect(|()| {
-                if matches!(request, Request::Form(_)) {
+            Call::Request(request) => state.principal.authorize(Action::of_plain_request(request)).inspect(|()| {
+                if matches!(request, PlainRequest::Form(_)) {
                     tracing::info!(by = %state.principal.name(), address = %state.connection.address, "cluster formation requested");
                 }
             }),
@@ -46,7 +46,7 @@ impl Driver {
                 let address = state.connection.address.clone();
                 self.authorize_admin(&principal, &address, request)
             }
-            Call::Locked(_) | Call::Reads(_) | Call::Updates(_) | Call::Folders(..) | Call::Channels(_) => {
+            Call::Locked(_) | Call::Reads(_) | Call::Updates(_) | Call::Channels(_) => {
                 unreachable!("no frame decodes to a frontend's call")
             }
         };
@@ -106,13 +106,7 @@ impl Driver {
                 self.check_backup_client(request, protocol)?;
                 return self.redirection(request, protocol).map_or(Ok(()), Err);
             }
-            Call::Request(_)
-            | Call::Transaction(_)
-            | Call::Locked(_)
-            | Call::Reads(_)
-            | Call::Updates(_)
-            | Call::Folders(..)
-            | Call::Channels(_) => {
+            Call::Request(_) | Call::Transaction(_) | Call::Locked(_) | Call::Reads(_) | Call::Updates(_) | Call::Channels(_) => {
                 return self.check_admission();
             }
             Call::Admin(request) => {
@@ -123,9 +117,9 @@ impl Driver {
     }
 
     /// The backup of an older release would omit all databases but the first, and report success.
-    fn check_backup_client(&self, request: &Request, protocol: u16) -> Result<(), Failure> {
+    fn check_backup_client(&self, request: &PlainRequest, protocol: u16) -> Result<(), Failure> {
         if protocol < PROTOCOL_DATABASES
-            && matches!(request, Request::Get(get) if Get::parse_snapshot_path(&get.path).is_some())
+            && matches!(request, PlainRequest::Read(read) if matches!(read.part, Part::Snapshot { .. }))
             && self.peer.store().database_sizes()[1..].iter().any(|size| size.keys > 0)
         {
             // That client would replace the message of a `BadRequest`.
@@ -153,7 +147,7 @@ impl Driver {
 
     /// Like `answer`, with a failure.
     pub(in crate::server) fn fail_request(&mut self, client: u64, id: u64, failure: Failure) {
-        self.answer(client, id, Response::Request(Reply::Failed(failure)));
+        self.answer(client, id, Response::Request(PlainReply::Failed(failure)));
     }
 
     /// Counts a client's request that the server answers itself, with `end_request`.
@@ -184,7 +178,7 @@ impl Driver {
 
     /// Passes a response to its caller. May move out of `response`, which must not be used afterwards.
     pub(super) fn deliver(&mut self, to: Origin, response: &mut Response) {
-        if let Response::Request(Reply::Failed(failure)) | Response::Transaction(Err(failure)) = response
+        if let Response::Request(PlainReply::Failed(failure)) | Response::Transaction(Err(failure)) = response
             && self.is_starting()
         {
             failure.mark_starting();
@@ -217,15 +211,17 @@ impl Driver {
         }
     }
 
-    fn deliver_reply(&mut self, to: Origin, reply: &mut Reply) {
+    fn deliver_reply(&mut self, to: Origin, reply: &mut PlainReply) {
         let Some(state) = self.clients.get(slot_key(to.client)) else { return };
         state.principal.redact(reply);
-        if let Reply::Found(found) = reply
+
+        let mut reply = Reply::from(reply.take());
+        if let Reply::Found(found) = &mut reply
             && let Err(failure) = adapt_to_protocol(found, state.protocol)
         {
-            *reply = Reply::Failed(failure);
+            reply = Reply::Failed(failure);
         }
-        self.queue_reply(to.client, |out| encode_reply(to.request, reply, out));
+        self.queue_reply(to.client, |out| encode_reply(to.request, &reply, out));
     }
 
     /// Ends one of a native client's requests with the frame that `encode` writes.

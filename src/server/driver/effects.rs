@@ -2,6 +2,7 @@
 
 use super::{Driver, LinkState};
 use crate::message::Message;
+use crate::message::forwarding::ForwardMessage;
 use crate::peer::{Effect, Origin, PeerMessage, Response};
 use crate::ring::MemberId;
 use crate::server::connection::{Connection, queue_for_all};
@@ -73,8 +74,11 @@ impl Driver {
 
     fn send(&mut self, to: &[MemberId], message: &PeerMessage) {
         match message {
-            PeerMessage::Data(message) if self.peer.take_is_bulk(to, message) => self.send_bulk(to, message),
+            PeerMessage::Data(message) if self.peer.take_is_bulk(to, message) => {
+                self.send_bulk(to, |out| wire::encode_message(message, out))
+            }
             PeerMessage::Data(message) => self.send_data(to, message),
+            PeerMessage::Forwarding(message) => self.send_forwarding(to, message),
             PeerMessage::PartialFetch(partial) => {
                 self.send_extension(ExtensionKind::PartialFetch, to, &|out| wire::encode_partial_fetch(partial, out))
             }
@@ -115,17 +119,38 @@ impl Driver {
         self.send_frame(to, |protocol| kind.is_in(protocol), encode);
     }
 
-    /// Small messages to one member share a frame, if its protocol allows.
     fn send_data(&mut self, to: &[MemberId], message: &Message) {
-        if !self.record.encode(message) {
-            return self.send_frame(to, |_| true, |out| wire::encode_message(message, out));
+        let encode = |out: &mut BytesMut| wire::encode_message(message, out);
+        if self.record.encode(message) { self.send_record(to, encode) } else { self.send_frame(to, |_| true, encode) }
+    }
+
+    fn send_forwarding(&mut self, to: &[MemberId], message: &ForwardMessage) {
+        if to.iter().filter_map(|member| self.links.get(member)).any(|link| !message.is_in(link.protocol)) {
+            let (announcement, message) = message.clone().into_released();
+            if let Some(announcement) = announcement {
+                self.send(to, &PeerMessage::Lock(Box::new(announcement)));
+            }
+            return self.send(to, &PeerMessage::Data(message));
         }
 
+        let encode = |out: &mut BytesMut| wire::encode_forwarding(message, out);
+        if self.peer.take_is_bulk_forwarding(to, message) {
+            self.send_bulk(to, encode);
+        } else if self.record.encode_forwarding(message) {
+            self.send_record(to, encode);
+        } else {
+            self.send_frame(to, |_| true, encode);
+        }
+    }
+
+    /// Sends the small message in `self.record`. It shares a frame with others if the link's protocol allows, and otherwise gets
+    /// the one that `encode` writes.
+    fn send_record(&mut self, to: &[MemberId], encode: impl Fn(&mut BytesMut) -> Result<(), WireError>) {
         for (member, LinkState { connection, protocol, .. }) in to.iter().filter_map(|member| self.links.get_key_value(member)) {
             let needs_flush = if ExtensionKind::Batch.is_in(*protocol) {
                 connection.queue_record(&self.record)
             } else {
-                connection.queue(|out| report_oversized(to, wire::encode_message(message, out)))
+                connection.queue(|out| report_oversized(to, encode(out)))
             };
             if needs_flush {
                 self.unflushed.push(connection.clone());
@@ -134,9 +159,9 @@ impl Driver {
         }
     }
 
-    fn send_bulk(&mut self, to: &[MemberId], message: &Message) {
+    fn send_bulk(&mut self, to: &[MemberId], encode: impl Fn(&mut BytesMut) -> Result<(), WireError>) {
         let mut frame = BytesMut::new();
-        report_oversized(to, wire::encode_message(message, &mut frame));
+        report_oversized(to, encode(&mut frame));
         let frame = frame.freeze();
         for link in to.iter().filter_map(|member| self.links.get(member)) {
             if link.connection.queue_bulk(frame.clone(), ExtensionKind::Fragment.is_in(link.protocol)) {

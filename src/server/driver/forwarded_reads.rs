@@ -4,7 +4,8 @@
 use super::Driver;
 use crate::consensus::ConsensusMessage;
 use crate::limits::{FORWARDED_REPLY_SHARE, REPLY_BYTES_PER_COST, REPLY_WINDOW_BYTES};
-use crate::message::{Message, OperationId};
+use crate::message::OperationId;
+use crate::message::forwarding::ForwardBody;
 use crate::peer::{Event, PeerMessage};
 use crate::ring::MemberId;
 use crate::vclock::Generation;
@@ -48,7 +49,7 @@ impl Driver {
     #[inline]
     pub(super) fn end_forwarded_read(&mut self, to: &[MemberId], message: &PeerMessage) {
         let answered = match message {
-            PeerMessage::Data(Message::Forwarded(forwarded)) => forwarded.operation,
+            PeerMessage::Forwarding(message) if matches!(message.body, ForwardBody::Reply(_)) => message.id,
             PeerMessage::Consensus(message) => match **message {
                 ConsensusMessage::Forwarded { id, .. } | ConsensusMessage::Declined { id, .. } | ConsensusMessage::Moved { id } => {
                     id

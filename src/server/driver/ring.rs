@@ -3,7 +3,7 @@
 use super::{Driver, Phase};
 use crate::auth::Action;
 use crate::membership::{AdminRequest, PROTOCOL_RING_CHANGES};
-use crate::message::{Expire, Failure, FailureKind, Put, Remove, Request, Update};
+use crate::message::{Failure, FailureKind, PlainRequest};
 use crate::ring::MemberId;
 use crate::server::access::Principal;
 use crate::wire::printable;
@@ -56,18 +56,15 @@ impl Driver {
     /// The failure that sends a client elsewhere, if this peer is about to leave. A write in flight at its exit would have an
     /// unknown outcome. `protocol` is the client's version.
     #[inline]
-    pub(super) fn redirection(&self, request: &Request, protocol: u16) -> Option<Failure> {
+    pub(super) fn redirection(&self, request: &PlainRequest, protocol: u16) -> Option<Failure> {
         if !self.peer.is_departing() {
             return None;
         }
 
         let is_retry = match request {
-            Request::Ring | Request::Status | Request::Describe | Request::Form(_) => return None,
-            Request::Get(_) | Request::List(_) | Request::Why(_) => false,
-            Request::Put(Put { retry, .. })
-            | Request::Remove(Remove { retry, .. })
-            | Request::Update(Update { retry, .. })
-            | Request::Expire(Expire { retry, .. }) => retry.is_some_and(|retry| retry.first.is_some()),
+            PlainRequest::Ring | PlainRequest::Status | PlainRequest::Describe | PlainRequest::Form(_) => return None,
+            PlainRequest::Read(_) | PlainRequest::Scan { .. } | PlainRequest::Why(_) => false,
+            PlainRequest::Write(write) => write.retry.is_some_and(|retry| retry.first.is_some()),
         };
         // Only this peer knows the outcome of the first attempt.
         if is_retry && !self.peer.is_removed() {

@@ -5,7 +5,7 @@ use crate::message::operation::{OperationError, Outcome};
 use crate::message::update::UpdateReply;
 use crate::message::values::BriefReply;
 use crate::message::{
-    Expire, Failure, Found, Get, List, OperationId, Put, Remove, Reply, Request, Transaction, TransactionReply, Update, Why,
+    Change, Failure, Found, OperationId, PlainReply, PlainRequest, PlainWrite, Transaction, TransactionReply, Why,
 };
 use crate::peer::{Call, Origin, Response};
 use crate::prefetch::prefetch;
@@ -240,7 +240,6 @@ impl RequestMetrics {
             Call::Updates(call) => {
                 call.updates.first().map_or(("other", Bytes::new()), |first| (first.operation.request_kind(), first.key.clone()))
             }
-            Call::Folders(list, _) => ("list", list.prefix.clone()),
             Call::Admin(_) | Call::Channels(_) => return from,
         };
 
@@ -281,8 +280,10 @@ impl RequestMetrics {
         match response {
             Response::Request(reply) if is_tracked(origin) => {
                 let from = self.finish(origin, [outcome(reply)])?;
-                if let Reply::Found(found) = reply {
-                    self.count_siblings(found);
+                match reply {
+                    PlainReply::Found(found) => self.count_siblings(found),
+                    PlainReply::Members(found) => self.count_siblings(&found.sample),
+                    _ => {}
                 }
                 Some(from)
             }
@@ -298,7 +299,7 @@ impl RequestMetrics {
                 let from = self.finish(origin, replies.iter().filter_map(brief_outcome))?;
                 for reply in replies {
                     if let BriefReply::Other(other) = reply
-                        && let Reply::Found(found) = &**other
+                        && let PlainReply::Found(found) = &**other
                     {
                         self.count_siblings(found);
                     }
@@ -318,7 +319,7 @@ impl RequestMetrics {
     }
 
     fn count_siblings(&mut self, found: &Found) {
-        self.siblings += u64::from(found.shows_siblings());
+        self.siblings += u64::from(!found.conflicts.is_empty());
         self.hidden += u64::from(found.hidden);
     }
 
@@ -404,25 +405,27 @@ impl fmt::Display for RequestId {
     }
 }
 
-fn kind_and_key(request: &Request) -> (&'static str, Bytes) {
+fn kind_and_key(request: &PlainRequest) -> (&'static str, Bytes) {
     match request {
-        Request::Put(Put { key, .. }) => ("put", key.clone()),
-        Request::Remove(Remove { key, .. }) => ("remove", key.clone()),
-        Request::Update(Update { key, .. }) => ("update", key.clone()),
-        Request::Expire(Expire { key, .. }) => ("expire", key.clone()),
-        Request::Get(Get { key, .. }) => ("get", key.clone()),
-        Request::List(List { prefix, .. }) => ("list", prefix.clone()),
-        Request::Why(Why { key, .. }) => ("why", key.clone()),
-        Request::Ring | Request::Status | Request::Describe | Request::Form(_) => ("other", Bytes::new()),
+        PlainRequest::Write(PlainWrite { key, change, .. }) => match change {
+            Change::Put(_) => ("put", key.clone()),
+            Change::Delete { .. } => ("remove", key.clone()),
+            Change::Expire => ("expire", key.clone()),
+            _ => ("update", key.clone()),
+        },
+        PlainRequest::Read(read) => ("get", read.key.clone()),
+        PlainRequest::Scan { list, .. } => ("list", list.prefix.clone()),
+        PlainRequest::Why(Why { key, .. }) => ("why", key.clone()),
+        PlainRequest::Ring | PlainRequest::Status | PlainRequest::Describe | PlainRequest::Form(_) => ("other", Bytes::new()),
     }
 }
 
 /// The response's index in [`OUTCOMES`].
-fn outcome(reply: &Reply) -> usize {
+fn outcome(reply: &PlainReply) -> usize {
     match reply {
-        Reply::Found(found) if !found.conflicts.is_empty() => 1,
-        Reply::Missing(_) => 2,
-        Reply::Failed(failure) => failure_outcome(failure),
+        PlainReply::Found(found) if !found.conflicts.is_empty() => 1,
+        PlainReply::Missing(_) => 2,
+        PlainReply::Failed(failure) => failure_outcome(failure),
         _ => 0,
     }
 }
@@ -483,9 +486,10 @@ mod tests {
         let mut request_metrics = RequestMetrics::new(MemberId(1), Duration::MAX);
         let id = OperationId(1);
         for kind in (1..).map_while(|number| FailureKind::try_from(number).ok()) {
-            let origin = request_metrics.begin(Origin { client: 1, request: 7 }, "native", &Call::Request(Request::Status), id);
+            let origin =
+                request_metrics.begin(Origin { client: 1, request: 7 }, "native", &Call::Request(PlainRequest::Status), id);
             request_metrics
-                .end(origin, &Response::Request(Reply::Failed(Failure { kind, message: String::new(), retry_after_ms: 0 })));
+                .end(origin, &Response::Request(PlainReply::Failed(Failure { kind, message: String::new(), retry_after_ms: 0 })));
             let name = format!("{kind:?}").to_lowercase();
             assert!(
                 request_metrics.series[0]
@@ -502,13 +506,13 @@ mod tests {
         let mut request_metrics = RequestMetrics::new(MemberId(1), Duration::MAX);
         let id = OperationId(1);
         let mut begin =
-            |client| request_metrics.begin(Origin { client, request: 7 }, "native", &Call::Request(Request::Status), id);
+            |client| request_metrics.begin(Origin { client, request: 7 }, "native", &Call::Request(PlainRequest::Status), id);
         let (gone, next) = (begin(1), begin(2));
         request_metrics.remove_client(1);
-        let third = request_metrics.begin(Origin { client: 3, request: 7 }, "native", &Call::Request(Request::Status), id);
-        assert_eq!(request_metrics.end(gone, &Response::Request(Reply::Formed)), None);
-        let origins = [next, third].map(|name| request_metrics.end(name, &Response::Request(Reply::Formed)));
+        let third = request_metrics.begin(Origin { client: 3, request: 7 }, "native", &Call::Request(PlainRequest::Status), id);
+        assert_eq!(request_metrics.end(gone, &Response::Request(PlainReply::Formed)), None);
+        let origins = [next, third].map(|name| request_metrics.end(name, &Response::Request(PlainReply::Formed)));
         assert_eq!(origins, [2, 3].map(|client| Some(Origin { client, request: 7 })));
-        assert_eq!(request_metrics.end(next, &Response::Request(Reply::Formed)), None, "the request has already completed");
+        assert_eq!(request_metrics.end(next, &Response::Request(PlainReply::Formed)), None, "the request has already completed");
     }
 }

@@ -3,7 +3,7 @@
 use super::requests::{LatencyHistogram, display_key};
 use crate::limits::LONG_STEP_MS;
 use crate::message::values::ValueMessage;
-use crate::message::{Message, Request};
+use crate::message::{Message, PlainRequest};
 use crate::peer::{Call, Event, PeerMessage};
 use std::time::{Duration, Instant};
 
@@ -48,12 +48,12 @@ fn kind_of(event: &Event) -> &'static str {
         Event::Call { call: Call::Transaction(_), .. } => "transaction",
         Event::Call { call: Call::Reads(_), .. } => "read",
         Event::Call { call: Call::Updates(_), .. } => "write",
-        Event::Call { call: Call::Folders(..), .. } | Event::Message { message: PeerMessage::Folders(_), .. } => "scan",
+        Event::Message { message: PeerMessage::Folders(_), .. } => "scan",
         Event::Call { call: Call::Channels(_), .. } => "channels",
         Event::Call { call, .. } => match call.request() {
-            Some(Request::Get(_)) => "read",
-            Some(Request::Put(_) | Request::Remove(_) | Request::Update(_) | Request::Expire(_)) => "write",
-            Some(Request::List(_)) => "scan",
+            Some(PlainRequest::Read(_)) => "read",
+            Some(PlainRequest::Write(_)) => "write",
+            Some(PlainRequest::Scan { .. }) => "scan",
             _ => "other call",
         },
         Event::Message { message: PeerMessage::Data(message), .. } => match message {
@@ -62,7 +62,6 @@ fn kind_of(event: &Event) -> &'static str {
             Message::Fetched(_) | Message::Agreed(_) | Message::Confirmed(_) => "read response",
             Message::Applied(_) => "acknowledgement",
             Message::ScanAsk(_) | Message::ScanPage(_) => "scan",
-            Message::Forward(_) | Message::Forwarded(_) => "forwarded request",
             Message::Comparing(_) => "anti-entropy",
             _ => "other message",
         },
@@ -70,6 +69,7 @@ fn kind_of(event: &Event) -> &'static str {
             "replica read"
         }
         Event::Message { message: PeerMessage::Values(ValueMessage::Answers(..)), .. } => "read response",
+        Event::Message { message: PeerMessage::Forwarding(_), .. } => "forwarded request",
         Event::Message { message: PeerMessage::Consensus(_), .. } => "consensus",
         Event::Message { message: PeerMessage::Control(_), .. } => "ring change",
         Event::Message { message: PeerMessage::Lock(_), .. } | Event::Unlock(_) => "lock",

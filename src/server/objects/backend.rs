@@ -36,7 +36,7 @@ impl Future for ObjectCall {
     type Output = Reply;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Reply> {
-        self.ticket.poll(context).map(|completion| completion.into_reply(self.is_write))
+        self.ticket.poll(context).map(|completion| completion.into_reply(self.is_write).into())
     }
 }
 
@@ -62,7 +62,7 @@ impl Backend for PeerBackend {
             Request::Get(get) if is_chunk(&get.key) => LaneId::CHUNK_READS,
             _ => LaneId::DEFAULT,
         };
-        let ticket = self.port.submit(lane, NATIVE, Work::Objects(Box::new(Call::Request(request))));
+        let ticket = self.port.submit(lane, NATIVE, Work::Objects(Box::new(Call::Request(request.into()))));
         ObjectCall { ticket: ticket.into_owned(self.port.clone()), is_write }
     }
 

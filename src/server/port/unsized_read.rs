@@ -4,7 +4,7 @@
 use super::{Admitted, Completion, ReadGate, Stage, State, Work};
 use crate::limits::REPLY_BYTES_PER_COST;
 use crate::message::values::BriefReply;
-use crate::message::{Found, Reply, Request};
+use crate::message::{Found, PlainRequest};
 use crate::peer::{Call, Response};
 use bytes::Bytes;
 use slotmap::DefaultKey;
@@ -31,7 +31,7 @@ impl UnsizedRead {
         let Work::Call(call) = work else { return None };
         let call = match &**call {
             Call::Reads(keys) => Call::Reads(keys.clone()),
-            Call::Request(request @ Request::Get(_)) => Call::Request(request.clone()),
+            Call::Request(request @ PlainRequest::Read(_)) => Call::Request(request.clone()),
             Call::Transaction(transaction) if transaction.is_read_only() => Call::Transaction(transaction.clone()),
             _ => return None,
         };
@@ -104,7 +104,7 @@ pub(super) fn defer(frontend: &'static str, work: Work, cost: u32) -> Stage {
 fn cost_of_response(response: &Response) -> Option<u32> {
     match response {
         Response::Values(replies) => replies.iter().filter_map(BriefReply::large_read_cost).reduce(u32::saturating_add),
-        Response::Request(Reply::Found(found)) => found.large_read_cost(),
+        Response::Request(reply) => reply.large_read_cost(),
         Response::Transaction(Ok(outcome)) => {
             let values = outcome.results.iter().flat_map(|result| &result.previous);
             values.filter_map(Found::large_read_cost).reduce(u32::saturating_add)

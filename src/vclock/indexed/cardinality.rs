@@ -9,11 +9,12 @@ use crate::vclock::path::segment_name;
 use crate::vclock::sorted::{RankQuery, Ranked};
 use crate::vclock::version::Version;
 use crate::vclock::{Dot, DotSet, Kind, Path, Selection, element_member};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use twox_hash::XxHash3_64;
 
 /// A page of members.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct PageRequest {
     /// The lowest position.
     pub from: u64,
@@ -22,7 +23,7 @@ pub struct PageRequest {
 }
 
 /// Facts about all members of a collection.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Cardinality {
     pub members: u32,
     /// True for an object whose members are all strings.
@@ -32,14 +33,14 @@ pub(crate) struct Cardinality {
 }
 
 /// A read that depends on all members of a collection, but returns few.
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum MemberQuery {
     Page(PageRequest),
     Ranks(Box<RankQuery>),
 }
 
 /// The result of the [`MemberQuery`] of the same name.
-#[derive(Debug)]
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(crate) enum MemberReport {
     Page(Cardinality),
     Ranks(Ranked),

@@ -1,9 +1,10 @@
 //! The frame of protocol 5 that carries several small messages of client requests: forwarded requests and their replies, the
 //! replication of increments and patches, and reads. The recipient handles them in order, as if each had had its own frame.
 
-use super::ExtensionKind;
+use super::{ExtensionKind, forwarding};
 use crate::limits::{BATCHED_MESSAGE_BYTES_MAX, INPUTS_PER_BATCH_MAX};
-use crate::message::Message;
+use crate::message::forwarding::ForwardMessage;
+use crate::message::{Message, OperationId};
 use crate::wire::contents::Contents;
 use crate::wire::frame::{LENGTH_BYTES, write_numbered_frame};
 use crate::wire::{Frame, Kind, WireError, peer};
@@ -32,6 +33,14 @@ pub struct OpenBatch {
     records: usize,
 }
 
+/// A message within a batch frame that has arrived.
+struct Record<'a> {
+    kind: u8,
+    id: u64,
+    body: &'a [u8],
+    payload: &'a [u8],
+}
+
 const EXPECTED: &str = "message in a batch";
 
 #[inline]
@@ -45,19 +54,30 @@ impl BatchRecord {
     #[inline]
     pub fn encode(&mut self, message: &Message) -> bool {
         let (kind, operation) = peer::kind_and_id(message);
-        let payload = peer::payload(message);
-        if !is_batched(kind) || payload.len() > BATCHED_MESSAGE_BYTES_MAX {
+        is_batched(kind) && self.fill(kind as u8, operation, |out| peer::write_body(message, out), peer::payload(message))
+    }
+
+    /// Like [`BatchRecord::encode`], for a link of protocol 7.
+    #[inline]
+    pub(crate) fn encode_forwarding(&mut self, message: &ForwardMessage) -> bool {
+        let write_body = |out: &mut BytesMut| forwarding::write_body(message, out);
+        self.fill(ExtensionKind::Forwarding as u8, message.id, write_body, forwarding::payload(message))
+    }
+
+    #[inline]
+    fn fill(&mut self, kind: u8, operation: OperationId, write_body: impl FnOnce(&mut BytesMut), payload: &[u8]) -> bool {
+        if payload.len() > BATCHED_MESSAGE_BYTES_MAX {
             return false;
         }
 
         self.bytes.clear();
-        peer::write_body(message, &mut self.bytes);
+        write_body(&mut self.bytes);
         if self.bytes.len() + payload.len() > BATCHED_MESSAGE_BYTES_MAX {
             self.bytes = BytesMut::new();
             return false;
         }
 
-        self.kind = kind as u8;
+        self.kind = kind;
         self.id = operation.0;
         self.body_bytes = self.bytes.len();
         self.bytes.extend_from_slice(payload);
@@ -99,13 +119,36 @@ impl OpenBatch {
 /// item, and the caller must close the link.
 #[inline]
 pub fn decode_batch(frame: &Frame) -> impl Iterator<Item = Result<Message, WireError>> {
+    decode_records(frame, move |record| record.read_message(frame))
+}
+
+/// Like [`decode_batch`], but also decodes the forwarding of protocol 7, if the link has that.
+#[inline]
+pub(crate) fn decode_mixed_batch<T: From<Message> + From<ForwardMessage>>(
+    frame: &Frame,
+    protocol: u16,
+) -> impl Iterator<Item = Result<T, WireError>> {
+    decode_records(frame, move |record| {
+        if record.kind == ExtensionKind::Forwarding as u8 && ExtensionKind::Forwarding.is_in(protocol) {
+            forwarding::read(frame, record.id, record.body, record.payload).map(T::from)
+        } else {
+            record.read_message(frame).map(T::from)
+        }
+    })
+}
+
+#[inline]
+fn decode_records<T>(
+    frame: &Frame,
+    read: impl Fn(Record<'_>) -> Result<T, WireError>,
+) -> impl Iterator<Item = Result<T, WireError>> {
     let (_, mut rest) = frame.parts();
     std::iter::from_fn(move || {
         if rest.is_empty() {
             return None;
         }
 
-        let message = take_record(frame, &mut rest);
+        let message = take_record(frame, &mut rest).and_then(&read);
         if message.is_err() {
             rest = &[];
         }
@@ -114,7 +157,7 @@ pub fn decode_batch(frame: &Frame) -> impl Iterator<Item = Result<Message, WireE
 }
 
 #[inline]
-fn take_record<'a>(frame: &'a Frame, rest: &mut &'a [u8]) -> Result<Message, WireError> {
+fn take_record<'a>(frame: &'a Frame, rest: &mut &'a [u8]) -> Result<Record<'a>, WireError> {
     let available = rest.len() as u64;
     let truncated = |bytes: usize| WireError::BrokenHeader { bytes: available, body_bytes: bytes as u64 };
     let mut header = rest.split_off(..RECORD_HEADER_BYTES).ok_or_else(|| truncated(0))?;
@@ -124,15 +167,22 @@ fn take_record<'a>(frame: &'a Frame, rest: &mut &'a [u8]) -> Result<Message, Wir
     let payload_bytes = usize::from(header.get_u16());
 
     let (body, payload) = rest.split_off(..body_bytes + payload_bytes).ok_or_else(|| truncated(body_bytes))?.split_at(body_bytes);
-    let contents = Contents::within(frame, kind, body, payload, EXPECTED)?;
-    if is_batched(contents.kind) { peer::read_message(id, &contents) } else { Err(contents.unexpected(EXPECTED)) }
+    Ok(Record { kind, id, body, payload })
+}
+
+impl Record<'_> {
+    #[inline]
+    fn read_message(&self, frame: &Frame) -> Result<Message, WireError> {
+        let contents = Contents::within(frame, self.kind, self.body, self.payload, EXPECTED)?;
+        if is_batched(contents.kind) { peer::read_message(self.id, &contents) } else { Err(contents.unexpected(EXPECTED)) }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::limits::FRAME_BYTES_MAX;
-    use crate::message::{Agreed, OperationId};
+    use crate::message::Agreed;
     use crate::wire::testing::{self, Sample};
     use crate::wire::{decode_message, encode_message, take_frame};
     use rand::rngs::ChaCha8Rng;

@@ -4,7 +4,7 @@
 
 use super::{ExtensionError, ExtensionKind};
 use crate::message::OperationId;
-use crate::message::lock::{Acquire, Delegation, Grant, LockId, LockMessage, LockMode, LockName, Offer, Precondition};
+use crate::message::lock::{Acquire, Delegation, Grant, LockId, LockMessage, LockMode, LockName};
 use crate::ring::MemberId;
 use crate::wire::frame::write_numbered_frame;
 use crate::wire::{Frame, WireError, positional, printable};
@@ -20,8 +20,6 @@ const HAS_DIGEST: u8 = 1;
 const IS_FORCED: u8 = 2;
 const DELEGATION: u8 = 8;
 const DELEGATION_WITH_DIGEST: u8 = 9;
-const PRECONDITION: u8 = 10;
-const OFFER: u8 = 11;
 const HANDOVER: u8 = 12;
 const EXTENSION: u8 = 13;
 /// A tag and two numbers.
@@ -32,20 +30,7 @@ const RECORD_BYTES: usize = 17;
 /// # Errors
 /// `FrameTooLarge`; the buffer's contents are unchanged.
 pub fn encode_lock(message: &LockMessage, out: &mut BytesMut) -> Result<(), WireError> {
-    let LockMessage {
-        time,
-        ping,
-        pong,
-        acquires,
-        releases,
-        advanced,
-        grants,
-        delegations,
-        preconditions,
-        offers,
-        handovers,
-        extensions,
-    } = message;
+    let LockMessage { time, ping, pong, acquires, releases, advanced, grants, delegations, handovers, extensions } = message;
     let mut payload = Vec::with_capacity(RECORD_BYTES * (acquires.len() + releases.len() + grants.len()) + 2 * acquires.len());
 
     for Acquire { id, name, mode, digest_of } in acquires {
@@ -75,20 +60,6 @@ pub fn encode_lock(message: &LockMessage, out: &mut BytesMut) -> Result<(), Wire
             payload.put_u128(server.0);
         } else {
             put_record(&mut payload, DELEGATION, id, 0);
-        }
-    }
-
-    for Precondition { id, name, operation } in preconditions {
-        put_record(&mut payload, PRECONDITION, *id, name.0);
-        payload.put_u64(operation.0);
-    }
-
-    for Offer { id, digest, operation, key, entry } in offers {
-        put_record(&mut payload, OFFER, *id, *digest);
-        payload.put_u64(operation.0);
-        for bytes in [key, entry] {
-            payload.put_u32(bytes.len() as u32);
-            payload.put_slice(bytes);
         }
     }
 
@@ -153,22 +124,9 @@ fn take_record(payload: &mut &[u8], message: &mut LockMessage) -> Option<()> {
             let server = MemberId(payload.try_get_u128().ok()?);
             message.delegations.push(Delegation { operation: OperationId(id.0), digest: Some((server, number)) });
         }
-        PRECONDITION => {
-            let operation = OperationId(payload.try_get_u64().ok()?);
-            message.preconditions.push(Precondition { id, name: LockName(number), operation });
-        }
-        OFFER => {
-            let operation = OperationId(payload.try_get_u64().ok()?);
-            message.offers.push(Offer { id, digest: number, operation, key: take_bytes(payload)?, entry: take_bytes(payload)? });
-        }
         HANDOVER => message.handovers.push(OperationId(id.0)),
         EXTENSION => message.extensions.push(OperationId(id.0)),
         _ => return None,
     }
     Some(())
-}
-
-fn take_bytes(payload: &mut &[u8]) -> Option<Bytes> {
-    let length = payload.try_get_u32().ok()?;
-    payload.split_off(..length as usize).map(Bytes::copy_from_slice)
 }

@@ -5,6 +5,7 @@ pub(super) mod addresses;
 pub(super) mod batch;
 pub(super) mod channels;
 pub(super) mod folders;
+pub(crate) mod forwarding;
 pub(super) mod fragment;
 pub(super) mod lock;
 pub(super) mod partial_fetch;
@@ -24,6 +25,7 @@ use crate::membership::{AdminReply, AdminRequest, Control, PROTOCOL_RING_CHANGES
 use crate::message::PROTOCOL_PARTIAL_READS;
 use crate::message::channel::PROTOCOL_CHANNELS;
 use crate::message::folders::PROTOCOL_FOLDERS;
+use crate::message::forwarding::PROTOCOL_FORWARDING;
 use crate::message::heartbeat::{Heartbeat, PROTOCOL_HEARTBEATS};
 use crate::message::key_group::PROTOCOL_RETIRED;
 use crate::message::lock::PROTOCOL_LOCKS;
@@ -86,6 +88,8 @@ pub enum ExtensionKind {
     Retired = 107,
     /// Subscriptions and published messages.
     Channels = 108,
+    /// A forwarded request, its reply or a drain notice, on a link.
+    Forwarding = 109,
 }
 
 impl ExtensionKind {
@@ -115,6 +119,7 @@ impl ExtensionKind {
         Self::Folders,
         Self::Retired,
         Self::Channels,
+        Self::Forwarding,
     ];
 
     /// Whether a connection with this negotiated version may carry the kind.
@@ -136,6 +141,7 @@ impl ExtensionKind {
             Self::Folders => protocol >= PROTOCOL_FOLDERS,
             Self::Retired => protocol >= PROTOCOL_RETIRED,
             Self::Channels => protocol >= PROTOCOL_CHANNELS,
+            Self::Forwarding => protocol >= PROTOCOL_FORWARDING,
             Self::Lock => protocol >= PROTOCOL_LOCKS,
             Self::Values => protocol >= PROTOCOL_VALUES,
             Self::Heartbeat | Self::Fragment | Self::Batch => protocol >= PROTOCOL_HEARTBEATS,
@@ -155,7 +161,9 @@ impl ExtensionKind {
             Self::Authenticate | Self::Authenticated | Self::AccessRequest | Self::Values => CREDENTIAL_BODY_BYTES_MAX,
             Self::StreamData | Self::Fragment | Self::Batch => 0,
             Self::Transaction | Self::StreamRequest | Self::Channels | Self::Retired | Self::Folders => REQUEST_FRAME_BYTES_MAX,
-            Self::TransactionReply | Self::StreamReply | Self::Consensus | Self::PartialFetch | Self::Lock => FRAME_BYTES_MAX,
+            Self::TransactionReply | Self::StreamReply | Self::Consensus | Self::PartialFetch | Self::Lock | Self::Forwarding => {
+                FRAME_BYTES_MAX
+            }
         }
     }
 }

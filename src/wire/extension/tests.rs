@@ -10,7 +10,7 @@ use crate::message::channel::{ChannelEnvelope, ChannelMessage, Published, Topic}
 use crate::message::folders::FolderAsk;
 use crate::message::heartbeat::{Faults, Stage, StageReport};
 use crate::message::key_group::Retirements;
-use crate::message::lock::{Acquire, Delegation, Grant, LockId, LockMessage, LockMode, LockName, Offer, Precondition};
+use crate::message::lock::{Acquire, Delegation, Grant, LockId, LockMessage, LockMode, LockName};
 use crate::message::values::{ValueAnswer, ValueMessage, ValueQuery};
 use crate::message::{Fetch, FetchMode, ObjectId, OperationId, PartialFetch, ScanAsk};
 use crate::ring::PartitionId;
@@ -169,13 +169,11 @@ fn a_lock_message_matches_the_golden_file() {
     ];
     let grants = vec![Grant { id, digest: Some(0), is_forced: false }, Grant { id, digest: None, is_forced: true }];
     let delegations = [None, Some((MemberId(4), 6))].map(|digest| Delegation { operation: OperationId(7), digest }).into();
-    let offers = vec![Offer { id, digest: 6, operation: OperationId(9), key: "k".into(), entry: "e".into() }];
     let header = LockMessage { time: Timestamp(1), ping: 2, pong: 3, ..LockMessage::default() };
     let samples = [
         LockMessage { acquires, releases: vec![(id, name)], advanced: vec![id], grants, ..header.clone() },
         LockMessage { delegations, ..header.clone() },
-        LockMessage { preconditions: vec![Precondition { id, name, operation: OperationId(9) }], ..header.clone() },
-        LockMessage { offers, handovers: vec![OperationId(8)], extensions: vec![OperationId(9)], ..header },
+        LockMessage { handovers: vec![OperationId(8)], extensions: vec![OperationId(9)], ..header },
     ];
     assert_golden(ExtensionKind::Lock, &samples, encode_lock, decode_lock);
 }

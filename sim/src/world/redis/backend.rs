@@ -2,17 +2,17 @@
 
 use crate::plan::Plan;
 use crate::workload::redis::races::LINEARIZABLE_PREFIX;
-use crate::world::calls::{DELAYED_CLIENT, LOCAL_CLIENT};
+use crate::world::calls::{self, DELAYED_CLIENT, LOCAL_CLIENT};
 use crate::world::tasks::{Task, written_key};
 use bytes::Bytes;
 use henge::auth::Action;
-use henge::message::{Failure, List, Manifest, Reply, Request, Transaction, TransactionReply};
+use henge::message::{Failure, Manifest, Reply, Request, Transaction, TransactionReply};
 use henge::object::{Download, Publication, Upload};
 use henge::unstable::redis::{Authorizer, Feature, Policy, Quorums, RedisBackend, Shared, Uploaded};
 use henge::unstable::s3::{Buckets, UploadId};
 use henge::unstable::{
-    Backend, BriefReply, Call, ChannelCall, ChannelReply, LockId, LockNeed, LockRequest, LockedCall, Runtime, SharedRequester,
-    UpdateCall, UpdateReply,
+    Backend, BriefReply, Call, ChannelCall, ChannelReply, LockId, LockNeed, LockRequest, LockedCall, PlainReply, PlainRequest,
+    Runtime, SharedRequester, UpdateCall, UpdateReply,
 };
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -82,11 +82,16 @@ impl Frontend {
         Frontend { stall, ..self }
     }
 
+    /// Runs the request of a native client.
+    pub async fn request(&self, request: Request) -> Reply {
+        self.call(request.into()).await.into()
+    }
+
     /// Notes the part of fallback nodes in the reply to a request that writes `key`, or reads.
-    fn observe(&self, key: Option<Bytes>, reply: Reply) -> Reply {
+    fn observe(&self, key: Option<Bytes>, reply: PlainReply) -> PlainReply {
         match &reply {
-            Reply::Found(found) if found.stood_in > 0 => self.fallbacks.in_read.set(true),
-            Reply::Written(receipt) if !receipt.stood_in.is_empty() => self.record_sloppy_write(key.unwrap_or_default()),
+            PlainReply::Found(found) if found.stood_in > 0 => self.fallbacks.in_read.set(true),
+            PlainReply::Written(receipt) if !receipt.stood_in.is_empty() => self.record_sloppy_write(key.unwrap_or_default()),
             _ => {}
         }
         reply
@@ -113,13 +118,15 @@ impl Frontend {
 impl Backend for Frontend {
     type Runtime = Frontend;
 
-    fn call(&self, request: Request) -> impl Future<Output = Reply> {
-        let (key, reply) = (written_key(&request).cloned(), self.task.request_as(self.task.listener.client, request));
-        async move { self.observe(key, reply.await) }
-    }
-
-    async fn list_folders(&self, list: List, delimiter: Bytes) -> Reply {
-        self.task.call_locally(Call::Folders(list, delimiter)).await.into_reply()
+    /// A request takes the path of a native client's, which may delay it, unless that would lose its delimiter.
+    fn call(&self, request: PlainRequest) -> impl Future<Output = PlainReply> {
+        let released = Request::from(request.clone());
+        let key = written_key(&released).cloned();
+        let response = match &request {
+            PlainRequest::Scan { delimiter, .. } if !delimiter.is_empty() => self.task.call_locally(Call::Request(request)),
+            _ => self.task.send(self.task.listener.client, calls::Call::Request(released), |response| response),
+        };
+        async move { self.observe(key, response.await.into_reply().into()) }
     }
 
     fn transact(&self, transaction: Transaction) -> impl Future<Output = TransactionReply> {
@@ -224,12 +231,12 @@ impl RedisBackend for Frontend {
         self.task.call_locked(LockedCall::Transact(transaction, need)).await.into_transaction_reply()
     }
 
-    async fn call_locked(&self, request: Request) -> Reply {
+    async fn call_locked(&self, request: PlainRequest) -> PlainReply {
         if self.stall > 0 {
             self.task.wait(self.stall).await;
         }
-        let key = written_key(&request).cloned();
-        self.observe(key, self.task.call_locked(LockedCall::Run(request)).await.into_reply())
+        let key = written_key(&request.clone().into()).cloned();
+        self.observe(key, self.task.call_locked(LockedCall::Run(request)).await.into_reply().into())
     }
 
     fn unlock(&self, id: LockId, commands: u32) {

@@ -5,9 +5,7 @@ use crate::oracle::redis::Outcome;
 use bytes::Bytes;
 use henge::message::{Body, Condition, Expiry, Failure, FailureKind, Found, Get, Quorum, Reply, Request, Value};
 use henge::unstable::redis::Response;
-use henge::unstable::{
-    Backend, Change, Guard, Lookup, Patch, PatchError, Read, Scan, ScanError, Swap, Verdict, Write, WriteOptions,
-};
+use henge::unstable::{Change, Guard, Lookup, Patch, PatchError, Read, Scan, ScanError, Swap, Verdict, Write, WriteOptions};
 use henge::vclock::Path;
 use std::collections::BTreeMap;
 use std::future::ready;
@@ -105,5 +103,5 @@ pub(super) async fn read_latest(frontend: &Frontend, key: Bytes) -> Reply {
         deadline_ms: 0,
         wants_context: false,
     };
-    frontend.call(Request::Get(get)).await
+    frontend.request(Request::Get(get)).await
 }

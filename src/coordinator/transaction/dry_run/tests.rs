@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::coordinator::Intent;
-use crate::message::operation::{Action, Conditional, Edit, Field, JsonWrite, Returns, ScoreOptions};
+use crate::message::operation::{Action, Conditional, Edit, Field, JsonWrite, Returns, ScoreOptions, StepWrite};
 use crate::message::{Body, Change, Condition, Expiry, KeyOperation, Mutation, WriteExpiry};
 use crate::vclock::sorted::Score;
 use rand::rngs::ChaCha8Rng;
@@ -64,7 +64,7 @@ fn commit(copy: &mut DryRun, mutation: Mutation) {
 }
 
 fn state_of(copy: &DryRun) -> Option<(Option<Value>, u64)> {
-    let Some(Reply::Found(found)) = copy.read(&KEY, &Path::ROOT, None) else { return None };
+    let Some(PlainReply::Found(found)) = copy.read(&KEY, &Path::ROOT, None) else { return None };
     Some((found.value, found.expiry_ms))
 }
 
@@ -101,7 +101,8 @@ fn members_are_written_as_their_merge_patch_would_write_them() {
     let edits = std::iter::repeat_with(|| copy_of(0, "").evaluate(&KEY, &random_operation(rng))?.ok()?.edit).flatten();
 
     for Edit { change, expiry } in edits.filter(|edit| matches!(edit.change, Change::Members(_))).take(200) {
-        let patch = Edit::of(&change.clone().into_mutation(expiry)).unwrap().change;
+        let step = KeyOperation::new("k").then(change.clone().into_mutation(expiry));
+        let Some(StepWrite::Edit(Edit { change: patch, .. })) = step.write() else { panic!("{step:?} has no edit") };
         assert_eq!(intent_of(change), intent_of(patch));
     }
 }

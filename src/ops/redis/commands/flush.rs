@@ -135,7 +135,7 @@ async fn delete(db: &Database<impl RedisBackend>, key: &Bytes, scope: Scope) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message::{FailureKind, KeyResult, Listed, Quorum, Reply, Request, TransactionOutcome, TransactionReply};
+    use crate::message::{FailureKind, KeyResult, Listed, PlainReply, Quorum, Request, TransactionOutcome, TransactionReply};
     use crate::ops::redis::Policy;
     use crate::ops::testing::{MockBackend, backend, found, run};
 
@@ -144,9 +144,9 @@ mod tests {
     }
 
     /// A page that is not the last.
-    fn listed(keys: &[&'static [u8]]) -> Reply {
+    fn listed(keys: &[&'static [u8]]) -> PlainReply {
         let keys: Vec<Bytes> = keys.iter().copied().map(Bytes::from).collect();
-        Reply::Listed(Listed { resume_after: keys.last().unwrap().clone(), keys, more: true })
+        PlainReply::Listed(Listed { resume_after: keys.last().unwrap().clone(), keys, more: true })
     }
 
     fn bucket(exists: bool) -> TransactionReply {
@@ -179,7 +179,7 @@ mod tests {
     #[test]
     fn flush_scans_one_replica_only_if_it_also_writes_to_one() {
         for w in [Quorum::Default, Quorum::Exactly(1)] {
-            let backend = backend([Reply::Failed(Failure::new(FailureKind::BadRequest, "refused"))], []);
+            let backend = backend([PlainReply::Failed(Failure::new(FailureKind::BadRequest, "refused"))], []);
             let policy = Policy { quorums: Quorums { r: Quorum::Exactly(1), w }, ..Policy::default() };
             assert!(run(flushdb(&Database::with_policy(backend.clone(), policy), &["FLUSHDB".into()])).is_err());
             assert!(matches!(&backend.requests.borrow()[..], [Request::List(list)] if list.r == w));

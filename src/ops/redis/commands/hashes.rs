@@ -159,8 +159,7 @@ pub(crate) async fn hmget(db: &Database<impl RedisBackend>, args: &[Bytes]) -> C
 
 /// `HLEN key`.
 pub(crate) async fn hlen(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    let found = db.cardinality(&args[1], PageRequest::default()).await?;
-    let cardinality = found.as_ref().and_then(Found::cardinality);
+    let (found, cardinality) = db.cardinality(&args[1], PageRequest::default()).await?;
     let hash = Hash::of(found)?;
     Ok(Response::count(cardinality.map_or(hash.fields.len(), |cardinality| cardinality.members as usize)))
 }

@@ -3,8 +3,8 @@
 use super::failures::Failures;
 use crate::concurrent::for_each_concurrent;
 use crate::limits::RESP_CONCURRENT_KEYS;
+use crate::message::Value;
 use crate::message::operation::Operation;
-use crate::message::{Found, Value};
 use crate::ops::redis::arguments::check_key;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::execution::database::Database;
@@ -64,8 +64,8 @@ pub(crate) async fn kind(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Co
 
 /// The Redis type name of a key's value.
 pub(super) async fn type_name(db: &Database<impl RedisBackend>, key: &Bytes) -> Result<&'static str, Response> {
-    let found = db.cardinality(key, PageRequest::default()).await?;
-    let may_be_hash = found.as_ref().and_then(Found::cardinality).is_none_or(|cardinality| cardinality.has_only_strings);
+    let (found, cardinality) = db.cardinality(key, PageRequest::default()).await?;
+    let may_be_hash = cardinality.is_none_or(|cardinality| cardinality.has_only_strings);
 
     let Some(found) = found else { return Ok("none") };
     Ok(match found.value.as_ref().map(Value::key_type) {

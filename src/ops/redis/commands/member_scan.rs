@@ -46,8 +46,7 @@ pub(super) async fn scan(
     let options = Options::parse(&args[3..]);
     let count = options.as_ref().map_or(0, |options| u32::try_from(options.count).unwrap_or(u32::MAX));
 
-    let found = db.cardinality(&args[1], PageRequest { from: cursor, members: count }).await?;
-    let cardinality = found.as_ref().and_then(Found::cardinality);
+    let (found, cardinality) = db.cardinality(&args[1], PageRequest { from: cursor, members: count }).await?;
     let members = members_of(found)?;
 
     // Redis ignores the options if the key is missing.

@@ -59,8 +59,7 @@ fn is_member(members: &Members, member: &Bytes) -> Response {
 
 /// `SCARD key`.
 pub(crate) async fn scard(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    let found = db.cardinality(&args[1], PageRequest::default()).await?;
-    let cardinality = found.as_ref().and_then(Found::cardinality);
+    let (found, cardinality) = db.cardinality(&args[1], PageRequest::default()).await?;
     let set = as_set(found)?;
     Ok(Response::count(cardinality.map_or(set.len(), |cardinality| cardinality.members as usize)))
 }

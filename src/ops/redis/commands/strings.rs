@@ -8,7 +8,7 @@ use crate::limits::{self, RESP_CONCURRENT_KEYS};
 use crate::message::operation::Operation;
 use crate::message::update::KeyUpdate;
 use crate::message::values::BriefReply;
-use crate::message::{Expiry, Found, Reply, Value};
+use crate::message::{Expiry, Found, PlainReply, Value};
 use crate::ops::redis::arguments::{check_key, parse_integer};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::execution::database::Database;
@@ -126,7 +126,7 @@ async fn read_plain_keys(db: &Database<impl RedisBackend>, keys: Vec<Bytes>) -> 
     let mut replies = vec![BriefReply::Missing; keys.len()];
     for_each_concurrent(RESP_CONCURRENT_KEYS, keys.iter().map(|key| db.peek(key, Part::Whole)), |index, read| {
         replies[index] = match read {
-            Ok(Some(found)) => BriefReply::take(&mut Reply::Found(found)),
+            Ok(Some(found)) => BriefReply::take(&mut PlainReply::Found(found)),
             Ok(None) => BriefReply::Missing,
             Err(failure) => failure.into(),
         };

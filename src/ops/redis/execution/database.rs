@@ -10,12 +10,12 @@ use crate::message::lock::LockNeed;
 use crate::message::operation::Operation;
 use crate::message::values::BriefReply;
 use crate::message::{
-    DatabaseId, Detail, Failure, Found, KeyOperation, PlainRead, Quorum, Reply, Request, Transaction, TransactionReply, key_name,
+    DatabaseId, Detail, Failure, Found, KeyOperation, PlainRead, PlainReply, PlainRequest, Quorum, Transaction, TransactionReply,
+    key_name,
 };
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::response::Response;
 use crate::ops::{Backend, Consistency, Lookup, Part, Read, Runtime, unexpected_reply};
-use crate::vclock::PageRequest;
 use bytes::Bytes;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
@@ -48,7 +48,7 @@ impl<B: RedisBackend> Backend for Database<B> {
 
     /// Starts a request at once, so that the future need not hold it. Requires: the mode is not [`Mode::Staged`].
     #[inline]
-    fn call(&self, request: Request) -> impl Future<Output = Reply> {
+    fn call(&self, request: PlainRequest) -> impl Future<Output = PlainReply> {
         enum Started<A, B> {
             Unlocked(A),
             Locked(B),
@@ -206,7 +206,7 @@ impl<B: RedisBackend> Database<B> {
             return Box::pin(self.read(key, Part::Whole)).await;
         }
 
-        let found = self.finish_get(self.call(PlainRead::of_value(key.clone()).encode()).await)?;
+        let found = self.finish_get(self.call(PlainRequest::Read(PlainRead::of_value(key.clone()))).await)?;
         self.count_lookup(found.is_some());
         Ok(found)
     }
@@ -222,15 +222,10 @@ impl<B: RedisBackend> Database<B> {
         is_plain && !self.is_linearizable(key)
     }
 
-    /// Like [`Database::get`], but a value that has a [cardinality](Found::cardinality) may lack the members outside the page.
-    pub(crate) async fn cardinality(&self, key: &Bytes, page: PageRequest) -> Result<Option<Found>, Response> {
-        self.read(key, if self.reads_plainly(key) { Part::Cardinality(page) } else { Part::Whole }).await
-    }
-
     /// Interprets the reply to a plain read of a whole key.
     #[inline]
-    pub(crate) fn finish_get(&self, reply: Reply) -> Result<Option<Found>, Response> {
-        let Reply::Found(found) = reply else { return Ok(Lookup::of(reply)?.into_found()) };
+    pub(crate) fn finish_get(&self, reply: PlainReply) -> Result<Option<Found>, Response> {
+        let PlainReply::Found(found) = reply else { return Ok(Lookup::of(reply)?.into_found()) };
         self.record_hidden(Some(&found));
         Ok(Some(found))
     }
@@ -283,7 +278,7 @@ impl<B: RedisBackend> Database<B> {
             match reply {
                 BriefReply::Bytes(_) => hits += 1,
                 BriefReply::Missing => misses += 1,
-                BriefReply::Other(other) => hits += u64::from(matches!(**other, Reply::Found(_))),
+                BriefReply::Other(other) => hits += u64::from(matches!(**other, PlainReply::Found(_))),
                 BriefReply::Large { .. } => {}
             }
         }

@@ -9,6 +9,7 @@ mod cursors;
 pub(super) mod database;
 pub(super) mod listener;
 mod lock;
+pub(super) mod members;
 pub(super) mod objects;
 mod older_proposer;
 mod operation;

@@ -232,7 +232,7 @@ async fn commit(
 
         let guard = &mut operations[first];
         guard.wants_value = guards_types;
-        guard.path = sample.to_wire();
+        guard.path = sample.to_text();
 
         let value = read.previous.as_ref().and_then(|found| found.value.as_ref());
         let has_type = value.filter(|value| !value.is_sorted_set()).map(ValueType::of).map(Condition::HasType);

@@ -6,7 +6,9 @@ use crate::evaluate::Evaluation;
 use crate::limits::{RESP_STAGED_MESSAGE_BYTES_MAX, RESP_STAGED_READ_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
 use crate::message::channel::Published;
 use crate::message::operation::{Edit, Operation, OperationError, Outcome};
-use crate::message::{Detail, Expiry, Failure, FailureKind, Found, KeyOperation, Mutation, Reply, Transaction, TransactionReply};
+use crate::message::{
+    Detail, Expiry, Failure, FailureKind, Found, KeyOperation, Mutation, PlainReply, Transaction, TransactionReply,
+};
 use crate::ops::redis::response::Response;
 use crate::ops::{Lookup, Part, unexpected_reply};
 use crate::vclock::Path;
@@ -196,11 +198,11 @@ impl Stage {
         Failure::new(FailureKind::Unavailable, self.refusal.get_or_init(|| reason).clone())
     }
 
-    /// Reads the copy. A count or a query of ranks returns its whole value.
+    /// Reads the copy.
     pub(super) fn read(&self, key: &Bytes, part: &Part) -> Result<Option<Found>, Failure> {
         let path = match part {
             Part::Path(path) => Path::parse(path).map_err(|error| Failure::new(FailureKind::BadRequest, error.to_string()))?,
-            Part::Whole | Part::Sample(_) | Part::Cardinality(_) | Part::Ranks(_) => Path::ROOT,
+            Part::Whole | Part::Sample(_) | Part::Members(_) | Part::Snapshot { .. } => Path::ROOT,
         };
 
         if self.read_bytes.get() > RESP_STAGED_READ_BYTES_MAX {
@@ -286,7 +288,7 @@ impl Stage {
         use Mutation::{Elements, Merge, Put, Set};
         if let Some(Put(_, expiry) | Set(.., expiry) | Merge(_, expiry) | Elements(.., expiry)) = &mut operation.mutation
             && *expiry == Expiry::Keep
-            && let Some(Reply::Found(found)) = self.copy.borrow().read(&operation.key, &Path::ROOT, Some(&[]))
+            && let Some(PlainReply::Found(found)) = self.copy.borrow().read(&operation.key, &Path::ROOT, Some(&[]))
         {
             *expiry = Expiry::exactly(found.expires_at()).clamped(self.wall_ms);
         }

@@ -19,7 +19,7 @@ use super::large_read::cost_of_value;
 use super::local_read::reply_from_local;
 use super::operation::{ReadParams, ReplyTo, send_reply};
 use crate::broken::mutant;
-use crate::coordinator::{Merged, Responsiveness, found_or_missing};
+use crate::coordinator::{Merged, Responsiveness, Target as ReadTarget, read_reply};
 use crate::limits::{DIGEST_READ_IDLE_MS, VALUE_QUERIES_MAX};
 use crate::message::values::{BriefReply, PROTOCOL_VALUES, ValueAnswer, ValueMessage};
 use crate::message::{Confirmed, Lsn, OperationId, PlainRead};
@@ -427,7 +427,7 @@ fn finish_remote(cx: &mut Cx<'_>, mut read: Read) -> Option<Read> {
             let Ok(entry) = unpack(&entry) else { return Some(read) };
             let answered = majority(cx, read.partition) as u8;
             let merged = Merged { entry, answered, agreed: answered, stood_in: 0, behind: Vec::new() };
-            BriefReply::take(&mut found_or_missing(&merged, read.reader.key(), &Path::ROOT, cx.now.wall_ms, true, None))
+            BriefReply::take(&mut read_reply(&merged, read.reader.key(), ReadTarget::Path(&Path::ROOT, None), cx.now.wall_ms, true))
         }
     };
 

@@ -3,11 +3,18 @@
 use super::collections::{add, cost, filled, found};
 use super::*;
 use crate::limits::{COLLECTION_REHASH_MS, EXPIRY_GRACE_MS};
-use crate::message::Expire;
-use crate::vclock::{PageRequest, Selection};
+use crate::message::{Expire, PlainReply};
+use crate::vclock::{Cardinality, MemberReport, PageRequest, Selection};
 
 fn cardinality(cluster: &mut TestCluster, node: usize, key: &str, page: PageRequest) -> Found {
     found(cluster.request(node, get(key, &page.to_path())))
+}
+
+impl Found {
+    fn cardinality(&self) -> Option<Cardinality> {
+        let PlainReply::Members(found) = Reply::Found(self.clone()).into() else { return None };
+        if let MemberReport::Page(cardinality) = found.report { Some(cardinality) } else { None }
+    }
 }
 
 #[test]

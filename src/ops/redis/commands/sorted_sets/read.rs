@@ -1,15 +1,16 @@
 //! Reads scores by name, and runs queries of the order.
 
 use crate::evaluate::scores_in;
-use crate::message::Found;
 use crate::message::lock::LockMode;
-use crate::message::ranks::RankReply;
+use crate::message::{Found, FoundMembers};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::commands::member_scan;
 use crate::ops::redis::execution::database::Database;
+use crate::ops::redis::execution::members::Queried;
 use crate::ops::redis::response::{CommandResult, Response};
-use crate::ops::{Part, unexpected_reply};
+use crate::ops::unexpected_reply;
 use crate::vclock::sorted::{RankQuery, Ranked, Ranking, Score, Scored};
+use crate::vclock::{MemberQuery, MemberReport};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -21,32 +22,29 @@ pub(super) fn scores_of(found: Option<Found>) -> Result<Scores, Response> {
 }
 
 /// The result of a query, from the reply to it or from the whole value.
-pub(super) fn ranked_in(found: Option<Found>, query: &RankQuery) -> Result<Ranked, Response> {
-    match found.as_ref().map_or(RankReply::Whole, Found::ranks) {
-        RankReply::Ranked(ranked) => Ok(ranked),
-        RankReply::Declined => Err(unexpected_reply().into()),
-        RankReply::Whole => {
+pub(super) fn ranked_in(queried: Queried, query: &RankQuery) -> Result<Ranked, Response> {
+    match queried {
+        Queried::Answered(FoundMembers { report: MemberReport::Ranks(ranked), .. }) => Ok(ranked),
+        Queried::Whole(found) => {
             let scores = scores_of(found)?;
             let ranking = Ranking::new(scores.iter().map(|(name, score)| Scored { score: *score, name: name.clone() }).collect());
             Ok(query.evaluate(&ranking, |name| scores.get(name).copied()))
         }
+        _ => Err(unexpected_reply().into()),
     }
 }
 
 pub(super) async fn read_ranks(db: &Database<impl RedisBackend>, key: &Bytes, query: RankQuery) -> Result<Ranked, Response> {
-    if !db.reads_plainly(key) {
-        return ranked_in(db.read(key, Part::Whole).await?, &query);
-    }
+    let mut queried = db.read_members(key, MemberQuery::Ranks(Box::new(RankQuery { may_decline: true, ..query.clone() }))).await?;
 
-    let mut found = db.read(key, Part::Ranks(Box::new(RankQuery { may_decline: true, ..query.clone() }))).await?;
     // The replicas of a set that keeps changing never agree, and merging them costs all its members. The lock pauses the writes.
-    if found.as_ref().is_some_and(Found::declines_ranks) {
+    if matches!(queried, Queried::Diverged) {
         let mut locked = db.lock([key.clone()], LockMode::Shared).await;
         locked.count_commands(0);
         locked.set_read_quorum(db.quorums.r);
-        found = locked.peek(key, Part::Ranks(Box::new(query.clone()))).await?;
+        queried = locked.peek_members(key, MemberQuery::Ranks(Box::new(query.clone()))).await?;
     }
-    ranked_in(found, &query)
+    ranked_in(queried, &query)
 }
 
 fn score_reply(score: Option<&Score>) -> Response {

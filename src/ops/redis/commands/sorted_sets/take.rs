@@ -11,8 +11,10 @@ use crate::message::operation::Operation;
 use crate::ops::Part;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::execution::database::Database;
+use crate::ops::redis::execution::members::Queried;
 use crate::ops::redis::execution::optimistic::{run_on_copy, try_on_copy};
 use crate::ops::redis::response::Response;
+use crate::vclock::MemberQuery;
 use crate::vclock::sorted::{RankQuery, Scored, Span};
 use bytes::Bytes;
 use std::collections::BTreeSet;
@@ -74,9 +76,9 @@ async fn find(db: &Database<impl RedisBackend>, key: &Bytes, query: &RankQuery) 
         return Ok(None);
     }
 
-    let found = db.peek(key, Part::Ranks(Box::new(query.clone()))).await?;
-    let may_be_stale = found.as_ref().is_some_and(|found| found.stood_in > 0);
-    let members = ranked_in(found, query)?.members;
+    let queried = db.peek_members(key, MemberQuery::Ranks(Box::new(query.clone()))).await?;
+    let may_be_stale = matches!(&queried, Queried::Whole(Some(found)) if found.stood_in > 0);
+    let members = ranked_in(queried, query)?.members;
     Ok((!may_be_stale).then_some(members))
 }
 
@@ -94,7 +96,7 @@ async fn take_from_copy(
     query: &RankQuery,
     removed: &[Scored],
 ) -> Result<Vec<Scored>, Response> {
-    let found = ranked_in(copy.peek(key, Part::Whole).await?, query)?.members;
+    let found = ranked_in(Queried::Whole(copy.peek(key, Part::Whole).await?), query)?.members;
     let members = outstanding(found, query, removed);
     remove(copy, key, &members).await?;
     Ok(members)

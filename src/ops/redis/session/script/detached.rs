@@ -6,7 +6,7 @@ use crate::message::channel::{ChannelCall, ChannelReply, ChannelReport};
 use crate::message::lock::{LockId, LockNeed, LockRequest};
 use crate::message::update::{UpdateCall, UpdateReply};
 use crate::message::values::BriefReply;
-use crate::message::{Failure, FailureKind, Manifest, ObjectId, Reply, Request, Transaction, TransactionReply};
+use crate::message::{Failure, FailureKind, Manifest, ObjectId, PlainReply, PlainRequest, Transaction, TransactionReply};
 use crate::object::Publication;
 use crate::ops::redis::backend::{Authorizer, RedisBackend, Uploaded};
 use crate::ops::redis::response::{CommandFuture, CommandResult};
@@ -72,8 +72,8 @@ fn no_peer() -> Failure {
 impl Backend for Detached {
     type Runtime = Detached;
 
-    async fn call(&self, _: Request) -> Reply {
-        Reply::Failed(no_peer())
+    async fn call(&self, _: PlainRequest) -> PlainReply {
+        PlainReply::Failed(no_peer())
     }
 
     async fn transact(&self, _: Transaction) -> TransactionReply {
@@ -152,7 +152,7 @@ impl RedisBackend for Detached {
         self.transact(transaction).await
     }
 
-    async fn call_locked(&self, request: Request) -> Reply {
+    async fn call_locked(&self, request: PlainRequest) -> PlainReply {
         self.call(request).await
     }
 

@@ -1,0 +1,55 @@
+//! The messages with which a peer has an owner run a plain request.
+
+use super::{OperationId, PlainReply, PlainRequest};
+use crate::ring::MemberId;
+use crate::vclock::Timestamp;
+use serde::{Deserialize, Serialize};
+
+/// Links below this version carry [`ForwardMessage::into_released`] instead.
+pub(crate) const PROTOCOL_FORWARDING: u16 = 7;
+
+/// A message between a forwarding peer and an owner.
+#[derive(Clone, PartialEq, Debug)]
+pub struct ForwardMessage {
+    /// The forwarding peer's operation. A drain notice has none.
+    pub(crate) id: OperationId,
+    /// The sender's hybrid clock, if the request runs under a lock. Timestamps must follow the order of its holders.
+    pub(crate) clock: Option<Timestamp>,
+    pub(crate) body: ForwardBody,
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) enum ForwardBody {
+    /// A request is forwarded at most once.
+    Request(PlainRequest, Option<LockUse>),
+    Reply(PlainReply),
+    /// The sender is about to stop, so the recipient should forward to other owners.
+    Drain,
+    /// The response to `Drain`, which follows all earlier requests.
+    Drained,
+}
+
+/// The use that a forwarded request makes of its key's lock.
+#[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
+pub(crate) enum LockUse {
+    /// The sender holds the lock, and the recipient coordinates in its place. `digest` is the lock server's, from its grant.
+    Held { digest: Option<(MemberId, u64)> },
+    /// The recipient takes the lock.
+    Acquire,
+}
+
+impl ForwardMessage {
+    pub(crate) const DRAIN: ForwardMessage = ForwardMessage::new(OperationId(0), ForwardBody::Drain);
+    pub(crate) const DRAINED: ForwardMessage = ForwardMessage::new(OperationId(0), ForwardBody::Drained);
+
+    /// A message without a clock.
+    #[inline]
+    pub(crate) const fn new(id: OperationId, body: ForwardBody) -> ForwardMessage {
+        ForwardMessage { id, clock: None, body }
+    }
+
+    #[inline]
+    pub(crate) fn request(&self) -> Option<&PlainRequest> {
+        if let ForwardBody::Request(request, _) = &self.body { Some(request) } else { None }
+    }
+}

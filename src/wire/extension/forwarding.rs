@@ -1,0 +1,226 @@
+//! The frame of protocol 7 that carries a forwarded request, its reply or a drain notice. Its ID is the forwarding peer's operation.
+//!
+//! The fields that every request has are encoded by hand. The enums, which may grow, use serde and travel by name.
+
+use super::ExtensionKind;
+use crate::message::forwarding::{ForwardBody, ForwardMessage};
+use crate::message::{Body, Change, Found, OperationId, Part, PlainRead, PlainReply, PlainRequest, PlainWrite, WriteExpiry};
+use crate::vclock::Timestamp;
+use crate::wire::body_reader::BodyReader;
+use crate::wire::body_writer::BodyWriter;
+use crate::wire::contents::Contents;
+use crate::wire::frame::write_numbered_frame;
+use crate::wire::positional::{read_field, write_field};
+use crate::wire::{Frame, Kind, WireError, reply};
+use bytes::BytesMut;
+
+const READ: u8 = 0;
+const WRITE: u8 = 1;
+const WRITTEN: u8 = 2;
+const FOUND: u8 = 3;
+const MISSING: u8 = 4;
+const MEMBERS: u8 = 5;
+const DIVERGED: u8 = 6;
+const FAILED: u8 = 7;
+const DRAIN: u8 = 8;
+const DRAINED: u8 = 9;
+
+const EXPECTED: &str = "forwarded request or reply";
+/// The space that is reserved for a body, so that a large payload is not moved.
+const BODY_BYTES: usize = 256;
+
+impl ForwardMessage {
+    /// True if a link of this protocol carries it as it is. Otherwise the link carries [`ForwardMessage::into_released`].
+    #[inline]
+    pub fn is_in(&self, protocol: u16) -> bool {
+        ExtensionKind::Forwarding.is_in(protocol) && tag_of(&self.body).is_some()
+    }
+}
+
+/// `None` for a request on no key, or its reply. Only a program that builds its own messages forwards those.
+#[inline]
+fn tag_of(body: &ForwardBody) -> Option<u8> {
+    Some(match body {
+        ForwardBody::Request(PlainRequest::Read(_), _) => READ,
+        ForwardBody::Request(PlainRequest::Write(_), _) => WRITE,
+        ForwardBody::Reply(PlainReply::Written(_)) => WRITTEN,
+        ForwardBody::Reply(PlainReply::Found(_)) => FOUND,
+        ForwardBody::Reply(PlainReply::Missing(_)) => MISSING,
+        ForwardBody::Reply(PlainReply::Members(_)) => MEMBERS,
+        ForwardBody::Reply(PlainReply::Diverged { .. }) => DIVERGED,
+        ForwardBody::Reply(PlainReply::Failed(_)) => FAILED,
+        ForwardBody::Drain => DRAIN,
+        ForwardBody::Drained => DRAINED,
+        ForwardBody::Request(..) | ForwardBody::Reply(_) => return None,
+    })
+}
+
+/// Appends a message to a send buffer. Requires: [`ForwardMessage::is_in`].
+///
+/// # Errors
+/// `FrameTooLarge`; the buffer's contents are unchanged.
+pub fn encode_forwarding(message: &ForwardMessage, out: &mut BytesMut) -> Result<(), WireError> {
+    let kind = ExtensionKind::Forwarding as u8;
+    write_numbered_frame(out, kind, message.id.0, BODY_BYTES, |out| write_body(message, out), payload(message))
+}
+
+/// Decodes a message. Its key, its context and a value in the payload are slices of the frame.
+///
+/// # Errors
+/// If the frame has another kind or is malformed. The caller must close the link.
+pub fn decode_forwarding(frame: &Frame) -> Result<ForwardMessage, WireError> {
+    if frame.kind() != ExtensionKind::Forwarding as u8 {
+        return Err(WireError::UnknownKind { number: frame.kind(), expected: EXPECTED });
+    }
+
+    let (body, payload) = frame.parts();
+    read(frame, frame.id(), body, payload)
+}
+
+/// The raw bytes that follow the body.
+#[inline]
+pub(super) fn payload(message: &ForwardMessage) -> &[u8] {
+    match &message.body {
+        ForwardBody::Request(PlainRequest::Write(PlainWrite { change: Change::Put(Body::Bytes(value)), .. }), _) => value,
+        ForwardBody::Reply(PlainReply::Found(Found { value: Some(value), .. })) => reply::value_parts(value).1,
+        _ => &[],
+    }
+}
+
+pub(super) fn write_body(message: &ForwardMessage, out: &mut BytesMut) {
+    let lock = if let ForwardBody::Request(_, lock) = &message.body { lock.as_ref() } else { None };
+
+    BodyWriter::write(out, |out| {
+        out.array(4);
+        out.option(message.clock, |out, time| out.number(time.0));
+        out.option(lock, write_field);
+        out.number(tag_of(&message.body).expect("other messages are sent in their released form"));
+
+        match &message.body {
+            ForwardBody::Request(PlainRequest::Read(read), _) => encode_read(read, out),
+            ForwardBody::Request(PlainRequest::Write(write), _) => encode_write(write, out),
+            ForwardBody::Reply(PlainReply::Written(receipt)) => reply::write_written(receipt, out),
+            ForwardBody::Reply(PlainReply::Found(found)) => reply::write_found(found, out),
+            ForwardBody::Reply(PlainReply::Missing(missing)) => reply::write_missing(missing, out),
+            ForwardBody::Reply(PlainReply::Members(found)) => write_field(out, found),
+            ForwardBody::Reply(PlainReply::Diverged { answered }) => out.number(*answered),
+            ForwardBody::Reply(PlainReply::Failed(failure)) => write_field(out, failure),
+            _ => out.nil(),
+        }
+    });
+}
+
+/// `body` and `payload` are slices of the frame.
+pub(super) fn read(frame: &Frame, id: u64, body: &[u8], payload_bytes: &[u8]) -> Result<ForwardMessage, WireError> {
+    use ForwardBody::{Reply, Request};
+
+    // An error can name only a kind of protocol 1.
+    let contents = &Contents::within(frame, Kind::Forward as u8, body, payload_bytes, EXPECTED)?;
+    let message = contents.read(4, |body| {
+        let clock = body.option(|body| body.number("clock"))?.map(Timestamp);
+        let lock = body.option(|body| read_field(body, "lock"))?;
+
+        let body = match body.number("tag")? {
+            READ => Request(PlainRequest::Read(read_array(body, 7, decode_read)?), lock),
+            WRITE => Request(PlainRequest::Write(read_array(body, 9, |body| decode_write(body, contents))?), lock),
+            WRITTEN => Reply(PlainReply::Written(read_array(body, 6, reply::read_written)?)),
+            FOUND => Reply(PlainReply::Found(read_array(body, 9, |body| reply::read_found(body, contents))?)),
+            MISSING => Reply(PlainReply::Missing(read_array(body, 2, reply::read_missing)?)),
+            MEMBERS => Reply(PlainReply::Members(read_field(body, "members")?)),
+            DIVERGED => Reply(PlainReply::Diverged { answered: body.number("answered")? }),
+            FAILED => Reply(PlainReply::Failed(read_field(body, "failure")?)),
+            DRAIN => body.skip(1).map(|()| ForwardBody::Drain)?,
+            DRAINED => body.skip(1).map(|()| ForwardBody::Drained)?,
+            _ => return Err(body.malformed("tag", "expected 0 to 9")),
+        };
+        Ok(ForwardMessage { id: OperationId(id), clock, body })
+    })?;
+
+    if payload(&message).is_empty() {
+        contents.no_payload()?;
+    }
+    Ok(message)
+}
+
+/// Decodes the first `known` fields of an array, and skips any that a newer version has appended.
+#[inline]
+fn read_array<'a, T>(
+    body: &mut BodyReader<'a>,
+    known: u32,
+    read: impl FnOnce(&mut BodyReader<'a>) -> Result<T, WireError>,
+) -> Result<T, WireError> {
+    let extra = body.fields("contents", known)?;
+    let value = read(body)?;
+    body.skip(extra)?;
+    Ok(value)
+}
+
+fn encode_read(read: &PlainRead, out: &mut BodyWriter<'_>) {
+    out.array(7);
+    out.bytes(&read.key);
+    match &read.part {
+        Part::Whole => out.nil(),
+        part => write_field(out, part),
+    }
+
+    out.quorum(read.r);
+    out.bytes(&read.session);
+    out.flag(read.last_writer_wins);
+    out.number(read.deadline_ms);
+    out.flag(read.wants_context);
+}
+
+fn decode_read(body: &mut BodyReader<'_>) -> Result<PlainRead, WireError> {
+    Ok(PlainRead {
+        key: body.bytes("key")?,
+        part: body.option(|body| read_field(body, "part"))?.unwrap_or(Part::Whole),
+        r: body.quorum("r")?,
+        session: body.bytes("session")?,
+        last_writer_wins: body.flag("last_writer_wins")?,
+        deadline_ms: body.number("timeout")?,
+        wants_context: body.flag("wants_context")?,
+    })
+}
+
+fn encode_write(write: &PlainWrite, out: &mut BodyWriter<'_>) {
+    out.array(9);
+    out.bytes(&write.key);
+    match &write.change {
+        Change::Put(Body::Bytes(_)) => out.nil(),
+        change => write_field(out, change),
+    }
+    match &write.expiry {
+        WriteExpiry::Unset => out.nil(),
+        expiry => write_field(out, expiry),
+    }
+
+    out.bytes(&write.context);
+    out.quorum(write.w);
+    out.flag(write.strict);
+    out.number(write.deadline_ms);
+    out.retry(&write.retry);
+    out.flag(write.wants_context);
+}
+
+fn decode_write(body: &mut BodyReader<'_>, contents: &Contents<'_>) -> Result<PlainWrite, WireError> {
+    let key = body.bytes("key")?;
+    let change = body.option(|body| read_field(body, "change"))?.unwrap_or_else(|| Change::Put(Body::Bytes(contents.payload())));
+    if matches!(&change, Change::Members(members) if members.iter().any(|(path, _)| path.depth() != 1)) {
+        return Err(body.malformed("change", "the path of a member must have one segment"));
+    }
+
+    Ok(PlainWrite {
+        key,
+        change,
+        expiry: body.option(|body| read_field(body, "expiry"))?.unwrap_or(WriteExpiry::Unset),
+        context: body.bytes("context")?,
+        w: body.quorum("w")?,
+        strict: body.flag("strict")?,
+        deadline_ms: body.number("timeout")?,
+        retry: body.retry("retry")?,
+        wants_context: body.flag("wants_context")?,
+    })
+}
+
+#[cfg(test)]
+mod tests;

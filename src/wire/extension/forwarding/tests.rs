@@ -1,0 +1,177 @@
+use super::*;
+use crate::limits::FRAME_BYTES_MAX;
+use crate::message::forwarding::LockUse;
+use crate::message::{Attempt, Failure, FailureKind, FoundMembers, KeyRead, Message, Missing, Quorum, Receipt, Value};
+use crate::ring::MemberId;
+use crate::vclock::sorted::{RankQuery, Ranked, Span};
+use crate::vclock::{Cardinality, ExpiresAt, Generation, MemberQuery, MemberReport, PageRequest, Path};
+use crate::wire::extension::tests::{assert_golden, frame};
+use crate::wire::testing::{self, Sample};
+use crate::wire::{BatchRecord, OpenBatch, decode_mixed_batch, take_frame};
+
+/// A message after the translation of older forms.
+#[derive(PartialEq, Debug)]
+struct Received(Option<ForwardMessage>);
+
+impl From<Message> for Received {
+    fn from(message: Message) -> Received {
+        Received(match message {
+            Message::Forward(request) => Some((*request).into()),
+            Message::Forwarded(reply) => Some((*reply).into()),
+            _ => None,
+        })
+    }
+}
+
+impl From<ForwardMessage> for Received {
+    fn from(message: ForwardMessage) -> Received {
+        Received(Some(message))
+    }
+}
+
+fn message(body: ForwardBody) -> ForwardMessage {
+    ForwardMessage::new(OperationId(7), body)
+}
+
+fn write(change: Change, expiry: WriteExpiry) -> PlainRequest {
+    PlainRequest::Write(PlainWrite {
+        key: "k".into(),
+        change,
+        expiry,
+        context: "c".into(),
+        w: Quorum::All,
+        strict: false,
+        deadline_ms: 9,
+        retry: None,
+        wants_context: true,
+    })
+}
+
+fn requests() -> Vec<PlainRequest> {
+    let parts = [
+        Part::Whole,
+        Part::Path("a.b".into()),
+        Part::Sample(vec![Path::parse("a").unwrap()]),
+        Part::Members(MemberQuery::Page(PageRequest { from: 1, members: 2 })),
+        Part::Members(MemberQuery::Ranks(Box::new(RankQuery::of(Span::ALL)))),
+        Part::Snapshot { bytes_max: 5 },
+    ];
+    let reads = parts.map(|part| PlainRequest::Read(PlainRead { part, ..PlainRead::of_value("k".into()) }));
+
+    let as_read = WriteExpiry::AsRead(KeyRead { expires_at: Some(ExpiresAt::at(6)), is_majority: true });
+    let writes = [
+        write(Change::Put(Body::Bytes("v".into())), WriteExpiry::Unset),
+        write(Change::Put(Body::Json("1".into())), WriteExpiry::After(5)),
+        write(Change::Set { path: "a".into(), json: "1".into() }, WriteExpiry::At(5)),
+        write(Change::Merge("{}".into()), WriteExpiry::Inherited(5)),
+        write(Change::DELETE_KEY, WriteExpiry::Unset),
+        write(Change::Increment { path: "a".into(), amount: -1 }, as_read),
+        write(
+            Change::Elements { path: "a".into(), add: vec!["x".into()], remove: vec!["y".into()] },
+            WriteExpiry::AsRead(KeyRead::MISSING),
+        ),
+        write(Change::Expire, WriteExpiry::Clear),
+    ];
+    reads.into_iter().chain(writes).collect()
+}
+
+fn replies() -> Vec<PlainReply> {
+    let found = Found {
+        value: Some(Value::Bytes("v".into())),
+        conflicts: Vec::new(),
+        hidden: 1,
+        context: "c".into(),
+        answered: 3,
+        agreed: 2,
+        dots: Default::default(),
+        stood_in: 0,
+        expiry_ms: 5,
+    };
+    let receipt = Receipt {
+        coordinator: Attempt { member: MemberId(1), start: Generation(2) },
+        acks: Default::default(),
+        dots: Default::default(),
+        covered: Default::default(),
+        context: "c".into(),
+        stood_in: Vec::new(),
+    };
+    let members = |report| PlainReply::Members(Box::new(FoundMembers { sample: found.clone(), report }));
+
+    vec![
+        PlainReply::Written(receipt),
+        PlainReply::Found(found.clone()),
+        PlainReply::Missing(Missing { context: "c".into(), answered: 2 }),
+        members(MemberReport::Page(Cardinality { members: 3, has_only_strings: true, page_end: 4 })),
+        members(MemberReport::Ranks(Ranked { rank: 1, count: 2, members: Vec::new() })),
+        PlainReply::Diverged { answered: 2 },
+        PlainReply::Failed(Failure::new(FailureKind::Unknown, "m")),
+    ]
+}
+
+/// Those that one message of an older link expresses exactly.
+fn translatable() -> Vec<ForwardMessage> {
+    let requests = requests().into_iter().map(|request| ForwardBody::Request(request, None));
+    let bodies = requests.chain(replies().into_iter().map(ForwardBody::Reply));
+    bodies.map(message).chain([ForwardMessage::DRAIN, ForwardMessage::DRAINED]).collect()
+}
+
+fn samples() -> Vec<ForwardMessage> {
+    let locked = [LockUse::Acquire, LockUse::Held { digest: Some((MemberId(3), 4)) }].map(|lock| {
+        let request = write(Change::Members(vec![(Path::parse("a").unwrap(), "1".into())]), WriteExpiry::Unset);
+        ForwardMessage { clock: Some(Timestamp(8)), ..message(ForwardBody::Request(request, Some(lock))) }
+    });
+    translatable().into_iter().chain(locked).collect()
+}
+
+#[test]
+fn forwarding_matches_the_golden_file() {
+    assert_golden(ExtensionKind::Forwarding, &samples(), encode_forwarding, |frame| Ok(decode_forwarding(frame).unwrap()));
+}
+
+#[test]
+fn a_message_means_the_same_on_an_older_link() {
+    for sample in translatable() {
+        let (announcement, released) = sample.clone().into_released();
+        assert_eq!((announcement, Received::from(released)), (None, sample.into()));
+    }
+}
+
+#[test]
+fn every_request_and_reply_of_a_released_client_can_be_forwarded() {
+    let bodies = testing::all().into_iter().filter_map(|sample| match sample {
+        Sample::Request(_, request) => Some(ForwardBody::Request(request.into(), None)),
+        Sample::Reply(_, reply) => Some(ForwardBody::Reply(reply.into())),
+        _ => None,
+    });
+
+    for sent in bodies.map(message) {
+        let received: Received = if sent.is_in(7) {
+            decode_forwarding(&frame(|out| encode_forwarding(&sent, out))).unwrap().into()
+        } else {
+            sent.clone().into_released().1.into()
+        };
+        assert_eq!(received, sent.into());
+    }
+}
+
+#[test]
+fn only_a_batch_of_protocol_7_holds_forwarding() {
+    let mut out = BytesMut::new();
+    let mut record = BatchRecord::default();
+    let mut batch = OpenBatch::default();
+    for sample in samples() {
+        assert!(record.encode_forwarding(&sample));
+        batch = batch.append(&record, &mut out);
+    }
+
+    let frame = take_frame(&mut out, FRAME_BYTES_MAX).unwrap().unwrap();
+    let decode = |protocol| decode_mixed_batch(&frame, protocol).collect::<Result<Vec<Received>, _>>();
+    assert_eq!(decode(7).unwrap(), Vec::from_iter(samples().into_iter().map(Received::from)));
+    assert!(decode(6).is_err());
+}
+
+#[test]
+fn a_member_without_a_name_is_refused() {
+    let request = write(Change::Members(vec![(Path::ROOT, "1".into())]), WriteExpiry::Unset);
+    assert!(decode_forwarding(&frame(|out| encode_forwarding(&message(ForwardBody::Request(request, None)), out))).is_err());
+}
