@@ -12,7 +12,8 @@ use crate::broken::mutant;
 pub(crate) const PROTOCOL_LIVES: u16 = 6;
 
 /// The path of the versions that change the expiry of a whole key.
-pub(crate) static EXPIRY_PATH: Path = Path::from_static(b"\x7fhenge:extension\x7f\0");
+pub(crate) static EXPIRY_PATH: Path = Path::from_static(ENCODED_EXPIRY_PATH);
+const ENCODED_EXPIRY_PATH: &[u8; 18] = b"\x7fhenge:extension\x7f\0";
 
 /// A decoded deadline.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -100,7 +101,7 @@ impl Version {
     /// True for a deadline of the whole key, or for the extension that preceded it (see `inherited`).
     #[inline]
     pub fn is_key_expiry(&self) -> bool {
-        self.kind == Kind::Term && self.path == EXPIRY_PATH
+        self.kind == Kind::Term && self.path.as_bytes() == ENCODED_EXPIRY_PATH
     }
 }
 

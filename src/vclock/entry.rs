@@ -78,7 +78,8 @@ impl Entry {
         // The versions just dropped are not in `other`, so dropping them first does not affect this step.
         drop_superseded(&mut other.versions, &self.context, &self.versions);
 
-        if self.versions.is_empty() {
+        // A write usually replaces all versions, or repeats those that it keeps.
+        if other.versions.starts_with(&self.versions) {
             self.versions = other.versions;
         } else if !other.versions.is_empty() {
             self.versions.append(&mut other.versions);
@@ -217,6 +218,7 @@ struct DotLookup<'a> {
 }
 
 impl DotLookup<'_> {
+    #[inline]
     fn new(versions: &[Version]) -> DotLookup<'_> {
         let mut sorted = Vec::new();
         if versions.len() > LINEAR_SEARCH_MAX {
@@ -226,6 +228,7 @@ impl DotLookup<'_> {
         DotLookup { versions, sorted }
     }
 
+    #[inline]
     fn contains(&self, dot: Dot) -> bool {
         if self.sorted.is_empty() {
             self.versions.iter().any(|version| version.dot == dot)
@@ -241,7 +244,7 @@ fn drop_superseded(versions: &mut Versions, seen: &DotSet, live: &[Version]) {
         return;
     }
     let live = DotLookup::new(live);
-    versions.retain(|version| !seen.contains(version.dot) || live.contains(version.dot));
+    versions.retain(|version| live.contains(version.dot) || !seen.contains(version.dot));
 }
 
 /// Sorts versions and keeps one per dot. Different values or paths for one dot imply a bug or corruption; the greater always wins

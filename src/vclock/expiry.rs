@@ -130,8 +130,11 @@ impl Entry {
     /// values that this entry lacks.
     pub(crate) fn expired_dots(&self, wall_ms: u64) -> DotSet {
         let expiries = self.expiries();
-        let marked: DotSet = self.marked_dots().collect();
+        if !self.live().iter().any(|version| expiries.has_expired(version, wall_ms)) {
+            return DotSet::new();
+        }
 
+        let marked: DotSet = self.marked_dots().collect();
         let mut expired = Vec::new();
         for version in self.live() {
             let is_marker = (version.is_key_expiry() && !version.is_deadline()) || marked.contains(version.dot);

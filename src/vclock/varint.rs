@@ -1,12 +1,15 @@
 //! Unsigned LEB128 varints: seven bits per byte, least significant first, with the top bit set on all bytes but the last.
 
 use super::PackError;
+use std::num::NonZeroUsize;
 
 /// Appends a varint of 1 to 10 bytes.
 #[inline(always)]
 pub(super) fn put(out: &mut Vec<u8>, value: u64) {
     if value < 0x80 {
         out.push(value as u8);
+    } else if value < 0x4000 {
+        out.extend_from_slice(&[value as u8 | 0x80, (value >> 7) as u8]);
     } else {
         put_long(out, value);
     }
@@ -14,7 +17,10 @@ pub(super) fn put(out: &mut Vec<u8>, value: u64) {
 
 fn put_long(out: &mut Vec<u8>, value: u64) {
     let (encoded, bytes) = encode(value);
-    out.extend_from_slice(&encoded[..bytes]);
+    // A copy of a fixed size needs no call.
+    let end = out.len() + bytes;
+    out.extend_from_slice(&encoded);
+    out.truncate(end);
 }
 
 /// Returns the encoding and its length. Dot counters take nine bytes, so the bits are spread in parallel rather than in a loop.
@@ -46,33 +52,39 @@ pub(super) fn encoded_len(value: u64) -> usize {
 }
 
 /// Decodes a varint and advances `bytes`. Rejects non-minimal encodings.
-#[inline]
+#[inline(always)]
 pub(super) fn take(bytes: &mut &[u8]) -> Result<u64, PackError> {
     match **bytes {
         [byte @ 0..0x80, ref rest @ ..] => {
             *bytes = rest;
             Ok(u64::from(byte))
         }
-        _ => take_long(bytes),
+        [low, high @ 1..0x80, ref rest @ ..] => {
+            *bytes = rest;
+            Ok(u64::from(low & 0x7f) | u64::from(high) << 7)
+        }
+        _ => {
+            let (value, used) = decode_long(bytes).ok_or(PackError::Number)?;
+            *bytes = bytes.get(used.get()..).ok_or(PackError::Truncated)?;
+            Ok(value)
+        }
     }
 }
 
-/// Decodes a multi-byte varint.
-#[inline(always)]
-fn take_long(bytes: &mut &[u8]) -> Result<u64, PackError> {
+/// Like [`decode`], for input of any length. It is not inlined, but its result fits two registers.
+fn decode_long(bytes: &[u8]) -> Option<(u64, NonZeroUsize)> {
     let mut padded = [0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 1];
     let encoded = match bytes.first_chunk() {
         Some(encoded) => encoded,
-        // A truncated varint runs into the padding and fails the length check below.
+        // A truncated varint runs into the padding and so is longer than the input.
         None => {
             padded[..bytes.len()].copy_from_slice(bytes);
             &padded
         }
     };
 
-    let (value, used) = decode(encoded).ok_or(PackError::Number)?;
-    *bytes = bytes.get(used..).ok_or(PackError::Truncated)?;
-    Ok(value)
+    let (value, used) = decode(encoded)?;
+    Some((value, NonZeroUsize::new(used)?))
 }
 
 /// Returns the value and its encoded length; `None` if it is non-minimal or overflows.
@@ -112,6 +124,7 @@ pub(super) fn take_count(bytes: &mut &[u8], bytes_each: usize) -> Result<usize, 
 }
 
 /// Consumes `count` bytes.
+#[inline]
 pub(super) fn take_bytes<'a>(bytes: &mut &'a [u8], count: usize) -> Result<&'a [u8], PackError> {
     let (taken, rest) = bytes.split_at_checked(count).ok_or(PackError::Truncated)?;
     *bytes = rest;
@@ -119,6 +132,7 @@ pub(super) fn take_bytes<'a>(bytes: &mut &'a [u8], count: usize) -> Result<&'a [
 }
 
 /// Consumes `N` bytes as an array.
+#[inline]
 pub(super) fn take_array<const N: usize>(bytes: &mut &[u8]) -> Result<[u8; N], PackError> {
     let (taken, rest) = bytes.split_first_chunk().ok_or(PackError::Truncated)?;
     *bytes = rest;

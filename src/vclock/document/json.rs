@@ -345,13 +345,17 @@ pub(crate) fn write_string(string: &str, out: &mut Vec<u8>) {
 
 /// The length of the longest prefix that needs no escape in a JSON string.
 fn literal_bytes(text: &[u8]) -> usize {
-    const CHUNK_BYTES: usize = 16;
-    let is_literal = |byte: &u8| (*byte >= 0x20) & (*byte != b'"') & (*byte != b'\\');
+    const ONES: u64 = u64::from_ne_bytes([1; 8]);
+    let is_literal = |byte: &u8| *byte >= 0x20 && *byte != b'"' && *byte != b'\\';
 
-    // Without an early exit, the test of a chunk compiles to vector instructions.
-    let (chunks, _) = text.as_chunks::<CHUNK_BYTES>();
-    let whole = chunks.iter().take_while(|chunk| chunk.iter().fold(true, |all, byte| all & is_literal(byte))).count();
-    let tested = whole * CHUNK_BYTES;
+    // Tests eight bytes at once. A subtraction sets the top bit of an ASCII byte only if some byte is below the subtrahend.
+    let is_literal_word = |word: u64| {
+        let equals = |byte: u8| (word ^ (ONES * u64::from(byte))).wrapping_sub(ONES);
+        (word.wrapping_sub(ONES * 0x20) | equals(b'"') | equals(b'\\')) & !word & (ONES * 0x80) == 0
+    };
+
+    let (words, _) = text.as_chunks();
+    let tested = size_of::<u64>() * words.iter().take_while(|word| is_literal_word(u64::from_ne_bytes(**word))).count();
     tested + text[tested..].iter().take_while(|byte| is_literal(byte)).count()
 }
 

@@ -195,7 +195,7 @@ pub fn prepare_edit(view: &Entry, changes: &[DocumentEdit]) -> PreparedEdit {
     let superseded = editor.versions.iter().zip(&editor.superseded).filter(|(_, superseded)| **superseded);
     PreparedEdit {
         covers: superseded.map(|(version, _)| version.dot).collect(),
-        leaves: editor.writes.into_values().collect(),
+        leaves: editor.writes.into_iter().map(|(path, (kind, value))| Leaf { path, kind, value }).collect(),
         paths: paths_of(|change| if let DocumentEdit::Set { path, .. } = change { Some(path) } else { None }),
         removed: paths_of(|change| match change {
             DocumentEdit::Remove { path } | DocumentEdit::Add { path } | DocumentEdit::Discard { path } => Some(path),
@@ -210,7 +210,7 @@ struct Editor<'a> {
     versions: &'a [Version],
     /// For each version, whether it is superseded.
     superseded: Vec<bool>,
-    writes: BTreeMap<Path, Leaf>,
+    writes: BTreeMap<Path, (Kind, Bytes)>,
     /// Paths that must end up as objects, even if empty.
     objects: BTreeSet<Path>,
 }
@@ -226,7 +226,7 @@ impl<'a> Editor<'a> {
         for ancestor in path.ancestors() {
             self.clear_leaf(&ancestor, |_| true);
         }
-        self.writes.extend(leaves.iter().map(|leaf| (leaf.path.clone(), leaf.clone())));
+        self.writes.extend(leaves.iter().map(|leaf| (leaf.path.clone(), (leaf.kind, leaf.value.clone()))));
     }
 
     fn remove(&mut self, path: &Path) {
@@ -237,8 +237,7 @@ impl<'a> Editor<'a> {
 
     fn add(&mut self, path: &Path) {
         self.clear(path);
-        let leaf = Leaf { path: path.clone(), kind: Kind::Element, value: Bytes::new() };
-        self.writes.insert(path.clone(), leaf);
+        self.writes.insert(path.clone(), (Kind::Element, Bytes::new()));
     }
 
     fn object(&mut self, path: &Path) {
@@ -264,6 +263,11 @@ impl<'a> Editor<'a> {
             }
         }
 
+        // Changes usually come in ascending order, so that no earlier one is in the way.
+        if self.writes.last_key_value().is_none_or(|(last, _)| last < path) && self.objects.last().is_none_or(|last| last < path) {
+            return found;
+        }
+
         let writes: Vec<Path> =
             self.writes.range(path..).map(|write| write.0).take_while(|at| path.contains(at)).cloned().collect();
         let objects: Vec<Path> = self.objects.range(path..).take_while(|at| path.contains(at)).cloned().collect();
@@ -287,7 +291,7 @@ impl<'a> Editor<'a> {
             self.superseded[index] |= should_clear(version.kind) && !version.is_key_expiry();
         }
 
-        if self.writes.get(path).is_some_and(|leaf| should_clear(leaf.kind)) {
+        if self.writes.get(path).is_some_and(|(kind, _)| should_clear(*kind)) {
             self.writes.remove(path);
         }
     }
@@ -300,8 +304,7 @@ impl<'a> Editor<'a> {
                 for ancestor in path.ancestors() {
                     self.clear_leaf(&ancestor, |kind| kind == Kind::EmptyMap);
                 }
-                let leaf = Leaf { path: path.clone(), kind: Kind::EmptyMap, value: Bytes::new() };
-                self.writes.insert(path, leaf);
+                self.writes.insert(path, (Kind::EmptyMap, Bytes::new()));
             }
         }
     }
@@ -316,7 +319,7 @@ impl<'a> Editor<'a> {
         let mut written = self.writes.range(path..).take_while(|(at, _)| path.contains(at));
 
         existing.any(|(version, superseded)| !superseded && !version.is_key_expiry() && implies_object(&version.path, version.kind))
-            || written.any(|(at, leaf)| implies_object(at, leaf.kind))
+            || written.any(|(at, (kind, _))| implies_object(at, *kind))
     }
 
     /// The index of the first version that sorts at or after `path`.

@@ -9,10 +9,11 @@ pub(super) use validate::unpack_general;
 
 use super::{BLOCK_LEAVES, EXPIRY, KIND, LEAVES, LIVES, LOGICAL, PackError, ROW_FOLLOWS, ROW_SHIFT, VersionRef, kind_of};
 use crate::limits::DOCUMENT_PATH_BYTES_MAX;
+use crate::vclock::dot_set_codec::each_interval;
 use crate::vclock::path::check_encoded;
 use crate::vclock::varint::{take, take_array, take_bytes, take_count};
 use crate::vclock::version::{Life, Version, Versions};
-use crate::vclock::{Actor, Dot, DotSet, Entry, ExpiresAt, Generation, Kind, Path, Timestamp, decode_dot_set};
+use crate::vclock::{Actor, Dot, DotSet, Entry, ExpiresAt, Generation, Kind, Path, Timestamp};
 use bytes::Bytes;
 use smallvec::SmallVec;
 use std::borrow::Cow;
@@ -68,7 +69,7 @@ struct Leaf {
     value: Range<usize>,
 }
 
-#[inline]
+#[inline(always)]
 fn header(packed: &[u8]) -> Result<Header<'_>, PackError> {
     let mut rest = packed;
     let [tag] = take_array(&mut rest)?;
@@ -78,9 +79,11 @@ fn header(packed: &[u8]) -> Result<Header<'_>, PackError> {
 
     let has_lives = tag & LIVES != 0;
     let count = take_count(&mut rest, LEAF_BYTES_MIN)?;
-    let context = decode_dot_set(&mut rest)?;
+    let mut context = DotSet::new();
+    each_interval(&mut rest, |interval| context.append(interval))?;
     let after_context = rest;
-    let rows = take_rows(&mut rest)?;
+    let mut rows = AuthorRows::new();
+    take_rows(&mut rest, &mut rows)?;
     if count == 0 {
         return Ok(Header { count, has_lives, context, after_context, rows, min_time_ms: 0, table: &[], body: rest });
     }
@@ -91,8 +94,7 @@ fn header(packed: &[u8]) -> Result<Header<'_>, PackError> {
 }
 
 #[inline]
-fn take_rows(rest: &mut &[u8]) -> Result<AuthorRows, PackError> {
-    let mut rows = AuthorRows::new();
+fn take_rows(rest: &mut &[u8], rows: &mut AuthorRows) -> Result<(), PackError> {
     for _ in 0..take_count(rest, ACTOR_BYTES_MIN)? {
         let actor = Actor(u64::from_be_bytes(take_array(rest)?));
         let generations = take_count(rest, GENERATION_BYTES_MIN)?;
@@ -110,7 +112,7 @@ fn take_rows(rest: &mut &[u8]) -> Result<AuthorRows, PackError> {
             previous = Some(u64::from(generation));
         }
     }
-    Ok(rows)
+    Ok(())
 }
 
 impl<'a> Header<'a> {
@@ -180,6 +182,7 @@ impl Cursor<'_, '_> {
     }
 
     /// Decodes the next leaf and compares its path with the previous one (initially the root). `None` at the end.
+    #[inline(always)]
     fn next(&mut self) -> Result<Option<(Leaf, Ordering)>, PackError> {
         if self.index >= self.header.count {
             return Ok(None);
@@ -190,6 +193,7 @@ impl Cursor<'_, '_> {
         Ok(Some((self.next_leaf()?, order)))
     }
 
+    #[inline(always)]
     fn begin_block(&mut self) -> Result<Ordering, PackError> {
         self.life = Life::OWN;
         let length = take_count(&mut self.rest, 1)?;
@@ -204,6 +208,7 @@ impl Cursor<'_, '_> {
         Ok(order)
     }
 
+    #[inline(always)]
     fn next_path(&mut self) -> Result<Ordering, PackError> {
         let shared = usize::try_from(take(&mut self.rest)?).map_err(|_| PackError::Number)?;
         let length = take_count(&mut self.rest, 1)?;
@@ -228,6 +233,7 @@ impl Cursor<'_, '_> {
         Ok(order)
     }
 
+    #[inline(always)]
     fn next_leaf(&mut self) -> Result<Leaf, PackError> {
         let rest = &mut self.rest;
         let [flags] = take_array(rest)?;
@@ -262,6 +268,7 @@ impl Cursor<'_, '_> {
 }
 
 /// Decodes an optional field whose flag is set. Zero is not canonical.
+#[inline(always)]
 fn take_nonzero(rest: &mut &[u8]) -> Result<u64, PackError> {
     let number = take(rest)?;
     if number == 0 { Err(PackError::Spelling) } else { Ok(number) }
@@ -281,7 +288,7 @@ struct Collector<'a> {
 }
 
 impl<'a> Collector<'a> {
-    #[inline]
+    #[inline(always)]
     fn new(packed: &'a Bytes, header: &Header<'_>, capacity: usize) -> Collector<'a> {
         Collector {
             packed,
@@ -289,7 +296,7 @@ impl<'a> Collector<'a> {
             path_bytes: 0,
             paths: Vec::new(),
             path_ranges: Vec::new(),
-            versions: Versions::with_capacity(capacity),
+            versions: if capacity > 1 { Vec::with_capacity(capacity).into() } else { Versions::new() },
         }
     }
 
@@ -299,7 +306,7 @@ impl<'a> Collector<'a> {
     }
 
     /// Adds the leaf that the cursor has just returned.
-    #[inline]
+    #[inline(always)]
     fn push(&mut self, cursor: &Cursor<'_, '_>, is_same_path: bool, leaf: Leaf) -> Result<(), PackError> {
         if !is_same_path || self.versions.is_empty() {
             self.path_bytes += cursor.path.len();
@@ -326,7 +333,7 @@ impl<'a> Collector<'a> {
         Ok(())
     }
 
-    #[inline]
+    #[inline(always)]
     fn into_versions(mut self) -> Versions {
         if !self.paths.is_empty() {
             let paths = Bytes::from(self.paths);

@@ -33,7 +33,7 @@ struct Validator {
 }
 
 impl Validator {
-    #[inline]
+    #[inline(always)]
     fn new(header: &Header<'_>) -> Validator {
         let min_sequence = Short::from_elem(None, header.rows.len());
         let dots = Short::with_capacity(header.count);
@@ -50,7 +50,7 @@ impl Validator {
     }
 
     /// The next versions, up to `count`. With the last of them, the whole entry is checked.
-    #[inline]
+    #[inline(always)]
     fn decode(&mut self, packed: &Bytes, header: &Header<'_>, count: usize) -> Result<Versions, PackError> {
         let index = self.dots.len();
         let (path, mut previous) = std::mem::take(&mut self.last);
@@ -93,6 +93,7 @@ impl Validator {
         Ok(collector.into_versions())
     }
 
+    #[inline(always)]
     fn check_whole(&mut self, header: &Header<'_>) -> Result<(), PackError> {
         if self.offset != header.body.len() {
             return Err(PackError::Trailing);
