@@ -318,6 +318,8 @@ rules! {
     RestartEndsWaits("restart_ends_waits", "peer", Gate),
     /// A locked change of expiry skips its read, even if the lock server has another state.
     ExpiryTrustsLock("expiry_trusts_lock", "peer", Gate),
+    /// A holder that serves its own lock asks for a digest before it has the lock.
+    DigestBeforeGrant("digest_before_grant", "peer", Gate),
     /// A command loses its lock at one server while it waits in a long queue at another.
     WaitingHolderOverdue("waiting_holder_overdue", "peer", Gate),
     /// A hint for a restarting owner counts towards W.

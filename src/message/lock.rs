@@ -9,6 +9,8 @@ use smallvec::SmallVec;
 
 /// The first protocol version with locks.
 pub(crate) const PROTOCOL_LOCKS: u16 = 5;
+/// The first with [`LockMessage::digest_queries`].
+pub(crate) const PROTOCOL_DIGEST_QUERIES: u16 = 7;
 
 /// Identifies a [`LockRequest`] within one process. Ids should be close to consecutive.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -71,6 +73,8 @@ pub struct LockMessage {
     pub acquires: Vec<Acquire>,
     /// To a lock server: ends a hold or a wait.
     pub releases: Vec<(LockId, LockName)>,
+    /// From a holder that is its own lock server, to another owner: asks for the digest of each key, which comes in a [`Grant`].
+    pub digest_queries: Vec<(LockId, Bytes)>,
     /// From a lock server: waiting requests whose queues have moved.
     pub advanced: Vec<LockId>,
     /// From a lock server: one for each [`Acquire`], unless that is released first.

@@ -151,6 +151,31 @@ pub(super) fn stale_owner_with_slow_clock(seed: u64, print_trace: bool) -> Vec<V
     finish(world)
 }
 
+/// The lock server misses each increment of another holder, and then runs its own in a pipeline: first while it must wait for the
+/// lock, and then when the lock is free.
+pub(super) fn pipeline_at_stale_server(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start(Plan { is_upgraded: true, ..plan(seed, true) }, print_trace);
+    let [server, second, third] = owners(&world, PLAIN);
+    let beside = groups().find(|group| [second, third].contains(&owners(&world, *group)[0])).expect("another owner serves a lock");
+    block_writes(&mut world, [second, third, server]);
+
+    for (stall, count) in [(2 * MOMENT, 2), (0, 4)] {
+        let earlier = world.spawn(second, async move |task| {
+            Connection::new(&Frontend::new(task).stalling(stall)).send(request(PLAIN, "INCR $")).await
+        });
+        wait(&mut world, MOMENT);
+
+        let pipeline = [PLAIN, beside].map(|group| request(group, "INCR $"));
+        let replies =
+            world.run_task(server, async move |task| Connection::new(&Frontend::new(task)).send_requests(&pipeline).await);
+        world.join(earlier);
+
+        let is_next = replies.as_ref().is_some_and(|replies| replies[0] == Response::Integer(count));
+        expect(&mut world, "redis", is_next, &format!("increment {count} got {replies:?}"));
+    }
+    finish(world)
+}
+
 /// Starts three distant sites, in which the clock of the last owner is off by this many milliseconds.
 pub(super) fn start_with_delegate(seed: u64, print_trace: bool, offset_ms: i64) -> (World, [usize; 3]) {
     let mut world = start(sites::plan(seed, RedisPlan { is_healthy: true, ..RedisPlan::default() }), print_trace);

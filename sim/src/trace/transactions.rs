@@ -83,6 +83,7 @@ fn join(parts: impl Iterator<Item = String>) -> String {
 pub fn lock(message: &LockMessage) -> String {
     let acquires = message.acquires.iter().map(|it| format!("acquire {} {:?} {:04x}", it.id.0, it.mode, it.name.0 as u16));
     let releases = message.releases.iter().map(|(id, name)| format!("release {} {:04x}", id.0, name.0 as u16));
+    let queries = message.digest_queries.iter().map(|(id, key)| format!("digest of {} for {}", text(key), id.0));
     let grants = message.grants.iter().map(|it| format!("grant {}{}", it.id.0, if it.is_forced { " forced" } else { "" }));
     let delegations = message.delegations.iter().map(|it| format!("delegate {:x}", it.operation.0));
     let handovers = message.handovers.iter().map(|operation| format!("hand over {:x}", operation.0));
@@ -90,6 +91,7 @@ pub fn lock(message: &LockMessage) -> String {
     let pings = [("ping", message.ping), ("pong", message.pong)].into_iter().filter(|(_, number)| *number != 0);
     let items = acquires
         .chain(releases)
+        .chain(queries)
         .chain(grants)
         .chain(delegations)
         .chain(handovers)

@@ -33,8 +33,10 @@ pub(super) struct Claim {
     pub asked: usize,
     /// The number of grants still awaited from the last server that was asked.
     pub missing_grants: usize,
-    /// The last server that was asked, and its digest of the key.
+    /// Another owner, and its digest of the key from the time of the grant or later.
     pub digest: Option<(MemberId, u64)>,
+    /// True once it has sent a digest query.
+    pub has_queried: bool,
     /// The ping of the batch in which the claim began.
     pub cohort: u64,
     /// The tick at which the claim began, or its queue last moved.
@@ -81,6 +83,7 @@ impl Claim {
             asked: 0,
             missing_grants: 0,
             digest: None,
+            has_queried: false,
             cohort,
             since_tick,
             is_ordered: true,
@@ -133,15 +136,22 @@ impl Claim {
         (cluster.distance(server).is_other_site() && self.is_ordered && cluster.phase().is_none()).then_some(server)
     }
 
-    /// The key of the waiting read, if the server and this peer, or its delegate, are a majority of its owners.
+    /// The key of the waiting read, if two owners are a majority for it.
+    #[inline]
+    pub fn key_to_confirm(&self, cluster: &Cluster) -> Option<&Bytes> {
+        let Some(PendingCall::Update(_, Some(key))) = &self.waiting else { return None };
+        (cluster.owners_of(self.partition).len() <= 3 && key.len() <= KEY_BYTES_MAX).then_some(key)
+    }
+
+    /// That key, if the server is one of the two, and this peer or its delegate the other.
     #[inline]
     pub fn digest_key(&self, cluster: &Cluster) -> Option<Bytes> {
-        let Some(PendingCall::Update(_, Some(key))) = &self.waiting else { return None };
+        let key = self.key_to_confirm(cluster)?;
         let [server] = self.servers[..] else { return None };
 
-        let may_delegate = cluster.distance(server).takes_longer_than(cluster.distance(cluster.me()));
-        let is_pair = server != cluster.me() && (cluster.is_owner(self.partition) || may_delegate);
-        (is_pair && cluster.owners_of(self.partition).len() <= 3 && key.len() <= KEY_BYTES_MAX).then(|| key.clone())
+        let may_delegate = || cluster.distance(server).takes_longer_than(cluster.distance(cluster.me()));
+        let is_pair = server != cluster.me() && (cluster.is_owner(self.partition) || may_delegate());
+        is_pair.then(|| key.clone())
     }
 }
 

@@ -8,6 +8,7 @@ mod claim;
 mod claims;
 mod cohorts;
 mod delegation;
+mod digest_queries;
 mod handover;
 mod restart;
 mod server;
@@ -83,7 +84,7 @@ pub(super) struct Locks {
 pub(super) struct UpdateGrant {
     pub update: UpdateId,
     pub partition: PartitionId,
-    /// The lock server, and its digest of the key.
+    /// Another owner, and its digest of the key.
     pub digest: Option<(MemberId, u64)>,
 }
 
@@ -179,7 +180,7 @@ impl Locks {
 
     /// Asks a claim's next server or, after the last, lets its call continue.
     #[inline]
-    fn ask_next_server(&mut self, cluster: &Cluster, id: LockId, digest: Option<(MemberId, u64)>) {
+    fn ask_next_server(&mut self, cluster: &Cluster, id: LockId, mut digest: Option<(MemberId, u64)>) {
         let Some(claim) = self.claims.get_mut(&OperationId(id.0)) else { return };
         let Some(server) = claim.servers.get(claim.asked).copied() else {
             // An earlier server may coordinate the write, so it needs the clock of the last.
@@ -187,6 +188,7 @@ impl Locks {
                 self.unsent.message_to(*earlier);
             }
             claim.missing_grants = 0;
+            mutant!(DigestBeforeGrant, digest = digest.or(claim.digest));
             claim.digest = digest;
             self.granted.push((id, claim.cohort));
             return;
@@ -206,14 +208,19 @@ impl Locks {
 
     #[inline]
     fn on_grant(&mut self, cluster: &Cluster, from: MemberId, Grant { id, digest, is_forced }: Grant) {
-        let Some(claim) = self.claims.get_mut(&OperationId(id.0)).filter(|claim| claim.pending_server() == Some(from)) else {
+        let Some(claim) = self.claims.get_mut(&OperationId(id.0)) else { return };
+        let digest = digest.map(|digest| (from, digest));
+        if claim.pending_server() != Some(from) {
+            if claim.has_queried {
+                claim.digest = digest;
+            }
             return;
-        };
+        }
 
         claim.is_ordered &= !is_forced || claim.future_servers.contains(&from);
         claim.missing_grants -= 1;
         if claim.missing_grants == 0 {
-            self.ask_next_server(cluster, id, digest.map(|digest| (from, digest)));
+            self.ask_next_server(cluster, id, digest);
         }
     }
 
@@ -295,6 +302,9 @@ impl Locks {
         }
         for (id, name) in message.releases {
             self.server.release(from, id, name);
+        }
+        for (id, key) in message.digest_queries {
+            self.server.granted.push(Granted { member: from, id, digest_of: Some(key), is_forced: false });
         }
 
         for operation in message.extensions {
@@ -421,7 +431,9 @@ impl Locks {
 
         // Open the cohort before the flush, which sends its pings and advances the ping number.
         if std::mem::take(&mut self.new_claims) > 1 {
-            self.cohorts.open(self.unsent.current_ping(), self.unsent.ping_servers(), cx.now.monotonic_ms);
+            let pinged = self.unsent.ping_servers();
+            self.query_digests(cx.cluster, &pinged);
+            self.cohorts.open(self.unsent.current_ping(), pinged, cx.now.monotonic_ms);
         }
         self.unsent.flush(cx);
 

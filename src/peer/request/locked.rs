@@ -38,7 +38,7 @@ impl Locked {
         })
     }
 
-    /// True if the lock server has the same state as this owner. Its grant was then the other response of a read of `r`.
+    /// True if the other owner has the same state as this one. Its digest was then the other response of a read of `r`.
     pub(super) fn confirms(
         &self,
         cx: &Cx<'_>,

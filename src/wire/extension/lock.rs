@@ -22,6 +22,7 @@ const DELEGATION: u8 = 8;
 const DELEGATION_WITH_DIGEST: u8 = 9;
 const HANDOVER: u8 = 12;
 const EXTENSION: u8 = 13;
+const DIGEST_QUERY: u8 = 14;
 /// A tag and two numbers.
 const RECORD_BYTES: usize = 17;
 
@@ -30,7 +31,8 @@ const RECORD_BYTES: usize = 17;
 /// # Errors
 /// `FrameTooLarge`; the buffer's contents are unchanged.
 pub fn encode_lock(message: &LockMessage, out: &mut BytesMut) -> Result<(), WireError> {
-    let LockMessage { time, ping, pong, acquires, releases, advanced, grants, delegations, handovers, extensions } = message;
+    let LockMessage { time, ping, pong, acquires, releases, digest_queries, advanced, grants, delegations, handovers, extensions } =
+        message;
     let mut payload = Vec::with_capacity(RECORD_BYTES * (acquires.len() + releases.len() + grants.len()) + 2 * acquires.len());
 
     for Acquire { id, name, mode, digest_of } in acquires {
@@ -43,6 +45,10 @@ pub fn encode_lock(message: &LockMessage, out: &mut BytesMut) -> Result<(), Wire
 
     for (id, name) in releases {
         put_record(&mut payload, RELEASE, *id, name.0);
+    }
+    for (id, key) in digest_queries {
+        put_record(&mut payload, DIGEST_QUERY, *id, key.len() as u64);
+        payload.put_slice(key);
     }
     for id in advanced {
         put_record(&mut payload, ADVANCED, *id, 0);
@@ -115,6 +121,10 @@ fn take_record(payload: &mut &[u8], message: &mut LockMessage) -> Option<()> {
             message.acquires.push(Acquire { id, name: LockName(number), mode, digest_of });
         }
         RELEASE => message.releases.push((id, LockName(number))),
+        DIGEST_QUERY => {
+            let key = payload.split_off(..usize::try_from(number).ok()?)?;
+            message.digest_queries.push((id, Bytes::copy_from_slice(key)));
+        }
         ADVANCED => message.advanced.push(id),
         GRANT..=7 => {
             message.grants.push(Grant { id, digest: (tag & HAS_DIGEST != 0).then_some(number), is_forced: tag & IS_FORCED != 0 })

@@ -173,7 +173,8 @@ fn a_lock_message_matches_the_golden_file() {
     let samples = [
         LockMessage { acquires, releases: vec![(id, name)], advanced: vec![id], grants, ..header.clone() },
         LockMessage { delegations, ..header.clone() },
-        LockMessage { handovers: vec![OperationId(8)], extensions: vec![OperationId(9)], ..header },
+        LockMessage { handovers: vec![OperationId(8)], extensions: vec![OperationId(9)], ..header.clone() },
+        LockMessage { digest_queries: vec![(id, "k".into())], ..header },
     ];
     assert_golden(ExtensionKind::Lock, &samples, encode_lock, decode_lock);
 }

@@ -122,6 +122,11 @@ pub const DIRECTED: &[Directed] = &[
         detects: &[Rule::LockWithoutClock, Rule::LockDigestUnread, Rule::ExpiryTrustsLock],
     },
     Directed {
+        name: "a stale lock server runs a pipeline",
+        run: ordering::pipeline_at_stale_server,
+        detects: &[Rule::DigestBeforeGrant],
+    },
+    Directed {
         name: "a peer reads from a stale owner",
         run: ordering::reads_beside_a_stale_owner,
         detects: &[Rule::ValueHashesUnread, Rule::OwnValueHashUnread],
