@@ -144,7 +144,7 @@ fn cost_of_part(cluster: &Cluster, replica: &mut Replica, key: &Bytes, part: imp
     let is_large = match mode {
         ReadMode::Value => path.is_root(),
         ReadMode::Snapshot { .. } => false,
-        ReadMode::Sample(selection) => selection.is_whole(),
+        ReadMode::Sample(paths) => paths.iter().any(|path| path.is_root()),
         ReadMode::Cardinality { query: MemberQuery::Page(page), .. } => page.members > SMALL_MEMBERS_MAX,
         ReadMode::Cardinality { query: MemberQuery::Ranks(query), .. } => is_long_range(cluster, replica, partition, key, *query),
     };

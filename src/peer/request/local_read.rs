@@ -33,7 +33,7 @@ pub(super) fn reply_from_local(cx: &mut Cx<'_>, replica: &mut Replica, params: &
         return true;
     }
 
-    let selection = params.selection(cx.cluster, replica);
+    let selection = params.selection(cx.cluster, replica, lookup);
     let Some(local) = replica.read_local(cx.cluster, params.partition, &params.key, selection.as_deref(), lookup) else {
         return false;
     };

@@ -21,6 +21,7 @@ use crate::peer::outgoing::{Part, UpdateId};
 use crate::peer::replica::{LocalCardinality, Replica};
 use crate::peer::{CHECK_MS, Effect, Now, Origin, Response};
 use crate::ring::{MemberId, PartitionId};
+use crate::storage::LookupHint;
 use crate::vclock::{DotSet, ExpiresAt, Path, Selection, SignedContext};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -170,10 +171,11 @@ pub(in crate::peer) struct ReadParams {
 impl ReadParams {
     /// The part to read, if the local replica shows that it costs less than the whole.
     #[inline]
-    pub fn selection(&self, cluster: &Cluster, replica: &Replica) -> Option<Arc<Selection>> {
-        let is_collection = || cluster.is_owner(self.partition) && replica.store().is_collection(self.partition, &self.key);
+    pub fn selection(&self, cluster: &Cluster, replica: &Replica, lookup: LookupHint) -> Option<Arc<Selection>> {
+        let is_collection =
+            || cluster.is_owner(self.partition) && replica.store().is_collection_at(self.partition, &self.key, lookup);
         match &self.mode {
-            ReadMode::Sample(selection) if is_collection() => Some(selection.clone()),
+            ReadMode::Sample(paths) if is_collection() => Some(Arc::new(Selection::sample(paths.iter().cloned().collect()))),
             ReadMode::Value if !self.path.is_root() && is_collection() => Some(Arc::new(Selection::of(&self.path))),
             _ => None,
         }

@@ -25,8 +25,11 @@ impl Requests {
         let is_blocked = cardinality.is_none() && matches!(params.mode, ReadMode::Cardinality { .. });
         let Some(params) = (if is_blocked { self.wait_for_collection(cx, replica, params) } else { Some(params) }) else { return };
 
-        let selection =
-            if cardinality.is_some() { Some(Arc::new(Selection::summary())) } else { params.selection(cx.cluster, replica) };
+        let selection = if cardinality.is_some() {
+            Some(Arc::new(Selection::summary()))
+        } else {
+            params.selection(cx.cluster, replica, LookupHint::default())
+        };
         self.read_selection(cx, replica, params, selection, cardinality);
     }
 

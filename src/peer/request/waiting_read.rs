@@ -107,7 +107,7 @@ impl Requests {
     /// Continues a read without the local replica.
     pub fn stop_waiting(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId) {
         if let Some(Waiting { params, .. }) = self.waiting_reads.remove(id) {
-            let selection = params.selection(cx.cluster, replica);
+            let selection = params.selection(cx.cluster, replica, LookupHint::default());
             self.read_selection(cx, replica, params, selection, None);
         }
     }

@@ -7,6 +7,7 @@ pub(super) mod exchange;
 pub(super) mod expiry;
 pub(super) mod hints;
 pub(super) mod jobs;
+mod last_read;
 mod maintenance;
 mod memory;
 mod meta;
@@ -59,6 +60,7 @@ use crate::vclock::{
 };
 use bytes::Bytes;
 use collections::Work;
+use last_read::{Afterwards, LastRead};
 use near_limit::NearLimit;
 use read::LookupHint;
 use std::collections::BTreeMap;
@@ -72,6 +74,7 @@ pub struct Store {
     log: Log,
     pub(super) index: Index,
     cache: Cache,
+    last_read: LastRead,
     collections: Collections,
     near_limit: NearLimit,
     work: Work,
@@ -181,6 +184,7 @@ impl Store {
             log,
             index,
             cache: Cache::new(cache_bytes),
+            last_read: LastRead::default(),
             collections: Collections::default(),
             near_limit: NearLimit::default(),
             work: Work::default(),
@@ -407,8 +411,11 @@ impl Store {
             && matches!(self.index.locate_with_dot(partition, key), Some((_, Some(dot))) if incoming.context().contains(dot));
         let replaces_all = deletes_plain
             || (self.is_collection_at(partition, key, lookup) && self.replaces_collection(partition, key, &incoming)?);
-        let (mut entry, position, _) =
-            if replaces_all { (self.read_context(partition, key), Lsn(0), 0) } else { self.read_at(partition, key, lookup)? };
+        let (mut entry, position, _) = if replaces_all {
+            (self.read_context(partition, key), Lsn(0), 0)
+        } else {
+            self.read_entry(partition, key, lookup, Afterwards::Replaced)?
+        };
 
         let bytes = |entry: &Entry| {
             entry.live().iter().map(|version| version.value.len() + version.path.as_bytes().len() + 64).sum::<usize>()

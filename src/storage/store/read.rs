@@ -1,5 +1,6 @@
 //! The store's read path: entries, dots and key listings, and the LSNs that reads depend on.
 
+use super::last_read::Afterwards;
 use super::{ListedKey, Store, StoreError};
 use crate::broken::mutant;
 use crate::limits::{INPUTS_PER_BATCH_MAX, KEY_BYTES_MAX, SCAN_PAGE_KEYS_MAX};
@@ -12,7 +13,7 @@ use crate::storage::log::location::Location;
 use crate::storage::log::record::Record;
 use crate::storage::trie::{Descent, LeafRef, Slot, Trie, descend_interleaved};
 use crate::vclock::version::{Life, Version};
-use crate::vclock::{Dot, Entry, ExpiresAt, Kind, LiveDots, PackError, Path, PlainHeader, Timestamp, pack, plain, unpack};
+use crate::vclock::{Dot, Entry, ExpiresAt, Kind, LiveDots, PackError, Path, PlainHeader, Timestamp, pack, plain};
 use bytes::{Buf, Bytes};
 use smallvec::SmallVec;
 use std::cmp::Reverse;
@@ -203,6 +204,16 @@ impl Store {
         key: &[u8],
         lookup: LookupHint,
     ) -> Result<(Entry, Lsn, u64), StoreError> {
+        self.read_entry(partition, key, lookup, Afterwards::Unchanged)
+    }
+
+    pub(super) fn read_entry(
+        &mut self,
+        partition: PartitionId,
+        key: &[u8],
+        lookup: LookupHint,
+        afterwards: Afterwards,
+    ) -> Result<(Entry, Lsn, u64), StoreError> {
         let Some((slot, _)) = self.slot_at(partition, key, lookup) else {
             let (entry, position) = self.absent(partition, key);
             return Ok((entry, position, 0));
@@ -220,7 +231,7 @@ impl Store {
         let undecodable = |error: PackError| {
             StoreError::Unreadable(format!("the record at {location:?} has a valid checksum but cannot be decoded: {error}"))
         };
-        let (versions, _) = unpack(&packed).map_err(undecodable)?.split();
+        let versions = self.last_read.decode(packed, afterwards).map_err(undecodable)?;
         self.count_decoded(key, versions.len() as u64);
         Ok((Entry::from_sorted(versions, self.index.context(partition, key)), self.read_barrier(partition, location), slot.hash))
     }

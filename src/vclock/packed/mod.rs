@@ -158,6 +158,12 @@ pub fn select(packed: &Bytes, path: &Path) -> Result<Entry, PackError> {
     }
 }
 
+/// True if an entry starts like one that is not a single version at the root.
+#[inline]
+pub(crate) fn is_general_form(packed: &[u8]) -> bool {
+    packed.first().is_some_and(|tag| tag & !LIVES == LEAVES)
+}
+
 /// True if an entry starts like one with a single version below the root, and no life.
 #[inline]
 pub(crate) fn has_one_member(packed: &[u8]) -> bool {

@@ -1,0 +1,36 @@
+//! Keeps the entry that was read last in decoded form. A coordinator evaluates, drafts and merges a write in one go, and each of
+//! those steps reads the key.
+
+use crate::vclock::version::Versions;
+use crate::vclock::{PackError, is_general_form, unpack};
+use bytes::Bytes;
+
+/// A larger entry would hold memory that no budget counts.
+const PACKED_BYTES_MAX: usize = 4 << 10;
+
+/// It is recognized by its bytes, so it cannot be stale.
+#[derive(Default, Debug)]
+pub(super) struct LastRead(Option<(Bytes, Versions)>);
+
+/// What becomes of an entry that is read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Afterwards {
+    Unchanged,
+    Replaced,
+}
+
+impl LastRead {
+    #[inline]
+    pub fn decode(&mut self, packed: Bytes, afterwards: Afterwards) -> Result<Versions, PackError> {
+        let versions = match self.0.take_if(|(last, _)| *last == packed) {
+            Some((_, versions)) => versions,
+            None => unpack(&packed)?.split().0,
+        };
+
+        // A plain value is decoded as fast as it is copied.
+        if afterwards == Afterwards::Unchanged && is_general_form(&packed) && packed.len() <= PACKED_BYTES_MAX {
+            self.0 = Some((packed, versions.clone()));
+        }
+        Ok(versions)
+    }
+}
