@@ -246,7 +246,9 @@ impl Pull {
             return PullAction::Wait;
         }
         if let Some((snapshot, page)) = self.page {
-            let (pull, partition, known_digest) = (self.id, self.partition.0, self.known_digest);
+            let pull = self.id;
+            let partition = self.partition.0;
+            let known_digest = self.known_digest;
             let compare = Compare { pull, partition, known: known_digest, snapshot, page };
             return self.send(now_ms, ExchangeMessage::Compare(compare), Vec::new(), 1);
         }
@@ -269,7 +271,9 @@ impl Pull {
         }
         if self.pending_keys.len() >= keys_max || self.pending_prefixes.is_empty() && !self.pending_keys.is_empty() {
             let keys: Vec<Bytes> = (0..keys_max).map_while(|_| self.pending_keys.pop_first()).collect();
-            let (pull, request_id, partition) = (self.id, self.request_count + 1, self.partition.0);
+            let pull = self.id;
+            let request_id = self.request_count + 1;
+            let partition = self.partition.0;
             let known_digest = self.partner_clock.as_ref().map_or(0, |partner_clock| partner_clock.0);
             let count = keys.len() as u64;
             let fetch = FetchEntries { pull, ask: request_id, partition, known: known_digest, keys };
@@ -279,7 +283,10 @@ impl Pull {
             let mut prefixes = self.pending_prefixes.split_off(self.pending_prefixes.len().saturating_sub(self.prefixes_max));
             prefixes.sort_unstable();
             prefixes.dedup();
-            let (pull, request_id, partition, count) = (self.id, self.request_count + 1, self.partition.0, prefixes.len() as u64);
+            let pull = self.id;
+            let request_id = self.request_count + 1;
+            let partition = self.partition.0;
+            let count = prefixes.len() as u64;
             let walk = Walk { pull, ask: request_id, partition, prefixes: prefixes.iter().map(walk::to_wire_prefix).collect() };
             return self.send(now_ms, ExchangeMessage::Walk(walk), prefixes, count);
         }

@@ -92,7 +92,8 @@ impl Pulls {
 
     pub fn finish(&mut self, now_ms: u64, store: &mut Store, rounds: &mut PullScheduler, id: OperationId) {
         let Some(pull) = self.in_flight.remove(&id) else { return };
-        let (partition, partner) = (pull.partition(), pull.partner());
+        let partition = pull.partition();
+        let partner = pull.partner();
         let mut after = pull.finish(store);
         let ended = PullResult::TakenOver { digest: pull.digest(), was_equal: pull.was_equal() };
         let began = rounds.end(now_ms, partition, partner, ended, pull.metrics());
@@ -113,7 +114,8 @@ impl Pulls {
 
     pub fn abandon(&mut self, now_ms: u64, store: &mut Store, rounds: &mut PullScheduler, id: OperationId, reason: &str) {
         let Some(pull) = self.in_flight.remove(&id) else { return };
-        let (partition, partner) = (pull.partition(), pull.partner());
+        let partition = pull.partition();
+        let partner = pull.partner();
         store.unwatch(id.0);
         tracing::debug!(partition = partition.0, from = ?partner, reason, "anti-entropy exchange did not complete");
         rounds.end(now_ms, partition, partner, PullResult::Unfinished, pull.metrics());

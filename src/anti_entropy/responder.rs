@@ -86,7 +86,8 @@ impl PullResponder {
         }
 
         let partition = PartitionId(request.partition);
-        let (root, clock) = (store.root(partition), store.clock(partition).clone());
+        let root = store.root(partition);
+        let clock = store.clock(partition).clone();
         let digest = clock_digest(&clock);
         let mut first = Compared {
             pull: request.pull,

@@ -75,7 +75,8 @@ impl<R: Read> Reader<R> {
         else {
             return Err(stream.blocks.damaged("its first record is invalid"));
         };
-        let (origin, totals) = (Origin { cluster: ClusterId(cluster), started_ms, prefix: body }, Totals::default());
+        let origin = Origin { cluster: ClusterId(cluster), started_ms, prefix: body };
+        let totals = Totals::default();
         Ok(Reader { stream, origin, totals, before_last: totals, pending: VecDeque::new(), verifier: Verifier::starting_at(0) })
     }
 

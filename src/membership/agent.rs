@@ -141,7 +141,8 @@ impl Agent {
     /// Starts from the stored state, without links.
     pub fn new(me: MemberId, actor: Actor, mut state: RingState) -> Agent {
         mutant!(AmnesiacVotes, state.voter = Some(actor));
-        let (is_current, progress) = (state.voter == Some(actor), Progress::default());
+        let is_current = state.voter == Some(actor);
+        let progress = Progress::default();
         let mut agent = Agent {
             me,
             actor,

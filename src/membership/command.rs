@@ -174,7 +174,8 @@ impl Topology {
             config.reverse();
         }
         let size = |config: &RingConfig| config.survivors(config.target()).len();
-        let (members, [_, replicas]) = (size(&config), config.replication_factors(formed));
+        let members = size(&config);
+        let [_, replicas] = config.replication_factors(formed);
         if members == 0 {
             return Err(PlanError::NoMemberLeft);
         }

@@ -293,7 +293,8 @@ impl Update {
 
     /// Builds an update with no context, the default quorum and timeout, fallback nodes allowed, and no expiry.
     pub fn of(key: Bytes, patch: PatchBody) -> Update {
-        let (context, w) = (Bytes::new(), Quorum::Default);
+        let context = Bytes::new();
+        let w = Quorum::Default;
         Update { key, patch, context, w, deadline_ms: 0, retry: None, strict: false, ttl_ms: 0 }
     }
 }
@@ -301,7 +302,8 @@ impl Update {
 impl Expire {
     /// Builds a request with default options. `expiry_ms` is in Unix milliseconds; 0 clears the expiry.
     pub fn of(key: Bytes, expiry_ms: u64) -> Expire {
-        let (context, w) = (Bytes::new(), Quorum::Default);
+        let context = Bytes::new();
+        let w = Quorum::Default;
         Expire { key, expiry_ms, context, w, deadline_ms: 0, retry: None, strict: false }
     }
 }

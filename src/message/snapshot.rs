@@ -172,7 +172,8 @@ impl KeySnapshot {
 
     /// A snapshot of this object, with the timestamp and expiry of the first version.
     pub(crate) fn with_object(&self, object: &Manifest) -> KeySnapshot {
-        let (path, value) = (crate::vclock::Path::ROOT, object.to_typed().into());
+        let path = crate::vclock::Path::ROOT;
+        let value = object.to_typed().into();
         KeySnapshot::new(Versions::from_iter(self.live().first().map(|first| Version { path, kind: Kind::Typed, value, ..*first })))
     }
 

@@ -437,7 +437,8 @@ impl TransactionOutcome {
 
     /// Whether there is one result for each operation that ran, so that callers can index them.
     pub(crate) fn answers(&self, transaction: &Transaction) -> bool {
-        let (results, operations) = (self.results.len(), transaction.operations.len());
+        let results = self.results.len();
+        let operations = transaction.operations.len();
         if self.succeeded() { results == operations } else { (1..=operations).contains(&results) }
     }
 }

@@ -51,7 +51,8 @@ pub(crate) struct Table<T> {
 impl<B: Backend> Assembly<B> {
     /// Starts an upload to `key`. The backend is privileged, so the caller must have checked the key and the user's rights.
     pub async fn begin(backend: B, key: Bytes, attributes: &[u8]) -> Result<Assembly<B>, Failure> {
-        let (settings, mut retry) = (backend.settings(), Retry::default());
+        let settings = backend.settings();
+        let mut retry = Retry::default();
         let sizes = rmp_serde::to_vec(&(settings.chunk_bytes, striping_for(&backend, &key).await)).expect("numbers serialize");
         let header = Typed::new("application/msgpack", &sizes).expect("the type is valid").with_attributes(attributes);
         loop {
@@ -158,7 +159,8 @@ impl<B: Backend> Assembly<B> {
 
     /// Runs operations on the table, which must be safe to repeat, and returns their results.
     async fn run(&self, operations: impl IntoIterator<Item = KeyOperation>) -> Result<Option<Vec<KeyResult>>, Failure> {
-        let (transaction, mut retry) = (Transaction::new(std::iter::once(self.expect()).chain(operations)), Retry::default());
+        let transaction = Transaction::new(std::iter::once(self.expect()).chain(operations));
+        let mut retry = Retry::default();
         loop {
             match self.backend.transact(transaction.clone()).await {
                 Ok(mut outcome) => return Ok(outcome.succeeded().then(|| outcome.results.split_off(1))),

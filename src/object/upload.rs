@@ -56,7 +56,8 @@ impl<B: Backend> Upload<B> {
     pub async fn begin(backend: B, mut publication: Publication) -> Result<Result<Upload<B>, TransactionOutcome>, Failure> {
         let restore = publication.take_restore()?;
         publication.validate(&backend).await?;
-        let (settings, mut retry) = (backend.settings(), Retry::default());
+        let settings = backend.settings();
+        let mut retry = Retry::default();
         let striping = striping_for(&backend, &publication.operation.key).await;
         let id = loop {
             // Each attempt has its own id. A delayed one could otherwise create the record again after it was collected.
@@ -139,7 +140,8 @@ impl<B: Backend> Upload<B> {
             None => Mutation::PutWithContext(body, expiry, context),
         };
         let transaction = Transaction::new([record, operation.then(put)]);
-        let (mut retry, mut unknown) = (Retry::default(), None);
+        let mut retry = Retry::default();
+        let mut unknown = None;
         let result = loop {
             match self.backend.transact(transaction.clone()).await {
                 Ok(outcome) if outcome.results.len() == 1 => break Err(lease_ended()),

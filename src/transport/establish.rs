@@ -61,7 +61,8 @@ pub(super) fn server_name(host: &str) -> Result<ServerName<'static>, TlsError> {
 }
 
 async fn handshake(stream: &TcpStream, tls: Connection) -> io::Result<Session> {
-    let (mut session, mut budget) = (Session::new(tls), TLS_HANDSHAKE_BYTES_MAX);
+    let mut session = Session::new(tls);
+    let mut budget = TLS_HANDSHAKE_BYTES_MAX;
     loop {
         let step = match (session.tls.wants_write(), session.tls.is_handshaking()) {
             (true, _) => stream.writable().await.and_then(|()| session.try_flush(stream)),

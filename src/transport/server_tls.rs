@@ -54,7 +54,8 @@ impl ServerTls {
         let TlsFiles { ca, certificate, key } = files;
         let (files, (listeners, dialler)) =
             PemFiles::load([ca, certificate.clone(), key], |contents| parse(&certificate, contents, Some(address)))?;
-        let (listeners, dialler) = (Arc::new(RwLock::new(listeners)), ClientTls::of(dialler, is_optional));
+        let listeners = Arc::new(RwLock::new(listeners));
+        let dialler = ClientTls::of(dialler, is_optional);
         Ok(ServerTls { files: Arc::new(files), address: address.into(), listeners, dialler })
     }
 
@@ -122,7 +123,8 @@ impl fmt::Debug for ServerTls {
 
 fn parse(path: &Path, [ca, certificate, key]: &[Vec<u8>; 3], address: Option<&str>) -> Result<(Listeners, ClientConfig), TlsError> {
     let dialler = client_config(ca, Some((certificate, key)))?;
-    let (authorities, identity) = (pem::certificates("--tls-ca", ca)?, Identity::parse(PEER_FLAGS, certificate, key)?);
+    let authorities = pem::certificates("--tls-ca", ca)?;
+    let identity = Identity::parse(PEER_FLAGS, certificate, key)?;
     let roots = Arc::new(pem::roots(&authorities)?);
     let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider()).allow_unauthenticated().build();
     let verifier = verifier.map_err(|error| TlsError::new(format!("cannot use --tls-ca: {error}")))?;
@@ -142,9 +144,12 @@ fn verify_own(
     as_client: &dyn ClientCertVerifier,
     address: Option<&str>,
 ) -> Result<(), CertificateProblem> {
-    let (own, intermediates, now) = (&chain[0], &chain[1..], UnixTime::now());
+    let own = &chain[0];
+    let intermediates = &chain[1..];
+    let now = UnixTime::now();
     as_client.verify_client_cert(own, intermediates, now)?;
-    let (parsed, algorithms) = (ParsedCertificate::try_from(own)?, provider().signature_verification_algorithms);
+    let parsed = ParsedCertificate::try_from(own)?;
+    let algorithms = provider().signature_verification_algorithms;
     verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, algorithms.all)?;
     // A wildcard address has an error of its own: it needs `--advertise`.
     let is_wildcard = |address| host_of(address).parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
