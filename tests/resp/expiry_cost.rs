@@ -41,7 +41,6 @@ async fn a_large_hash_is_not_rewritten_in_a_block() {
 }
 
 #[tokio::test]
-#[ignore = "known to fail: a string and its expiry are one record"]
 async fn a_large_string_is_not_rewritten() {
     let setup = [format!("SET s {}", "x".repeat(500_000))];
     assert_log_stays_small("resp-expiry-cost-string", &setup, &["EXPIRE s 900"], ":1").await;

@@ -180,6 +180,21 @@ pub(super) fn stale_replica_deletes_a_deadline<const MEMBERS: usize>(seed: u64, 
     finish(world)
 }
 
+/// The same for a large string, whose second deadline is sent alone.
+pub(super) fn stale_replica_deletes_a_string_deadline(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start_peers(seed, print_trace, 3);
+    block_applies(&mut world, |_, to, _| to == SITE);
+    run(&mut world, &format!("a SET k {}; a EXPIRE k 9000 -> 1", "x".repeat(8_000)));
+
+    block(&mut world, |_, to, message| to == SITE && message.applies().is_empty());
+    run(&mut world, "a EXPIRE k 3 -> 1");
+    run(&mut world, "c DEL k");
+    world.stop_intercepting();
+    wait(&mut world, 3 * SECOND);
+    run(&mut world, "a EXISTS k -> 0");
+    finish(world)
+}
+
 /// A set's deadline needs the ack of a replica that has missed the set. When its refusal arrives, the set has left the cache.
 pub(super) fn deadline_of_uncached_set_is_declined(seed: u64, print_trace: bool) -> Vec<Violation> {
     let mut world = start_peers(seed, print_trace, 3);

@@ -20,7 +20,7 @@ pub(crate) struct Lifetime {
     pub folding: FoldScope,
     /// True if the coordinator reaches no majority of the owners.
     pub is_cut_off: bool,
-    /// If the view of a change of expiry is a collection's summary: a bound on all its values, and its digest.
+    /// If a deadline is replicated alone: a bound on the values that the view omits, and the digest of the collection.
     pub collection: Option<(Newest, u64)>,
 }
 

@@ -132,7 +132,7 @@ impl Replica {
         // A whole entry has a filled context.
         let is_new = !entry.context().contains(version.dot) && !self.store.clock(partition).contains(version.dot);
         let Some(deadline) = version.deadline().filter(|deadline| is_new && deadline.digest != 0) else { return Ok(false) };
-        Ok(self.store.read_newest(partition, key)?.is_none_or(|(_, digest)| digest != deadline.digest))
+        Ok(self.store.read_collection_digest(partition, key)? != Some(deadline.digest))
     }
 
     /// True if a hint for these targets is safe here until it is delivered.

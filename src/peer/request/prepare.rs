@@ -25,6 +25,9 @@ use crate::storage::{LookupHint, Store, StoreError};
 use crate::vclock::{Dot, DotSet, Entry, ExpiresAt, Newest, Path, Selection, SignedContext, Size};
 use bytes::Bytes;
 
+/// The first protocol whose replicas compare the digest in the deadline of a string.
+const PROTOCOL_STRING_DEADLINES: u16 = 7;
+
 /// As much of a key's local state as a write needs.
 enum LocalState {
     /// For a plain value that replaces at most one: the dot of that version. See [`Plan::plain`].
@@ -102,7 +105,25 @@ impl PendingWrite {
         } else {
             store.read_dots(partition, key)?
         };
-        Ok(LocalState::Entry(Box::new(LocalEntry { entry, omitted: Size::default(), collection: None })))
+
+        let is_deadline = is_holder && matches!(self.intent, Intent::Expire { .. });
+        let digest = if is_deadline { self.string_digest(cx.cluster, store, &entry) } else { None };
+        // The entry is whole, so there are no other values to bound.
+        let collection = digest.map(|digest| (Newest::default(), digest));
+        Ok(LocalState::Entry(Box::new(LocalEntry { entry, omitted: Size::default(), collection })))
+    }
+
+    /// The digest with which the deadline of a large string is replicated alone. The string is stored as a collection from its
+    /// first deadline on, and [`Self::read_part`] has indexed it.
+    fn string_digest(&self, cluster: &Cluster, store: &Store, entry: &Entry) -> Option<u64> {
+        let digest = store.collection_digest(self.partition, &self.key)?;
+        let (value, others) = entry.live().split_first()?;
+        let is_string = value.is_plain() && others.iter().all(|other| other.is_key_expiry() && other.is_deadline());
+
+        // An older owner would decline the deadline, and so would the fallback node of an owner that is down.
+        let is_accepted = cluster.topology().is_some_and(|topology| topology.config().protocol >= PROTOCOL_STRING_DEADLINES)
+            && cluster.preference_list(self.partition).down.is_empty();
+        (is_string && is_accepted && !is_internal_key(&self.key)).then_some(digest)
     }
 
     /// `None` if the write needs the whole collection.

@@ -170,6 +170,14 @@ impl Store {
         self.collections.get(partition, key).map(|collection| collection.hash_sum)
     }
 
+    /// Like [`Store::collection_digest`], but indexes a collection that is not in use.
+    pub(crate) fn read_collection_digest(&mut self, partition: PartitionId, key: &[u8]) -> Result<Option<u64>, StoreError> {
+        let Some((key, collection)) = self.take_collection(partition, key)? else { return Ok(None) };
+        let digest = collection.hash_sum;
+        self.keep_collection(partition, key, collection);
+        Ok(Some(digest))
+    }
+
     /// Like [`Store::apply`], for an entry that probably changes few versions. Of the resulting state, the outcome may hold only
     /// the `reported` part.
     pub fn apply_patch(

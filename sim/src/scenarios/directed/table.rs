@@ -666,6 +666,11 @@ pub const DIRECTED: &[Directed] = &[
         detects: &[Rule::LoneDeadlineAccepted],
     },
     Directed {
+        name: "a stale replica deletes a large string's deadline",
+        run: lifetimes::stale_replica_deletes_a_string_deadline,
+        detects: &[Rule::LoneDeadlineAccepted],
+    },
+    Directed {
         name: "the deadline of an uncached set is declined",
         run: lifetimes::deadline_of_uncached_set_is_declined,
         detects: &[Rule::DeclinedDeadlineNotLoaded],
