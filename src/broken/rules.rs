@@ -627,6 +627,10 @@ rules! {
     DeadlineSentAlone("deadline_sent_alone", "coordinator", Gate),
     /// A replica stores a collection's deadline although it lacks some members.
     LoneDeadlineAccepted("lone_deadline_accepted", "peer", Gate),
+    /// A transaction's deadline omits values that only a majority is known to have.
+    MajorityOmitsValues("majority_omits_values", "peer", Gate),
+    /// An owner that has lost its data stores a transaction's deadline without the values.
+    RebuiltOwnerTakesDeadline("rebuilt_owner_takes_deadline", "peer", Gate),
     /// The values of a declined deadline are sent only if they are in memory.
     DeclinedDeadlineNotLoaded("declined_deadline_not_loaded", "peer", Gate),
     /// A change of expiry is acknowledged by fewer than a majority of the owners.

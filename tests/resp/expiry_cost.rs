@@ -34,7 +34,6 @@ async fn a_large_hash_is_not_rewritten() {
 }
 
 #[tokio::test]
-#[ignore = "known to fail: a block writes the whole key with its new TTL"]
 async fn a_large_hash_is_not_rewritten_in_a_block() {
     let block = ["MULTI", "HSET h 0-0 v", "EXPIRE h 900", "EXEC"];
     assert_log_stays_small("resp-expiry-cost-block", &large_hash(), &block, "[:0 :1]").await;

@@ -218,7 +218,6 @@ async fn large_reads_from_several_owners_stay_within_the_memory_also_while_one_i
 }
 
 #[tokio::test]
-#[ignore = "known to fail on a busy machine: each new TTL logs the whole string twice"]
 async fn contended_changes_of_the_expiry_of_large_strings_are_slowed_and_not_refused() {
     const KEYS: usize = 24;
     let (budget, reply) = spread_strings("resp-large-getex", KEYS).await;

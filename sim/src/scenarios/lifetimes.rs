@@ -7,9 +7,9 @@ use crate::idioms::splits::{self, Phase, SITE, Step};
 use crate::oracle::Violation;
 use crate::plan::Plan;
 use crate::plan::redis::RedisPlan;
-use crate::world::World;
 use crate::world::redis::{Connection, Frontend};
 use crate::world::sites::LOCAL;
+use crate::world::{Action, World};
 use bytes::Bytes;
 use henge::limits::EXPIRY_GRACE_MS;
 use henge::message::{Expire, FetchMode, Message, PatchBody, Quorum, Reply, Request, Update};
@@ -219,6 +219,58 @@ pub(super) fn deadline_of_uncached_set_is_declined(seed: u64, print_trace: bool)
     block(&mut world, move |_, to, message| is_missed(to, message));
     let reply = world.join(pending);
     expect(&mut world, "liveness", matches!(reply, Some(Reply::Written(_))), &format!("the change of expiry got {reply:?}"));
+    finish(world)
+}
+
+/// Also returns a key whose proposer is not [`SITE`]. Every key counts as large, so a round waits as long as it may for all owners.
+fn start_for_rounds(seed: u64, print_trace: bool) -> (World, String) {
+    let mut plan = Plan { redis: Some(RedisPlan::default()), is_upgraded: true, ..transactions::plan(seed, 3) };
+    plan.tuning.collection_bytes_min = 0;
+    let world = start(plan, print_trace);
+
+    let mut keys = (0..100).map(|number| format!("set{number}"));
+    let key = keys.find(|key| world.owners_of(world.partition_of(key.as_bytes()))[0] != SITE).expect("the ring is balanced");
+    (world, key)
+}
+
+/// Also stops intercepting messages.
+fn expect_no_lone_deadline(world: &mut World, key: &str) {
+    world.stop_intercepting();
+    let entry = world.fetch_entry(SITE, &key.to_string().into(), FetchMode::Full);
+    expect(world, "expiry", entry.is_none_or(|entry| entry.versions().len() != 1), "a replica has a deadline without its values");
+}
+
+/// A replica misses a set and the round that gives it a TTL, except for the commit.
+pub(super) fn stale_replica_gets_a_committed_deadline(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, key) = start_for_rounds(seed, print_trace);
+    block_applies(&mut world, |_, to, _| to == SITE);
+    add_members(&mut world, &key, 100);
+
+    block(&mut world, |_, to, message| to == SITE && !message.applies().iter().any(|apply| apply.relief));
+    world.intercept_consensus(|_, to, _| if to == SITE { Action::Drop } else { Action::Send });
+    run(&mut world, &format!("a EXPIRE {key} 9000 & EXISTS {key}"));
+    expect_no_lone_deadline(&mut world, &key);
+    finish(world)
+}
+
+/// An owner loses its disk between the read and the commit of a round that gives a set a TTL.
+pub(super) fn rebuilt_owner_gets_a_committed_deadline(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, key) = start_for_rounds(seed, print_trace);
+    add_members(&mut world, &key, 100);
+
+    block_applies(&mut world, |_, _, _| true);
+    let request = Step::parse(&format!("a EXPIRE {key} 30 & EXISTS {key}")).request;
+    let pending = world.spawn(0, async move |task| Connection::new(&Frontend::new(task)).send(request).await);
+    wait(&mut world, SECOND / 2);
+
+    world.lose_disk(SITE);
+    block_applies(&mut world, |_, to, _| to != SITE);
+    wait(&mut world, 5 * SECOND);
+    expect_no_lone_deadline(&mut world, &key);
+
+    world.join(pending);
+    wait(&mut world, 30 * SECOND);
+    run(&mut world, &format!("b EXISTS {key} -> 0"));
     finish(world)
 }
 

@@ -53,6 +53,14 @@ pub(super) fn draft_deadline(view: View<'_>, signed: Option<&SignedContext>, lif
     Ok(draft)
 }
 
+impl Draft {
+    /// Reduces a change of expiry to its deadline. Requires: every replica has seen the values.
+    pub(in crate::coordinator) fn omit_values(&mut self) {
+        self.carried.clear();
+        self.context = self.superseded.iter().copied().collect();
+    }
+}
+
 /// A deadline that governs the live values among `versions`, those within `newest`, and what is added to them concurrently.
 pub(super) fn next_deadline<'a>(
     versions: impl IntoIterator<Item = &'a Version>,

@@ -10,6 +10,8 @@ pub(crate) struct MergedKey {
     pub entry: Entry,
     /// True if the replicas differed.
     pub is_divergent: bool,
+    /// True if a deadline need not carry the versions that were read, because every owner has synced them.
+    pub is_at_all_owners: bool,
     /// The size of the versions that were not read. If there are any, the context must not be written back.
     pub omitted: Size,
 }

@@ -1,7 +1,7 @@
 //! Runs one step of a transaction on its copy of a key: evaluates it, and turns its edit into a delta.
 
 use super::restore::{Stamp, restore};
-use super::{Changes, Environment, Evaluator, superseded_in};
+use super::{Changes, Environment, Evaluator, MergedKey, superseded_in};
 use crate::broken::mutant;
 use crate::coordinator::reply::{ReplicaCounts, Target, render_reply};
 use crate::coordinator::{FoldScope, Intent, Lifetime, PrepareError, View, Written, receipt};
@@ -175,21 +175,36 @@ impl Evaluator<'_> {
 
         let lifetime = Lifetime { expires_at, kept, folding: self.fold_scope(key, entry), is_cut_off: false, collection: None };
         let mut draft = intent.prepare_in_life(view, signed.as_ref(), lifetime)?;
-        let omitted = self.keys.get(key).expect("the key was stabilized").omitted;
+        let &MergedKey { omitted, is_at_all_owners, .. } = self.keys.get(key).expect("the key was stabilized");
         if matches!(intent, Intent::Increment { .. }) && omitted.leaves == 0 {
             // A replica that has missed the previous fold would count its amounts twice.
             draft.extend_context(&superseded_in(entry));
         }
-        let draft = draft.with_omitted(view, signed.as_ref(), omitted).map_err(PrepareError::from)?;
+        let mut draft = draft.with_omitted(view, signed.as_ref(), omitted).map_err(PrepareError::from)?;
+        let omits_values = is_at_all_owners && matches!(intent, Intent::Expire { .. });
+        if omits_values {
+            draft.omit_values();
+        }
 
         let first = Dot { counter: first_dot.counter + u64::from(changes.dots), ..first_dot };
         changes.dots += draft.dots();
         let plan = draft.into_plan(key.clone(), first, time, expires_at);
         if !plan.dots.is_empty() || !plan.covered.is_empty() {
             entry.merge(unpack(&plan.entry).expect("a locally packed entry is valid"));
-            changes.push(key, plan.entry)?;
+            let delta = if omits_values { self.with_earlier_deltas(key, &plan.entry, changes) } else { plan.entry };
+            changes.push(key, delta)?;
         }
         Ok(Written { acks: Acks::new(), stood_in: Vec::new(), dots: plan.dots, covered: plan.covered, shown: plan.shown })
+    }
+
+    /// Adds the round's earlier changes of a key to its deadline. A replica may miss their deltas and still get this one.
+    fn with_earlier_deltas(&self, key: &Bytes, deadline: &Bytes, changes: &Changes) -> Bytes {
+        let decode = |packed: &Bytes| unpack(packed).expect("a locally packed entry is valid");
+        let mut merged = decode(deadline);
+        for delta in self.changes.deltas.iter().chain(&changes.deltas).filter(|delta| delta.key == *key) {
+            merged.merge(decode(&delta.entry));
+        }
+        pack(&merged)
     }
 
     fn receipt(&self, key: &[u8], written: Written, changes: &mut Changes) -> Result<Receipt, Failure> {

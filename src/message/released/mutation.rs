@@ -42,6 +42,11 @@ impl KeyOperation {
         })
     }
 
+    /// True if its mutation only changes the key's expiry.
+    pub(crate) fn has_expire_mutation(&self) -> bool {
+        matches!(self.mutation, Some(Mutation::Expire(_)))
+    }
+
     /// The signed context whose versions its write supersedes, unless that is all.
     pub(crate) fn context(&self) -> Option<&Bytes> {
         if let Some(Mutation::PutWithContext(_, _, context)) = &self.mutation { Some(context) } else { None }

@@ -58,6 +58,11 @@ impl Replica {
             cluster.partition_to_serve(&apply.key)?;
         }
 
+        if apply.needs_sync() && !self.store.is_complete(partition) && needs_complete_owner(cluster, from, partition, &apply.entry)
+        {
+            return Err(Refusal::Incomplete { name: cluster.config().name.clone() });
+        }
+
         // This peer's own writes were checked for space on admission.
         if from == cluster.me() {
             return Ok(());
@@ -298,6 +303,24 @@ impl Replica {
             cx.outgoing.queue_ack(to, applied, Lsn(0), AckClass::Alone);
         }
     }
+}
+
+/// True for a committed deadline without its values, which an incomplete owner may have lost since the round read them.
+#[cold]
+fn needs_complete_owner(cluster: &Cluster, from: MemberId, partition: PartitionId, packed: &Bytes) -> bool {
+    mutant!(RebuiltOwnerTakesDeadline, return false);
+    // A future owner serves nothing until it has copied the values, and its ring change may need this commit first.
+    if !cluster.is_owner(partition) {
+        return false;
+    }
+    // A fallback node's hint is whole, but may look the same once its values have been replaced.
+    if !cluster.route(partition).is_holder(from) {
+        return false;
+    }
+
+    let Ok(entry) = unpack(packed) else { return false };
+    let is_whole = entry.dots().any(|dot| entry.context().contains(dot));
+    !is_whole && entry.live().iter().any(|version| version.is_key_expiry() && version.is_deadline())
 }
 
 /// Applies an entry that is more than one plain value replacing another.

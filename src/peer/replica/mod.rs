@@ -92,6 +92,8 @@ pub(super) enum Refusal {
     WrongPartition { actual: PartitionId, pulled: PartitionId },
     #[error("{name} has missed writes, and has no memory left to catch up")]
     Lagging { name: String },
+    #[error("{name} is being rebuilt, and may lack the values of a deadline")]
+    Incomplete { name: String },
     #[error("the disk of {name} is full")]
     DiskFull { name: String },
     #[error("{name} has no memory left for new keys")]

@@ -1,13 +1,17 @@
 //! The quorum read of a round: first the local replica, and then the other owners, which return only the values that differ.
 //!
 //! Of a collection it reads only the part that the transactions need, as long as that is the same at every replica.
+//!
+//! Before a large key gets a new expiry, it waits briefly for all owners. If they have the same values, the batch can omit those.
 
 use crate::broken::mutant;
 use crate::consensus::{ConsensusMessage, ReadRequest, ReadResponse, Votes};
 use crate::coordinator::{MergedKey, MergedKeys, select_operation};
 use crate::membership::paxos::Ballot;
-use crate::message::{OperationId, PROTOCOL_PARTIAL_READS, Recipients, is_record_key};
+use crate::message::operation::{Action, Operation};
+use crate::message::{KeyOperation, Manifest, OperationId, PROTOCOL_PARTIAL_READS, Recipients, is_internal_key, is_record_key};
 use crate::peer::cluster::Cluster;
+use crate::peer::cluster::health::Criterion;
 use crate::peer::env::Cx;
 use crate::peer::request::pending_transaction::{PendingCall, can_take_part};
 use crate::ring::{MemberId, PartitionId};
@@ -16,6 +20,14 @@ use crate::vclock::{DotSet, Entry, Kind, Selection, Size, unpack};
 use bytes::Bytes;
 use smallvec::smallvec;
 use std::collections::{BTreeMap, BTreeSet};
+
+/// The first protocol whose incomplete owners refuse a committed deadline without its values.
+const PROTOCOL_BARE_DEADLINES: u16 = 7;
+/// The wait for all owners should cost no more than sending and logging the values. It is 1 ms for this multiple of the smallest
+/// collection, which makes 16 KiB.
+const COLLECTIONS_PER_WAIT_MS: usize = 4;
+/// The wait holds up the other transactions of the partition.
+const WAIT_MS_MAX: u64 = 50;
 
 #[derive(Debug)]
 pub(super) struct QuorumRead {
@@ -27,6 +39,10 @@ pub(super) struct QuorumRead {
     merged: Option<Vec<(MergedKey, DotSet)>>,
     /// False if the calls only evict.
     writes_back: bool,
+    /// The keys whose expiry the calls may change.
+    expiring: BTreeSet<Bytes>,
+    /// When the wait for the owners beyond a majority ends (monotonic milliseconds), once it has begun.
+    wait_until_ms: Option<u64>,
     votes: Votes,
     refusals: BTreeMap<MemberId, String>,
 }
@@ -46,7 +62,18 @@ impl QuorumRead {
         let adds_data = calls.iter().any(|call| call.transaction.adds_data());
         let request = ReadRequest { partition: partition.0, id, ballot, keys, adds_data };
         let writes_back = !calls.iter().all(|call| call.transaction.is_eviction());
-        QuorumRead { request, selections, merged: None, writes_back, votes: Votes::default(), refusals: BTreeMap::new() }
+        let steps = calls.iter().flat_map(|call| &call.transaction.operations);
+        let expiring = steps.filter(|step| changes_expiry(step)).map(|step| step.key.clone()).collect();
+        QuorumRead {
+            request,
+            selections,
+            merged: None,
+            writes_back,
+            expiring,
+            wait_until_ms: None,
+            votes: Votes::default(),
+            refusals: BTreeMap::new(),
+        }
     }
 
     /// Sends the request to the replicas that have yet to respond.
@@ -90,7 +117,10 @@ impl QuorumRead {
             let local = self.request.keys.iter_mut().zip(states).map(|((_, known), (hash, entry))| {
                 *known = Some(hash);
                 let live: DotSet = entry.dots().collect();
-                (MergedKey { entry, is_divergent: false, omitted: omitted.next().unwrap_or_default() }, live)
+                (
+                    MergedKey { entry, is_divergent: false, is_at_all_owners: false, omitted: omitted.next().unwrap_or_default() },
+                    live,
+                )
             });
             self.merged = Some(local.collect());
             self.send(cx);
@@ -115,6 +145,55 @@ impl QuorumRead {
 
     pub fn is_done(&self, cluster: &Cluster) -> bool {
         self.merged.is_some() && self.votes.is_read_quorum(cluster.route(PartitionId(self.request.partition)))
+    }
+
+    /// If the read has its majority, but the remaining responses could keep large values out of the batch: when to give up on them.
+    pub fn wait_for_all_owners(&mut self, cx: &Cx<'_>, store: &Store) -> Option<u64> {
+        let cluster = cx.cluster;
+        if !self.may_omit_values(cluster) || !self.is_done(cluster) || self.has_all_owners(cluster) {
+            return None;
+        }
+
+        let may_respond =
+            |owner: MemberId| self.outstanding(cluster).any(|other| other == owner) && cx.health().meets(owner, Criterion::Serving);
+        let owners = cluster.owners_of(PartitionId(self.request.partition));
+        if !owners.iter().all(|owner| self.votes.has_voter(*owner) || may_respond(*owner)) {
+            return None;
+        }
+
+        let now_ms = cx.now.monotonic_ms;
+        if self.wait_until_ms.is_none() {
+            let keys = self.request.keys.iter().zip(self.merged.iter().flatten());
+            let bytes: usize = keys.filter_map(|((key, _), (merged, _))| self.omissible_bytes(key, merged, store)).sum();
+            let wait_ms = bytes / store.collection_bytes_min().max(1) / COLLECTIONS_PER_WAIT_MS;
+            self.wait_until_ms = Some(now_ms + WAIT_MS_MAX.min(wait_ms as u64));
+        }
+        self.wait_until_ms.filter(|until_ms| now_ms < *until_ms)
+    }
+
+    /// During a ring change, the batch also goes to future owners, which are not read.
+    fn may_omit_values(&self, cluster: &Cluster) -> bool {
+        !self.expiring.is_empty()
+            && cluster.phase().is_none()
+            && cluster.topology().is_some_and(|topology| topology.config().protocol >= PROTOCOL_BARE_DEADLINES)
+    }
+
+    fn has_all_owners(&self, cluster: &Cluster) -> bool {
+        mutant!(MajorityOmitsValues, return true);
+        cluster.owners_of(PartitionId(self.request.partition)).iter().all(|owner| self.votes.has_voter(*owner))
+    }
+
+    /// The size of a large key that may get a deadline, if the replicas agree on it so far.
+    fn omissible_bytes(&self, key: &Bytes, merged: &MergedKey, store: &Store) -> Option<usize> {
+        if merged.is_divergent || !self.expiring.contains(key) {
+            return None;
+        }
+
+        // The collector of large objects notices only the changes that are logged as whole entries.
+        let versions = merged.entry.live();
+        let is_object = is_internal_key(key) || versions.iter().any(|version| Manifest::stored_in(version).is_some());
+        let bytes = Size::measure(versions).bytes;
+        (!is_object && bytes >= store.collection_bytes_min()).then_some(bytes)
     }
 
     /// Starts over without selections if a part would have to be written back, if its witness may have expired, or if its
@@ -161,6 +240,7 @@ impl QuorumRead {
         // With a new id, late responses to the previous request are ignored.
         self.request.id = cx.next_operation_id();
         self.merged = None;
+        self.wait_until_ms = None;
         self.votes = Votes::default();
         self.refusals = BTreeMap::new();
     }
@@ -171,9 +251,16 @@ impl QuorumRead {
         is_exhausted.then(|| self.refusals.values().next().map_or(TOO_FEW_VOTERS, String::as_str))
     }
 
-    pub fn into_keys(self) -> MergedKeys {
+    pub fn into_keys(mut self, cluster: &Cluster, store: &Store) -> MergedKeys {
+        let mut merged = self.merged.take().unwrap_or_default();
+        if self.may_omit_values(cluster) && self.has_all_owners(cluster) {
+            for ((key, _), (merged, _)) in self.request.keys.iter().zip(&mut merged) {
+                merged.is_at_all_owners = self.omissible_bytes(key, merged, store).is_some();
+            }
+        }
+
         let keys = self.request.keys.into_iter().map(|(key, _)| key);
-        let merged = self.merged.into_iter().flatten().map(|(merged, _)| merged);
+        let merged = merged.into_iter().map(|(merged, _)| merged);
         keys.zip(merged).collect()
     }
 
@@ -182,6 +269,17 @@ impl QuorumRead {
         owners.filter(move |owner| {
             can_take_part(cluster, *owner) && !self.votes.contains(*owner) && !self.refusals.contains_key(owner)
         })
+    }
+}
+
+fn changes_expiry(step: &KeyOperation) -> bool {
+    let Some(operation) = &step.operation else {
+        return step.has_expire_mutation();
+    };
+    match &**operation {
+        Operation::ExpireAfter(_) | Operation::ExpireAt { .. } | Operation::Persist => true,
+        Operation::If(conditional) => matches!(conditional.action, Action::Expire(_)),
+        _ => false,
     }
 }
 

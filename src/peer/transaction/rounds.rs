@@ -378,6 +378,8 @@ impl Rounds {
             self.read.as_mut().is_some_and(|read| read.restart_for_whole_keys(cx) || read.restart_for_write_back(cx));
         if has_restarted {
             self.resend();
+        } else if let Some(until_ms) = self.read.as_mut().and_then(|read| read.wait_for_all_owners(cx, replica.store())) {
+            return Break(Some(until_ms));
         } else if let Some(read) = self.read.take_if(|read| read.is_done(cx.cluster)) {
             self.advance_barrier(Barrier::Reading, Barrier::Passed);
             self.calls.end_abandoned(cx, in_flight);
@@ -419,7 +421,7 @@ impl Rounds {
             first_dot,
             is_being_deleted: &|key, dot| replica.reported_amounts.last(key, dot.actor, now_ms) >= Some(dot),
         };
-        let mut evaluator = Evaluator::new(env, read.into_keys(), self.proposer.batch().fencing_token());
+        let mut evaluator = Evaluator::new(env, read.into_keys(cx.cluster, store), self.proposer.batch().fencing_token());
         let refused = self.calls.evaluate(&mut evaluator, &mut receipts, now_ms);
         let (Changes { deltas, dots, .. }, fencing_token) = evaluator.finish();
 

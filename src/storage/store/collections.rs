@@ -70,6 +70,11 @@ impl Store {
         self.collections.record_bytes_min = bytes;
     }
 
+    /// The record size from which an entry is a collection.
+    pub(crate) fn collection_bytes_min(&self) -> usize {
+        self.collections.record_bytes_min
+    }
+
     /// The work done since the store was opened.
     pub fn work(&self) -> Work {
         Work { log_bytes: self.log.appended_bytes(), ..self.work }

@@ -681,6 +681,16 @@ pub const DIRECTED: &[Directed] = &[
         detects: &[Rule::AdditionTakesUnreadLife],
     },
     Directed {
+        name: "a stale replica gets a committed deadline",
+        run: lifetimes::stale_replica_gets_a_committed_deadline,
+        detects: &[Rule::MajorityOmitsValues],
+    },
+    Directed {
+        name: "a rebuilt owner gets a committed deadline",
+        run: lifetimes::rebuilt_owner_gets_a_committed_deadline,
+        detects: &[Rule::RebuiltOwnerTakesDeadline],
+    },
+    Directed {
         name: "an extension stays at one owner",
         run: lifetimes::extension_stays_at_one_owner,
         detects: &[Rule::DeadlineOnMinority],
