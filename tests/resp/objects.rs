@@ -15,6 +15,7 @@ async fn string_commands_work_on_large_values() {
     check_commands(&mut redis).await;
     check_append(&mut redis, &mut other).await;
     check_value_above_the_limit(&mut redis, &cluster.peers[0].http()).await;
+    check_exchange_beside_another_frontend(&mut redis, &cluster.peers[0].http()).await;
     check_unread_pipeline(&mut redis, &mut other).await;
     cluster.check_events();
 }
@@ -67,6 +68,23 @@ async fn check_value_above_the_limit(redis: &mut Redis, http: &Endpoint) {
     }
     assert_replies(redis, &[("STRLEN huge", ":16777217"), ("GETRANGE huge -2 -1", "xy"), ("TTL huge", ":-1"), ("DEL huge", ":1")])
         .await;
+}
+
+/// The writes over HTTP take no lock, and several of them fall into each upload.
+async fn check_exchange_beside_another_frontend(redis: &mut Redis, http: &Endpoint) {
+    let large = "x".repeat(3_000_000);
+    assert_eq!(redis.call("SET raced small").await, "+OK");
+
+    let write_forever = async {
+        loop {
+            http.put("/kv/raced", "small").await.ok();
+        }
+    };
+    let command = ["GETSET", "raced", &large];
+    tokio::select! {
+        previous = redis.call_args(&command) => assert_eq!(previous, "small"),
+        () = write_forever => {}
+    }
 }
 
 async fn check_unread_pipeline(redis: &mut Redis, observer: &mut Redis) {

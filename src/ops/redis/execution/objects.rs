@@ -3,10 +3,10 @@
 //! A new value is uploaded, and published under the command's conditions. A transaction cannot see an object's data, so comparisons
 //! and APPEND read it here, and then write on the condition that its ETag is unchanged.
 
-use super::database::{Database, Mode};
+use super::database::{Applied, Database, Mode};
 use crate::limits::{RESP_SWAP_ATTEMPTS_MAX, S3_INLINE_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::message::operation::{Action, Operation};
-use crate::message::{Body, Condition, ETag, Expiry, Failure, Found, KeyOperation, Manifest, Mutation, Value};
+use crate::message::{Body, Condition, ETag, Expiry, Failure, Found, KeyOperation, Manifest, Mutation, Value, ValueType};
 use crate::object::Publication;
 use crate::ops::redis::backend::{RedisBackend, Uploaded};
 use crate::ops::redis::response::{CommandResult, Response};
@@ -42,35 +42,52 @@ pub(super) async fn run(db: &Database<impl RedisBackend>, key: &Bytes, operation
     let conditional = operation.to_conditional().expect("any other large operation is on the whole key");
     let mut step = conditional.to_step(key, db.wall_ms());
     if !conditional.needs_string {
-        return Ok(conditional.returns.outcome(write(db, step).await?).into());
+        return Ok(conditional.returns.outcome(write(db, step).await?.is_met).into());
     }
 
     let comparison = step.conditions.pop_if(|condition| may_equal_object(condition));
-    swap(db, key, async |db| {
+    swap(db, key, async |db, is_retry| {
         let read = db.apply(KeyOperation { mutation: None, ..step.clone() }.returning_value()).await?;
         require_string(read.previous.as_ref())?;
 
         let is_met = read.is_met && compare(db, read.previous.clone(), comparison.as_ref()).await?;
-        if is_met && !write(db, step.clone().when(unchanged(read.previous.as_ref()))).await? {
-            return Ok(None);
+        let mut previous = read.previous;
+        if is_met {
+            // Unless the value was compared here, any other string will do, so other frontends cause one retry at most. The
+            // first attempt is strict, because it then knows the previous value even if the reply to its write is lost.
+            let needs_only_type = is_retry && comparison.is_none() && is_string(previous.as_ref());
+            let guard = if needs_only_type { Condition::HasType(ValueType::String) } else { unchanged(previous.as_ref()) };
+            let wants_value = needs_only_type && operation.returns_previous();
+
+            let written = write(db, KeyOperation { wants_value, ..step.clone().when(guard) }).await?;
+            if !written.is_met {
+                return Ok(None);
+            }
+            if wants_value {
+                previous = Some(written.previous.ok_or_else(|| Failure::reply_lost(true))?);
+            }
         }
 
-        db.count_previous(&operation, read.previous.as_ref());
-        outcome_reply(&operation, conditional.returns.outcome(is_met), read.previous).map(Some)
+        db.count_previous(&operation, previous.as_ref());
+        outcome_reply(&operation, conditional.returns.outcome(is_met), previous).map(Some)
     })
     .await
+}
+
+fn is_string(found: Option<&Found>) -> bool {
+    found.and_then(|found| found.value.as_ref()).map(ValueType::of) == Some(ValueType::String)
 }
 
 /// Repeats a read and a write until no other write has come between them. The key's lock leaves only those of other frontends.
 async fn swap<B: RedisBackend>(
     db: &Database<B>,
     key: &Bytes,
-    attempt: impl AsyncFn(&Database<B>) -> Result<Option<Response>, Response>,
+    attempt: impl AsyncFn(&Database<B>, bool) -> Result<Option<Response>, Response>,
 ) -> CommandResult {
     let locked = db.lock_unless_held(key).await;
     let db = locked.as_deref().unwrap_or(db);
-    for _ in 0..RESP_SWAP_ATTEMPTS_MAX {
-        if let Some(reply) = attempt(db).await? {
+    for failures in 0..RESP_SWAP_ATTEMPTS_MAX {
+        if let Some(reply) = attempt(db, failures > 0).await? {
             return Ok(reply);
         }
         db.lock_again().await;
@@ -108,7 +125,7 @@ async fn equals(db: &Database<impl RedisBackend>, text: Text, operand: &[u8]) ->
 
 /// APPEND by rewriting the whole value, which keeps its content type and expiry.
 pub(super) async fn append(db: &Database<impl RedisBackend>, key: &Bytes, suffix: &Bytes) -> CommandResult {
-    swap(db, key, async |db| {
+    swap(db, key, async |db, _| {
         let found = db.apply(KeyOperation::new(key.clone()).returning_value()).await?.previous;
         require_string(found.as_ref())?;
 
@@ -128,11 +145,11 @@ pub(super) async fn append(db: &Database<impl RedisBackend>, key: &Bytes, suffix
             )));
         }
 
-        let is_written = match prefix {
+        let written = match prefix {
             Text::Inline(bytes) => upload(db, publication, None, [bytes, suffix.clone()].concat().into()).await?,
             Text::Object(manifest) => upload(db, publication, Some(*manifest), suffix.clone()).await?,
         };
-        Ok(is_written.then_some(Response::Integer(length as i64)))
+        Ok(written.is_met.then_some(Response::Integer(length as i64)))
     })
     .await
 }
@@ -147,8 +164,7 @@ fn unchanged(found: Option<&Found>) -> Condition {
     found.map_or(Condition::Absent, |found| Condition::Matches(vec![ETag::of(&found.dots, true)]))
 }
 
-/// Returns false if a condition was false.
-async fn write(db: &Database<impl RedisBackend>, operation: KeyOperation) -> Result<bool, Failure> {
+async fn write(db: &Database<impl RedisBackend>, operation: KeyOperation) -> Result<Applied, Failure> {
     match &operation.mutation {
         Some(Mutation::Put(Body::Bytes(value), expiry)) if value.len() > VALUE_BYTES_MAX => {
             let value = value.clone();
@@ -156,7 +172,7 @@ async fn write(db: &Database<impl RedisBackend>, operation: KeyOperation) -> Res
             let publication = Publication { operation, content_type: String::new(), expiry, context: Bytes::new() };
             Box::pin(upload(db, publication, None, value)).await
         }
-        _ => Ok(db.apply(operation).await?.is_met),
+        _ => db.apply(operation).await,
     }
 }
 
@@ -166,7 +182,7 @@ async fn upload(
     mut publication: Publication,
     prefix: Option<Manifest>,
     data: Bytes,
-) -> Result<bool, Failure> {
+) -> Result<Applied, Failure> {
     if let Mode::Staged(stage) = &db.mode {
         return Err(stage.refuse(format!("it writes a value above {VALUE_BYTES_MAX} bytes")));
     }
@@ -179,8 +195,10 @@ async fn upload(
     match db.backend.upload(publication, prefix, data).await? {
         Uploaded::Small(bytes) => {
             let body = Body::verbatim(&content_type, bytes.clone()).unwrap_or(Body::Bytes(bytes));
-            Ok(db.apply(operation.then(Mutation::Put(body, expiry))).await?.is_met)
+            db.apply(operation.then(Mutation::Put(body, expiry))).await
         }
-        Uploaded::Object(outcome) => Ok(outcome.succeeded()),
+        Uploaded::Object(mut outcome) => {
+            Ok(Applied { is_met: outcome.succeeded(), previous: outcome.results.pop().and_then(|result| result.previous) })
+        }
     }
 }
