@@ -145,6 +145,11 @@ impl Totals {
         self.data_size
     }
 
+    /// True if all its values are at the root.
+    pub fn is_string(&self) -> bool {
+        self.root_values == self.data_size.leaves
+    }
+
     pub(super) fn members(&self) -> MemberCounts {
         self.members
     }

@@ -30,6 +30,9 @@ async fn a_collection_is_named_while_it_is_above_three_quarters_of_its_bytes() {
     let (cluster, mut redis) = start("near-limit-bytes").await;
     let peer = &cluster.peers[0];
     assert_eq!(redis.call(&format!("SET string {}", "v".repeat(1_000_000))).await, "+OK");
+    for seconds in [900, 901] {
+        assert_eq!(redis.call(&format!("EXPIRE string {seconds}")).await, ":1");
+    }
 
     for (command, key, remove) in [("HSET", "jobs", "HDEL"), ("SADD", "seen", "SREM"), ("ZADD", "ranks", "ZREM")] {
         add(&mut redis, command, key, 0..195).await;

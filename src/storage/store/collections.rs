@@ -386,7 +386,7 @@ impl Store {
         }
 
         self.note_cost(&key, versions);
-        self.near_limit.note(partition, &key, collection.versions.totals().data_size());
+        self.near_limit.note_collection(partition, &key, &collection.versions);
         let mut hasher = LeafHasher::new(&key, self.index.hash_key());
         let packed = collection.versions.rebase(&context, &mut hasher);
         let (position, location) = self.append_entry(partition, &key, &packed, gone, dedup_entry);
@@ -427,7 +427,7 @@ impl Store {
 
     pub(super) fn keep_collection(&mut self, partition: PartitionId, key: Bytes, collection: Box<Collection>) {
         self.count_decoded(&key, collection.versions.take_decoded());
-        self.near_limit.note(partition, &key, collection.versions.totals().data_size());
+        self.near_limit.note_collection(partition, &key, &collection.versions);
         self.collections.insert(partition, key, collection);
         self.resize_caches();
     }

@@ -6,7 +6,7 @@ use super::Store;
 use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENT_LEAVES_MAX};
 use crate::message::{database_suffix, is_internal_key, key_name};
 use crate::ring::PartitionId;
-use crate::vclock::{Entry, Size, without_markers};
+use crate::vclock::{Entry, IndexedEntry, Size, without_markers};
 use bytes::Bytes;
 use std::cmp::Reverse;
 use std::fmt;
@@ -41,8 +41,14 @@ impl NearLimit {
         self.note(partition, key, Size::measure(without_markers(entry.live()).filter(|version| !version.path.is_root())));
     }
 
+    /// The same for an indexed entry. A large string with a deadline is one too.
+    pub fn note_collection(&mut self, partition: PartitionId, key: &[u8], versions: &IndexedEntry) {
+        let totals = versions.totals();
+        self.note(partition, key, if totals.is_string() { Size::default() } else { totals.data_size() });
+    }
+
     /// Records a key's size, as the limits count it.
-    pub fn note(&mut self, partition: PartitionId, key: &[u8], size: Size) {
+    fn note(&mut self, partition: PartitionId, key: &[u8], size: Size) {
         let permille = permille_of_limit(size);
         let known = self.0.iter().position(|large| large.partition == partition && large.key == key);
         match known {
