@@ -4,7 +4,7 @@
 use super::ticket::{Closed, Sender, Ticket};
 use crate::broken::mutant;
 use crate::limits::{RECEIPT_BYTES_MAX, RECEIPTS_BYTES_MAX, RECEIPTS_MAX};
-use crate::message::{Failure, FailureKind, KeyResult, TransactionOutcome, TransactionReply};
+use crate::message::{Failure, FailureKind, Found, KeyResult, TransactionOutcome, TransactionReply};
 use crate::msgpack;
 use bytes::{BufMut, Bytes};
 use serde::{Deserialize, Serialize};
@@ -144,11 +144,13 @@ fn encode_whole(reply: &TransactionReply) -> Option<Bytes> {
 
 /// The tags, numbers and outcomes alone. They take at most 50 bytes for each operation, apart from the digits of a float.
 fn encode_abridged(outcome: &TransactionOutcome) -> Option<Bytes> {
-    let results = outcome
-        .results
-        .iter()
-        .map(|result| KeyResult { previous: None, receipt: None, outcome: result.outcome.clone(), ..*result })
-        .collect();
+    let abridge = |result: &KeyResult| {
+        // Only a sender of operations can decode the digest.
+        let previous_digest = result.previous.as_ref().filter(|_| result.outcome.is_some()).and_then(Found::string_digest);
+        KeyResult { previous: None, receipt: None, outcome: result.outcome.clone(), previous_digest, ..*result }
+    };
+
+    let results = outcome.results.iter().map(abridge).collect();
     let reply: TransactionReply = Ok(TransactionOutcome { results, is_abridged: true, ..*outcome });
     rmp_serde::to_vec(&reply).ok().map(Bytes::from)
 }

@@ -8,6 +8,7 @@ use crate::vclock::{Dots, ExpiresAt, Generation};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
+use twox_hash::XxHash3_64;
 
 /// The response to a request.
 #[derive(Clone, PartialEq, Debug)]
@@ -115,6 +116,15 @@ impl Found {
     #[inline]
     pub(crate) fn expires_at(&self) -> ExpiresAt {
         ExpiresAt::from_stored(self.expiry_ms)
+    }
+
+    /// A hash of the value, if it is bytes.
+    pub(crate) fn string_digest(&self) -> Option<u64> {
+        match self.value.as_ref()? {
+            Value::Bytes(bytes) => Some(XxHash3_64::oneshot(bytes)),
+            Value::Typed(typed) => Some(XxHash3_64::oneshot_with_seed(1, typed.as_packed())),
+            _ => None,
+        }
     }
 
     /// Fails unless R complete owners responded, so that the value reflects every write that an overlapping quorum acknowledged.

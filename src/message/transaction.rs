@@ -211,6 +211,9 @@ pub struct KeyResult {
     /// The result of [`KeyOperation::operation`], in place of tags, a receipt and a number.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) outcome: Option<OperationResult>,
+    /// In an abridged result with an outcome, the [digest](Found::string_digest) of the value that was left out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) previous_digest: Option<u64>,
 }
 
 impl Transaction {
@@ -224,7 +227,7 @@ impl Transaction {
         let wants_value = operation.returns_previous();
         let step =
             KeyOperation { wants_value, last_writer_wins: true, operation: Some(Box::new(operation)), ..KeyOperation::new(key) };
-        Transaction { accepts_abridged: !wants_value, detail: Detail::Values, ..Transaction::new([step]) }
+        Transaction { accepts_abridged: true, detail: Detail::Values, ..Transaction::new([step]) }
     }
 
     /// True if only a peer with `PROTOCOL_OPERATIONS` can decode it.

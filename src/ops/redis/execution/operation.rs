@@ -4,7 +4,7 @@ use super::database::{Database, Mode};
 use super::{objects, older_proposer};
 use crate::broken::mutant;
 use crate::message::operation::{Operation, OperationError, Outcome};
-use crate::message::{FailureKind, Found, Transaction};
+use crate::message::{Failure, FailureKind, Found, Part, Transaction};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::response::CommandResult;
 use crate::ops::redis::text::outcome_reply;
@@ -50,11 +50,22 @@ impl<B: RedisBackend> Database<B> {
 
     /// Has the key's proposer evaluate and commit an operation. Also returns the previous value, if the reply needs it.
     async fn propose(&self, key: &Bytes, operation: Operation) -> Result<(Outcome, Option<Found>), OperationError> {
-        let mut results = self.transact(Transaction::of_operation(key.clone(), operation)).await?.results;
-        let result = results.pop().ok_or_else(unexpected_reply)?;
+        let returns_previous = operation.returns_previous();
+        let mut reply = self.transact(Transaction::of_operation(key.clone(), operation)).await?;
+        let mut result = reply.results.pop().ok_or_else(unexpected_reply)?;
+        if reply.is_abridged && returns_previous {
+            let previous = Box::pin(self.read_again(key, result.previous_digest)).await;
+            result.previous = Some(previous.ok_or_else(|| Failure::reply_lost(true))?);
+        }
 
         self.record_hidden(result.previous.as_ref());
         Ok((result.outcome.ok_or_else(unexpected_reply)??, result.previous))
+    }
+
+    /// A value that was too large to survive a failover, if the key still has it, as it does after GETEX.
+    async fn read_again(&self, key: &Bytes, digest: Option<u64>) -> Option<Found> {
+        let digest = digest?;
+        self.peek(key, Part::Whole).await.ok()?.filter(|found| found.string_digest() == Some(digest))
     }
 }
 
@@ -65,4 +76,29 @@ fn is_too_large(error: &OperationError) -> bool {
 /// A removal may name more members than fit a transaction. A block sends only those that exist.
 fn needs_block(error: &OperationError, operation: &Operation) -> bool {
     *error == OperationError::OlderProposer || (is_too_large(error) && operation.removed_names().is_some())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::message::operation::{Action, Conditional, Returns};
+    use crate::message::{Condition, Expiry, KeyResult, PlainReply, TransactionOutcome, Value};
+    use crate::ops::redis::Policy;
+    use crate::ops::redis::response::Response;
+    use crate::ops::testing::{backend, found, run};
+
+    #[test]
+    fn a_value_that_a_failover_has_lost_is_returned_only_if_the_key_still_has_it() {
+        let string = |text: &'static str| Found { value: Some(Value::Bytes(text.into())), ..found("", 0) };
+        let previous_digest = string("old").string_digest();
+        let results = vec![KeyResult { outcome: Some(Ok(Outcome::Stored)), previous_digest, ..KeyResult::default() }];
+        let abridged = TransactionOutcome { results, failed_condition: None, fencing_token: 1, is_abridged: true };
+
+        for (current, expected) in [("old", Ok(Response::Bulk("old".into()))), ("new", Err(Failure::reply_lost(true).into()))] {
+            let db =
+                Database::with_policy(backend([PlainReply::Found(string(current))], [Ok(abridged.clone())]), Policy::default());
+            let getex = Conditional::new([Condition::Present], Action::Expire(Expiry::Never), Returns::Previous);
+            assert_eq!(run(db.run(&"k".into(), getex.into())), expected);
+        }
+    }
 }

@@ -59,6 +59,7 @@ fn outcome() -> TransactionOutcome {
         receipt: Some(receipt),
         number: Some(-1),
         outcome: None,
+        previous_digest: None,
     };
     TransactionOutcome { results: vec![result], failed_condition: None, fencing_token: 11, is_abridged: false }
 }
