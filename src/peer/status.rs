@@ -161,6 +161,11 @@ impl Peer {
             .count()
     }
 
+    /// The number of partitions of which this peer cannot reach a majority of the owners; `None` outside a cluster.
+    pub(crate) fn partitions_without_majority(&self) -> Option<usize> {
+        Some(self.topology()?.partitions_without_majority(|member| self.env.cluster.is_live(member)))
+    }
+
     /// The measured round trips to the members that respond.
     pub(crate) fn round_trips(&self) -> RoundTrips {
         let cluster = &self.env.cluster;

@@ -211,7 +211,7 @@ fn warn_if_uncertified(access: &Access, http_address: Option<&str>) {
     }
 }
 
-/// Starts the HTTP and RESP frontends.
+/// Starts the frontends. Their first clients wait in the listen backlog until the peer has the links to serve them.
 fn start_frontends(
     driver: &SharedDriver,
     frontends: Vec<(ReservedPort, Gateway)>,
@@ -222,7 +222,16 @@ fn start_frontends(
         let name = gateway.name;
         let address = reserved.address.clone();
         let client = driver.borrow_mut().frontends.register(name);
-        frontend_tasks.push(spawn_local((gateway.serve)(reserved.listen()?, client, connections_max)));
+        let serving = (gateway.serve)(reserved.listen()?, client.clone(), connections_max);
+
+        let driver = driver.clone();
+        frontend_tasks.push(spawn_local(async move {
+            tokio::select! {
+                () = wait_until(|| !driver.borrow().awaits_majorities()) => {}
+                () = client.stopping() => {}
+            }
+            serving.await;
+        }));
         tracing::info!(door = name, %address, "open");
     }
     Ok(frontend_tasks)

@@ -3,11 +3,14 @@
 use super::last_reply;
 use super::metered::{Metered, clients, sorted_integers};
 use crate::harness::stalls::StallWatch;
-use crate::harness::{Peer, assert_contains, until};
+use crate::harness::{Cluster, Frontend, Peer, assert_contains, until};
+use crate::resp_client::{Redis, encoded};
 use rustix::process::Signal;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 use tokio::sync::watch;
+use tokio::time::sleep;
 
 const RESTARTS: usize = 2;
 const TRANSACTIONS: [&str; 2] = ["HINCRBY {n}hash n 1", "MULTI; HINCRBY {n}hash n 1; EXPIRE {n}hash 9000; EXEC"];
@@ -98,4 +101,26 @@ async fn transactions_run_once_when_their_proposer_freezes_or_is_killed() {
     counts.extend(count_around(&mut peers, victim, &TRANSACTIONS, async |peer| peer.signal(Signal::CONT)).await);
     counts.extend(count_around(&mut peers, victim, &TRANSACTIONS, async |peer| peer.kill().await).await);
     assert_consecutive(&counts);
+}
+
+#[tokio::test]
+async fn a_command_at_a_restarted_peer_waits_for_its_first_links() {
+    /// After this time a peer no longer waits.
+    const STARTUP: Duration = Duration::from_secs(2);
+    let mut cluster = Cluster::new("resp-first-links", 3).serving(&[Frontend::Resp]).form().await;
+    assert_eq!(Redis::connect(cluster.peers[0].resp()).await.call("SET k v").await, "+OK");
+    assert!(cluster.peers[2].stop().await.success());
+    cluster.peers[0].signal(Signal::STOP);
+    cluster.peers[1].signal(Signal::STOP);
+
+    let started = Instant::now();
+    cluster.peers[2].start().await;
+    let mut redis = Redis::connect(cluster.peers[2].resp()).await;
+    redis.send(&encoded(&["GET", "k"])).await;
+    sleep(STARTUP / 20).await;
+
+    // One link makes a majority.
+    cluster.peers[0].signal(Signal::CONT);
+    let reply = redis.next().await.expect("a reply");
+    assert!(reply == "v" || started.elapsed() >= STARTUP, "{reply}");
 }

@@ -287,6 +287,11 @@ impl Driver {
         self.next_link < others && self.clock.now().monotonic_ms < limits::STARTUP_LINKS_MS
     }
 
+    /// True while it [is starting](Self::is_starting), and would refuse requests for lack of those links.
+    pub(super) fn awaits_majorities(&self) -> bool {
+        self.is_starting() && self.peer.partitions_without_majority().is_some_and(|count| count > 0)
+    }
+
     /// This peer's metrics, as OpenMetrics text.
     pub(super) fn metrics(&mut self) -> String {
         let now = self.clock.now();

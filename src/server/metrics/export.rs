@@ -22,7 +22,6 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Registry, Unit};
-use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -149,9 +148,7 @@ pub(in crate::server) fn render(
     let report = peer.ring_report();
     ring(&mut scrape, &report, &names);
     // A peer without a cluster must not report 0: the alert takes the lowest value of all peers.
-    if let Some(topology) = peer.topology() {
-        let live: BTreeSet<MemberId> = report.members.iter().filter(|seen| seen.is_live).map(|seen| seen.member.member).collect();
-        let count = topology.partitions_without_majority(|member| live.contains(&member));
+    if let Some(count) = peer.partitions_without_majority() {
         scrape.gauge("partitions_without_majority", "Partitions of which this peer cannot reach a majority of the owners", count);
     }
 
