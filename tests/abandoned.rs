@@ -11,7 +11,7 @@ use rustix::process::Signal;
 use std::io::Write;
 use std::net::{Shutdown, TcpStream};
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 const CLIENT_TIMEOUT: Duration = Duration::from_millis(600);
 
@@ -82,6 +82,29 @@ async fn a_peer_that_wakes_runs_no_redis_write_whose_client_has_closed() {
         assert_eq!(next.call(&format!("GET {key}")).await, "new", "{key}");
     }
     assert_eq!(next.call("GET awaited").await, "kept");
+}
+
+#[tokio::test]
+async fn a_peer_that_waits_for_its_first_links_runs_no_write_whose_client_has_closed() {
+    const KEYS: usize = 20;
+    let mut cluster = Cluster::new("abandoned-startup", 3).serving(&[Frontend::Resp]).form().await;
+    let addresses = cluster.resp_addresses();
+    assert!(cluster.peers[0].stop().await.success());
+    cluster.peers[1].signal(Signal::STOP);
+    cluster.peers[2].signal(Signal::STOP);
+    cluster.peers[0].start().await;
+
+    let mut impatient = Redis::connect(&addresses[0]).await;
+    impatient.send(&pipeline((0..KEYS).map(|number| format!("SET k{number} old")))).await;
+    impatient.finish().await;
+    sleep(CLIENT_TIMEOUT).await;
+    cluster.peers[1].signal(Signal::CONT);
+    cluster.peers[2].signal(Signal::CONT);
+
+    for _ in 0..KEYS {
+        let reply = impatient.next().await.expect("a reply");
+        assert!(reply.starts_with("-UNAVAILABLE "), "{reply}");
+    }
 }
 
 #[tokio::test]

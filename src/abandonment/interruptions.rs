@@ -49,11 +49,16 @@ impl Interruptions {
     #[inline]
     pub fn observe(&self, now_ms: u64) {
         // The pause is recorded first, or another thread could see neither the gap nor the pause.
-        let last_ms = self.now_ms();
-        if now_ms >= last_ms + HOLD_UP_MS {
-            self.record_pause(last_ms, now_ms);
-        }
+        self.record_gap(self.now_ms(), now_ms);
         self.now_ms.fetch_max(now_ms, SeqCst);
+    }
+
+    /// Records a time in which clients were not served. It counts as a pause if it is long enough to hold up a write.
+    #[inline]
+    pub(crate) fn record_gap(&self, began_ms: u64, now_ms: u64) {
+        if now_ms >= began_ms + HOLD_UP_MS {
+            self.record_pause(began_ms, now_ms);
+        }
     }
 
     /// Records a time in which the peer did not run.

@@ -13,7 +13,7 @@ use super::handshake::Credentials;
 use super::lifecycle::Lifecycle;
 use super::links::maintain_links;
 use super::listener::{ReservedPort, accept_loop, reserve, reserve_frontend};
-use super::local_client::Gateway;
+use super::local_client::{Gateway, LocalClient};
 use super::metrics::RequestMetrics;
 use super::objects::{Objects, collect_garbage};
 use super::port::Port;
@@ -226,15 +226,28 @@ fn start_frontends(
 
         let driver = driver.clone();
         frontend_tasks.push(spawn_local(async move {
-            tokio::select! {
-                () = wait_until(|| !driver.borrow().awaits_majorities()) => {}
-                () = client.stopping() => {}
-            }
+            wait_for_first_links(&driver, &client).await;
             serving.await;
         }));
         tracing::info!(door = name, %address, "open");
     }
     Ok(frontend_tasks)
+}
+
+async fn wait_for_first_links(driver: &SharedDriver, client: &LocalClient) {
+    if !driver.borrow().awaits_majorities() {
+        return;
+    }
+
+    let now_ms = || driver.borrow().clock.now().monotonic_ms;
+    let began_ms = now_ms();
+    tokio::select! {
+        () = wait_until(|| !driver.borrow().awaits_majorities()) => {}
+        () = client.stopping() => {}
+    }
+
+    // A client in the backlog may have timed out meanwhile, and written at another peer.
+    driver.borrow().peer.interruptions().record_gap(began_ms, now_ms());
 }
 
 /// Opens the data directory. Blocking is fine, because nothing is served yet.
