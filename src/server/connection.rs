@@ -7,6 +7,7 @@ use crate::transport::Writer;
 use crate::wire::{BatchRecord, OpenBatch};
 use bytes::{Buf, Bytes, BytesMut};
 use std::cell::{Cell, Ref, RefCell};
+use std::collections::VecDeque;
 use std::io::ErrorKind;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -49,6 +50,27 @@ impl BufferBudget {
     }
 }
 
+/// The front of a long send queue, in pieces. One buffer would be copied whenever it grows, and so take twice the memory.
+#[derive(Default)]
+struct Pieces {
+    buffers: VecDeque<BytesMut>,
+    bytes: usize,
+}
+
+impl Pieces {
+    fn push(&mut self, buffer: BytesMut) {
+        self.bytes += buffer.len();
+        self.buffers.push_back(buffer);
+    }
+
+    /// Removes bytes from the first piece.
+    fn advance(&mut self, bytes: usize) {
+        self.bytes -= bytes;
+        self.buffers[0].advance(bytes);
+        self.buffers.pop_front_if(|buffer| buffer.is_empty());
+    }
+}
+
 /// The write half of a connection. Shared by its reader task, the driver and the flusher, which all run on one thread.
 pub(super) struct Connection {
     /// Remote `HOST:PORT`, for logs.
@@ -56,6 +78,8 @@ pub(super) struct Connection {
     socket: Arc<Writer>,
     /// Encoded frames that wait for the flusher.
     queue: RefCell<BytesMut>,
+    /// The frames that precede those.
+    earlier: RefCell<Pieces>,
     /// The batch frame at the end of the queue, until any of the queue is written.
     batch: Cell<OpenBatch>,
     /// Only links use it, so it does not count towards `budget`.
@@ -85,6 +109,7 @@ impl Connection {
             socket: Arc::new(socket),
             batch: Cell::default(),
             queue: RefCell::default(),
+            earlier: RefCell::default(),
             bulk: RefCell::default(),
             last_burst: Cell::new(None),
             budget,
@@ -113,7 +138,13 @@ impl Connection {
         if self.closed.get() {
             return false;
         }
+
         let mut queue = self.queue.borrow_mut();
+        if queue.len() >= PIECE_BYTES {
+            self.earlier.borrow_mut().push(std::mem::take(&mut queue));
+            self.batch.take();
+        }
+
         let before = queue.len();
         encode(&mut queue);
         self.budget.add(queue.len() - before);
@@ -141,12 +172,12 @@ impl Connection {
     }
 
     pub(super) fn queued_bytes(&self) -> usize {
-        self.queue.borrow().len() + self.bulk.borrow().bytes()
+        self.urgent_bytes() + self.bulk.borrow().bytes()
     }
 
     /// The part of the queued bytes that a new frame would not overtake.
     pub(super) fn urgent_bytes(&self) -> usize {
-        self.queue.borrow().len()
+        self.earlier.borrow().bytes + self.queue.borrow().len()
     }
 
     /// All that the socket has taken from the queue so far.
@@ -181,18 +212,25 @@ impl Connection {
             self.last_burst.set(self.last_burst.get().map(|_| Instant::now()));
         }
 
+        let mut earlier = self.earlier.borrow_mut();
         let mut bulk = self.bulk.borrow_mut();
         loop {
             let before = queue.len();
             bulk.refill(&mut queue);
             self.budget.add(queue.len() - before);
-            if queue.is_empty() {
+
+            let next = earlier.buffers.front().unwrap_or(&queue);
+            if next.is_empty() {
                 break;
             }
 
-            match self.socket.try_write(&queue) {
+            match self.socket.try_write(next) {
                 Ok(written) => {
-                    queue.advance(written);
+                    if earlier.bytes > 0 {
+                        earlier.advance(written);
+                    } else {
+                        queue.advance(written);
+                    }
                     self.written_bytes.update(|bytes| bytes + written as u64);
                     bulk.on_written(written);
                     self.budget.subtract(written);
@@ -200,7 +238,7 @@ impl Connection {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return false,
                 Err(error) => {
                     tracing::debug!(address = %self.address, %error, "write to a connection failed");
-                    drop((queue, bulk));
+                    drop((queue, earlier, bulk));
                     self.close();
                     return true;
                 }
@@ -217,8 +255,9 @@ impl Connection {
     /// Closes the connection. Its reader task then exits and deregisters it from the driver.
     pub(super) fn close(&self) {
         self.closed.set(true);
-        let unsent = std::mem::take(&mut *self.queue.borrow_mut());
-        self.budget.subtract(unsent.len());
+        self.budget.subtract(self.urgent_bytes());
+        self.queue.take();
+        self.earlier.take();
         self.bulk.take();
         self.wake.notify_one();
     }
@@ -271,6 +310,8 @@ pub(super) fn queue_for_all<'a>(
     }
 }
 
+/// From this length, the queue goes on in a new buffer.
+const PIECE_BYTES: usize = 2 << 20;
 /// A queue with a larger capacity is freed once it is empty.
 const RETAINED_BYTES_MAX: usize = 1 << 20;
 /// How long a link keeps such a queue for another burst.
@@ -315,6 +356,7 @@ async fn drain(connection: Rc<Connection>) {
 mod tests {
     use super::*;
     use crate::transport::Socket;
+    use tokio::io::AsyncReadExt;
     use tokio::net::{TcpListener, TcpStream};
 
     async fn connection(listener: &TcpListener) -> Rc<Connection> {
@@ -322,6 +364,29 @@ mod tests {
         let (socket, accepted) = tokio::join!(TcpStream::connect(address), listener.accept());
         accepted.expect("accept succeeds");
         Connection::new(address.to_string(), Socket::plaintext(socket.expect("connect succeeds")).writer, BufferBudget::default())
+    }
+
+    #[tokio::test]
+    async fn a_long_queue_is_held_in_pieces_and_arrives_in_order() {
+        const FRAME_BYTES: usize = 900_000;
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (socket, accepted) = tokio::join!(TcpStream::connect(listener.local_addr().unwrap()), listener.accept());
+        let budget = BufferBudget::default();
+        let connection = Connection::new(String::new(), Socket::plaintext(socket.unwrap()).writer, budget.clone());
+
+        let frames = Vec::from_iter((0..20).map(|number| vec![number; FRAME_BYTES]));
+        for frame in &frames {
+            connection.queue(|out| out.extend_from_slice(frame));
+            assert!(connection.queue.borrow().len() < PIECE_BYTES + FRAME_BYTES);
+        }
+        let expected = frames.concat();
+        assert_eq!([connection.queued_bytes(), budget.bytes()], [expected.len(); 2]);
+
+        let (mut remote, _) = accepted.unwrap();
+        let mut received = vec![0; expected.len()];
+        let ((), read) = tokio::join!(drain(connection.clone()), remote.read_exact(&mut received));
+        assert!(read.is_ok() && received == expected);
+        assert_eq!([connection.queued_bytes(), budget.bytes()], [0; 2]);
     }
 
     #[tokio::test]

@@ -2,6 +2,7 @@
 
 use crate::harness::budget::Budget;
 use crate::resp_client::{Redis, encoded};
+use futures_util::FutureExt;
 use futures_util::future::join_all;
 use rustix::process::Signal;
 use std::time::Duration;
@@ -215,6 +216,22 @@ async fn large_reads_from_several_owners_stay_within_the_memory_also_while_one_i
 
     budget.cluster.peers[4].signal(Signal::STOP);
     budget.run(assert_pipelines(budget.cluster.peers[0].resp(), 24, &reads)).await;
+}
+
+#[tokio::test]
+async fn large_writes_stay_within_the_memory_while_a_peer_is_frozen() {
+    const KEYS: usize = 20;
+    let mut budget = Budget::form_with_memory("resp-large-frozen", 3, 128 << 20, &["--sync", "never"]).await;
+    let value = "y".repeat(900_000);
+
+    let write_all = async |mut redis: Redis| {
+        for number in 0..KEYS {
+            assert_eq!(redis.call_args(&["SET", &format!("k{number}"), &value]).await, "+OK");
+        }
+    };
+    budget.cluster.peers[2].signal(Signal::STOP);
+    let clients = join_all((0..12).map(|_| budget.redis())).await;
+    budget.run(join_all(clients.into_iter().map(write_all)).map(drop)).await;
 }
 
 #[tokio::test]
