@@ -27,6 +27,9 @@ pub const RESP_IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
 pub const RESP_CONCURRENT_KEYS: usize = 64;
 /// Maximum size of an MGET or KEYS response, in bytes. Responses are buffered whole.
 pub const RESP_RESPONSE_BYTES_MAX: usize = 64 << 20;
+/// A client is disconnected if it takes nothing of a reply for this long (milliseconds), while that exceeds the buffer budget and
+/// others wait for its memory. Above a retransmission or a pause for garbage collection, and below the timeouts of those that wait.
+pub(crate) const RESP_OVERDRAFT_STALL_MS: u64 = 2_000;
 /// Maximum length of a glob pattern, in bytes. Fits the longest key with every byte escaped.
 pub(crate) const RESP_PATTERN_BYTES_MAX: usize = 4 * super::KEY_BYTES_MAX;
 /// Bytes of values that one command of a MULTI block may read, counting repeated keys and paths each time. It runs without yielding.

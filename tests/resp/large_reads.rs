@@ -8,7 +8,7 @@ use rustix::process::Signal;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{interval, sleep, timeout};
 
 const MEMBERS: usize = 30_000;
 const PIPELINE: usize = 128;
@@ -283,6 +283,54 @@ async fn a_client_that_takes_no_reply_holds_up_no_smaller_mget_or_block() {
 const LONG_BLOCK_VALUES: usize = 20;
 
 #[tokio::test]
+async fn a_client_that_takes_no_reply_is_disconnected_if_another_needs_the_memory() {
+    let budget = Budget::form("resp-large-displaced", 1, &[]).await;
+    let peer = &budget.cluster.peers[0];
+    let (keys, value) = store_strings(&budget, 1).await;
+    let mut stuck = leave_reply_unread(&budget, &keys[0]).await;
+
+    let reads = std::iter::repeat_n(format!("GET {}", keys[0]), LONG_BLOCK_VALUES);
+    budget.run(assert_pipelines(peer.resp(), 1, &block(reads, &encoded(&[value.as_str(); LONG_BLOCK_VALUES])))).await;
+
+    assert!(stuck.read_to_end(&mut Vec::new()).await.unwrap() < UNREAD_VALUES * value.len());
+    assert!(peer.stderr().contains("closed a Redis client that held up others"), "it has only timed out");
+}
+
+#[tokio::test]
+async fn a_slow_client_keeps_its_reply_although_another_needs_the_memory() {
+    let budget = Budget::form("resp-large-slow", 1, &[]).await;
+    let (keys, value) = store_strings(&budget, 1).await;
+    let mut slow = leave_reply_unread(&budget, &keys[0]).await;
+
+    let read = async {
+        // At 400 kB a second, for twice as long as a client may read nothing.
+        const PIECE_BYTES: usize = 20_000;
+        const SLOW_BYTES: usize = 80 * PIECE_BYTES;
+        let expected = encoded(&[value.as_str(); UNREAD_VALUES]);
+        let mut reply = vec![0; expected.len()];
+        let mut ticks = interval(Duration::from_millis(50));
+        for piece in reply[..SLOW_BYTES].chunks_mut(PIECE_BYTES) {
+            ticks.tick().await;
+            slow.read_exact(piece).await.unwrap();
+        }
+        slow.read_exact(&mut reply[SLOW_BYTES..]).await.unwrap();
+        assert!(reply == expected);
+    };
+
+    let values = encoded(&[value.as_str(); LONG_BLOCK_VALUES]);
+    let waiting = block(std::iter::repeat_n(format!("GET {}", keys[0]), LONG_BLOCK_VALUES), &values);
+    tokio::join!(read, assert_pipelines(budget.cluster.peers[0].resp(), 1, &waiting));
+}
+
+/// Takes at most 10 MB of replies a second.
+async fn read_slowly(mut stream: TcpStream) {
+    let mut piece = vec![0; 200_000];
+    while stream.read_exact(&mut piece).await.is_ok() {
+        sleep(Duration::from_millis(20)).await;
+    }
+}
+
+#[tokio::test]
 async fn a_block_that_waits_for_room_does_not_run_once_its_client_has_given_up() {
     const CLIENT_TIMEOUT: Duration = Duration::from_secs(1);
     let budget = Budget::form("resp-large-abandoned", 1, &[]).await;
@@ -294,13 +342,13 @@ async fn a_block_that_waits_for_room_does_not_run_once_its_client_has_given_up()
     for command in std::iter::repeat_n("GET {a}large", LONG_BLOCK_VALUES).chain(["SET {a}k old"]) {
         assert_eq!(impatient.call(command).await, "+QUEUED");
     }
-    let stuck = leave_reply_unread(&budget, "{a}large").await;
+    let slow = tokio::spawn(read_slowly(leave_reply_unread(&budget, "{a}large").await));
     impatient.send(&encoded(&["EXEC"])).await;
     assert!(timeout(CLIENT_TIMEOUT, impatient.next()).await.is_err(), "the block did not have to wait");
     impatient.finish().await;
 
     assert_eq!(redis.call("SET {a}k new").await, "+OK");
-    drop(stuck);
+    slow.abort();
     let reply = impatient.next().await.expect("a reply");
     assert!(reply.starts_with("-UNAVAILABLE "), "{reply:.100}");
     assert_eq!(redis.call("GET {a}k").await, "new");

@@ -84,6 +84,8 @@ enum Event {
     Switched(Vec<Bytes>),
     /// Shutdown has begun, or the peer sends its clients elsewhere.
     Stopping,
+    /// Another connection waits for the memory that this one's blocked reply takes.
+    OverdraftWanted,
     /// A timer has expired.
     Timeout,
 }
@@ -201,6 +203,7 @@ impl Connection {
             self.scripts.set_output(self.output());
             let takes_messages = self.takes_messages();
             let follows_switches = takes_messages && self.session.subscriptions.follows_switches();
+            let blocks_overdraft = self.blocked_since.is_some() && self.session.large_reads.is_sending_overdraft();
             let event = tokio::select! {
                 biased;
                 () = poll_fn(|context| poll_response(&mut self.queue, can_buffer && !is_streaming, context)),
@@ -214,6 +217,7 @@ impl Connection {
                 () = self.session.expulsion.as_mut() => return Ok(()),
                 payloads = self.session.sentinel.next_switch(), if follows_switches => Event::Switched(payloads),
                 ready = poll_fn(|context| self.session.subscriptions.poll(takes_messages, context)) => Event::Published(ready),
+                () = async { shared.overdraft_wanted.notified().await }, if blocks_overdraft => Event::OverdraftWanted,
                 () = async { sleep_until(deadline.unwrap_or_else(Instant::now)).await }, if deadline.is_some() => Event::Timeout,
             };
 
@@ -264,6 +268,12 @@ impl Connection {
                 Event::Stopping => {
                     self.queue_messages();
                     self.closing = true;
+                }
+                Event::OverdraftWanted => {
+                    if has_expired(self.blocked_since, limits::RESP_OVERDRAFT_STALL_MS) {
+                        tracing::warn!(address = %self.session.info.address, "closed a Redis client that held up others");
+                        return Ok(());
+                    }
                 }
                 Event::Timeout
                     if lacks_memory && self.rejected.is_none() && has_expired(self.blocked_since, limits::DRAIN_DEADLINE_MS) =>
@@ -535,8 +545,10 @@ impl Connection {
                 continue;
             }
 
-            if response.has_object() {
+            if response.has_object() || self.session.large_reads.is_sending_overdraft() {
                 limit_unsent(self.socket.tcp());
+            }
+            if response.has_object() {
                 self.streamed = StreamedReply::start(response, protocol, &mut self.out);
             } else {
                 response.write_chunked(protocol, &mut self.out);

@@ -14,7 +14,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 
 /// The state of all threads.
 pub(super) struct Shared {
@@ -39,6 +39,8 @@ pub(super) struct Shared {
     pub(super) reply_overdraft: Arc<Semaphore>,
     /// Has a permit for each byte of a further budget, for the replies of blocks. Their size is known in advance.
     pub(super) block_overdraft: Arc<Semaphore>,
+    /// Notified repeatedly while a reply waits for either of those.
+    pub(super) overdraft_wanted: Notify,
     last_http_warning: Mutex<Option<Instant>>,
     last_client_id: AtomicI64,
 }
@@ -109,6 +111,7 @@ impl Shared {
             overdraft: AtomicI64::new(0),
             reply_overdraft: Arc::new(Semaphore::new(1)),
             block_overdraft: Arc::new(Semaphore::new(budget.min(Semaphore::MAX_PERMITS))),
+            overdraft_wanted: Notify::new(),
             last_http_warning: Mutex::new(None),
             last_client_id: AtomicI64::new(0),
         })

@@ -98,6 +98,12 @@ impl LargeReads {
         }
     }
 
+    /// True if other connections may have to wait until the client has taken the reply that is being sent.
+    #[inline]
+    pub(super) fn is_sending_overdraft(&self) -> bool {
+        self.is_sending.load(Relaxed) && lock(&self.overdraft).is_some()
+    }
+
     fn has_room_ahead(&self, bytes: usize) -> bool {
         self.reserved_bytes.load(Relaxed) + bytes <= REPLY_WINDOW_BYTES && bytes <= self.shared.spare_bytes()
     }
@@ -136,6 +142,7 @@ impl LargeReads {
         }
         if overdraft.is_none() {
             self.watch.on_lack_of_memory();
+            self.shared.overdraft_wanted.notify_waiters();
         }
         overdraft.is_some()
     }

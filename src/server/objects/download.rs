@@ -78,7 +78,7 @@ impl DownloadWatch {
     }
 }
 
-/// Prepares a socket for downloads. By default Linux buffers megabytes and accepts more only once a third has been sent, which
+/// Prepares a socket for a long reply. By default Linux buffers megabytes and accepts more only once a third has been sent, which
 /// makes a slow client look stalled.
 pub fn limit_unsent(socket: &TcpStream) {
     #[cfg(target_os = "linux")]
