@@ -5,6 +5,7 @@
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> std::process::ExitCode {
+    henge::unstable::shorten_purge_delay();
     #[cfg(henge_broken)]
     enable_mutant_from_env();
     std::process::ExitCode::from(henge::cli::main())

@@ -1,7 +1,9 @@
-//! Internals for the simulator. They may change in any release.
+//! Internals for the simulator and the binary. They may change in any release.
 
 pub use crate::abandonment::{ConnectionWatch, Interruptions, Requester, SharedRequester};
 pub use crate::auth::text_file::normalize as normalize_text_file;
+#[cfg(feature = "cli")]
+pub use crate::cli::allocator::shorten_purge_delay;
 pub use crate::consensus::receipts::reencode_receipts;
 pub use crate::message::channel::{
     ChannelCall, ChannelEnvelope, ChannelMessage, ChannelReply, Delivery, Published, SubscriberId, Topic,

@@ -48,19 +48,6 @@ pub struct Args {
     stop_at_eof: bool,
 }
 
-/// Turns transparent huge pages off for a small `--memory`. The allocator asks for them, and those that are partly used keep some
-/// 25 MiB resident that no account shows.
-#[cfg(target_os = "linux")]
-fn choose_page_size(memory_bytes: usize) {
-    const HUGE_PAGES_MEMORY_BYTES_MIN: usize = 512 << 20;
-
-    if memory_bytes < HUGE_PAGES_MEMORY_BYTES_MIN
-        && let Err(error) = rustix::thread::disable_transparent_huge_pages(true)
-    {
-        tracing::debug!(%error, "cannot turn huge pages off");
-    }
-}
-
 /// Runs one peer until SIGTERM or Ctrl-C.
 pub async fn run(args: Args, matches: &ArgMatches, global: &GlobalArgs) -> Result<(), Exit> {
     check_recovery_flags(&args, matches)?;
@@ -93,7 +80,7 @@ pub async fn run(args: Args, matches: &ArgMatches, global: &GlobalArgs) -> Resul
         );
     }
     #[cfg(target_os = "linux")]
-    choose_page_size(config.memory_bytes);
+    super::allocator::choose_page_size(config.memory_bytes);
 
     config.stop_at_eof = args.stop_at_eof;
     if !is_restart() {
