@@ -21,18 +21,27 @@ pub(crate) struct Current<'a> {
 
 impl<'a> Current<'a> {
     pub fn at(entry: &'a Entry, path: &Path, wall_ms: u64, last_writer_wins: bool) -> Current<'a> {
-        let render = |lww| render_with(entry, path, wall_ms, lww, ExpiryOf::WholeValue);
+        let mut current = Current { last_writer_wins, ..Current::of_winners(entry, path, wall_ms) };
+
         // An element that only an older sibling array has still exists, and has a tag. So does the sibling of an expired winner,
         // unless the client sees only winners.
         let has_losers = !(last_writer_wins && path.is_root());
+        if has_losers && !current.exists() {
+            current.rendered = render_with(entry, path, wall_ms, false, ExpiryOf::WholeValue);
+        }
+        current
+    }
+
+    /// The value as GET shows it, to which no losing sibling adds a path.
+    pub(super) fn of_winners(entry: &'a Entry, path: &Path, wall_ms: u64) -> Current<'a> {
         Current {
-            rendered: render(true).or_else(|| has_losers.then(|| render(false))?),
+            rendered: render_with(entry, path, wall_ms, true, ExpiryOf::WholeValue),
             entry,
             objects: OnceCell::new(),
             etags: Default::default(),
             digest: OnceCell::new(),
             wall_ms,
-            last_writer_wins,
+            last_writer_wins: true,
         }
     }
 

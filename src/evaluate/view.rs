@@ -69,7 +69,7 @@ impl<'a> KeyView<'a> {
     /// The value at a path.
     pub(super) fn at(&self, path: &Path) -> Result<Current<'a>, OperationError> {
         let Source::Versions(entry) = self.source else { return Err(OperationError::NeedsTransaction) };
-        Ok(Current::at(entry, path, self.wall_ms, true))
+        Ok(Current::of_winners(entry, path, self.wall_ms))
     }
 
     /// The value of a string.

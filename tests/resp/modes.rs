@@ -1,7 +1,9 @@
 //! A command means the same alone, in a block, in a script and on a linearizable key.
 
-use crate::harness::{Cluster, Frontend};
+use crate::harness::{Cluster, Frontend, bytes, json, put};
 use crate::resp_client::Redis;
+use henge::message::Put;
+use serde_json::json;
 
 /// Each creates one kind of value. In all commands, `#` stands for the key.
 const VALUES: &[&str] = &[
@@ -119,6 +121,38 @@ async fn every_command_has_one_reply_and_one_effect_in_all_modes() {
         }
     }
     assert!(differences.is_empty(), "{}", differences.join("\n"));
+}
+
+#[tokio::test]
+async fn a_write_does_not_see_the_sibling_that_get_hides() {
+    let cluster = Cluster::new("resp-modes-siblings", 1).serving(&[Frontend::Resp]).form().await;
+    let client = cluster.client().await;
+    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
+
+    let objects = [json!({"b": {"c": 1}}), json!({"b": "3"})];
+    let array_and_hash = [json!([1, 2]), json!({"a": "1"})];
+    let cases = [
+        (&objects, "JSON.DEL # $.b.c", ":0", r#"{"b":"3"}"#),
+        (&objects, "JSON.SET # $.b.c 3 XX", "nil", r#"{"b":"3"}"#),
+        (&array_and_hash, "HSETNX # 0 5", ":1", r#"{"0":"5","a":"1"}"#),
+        (&array_and_hash, "HINCRBYFLOAT # 0 0.5", "0.5", r#"{"0":"0.5","a":"1"}"#),
+    ];
+    for (index, (siblings, command, reply, value)) in cases.into_iter().enumerate() {
+        for (mode, lines, reply) in [
+            (Mode::Alone, command.to_string(), reply.to_string()),
+            (Mode::Block, format!("MULTI; {command}; EXEC"), format!("[{reply}]")),
+        ] {
+            let key = format!("{mode:?}{index}");
+            let context = client.put(put(&key, bytes(b"first"))).await.unwrap().context;
+            for sibling in siblings {
+                client.put(Put { context: context.clone(), ..put(&key, json(sibling)) }).await.unwrap();
+            }
+
+            let pipeline = Vec::from_iter(format!("{lines}; GET #").replace('#', &key).split("; ").map(String::from));
+            let replies = redis.pipeline(&pipeline).await;
+            assert_eq!(replies[replies.len() - 2..], [reply.as_str(), value], "{command} as {mode:?}");
+        }
+    }
 }
 
 async fn assert_all_commands_are_listed(redis: &mut Redis) {
