@@ -40,6 +40,12 @@ async fn a_large_hash_is_not_rewritten_in_a_block() {
 }
 
 #[tokio::test]
+async fn a_large_hash_is_not_rewritten_in_a_block_that_changes_its_ttl_twice() {
+    let block = ["MULTI", "HSET h 0-0 v", "EXPIRE h 900", "HSET h 0-1 v", "EXPIRE h 901", "EXEC"];
+    assert_log_stays_small("resp-expiry-cost-twice", &large_hash(), &block, "[:0 :1 :0 :1]").await;
+}
+
+#[tokio::test]
 async fn a_large_string_is_not_rewritten() {
     let setup = [format!("SET s {}", "x".repeat(500_000))];
     assert_log_stays_small("resp-expiry-cost-string", &setup, &["EXPIRE s 900"], ":1").await;

@@ -45,6 +45,8 @@ pub(crate) struct Changes {
     pub dots: u32,
     /// The size of the deltas and results.
     bytes: usize,
+    /// While a transaction runs, the positions of its deltas that include all earlier ones of their key.
+    cumulative: Vec<usize>,
 }
 
 /// Runs transactions one after the other.
@@ -119,7 +121,7 @@ impl<'a> Evaluator<'a> {
         }
 
         // Operations work on copies, so that an error or a false condition discards the writes of the whole transaction.
-        let mut changes = Changes { deltas: Vec::new(), ..self.changes };
+        let mut changes = Changes { deltas: Vec::new(), cumulative: Vec::new(), ..self.changes };
         let mut results = Vec::with_capacity(transaction.operations.len());
         let searched_before = self.searched_bytes;
         for operation in &transaction.operations {

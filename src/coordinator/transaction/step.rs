@@ -191,20 +191,32 @@ impl Evaluator<'_> {
         let plan = draft.into_plan(key.clone(), first, time, expires_at);
         if !plan.dots.is_empty() || !plan.covered.is_empty() {
             entry.merge(unpack(&plan.entry).expect("a locally packed entry is valid"));
-            let delta = if omits_values { self.with_earlier_deltas(key, &plan.entry, changes) } else { plan.entry };
-            changes.push(key, delta)?;
+            if omits_values {
+                self.push_with_earlier_deltas(key, &plan.entry, changes)?;
+            } else {
+                changes.push(key, plan.entry)?;
+            }
         }
         Ok(Written { acks: Acks::new(), stood_in: Vec::new(), dots: plan.dots, covered: plan.covered, shown: plan.shown })
     }
 
     /// Adds the round's earlier changes of a key to its deadline. A replica may miss their deltas and still get this one.
-    fn with_earlier_deltas(&self, key: &Bytes, deadline: &Bytes, changes: &Changes) -> Bytes {
+    fn push_with_earlier_deltas(&self, key: &Bytes, deadline: &Bytes, changes: &mut Changes) -> Result<(), Failure> {
+        // Merging all of a block's earlier deadlines again would take cubic time.
+        let earlier = match changes.cumulative.iter().rfind(|at| changes.deltas[**at].key == *key) {
+            Some(&at) => [&[], &changes.deltas[at..]],
+            None => [&self.changes.deltas[..], &changes.deltas[..]],
+        };
+
         let decode = |packed: &Bytes| unpack(packed).expect("a locally packed entry is valid");
         let mut merged = decode(deadline);
-        for delta in self.changes.deltas.iter().chain(&changes.deltas).filter(|delta| delta.key == *key) {
+        for delta in earlier.into_iter().flatten().filter(|delta| delta.key == *key) {
             merged.merge(decode(&delta.entry));
         }
-        pack(&merged)
+
+        changes.push(key, pack(&merged))?;
+        changes.cumulative.push(changes.deltas.len() - 1);
+        Ok(())
     }
 
     fn receipt(&self, key: &[u8], written: Written, changes: &mut Changes) -> Result<Receipt, Failure> {
