@@ -2,7 +2,7 @@
 
 use crate::broken::mutant;
 use crate::message::{Condition, ETag, Expiry, KeySnapshot, Manifest, ObjectId, ValueType};
-use crate::vclock::{Dot, Entry, ExpiresAt, ExpiryOf, Path, Rendered, Selection, Value, render_with, tagged};
+use crate::vclock::{Dot, Entry, ExpiresAt, ExpiryOf, Path, Rendered, Selection, Value, render_winner, render_with, tagged};
 use bytes::Bytes;
 use std::cell::OnceCell;
 
@@ -21,27 +21,27 @@ pub(crate) struct Current<'a> {
 
 impl<'a> Current<'a> {
     pub fn at(entry: &'a Entry, path: &Path, wall_ms: u64, last_writer_wins: bool) -> Current<'a> {
-        let mut current = Current { last_writer_wins, ..Current::of_winners(entry, path, wall_ms) };
-
+        let render = |lww| render_with(entry, path, wall_ms, lww, ExpiryOf::WholeValue);
         // An element that only an older sibling array has still exists, and has a tag. So does the sibling of an expired winner,
         // unless the client sees only winners.
         let has_losers = !(last_writer_wins && path.is_root());
-        if has_losers && !current.exists() {
-            current.rendered = render_with(entry, path, wall_ms, false, ExpiryOf::WholeValue);
-        }
-        current
+        Current::new(entry, render(true).or_else(|| has_losers.then(|| render(false))?), wall_ms, last_writer_wins)
     }
 
     /// The value as GET shows it, to which no losing sibling adds a path.
     pub(super) fn of_winners(entry: &'a Entry, path: &Path, wall_ms: u64) -> Current<'a> {
+        Current::new(entry, render_winner(entry, path, wall_ms), wall_ms, true)
+    }
+
+    fn new(entry: &'a Entry, rendered: Option<Rendered>, wall_ms: u64, last_writer_wins: bool) -> Current<'a> {
         Current {
-            rendered: render_with(entry, path, wall_ms, true, ExpiryOf::WholeValue),
+            rendered,
             entry,
             objects: OnceCell::new(),
             etags: Default::default(),
             digest: OnceCell::new(),
             wall_ms,
-            last_writer_wins: true,
+            last_writer_wins,
         }
     }
 

@@ -24,6 +24,7 @@ pub use members::Members;
 pub(crate) use merge_patch::set_members;
 pub use merge_patch::{DocumentEdit, PreparedEdit, elements, merge_patch, prepare_edit, remove, set};
 pub(crate) use render::outline::{Contents, KeyType, Outline};
+pub(crate) use render::winner::render_winner;
 pub use render::{Conflict, Rendered, Value, render};
 pub(crate) use render::{ExpiryOf, bytes_text, render_with};
 

@@ -1,6 +1,7 @@
 //! Assembles an entry's live versions into a value and a list of conflicts.
 
 pub(super) mod outline;
+pub(super) mod winner;
 
 use super::json::write_string;
 use super::members::Members;

@@ -1,0 +1,80 @@
+//! The value at a path as the whole value has it under last-writer-wins. A plain render of a path ignores the conflicts above it.
+
+use super::{ExpiryOf, Rendered, candidates, render_with, with_visible};
+use crate::vclock::{DotSet, Entry, Path};
+use std::borrow::Cow;
+
+/// `None` if there is no value at the path, or only a sibling that loses at one of its ancestors.
+pub(crate) fn render_winner(entry: &Entry, at: &Path, now_ms: u64) -> Option<Rendered> {
+    let mut entry = Cow::Borrowed(entry);
+    for ancestor in at.ancestors() {
+        let losers = losers_at(&entry, &ancestor, now_ms)?;
+        if !losers.is_empty() {
+            entry.to_mut().supersede(&losers);
+        }
+    }
+    render_with(&entry, at, now_ms, true, ExpiryOf::WholeValue)
+}
+
+/// The versions that lose a conflict at exactly this path. `None` if it has no value.
+fn losers_at(entry: &Entry, at: &Path, now_ms: u64) -> Option<DotSet> {
+    with_visible(entry, at, now_ms, true, |_, visible, _| {
+        let candidates = candidates(visible, at.as_bytes().len());
+        let newest = candidates.iter().map(|candidate| candidate.newest()).max();
+        let losers = candidates.iter().filter(|candidate| Some(candidate.newest()) != newest);
+        losers.flat_map(|loser| &loser.versions).map(|version| version.dot).collect()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::vclock::version::{Life, Version};
+    use crate::vclock::{Actor, Dot, ExpiresAt, Kind, Timestamp, Value, render};
+    use bytes::Bytes;
+    use rand::rngs::ChaCha8Rng;
+    use rand::{RngExt, SeedableRng};
+
+    const LEAVES: [(&str, Kind, &str); 8] = [
+        ("", Kind::Scalar, "1"),
+        ("", Kind::Array, "[2]"),
+        ("", Kind::EmptyMap, ""),
+        ("0", Kind::Scalar, "3"),
+        ("b", Kind::Scalar, "4"),
+        ("b", Kind::Array, r#"[{"c":5}]"#),
+        ("b.c", Kind::Scalar, "6"),
+        ("b.0.c", Kind::Scalar, "7"),
+    ];
+
+    fn json_of(rendered: Option<Rendered>) -> Option<serde_json::Value> {
+        let Some(Value::Json(json)) = rendered?.value else { panic!("every conflict is resolved to JSON") };
+        Some(serde_json::from_slice(&json).unwrap())
+    }
+
+    #[test]
+    fn a_path_has_the_value_that_the_whole_has_there() {
+        let mut rng = ChaCha8Rng::seed_from_u64(1);
+        for count in (0..6).cycle().take(1_000) {
+            let versions = Vec::from_iter((1..=count).map(|counter| {
+                let (path, kind, value) = LEAVES[rng.random_range(0..LEAVES.len())];
+                Version {
+                    dot: Dot { actor: Actor(1), counter },
+                    path: Path::parse(path).unwrap(),
+                    kind,
+                    value: Bytes::from_static(value.as_bytes()),
+                    time: Timestamp(rng.random_range(1..9)),
+                    expires_at: ExpiresAt::NEVER,
+                    life: Life::OWN,
+                }
+            }));
+            let entry = Entry::of(versions, DotSet::new());
+            let whole = json_of(render(&entry, &Path::ROOT, 0, true));
+
+            for path in ["0", "b", "b.c", "b.0", "b.0.c"] {
+                let expected = whole.as_ref().and_then(|whole| whole.pointer(&format!("/{}", path.replace('.', "/"))));
+                let actual = json_of(render_winner(&entry, &Path::parse(path).unwrap(), 0));
+                assert_eq!(actual.as_ref(), expected, "{path} of {entry:?}");
+            }
+        }
+    }
+}
