@@ -60,6 +60,9 @@ impl Buckets {
 
     /// Like [`Buckets::open`], but bypasses the cache, and also returns the version of the configuration.
     pub(super) async fn open_versioned<B: S3Backend>(self: &Rc<Self>, backend: B, name: &str) -> Result<(Bucket<B>, ETag), Error> {
+        // A pass checks each object against the cached rules, and would skip it if those were older than its own.
+        self.cache.borrow_mut().remove(name);
+
         let (configuration, version) = read(&backend, name, Consistency::Strict).await?.ok_or_else(|| no_such_bucket(name))?;
         Ok((Bucket { backend, buckets: self.clone(), name: name.to_string(), configuration: configuration.into() }, version))
     }
