@@ -198,7 +198,7 @@ async fn large_reads_at_peers_that_do_not_own_the_keys_stay_within_the_memory() 
 
 /// Five peers with the least memory, and `count` large strings from `k0` on. Returns the reply to a read of one.
 async fn spread_strings(name: &str, count: usize) -> (Budget, String) {
-    let budget = Budget::form_with_memory(name, 5, 128 << 20, &["--sync", "never"]).await;
+    let budget = Budget::form_with_least_memory(name, 5, &["--sync", "never"]).await;
     let value = "x".repeat(900_000);
     let mut redis = budget.redis().await;
     for number in 0..count {
@@ -219,9 +219,10 @@ async fn large_reads_from_several_owners_stay_within_the_memory_also_while_one_i
 }
 
 #[tokio::test]
-async fn large_writes_stay_within_the_memory_while_a_peer_is_frozen() {
+async fn large_writes_stay_near_the_least_memory_while_a_peer_is_frozen() {
     const KEYS: usize = 20;
-    let mut budget = Budget::form_with_memory("resp-large-frozen", 3, 128 << 20, &["--sync", "never"]).await;
+    // The link to the frozen peer queues a quarter of this memory before it is closed.
+    let mut budget = Budget::form_with_least_memory("resp-large-frozen", 3, &["--sync", "never"]).await.allowing_a_tenth_more();
     let value = "y".repeat(900_000);
 
     let write_all = async |mut redis: Redis| {
