@@ -15,6 +15,7 @@ pub use crate::message::key_group::{KeyGroup, ObjectChanges};
 pub use crate::message::lock::{Acquire, Grant, LockId, LockMessage, LockMode, LockName, LockNeed, LockRequest, LockedCall};
 pub use crate::message::operation::{Operation, OperationError, Outcome};
 pub use crate::message::plain::{PlainReply, PlainRequest};
+pub use crate::message::transaction_request::TransactionRequest;
 pub use crate::message::update::{KeyUpdate, Locking, UpdateCall, UpdateReply};
 pub use crate::message::values::{BriefReply, ValueAnswer, ValueMessage, ValueQuery};
 pub use crate::ops::patch::{Patch, PatchError};
@@ -33,9 +34,4 @@ pub mod s3 {
     pub use crate::gateway::s3::parsers::*;
     pub use crate::object::writer::ChunkWriter;
     pub use crate::ops::s3::*;
-}
-
-/// The operation that a step of a transaction has in place of a mutation.
-pub fn operation_of(step: &crate::message::KeyOperation) -> Option<&Operation> {
-    step.operation.as_deref()
 }

@@ -200,12 +200,15 @@ fn frontends_leave_requests_on_keys_to_the_operations() {
 
 #[test]
 fn the_core_imports_no_released_request_type() {
-    let frozen = ["Request", "Reply", "Get", "Put", "Remove", "Update", "Expire", "PatchBody", "Forward", "Forwarded"];
+    let plain = ["Request", "Reply", "Get", "Put", "Remove", "Update", "Expire", "PatchBody", "Forward", "Forwarded"];
+    let is_released = |name: &&str| plain.contains(name) || ["Transaction", "KeyOperation", "Mutation"].contains(name);
 
     for module in CORE.iter().chain(&["ops"]).filter(|module| **module != "message") {
-        // `ops` also runs in the client, and commits blocks at older proposers, so it builds native transactions.
-        let is_released = |name: &&str| frozen.contains(name) || (*name == "Mutation" && *module != "ops");
         for (file, code) in production_sources(&Path::new("src").join(module)) {
+            // It defines the released messages that carry transactions, and translates them.
+            if file == Path::new("src/consensus/message.rs") {
+                continue;
+            }
             let released = names_from_message(&code).into_iter().find(is_released);
             assert_eq!(released, None, "{} must leave that type to `message::released`", file.display());
         }

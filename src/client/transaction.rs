@@ -66,7 +66,7 @@ impl Routed for Transaction {
         }
 
         let reason = match result {
-            Ok(Ok(outcome)) if !outcome.answers(self) => format!("{address} sent an invalid response"),
+            Ok(Ok(outcome)) if !outcome.answers(self.operations.len()) => format!("{address} sent an invalid response"),
             Ok(reply) => return Outcome::Response(reply),
             Err(error @ (CallError::Lost | CallError::TimedOut)) => describe_call_error(address, &error),
             Err(unsent) => return Outcome::FailOver(describe_call_error(address, &unsent)),

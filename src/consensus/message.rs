@@ -3,7 +3,7 @@
 use super::{Batch, Ticket};
 use crate::membership::paxos::{Acceptor, Ballot};
 use crate::message::lock::LockNeed;
-use crate::message::{Detail, Failure, OperationId, Transaction, TransactionReply};
+use crate::message::{Detail, Failure, OperationId, Transaction, TransactionReply, TransactionRequest};
 use crate::vclock::{Selection, Size};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -56,6 +56,49 @@ pub enum ConsensusMessage {
     /// The next ticket of a sender that has gone idle, which frees its receipts. There is no response. Protocol 6.
     #[doc(hidden)]
     Idle { partition: u16, ticket: Ticket },
+    /// Takes the place of `Forward` and `Attempt`. Protocol 7.
+    #[doc(hidden)]
+    Propose(Proposal),
+}
+
+/// Asks an owner to propose a client's transaction. A write is ignored unless its id exceeds those of the sender's earlier ones.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct Proposal {
+    pub(crate) id: OperationId,
+    pub(crate) transaction: TransactionRequest,
+    /// Present for a write that its sender may retry elsewhere.
+    pub(crate) ticket: Option<Ticket>,
+    /// Present if the proposer takes the locks of the keys. Requires a ticket.
+    pub(crate) lock: Option<LockNeed>,
+}
+
+impl Proposal {
+    /// The message for an owner before protocol 7. `None` if that cannot run the transaction.
+    pub(crate) fn into_released(self) -> Option<ConsensusMessage> {
+        let Proposal { id, transaction, ticket, lock } = self;
+        let detail = transaction.detail;
+        let transaction = transaction.to_released()?;
+        Some(match ticket {
+            Some(ticket) => ConsensusMessage::Attempt { id, transaction, ticket, lock, detail },
+            None => ConsensusMessage::Forward { id, transaction },
+        })
+    }
+}
+
+impl ConsensusMessage {
+    /// Translates the proposal of an older peer.
+    #[inline]
+    pub(crate) fn into_current(self) -> ConsensusMessage {
+        ConsensusMessage::Propose(match self {
+            ConsensusMessage::Forward { id, transaction } => {
+                Proposal { id, transaction: transaction.into(), ticket: None, lock: None }
+            }
+            ConsensusMessage::Attempt { id, transaction, ticket, lock, detail } => {
+                Proposal { id, transaction: TransactionRequest::from(transaction).with_detail(detail), ticket: Some(ticket), lock }
+            }
+            other => return other,
+        })
+    }
 }
 
 /// See [`ConsensusMessage::Read`].

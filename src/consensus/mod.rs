@@ -15,6 +15,7 @@ pub(crate) mod receipts;
 mod register;
 pub(crate) mod ticket;
 
+pub(crate) use message::Proposal;
 pub use message::{ConsensusMessage, KeyState, ReadRequest, ReadResponse};
 #[cfg(feature = "server")]
 pub use proposer::{Proposer, Stage};

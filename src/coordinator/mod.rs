@@ -33,7 +33,7 @@ pub use read::{LocalRead, Merged, RankedOwners, Read, ReadFailure, ReadFilter, R
 pub use reply::receipt;
 pub(crate) use reply::{Target, plain_reply, read_answer, read_reply, snapshot_reply};
 pub use scan::{Scan, ScanStep};
-pub(crate) use selection::{select_operation, select_scope};
+pub(crate) use selection::{select_scope, select_step};
 pub use tally::{Tally, quorum_size};
 pub(crate) use transaction::{Changes, DryRun, Environment, Evaluator, MergedKey, MergedKeys};
 pub use why::{WhyQuery, WhyReport};

@@ -3,8 +3,8 @@
 use super::Intent;
 use crate::broken::mutant;
 use crate::evaluate;
-use crate::message::operation::{Edit, StepWrite};
-use crate::message::{Change, Condition, Expiry, KeyOperation, Scope, WriteExpiry};
+use crate::message::operation::Edit;
+use crate::message::{Change, Condition, Expiry, KeyStep, Part, Scope, StepWrite, WriteExpiry};
 use crate::vclock::{DocumentEdit, Path, Selection};
 
 impl Intent {
@@ -50,49 +50,43 @@ fn select_edit(change: &DocumentEdit, selection: &mut Selection) {
     }
 }
 
-/// Selects the versions needed to evaluate an operation. `None` if it needs the whole entry or is invalid.
-pub(crate) fn select_operation(operation: &KeyOperation, selection: &mut Selection) -> Option<()> {
-    if let Some(operation) = &operation.operation {
-        evaluate::select(operation, selection);
-        return (!selection.is_whole()).then_some(());
+/// Selects the versions that a step of a transaction needs. `None` if it needs the whole entry or is invalid.
+pub(crate) fn select_step(step: &KeyStep, selection: &mut Selection) -> Option<()> {
+    select_tested(step, selection)?;
+    match &step.write {
+        None => {}
+        Some(StepWrite::Operation(operation)) => evaluate::select(operation, selection),
+        Some(StepWrite::Edit(Edit { change: Change::Put(_), .. })) => return None,
+        Some(StepWrite::Edit(Edit { change, expiry })) => {
+            if *expiry == Expiry::Keep {
+                selection.add_sample();
+            }
+            Intent::of(change.clone(), WriteExpiry::Unset).ok()?.select(selection)?;
+        }
+        Some(StepWrite::PutWithContext(..) | StepWrite::Restore(..) | StepWrite::Evict) => return None,
     }
+    (!selection.is_whole()).then_some(())
+}
 
+fn select_tested(step: &KeyStep, selection: &mut Selection) -> Option<()> {
     // A digest covers the whole key.
-    if operation.uses_snapshots() {
+    if step.conditions.iter().any(|test| matches!(test, Condition::DigestDiffers(_))) {
         return None;
     }
 
-    match Selection::parse_sample(&operation.path) {
-        None => selection.add_subtree(&Path::parse(&operation.path).ok().filter(|path| !path.is_root())?),
-        Some(_) if operation.conditions.iter().any(|test| matches!(test, Condition::Equals(_) | Condition::Differs(_))) => {
-            return None;
-        }
-        Some(sample) => {
-            for path in sample.ok()?.subtrees() {
+    let compares_bytes = step.conditions.iter().any(|test| matches!(test, Condition::Equals(_) | Condition::Differs(_)));
+    match &step.part {
+        Part::Path(path) => selection.add_subtree(&Path::parse(path).ok()?),
+        Part::Sample(paths) if !compares_bytes => {
+            for path in paths {
                 selection.add_subtree(path);
             }
-            let mut needs_witness = true;
-            mutant!(SampleUnwitnessed, needs_witness = false);
-            if needs_witness {
-                selection.add_sample();
-            }
+            mutant!(SampleUnwitnessed, return Some(()));
+            selection.add_sample();
         }
+        _ => return None,
     }
-
-    if !operation.may_write() {
-        return (!selection.is_whole()).then_some(());
-    }
-    let Edit { change, expiry } = match operation.write()? {
-        StepWrite::Edit(Edit { change: Change::Put(_), .. }) | StepWrite::Add(_) | StepWrite::Append(_) => return None,
-        StepWrite::Edit(edit) => edit,
-        // It depends on the same versions as a delete of the field.
-        StepWrite::AddToField(path, _) => Edit { change: Change::Delete { path: path.into() }, expiry: Expiry::Keep },
-    };
-
-    if expiry == Expiry::Keep {
-        selection.add_sample();
-    }
-    Intent::of(change, WriteExpiry::Unset).ok()?.select(selection)
+    Some(())
 }
 
 /// Selects every version that a write of this scope creates or replaces.

@@ -12,7 +12,7 @@ mod hashes;
 mod json;
 mod keys;
 mod members;
-mod mutation;
+mod native;
 mod sorted_sets;
 mod strings;
 mod view;
@@ -20,14 +20,13 @@ mod view;
 pub(crate) use condition::Current;
 pub(crate) use evaluation::Evaluation;
 pub(crate) use floats::FLOAT_BYTES_MAX;
-pub(crate) use mutation::evaluate_mutation;
 pub(crate) use sorted_sets::scores_in;
 pub(crate) use strings::parse_integer;
 pub(crate) use view::KeyView;
 
 use crate::message::Expiry;
 use crate::message::operation::{Operation, OperationError};
-use crate::vclock::Selection;
+use crate::vclock::{Path, Selection};
 
 /// Decides what an operation writes, and what its command replies.
 #[inline]
@@ -59,6 +58,10 @@ pub(crate) fn evaluate(operation: &Operation, key: &KeyView<'_>) -> Result<Evalu
 
         Operation::SetJson(write) => json::set(key, write),
         Operation::DeleteJson(path) => json::delete(key, path),
+
+        Operation::AddToValue(amount) => strings::add_to_value(&key.whole()?, *amount),
+        Operation::AddAtPath(path, amount) => native::add_at_path(&key.whole()?, path, *amount),
+        Operation::AppendToValue(suffix) => native::append(&key.whole()?, suffix),
     }
 }
 
@@ -68,6 +71,7 @@ pub(crate) fn select(operation: &Operation, selection: &mut Selection) {
     match operation {
         Operation::SetJson(write) => json::select(&write.path, selection),
         Operation::DeleteJson(path) => json::select(path, selection),
+        Operation::AddAtPath(path, _) if let Ok(path) = Path::parse(path) => json::select(&path, selection),
         _ => {
             for path in operation.paths() {
                 selection.add_subtree(&path);

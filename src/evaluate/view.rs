@@ -4,7 +4,7 @@ use super::condition::Current;
 use crate::broken::mutant;
 use crate::message::Found;
 use crate::message::operation::OperationError;
-use crate::vclock::{Contents, Entry, KeyType, Outline, Path};
+use crate::vclock::{Contents, Entry, ExpiresAt, KeyType, Outline, Path};
 use bytes::Bytes;
 
 /// A key at one instant, with conflicts resolved by last-writer-wins. It may lack the members that the operation does not name.
@@ -24,7 +24,7 @@ enum Source<'a> {
     /// A quorum read, for which this many fallback nodes stood in. It shows no values, since they may change before the write.
     Quorum { stood_in: u8 },
     /// The edit is committed only to exactly these versions.
-    Versions(&'a Entry),
+    Versions { entry: &'a Entry, last_writer_wins: bool },
 }
 
 impl<'a> KeyView<'a> {
@@ -39,9 +39,18 @@ impl<'a> KeyView<'a> {
         KeyView { outline, source: Source::Quorum { stood_in }, wall_ms }
     }
 
-    /// The view of a proposer or a block. `outline` is [that of the key](Outline::of_key).
-    pub fn of_versions(entry: &'a Entry, outline: Option<&'a Outline>, wall_ms: u64) -> KeyView<'a> {
-        KeyView { outline, source: Source::Versions(entry), wall_ms }
+    /// The view of a proposer or a block. `outline` is [that of the key](Outline::of_key). Only a native transaction may do without
+    /// `last_writer_wins`.
+    pub fn of_versions(entry: &'a Entry, outline: Option<&'a Outline>, wall_ms: u64, last_writer_wins: bool) -> KeyView<'a> {
+        KeyView { outline, source: Source::Versions { entry, last_writer_wins }, wall_ms }
+    }
+
+    /// The expiry that a write keeps. `None` if the key is missing.
+    pub fn expires_at(&self) -> Option<ExpiresAt> {
+        match self.outline {
+            Some(outline) => Some(outline.expires_at),
+            None => self.whole().ok()?.expires_at(),
+        }
     }
 
     /// The write of an unread key finds out for itself.
@@ -50,7 +59,7 @@ impl<'a> KeyView<'a> {
     }
 
     pub(super) fn has_versions(&self) -> bool {
-        matches!(self.source, Source::Versions(_))
+        matches!(self.source, Source::Versions { .. })
     }
 
     /// Fails if the view may be stale, for an operation that would then skip its write and yet report success.
@@ -68,8 +77,14 @@ impl<'a> KeyView<'a> {
 
     /// The value at a path.
     pub(super) fn at(&self, path: &Path) -> Result<Current<'a>, OperationError> {
-        let Source::Versions(entry) = self.source else { return Err(OperationError::NeedsTransaction) };
+        let Source::Versions { entry, .. } = self.source else { return Err(OperationError::NeedsTransaction) };
         Ok(Current::of_winners(entry, path, self.wall_ms))
+    }
+
+    /// The whole value as a native transaction sees it. For that, the sibling of an expired winner may still exist.
+    pub(super) fn whole(&self) -> Result<Current<'a>, OperationError> {
+        let Source::Versions { entry, last_writer_wins } = self.source else { return Err(OperationError::NeedsTransaction) };
+        Ok(Current::at(entry, &Path::ROOT, self.wall_ms, last_writer_wins))
     }
 
     /// The value of a string.

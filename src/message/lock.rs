@@ -1,6 +1,6 @@
 //! The advisory locks that order the Redis writes to a key: a frontend's requests, and the messages between peers.
 
-use super::{OperationId, PlainRequest, Transaction};
+use super::{OperationId, PlainRequest, TransactionRequest};
 use crate::ring::MemberId;
 use crate::vclock::Timestamp;
 use bytes::Bytes;
@@ -55,7 +55,7 @@ pub enum LockedCall {
     /// Waits for a lock.
     Acquire(LockRequest),
     /// Runs a transaction under the shared locks of its keys.
-    Transact(Transaction, LockNeed),
+    Transact(TransactionRequest, LockNeed),
     /// Runs a request on a key whose lock the caller has.
     Run(PlainRequest),
 }

@@ -28,6 +28,7 @@ mod request;
 pub(crate) mod reserved_channels;
 pub(crate) mod snapshot;
 mod transaction;
+pub(crate) mod transaction_request;
 pub(crate) mod update;
 pub(crate) mod values;
 mod why;
@@ -69,9 +70,9 @@ pub use request::{Attempt, Body, Expire, Form, Get, List, PatchBody, Put, Quorum
 #[doc(hidden)]
 pub use snapshot::{KeySnapshot, PROTOCOL_SNAPSHOTS, SnapshotError};
 pub use snapshot::{RestoreMode, Restored};
-pub(crate) use transaction::Detail;
 pub(crate) use transaction::PROTOCOL_COLLECTION_TRANSACTIONS;
 pub use transaction::{
     Condition, Expiry, KeyOperation, KeyResult, Mutation, Transaction, TransactionOutcome, TransactionReply, ValueType,
 };
+pub(crate) use transaction_request::{Detail, KeyStep, StepWrite, TransactionRequest};
 pub use why::{Choice, Explained, Fate, Held, Judged, Replica, ReplicaDiagnostics, Says, Why, Would};

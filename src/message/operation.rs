@@ -1,15 +1,15 @@
-//! The writes of Redis commands as typed data. `evaluate` gives them their meaning.
+//! The writes of Redis commands, and the additions of native transactions, as typed data. `evaluate` gives them their meaning.
 //!
 //! Peers exchange these types from protocol 7 on. Variants travel by name, so a later protocol can add more.
 
-use super::{Change, Condition, Expiry, Failure, FailureKind, Part};
+use super::{Body, Change, Condition, Expiry, Failure, FailureKind, KeyStep, Part};
 use crate::vclock::Path;
 use crate::vclock::sorted::Score;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// From this version, a step of a transaction can be an [`Operation`].
+/// From this version, peers exchange transactions in their typed form, whose steps can be any [`Operation`].
 pub(crate) const PROTOCOL_OPERATIONS: u16 = 7;
 
 /// A command's change to one key. Unless it names an expiry, it keeps that of the key.
@@ -67,6 +67,13 @@ pub enum Operation {
     SetJson(Box<JsonWrite>),
     /// Deletes a path of a document, and the key if that empties its root.
     DeleteJson(Path),
+
+    /// A native transaction's `Add`. A missing key becomes a string, unless the step resolves siblings.
+    AddToValue(i64),
+    /// Its `AddToField`, at a dotted path of any object.
+    AddAtPath(String, i64),
+    /// Its `Append`, which also turns a document into bytes.
+    AppendToValue(Bytes),
 }
 
 /// See [`Operation::If`].
@@ -128,20 +135,10 @@ pub struct JsonWrite {
 }
 
 /// The write that results from evaluating an operation.
-#[derive(Clone, PartialEq, Debug)]
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(crate) struct Edit {
     pub change: Change,
     pub expiry: Expiry,
-}
-
-/// The write of a native transaction's step.
-pub(crate) enum StepWrite<'a> {
-    /// It does not depend on the value.
-    Edit(Edit),
-    Add(i64),
-    /// Adds at a dotted path.
-    AddToField(&'a str, i64),
-    Append(&'a Bytes),
 }
 
 /// The result of an operation, from which the reply of its command follows.
@@ -228,6 +225,11 @@ impl Operation {
         }
     }
 
+    /// True if its edit holds a total, which is right only for the value that it was computed from.
+    pub(crate) fn is_cumulative(&self) -> bool {
+        matches!(self, Operation::Add(_) | Operation::AddToField(..) | Operation::Append(_))
+    }
+
     /// True if its command replies with the key's previous value.
     pub(crate) fn returns_previous(&self) -> bool {
         matches!(self, Operation::If(conditional) if conditional.returns == Returns::Previous)
@@ -260,8 +262,9 @@ impl Operation {
         use Operation::*;
         let member = |name: &Bytes| overhead + name.len();
         match self {
-            Delete | ExpireAfter(_) | ExpireAt { .. } | Persist | Add(_) => 0,
-            Put(value, _) | AddFloat(value) | Append(value) | AddToField(value, _) => value.len(),
+            Delete | ExpireAfter(_) | ExpireAt { .. } | Persist | Add(_) | AddToValue(_) => 0,
+            Put(value, _) | AddFloat(value) | Append(value) | AppendToValue(value) | AddToField(value, _) => value.len(),
+            AddAtPath(path, _) => path.len(),
             If(conditional) => {
                 let value_bytes = if let Action::Put(value, _) = &conditional.action { value.len() } else { 0 };
                 value_bytes + conditional.conditions.iter().map(Condition::bytes).sum::<usize>()
@@ -295,6 +298,24 @@ impl Conditional {
 
     pub(crate) fn on_string(self) -> Conditional {
         Conditional { needs_string: true, ..self }
+    }
+
+    /// The step of a transaction that does the same, except that it cannot require a string.
+    pub(crate) fn to_step(&self, key: &Bytes, wall_ms: u64) -> KeyStep {
+        let edit = match &self.action {
+            Action::Put(value, expiry) => Edit::put(Body::Bytes(value.clone()), expiry.clamped(wall_ms)),
+            Action::Delete => Edit::DELETE_KEY,
+            Action::Expire(expiry) => Edit { change: Change::Expire, expiry: *expiry },
+        };
+        KeyStep { conditions: self.conditions.clone(), ..KeyStep::new(key.clone()) }.then(edit)
+    }
+}
+
+impl Edit {
+    pub const DELETE_KEY: Edit = Edit { change: Change::DELETE_KEY, expiry: Expiry::Never };
+
+    pub fn put(body: Body, expiry: Expiry) -> Edit {
+        Edit { change: Change::Put(body), expiry }
     }
 }
 

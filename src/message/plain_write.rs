@@ -4,7 +4,8 @@ use super::released::patch_of;
 use super::{Body, Expiry, Quorum, Retry, TTL_INHERITED};
 use crate::vclock::{ExpiresAt, Path};
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::de::Error;
+use serde::{Deserialize, Deserializer, Serialize};
 use std::hash::Hasher;
 
 /// An unconditional write of one key. The options are those of a [`Put`](super::Put).
@@ -44,7 +45,7 @@ pub enum Change {
     /// Applies an RFC 7396 merge patch to the whole document.
     Merge(Bytes),
     /// Makes the value an object, and gives these of its members a JSON string or number each.
-    Members(Vec<(Path, Bytes)>),
+    Members(#[serde(deserialize_with = "members_of_root")] Vec<(Path, Bytes)>),
     Delete {
         path: String,
     },
@@ -170,6 +171,19 @@ impl PlainWrite {
 
 impl Change {
     pub(crate) const DELETE_KEY: Change = Change::Delete { path: String::new() };
+
+    /// The size of the contents of [`Change::Members`].
+    pub(crate) fn members_bytes(members: &[(Path, Bytes)]) -> usize {
+        members.iter().map(|(path, json)| path.as_bytes().len() + json.len()).sum()
+    }
+}
+
+fn members_of_root<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<(Path, Bytes)>, D::Error> {
+    let members = Vec::<(Path, Bytes)>::deserialize(deserializer)?;
+    if members.iter().any(|(path, _)| path.depth() != 1) {
+        return Err(D::Error::custom("the path of a member must have one segment"));
+    }
+    Ok(members)
 }
 
 impl WriteExpiry {

@@ -1,7 +1,8 @@
 //! Transactions: read keys of one partition, test them and write, as one linearizable operation.
 
-use super::operation::{Operation, OperationResult};
-use super::{Body, ETag, Failure, FailureKind, Found, KeySnapshot, ObjectId, Receipt, RestoreMode, Value, is_record_key};
+use super::operation::OperationResult;
+use super::transaction_request::{KeyStep, OVERHEAD, TransactionRequest};
+use super::{Body, ETag, Failure, FailureKind, Found, ObjectId, Receipt, RestoreMode, Value};
 use crate::limits::TTL_MS_MAX;
 use crate::vclock::ExpiresAt;
 use bytes::Bytes;
@@ -9,9 +10,6 @@ use serde::{Deserialize, Serialize};
 
 /// The first protocol version with [`Condition::HasType`], [`Mutation::Elements`] and [`Mutation::AddToField`].
 pub(crate) const PROTOCOL_COLLECTION_TRANSACTIONS: u16 = 4;
-
-/// The size of a step or a condition without its data (bytes).
-const OVERHEAD: usize = 64;
 
 /// Operations that run in order, each on the result of the last. If one fails or its condition is false, none has any effect.
 ///
@@ -24,24 +22,6 @@ pub struct Transaction {
     pub operations: Vec<KeyOperation>,
     /// Timeout in milliseconds; 0 for the default.
     pub deadline_ms: u32,
-    /// True if a frontend can use an abridged outcome. Any other caller gets an error in its place.
-    #[serde(skip)]
-    pub(crate) accepts_abridged: bool,
-    /// The least that its caller needs. An older proposer returns all.
-    #[serde(skip)]
-    pub(crate) detail: Detail,
-}
-
-/// How much the results of a transaction tell.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
-pub enum Detail {
-    /// Everything.
-    #[default]
-    Full,
-    /// They lack receipts, contexts, and the tags after mutations.
-    Values,
-    /// They also lack values, except for that of an operation with a false condition.
-    FailedValue,
 }
 
 /// One step of a [`Transaction`].
@@ -63,9 +43,6 @@ pub struct KeyOperation {
     pub wants_value: bool,
     /// Whether that value's conflicts are resolved by last-writer-wins.
     pub last_writer_wins: bool,
-    /// A Redis command's write, in place of a path, conditions and a mutation. Only peers exchange it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) operation: Option<Box<Operation>>,
 }
 
 /// A test of a value. An expired value is absent. Tests of contents, type and expiry apply to the last writer's sibling. A set or
@@ -208,7 +185,7 @@ pub struct KeyResult {
     pub receipt: Option<Receipt>,
     /// The new length after [`Mutation::Append`], or the sum after [`Mutation::Add`] or [`Mutation::AddToField`].
     pub number: Option<i64>,
-    /// The result of [`KeyOperation::operation`], in place of tags, a receipt and a number.
+    /// The result of a Redis command's operation, in place of a number. Only peers of protocol 7 exchange it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) outcome: Option<OperationResult>,
     /// In an abridged result with an outcome, the [digest](Found::string_digest) of the value that was left out.
@@ -219,45 +196,12 @@ pub struct KeyResult {
 impl Transaction {
     /// A transaction with the default timeout.
     pub fn new(operations: impl IntoIterator<Item = KeyOperation>) -> Transaction {
-        Transaction { operations: operations.into_iter().collect(), deadline_ms: 0, accepts_abridged: false, detail: Detail::Full }
-    }
-
-    /// The transaction that runs one operation.
-    pub(crate) fn of_operation(key: Bytes, operation: Operation) -> Transaction {
-        let wants_value = operation.returns_previous();
-        let step =
-            KeyOperation { wants_value, last_writer_wins: true, operation: Some(Box::new(operation)), ..KeyOperation::new(key) };
-        Transaction { accepts_abridged: true, detail: Detail::Values, ..Transaction::new([step]) }
-    }
-
-    /// True if only a peer with `PROTOCOL_OPERATIONS` can decode it.
-    pub(crate) fn uses_operations(&self) -> bool {
-        self.operations.iter().any(|step| step.operation.is_some())
-    }
-
-    pub(crate) fn with_detail(self, detail: Detail) -> Transaction {
-        Transaction { detail, ..self }
-    }
-
-    /// For a caller that needs only tags and numbers if the transaction writes.
-    pub(crate) fn accepting_abridged(self) -> Transaction {
-        Transaction { accepts_abridged: true, ..self }
+        Transaction { operations: operations.into_iter().collect(), deadline_ms: 0 }
     }
 
     /// True if it writes nothing, and so can always be repeated.
     pub fn is_read_only(&self) -> bool {
-        !self.operations.iter().any(KeyOperation::may_write)
-    }
-
-    /// True if it only restores keys, none of which depends on another.
-    pub(crate) fn is_bulk_restore(&self) -> bool {
-        let is_restore = |operation: &KeyOperation| matches!(operation.mutation, Some(Mutation::Restore(..)));
-        self.operations.iter().all(|operation| is_restore(operation) && operation.conditions.is_empty())
-    }
-
-    /// True if it only evicts keys, none of which depends on another.
-    pub(crate) fn is_eviction(&self) -> bool {
-        self.operations.iter().all(|operation| operation.is_eviction() && operation.conditions.is_empty())
+        self.operations.iter().all(|operation| operation.mutation.is_none())
     }
 
     /// True if only a peer with `PROTOCOL_SNAPSHOTS` can decode it.
@@ -270,11 +214,6 @@ impl Transaction {
         self.operations.iter().any(KeyOperation::uses_attributes)
     }
 
-    /// True if it may need more space.
-    pub(crate) fn adds_data(&self) -> bool {
-        self.operations.iter().any(KeyOperation::adds_data)
-    }
-
     /// True if its proposer needs [`PROTOCOL_COLLECTION_TRANSACTIONS`].
     pub(crate) fn uses_collections(&self) -> bool {
         self.operations.iter().any(|operation| {
@@ -285,7 +224,10 @@ impl Transaction {
 
     /// The size that counts towards `limits::TRANSACTION_BYTES_MAX`. It exceeds the encoded size of the operations.
     pub fn bytes(&self) -> usize {
-        self.operations.iter().map(KeyOperation::bytes).sum()
+        // The text of a sample is longer than its paths.
+        let paths: usize = self.operations.iter().map(|operation| operation.path.len()).sum();
+        let steps = self.operations.iter().map(|operation| KeyStep::from(operation.clone().at("")));
+        paths + TransactionRequest::new(steps).bytes()
     }
 }
 
@@ -320,60 +262,15 @@ impl KeyOperation {
         KeyOperation { wants_value: true, ..self }
     }
 
-    pub(crate) fn may_write(&self) -> bool {
-        self.mutation.is_some() || self.operation.is_some()
-    }
-
-    pub(crate) fn is_eviction(&self) -> bool {
-        matches!(self.mutation, Some(Mutation::Evict))
-    }
-
-    /// True if the operation may need more space.
-    pub(crate) fn adds_data(&self) -> bool {
-        if let Some(operation) = &self.operation {
-            return operation.adds_data();
-        }
-
-        let only_removes = matches!(&self.mutation, Some(Mutation::Elements(_, add, ..)) if add.is_empty());
-        !matches!(self.mutation, None | Some(Mutation::Delete(_) | Mutation::Evict)) && !only_removes && !is_record_key(&self.key)
-    }
-
     /// See [`Transaction::uses_attributes`].
     pub(crate) fn uses_attributes(&self) -> bool {
-        self.mutation.as_ref().is_some_and(|mutation| match mutation {
-            Mutation::Restore(packed, _) => KeySnapshot::decode(packed).is_ok_and(|snapshot| snapshot.has_attributes()),
-            mutation => mutation.body().is_some_and(Body::has_attributes),
-        })
+        KeyStep::from(self.clone()).uses_attributes()
     }
 
     /// See [`Transaction::uses_snapshots`].
     pub(crate) fn uses_snapshots(&self) -> bool {
         matches!(self.mutation, Some(Mutation::Restore(..)))
             || self.conditions.iter().any(|condition| matches!(condition, Condition::DigestDiffers(_)))
-    }
-
-    fn bytes(&self) -> usize {
-        /// Small enough that the largest set fits one transaction.
-        const MEMBER_OVERHEAD: usize = 16;
-
-        let conditions = self.conditions.iter().map(Condition::bytes);
-        let operation = self.operation.as_ref().map_or(0, |operation| OVERHEAD + operation.bytes(MEMBER_OVERHEAD));
-        let size = |body: &Body| match body {
-            Body::Bytes(value) | Body::Json(value) => value.len(),
-            Body::Typed(typed) => typed.as_packed().len(),
-        };
-        let mutation = match &self.mutation {
-            Some(Mutation::Put(body, _)) => size(body),
-            Some(Mutation::PutWithContext(body, _, context)) => size(body) + context.len(),
-            Some(Mutation::Merge(value, _) | Mutation::Append(value) | Mutation::Restore(value, _)) => value.len(),
-            Some(Mutation::Set(path, json, _)) => path.len() + json.len(),
-            Some(Mutation::Delete(path) | Mutation::AddToField(path, _)) => path.len(),
-            Some(Mutation::Elements(path, add, remove, _)) => {
-                path.len() + add.iter().chain(remove).map(|member| MEMBER_OVERHEAD + member.len()).sum::<usize>()
-            }
-            Some(Mutation::Expire(_) | Mutation::Add(_) | Mutation::Evict) | None => 0,
-        };
-        OVERHEAD + self.key.len() + self.path.len() + conditions.sum::<usize>() + mutation + operation
     }
 }
 
@@ -384,13 +281,6 @@ impl Condition {
             Condition::Equals(value) | Condition::Differs(value) => OVERHEAD + value.len(),
             _ => OVERHEAD,
         }
-    }
-}
-
-impl Mutation {
-    /// The whole value that it writes, if any.
-    pub(crate) fn body(&self) -> Option<&Body> {
-        if let Mutation::Put(body, _) | Mutation::PutWithContext(body, ..) = self { Some(body) } else { None }
     }
 }
 
@@ -438,11 +328,10 @@ impl TransactionOutcome {
         }
     }
 
-    /// Whether there is one result for each operation that ran, so that callers can index them.
-    pub(crate) fn answers(&self, transaction: &Transaction) -> bool {
+    /// Whether there is one result for each step that ran, so that callers can index them. The transaction has `steps`.
+    pub(crate) fn answers(&self, steps: usize) -> bool {
         let results = self.results.len();
-        let operations = transaction.operations.len();
-        if self.succeeded() { results == operations } else { (1..=operations).contains(&results) }
+        if self.succeeded() { results == steps } else { (1..=steps).contains(&results) }
     }
 }
 

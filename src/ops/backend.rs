@@ -1,7 +1,7 @@
 //! The interface between the operations and whatever runs them.
 
 use crate::abandonment::SharedRequester;
-use crate::message::{Failure, FailureKind, PlainReply, PlainRequest, Transaction, TransactionReply};
+use crate::message::{Failure, FailureKind, PlainReply, PlainRequest, TransactionReply, TransactionRequest};
 use std::time::Duration;
 
 /// Access to a cluster. Large objects appear as their manifests.
@@ -13,7 +13,7 @@ pub trait Backend {
     fn call(&self, request: PlainRequest) -> impl Future<Output = PlainReply>;
 
     /// Runs a transaction.
-    fn transact(&self, transaction: Transaction) -> impl Future<Output = TransactionReply>;
+    fn transact(&self, transaction: TransactionRequest) -> impl Future<Output = TransactionReply>;
 
     /// The client that waits for the running operation, if the backend can tell when that gives up.
     fn requester(&self) -> Option<SharedRequester> {

@@ -4,7 +4,7 @@
 //! read, merged here, and written back, which fails if the array has changed in between.
 
 use super::{Backend, Change, Consistency, Lookup, Part, Read, Scope, Verdict, Write, WriteOptions, unexpected_reply};
-use crate::message::{Condition, Failure, FailureKind, Found, Quorum, Transaction, Value};
+use crate::message::{Condition, Failure, FailureKind, Found, KeyStep, Quorum, TransactionRequest, Value};
 use crate::vclock::{DocumentError, Path, array, leaves_from_json, strip_bom};
 use bytes::Bytes;
 
@@ -96,9 +96,11 @@ impl Patch {
             return Ok(None);
         }
 
-        let operations = vec![Part::Whole.of(&self.key).returning_value(), Part::Path(self.path.to_text()).of(&self.key)];
-        let outcome =
-            backend.transact(Transaction { deadline_ms: self.options.deadline_ms, ..Transaction::new(operations) }).await?;
+        let whole = KeyStep::new(self.key.clone());
+        let steps = [whole.clone().returning_value(), whole.at(Part::Path(self.path.to_text()))];
+        let outcome = backend
+            .transact(TransactionRequest { deadline_ms: self.options.deadline_ms, ..TransactionRequest::new(steps) })
+            .await?;
         let [document, element] = &outcome.results[..] else { return Err(unexpected_reply().into()) };
 
         conditions.push(element.previous_etag.map_or(Condition::Absent, |etag| Condition::Matches(vec![etag])));

@@ -2,8 +2,8 @@
 
 use super::{Backend, Runtime, invalid, unexpected, unexpected_reply};
 use crate::message::{
-    Explained, Failure, FailureKind, Found, KeyOperation, Manifest, Missing, Part, PlainRead, PlainReply, PlainRequest, Quorum,
-    Transaction, Why,
+    Explained, Failure, FailureKind, Found, KeyStep, Manifest, Missing, Part, PlainRead, PlainReply, PlainRequest, Quorum,
+    TransactionRequest, Why,
 };
 use bytes::Bytes;
 use std::time::Duration;
@@ -126,8 +126,10 @@ impl Read {
             return Err(invalid("a linearizable read takes no quorum or session"));
         }
 
-        let operation = KeyOperation { last_writer_wins: self.last_writer_wins, ..part.of(&self.key).returning_value() };
-        let mut outcome = backend.transact(Transaction { deadline_ms: self.deadline_ms, ..Transaction::new([operation]) }).await?;
+        let step = KeyStep { last_writer_wins: self.last_writer_wins, ..KeyStep::new(self.key.clone()).at(part.clone()) };
+        let mut outcome = backend
+            .transact(TransactionRequest { deadline_ms: self.deadline_ms, ..TransactionRequest::new([step.returning_value()]) })
+            .await?;
 
         let found = outcome.results.pop().ok_or_else(unexpected_reply)?.previous;
         Ok(found.map_or(Lookup::Missing(Missing { context: Bytes::new(), answered: 0 }), Lookup::Found))

@@ -2,8 +2,8 @@
 
 use super::{Backend, Consistency, Lookup, Part, Read, Verdict, invalid};
 use crate::message::{
-    Condition, ETag, Failure, FailureKind, Found, KeyOperation, KeySnapshot, Mutation, Quorum, RestoreMode, Restored, Transaction,
-    Value,
+    Condition, ETag, Failure, FailureKind, Found, KeySnapshot, KeyStep, Quorum, RestoreMode, Restored, StepWrite,
+    TransactionRequest, Value,
 };
 use bytes::Bytes;
 
@@ -46,8 +46,8 @@ pub(crate) async fn restore(
     mode: RestoreMode,
     deadline_ms: u32,
 ) -> Result<Vec<Restored>, Failure> {
-    let operation = |(key, packed): &(Bytes, Bytes)| KeyOperation::new(key.clone()).then(Mutation::Restore(packed.clone(), mode));
-    let outcome = backend.transact(Transaction { deadline_ms, ..Transaction::new(keys.iter().map(operation)) }).await?;
+    let step = |(key, packed): &(Bytes, Bytes)| KeyStep::new(key.clone()).then(StepWrite::Restore(packed.clone(), mode));
+    let outcome = backend.transact(TransactionRequest { deadline_ms, ..TransactionRequest::new(keys.iter().map(step)) }).await?;
 
     let results: Option<Vec<Restored>> = outcome.results.iter().map(|result| Restored::from_number(result.number?)).collect();
     results.filter(|_| outcome.succeeded()).ok_or_else(invalid_response)
@@ -61,8 +61,8 @@ pub(crate) async fn restore_if(
     packed: Bytes,
     mode: RestoreMode,
 ) -> Result<Verdict, Failure> {
-    let operation = KeyOperation::new(key).when(condition).then(Mutation::Restore(packed, mode));
-    Verdict::of(backend.transact(Transaction::new([operation])).await?)
+    let step = KeyStep::new(key).when(condition).then(StepWrite::Restore(packed, mode));
+    Verdict::of(backend.transact(TransactionRequest::new([step])).await?)
 }
 
 /// The index of the first of `digests` that is the key's [`KeySnapshot::digest`], and the key's tag.
@@ -71,8 +71,8 @@ pub(crate) async fn find_digest(
     key: Bytes,
     digests: &[u128],
 ) -> Result<(Option<usize>, Option<ETag>), Failure> {
-    let operation = digests.iter().copied().map(Condition::DigestDiffers).fold(KeyOperation::new(key), KeyOperation::when);
-    let outcome = backend.transact(Transaction::new([operation])).await?;
+    let step = digests.iter().copied().map(Condition::DigestDiffers).fold(KeyStep::new(key), KeyStep::when);
+    let outcome = backend.transact(TransactionRequest::new([step])).await?;
 
     let index = outcome.failed_condition.map(|index| index as usize).filter(|index| *index < digests.len());
     Ok((index, outcome.results.first().ok_or_else(invalid_response)?.previous_etag))

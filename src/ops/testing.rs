@@ -10,7 +10,7 @@ use crate::message::lock::{LockId, LockNeed, LockRequest};
 use crate::message::update::{Locking, UpdateCall, UpdateReply};
 use crate::message::values::BriefReply;
 use crate::message::{
-    Failure, Found, Manifest, PlainRead, PlainReply, PlainRequest, Request, Transaction, TransactionReply, Value,
+    Failure, Found, Manifest, PlainRead, PlainReply, PlainRequest, Request, TransactionReply, TransactionRequest, Value,
 };
 use crate::object::Publication;
 use bytes::Bytes;
@@ -30,7 +30,7 @@ pub(super) struct State {
     pub(super) replies: RefCell<VecDeque<PlainReply>>,
     pub(super) outcomes: RefCell<VecDeque<TransactionReply>>,
     pub(super) requests: RefCell<Vec<Request>>,
-    pub(super) transactions: RefCell<Vec<Transaction>>,
+    pub(super) transactions: RefCell<Vec<TransactionRequest>>,
     pub(super) now: Cell<Duration>,
     pub(super) yields: Cell<usize>,
     /// Locks are granted at once unless this is set.
@@ -86,7 +86,7 @@ impl Backend for MockBackend {
         self.replies.borrow_mut().pop_front().expect("a scripted reply")
     }
 
-    async fn transact(&self, transaction: Transaction) -> TransactionReply {
+    async fn transact(&self, transaction: TransactionRequest) -> TransactionReply {
         self.transactions.borrow_mut().push(transaction);
         self.outcomes.borrow_mut().pop_front().expect("a scripted outcome")
     }
@@ -191,7 +191,7 @@ impl RedisBackend for MockBackend {
         self.grant().await;
     }
 
-    async fn transact_locked(&self, transaction: Transaction, _: LockNeed) -> TransactionReply {
+    async fn transact_locked(&self, transaction: TransactionRequest, _: LockNeed) -> TransactionReply {
         self.grant().await;
         self.transact(transaction).await
     }

@@ -55,7 +55,7 @@ fn a_write_is_plain_unless_it_has_a_guard_or_an_expiry_that_only_a_transaction_c
         match (&backend.requests.take()[..], &backend.transactions.take()[..]) {
             ([Request::Put(put)], []) => assert_eq!(Some(put.ttl_ms), plain_ttl_ms),
             ([], [transaction]) if plain_ttl_ms.is_none() => {
-                assert_eq!(transaction.operations[0].mutation, Some(Mutation::Put(Body::Bytes("v".into()), expiry)));
+                assert_eq!(transaction.steps[0].write, Some(Mutation::Put(Body::Bytes("v".into()), expiry).into()));
             }
             sent => panic!("{expiry:?}: {sent:?}"),
         }
@@ -75,7 +75,7 @@ fn absence_is_tested_at_the_path_of_the_change_and_other_conditions_at_the_guard
         let backend = backend([], [outcome(vec![None], Some(0))]);
         let options = WriteOptions { guard: Guard::of([condition]), ..WriteOptions::default() };
         run(Write { key: KEY, change: Change::Delete { path: "a.b".into() }, options }.send(&backend)).unwrap();
-        let operations = backend.transactions.take().remove(0).operations;
+        let operations = backend.transactions.take().remove(0).to_released().unwrap().operations;
         let paths: Vec<_> = operations.iter().filter(|step| !step.conditions.is_empty()).map(|step| &step.path[..]).collect();
         assert_eq!(paths, [tested]);
         assert_eq!((&operations[0].path[..], &operations[operations.len() - 1].path[..]), ("", ""), "tags cover the whole key");
@@ -156,7 +156,7 @@ fn a_patch_of_an_array_element_tells_its_own_condition_from_the_clients() {
         let backend = backend([], [read, outcome(vec![None], failed_condition)]);
         let options = WriteOptions { guard: Guard::of([Condition::Present]), ..WriteOptions::default() };
         let result = run(Patch { key: KEY, path: Path::parse("a.0").unwrap(), json: r#"{"y":2}"#.into(), options }.send(&backend));
-        let mutation = backend.transactions.take().remove(1).operations.remove(0).mutation;
+        let mutation = backend.transactions.take().remove(1).to_released().unwrap().operations.remove(0).mutation;
         assert_eq!(mutation, Some(Mutation::Set("a.0".into(), r#"{"x":1,"y":2}"#.into(), Expiry::Never)));
         result
     };

@@ -25,7 +25,12 @@ impl Upload {
     /// The publication of a larger value.
     pub(crate) fn publication(&self) -> Publication {
         let WriteOptions { guard, expiry, context, .. } = self.options.clone();
-        Publication { operation: guard.into_operation(self.key.clone()), content_type: self.content_type.clone(), expiry, context }
+        Publication {
+            operation: guard.into_step(self.key.clone()).to_guard(),
+            content_type: self.content_type.clone(),
+            expiry,
+            context,
+        }
     }
 }
 

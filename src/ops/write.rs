@@ -1,9 +1,10 @@
 //! Writes of one key, and the choice between a plain write and a transaction.
 
 use super::{Backend, Consistency, Part, Read, invalid, unexpected, unexpected_reply};
+use crate::message::operation::Edit;
 use crate::message::{
-    Change, Condition, ETag, Expiry, Failure, KeyOperation, KeyRead, Mutation, PlainReply, PlainRequest, PlainWrite, Quorum,
-    Receipt, TTL_ABSOLUTE, Transaction, TransactionOutcome, WriteExpiry,
+    Change, Condition, ETag, Expiry, Failure, KeyRead, KeyStep, PlainReply, PlainRequest, PlainWrite, Quorum, Receipt, StepWrite,
+    TTL_ABSOLUTE, TransactionOutcome, TransactionRequest, WriteExpiry,
 };
 use bytes::Bytes;
 
@@ -105,10 +106,10 @@ impl Guard {
     }
 
     /// The step of a transaction that runs the guard.
-    pub(crate) fn into_operation(self, key: Bytes) -> KeyOperation {
+    pub(crate) fn into_step(self, key: Bytes) -> KeyStep {
         let Guard { scope, conditions, wants_value, last_writer_wins } = self;
-        let path = if let Scope::Path(path) = scope { path } else { String::new() };
-        KeyOperation { path, conditions, wants_value, last_writer_wins, ..KeyOperation::new(key) }
+        let part = if let Scope::Path(path) = scope { Part::Path(path) } else { Part::Whole };
+        KeyStep { part, conditions, wants_value, last_writer_wins, ..KeyStep::new(key) }
     }
 }
 
@@ -176,28 +177,30 @@ impl Write {
         PlainRequest::Write(PlainWrite { key, change, expiry, context, w, strict, deadline_ms, retry, wants_context })
     }
 
-    fn into_transaction(self) -> Result<Transaction, Failure> {
+    fn into_transaction(self) -> Result<TransactionRequest, Failure> {
         let Write { key, change, options: WriteOptions { expiry, guard, context, deadline_ms, .. } } = self;
-        let mutation = match change {
+        let tests_change = guard.scope == Scope::Key && guard.conditions == [Condition::Absent];
+        let tested_path = match &change {
+            Change::Set { path, .. } | Change::Delete { path } if tests_change && !path.is_empty() => Some(path.clone()),
+            _ => None,
+        };
+
+        let write = match change {
             Change::Increment { .. } | Change::Elements { .. } => {
                 return Err(invalid("updates of counters and sets cannot be conditional"));
             }
-            Change::Put(body) if !context.is_empty() => Mutation::PutWithContext(body, expiry, context),
-            change => change.into_mutation(expiry),
+            Change::Put(body) if !context.is_empty() => StepWrite::PutWithContext(body, expiry, context),
+            Change::Delete { .. } => Edit { change, expiry: Expiry::Never }.into(),
+            change => Edit { change, expiry }.into(),
         };
 
-        let tests_change = guard.scope == Scope::Key && guard.conditions == [Condition::Absent];
-        let guard = guard.into_operation(key.clone());
-        let operations = match &mutation {
-            Mutation::Set(path, ..) | Mutation::Delete(path) if tests_change && !path.is_empty() => {
-                // The first and last operations report the tags of the whole key, while the guard tests only the path.
-                let whole = KeyOperation::new(key);
-                vec![whole.clone(), guard.at(path), whole.then(mutation)]
-            }
-            _ => vec![guard.then(mutation)],
+        let guard = guard.into_step(key.clone());
+        let steps = match tested_path {
+            // The first and last steps report the tags of the whole key, while the guard tests only the path.
+            Some(path) => vec![KeyStep::new(key.clone()), guard.at(Part::Path(path)), KeyStep::new(key).then(write)],
+            None => vec![guard.then(write)],
         };
-
-        Ok(Transaction { deadline_ms, ..Transaction::new(operations) })
+        Ok(TransactionRequest { deadline_ms, ..TransactionRequest::new(steps) })
     }
 }
 

@@ -25,9 +25,7 @@ fn leaves_default(call: &Call) -> bool {
     match call {
         Call::Reads(keys) => keys.iter().any(|key| is_elsewhere(key)),
         Call::Updates(call) => call.updates.iter().any(|update| is_elsewhere(&update.key)),
-        _ if let Some(transaction) = call.transaction() => {
-            transaction.operations.iter().any(|operation| is_elsewhere(&operation.key))
-        }
+        _ if let Some(transaction) = call.transaction() => transaction.keys().any(|key| is_elsewhere(key)),
         _ => call.request().and_then(PlainRequest::key).is_some_and(|key| is_elsewhere(key)),
     }
 }

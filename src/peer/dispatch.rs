@@ -16,7 +16,7 @@ use crate::membership::AdminRequest;
 use crate::message::channel::ChannelCall;
 use crate::message::folders::FolderAsk;
 use crate::message::lock::LockedCall;
-use crate::message::{Failure, FailureKind, Lsn, Message, PlainRequest, Transaction};
+use crate::message::{Failure, FailureKind, Lsn, Message, PlainRequest};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{LookupHint, ReadFailure};
 use crate::vclock::Generation;
@@ -57,7 +57,7 @@ impl Peer {
                 self.with_updates(now, outbox, |updates, cx, runners| updates.on_call(cx, runners, from, std::mem::take(call)))
             }
             Call::Transaction(transaction) => {
-                let transaction = std::mem::replace(transaction, Transaction::new([]));
+                let transaction = std::mem::take(transaction);
                 let cx = &mut self.env.cx(now, outbox);
                 self.transactions.on_request(cx, &self.replica, &mut self.requests, from, transaction, None);
             }

@@ -10,7 +10,9 @@ use crate::message::key_group::Retirements;
 use crate::message::lock::{LockId, LockMessage, LockedCall};
 use crate::message::update::{UpdateCall, UpdateReply};
 use crate::message::values::{BriefReply, ValueMessage};
-use crate::message::{Failure, Lsn, Message, PartialFetch, PlainReply, PlainRequest, Recipients, Transaction, TransactionReply};
+use crate::message::{
+    Failure, Lsn, Message, PartialFetch, PlainReply, PlainRequest, Recipients, TransactionReply, TransactionRequest,
+};
 use crate::ring::MemberId;
 use crate::storage::{DiskDone, DiskJob};
 use crate::vclock::{Actor, Generation};
@@ -148,7 +150,7 @@ pub enum Call {
     /// A plain request.
     Request(PlainRequest),
     /// A transaction.
-    Transaction(Transaction),
+    Transaction(TransactionRequest),
     /// A request about the ring. It must be alone in its batch, because a new configuration takes effect at the batch's end.
     Admin(Box<AdminRequest>),
     /// A local frontend's request for a lock, or its read or write under one.
@@ -254,6 +256,14 @@ impl From<Message> for PeerMessage {
     }
 }
 
+impl From<ConsensusMessage> for PeerMessage {
+    /// Translates the proposals of an older link.
+    #[inline]
+    fn from(message: ConsensusMessage) -> PeerMessage {
+        PeerMessage::Consensus(Box::new(message.into_current()))
+    }
+}
+
 impl From<ForwardMessage> for PeerMessage {
     #[inline]
     fn from(message: ForwardMessage) -> PeerMessage {
@@ -300,7 +310,7 @@ impl Call {
 
     /// The transaction that it runs.
     #[inline]
-    pub(crate) fn transaction(&self) -> Option<&Transaction> {
+    pub(crate) fn transaction(&self) -> Option<&TransactionRequest> {
         match self {
             Call::Transaction(transaction) => Some(transaction),
             Call::Locked(call) if let LockedCall::Transact(transaction, _) = &**call => Some(transaction),

@@ -9,8 +9,8 @@ use crate::consensus::PROTOCOL_TRANSACTIONS;
 use crate::limits::SCAN_PAGE_KEYS_MAX;
 use crate::message::key_group::{KeyGroup, ObjectChanges, PROTOCOL_RETIRED, Retirements};
 use crate::message::{
-    Body, Failure, FailureKind, KeyOperation, Lsn, ObjectId, PROTOCOL_ATTRIBUTES, PROTOCOL_SPREAD, PlainRead, PlainRequest, Why,
-    check_no_manifest, check_unreserved,
+    Body, Failure, FailureKind, KeyStep, Lsn, ObjectId, PROTOCOL_ATTRIBUTES, PROTOCOL_SPREAD, PlainRead, PlainRequest, StepWrite,
+    Why, check_no_manifest, check_unreserved,
 };
 use crate::ring::{MemberId, PartitionId};
 use bytes::Bytes;
@@ -97,7 +97,7 @@ impl Peer {
     pub(super) fn check_attributes(&mut self, now: Now, call: &Call) -> Result<(), Failure> {
         mutant!(AttributesUngated, return Ok(()));
         let uses_attributes = || match call.transaction() {
-            Some(transaction) => transaction.uses_attributes(),
+            Some(transaction) => transaction.steps.iter().any(KeyStep::uses_attributes),
             None => matches!(call.request(), Some(PlainRequest::Write(write)) if write.body().is_some_and(Body::has_attributes)),
         };
         if self.topology().is_none_or(|topology| topology.config().allows_attributes()) || !uses_attributes() {
@@ -119,7 +119,7 @@ pub(super) fn check_access(cluster: &Cluster, from: Origin, call: &Call) -> Resu
     match call {
         Call::Transaction(_) if from.client == Origin::OBJECTS_CLIENT => check_links_support_objects(cluster),
         _ if matches!(from.client, Origin::OBJECTS_CLIENT | Origin::EVICTION_CLIENT) => Ok(()),
-        _ if let Some(transaction) = call.transaction() => transaction.operations.iter().try_for_each(check_operation),
+        _ if let Some(transaction) = call.transaction() => transaction.steps.iter().try_for_each(check_step),
         Call::Reads(keys) => keys.iter().try_for_each(|key| check_unreserved(key, None)),
         Call::Updates(call) => call.updates.iter().try_for_each(|update| check_unreserved(&update.key, None)),
         _ => call.request().map_or(Ok(()), check_request),
@@ -137,14 +137,15 @@ fn check_request(request: &PlainRequest) -> Result<(), Failure> {
     }
 }
 
-fn check_operation(operation: &KeyOperation) -> Result<(), Failure> {
-    if operation.is_eviction() {
-        return Err(Failure::new(FailureKind::BadRequest, "only peers evict keys; delete the key instead"));
+fn check_step(step: &KeyStep) -> Result<(), Failure> {
+    match &step.write {
+        Some(StepWrite::Evict) => {
+            return Err(Failure::new(FailureKind::BadRequest, "only peers evict keys; delete the key instead"));
+        }
+        Some(StepWrite::Restore(packed, _)) => check_no_manifest(packed)?,
+        _ => {}
     }
-    if let Some((packed, _)) = operation.restored() {
-        check_no_manifest(packed)?;
-    }
-    check_unreserved(&operation.key, operation.body())
+    check_unreserved(&step.key, step.body())
 }
 
 /// Suspends the object layer while an older peer is linked, which would expose internal keys and accept forged manifests.

@@ -56,7 +56,7 @@ impl Peer {
                 return self.key_of_request(message.request()?, placement);
             }
             Event::Message { message: PeerMessage::Consensus(message), .. } => match &**message {
-                ConsensusMessage::Attempt { transaction, .. } => (&transaction.operations.first()?.key, true),
+                ConsensusMessage::Propose(proposal) => (proposal.transaction.keys().next()?, true),
                 ConsensusMessage::Read(read) => (&read.keys.first()?.0, false),
                 _ => return None,
             },

@@ -5,7 +5,7 @@ pub(super) use crate::message::{
     Body, Failure, Form, Found, Get, Message, PatchBody, Put, Quorum, Receipt, Remove, Reply, Request, Update,
 };
 pub(super) use crate::message::{List, Retry, SyncMode, Value};
-use crate::message::{Part, Recipients, Transaction, TransactionReply};
+use crate::message::{Part, Recipients, TransactionReply, TransactionRequest};
 pub(super) use crate::ring::{Change, ClusterId, Founder, MemberId, PartitionId};
 pub(super) use crate::storage::memory_disk::MemoryDisk;
 pub(super) use crate::storage::{OpenFiles, OpenOptions, Store, StoreOptions, execute};
@@ -294,8 +294,8 @@ impl TestCluster {
     }
 
     /// Sends a transaction to a peer and advances time until it responds.
-    pub fn transact(&mut self, node: usize, transaction: Transaction) -> TransactionReply {
-        self.step(node, Event::Call { from: Origin { client: 1, request: 0 }, call: Call::Transaction(transaction) });
+    pub fn transact(&mut self, node: usize, transaction: impl Into<TransactionRequest>) -> TransactionReply {
+        self.step(node, Event::Call { from: Origin { client: 1, request: 0 }, call: Call::Transaction(transaction.into()) });
         self.run();
         self.wait_for(|cluster| cluster.transaction_reply.take())
     }

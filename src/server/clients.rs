@@ -209,11 +209,7 @@ fn submit_request(driver: &mut Driver, frame: &Frame, client: Client<'_>) -> Res
     let Client { id: client, protocol, watch, .. } = client;
     if ExtensionKind::Transaction.matches(frame, protocol) {
         match decode_transaction(frame) {
-            Ok(transaction) if transaction.uses_operations() => {
-                let refusal = Failure::new(FailureKind::BadRequest, "only peers send operations; send mutations instead");
-                driver.answer(client, frame.id(), Response::Transaction(Err(refusal)));
-            }
-            Ok(transaction) => driver.on_client_call(client, watch, frame.id(), Call::Transaction(transaction)),
+            Ok(transaction) => driver.on_client_call(client, watch, frame.id(), Call::Transaction(transaction.into())),
             Err(error) => driver.answer(client, frame.id(), Response::Transaction(Err(bad_request(error)))),
         }
     } else if ExtensionKind::AdminRequest.matches(frame, protocol) {

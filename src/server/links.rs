@@ -118,7 +118,7 @@ fn submit_frames(
             driver.on_link_message(member, generation, decode_forwarding(&frame)?.into());
         } else if ExtensionKind::Consensus.matches(&frame, protocol) {
             let message = decode_consensus(&frame)?;
-            driver.on_link_message(member, generation, PeerMessage::Consensus(Box::new(message)));
+            driver.on_link_message(member, generation, message.into());
         } else if ExtensionKind::Lock.matches(&frame, protocol) {
             driver.enqueue(received(PeerMessage::Lock(Box::new(decode_lock(&frame)?))));
         } else if ExtensionKind::Values.matches(&frame, protocol) {

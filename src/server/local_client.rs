@@ -17,7 +17,9 @@ use crate::message::channel::{ChannelCall, ChannelReply};
 use crate::message::lock::{LockId, LockNeed, LockRequest, LockedCall};
 use crate::message::update::{Locking, UpdateCall, UpdateReply};
 use crate::message::values::BriefReply;
-use crate::message::{DatabaseId, Failure, PlainReply, PlainRequest, Reply, Request, Transaction, TransactionReply};
+use crate::message::{
+    DatabaseId, Failure, PlainReply, PlainRequest, Reply, Request, Transaction, TransactionReply, TransactionRequest,
+};
 use crate::peer::Call;
 use crate::ring::MemberId;
 use crate::ring::database::DatabaseSize;
@@ -294,7 +296,7 @@ impl LocalClient {
     }
 
     /// Runs a transaction under the shared locks of its keys.
-    pub(crate) async fn submit_locked_transaction(&self, transaction: Transaction, need: LockNeed) -> TransactionReply {
+    pub(crate) async fn submit_locked_transaction(&self, transaction: TransactionRequest, need: LockNeed) -> TransactionReply {
         self.principal().authorize_transaction(&transaction)?;
 
         let call = Box::new(LockedCall::Transact(transaction, need));
@@ -350,6 +352,10 @@ impl LocalClient {
 
     /// Like [`LocalClient::call`], for a transaction.
     pub async fn transact(&self, transaction: Transaction) -> TransactionReply {
+        self.submit_transaction(transaction.into()).await
+    }
+
+    pub(crate) async fn submit_transaction(&self, transaction: TransactionRequest) -> TransactionReply {
         self.principal().authorize_transaction(&transaction)?;
         let is_write = !transaction.is_read_only();
         let lane = if is_write { self.commit_lane } else { self.transaction_lane };

@@ -5,7 +5,7 @@ use super::requester::{current_requester, on_behalf_of};
 use super::{LocalClient, PeerBackend};
 use crate::abandonment::SharedRequester;
 use crate::auth::Action;
-use crate::message::{Failure, PlainReply, PlainRequest, Transaction, TransactionReply};
+use crate::message::{Failure, PlainReply, PlainRequest, TransactionReply, TransactionRequest};
 use crate::ops::Backend;
 use crate::ops::s3::S3Backend;
 use crate::system::SystemRuntime;
@@ -18,8 +18,8 @@ impl Backend for LocalClient {
         self.submit(request)
     }
 
-    fn transact(&self, transaction: Transaction) -> impl Future<Output = TransactionReply> {
-        LocalClient::transact(self, transaction)
+    fn transact(&self, transaction: TransactionRequest) -> impl Future<Output = TransactionReply> {
+        self.submit_transaction(transaction)
     }
 
     fn requester(&self) -> Option<SharedRequester> {

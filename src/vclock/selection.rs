@@ -57,15 +57,6 @@ impl Selection {
         selection
     }
 
-    /// Parses the path of a request, which may be that of a sample. A sample is a read of the root.
-    #[inline]
-    pub(crate) fn parse_path(text: &str) -> Result<(Path, Option<Selection>), PathError> {
-        match Selection::parse_sample(text) {
-            None => Ok((Path::parse(text)?, None)),
-            Some(sample) => Ok((Path::ROOT, Some(sample?))),
-        }
-    }
-
     /// The paths that were added with their subtrees.
     pub(crate) fn subtrees(&self) -> impl Iterator<Item = &Path> {
         self.subtrees.iter()

@@ -10,7 +10,6 @@ use henge::unstable::LockMessage;
 pub fn request(transaction: &Transaction) -> String {
     join(transaction.operations.iter().map(|operation| match &operation.mutation {
         Some(mutation) => format!("{} {mutation:?} if {:?}", text(&operation.key), operation.conditions),
-        None if let Some(typed) = henge::unstable::operation_of(operation) => format!("{} {typed:?}", text(&operation.key)),
         None => format!("read {}", text(&operation.key)),
     }))
 }

@@ -7,7 +7,9 @@ use crate::trace::filter::Category;
 use bytes::Bytes;
 use henge::message::{Failure, FailureKind, Reply, Request, Transaction, TransactionReply};
 use henge::peer::Origin;
-use henge::unstable::{BriefReply, Call as PeerCall, ChannelReply, Event as PeerEvent, LockId, LockedCall, UpdateReply};
+use henge::unstable::{
+    BriefReply, Call as PeerCall, ChannelReply, Event as PeerEvent, LockId, LockedCall, TransactionRequest, UpdateReply,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How long a client waits beyond its deadline (microseconds).
@@ -23,6 +25,15 @@ pub(super) const DELAYED_CLIENT: u64 = 750;
 pub(crate) enum Call {
     Request(Request),
     Transaction(Transaction),
+    /// That of a frontend, which reaches its peer without a frame.
+    Frontend(TransactionRequest),
+}
+
+/// A [`Call`] on its way to a peer.
+#[derive(Debug)]
+pub(crate) enum Sent {
+    Frame(Bytes),
+    Frontend(TransactionRequest),
 }
 
 /// The end of a [`Call`].
@@ -81,8 +92,6 @@ pub(super) struct Calls {
     pending: BTreeMap<Origin, (usize, Handler)>,
     /// The transactions to which no peer has replied, including those that their clients have given up.
     unanswered: BTreeSet<Origin>,
-    /// The transactions on their way from a frontend to its own peer, whose options a frame would leave out.
-    pub unencoded: BTreeMap<Origin, Transaction>,
 }
 
 impl World {
@@ -108,13 +117,14 @@ impl World {
             Call::Transaction(transaction) => match frames::of_transaction(origin.request, transaction) {
                 Ok(frame) => {
                     self.calls.unanswered.insert(origin);
-                    if matches!(client, LOCAL_CLIENT | DELAYED_CLIENT | Origin::OBJECTS_CLIENT) {
-                        self.calls.unencoded.insert(origin, transaction.clone());
-                    }
-                    self.after(delay, Event::Request { node, incarnation, origin, frame });
+                    self.after(delay, Event::Request { node, incarnation, origin, sent: Sent::Frame(frame) });
                 }
                 Err(error) => self.report_codec_error(&error, &format!("{transaction:?}")),
             },
+            Call::Frontend(transaction) => {
+                self.calls.unanswered.insert(origin);
+                self.after(delay, Event::Request { node, incarnation, origin, sent: Sent::Frontend(transaction.clone()) });
+            }
         }
         self.after(u64::from(deadline_ms) * 1_000 + GRACE, Event::Timeout { origin });
     }
@@ -134,9 +144,7 @@ impl World {
             let summary = match &call {
                 PeerCall::Locked(call) => match &**call {
                     LockedCall::Acquire(lock) => format!("{lock:?}"),
-                    LockedCall::Transact(transaction, _) => {
-                        format!("with its locks, {}", trace::transactions::request(transaction))
-                    }
+                    LockedCall::Transact(transaction, _) => format!("with its locks, {transaction:?}"),
                     LockedCall::Run(request) => format!("under its lock, {}", trace::request(&request.clone().into())),
                 },
                 other => format!("{other:?}"),

@@ -1,6 +1,6 @@
 //! Delivery of messages, requests and responses, as frames passed through the real codec.
 
-use super::calls::{Call, LOCAL_CLIENT, Response};
+use super::calls::{Call, LOCAL_CLIENT, Response, Sent};
 use super::{Event, World, frames};
 use crate::oracle::Violation;
 use crate::plan::schedule::{Injection, Kind};
@@ -8,7 +8,6 @@ use crate::plan::{EnvBug, NetworkPlan};
 use crate::trace;
 use crate::trace::filter::Category;
 use bytes::Bytes;
-use henge::consensus::ConsensusMessage;
 use henge::message::{Applied, Apply, FetchMode, Message, Reply, Request};
 use henge::peer::Origin;
 use henge::ring::MemberId;
@@ -56,9 +55,7 @@ impl World {
         // Duplicating a forwarded request, like duplicating a client request, would cause two writes.
         let may_repeat = !matches!(payload, PeerMessage::Data(Message::Forward(_)));
         // The duplicate of a forwarded transaction is recognized only by the process that received the original.
-        let is_forward =
-            |message: &ConsensusMessage| matches!(message, ConsensusMessage::Forward { .. } | ConsensusMessage::Attempt { .. });
-        let may_repeat_late = may_repeat && !matches!(payload, PeerMessage::Consensus(message) if is_forward(message));
+        let may_repeat_late = may_repeat && !matches!(payload, PeerMessage::Consensus(message) if frames::is_proposal(message));
         let is_open = self.is_open(from, to);
         let (loss, duplicates, late_duplicates) = (network.loss, network.duplicates, network.late_duplicates);
         let describe = |world: &World, what: &str| {
@@ -212,7 +209,11 @@ impl World {
             self.nodes[to].requests.record(member, message);
         }
         let is_control = matches!(payload, PeerMessage::Control(_));
-        let message = if let PeerMessage::Data(message) = payload { message.into() } else { payload };
+        let message = match payload {
+            PeerMessage::Data(message) => message.into(),
+            PeerMessage::Consensus(message) => (*message).into(),
+            other => other,
+        };
         let event = PeerEvent::Message { from: member, generation: start, message };
         if !is_control {
             self.enqueue(to, event);
@@ -244,20 +245,27 @@ impl World {
         match frames::of_request(origin.request, request) {
             Ok(frame) => {
                 let incarnation = self.nodes[node].incarnation;
-                self.after(delay, Event::Request { node, incarnation, origin, frame });
+                self.after(delay, Event::Request { node, incarnation, origin, sent: Sent::Frame(frame) });
             }
             Err(error) => self.report_codec_error(&error, &format!("{request:?}")),
         }
     }
 
-    pub(super) fn on_request(&mut self, n: usize, incarnation: u64, origin: Origin, frame: Bytes) {
-        let unencoded = self.calls.unencoded.remove(&origin);
+    pub(super) fn on_request(&mut self, n: usize, incarnation: u64, origin: Origin, sent: Sent) {
         let node = &self.nodes[n];
         if node.incarnation != incarnation || node.peer.is_none() || node.stopping {
             let delay = self.plan.network.base_delay(self.link_rngs.link(n, n));
             return self.after(delay, Event::Disconnected { origin });
         }
         let describe = |summary: String| format!("client {}.{} ⇒ {}: {summary}", origin.client, origin.request, node.name);
+        let frame = match sent {
+            Sent::Frame(frame) => frame,
+            Sent::Frontend(transaction) => {
+                let summary = || describe(format!("{transaction:?}"));
+                self.trace.event_in(&Category::Consensus, self.time, format_args!("ask {n} {origin:?}"), summary);
+                return self.enqueue(n, PeerEvent::Call { from: origin, call: PeerCall::Transaction(transaction) });
+            }
+        };
         match frames::call(frame.clone()) {
             Ok(Call::Request(request)) => {
                 self.trace.frame(
@@ -269,12 +277,12 @@ impl World {
                 );
                 self.enqueue(n, PeerEvent::Call { from: origin, call: PeerCall::Request(request.into()) });
             }
-            Ok(Call::Transaction(decoded)) => {
-                let transaction = unencoded.unwrap_or(decoded);
+            Ok(Call::Frontend(_)) => unreachable!("it has no frame"),
+            Ok(Call::Transaction(transaction)) => {
                 self.trace.frame(&Category::Consensus, self.time, format_args!("ask {n} {origin:?}"), &frame, || {
                     describe(trace::transactions::request(&transaction))
                 });
-                self.enqueue(n, PeerEvent::Call { from: origin, call: PeerCall::Transaction(transaction) });
+                self.enqueue(n, PeerEvent::Call { from: origin, call: PeerCall::Transaction(transaction.into()) });
             }
             Err(error) => self.report_codec_error(&error, &format!("the request {frame:?}")),
         }

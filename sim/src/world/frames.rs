@@ -4,6 +4,7 @@ use super::calls::Call;
 use crate::trace;
 use crate::trace::filter::Category;
 use bytes::{Bytes, BytesMut};
+use henge::consensus::ConsensusMessage;
 use henge::limits::FRAME_BYTES_MAX;
 use henge::message::{Message, PartialFetch, Reply, Request, Transaction, TransactionReply};
 use henge::unstable::{Event, PeerMessage, decode_forwarding, encode_forwarding};
@@ -31,6 +32,11 @@ pub(super) fn category(payload: &PeerMessage) -> Category<'_> {
         PeerMessage::Consensus(_) | PeerMessage::Lock(_) | PeerMessage::Values(_) => Category::Consensus,
         _ => Category::Background,
     }
+}
+
+/// True if a message asks an owner to propose a transaction.
+pub(super) fn is_proposal(message: &ConsensusMessage) -> bool {
+    matches!(message, ConsensusMessage::Propose(_) | ConsensusMessage::Forward { .. } | ConsensusMessage::Attempt { .. })
 }
 
 /// Reads only the kind, which follows the frame's length.

@@ -96,7 +96,7 @@ pub(crate) enum Event {
     /// A peer's timer fires.
     Wake { node: usize, incarnation: u64, at: u64 },
     /// A client request arrives at the process to which it was sent.
-    Request { node: usize, incarnation: u64, origin: Origin, frame: Bytes },
+    Request { node: usize, incarnation: u64, origin: Origin, sent: calls::Sent },
     /// A response arrives at a client.
     Response { origin: Origin, frame: Bytes },
     /// The response to a transaction arrives at a client.
@@ -383,7 +383,7 @@ impl World {
                     self.run_batch(node);
                 }
             }
-            Event::Request { node, incarnation, origin, frame } => self.on_request(node, incarnation, origin, frame),
+            Event::Request { node, incarnation, origin, sent } => self.on_request(node, incarnation, origin, sent),
             Event::Response { origin, frame } => self.on_reply_frame(origin, frame),
             Event::TransactionResponse { origin, frame } => self.on_transaction_reply_frame(origin, frame),
             Event::ConnectionRefused { origin } => self.end_call(origin, Response::Refused),

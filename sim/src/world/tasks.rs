@@ -211,7 +211,7 @@ impl Task {
                     world.named_keys.extend(written_key(&request.clone().into()).cloned())
                 }
                 PeerCall::Locked(call) if let LockedCall::Transact(transaction, _) = &**call => {
-                    world.named_keys.extend(transaction.operations.iter().map(|operation| operation.key.clone()))
+                    world.named_keys.extend(transaction.keys().cloned())
                 }
                 PeerCall::Updates(call) => world.named_keys.extend(call.updates.iter().map(|update| update.key.clone())),
                 _ => {}
@@ -232,6 +232,7 @@ impl Task {
             match &call {
                 Call::Request(request) => world.named_keys.extend(written_key(request).cloned()),
                 Call::Transaction(it) => world.named_keys.extend(it.operations.iter().map(|operation| operation.key.clone())),
+                Call::Frontend(transaction) => world.named_keys.extend(transaction.keys().cloned()),
             }
             world.set_next_requester(node, client, requester);
             world.call(client, node, &call, REQUEST_DEADLINE_MS as u32, move |world, response| {

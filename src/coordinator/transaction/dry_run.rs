@@ -4,11 +4,11 @@ use super::{Environment, Evaluator, MergedKey, MergedKeys};
 use crate::coordinator::PrepareError;
 use crate::coordinator::draft::DraftError;
 use crate::coordinator::reply::{ReplicaCounts, Target, render_reply};
-use crate::coordinator::selection::select_operation;
+use crate::coordinator::selection::select_step;
 use crate::evaluate::{self, Evaluation, KeyView};
 use crate::limits::DOCUMENT_BYTES_MAX;
 use crate::message::operation::{Operation, OperationError};
-use crate::message::{Attempt, Failure, Found, Part, PlainReply, Transaction, TransactionReply};
+use crate::message::{Attempt, Failure, Found, PlainReply, TransactionReply, TransactionRequest};
 use crate::ring::MemberId;
 use crate::vclock::{
     Actor, DocumentError, Dot, DotSet, Entry, ExpiresAt, Generation, HybridClock, IndexedEntry, Kind, Leaf, Outline, Path,
@@ -78,7 +78,7 @@ impl DryRun {
 
         let entry = part.as_ref().unwrap_or(&self.keys.get(key)?.entry);
         let outline = Outline::of_key(entry, self.wall_ms);
-        Some(evaluate::evaluate(operation, &KeyView::of_versions(entry, outline.as_ref(), self.wall_ms)))
+        Some(evaluate::evaluate(operation, &KeyView::of_versions(entry, outline.as_ref(), self.wall_ms, true)))
     }
 
     /// The size of a key's copy, on which the cost of reading it depends.
@@ -90,11 +90,9 @@ impl DryRun {
     }
 
     /// Evaluates a transaction, whose writes later calls see.
-    pub fn run(&mut self, transaction: &Transaction) -> TransactionReply {
+    pub fn run(&mut self, transaction: &TransactionRequest) -> TransactionReply {
         let mut parts = Vec::new();
-        for (key, indexed) in
-            self.indexed.iter().filter(|(key, _)| transaction.operations.iter().any(|operation| operation.key == key))
-        {
+        for (key, indexed) in self.indexed.iter().filter(|(key, _)| transaction.keys().any(|named| named == *key)) {
             let part = part_of(indexed, selection_of(key, transaction).as_ref());
             parts.push((key.clone(), part.entry.clone()));
             *self.keys.get_mut(key).expect("it was copied") = part;
@@ -116,7 +114,7 @@ impl DryRun {
         reply
     }
 
-    fn run_on_parts(&mut self, transaction: &Transaction) -> TransactionReply {
+    fn run_on_parts(&mut self, transaction: &TransactionRequest) -> TransactionReply {
         let environment = Environment {
             wall_ms: self.wall_ms,
             first_dot: self.take_dots(0),
@@ -158,13 +156,10 @@ fn part_of(indexed: &IndexedEntry, selection: Option<&Selection>) -> MergedKey {
 }
 
 /// `None` if the transaction needs the whole key.
-fn selection_of(key: &Bytes, transaction: &Transaction) -> Option<Selection> {
+fn selection_of(key: &Bytes, transaction: &TransactionRequest) -> Option<Selection> {
     let mut selection = Selection::default();
-    for operation in transaction.operations.iter().filter(|operation| operation.key == key) {
-        // Without a condition or a value to return, its path concerns only its tag.
-        let only_writes = operation.conditions.is_empty() && !operation.wants_value && operation.mutation.is_some();
-        let path = if only_writes { Part::SUMMARY.to_text() } else { operation.path.clone() };
-        select_operation(&operation.clone().at(path), &mut selection)?;
+    for step in transaction.steps.iter().filter(|step| step.key == key) {
+        select_step(step, &mut selection)?;
     }
     Some(selection)
 }

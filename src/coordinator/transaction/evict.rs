@@ -2,16 +2,16 @@
 
 use super::{Evaluator, MergedKey, too_large};
 use crate::broken::mutant;
-use crate::message::{Failure, KeyResult, Manifest, Transaction, TransactionOutcome, TransactionReply};
+use crate::message::{Failure, KeyResult, Manifest, TransactionOutcome, TransactionReply, TransactionRequest};
 use crate::vclock::{DotSet, Entry, Kind, pack};
 use bytes::Bytes;
 
 impl Evaluator<'_> {
     /// The keys are independent, so a failure leaves the earlier ones evicted.
-    pub(super) fn evict(&mut self, transaction: &Transaction) -> TransactionReply {
-        let mut results = Vec::with_capacity(transaction.operations.len());
-        for operation in &transaction.operations {
-            results.push(KeyResult { number: self.evict_key(&operation.key)?, ..KeyResult::default() });
+    pub(super) fn evict(&mut self, transaction: &TransactionRequest) -> TransactionReply {
+        let mut results = Vec::with_capacity(transaction.steps.len());
+        for key in transaction.keys() {
+            results.push(KeyResult { number: self.evict_key(key)?, ..KeyResult::default() });
         }
 
         let fencing_token = if results.iter().any(|result| result.number.is_some()) { self.next_fencing_token() } else { 0 };

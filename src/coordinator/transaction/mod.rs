@@ -10,9 +10,7 @@ mod step;
 use crate::broken::mutant;
 use crate::consensus::Delta;
 use crate::limits::{CLOCK_AHEAD_MS_MAX, ROUND_BYTES_MAX, ROUND_BYTES_TARGET, ROUND_SEARCH_BYTES_MAX};
-use crate::message::{
-    Attempt, Detail, Failure, FailureKind, KeyOperation, KeyResult, Transaction, TransactionOutcome, TransactionReply,
-};
+use crate::message::{Attempt, Detail, Failure, FailureKind, KeyResult, TransactionOutcome, TransactionReply, TransactionRequest};
 use crate::vclock::{Dot, DotSet, Entry, HybridClock, SigningKeys, has_no_versions, pack, unpack};
 use bytes::Bytes;
 pub(crate) use dry_run::DryRun;
@@ -100,31 +98,31 @@ impl<'a> Evaluator<'a> {
     }
 
     /// False if the transaction should wait for the next round.
-    pub fn has_room_for(&self, transaction: &Transaction) -> bool {
+    pub fn has_room_for(&self, transaction: &TransactionRequest) -> bool {
         self.changes.bytes < ROUND_BYTES_TARGET
             && self.searched_bytes < ROUND_SEARCH_BYTES_MAX
-            && transaction.operations.iter().all(|operation| self.keys.get(&operation.key).is_some())
+            && transaction.keys().all(|key| self.keys.get(key).is_some())
     }
 
     /// Evaluates a transaction. Its reply, even a failure, holds only if the deltas are chosen. Its receipts list no acks yet.
-    pub fn run(&mut self, transaction: &Transaction) -> TransactionReply {
+    pub fn run(&mut self, transaction: &TransactionRequest) -> TransactionReply {
         if transaction.is_eviction() {
             return self.evict(transaction);
         }
         self.detail = transaction.detail;
 
         let mut entries: SmallVec<[(&Bytes, Entry); 1]> = SmallVec::new();
-        for KeyOperation { key, .. } in &transaction.operations {
+        for key in transaction.keys() {
             if let Err(at) = entries.binary_search_by_key(&key, |(key, _)| key) {
                 entries.insert(at, (key, self.stabilize(key)?));
             }
         }
 
-        // Operations work on copies, so that an error or a false condition discards the writes of the whole transaction.
+        // Steps work on copies, so that an error or a false condition discards the writes of the whole transaction.
         let mut changes = Changes { deltas: Vec::new(), cumulative: Vec::new(), ..self.changes };
-        let mut results = Vec::with_capacity(transaction.operations.len());
+        let mut results = Vec::with_capacity(transaction.steps.len());
         let searched_before = self.searched_bytes;
-        for operation in &transaction.operations {
+        for step in &transaction.steps {
             if self.searched_bytes - searched_before > ROUND_SEARCH_BYTES_MAX {
                 let message = format!(
                     "the operations of the transaction would search more than {ROUND_SEARCH_BYTES_MAX} bytes of arrays and paths: \
@@ -133,8 +131,8 @@ impl<'a> Evaluator<'a> {
                 return Err(Failure::new(FailureKind::TooLarge, message));
             }
 
-            let at = entries.binary_search_by_key(&&operation.key, |(key, _)| key).expect("inserted above");
-            let evaluated = self.run_step(operation, &mut entries[at].1, &mut changes);
+            let at = entries.binary_search_by_key(&&step.key, |(key, _)| key).expect("inserted above");
+            let evaluated = self.run_step(step, &mut entries[at].1, &mut changes);
             // A transaction that fails still counts towards the size of the round.
             self.changes.bytes = changes.bytes;
             let (result, failed_condition) = evaluated?;

@@ -5,12 +5,12 @@ use super::{Changes, Environment, Evaluator, MergedKey, superseded_in};
 use crate::broken::mutant;
 use crate::coordinator::reply::{ReplicaCounts, Target, render_reply};
 use crate::coordinator::{FoldScope, Intent, Lifetime, PrepareError, View, Written, receipt};
-use crate::evaluate::{Current, Evaluation, KeyView, evaluate, evaluate_mutation};
+use crate::evaluate::{Current, Evaluation, KeyView, evaluate};
 use crate::limits::TTL_MS_MAX;
-use crate::message::operation::{Edit, Operation, OperationError, Outcome};
+use crate::message::operation::{Edit, OperationError, Outcome};
 use crate::message::{
-    Acks, Change, Detail, Expiry, Failure, FailureKind, Found, KeyOperation, KeyRead, KeyResult, PlainReply, Receipt, RestoreMode,
-    Restored, WriteExpiry,
+    Acks, Change, Detail, Expiry, Failure, FailureKind, Found, KeyRead, KeyResult, KeyStep, Part, PlainReply, Receipt, RestoreMode,
+    Restored, StepWrite, WriteExpiry,
 };
 use crate::vclock::version::Version;
 use crate::vclock::{Dot, DotSet, Entry, ExpiresAt, Kind, Outline, Path, Selection, SignedContext, Timestamp, pack, unpack};
@@ -42,7 +42,7 @@ impl Write {
 
         let intent = match change {
             Change::Expire if expires_at.has_passed(wall_ms) => {
-                return Write::of(Edit { change: Change::DELETE_KEY, expiry: Expiry::Never }, current, wall_ms);
+                return Write::of(Edit::DELETE_KEY, current, wall_ms);
             }
             Change::Expire => Intent::Expire { never: expires_at.is_never() },
             change => Intent::of(change, WriteExpiry::Unset)?,
@@ -52,88 +52,111 @@ impl Write {
     }
 }
 
+/// The part of a key that a step tests and returns.
+enum Tested {
+    Path(Path),
+    Sample(Selection),
+}
+
+impl Tested {
+    fn of(part: &Part) -> Result<Tested, Failure> {
+        let invalid = |message: String| Failure::new(FailureKind::BadRequest, message);
+        match part {
+            Part::Whole => Ok(Tested::Path(Path::ROOT)),
+            Part::Path(path) => Path::parse(path).map(Tested::Path).map_err(|error| invalid(error.to_string())),
+            Part::Sample(paths) => Ok(Tested::Sample(Selection::sample(paths.iter().cloned().collect()))),
+            Part::Members(_) | Part::Snapshot { .. } => Err(invalid("only a plain read can query members or snapshots".into())),
+        }
+    }
+
+    fn value_in<'a>(&self, entry: &'a Entry, wall_ms: u64, last_writer_wins: bool) -> Current<'a> {
+        match self {
+            Tested::Path(path) => Current::at(entry, path, wall_ms, last_writer_wins),
+            Tested::Sample(sample) => Current::sampled(entry, sample, wall_ms, last_writer_wins),
+        }
+    }
+}
+
 impl Evaluator<'_> {
-    pub(super) fn run_step(&mut self, step: &KeyOperation, entry: &mut Entry, changes: &mut Changes) -> StepResult {
+    pub(super) fn run_step(&mut self, step: &KeyStep, entry: &mut Entry, changes: &mut Changes) -> StepResult {
         // Each step visits the whole key, so its versions count against the round like a result.
         changes.reserve(entry.live().len() * DOT_BYTES)?;
-        match &step.operation {
-            Some(operation) => self.run_operation(step, operation, entry, changes),
-            None => self.run_mutation(step, entry, changes),
-        }
-    }
-
-    /// An operation that writes nothing counts as a false condition.
-    fn run_operation(
-        &mut self,
-        step: &KeyOperation,
-        operation: &Operation,
-        entry: &mut Entry,
-        changes: &mut Changes,
-    ) -> StepResult {
-        let wall_ms = self.env.wall_ms;
-        self.count_search(entry, |_| true);
-
-        let outline = Outline::of_key(entry, wall_ms);
-        let Evaluation { edit, outcome } = match evaluate(operation, &KeyView::of_versions(entry, outline.as_ref(), wall_ms)) {
-            Ok(evaluation) => evaluation,
-            Err(OperationError::Failed(failure)) => return Err(*failure),
-            Err(error) => return Ok((KeyResult { outcome: Some(Err(error)), ..KeyResult::default() }, Some(0))),
-        };
-        let previous = self.previous_value(step, entry, Target::Path(&Path::ROOT, None), changes)?;
-        let result = KeyResult { previous, outcome: Some(Ok(outcome.counted())), ..KeyResult::default() };
-
-        let Some(edit) = edit else { return Ok((result, Some(0))) };
-        self.write(&step.key, entry, Write::of(edit, outline.map(|outline| outline.expires_at), wall_ms)?, changes)?;
-        Ok((result, None))
-    }
-
-    fn run_mutation(&mut self, step: &KeyOperation, entry: &mut Entry, changes: &mut Changes) -> StepResult {
         let wall_ms = self.env.wall_ms;
         let lww = step.last_writer_wins;
-        let (path, sample) =
-            Selection::parse_path(&step.path).map_err(|error| Failure::new(FailureKind::BadRequest, error.to_string()))?;
-        self.count_search(entry, |array| array.is_array_above(&path));
 
-        let current = current_of(entry, &path, sample.as_ref(), wall_ms, lww);
-        let etag = current.etag(lww);
-        let mut result = KeyResult { previous_etag: etag, etag, ..KeyResult::default() };
-
-        let failed = step.conditions.iter().position(|condition| !current.satisfies(condition));
-        if failed.is_some() || self.detail != Detail::FailedValue {
-            let signing_keys = (self.detail == Detail::Full).then_some(self.env.signing_keys);
-            let target = if sample.is_some() { Target::Sample(None) } else { Target::Path(&path, signing_keys) };
-            result.previous = self.previous_value(step, entry, target, changes)?;
-        }
-        if failed.is_some() || !step.may_write() {
-            return Ok((result, failed.map(|index| index as u32)));
-        }
-
-        result.etag = None;
-        if let Some((packed, mode)) = step.restored() {
-            result.number = Some(self.restore(&step.key, entry, packed, mode, changes)? as i64);
-            return Ok((result, None));
-        }
-        let Some(write) = step.write() else {
-            return Err(Failure::new(FailureKind::BadRequest, "an eviction cannot have conditions or other operations"));
+        let mut result = KeyResult::default();
+        let failed = self.test(step, entry, &mut result)?;
+        let Some(write) = step.write.as_ref().filter(|_| failed.is_none()) else {
+            result.etag = result.previous_etag;
+            result.previous = self.previous_value(step, entry, failed.is_some(), changes)?;
+            return Ok((result, failed));
         };
 
-        let whole = if path.is_root() { current } else { current.at_path(&Path::ROOT) };
-        let Evaluation { edit, outcome } = evaluate_mutation(write, &whole)?;
-        let mut write = Write::of(edit.expect("every mutation writes"), whole.expires_at(), wall_ms)?;
-        if let Some(context) = step.context() {
-            let signed = SignedContext::verify(context, &self.env.signing_keys, &step.key);
-            write.signed = Some(signed.map_err(|error| Failure::new(FailureKind::BadContext, error.to_string()))?);
-        }
-        let written = self.write(&step.key, entry, write, changes)?;
+        let outline = Outline::of_key(entry, wall_ms);
+        let key = KeyView::of_versions(entry, outline.as_ref(), wall_ms, lww);
+        let mut signed = None;
+        let edit = match write {
+            StepWrite::Edit(edit) => Some(edit.clone()),
+            StepWrite::PutWithContext(body, expiry, context) => {
+                let verified = SignedContext::verify(context, &self.env.signing_keys, &step.key);
+                signed = Some(verified.map_err(|error| Failure::new(FailureKind::BadContext, error.to_string()))?);
+                Some(Edit::put(body.clone(), *expiry))
+            }
+            StepWrite::Operation(operation) => match evaluate(operation, &key) {
+                Ok(Evaluation { edit, outcome }) => {
+                    self.report(outcome, &mut result);
+                    edit
+                }
+                Err(error) if self.detail == Detail::Outcome && !matches!(error, OperationError::Failed(_)) => {
+                    return Ok((KeyResult { outcome: Some(Err(error)), ..result }, Some(0)));
+                }
+                Err(error) => return Err(error.into()),
+            },
+            StepWrite::Restore(packed, mode) => {
+                result.previous = self.previous_value(step, entry, false, changes)?;
+                result.number = Some(self.restore(&step.key, entry, packed, *mode, changes)? as i64);
+                return Ok((result, None));
+            }
+            StepWrite::Evict => {
+                return Err(Failure::new(FailureKind::BadRequest, "an eviction cannot have conditions or other operations"));
+            }
+        };
 
-        if let Outcome::Number(number) = outcome {
-            result.number = number.try_into().ok();
-        }
+        result.previous = self.previous_value(step, entry, false, changes)?;
+        // An operation that writes nothing counts as a false condition.
+        let Some(edit) = edit else { return Ok((result, Some(0))) };
+        let kept = if edit.expiry == Expiry::Keep { key.expires_at() } else { None };
+        let written = self.write(&step.key, entry, Write { signed, ..Write::of(edit, kept, wall_ms)? }, changes)?;
+
         if self.detail == Detail::Full {
             result.receipt = Some(self.receipt(&step.key, written, changes)?);
-            result.etag = current_of(entry, &path, sample.as_ref(), wall_ms, lww).etag(lww);
+            result.etag = Tested::of(&step.part)?.value_in(entry, wall_ms, lww).etag(lww);
         }
         Ok((result, None))
+    }
+
+    /// Reports the tag of the tested part, and returns the index of the first false condition.
+    fn test(&mut self, step: &KeyStep, entry: &Entry, result: &mut KeyResult) -> Result<Option<u32>, Failure> {
+        if step.conditions.is_empty() && self.detail != Detail::Full {
+            // Only the operation of a Redis command renders the value.
+            let is_rendered = self.detail == Detail::Outcome;
+            self.count_search(entry, |_| is_rendered);
+            return Ok(None);
+        }
+
+        let tested = Tested::of(&step.part)?;
+        self.count_search(entry, |array| matches!(&tested, Tested::Path(path) if array.is_array_above(path)));
+        let current = tested.value_in(entry, self.env.wall_ms, step.last_writer_wins);
+        result.previous_etag = current.etag(step.last_writer_wins);
+        Ok(step.conditions.iter().position(|condition| !current.satisfies(condition)).map(|index| index as u32))
+    }
+
+    fn report(&self, outcome: Outcome, result: &mut KeyResult) {
+        match outcome {
+            _ if self.detail == Detail::Outcome => result.outcome = Some(Ok(outcome.counted())),
+            Outcome::Number(number) => result.number = number.try_into().ok(),
+            _ => {}
+        }
     }
 
     /// Counts the paths of a key, and the arrays that a step may search.
@@ -148,15 +171,20 @@ impl Evaluator<'_> {
     /// The value to return, if the step wants one.
     fn previous_value(
         &self,
-        step: &KeyOperation,
+        step: &KeyStep,
         entry: &Entry,
-        target: Target<'_>,
+        has_failed: bool,
         changes: &mut Changes,
     ) -> Result<Option<Found>, Failure> {
-        if !step.wants_value {
+        if !step.wants_value || (self.detail == Detail::FailedValue && !has_failed) {
             return Ok(None);
         }
 
+        let tested = Tested::of(&step.part)?;
+        let target = match &tested {
+            Tested::Path(path) => Target::Path(path, (self.detail == Detail::Full).then_some(self.env.signing_keys)),
+            Tested::Sample(_) => Target::Sample(None),
+        };
         let replicas = ReplicaCounts { answered: self.env.answered, agreed: self.env.answered, stood_in: 0 };
         let reply = render_reply(entry, replicas, &step.key, target, self.env.wall_ms, step.last_writer_wins);
         let PlainReply::Found(found) = reply else { return Ok(None) };
@@ -251,12 +279,5 @@ impl Evaluator<'_> {
             entry.merge(delta);
         }
         Ok(restored)
-    }
-}
-
-fn current_of<'a>(entry: &'a Entry, path: &Path, sample: Option<&Selection>, wall_ms: u64, last_writer_wins: bool) -> Current<'a> {
-    match sample {
-        Some(sample) => Current::sampled(entry, sample, wall_ms, last_writer_wins),
-        None => Current::at(entry, path, wall_ms, last_writer_wins),
     }
 }

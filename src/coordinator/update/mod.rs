@@ -14,7 +14,7 @@ use crate::evaluate::KeyView;
 use crate::message::operation::{Operation, OperationError, Outcome};
 use crate::message::released::add_to_string;
 use crate::message::update::{KeyUpdate, UpdateReply};
-use crate::message::{Change, Expiry, Failure, Part, PlainRead, PlainWrite, Quorum, Transaction, WriteExpiry};
+use crate::message::{Change, Expiry, Failure, Part, PlainRead, PlainWrite, Quorum, TransactionRequest, WriteExpiry};
 use bytes::Bytes;
 use std::ops::ControlFlow::{self, Break, Continue};
 
@@ -44,7 +44,7 @@ pub(crate) enum Isolation {
 pub(crate) enum Step {
     Read(PlainRead),
     Write(PlainWrite),
-    Transact(Transaction),
+    Transact(TransactionRequest),
 }
 
 #[derive(Debug)]
@@ -54,8 +54,10 @@ enum State {
     ReadingOneReplica(Box<Failure>),
     /// PERSIST looks for members that have expiries of their own.
     ReadingAllMembers,
-    /// An increment adds to a string of digits.
-    Transacting(i64),
+    /// An increment has found a string of digits, and leaves it to the key's proposer.
+    Proposing,
+    /// The same, if that proposer has protocol 6.
+    ProposingAmount(i64),
     /// The outcome is reported once the write succeeds.
     Writing {
         change: Change,
@@ -108,7 +110,8 @@ impl UpdateMachine {
             State::Reading => Step::Read(PlainRead { wants_context: self.wants_context(), ..self.read(self.part()) }),
             State::ReadingOneReplica(_) => Step::Read(PlainRead { r: Quorum::Exactly(1), ..self.read(self.part()) }),
             State::ReadingAllMembers => Step::Read(self.read(Part::Whole)),
-            State::Transacting(amount) => Step::Transact(add_to_string(&self.key, *amount)),
+            State::Proposing => Step::Transact(TransactionRequest::of_operation(self.key.clone(), self.operation.clone())),
+            State::ProposingAmount(amount) => Step::Transact(add_to_string(self.key.clone(), *amount)),
             State::Writing { change, expiry, context, .. } => Step::Write(PlainWrite {
                 key: self.key.clone(),
                 change: change.clone(),

@@ -21,7 +21,7 @@ impl UpdateMachine {
                 _ => Err(OperationError::Failed(failure)),
             },
             State::ReadingAllMembers => self.after_reading_members(answer),
-            State::Transacting(_) => self.after_transaction(answer, wall_ms),
+            State::Proposing | State::ProposingAmount(_) => self.after_transaction(answer, wall_ms),
         }
     }
 
@@ -56,12 +56,7 @@ impl UpdateMachine {
     #[inline]
     pub(super) fn decide(&self, key: &KeyView<'_>, value: Option<&Observed>, wall_ms: u64) -> Transition {
         let Evaluation { edit, outcome } = match evaluate(&self.operation, key) {
-            Err(OperationError::NeedsTransaction)
-                if let Operation::Add(amount) = self.operation
-                    && self.may_transact() =>
-            {
-                return Ok(Continue(State::Transacting(amount)));
-            }
+            Err(OperationError::NeedsTransaction) if self.may_transact() => return Ok(Continue(State::Proposing)),
             evaluated => evaluated?,
         };
         let Some(edit) = edit else { return Ok(Break(outcome)) };
@@ -134,12 +129,14 @@ impl UpdateMachine {
     fn after_transaction(&mut self, answer: Answer, wall_ms: u64) -> Transition {
         let Answer::Transacted(mut outcome) = answer else { return Err(answer.into_failure().into()) };
         let result = outcome.results.pop().ok_or_else(malformed)?;
-        if outcome.succeeded() {
-            return Ok(Break(Outcome::Number(result.number.ok_or_else(malformed)?.into())));
-        }
 
-        // The string was deleted or replaced after the read.
-        self.after_read(Answer::of_found(result.previous), wall_ms)
+        match (result.outcome, &self.operation) {
+            (Some(Err(OperationError::OlderProposer)), Operation::Add(amount)) => Ok(Continue(State::ProposingAmount(*amount))),
+            (Some(result), _) => result.map(Break),
+            (None, _) if outcome.succeeded() => Ok(Break(Outcome::Number(result.number.ok_or_else(malformed)?.into()))),
+            // An older proposer reports that the string was deleted or replaced after the read.
+            (None, _) => self.after_read(Answer::of_found(result.previous), wall_ms),
+        }
     }
 
     fn after_reading_members(&mut self, answer: Answer) -> Transition {

@@ -5,7 +5,7 @@ use crate::message::channel::{ChannelCall, ChannelReply};
 use crate::message::lock::{LockId, LockNeed, LockRequest};
 use crate::message::update::{UpdateCall, UpdateReply};
 use crate::message::values::BriefReply;
-use crate::message::{DatabaseId, Failure, Manifest, PlainReply, PlainRequest, Transaction, TransactionReply};
+use crate::message::{DatabaseId, Failure, Manifest, PlainReply, PlainRequest, TransactionReply, TransactionRequest};
 use crate::object::{Publication, Published};
 use crate::ops::redis::{Authorizer, RedisBackend, Uploaded};
 use crate::ops::s3::{self, UploadId};
@@ -76,7 +76,7 @@ impl RedisBackend for LocalClient {
         self.acquire(lock)
     }
 
-    fn transact_locked(&self, transaction: Transaction, need: LockNeed) -> impl Future<Output = TransactionReply> {
+    fn transact_locked(&self, transaction: TransactionRequest, need: LockNeed) -> impl Future<Output = TransactionReply> {
         self.submit_locked_transaction(transaction, need)
     }
 

@@ -5,14 +5,14 @@
 mod apply;
 mod failure;
 mod forwarding;
-mod mutation;
 mod part;
 mod reply;
 mod request;
+mod transaction;
 mod ttl;
 
 pub(crate) use apply::LACKS_VALUES;
 pub(crate) use failure::{FailureReason, PROTOCOL_DISMISSAL};
 pub(crate) use forwarding::Announcements;
-pub(crate) use mutation::add_to_string;
 pub(super) use request::patch_of;
+pub(crate) use transaction::add_to_string;

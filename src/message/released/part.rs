@@ -1,20 +1,14 @@
 //! The part of a read as the text of a path. The other parts start with an invalid escape, so a release that lacks one refuses it.
 
-use crate::message::{KeyOperation, Part};
+use crate::message::Part;
 use crate::vclock::sorted::RankQuery;
 use crate::vclock::{MemberQuery, PageRequest, Selection};
-use bytes::Bytes;
 
 pub(super) const COUNT_PATH: &str = "\\count";
 pub(super) const RANKS_PATH: &str = "\\ranks";
 const SNAPSHOT_PATH: &str = "\\snapshot";
 
 impl Part {
-    /// A step of a transaction that tests and returns this part of a key.
-    pub fn of(&self, key: &Bytes) -> KeyOperation {
-        KeyOperation::new(key.clone()).at(self.to_text())
-    }
-
     #[inline]
     pub fn to_text(&self) -> String {
         match self {

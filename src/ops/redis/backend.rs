@@ -5,7 +5,9 @@ use crate::message::channel::{ChannelCall, ChannelReply};
 use crate::message::lock::{LockId, LockNeed, LockRequest};
 use crate::message::update::{UpdateCall, UpdateReply};
 use crate::message::values::BriefReply;
-use crate::message::{DatabaseId, Failure, Manifest, PlainReply, PlainRequest, Transaction, TransactionOutcome, TransactionReply};
+use crate::message::{
+    DatabaseId, Failure, Manifest, PlainReply, PlainRequest, TransactionOutcome, TransactionReply, TransactionRequest,
+};
 use crate::object::Publication;
 use crate::ops::Backend;
 use crate::ops::s3::UploadId;
@@ -70,7 +72,7 @@ pub trait RedisBackend: Backend + Clone + 'static {
     fn lock(&self, lock: LockRequest) -> impl Future<Output = ()>;
 
     /// Like [`Backend::transact`], under the shared locks of the transaction's keys.
-    fn transact_locked(&self, transaction: Transaction, need: LockNeed) -> impl Future<Output = TransactionReply>;
+    fn transact_locked(&self, transaction: TransactionRequest, need: LockNeed) -> impl Future<Output = TransactionReply>;
 
     /// Like [`Backend::call`], for a caller that has the lock of the request's key.
     fn call_locked(&self, request: PlainRequest) -> impl Future<Output = PlainReply>;

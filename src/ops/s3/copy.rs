@@ -7,7 +7,8 @@ use super::{
     Algorithm, Attributes, Bucket, Code, Content, Error, Expected, Headers, Metadata, Object, Payload, Preconditions, S3Backend,
     Tags,
 };
-use crate::message::{Body, Condition, Expiry, KeyOperation, Manifest, Mutation, Transaction};
+use crate::message::operation::Edit;
+use crate::message::{Body, Condition, Expiry, KeyStep, Manifest, TransactionRequest};
 use crate::object::Backend as _;
 use crate::ops::Runtime;
 use crate::ops::attempts::{Attempts, Backoff};
@@ -121,8 +122,9 @@ impl<B: S3Backend> Bucket<B> {
         };
 
         // While this version exists, the collector cannot have retired its chunks.
-        let unchanged = KeyOperation::new(key.clone()).when(Condition::Matches(vec![object.version]));
-        let transaction = Transaction::new([unchanged.then(Mutation::Put(Body::Typed(value), expiry))]);
+        let unchanged = KeyStep::new(key.clone()).when(Condition::Matches(vec![object.version]));
+        let transaction = TransactionRequest::new([unchanged.then(Edit::put(Body::Typed(value), expiry))]);
+        let transaction = transaction.to_released().expect("a put has a native form");
         let objects = self.backend.object_layer();
         Ok(retry_write(&self.backend, || objects.transact(transaction.clone())).await?.succeeded())
     }

@@ -15,7 +15,7 @@ use super::{
 use crate::auth::{Action, UPLOADS_ROOT};
 use crate::limits::OBJECT_PARTS_MAX;
 use crate::limits::s3::PAGE_ENTRIES_MAX;
-use crate::message::{Body, Expiry, Extent, Failure, KeyOperation, Manifest, ObjectId, Typed};
+use crate::message::{Body, Expiry, Extent, Failure, KeyStep, Manifest, ObjectId, Typed};
 use crate::msgpack;
 use crate::object::assembly::{Assembly, Table};
 use crate::object::{Backend, Download, Publication};
@@ -245,8 +245,8 @@ impl<B: S3Backend> Bucket<B> {
         };
 
         let value = self.value_of(manifest, &attributes).await?;
-        let complete = async |guard: KeyOperation| {
-            retry_write(&self.backend, || assembly.complete(guard.clone(), value.clone())).await?.ok_or_else(no_such_upload)
+        let complete = async |guard: KeyStep| {
+            retry_write(&self.backend, || assembly.complete(guard.to_guard(), value.clone())).await?.ok_or_else(no_such_upload)
         };
         self.commit(key, &completion.expected, complete).await.map(|()| attributes)
     }

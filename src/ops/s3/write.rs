@@ -8,7 +8,8 @@ use super::{Attributes, Bucket, Code, Error, Metadata, Object, Payload, S3Backen
 use crate::auth::Action;
 use crate::broken::mutant;
 use crate::limits::s3::PUT_BYTES_MAX;
-use crate::message::{Body, Condition, ETag, Expiry, KeyOperation, Mutation, Transaction};
+use crate::message::operation::Edit;
+use crate::message::{Body, Condition, ETag, Expiry, KeyStep, TransactionRequest};
 use crate::object::{Backend as _, Publication, Upload};
 use crate::ops::{Consistency, Runtime};
 use bytes::Bytes;
@@ -61,7 +62,7 @@ impl<B: S3Backend> Bucket<B> {
         let written = if data.length() <= self.sizes().inline_bytes_max {
             let (bytes, digests) = data.read_all().await?;
             let attributes = Attributes::new(write_id, self.backend.runtime().wall_ms(), metadata, digests);
-            let put = Mutation::Put(Body::Typed(attributes.with_data(&bytes)), Expiry::Never);
+            let put = Edit::put(Body::Typed(attributes.with_data(&bytes)), Expiry::Never);
             self.commit(&key, expected, async |guard| self.transact(guard.then(put.clone())).await).await.map(|()| attributes)
         } else {
             Box::pin(self.upload(&key, write_id, metadata, expected, data)).await
@@ -74,15 +75,15 @@ impl<B: S3Backend> Bucket<B> {
     pub async fn delete_object(&self, name: &[u8], expected: &Expected) -> Result<(), Error> {
         let key = self.existing_key(name)?;
         self.backend.authorize(Action::Write(&key))?;
-        self.commit(&key, expected, async |guard| self.transact(guard.then(Mutation::Delete(String::new()))).await).await
+        self.commit(&key, expected, async |guard| self.transact(guard.then(Edit::DELETE_KEY)).await).await
     }
 
-    /// Runs `write` with an operation that tests the condition, until the test passes. `write` returns whether it passed.
+    /// Runs `write` with a step that tests the condition, until the test passes. `write` returns whether it passed.
     pub(super) async fn commit(
         &self,
         key: &Bytes,
         expected: &Expected,
-        write: impl AsyncFn(KeyOperation) -> Result<bool, Error>,
+        write: impl AsyncFn(KeyStep) -> Result<bool, Error>,
     ) -> Result<(), Error> {
         for _ in 0..COMMIT_ATTEMPTS {
             if write(self.guard(key, expected).await?).await? {
@@ -128,8 +129,8 @@ impl<B: S3Backend> Bucket<B> {
 
     async fn undo(&self, key: &Bytes, write_id: u128) -> Result<(), Error> {
         let Some(object) = self.written_by(key, write_id).await? else { return Ok(()) };
-        let unchanged = KeyOperation::new(key.clone()).when(Condition::Matches(vec![object.version]));
-        self.transact(unchanged.then(Mutation::Delete(String::new()))).await.map(drop)
+        let unchanged = KeyStep::new(key.clone()).when(Condition::Matches(vec![object.version]));
+        self.transact(unchanged.then(Edit::DELETE_KEY)).await.map(drop)
     }
 
     async fn upload(
@@ -140,7 +141,7 @@ impl<B: S3Backend> Bucket<B> {
         expected: &Expected,
         data: impl Payload<B>,
     ) -> Result<Attributes, Error> {
-        let operation = self.guard(key, expected).await?;
+        let operation = self.guard(key, expected).await?.to_guard();
         let content_type = metadata.headers.content_type().to_string();
         let publication = Publication { operation, content_type, expiry: Expiry::Never, context: Bytes::new() };
 
@@ -163,26 +164,26 @@ impl<B: S3Backend> Bucket<B> {
         Err(conflict())
     }
 
-    /// The operation that tests a condition. Fails if the ETag is already different.
-    async fn guard(&self, key: &Bytes, expected: &Expected) -> Result<KeyOperation, Error> {
-        let operation = KeyOperation::new(key.clone());
+    /// The step that tests a condition. Fails if the ETag is already different.
+    async fn guard(&self, key: &Bytes, expected: &Expected) -> Result<KeyStep, Error> {
+        let step = KeyStep::new(key.clone());
         match expected {
-            Expected::Anything => Ok(operation),
-            Expected::Absent => Ok(operation.when(Condition::Absent)),
-            Expected::Version(version) => Ok(operation.when(Condition::Matches(vec![*version]))),
+            Expected::Anything => Ok(step),
+            Expected::Absent => Ok(step.when(Condition::Absent)),
+            Expected::Version(version) => Ok(step.when(Condition::Matches(vec![*version]))),
             Expected::Matching(tags) => {
                 // Any number of requests would hold their values while they wait for a date, which no condition needs.
                 let object = Box::pin(self.read_undated(key, Consistency::Linearizable)).await?.ok_or_else(no_such_key)?;
                 expected.check(&object)?;
-                mutant!(MatchUnguarded, return Ok(operation));
-                Ok(operation.when(if tags.trim() == "*" { Condition::Present } else { Condition::Matches(vec![object.version]) }))
+                mutant!(MatchUnguarded, return Ok(step));
+                Ok(step.when(if tags.trim() == "*" { Condition::Present } else { Condition::Matches(vec![object.version]) }))
             }
         }
     }
 
-    /// Returns whether the operation's conditions held.
-    async fn transact(&self, operation: KeyOperation) -> Result<bool, Error> {
-        let transaction = Transaction::new([operation]);
+    /// Returns whether the step's conditions held.
+    async fn transact(&self, step: KeyStep) -> Result<bool, Error> {
+        let transaction = TransactionRequest::new([step]);
         Ok(retry_write(&self.backend, || self.backend.transact(transaction.clone())).await?.succeeded())
     }
 }

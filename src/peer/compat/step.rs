@@ -203,7 +203,7 @@ impl Peer {
     /// Like [`Peer::handle`], for a client's transaction. One [`TransactionOutput::Reply`] follows, unless the peer is stopping or
     /// [hangs up](Output::HangUp).
     pub fn handle_transaction(&mut self, now: Now, from: Origin, transaction: Transaction, outbox: &mut Vec<Output>) {
-        self.translate_event(now, Event::Call { from, call: Call::Transaction(transaction) }, outbox);
+        self.translate_event(now, Event::Call { from, call: Call::Transaction(transaction.into()) }, outbox);
     }
 
     /// Like [`Peer::handle`], for a consensus message.
@@ -215,7 +215,7 @@ impl Peer {
         message: ConsensusMessage,
         outbox: &mut Vec<Output>,
     ) {
-        self.translate_event(now, Event::Message { from, generation, message: PeerMessage::Consensus(Box::new(message)) }, outbox);
+        self.translate_event(now, Event::Message { from, generation, message: message.into() }, outbox);
     }
 
     /// Like [`Peer::handle`], for a partial fetch.

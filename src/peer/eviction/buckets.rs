@@ -3,7 +3,7 @@
 use super::search::Victim;
 use crate::broken::mutant;
 use crate::message::bucket_key::{BUCKETS_ROOT, BucketKey};
-use crate::message::{Condition, KeyOperation, Transaction};
+use crate::message::{Condition, KeyStep, TransactionRequest};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The names that searches skip, since they are or may be buckets, each until some time (monotonic milliseconds).
@@ -28,9 +28,9 @@ impl BucketCheck {
     }
 
     /// A name, and a transaction that succeeds if it is no bucket.
-    pub fn next_question(&mut self) -> Option<(String, Transaction)> {
+    pub fn next_question(&mut self) -> Option<(String, TransactionRequest)> {
         let name = self.unasked.pop_first()?;
-        let transaction = Transaction::new([KeyOperation::new(format!("{BUCKETS_ROOT}{name}")).when(Condition::Absent)]);
+        let transaction = TransactionRequest::new([KeyStep::new(format!("{BUCKETS_ROOT}{name}")).when(Condition::Absent)]);
         Some((name, transaction))
     }
 

@@ -20,7 +20,7 @@ use super::replica::Replica;
 use super::{Call, Now, Origin, Response};
 use crate::limits::{ROUND_BYTES_TARGET, SILENCE_MS, TRANSACTION_OPERATIONS_MAX};
 use crate::message::lock::{LockNeed, LockedCall};
-use crate::message::{KeyOperation, Transaction, heartbeat};
+use crate::message::{KeyStep, StepWrite, TransactionRequest, heartbeat};
 use crate::ring::PartitionId;
 use crate::storage::{Excess, Store};
 use buckets::{BUCKET_MS, BucketCheck, KnownBuckets, UNREADABLE_MS};
@@ -231,7 +231,7 @@ impl Eviction {
                 queue.push_back((partition, victims));
             }
 
-            if !transaction.operations.is_empty() {
+            if !transaction.steps.is_empty() {
                 let origin = self.next_origin();
                 self.in_flight.insert(origin.request, (partition, bytes));
                 // The locks keep it from falling between the read and the write of an INCR or HSET.
@@ -307,7 +307,7 @@ fn queue_of(victims: Vec<Victim>, cluster: &Cluster) -> Queue {
 }
 
 /// A transaction for the next victims that have not changed since the search, and its memory.
-fn take_transaction(store: &Store, victims: &mut Vec<Victim>) -> (Transaction, u64) {
+fn take_transaction(store: &Store, victims: &mut Vec<Victim>) -> (TransactionRequest, u64) {
     let mut operations = Vec::new();
     let mut bytes = 0;
     while operations.len() < TRANSACTION_OPERATIONS_MAX
@@ -316,8 +316,8 @@ fn take_transaction(store: &Store, victims: &mut Vec<Victim>) -> (Transaction, u
     {
         if let Some(size) = victim.record_bytes(store) {
             bytes += size + KEY_COPIES * victim.key.len() as u64 + KEY_OVERHEAD_BYTES;
-            operations.push(KeyOperation::eviction(victim.key));
+            operations.push(KeyStep::new(victim.key).then(StepWrite::Evict));
         }
     }
-    (Transaction::new(operations).accepting_abridged(), bytes)
+    (TransactionRequest::new(operations).accepting_abridged(), bytes)
 }

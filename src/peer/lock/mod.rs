@@ -32,7 +32,7 @@ use crate::broken::mutant;
 use crate::limits::{CLOCK_AHEAD_MS_MAX, LOCK_LEAK_MS, LOCK_TICK_MS, LOCK_WAIT_MS_MAX, SILENCE_MS};
 use crate::message::lock::{Acquire, Grant, LockId, LockMessage, LockMode, LockNeed, LockRequest, PROTOCOL_LOCKS};
 use crate::message::released::Announcements;
-use crate::message::{Failure, FailureKind, Lsn, OperationId, PlainReply, Transaction};
+use crate::message::{Failure, FailureKind, Lsn, OperationId, PlainReply, TransactionRequest};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::LookupHint;
 use bytes::Bytes;
@@ -141,9 +141,9 @@ impl Locks {
     }
 
     /// Requests the shared locks of a transaction's keys.
-    pub fn acquire_for_transaction(&mut self, cx: &Cx<'_>, transaction: &Transaction, need: LockNeed) -> LockId {
+    pub fn acquire_for_transaction(&mut self, cx: &Cx<'_>, transaction: &TransactionRequest, need: LockNeed) -> LockId {
         let id = self.claims.next_own_id();
-        let keys: SmallVec<[Bytes; 2]> = transaction.operations.iter().map(|operation| operation.key.clone()).collect();
+        let keys: SmallVec<[Bytes; 2]> = transaction.keys().cloned().collect();
 
         let claim = Claim::new(cx.health(), &keys, LockMode::Shared, self.unsent.current_ping(), self.ticks);
         self.add_claim(cx, id, Claim { waiting: Some(PendingCall::Transaction), is_counted: need == LockNeed::Order, ..claim });

@@ -10,10 +10,11 @@ use super::hedge::probe_slow_owners;
 use super::operation::{Machine, Operation, ReplyTo, send_reply};
 use super::pending_transaction::{CallLock, PendingCall};
 use crate::broken::mutant;
-use crate::consensus::ConsensusMessage;
+use crate::consensus::{ConsensusMessage, Proposal};
 use crate::limits::SILENCE_MS;
 use crate::message::forwarding::{ForwardBody, ForwardMessage, LockUse};
-use crate::message::{Attempt, Failure, FailureKind, Lsn, OperationId, PlainReply, PlainRequest, PlainWrite, Transaction};
+use crate::message::operation::PROTOCOL_OPERATIONS;
+use crate::message::{Attempt, Failure, FailureKind, Lsn, OperationId, PlainReply, PlainRequest, PlainWrite, TransactionRequest};
 use crate::peer::cluster::Cluster;
 use crate::peer::cluster::health::Purpose;
 use crate::peer::env::Cx;
@@ -132,11 +133,11 @@ impl Requests {
         id
     }
 
-    /// Sends a transaction to its proposer.
+    /// Sends a transaction to its proposer. Requires: the protocol of that link can express it.
     pub fn forward_transaction(&mut self, cx: &mut Cx<'_>, target: MemberId, call: PendingCall) {
         // The proposer times out first, because it can tell whether the transaction may still take effect.
         let left_ms = call.deadline_ms.saturating_sub(cx.now.monotonic_ms);
-        let transaction = Transaction { deadline_ms: (left_ms - left_ms / 8) as u32, ..call.transaction.clone() };
+        let transaction = TransactionRequest { deadline_ms: (left_ms - left_ms / 8) as u32, ..call.transaction.clone() };
         let ticket = call.ticket.clone();
         let lock = if let CallLock::Needed(need) = call.lock { Some(need) } else { None };
 
@@ -145,9 +146,11 @@ impl Requests {
         let id = self.begin_forward(cx, ReplyTo::Nowhere, target, deadline_ms, call);
         self.forwarded_transactions += 1;
 
-        let message = match ticket {
-            Some(ticket) => ConsensusMessage::Attempt { id, detail: transaction.detail, transaction, ticket, lock },
-            None => ConsensusMessage::Forward { id, transaction },
+        let proposal = Proposal { id, transaction, ticket, lock };
+        let message = if cx.cluster.protocol_of(target) >= Some(PROTOCOL_OPERATIONS) {
+            ConsensusMessage::Propose(proposal)
+        } else {
+            proposal.into_released().expect("the router has checked the protocol")
         };
         cx.send_consensus([target], message);
     }

@@ -9,10 +9,10 @@
 use super::forward::Forwarding;
 use super::operation::ReplyTo;
 use super::read_mode::ReadMode;
-use crate::consensus::ConsensusMessage;
+use crate::consensus::{ConsensusMessage, Proposal};
 use crate::limits::{FORWARDED_REPLY_SHARE, LARGE_READ_COST_MIN, REPLY_BYTES_PER_COST, SILENCE_MS};
 use crate::message::values::BriefReply;
-use crate::message::{Lsn, OperationId, Part, PlainReply, PlainRequest, Transaction, is_chunk_key};
+use crate::message::{Lsn, OperationId, Part, PlainReply, PlainRequest, TransactionRequest, is_chunk_key};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
@@ -104,7 +104,7 @@ pub(in crate::peer) fn forwarded_large_read(
             Some((message.id, cost_of_part(cluster, replica, &read.key, || read.part.clone())?, read.deadline_ms))
         }
         PeerMessage::Consensus(message)
-            if let ConsensusMessage::Forward { id, transaction } = &**message
+            if let ConsensusMessage::Propose(Proposal { id, transaction, .. }) = &**message
                 && transaction.is_read_only() =>
         {
             Some((*id, cost_of_transaction(cluster, replica, transaction)?, transaction.deadline_ms))
@@ -114,12 +114,10 @@ pub(in crate::peer) fn forwarded_large_read(
 }
 
 /// Of a transaction that writes, only the values that it returns count.
-fn cost_of_transaction(cluster: &Cluster, replica: &mut Replica, transaction: &Transaction) -> Option<usize> {
+fn cost_of_transaction(cluster: &Cluster, replica: &mut Replica, transaction: &TransactionRequest) -> Option<usize> {
     let is_read_only = transaction.is_read_only();
-    let reads = transaction.operations.iter().filter(|operation| is_read_only || operation.wants_value);
-    reads
-        .filter_map(|read| cost_of_part(cluster, replica, &read.key, || Part::from_text(read.path.clone())))
-        .reduce(usize::saturating_add)
+    let reads = transaction.steps.iter().filter(|step| is_read_only || step.wants_value);
+    reads.filter_map(|read| cost_of_part(cluster, replica, &read.key, || read.part.clone())).reduce(usize::saturating_add)
 }
 
 /// The cost of reading a whole key, if that is a large read.

@@ -41,7 +41,7 @@ use super::replica::Replica;
 use crate::coordinator::{CounterCompaction, DedupTable};
 use crate::hedging::Budget;
 use crate::limits::{REQUESTS_IN_FLIGHT_MAX, RESEND_BURST, RESEND_PERCENT};
-use crate::message::{OperationId, Transaction};
+use crate::message::{OperationId, TransactionRequest};
 use crate::prefetch::{prefetch, prefetch_bytes};
 use crate::storage::DedupEntry;
 use batched_read::{BatchedReads, PartitionHashes};
@@ -94,7 +94,7 @@ pub(super) struct Requests {
 #[derive(Debug)]
 pub(super) enum Diverted {
     /// A plain request that has to be ordered.
-    Request(Caller, Transaction),
+    Request(Caller, TransactionRequest),
     /// A forwarded transaction whose proposer has not responded.
     Unanswered(PendingCall),
 }

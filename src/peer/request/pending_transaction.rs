@@ -4,7 +4,7 @@ use super::operation::ReplyTo;
 use crate::broken::mutant;
 use crate::consensus::{PROTOCOL_TRANSACTIONS, Ticket};
 use crate::message::lock::{LockId, LockNeed};
-use crate::message::{OperationId, Recipients, Transaction};
+use crate::message::{OperationId, Recipients, TransactionRequest};
 use crate::peer::Origin;
 use crate::peer::cluster::Cluster;
 use crate::peer::cluster::health::{Criterion, Health};
@@ -34,7 +34,7 @@ pub(in crate::peer) enum Caller {
 #[derive(Debug)]
 pub(in crate::peer) struct PendingCall {
     pub caller: Caller,
-    pub transaction: Transaction,
+    pub transaction: TransactionRequest,
     /// Monotonic milliseconds.
     pub deadline_ms: u64,
     /// The owners that this peer has asked to propose it, ending with the current one.
@@ -47,7 +47,7 @@ pub(in crate::peer) struct PendingCall {
 impl PendingCall {
     /// Requires: the transaction is valid.
     pub fn partition(&self, cluster: &Cluster) -> PartitionId {
-        cluster.partition_of(&self.transaction.operations[0].key)
+        cluster.partition_of(&self.transaction.steps[0].key)
     }
 
     /// True if another proposer may get it while the last one may still run it.

@@ -13,8 +13,9 @@ use super::{Diverted, Requests, expired};
 use crate::broken::mutant;
 use crate::coordinator::{Draft, DraftError, Intent, Lifetime, Plan, PrepareError, View, Write, WriteConcern};
 use crate::limits::{EXPIRY_CHANGE_MS_MAX, OBJECT_LINGER_MS, RETRY_AFTER_MS};
+use crate::message::operation::Edit;
 use crate::message::{
-    Change, Condition, Expiry, Failure, FailureKind, KeyOperation, Lsn, Manifest, Missing, OperationId, PlainReply, Transaction,
+    Change, Condition, Expiry, Failure, FailureKind, KeyStep, Lsn, Manifest, Missing, OperationId, PlainReply, TransactionRequest,
     is_internal_key,
 };
 use crate::peer::cluster::Cluster;
@@ -444,9 +445,9 @@ pub(super) fn as_view<'a>(cx: &Cx<'_>, replica: &'a Replica, entry: &'a Entry, p
 }
 
 #[cold]
-fn expiry_transaction(key: Bytes, expires_at: ExpiresAt) -> Transaction {
+fn expiry_transaction(key: Bytes, expires_at: ExpiresAt) -> TransactionRequest {
     let expiry = Expiry::exactly(expires_at);
-    Transaction::new([KeyOperation::new(key).when(Condition::Present).then(Change::Expire.into_mutation(expiry))])
+    TransactionRequest::new([KeyStep::new(key).when(Condition::Present).then(Edit { change: Change::Expire, expiry })])
 }
 
 /// The response to an expiry request whose majority read found no value.

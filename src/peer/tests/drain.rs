@@ -53,7 +53,7 @@ fn the_acknowledgement_of_a_notice_follows_a_transaction_forwarded_in_its_batch(
     (0..4).for_each(|node| cluster.connect(node));
     let owners = cluster.owners("k");
     let (owner, now) = (cluster.peer(owners[0]).identity(), cluster.now);
-    let call = Call::Transaction(Transaction::new([KeyOperation::new("k")]));
+    let call = Call::Transaction(Transaction::new([KeyOperation::new("k")]).into());
     let notice = Message::Forward(Box::new(Forward { operation: OperationId(0), request: Request::Ring }));
     let (peer, mut outbox) = (cluster.peer_mut(owners[3]), Vec::new());
     peer.handle_event(

@@ -22,7 +22,7 @@ fn scans_and_linearizable_reads_in_flight_leave_a_silent_member() {
     cluster.machines[a].peer = None;
     let list = List { prefix: bytes("{k}"), after: Bytes::new(), limit: 1, r: Quorum::Default, deadline_ms: 0 };
     let scan = cluster.begin(x, Request::List(list));
-    let call = Call::Transaction(Transaction::new([KeyOperation::new("k").returning_value()]));
+    let call = Call::Transaction(Transaction::new([KeyOperation::new("k").returning_value()]).into());
     cluster.step(x, Event::Call { from: Origin { client: 1, request: 0 }, call });
     cluster.wait(HEARTBEAT_INTERVAL_MS);
     assert!(!cluster.replies.contains_key(&scan) && cluster.transaction_reply.is_none());

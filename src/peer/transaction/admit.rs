@@ -2,7 +2,7 @@
 
 use super::in_flight::InFlight;
 use crate::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
-use crate::message::{Failure, FailureKind, KeyOperation, Transaction, is_record_key};
+use crate::message::{Failure, FailureKind, KeyStep, TransactionRequest, is_record_key};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
@@ -18,11 +18,11 @@ pub(super) fn validate(
     replica: &Replica,
     requests: &Requests,
     in_flight: &InFlight,
-    transaction: &Transaction,
+    transaction: &TransactionRequest,
 ) -> Result<PartitionId, Failure> {
-    let count = transaction.operations.len();
+    let count = transaction.steps.len();
     let bytes = transaction.bytes();
-    let Some((first, others)) = transaction.operations.split_first() else {
+    let Some((first, others)) = transaction.steps.split_first() else {
         return Err(Failure::new(FailureKind::BadRequest, "a transaction needs at least one operation"));
     };
     if count > TRANSACTION_OPERATIONS_MAX || bytes > TRANSACTION_BYTES_MAX {
@@ -59,12 +59,12 @@ pub(super) fn check_proposer(
     cx: &Cx<'_>,
     replica: &Replica,
     partition: PartitionId,
-    transaction: &Transaction,
+    transaction: &TransactionRequest,
 ) -> Result<(), Failure> {
     let cluster = cx.cluster;
     let store = replica.store();
     let refuse = |kind, reason: &str| Err(Failure::new(kind, format!("{} {reason}; nothing was written", cluster.config().name)));
-    let is_new_key = |operation: &KeyOperation| operation.adds_data() && !store.may_contain(partition, &operation.key);
+    let is_new_key = |step: &KeyStep| step.adds_data() && !store.may_contain(partition, &step.key);
 
     if !cluster.is_confirmed() {
         Err(unconfirmed(cluster).into())
@@ -72,7 +72,7 @@ pub(super) fn check_proposer(
         refuse(FailureKind::Unavailable, "does not own the key")
     } else if !replica.has_disk_space(transaction.adds_data()) {
         refuse(FailureKind::Storage, "has a full disk")
-    } else if store.is_short_of_memory() && transaction.operations.iter().any(is_new_key) {
+    } else if store.is_short_of_memory() && transaction.steps.iter().any(is_new_key) {
         refuse(FailureKind::OutOfMemory, "has no memory left for new keys: start it with a larger --memory, or remove keys")
     } else if store.must_catch_up(partition) && !transaction.is_read_only() {
         refuse(FailureKind::OutOfMemory, "has missed writes, and has no memory left to catch up: give it a larger --memory")

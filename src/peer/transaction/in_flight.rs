@@ -6,7 +6,7 @@ use crate::consensus::ConsensusMessage;
 use crate::limits::{REQUESTS_IN_FLIGHT_MAX, TRANSACTION_BYTES_IN_FLIGHT_MAX};
 use crate::message::heartbeat::Stage;
 use crate::message::lock::LockMessage;
-use crate::message::{Failure, FailureKind, Lsn, Missing, PlainReply, Recipients, Transaction, TransactionReply};
+use crate::message::{Failure, FailureKind, Lsn, Missing, PlainReply, Recipients, TransactionReply, TransactionRequest};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::request::operation::send_reply;
@@ -25,7 +25,7 @@ pub(super) struct InFlight {
 }
 
 impl InFlight {
-    pub fn open_call(&mut self, caller: Caller, transaction: Transaction, deadline_ms: u64) -> PendingCall {
+    pub fn open_call(&mut self, caller: Caller, transaction: TransactionRequest, deadline_ms: u64) -> PendingCall {
         self.calls += 1;
         self.call_bytes += transaction.bytes();
         PendingCall { caller, transaction, deadline_ms, tried: Recipients::new(), lock: CallLock::None, ticket: None }

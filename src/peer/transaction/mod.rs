@@ -33,10 +33,10 @@ use super::request::forward::arrived_late;
 use super::request::pending_transaction::{CallLock, Caller, PendingCall};
 use super::request::{Diverted, Requests};
 use crate::broken::mutant;
-use crate::consensus::{ConsensusMessage, PROTOCOL_RECEIPTS, ReadResponse};
+use crate::consensus::{ConsensusMessage, PROTOCOL_RECEIPTS, Proposal, ReadResponse};
 use crate::membership::Phase;
 use crate::message::lock::LockNeed;
-use crate::message::{Applied, FailureKind, OperationId, Transaction};
+use crate::message::{Applied, FailureKind, OperationId, TransactionRequest};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::Store;
 use crate::vclock::Generation;
@@ -72,7 +72,7 @@ impl Transactions {
         replica: &Replica,
         requests: &mut Requests,
         from: Origin,
-        transaction: Transaction,
+        transaction: TransactionRequest,
         lock: Option<LockNeed>,
     ) {
         cx.stats.count_transaction();
@@ -91,7 +91,7 @@ impl Transactions {
         replica: &Replica,
         requests: &mut Requests,
         id: UpdateId,
-        transaction: Transaction,
+        transaction: TransactionRequest,
     ) {
         cx.stats.count_transaction();
         let call = self.in_flight.open_call(Caller::Update(id), transaction, deadline(cx.now, 0));
@@ -145,32 +145,23 @@ impl Transactions {
         }
     }
 
-    fn open_forwarded(
-        &mut self,
-        cx: &Cx<'_>,
-        requests: &mut Requests,
-        from: MemberId,
-        id: OperationId,
-        transaction: Transaction,
-    ) -> PendingCall {
+    fn on_proposal(&mut self, cx: &mut Cx<'_>, replica: &Replica, requests: &mut Requests, from: MemberId, proposal: Proposal) {
+        let Proposal { id, transaction, ticket, lock } = proposal;
         requests.postpone_drain();
 
         // Once the sender has given up, its client may write again, and this write must not follow that one.
         let delay_ms = if transaction.is_read_only() { 0 } else { cx.cluster.heartbeats.delay_ms(from, cx.now.monotonic_ms) };
         let deadline_ms = deadline(cx.now, transaction.deadline_ms) - delay_ms;
-        self.in_flight.open_call(Caller::Peer(from, id), transaction, deadline_ms)
-    }
+        let lock = lock.filter(|_| ticket.is_some()).map_or(CallLock::None, CallLock::Needed);
+        let call = PendingCall { ticket, lock, ..self.in_flight.open_call(Caller::Peer(from, id), transaction, deadline_ms) };
 
-    fn start_forwarded(&mut self, cx: &mut Cx<'_>, replica: &Replica, requests: &Requests, call: PendingCall) {
         if call.deadline_ms <= cx.now.monotonic_ms {
             self.in_flight.decline(cx, call, arrived_late(cx.cluster, FailureKind::Unavailable));
         } else if let Err(failure) = validate(cx.cluster, replica, requests, &self.in_flight, &call.transaction) {
             self.in_flight.decline(cx, call, failure);
-        } else if let Caller::Peer(sender, id) = call.caller
-            && must_return(cx, sender, &call)
-        {
+        } else if must_return(cx, from, &call) {
             self.in_flight.close_call(cx, call);
-            cx.send_consensus([sender], ConsensusMessage::Moved { id });
+            cx.send_consensus([from], ConsensusMessage::Moved { id });
         } else {
             self.propose(cx, replica, call);
         }
@@ -178,9 +169,7 @@ impl Transactions {
 
     /// True for a forwarded write that may have arrived before. Otherwise records its arrival.
     pub fn is_repeated(&mut self, from: MemberId, generation: Generation, message: &ConsensusMessage) -> bool {
-        let (ConsensusMessage::Forward { id, transaction } | ConsensusMessage::Attempt { id, transaction, .. }) = message else {
-            return false;
-        };
+        let ConsensusMessage::Propose(Proposal { id, transaction, .. }) = message else { return false };
         // A read may run twice, and later transactions pass a large one while it waits for room on its link.
         !transaction.is_read_only() && !self.arrivals.is_new(from, (generation, *id))
     }
@@ -195,15 +184,7 @@ impl Transactions {
         message: ConsensusMessage,
     ) {
         match message {
-            ConsensusMessage::Forward { id, transaction } => {
-                let call = self.open_forwarded(cx, requests, from, id, transaction);
-                self.start_forwarded(cx, replica, requests, call);
-            }
-            ConsensusMessage::Attempt { id, transaction, ticket, lock, detail } => {
-                let call = self.open_forwarded(cx, requests, from, id, transaction.with_detail(detail));
-                let lock = lock.map_or(CallLock::None, CallLock::Needed);
-                self.start_forwarded(cx, replica, requests, PendingCall { ticket: Some(ticket), lock, ..call });
-            }
+            ConsensusMessage::Propose(proposal) => self.on_proposal(cx, replica, requests, from, proposal),
             ConsensusMessage::Moved { id } => {
                 let Some(mut call) = requests.take_transaction(id) else { return };
                 call.tried.clear();
@@ -220,7 +201,7 @@ impl Transactions {
             }
             ConsensusMessage::Forwarded { id, reply } => {
                 let Some(call) = requests.take_transaction(id) else { return };
-                if reply.as_ref().is_ok_and(|outcome| !outcome.answers(&call.transaction)) {
+                if reply.as_ref().is_ok_and(|outcome| !outcome.answers(call.transaction.steps.len())) {
                     let may_take_effect = !call.transaction.is_read_only();
                     self.in_flight.give_up(cx, call, may_take_effect, "an owner of the key sent a malformed response");
                 } else {
@@ -294,7 +275,8 @@ impl Transactions {
             ConsensusMessage::SurveyResult { partition, id, votes } => {
                 self.recovery.on_survey_result(cx, from, PartitionId(partition), id, &votes);
             }
-            ConsensusMessage::Forward { .. }
+            ConsensusMessage::Propose(_)
+            | ConsensusMessage::Forward { .. }
             | ConsensusMessage::Forwarded { .. }
             | ConsensusMessage::Declined { .. }
             | ConsensusMessage::Attempt { .. }

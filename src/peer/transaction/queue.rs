@@ -59,11 +59,10 @@ impl CallQueue {
     /// Selects the calls of the next round, starting with any that the last one left.
     pub fn begin_read(&mut self) -> &[PendingCall] {
         self.reading.reserve_exact(self.waiting.len().min(TRANSACTION_OPERATIONS_MAX));
-        let mut operations: usize = self.reading.iter().map(|call| call.transaction.operations.len()).sum();
-        while let Some(call) =
-            self.waiting.pop_front_if(|call| operations + call.transaction.operations.len() <= TRANSACTION_OPERATIONS_MAX)
+        let mut steps: usize = self.reading.iter().map(|call| call.transaction.steps.len()).sum();
+        while let Some(call) = self.waiting.pop_front_if(|call| steps + call.transaction.steps.len() <= TRANSACTION_OPERATIONS_MAX)
         {
-            operations += call.transaction.operations.len();
+            steps += call.transaction.steps.len();
             self.reading.push(call);
         }
         &self.reading

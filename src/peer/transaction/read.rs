@@ -6,10 +6,9 @@
 
 use crate::broken::mutant;
 use crate::consensus::{ConsensusMessage, ReadRequest, ReadResponse, Votes};
-use crate::coordinator::{MergedKey, MergedKeys, select_operation};
+use crate::coordinator::{MergedKey, MergedKeys, select_step};
 use crate::membership::paxos::Ballot;
-use crate::message::operation::{Action, Operation};
-use crate::message::{KeyOperation, Manifest, OperationId, PROTOCOL_PARTIAL_READS, Recipients, is_internal_key, is_record_key};
+use crate::message::{Manifest, OperationId, PROTOCOL_PARTIAL_READS, Recipients, is_internal_key, is_record_key};
 use crate::peer::cluster::Cluster;
 use crate::peer::cluster::health::Criterion;
 use crate::peer::env::Cx;
@@ -50,7 +49,7 @@ pub(super) struct QuorumRead {
 impl QuorumRead {
     pub fn new(id: OperationId, partition: PartitionId, ballot: Ballot, calls: &[PendingCall], store: &Store) -> QuorumRead {
         let mut distinct = BTreeSet::new();
-        let keys = calls.iter().flat_map(|call| &call.transaction.operations).map(|operation| &operation.key);
+        let keys = calls.iter().flat_map(|call| call.transaction.keys());
         let keys: Vec<_> = keys.filter(|key| distinct.insert(*key)).map(|key| (key.clone(), None)).collect();
 
         let mut selections: Vec<_> =
@@ -62,8 +61,8 @@ impl QuorumRead {
         let adds_data = calls.iter().any(|call| call.transaction.adds_data());
         let request = ReadRequest { partition: partition.0, id, ballot, keys, adds_data };
         let writes_back = !calls.iter().all(|call| call.transaction.is_eviction());
-        let steps = calls.iter().flat_map(|call| &call.transaction.operations);
-        let expiring = steps.filter(|step| changes_expiry(step)).map(|step| step.key.clone()).collect();
+        let steps = calls.iter().flat_map(|call| &call.transaction.steps);
+        let expiring = steps.filter(|step| step.changes_expiry()).map(|step| step.key.clone()).collect();
         QuorumRead {
             request,
             selections,
@@ -272,17 +271,6 @@ impl QuorumRead {
     }
 }
 
-fn changes_expiry(step: &KeyOperation) -> bool {
-    let Some(operation) = &step.operation else {
-        return step.has_expire_mutation();
-    };
-    match &**operation {
-        Operation::ExpireAfter(_) | Operation::ExpireAt { .. } | Operation::Persist => true,
-        Operation::If(conditional) => matches!(conditional.action, Action::Expire(_)),
-        _ => false,
-    }
-}
-
 /// A fold also names the amounts of earlier folds, or a replica that has missed one would count them twice. A part does not show them.
 fn may_fold(part: &Entry, selection: &Selection) -> bool {
     part.live().iter().any(|version| version.kind == Kind::Amount && version.is_transacted() && selection.covers(&version.path))
@@ -291,12 +279,13 @@ fn may_fold(part: &Entry, selection: &Selection) -> bool {
 /// The part of a key that the calls need; `None` for all of it. A transaction on several keys writes back their whole contexts.
 fn selection_of(key: &Bytes, calls: &[PendingCall]) -> Option<Selection> {
     let mut selection = Selection::default();
-    let transactions = calls.iter().map(|call| &call.transaction.operations);
-    for operation in transactions.filter(|operations| operations.iter().any(|operation| operation.key == *key)).flatten() {
-        if operation.key != *key {
+    let transactions =
+        calls.iter().map(|call| &call.transaction).filter(|transaction| transaction.keys().any(|named| named == key));
+    for step in transactions.flat_map(|transaction| &transaction.steps) {
+        if step.key != *key {
             return None;
         }
-        select_operation(operation, &mut selection)?;
+        select_step(step, &mut selection)?;
     }
     Some(selection)
 }

@@ -8,8 +8,8 @@ use super::in_flight::unknown_outcome;
 use crate::broken::mutant;
 use crate::message::operation::{OperationError, PROTOCOL_OPERATIONS};
 use crate::message::{
-    Failure, FailureKind, KeyResult, OperationId, PROTOCOL_COLLECTION_TRANSACTIONS, PROTOCOL_SNAPSHOTS, Transaction,
-    TransactionOutcome,
+    Detail, Failure, FailureKind, KeyResult, OperationId, PROTOCOL_COLLECTION_TRANSACTIONS, PROTOCOL_SNAPSHOTS, TransactionOutcome,
+    TransactionRequest,
 };
 use crate::peer::cluster::Cluster;
 use crate::peer::cluster::health::Purpose;
@@ -139,7 +139,7 @@ pub(super) fn must_return(cx: &Cx<'_>, sender: MemberId, call: &PendingCall) -> 
 /// already must instead go on to an owner that can find its receipt.
 fn falls_back(cluster: &Cluster, partition: PartitionId, call: &PendingCall) -> bool {
     let is_older = |owner| cluster.protocol_of(owner).is_some_and(|protocol| protocol < PROTOCOL_OPERATIONS);
-    let has_older_owner = call.transaction.uses_operations() && cluster.route(partition).writers().any(is_older);
+    let has_older_owner = call.transaction.detail == Detail::Outcome && cluster.route(partition).writers().any(is_older);
     mutant!(RetriedOperationFallsBack, return has_older_owner);
     has_older_owner && !call.is_retry()
 }
@@ -150,16 +150,16 @@ fn older_proposer() -> TransactionOutcome {
 }
 
 /// An older owner would close the link on a message that it cannot decode.
-fn check_protocol(cluster: &Cluster, owner: MemberId, transaction: &Transaction) -> Result<(), Failure> {
+fn check_protocol(cluster: &Cluster, owner: MemberId, transaction: &TransactionRequest) -> Result<(), Failure> {
     let protocol = cluster.protocol_of(owner);
-    let purpose = if protocol < Some(PROTOCOL_SNAPSHOTS) && transaction.uses_snapshots() {
-        "to restore backups"
-    } else if (protocol < Some(PROTOCOL_COLLECTION_TRANSACTIONS) && transaction.uses_collections())
-        || (protocol < Some(PROTOCOL_OPERATIONS) && transaction.uses_operations())
-    {
-        "for this transaction"
-    } else {
+    if protocol >= Some(PROTOCOL_OPERATIONS) {
         return Ok(());
+    }
+
+    let purpose = match transaction.to_released() {
+        Some(released) if protocol < Some(PROTOCOL_SNAPSHOTS) && released.uses_snapshots() => "to restore backups",
+        Some(released) if protocol >= Some(PROTOCOL_COLLECTION_TRANSACTIONS) || !released.uses_collections() => return Ok(()),
+        _ => "for this transaction",
     };
 
     let message = format!("{} needs an upgrade {purpose}; nothing was written", cluster.name_of(owner));

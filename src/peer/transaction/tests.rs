@@ -4,7 +4,7 @@ use crate::limits::{TRANSACTION_OPERATIONS_MAX, VALUE_BYTES_MAX};
 use crate::message::snapshot::tests::object_snapshot;
 use crate::message::{
     Condition, Detail, Expiry, FailureKind, KeyOperation, KeySnapshot, Mutation, Reply, Request, RestoreMode, Restored,
-    Transaction, TransactionOutcome,
+    Transaction, TransactionOutcome, TransactionRequest,
 };
 use crate::peer::testing::*;
 
@@ -75,7 +75,8 @@ fn results_have_only_the_requested_detail() {
         (Detail::FailedValue, Condition::Absent, true, false),
     ] {
         let operation = on("k").when(condition).then(Mutation::Add(1)).returning_value();
-        let outcome = cluster.transact(proposer, Transaction::new([operation]).with_detail(detail)).unwrap();
+        let outcome =
+            cluster.transact(proposer, TransactionRequest::from(Transaction::new([operation])).with_detail(detail)).unwrap();
         let result = &outcome.results[0];
         assert_eq!((result.previous.is_some(), result.receipt.is_some()), (has_value, has_receipt), "{detail:?}");
         assert_eq!(result.number.is_some(), outcome.succeeded());

@@ -3,7 +3,7 @@
 use super::Failures;
 use crate::auth::{Action, Grant, Rights};
 use crate::limits::REVOKED_CLOSE_MS;
-use crate::message::{Failure, PlainReply, Status, Transaction, key_name};
+use crate::message::{Failure, PlainReply, Status, TransactionRequest, key_name};
 use crate::ring::Change;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -53,8 +53,8 @@ impl Principal {
     }
 
     /// Authorizes every step of a transaction.
-    pub(crate) fn authorize_transaction(&self, transaction: &Transaction) -> Result<(), Failure> {
-        transaction.operations.iter().try_for_each(|operation| self.authorize(Action::of_operation(operation)))
+    pub(crate) fn authorize_transaction(&self, transaction: &TransactionRequest) -> Result<(), Failure> {
+        transaction.steps.iter().try_for_each(|step| self.authorize(Action::of_step(step)))
     }
 
     /// Like `authorize`, to decide what a reply shows.

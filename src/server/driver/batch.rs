@@ -1,7 +1,7 @@
 //! Event batching. The events of a batch share the peer's deferred work, one WAL write and one write per socket.
 
 use super::{Driver, NATIVE, Phase};
-use crate::consensus::ConsensusMessage;
+use crate::consensus::{ConsensusMessage, Proposal};
 use crate::limits;
 use crate::message::forwarding::{ForwardBody, ForwardMessage};
 use crate::message::values::ValueMessage;
@@ -153,7 +153,7 @@ impl Driver {
     fn trace_consensus(&self, from: MemberId, message: &ConsensusMessage) {
         let request = |member, operation| RequestId { member, operation };
         match message {
-            ConsensusMessage::Forward { id, .. } | ConsensusMessage::Attempt { id, .. } => {
+            ConsensusMessage::Propose(Proposal { id, .. }) => {
                 tracing::debug!(request = %request(from, *id), ?from, "forward")
             }
             ConsensusMessage::Forwarded { id, .. } => tracing::debug!(request = %request(self.me, *id), ?from, "forwarded"),

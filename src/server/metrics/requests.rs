@@ -5,7 +5,7 @@ use crate::message::operation::{OperationError, Outcome};
 use crate::message::update::UpdateReply;
 use crate::message::values::BriefReply;
 use crate::message::{
-    Change, Failure, Found, OperationId, PlainReply, PlainRequest, PlainWrite, Transaction, TransactionReply, Why,
+    Change, Failure, Found, OperationId, PlainReply, PlainRequest, PlainWrite, TransactionReply, TransactionRequest, Why,
 };
 use crate::peer::{Call, Origin, Response};
 use crate::prefetch::prefetch;
@@ -465,8 +465,8 @@ pub(super) fn display_key(key: &[u8]) -> impl fmt::Display + '_ {
     key[..key.len().min(LOGGED_KEY_BYTES_MAX)].escape_ascii()
 }
 
-fn first_key(transaction: &Transaction) -> Bytes {
-    transaction.operations.first().map(|operation| operation.key.clone()).unwrap_or_default()
+fn first_key(transaction: &TransactionRequest) -> Bytes {
+    transaction.keys().next().cloned().unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -67,7 +67,7 @@ impl Backend for PeerBackend {
     }
 
     fn transact(&self, transaction: Transaction) -> impl Future<Output = TransactionReply> {
-        let mut ticket = self.port.submit(LaneId::DEFAULT, NATIVE, Work::Objects(Box::new(Call::Transaction(transaction))));
+        let mut ticket = self.port.submit(LaneId::DEFAULT, NATIVE, Work::Objects(Box::new(Call::Transaction(transaction.into()))));
         poll_fn(move |context| ticket.poll(context).map(|completion| completion.into_transaction_reply(true)))
     }
 

@@ -68,7 +68,7 @@ impl Work {
             Work::LargeWrite(..) => true,
             // Only a publication does. Leases and cleanup must go on without the client.
             Work::Objects(call) => call.transaction().is_some_and(|transaction| {
-                transaction.operations.iter().any(|operation| operation.may_write() && !is_internal_key(&operation.key))
+                transaction.steps.iter().any(|step| step.write.is_some() && !is_internal_key(&step.key))
             }),
         }
     }

@@ -205,9 +205,6 @@ fn encode_write(write: &PlainWrite, out: &mut BodyWriter<'_>) {
 fn decode_write(body: &mut BodyReader<'_>, contents: &Contents<'_>) -> Result<PlainWrite, WireError> {
     let key = body.bytes("key")?;
     let change = body.option(|body| read_field(body, "change"))?.unwrap_or_else(|| Change::Put(Body::Bytes(contents.payload())));
-    if matches!(&change, Change::Members(members) if members.iter().any(|(path, _)| path.depth() != 1)) {
-        return Err(body.malformed("change", "the path of a member must have one segment"));
-    }
 
     Ok(PlainWrite {
         key,

@@ -6,13 +6,13 @@ use crate::world::calls::{self, DELAYED_CLIENT, LOCAL_CLIENT};
 use crate::world::tasks::{Task, written_key};
 use bytes::Bytes;
 use henge::auth::Action;
-use henge::message::{Failure, Manifest, Reply, Request, Transaction, TransactionReply};
+use henge::message::{Failure, Manifest, Reply, Request, TransactionReply};
 use henge::object::{Download, Publication, Upload};
 use henge::unstable::redis::{Authorizer, Feature, Policy, Quorums, RedisBackend, Shared, Uploaded};
 use henge::unstable::s3::{Buckets, UploadId};
 use henge::unstable::{
     Backend, BriefReply, Call, ChannelCall, ChannelReply, LockId, LockNeed, LockRequest, LockedCall, PlainReply, PlainRequest,
-    Runtime, SharedRequester, UpdateCall, UpdateReply,
+    Runtime, SharedRequester, TransactionRequest, UpdateCall, UpdateReply,
 };
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -129,8 +129,8 @@ impl Backend for Frontend {
         async move { self.observe(key, response.await.into_reply().into()) }
     }
 
-    fn transact(&self, transaction: Transaction) -> impl Future<Output = TransactionReply> {
-        self.task.transact_as(self.task.listener.client, transaction)
+    fn transact(&self, transaction: TransactionRequest) -> impl Future<Output = TransactionReply> {
+        self.task.send(self.task.listener.client, calls::Call::Frontend(transaction), calls::Response::into_transaction_reply)
     }
 
     fn requester(&self) -> Option<SharedRequester> {
@@ -226,7 +226,7 @@ impl RedisBackend for Frontend {
         self.task.call_locked(LockedCall::Acquire(lock)).await;
     }
 
-    async fn transact_locked(&self, transaction: Transaction, need: LockNeed) -> TransactionReply {
+    async fn transact_locked(&self, transaction: TransactionRequest, need: LockNeed) -> TransactionReply {
         self.delay().await;
         self.task.call_locked(LockedCall::Transact(transaction, need)).await.into_transaction_reply()
     }

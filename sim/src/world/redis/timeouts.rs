@@ -14,6 +14,7 @@ use crate::plan::schedule::Kind;
 use crate::rng::SimRng;
 use crate::workload::redis::Request;
 use crate::workload::redis::expiry::KeyType;
+use crate::world::frames::is_proposal;
 use crate::world::impatient::Socket;
 use crate::world::tasks::Task;
 use crate::world::{Event, World, frames};
@@ -298,12 +299,7 @@ fn carries_writes(message: &PeerMessage) -> bool {
     match message {
         PeerMessage::Data(Message::Forward(forward)) => !matches!(forward.request, NativeRequest::Get(_)),
         PeerMessage::Data(message) => !message.applies().is_empty(),
-        PeerMessage::Consensus(message) => {
-            matches!(
-                **message,
-                ConsensusMessage::Forward { .. } | ConsensusMessage::Attempt { .. } | ConsensusMessage::Accept { .. }
-            )
-        }
+        PeerMessage::Consensus(message) => is_proposal(message) || matches!(**message, ConsensusMessage::Accept { .. }),
         _ => false,
     }
 }

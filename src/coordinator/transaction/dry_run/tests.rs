@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::coordinator::Intent;
-use crate::message::operation::{Action, Conditional, Edit, Field, JsonWrite, Returns, ScoreOptions, StepWrite};
-use crate::message::{Body, Change, Condition, Expiry, KeyOperation, Mutation, WriteExpiry};
+use crate::message::operation::{Action, Conditional, Edit, Field, JsonWrite, Returns, ScoreOptions};
+use crate::message::{Body, Change, Condition, Detail, Expiry, KeyStep, Part, StepWrite, WriteExpiry};
 use crate::vclock::sorted::Score;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
@@ -53,14 +53,19 @@ fn copy_of(count: usize, json: &str) -> DryRun {
     let mut copy = DryRun::new([(&KEY, None)].into_iter(), NOW_MS).unwrap();
     if count > 0 {
         let members = Vec::from_iter((1..=count).map(|number| format!("\"m{number}\":{json}")));
-        commit(&mut copy, Mutation::Put(Body::Json(format!("{{{}}}", members.join(",")).into()), Expiry::Never));
+        commit(&mut copy, Edit::put(Body::Json(format!("{{{}}}", members.join(",")).into()), Expiry::Never));
     }
     copy
 }
 
-fn commit(copy: &mut DryRun, mutation: Mutation) {
-    let step = KeyOperation { last_writer_wins: true, ..KeyOperation::new(KEY) };
-    copy.run(&Transaction::new([step.then(mutation)])).unwrap();
+fn commit(copy: &mut DryRun, write: impl Into<StepWrite>) {
+    copy.run(&TransactionRequest::new([KeyStep::on(KEY, Part::Whole).then(write)]).with_detail(Detail::Values)).unwrap();
+}
+
+/// The write as a proposer of protocol 6 gets it.
+fn through_released_form(write: impl Into<StepWrite>) -> StepWrite {
+    let released = TransactionRequest::new([KeyStep::new(KEY).then(write)]).to_released().unwrap();
+    TransactionRequest::from(released).steps.remove(0).write.unwrap()
 }
 
 fn state_of(copy: &DryRun) -> Option<(Option<Value>, u64)> {
@@ -82,12 +87,13 @@ fn a_proposer_with_a_part_of_a_key_agrees_with_a_block_that_has_all_of_it() {
             let operation = random_operation(rng);
             let expected = block.evaluate(&KEY, &operation).unwrap().map(|Evaluation { edit, outcome }| {
                 if let Some(edit) = edit {
-                    commit(&mut block, edit.into_mutation(&operation));
+                    let write = if operation.is_cumulative() { StepWrite::from(operation.clone()) } else { edit.into() };
+                    commit(&mut block, if rng.random() { through_released_form(write) } else { write });
                 }
                 outcome.counted()
             });
 
-            let mut proposed = proposer.run(&Transaction::of_operation(KEY, operation.clone())).unwrap();
+            let mut proposed = proposer.run(&TransactionRequest::of_operation(KEY, operation.clone())).unwrap();
             assert_eq!(proposed.results.remove(0).outcome, Some(expected), "{operation:?}");
             assert_eq!(state_of(&proposer), state_of(&block), "{operation:?}");
         }
@@ -100,9 +106,8 @@ fn members_are_written_as_their_merge_patch_would_write_them() {
     let intent_of = |change| format!("{:?}", Intent::of(change, WriteExpiry::Unset).unwrap());
     let edits = std::iter::repeat_with(|| copy_of(0, "").evaluate(&KEY, &random_operation(rng))?.ok()?.edit).flatten();
 
-    for Edit { change, expiry } in edits.filter(|edit| matches!(edit.change, Change::Members(_))).take(200) {
-        let step = KeyOperation::new("k").then(change.clone().into_mutation(expiry));
-        let Some(StepWrite::Edit(Edit { change: patch, .. })) = step.write() else { panic!("{step:?} has no edit") };
-        assert_eq!(intent_of(change), intent_of(patch));
+    for edit in edits.filter(|edit| matches!(edit.change, Change::Members(_))).take(200) {
+        let StepWrite::Edit(patch) = through_released_form(edit.clone()) else { panic!("{edit:?} has become no edit") };
+        assert_eq!(intent_of(edit.change), intent_of(patch.change));
     }
 }

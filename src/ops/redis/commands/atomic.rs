@@ -4,7 +4,7 @@ use super::string_options::{GetexOptions, exchange};
 use super::strings::distinct_pairs;
 use crate::limits::VALUE_BYTES_MAX;
 use crate::message::operation::{Action, Conditional, Operation, Returns};
-use crate::message::{Condition, Detail, Expiry, KeyOperation, Transaction};
+use crate::message::{Condition, Detail, Expiry, KeyStep, TransactionRequest};
 use crate::ops::Backend;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::execution::database::Database;
@@ -46,7 +46,7 @@ pub(crate) async fn msetnx(db: &Database<impl RedisBackend>, args: &[Bytes]) -> 
 
     let wall_ms = db.wall_ms();
     let steps = pairs.into_iter().map(|(key, value)| create(value).to_step(key, wall_ms));
-    let outcome = db.transact(Transaction::new(steps).accepting_abridged().with_detail(Detail::Values)).await?;
+    let outcome = db.transact(TransactionRequest::new(steps).accepting_abridged().with_detail(Detail::Values)).await?;
     Ok(Response::Integer(outcome.succeeded().into()))
 }
 
@@ -105,7 +105,7 @@ async fn compare_and_delete(db: &Database<impl RedisBackend>, key: &Bytes, optio
         b"IFDEQ" | b"IFDNE" => Err(Response::error(unsupported::DIGEST)),
         _ => {
             // Redis reports an unknown option only if the key holds a string.
-            let found = db.apply(KeyOperation::new(key.clone()).returning_value()).await?.previous;
+            let found = db.apply(KeyStep::new(key.clone()).returning_value()).await?.previous;
             require_string(found.as_ref())?;
             found.map_or(Ok(Response::Integer(0)), |_| {
                 Err(Response::error("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE"))

@@ -1,7 +1,8 @@
 //! RENAME and RENAMENX, between keys that share a hash tag. Each is a block that writes one key and deletes the other.
 
 use crate::limits::{DOCUMENT_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::message::{Body, Expiry, KeyOperation, Manifest, Mutation, Value};
+use crate::message::operation::Edit;
+use crate::message::{Body, Change, Expiry, KeyStep, Manifest, Value};
 use crate::ops::redis::arguments::check_key;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::execution::database::Database;
@@ -37,27 +38,24 @@ async fn move_value(db: &Database<impl RedisBackend>, from: &Bytes, to: &Bytes, 
         )));
     }
 
-    let delete = |key: &Bytes| KeyOperation::new(key.clone()).then(Mutation::Delete(String::new()));
-    let mut remainder = None;
-    let write = match value {
-        Value::Bytes(bytes) | Value::Counter(bytes) => Mutation::Put(Body::Bytes(bytes), expiry),
-        Value::Typed(typed) => Mutation::Put(Body::Typed(typed), expiry),
+    let write = async |key: &Bytes, edit| db.apply(KeyStep::new(key.clone()).then(edit)).await;
+    match value {
+        Value::Bytes(bytes) | Value::Counter(bytes) => write(to, Edit::put(Body::Bytes(bytes), expiry)).await?,
+        Value::Typed(typed) => write(to, Edit::put(Body::Typed(typed), expiry)).await?,
         Value::Json(json) if let Some((first, patch)) = split_oversized(&json) => {
-            remainder = Some(Mutation::Merge(patch, Expiry::Keep));
-            Mutation::Put(Body::Json(first), expiry)
+            write(to, Edit::put(Body::Json(first), expiry)).await?;
+            write(to, Edit { change: Change::Merge(patch), expiry: Expiry::Keep }).await?
         }
-        Value::Json(json) => Mutation::Put(Body::Json(json), expiry),
+        Value::Json(json) => write(to, Edit::put(Body::Json(json), expiry)).await?,
         Value::Set(members) => {
             // Unlike a put, adding members would keep those that the target already has.
-            db.apply(delete(to)).await?;
-            Mutation::Elements(String::new(), members.iter().collect(), Vec::new(), expiry)
+            write(to, Edit::DELETE_KEY).await?;
+            let change = Change::Elements { path: String::new(), add: members.iter().collect(), remove: Vec::new() };
+            write(to, Edit { change, expiry }).await?
         }
     };
 
-    for mutation in [write].into_iter().chain(remainder) {
-        db.apply(KeyOperation::new(to.clone()).then(mutation)).await?;
-    }
-    db.apply(delete(from)).await?;
+    write(from, Edit::DELETE_KEY).await?;
     Ok(true)
 }
 

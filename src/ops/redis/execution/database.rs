@@ -3,14 +3,14 @@
 use super::listener::Listener;
 use super::lock::Hold;
 use super::quorums::Quorums;
-use super::stage::{Stage, step_on};
+use super::stage::Stage;
 use super::watch::Watches;
 use crate::broken::mutant;
 use crate::message::lock::LockNeed;
 use crate::message::operation::Operation;
 use crate::message::values::BriefReply;
 use crate::message::{
-    DatabaseId, Detail, Failure, Found, KeyOperation, PlainRead, PlainReply, PlainRequest, Quorum, Transaction, TransactionReply,
+    DatabaseId, Detail, Failure, Found, KeyStep, PlainRead, PlainReply, PlainRequest, Quorum, TransactionReply, TransactionRequest,
     key_name,
 };
 use crate::ops::redis::backend::RedisBackend;
@@ -68,14 +68,14 @@ impl<B: RedisBackend> Backend for Database<B> {
     }
 
     /// A transaction that writes shares the locks of its keys with other transactions, unless the command has them already.
-    async fn transact(&self, transaction: Transaction) -> TransactionReply {
+    async fn transact(&self, transaction: TransactionRequest) -> TransactionReply {
         let mut needs_lock = !transaction.is_read_only();
         mutant!(TransactionUnlocked, needs_lock = false);
 
         match &self.mode {
             Mode::Staged(stage) => stage.transact(transaction),
             Mode::Direct | Mode::Watching(_) if needs_lock => {
-                let is_linearizable = transaction.operations.iter().all(|operation| self.is_linearizable(&operation.key));
+                let is_linearizable = transaction.keys().all(|key| self.is_linearizable(key));
                 self.backend.transact_locked(transaction, if is_linearizable { LockNeed::Progress } else { LockNeed::Order }).await
             }
             _ => self.backend.transact(transaction).await,
@@ -162,9 +162,9 @@ impl<B: RedisBackend> Database<B> {
     async fn read_watched(&self, watches: &Watches, key: &Bytes, part: Part) -> Result<Option<Found>, Failure> {
         mutant!(WatchedReadSloppy, return self.peek(key, part).await);
 
-        let tag = watches.contains(key).then(|| step_on(key, &Part::whole_sample()));
-        let operations = [step_on(key, &part).returning_value()].into_iter().chain(tag);
-        let mut results = self.backend.transact(Transaction::new(operations)).await?.results.into_iter();
+        let tag = watches.contains(key).then(|| KeyStep::on(key.clone(), Part::whole_sample()));
+        let steps = [KeyStep::on(key.clone(), part).returning_value()].into_iter().chain(tag);
+        let mut results = self.backend.transact(TransactionRequest::new(steps)).await?.results.into_iter();
 
         let read = results.next().ok_or_else(unexpected_reply)?;
         if let Some(whole) = results.next() {
@@ -240,9 +240,9 @@ impl<B: RedisBackend> Database<B> {
         self.read(key, Part::sample_of(members))
     }
 
-    /// Runs a native transaction of one step.
-    pub(crate) async fn apply(&self, step: KeyOperation) -> Result<Applied, Failure> {
-        let transaction = Transaction::new([KeyOperation { last_writer_wins: true, ..step }]).with_detail(Detail::Values);
+    /// Runs a transaction of one step.
+    pub(crate) async fn apply(&self, step: KeyStep) -> Result<Applied, Failure> {
+        let transaction = TransactionRequest::new([KeyStep { last_writer_wins: true, ..step }]).with_detail(Detail::Values);
         let mut outcome = self.transact(transaction).await?;
         let previous = outcome.results.pop().ok_or_else(unexpected_reply)?.previous;
 

@@ -5,8 +5,8 @@
 
 use super::database::{Applied, Database, Mode};
 use crate::limits::{RESP_SWAP_ATTEMPTS_MAX, S3_INLINE_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::message::operation::{Action, Operation};
-use crate::message::{Body, Condition, ETag, Expiry, Failure, Found, KeyOperation, Manifest, Mutation, Value, ValueType};
+use crate::message::operation::{Action, Edit, Operation};
+use crate::message::{Body, Change, Condition, ETag, Expiry, Failure, Found, KeyStep, Manifest, StepWrite, Value, ValueType};
 use crate::object::Publication;
 use crate::ops::redis::backend::{RedisBackend, Uploaded};
 use crate::ops::redis::response::{CommandResult, Response};
@@ -47,7 +47,7 @@ pub(super) async fn run(db: &Database<impl RedisBackend>, key: &Bytes, operation
 
     let comparison = step.conditions.pop_if(|condition| may_equal_object(condition));
     swap(db, key, async |db, is_retry| {
-        let read = db.apply(KeyOperation { mutation: None, ..step.clone() }.returning_value()).await?;
+        let read = db.apply(KeyStep { write: None, ..step.clone() }.returning_value()).await?;
         require_string(read.previous.as_ref())?;
 
         let is_met = read.is_met && compare(db, read.previous.clone(), comparison.as_ref()).await?;
@@ -59,7 +59,7 @@ pub(super) async fn run(db: &Database<impl RedisBackend>, key: &Bytes, operation
             let guard = if needs_only_type { Condition::HasType(ValueType::String) } else { unchanged(previous.as_ref()) };
             let wants_value = needs_only_type && operation.returns_previous();
 
-            let written = write(db, KeyOperation { wants_value, ..step.clone().when(guard) }).await?;
+            let written = write(db, KeyStep { wants_value, ..step.clone().when(guard) }).await?;
             if !written.is_met {
                 return Ok(None);
             }
@@ -126,11 +126,11 @@ async fn equals(db: &Database<impl RedisBackend>, text: Text, operand: &[u8]) ->
 /// APPEND by rewriting the whole value, which keeps its content type and expiry.
 pub(super) async fn append(db: &Database<impl RedisBackend>, key: &Bytes, suffix: &Bytes) -> CommandResult {
     swap(db, key, async |db, _| {
-        let found = db.apply(KeyOperation::new(key.clone()).returning_value()).await?.previous;
+        let found = db.apply(KeyStep::new(key.clone()).returning_value()).await?.previous;
         require_string(found.as_ref())?;
 
         let publication = Publication {
-            operation: KeyOperation::new(key.clone()).when(unchanged(found.as_ref())),
+            operation: KeyStep::new(key.clone()).when(unchanged(found.as_ref())).to_guard(),
             content_type: found.as_ref().and_then(content_type).unwrap_or_default(),
             expiry: Expiry::Keep,
             context: Bytes::new(),
@@ -164,15 +164,14 @@ fn unchanged(found: Option<&Found>) -> Condition {
     found.map_or(Condition::Absent, |found| Condition::Matches(vec![ETag::of(&found.dots, true)]))
 }
 
-async fn write(db: &Database<impl RedisBackend>, operation: KeyOperation) -> Result<Applied, Failure> {
-    match &operation.mutation {
-        Some(Mutation::Put(Body::Bytes(value), expiry)) if value.len() > VALUE_BYTES_MAX => {
-            let value = value.clone();
-            let expiry = *expiry;
-            let publication = Publication { operation, content_type: String::new(), expiry, context: Bytes::new() };
-            Box::pin(upload(db, publication, None, value)).await
+async fn write(db: &Database<impl RedisBackend>, step: KeyStep) -> Result<Applied, Failure> {
+    match &step.write {
+        Some(StepWrite::Edit(Edit { change: Change::Put(Body::Bytes(value)), expiry })) if value.len() > VALUE_BYTES_MAX => {
+            let publication =
+                Publication { operation: step.to_guard(), content_type: String::new(), expiry: *expiry, context: Bytes::new() };
+            Box::pin(upload(db, publication, None, value.clone())).await
         }
-        _ => db.apply(operation).await,
+        _ => db.apply(step).await,
     }
 }
 
@@ -195,7 +194,7 @@ async fn upload(
     match db.backend.upload(publication, prefix, data).await? {
         Uploaded::Small(bytes) => {
             let body = Body::verbatim(&content_type, bytes.clone()).unwrap_or(Body::Bytes(bytes));
-            db.apply(operation.then(Mutation::Put(body, expiry))).await
+            db.apply(KeyStep::from(operation).then(Edit::put(body, expiry))).await
         }
         Uploaded::Object(mut outcome) => {
             Ok(Applied { is_met: outcome.succeeded(), previous: outcome.results.pop().and_then(|result| result.previous) })

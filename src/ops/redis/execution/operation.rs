@@ -4,7 +4,7 @@ use super::database::{Database, Mode};
 use super::{objects, older_proposer};
 use crate::broken::mutant;
 use crate::message::operation::{Operation, OperationError, Outcome};
-use crate::message::{Failure, FailureKind, Found, Part, Transaction};
+use crate::message::{Failure, FailureKind, Found, Part, TransactionRequest};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::response::CommandResult;
 use crate::ops::redis::text::outcome_reply;
@@ -51,7 +51,7 @@ impl<B: RedisBackend> Database<B> {
     /// Has the key's proposer evaluate and commit an operation. Also returns the previous value, if the reply needs it.
     async fn propose(&self, key: &Bytes, operation: Operation) -> Result<(Outcome, Option<Found>), OperationError> {
         let returns_previous = operation.returns_previous();
-        let mut reply = self.transact(Transaction::of_operation(key.clone(), operation)).await?;
+        let mut reply = self.transact(TransactionRequest::of_operation(key.clone(), operation)).await?;
         let mut result = reply.results.pop().ok_or_else(unexpected_reply)?;
         if reply.is_abridged && returns_previous {
             let previous = Box::pin(self.read_again(key, result.previous_digest)).await;

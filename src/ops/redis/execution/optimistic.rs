@@ -10,11 +10,11 @@
 //! it start over. It returns the values that it found, and the commands run again on those values to compute their replies.
 
 use super::database::{Database, Mode};
-use super::stage::{Stage, step_on};
+use super::stage::Stage;
 use super::watch::Watched;
 use crate::broken::mutant;
 use crate::limits::{RESP_EXEC_ATTEMPTS_MAX, RESP_EXEC_PAUSE_MS_MAX};
-use crate::message::{Condition, Detail, ETag, Failure, FailureKind, KeyOperation, KeyResult, Mutation, Transaction, ValueType};
+use crate::message::{Condition, Detail, ETag, Failure, FailureKind, KeyResult, KeyStep, StepWrite, TransactionRequest, ValueType};
 use crate::ops::attempts::{Attempts, Backoff};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::response::Response;
@@ -79,7 +79,7 @@ type Snapshot = Vec<(Bytes, KeyResult)>;
 /// The result of running the commands on a snapshot.
 struct Staged<T> {
     output: T,
-    writes: Vec<(Bytes, Mutation)>,
+    writes: Vec<(Bytes, StepWrite)>,
     has_error: bool,
 }
 
@@ -177,8 +177,8 @@ async fn read(db: &Database<impl RedisBackend>, keys: &[Bytes], sample: &Part) -
         return Ok(Snapshot::new());
     }
 
-    let operations = keys.iter().map(|key| step_on(key, sample).returning_value());
-    let outcome = db.transact(Transaction::new(operations)).await?;
+    let steps = keys.iter().map(|key| KeyStep::on(key.clone(), sample.clone()).returning_value());
+    let outcome = db.transact(TransactionRequest::new(steps)).await?;
     if let Mode::Watching(watches) = &db.mode {
         for (key, result) in keys.iter().zip(&outcome.results) {
             watches.on_read(key, result.previous_etag);
@@ -216,23 +216,21 @@ async fn commit(
     db: &Database<impl RedisBackend>,
     snapshot: &Snapshot,
     sample: &Part,
-    writes: Vec<(Bytes, Mutation)>,
+    writes: Vec<(Bytes, StepWrite)>,
     guards_types: bool,
 ) -> Result<Option<Snapshot>, Failure> {
-    // An operation on the root would read the whole key.
-    let mut operations: Vec<KeyOperation> =
-        writes.into_iter().map(|(key, mutation)| step_on(&key, &Part::SUMMARY).then(mutation)).collect();
+    let mut steps = Vec::from_iter(writes.into_iter().map(|(key, write)| KeyStep::writing(key).then(write)));
 
     let mut guarded = Vec::new();
     for (key, read) in snapshot {
-        let first = operations.iter().position(|operation| operation.key == *key).unwrap_or_else(|| {
-            operations.push(step_on(key, sample));
-            operations.len() - 1
+        let first = steps.iter().position(|step| step.key == *key).unwrap_or_else(|| {
+            steps.push(KeyStep::writing(key.clone()));
+            steps.len() - 1
         });
 
-        let guard = &mut operations[first];
+        let guard = &mut steps[first];
         guard.wants_value = guards_types;
-        guard.path = sample.to_text();
+        guard.part = sample.clone();
 
         let value = read.previous.as_ref().and_then(|found| found.value.as_ref());
         let has_type = value.filter(|value| !value.is_sorted_set()).map(ValueType::of).map(Condition::HasType);
@@ -246,7 +244,7 @@ async fn commit(
         guarded.push(first);
     }
 
-    let mut outcome = db.transact(Transaction::new(operations).accepting_abridged().with_detail(Detail::Values)).await?;
+    let mut outcome = db.transact(TransactionRequest::new(steps).accepting_abridged().with_detail(Detail::Values)).await?;
     let guarded = snapshot.iter().zip(guarded);
     if outcome.is_abridged && guarded.clone().any(|((_, read), first)| outcome.results[first].previous_etag != read.previous_etag) {
         return Err(Failure::reply_lost(true));

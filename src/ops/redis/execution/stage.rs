@@ -7,20 +7,21 @@ use crate::limits::{RESP_STAGED_MESSAGE_BYTES_MAX, RESP_STAGED_READ_BYTES_MAX, T
 use crate::message::channel::Published;
 use crate::message::operation::{Edit, Operation, OperationError, Outcome};
 use crate::message::{
-    Detail, Expiry, Failure, FailureKind, Found, KeyOperation, Mutation, PlainReply, Transaction, TransactionReply,
+    Change, Detail, Expiry, Failure, FailureKind, Found, KeyStep, PlainReply, StepWrite, TransactionReply, TransactionRequest,
 };
 use crate::ops::redis::response::Response;
 use crate::ops::{Lookup, Part, unexpected_reply};
 use crate::vclock::Path;
 use bytes::Bytes;
 use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Reading a member costs about as much as copying this many bytes.
 const MEMBER_BYTES: usize = 64;
 /// Running a command costs about as much as copying this many bytes.
 const COMMAND_BYTES: usize = 1 << 10;
-/// Merging a patch copies the earlier ones.
+/// Keeps merged members far within the limits of one write.
 const MERGED_BYTES_MAX: usize = 64 << 10;
 /// The work after which other tasks get a turn. Each turn extends the hold on the locks.
 const TURN_BYTES: usize = 64 << 10;
@@ -29,7 +30,7 @@ pub(crate) struct Stage {
     /// The keys as they were read.
     values: Arc<[(Bytes, Option<Found>)]>,
     copy: RefCell<DryRun>,
-    writes: RefCell<Vec<(Bytes, Mutation)>>,
+    writes: RefCell<Vec<(Bytes, StepWrite)>>,
     /// The messages of the current block.
     messages: RefCell<Vec<Published>>,
     /// The size of the messages of all blocks.
@@ -58,7 +59,7 @@ pub(crate) struct Origin {
 /// The effects of the commands on a stage that was made from an [`Origin`].
 #[derive(Default)]
 pub(crate) struct Effects {
-    writes: Vec<(Bytes, Mutation)>,
+    writes: Vec<(Bytes, StepWrite)>,
     refusal: Option<String>,
 }
 
@@ -142,8 +143,8 @@ impl Stage {
 
         writes.truncate(savepoint.writes);
         let repeated = copy_of(&self.values, self.wall_ms).and_then(|mut copy| {
-            for (key, mutation) in writes.iter().cloned() {
-                copy.run(&Transaction::new([step_on(&key, &Part::SUMMARY).then(mutation)]))?;
+            for (key, write) in writes.iter().cloned() {
+                copy.run(&TransactionRequest::new([KeyStep::writing(key).then(write)]).with_detail(Detail::Values))?;
             }
             Ok(copy)
         });
@@ -181,11 +182,18 @@ impl Stage {
         self.has_error.get()
     }
 
-    /// The mutations to commit. A key's consecutive ones of one kind are merged, since each would be evaluated and replicated.
-    pub(super) fn take_writes(&self) -> Vec<(Bytes, Mutation)> {
+    /// The writes to commit. A key's consecutive ones of one kind are merged, since each would be evaluated and replicated.
+    pub(super) fn take_writes(&self) -> Vec<(Bytes, StepWrite)> {
         let mut writes = self.writes.take();
         writes.sort_by(|left, right| left.0.cmp(&right.0));
         writes.dedup_by(|next, last| next.0 == last.0 && absorb(&mut last.1, &next.1));
+
+        for (_, write) in &mut writes {
+            if let StepWrite::Edit(Edit { change: Change::Members(members), .. }) = write {
+                // The last value of each member wins.
+                *members = Vec::from_iter(BTreeMap::from_iter(std::mem::take(members)));
+            }
+        }
         writes
     }
 
@@ -236,8 +244,13 @@ impl Stage {
         let previous = self.previous_value(key, operation)?;
 
         if let Some(Edit { change, expiry }) = edit {
-            let mutation = Edit { change, expiry: self.expiry_to_commit(expiry) }.into_mutation(operation);
-            self.transact(Transaction::new([KeyOperation::new(key.clone()).then(mutation)]).with_detail(Detail::Values))?;
+            // The commit may guard only the key's type, and the copy does not show which numbers are counters.
+            let write = if operation.is_cumulative() {
+                StepWrite::Operation(operation.clone())
+            } else {
+                StepWrite::Edit(Edit { change, expiry: self.expiry_to_commit(expiry) })
+            };
+            self.transact(TransactionRequest::new([KeyStep::writing(key.clone()).then(write)]).with_detail(Detail::Values))?;
         }
         Ok((outcome, previous))
     }
@@ -257,23 +270,24 @@ impl Stage {
         expiry
     }
 
-    /// Evaluates a transaction. Only its mutations are recorded: the commit has conditions of its own.
-    pub(super) fn transact(&self, mut transaction: Transaction) -> TransactionReply {
+    /// Evaluates a transaction. Only its writes are recorded: the commit has conditions of its own.
+    pub(super) fn transact(&self, mut transaction: TransactionRequest) -> TransactionReply {
         let mut writes = self.writes.borrow_mut();
-        for operation in &mut transaction.operations {
-            let earlier = || writes.iter().filter(|(key, _)| *key == operation.key).map(|(_, mutation)| mutation);
+        for step in &mut transaction.steps {
+            let Some(StepWrite::Edit(edit)) = &mut step.write else { continue };
+            let earlier = || changes_of(&writes, &step.key);
             // All members then share one expiry. Only the commit knows it, since a TTL counts from the proposer's clock.
-            let mut has_set_expiry = earlier().any(|mutation| matches!(mutation, Mutation::Expire(_) | Mutation::Put(..)));
+            let mut has_set_expiry = earlier().any(|change| matches!(change, Change::Expire | Change::Put(_)));
             mutant!(BlockPinsOwnTtl, has_set_expiry = false);
 
             if !has_set_expiry && earlier().any(removes_members) {
-                self.pin_expiry(operation);
+                self.pin_expiry(&step.key, edit);
             }
         }
 
         let outcome = self.copy.borrow_mut().run(&transaction)?;
         if outcome.succeeded() {
-            writes.extend(transaction.operations.into_iter().filter_map(|operation| Some((operation.key, operation.mutation?))));
+            writes.extend(transaction.steps.into_iter().filter_map(|step| Some((step.key, step.write?))));
         }
 
         if writes.len() > TRANSACTION_OPERATIONS_MAX {
@@ -284,58 +298,63 @@ impl Stage {
 
     /// Replaces "keep" with the expiry that the block sees. Once the block has removed the longest-lived member, the real key
     /// expires with the next one, but its copy does not.
-    fn pin_expiry(&self, operation: &mut KeyOperation) {
-        use Mutation::{Elements, Merge, Put, Set};
-        if let Some(Put(_, expiry) | Set(.., expiry) | Merge(_, expiry) | Elements(.., expiry)) = &mut operation.mutation
-            && *expiry == Expiry::Keep
-            && let Some(PlainReply::Found(found)) = self.copy.borrow().read(&operation.key, &Path::ROOT, Some(&[]))
+    fn pin_expiry(&self, key: &Bytes, edit: &mut Edit) {
+        if edit.expiry == Expiry::Keep
+            && let Some(PlainReply::Found(found)) = self.copy.borrow().read(key, &Path::ROOT, Some(&[]))
         {
-            *expiry = Expiry::exactly(found.expires_at()).clamped(self.wall_ms);
+            edit.expiry = Expiry::exactly(found.expires_at()).clamped(self.wall_ms);
         }
     }
-}
-
-/// A step of a transaction that reports a key's tag and expiry, with siblings resolved as in other commands.
-pub(crate) fn step_on(key: &Bytes, sample: &Part) -> KeyOperation {
-    KeyOperation { last_writer_wins: true, ..sample.of(key) }
 }
 
 fn copy_of(values: &[(Bytes, Option<Found>)], wall_ms: u64) -> Result<DryRun, Failure> {
     DryRun::new(values.iter().map(|(key, found)| (key, found.as_ref())), wall_ms)
 }
 
-fn removes_members(mutation: &Mutation) -> bool {
-    match mutation {
-        Mutation::Delete(path) => !path.is_empty(),
-        Mutation::Elements(_, _, remove, _) => !remove.is_empty(),
+fn changes_of<'a>(writes: &'a [(Bytes, StepWrite)], key: &'a Bytes) -> impl Iterator<Item = &'a Change> {
+    writes.iter().filter_map(move |(written, write)| match write {
+        StepWrite::Edit(edit) if written == key => Some(&edit.change),
+        _ => None,
+    })
+}
+
+fn removes_members(change: &Change) -> bool {
+    match change {
+        Change::Delete { path } => !path.is_empty(),
+        Change::Elements { remove, .. } => !remove.is_empty(),
         _ => false,
     }
 }
 
-/// Makes `last` also have the effect of `next`, if one mutation can.
-fn absorb(last: &mut Mutation, next: &Mutation) -> bool {
+/// Makes `last` also have the effect of `next`, if one write can.
+fn absorb(last: &mut StepWrite, next: &StepWrite) -> bool {
     match (last, next) {
         // With one sign, the sum overflows a value only if a step does.
-        (Mutation::Add(sum), Mutation::Add(amount)) if amount.signum() == sum.signum() => {
-            let Some(total) = sum.checked_add(*amount) else { return false };
+        (StepWrite::Operation(Operation::Add(sum)), StepWrite::Operation(Operation::Add(amount))) => {
+            let Some(total) = sum.checked_add(*amount).filter(|_| amount.signum() == sum.signum()) else { return false };
             *sum = total;
+            true
         }
-        // Commands merge only objects of scalars, in which the last duplicate of a name wins.
-        (Mutation::Merge(patch, expiry), Mutation::Merge(more, other))
-            if expiry == other && patch.len() + more.len() <= MERGED_BYTES_MAX =>
-        {
-            *patch = [&patch[..patch.len() - 1], b",", &more[1..]].concat().into();
+        (StepWrite::Edit(last), StepWrite::Edit(next)) => {
+            last.expiry == next.expiry && absorb_change(&mut last.change, &next.change)
         }
-        // Commands change only the members of the root, and a removal writes nothing that could expire.
-        (Mutation::Elements(_, added, removed, _), Mutation::Elements(_, more_added, more_removed, _))
-            if added.is_empty() && more_added.is_empty() =>
+        _ => false,
+    }
+}
+
+/// Commands change only the members of the root.
+fn absorb_change(last: &mut Change, next: &Change) -> bool {
+    match (last, next) {
+        (Change::Members(members), Change::Members(more))
+            if Change::members_bytes(members) + Change::members_bytes(more) <= MERGED_BYTES_MAX =>
         {
-            removed.extend_from_slice(more_removed);
+            members.extend_from_slice(more);
         }
-        (Mutation::Elements(_, added, removed, expiry), Mutation::Elements(_, more_added, more_removed, other))
-            if expiry == other && removed.is_empty() && more_removed.is_empty() =>
+        (Change::Elements { add, remove, .. }, Change::Elements { add: more_added, remove: more_removed, .. })
+            if (add.is_empty() && more_added.is_empty()) || (remove.is_empty() && more_removed.is_empty()) =>
         {
-            added.extend_from_slice(more_added);
+            add.extend_from_slice(more_added);
+            remove.extend_from_slice(more_removed);
         }
         _ => return false,
     }

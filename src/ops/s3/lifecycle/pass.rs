@@ -4,7 +4,8 @@ use super::{Candidate, Lifecycle, Pass, SKEW_MARGIN_MS, Stage, trusted_wall_ms};
 use crate::broken::mutant;
 use crate::concurrent::for_each_concurrent;
 use crate::limits::s3::{LIFECYCLE_BATCH_OBJECTS, LIFECYCLE_PAUSE_MS_MIN, PAGE_ENTRIES_MAX, PAGE_MS_MAX};
-use crate::message::{Condition, KeyOperation, Mutation, Transaction};
+use crate::message::operation::Edit;
+use crate::message::{Condition, KeyStep, TransactionRequest};
 use crate::ops::s3::list::Walk;
 use crate::ops::s3::{Bucket, Code, Configuration, Error, ListQuery, Object, S3Backend, UploadId};
 use crate::ops::{Consistency, Runtime};
@@ -108,8 +109,8 @@ impl<B: S3Backend> Bucket<B> {
 
         let mut unchanged = Condition::Matches(vec![object.version]);
         mutant!(LifecycleDeletesBlindly, unchanged = Condition::Present);
-        let delete = KeyOperation::new(key).when(unchanged).then(Mutation::Delete(String::new()));
-        Ok(self.backend.transact(Transaction::new([delete])).await?.succeeded())
+        let delete = KeyStep::new(key).when(unchanged).then(Edit::DELETE_KEY);
+        Ok(self.backend.transact(TransactionRequest::new([delete])).await?.succeeded())
     }
 
     /// Aborts the upload of an entry of [`Bucket::list_uploads`] if the current rules have expired it, and returns whether it did.

@@ -3,7 +3,7 @@
 use super::*;
 use crate::limits::{COLLECTION_REHASH_MS, DOCUMENT_BYTES_MAX};
 use crate::message::operation::{self, JsonWrite, Outcome};
-use crate::message::{Condition, Expiry, FailureKind, KeyOperation, Mutation, Transaction};
+use crate::message::{Condition, Expiry, FailureKind, KeyOperation, Mutation, Transaction, TransactionRequest};
 use crate::vclock::{Path, Selection};
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
@@ -273,7 +273,7 @@ fn a_collection_survives_lost_messages_and_crashes_and_its_replicas_converge() {
 }
 
 fn outcome_of(cluster: &mut TestCluster, node: usize, operation: operation::Operation) -> Outcome {
-    let mut results = cluster.transact(node, Transaction::of_operation(bytes("doc"), operation)).unwrap().results;
+    let mut results = cluster.transact(node, TransactionRequest::of_operation(bytes("doc"), operation)).unwrap().results;
     results.remove(0).outcome.unwrap().unwrap()
 }
 

@@ -2,12 +2,13 @@
 
 use super::*;
 use crate::consensus::ticket::{Sender, Ticket};
-use crate::consensus::{Batch, Delta, KeyState, ReadRequest, ReadResponse};
+use crate::consensus::{Batch, Delta, KeyState, Proposal, ReadRequest, ReadResponse};
 use crate::limits::{REQUEST_FRAME_BYTES_MAX, ROUND_BYTES_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_ELEMENTS_MAX};
 use crate::membership::paxos::{Acceptor, Ballot};
-use crate::message::Detail;
 use crate::message::lock::LockNeed;
-use crate::message::operation::{Action, Conditional, Field, JsonWrite, Operation, OperationError, Outcome, Returns, ScoreOptions};
+use crate::message::operation::{
+    Action, Conditional, Edit, Field, JsonWrite, Operation, OperationError, Outcome, Returns, ScoreOptions,
+};
 use crate::message::*;
 use crate::ring::MemberId;
 use crate::vclock::sorted::Score;
@@ -64,7 +65,7 @@ fn outcome() -> TransactionOutcome {
     TransactionOutcome { results: vec![result], failed_condition: None, fencing_token: 11, is_abridged: false }
 }
 
-fn all_operations() -> Transaction {
+fn all_writes() -> TransactionRequest {
     let name = || Bytes::from("n");
     let field = || Box::new(Field { name: name(), value: "1".into() });
     let path = || crate::vclock::Path::parse("p").unwrap();
@@ -98,8 +99,18 @@ fn all_operations() -> Transaction {
             may_replace: false,
         })),
         Operation::DeleteJson(path()),
+        Operation::AddToValue(-1),
+        Operation::AddAtPath("p".into(), -1),
+        Operation::AppendToValue(name()),
     ];
-    Transaction::new(operations.into_iter().flat_map(|operation| Transaction::of_operation("k".into(), operation).operations))
+    let others = [
+        Edit { change: Change::Members(vec![(path(), "1".into())]), expiry: Expiry::Keep }.into(),
+        StepWrite::PutWithContext(Body::Bytes(name()), Expiry::Never, "c".into()),
+        StepWrite::Restore("s".into(), RestoreMode::Keep),
+        StepWrite::Evict,
+    ];
+    let writes = operations.into_iter().map(StepWrite::from).chain(others);
+    TransactionRequest::new(writes.map(|write| KeyStep::writing("k".into()).then(write))).with_detail(Detail::Outcome)
 }
 
 fn all_outcomes() -> TransactionOutcome {
@@ -155,8 +166,6 @@ fn transactions_match_the_golden_file() {
     ];
     let samples = [
         Transaction {
-            accepts_abridged: false,
-            detail: Detail::Full,
             operations: vec![KeyOperation { conditions, ..KeyOperation::new("k").at("p").returning_value() }],
             deadline_ms: 100,
         },
@@ -236,13 +245,13 @@ fn consensus_messages_match_the_golden_file() {
         ConsensusMessage::Attempt {
             id,
             transaction: Transaction::new([]),
-            ticket,
+            ticket: ticket.clone(),
             lock: Some(LockNeed::Order),
             detail: Detail::Values,
         },
         ConsensusMessage::Contended { id },
         ConsensusMessage::Accept { partition, ballot, batch: with_receipts },
-        ConsensusMessage::Forward { id, transaction: all_operations() },
+        ConsensusMessage::Propose(Proposal { id, transaction: all_writes(), ticket: Some(ticket), lock: Some(LockNeed::Order) }),
         ConsensusMessage::Forwarded { id, reply: Ok(all_outcomes()) },
     ];
     assert_golden(ExtensionKind::Consensus, &samples, encode_consensus, decode_consensus);

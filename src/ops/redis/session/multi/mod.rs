@@ -19,12 +19,11 @@ use super::shared::Environment;
 use super::turn::Turn;
 use crate::broken::mutant;
 use crate::limits::{PARTIAL_FRAME_BYTES_EXEMPT, RESP_BLOCK_BYTES_MAX, RESP_BLOCK_INFO_BYTES_MAX, RESP_WATCHED_KEYS_MAX};
-use crate::message::Transaction;
+use crate::message::{KeyStep, TransactionRequest};
 use crate::ops::redis::arguments::check_key;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::execution::database::{Database, Mode};
 use crate::ops::redis::execution::optimistic::NotRun;
-use crate::ops::redis::execution::stage::step_on;
 use crate::ops::redis::execution::watch::{Watch, Watched, Watches};
 use crate::ops::redis::feature::Feature;
 use crate::ops::redis::response::{CommandFuture, CommandResult, ErrorCode, Response};
@@ -244,7 +243,9 @@ fn watch(connection: &mut impl Connection, keys: &[Bytes]) -> Result<Step, Respo
 
     let db = session.db.clone();
     let read = async move {
-        let outcome = db.transact(Transaction::new(new.keys().map(|key| step_on(key, &Part::whole_sample())))).await?;
+        let outcome = db
+            .transact(TransactionRequest::new(new.keys().map(|key| KeyStep::on(Bytes::clone(key), Part::whole_sample()))))
+            .await?;
         for (watch, result) in new.values().zip(outcome.results) {
             watch.set(Watch::Seen(result.previous_etag));
         }

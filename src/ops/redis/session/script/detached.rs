@@ -6,7 +6,7 @@ use crate::message::channel::{ChannelCall, ChannelReply, ChannelReport};
 use crate::message::lock::{LockId, LockNeed, LockRequest};
 use crate::message::update::{UpdateCall, UpdateReply};
 use crate::message::values::BriefReply;
-use crate::message::{Failure, FailureKind, Manifest, ObjectId, PlainReply, PlainRequest, Transaction, TransactionReply};
+use crate::message::{Failure, FailureKind, Manifest, ObjectId, PlainReply, PlainRequest, TransactionReply, TransactionRequest};
 use crate::object::Publication;
 use crate::ops::redis::backend::{Authorizer, RedisBackend, Uploaded};
 use crate::ops::redis::response::{CommandFuture, CommandResult};
@@ -76,7 +76,7 @@ impl Backend for Detached {
         PlainReply::Failed(no_peer())
     }
 
-    async fn transact(&self, _: Transaction) -> TransactionReply {
+    async fn transact(&self, _: TransactionRequest) -> TransactionReply {
         Err(no_peer())
     }
 
@@ -148,7 +148,7 @@ impl RedisBackend for Detached {
 
     async fn lock(&self, _: LockRequest) {}
 
-    async fn transact_locked(&self, transaction: Transaction, _: LockNeed) -> TransactionReply {
+    async fn transact_locked(&self, transaction: TransactionRequest, _: LockNeed) -> TransactionReply {
         self.transact(transaction).await
     }
 

@@ -1,0 +1,249 @@
+//! A transaction as the core and its frontends exchange it. `released` translates it for native clients and older peers.
+//!
+//! Peers exchange these types from protocol 7 on. Variants travel by name, so a later protocol can add more.
+
+use super::operation::{Action, Edit, Operation};
+use super::{Body, Change, Condition, Expiry, KeySnapshot, Part, RestoreMode, is_record_key};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// The size of a step or a condition without its data (bytes).
+pub(super) const OVERHEAD: usize = 64;
+/// The same for a member. It is small enough that the largest set fits one transaction.
+const MEMBER_OVERHEAD: usize = 16;
+
+/// Steps that run in order and take effect together, with the rules of a [`Transaction`](super::Transaction).
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+pub struct TransactionRequest {
+    pub(crate) steps: Vec<KeyStep>,
+    /// Timeout in milliseconds; 0 for the default.
+    pub(crate) deadline_ms: u32,
+    /// The least that its caller needs. An older proposer may return more.
+    pub(crate) detail: Detail,
+    /// True if a frontend can use an abridged outcome. Any other caller gets an error in its place.
+    #[serde(skip)]
+    pub(crate) accepts_abridged: bool,
+}
+
+/// How much the results of a transaction tell.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub enum Detail {
+    /// Everything.
+    #[default]
+    Full,
+    /// They lack receipts and contexts. Their only tags are those that conditions have tested.
+    Values,
+    /// They also lack values, except for that of a step with a false condition.
+    FailedValue,
+    /// Like `Values`, but each has the outcome or the error of its operation. Protocol 7.
+    Outcome,
+}
+
+/// One step of a transaction. It tests a part of its key, and then writes the key.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct KeyStep {
+    pub key: Bytes,
+    /// The part that is tested and returned. A sample counts as the whole key, but its tag covers only its paths.
+    pub part: Part,
+    /// All must hold.
+    pub conditions: Vec<Condition>,
+    pub write: Option<StepWrite>,
+    /// Whether to return the previous value.
+    pub wants_value: bool,
+    /// Whether that value's conflicts are resolved by last-writer-wins.
+    pub last_writer_wins: bool,
+}
+
+/// The write of a [`KeyStep`]. Unless it has a context, it supersedes every sibling in its way.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub(crate) enum StepWrite {
+    /// The proposer evaluates it on the value that it finds.
+    Operation(Operation),
+    /// It has been evaluated already, or does not depend on the value.
+    Edit(Edit),
+    /// Replaces the versions in a signed context.
+    PutWithContext(Body, Expiry, Bytes),
+    /// Writes an encoded [`KeySnapshot`].
+    Restore(Bytes, RestoreMode),
+    /// Deletes the key if all of its values have an expiry. Only peers may send it.
+    Evict,
+}
+
+impl TransactionRequest {
+    /// A transaction with the default timeout.
+    pub(crate) fn new(steps: impl IntoIterator<Item = KeyStep>) -> TransactionRequest {
+        TransactionRequest { steps: steps.into_iter().collect(), ..TransactionRequest::default() }
+    }
+
+    /// The transaction that runs one Redis command.
+    pub(crate) fn of_operation(key: Bytes, operation: Operation) -> TransactionRequest {
+        let step =
+            if operation.returns_previous() { KeyStep::on(key, Part::Whole).returning_value() } else { KeyStep::writing(key) };
+        TransactionRequest::new([step.then(operation)]).with_detail(Detail::Outcome).accepting_abridged()
+    }
+
+    pub(crate) fn with_detail(self, detail: Detail) -> TransactionRequest {
+        TransactionRequest { detail, ..self }
+    }
+
+    /// For a caller that needs only tags, numbers and outcomes if the transaction writes.
+    pub(crate) fn accepting_abridged(self) -> TransactionRequest {
+        TransactionRequest { accepts_abridged: true, ..self }
+    }
+
+    /// The key of each step.
+    pub fn keys(&self) -> impl Iterator<Item = &Bytes> {
+        self.steps.iter().map(|step| &step.key)
+    }
+
+    /// True if it writes nothing, and so can always be repeated.
+    pub(crate) fn is_read_only(&self) -> bool {
+        self.steps.iter().all(|step| step.write.is_none())
+    }
+
+    /// True if it only restores keys, none of which depends on another.
+    pub(crate) fn is_bulk_restore(&self) -> bool {
+        self.steps.iter().all(|step| matches!(step.write, Some(StepWrite::Restore(..))) && step.conditions.is_empty())
+    }
+
+    /// True if it only evicts keys, none of which depends on another.
+    pub(crate) fn is_eviction(&self) -> bool {
+        self.steps.iter().all(|step| matches!(step.write, Some(StepWrite::Evict)) && step.conditions.is_empty())
+    }
+
+    /// True if it may need more space.
+    pub(crate) fn adds_data(&self) -> bool {
+        self.steps.iter().any(KeyStep::adds_data)
+    }
+
+    /// The size that counts towards `limits::TRANSACTION_BYTES_MAX`.
+    pub(crate) fn bytes(&self) -> usize {
+        self.steps.iter().map(KeyStep::bytes).sum()
+    }
+}
+
+impl KeyStep {
+    /// A step that only reports the key's tag.
+    pub fn new(key: impl Into<Bytes>) -> KeyStep {
+        KeyStep { key: key.into(), ..KeyStep::default() }
+    }
+
+    /// A step of a Redis command, which resolves siblings by last-writer-wins.
+    pub fn on(key: Bytes, part: Part) -> KeyStep {
+        KeyStep { part, last_writer_wins: true, ..KeyStep::new(key) }
+    }
+
+    /// The same, for a step that reads only as much of the key as its write needs.
+    pub fn writing(key: Bytes) -> KeyStep {
+        KeyStep::on(key, Part::SUMMARY)
+    }
+
+    pub fn at(self, part: Part) -> KeyStep {
+        KeyStep { part, ..self }
+    }
+
+    pub fn when(mut self, condition: Condition) -> KeyStep {
+        self.conditions.push(condition);
+        self
+    }
+
+    pub fn then(self, write: impl Into<StepWrite>) -> KeyStep {
+        KeyStep { write: Some(write.into()), ..self }
+    }
+
+    pub fn returning_value(self) -> KeyStep {
+        KeyStep { wants_value: true, ..self }
+    }
+
+    /// The whole value that it writes, if any.
+    pub fn body(&self) -> Option<&Body> {
+        match self.write.as_ref()? {
+            StepWrite::Edit(Edit { change: Change::Put(body), .. }) | StepWrite::PutWithContext(body, ..) => Some(body),
+            _ => None,
+        }
+    }
+
+    /// True if it may need more space.
+    pub fn adds_data(&self) -> bool {
+        let adds_data = match &self.write {
+            None | Some(StepWrite::Evict | StepWrite::Edit(Edit { change: Change::Delete { .. }, .. })) => false,
+            Some(StepWrite::Edit(Edit { change: Change::Elements { add, .. }, .. })) => !add.is_empty(),
+            Some(StepWrite::Operation(operation)) => operation.adds_data(),
+            Some(_) => true,
+        };
+        adds_data && !is_record_key(&self.key)
+    }
+
+    /// True if its write changes only the key's expiry.
+    pub fn changes_expiry(&self) -> bool {
+        match &self.write {
+            Some(StepWrite::Edit(edit)) => edit.change == Change::Expire,
+            Some(StepWrite::Operation(Operation::ExpireAfter(_) | Operation::ExpireAt { .. } | Operation::Persist)) => true,
+            Some(StepWrite::Operation(Operation::If(conditional))) => matches!(conditional.action, Action::Expire(_)),
+            _ => false,
+        }
+    }
+
+    /// True if it writes a value that needs `PROTOCOL_ATTRIBUTES` at every member.
+    pub fn uses_attributes(&self) -> bool {
+        match &self.write {
+            Some(StepWrite::Restore(packed, _)) => KeySnapshot::decode(packed).is_ok_and(|snapshot| snapshot.has_attributes()),
+            _ => self.body().is_some_and(Body::has_attributes),
+        }
+    }
+
+    fn bytes(&self) -> usize {
+        let part = match &self.part {
+            Part::Path(path) => path.len(),
+            Part::Sample(paths) => paths.iter().map(|path| path.as_bytes().len()).sum(),
+            Part::Whole | Part::Members(_) | Part::Snapshot { .. } => 0,
+        };
+        let conditions: usize = self.conditions.iter().map(Condition::bytes).sum();
+        OVERHEAD + self.key.len() + part + conditions + self.write.as_ref().map_or(0, StepWrite::bytes)
+    }
+}
+
+impl StepWrite {
+    fn bytes(&self) -> usize {
+        match self {
+            StepWrite::Operation(operation) => operation.bytes(MEMBER_OVERHEAD),
+            StepWrite::Edit(edit) => change_bytes(&edit.change),
+            StepWrite::PutWithContext(body, _, context) => body_bytes(body) + context.len(),
+            StepWrite::Restore(packed, _) => packed.len(),
+            StepWrite::Evict => 0,
+        }
+    }
+}
+
+impl From<Operation> for StepWrite {
+    fn from(operation: Operation) -> StepWrite {
+        StepWrite::Operation(operation)
+    }
+}
+
+impl From<Edit> for StepWrite {
+    fn from(edit: Edit) -> StepWrite {
+        StepWrite::Edit(edit)
+    }
+}
+
+fn change_bytes(change: &Change) -> usize {
+    match change {
+        Change::Put(body) => body_bytes(body),
+        Change::Set { path, json } => path.len() + json.len(),
+        Change::Merge(json) => json.len(),
+        Change::Members(members) => Change::members_bytes(members),
+        Change::Delete { path } | Change::Increment { path, .. } => path.len(),
+        Change::Elements { path, add, remove } => {
+            path.len() + add.iter().chain(remove).map(|member| MEMBER_OVERHEAD + member.len()).sum::<usize>()
+        }
+        Change::Expire => 0,
+    }
+}
+
+fn body_bytes(body: &Body) -> usize {
+    match body {
+        Body::Bytes(value) | Body::Json(value) => value.len(),
+        Body::Typed(typed) => typed.as_packed().len(),
+    }
+}
