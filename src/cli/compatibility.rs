@@ -9,9 +9,7 @@ use crate::client::Admin;
 use crate::membership::{AdminReply, AdminRequest};
 use crate::message::{Body, DatabaseId, Failure, FailureKind, KeySnapshot, PROTOCOL_ATTRIBUTES, Value};
 use crate::ops::s3::{Attributes, Configuration};
-use crate::vclock::sorted::Score;
-use crate::vclock::version::Version;
-use crate::vclock::{Kind, Typed};
+use crate::vclock::{KeyType, Outline, Typed};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 
 /// The protocol that introduced all of these features.
@@ -98,9 +96,5 @@ fn new_bucket_feature(value: &Typed) -> Option<&'static str> {
 }
 
 fn is_sorted_set(snapshot: &KeySnapshot) -> bool {
-    let is_score = |member: &Version| {
-        member.kind == Kind::Scalar && member.path.segments().count() == 1 && Score::from_json(&member.value).is_some()
-    };
-    let mut members = snapshot.live().iter().filter(|version| !version.path.is_root() && version.kind != Kind::Term).peekable();
-    members.peek().is_some() && members.all(is_score)
+    Outline::of_key(snapshot.entry(), 0).is_some_and(|outline| outline.contents.key_type() == KeyType::SortedSet)
 }

@@ -5,7 +5,7 @@ use super::members::{self, added};
 use super::view::KeyView;
 use crate::message::operation::{OperationError, Outcome, ScoreOptions};
 use crate::vclock::sorted::Score;
-use crate::vclock::{Path, Value, element_member};
+use crate::vclock::{KeyType, Path, Value, element_member};
 use bytes::Bytes;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
@@ -59,5 +59,7 @@ pub(crate) fn scores_in(value: Option<&Value>) -> Result<Scores, OperationError>
 
     let scores = members.iter().filter_map(|(name, json)| Some((element_member(name), Score::from_json(json.get().as_bytes())?)));
     let scores = Scores::from_iter(scores);
-    if scores.is_empty() && !members.is_empty() { Err(OperationError::WrongType) } else { Ok(scores) }
+    let has_only_strings = members.values().all(|json| json.get().starts_with('"'));
+    let key_type = KeyType::of_object(members.len(), scores.len(), has_only_strings);
+    if key_type.has_scores() { Ok(scores) } else { Err(OperationError::WrongType) }
 }

@@ -89,36 +89,31 @@ impl<'a> KeyView<'a> {
 
     /// The value of a string.
     pub(super) fn string(&self) -> Result<Current<'a>, OperationError> {
-        match self.contents().map(Contents::key_type) {
-            None | Some(KeyType::String) => self.at(&Path::ROOT),
-            Some(_) => Err(OperationError::WrongType),
-        }
+        self.members_if(KeyType::is_string)?;
+        self.at(&Path::ROOT)
     }
 
     /// The members of a set.
     pub(super) fn members(&self) -> Result<&'a [Bytes], OperationError> {
-        match self.contents() {
-            None => Ok(&[]),
-            Some(Contents::Set(members)) => Ok(members),
-            Some(_) => Err(OperationError::WrongType),
-        }
+        self.members_if(|key_type| key_type == KeyType::Set)
     }
 
     /// The fields of a hash, or of any other object but a sorted set.
     pub(super) fn fields(&self) -> Result<&'a [Bytes], OperationError> {
-        match self.contents() {
-            None => Ok(&[]),
-            Some(contents @ Contents::Map { names, .. }) if contents.key_type() != KeyType::SortedSet => Ok(names),
-            Some(_) => Err(OperationError::WrongType),
-        }
+        self.members_if(KeyType::has_fields)
     }
 
-    /// The members of a sorted set. If a hash and a sorted set were created concurrently, the commands of both work on the result.
+    /// The members of a sorted set.
     pub(super) fn scored(&self) -> Result<&'a [Bytes], OperationError> {
+        self.members_if(KeyType::has_scores)
+    }
+
+    /// A missing key is of every type.
+    fn members_if(&self, accepts: fn(KeyType) -> bool) -> Result<&'a [Bytes], OperationError> {
         match self.contents() {
-            None => Ok(&[]),
-            Some(Contents::Map { names, scores, .. }) if *scores > 0 || names.is_empty() => Ok(names),
-            Some(_) => Err(OperationError::WrongType),
+            Some(contents) if !accepts(contents.key_type()) => Err(OperationError::WrongType),
+            Some(Contents::Set(names) | Contents::Map { names, .. }) => Ok(names),
+            _ => Ok(&[]),
         }
     }
 }

@@ -4,20 +4,28 @@ use super::{Draft, Intent, View};
 use crate::coordinator::PrepareError;
 use crate::vclock::sorted::Score;
 use crate::vclock::version::Version;
-use crate::vclock::{Expiries, Kind, Leaf, Path, Size, at_path};
+use crate::vclock::{KeyType, Kind, Leaf, Outline, Path, Size, at_path};
 
 impl Intent {
     /// Spells as scores the numbers that a draft adds to a sorted set or writes over a score. Fails if it gives a sorted set
     /// any other value.
     pub(super) fn keep_scores(&self, mut draft: Draft, view: View<'_>) -> Result<Draft, PrepareError> {
-        if matches!(self, Intent::Whole(_)) || self.target().is_some_and(Path::is_root) {
+        if matches!(self, Intent::Whole(_))
+            || self.target().is_some_and(Path::is_root)
+            || draft.leaves.iter().all(is_spelled_as_score)
+        {
             return Ok(draft);
         }
 
         let expiries = view.entry.expiries();
-        let mut stored = values(view.entry.live(), &expiries, view.wall_ms).peekable();
-        let is_sorted_set = stored.peek().is_some() && stored.all(is_score);
-        let has_score = |member: &Path| values(at_path(view.entry.live(), member), &expiries, view.wall_ms).any(is_score);
+        // Most objects have no score, and need no outline.
+        let is_sorted_set = view.entry.live().iter().any(is_score)
+            && Outline::of_key(view.entry, view.wall_ms).is_some_and(|outline| outline.contents.key_type() == KeyType::SortedSet);
+        let has_score = |member: &Path| {
+            at_path(view.entry.live(), member)
+                .iter()
+                .any(|version| is_score(version) && !expiries.has_expired(version, view.wall_ms))
+        };
 
         let mut has_respelled = false;
         for leaf in &mut draft.leaves {
@@ -44,12 +52,8 @@ fn number_of(leaf: &Leaf) -> Option<Score> {
     if leaf.kind == Kind::Scalar && leaf.path.depth() == 1 { Score::from_number(&leaf.value) } else { None }
 }
 
-/// The unexpired versions, without deadlines and the empty object to which members were added.
-fn values<'a>(versions: &'a [Version], expiries: &Expiries, wall_ms: u64) -> impl Iterator<Item = &'a Version> {
-    versions.iter().filter(move |version| {
-        let is_empty_root = version.kind == Kind::EmptyMap && version.path.is_root();
-        version.kind != Kind::Term && !is_empty_root && !expiries.has_expired(version, wall_ms)
-    })
+fn is_spelled_as_score(leaf: &Leaf) -> bool {
+    number_of(leaf).is_some() && Score::from_json(&leaf.value).is_some()
 }
 
 fn is_score(version: &Version) -> bool {

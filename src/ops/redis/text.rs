@@ -79,10 +79,8 @@ impl Text {
 
 /// Fails with `-WRONGTYPE` unless TYPE would report `string` or `none`.
 pub(super) fn require_string(found: Option<&Found>) -> Result<(), Response> {
-    match found.and_then(|found| found.value.as_ref()).map(Value::key_type) {
-        None | Some(KeyType::String) => Ok(()),
-        Some(_) => Err(wrong_type()),
-    }
+    let key_type = found.and_then(|found| found.value.as_ref()).map(Value::key_type);
+    if key_type.is_none_or(KeyType::is_string) { Ok(()) } else { Err(wrong_type()) }
 }
 
 /// The reply to an operation that has found this previous value.

@@ -10,6 +10,7 @@
 
 pub(crate) mod array;
 mod json;
+mod key_type;
 mod members;
 mod merge_patch;
 mod render;
@@ -20,10 +21,11 @@ mod tests;
 
 pub use json::strip_bom;
 pub(crate) use json::{normalize, write_string};
+pub(crate) use key_type::KeyType;
 pub use members::Members;
 pub(crate) use merge_patch::set_members;
 pub use merge_patch::{DocumentEdit, PreparedEdit, elements, merge_patch, prepare_edit, remove, set};
-pub(crate) use render::outline::{Contents, KeyType, Outline};
+pub(crate) use render::outline::{Contents, Outline};
 pub(crate) use render::winner::render_winner;
 pub use render::{Conflict, Rendered, Value, render};
 pub(crate) use render::{ExpiryOf, bytes_text, render_with};

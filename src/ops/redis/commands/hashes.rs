@@ -26,7 +26,7 @@ pub(super) struct Hash {
 impl Hash {
     pub fn of(found: Option<Found>) -> Result<Hash, Response> {
         let Some(found) = found else { return Ok(Hash::default()) };
-        let Some(Value::Json(json)) = found.value.as_ref().filter(|value| !value.is_sorted_set()) else { return Err(wrong_type()) };
+        let json = found.value.as_ref().and_then(Value::as_fields).ok_or_else(wrong_type)?;
         serde_json::Deserializer::from_slice(json).deserialize_map(Hash::default()).map_err(|_| wrong_type())
     }
 

@@ -3,13 +3,12 @@
 use super::failures::Failures;
 use crate::concurrent::for_each_concurrent;
 use crate::limits::RESP_CONCURRENT_KEYS;
-use crate::message::Value;
 use crate::message::operation::Operation;
 use crate::ops::redis::arguments::check_key;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::response::{CommandResult, Response, wrong_arity};
-use crate::vclock::{KeyType, PageRequest};
+use crate::vclock::{Contents, PageRequest};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 
@@ -65,13 +64,12 @@ pub(crate) async fn kind(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Co
 /// The Redis type name of a key's value.
 pub(super) async fn type_name(db: &Database<impl RedisBackend>, key: &Bytes) -> Result<&'static str, Response> {
     let (found, cardinality) = db.cardinality(key, PageRequest::default()).await?;
-    let may_be_hash = cardinality.is_none_or(|cardinality| cardinality.has_only_strings);
-
     let Some(found) = found else { return Ok("none") };
-    Ok(match found.value.as_ref().map(Value::key_type) {
-        Some(KeyType::Set) => "set",
-        Some(KeyType::Hash) if may_be_hash => "hash",
-        Some(KeyType::SortedSet) => "zset",
-        _ => "string",
-    })
+
+    let mut contents = found.value.as_ref().and_then(Contents::parse).unwrap_or(Contents::Leaf);
+    if let (Contents::Map { has_only_strings, .. }, Some(all)) = (&mut contents, cardinality) {
+        // The value is only a sample.
+        *has_only_strings &= all.has_only_strings;
+    }
+    Ok(contents.key_type().name())
 }

@@ -33,16 +33,6 @@ pub(crate) enum Contents {
     },
 }
 
-/// The type of a key for Redis commands.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum KeyType {
-    /// Also a counter, and any other document, since only GET shows that in full.
-    String,
-    Hash,
-    Set,
-    SortedSet,
-}
-
 impl Outline {
     /// The outline of a whole key, with the time at which all of it has expired.
     pub fn of_key(entry: &Entry, now_ms: u64) -> Option<Outline> {
@@ -73,28 +63,6 @@ impl Contents {
             }
             Value::Bytes(_) | Value::Typed(_) | Value::Json(_) => Contents::Leaf,
         })
-    }
-
-    /// No type is stored: an object is a hash if HSET could have written it, and a sorted set if ZADD could have.
-    pub fn key_type(&self) -> KeyType {
-        match self {
-            Contents::Set(_) => KeyType::Set,
-            Contents::Map { names, has_only_strings: true, .. } if !names.is_empty() => KeyType::Hash,
-            Contents::Map { names, scores: scores @ 1.., .. } if *scores == names.len() => KeyType::SortedSet,
-            Contents::Leaf | Contents::Counter(_) | Contents::Map { .. } => KeyType::String,
-        }
-    }
-}
-
-impl Value {
-    pub(crate) fn key_type(&self) -> KeyType {
-        Contents::parse(self).map_or(KeyType::String, |contents| contents.key_type())
-    }
-
-    /// True for an object that ZADD could have written.
-    pub(crate) fn is_sorted_set(&self) -> bool {
-        // Most objects are hashes, and need not be parsed.
-        matches!(self, Value::Json(json) if matches!(json[..], [.., b'0' | b'9', b'}'])) && self.key_type() == KeyType::SortedSet
     }
 }
 
