@@ -29,9 +29,12 @@ pub(super) fn add_to_value(current: &Current<'_>, amount: i64) -> Result<Evaluat
         return Ok(increment(&Path::ROOT, amount, sum.into()));
     }
 
-    let digits = Bytes::from(sum.to_string());
-    let body = if let Some(Value::Json(_)) = current.value() { Body::Json(digits) } else { with_content_type(current, digits) };
-    Ok(Evaluation::update(Change::Put(body), Outcome::Number(sum.into())))
+    Ok(Evaluation::update(put_number(current, sum.to_string().into()), Outcome::Number(sum.into())))
+}
+
+/// A JSON number stays one, and a string keeps its content type.
+fn put_number(current: &Current<'_>, digits: Bytes) -> Change {
+    Change::Put(if let Some(Value::Json(_)) = current.value() { Body::Json(digits) } else { with_content_type(current, digits) })
 }
 
 /// A counter stays one, since its digits would conflict with concurrent plain increments.
@@ -48,7 +51,7 @@ pub(super) fn increment(path: &Path, amount: i64, sum: i128) -> Evaluation {
 pub(super) fn add_float(current: &Current<'_>, amount: &[u8]) -> Result<Evaluation, OperationError> {
     let before = floats::parse(&current.bytes_or(b"0")).ok_or(OperationError::NotAFloat)?;
     let sum = floats::add(before, floats::parse(amount).ok_or(OperationError::NotAFloat)?)?;
-    Ok(Evaluation::update(Change::Put(Body::Bytes(sum.clone())), Outcome::Text(sum)))
+    Ok(Evaluation::update(put_number(current, sum.clone()), Outcome::Text(sum)))
 }
 
 pub(super) fn append(current: &Current<'_>, suffix: &[u8]) -> Result<Evaluation, OperationError> {
