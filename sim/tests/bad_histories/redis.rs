@@ -117,7 +117,7 @@ fn under_faults_a_count_repeats_only_from_the_first_disturbed_command_on() {
 fn under_faults_an_unknown_write_ends_the_guarantee_and_a_refused_one_does_not() {
     let violation = |error: &'static str| {
         let mut calls = Calls::new(Guarantee::OrderedUntilDisturbed);
-        calls.run("INCR n", Response::Error(error.into()));
+        calls.run("INCR n", Response::verbatim_error(error));
         calls.run("INCR n", Response::Integer(2));
         calls.run("INCR n", Response::Integer(2));
         calls.violation()

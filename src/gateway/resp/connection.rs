@@ -36,8 +36,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, sleep_until};
 
 /// The reply to each command of a pipeline that did not fit the buffer budget.
-const REJECTED: &str =
-    "ERR not executed: the pipeline exceeds this peer's client buffers; send smaller pipelines or raise --memory";
+const REJECTED: &str = "not executed: the pipeline exceeds this peer's client buffers; send smaller pipelines or raise --memory";
 /// Polling interval while waiting for the shared buffer budget.
 const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -414,7 +413,7 @@ impl Connection {
                 // A queued reply would overtake those of the rejected commands.
                 Err(_) if self.rejected.is_some() => self.closing = true,
                 Err(error) => {
-                    self.queue_notice(Response::error(format!("ERR Protocol error: {error}")));
+                    self.queue_notice(Response::error(format!("Protocol error: {error}")));
                     self.closing = true;
                 }
             }
@@ -435,7 +434,7 @@ impl Connection {
             }
             (Frame::Oversized(limit), None) => {
                 self.session.commands.multi.abort();
-                self.queue_notice(Response::error(format!("ERR {limit}")))
+                self.queue_notice(Response::error(format!("{limit}")))
             }
             (Frame::Command(args, bytes), None) => self.start(args, bytes),
         }

@@ -59,7 +59,7 @@ impl Response {
         match self {
             Response::Simple(text) => put_line(out, b'+', text.as_bytes()),
             Response::Status(text) => put_text_line(out, b'+', text),
-            Response::Error(text) => put_text_line(out, b'-', text),
+            Response::Error(error) => put_text_line(out, b'-', &error.to_string()),
             Response::Integer(number) => put_number(out, b':', *number),
             Response::Double(score) if protocol == Protocol::Three => put_line(out, b',', score.to_string().as_bytes()),
             Response::Double(score) => put_bulk(out, b'$', b"", score.to_string().as_bytes()),
@@ -175,7 +175,7 @@ mod tests {
         let pair = vec![(Response::bulk("a"), Response::Integer(1))];
         for (response, two, three) in [
             (Response::OK, "+OK\r\n", "+OK\r\n"),
-            (Response::error("ERR no\r\n+OK"), "-ERR no  +OK\r\n", "-ERR no  +OK\r\n"),
+            (Response::error("no\r\n+OK"), "-ERR no  +OK\r\n", "-ERR no  +OK\r\n"),
             (Response::Status("a\r\n:1".into()), "+a  :1\r\n", "+a  :1\r\n"),
             (Response::bulk("h\r\n"), "$3\r\nh\r\n\r\n", "$3\r\nh\r\n\r\n"),
             (Response::bulk(""), "$0\r\n\r\n", "$0\r\n\r\n"),

@@ -4,7 +4,7 @@ use super::frontend::Shared;
 use crate::limits;
 use crate::message::DatabaseId;
 use crate::ops::redis::glob::{Pattern, PatternTooLong};
-use crate::ops::redis::{self, Args, CommandResult, Response, syntax_error};
+use crate::ops::redis::{self, Args, CommandResult, ErrorCode, Response, syntax_error};
 use crate::server::{LocalClient, Usage};
 use crate::system::wall_ms;
 use bytes::Bytes;
@@ -17,7 +17,7 @@ pub(super) fn ping(args: &Args) -> CommandResult {
     match &args[1..] {
         [] => Ok(Response::Simple("PONG")),
         [text] => Ok(Response::Bulk(text.clone())),
-        _ => Err(Response::error("ERR wrong number of arguments for 'ping' command")),
+        _ => Err(Response::error("wrong number of arguments for 'ping' command")),
     }
 }
 
@@ -38,7 +38,7 @@ pub(super) fn time() -> Response {
 }
 
 pub(super) fn stopping() -> Response {
-    Response::error("UNAVAILABLE this peer is stopping; try another peer")
+    ErrorCode::Unavailable.reply("this peer is stopping; try another peer")
 }
 
 /// Redis's name for it.
@@ -50,7 +50,7 @@ pub(super) fn eviction_policy(usage: &Usage) -> String {
 pub(super) async fn config(client: LocalClient, shared: Arc<Shared>, args: Args) -> CommandResult {
     let [_, subcommand, patterns @ ..] = &args[..] else { return Err(syntax_error()) };
     if !subcommand.eq_ignore_ascii_case(b"GET") || patterns.is_empty() {
-        return Err(Response::error("ERR only CONFIG GET is supported: options are set at startup, see `henge serve --help`"));
+        return Err(Response::error("only CONFIG GET is supported: options are set at startup, see `henge serve --help`"));
     }
 
     let usage = client.usage().await.ok_or_else(stopping)?;
@@ -91,10 +91,9 @@ pub(super) fn commands(args: &Args) -> CommandResult {
         }
         (b"DOCS", []) => Ok(Response::Map(Command::supported().map(command_docs).collect())),
         (b"DOCS", names) => Ok(Response::Map(names.iter().filter_map(|name| find_supported(name)).map(command_docs).collect())),
-        _ => Err(Response::error(format!(
-            "ERR unknown subcommand '{}'. Try COMMAND COUNT, LIST, INFO, DOCS",
-            subcommand.escape_ascii()
-        ))),
+        _ => {
+            Err(Response::error(format!("unknown subcommand '{}'. Try COMMAND COUNT, LIST, INFO, DOCS", subcommand.escape_ascii())))
+        }
     }
 }
 
@@ -105,7 +104,7 @@ fn list_commands(filter: &[Bytes]) -> CommandResult {
         [option, kind, argument] if option.eq_ignore_ascii_case(b"FILTERBY") => match &kind.to_ascii_uppercase()[..] {
             b"PATTERN" => argument.to_ascii_lowercase(),
             b"MODULE" => return Ok(Response::Array(Vec::new())),
-            b"ACLCAT" => return Err(Response::error("ERR ACL categories are not supported: use FILTERBY PATTERN")),
+            b"ACLCAT" => return Err(Response::error("ACL categories are not supported: use FILTERBY PATTERN")),
             _ => return Err(syntax_error()),
         },
         _ => return Err(syntax_error()),

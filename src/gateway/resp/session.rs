@@ -8,7 +8,9 @@ use super::sentinel::{Arrival, SentinelSession};
 use super::subscriptions::{Kind, Subscriptions};
 use super::{info, server_info};
 use crate::auth::{Action, Token};
-use crate::ops::redis::{self, Args, CommandResult, Connection, KeyAccess, Local, Response, Step, parse_integer, syntax_error};
+use crate::ops::redis::{
+    self, Args, CommandResult, Connection, ErrorCode, KeyAccess, Local, Response, Step, parse_integer, syntax_error,
+};
 use crate::server::LocalClient;
 use bytes::Bytes;
 use std::cell::Cell;
@@ -189,7 +191,7 @@ impl Session {
         match credentials {
             [password] if !self.thread.authenticator.requires_token() && !Token::is_generated(password) => {
                 return Err(Response::error(
-                    "ERR AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?",
+                    "AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?",
                 ));
             }
             [password] => self.authenticate(b"default", password)?,
@@ -203,8 +205,8 @@ impl Session {
         let is_user = |client: &LocalClient| user == b"default" || user == client.principal().name().as_bytes();
         let Some(client) = self.thread.authenticator.authenticate(password).ok().filter(is_user) else {
             tracing::debug!(address = %self.info.address, "RESP authentication failed: invalid token");
-            return Err(Response::error(
-                "WRONGPASS invalid username-password pair or user is disabled: the password is a token that has not been revoked, \
+            return Err(ErrorCode::WrongPass.reply(
+                "invalid username-password pair or user is disabled: the password is a token that has not been revoked, \
                  and the user is `default` or that token's name",
             ));
         };
@@ -221,9 +223,9 @@ impl Session {
                 b"2" => Protocol::Two,
                 b"3" => Protocol::Three,
                 _ if parse_integer(version).is_err() => {
-                    return Err(Response::error("ERR Protocol version is not an integer or out of range"));
+                    return Err(Response::error("Protocol version is not an integer or out of range"));
                 }
-                _ => return Err(Response::error("NOPROTO unsupported protocol version: use 2 or 3")),
+                _ => return Err(ErrorCode::NoProto.reply("unsupported protocol version: use 2 or 3")),
             };
             rest = tail;
         }
@@ -239,13 +241,13 @@ impl Session {
                     name = Some(checked_name(given)?);
                     tail
                 }
-                _ => return Err(Response::error(format!("ERR Syntax error in HELLO option '{}'", option.escape_ascii()))),
+                _ => return Err(Response::error(format!("Syntax error in HELLO option '{}'", option.escape_ascii()))),
             };
         }
 
         if !self.is_authenticated() {
-            return Err(Response::error(
-                "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option \
+            return Err(ErrorCode::NoAuth.reply(
+                "HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option \
                  can be used to authenticate the client and select the RESP protocol version at the same time",
             ));
         }
@@ -297,13 +299,13 @@ impl Session {
                     of_kind.map(|client| client.id).collect()
                 }
                 b"master" | b"replica" | b"slave" => BTreeSet::new(),
-                _ => return Err(Response::error(format!("ERR Unknown client type '{}'", kind.escape_ascii()))),
+                _ => return Err(Response::error(format!("Unknown client type '{}'", kind.escape_ascii()))),
             },
             [option, ids @ ..] if option.eq_ignore_ascii_case(b"ID") && !ids.is_empty() => ids
                 .iter()
                 .map(|id| parse_integer(id))
                 .collect::<Result<_, _>>()
-                .map_err(|_| Response::error("ERR Invalid client ID"))?,
+                .map_err(|_| Response::error("Invalid client ID"))?,
             _ => return Err(syntax_error()),
         };
 
@@ -335,7 +337,7 @@ impl Session {
                 let field = match &attribute.to_ascii_uppercase()[..] {
                     b"LIB-NAME" => &mut details.library,
                     b"LIB-VER" => &mut details.library_version,
-                    _ => return Err(Response::error(format!("ERR Unrecognized option '{}'", attribute.escape_ascii()))),
+                    _ => return Err(Response::error(format!("Unrecognized option '{}'", attribute.escape_ascii()))),
                 };
                 *field = checked_name(value)?;
                 Ok(Response::OK)
@@ -348,12 +350,12 @@ impl Session {
             (b"GETREDIR", []) => Ok(Response::Integer(-1)),
             (b"REPLY" | b"TRACKING" | b"CACHING" | b"PAUSE" | b"UNPAUSE" | b"KILL" | b"UNBLOCK", _) => {
                 Err(Response::error(format!(
-                    "ERR CLIENT {} is not supported: no peer sees all writes or controls other peers' clients",
+                    "CLIENT {} is not supported: no peer sees all writes or controls other peers' clients",
                     subcommand.escape_ascii()
                 )))
             }
             _ => Err(Response::error(format!(
-                "ERR unknown subcommand or wrong number of arguments for '{}'. Try CLIENT ID, GETNAME, SETNAME, SETINFO, INFO, LIST",
+                "unknown subcommand or wrong number of arguments for '{}'. Try CLIENT ID, GETNAME, SETNAME, SETINFO, INFO, LIST",
                 args[1].escape_ascii()
             ))),
         }
@@ -377,7 +379,7 @@ fn checked_name(name: &[u8]) -> Result<String, Response> {
     match std::str::from_utf8(name) {
         Ok(text) if text.len() <= NAME_BYTES_MAX && text.bytes().all(|byte| (b'!'..=b'~').contains(&byte)) => Ok(text.to_owned()),
         _ => Err(Response::error(format!(
-            "ERR Client names cannot contain spaces, newlines or special characters, and have at most {NAME_BYTES_MAX} bytes"
+            "Client names cannot contain spaces, newlines or special characters, and have at most {NAME_BYTES_MAX} bytes"
         ))),
     }
 }

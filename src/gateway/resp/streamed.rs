@@ -5,7 +5,7 @@ use super::buffer::ChunkedBuffer;
 use super::encoding::{Protocol, put_length};
 use super::frontend::{Stats, add};
 use crate::message::Failure;
-use crate::ops::redis::Response;
+use crate::ops::redis::{ErrorCode, Response};
 use crate::server::{LocalClient, ObjectStream};
 use std::task::{Context, Poll, ready};
 
@@ -112,5 +112,5 @@ impl StreamedReply {
 
 /// Codes other than `UNKNOWN` promise that nothing was done, but the command may be a GETDEL.
 fn unreadable(failure: Failure) -> Response {
-    Response::error(format!("UNKNOWN the command ran, but the value in its reply cannot be read: {}", failure.message))
+    ErrorCode::Unknown.reply(format!("the command ran, but the value in its reply cannot be read: {}", failure.message))
 }

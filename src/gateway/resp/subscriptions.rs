@@ -9,7 +9,7 @@ use crate::auth::Action;
 use crate::limits::{CHANNEL_BYTES_MAX, CHANNEL_PATTERN_BYTES_MAX, SHARED_PAYLOAD_BYTES_MIN, SUBSCRIPTIONS_BYTES_MAX};
 use crate::message::channel::{ChannelCall, Narrowed, Published, Topic};
 use crate::ops::redis::glob::Pattern;
-use crate::ops::redis::{KeyAccess, Response, SWITCH_MASTER, Step};
+use crate::ops::redis::{ErrorCode, KeyAccess, Response, SWITCH_MASTER, Step};
 use crate::server::{Dropped, LocalClient, Subscriber};
 use bytes::Bytes;
 use std::cell::{Cell, RefCell};
@@ -60,7 +60,7 @@ impl Kind {
             Kind::Channel if name.len() <= CHANNEL_BYTES_MAX => Ok(Topic::Channel(Bytes::copy_from_slice(name))),
             Kind::Pattern if name.len() <= CHANNEL_PATTERN_BYTES_MAX => Ok(Topic::Pattern(Bytes::copy_from_slice(name))),
             _ => Err(Response::error(format!(
-                "ERR a channel's name must be at most {CHANNEL_BYTES_MAX} bytes, and a pattern at most {CHANNEL_PATTERN_BYTES_MAX}"
+                "a channel's name must be at most {CHANNEL_BYTES_MAX} bytes, and a pattern at most {CHANNEL_PATTERN_BYTES_MAX}"
             ))),
         }
     }
@@ -207,8 +207,8 @@ impl Subscriptions {
     fn check_room<'a>(&self, added: impl Iterator<Item = &'a Topic>) -> Result<(), Response> {
         let bytes_max = SUBSCRIPTIONS_BYTES_MAX.min(self.shared.budget);
         if self.shared.subscription_bytes.load(Relaxed) + added.map(Topic::memory_bytes).sum::<usize>() > bytes_max {
-            return Err(Response::error(format!(
-                "OOM the subscriptions at this peer would exceed {bytes_max} bytes: use fewer, or spread them over more peers"
+            return Err(ErrorCode::OutOfMemory.reply(format!(
+                "the subscriptions at this peer would exceed {bytes_max} bytes: use fewer, or spread them over more peers"
             )));
         }
         Ok(())

@@ -9,7 +9,7 @@ use crate::message::operation::OperationError;
 pub(super) fn check_key(key: &[u8]) -> Result<(), Response> {
     match key.len() {
         1..=KEY_BYTES_MAX => Ok(()),
-        length => Err(Response::error(format!("ERR a key must be 1 to {KEY_BYTES_MAX} bytes, got {length}"))),
+        length => Err(Response::error(format!("a key must be 1 to {KEY_BYTES_MAX} bytes, got {length}"))),
     }
 }
 

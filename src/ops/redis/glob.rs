@@ -9,7 +9,7 @@ const STEPS_PER_YIELD: usize = 1 << 20;
 
 impl From<PatternTooLong> for Response {
     fn from(error: PatternTooLong) -> Response {
-        Response::error(format!("ERR {error}"))
+        Response::error(format!("{error}"))
     }
 }
 

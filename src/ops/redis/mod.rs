@@ -9,6 +9,7 @@
 
 mod arguments;
 mod backend;
+mod error;
 mod feature;
 pub mod glob;
 pub mod json_path;
@@ -23,6 +24,8 @@ mod session;
 pub(crate) use arguments::parse_integer;
 pub use backend::{Authorizer, RedisBackend, Uploaded};
 pub(crate) use commands::channels::SWITCH_MASTER;
+pub(crate) use error::ErrorCode;
+pub use error::ErrorReply;
 pub use execution::listener::Policy;
 pub use execution::quorums::Quorums;
 pub use feature::{Feature, ParseFeatureError};

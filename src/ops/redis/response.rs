@@ -1,11 +1,11 @@
 //! The responses of commands, and the errors that they share.
 
+use super::error::ErrorReply;
 use crate::limits::RESP_RESPONSE_BYTES_MAX;
 use crate::message::operation::{OperationError, Outcome};
-use crate::message::{Failure, FailureKind, Manifest, ObjectId, key_name};
+use crate::message::{Manifest, ObjectId, key_name};
 use crate::vclock::sorted::Score;
 use bytes::Bytes;
-use std::borrow::Cow;
 use std::ops::Range;
 use std::pin::Pin;
 
@@ -22,8 +22,8 @@ pub enum Response {
     Simple(&'static str),
     /// A simple string that a script has made.
     Status(String),
-    /// An upper-case error code, a space and a message.
-    Error(Cow<'static, str>),
+    /// An error.
+    Error(ErrorReply),
     /// An integer.
     Integer(i64),
     /// A double; a bulk string in RESP 2.
@@ -67,39 +67,6 @@ pub enum ReadAs {
     Set,
 }
 
-/// The first word of an error.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum ErrorCode {
-    /// `ERR`.
-    Generic,
-    NoAuth,
-    NoPerm,
-    Retry,
-    Unavailable,
-    Unknown,
-    WrongType,
-    /// One that no decision depends on.
-    Other,
-}
-
-impl ErrorCode {
-    /// The code and the message of an error.
-    pub(super) fn split(error: &str) -> (ErrorCode, &str) {
-        let (word, message) = error.split_once(' ').unwrap_or(("", error));
-        let code = match word {
-            "ERR" => ErrorCode::Generic,
-            "NOAUTH" => ErrorCode::NoAuth,
-            "NOPERM" => ErrorCode::NoPerm,
-            "RETRY" => ErrorCode::Retry,
-            "UNAVAILABLE" => ErrorCode::Unavailable,
-            "UNKNOWN" => ErrorCode::Unknown,
-            "WRONGTYPE" => ErrorCode::WrongType,
-            _ => ErrorCode::Other,
-        };
-        (code, message)
-    }
-}
-
 impl Response {
     pub(crate) const OK: Response = Response::Simple("OK");
 
@@ -113,29 +80,9 @@ impl Response {
         Response::Integer(i64::try_from(count).unwrap_or(i64::MAX))
     }
 
-    pub(crate) fn error(text: impl Into<Cow<'static, str>>) -> Response {
-        Response::Error(text.into())
-    }
-
     /// The reply of TIME, for a Unix time in milliseconds.
     pub(crate) fn time(ms: u64) -> Response {
         Response::Array([ms / 1_000, ms % 1_000 * 1_000].map(|number| Response::Bulk(number.to_string().into())).into())
-    }
-
-    /// `None` unless it is an error.
-    #[inline]
-    pub(super) fn error_code(&self) -> Option<ErrorCode> {
-        if let Response::Error(text) = self { Some(ErrorCode::split(text).0) } else { None }
-    }
-
-    /// True for the error after which a write may or may not apply.
-    pub(crate) fn is_unknown(&self) -> bool {
-        self.error_code() == Some(ErrorCode::Unknown)
-    }
-
-    /// True for the error of a command that has written nothing, and may succeed later or at another peer.
-    pub(crate) fn is_unavailable(&self) -> bool {
-        self.error_code() == Some(ErrorCode::Unavailable)
     }
 
     /// True if it must be sent as a `StreamedReply`.
@@ -163,7 +110,7 @@ impl Response {
         let payload: usize = match self {
             Response::Simple(_) | Response::Integer(_) | Response::Null | Response::NullArray | Response::Unread(..) => 0,
             Response::Double(_) => FRAME,
-            Response::Error(text) => text.len(),
+            Response::Error(error) => error.message.len(),
             Response::Bulk(bytes) => bytes.len(),
             Response::Object(manifest, _) => size_of::<Manifest>() + manifest.content_type.len(),
             Response::Text(text) | Response::Status(text) => text.len(),
@@ -172,39 +119,6 @@ impl Response {
             Response::Map(pairs) | Response::Pairs(pairs) => pairs.iter().map(|(name, value)| name.bytes() + value.bytes()).sum(),
         };
         FRAME + payload
-    }
-}
-
-/// Maps a failure to a Redis-style error. Clients recognize some of these codes and display the message for all.
-///
-/// Codes such as `TRYAGAIN` and `LOADING` must not be used. After those, go-redis resends a whole pipeline, whose other commands
-/// have run.
-impl From<Failure> for Response {
-    fn from(failure: Failure) -> Response {
-        let code = match failure.kind {
-            _ if failure.is_permission_denied() => "NOPERM",
-            FailureKind::BadRequest | FailureKind::TooLarge | FailureKind::BadContext | FailureKind::TooManySiblings => "ERR",
-            FailureKind::Unavailable | FailureKind::NotFormed => "UNAVAILABLE",
-            FailureKind::Unknown => "UNKNOWN",
-            FailureKind::Overloaded => "RETRY",
-            FailureKind::Storage => "MISCONF",
-            FailureKind::OutOfMemory => "OOM",
-        };
-
-        let retry_hint = match failure.retry_after_ms {
-            0 => String::new(),
-            after => format!(" (retry in {after} ms)"),
-        };
-        Response::error(format!("{code} {}{retry_hint}", failure.message))
-    }
-}
-
-impl From<OperationError> for Response {
-    fn from(error: OperationError) -> Response {
-        match error {
-            OperationError::WrongType => wrong_type(),
-            other => Failure::from(other).into(),
-        }
     }
 }
 
@@ -228,20 +142,20 @@ impl From<Outcome> for Response {
 
 /// Redis's error for invalid or conflicting options.
 pub(crate) fn syntax_error() -> Response {
-    Response::error("ERR syntax error")
+    Response::error("syntax error")
 }
 
 pub(super) fn wrong_arity(command: &str) -> Response {
-    Response::error(format!("ERR wrong number of arguments for '{command}' command"))
+    Response::error(format!("wrong number of arguments for '{command}' command"))
 }
 
 pub(super) fn wrong_type() -> Response {
-    Response::error("WRONGTYPE Operation against a key holding the wrong kind of value")
+    OperationError::WrongType.into()
 }
 
 /// The error for a response that is too large to buffer.
 pub(super) fn response_too_large(advice: &str) -> Response {
-    Response::error(format!("ERR the response exceeds {} bytes: {advice}", RESP_RESPONSE_BYTES_MAX))
+    Response::error(format!("the response exceeds {} bytes: {advice}", RESP_RESPONSE_BYTES_MAX))
 }
 
 /// Refuses a response that is too large to buffer.
@@ -252,30 +166,4 @@ pub(super) fn bounded(response: Response) -> CommandResult {
 /// A key as its client names it.
 pub(super) fn name_reply(key: &Bytes) -> Response {
     Response::Bulk(key.slice_ref(key_name(key)))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn failures_map_to_error_codes_with_retry_delay() {
-        use FailureKind::*;
-        for (kind, code) in [
-            (BadRequest, "ERR"),
-            (TooLarge, "ERR"),
-            (BadContext, "ERR"),
-            (TooManySiblings, "ERR"),
-            (Unavailable, "UNAVAILABLE"),
-            (Unknown, "UNKNOWN"),
-            (Overloaded, "RETRY"),
-            (NotFormed, "UNAVAILABLE"),
-            (Storage, "MISCONF"),
-            (OutOfMemory, "OOM"),
-        ] {
-            let failure = Failure { kind, message: "too few".into(), retry_after_ms: 50 };
-            assert_eq!(Response::from(failure.clone()), Response::error(format!("{code} too few (retry in 50 ms)")));
-            assert_eq!(Response::from(Failure { retry_after_ms: 0, ..failure }), Response::error(format!("{code} too few")));
-        }
-    }
 }

@@ -35,9 +35,7 @@ impl Text {
             Some(Value::Bytes(bytes) | Value::Json(bytes) | Value::Counter(bytes)) => Ok(Text::Inline(bytes)),
             Some(Value::Typed(typed)) => Ok(Text::Inline(typed.bytes())),
             Some(Value::Set(_)) => Err(wrong_type()),
-            None => {
-                Err(Response::error("ERR the key has siblings that cannot be resolved automatically: read it with `henge get`"))
-            }
+            None => Err(Response::error("the key has siblings that cannot be resolved automatically: read it with `henge get`")),
         }
     }
 
@@ -68,7 +66,7 @@ impl Text {
         match self {
             Text::Inline(bytes) => Ok(Response::Bulk(bytes.slice(range.start as usize..range.end as usize))),
             Text::Object(_) if range.end - range.start > TEXT_BYTES_MAX => Err(Response::error(format!(
-                "ERR {} bytes exceed the limit of {TEXT_BYTES_MAX} for a string reply; nothing was changed: read the value over \
+                "{} bytes exceed the limit of {TEXT_BYTES_MAX} for a string reply; nothing was changed: read the value over \
                  HTTP, with `henge get -o FILE`, or in parts with GETRANGE",
                 range.end - range.start
             ))),

@@ -1,66 +1,64 @@
 //! Error messages for unsupported commands, with reasons and alternatives.
 
 /// DIGEST, and the options IFDEQ and IFDNE.
-pub(super) const DIGEST: &str = "ERR digests are not supported: compare the value itself with IFEQ or IFNE";
+pub(super) const DIGEST: &str = "digests are not supported: compare the value itself with IFEQ or IFNE";
 /// MSETEX.
-pub(super) const MSETEX: &str = "ERR MSETEX is not supported: use MSET, MSETNX, or one SET with an expiry for each key";
+pub(super) const MSETEX: &str = "MSETEX is not supported: use MSET, MSETNX, or one SET with an expiry for each key";
 /// SETRANGE.
-pub(super) const SETRANGE: &str = "ERR SETRANGE is not supported: use APPEND, or GET the value and write it back with SET IFEQ";
+pub(super) const SETRANGE: &str = "SETRANGE is not supported: use APPEND, or GET the value and write it back with SET IFEQ";
 /// The script commands, unless they are allowed.
-pub(super) const SCRIPT: &str = "ERR scripts are disabled: start the peer with --resp-allow scripts";
+pub(super) const SCRIPT: &str = "scripts are disabled: start the peer with --resp-allow scripts";
 /// Scans and flushes in a script.
-pub(super) const SCAN_IN_SCRIPT: &str = "ERR a script can access only the keys that it declares: run KEYS or SCAN outside of it";
+pub(super) const SCAN_IN_SCRIPT: &str = "a script can access only the keys that it declares: run KEYS or SCAN outside of it";
 /// INFO, COMMAND and PUBSUB in a script.
-pub(super) const INFO_IN_SCRIPT: &str = "ERR INFO, COMMAND and PUBSUB are not supported in a script: run them outside of it";
+pub(super) const INFO_IN_SCRIPT: &str = "INFO, COMMAND and PUBSUB are not supported in a script: run them outside of it";
 /// Redis functions.
-pub(super) const FUNCTION: &str = "ERR functions are not supported: use EVAL and EVALSHA, with --resp-allow scripts";
+pub(super) const FUNCTION: &str = "functions are not supported: use EVAL and EVALSHA, with --resp-allow scripts";
 /// Lists and streams, including blocking commands.
-pub(super) const LIST: &str = "ERR lists and streams are not supported: concurrent appends on different peers have no defined \
+pub(super) const LIST: &str = "lists and streams are not supported: concurrent appends on different peers have no defined \
      order. Use a sorted set (ZADD and ZPOPMIN), or one key for each item and SCAN";
 /// HRANDFIELD.
-pub(super) const RANDOM_FIELD: &str = "ERR HRANDFIELD is not supported: use HKEYS or HSCAN, and choose in the client";
+pub(super) const RANDOM_FIELD: &str = "HRANDFIELD is not supported: use HKEYS or HSCAN, and choose in the client";
 /// The expiry of hash fields.
-pub(super) const FIELD_EXPIRY: &str = "ERR hash fields cannot expire separately: EXPIRE the hash, or use one key for each field";
+pub(super) const FIELD_EXPIRY: &str = "hash fields cannot expire separately: EXPIRE the hash, or use one key for each field";
 /// Other hash commands that read and write.
-pub(super) const HASH: &str = "ERR not supported for hashes: use HGET, HSET, HDEL and EXPIRE between MULTI and EXEC";
+pub(super) const HASH: &str = "not supported for hashes: use HGET, HSET, HDEL and EXPIRE between MULTI and EXEC";
 /// The other commands of RedisJSON.
-pub(super) const JSON: &str = "ERR not supported for documents: use JSON.GET, JSON.SET and JSON.DEL, with WATCH if needed";
+pub(super) const JSON: &str = "not supported for documents: use JSON.GET, JSON.SET and JSON.DEL, with WATCH if needed";
 /// Unsupported operations on sorted sets.
-pub(super) const SORTED: &str = "ERR not supported for sorted sets: use ZRANGE and ZADD, and combine or choose in the client";
+pub(super) const SORTED: &str = "not supported for sorted sets: use ZRANGE and ZADD, and combine or choose in the client";
 /// The blocking pops of sorted sets.
-pub(super) const BLOCKING: &str = "ERR blocking pops are not supported: poll with ZPOPMIN or ZPOPMAX, or PUBLISH after each ZADD";
+pub(super) const BLOCKING: &str = "blocking pops are not supported: poll with ZPOPMIN or ZPOPMAX, or PUBLISH after each ZADD";
 /// Unsupported set operations.
-pub(super) const SET: &str = "ERR not supported for sets: use SMEMBERS, SADD and SREM, and combine sets in the client";
+pub(super) const SET: &str = "not supported for sets: use SMEMBERS, SADD and SREM, and combine sets in the client";
 /// Sharded pub/sub.
-pub(super) const CHANNEL: &str = "ERR shard channels are not supported: use PUBLISH, which goes only to peers with subscribers";
+pub(super) const CHANNEL: &str = "shard channels are not supported: use PUBLISH, which goes only to peers with subscribers";
 /// COPY and MOVE.
-pub(super) const COPY: &str =
-    "ERR not supported: use RENAME within one {hash tag}, or GET the value and SET it under the other name";
+pub(super) const COPY: &str = "not supported: use RENAME within one {hash tag}, or GET the value and SET it under the other name";
 /// FLUSHALL and FLUSHDB, unless they are allowed.
-pub(super) const FLUSH: &str = "ERR flushing is disabled, because it deletes every key of the cluster and is not atomic: start the \
+pub(super) const FLUSH: &str = "flushing is disabled, because it deletes every key of the cluster and is not atomic: start the \
      peer with --resp-allow flush, or find keys with SCAN and DEL them";
 /// SWAPDB.
-pub(super) const DATABASE: &str = "ERR SWAPDB is not supported: let the clients SELECT the other database instead";
+pub(super) const DATABASE: &str = "SWAPDB is not supported: let the clients SELECT the other database instead";
 /// SELECT in a block or script.
-pub(super) const SELECT_IN_BLOCK: &str = "ERR a block or script stays in one database: send SELECT before it";
+pub(super) const SELECT_IN_BLOCK: &str = "a block or script stays in one database: send SELECT before it";
 /// Bit and partial-string operations.
-pub(super) const BITS: &str = "ERR bit operations and LCS are not supported: GET the value and write it back with SET IFEQ, or \
+pub(super) const BITS: &str = "bit operations and LCS are not supported: GET the value and write it back with SET IFEQ, or \
      keep flags in a set (SADD)";
 /// Waiting for replicas.
 pub(super) const WAIT: &str =
-    "ERR WAIT is not supported: each write has been acknowledged by --resp-w replicas, by default a majority, before its reply";
+    "WAIT is not supported: each write has been acknowledged by --resp-w replicas, by default a majority, before its reply";
 /// Server administration.
 pub(super) const SERVER: &str =
-    "ERR not supported: every peer keeps its own log at all times. See `henge status` and docs/operate/deploy.md on how to run one";
+    "not supported: every peer keeps its own log at all times. See `henge status` and docs/operate/deploy.md on how to run one";
 /// The protocol of Redis Cluster.
 pub(super) const CLUSTER: &str =
-    "ERR This instance has cluster support disabled: connect to any peer as to a single Redis, it finds the keys";
+    "This instance has cluster support disabled: connect to any peer as to a single Redis, it finds the keys";
 /// MONITOR.
-pub(super) const MONITOR: &str = "ERR not supported: no peer sees the commands of all others. See `henge status`";
+pub(super) const MONITOR: &str = "not supported: no peer sees the commands of all others. See `henge status`";
 /// Other value types.
-pub(super) const KIND: &str =
-    "ERR this data type is not supported: use strings, counters, sets, sorted sets, hashes or JSON documents";
+pub(super) const KIND: &str = "this data type is not supported: use strings, counters, sets, sorted sets, hashes or JSON documents";
 /// RANDOMKEY.
-pub(super) const RANDOM: &str = "ERR not supported: no peer holds all keys. Use SCAN";
+pub(super) const RANDOM: &str = "not supported: no peer holds all keys. Use SCAN";
 /// Commands that use Redis's serialization format.
-pub(super) const DUMP: &str = "ERR not supported: henge does not use the Redis serialization format. Use GET and SET";
+pub(super) const DUMP: &str = "not supported: henge does not use the Redis serialization format. Use GET and SET";

@@ -27,7 +27,7 @@ pub enum Outcome {
 impl From<Response> for Outcome {
     fn from(response: Response) -> Outcome {
         let Response::Error(text) = &response else { return Outcome::Replied(response) };
-        match text.split(' ').next() {
+        match text.to_string().split(' ').next() {
             Some("UNKNOWN") => Outcome::Unknown,
             Some("UNAVAILABLE" | "RETRY" | "OOM" | "MISCONF" | "EXECABORT") => Outcome::Refused,
             _ => Outcome::Replied(response),

@@ -17,7 +17,7 @@ fn reply(text: &str) -> Response {
         "tripped" => Response::NullArray,
         _ if text.starts_with('[') => Response::Array(text.trim_matches(['[', ']']).split(',').map(reply).collect()),
         _ if text.starts_with(':') => Response::Integer(text[1..].parse().unwrap()),
-        _ if text.starts_with('-') => Response::Error(format!("{} reason", &text[1..]).into()),
+        _ if text.starts_with('-') => Response::verbatim_error(format!("{} reason", &text[1..])),
         _ => Response::Bulk(text.to_string().into()),
     }
 }

@@ -184,7 +184,7 @@ fn report(frontend: &Frontend, request: Request, response: Response, may_retry: 
         let describe = || format!("Redis at {}: {request:?}: {response:?}", world.nodes[node].name);
         world.trace.event(world.time, format_args!("redis {node}"), describe);
         let has_run = matches!(response.clone().into(), Outcome::Replied(_));
-        let is_retry = matches!(&response, Response::Error(text) if text.starts_with("RETRY "));
+        let is_retry = matches!(&response, Response::Error(text) if text.to_string().starts_with("RETRY "));
         if !has_run && world.plan.is_fault_free() && (world.plan.ring.is_none() || (is_retry && !may_retry)) {
             world.violations.push(Violation::new("redis", format!("a command failed without cause: {}", describe())));
         }

@@ -36,7 +36,7 @@ pub(super) async fn add_by_swap(frontend: &Frontend, key: &str, amount: u64) -> 
     };
     match Swap::of(bytes(key)).run(frontend, add).await.transpose() {
         Some(result) => outcome(result.map(|((), verdict)| verdict)),
-        None => Outcome::Replied(Response::Error("the value is not a number".into())),
+        None => Outcome::Replied(Response::verbatim_error("the value is not a number")),
     }
 }
 
@@ -54,7 +54,7 @@ pub(super) async fn patch_element(frontend: &Frontend, key: &str, number: usize,
         Ok(verdict) => outcome(Ok(verdict)),
         Err(PatchError::Failed(failure)) => outcome(Err(failure)),
         Err(PatchError::ArrayHasSiblings(_) | PatchError::Contended) => Outcome::Refused,
-        Err(error) => Outcome::Replied(Response::Error(error.to_string().into())),
+        Err(error) => Outcome::Replied(Response::verbatim_error(error.to_string())),
     }
 }
 
@@ -69,7 +69,7 @@ pub(super) async fn read_element(frontend: &Frontend, key: &str) -> Result<Respo
     let arrays =
         documents.map(|document| Ok(Vec::from_iter(document?.into_values()))).chain(siblings.map(|array| Ok(vec![array?])));
     let Ok(arrays) = arrays.collect::<serde_json::Result<Vec<_>>>() else {
-        return Ok(Response::Error(format!("{found:?}").into()));
+        return Ok(Response::verbatim_error(format!("{found:?}")));
     };
     let members = arrays.into_iter().flatten().flat_map(|[element]| element);
     Ok(Response::Map(members.map(|(name, value)| (Response::Bulk(name.into()), Response::Bulk(value.into()))).collect()))

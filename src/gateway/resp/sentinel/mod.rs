@@ -130,7 +130,7 @@ impl SentinelSession {
             (b"REPLICAS" | b"SLAVES", [_]) => return Ok(Step::Response(Response::Array(Vec::new()))),
             _ => {
                 return Err(Response::error(format!(
-                    "ERR unknown subcommand or wrong number of arguments for '{}'. Try SENTINEL GET-MASTER-ADDR-BY-NAME, MASTER, \
+                    "unknown subcommand or wrong number of arguments for '{}'. Try SENTINEL GET-MASTER-ADDR-BY-NAME, MASTER, \
                      MASTERS, REPLICAS, SENTINELS",
                     args[1].escape_ascii()
                 )));
@@ -173,7 +173,7 @@ impl SentinelSession {
 
     fn record_name(&mut self, name: &[u8]) -> Result<Bytes, Response> {
         if name.len() > SENTINEL_NAME_BYTES_MAX {
-            return Err(Response::error(format!("ERR a master name must be at most {SENTINEL_NAME_BYTES_MAX} bytes")));
+            return Err(Response::error(format!("a master name must be at most {SENTINEL_NAME_BYTES_MAX} bytes")));
         }
 
         // A slice would keep its whole input buffer alive.

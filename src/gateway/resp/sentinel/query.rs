@@ -4,7 +4,7 @@ use super::discovery::Address;
 use super::others::{Other, Others};
 use crate::gateway::readiness::NotReady;
 use crate::gateway::resp::frontend::PerThread;
-use crate::ops::redis::{CommandResult, Response};
+use crate::ops::redis::{CommandResult, ErrorCode, Response};
 use crate::server::LocalClient;
 use bytes::Bytes;
 use std::rc::Rc;
@@ -40,14 +40,16 @@ impl Query {
             (Subcommand::Address, Ok(_)) if self.is_polling => host_and_port(&self.common_master().await?),
             (Subcommand::Address, Ok(_)) => host_and_port(&self.own),
             // The ready peers tell it, and any other address would make it reconnect. The code is Sentinel's, for "ask another".
-            (Subcommand::Address, Err(reason)) if self.is_polling => return Some(Err(refusal("IDONTKNOW", &reason))),
+            (Subcommand::Address, Err(reason)) if self.is_polling => return Some(Err(refusal(ErrorCode::NoMaster, &reason))),
             (Subcommand::Address, Err(_)) => host_and_port(&self.substitute().await?),
             (Subcommand::Master(name), Ok(members)) => describe_master(name, &self.own, members.len() - 1),
             (Subcommand::Master(name), Err(_)) if self.asks_only_here => describe_master(name, &self.substitute().await?, 0),
             (Subcommand::Masters, Ok(members)) => {
                 Response::Array(sentinel.names.iter().map(|name| describe_master(name, &self.own, members.len() - 1)).collect())
             }
-            (Subcommand::Master(_) | Subcommand::Masters, Err(reason)) => return Some(Err(refusal("UNAVAILABLE", &reason))),
+            (Subcommand::Master(_) | Subcommand::Masters, Err(reason)) => {
+                return Some(Err(refusal(ErrorCode::Unavailable, &reason)));
+            }
         };
         Some(Ok(response))
     }
@@ -86,8 +88,8 @@ fn host_and_port(address: &Address) -> Response {
     Response::Array(vec![text(&address.host), text(address.port)])
 }
 
-fn refusal(code: &str, reason: &NotReady) -> Response {
-    Response::error(format!("{code} {reason}; try another peer"))
+fn refusal(code: ErrorCode, reason: &NotReady) -> Response {
+    code.reply(format!("{reason}; try another peer"))
 }
 
 fn describe_master(name: &Bytes, address: &Address, other_sentinels: usize) -> Response {

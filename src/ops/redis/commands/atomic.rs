@@ -7,8 +7,9 @@ use crate::message::operation::{Action, Conditional, Operation, Returns};
 use crate::message::{Condition, Detail, Expiry, KeyStep, TransactionRequest};
 use crate::ops::Backend;
 use crate::ops::redis::backend::RedisBackend;
+use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::database::Database;
-use crate::ops::redis::response::{CommandResult, ErrorCode, Response, wrong_arity};
+use crate::ops::redis::response::{CommandResult, Response, wrong_arity};
 use crate::ops::redis::text::{require_string, text_reply};
 use crate::ops::redis::unsupported;
 use crate::ring::routing_key;
@@ -32,13 +33,13 @@ pub(crate) async fn msetnx(db: &Database<impl RedisBackend>, args: &[Bytes]) -> 
     let pairs = distinct_pairs(&args[1..], "msetnx")?;
     let tag = routing_key(&args[1]);
     if pairs.keys().any(|key| routing_key(key) != tag) {
-        return Err(Response::error("CROSSSLOT Keys in request don't hash to the same slot"));
+        return Err(ErrorCode::CrossSlot.reply("Keys in request don't hash to the same slot"));
     }
 
     if let Some((key, value)) = pairs.iter().find(|(_, value)| value.len() > VALUE_BYTES_MAX) {
         if pairs.len() > 1 {
             return Err(Response::error(format!(
-                "ERR a value above {VALUE_BYTES_MAX} bytes cannot be written atomically with other keys: use SETNX or MSET"
+                "a value above {VALUE_BYTES_MAX} bytes cannot be written atomically with other keys: use SETNX or MSET"
             )));
         }
         return db.run(key, create(value).into()).await;
@@ -93,7 +94,7 @@ pub(crate) async fn delex(db: &Database<impl RedisBackend>, args: &[Bytes]) -> C
         _ => Err(wrong_arity("delex")),
     };
     if result.as_ref().is_err_and(|error| error.error_code() == Some(ErrorCode::WrongType)) {
-        return Err(Response::error("ERR Key should be of string type if conditions are specified"));
+        return Err(Response::error("Key should be of string type if conditions are specified"));
     }
     result
 }
@@ -107,9 +108,7 @@ async fn compare_and_delete(db: &Database<impl RedisBackend>, key: &Bytes, optio
             // Redis reports an unknown option only if the key holds a string.
             let found = db.apply(KeyStep::new(key.clone()).returning_value()).await?.previous;
             require_string(found.as_ref())?;
-            found.map_or(Ok(Response::Integer(0)), |_| {
-                Err(Response::error("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE"))
-            })
+            found.map_or(Ok(Response::Integer(0)), |_| Err(Response::error("Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE")))
         }
     }
 }

@@ -18,10 +18,10 @@ pub(crate) const SWITCH_MASTER: &str = "+switch-master";
 /// `PUBLISH channel message`. In a block or script the message is sent after the commit, and the reply is the count until then.
 pub(crate) async fn publish(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
     if args[1].len() > CHANNEL_BYTES_MAX {
-        return Err(Response::error(format!("ERR a channel's name must be at most {CHANNEL_BYTES_MAX} bytes")));
+        return Err(Response::error(format!("a channel's name must be at most {CHANNEL_BYTES_MAX} bytes")));
     }
     if is_sentinel_channel(&args[1]) {
-        return Err(Response::error(format!("ERR only peers publish to {}, a channel of Sentinel", args[1].escape_ascii())));
+        return Err(Response::error(format!("only peers publish to {}, a channel of Sentinel", args[1].escape_ascii())));
     }
 
     // A slice would keep its whole input buffer alive for as long as a subscriber is behind.
@@ -58,7 +58,7 @@ pub(crate) async fn pubsub(db: &Database<impl RedisBackend>, args: &[Bytes]) -> 
             Ok(Response::Array(pairs.collect()))
         }
         _ => Err(Response::error(format!(
-            "ERR unknown subcommand or wrong number of arguments for '{}'. Try PUBSUB CHANNELS, NUMSUB, NUMPAT",
+            "unknown subcommand or wrong number of arguments for '{}'. Try PUBSUB CHANNELS, NUMSUB, NUMPAT",
             args[1][..args[1].len().min(64)].escape_ascii()
         ))),
     }

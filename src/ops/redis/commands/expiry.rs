@@ -5,11 +5,12 @@ use crate::message::operation::{Action, Conditional, Operation, Returns};
 use crate::message::{Condition, Expiry};
 use crate::ops::redis::arguments::parse_integer;
 use crate::ops::redis::backend::RedisBackend;
+use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::response::{CommandResult, Response};
 use bytes::Bytes;
 
-pub(crate) const WRONG_CLOCK: &str = "UNAVAILABLE this peer cannot tell the time. Correct its clock, or use another peer";
+pub(crate) const WRONG_CLOCK: &str = "this peer cannot tell the time. Correct its clock, or use another peer";
 
 /// Parses the argument of `EX`, `PX`, `EXAT` or `PXAT`, which must be positive, as in Redis.
 pub(super) fn parse_expiry(unit: &[u8], time: &[u8], command: &str) -> Result<Expiry, Response> {
@@ -28,7 +29,7 @@ pub(super) fn parse_expiry(unit: &[u8], time: &[u8], command: &str) -> Result<Ex
 }
 
 fn invalid(command: &str) -> Response {
-    Response::error(format!("ERR invalid expire time in '{command}' command"))
+    Response::error(format!("invalid expire time in '{command}' command"))
 }
 
 /// `EXPIRE key seconds [NX | XX | GT | LT]`.
@@ -95,15 +96,15 @@ impl ExpireOptions {
                 b"XX" => options.xx = true,
                 b"GT" => options.gt = true,
                 b"LT" => options.lt = true,
-                _ => return Err(Response::error(format!("ERR Unsupported option {}", option.escape_ascii()))),
+                _ => return Err(Response::error(format!("Unsupported option {}", option.escape_ascii()))),
             }
         }
 
         if options.nx && (options.xx || options.gt || options.lt) {
-            return Err(Response::error("ERR NX and XX, GT or LT options at the same time are not compatible"));
+            return Err(Response::error("NX and XX, GT or LT options at the same time are not compatible"));
         }
         if options.gt && options.lt {
-            return Err(Response::error("ERR GT and LT options at the same time are not compatible"));
+            return Err(Response::error("GT and LT options at the same time are not compatible"));
         }
         Ok(options)
     }
@@ -160,7 +161,7 @@ pub(crate) async fn pexpiretime(db: &Database<impl RedisBackend>, args: &[Bytes]
 
 /// Fails if the peer's clock is wrong. A block is exempt: its other commands would run, although the error means that none did.
 fn check_clock(db: &Database<impl RedisBackend>) -> Result<(), Response> {
-    if db.backend.hybrid_ms().is_some() || db.is_staged() { Ok(()) } else { Err(Response::error(WRONG_CLOCK)) }
+    if db.backend.hybrid_ms().is_some() || db.is_staged() { Ok(()) } else { Err(ErrorCode::Unavailable.reply(WRONG_CLOCK)) }
 }
 
 /// The nearest whole number of seconds.

@@ -1,5 +1,6 @@
 //! The reply to a write of several keys, some of which may fail.
 
+use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::response::{CommandResult, Response};
 
 /// The results of a write of several keys.
@@ -33,8 +34,8 @@ impl Failures {
         let Failures { keys, failed, first, may_have_written } = self;
         match first {
             None => Ok(response),
-            Some(Response::Error(first)) if keys > 1 && may_have_written => Err(Response::error(format!(
-                "UNKNOWN the command may have applied in part, so repeat it: {failed} of {keys} keys failed, the first with {first}"
+            Some(Response::Error(first)) if keys > 1 && may_have_written => Err(ErrorCode::Unknown.reply(format!(
+                "the command may have applied in part, so repeat it: {failed} of {keys} keys failed, the first with {first}"
             ))),
             Some(error) => Err(error),
         }

@@ -8,6 +8,7 @@ use crate::concurrent::for_each_concurrent;
 use crate::limits::RESP_CONCURRENT_KEYS;
 use crate::message::{DatabaseId, Failure};
 use crate::ops::redis::backend::RedisBackend;
+use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::execution::quorums::Quorums;
 use crate::ops::redis::response::{CommandResult, Response, syntax_error};
@@ -49,7 +50,7 @@ async fn flush(db: &Database<impl RedisBackend>, args: &[Bytes], scope: Scope) -
     loop {
         let page = match page_to_delete(&reader, &scan, scope).await {
             Err(Response::Error(error)) if !scan.after.is_empty() || DatabaseId::of(&scan.prefix) != first => {
-                return Err(Response::error(format!("UNKNOWN the flush stopped halfway, so repeat it: {error}")));
+                return Err(ErrorCode::Unknown.reply(format!("the flush stopped halfway, so repeat it: {error}")));
             }
             page => page?,
         };
@@ -172,7 +173,7 @@ mod tests {
         let backend = backend([listed(&[b"a", b"files/a"])], [Err(Failure::new(FailureKind::Unavailable, "no majority"))]);
 
         let Err(Response::Error(error)) = run(flushdb(&database(&backend), &["FLUSHDB".into()])) else { panic!("no error") };
-        assert!(error.starts_with("UNAVAILABLE") && error.contains("files/"), "{error}");
+        assert!(error.code == ErrorCode::Unavailable && error.message.contains("files/"), "{error}");
         assert!(matches!(&backend.requests.borrow()[..], [Request::List(_)]));
     }
 

@@ -70,9 +70,7 @@ pub(super) fn check_field(name: &[u8]) -> Result<(), Response> {
     if name.len() < PATH_BYTES_MAX / 4 || Path::ROOT.push(&element_text(name)).is_ok() {
         return Ok(());
     }
-    Err(Response::error(format!(
-        "ERR a field or member must be under {PATH_BYTES_MAX} bytes, or about half that if it is not UTF-8"
-    )))
+    Err(Response::error(format!("a field or member must be under {PATH_BYTES_MAX} bytes, or about half that if it is not UTF-8")))
 }
 
 /// `HSET key field value …`: returns the number of new fields.
@@ -98,7 +96,7 @@ fn set_fields(args: &[Bytes], command: &str) -> Result<Operation, Response> {
     let operation = Operation::SetFields(fields);
     let bytes = 1 + operation.bytes(r#""":"","#.len());
     if bytes > DOCUMENT_BYTES_MAX {
-        return Err(Response::error(format!("ERR {}", DocumentError::TooLarge { bytes })));
+        return Err(Response::error(format!("{}", DocumentError::TooLarge { bytes })));
     }
     Ok(operation)
 }

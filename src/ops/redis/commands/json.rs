@@ -14,7 +14,7 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 
 fn parse_path(text: &[u8]) -> Result<JsonPath, Response> {
-    JsonPath::parse(text).map_err(|error| Response::error(format!("ERR invalid JSON path: {error}")))
+    JsonPath::parse(text).map_err(|error| Response::error(format!("invalid JSON path: {error}")))
 }
 
 /// The JSON text at a path of a document.
@@ -36,7 +36,7 @@ pub(crate) async fn get(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Com
         match &arg.to_ascii_uppercase()[..] {
             b"NOESCAPE" => {}
             b"INDENT" | b"NEWLINE" | b"SPACE" | b"FORMAT" => {
-                return Err(Response::error("ERR JSON.GET has no formatting options: format the reply in the client"));
+                return Err(Response::error("JSON.GET has no formatting options: format the reply in the client"));
             }
             _ => {
                 paths.insert(String::from_utf8_lossy(arg), parse_path(arg)?);
@@ -61,7 +61,7 @@ pub(crate) async fn get(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Com
             json if !is_legacy => format!("[{}]", json.unwrap_or_default()),
             Some(json) => json,
             None if path.is_root() => return Ok(Response::Null),
-            None => return Err(Response::error(format!("ERR Path '{text}' does not exist"))),
+            None => return Err(Response::error(format!("Path '{text}' does not exist"))),
         };
         if paths.len() == 1 {
             return Ok(Response::Bulk(json.into()));
@@ -89,7 +89,7 @@ pub(crate) fn set(args: &[Bytes]) -> Result<Operation, Response> {
     };
 
     // Invalid JSON is an error even if nothing would be written.
-    leaves_from_json(&json, &path).map_err(|error| Response::error(format!("ERR {error}")))?;
+    leaves_from_json(&json, &path).map_err(|error| Response::error(format!("{error}")))?;
 
     let is_element = JsonPath::ends_with_index(&args[2]);
     Ok(Operation::SetJson(Box::new(JsonWrite { path, is_element, json, may_create, may_replace })))

@@ -26,7 +26,7 @@ async fn move_value(db: &Database<impl RedisBackend>, from: &Bytes, to: &Bytes, 
     check_key(to)?;
     let found = db.get(from).await?;
     let expiry = found.as_ref().map_or(Expiry::Never, |found| Expiry::exactly(found.expires_at()));
-    let value = found.and_then(|found| found.value).ok_or_else(|| Response::error("ERR no such key"))?;
+    let value = found.and_then(|found| found.value).ok_or_else(|| Response::error("no such key"))?;
 
     let is_taken = db.get(to).await?.is_some();
     if from == to || (is_taken && !may_replace) {
@@ -34,7 +34,7 @@ async fn move_value(db: &Database<impl RedisBackend>, from: &Bytes, to: &Bytes, 
     }
     if Manifest::of(&value).is_some() {
         return Err(Response::error(format!(
-            "ERR a string above {VALUE_BYTES_MAX} bytes, or an S3 object in chunks, cannot be renamed: SET it again"
+            "a string above {VALUE_BYTES_MAX} bytes, or an S3 object in chunks, cannot be renamed: SET it again"
         )));
     }
 

@@ -8,6 +8,7 @@ use crate::message::{DatabaseId, Failure, INTERNAL_PREFIX, is_reserved_name, key
 use crate::ops::Backend;
 use crate::ops::redis::arguments::parse_integer;
 use crate::ops::redis::backend::RedisBackend;
+use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::glob::Pattern;
 use crate::ops::redis::response::{CommandResult, Response, name_reply, response_too_large, syntax_error};
@@ -69,7 +70,7 @@ pub(super) fn parse_count(arg: &[u8]) -> Result<usize, Response> {
 /// A cursor of SCAN, HSCAN or SSCAN. Unlike other integers it may have a sign or leading zeros, or be empty, as in Redis.
 pub(super) fn parse_cursor(arg: &[u8]) -> Result<u64, Response> {
     let number = if arg.is_empty() { Some(0) } else { std::str::from_utf8(arg).ok().and_then(|text| text.parse::<i128>().ok()) };
-    number.and_then(|number| number.try_into().ok()).ok_or_else(|| Response::error("ERR invalid cursor"))
+    number.and_then(|number| number.try_into().ok()).ok_or_else(|| Response::error("invalid cursor"))
 }
 
 /// `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`.
@@ -80,14 +81,14 @@ pub(crate) async fn scan(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Co
         0 => Bytes::new(),
         _ => db.listener.reads.cursors().resume_key(db.backend.user(), cursor).ok_or_else(|| {
             Response::error(
-                "ERR invalid cursor: it has expired, predates a restart or belongs to another peer or token; restart the scan at 0 \
+                "invalid cursor: it has expired, predates a restart or belongs to another peer or token; restart the scan at 0 \
                      and stay on one peer",
             )
         })?,
     };
 
     if cursor != 0 && DatabaseId::of(&after) != db.selected {
-        return Err(Response::error("ERR invalid cursor: it belongs to another database"));
+        return Err(Response::error("invalid cursor: it belongs to another database"));
     }
 
     let page = fetch_page(db, &scan.scan_after(db.selected, after)).await?;
@@ -161,7 +162,7 @@ pub(crate) async fn dbsize(db: &Database<impl RedisBackend>, _: &[Bytes]) -> Com
         scan = next;
     }
 
-    let unavailable = || Response::error("UNAVAILABLE no owner of some partitions has reported its number of keys; try again");
+    let unavailable = || ErrorCode::Unavailable.reply("no owner of some partitions has reported its number of keys; try again");
     let total = db.backend.cluster_keys(db.selected).await.ok_or_else(unavailable)?;
     Ok(Response::count(count.max(usize::try_from(total).unwrap_or(usize::MAX))))
 }

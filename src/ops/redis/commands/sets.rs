@@ -32,7 +32,7 @@ pub(super) fn as_set(found: Option<Found>) -> Result<Members, Response> {
 pub(crate) fn sadd(args: &[Bytes]) -> Result<Operation, Response> {
     let members: Members = args[2..].iter().cloned().collect();
     if members.len() > DOCUMENT_LEAVES_MAX {
-        return Err(Response::error(format!("ERR {}", DraftError::TooManyMembers(members.len()))));
+        return Err(Response::error(format!("{}", DraftError::TooManyMembers(members.len()))));
     }
     Ok(Operation::AddMembers(members))
 }

@@ -11,7 +11,8 @@ use crate::limits::RESP_COMBINED_BYTES_MAX;
 use crate::message::lock::LockMode;
 use crate::message::operation::Operation;
 use crate::ops::redis::backend::RedisBackend;
-use crate::ops::redis::response::{ErrorCode, Response};
+use crate::ops::redis::error::ErrorCode;
+use crate::ops::redis::response::Response;
 use bytes::Bytes;
 use smallvec::SmallVec;
 use std::cell::{Cell, RefCell};
@@ -175,7 +176,7 @@ impl<J: Job> Leader<'_, J> {
 
         locked.count_commands(jobs.len());
         // The followers get these replies if the leader is dropped during the write.
-        replies.replace(vec![Response::error("UNKNOWN the command was interrupted, and may or may not apply"); jobs.len()]);
+        replies.replace(vec![ErrorCode::Unknown.reply("the command was interrupted, and may or may not apply"); jobs.len()]);
 
         let mut requesters = requesters.take();
         mutant!(GroupIgnoresFollowers, requesters.clear());

@@ -9,6 +9,7 @@ use crate::message::operation::{Action, Edit, Operation};
 use crate::message::{Body, Change, Condition, ETag, Expiry, Failure, Found, KeyStep, Manifest, StepWrite, Value, ValueType};
 use crate::object::Publication;
 use crate::ops::redis::backend::{RedisBackend, Uploaded};
+use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::response::{CommandResult, Response};
 use crate::ops::redis::text::{TEXT_BYTES_MAX, Text, outcome_reply, require_string};
 use bytes::Bytes;
@@ -93,8 +94,8 @@ async fn swap<B: RedisBackend>(
         db.lock_again().await;
     }
 
-    let message = format!("RETRY other clients changed the value {RESP_SWAP_ATTEMPTS_MAX} times meanwhile; nothing was written");
-    Err(Response::error(message))
+    let message = format!("other clients changed the value {RESP_SWAP_ATTEMPTS_MAX} times meanwhile; nothing was written");
+    Err(ErrorCode::Retry.reply(message))
 }
 
 /// True if there is no comparison, or if it holds.
@@ -140,7 +141,7 @@ pub(super) async fn append(db: &Database<impl RedisBackend>, key: &Bytes, suffix
         let length = prefix.len() + suffix.len() as u64;
         if length > TEXT_BYTES_MAX {
             return Err(Response::error(format!(
-                "ERR string exceeds maximum allowed size ({TEXT_BYTES_MAX} bytes); nothing was changed: upload the value over \
+                "string exceeds maximum allowed size ({TEXT_BYTES_MAX} bytes); nothing was changed: upload the value over \
                  HTTP or with `henge put -f FILE`"
             )));
         }

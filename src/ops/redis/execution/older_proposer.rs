@@ -8,7 +8,8 @@ use crate::limits::{RESP_COMBINED_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
 use crate::message::Part;
 use crate::message::operation::Operation;
 use crate::ops::redis::backend::RedisBackend;
-use crate::ops::redis::response::{CommandResult, ErrorCode, Response};
+use crate::ops::redis::error::ErrorCode;
+use crate::ops::redis::response::{CommandResult, Response};
 use crate::ops::redis::text::outcome_reply;
 use bytes::Bytes;
 use std::slice;
@@ -25,11 +26,10 @@ pub(super) async fn run(db: &Database<impl RedisBackend>, key: &Bytes, operation
         return Ok(conditional.returns.outcome(applied.is_met).into());
     }
 
-    let combined =
-        db.listener.unproposed.run(db, XxHash3_64::oneshot(key), slice::from_ref(key), Unproposed(operation.clone())).await;
-    match (combined.result, operation) {
-        // The value may be too large for a block. Nothing was written, and any other reason will recur.
-        (Err(error), Operation::Append(suffix)) if error.error_code() == Some(ErrorCode::Generic) => {
+    let job = Unproposed(operation.clone());
+    match (db.listener.unproposed.run(db, XxHash3_64::oneshot(key), slice::from_ref(key), job).await.result, operation) {
+        // Nothing was written, and an upload has no such limit.
+        (Err(error), Operation::Append(suffix)) if error.error_code() == Some(ErrorCode::TooLarge) => {
             objects::append(db, key, &suffix).await
         }
         (result, _) => result,

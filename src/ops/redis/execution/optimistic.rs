@@ -17,6 +17,7 @@ use crate::limits::{RESP_EXEC_ATTEMPTS_MAX, RESP_EXEC_PAUSE_MS_MAX};
 use crate::message::{Condition, Detail, ETag, Failure, FailureKind, KeyResult, KeyStep, StepWrite, TransactionRequest, ValueType};
 use crate::ops::attempts::{Attempts, Backoff};
 use crate::ops::redis::backend::RedisBackend;
+use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::response::Response;
 use crate::ops::{Backend, Part};
 use bytes::Bytes;
@@ -62,12 +63,11 @@ impl From<NotRun> for Response {
     fn from(not_run: NotRun) -> Response {
         match not_run {
             NotRun::TooLarge(reason) => {
-                Response::error(format!("EXECABORT Transaction discarded as too large for one write: {reason}"))
+                ErrorCode::ExecAbort.reply(format!("Transaction discarded as too large for one write: {reason}"))
             }
             NotRun::Tripped => Response::NullArray,
-            NotRun::Contended => Response::error(format!(
-                "RETRY other clients changed the keys {RESP_EXEC_ATTEMPTS_MAX} times meanwhile; nothing was written"
-            )),
+            NotRun::Contended => ErrorCode::Retry
+                .reply(format!("other clients changed the keys {RESP_EXEC_ATTEMPTS_MAX} times meanwhile; nothing was written")),
             NotRun::Failed(error) => error,
         }
     }
@@ -151,8 +151,9 @@ pub(crate) async fn run<B: RedisBackend, T>(
                 return Ok(output);
             }
             Ok(Some(found)) => {
-                let lost =
-                    |_| NotRun::Failed(Response::error("UNKNOWN the block ran, but its keys are too large to compute its replies"));
+                let lost = |_| {
+                    NotRun::Failed(ErrorCode::Unknown.reply("the block ran, but its keys are too large to compute its replies"))
+                };
                 let replay = async |copy: &Rc<Database<B>>, stage: &Stage| {
                     stage.mark_committed();
                     program(copy, stage).await

@@ -122,8 +122,8 @@ pub enum Local {
 
 /// The keys that `EVAL script numkeys key … arg …` declares.
 pub(super) fn declared_keys(args: &[Bytes]) -> Result<&[Bytes], Response> {
-    let count = usize::try_from(parse_integer(&args[2])?).map_err(|_| Response::error("ERR Number of keys can't be negative"))?;
-    args[3..].get(..count).ok_or_else(|| Response::error("ERR Number of keys can't be greater than number of args"))
+    let count = usize::try_from(parse_integer(&args[2])?).map_err(|_| Response::error("Number of keys can't be negative"))?;
+    args[3..].get(..count).ok_or_else(|| Response::error("Number of keys can't be greater than number of args"))
 }
 
 /// The first eight bytes of a name in lower case, as an integer with the same order.
@@ -236,7 +236,7 @@ impl<B: RedisBackend> Command<B> {
     pub(super) fn check(&self, db: &Database<B>, args: &Args) -> Result<(), Response> {
         // Only string values may be larger. Other arguments, such as patterns, are processed without yielding.
         if args.iter().any(|arg| arg.len() > VALUE_BYTES_MAX) && !self.accepts_large_arguments() {
-            return Err(Response::error(format!("ERR an argument of '{}' must be at most {VALUE_BYTES_MAX} bytes", self.name)));
+            return Err(Response::error(format!("an argument of '{}' must be at most {VALUE_BYTES_MAX} bytes", self.name)));
         }
 
         self.authorize(db, args)?;
@@ -322,7 +322,7 @@ mod tests {
         assert!(unsupported.len() > 50);
         for command in unsupported {
             let Handler::Unsupported(reason) = command.handler else { unreachable!("filtered to unsupported commands") };
-            assert!(reason.starts_with("ERR ") && reason.len() > 40, "{}: {reason}", command.name);
+            assert!(reason.len() > 36, "{}: {reason}", command.name);
         }
     }
 }

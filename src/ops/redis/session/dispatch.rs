@@ -11,6 +11,7 @@ use super::shared::{Environment, Shared};
 use super::turn::Turn;
 use crate::message::{DatabaseId, Quorum};
 use crate::ops::redis::backend::RedisBackend;
+use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::database::{Database, Mode};
 use crate::ops::redis::execution::quorums::Quorums;
 use crate::ops::redis::response::{CommandFuture, CommandResult, Response, wrong_arity};
@@ -168,7 +169,7 @@ fn admit<C: Connection>(
     args: &mut Args,
 ) -> Result<&'static Command<C::Backend>, Response> {
     if !connection.is_authenticated() && found.is_none_or(Command::needs_authentication) {
-        return Err(Response::error("NOAUTH Authentication required."));
+        return Err(ErrorCode::NoAuth.reply("Authentication required."));
     }
 
     let command = found.ok_or_else(|| unknown(args))?;
@@ -179,7 +180,7 @@ fn admit<C: Connection>(
 
     if connection.is_subscriber_only() && !command.has(Flag::WhileSubscribed) {
         return Err(Response::error(format!(
-            "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",
+            "Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",
             command.name
         )));
     }
@@ -219,5 +220,5 @@ fn unknown(args: &Args) -> Response {
     for arg in args[1..].iter().take(3) {
         arguments.push_str(&format!("'{}' ", escape(arg)));
     }
-    Response::error(format!("ERR unknown command '{}', with args beginning with: {arguments}", escape(&args[0])))
+    Response::error(format!("unknown command '{}', with args beginning with: {arguments}", escape(&args[0])))
 }

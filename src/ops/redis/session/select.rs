@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 /// The argument of SELECT.
 pub(super) fn parse_database(arg: &[u8]) -> Result<DatabaseId, Response> {
-    DatabaseId::new(parse_integer(arg)?).ok_or_else(|| Response::error("ERR DB index is out of range"))
+    DatabaseId::new(parse_integer(arg)?).ok_or_else(|| Response::error("DB index is out of range"))
 }
 
 /// Replaces the names among a command's arguments with their keys. Requires: its arity has been checked.
@@ -26,16 +26,13 @@ pub(super) fn qualify_keys(database: DatabaseId, command: &Command<impl RedisBac
 
 fn qualify(database: DatabaseId, name: &[u8]) -> Result<Bytes, Response> {
     if is_reserved_name(name) {
-        return Err(Response::error("ERR the prefix of this key is reserved"));
+        return Err(Response::error("the prefix of this key is reserved"));
     }
 
     let key = database.key(name);
     if name.is_empty() || key.len() > KEY_BYTES_MAX {
         let bytes_max = KEY_BYTES_MAX - (key.len() - name.len());
-        return Err(Response::error(format!(
-            "ERR a key must be 1 to {bytes_max} bytes in database {database}, got {}",
-            name.len()
-        )));
+        return Err(Response::error(format!("a key must be 1 to {bytes_max} bytes in database {database}, got {}", name.len())));
     }
     Ok(key)
 }

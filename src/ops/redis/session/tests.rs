@@ -78,7 +78,7 @@ fn refused_write_is_repeated_one_by_one_but_an_unknown_one_is_not() {
     let refusal = |kind| PlainReply::Failed(Failure::new(kind, "no"));
     let (lines, too_large) = (["HSET k a 1", "HSET k b 2"], || refusal(FailureKind::TooLarge));
     let split = backend([missing(), too_large(), missing(), written(), missing(), too_large()], []);
-    assert_eq!(replies(group(&split, &lines)), [Response::Integer(1), Response::error("ERR no")]);
+    assert_eq!(replies(group(&split, &lines)), [Response::Integer(1), Response::error("no")]);
     let unknown = backend([missing(), refusal(FailureKind::Unknown)], []);
     assert!(replies(group(&unknown, &lines)).iter().all(Response::is_unknown));
 }

@@ -169,16 +169,16 @@ impl State {
             }
             (scripts::FAIL, [key, .., value]) => {
                 self.run_on_key(&["SET", key, value], writer);
-                Response::Error("ERR".into())
+                Response::verbatim_error("ERR")
             }
-            (scripts::TRESPASS, _) => Response::Error("ERR".into()),
+            (scripts::TRESPASS, _) => Response::verbatim_error("ERR"),
             _ => panic!("not in the specification: {script} {args:?}"),
         }
     }
 
     fn rename(&mut self, command: &[&str], writer: usize) -> Response {
         let (from, to, may_replace) = (command[1], command[2], command[0] == "RENAME");
-        let Some(key) = self.keys.get(from).cloned() else { return Response::Error("ERR".into()) };
+        let Some(key) = self.keys.get(from).cloned() else { return Response::verbatim_error("ERR") };
         let moves = from != to && (may_replace || !self.keys.contains_key(to));
         if moves {
             self.run_on_key(&["DEL", from], writer);
@@ -211,7 +211,7 @@ fn agrees(command: &[&str], expected: &Response, reply: &Response) -> bool {
         _ => 0,
     };
     match (expected, reply) {
-        (Response::Error(code), Response::Error(text)) => text.split(' ').next() == Some(code),
+        (Response::Error(code), Response::Error(text)) => text.to_string().split(' ').next() == Some(&code.to_string()),
         (Response::Integer(expected @ 0..), Response::Integer(time)) => expected.abs_diff(*time) <= day / 2,
         _ => expected == reply,
     }

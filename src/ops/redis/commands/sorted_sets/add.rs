@@ -30,13 +30,13 @@ impl ScoreOptions {
 
     fn check(self, members: usize) -> Result<(), Response> {
         if self.only_new && self.only_existing {
-            return Err(Response::error("ERR XX and NX options at the same time are not compatible"));
+            return Err(Response::error("XX and NX options at the same time are not compatible"));
         }
         if u8::from(self.only_new) + u8::from(self.only_greater) + u8::from(self.only_less) > 1 {
-            return Err(Response::error("ERR GT, LT, and/or NX options at the same time are not compatible"));
+            return Err(Response::error("GT, LT, and/or NX options at the same time are not compatible"));
         }
         if self.increments && members > 1 {
-            return Err(Response::error("ERR INCR option supports a single increment-element pair"));
+            return Err(Response::error("INCR option supports a single increment-element pair"));
         }
         Ok(())
     }
@@ -51,7 +51,7 @@ fn parse_members(mut args: &[Bytes]) -> Result<(ScoreOptions, Vec<(Bytes, Score)
     // The peer would refuse it too, but only after encoding all of it while other requests wait.
     if pairs.iter().map(|[_, name]| name.len()).sum::<usize>() > DOCUMENT_BYTES_MAX {
         return Err(Response::error(format!(
-            "ERR a sorted set has at most {DOCUMENT_LEAVES_MAX} members and {DOCUMENT_BYTES_MAX} bytes: split it across several keys"
+            "a sorted set has at most {DOCUMENT_LEAVES_MAX} members and {DOCUMENT_BYTES_MAX} bytes: split it across several keys"
         )));
     }
 

@@ -36,7 +36,7 @@ pub(super) fn parse_score(arg: &[u8]) -> Result<Score, Response> {
     let has_nonzero_digit = significand.any(|byte| (b'1'..=b'9').contains(byte));
     let is_in_range = |score: &Score| !has_nonzero_digit || (score.get().is_finite() && score.get() != 0.0);
 
-    parse_float(arg).filter(is_in_range).ok_or_else(|| Response::error("ERR value is not a valid float"))
+    parse_float(arg).filter(is_in_range).ok_or_else(|| Response::error("value is not a valid float"))
 }
 
 fn parse_float(arg: &[u8]) -> Option<Score> {
@@ -48,7 +48,7 @@ fn score_boundary(arg: &[u8], side: Side) -> Result<Boundary, Response> {
     let excluded = arg.strip_prefix(b"(");
     let score = match excluded.unwrap_or(arg) {
         [] => Score::default(),
-        digits => parse_float(digits.trim_ascii_start()).ok_or_else(|| Response::error("ERR min or max is not a float"))?,
+        digits => parse_float(digits.trim_ascii_start()).ok_or_else(|| Response::error("min or max is not a float"))?,
     };
     Ok(if excluded.is_some() == (side == Side::Lower) { Boundary::AfterScore(score) } else { Boundary::BeforeScore(score) })
 }
@@ -59,7 +59,7 @@ fn name_boundary(arg: &[u8], side: Side) -> Result<Boundary, Response> {
         (b"+", _) => Ok(Boundary::End),
         ([b'[', name @ ..], Side::Lower) | ([b'(', name @ ..], Side::Upper) => Ok(Boundary::BeforeName(shortened(name))),
         ([b'[' | b'(', name @ ..], _) => Ok(Boundary::AfterName(shortened(name))),
-        _ => Err(Response::error("ERR min or max not valid string range item")),
+        _ => Err(Response::error("min or max not valid string range item")),
     }
 }
 

@@ -29,7 +29,7 @@ pub(crate) fn require_upgrade(backend: &impl RedisBackend) -> Result<(), Respons
     mutant!(SortedSetsUngated, return Ok(()));
     if backend.cluster_protocol().is_some_and(|protocol| protocol < PROTOCOL_SORTED_SETS) {
         return Err(Response::error(format!(
-            "ERR sorted sets need a cluster of protocol {PROTOCOL_SORTED_SETS}: upgrade every peer, and run `henge cluster upgrade`"
+            "sorted sets need a cluster of protocol {PROTOCOL_SORTED_SETS}: upgrade every peer, and run `henge cluster upgrade`"
         )));
     }
     Ok(())

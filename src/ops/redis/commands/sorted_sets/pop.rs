@@ -5,6 +5,7 @@ use super::read::pairs_reply;
 use super::take::take;
 use crate::ops::redis::arguments::parse_integer;
 use crate::ops::redis::backend::RedisBackend;
+use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::response::{CommandResult, Response, name_reply, syntax_error};
 use crate::vclock::sorted::{RankQuery, Scored, Span};
@@ -30,7 +31,7 @@ async fn take_first(db: &Database<impl RedisBackend>, key: &Bytes, count: i64, i
 }
 
 fn interrupted() -> Response {
-    Response::error("UNKNOWN the command was interrupted after it had removed some of the members")
+    ErrorCode::Unknown.reply("the command was interrupted after it had removed some of the members")
 }
 
 fn member_reply(member: Scored) -> Response {
@@ -41,7 +42,7 @@ async fn pop(db: &Database<impl RedisBackend>, args: &[Bytes], is_reversed: bool
     match &args[2..] {
         [] => Ok(take_first(db, &args[1], 1, is_reversed).await?.pop().map_or(Response::Array(Vec::new()), member_reply)),
         [count] => {
-            let count = at_least(0, count, "ERR value is out of range, must be positive")?;
+            let count = at_least(0, count, "value is out of range, must be positive")?;
             Ok(pairs_reply(take_first(db, &args[1], count, is_reversed).await?))
         }
         _ => Err(syntax_error()),
@@ -64,7 +65,7 @@ pub async fn zpopmax(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Comman
 
 /// The keys of ZMPOP.
 pub fn popped_keys(args: &[Bytes]) -> Result<&[Bytes], Response> {
-    let count = saturate(at_least(1, &args[1], "ERR numkeys should be greater than 0")?);
+    let count = saturate(at_least(1, &args[1], "numkeys should be greater than 0")?);
     args[2..].get(..count as usize).ok_or_else(syntax_error)
 }
 
@@ -79,7 +80,7 @@ pub async fn zmpop(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandR
     };
     let count = match options {
         [] => 1,
-        [option, count] if option.eq_ignore_ascii_case(b"COUNT") => at_least(1, count, "ERR count should be greater than 0")?,
+        [option, count] if option.eq_ignore_ascii_case(b"COUNT") => at_least(1, count, "count should be greater than 0")?,
         _ => return Err(syntax_error()),
     };
 

@@ -22,11 +22,12 @@ use crate::limits::{PARTIAL_FRAME_BYTES_EXEMPT, RESP_BLOCK_BYTES_MAX, RESP_BLOCK
 use crate::message::{KeyStep, TransactionRequest};
 use crate::ops::redis::arguments::check_key;
 use crate::ops::redis::backend::RedisBackend;
+use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::database::{Database, Mode};
 use crate::ops::redis::execution::optimistic::NotRun;
 use crate::ops::redis::execution::watch::{Watch, Watched, Watches};
 use crate::ops::redis::feature::Feature;
-use crate::ops::redis::response::{CommandFuture, CommandResult, ErrorCode, Response};
+use crate::ops::redis::response::{CommandFuture, CommandResult, Response};
 use crate::ops::redis::unsupported;
 use crate::ops::{Backend, Part};
 use crate::ring::routing_key;
@@ -106,15 +107,15 @@ impl<B: RedisBackend> Multi<B> {
     pub(super) fn refuse(&mut self, command: Option<&Command<B>>, error: Response) -> Response {
         self.abort();
 
-        let (Some(Control::Exec), Response::Error(text)) = (command.and_then(Command::control), &error) else { return error };
-        let reason = match ErrorCode::split(text) {
-            (ErrorCode::NoAuth | ErrorCode::NoPerm, _) => return error,
-            (ErrorCode::Generic, message) => message,
-            _ => &text[..],
+        let (Some(Control::Exec), Response::Error(reply)) = (command.and_then(Command::control), &error) else { return error };
+        let reason = match reply.code {
+            ErrorCode::NoAuth | ErrorCode::NoPerm => return error,
+            ErrorCode::Generic | ErrorCode::TooLarge => reply.message.to_string(),
+            _ => reply.to_string(),
         };
 
         *self = Multi::default();
-        Response::error(format!("EXECABORT Transaction discarded because of: {reason}"))
+        ErrorCode::ExecAbort.reply(format!("Transaction discarded because of: {reason}"))
     }
 
     /// Records a command that was dropped from a pipeline. The rest of its block must not run, neither in it nor outside.
@@ -134,14 +135,12 @@ impl<B: RedisBackend> Multi<B> {
     fn admit(&self, has_spare_budget: bool, bytes: usize) -> Result<(), Response> {
         let total = self.bytes() + bytes;
         if total > RESP_BLOCK_BYTES_MAX {
-            return Err(Response::error(format!(
-                "ERR a MULTI block must be at most {RESP_BLOCK_BYTES_MAX} bytes: send smaller ones"
-            )));
+            return Err(Response::error(format!("a MULTI block must be at most {RESP_BLOCK_BYTES_MAX} bytes: send smaller ones")));
         }
         if total > PARTIAL_FRAME_BYTES_EXEMPT && !has_spare_budget {
-            return Err(Response::error(
-                "RETRY the transaction exceeds this peer's client buffers: send smaller ones or raise --memory",
-            ));
+            return Err(
+                ErrorCode::Retry.reply("the transaction exceeds this peer's client buffers: send smaller ones or raise --memory")
+            );
         }
         Ok(())
     }
@@ -152,15 +151,15 @@ impl<B: RedisBackend> Multi<B> {
             check_key(key)?;
         }
         if !share_tag(keys.iter().chain(self.watches.0.keys().next())) {
-            return Err(Response::error(
-                "CROSSSLOT Keys in request don't hash to the same slot: watched keys must share a {hash tag}",
-            ));
+            return Err(
+                ErrorCode::CrossSlot.reply("Keys in request don't hash to the same slot: watched keys must share a {hash tag}")
+            );
         }
 
         let new = keys.iter().filter(|key| !self.watches.0.contains_key(*key));
         let new: BTreeMap<_, _> = new.map(|key| (Bytes::copy_from_slice(key), Rc::default())).collect();
         if self.watches.0.len() + new.len() > RESP_WATCHED_KEYS_MAX {
-            return Err(Response::error(format!("ERR at most {RESP_WATCHED_KEYS_MAX} keys can be watched")));
+            return Err(Response::error(format!("at most {RESP_WATCHED_KEYS_MAX} keys can be watched")));
         }
 
         let bytes = memory(new.keys());
@@ -192,7 +191,7 @@ pub(super) fn enqueue<C: Connection>(connection: &mut C, command: &'static Comma
         return multi.refuse(Some(command), Response::error(unsupported::SELECT_IN_BLOCK));
     }
     if command.has(Flag::NoBlock) {
-        return multi.refuse(Some(command), Response::error("ERR Command not allowed inside a transaction"));
+        return multi.refuse(Some(command), Response::error("Command not allowed inside a transaction"));
     }
     if let Err(error) = multi.admit(has_spare_budget, bytes) {
         return multi.refuse(Some(command), error);
@@ -211,13 +210,13 @@ pub(super) fn control(connection: &mut impl Connection, command: Control, args: 
     let multi = &mut connection.session().multi;
     match (command, multi.is_open()) {
         (Control::Multi, false) => multi.block = State::Open(Vec::new()),
-        (Control::Multi, true) => return Err(Response::error("ERR MULTI calls can not be nested")),
+        (Control::Multi, true) => return Err(Response::error("MULTI calls can not be nested")),
         (Control::Exec, true) => return exec(connection),
-        (Control::Exec, false) => return Err(Response::error("ERR EXEC without MULTI")),
+        (Control::Exec, false) => return Err(Response::error("EXEC without MULTI")),
         (Control::Discard, true) | (Control::Unwatch, _) => *multi = Multi::default(),
-        (Control::Discard, false) => return Err(Response::error("ERR DISCARD without MULTI")),
+        (Control::Discard, false) => return Err(Response::error("DISCARD without MULTI")),
         (Control::Watch, false) => return watch(connection, &args[1..]),
-        (Control::Watch, true) => return Err(Response::error("ERR WATCH inside MULTI is not allowed")),
+        (Control::Watch, true) => return Err(Response::error("WATCH inside MULTI is not allowed")),
     }
     Ok(Step::Response(Response::OK))
 }
@@ -264,7 +263,7 @@ fn exec(connection: &mut impl Connection) -> Result<Step, Response> {
     let Multi { block, watches, lacks_watch, .. } = std::mem::take(&mut session.multi);
 
     let State::Open(commands) = block else {
-        return Err(Response::error("EXECABORT Transaction discarded because of previous errors."));
+        return Err(ErrorCode::ExecAbort.reply("Transaction discarded because of previous errors."));
     };
     if lacks_watch {
         return Err(failed_watch());
@@ -275,8 +274,8 @@ fn exec(connection: &mut impl Connection) -> Result<Step, Response> {
     let scans = commands.iter().any(|(command, _)| matches!(command.handler, Handler::Scan(_) | Handler::Flush(_)));
     let is_one_group = !scans && share_tag(keys.iter());
     if !is_one_group && !may_batch(&db, &watches) {
-        return Err(Response::error(format!(
-            "CROSSSLOT Keys in request don't hash to the same slot: a transaction is atomic only on one key or one {{hash tag}}. \
+        return Err(ErrorCode::CrossSlot.reply(format!(
+            "Keys in request don't hash to the same slot: a transaction is atomic only on one key or one {{hash tag}}. \
              {BATCH_ADVICE}"
         )));
     }
@@ -295,7 +294,7 @@ fn may_batch(db: &Database<impl RedisBackend>, watches: &Watches) -> bool {
 }
 
 fn failed_watch() -> Response {
-    Response::error("EXECABORT Transaction discarded because a WATCH failed: watch the keys again")
+    ErrorCode::ExecAbort.reply("Transaction discarded because a WATCH failed: watch the keys again")
 }
 
 /// A command of a block, or the future of one that concerns the server.
@@ -318,7 +317,7 @@ fn start<C: Connection>(
     let is_info = command.has(Flag::Introspection);
     if is_info && *info_bytes > RESP_BLOCK_INFO_BYTES_MAX {
         return Started::Item(Item::Done(Response::error(
-            "ERR not executed: too many CLIENT, COMMAND, CONFIG and INFO commands in the block",
+            "not executed: too many CLIENT, COMMAND, CONFIG and INFO commands in the block",
         )));
     }
 
@@ -416,13 +415,13 @@ pub(super) async fn run_as_block<B: RedisBackend>(
     match Block::new(env, &db, [args].into(), script).run(&db, &keys, &Watched::new()).await {
         Ok(Response::Array(mut replies)) => Ok(replies.swap_remove(0)),
         Err(NotRun::TooLarge(reason)) => {
-            Err(Response::error(format!("ERR the command is too large for one linearizable operation: {reason}")))
+            Err(Response::error(format!("the command is too large for one linearizable operation: {reason}")))
         }
         result => Ok(result?),
     }
 }
 
 pub(super) fn require_one_tag(keys: &[Bytes]) -> Result<(), Response> {
-    let refusal = "CROSSSLOT Keys in request don't hash to the same slot: they must share a {hash tag}; nothing was written";
-    if share_tag(keys.iter()) { Ok(()) } else { Err(Response::error(refusal)) }
+    let refusal = "Keys in request don't hash to the same slot: they must share a {hash tag}; nothing was written";
+    if share_tag(keys.iter()) { Ok(()) } else { Err(ErrorCode::CrossSlot.reply(refusal)) }
 }

@@ -5,6 +5,7 @@
 
 use super::job::Progress;
 use crate::limits::RESP_RESPONSE_BYTES_MAX;
+use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::stage::Stage;
 use crate::ops::redis::response::Response;
 
@@ -42,7 +43,7 @@ impl Replies {
             | Response::Status(_)
                 if self.bytes > RESP_RESPONSE_BYTES_MAX =>
             {
-                Response::error("UNKNOWN the command ran, but the reply of EXEC is too large: send smaller blocks")
+                ErrorCode::Unknown.reply("the command ran, but the reply of EXEC is too large: send smaller blocks")
             }
             response => response,
         });

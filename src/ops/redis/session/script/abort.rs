@@ -5,38 +5,42 @@ use crate::limits::{
     RESP_SCRIPT_DEPTH_MAX, RESP_SCRIPT_MEMORY_MAX, RESP_SCRIPT_PATTERN_STEPS_MAX, RESP_SCRIPT_RUN_MS_MAX, RESP_SCRIPT_STUCK_MS,
     RESP_SCRIPT_VALUE_BYTES_MAX, VALUE_BYTES_MAX,
 };
+use crate::ops::redis::commands::expiry::WRONG_CLOCK;
+use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::response::Response;
 
 /// Why a script was stopped. It cannot catch these, and its writes are undone.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(in crate::ops::redis::session) enum Abort {
-    #[error("ERR the script ran for more than {RESP_SCRIPT_RUN_MS_MAX} ms")]
+    #[error("the script ran for more than {RESP_SCRIPT_RUN_MS_MAX} ms")]
     TooSlow,
-    #[error("ERR the script or its MULTI block ran for more than {RESP_SCRIPT_STUCK_MS} ms")]
+    #[error("the script or its MULTI block ran for more than {RESP_SCRIPT_STUCK_MS} ms")]
     Stuck,
-    #[error("RETRY too many long scripts are running at this peer")]
+    #[error("too many long scripts are running at this peer")]
     Busy,
-    #[error("ERR the script needs more than {RESP_SCRIPT_MEMORY_MAX} bytes of memory for its values and stack")]
+    #[error("the script needs more than {RESP_SCRIPT_MEMORY_MAX} bytes of memory for its values and stack")]
     OutOfMemory,
-    #[error("ERR a result, command or reply of the script needs more than {RESP_SCRIPT_VALUE_BYTES_MAX} bytes of memory")]
+    #[error("a result, command or reply of the script needs more than {RESP_SCRIPT_VALUE_BYTES_MAX} bytes of memory")]
     LargeValue,
-    #[error("ERR the script recursed too deeply or passed too many arguments (stack overflow)")]
+    #[error("the script recursed too deeply or passed too many arguments (stack overflow)")]
     StackOverflow,
-    #[error("ERR a pattern in the script needs more than {RESP_SCRIPT_PATTERN_STEPS_MAX} steps")]
+    #[error("a pattern in the script needs more than {RESP_SCRIPT_PATTERN_STEPS_MAX} steps")]
     SlowPattern,
-    #[error("ERR the script's result or JSON is nested more than {RESP_SCRIPT_DEPTH_MAX} deep")]
+    #[error("the script's result or JSON is nested more than {RESP_SCRIPT_DEPTH_MAX} deep")]
     DeepValue,
-    #[error("ERR the results of the scripts in this block exceed {0} bytes, the room that is left: send smaller blocks")]
+    #[error("the results of the scripts in this block exceed {0} bytes, the room that is left: send smaller blocks")]
     LargeResults(usize),
-    #[error("ERR the script accessed the undeclared key '{0}': pass every key in KEYS")]
+    #[error("the script accessed the undeclared key '{0}': pass every key in KEYS")]
     UndeclaredKey(String),
-    #[error("ERR a script cannot read or write a string above {VALUE_BYTES_MAX} bytes")]
+    #[error("a script cannot read or write a string above {VALUE_BYTES_MAX} bytes")]
     LargeObject,
-    #[error("ERR the script is too large for one write: {0}")]
+    #[error("the script is too large for one write: {0}")]
     TooLarge(String),
+    #[error("{WRONG_CLOCK}")]
+    WrongClock,
     #[error("{0}")]
     Unsupported(&'static str),
-    #[error("ERR the interpreter failed: {0}")]
+    #[error("the interpreter failed: {0}")]
     Interpreter(String),
 }
 
@@ -88,6 +92,11 @@ impl From<HostError> for Abort {
 
 impl From<Abort> for Response {
     fn from(abort: Abort) -> Response {
-        Response::error(format!("{abort}; the script wrote nothing"))
+        let code = match abort {
+            Abort::Busy => ErrorCode::Retry,
+            Abort::WrongClock => ErrorCode::Unavailable,
+            _ => ErrorCode::Generic,
+        };
+        code.reply(format!("{abort}; the script wrote nothing"))
     }
 }

@@ -49,7 +49,7 @@ pub(super) fn names_publish(source: &[u8]) -> bool {
 impl Script {
     pub fn new(original: &[u8]) -> Result<Script, Response> {
         if original.len() > RESP_SCRIPT_BYTES_MAX {
-            return Err(Response::error(format!("ERR a script must be at most {RESP_SCRIPT_BYTES_MAX} bytes")));
+            return Err(Response::error(format!("a script must be at most {RESP_SCRIPT_BYTES_MAX} bytes")));
         }
         let header = if original.starts_with(b"#!") { memchr::memchr(b'\n', original).unwrap_or(original.len()) } else { 0 };
         let may_write = header == 0 || allows_writes(&String::from_utf8_lossy(&original[2..header]))?;
@@ -74,24 +74,24 @@ impl Script {
 }
 
 pub(super) fn compile_error(reason: impl std::fmt::Display) -> Response {
-    Response::error(format!("ERR Error compiling script (new function): {reason}"))
+    Response::error(format!("Error compiling script (new function): {reason}"))
 }
 
 /// Parses `lua [flags=FLAG,…]`. The other flags concern states that a peer is never in.
 fn allows_writes(header: &str) -> Result<bool, Response> {
     let mut words = header.split_ascii_whitespace();
     if words.next() != Some("lua") {
-        return Err(Response::error(format!("ERR Unexpected engine in script shebang: #!{header:.64}")));
+        return Err(Response::error(format!("Unexpected engine in script shebang: #!{header:.64}")));
     }
 
     let mut may_write = true;
     for word in words {
         let flags = word.strip_prefix("flags=");
-        for flag in flags.ok_or_else(|| Response::error(format!("ERR Unknown lua shebang option: {word:.64}")))?.split(',') {
+        for flag in flags.ok_or_else(|| Response::error(format!("Unknown lua shebang option: {word:.64}")))?.split(',') {
             match flag {
                 "no-writes" => may_write = false,
                 "" | "allow-oom" | "allow-stale" | "no-cluster" | "allow-cross-slot-keys" => {}
-                _ => return Err(Response::error(format!("ERR Unexpected flag in script shebang: {flag:.64}"))),
+                _ => return Err(Response::error(format!("Unexpected flag in script shebang: {flag:.64}"))),
             }
         }
     }

@@ -58,10 +58,10 @@ pub(super) fn native<A: FromLuaMulti, R: IntoLuaMulti>(
 fn command(lua: &Lua, run: &Invocation, args: impl Iterator<Item = Result<Value>>, is_protected: bool) -> Result<Value> {
     let result = match Converter::new(lua, &run.meter).arguments(args)? {
         Some(args) => run.call(args, is_protected)?,
-        None => Err(Response::error("ERR Lua redis lib command arguments must be strings or integers")),
+        None => Err(Response::error("Lua redis lib command arguments must be strings or integers")),
     };
     match result {
-        Err(Response::Error(text)) if !is_protected => Err(Error::external(CommandError(text.into()))),
+        Err(Response::Error(error)) if !is_protected => Err(Error::external(CommandError(error.to_string()))),
         Ok(response) | Err(response) => Ok(Converter::new(lua, &run.meter).response_to_lua(&response)?),
     }
 }

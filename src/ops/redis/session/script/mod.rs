@@ -37,6 +37,7 @@ use crate::auth::{Action, Rights};
 use crate::limits::TRANSACTION_OPERATIONS_MAX;
 use crate::ops::redis::arguments::check_key;
 use crate::ops::redis::backend::RedisBackend;
+use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::execution::stage::Stage;
 use crate::ops::redis::response::{CommandFuture, CommandResult, Response};
@@ -136,7 +137,7 @@ fn is_load(command: &Command<impl RedisBackend>, args: &[Bytes]) -> bool {
 fn check_keys(args: &[Bytes]) -> Result<(), Response> {
     let keys = declared_keys(args)?;
     if keys.len() > TRANSACTION_OPERATIONS_MAX {
-        return Err(Response::error(format!("ERR a script can declare at most {TRANSACTION_OPERATIONS_MAX} keys")));
+        return Err(Response::error(format!("a script can declare at most {TRANSACTION_OPERATIONS_MAX} keys")));
     }
 
     for key in keys {
@@ -154,7 +155,7 @@ fn find<B: RedisBackend>(shared: &Shared, command: &Command<B>, args: &[Bytes]) 
     if !command.has(Flag::ScriptByDigest) {
         return load(shared, &args[1]);
     }
-    shared.scripts().get(&args[1]).ok_or_else(|| Response::error("NOSCRIPT No matching script. Please use EVAL."))
+    shared.scripts().get(&args[1]).ok_or_else(|| ErrorCode::NoScript.reply("No matching script. Please use EVAL."))
 }
 
 /// Adds a script to the cache. It is removed again if it does not compile.
@@ -183,10 +184,10 @@ fn manage(shared: &Shared, db: &Database<impl RedisBackend>, args: &[Bytes]) -> 
             *shared.scripts() = Cache::default();
             Ok(Response::OK)
         }
-        (b"FLUSH", _) => Err(Response::error("ERR SCRIPT FLUSH only support SYNC|ASYNC option")),
-        (b"KILL", []) => Err(Response::error("NOTBUSY No scripts in execution right now. Long ones are stopped at their limits")),
+        (b"FLUSH", _) => Err(Response::error("SCRIPT FLUSH only support SYNC|ASYNC option")),
+        (b"KILL", []) => Err(ErrorCode::NotBusy.reply("No scripts in execution right now. Long ones are stopped at their limits")),
         _ => Err(Response::error(format!(
-            "ERR unknown subcommand or wrong number of arguments for '{}'. Try SCRIPT LOAD, EXISTS, FLUSH",
+            "unknown subcommand or wrong number of arguments for '{}'. Try SCRIPT LOAD, EXISTS, FLUSH",
             args[1][..args[1].len().min(64)].escape_ascii()
         ))),
     }

@@ -4,7 +4,6 @@ use super::random::Random;
 use super::{Abort, Detached, Meter, Script};
 use crate::limits::VALUE_BYTES_MAX;
 use crate::message::{DatabaseId, key_name};
-use crate::ops::redis::commands::expiry::WRONG_CLOCK;
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::execution::stage::Stage;
 use crate::ops::redis::response::{CommandResult, Response};
@@ -34,10 +33,10 @@ impl Invocation {
     /// `redis.call` or `redis.pcall`.
     pub fn call(&self, mut args: Args, is_protected: bool) -> Result<CommandResult, Abort> {
         let error = |text: &'static str| Ok(Err(Response::error(text)));
-        let Some(name) = args.first() else { return error("ERR Please specify at least one argument for this redis lib call") };
-        let Some(command) = Command::find(name) else { return error("ERR Unknown Redis command called from script") };
+        let Some(name) = args.first() else { return error("Please specify at least one argument for this redis lib call") };
+        let Some(command) = Command::find(name) else { return error("Unknown Redis command called from script") };
         if !command.accepts_count(args.len()) {
-            return error("ERR Wrong number of args calling Redis command from script");
+            return error("Wrong number of args calling Redis command from script");
         }
 
         let database = self.keys.first().map(|key| DatabaseId::of(key));
@@ -52,7 +51,7 @@ impl Invocation {
         }
 
         if self.is_read_only && (matches!(command.handler, Handler::Write(_)) || command.has(Flag::Publishes)) {
-            return error("ERR Write commands are not allowed from read-only scripts.");
+            return error("Write commands are not allowed from read-only scripts.");
         }
 
         let run = match command.handler {
@@ -60,7 +59,7 @@ impl Invocation {
             Handler::Channel(run) if command.has(Flag::Publishes) => run,
             Handler::Scan(_) | Handler::Flush(_) => return Err(Abort::Unsupported(unsupported::SCAN_IN_SCRIPT)),
             Handler::Local(Local::Time) => {
-                let time_ms = self.stage.script_time_ms.ok_or(Abort::Unsupported(WRONG_CLOCK))?;
+                let time_ms = self.stage.script_time_ms.ok_or(Abort::WrongClock)?;
                 return Ok(Ok(Response::time(time_ms)));
             }
             Handler::Local(Local::Ping | Local::Echo) => {
@@ -75,7 +74,7 @@ impl Invocation {
             Handler::Local(Local::Info | Local::Command) | Handler::Channel(_) if !is_protected => {
                 return Err(Abort::Unsupported(unsupported::INFO_IN_SCRIPT));
             }
-            _ => return error("ERR This Redis command is not allowed from script"),
+            _ => return error("This Redis command is not allowed from script"),
         };
         if let Some(key) = command.keys(&args).find(|key| !self.keys.iter().any(|declared| declared == key)) {
             let name = key_name(key);

@@ -62,7 +62,7 @@ impl<'a> Converter<'a> {
         match response {
             Response::Simple(text) => tagged("ok", text),
             Response::Status(text) => tagged("ok", text),
-            Response::Error(text) => tagged("err", text),
+            Response::Error(error) => tagged("err", &error.to_string()),
             Response::Integer(number) => Ok(Value::Number(*number as f64)),
             Response::Double(score) => self.string(score.to_string().as_bytes()),
             Response::Bulk(bytes) => self.string(bytes),
@@ -125,7 +125,7 @@ impl<'a> Converter<'a> {
         };
 
         if let Some(error) = line("err")? {
-            return Ok(Response::error(error));
+            return Ok(Response::verbatim_error(error));
         }
         if let Some(status) = line("ok")? {
             return Ok(Response::Status(status));

@@ -114,7 +114,7 @@ impl Vm {
             (_, Some(error)) => {
                 let message = line_of(&error.as_bytes());
                 let line = invocation.error_line.get().unwrap_or(0);
-                Ok(Response::error(format!("{message} script: {}, on {CHUNK_NAME}:{line}.", invocation.script.sha1)))
+                Ok(Response::verbatim_error(format!("{message} script: {}, on {CHUNK_NAME}:{line}.", invocation.script.sha1)))
             }
         }
     }
