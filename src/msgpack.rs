@@ -1,4 +1,8 @@
-//! Checks the lengths in MessagePack against the size of the input, before serde allocates by them.
+//! MessagePack beside serde: a faster encoder, and checks of the lengths in an input before serde allocates by them.
+
+mod writer;
+
+pub(crate) use writer::BodyWriter;
 
 use rmp::Marker;
 use rmp_serde::decode::Error;

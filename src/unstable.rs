@@ -28,6 +28,7 @@ pub use crate::ring::database::DatabaseId;
 pub use crate::server::run::DRAIN_TIMEOUT;
 pub use crate::vclock::sorted::{RankQuery, Score, escape_scores, unescape_scores};
 pub use crate::wire::extension::forwarding::{decode_forwarding, encode_forwarding};
+pub use crate::wire::extension::rounds::{decode_rounds, encode_rounds};
 
 /// The S3 operations, and the parsers of their frontend.
 pub mod s3 {

@@ -86,6 +86,16 @@ impl Proposal {
 }
 
 impl ConsensusMessage {
+    /// The first key that its recipient will look up, and whether that reads the value.
+    #[inline]
+    pub(crate) fn first_key(&self) -> Option<(&Bytes, bool)> {
+        match self {
+            ConsensusMessage::Propose(proposal) => Some((proposal.transaction.keys().next()?, true)),
+            ConsensusMessage::Read(read) => Some((&read.keys.first()?.0, false)),
+            _ => None,
+        }
+    }
+
     /// Translates the proposal of an older peer.
     #[inline]
     pub(crate) fn into_current(self) -> ConsensusMessage {

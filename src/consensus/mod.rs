@@ -24,18 +24,23 @@ pub use register::{Batch, Delta, Register};
 #[doc(hidden)]
 pub use ticket::Ticket;
 
+use crate::msgpack::BodyWriter;
+use bytes::BytesMut;
+
 /// The protocol version that introduced transactions.
 pub const PROTOCOL_TRANSACTIONS: u16 = 3;
 /// The protocol that a cluster must require before its transactions have tickets. An older proposer would drop the receipts.
 #[cfg(feature = "server")]
 pub(crate) const PROTOCOL_RECEIPTS: u16 = 6;
+/// From this version, the messages of several rounds share a frame.
+pub(crate) const PROTOCOL_ROUNDS: u16 = 7;
 
-/// The usual size of an encoded register or reply, apart from its byte strings.
+/// The usual size of an encoded register or its receipts, apart from its byte strings.
 const FIELDS_BYTES: usize = 160;
 
-/// Encodes a value as MessagePack, usually without growing the buffer. `payload_bytes` is the size of its byte strings.
-fn encode(value: &impl serde::Serialize, payload_bytes: usize) -> Vec<u8> {
-    let mut out = Vec::with_capacity(payload_bytes + FIELDS_BYTES);
-    rmp_serde::encode::write(&mut out, value).expect("plain data can be encoded");
+/// Encodes a value, usually without growing the buffer. `payload_bytes` is the size of its byte strings.
+fn encode(payload_bytes: usize, write: impl FnOnce(&mut BodyWriter<'_>)) -> BytesMut {
+    let mut out = BytesMut::with_capacity(payload_bytes + FIELDS_BYTES);
+    BodyWriter::write(&mut out, write);
     out
 }

@@ -5,10 +5,15 @@ use super::ticket::{Closed, Sender, Ticket};
 use crate::broken::mutant;
 use crate::limits::{RECEIPT_BYTES_MAX, RECEIPTS_BYTES_MAX, RECEIPTS_MAX};
 use crate::message::{Failure, FailureKind, Found, KeyResult, TransactionOutcome, TransactionReply};
-use crate::msgpack;
+use crate::msgpack::{self, BodyWriter};
 use bytes::{BufMut, Bytes};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+
+/// The most that a receipt takes beside its reply.
+const RECEIPT_FIELDS_BYTES: usize = 16;
+/// The reply to a Redis command is rarely larger.
+const TYPICAL_RECEIPT_BYTES: usize = 64;
 
 #[derive(Default, Debug)]
 pub(crate) struct Receipts {
@@ -45,7 +50,22 @@ impl Receipts {
         if self.accounts.is_empty() {
             return Bytes::new();
         }
-        super::encode(&self.accounts, self.reply_bytes).into()
+
+        let encoded = super::encode(self.reply_bytes + self.count * RECEIPT_FIELDS_BYTES, |out| {
+            out.map(self.accounts.len());
+            for (sender, account) in &self.accounts {
+                out.array(2);
+                out.number(sender.actor.0);
+                out.number(sender.generation.0);
+                account.write(out);
+            }
+        });
+        encoded.freeze()
+    }
+
+    /// The same receipts, as the next round finds them once they are chosen.
+    pub fn into_chosen(self) -> Receipts {
+        Receipts { must_be_chosen: false, ..self }
     }
 
     pub fn must_be_chosen(&self) -> bool {
@@ -117,6 +137,21 @@ impl Receipts {
     }
 }
 
+impl Account {
+    /// Encodes it as serde would.
+    fn write(&self, out: &mut BodyWriter<'_>) {
+        out.array(2);
+        self.closed.write(out);
+        out.map(self.receipts.len());
+        for (number, receipt) in &self.receipts {
+            out.number(*number);
+            out.array(2);
+            out.flag(receipt.has_written);
+            out.bytes(&receipt.reply);
+        }
+    }
+}
+
 impl Receipt {
     fn reply(&self) -> TransactionReply {
         msgpack::decode(&self.reply).unwrap_or_else(|_| Err(Failure::reply_lost(self.has_written)))
@@ -137,9 +172,10 @@ pub(crate) fn has_written(reply: &TransactionReply) -> bool {
 }
 
 fn encode_whole(reply: &TransactionReply) -> Option<Bytes> {
-    let mut out = Vec::with_capacity(super::FIELDS_BYTES);
-    rmp_serde::encode::write(&mut (&mut out).limit(RECEIPT_BYTES_MAX).writer(), reply).ok()?;
-    Some(out.into())
+    // The limit ends the encoding of a large value early.
+    let mut writer = Vec::with_capacity(TYPICAL_RECEIPT_BYTES).limit(RECEIPT_BYTES_MAX).writer();
+    rmp_serde::encode::write(&mut writer, reply).ok()?;
+    Some(Bytes::copy_from_slice(writer.get_ref().get_ref()))
 }
 
 /// The tags, numbers and outcomes alone. They take at most 50 bytes for each operation, apart from the digits of a float.
@@ -193,6 +229,7 @@ mod tests {
                     reply(step % 3, 1)
                 });
                 stored = receipts.encode();
+                assert_eq!(stored, rmp_serde::to_vec(&receipts.accounts).unwrap());
 
                 let mut closed = copies[copies.len() - 1].clone();
                 assert!(closed.contains(number) || result == first_replies[&number]);

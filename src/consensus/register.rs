@@ -2,7 +2,7 @@
 
 use crate::broken::mutant;
 use crate::membership::paxos::{Acceptor, Ballot};
-use crate::msgpack;
+use crate::msgpack::{self, BodyWriter};
 use crate::vclock::Actor;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -26,9 +26,9 @@ pub struct Delta {
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug, Serialize, Deserialize)]
 pub struct Batch {
     /// For each recent proposer, the original ballot of its last batch up to this one. Ascending.
-    history: History,
-    fencing_token: u64,
-    deltas: Vec<Delta>,
+    pub(crate) history: History,
+    pub(crate) fencing_token: u64,
+    pub(crate) deltas: Vec<Delta>,
     /// Encoded, since only proposers look at them. They stay when the batch is settled.
     #[serde(default, skip_serializing_if = "Bytes::is_empty")]
     pub(crate) receipts: Bytes,
@@ -58,6 +58,21 @@ impl Batch {
     pub fn includes(&self, ballot: Ballot) -> Option<bool> {
         let is_remembered = self.history.len() < HISTORY_MAX || self.history[0] <= ballot;
         is_remembered.then(|| self.history.contains(&ballot))
+    }
+
+    /// Encodes it as serde would, for registers and messages alike.
+    pub(crate) fn write(&self, out: &mut BodyWriter<'_>) {
+        out.array(if self.receipts.is_empty() { 3 } else { 4 });
+        out.list(&self.history, |out, ballot| ballot.write(out));
+        out.number(self.fencing_token);
+        out.list(&self.deltas, |out, delta| {
+            out.array(2);
+            out.bytes(&delta.key);
+            out.bytes(&delta.entry);
+        });
+        if !self.receipts.is_empty() {
+            out.bytes(&self.receipts);
+        }
     }
 
     pub(super) fn settle(&mut self) {
@@ -158,11 +173,51 @@ impl Register {
     pub fn encode(&self) -> Vec<u8> {
         let deltas: usize = self.unsettled().iter().map(|delta| delta.key.len() + delta.entry.len()).sum();
         let receipts = self.votes.value().map_or(0, |batch| batch.receipts.len());
-        super::encode(self, deltas + receipts)
+
+        let encoded = super::encode(deltas + receipts, |out| {
+            out.array(2);
+            out.array(2);
+            out.option(self.promised(), |out, ballot| ballot.write(out));
+            out.option(self.votes.accepted_ballot().zip(self.votes.value()), |out, (ballot, batch)| {
+                out.array(2);
+                ballot.write(out);
+                batch.write(out);
+            });
+            out.flag(self.is_recovering);
+        });
+        encoded.into()
     }
 
     /// The inverse of [`Register::encode`].
     pub fn decode(bytes: &[u8]) -> Option<Register> {
         msgpack::decode(bytes).ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rand::rngs::ChaCha8Rng;
+    use rand::{RngExt, SeedableRng};
+
+    #[test]
+    fn a_register_is_encoded_as_serde_would_encode_it() {
+        let mut rng = ChaCha8Rng::seed_from_u64(1);
+        let mut number = |bits: u32| rng.random::<u64>() >> rng.random_range(64 - bits..64);
+        let mut batch = Batch::default();
+
+        for _ in 0..300 {
+            let ballot = Ballot { round: number(63), actor: Actor(number(64)) };
+            let deltas = (0..number(5)).map(|_| Delta { key: "k".into(), entry: vec![0; number(17) as usize].into() }).collect();
+            batch = Batch { receipts: vec![0; number(9) as usize].into(), ..batch.followed_by(ballot, number(64), deltas) };
+
+            let mut register = Register { is_recovering: number(1) == 0, ..Register::BLANK };
+            match number(2) {
+                0 => register.accept(ballot, batch.clone()).unwrap(),
+                1 => register.prepare(ballot).unwrap(),
+                _ => {}
+            }
+            assert!(register.encode() == rmp_serde::to_vec(&register).unwrap(), "{register:?}");
+        }
     }
 }

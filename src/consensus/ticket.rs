@@ -1,5 +1,6 @@
 //! The identity of a transaction across its attempts at several proposers.
 
+use crate::msgpack::BodyWriter;
 use crate::vclock::{Actor, Generation};
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
@@ -26,7 +27,18 @@ pub(crate) struct Sender {
 /// The numbers of the transactions that a sender has answered, as ascending ranges. A lower bound would not do: one transaction
 /// that waits for its lock would keep the receipts of thousands.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
-pub(crate) struct Closed(SmallVec<[Range<u64>; 1]>);
+pub(crate) struct Closed(pub SmallVec<[Range<u64>; 1]>);
+
+impl Closed {
+    /// Encodes it as serde would.
+    pub fn write(&self, out: &mut BodyWriter<'_>) {
+        out.list(&self.0, |out, range| {
+            out.array(2);
+            out.number(range.start);
+            out.number(range.end);
+        });
+    }
+}
 
 #[cfg(feature = "server")]
 impl Closed {

@@ -1,6 +1,7 @@
 //! Single-decree Paxos (Lamport, "Paxos Made Simple", 2001), without messaging, timers or storage.
 
 use crate::broken::mutant;
+use crate::msgpack::BodyWriter;
 use crate::ring::MemberId;
 use crate::vclock::Actor;
 use serde::{Deserialize, Serialize};
@@ -16,6 +17,14 @@ pub struct Ballot {
 }
 
 impl Ballot {
+    /// Encodes it as serde would.
+    #[inline]
+    pub(crate) fn write(self, out: &mut BodyWriter<'_>) {
+        out.array(2);
+        out.number(self.round);
+        out.number(self.actor.0);
+    }
+
     /// The same proposer's ballot in the following round.
     #[must_use]
     pub fn next(self) -> Ballot {

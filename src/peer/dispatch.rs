@@ -140,9 +140,13 @@ impl Peer {
                 return self.on_forwarding(now, from, &mut message, LookupHint::default(), outbox);
             }
             PeerMessage::PartialFetch(partial) => return self.replica.on_fetch(cx, from, partial.fetch, Some(partial.selection)),
-            PeerMessage::Consensus(message) if self.transactions.is_repeated(from, generation, &message) => return,
-            PeerMessage::Consensus(message) => {
-                return self.transactions.on_message(cx, &mut self.replica, &mut self.requests, from, *message);
+            PeerMessage::Consensus(messages) => {
+                for message in messages {
+                    if !self.transactions.is_repeated(from, generation, &message) {
+                        self.transactions.on_message(cx, &mut self.replica, &mut self.requests, from, message);
+                    }
+                }
+                return;
             }
             PeerMessage::Folders(request) => return self.replica.on_scan_request(cx, from, &request),
             PeerMessage::Retired(retirements) => return self.on_retirements(now, from, &retirements),
@@ -308,7 +312,7 @@ impl Peer {
         let durable = self.durable_lsn();
 
         loop {
-            self.env.outgoing.release(&self.env.cluster, durable, outbox);
+            self.env.outgoing.release(&self.env.cluster, durable);
             self.env.cx(now, outbox).send_queued();
             if self.env.outgoing.loopback.is_empty() {
                 return;

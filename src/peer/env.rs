@@ -90,9 +90,9 @@ impl Cx<'_> {
         self.outgoing.flush(self.cluster, self.latency, self.now.monotonic_ms, self.outbox);
     }
 
-    /// Sends a consensus message to members, which may include this peer.
+    /// Queues a consensus message for members, which may include this peer.
     pub fn send_consensus(&mut self, to: impl IntoIterator<Item = MemberId>, message: ConsensusMessage) {
-        self.outgoing.send_consensus(self.cluster, to.into_iter().collect(), message, self.outbox);
+        self.outgoing.send_consensus(self.cluster, to.into_iter().collect(), message);
     }
 
     /// Sends a lock message at once, ahead of the queued messages.

@@ -194,8 +194,8 @@ pub enum PeerMessage {
     Forwarding(Box<ForwardMessage>),
     /// A read of part of a collection, from protocol 4 on.
     PartialFetch(PartialFetch),
-    /// A transaction or a step of its round, from protocol 3 on.
-    Consensus(Box<ConsensusMessage>),
+    /// Transactions and steps of rounds, in order and of any partitions. The driver splits them for a link below protocol 7.
+    Consensus(Vec<ConsensusMessage>),
     /// A step of a ring change, from protocol 2 on. Like [`Call::Admin`], it must be alone in its batch.
     Control(Box<Control>),
     /// Requests for locks, and grants, from protocol 5 on.
@@ -213,11 +213,14 @@ pub enum PeerMessage {
 }
 
 impl Event {
-    /// The number of work items in this event: one per replicated write, and at least one.
+    /// The number of work items in this event: one per replicated write or prefetched key, and at least one.
     #[inline]
     pub fn parts(&self) -> usize {
         match self {
             Event::Message { message: PeerMessage::Data(message), .. } => message.applies().len().max(1),
+            Event::Message { message: PeerMessage::Consensus(messages), .. } => {
+                messages.iter().filter_map(ConsensusMessage::first_key).count().max(1)
+            }
             _ => 1,
         }
     }
@@ -260,7 +263,7 @@ impl From<ConsensusMessage> for PeerMessage {
     /// Translates the proposals of an older link.
     #[inline]
     fn from(message: ConsensusMessage) -> PeerMessage {
-        PeerMessage::Consensus(Box::new(message.into_current()))
+        PeerMessage::Consensus(vec![message.into_current()])
     }
 }
 

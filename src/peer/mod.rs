@@ -58,6 +58,7 @@ pub use prefetch::LookupHints;
 pub use status::Load;
 pub use transaction::TransactionStats;
 
+use crate::consensus::ConsensusMessage;
 use crate::gossip::View;
 use crate::message::heartbeat::Stage;
 use crate::message::{Lsn, MemberRecord, Message, ObjectId, OperationId};
@@ -274,6 +275,7 @@ impl Peer {
         }
 
         self.requests.drop_idle_hedges(cx);
+        cx.outgoing.flush_consensus(cx.outbox);
         cx.outgoing.flush_acks(cx.outbox);
         self.requests.drive_drain(cx, self.transactions.in_flight() + self.locks.claims());
     }
@@ -376,6 +378,12 @@ impl Peer {
     ) -> Option<(OperationId, usize, u64)> {
         let (id, cost, timeout_ms) = request::large_read::forwarded_large_read(&self.env.cluster, &mut self.replica, message)?;
         Some((id, cost, request::admit::deadline(now(), timeout_ms)))
+    }
+
+    /// True if a consensus message forwards a large read.
+    #[inline]
+    pub(crate) fn proposes_large_read(&mut self, message: &ConsensusMessage) -> bool {
+        request::large_read::proposed_large_read(&self.env.cluster, &mut self.replica, message).is_some()
     }
 
     /// True if the cluster has more members than replicas, so that some reads go to other peers.

@@ -2,10 +2,13 @@
 
 use super::{Call, Event, Peer, PeerMessage};
 use crate::consensus::ConsensusMessage;
+use crate::limits::INPUTS_PER_BATCH_MAX;
 use crate::message::forwarding::ForwardBody;
 use crate::message::{Agreed, Applied, Change, Fetch, FetchMode, Fetched, Message, OperationId, PlainRequest, Quorum};
 use crate::ring::{PartitionId, Placement};
 use crate::storage::{DiskDone, LookupHint, RecordRead};
+use bytes::Bytes;
+use smallvec::SmallVec;
 use std::slice;
 
 /// Index lookup results for the keys of a batch.
@@ -36,15 +39,27 @@ impl Peer {
         self.requests.prefetch(events.clone().flat_map(answered_operations));
 
         // The keys, and whether their values are read.
-        let keys = events.flat_map(|event| {
-            let applies = data_message(event).map_or(&[][..], Message::applies);
-            let key = applies.is_empty().then(|| self.key_of(event, placement));
-            applies.iter().map(|apply| Some((placement.partition(&apply.key), &apply.key[..], false))).chain(key)
-        });
-        LookupHints { all: self.replica.store().prefetch(keys), consumed: 0 }
+        let mut keys: SmallVec<[Option<(PartitionId, &[u8], bool)>; INPUTS_PER_BATCH_MAX]> = SmallVec::new();
+        for event in events {
+            let before = keys.len();
+            let mut add = |key: &'a Bytes, is_read| keys.push(Some((placement.partition(key), &key[..], is_read)));
+            match event {
+                Event::Message { message: PeerMessage::Data(message), .. } => {
+                    message.applies().iter().for_each(|apply| add(&apply.key, false));
+                }
+                Event::Message { message: PeerMessage::Consensus(messages), .. } => {
+                    messages.iter().filter_map(ConsensusMessage::first_key).for_each(|(key, is_read)| add(key, is_read));
+                }
+                _ => {}
+            }
+            if keys.len() == before {
+                keys.push(self.key_of(event, placement));
+            }
+        }
+        LookupHints { all: self.replica.store().prefetch(keys.iter().copied()), consumed: 0 }
     }
 
-    /// The key of an event other than a replicated write, if it has one, and whether its value is read.
+    /// The key of an event other than replicated writes and rounds, if it has one, and whether its value is read.
     #[inline]
     fn key_of<'a>(&'a self, event: &'a Event, placement: &Placement) -> Option<(PartitionId, &'a [u8], bool)> {
         let (key, is_read) = match event {
@@ -55,11 +70,6 @@ impl Peer {
             Event::Message { message: PeerMessage::Forwarding(message), .. } => {
                 return self.key_of_request(message.request()?, placement);
             }
-            Event::Message { message: PeerMessage::Consensus(message), .. } => match &**message {
-                ConsensusMessage::Propose(proposal) => (proposal.transaction.keys().next()?, true),
-                ConsensusMessage::Read(read) => (&read.keys.first()?.0, false),
-                _ => return None,
-            },
             Event::Call { call: Call::Locked(call), .. } => return self.key_of_request(call.request()?, placement),
             Event::Disk(DiskDone::Read(RecordRead { ticket, .. })) => (self.replica.key_of(*ticket)?, false),
             _ => return None,
@@ -85,11 +95,6 @@ impl Peer {
         };
         Some((partition, if is_later { &[] } else { key }, is_read))
     }
-}
-
-#[inline]
-fn data_message(event: &Event) -> Option<&Message> {
-    if let Event::Message { message: PeerMessage::Data(message), .. } = event { Some(message) } else { None }
 }
 
 /// The operations of this peer to which an event responds.

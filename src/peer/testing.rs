@@ -286,7 +286,7 @@ impl TestCluster {
             for other in 0..self.machines.len() {
                 if self.machines[other].peer.is_some() && to.contains(&self.id(other)) {
                     self.count(message);
-                    self.step(other, Event::Message { from, generation, message: message.clone() });
+                    self.step(other, Event::Message { from, generation, message: as_decoded(message.clone()) });
                 }
             }
         }
@@ -368,6 +368,12 @@ fn in_released_form(effect: Effect) -> Vec<Effect> {
 
     let messages = announcement.map(Box::new).map(PeerMessage::Lock).into_iter().chain([PeerMessage::Data(message)]);
     messages.map(|message| Effect::Send { to: to.clone(), message, after }).collect()
+}
+
+/// Translates the proposals of older peers, as a driver does.
+fn as_decoded(message: PeerMessage) -> PeerMessage {
+    let PeerMessage::Consensus(messages) = message else { return message };
+    PeerMessage::Consensus(messages.into_iter().map(crate::consensus::ConsensusMessage::into_current).collect())
 }
 
 /// Handles an event as a batch of its own.

@@ -13,7 +13,7 @@ use crate::vclock::Generation;
 use crate::wire::{
     ExtensionError, ExtensionKind, Reassembly, RefusalCode, WireError, decode_channels, decode_consensus, decode_control,
     decode_folders, decode_forwarding, decode_frontend_addresses, decode_heartbeat, decode_lock, decode_message,
-    decode_mixed_batch, decode_partial_fetch, decode_retired, decode_token_sync, decode_values,
+    decode_mixed_batch, decode_partial_fetch, decode_retired, decode_rounds, decode_token_sync, decode_values,
 };
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -116,6 +116,10 @@ fn submit_frames(
             }
         } else if ExtensionKind::Forwarding.matches(&frame, protocol) {
             driver.on_link_message(member, generation, decode_forwarding(&frame)?.into());
+        } else if ExtensionKind::Rounds.matches(&frame, protocol) {
+            let rounds = decode_rounds(&frame)?;
+            messages += rounds.len().saturating_sub(1);
+            driver.on_link_message(member, generation, PeerMessage::Consensus(rounds));
         } else if ExtensionKind::Consensus.matches(&frame, protocol) {
             let message = decode_consensus(&frame)?;
             driver.on_link_message(member, generation, message.into());

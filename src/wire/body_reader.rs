@@ -38,6 +38,20 @@ impl<'a> BodyReader<'a> {
         count.checked_sub(known).ok_or_else(|| self.malformed(field, &format!("{count} fields where {known} are needed")))
     }
 
+    /// Decodes the first `known` fields of an array, and skips any that a newer version has appended.
+    #[inline]
+    pub(super) fn array<T>(
+        &mut self,
+        field: &str,
+        known: u32,
+        read: impl FnOnce(&mut Self) -> Result<T, WireError>,
+    ) -> Result<T, WireError> {
+        let extra = self.fields(field, known)?;
+        let value = read(self)?;
+        self.skip(extra)?;
+        Ok(value)
+    }
+
     /// Skips values of any type. Does not recurse, so deep nesting cannot overflow the stack.
     #[inline]
     pub(super) fn skip(&mut self, values: u32) -> Result<(), WireError> {
@@ -148,6 +162,11 @@ impl<'a> BodyReader<'a> {
     #[inline]
     pub(super) fn bytes(&mut self, field: &str) -> Result<Bytes, WireError> {
         self.raw(field).map(|bytes| self.frame.slice_ref(bytes))
+    }
+
+    /// A byte string that outlives the frame.
+    pub(super) fn copied_bytes(&mut self, field: &str) -> Result<Bytes, WireError> {
+        self.raw(field).map(Bytes::copy_from_slice)
     }
 
     #[inline(always)]

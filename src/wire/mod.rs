@@ -59,6 +59,7 @@ pub use extension::lock::{decode_lock, encode_lock};
 pub use extension::partial_fetch::{decode_partial_fetch, encode_partial_fetch};
 #[doc(hidden)]
 pub use extension::retired::{decode_retired, encode_retired};
+pub(crate) use extension::rounds::{decode_rounds, encode_rounds};
 pub use extension::stream::{
     DownloadRequest, StreamReply, StreamRequest, UploadRequest, decode_http_address, decode_stream_data, decode_stream_reply,
     decode_stream_request, encode_http_address, encode_stream_data, encode_stream_reply, encode_stream_request,

@@ -8,6 +8,7 @@ use crate::plan::{EnvBug, NetworkPlan};
 use crate::trace;
 use crate::trace::filter::Category;
 use bytes::Bytes;
+use henge::consensus::ConsensusMessage;
 use henge::message::{Applied, Apply, FetchMode, Message, Reply, Request};
 use henge::peer::Origin;
 use henge::ring::MemberId;
@@ -30,15 +31,34 @@ impl World {
                 }
                 self.send_frame(from, to, &PeerMessage::Data(message));
             }
+            PeerMessage::Consensus(messages) => self.send_consensus(from, to, messages),
             _ => self.send_frame(from, to, payload),
         }
     }
 
+    fn send_consensus(&mut self, from: usize, to: usize, mut messages: &[ConsensusMessage]) {
+        let protocol = self.network.link(from, to).protocol;
+        while !messages.is_empty() {
+            let candidates = if self.consensus_interceptor.is_some() { &messages[..1] } else { messages };
+            let (frame, count) = match frames::of_consensus(candidates, protocol) {
+                Ok(encoded) => encoded,
+                Err(error) => return self.report_codec_error(&error, &format!("{candidates:?}")),
+            };
+
+            let (sent, rest) = messages.split_at(count);
+            self.send_encoded(from, to, &PeerMessage::Consensus(sent.to_vec()), frame);
+            messages = rest;
+        }
+    }
+
     fn send_frame(&mut self, from: usize, to: usize, payload: &PeerMessage) {
-        let frame = match frames::of_payload(payload) {
-            Ok(frame) => frame,
-            Err(error) => return self.report_codec_error(&error, &format!("{payload:?}")),
-        };
+        match frames::of_payload(payload) {
+            Ok(frame) => self.send_encoded(from, to, payload, frame),
+            Err(error) => self.report_codec_error(&error, &format!("{payload:?}")),
+        }
+    }
+
+    fn send_encoded(&mut self, from: usize, to: usize, payload: &PeerMessage, frame: Bytes) {
         // Consensus, locks, channels and draining rely on the order of a connection; the other protocols do not.
         let is_barrier = match payload {
             PeerMessage::Forwarding(message) => message.clone().into_released().0.is_some(),
@@ -55,7 +75,8 @@ impl World {
         // Duplicating a forwarded request, like duplicating a client request, would cause two writes.
         let may_repeat = !matches!(payload, PeerMessage::Data(Message::Forward(_)));
         // The duplicate of a forwarded transaction is recognized only by the process that received the original.
-        let may_repeat_late = may_repeat && !matches!(payload, PeerMessage::Consensus(message) if frames::is_proposal(message));
+        let may_repeat_late =
+            may_repeat && !matches!(payload, PeerMessage::Consensus(messages) if messages.iter().any(frames::is_proposal));
         let is_open = self.is_open(from, to);
         let (loss, duplicates, late_duplicates) = (network.loss, network.duplicates, network.late_duplicates);
         let describe = |world: &World, what: &str| {
@@ -209,11 +230,7 @@ impl World {
             self.nodes[to].requests.record(member, message);
         }
         let is_control = matches!(payload, PeerMessage::Control(_));
-        let message = match payload {
-            PeerMessage::Data(message) => message.into(),
-            PeerMessage::Consensus(message) => (*message).into(),
-            other => other,
-        };
+        let message = if let PeerMessage::Data(message) = payload { message.into() } else { payload };
         let event = PeerEvent::Message { from: member, generation: start, message };
         if !is_control {
             self.enqueue(to, event);

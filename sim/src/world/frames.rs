@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 use henge::consensus::ConsensusMessage;
 use henge::limits::FRAME_BYTES_MAX;
 use henge::message::{Message, PartialFetch, Reply, Request, Transaction, TransactionReply};
-use henge::unstable::{Event, PeerMessage, decode_forwarding, encode_forwarding};
+use henge::unstable::{Event, PeerMessage, decode_forwarding, decode_rounds, encode_forwarding, encode_rounds};
 use henge::wire::{
     ExtensionKind, Frame, WireError, decode_channels, decode_consensus, decode_control, decode_folders, decode_heartbeat,
     decode_lock, decode_message, decode_partial_fetch, decode_reply, decode_request, decode_retired, decode_transaction,
@@ -53,7 +53,7 @@ pub(super) fn describe(payload: &PeerMessage) -> String {
     match payload {
         PeerMessage::Data(message) => trace::message(message),
         PeerMessage::Control(control) => format!("{control:?}"),
-        PeerMessage::Consensus(message) => trace::transactions::message(message),
+        PeerMessage::Consensus(messages) => Vec::from_iter(messages.iter().map(trace::transactions::message)).join(" | "),
         PeerMessage::PartialFetch(PartialFetch { fetch, selection }) => {
             format!("{} of {selection:?}", trace::message(&Message::Fetch(fetch.clone())))
         }
@@ -68,7 +68,6 @@ pub(super) fn of_payload(payload: &PeerMessage) -> Result<Bytes, String> {
         PeerMessage::Data(message) => encode_message(message, out),
         PeerMessage::Forwarding(message) => encode_forwarding(message, out),
         PeerMessage::Control(control) => encode_control(control, out),
-        PeerMessage::Consensus(message) => encode_consensus(message, out),
         PeerMessage::PartialFetch(partial) => encode_partial_fetch(partial, out),
         PeerMessage::Lock(message) => encode_lock(message, out),
         PeerMessage::Values(message) => encode_values(message, out),
@@ -78,6 +77,17 @@ pub(super) fn of_payload(payload: &PeerMessage) -> Result<Bytes, String> {
         PeerMessage::Channels(message) => encode_channels(message, out),
         other => unreachable!("the simulated driver does not encode {other:?}"),
     })
+}
+
+/// Encodes the first messages, as many as share a frame on a link of this protocol, and returns their number.
+pub(super) fn of_consensus(messages: &[ConsensusMessage], protocol: u16) -> Result<(Bytes, usize), String> {
+    if !ExtensionKind::Rounds.is_in(protocol) {
+        return Ok((encode(|out| encode_consensus(&messages[0], out))?, 1));
+    }
+
+    let mut count = 0;
+    let frame = encode(|out| encode_rounds(messages, out).map(|encoded| count = encoded))?;
+    Ok((frame, count))
 }
 
 /// Encodes a request.
@@ -105,6 +115,9 @@ pub(super) fn payload(frame: Bytes, protocol: u16) -> Result<PeerMessage, String
     let frame = parse_frame(frame)?;
     if ExtensionKind::Forwarding.matches(&frame, protocol) {
         return decode_forwarding(&frame).map(PeerMessage::from).map_err(|error| error.to_string());
+    }
+    if ExtensionKind::Rounds.matches(&frame, protocol) {
+        return decode_rounds(&frame).map(PeerMessage::Consensus).map_err(|error| error.to_string());
     }
     if ExtensionKind::PartialFetch.matches(&frame, protocol) {
         return decode_partial_fetch(&frame).map(PeerMessage::PartialFetch).map_err(|error| error.to_string());
@@ -134,10 +147,7 @@ pub(super) fn payload(frame: Bytes, protocol: u16) -> Result<PeerMessage, String
             .map_err(|other| format!("{error}; as a control message: {other}"))
     };
     let as_consensus = |error| {
-        decode_consensus(&frame)
-            .map(Box::new)
-            .map(PeerMessage::Consensus)
-            .map_err(|other| format!("{error}; as a consensus message: {other}"))
+        decode_consensus(&frame).map(PeerMessage::from).map_err(|other| format!("{error}; as a consensus message: {other}"))
     };
     decode_message(&frame).map(PeerMessage::Data).or_else(as_control).or_else(as_consensus)
 }

@@ -59,8 +59,9 @@ impl World {
     pub(super) fn passes_interceptor(&mut self, from: usize, to: usize, payload: &PeerMessage, frame: &Bytes) -> bool {
         let action = match payload {
             PeerMessage::Data(message) if let Some(interceptor) = &self.interceptor => interceptor(from, to, message),
-            PeerMessage::Consensus(message) if let Some(interceptor) = &self.consensus_interceptor => {
-                interceptor(from, to, message)
+            // While it is installed, each message has its own frame.
+            PeerMessage::Consensus(messages) if let Some(interceptor) = &self.consensus_interceptor => {
+                interceptor(from, to, &messages[0])
             }
             PeerMessage::Channels(envelope) if let Some(interceptor) = &self.channel_interceptor => {
                 interceptor(from, to, &envelope.message)

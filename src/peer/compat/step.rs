@@ -293,7 +293,10 @@ impl Untaken {
                     outbox.push(Output::Send { to, message, after });
                 }
                 PeerMessage::PartialFetch(partial) => self.partial_fetches.push((to[0], partial)),
-                PeerMessage::Consensus(message) => self.transactions.push(TransactionOutput::Send { to, message: *message }),
+                PeerMessage::Consensus(messages) => {
+                    self.transactions
+                        .extend(messages.into_iter().map(|message| TransactionOutput::Send { to: to.clone(), message }));
+                }
                 PeerMessage::Control(message) => self.ring.push(RingOutput::Send { to: to[0], message: *message }),
                 // No call of this interface causes these, and its links have no heartbeats.
                 PeerMessage::Lock(_)

@@ -16,6 +16,7 @@ use super::{Effect, PeerMessage};
 use crate::consensus::{ConsensusMessage, PROTOCOL_TRANSACTIONS};
 use crate::coordinator::Effects;
 use crate::coordinator::update::Answer;
+use crate::limits::INPUTS_PER_BATCH_MAX;
 use crate::message::forwarding::ForwardMessage;
 use crate::message::lock::LockId;
 use crate::message::values::BriefReply;
@@ -56,6 +57,8 @@ pub(super) struct Outgoing {
     messages: Effects,
     /// Forwarded requests and drain notices. They follow the lock messages and the read repairs of their batch.
     forwards: Vec<(MemberId, Box<ForwardMessage>)>,
+    /// Consensus messages by their sorted recipients. Those of all partitions leave together.
+    consensus: Vec<(Recipients, Vec<ConsensusMessage>)>,
     /// An acceptor's responses that wait for the WAL.
     held_votes: DurabilityQueue<(MemberId, ConsensusMessage)>,
 }
@@ -93,18 +96,19 @@ impl Outgoing {
 
     /// Sends the held messages whose LSN is durable.
     #[inline]
-    pub fn release(&mut self, cluster: &Cluster, durable: Lsn, outbox: &mut Vec<Effect>) {
+    pub fn release(&mut self, cluster: &Cluster, durable: Lsn) {
         while let Some(message) = self.held_loopback.pop_durable(durable) {
             self.loopback.push_back(PeerMessage::Data(message));
         }
         while let Some((to, message)) = self.held_votes.pop_durable(durable) {
-            self.send_consensus(cluster, smallvec![to], message, outbox);
+            self.send_consensus(cluster, smallvec![to], message);
         }
     }
 
     /// Sends the messages queued by the state machines. Those for this peer use the loopback queue; those for members without a
     /// link are dropped.
     pub fn flush(&mut self, cluster: &Cluster, latency: &mut LatencyTracker, now_ms: u64, outbox: &mut Vec<Effect>) {
+        self.flush_consensus(outbox);
         if !self.messages.sends.is_empty() {
             self.flush_sends(cluster, latency, now_ms, outbox);
         }
@@ -116,20 +120,39 @@ impl Outgoing {
         }
     }
 
-    /// Sends a consensus message at once. Members that lack transactions are skipped.
-    pub fn send_consensus(&mut self, cluster: &Cluster, mut to: Recipients, message: ConsensusMessage, outbox: &mut Vec<Effect>) {
-        let message = PeerMessage::Consensus(Box::new(message));
+    /// Queues a consensus message until [`Outgoing::flush`]. Members that lack transactions are skipped.
+    ///
+    /// Messages keep their order only if they have the same recipients. That suffices: Paxos needs none, and a transaction is
+    /// forwarded to one member.
+    pub fn send_consensus(&mut self, cluster: &Cluster, mut to: Recipients, message: ConsensusMessage) {
         if to[..] == [cluster.me()] {
-            self.loopback.push_back(message);
-            return;
+            return self.send_consensus_locally(message);
         }
         if to.contains(&cluster.me()) {
-            self.loopback.push_back(message.clone());
+            self.send_consensus_locally(message.clone());
         }
 
         to.retain(|member| *member != cluster.me() && cluster.protocol_of(*member) >= Some(PROTOCOL_TRANSACTIONS));
-        if !to.is_empty() {
-            outbox.push(Effect::Send { to, message, after: Lsn(0) });
+        to.sort_unstable();
+        match self.consensus.iter_mut().rfind(|(recipients, _)| *recipients == to) {
+            Some((_, messages)) if messages.len() < INPUTS_PER_BATCH_MAX => messages.push(message),
+            _ if to.is_empty() => {}
+            _ => self.consensus.push((to, list_of(message))),
+        }
+    }
+
+    fn send_consensus_locally(&mut self, message: ConsensusMessage) {
+        match self.loopback.back_mut() {
+            Some(PeerMessage::Consensus(messages)) => messages.push(message),
+            _ => self.loopback.push_back(PeerMessage::Consensus(list_of(message))),
+        }
+    }
+
+    /// Sends only the queued consensus messages.
+    #[inline]
+    pub fn flush_consensus(&mut self, outbox: &mut Vec<Effect>) {
+        for (to, messages) in self.consensus.drain(..) {
+            outbox.push(Effect::Send { to, message: PeerMessage::Consensus(messages), after: Lsn(0) });
         }
     }
 
@@ -206,4 +229,11 @@ impl Outgoing {
             }
         }
     }
+}
+
+/// A list with room for a few more messages.
+fn list_of(message: ConsensusMessage) -> Vec<ConsensusMessage> {
+    let mut messages = Vec::with_capacity(4);
+    messages.push(message);
+    messages
 }

@@ -103,10 +103,20 @@ pub(in crate::peer) fn forwarded_large_read(
         {
             Some((message.id, cost_of_part(cluster, replica, &read.key, || read.part.clone())?, read.deadline_ms))
         }
-        PeerMessage::Consensus(message)
-            if let ConsensusMessage::Propose(Proposal { id, transaction, .. }) = &**message
-                && transaction.is_read_only() =>
-        {
+        PeerMessage::Consensus(messages) if let [message] = &messages[..] => proposed_large_read(cluster, replica, message),
+        _ => None,
+    }
+}
+
+/// The same for one consensus message.
+#[inline]
+pub(in crate::peer) fn proposed_large_read(
+    cluster: &Cluster,
+    replica: &mut Replica,
+    message: &ConsensusMessage,
+) -> Option<(OperationId, usize, u32)> {
+    match message {
+        ConsensusMessage::Propose(Proposal { id, transaction, .. }) if transaction.is_read_only() => {
             Some((*id, cost_of_transaction(cluster, replica, transaction)?, transaction.deadline_ms))
         }
         _ => None,

@@ -22,6 +22,7 @@ use crate::peer::request::pending_transaction::{PendingCall, can_take_part};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::Store;
 use crate::vclock::{Dot, DotSet};
+use bytes::Bytes;
 use std::ops::ControlFlow::{self, Break, Continue};
 
 /// The bound on the pause after a failed attempt starts at this, and grows up to the maximum.
@@ -64,6 +65,8 @@ struct SentRequest {
 pub(super) struct Rounds {
     pub partition: PartitionId,
     proposer: Proposer,
+    /// The receipts of this peer's last batch, and their encoding there. They are kept only while rounds follow each other.
+    receipts: Option<(Bytes, Receipts)>,
     calls: CallQueue,
     barrier: Barrier,
     read: Option<QuorumRead>,
@@ -82,6 +85,7 @@ impl Rounds {
         Rounds {
             partition,
             proposer: Proposer::new(store.member(), store.actor()),
+            receipts: None,
             calls: CallQueue::default(),
             barrier: Barrier::None,
             read: None,
@@ -233,6 +237,7 @@ impl Rounds {
         };
 
         if let Some((ballot, _)) = self.unsettled.take_if(|(_, due_ms)| *due_ms <= cx.now.monotonic_ms) {
+            self.receipts = None;
             let settle = ConsensusMessage::Settle { partition: self.partition.0, ballot };
             cx.send_consensus(cx.cluster.route(self.partition).all(), settle);
         }
@@ -401,7 +406,9 @@ impl Rounds {
 
     /// Evaluates the calls, and proposes their writes. Without any, the read has already shown that their results are current.
     fn evaluate(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, in_flight: &mut InFlight, read: QuorumRead) {
-        let Some(mut receipts) = Receipts::decode(&self.proposer.batch().receipts) else {
+        let encoded = &self.proposer.batch().receipts;
+        let kept = self.receipts.take().filter(|(own, _)| own == encoded).map(|(_, receipts)| receipts);
+        let Some(mut receipts) = kept.or_else(|| Receipts::decode(encoded)) else {
             self.calls.give_up(cx, in_flight, "the receipts of the key's partition are malformed");
             return;
         };
@@ -437,6 +444,7 @@ impl Rounds {
             let dots = (first_dot.counter..).take(dots as usize).map(|counter| Dot { counter, ..first_dot }).collect();
             self.undecided = Some((self.proposer.ballot(), dots));
             self.proposer.propose_with(fencing_token, deltas, &receipts);
+            self.receipts = Some((self.proposer.batch().receipts.clone(), receipts.into_chosen()));
             in_flight.stats.batches += 1;
         } else {
             self.calls.retry();

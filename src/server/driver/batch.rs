@@ -25,6 +25,7 @@ impl Driver {
         self.batch_size += match &event {
             Event::Call { call, .. } => call.weight(),
             Event::Message { message: PeerMessage::Values(ValueMessage::Queries(_, queries)), .. } => queries.len(),
+            Event::Message { message: PeerMessage::Consensus(messages), .. } => messages.len(),
             _ => event.parts(),
         };
         self.batch_responses += match &event {
@@ -118,7 +119,7 @@ impl Driver {
             PeerMessage::Data(message) => self.trace_data(from, message),
             PeerMessage::Forwarding(message) => self.trace_forwarding(from, message),
             PeerMessage::PartialFetch(partial) => self.trace_data(from, &Message::Fetch(partial.fetch.clone())),
-            PeerMessage::Consensus(message) => self.trace_consensus(from, message),
+            PeerMessage::Consensus(messages) => messages.iter().for_each(|message| self.trace_consensus(from, message)),
             PeerMessage::Control(_)
             | PeerMessage::Lock(_)
             | PeerMessage::Heartbeat(_)

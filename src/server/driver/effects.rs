@@ -1,13 +1,15 @@
 //! Executes the peer's effects.
 
 use super::{Driver, LinkState};
+use crate::consensus::ConsensusMessage;
 use crate::message::Message;
-use crate::message::forwarding::ForwardMessage;
+use crate::message::forwarding::{ForwardBody, ForwardMessage};
 use crate::peer::{Effect, Origin, PeerMessage, Response};
 use crate::ring::MemberId;
 use crate::server::connection::{Connection, queue_for_all};
 use crate::wire::{self, ExtensionKind, WireError};
 use bytes::BytesMut;
+use std::cell::Cell;
 
 impl Driver {
     /// Executes the held effects whose LSN is now durable, and then those of the latest batch.
@@ -78,13 +80,16 @@ impl Driver {
                 self.send_bulk(to, |out| wire::encode_message(message, out))
             }
             PeerMessage::Data(message) => self.send_data(to, message),
-            PeerMessage::Forwarding(message) => self.send_forwarding(to, message),
+            PeerMessage::Forwarding(message) => {
+                self.send_forwarding(to, message);
+                if matches!(message.body, ForwardBody::Reply(_)) {
+                    self.end_forwarded_read(to, message.id);
+                }
+            }
             PeerMessage::PartialFetch(partial) => {
                 self.send_extension(ExtensionKind::PartialFetch, to, &|out| wire::encode_partial_fetch(partial, out))
             }
-            PeerMessage::Consensus(message) => {
-                self.send_extension(ExtensionKind::Consensus, to, &|out| wire::encode_consensus(message, out))
-            }
+            PeerMessage::Consensus(messages) => self.send_consensus(to, messages),
             PeerMessage::Lock(message) => self.send_extension(ExtensionKind::Lock, to, &|out| wire::encode_lock(message, out)),
             PeerMessage::Values(message) => {
                 self.send_extension(ExtensionKind::Values, to, &|out| wire::encode_values(message, out))
@@ -105,8 +110,6 @@ impl Driver {
                 self.send_extension(ExtensionKind::Control, to, &|out| wire::encode_control(message, out))
             }
         }
-
-        self.end_forwarded_read(to, message);
     }
 
     /// Skips members whose protocol lacks this kind of frame. A link may have been replaced since the peer's last event.
@@ -122,6 +125,25 @@ impl Driver {
     fn send_data(&mut self, to: &[MemberId], message: &Message) {
         let encode = |out: &mut BytesMut| wire::encode_message(message, out);
         if self.record.encode(message) { self.send_record(to, encode) } else { self.send_frame(to, |_| true, encode) }
+    }
+
+    fn send_consensus(&mut self, to: &[MemberId], mut messages: &[ConsensusMessage]) {
+        let is_older = |protocol| ExtensionKind::Consensus.is_in(protocol) && !ExtensionKind::Rounds.is_in(protocol);
+        let has_older_link = to.iter().filter_map(|member| self.links.get(member)).any(|link| is_older(link.protocol));
+
+        while !messages.is_empty() {
+            let count = Cell::new(messages.len());
+            self.send_extension(ExtensionKind::Rounds, to, &|out| wire::encode_rounds(messages, out).map(|sent| count.set(sent)));
+            let (sent, rest) = messages.split_at(count.get());
+
+            if has_older_link {
+                for message in sent {
+                    self.send_frame(to, is_older, |out| wire::encode_consensus(message, out));
+                }
+            }
+            self.end_proposed_reads(to, sent);
+            messages = rest;
+        }
     }
 
     fn send_forwarding(&mut self, to: &[MemberId], message: &ForwardMessage) {

@@ -5,7 +5,6 @@ use super::Driver;
 use crate::consensus::ConsensusMessage;
 use crate::limits::{FORWARDED_REPLY_SHARE, REPLY_BYTES_PER_COST, REPLY_WINDOW_BYTES};
 use crate::message::OperationId;
-use crate::message::forwarding::ForwardBody;
 use crate::peer::{Event, PeerMessage};
 use crate::ring::MemberId;
 use crate::vclock::Generation;
@@ -34,7 +33,17 @@ struct Read {
 impl Driver {
     /// Passes a member's message to the peer: at once, unless it forwards a large read.
     #[inline]
-    pub(in crate::server) fn on_link_message(&mut self, from: MemberId, generation: Generation, message: PeerMessage) {
+    pub(in crate::server) fn on_link_message(&mut self, from: MemberId, generation: Generation, mut message: PeerMessage) {
+        if let PeerMessage::Consensus(messages) = &mut message
+            && messages.len() > 1
+            && self.is_running()
+        {
+            // The others must not wait with a large read.
+            for read in Vec::from_iter(messages.extract_if(.., |message| self.peer.proposes_large_read(message))) {
+                self.on_link_message(from, generation, read.into());
+            }
+        }
+
         let large = if self.is_running() { self.peer.forwarded_large_read(&message, || self.clock.now()) } else { None };
         let event = Event::Message { from, generation, message };
         let Some((id, cost, deadline_ms)) = large else { return self.enqueue(event) };
@@ -45,19 +54,23 @@ impl Driver {
         self.signals.request_flush();
     }
 
-    /// Notes where a forwarded read ends in its link's queue, if this message, which has just been queued, answers one.
+    /// Calls [`Driver::end_forwarded_read`] for the transactions that these messages answer.
     #[inline]
-    pub(super) fn end_forwarded_read(&mut self, to: &[MemberId], message: &PeerMessage) {
-        let answered = match message {
-            PeerMessage::Forwarding(message) if matches!(message.body, ForwardBody::Reply(_)) => message.id,
-            PeerMessage::Consensus(message) => match **message {
-                ConsensusMessage::Forwarded { id, .. } | ConsensusMessage::Declined { id, .. } | ConsensusMessage::Moved { id } => {
-                    id
-                }
-                _ => return,
-            },
-            _ => return,
-        };
+    pub(super) fn end_proposed_reads(&mut self, to: &[MemberId], messages: &[ConsensusMessage]) {
+        use ConsensusMessage::{Declined, Forwarded, Moved};
+        for message in messages {
+            if let Forwarded { id, .. } | Declined { id, .. } | Moved { id } = message {
+                self.end_forwarded_read(to, *id);
+            }
+        }
+    }
+
+    /// Notes where a forwarded request ends in its link's queue, if it is a large read. Its response has just been queued.
+    #[inline]
+    pub(super) fn end_forwarded_read(&mut self, to: &[MemberId], answered: OperationId) {
+        if !self.has_forwarded_reads {
+            return;
+        }
 
         if let Some(link) = to.first().and_then(|member| self.links.get_mut(member))
             && let Some(read) = link.reads.running.iter_mut().find(|read| read.id == answered)

@@ -121,11 +121,11 @@ pub(super) fn read(frame: &Frame, id: u64, body: &[u8], payload_bytes: &[u8]) ->
         let lock = body.option(|body| read_field(body, "lock"))?;
 
         let body = match body.number("tag")? {
-            READ => Request(PlainRequest::Read(read_array(body, 7, decode_read)?), lock),
-            WRITE => Request(PlainRequest::Write(read_array(body, 9, |body| decode_write(body, contents))?), lock),
-            WRITTEN => Reply(PlainReply::Written(read_array(body, 6, reply::read_written)?)),
-            FOUND => Reply(PlainReply::Found(read_array(body, 9, |body| reply::read_found(body, contents))?)),
-            MISSING => Reply(PlainReply::Missing(read_array(body, 2, reply::read_missing)?)),
+            READ => Request(PlainRequest::Read(body.array("contents", 7, decode_read)?), lock),
+            WRITE => Request(PlainRequest::Write(body.array("contents", 9, |body| decode_write(body, contents))?), lock),
+            WRITTEN => Reply(PlainReply::Written(body.array("contents", 6, reply::read_written)?)),
+            FOUND => Reply(PlainReply::Found(body.array("contents", 9, |body| reply::read_found(body, contents))?)),
+            MISSING => Reply(PlainReply::Missing(body.array("contents", 2, reply::read_missing)?)),
             MEMBERS => Reply(PlainReply::Members(read_field(body, "members")?)),
             DIVERGED => Reply(PlainReply::Diverged { answered: body.number("answered")? }),
             FAILED => Reply(PlainReply::Failed(read_field(body, "failure")?)),
@@ -140,19 +140,6 @@ pub(super) fn read(frame: &Frame, id: u64, body: &[u8], payload_bytes: &[u8]) ->
         contents.no_payload()?;
     }
     Ok(message)
-}
-
-/// Decodes the first `known` fields of an array, and skips any that a newer version has appended.
-#[inline]
-fn read_array<'a, T>(
-    body: &mut BodyReader<'a>,
-    known: u32,
-    read: impl FnOnce(&mut BodyReader<'a>) -> Result<T, WireError>,
-) -> Result<T, WireError> {
-    let extra = body.fields("contents", known)?;
-    let value = read(body)?;
-    body.skip(extra)?;
-    Ok(value)
 }
 
 fn encode_read(read: &PlainRead, out: &mut BodyWriter<'_>) {

@@ -10,6 +10,7 @@ pub(super) mod fragment;
 pub(super) mod lock;
 pub(super) mod partial_fetch;
 pub(super) mod retired;
+pub(crate) mod rounds;
 pub(super) mod stream;
 pub(super) mod transaction;
 pub(super) mod values;
@@ -17,7 +18,7 @@ pub(super) mod values;
 use super::frame::write_numbered_frame;
 use super::{Frame, WireError, positional, printable};
 use crate::auth::PROTOCOL_ACCESS;
-use crate::consensus::PROTOCOL_TRANSACTIONS;
+use crate::consensus::{PROTOCOL_ROUNDS, PROTOCOL_TRANSACTIONS};
 use crate::limits::{
     CREDENTIAL_BODY_BYTES_MAX, FRAME_BYTES_MAX, MEMBERSHIP_BODY_BYTES_MAX, REQUEST_FRAME_BYTES_MAX, TRANSACTION_ELEMENTS_MAX,
 };
@@ -90,6 +91,8 @@ pub enum ExtensionKind {
     Channels = 108,
     /// A forwarded request, its reply or a drain notice, on a link.
     Forwarding = 109,
+    /// Consensus messages of any number of partitions, on a link.
+    Rounds = 110,
 }
 
 impl ExtensionKind {
@@ -120,6 +123,7 @@ impl ExtensionKind {
         Self::Retired,
         Self::Channels,
         Self::Forwarding,
+        Self::Rounds,
     ];
 
     /// Whether a connection with this negotiated version may carry the kind.
@@ -142,6 +146,7 @@ impl ExtensionKind {
             Self::Retired => protocol >= PROTOCOL_RETIRED,
             Self::Channels => protocol >= PROTOCOL_CHANNELS,
             Self::Forwarding => protocol >= PROTOCOL_FORWARDING,
+            Self::Rounds => protocol >= PROTOCOL_ROUNDS,
             Self::Lock => protocol >= PROTOCOL_LOCKS,
             Self::Values => protocol >= PROTOCOL_VALUES,
             Self::Heartbeat | Self::Fragment | Self::Batch => protocol >= PROTOCOL_HEARTBEATS,
@@ -161,9 +166,8 @@ impl ExtensionKind {
             Self::Authenticate | Self::Authenticated | Self::AccessRequest | Self::Values => CREDENTIAL_BODY_BYTES_MAX,
             Self::StreamData | Self::Fragment | Self::Batch => 0,
             Self::Transaction | Self::StreamRequest | Self::Channels | Self::Retired | Self::Folders => REQUEST_FRAME_BYTES_MAX,
-            Self::TransactionReply | Self::StreamReply | Self::Consensus | Self::PartialFetch | Self::Lock | Self::Forwarding => {
-                FRAME_BYTES_MAX
-            }
+            Self::TransactionReply | Self::StreamReply | Self::Consensus | Self::PartialFetch | Self::Lock => FRAME_BYTES_MAX,
+            Self::Forwarding | Self::Rounds => FRAME_BYTES_MAX,
         }
     }
 }

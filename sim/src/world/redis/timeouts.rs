@@ -18,11 +18,14 @@ use crate::world::frames::is_proposal;
 use crate::world::impatient::Socket;
 use crate::world::tasks::Task;
 use crate::world::{Event, World, frames};
+use bytes::Bytes;
 use henge::consensus::ConsensusMessage;
+use henge::membership::PROTOCOL;
 use henge::message::{Message, Request as NativeRequest};
 use henge::unstable::PeerMessage;
 use henge::unstable::redis::Response;
 use std::collections::BTreeSet;
+use std::slice;
 
 /// A write of each kind: plain with and without a read, a transaction, and a block. `$` stands for the key.
 const WRITES: [&[&str]; 6] =
@@ -193,15 +196,15 @@ impl World {
 
     /// Notes the writes that begin with a message, even if a pause or a cut then keeps it from arriving.
     pub(in crate::world) fn note_begun_writes(&mut self, message: &PeerMessage) {
-        if self.redis.timeouts.pending.is_empty() || !carries_writes(message) {
+        if self.redis.timeouts.pending.is_empty() {
             return;
         }
 
-        let Ok(frame) = frames::of_payload(message) else { return };
+        let frames = frames_of_writes(message);
         let Timeouts { attempts, pending, .. } = &mut self.redis.timeouts;
         pending.retain(|id| {
             let key = attempts[*id].key.as_bytes();
-            !frame.windows(key.len()).any(|bytes| bytes == key)
+            !frames.iter().any(|frame| frame.windows(key.len()).any(|bytes| bytes == key))
         });
     }
 
@@ -294,12 +297,16 @@ impl World {
     }
 }
 
-/// False for reads, locks and all that is not about single keys.
-fn carries_writes(message: &PeerMessage) -> bool {
-    match message {
+/// The encodings of the writes in a message. None for reads, locks and all that is not about single keys.
+fn frames_of_writes(message: &PeerMessage) -> Vec<Bytes> {
+    let carries_writes = match message {
         PeerMessage::Data(Message::Forward(forward)) => !matches!(forward.request, NativeRequest::Get(_)),
         PeerMessage::Data(message) => !message.applies().is_empty(),
-        PeerMessage::Consensus(message) => is_proposal(message) || matches!(**message, ConsensusMessage::Accept { .. }),
+        PeerMessage::Consensus(messages) => {
+            let writes = messages.iter().filter(|it| is_proposal(it) || matches!(it, ConsensusMessage::Accept { .. }));
+            return writes.filter_map(|it| Some(frames::of_consensus(slice::from_ref(it), PROTOCOL).ok()?.0)).collect();
+        }
         _ => false,
-    }
+    };
+    Vec::from_iter(carries_writes.then(|| frames::of_payload(message).ok()).flatten())
 }

@@ -2,6 +2,7 @@
 
 use super::command::{Command, Handler};
 use crate::message::{Attempt, Failure, FailureKind, Found, Members, Missing, PatchBody, PlainReply, Receipt, Request, Value};
+use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::{CommandFuture, Policy, Response};
 use crate::ops::testing::{MockBackend, backend, found};
@@ -78,7 +79,7 @@ fn refused_write_is_repeated_one_by_one_but_an_unknown_one_is_not() {
     let refusal = |kind| PlainReply::Failed(Failure::new(kind, "no"));
     let (lines, too_large) = (["HSET k a 1", "HSET k b 2"], || refusal(FailureKind::TooLarge));
     let split = backend([missing(), too_large(), missing(), written(), missing(), too_large()], []);
-    assert_eq!(replies(group(&split, &lines)), [Response::Integer(1), Response::error("no")]);
+    assert_eq!(replies(group(&split, &lines)), [Response::Integer(1), ErrorCode::TooLarge.reply("no")]);
     let unknown = backend([missing(), refusal(FailureKind::Unknown)], []);
     assert!(replies(group(&unknown, &lines)).iter().all(Response::is_unknown));
 }

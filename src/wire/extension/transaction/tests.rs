@@ -14,6 +14,7 @@ use crate::ring::MemberId;
 use crate::vclock::sorted::Score;
 use crate::vclock::{Actor, Dot, Dots, Generation, Size};
 use crate::wire::extension::tests::{assert_golden, frame, selection};
+use crate::wire::{decode_rounds, encode_rounds};
 use bytes::Bytes;
 
 const BALLOT: Ballot = Ballot { round: 2, actor: Actor(6) };
@@ -206,18 +207,17 @@ fn replies_match_the_golden_file() {
     );
 }
 
-#[test]
-fn consensus_messages_match_the_golden_file() {
+/// Those of protocol 6, and then a proposal and its outcome.
+fn consensus_messages() -> Vec<ConsensusMessage> {
     let (id, partition, ballot, batch, is_voter) = (OperationId(7), 3, BALLOT, batch("e".into()), true);
     let mut votes = Acceptor::NEW;
     votes.accept(ballot, batch.clone());
     let sender = Sender { actor: BALLOT.actor, generation: crate::vclock::Generation(2) };
     let mut ticket = Ticket { sender, number: 1, is_retry: true, closed: Default::default() };
     ticket.closed.insert(0);
-    let mut with_receipts = Batch::default();
-    with_receipts.receipts = "r".into();
+    let with_receipts = Batch { receipts: "r".into(), ..Batch::default() };
     let read_result = |states| ConsensusMessage::ReadResult(ReadResponse { partition, id, is_voter, states });
-    let samples = [
+    vec![
         ConsensusMessage::Forward { id, transaction: Transaction::new([KeyOperation::new("k")]) },
         ConsensusMessage::Forwarded { id, reply: Ok(outcome()) },
         ConsensusMessage::Declined { id, failure: failure() },
@@ -253,8 +253,29 @@ fn consensus_messages_match_the_golden_file() {
         ConsensusMessage::Accept { partition, ballot, batch: with_receipts },
         ConsensusMessage::Propose(Proposal { id, transaction: all_writes(), ticket: Some(ticket), lock: Some(LockNeed::Order) }),
         ConsensusMessage::Forwarded { id, reply: Ok(all_outcomes()) },
-    ];
-    assert_golden(ExtensionKind::Consensus, &samples, encode_consensus, decode_consensus);
+    ]
+}
+
+#[test]
+fn consensus_messages_match_the_golden_file() {
+    let samples = consensus_messages();
+    assert_golden(ExtensionKind::Consensus, &samples[..samples.len() - 2], encode_consensus, decode_consensus);
+}
+
+#[test]
+fn rounds_match_the_golden_file() {
+    let samples = Vec::from_iter(consensus_messages().into_iter().map(ConsensusMessage::into_current));
+    let frames = Vec::from_iter(samples.chunks(2).map(<[_]>::to_vec));
+    let encode = |messages: &Vec<_>, out: &mut BytesMut| encode_rounds(messages, out).map(drop);
+    assert_golden(ExtensionKind::Rounds, &frames, encode, |frame| Ok(decode_rounds(frame).unwrap()));
+}
+
+#[test]
+fn a_large_message_ends_its_frame_of_rounds() {
+    let accept = |bytes| ConsensusMessage::Accept { partition: 0, ballot: BALLOT, batch: batch(vec![255; bytes].into()) };
+    let messages = [accept(1), accept(ROUND_BYTES_MAX), accept(ROUND_BYTES_MAX)];
+    let encoded = frame(|out| encode_rounds(&messages, out).map(|count| assert_eq!(count, 2)));
+    assert!(decode_rounds(&encoded).unwrap() == messages[..2]);
 }
 
 #[test]

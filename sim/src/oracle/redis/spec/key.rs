@@ -60,7 +60,7 @@ impl Key {
         if self.members.is_empty() || self.expiry_ms.is_some_and(|expiry_ms| expiry_ms <= EPOCH_MS) {
             *self = Key::default();
         }
-        reply.unwrap_or_else(|code| Response::verbatim_error(code))
+        reply.unwrap_or_else(Response::verbatim_error)
     }
 
     fn require(&self, key_type: KeyType) -> Reply<()> {
