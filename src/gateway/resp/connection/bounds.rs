@@ -1,0 +1,120 @@
+//! The bounds on a connection's memory and time: when it may read, start a command or buffer a reply, and when it times out.
+
+use super::Connection;
+use crate::gateway::resp::script_host::Output;
+use crate::gateway::resp::subscriptions::MESSAGE_BUFFER_BYTES_MAX;
+use crate::limits;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Polling interval while waiting for the shared buffer budget.
+const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// A timeout that closes the connection.
+struct Timer {
+    /// `None` while it is not running.
+    since: Option<Instant>,
+    timeout_ms: u64,
+    /// Logged when it expires.
+    reason: &'static str,
+}
+
+impl Connection {
+    /// True if one more command may begin, or be rejected.
+    pub(super) fn has_capacity(&self) -> bool {
+        let projected = self.queue.projected_bytes() + self.streamed.bytes() + self.out.len();
+        // While the budget is exceeded, only small commands and replies overlap.
+        let has_memory = projected < limits::PARTIAL_FRAME_BYTES_EXEMPT
+            || (projected < limits::RESP_IN_FLIGHT_BYTES_MAX && self.shared.buffered_bytes() <= self.shared.budget);
+        let window = limits::RESP_IN_FLIGHT_MAX * self.session.local_client().window_factor();
+        let fits = self.queue.weight() < window && (self.queue.is_empty() || has_memory) && self.can_buffer_response();
+        !self.closing && (fits || self.rejected.is_some())
+    }
+
+    /// True if the budget allows reading the next command. Commands already received run regardless, or no memory would be freed.
+    pub(super) fn may_read(&self) -> bool {
+        let id = self.session.info.id;
+        // Rejected commands add nothing to the pending replies. A MULTI block is freed only by further input.
+        let buffered_bytes =
+            if self.rejected.is_some() { self.input.len() } else { self.buffered_bytes - self.session.commands.multi.bytes() };
+        if self.shared.buffered_bytes() <= self.shared.budget || buffered_bytes <= limits::PARTIAL_FRAME_BYTES_EXEMPT {
+            self.shared.release_overdraft(id);
+            return true;
+        }
+        buffered_bytes == self.input.len() && self.shared.claim_overdraft(id)
+    }
+
+    /// True while the output buffer can take another response.
+    ///
+    /// A blocked pipeline must be buffered as commands or as replies, and either may be far smaller. Letting the replies grow with
+    /// the backlog takes at most twice the smaller size.
+    pub(super) fn can_buffer_response(&self) -> bool {
+        let pause_bytes = if self.streamed.is_active() { limits::STREAM_PIECE_BYTES } else { limits::CLIENT_PAUSE_BYTES };
+        self.out.len() < pause_bytes || (self.out.len() < self.input.backlog_len() && self.shared.has_spare_budget())
+    }
+
+    /// True if published messages may join the replies. Otherwise they wait in the mailbox, where their limit applies.
+    pub(super) fn takes_messages(&self) -> bool {
+        let is_open = !self.session.subscriptions.is_empty() && !self.closing && self.rejected.is_none();
+        is_open && self.out.len() < self.session.subscriptions.portion_bytes() && self.has_capacity()
+    }
+
+    pub(super) fn output(&self) -> Output {
+        if self.streamed.is_active() || !self.can_buffer_response() {
+            Output::Blocked
+        } else if self.out.len() > limits::RESP_IN_FLIGHT_BYTES_MAX / limits::RESP_IN_FLIGHT_MAX {
+            Output::Sending
+        } else {
+            Output::Drained
+        }
+    }
+
+    /// Updates this connection's charge against the shared buffer budget.
+    pub(super) fn update_budget(&mut self) {
+        let now = self.input.len()
+            + self.queue.bytes()
+            + self.streamed.bytes()
+            + self.out.owned_len()
+            + self.session.commands.multi.bytes();
+        self.shared.update_buffered(self.buffered_bytes, now);
+        self.buffered_bytes = now;
+    }
+
+    /// The time of the next timeout, lease renewal or memory budget poll.
+    pub(super) fn deadline(&self, lacks_memory: bool) -> Option<Instant> {
+        let deadlines = self.timers().into_iter().filter_map(|timer| Some(timer.since? + Duration::from_millis(timer.timeout_ms)));
+        deadlines.chain(self.renew_at).chain(lacks_memory.then(|| Instant::now() + MEMORY_POLL_INTERVAL)).min()
+    }
+
+    /// The close reason, if a timeout has expired.
+    pub(super) fn timeout_reason(&self) -> Option<&'static str> {
+        self.timers().into_iter().find_map(|timer| has_expired(timer.since, timer.timeout_ms).then_some(timer.reason))
+    }
+
+    fn timers(&self) -> [Timer; 3] {
+        let blocked_since = if self.may_stall() { None } else { self.blocked_since };
+        [
+            Timer { since: self.partial_since, timeout_ms: limits::FRAME_DEADLINE_MS, reason: "timed out reading a command" },
+            Timer {
+                since: blocked_since,
+                timeout_ms: limits::DRAIN_DEADLINE_MS,
+                reason: "the client is not reading its responses",
+            },
+            Timer {
+                since: self.session.unauthenticated_since(),
+                timeout_ms: limits::RESP_AUTH_DEADLINE_MS,
+                reason: "the client did not authenticate in time",
+            },
+        ]
+    }
+
+    /// True for a subscriber that holds no more than its messages need. It may pause for as long as its backlog fits the mailbox.
+    fn may_stall(&self) -> bool {
+        let is_open = !self.session.subscriptions.is_empty() && !self.closing && !self.streamed.is_active();
+        is_open && self.buffered_bytes <= MESSAGE_BUFFER_BYTES_MAX
+    }
+}
+
+pub(super) fn has_expired(since: Option<Instant>, ms: u64) -> bool {
+    since.is_some_and(|since| since.elapsed() >= Duration::from_millis(ms))
+}

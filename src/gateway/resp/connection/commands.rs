@@ -1,0 +1,100 @@
+//! Parses a connection's buffered input, and starts its commands.
+
+use super::Connection;
+use crate::gateway::resp::framing::{Bounds, Frame};
+use crate::gateway::resp::frontend::add;
+use crate::limits;
+use crate::ops::redis::{self, Args, Connection as _, Response, Step};
+use tokio::time::Instant;
+
+impl Connection {
+    /// Dispatches buffered commands while there is capacity. Returns true if more input is needed or the connection is closing.
+    pub(super) fn dispatch_buffered(&mut self) -> bool {
+        let mut dispatched = 0;
+        let needs_input = self.dispatch_frames(&mut dispatched);
+        self.unanswered.end_batch();
+        if dispatched > 0 {
+            add(&self.shared.stats.commands, dispatched as u64);
+            self.session.record_activity();
+            self.shared.release_overdraft(self.session.info.id);
+        }
+        needs_input
+    }
+
+    fn dispatch_frames(&mut self, dispatched: &mut usize) -> bool {
+        while !self.closing {
+            if !self.has_capacity() || *dispatched > limits::RESP_IN_FLIGHT_MAX {
+                return false;
+            }
+
+            let bounds = if self.session.is_authenticated() { Bounds::CLIENT } else { Bounds::UNAUTHENTICATED };
+            match self.input.next_frame(bounds) {
+                Ok(Some(frame)) => {
+                    *dispatched += 1;
+                    self.partial_since = None;
+                    self.dispatch(frame);
+                }
+                // After its last command the client may still want its replies.
+                Ok(None) if self.input.at_eof() => self.closing = true,
+                Ok(None) => {
+                    let is_partial = self.input.len() > 0 || self.input.is_discarding();
+                    self.partial_since = is_partial.then(|| self.partial_since.unwrap_or_else(Instant::now));
+                    return true;
+                }
+                // A queued reply would overtake those of the rejected commands.
+                Err(_) if self.rejected.is_some() => self.closing = true,
+                Err(error) => {
+                    self.queue_notice(Response::error(format!("Protocol error: {error}")));
+                    self.closing = true;
+                }
+            }
+        }
+        true
+    }
+
+    fn dispatch(&mut self, frame: Frame) {
+        match (frame, &mut self.rejected) {
+            (Frame::Command(args, _), _) if is_http(&args) => {
+                self.shared.warn_of_http(&self.session.info.address);
+                self.closing = true;
+            }
+            (frame, Some(rejected)) => {
+                *rejected += 1;
+                // The session must still see where a transaction starts and ends.
+                self.session.commands.multi.skip(if let Frame::Command(args, _) = &frame { &args[0] } else { b"" });
+            }
+            (Frame::Oversized(limit), None) => {
+                self.session.commands.multi.abort();
+                self.queue_notice(Response::error(format!("{limit}")))
+            }
+            (Frame::Command(args, bytes), None) => self.start(args, bytes),
+        }
+    }
+
+    #[inline]
+    fn start(&mut self, args: Args, bytes: usize) {
+        let step = redis::dispatch(&mut self.session, args);
+
+        let mut name = self.session.commands.last_command();
+        if let Some(rejected) = name.take_if(|_| matches!(step, Step::Response(Response::Error(_)))) {
+            self.shared.command_stats.count_rejected(rejected);
+        }
+        self.unanswered.push(name);
+
+        match step {
+            Step::Response(response) => self.queue.push_response(response, self.session.protocol),
+            Step::Async(future, access) => self.queue.push(future, access, self.session.protocol, bytes),
+            Step::Plain(command, runner) => self.queue.push_plain(command, runner, self.session.protocol, bytes),
+            Step::Block(future, access, held) => self.queue.push(future, access, self.session.protocol, bytes + held),
+            Step::Close(response) => {
+                self.queue.push_response(response, self.session.protocol);
+                self.closing = true;
+            }
+        }
+    }
+}
+
+/// True for a line of an HTTP request. A web page can make a browser send one here, with commands in its body.
+fn is_http(args: &Args) -> bool {
+    args[0].eq_ignore_ascii_case(b"POST") || args[0].get(..5).is_some_and(|start| start.eq_ignore_ascii_case(b"Host:"))
+}

@@ -1,0 +1,136 @@
+//! Encodes a connection's replies and published messages in order, and writes them.
+
+use super::Connection;
+use crate::gateway::resp::encoding::Protocol;
+use crate::gateway::resp::frontend::add;
+use crate::gateway::resp::script_host::Output;
+use crate::gateway::resp::streamed::StreamedReply;
+use crate::ops::redis::Response;
+use crate::server::limit_unsent;
+use futures_util::FutureExt;
+use std::collections::BTreeSet;
+use std::io::{ErrorKind, Result};
+use tokio::time::Instant;
+
+/// The reply to each command of a pipeline that did not fit the buffer budget.
+const REJECTED: &str = "not executed: the pipeline exceeds this peer's client buffers; send smaller pipelines or raise --memory";
+
+impl Connection {
+    pub(super) fn queue_messages(&mut self) {
+        if self.takes_messages()
+            && let Some(messages) = self.session.subscriptions.take_messages(self.session.local_client())
+        {
+            self.queue_notice(messages);
+        }
+    }
+
+    /// Queues a response that belongs to no command.
+    pub(super) fn queue_notice(&mut self, response: Response) {
+        self.unanswered.push(None);
+        self.queue.push_response(response, self.session.protocol);
+    }
+
+    /// Encodes ready responses into the output buffer, in command order.
+    pub(super) fn encode_responses(&mut self) {
+        while !self.streamed.is_active()
+            && self.can_buffer_response()
+            && let Some((response, protocol)) = self.next_response()
+        {
+            // Sentinel clients take a closed connection to the next peer, but would pass this error on to the application.
+            if response.is_unavailable() && self.is_peer_stopping() {
+                self.abandon_reply("the peer is stopping");
+                return;
+            }
+
+            self.watch.on_progress();
+            self.scripts.on_reply();
+            self.session.large_reads.on_reply();
+            let is_error = matches!(response, Response::Error(_));
+            self.unanswered.on_reply(is_error, &self.shared.command_stats);
+            if is_error {
+                add(&self.shared.stats.errors, 1);
+            }
+            if self.is_reset {
+                continue;
+            }
+
+            if response.has_object() || self.session.large_reads.is_sending_overdraft() {
+                limit_unsent(self.socket.tcp());
+            }
+            if response.has_object() {
+                self.streamed = StreamedReply::start(response, protocol, &mut self.out);
+            } else {
+                response.write_chunked(protocol, &mut self.out);
+            }
+            // The client may be blocked in a write until its earlier commands have run.
+            self.blocked_since = None;
+        }
+    }
+
+    /// The next reply in command order, if it is ready.
+    fn next_response(&mut self) -> Option<(Response, Protocol)> {
+        match &mut self.rejected {
+            Some(count @ 1..) if self.queue.is_empty() => {
+                *count -= 1;
+                Some((Response::error(REJECTED), self.session.protocol))
+            }
+            _ => self.queue.take(),
+        }
+    }
+
+    fn is_peer_stopping(&self) -> bool {
+        tokio::task::unconstrained(self.session.local_client().stopping()).now_or_never().is_some()
+    }
+
+    /// Writes buffered output until the socket would block.
+    pub(super) fn write(&mut self) -> Result<()> {
+        while !self.out.is_empty() {
+            match self.socket.writer.try_write(self.out.front()) {
+                Ok(written) => {
+                    self.out.consume(written);
+                    self.blocked_since = None;
+                }
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                    self.blocked_since.get_or_insert_with(Instant::now);
+                    return Ok(());
+                }
+                Err(error) => self.on_socket_error(error)?,
+            }
+        }
+        self.session.large_reads.on_drained();
+
+        // One burst of messages would otherwise leave a large buffer in every subscriber's connection.
+        if !self.session.subscriptions.is_empty() {
+            self.out.shrink();
+        }
+        Ok(())
+    }
+
+    /// Keeps the objects of waiting replies. After GETDEL, nothing else refers to them.
+    pub(super) fn renew_leases(&mut self) {
+        if !self.queue.has_objects() && !self.streamed.is_active() {
+            self.renew_at = None;
+            return;
+        }
+
+        let objects = self.session.local_client().objects();
+        let now = Instant::now();
+        if self.renew_at.take_if(|due| *due <= now).is_some() {
+            let ids: BTreeSet<_> = self.queue.responses().chain(self.streamed.waiting()).flat_map(Response::objects).collect();
+            for id in ids {
+                objects.renew(id);
+            }
+        }
+        self.renew_at.get_or_insert(now + objects.renewal_interval());
+    }
+
+    /// Closes once the output is sent. RESP has no other way to report an error in a bulk string, or to move a client.
+    pub(super) fn abandon_reply(&mut self, reason: &str) {
+        tracing::debug!(address = %self.session.info.address, reason, "truncated a Redis reply");
+        self.queue.abandon();
+        self.scripts.set_output(Output::Closed);
+        self.streamed = StreamedReply::default();
+        self.rejected = None;
+        self.closing = true;
+    }
+}
