@@ -17,7 +17,7 @@ pub use crate::message::operation::{Operation, OperationError, Outcome};
 pub use crate::message::plain::{PlainReply, PlainRequest};
 pub use crate::message::transaction_request::TransactionRequest;
 pub use crate::message::update::{KeyUpdate, Locking, UpdateCall, UpdateReply};
-pub use crate::message::values::{BriefReply, ValueAnswer, ValueMessage, ValueQuery};
+pub use crate::message::values::{BriefReply, QueryResult, ValueAnswer, ValueMessage, ValueQuery};
 pub use crate::ops::patch::{Patch, PatchError};
 pub use crate::ops::{
     Backend, Change, Guard, Lookup, Page, Read, Runtime, Scan, ScanError, Swap, Verdict, Write, WriteOptions, Written, redis,

@@ -374,6 +374,10 @@ rules! {
     ValueHashesUnread("value_hashes_unread", "peer", Gate),
     /// A batch of reads is served from the local replica although the other owners have a different hash.
     OwnValueHashUnread("own_value_hash_unread", "peer", Gate),
+    /// An owner answers a batch of reads with a state that it has not synced.
+    UnsyncedAnswerSent("unsynced_answer_sent", "peer", Gate),
+    /// A batch of reads is served from a copy of the local replica that is not synced.
+    UnsyncedCopyServed("unsynced_copy_served", "peer", Gate),
     /// Attributes are written while a member may run an older release.
     AttributesUngated("attributes_ungated", "peer", Gate),
     /// Every member counts as equally near.

@@ -10,6 +10,8 @@ use bytes::Bytes;
 
 /// The first protocol version with [`ValueMessage`].
 pub(crate) const PROTOCOL_VALUES: u16 = 5;
+/// The first protocol version with [`QueryResult::Omitted`].
+pub(crate) const PROTOCOL_LATER_ANSWERS: u16 = 7;
 
 /// A reply without the versions and expiry, for a caller that needs at most the value.
 #[derive(Clone, PartialEq, Debug)]
@@ -34,8 +36,19 @@ pub enum BriefReply {
 pub enum ValueMessage {
     /// To an owner.
     Queries(OperationId, Vec<ValueQuery>),
-    /// One for each query, in order. `None` if the owner cannot answer it at once.
-    Answers(OperationId, Vec<Option<ValueAnswer>>),
+    /// One for each query, in order. The answers that wait for the owner's disk have a message of their own.
+    Answers(OperationId, Vec<QueryResult>),
+}
+
+/// What a message says about one query.
+#[derive(Clone, PartialEq, Debug)]
+pub enum QueryResult {
+    /// The owner's state when the query arrived.
+    Answered(ValueAnswer),
+    /// The owner cannot answer without a disk read, or is incomplete.
+    Declined,
+    /// The result is in the other message.
+    Omitted,
 }
 
 /// A question about an owner's replica.

@@ -300,7 +300,8 @@ impl Peer {
         }
 
         self.requests.draw_batch_salt();
-        self.requests.send_read_round(&mut self.env.cx(now, outbox));
+        self.requests.finish_synced_reads(&mut self.env.cx(now, outbox), &mut self.replica);
+        self.requests.send_read_round(&mut self.env.cx(now, outbox), &mut self.replica);
         self.flush_messages(now, outbox);
 
         while self.transactions.is_due(now) || self.requests.has_diverted() {

@@ -239,6 +239,43 @@ pub(super) fn reads_beside_a_stale_owner(seed: u64, print_trace: bool) -> Vec<Vi
     finish(world)
 }
 
+/// A SET reaches two owners, and each in turn has a slow disk. Until that has synced, a GET must not return the value: a power cut
+/// would leave it on one owner, which the next read could miss.
+pub(super) fn read_of_an_unsynced_write(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start(Plan { redis: Some(RedisPlan::default()), ..transactions::plan(seed, 3) }, print_trace);
+    let owners @ [reader, other, _] = owners(&world, PLAIN);
+    cut_off(&mut world, owners);
+    wait(&mut world, FAILOVER);
+
+    for (slow, value) in [(other, "1"), (reader, "2")] {
+        world.nodes[slow].disk_delay = MOMENT;
+        begin(&mut world, PLAIN, reader, &format!("SET $ {value}"));
+        wait(&mut world, NO_WAIT);
+        let read = begin(&mut world, PLAIN, reader, "GET $");
+        wait(&mut world, NO_WAIT);
+
+        let is_early = read.is_resolved() && world.join(read) == Some(Response::Bulk(value.into()));
+        expect(&mut world, "durability", !is_early, "a GET returned a value that only one owner had synced");
+        world.nodes[slow].disk_delay = 0;
+        wait(&mut world, 2 * SECOND);
+    }
+    finish(world)
+}
+
+/// The disk of the client's peer stalls, and the other owners acknowledge a SET. A GET must not wait for that disk.
+pub(super) fn read_beside_a_stalled_disk(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start(plan(seed, false), print_trace);
+    let [reader, ..] = owners(&world, PLAIN);
+    world.nodes[reader].disk_delay = 3 * SECOND;
+    race(&mut world, PLAIN, &[(reader, "SET $ 1")]);
+
+    let read = begin(&mut world, PLAIN, reader, "GET $");
+    wait(&mut world, SECOND);
+    expect(&mut world, "liveness", read.is_resolved(), "a GET waits for the stalled disk of its peer");
+    world.nodes[reader].disk_delay = 0;
+    finish(world)
+}
+
 /// Each block runs at an owner that has missed the last write. On the old value, the first would write nothing.
 pub(super) fn blocks_at_a_stale_owner(seed: u64, print_trace: bool) -> Vec<Violation> {
     let mut world = start(plan(seed, true), print_trace);

@@ -99,6 +99,13 @@ pub(super) struct Resolver<T> {
     value: Rc<Cell<Option<T>>>,
 }
 
+impl<T> Promise<T> {
+    /// True once its value has been provided, or never will be.
+    pub(crate) fn is_resolved(&self) -> bool {
+        Rc::strong_count(&self.0) == 1
+    }
+}
+
 impl<T> Future for Promise<T> {
     type Output = T;
 
@@ -303,7 +310,7 @@ impl World {
 
     /// Runs until a task ends. `None` if it died, or after a violation.
     pub(crate) fn join<T>(&mut self, result: Promise<T>) -> Option<T> {
-        self.wait_until("a task ends", |_| Rc::strong_count(&result.0) == 1);
+        self.wait_until("a task ends", |_| result.is_resolved());
         result.0.take()
     }
 

@@ -19,7 +19,7 @@ use crate::coordinator::update::Answer;
 use crate::limits::INPUTS_PER_BATCH_MAX;
 use crate::message::forwarding::ForwardMessage;
 use crate::message::lock::LockId;
-use crate::message::values::BriefReply;
+use crate::message::values::{BriefReply, ValueMessage};
 use crate::message::{Lsn, Message, OperationId, PROTOCOL_PARTIAL_READS, PlainRequest, Recipients};
 use crate::ring::MemberId;
 use acks::PendingAck;
@@ -55,6 +55,8 @@ pub(super) struct Outgoing {
     /// Write acks to send at the end of this batch.
     acks: Vec<PendingAck>,
     messages: Effects,
+    /// The queries of batched reads. They follow the writes of their batch, so that both replicas describe the same state.
+    queries: VecDeque<(MemberId, ValueMessage)>,
     /// Forwarded requests and drain notices. They follow the lock messages and the read repairs of their batch.
     forwards: Vec<(MemberId, Box<ForwardMessage>)>,
     /// Consensus messages by their sorted recipients. Those of all partitions leave together.
@@ -74,6 +76,11 @@ impl Outgoing {
     #[inline]
     pub fn forward(&mut self, to: MemberId, message: ForwardMessage) {
         self.forwards.push((to, Box::new(message)));
+    }
+
+    /// Queues the queries of a batched read until [`Outgoing::flush`].
+    pub fn send_queries(&mut self, to: MemberId, queries: ValueMessage) {
+        self.queries.push_back((to, queries));
     }
 
     /// Releases the lock of a forwarded request, if it has one, once the WAL is durable up to `after`.
@@ -111,6 +118,9 @@ impl Outgoing {
         self.flush_consensus(outbox);
         if !self.messages.sends.is_empty() {
             self.flush_sends(cluster, latency, now_ms, outbox);
+        }
+        while let Some((to, queries)) = self.queries.pop_front() {
+            outbox.push(Effect::send(to, PeerMessage::Values(queries), Lsn(0)));
         }
         if !self.forwards.is_empty() {
             self.flush_forwards(cluster, latency, now_ms, outbox);

@@ -117,12 +117,25 @@ impl Replica {
     /// Like [`Replica::digest`], with a prefetched lookup.
     #[inline]
     pub fn digest_at(&mut self, cluster: &Cluster, partition: PartitionId, key: &Bytes, lookup: LookupHint) -> Option<u64> {
+        let (hash, after) = self.latest_digest(cluster, partition, key, lookup)?;
+        (after <= self.store().durable()).then_some(hash)
+    }
+
+    /// Like [`Replica::digest_at`], also for a state that is not durable yet. Nothing may rely on it before the returned LSN is.
+    #[inline]
+    pub fn latest_digest(
+        &mut self,
+        cluster: &Cluster,
+        partition: PartitionId,
+        key: &Bytes,
+        lookup: LookupHint,
+    ) -> Option<(u64, Lsn)> {
         if !self.can_read_locally(cluster, partition, key) || !self.counts_as_complete(partition) {
             return None;
         }
 
         let (hash, lsn) = self.store.key_digest(partition, key, lookup);
-        (self.read_barrier(lsn) <= self.store().durable()).then_some(hash)
+        Some((hash, self.read_barrier(lsn)))
     }
 
     /// Responds with a page of this replica's keys in the requested partitions.

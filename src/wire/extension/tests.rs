@@ -11,7 +11,7 @@ use crate::message::folders::FolderAsk;
 use crate::message::heartbeat::{Faults, Stage, StageReport};
 use crate::message::key_group::Retirements;
 use crate::message::lock::{Acquire, Delegation, Grant, LockId, LockMessage, LockMode, LockName};
-use crate::message::values::{ValueAnswer, ValueMessage, ValueQuery};
+use crate::message::values::{QueryResult, ValueAnswer, ValueMessage, ValueQuery};
 use crate::message::{Fetch, FetchMode, ObjectId, OperationId, PartialFetch, ScanAsk};
 use crate::ring::PartitionId;
 use crate::ring::{Change, ClusterId, Founder, MemberId};
@@ -182,8 +182,9 @@ fn a_lock_message_matches_the_golden_file() {
 #[test]
 fn value_queries_and_answers_match_the_golden_file() {
     let queries = vec![ValueQuery::Partition(PartitionId(3)), ValueQuery::Digest("k".into()), ValueQuery::Entry("k".into())];
-    let answers = vec![None, Some(ValueAnswer { hash: 5, entry: "e".into() })];
-    let samples = [ValueMessage::Queries(OperationId(7), queries), ValueMessage::Answers(OperationId(7), answers)];
+    let answered = QueryResult::Answered(ValueAnswer { hash: 5, entry: "e".into() });
+    let answers = |first| ValueMessage::Answers(OperationId(7), vec![first, answered.clone()]);
+    let samples = [ValueMessage::Queries(OperationId(7), queries), answers(QueryResult::Declined), answers(QueryResult::Omitted)];
     assert_golden(ExtensionKind::Values, &samples, encode_values, decode_values);
 }
 

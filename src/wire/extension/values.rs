@@ -3,7 +3,7 @@
 use super::{ExtensionError, ExtensionKind};
 use crate::limits::{INPUTS_PER_BATCH_MAX, VALUE_QUERIES_MAX};
 use crate::message::OperationId;
-use crate::message::values::{ValueAnswer, ValueMessage, ValueQuery};
+use crate::message::values::{QueryResult, ValueAnswer, ValueMessage, ValueQuery};
 use crate::ring::PartitionId;
 use crate::wire::frame::write_numbered_frame;
 use crate::wire::{Frame, WireError, positional, printable};
@@ -12,8 +12,9 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 const PARTITION: u8 = 0;
 const DIGEST: u8 = 1;
 const ENTRY: u8 = 2;
-const NO_ANSWER: u8 = 0;
-const ANSWER: u8 = 1;
+const DECLINED: u8 = 0;
+const ANSWERED: u8 = 1;
+const OMITTED: u8 = 2;
 /// A tag, a hash and a length.
 const ANSWER_BYTES: usize = 13;
 /// The entries of a larger frame are copied, since one that waits for a slow client would keep all of it in memory.
@@ -48,18 +49,20 @@ fn encode_queries(queries: &[ValueQuery]) -> Vec<u8> {
     payload
 }
 
-fn encode_answers(answers: &[Option<ValueAnswer>]) -> Vec<u8> {
-    let entry_bytes: usize = answers.iter().flatten().map(|answer| answer.entry.len()).sum();
-    let mut payload = Vec::with_capacity(ANSWER_BYTES * answers.len() + entry_bytes);
-    for answer in answers {
-        let Some(ValueAnswer { hash, entry }) = answer else {
-            payload.push(NO_ANSWER);
-            continue;
-        };
-        payload.push(ANSWER);
-        payload.put_u64(*hash);
-        payload.put_u32(entry.len() as u32);
-        payload.extend_from_slice(entry);
+fn encode_answers(results: &[QueryResult]) -> Vec<u8> {
+    let entry_bytes = |result: &QueryResult| if let QueryResult::Answered(answer) = result { answer.entry.len() } else { 0 };
+    let mut payload = Vec::with_capacity(ANSWER_BYTES * results.len() + results.iter().map(entry_bytes).sum::<usize>());
+    for result in results {
+        match result {
+            QueryResult::Declined => payload.push(DECLINED),
+            QueryResult::Omitted => payload.push(OMITTED),
+            QueryResult::Answered(ValueAnswer { hash, entry }) => {
+                payload.push(ANSWERED);
+                payload.put_u64(*hash);
+                payload.put_u32(entry.len() as u32);
+                payload.extend_from_slice(entry);
+            }
+        }
     }
     payload
 }
@@ -107,14 +110,16 @@ fn take_query(payload: &mut Bytes) -> Option<ValueQuery> {
 }
 
 #[inline]
-fn take_answer(payload: &mut Bytes, is_shared: bool) -> Option<Option<ValueAnswer>> {
+fn take_answer(payload: &mut Bytes, is_shared: bool) -> Option<QueryResult> {
     match payload.try_get_u8().ok()? {
-        NO_ANSWER => Some(None),
-        ANSWER => {
+        DECLINED => Some(QueryResult::Declined),
+        OMITTED => Some(QueryResult::Omitted),
+        ANSWERED => {
             let hash = payload.try_get_u64().ok()?;
             let length = payload.try_get_u32().ok()?;
             let entry = take_bytes(payload, length as usize)?;
-            Some(Some(ValueAnswer { hash, entry: if is_shared { entry } else { Bytes::copy_from_slice(&entry) } }))
+            let entry = if is_shared { entry } else { Bytes::copy_from_slice(&entry) };
+            Some(QueryResult::Answered(ValueAnswer { hash, entry }))
         }
         _ => None,
     }

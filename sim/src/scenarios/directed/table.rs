@@ -132,6 +132,12 @@ pub const DIRECTED: &[Directed] = &[
         detects: &[Rule::ValueHashesUnread, Rule::OwnValueHashUnread],
     },
     Directed {
+        name: "a read meets a write that is not synced",
+        run: ordering::read_of_an_unsynced_write,
+        detects: &[Rule::UnsyncedAnswerSent, Rule::UnsyncedCopyServed],
+    },
+    Directed { name: "a read meets a stalled disk at its peer", run: ordering::read_beside_a_stalled_disk, detects: &[] },
+    Directed {
         name: "a script is stopped",
         run: ordering::scripts_race,
         detects: &[Rule::AbortedScriptWrites, Rule::ScriptGuardsTypes],

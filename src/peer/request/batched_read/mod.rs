@@ -4,7 +4,11 @@
 //! hash, which covers any read of any key. A frontend's reads of whole values otherwise compare the hash of the key, and a peer
 //! that is no owner asks one owner for the entry. Forwarding them instead would cost a pipeline 80 messages among nine peers.
 //!
-//! A read continues as a general one (`read`) if the hashes differ, or an owner cannot answer at once or in time.
+//! A key that is being written needs no other path. Its local entry is copied when the query is sent, which follows this peer's
+//! earlier writes on the link, and both sides wait for their disks. No read joins a query that has left, since it must see the
+//! writes that have ended meanwhile.
+//!
+//! A read continues as a general one (`read`) if the hashes differ, or an owner declines or is late.
 
 mod answers;
 mod hashes;
@@ -20,8 +24,8 @@ use super::local_read::reply_from_local;
 use super::operation::{ReadParams, ReplyTo, send_reply};
 use crate::broken::mutant;
 use crate::coordinator::{Merged, Responsiveness, Target as ReadTarget, read_reply};
-use crate::limits::{DIGEST_READ_IDLE_MS, VALUE_QUERIES_MAX};
-use crate::message::values::{BriefReply, PROTOCOL_VALUES, ValueAnswer, ValueMessage};
+use crate::limits::VALUE_QUERIES_MAX;
+use crate::message::values::{BriefReply, PROTOCOL_VALUES, QueryResult, ValueAnswer, ValueMessage};
 use crate::message::{Confirmed, Lsn, OperationId, PlainRead};
 use crate::peer::cluster::health::Criterion;
 use crate::peer::env::Cx;
@@ -32,7 +36,7 @@ use crate::ring::{MemberId, PartitionId};
 use crate::storage::LookupHint;
 use crate::vclock::{Path, live_bytes, unpack};
 use bytes::Bytes;
-use round::{Read, Reader, Round, Source, Target, send};
+use round::{Read, Reader, Round, Source, Target};
 use smallvec::SmallVec;
 use std::collections::VecDeque;
 
@@ -48,8 +52,6 @@ pub(super) struct BatchedReads {
     sent: VecDeque<Round>,
     /// The number of reads in all rounds that have not ended.
     count: usize,
-    /// For each partition, until when no hash of a key is compared after that has failed (monotonic milliseconds).
-    avoided_until_ms: Vec<u64>,
 }
 
 /// Indexes into the targets of the unsent round.
@@ -79,7 +81,7 @@ impl Requests {
             } else if let Some(source) = self.hashes.if_idle(cx, replica, partition).map(Source::LocalByPartition)
                 && let Some(targets) = self.choose_targets(cx, partition, &params.key, source, params.r)
             {
-                self.join_round(cx, &targets, Reader::Admitted(Box::new(params)), partition, source);
+                self.join_round(cx, replica, &targets, Reader::Admitted(Box::new(params)), partition, source);
                 return;
             }
         }
@@ -97,7 +99,7 @@ impl Requests {
                 && let Some(source) = self.source_of_value(cx, replica, partition)
                 && let Some(targets) = self.choose_targets(cx, partition, &key, source, majority(cx, partition))
             {
-                self.join_round(cx, &targets, Reader::Value { to, key }, partition, source);
+                self.join_round(cx, replica, &targets, Reader::Value { to, key }, partition, source);
             } else {
                 self.read_alone(cx, replica, Reader::Value { to, key });
             }
@@ -106,8 +108,7 @@ impl Requests {
 
     #[inline]
     fn source_of_value(&mut self, cx: &Cx<'_>, replica: &Replica, partition: PartitionId) -> Option<Source> {
-        let avoided_until_ms = self.batched_reads.avoided_until_ms.get(usize::from(partition.0));
-        if !cx.cluster.is_fit_to_coordinate() || avoided_until_ms.is_some_and(|until_ms| cx.now.monotonic_ms < *until_ms) {
+        if !cx.cluster.is_fit_to_coordinate() {
             return None;
         }
         if !cx.cluster.is_owner(partition) {
@@ -172,10 +173,18 @@ impl Requests {
     }
 
     #[inline]
-    fn join_round(&mut self, cx: &mut Cx<'_>, targets: &[usize], reader: Reader, partition: PartitionId, source: Source) {
+    fn join_round(
+        &mut self,
+        cx: &mut Cx<'_>,
+        replica: &mut Replica,
+        targets: &[usize],
+        reader: Reader,
+        partition: PartitionId,
+        source: Source,
+    ) {
         let round = &mut self.batched_reads.unsent;
         for index in targets {
-            round.targets[*index].reads.push(round.reads.len() as u32);
+            round.targets[*index].reads.push(Some(round.reads.len() as u32));
         }
         let first_target = targets[0] as u16;
         round.reads.push(Some(Read {
@@ -190,19 +199,20 @@ impl Requests {
         self.batched_reads.count += 1;
         self.resend_budget.deposit();
         if round.reads.len() == VALUE_QUERIES_MAX {
-            self.send_read_round(cx);
+            self.send_read_round(cx, replica);
         }
     }
 
     /// Sends the queries of this batch.
     #[inline]
-    pub fn send_read_round(&mut self, cx: &mut Cx<'_>) {
+    pub fn send_read_round(&mut self, cx: &mut Cx<'_>, replica: &mut Replica) {
         if self.batched_reads.unsent.reads.is_empty() {
             self.batched_reads.unsent.targets.clear();
             return;
         }
 
         let mut round = Round { id: cx.next_operation_id(), ..std::mem::take(&mut self.batched_reads.unsent) };
+        round.copy_local_entries(cx, replica);
         for (index, target) in round.targets.iter().enumerate() {
             // A read that found too few owners may have left one without a query.
             if !target.reads.is_empty() {
@@ -219,19 +229,18 @@ impl Requests {
     /// Handles another peer's queries, or its answers.
     pub fn on_value_message(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, from: MemberId, message: ValueMessage) {
         match message {
-            ValueMessage::Queries(id, queries) => {
-                let answers = self.hashes.answer(cx, replica, &queries);
-                send(cx, from, ValueMessage::Answers(id, answers));
-            }
-            ValueMessage::Answers(id, mut answers) => self.on_answers(cx, replica, from, id, |nth, _| answers.get_mut(nth)?.take()),
+            ValueMessage::Queries(id, queries) => self.hashes.answer(cx, replica, from, id, &queries),
+            ValueMessage::Answers(id, mut results) => self.on_answers(cx, replica, from, id, |nth, _| {
+                results.get_mut(nth).map_or(QueryResult::Declined, |result| std::mem::replace(result, QueryResult::Omitted))
+            }),
         }
     }
 
     /// Handles the short form of answers, which lists the hashes that differ.
     pub fn on_confirmed(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, from: MemberId, confirmed: &Confirmed) {
         self.on_answers(cx, replica, from, confirmed.operation, |nth, read| {
-            let hash = read.partition_hash().filter(|_| !confirmed.others.contains(&(nth as u32)))?;
-            Some(ValueAnswer { hash, entry: Bytes::new() })
+            let hash = read.partition_hash().filter(|_| !confirmed.others.contains(&(nth as u32)));
+            hash.map_or(QueryResult::Declined, |hash| QueryResult::Answered(ValueAnswer { hash, entry: Bytes::new() }))
         });
     }
 
@@ -241,7 +250,7 @@ impl Requests {
         replica: &mut Replica,
         from: MemberId,
         id: OperationId,
-        mut answer_to: impl FnMut(usize, &Read) -> Option<ValueAnswer>,
+        mut result_of: impl FnMut(usize, &Read) -> QueryResult,
     ) {
         let rounds = &mut self.batched_reads.sent;
         let position = rounds.iter().position(|round| round.id == id);
@@ -251,42 +260,82 @@ impl Requests {
         let Some(position) = position else { return };
         let round = &mut rounds[position];
         let Some(target) = round.position_of(from) else { return };
-        let target = round.targets.swap_remove(target);
+        let unanswered = &mut round.targets[target].reads;
 
-        let mut agreed = Vec::with_capacity(target.reads.len());
+        let durable = replica.store().durable();
+        let mut agreed = Vec::with_capacity(unanswered.len());
         let mut failed = Vec::new();
-        for (nth, index) in target.reads.into_iter().enumerate() {
-            let slot = &mut round.reads[index as usize];
+        let mut has_more = false;
+        for (nth, index) in unanswered.iter_mut().enumerate() {
+            let Some(slot) = index.map(|index| &mut round.reads[index as usize]) else { continue };
             let Some(read) = slot else { continue };
-            if !read.accept(answer_to(nth, read)) {
+            let is_equal = match result_of(nth, read) {
+                QueryResult::Answered(answer) => read.accept(answer),
+                QueryResult::Declined => false,
+                QueryResult::Omitted => {
+                    has_more = true;
+                    continue;
+                }
+            };
+
+            *index = None;
+            if !is_equal {
                 failed.extend(slot.take());
-            } else if read.missing_answers == 0 {
+            } else if read.missing_answers == 0 && read.needed_lsn() <= durable {
                 agreed.extend(slot.take());
+            } else if read.missing_answers == 0 {
+                // It stays in the round, whose timer turns to the other owners if this peer's disk has stalled.
+                round.awaited_lsn = round.awaited_lsn.max(Some(read.needed_lsn()));
             }
         }
-        if round.targets.is_empty() {
+
+        if has_more {
+            // An owner whose disk has stalled must become late.
+            cx.latency.on_read_sent(from, cx.now.monotonic_ms);
+        } else {
+            round.targets.swap_remove(target);
+        }
+        if round.has_ended() {
             rounds.remove(position);
         }
+        self.finish_reads(cx, replica, agreed, failed);
+    }
+
+    /// Serves the reads that have waited only for the local disk.
+    #[inline]
+    pub fn finish_synced_reads(&mut self, cx: &mut Cx<'_>, replica: &mut Replica) {
+        let durable = replica.store().durable();
+        let is_synced = |round: &Round| round.awaited_lsn.is_some_and(|lsn| lsn <= durable);
+
+        while let Some(position) = self.batched_reads.sent.iter().position(is_synced) {
+            let round = &mut self.batched_reads.sent[position];
+            round.awaited_lsn = None;
+            let agreed = round.reads.iter_mut().filter_map(|slot| slot.take_if(|read| read.missing_answers == 0)).collect();
+            if round.has_ended() {
+                self.batched_reads.sent.remove(position);
+            }
+            self.finish_reads(cx, replica, agreed, Vec::new());
+        }
+    }
+
+    /// Ends reads that have left their round.
+    #[inline]
+    fn finish_reads(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, agreed: Vec<Read>, mut failed: Vec<Read>) {
         self.batched_reads.count -= agreed.len() + failed.len();
 
-        let local = agreed.iter().filter(|read| read.source != Source::Remote);
+        let local = agreed.iter().filter(|read| read.needs_replica());
         let mut lookups =
             replica.store().prefetch(local.map(|read| Some((read.partition, &read.reader.key()[..], true)))).into_iter();
         for read in agreed {
-            let unserved = match read.source {
-                Source::Remote => finish_remote(cx, read),
-                _ => self.finish_local(cx, replica, read, lookups.next().unwrap_or_default()),
+            let unserved = if read.needs_replica() {
+                self.finish_local(cx, replica, read, lookups.next().unwrap_or_default())
+            } else {
+                finish_from_entry(cx, read)
             };
             failed.extend(unserved);
         }
 
         for read in failed {
-            // The partition's next reads are likely to fail too, since its keys are being written or are on disk.
-            if read.partition_hash().is_none() {
-                let avoided_until_ms = &mut self.batched_reads.avoided_until_ms;
-                avoided_until_ms.resize(cx.cluster.partition_count(), 0);
-                avoided_until_ms[usize::from(read.partition.0)] = cx.now.monotonic_ms + DIGEST_READ_IDLE_MS;
-            }
             self.fall_back(cx, replica, read);
         }
     }
@@ -384,7 +433,7 @@ impl Requests {
 
     /// Abandons the rounds that wait for a member for which `is_lost` holds.
     pub(super) fn abandon_read_rounds(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, is_lost: impl Fn(MemberId) -> bool) {
-        self.send_read_round(cx);
+        self.send_read_round(cx, replica);
 
         let is_affected = |round: &Round| round.targets.iter().any(|target| is_lost(target.member));
         while let Some(position) = self.batched_reads.sent.iter().position(is_affected) {
@@ -415,9 +464,9 @@ fn majority(cx: &Cx<'_>, partition: PartitionId) -> usize {
     cx.cluster.owners_of(partition).len() / 2 + 1
 }
 
-/// Serves a read from the entry that an owner has sent. Returns the read if the entry cannot be decoded.
+/// Serves a read from the entry on which the owners agree. Returns the read if the entry cannot be decoded.
 #[inline]
-fn finish_remote(cx: &mut Cx<'_>, mut read: Read) -> Option<Read> {
+fn finish_from_entry(cx: &mut Cx<'_>, mut read: Read) -> Option<Read> {
     let Reader::Value { to, .. } = read.reader else { return Some(read) };
     let Some(ValueAnswer { hash, entry }) = read.agreed.take() else { return Some(read) };
     let reply = match live_bytes(entry, cx.now.wall_ms) {

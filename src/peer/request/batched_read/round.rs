@@ -5,11 +5,13 @@ use crate::message::values::{ValueAnswer, ValueMessage, ValueQuery};
 use crate::message::{Confirm, Lsn, Message, OperationId};
 use crate::peer::env::Cx;
 use crate::peer::outgoing::Part;
+use crate::peer::replica::Replica;
+use crate::peer::request::large_read::cost_of_value;
 use crate::peer::request::operation::ReadParams;
-use crate::peer::{Effect, PeerMessage};
 use crate::ring::{MemberId, PartitionId};
+use crate::storage::LookupHint;
 use bytes::Bytes;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 #[derive(Default, Debug)]
 pub(super) struct Round {
@@ -18,6 +20,8 @@ pub(super) struct Round {
     pub reads: Vec<Option<Read>>,
     /// The owners that have yet to answer.
     pub targets: Vec<Target>,
+    /// Present while reads on which the owners agree wait for the local disk: the LSN that all of them need.
+    pub awaited_lsn: Option<Lsn>,
     pub sent_ms: u64,
     /// When to check next whether to stop waiting (monotonic milliseconds).
     pub due_ms: u64,
@@ -28,8 +32,8 @@ pub(super) struct Target {
     pub member: MemberId,
     /// False if its protocol has only queries about partitions.
     pub answers_keys: bool,
-    /// The index in the round of each query's read.
-    pub reads: Vec<u32>,
+    /// The index in the round of each query's read, until this owner has answered it.
+    pub reads: Vec<Option<u32>>,
 }
 
 #[derive(Debug)]
@@ -59,6 +63,9 @@ pub(super) enum Source {
     LocalByPartition(u64),
     /// The local replica, if the others have its hash of the key.
     LocalByKey,
+    /// Like `LocalByKey`, but as the key was when the queries were sent, so that later writes do not fail the read. The entry is
+    /// in [`Read::agreed`], and must not be served before this LSN is durable.
+    LocalCopy(Lsn),
     /// One of the owners that are asked.
     Remote,
 }
@@ -72,10 +79,31 @@ impl Round {
         self.targets.iter().position(|target| target.member == member)
     }
 
+    pub fn has_ended(&self) -> bool {
+        self.targets.is_empty() && self.awaited_lsn.is_none()
+    }
+
+    /// Turns the reads that compare a key's hash into [`Source::LocalCopy`] where that is cheap.
+    pub fn copy_local_entries(&mut self, cx: &Cx<'_>, replica: &mut Replica) {
+        let is_by_key = |read: &Read| read.source == Source::LocalByKey;
+        let mut keys = self.reads.iter().flatten().filter(|read| is_by_key(read)).peekable();
+        if keys.peek().is_none() {
+            return;
+        }
+
+        let lookups = replica.store().prefetch(keys.map(|read| Some((read.partition, &read.reader.key()[..], true))));
+        for (read, lookup) in self.reads.iter_mut().flatten().filter(|read| is_by_key(read)).zip(lookups) {
+            if let Some((answer, after)) = read.local_answer(cx, replica, lookup) {
+                read.agreed = Some(answer);
+                read.source = Source::LocalCopy(after);
+            }
+        }
+    }
+
     /// Queries that are all about partitions travel as a [`Confirm`], which every protocol has and whose answer is shorter.
     pub fn send_to(&self, cx: &mut Cx<'_>, index: usize) {
         let target = &self.targets[index];
-        let reads = target.reads.iter().filter_map(|read| self.reads[*read as usize].as_ref());
+        let reads = target.reads.iter().flatten().filter_map(|read| self.reads[*read as usize].as_ref());
 
         let sums = reads.clone().map(|read| Some((read.partition, read.partition_hash()?)));
         if let Some(sums) = sums.collect() {
@@ -88,11 +116,11 @@ impl Round {
             queries.push(match read.source {
                 Source::LocalByPartition(_) => ValueQuery::Partition(read.partition),
                 Source::Remote if usize::from(read.first_target) == index => ValueQuery::Entry(read.reader.key().clone()),
-                Source::LocalByKey | Source::Remote => ValueQuery::Digest(read.reader.key().clone()),
+                Source::LocalByKey | Source::LocalCopy(_) | Source::Remote => ValueQuery::Digest(read.reader.key().clone()),
             });
         }
         cx.latency.on_read_sent(target.member, cx.now.monotonic_ms);
-        send(cx, target.member, ValueMessage::Queries(self.id, queries));
+        cx.outgoing.send_queries(target.member, ValueMessage::Queries(self.id, queries));
     }
 }
 
@@ -101,14 +129,42 @@ impl Read {
         if let Source::LocalByPartition(hash) = self.source { Some(hash) } else { None }
     }
 
-    /// Adds an owner's answer. False if there is none, or if it differs from an earlier one.
+    /// `None` for an entry that is large or only on disk. It is read only once the owners are known to agree.
     #[inline]
-    pub fn accept(&mut self, answer: Option<ValueAnswer>) -> bool {
-        let Some(answer) = answer else { return false };
+    fn local_answer(&self, cx: &Cx<'_>, replica: &mut Replica, lookup: LookupHint) -> Option<(ValueAnswer, Lsn)> {
+        let key = self.reader.key();
+        let (hash, after) = replica.latest_digest(cx.cluster, self.partition, key, lookup)?;
+        if hash == 0 {
+            return Some((ValueAnswer { hash, entry: Bytes::new() }, after));
+        }
+        if cost_of_value(replica, self.partition, key, lookup).is_some() {
+            return None;
+        }
+
+        let (entry, _) = replica.store_mut().read_packed(self.partition, key, lookup)?;
+        Some((ValueAnswer { hash, entry }, after))
+    }
+
+    /// The LSN that must be durable before it is served.
+    #[inline]
+    pub fn needed_lsn(&self) -> Lsn {
+        mutant!(UnsyncedCopyServed, return Lsn(0));
+        if let Source::LocalCopy(after) = self.source { after } else { Lsn(0) }
+    }
+
+    /// True if the value is to be read from the local replica once the owners agree.
+    pub fn needs_replica(&self) -> bool {
+        matches!(self.source, Source::LocalByPartition(_) | Source::LocalByKey)
+    }
+
+    /// Adds an owner's answer. False if it differs from an earlier one.
+    #[inline]
+    pub fn accept(&mut self, answer: ValueAnswer) -> bool {
         self.missing_answers -= 1;
 
         let mut is_equal = self.agreed.as_ref().is_none_or(|agreed| agreed.hash == answer.hash);
-        mutant!(ValueHashesUnread, is_equal = true);
+        mutant!(ValueHashesUnread, is_equal |= self.source == Source::Remote);
+        mutant!(OwnValueHashUnread, is_equal |= self.source != Source::Remote);
         if self.agreed.is_none() || !answer.entry.is_empty() {
             self.agreed = Some(answer);
         }
@@ -123,8 +179,4 @@ impl Reader {
             Reader::Admitted(params) => &params.key,
         }
     }
-}
-
-pub(super) fn send(cx: &mut Cx<'_>, to: MemberId, message: ValueMessage) {
-    cx.outbox.push(Effect::Send { to: smallvec![to], message: PeerMessage::Values(message), after: Lsn(0) });
 }

@@ -5,8 +5,8 @@ use crate::limits::{DIGEST_READ_IDLE_MS, VALUE_ANSWER_BYTES_MAX};
 use crate::membership::PROTOCOL;
 use crate::message::operation::{Operation, Outcome};
 use crate::message::update::{KeyUpdate, UpdateCall, UpdateReply};
-use crate::message::values::{BriefReply, PROTOCOL_VALUES, ValueMessage, ValueQuery};
-use crate::message::{Expiry, PlainReply};
+use crate::message::values::{BriefReply, PROTOCOL_LATER_ANSWERS, PROTOCOL_VALUES, QueryResult, ValueMessage, ValueQuery};
+use crate::message::{Expiry, OperationId, PlainReply};
 use bytes::Bytes;
 
 fn cluster(peers: usize, protocol: u16) -> TestCluster {
@@ -89,6 +89,48 @@ fn owner_compares_keys_until_their_partition_is_idle() {
         assert_eq!(cluster.network.iter().any(|(.., message)| matches!(message, Message::Confirm(_))), is_idle);
         assert_eq!(finish(&mut cluster, id), values(&keys));
         cluster.now.monotonic_ms += DIGEST_READ_IDLE_MS;
+    }
+}
+
+#[test]
+fn read_is_not_failed_by_a_write_that_follows_its_query() {
+    let (mut cluster, keys) = (cluster(3, PROTOCOL), keys(1));
+    write(&mut cluster, 0, &keys);
+    let id = begin(&mut cluster, 0, Call::Reads(keys.clone()));
+    cluster.step(0, requested(Origin { client: 1, request: 99 }, put("key 0", "0", &NONE)));
+
+    cluster.sent_log = Some(Vec::new());
+    assert_eq!(finish(&mut cluster, id), values(&keys));
+    assert!(!cluster.take_sent().iter().any(|(_, message)| matches!(message, Message::Fetch(_))));
+}
+
+#[test]
+fn answers_that_wait_for_the_disk_hold_up_no_others() {
+    for (protocol, first) in [(PROTOCOL, QueryResult::Omitted), (PROTOCOL_LATER_ANSWERS - 1, QueryResult::Declined)] {
+        let (mut cluster, keys) = (cluster(3, protocol), keys(2));
+        write(&mut cluster, 0, &keys);
+        let (now, asker) = (cluster.now, cluster.peer(0).identity());
+        let queries = ValueMessage::Queries(OperationId(1), keys.iter().cloned().map(ValueQuery::Digest).collect());
+
+        let mut outbox = Vec::new();
+        let owner = cluster.peer_mut(1);
+        step(owner, now, requested(Origin { client: 1, request: 99 }, put("key 0", "0", &NONE)), &mut outbox);
+        step(
+            owner,
+            now,
+            Event::Message { from: asker.member, generation: asker.start, message: PeerMessage::Values(queries) },
+            &mut outbox,
+        );
+
+        let answers = Vec::from_iter(outbox.iter().filter_map(|effect| match effect {
+            Effect::Send { message: PeerMessage::Values(ValueMessage::Answers(_, results)), after, .. } => {
+                Some((&results[..], *after > owner.durable_lsn()))
+            }
+            _ => None,
+        }));
+        assert!(matches!(answers[0], ([result, QueryResult::Answered(_)], false) if *result == first), "{answers:?}");
+        let waits = matches!(answers[1..], [([QueryResult::Answered(_), QueryResult::Omitted], true)]);
+        assert_eq!(waits, protocol == PROTOCOL, "{answers:?}");
     }
 }
 
