@@ -18,6 +18,7 @@ pub use crate::message::plain::{PlainReply, PlainRequest};
 pub use crate::message::transaction_request::TransactionRequest;
 pub use crate::message::update::{KeyUpdate, Locking, UpdateCall, UpdateReply};
 pub use crate::message::values::{BriefReply, QueryResult, ValueAnswer, ValueMessage, ValueQuery};
+pub use crate::message::writes::{MergeResult, ReplicatedWrite};
 pub use crate::ops::patch::{Patch, PatchError};
 pub use crate::ops::{
     Backend, Change, Guard, Lookup, Page, Read, Runtime, Scan, ScanError, Swap, Verdict, Write, WriteOptions, Written, redis,
@@ -29,6 +30,7 @@ pub use crate::server::run::DRAIN_TIMEOUT;
 pub use crate::vclock::sorted::{RankQuery, Score, escape_scores, unescape_scores};
 pub use crate::wire::extension::forwarding::{decode_forwarding, encode_forwarding};
 pub use crate::wire::extension::rounds::{decode_rounds, encode_rounds};
+pub use crate::wire::extension::writes::{decode_writes, encode_writes};
 
 /// The S3 operations, and the parsers of their frontend.
 pub mod s3 {

@@ -104,6 +104,14 @@ rules! {
     HoleFill("hole_fill", "storage", Gate),
     /// Dropping a partition resets its dot counter.
     DropCounter("drop_counter", "storage", Gate),
+    /// A replica installs the coordinator's result although it has other versions of the key.
+    InstallOverOtherBase("install_over_other_base", "storage", Gate),
+    /// A replica installs the coordinator's result although it has an explicit context for the key.
+    InstallDropsOwnContext("install_drops_own_context", "storage", Gate),
+    /// A replica installs the coordinator's result although its clock lacks some of the write's context.
+    InstallDropsWritesContext("install_drops_writes_context", "storage", Gate),
+    /// A replica installs the coordinator's result although its clock has the new dots.
+    InstallRevives("install_revives", "storage", Gate),
     /// A write is acknowledged before the WAL is synced.
     AckEarly("ack_early", "storage", Gate),
     /// A fetch response is sent before the data in it is durable.

@@ -39,8 +39,7 @@ pub(crate) use transaction::{Changes, DryRun, Environment, Evaluator, MergedKey,
 pub use why::{WhyQuery, WhyReport};
 pub use write::{Plan, ReceiptContext, Write, WriteConcern, Written};
 
-use crate::limits::INPUTS_PER_BATCH_MAX;
-use crate::message::{Apply, Fetch, Message, PartialFetch, Recipients};
+use crate::message::{Apply, Message, PartialFetch, Recipients};
 use crate::ring::MemberId;
 use smallvec::smallvec;
 
@@ -59,31 +58,8 @@ impl Effects {
         self.send_to_all(smallvec![to], message);
     }
 
-    /// Replicates an entry. A small entry that satisfies `Apply::is_batchable` joins a recent batch for the same recipients, but
-    /// never overtakes another message about its key.
+    /// Replicates an entry.
     pub fn send_entry(&mut self, to: Recipients, apply: Apply) {
-        let can_batch = |apply: &Apply| apply.is_batchable() && apply.entry.len() <= BATCHED_ENTRY_BYTES_MAX;
-        let lookback = if can_batch(&apply) { LOOKBACK_MAX } else { 0 };
-
-        for (earlier_to, earlier) in self.sends.iter_mut().rev().take(lookback) {
-            match earlier {
-                Message::ApplyAll(all) if *earlier_to == to && all.len() < BATCH_ENTRIES_MAX => {
-                    all.push(apply);
-                    return;
-                }
-                Message::Apply(first) if *earlier_to == to && can_batch(first) => {
-                    let mut all = Vec::with_capacity(BATCH_ENTRIES_MAX / 4);
-                    all.extend([first.clone(), apply]);
-                    *earlier = Message::ApplyAll(all);
-                    return;
-                }
-                // Joining an earlier batch could reorder the messages about this key.
-                Message::ApplyAll(all) if *earlier_to == to || all.iter().any(|earlier| earlier.key == apply.key) => break,
-                Message::Apply(Apply { key, .. }) | Message::Fetch(Fetch { key, .. }) if *key == apply.key => break,
-                _ => {}
-            }
-        }
-
         self.send_to_all(to, Message::Apply(apply));
     }
 
@@ -92,13 +68,6 @@ impl Effects {
         self.sends.push((to, message));
     }
 }
-
-/// Maximum entries per `ApplyAll`: one input batch at the receiver.
-const BATCH_ENTRIES_MAX: usize = INPUTS_PER_BATCH_MAX;
-/// Larger entries (bytes) are not batched, to keep messages small.
-const BATCHED_ENTRY_BYTES_MAX: usize = 4 << 10;
-/// How many queued messages are searched for a batch to join.
-const LOOKBACK_MAX: usize = 32;
 
 /// The result of advancing a state machine.
 #[derive(Debug, PartialEq, Eq)]

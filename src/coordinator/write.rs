@@ -259,9 +259,10 @@ impl Write {
         prefetch(&self.acks);
     }
 
-    /// Starts a round: sends the entry to the owners and fallback nodes. If `me` is one of them, its copy is returned instead, for
-    /// the coordinator to apply before it prepares another write. A coordinator that holds a replica always gets a copy, even if
-    /// it has just ceased to be an owner.
+    /// Starts a round: sends the entry to the fallback nodes, and returns the copy for `me`, which the coordinator must apply before
+    /// it prepares another write. A coordinator that holds a replica always gets a copy, even if it has just ceased to be an owner.
+    ///
+    /// The caller sends the entry to [`Write::other_owners`].
     #[inline(always)]
     pub(crate) fn start(
         &mut self,
@@ -271,8 +272,6 @@ impl Write {
         preference_list: &PreferenceList,
         effects: &mut Effects,
     ) -> Option<Apply> {
-        self.send_to_others(me, id, effects);
-
         let mut local = (is_holder && !self.tally.has_answered(me)).then(|| self.apply(id));
         self.assign_fallbacks(id, preference_list, false, |member, apply| {
             if member == me {
@@ -293,16 +292,20 @@ impl Write {
 
     /// Sends the entry to the owners that have not acknowledged it, except `me`.
     pub fn send_to_others(&self, me: MemberId, id: OperationId, effects: &mut Effects) {
+        self.send_to_owners(self.other_owners(me), id, effects);
+    }
+
+    /// The owners that have not acknowledged the entry, except `me`.
+    #[inline(always)]
+    pub(crate) fn other_owners(&self, me: MemberId) -> Recipients {
         let mut others = Recipients::new();
         for owner in self.tally.missing().filter(|owner| *owner != me) {
             others.push(owner);
         }
-        self.send_to_owners(others, id, effects);
+        others
     }
 
-    #[inline(always)]
     fn send_to_owners(&self, mut owners: Recipients, id: OperationId, effects: &mut Effects) {
-        // Sorted, so that writes to different partitions with the same owners can be batched.
         owners.sort_unstable();
         if !owners.is_empty() {
             effects.send_entry(owners, self.apply(id));
@@ -339,8 +342,9 @@ impl Write {
         self.slow_path = Some(slow_path);
     }
 
+    /// The request for an owner.
     #[inline(always)]
-    fn apply(&self, operation: OperationId) -> Apply {
+    pub(crate) fn apply(&self, operation: OperationId) -> Apply {
         Apply { naming: self.plan.naming.clone(), ..Apply::new(operation, self.plan.key.clone(), self.plan.entry.clone()) }
     }
 

@@ -32,6 +32,7 @@ pub(crate) mod transaction_request;
 pub(crate) mod update;
 pub(crate) mod values;
 mod why;
+pub(crate) mod writes;
 
 pub(crate) use crate::ring::database::{DatabaseId, database_suffix, key_name, prefix_covers};
 pub(crate) use crate::vclock::PROTOCOL_ATTRIBUTES;

@@ -115,6 +115,7 @@ impl Peer {
     ) {
         let is_accepted = match message {
             PeerMessage::Data(_)
+            | PeerMessage::Writes(_)
             | PeerMessage::Forwarding(_)
             | PeerMessage::PartialFetch(_)
             | PeerMessage::Values(_)
@@ -136,6 +137,7 @@ impl Peer {
         let cx = &mut self.env.cx(now, outbox);
         let message = match message {
             PeerMessage::Data(message) => message,
+            PeerMessage::Writes(writes) => return self.replica.on_writes(cx, from, &writes, &[]),
             PeerMessage::Forwarding(mut message) => {
                 return self.on_forwarding(now, from, &mut message, LookupHint::default(), outbox);
             }

@@ -10,6 +10,7 @@ use crate::message::key_group::Retirements;
 use crate::message::lock::{LockId, LockMessage, LockedCall};
 use crate::message::update::{UpdateCall, UpdateReply};
 use crate::message::values::{BriefReply, ValueMessage};
+use crate::message::writes::ReplicatedWrite;
 use crate::message::{
     Failure, Lsn, Message, PartialFetch, PlainReply, PlainRequest, Recipients, TransactionReply, TransactionRequest,
 };
@@ -190,6 +191,8 @@ pub enum Response {
 pub enum PeerMessage {
     /// Replication, reads, repair and gossip.
     Data(Message),
+    /// Writes for an owner, to apply in order. Never empty. From protocol 7 on.
+    Writes(Vec<ReplicatedWrite>),
     /// A forwarded request or its reply. The driver translates it for a link below protocol 7.
     Forwarding(Box<ForwardMessage>),
     /// A read of part of a collection, from protocol 4 on.
@@ -218,6 +221,7 @@ impl Event {
     pub fn parts(&self) -> usize {
         match self {
             Event::Message { message: PeerMessage::Data(message), .. } => message.applies().len().max(1),
+            Event::Message { message: PeerMessage::Writes(writes), .. } => writes.len().max(1),
             Event::Message { message: PeerMessage::Consensus(messages), .. } => {
                 messages.iter().filter_map(ConsensusMessage::first_key).count().max(1)
             }

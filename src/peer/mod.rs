@@ -186,6 +186,11 @@ impl Peer {
                     self.replica.apply_all(&mut self.env.cx(now, outbox), *from, message.applies(), lookup);
                 }
             }
+            Event::Message { from, generation, message: PeerMessage::Writes(writes) } if is_running => {
+                if self.accepts_from(*from, *generation) {
+                    self.replica.on_writes(&mut self.env.cx(now, outbox), *from, writes, lookup);
+                }
+            }
             Event::Message { from, generation, message: PeerMessage::Forwarding(message) } if is_running => {
                 if self.accepts_from(*from, *generation) {
                     self.on_forwarding(now, *from, message, lookup.first().copied().unwrap_or_default(), outbox);

@@ -11,6 +11,9 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 use std::slice;
 
+/// A key, and whether its value is read.
+type Lookup<'a> = (PartitionId, &'a [u8], bool);
+
 /// Index lookup results for the keys of a batch.
 #[derive(Default, Debug)]
 pub struct LookupHints {
@@ -38,14 +41,16 @@ impl Peer {
 
         self.requests.prefetch(events.clone().flat_map(answered_operations));
 
-        // The keys, and whether their values are read.
-        let mut keys: SmallVec<[Option<(PartitionId, &[u8], bool)>; INPUTS_PER_BATCH_MAX]> = SmallVec::new();
+        let mut keys: SmallVec<[Option<Lookup<'_>>; INPUTS_PER_BATCH_MAX]> = SmallVec::new();
         for event in events {
             let before = keys.len();
             let mut add = |key: &'a Bytes, is_read| keys.push(Some((placement.partition(key), &key[..], is_read)));
             match event {
                 Event::Message { message: PeerMessage::Data(message), .. } => {
                     message.applies().iter().for_each(|apply| add(&apply.key, false));
+                }
+                Event::Message { message: PeerMessage::Writes(writes), .. } => {
+                    writes.iter().for_each(|write| add(&write.apply.key, false));
                 }
                 Event::Message { message: PeerMessage::Consensus(messages), .. } => {
                     messages.iter().filter_map(ConsensusMessage::first_key).for_each(|(key, is_read)| add(key, is_read));
@@ -59,9 +64,9 @@ impl Peer {
         LookupHints { all: self.replica.store().prefetch(keys.iter().copied()), consumed: 0 }
     }
 
-    /// The key of an event other than replicated writes and rounds, if it has one, and whether its value is read.
+    /// The key of an event other than replicated writes and rounds, if it has one.
     #[inline]
-    fn key_of<'a>(&'a self, event: &'a Event, placement: &Placement) -> Option<(PartitionId, &'a [u8], bool)> {
+    fn key_of<'a>(&'a self, event: &'a Event, placement: &Placement) -> Option<Lookup<'a>> {
         let (key, is_read) = match event {
             Event::Message { message: PeerMessage::Data(Message::Fetch(Fetch { key, mode, .. })), .. } => {
                 (key, *mode == FetchMode::Full)
@@ -78,7 +83,7 @@ impl Peer {
     }
 
     #[inline]
-    fn key_of_request<'a>(&self, request: &'a PlainRequest, placement: &Placement) -> Option<(PartitionId, &'a [u8], bool)> {
+    fn key_of_request<'a>(&self, request: &'a PlainRequest, placement: &Placement) -> Option<Lookup<'a>> {
         let (key, is_read) = match request {
             PlainRequest::Read(read) => (&read.key, true),
             PlainRequest::Write(write) => (&write.key, !matches!(write.change, Change::Put(_) | Change::Delete { .. })),

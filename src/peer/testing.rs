@@ -1,6 +1,7 @@
 //! Peers wired together in one process: messages arrive at once and in order, unless a test holds them back.
 
 pub(super) use super::{Call, Effect, Event, LookupHints, Now, Origin, Peer, PeerConfig, PeerMessage, Response};
+use crate::message::writes::ReplicatedWrite;
 pub(super) use crate::message::{
     Body, Failure, Form, Found, Get, Message, PatchBody, Put, Quorum, Receipt, Remove, Reply, Request, Update,
 };
@@ -361,13 +362,18 @@ impl TestCluster {
     }
 }
 
-/// Makes forwarding a [`Message`], which filters can see.
+/// Makes writes and forwarding a [`Message`], which filters can see.
 fn in_released_form(effect: Effect) -> Vec<Effect> {
-    let Effect::Send { to, message: PeerMessage::Forwarding(message), after } = effect else { return vec![effect] };
-    let (announcement, message) = message.into_released();
-
-    let messages = announcement.map(Box::new).map(PeerMessage::Lock).into_iter().chain([PeerMessage::Data(message)]);
-    messages.map(|message| Effect::Send { to: to.clone(), message, after }).collect()
+    let Effect::Send { to, message, after } = effect else { return vec![effect] };
+    let messages = match message {
+        PeerMessage::Writes(writes) => ReplicatedWrite::into_released(writes).into_iter().map(PeerMessage::Data).collect(),
+        PeerMessage::Forwarding(message) => {
+            let (announcement, message) = message.into_released();
+            announcement.map(Box::new).map(PeerMessage::Lock).into_iter().chain([PeerMessage::Data(message)]).collect()
+        }
+        other => vec![other],
+    };
+    messages.into_iter().map(|message| Effect::Send { to: to.clone(), message, after }).collect()
 }
 
 /// Translates the proposals of older peers, as a driver does.

@@ -13,7 +13,7 @@ use crate::vclock::Generation;
 use crate::wire::{
     ExtensionError, ExtensionKind, Reassembly, RefusalCode, WireError, decode_channels, decode_consensus, decode_control,
     decode_folders, decode_forwarding, decode_frontend_addresses, decode_heartbeat, decode_lock, decode_message,
-    decode_mixed_batch, decode_partial_fetch, decode_retired, decode_rounds, decode_token_sync, decode_values,
+    decode_mixed_batch, decode_partial_fetch, decode_retired, decode_rounds, decode_token_sync, decode_values, decode_writes,
 };
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -114,6 +114,8 @@ fn submit_frames(
                 driver.on_link_message(member, generation, message?);
                 messages += 1;
             }
+        } else if ExtensionKind::Writes.matches(&frame, protocol) {
+            driver.enqueue(received(PeerMessage::Writes(decode_writes(&frame)?)));
         } else if ExtensionKind::Forwarding.matches(&frame, protocol) {
             driver.on_link_message(member, generation, decode_forwarding(&frame)?.into());
         } else if ExtensionKind::Rounds.matches(&frame, protocol) {

@@ -248,8 +248,14 @@ struct ScanPageBody {
 fn write_apply(apply: &Apply, out: &mut BodyWriter<'_>) {
     out.array(4);
     out.bytes(&apply.key);
+    write_dot_report(&apply.naming, out);
+    out.list(&apply.owed, |out, member| out.member(*member));
+    out.flag(apply.relief);
+}
 
-    match &apply.naming {
+#[inline]
+pub(super) fn write_dot_report(report: &DotReport, out: &mut BodyWriter<'_>) {
+    match report {
         DotReport::Nothing => out.nil(),
         DotReport::Rest => out.flag(true),
         DotReport::Of(filter) => {
@@ -261,9 +267,6 @@ fn write_apply(apply: &Apply, out: &mut BodyWriter<'_>) {
             out.number(filter.before.0);
         }
     }
-
-    out.list(&apply.owed, |out, member| out.member(*member));
-    out.flag(apply.relief);
 }
 
 #[inline]
@@ -309,7 +312,7 @@ fn read_apply_all(operation: OperationId, body: &mut BodyReader<'_>) -> Result<V
 }
 
 #[inline]
-fn read_dot_report(body: &mut BodyReader<'_>) -> Result<DotReport, WireError> {
+pub(super) fn read_dot_report(body: &mut BodyReader<'_>) -> Result<DotReport, WireError> {
     if body.consume_prefix(&[Marker::True.to_u8()]) {
         return Ok(DotReport::Rest);
     }

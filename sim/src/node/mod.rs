@@ -327,6 +327,7 @@ impl Node {
         (self.has_failed, self.is_halted, self.view_tracker) = (false, false, ViewTracker::default());
         let (name, address, zone) = (self.name.clone(), self.address(), self.zone.clone());
         let config = PeerConfig { name, address, zone, weight: 1, hedges: self.tuning.hedges };
+        store.audit_installs();
         let mut peer = Peer::new(store, config, peer_seed, now);
         if self.tuning.anti_entropy_round_ms.is_some() {
             peer.set_anti_entropy_interval(self.tuning.anti_entropy_round_ms);

@@ -9,6 +9,7 @@ mod eviction;
 mod extensions;
 mod failover;
 mod frontends;
+mod installs;
 mod isolation;
 mod lifetimes;
 mod objects;

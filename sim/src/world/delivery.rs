@@ -14,6 +14,7 @@ use henge::peer::Origin;
 use henge::ring::MemberId;
 use henge::unstable::{Call as PeerCall, Event as PeerEvent, Heartbeat, PeerMessage};
 use henge::vclock::{DotSet, Dots, Entry, Generation, pack, unpack};
+use henge::wire::ExtensionKind;
 
 impl World {
     pub(super) fn send(&mut self, from: usize, to: MemberId, payload: &PeerMessage) {
@@ -32,6 +33,12 @@ impl World {
                 self.send_frame(from, to, &PeerMessage::Data(message));
             }
             PeerMessage::Consensus(messages) => self.send_consensus(from, to, messages),
+            // Like the server, this skips a link that has been replaced by an older one.
+            PeerMessage::Writes(_) if !ExtensionKind::Writes.is_in(self.network.link(from, to).protocol) => {}
+            // A filter decides for each write.
+            PeerMessage::Writes(writes) if self.interceptor.is_some() => {
+                writes.iter().for_each(|write| self.send_frame(from, to, &PeerMessage::Writes(vec![write.clone()])));
+            }
             _ => self.send_frame(from, to, payload),
         }
     }
@@ -220,6 +227,10 @@ impl World {
             format!("{} ⇢ {}{late}: {}", names.0, names.1, frames::describe(&observed))
         });
         let member = self.nodes[from].member;
+        if matches!(payload, PeerMessage::Writes(_)) && matches!(self.plan.env_bug, EnvBug::LostContext | EnvBug::ExpiryUncovers) {
+            // A merge result would hide the damage.
+            payload = observed.into_owned();
+        }
         if let PeerMessage::Data(message) = &mut payload {
             if self.plan.env_bug == EnvBug::LostContext {
                 message.applies_mut().iter_mut().for_each(|apply| strip_context(apply, |_| true));

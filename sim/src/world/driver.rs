@@ -68,6 +68,10 @@ impl World {
         }
         if let Some(peer) = &mut self.nodes[n].peer {
             peer.finish_batch(now, &mut outbox);
+            if peer.store().wrong_installs() > 0 {
+                let message = format!("{} has installed a record that differs from its own merge", self.nodes[n].name);
+                self.violations.push(Violation::new("install", message));
+            }
         }
         outbox.drain(..).for_each(|effect| self.route(n, effect));
         self.outbox = outbox;

@@ -7,7 +7,9 @@ use bytes::{Bytes, BytesMut};
 use henge::consensus::ConsensusMessage;
 use henge::limits::FRAME_BYTES_MAX;
 use henge::message::{Message, PartialFetch, Reply, Request, Transaction, TransactionReply};
-use henge::unstable::{Event, PeerMessage, decode_forwarding, decode_rounds, encode_forwarding, encode_rounds};
+use henge::unstable::{
+    Event, PeerMessage, decode_forwarding, decode_rounds, decode_writes, encode_forwarding, encode_rounds, encode_writes,
+};
 use henge::wire::{
     ExtensionKind, Frame, WireError, decode_channels, decode_consensus, decode_control, decode_folders, decode_heartbeat,
     decode_lock, decode_message, decode_partial_fetch, decode_reply, decode_request, decode_retired, decode_transaction,
@@ -17,10 +19,14 @@ use henge::wire::{
 };
 use std::borrow::Cow;
 
-/// A message as the oracles, filters and traces see it: with forwarding in its released form, whatever the link's protocol.
+/// A message as the oracles, filters and traces see it: with writes and forwarding as a [`Message`], whatever the link's protocol.
 pub(super) fn observed(payload: &PeerMessage) -> Cow<'_, PeerMessage> {
     match payload {
         PeerMessage::Forwarding(message) => Cow::Owned(PeerMessage::Data(message.clone().into_released().1)),
+        PeerMessage::Writes(writes) => Cow::Owned(PeerMessage::Data(match &writes[..] {
+            [only] => Message::Apply(only.apply.clone()),
+            _ => Message::ApplyAll(writes.iter().map(|write| write.apply.clone()).collect()),
+        })),
         _ => Cow::Borrowed(payload),
     }
 }
@@ -66,6 +72,7 @@ pub(super) fn describe(payload: &PeerMessage) -> String {
 pub(super) fn of_payload(payload: &PeerMessage) -> Result<Bytes, String> {
     encode(|out| match payload {
         PeerMessage::Data(message) => encode_message(message, out),
+        PeerMessage::Writes(writes) => encode_writes(writes, out),
         PeerMessage::Forwarding(message) => encode_forwarding(message, out),
         PeerMessage::Control(control) => encode_control(control, out),
         PeerMessage::PartialFetch(partial) => encode_partial_fetch(partial, out),
@@ -115,6 +122,9 @@ pub(super) fn payload(frame: Bytes, protocol: u16) -> Result<PeerMessage, String
     let frame = parse_frame(frame)?;
     if ExtensionKind::Forwarding.matches(&frame, protocol) {
         return decode_forwarding(&frame).map(PeerMessage::from).map_err(|error| error.to_string());
+    }
+    if ExtensionKind::Writes.matches(&frame, protocol) {
+        return decode_writes(&frame).map(PeerMessage::Writes).map_err(|error| error.to_string());
     }
     if ExtensionKind::Rounds.matches(&frame, protocol) {
         return decode_rounds(&frame).map(PeerMessage::Consensus).map_err(|error| error.to_string());

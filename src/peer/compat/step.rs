@@ -3,6 +3,7 @@
 
 use crate::consensus::ConsensusMessage;
 use crate::membership::{AdminReply, AdminRequest, Control};
+use crate::message::writes::ReplicatedWrite;
 use crate::message::{Lsn, Message, PartialFetch, Recipients, Reply, Request, Transaction, TransactionReply};
 use crate::peer::{Call, Effect, Event, LookupHints, Now, Origin, Peer, PeerMessage, Response};
 use crate::ring::MemberId;
@@ -287,6 +288,10 @@ impl Untaken {
         match effect {
             Effect::Send { to, message, after } => match message {
                 PeerMessage::Data(message) => outbox.push(Output::Send { to, message, after }),
+                PeerMessage::Writes(writes) => {
+                    let messages = ReplicatedWrite::into_released(writes).into_iter();
+                    outbox.extend(messages.map(|message| Output::Send { to: to.clone(), message, after }));
+                }
                 PeerMessage::Forwarding(message) => {
                     // No call of this interface uses a lock.
                     let (_, message) = message.into_released();

@@ -4,6 +4,7 @@ mod acks;
 mod durability_queue;
 mod groups;
 mod requesters;
+mod sends;
 
 pub(super) use acks::AckClass;
 pub(crate) use durability_queue::DurabilityQueue;
@@ -23,6 +24,7 @@ use crate::message::values::{BriefReply, ValueMessage};
 use crate::message::{Lsn, Message, OperationId, PROTOCOL_PARTIAL_READS, PlainRequest, Recipients};
 use crate::ring::MemberId;
 use acks::PendingAck;
+use sends::Queued;
 use smallvec::smallvec;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -54,7 +56,9 @@ pub(super) struct Outgoing {
     held_loopback: DurabilityQueue<Message>,
     /// Write acks to send at the end of this batch.
     acks: Vec<PendingAck>,
+    /// What the state machines have sent since the last write was queued.
     messages: Effects,
+    sends: Vec<(Recipients, Queued)>,
     /// The queries of batched reads. They follow the writes of their batch, so that both replicas describe the same state.
     queries: VecDeque<(MemberId, ValueMessage)>,
     /// Forwarded requests and drain notices. They follow the lock messages and the read repairs of their batch.
@@ -116,7 +120,7 @@ impl Outgoing {
     /// link are dropped.
     pub fn flush(&mut self, cluster: &Cluster, latency: &mut LatencyTracker, now_ms: u64, outbox: &mut Vec<Effect>) {
         self.flush_consensus(outbox);
-        if !self.messages.sends.is_empty() {
+        if !self.sends.is_empty() || !self.messages.sends.is_empty() {
             self.flush_sends(cluster, latency, now_ms, outbox);
         }
         while let Some((to, queries)) = self.queries.pop_front() {
@@ -170,40 +174,6 @@ impl Outgoing {
     pub fn hold_vote(&mut self, after: Lsn, to: MemberId, message: ConsensusMessage) {
         if self.held_votes.len() < HELD_VOTES_MAX {
             self.held_votes.push(after, (to, message));
-        }
-    }
-
-    fn flush_sends(&mut self, cluster: &Cluster, latency: &mut LatencyTracker, now_ms: u64, outbox: &mut Vec<Effect>) {
-        for (mut to, message) in self.messages.sends.drain(..) {
-            let includes_self = to.contains(&cluster.me());
-            to.retain(|member| *member != cluster.me() && cluster.links().contains_key(member));
-            if to.is_empty() {
-                if includes_self {
-                    self.loopback.push_back(PeerMessage::Data(message));
-                }
-                continue;
-            }
-            if includes_self {
-                self.loopback.push_back(PeerMessage::Data(message.clone()));
-            }
-
-            // `None` if latency tracking expects no response.
-            let is_read = match &message {
-                Message::Fetch(_) | Message::Confirm(_) => Some(true),
-                // A read repair is not acknowledged, and an optional hint need not be.
-                Message::Apply(apply) => (apply.operation != OperationId(0) && !apply.is_optional_hint()).then_some(false),
-                Message::ApplyAll(_) => Some(false),
-                _ => None,
-            };
-            for member in &to {
-                match is_read {
-                    Some(true) => latency.on_read_sent(*member, now_ms),
-                    Some(false) => latency.on_write_sent(*member, now_ms),
-                    None => {}
-                }
-            }
-
-            outbox.push(Effect::Send { to, message: PeerMessage::Data(message), after: Lsn(0) });
         }
     }
 

@@ -6,6 +6,7 @@ use crate::broken::mutant;
 use crate::coordinator::select_scope;
 use crate::limits::{CLOCK_AHEAD_MS_MAX, KEY_BYTES_MAX};
 use crate::message::released::LACKS_VALUES;
+use crate::message::writes::{MergeResult, ReplicatedWrite};
 use crate::message::{Applied, Apply, DotFilter, DotReport, Lsn, Message, OperationId, Scope, is_internal_key, is_record_key};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
@@ -25,7 +26,12 @@ pub(in crate::peer) struct WriteAck {
     pub applied: Applied,
     /// The LSN that must be durable before it is delivered.
     pub after: Lsn,
+    /// What the other owners can install, if this peer coordinates the write.
+    pub merged: Option<Box<MergeResult>>,
 }
+
+/// The result of storing a write.
+type Stored = (ApplyOutcome, Option<Box<MergeResult>>);
 
 /// How a write may be applied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -40,16 +46,58 @@ pub(in crate::peer) enum Method {
 impl Replica {
     /// Validates and applies replicated writes in order. `lookups` may be empty if nothing was prefetched.
     pub fn apply_all(&mut self, cx: &mut Cx<'_>, from: MemberId, applies: &[Apply], lookups: &[LookupHint]) {
-        let mut lookups = lookups.iter().copied();
-        for apply in applies {
-            let mut lookup = lookups.next().unwrap_or_default();
-            let partition = *lookup.partition.get_or_insert_with(|| cx.cluster.partition_of(&apply.key));
-            if let Err(reason) = self.validate_apply(cx.cluster, from, partition, apply) {
-                self.reject_write(cx, from, apply.operation, reason.to_string());
-            } else if let Some(ack) = self.apply_in_order(cx, from, lookup, apply, None, Method::Any) {
-                self.acknowledge(cx, from, apply, ack);
-            }
+        for (index, apply) in applies.iter().enumerate() {
+            self.on_write(cx, from, apply, None, lookups.get(index).copied().unwrap_or_default());
         }
+    }
+
+    /// Like [`Replica::apply_all`], but installs the sender's results where it can.
+    pub fn on_writes(&mut self, cx: &mut Cx<'_>, from: MemberId, writes: &[ReplicatedWrite], lookups: &[LookupHint]) {
+        for (index, ReplicatedWrite { apply, merged }) in writes.iter().enumerate() {
+            self.on_write(cx, from, apply, merged.as_deref(), lookups.get(index).copied().unwrap_or_default());
+        }
+    }
+
+    /// Validates, applies and acknowledges a write. If it is this peer's own, returns what the other owners can install.
+    pub fn on_write(
+        &mut self,
+        cx: &mut Cx<'_>,
+        from: MemberId,
+        apply: &Apply,
+        merged: Option<&MergeResult>,
+        mut lookup: LookupHint,
+    ) -> Option<Box<MergeResult>> {
+        let partition = *lookup.partition.get_or_insert_with(|| cx.cluster.partition_of(&apply.key));
+        if let Err(reason) = self.validate_apply(cx.cluster, from, partition, apply) {
+            self.reject_write(cx, from, apply.operation, reason.to_string());
+            return None;
+        }
+
+        let installed = merged.and_then(|merged| self.install(cx, from, lookup, apply, merged));
+        let mut ack = installed.or_else(|| self.apply_in_order(cx, from, lookup, apply, None, Method::Any))?;
+        let merged = ack.merged.take();
+        self.acknowledge(cx, from, apply, ack);
+        merged
+    }
+
+    /// Stores the coordinator's result of a valid write. `None` if the write must be merged instead.
+    fn install(
+        &mut self,
+        cx: &mut Cx<'_>,
+        from: MemberId,
+        lookup: LookupHint,
+        apply: &Apply,
+        merged: &MergeResult,
+    ) -> Option<WriteAck> {
+        let partition = lookup.partition?;
+        if !cx.cluster.is_holder(partition) || self.check_ready(partition, &apply.key).is_err() {
+            return None;
+        }
+
+        let position = self.store.install(partition, &apply.key, lookup, &apply.entry, merged)?;
+        self.observe_time(cx, from, merged.newest);
+        // The coordinator has found no sibling to report in the same versions.
+        Some(self.ack(apply, position, Dots::new(), self.counts_as_complete(partition)))
     }
 
     #[inline]
@@ -107,12 +155,12 @@ impl Replica {
                 self.reject_write(cx, from, apply.operation, LACKS_VALUES.to_string());
                 return None;
             }
-            Ok(false) if is_holder => self.apply_as_holder(cx, partition, lookup, apply, dedup_entry, &mut method),
-            Ok(false) => self.apply_as_hint(cx, partition, apply).map_err(Blocked::Store),
+            Ok(false) if is_holder => self.apply_as_holder(cx, from, (partition, lookup), apply, dedup_entry, &mut method),
+            Ok(false) => self.apply_as_hint(cx, partition, apply).map(|outcome| (outcome, None)).map_err(Blocked::Store),
             Err(blocked) => Err(blocked),
         };
         match applied {
-            Ok(outcome) => Some(self.finish_apply(cx, from, partition, is_holder, apply, &outcome)),
+            Ok(stored) => Some(self.finish_apply(cx, from, partition, is_holder, apply, stored)),
             Err(blocked) => {
                 let task = Task::Apply(from, apply.clone(), dedup_entry.cloned().map(Box::new), method);
                 if let Err(reason) = self.defer(cx, partition, task, blocked) {
@@ -173,19 +221,19 @@ impl Replica {
     fn apply_as_holder(
         &mut self,
         cx: &Cx<'_>,
-        partition: PartitionId,
-        lookup: LookupHint,
+        from: MemberId,
+        (partition, lookup): (PartitionId, LookupHint),
         apply: &Apply,
         dedup_entry: Option<&DedupEntry>,
         method: &mut Method,
-    ) -> Result<ApplyOutcome, Blocked> {
+    ) -> Result<Stored, Blocked> {
         if let Some(outcome) = self.store.apply_plain(partition, (&apply.key, lookup), &apply.entry, dedup_entry) {
-            return Ok(outcome);
+            return Ok((outcome, None));
         }
         if let Some(outcome) = self.replace_in_steps(partition, apply, dedup_entry, method)? {
-            return Ok(outcome);
+            return Ok((outcome, None));
         }
-        Ok(apply_general(cx, &mut self.store, partition, lookup, apply, dedup_entry)?)
+        Ok(apply_general(cx, &mut self.store, partition, lookup, apply, dedup_entry, from == cx.cluster.me())?)
     }
 
     /// Stores an entry as a hint for its targets.
@@ -202,30 +250,36 @@ impl Replica {
         partition: PartitionId,
         is_holder: bool,
         apply: &Apply,
-        outcome: &ApplyOutcome,
+        (outcome, merged): Stored,
     ) -> WriteAck {
-        let is_in_future = !cx.clock.observe(outcome.newest, cx.now.wall_ms, CLOCK_AHEAD_MS_MAX);
-        if is_in_future && cx.now.monotonic_ms >= self.next_warning_ms {
-            self.next_warning_ms = cx.now.monotonic_ms + CLOCK_WARNING_INTERVAL_MS;
-            let ahead_ms = outcome.newest.wall_ms() - cx.now.wall_ms;
-            tracing::warn!(?from, ahead_ms, "a write has a timestamp in the future; check the clocks");
-        }
+        self.observe_time(cx, from, outcome.newest);
 
-        let mut uncovered = dots_to_report(apply, outcome);
+        let mut uncovered = dots_to_report(apply, &outcome);
         if let KeyState::Entry(entry) = &outcome.held
             && !uncovered.is_empty()
         {
             self.hold_amounts(partition, apply, entry, &mut uncovered, cx.now.monotonic_ms);
         }
 
-        let applied = Applied {
-            operations: smallvec![apply.operation],
-            sync: self.store().sync_mode(),
-            uncovered,
-            refused: None,
-            complete: is_holder && self.counts_as_complete(partition),
-        };
-        WriteAck { applied, after: self.ack_barrier(apply, outcome) }
+        let merged = merged.filter(|_| uncovered.is_empty());
+        WriteAck { merged, ..self.ack(apply, outcome.position, uncovered, is_holder && self.counts_as_complete(partition)) }
+    }
+
+    #[inline(always)]
+    fn observe_time(&mut self, cx: &mut Cx<'_>, from: MemberId, newest: Timestamp) {
+        let is_in_future = !cx.clock.observe(newest, cx.now.wall_ms, CLOCK_AHEAD_MS_MAX);
+        if is_in_future && cx.now.monotonic_ms >= self.next_warning_ms {
+            self.next_warning_ms = cx.now.monotonic_ms + CLOCK_WARNING_INTERVAL_MS;
+            let ahead_ms = newest.wall_ms() - cx.now.wall_ms;
+            tracing::warn!(?from, ahead_ms, "a write has a timestamp in the future; check the clocks");
+        }
+    }
+
+    #[inline(always)]
+    fn ack(&mut self, apply: &Apply, position: Lsn, uncovered: Dots, complete: bool) -> WriteAck {
+        let sync = self.store().sync_mode();
+        let applied = Applied { operations: smallvec![apply.operation], sync, uncovered, refused: None, complete };
+        WriteAck { applied, after: self.ack_barrier(apply, position), merged: None }
     }
 
     /// Keeps the reported amounts from being compacted. If a transaction has already done that, a delete is told of the result too.
@@ -268,7 +322,7 @@ impl Replica {
 
     /// Queues the ack of a write. A read repair, which belongs to no operation, gets none.
     #[inline(always)]
-    pub fn acknowledge(&mut self, cx: &mut Cx<'_>, to: MemberId, apply: &Apply, WriteAck { applied, after }: WriteAck) {
+    pub fn acknowledge(&mut self, cx: &mut Cx<'_>, to: MemberId, apply: &Apply, WriteAck { applied, after, .. }: WriteAck) {
         if apply.operation == OperationId(0) {
             return;
         }
@@ -331,14 +385,15 @@ fn apply_general(
     lookup: LookupHint,
     Apply { key, entry, naming, .. }: &Apply,
     dedup_entry: Option<&DedupEntry>,
-) -> Result<ApplyOutcome, StoreError> {
+    is_own: bool,
+) -> Result<Stored, StoreError> {
     let monotonic_ms = cx.now.monotonic_ms;
     // A dedup record is logged together with the value.
     if dedup_entry.is_none()
         && selects_every_version(naming)
         && let Some(outcome) = store.probe(partition, key, entry)
     {
-        return Ok(outcome);
+        return Ok((outcome, None));
     }
 
     let lookup = store.refresh_lookup(partition, key, lookup);
@@ -349,8 +404,8 @@ fn apply_general(
     };
 
     match reported {
-        Some(reported) => store.apply_patch(partition, (key, &reported), entry, dedup_entry, monotonic_ms),
-        None => store.apply_entry(partition, key, lookup, entry, dedup_entry),
+        Some(reported) => Ok((store.apply_patch(partition, (key, &reported), entry, dedup_entry, monotonic_ms)?, None)),
+        None => store.apply_entry(partition, key, lookup, entry, dedup_entry, is_own),
     }
 }
 

@@ -22,7 +22,7 @@ use crate::broken::mutant;
 use crate::message::folders::FolderAsk;
 use crate::message::{Apply, Fetch, Lsn, Message, OperationId, is_internal_key};
 use crate::ring::{MemberId, PartitionId};
-use crate::storage::{ApplyOutcome, DedupEntry, DiskJob, Location, Replacement, Store, StoreError};
+use crate::storage::{DedupEntry, DiskJob, Location, Replacement, Store, StoreError};
 use crate::vclock::{DotSet, Selection};
 use bytes::Bytes;
 use expiry::ExpirySweep;
@@ -239,12 +239,12 @@ impl Replica {
     /// The LSN that an ack waits for. A sender that asks for a sync will drop its copy, so it relies on all state behind the ack,
     /// including clocks merged by anti-entropy. The whole WAL must then be synced. A chunk is also synced, because a synced
     /// manifest will refer to it.
-    fn ack_barrier(&mut self, apply: &Apply, outcome: &ApplyOutcome) -> Lsn {
+    fn ack_barrier(&mut self, apply: &Apply, position: Lsn) -> Lsn {
         let store = &mut self.store;
         let mut is_chunk = is_internal_key(&apply.key);
         mutant!(ChunkUnsynced, is_chunk = false);
         if !apply.needs_sync() && !is_chunk {
-            return store.ack_barrier(outcome.position);
+            return store.ack_barrier(position);
         }
 
         store.want_sync(store.appended());

@@ -5,6 +5,7 @@ use super::counter_delete::await_all_owners;
 use super::operation::{Machine, Operation, ReplyTo, send_reply};
 use crate::broken::mutant;
 use crate::coordinator::{Acknowledged, Outcome, Write, Written, receipt};
+use crate::message::writes::ReplicatedWrite;
 use crate::message::{Applied, Apply, Attempt, Lsn, Message, OperationId, PlainReply};
 use crate::peer::cluster::health::{Criterion, Health};
 use crate::peer::env::Cx;
@@ -25,7 +26,7 @@ pub(super) struct WriteRound {
 }
 
 impl Requests {
-    /// Starts a round of a write: queues it for the other replicas and applies it locally, together with its dedup entry.
+    /// Starts a round of a write: applies it locally, together with its dedup entry, and queues it for the other replicas.
     #[inline(always)]
     pub(super) fn replicate(
         &mut self,
@@ -44,16 +45,20 @@ impl Requests {
             require_owners(cx, write);
         }
 
-        let local = write.start(me, cx.cluster.is_holder(partition), id, &preference_list, cx.outgoing.messages());
+        let mut local = write.start(me, cx.cluster.is_holder(partition), id, &preference_list, cx.outgoing.messages());
+        let others = write.other_owners(me);
+        let apply = write.apply(id);
         // Register first: the local ack below may complete the write at once.
         self.register(cx.now, id, is_resumed, operation);
 
-        let Some(apply) = local else { return };
-        mutant!(FoldsUnseen, return replica.send_loopback(cx, Message::Apply(apply), Lsn(0)));
-        match replica.apply_in_order(cx, me, lookup, &apply, dedup_entry, Method::Any) {
-            Some(ack) if ack.after <= replica.store().durable() => self.on_write_applied(cx, replica, me, id, &ack.applied),
-            Some(ack) => replica.acknowledge(cx, me, &apply, ack),
-            None => {}
+        mutant!(FoldsUnseen, local.take().into_iter().for_each(|it| replica.send_loopback(cx, Message::Apply(it), Lsn(0))));
+        let mut ack = local.as_ref().and_then(|local| replica.apply_in_order(cx, me, lookup, local, dedup_entry, Method::Any));
+        cx.outgoing.send_write(others, ReplicatedWrite { apply, merged: ack.as_mut().and_then(|ack| ack.merged.take()) });
+
+        match (ack, &local) {
+            (Some(ack), _) if ack.after <= replica.store().durable() => self.on_write_applied(cx, replica, me, id, &ack.applied),
+            (Some(ack), Some(local)) => replica.acknowledge(cx, me, local, ack),
+            _ => {}
         }
     }
 

@@ -151,6 +151,27 @@ fn documents_ttls_and_single_ack_writes_are_batched_while_a_member_is_down() {
 }
 
 #[test]
+fn patch_that_names_many_paths_has_a_message_of_its_own() {
+    let mut cluster = TestCluster::upgraded(3);
+    let removal = |paths: usize| {
+        let members = Vec::from_iter((0..paths).map(|number| format!(r#""absent {number}":null"#)));
+        let Request::Update(base) = set("k", "a", "1", &NONE) else { unreachable!() };
+        Request::Update(Update { patch: PatchBody::Merge { json: format!("{{{}}}", members.join(",")).into() }, ..base })
+    };
+
+    for (paths, is_shared) in [(10, true), (1_000, false)] {
+        let (now, mut outbox) = (cluster.now, Vec::new());
+        step(cluster.peer_mut(0), now, requested(Origin { client: 1, request: 1 }, removal(paths)), &mut outbox);
+        let form = outbox.iter().find_map(|effect| match effect {
+            Effect::Send { message: PeerMessage::Writes(_), .. } => Some(true),
+            Effect::Send { message: PeerMessage::Data(Message::Apply(_)), .. } => Some(false),
+            _ => None,
+        });
+        assert_eq!(form, Some(is_shared));
+    }
+}
+
+#[test]
 fn batching_does_not_move_a_put_ahead_of_a_delete_of_its_key() {
     let mut cluster = TestCluster::new(3);
     cluster.put(0, "k", "0", &NONE);

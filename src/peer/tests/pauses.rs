@@ -253,7 +253,8 @@ fn forward_to_paused_peer(pause_ms: u64) -> (TestCluster, Vec<Effect>) {
 #[test]
 fn very_long_pause_drops_the_backlog_and_closes_all_connections() {
     let replicates = |outbox: &[Effect]| {
-        outbox.iter().any(|effect| matches!(effect, Effect::Send { message: PeerMessage::Data(Message::Apply(_)), .. }))
+        let is_write = |message: &PeerMessage| matches!(message, PeerMessage::Data(Message::Apply(_)) | PeerMessage::Writes(_));
+        outbox.iter().any(|effect| matches!(effect, Effect::Send { message, .. } if is_write(message)))
     };
     let hangs_up = |outbox: &[Effect]| outbox.iter().any(|effect| matches!(effect, Effect::DisconnectAll));
     let (_, outbox) = forward_to_paused_peer(STALE_MS - 10_000);

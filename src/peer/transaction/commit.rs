@@ -3,9 +3,12 @@
 use crate::broken::mutant;
 use crate::consensus::{Batch, Votes};
 use crate::membership::Route;
-use crate::message::{Ack, Acks, Applied, Apply, Message, OperationId};
+use crate::message::writes::ReplicatedWrite;
+use crate::message::{Ack, Acks, Applied, Apply, OperationId};
 use crate::peer::env::Cx;
+use crate::peer::replica::Replica;
 use crate::ring::MemberId;
+use crate::storage::LookupHint;
 
 #[derive(Debug)]
 pub(super) struct Commit {
@@ -24,12 +27,17 @@ impl Commit {
         self.deltas.first().map(|(id, _)| *id)
     }
 
-    /// Sends each delta to the replicas that have not acknowledged it.
-    pub fn send(&self, cx: &mut Cx<'_>, route: &Route, batch: &Batch) {
+    /// Sends each delta to the replicas that have not acknowledged it. This peer applies it first, so that they can install the
+    /// result.
+    pub fn send(&self, cx: &mut Cx<'_>, replica: &mut Replica, route: &Route, batch: &Batch) {
+        let me = cx.cluster.me();
         for ((id, votes), delta) in self.deltas.iter().zip(batch.deltas()) {
             let apply = Apply::synced(*id, delta.key.clone(), delta.entry.clone());
-            let missing = route.writers().filter(|writer| !votes.contains(*writer));
-            cx.outgoing.messages().send_to_all(missing.collect(), Message::Apply(apply));
+            let missing = || route.writers().filter(|writer| !votes.contains(*writer));
+
+            let is_missing_here = missing().any(|writer| writer == me);
+            let merged = if is_missing_here { replica.on_write(cx, me, &apply, None, LookupHint::default()) } else { None };
+            cx.outgoing.send_write(missing().filter(|writer| *writer != me).collect(), ReplicatedWrite { apply, merged });
         }
     }
 

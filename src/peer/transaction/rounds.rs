@@ -330,7 +330,7 @@ impl Rounds {
         let Some(acks) = commit.result(route) else {
             self.wait_to_send(cx)?;
             if let Some(commit) = &self.commit {
-                commit.send(cx, route, self.proposer.batch());
+                commit.send(cx, replica, route, self.proposer.batch());
             }
             return Continue(());
         };

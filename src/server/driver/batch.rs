@@ -117,6 +117,7 @@ impl Driver {
     fn trace(&self, from: MemberId, message: &PeerMessage) {
         match message {
             PeerMessage::Data(message) => self.trace_data(from, message),
+            PeerMessage::Writes(writes) => writes.iter().for_each(|it| self.trace_data(from, &Message::Apply(it.apply.clone()))),
             PeerMessage::Forwarding(message) => self.trace_forwarding(from, message),
             PeerMessage::PartialFetch(partial) => self.trace_data(from, &Message::Fetch(partial.fetch.clone())),
             PeerMessage::Consensus(messages) => messages.iter().for_each(|message| self.trace_consensus(from, message)),

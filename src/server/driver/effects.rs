@@ -80,6 +80,7 @@ impl Driver {
                 self.send_bulk(to, |out| wire::encode_message(message, out))
             }
             PeerMessage::Data(message) => self.send_data(to, message),
+            PeerMessage::Writes(writes) => self.send_extension(ExtensionKind::Writes, to, &|out| wire::encode_writes(writes, out)),
             PeerMessage::Forwarding(message) => {
                 self.send_forwarding(to, message);
                 if matches!(message.body, ForwardBody::Reply(_)) {

@@ -249,21 +249,48 @@ impl Index {
             self.partition_mut(partition).trie_mut().remove(key)
         } else {
             let slot = self.slot_of(entry, leaf_hash(key, entry, &self.hash_key), location);
-            self.retain(partition, location);
-            let trie = self.partition_mut(partition).trie_mut();
-            let old = match leaf.filter(|leaf| trie.at(leaf).is_some()) {
-                Some(leaf) => Some(trie.replace(leaf, slot)),
-                None => trie.insert(key, slot),
-            };
-            self.set_expiry(partition, key, leaf, Expiry::from_entry(entry));
-            old
+            self.put_slot(partition, key, leaf, slot, Expiry::from_entry(entry))
         };
 
         self.partition_mut(partition).set_context(key, entry.context().clone());
         self.release(partition, old)
     }
 
-    /// Like `update`, for an entry of several versions with this hash, explicit context and expiry.
+    /// Like `update`, for an entry with this hash and expiry that is no single version at the root. Keeps the explicit context.
+    pub fn update_hashed(
+        &mut self,
+        partition: PartitionId,
+        key: &Bytes,
+        leaf: Option<&LeafRef>,
+        hash: u64,
+        expiry: Option<Expiry>,
+        location: Location,
+    ) -> Option<Location> {
+        let old = self.put_slot(partition, key, leaf, slot(location, hash, 0, NO_DOT, 0), expiry);
+        self.release(partition, old)
+    }
+
+    /// Returns the key's previous slot, whose record the caller must release.
+    #[inline]
+    fn put_slot(
+        &mut self,
+        partition: PartitionId,
+        key: &Bytes,
+        leaf: Option<&LeafRef>,
+        slot: Slot,
+        expiry: Option<Expiry>,
+    ) -> Option<Slot> {
+        self.retain(partition, location_of(slot));
+        let trie = self.partition_mut(partition).trie_mut();
+        let old = match leaf.filter(|leaf| trie.at(leaf).is_some()) {
+            Some(leaf) => Some(trie.replace(leaf, slot)),
+            None => trie.insert(key, slot),
+        };
+        self.set_expiry(partition, key, leaf, expiry);
+        old
+    }
+
+    /// Like `update_hashed`, with the entry's explicit context.
     pub fn update_collection(
         &mut self,
         partition: PartitionId,
@@ -273,11 +300,8 @@ impl Index {
         expiry: Option<Expiry>,
         location: Location,
     ) -> Option<Location> {
-        self.retain(partition, location);
-        let old = self.partition_mut(partition).trie_mut().insert(key, slot(location, hash, 0, NO_DOT, 0));
         self.partition_mut(partition).set_context(key, context);
-        self.set_expiry(partition, key, None, expiry);
-        self.release(partition, old)
+        self.update_hashed(partition, key, None, hash, expiry, location)
     }
 
     /// Updates the hash and expiry of a live key that has changed without a new `Entry` record.

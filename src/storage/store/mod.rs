@@ -6,6 +6,7 @@ pub(super) mod eviction;
 pub(super) mod exchange;
 pub(super) mod expiry;
 pub(super) mod hints;
+mod install;
 pub(super) mod jobs;
 mod last_read;
 mod maintenance;
@@ -27,6 +28,7 @@ mod unload;
 
 use crate::broken::mutant;
 use crate::limits::RECORD_BYTES_MAX;
+use crate::message::writes::MergeResult;
 use crate::message::{DatabaseId, Lsn, SyncMode, is_chunk_key};
 use crate::ring::database::DatabaseSize;
 use crate::ring::{MemberId, PartitionId};
@@ -60,6 +62,7 @@ use crate::vclock::{
 };
 use bytes::Bytes;
 use collections::Work;
+use install::MergeInput;
 use last_read::{Afterwards, LastRead};
 use near_limit::NearLimit;
 use read::LookupHint;
@@ -105,6 +108,8 @@ pub struct Store {
     /// Disk space state.
     space: DiskSpace,
     steps: Steps,
+    /// `None` unless installs are audited.
+    wrong_installs: Option<u64>,
     /// True if the last search found no background job and nothing has since happened that could create one.
     is_idle: bool,
 }
@@ -204,6 +209,7 @@ impl Store {
             unloader: Unloader::default(),
             space: Default::default(),
             steps: Steps::default(),
+            wrong_installs: None,
             is_idle: false,
         };
 
@@ -311,7 +317,7 @@ impl Store {
     ) -> Result<ApplyOutcome, StoreError> {
         match self.apply_plain(partition, (key, LookupHint::default()), incoming, dedup_entry) {
             Some(outcome) => Ok(outcome),
-            None => self.apply_entry(partition, key, LookupHint::default(), incoming, dedup_entry),
+            None => Ok(self.apply_entry(partition, key, LookupHint::default(), incoming, dedup_entry, false)?.0),
         }
     }
 
@@ -394,7 +400,8 @@ impl Store {
         Some(PlainKeyState { dot: Some(dot), leaf })
     }
 
-    /// The general path of `apply`, which rewrites the whole entry.
+    /// The general path of `apply`, which rewrites the whole entry. If `wants_result`, also returns what other owners can
+    /// [install](Store::install), if anything.
     pub(crate) fn apply_entry(
         &mut self,
         partition: PartitionId,
@@ -402,16 +409,17 @@ impl Store {
         lookup: LookupHint,
         incoming: &Bytes,
         dedup_entry: Option<&DedupEntry>,
-    ) -> Result<ApplyOutcome, StoreError> {
+        wants_result: bool,
+    ) -> Result<(ApplyOutcome, Option<Box<MergeResult>>), StoreError> {
         let malformed = |error: PackError| StoreError::Unreadable(format!("cannot decode the incoming entry: {error}"));
         let incoming = unpack(incoming).map_err(malformed)?;
         let newest = incoming.live().iter().map(|version| version.time).max().unwrap_or_default();
 
         let deletes_plain = incoming.live().is_empty()
             && matches!(self.index.locate_with_dot(partition, key), Some((_, Some(dot))) if incoming.context().contains(dot));
-        let replaces_all = deletes_plain
-            || (self.is_collection_at(partition, key, lookup) && self.replaces_collection(partition, key, &incoming)?);
-        let (mut entry, position, _) = if replaces_all {
+        let is_collection = self.is_collection_at(partition, key, lookup);
+        let replaces_all = deletes_plain || (is_collection && self.replaces_collection(partition, key, &incoming)?);
+        let (mut entry, position, digest) = if replaces_all {
             (self.read_context(partition, key), Lsn(0), 0)
         } else {
             self.read_entry(partition, key, lookup, Afterwards::Replaced)?
@@ -424,6 +432,10 @@ impl Store {
             let message = "the merged entry exceeds the log record size limit: resolve the key's siblings";
             return Err(StoreError::Unreadable(message.to_string()));
         }
+
+        // An install skips what only a collection needs: its size warning, and the check that a deadline has its values.
+        let is_offered = wants_result && !is_collection && !replaces_all;
+        let input = if is_offered { MergeInput::of(&entry, digest, &incoming, self.clock(partition)) } else { None };
 
         // Report arrivals before the merge, which adds the incoming dots to the clock.
         self.note_arrival(partition, key, &incoming);
@@ -438,12 +450,13 @@ impl Store {
         }
 
         let unchanged = before.is_some_and(|before| entry.live() == before.live() && entry.context() == before.context());
-        let position = if unchanged && dedup_entry.is_none() {
-            position
-        } else {
-            self.put_at(partition, key, lookup, &entry, &gone, dedup_entry)
+        let result = input.filter(|_| !unchanged).and_then(|input| self.merge_result(key, input, &entry));
+        let position = match &result {
+            Some(result) => self.put_result(partition, key, lookup, result, dedup_entry),
+            None if unchanged && dedup_entry.is_none() => position,
+            None => self.put_at(partition, key, lookup, &entry, &gone, dedup_entry),
         };
-        Ok(ApplyOutcome { position, held: key_state(entry), newest })
+        Ok((ApplyOutcome { position, held: key_state(entry), newest }, result))
     }
 
     /// Reports an entry that is about to be merged to the running pulls.
@@ -490,12 +503,7 @@ impl Store {
         let (position, location) = self.append_entry(partition, key, &packed, gone, dedup_entry);
 
         let old = self.index.update(partition, key, lookup.leaf.as_ref(), entry, location);
-        self.collections.remove(partition, key);
-
-        // The next merge at each owner needs this record too, and would read it from disk once it has left the log's tail.
-        if self.evict(old) && !entry.live().is_empty() && packed.len() < self.collections.record_bytes_min {
-            self.cache.insert(location, &packed);
-        }
+        self.replace_cached(partition, key, old, (!entry.live().is_empty()).then_some((location, &packed)));
 
         if let Some(old) = old
             && entry.live().is_empty()
@@ -508,6 +516,20 @@ impl Store {
             self.unsynced.note_removal(partition, key, position);
         }
         position
+    }
+
+    /// Drops what is cached of a key's `old` record. If that was in the record cache, the `new` one takes its place.
+    #[inline]
+    fn replace_cached(&mut self, partition: PartitionId, key: &Bytes, old: Option<Location>, new: Option<(Location, &Bytes)>) {
+        self.collections.remove(partition, key);
+
+        // The next merge at each owner needs this record too, and would read it from disk once it has left the log's tail.
+        if self.evict(old)
+            && let Some((location, packed)) = new
+            && packed.len() < self.collections.record_bytes_min
+        {
+            self.cache.insert(location, packed);
+        }
     }
 
     fn append_entry(

@@ -42,7 +42,7 @@ mod plain;
 mod tests;
 
 pub(super) use decode::{Blocks, Run};
-pub(crate) use decode::{Unpacker, live_bytes};
+pub(crate) use decode::{Unpacker, has_context_within, live_bytes};
 pub(super) use encode::Encoder;
 pub use plain::{PlainHeader, WithoutContext, pack_plain, plain, plain_with_context, without_context};
 

@@ -14,6 +14,7 @@ pub(crate) mod rounds;
 pub(super) mod stream;
 pub(super) mod transaction;
 pub(super) mod values;
+pub(crate) mod writes;
 
 use super::frame::write_numbered_frame;
 use super::{Frame, WireError, positional, printable};
@@ -31,6 +32,7 @@ use crate::message::heartbeat::{Heartbeat, PROTOCOL_HEARTBEATS};
 use crate::message::key_group::PROTOCOL_RETIRED;
 use crate::message::lock::PROTOCOL_LOCKS;
 use crate::message::values::PROTOCOL_VALUES;
+use crate::message::writes::PROTOCOL_WRITES;
 use crate::msgpack::skip_bounded;
 use bytes::BytesMut;
 use serde::Serialize;
@@ -93,6 +95,8 @@ pub enum ExtensionKind {
     Forwarding = 109,
     /// Consensus messages of any number of partitions, on a link.
     Rounds = 110,
+    /// Writes for an owner, on a link.
+    Writes = 111,
 }
 
 impl ExtensionKind {
@@ -124,6 +128,7 @@ impl ExtensionKind {
         Self::Channels,
         Self::Forwarding,
         Self::Rounds,
+        Self::Writes,
     ];
 
     /// Whether a connection with this negotiated version may carry the kind.
@@ -147,6 +152,7 @@ impl ExtensionKind {
             Self::Channels => protocol >= PROTOCOL_CHANNELS,
             Self::Forwarding => protocol >= PROTOCOL_FORWARDING,
             Self::Rounds => protocol >= PROTOCOL_ROUNDS,
+            Self::Writes => protocol >= PROTOCOL_WRITES,
             Self::Lock => protocol >= PROTOCOL_LOCKS,
             Self::Values => protocol >= PROTOCOL_VALUES,
             Self::Heartbeat | Self::Fragment | Self::Batch => protocol >= PROTOCOL_HEARTBEATS,
@@ -167,7 +173,7 @@ impl ExtensionKind {
             Self::StreamData | Self::Fragment | Self::Batch => 0,
             Self::Transaction | Self::StreamRequest | Self::Channels | Self::Retired | Self::Folders => REQUEST_FRAME_BYTES_MAX,
             Self::TransactionReply | Self::StreamReply | Self::Consensus | Self::PartialFetch | Self::Lock => FRAME_BYTES_MAX,
-            Self::Forwarding | Self::Rounds => FRAME_BYTES_MAX,
+            Self::Forwarding | Self::Rounds | Self::Writes => FRAME_BYTES_MAX,
         }
     }
 }

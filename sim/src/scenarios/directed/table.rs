@@ -6,9 +6,9 @@ use super::{
     unreplicated_counter_compaction, write_from_ended_generation, writes_during_checkpoints,
 };
 use crate::scenarios::{
-    abandonment, channels, clocks, distant_locks, eviction, extensions, failover, frontends, isolation, lifetimes, objects,
-    ordering, prior_reads, redis, replica_repair, replication_factor, restarts, rewrites, ring_changes, s3, scale, scarce_memory,
-    sites, transactions, upgrades,
+    abandonment, channels, clocks, distant_locks, eviction, extensions, failover, frontends, installs, isolation, lifetimes,
+    objects, ordering, prior_reads, redis, replica_repair, replication_factor, restarts, rewrites, ring_changes, s3, scale,
+    scarce_memory, sites, transactions, upgrades,
 };
 use henge::broken::Rule;
 
@@ -130,6 +130,11 @@ pub const DIRECTED: &[Directed] = &[
         name: "a peer reads from a stale owner",
         run: ordering::reads_beside_a_stale_owner,
         detects: &[Rule::ValueHashesUnread, Rule::OwnValueHashUnread],
+    },
+    Directed {
+        name: "an owner gets merge results that it must not install",
+        run: installs::results_at_a_differing_owner,
+        detects: &[Rule::InstallOverOtherBase, Rule::InstallDropsOwnContext, Rule::InstallRevives],
     },
     Directed {
         name: "a read meets a write that is not synced",

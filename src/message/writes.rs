@@ -1,0 +1,58 @@
+//! Replicated writes that share a message, and the merge results that spare a replica its own merge.
+
+use super::{Apply, Message};
+use crate::vclock::{Dots, ExpiresAt, Timestamp};
+use bytes::Bytes;
+
+/// The first protocol version with [`ReplicatedWrite`].
+pub(crate) const PROTOCOL_WRITES: u16 = 7;
+
+/// A write for an owner of its key. It is never a hint.
+#[derive(Clone, PartialEq, Debug)]
+pub struct ReplicatedWrite {
+    /// The write itself, which any replica can merge.
+    pub apply: Apply,
+    /// Present if the sender's own merge had a small result, and no sibling to report.
+    pub merged: Option<Box<MergeResult>>,
+}
+
+/// What a write has made of a key at its coordinator. A replica that is in the same state can store this instead of merging.
+#[derive(Clone, PartialEq, Debug)]
+pub struct MergeResult {
+    /// The hash of the key's state before the write; 0 if it was absent.
+    pub(crate) base_digest: u64,
+    /// The hash of `entry`.
+    pub(crate) digest: u64,
+    /// The packed entry after the write. It has no explicit context, and is no single version at the root.
+    pub(crate) entry: Bytes,
+    /// When its first version becomes obsolete.
+    pub(crate) first_expiry: ExpiresAt,
+    /// When its last version expires.
+    pub(crate) hidden_at: ExpiresAt,
+    /// The dots that the write has added. Its other versions were live before.
+    pub(crate) new_dots: Dots,
+    /// The latest timestamp in the write.
+    pub(crate) newest: Timestamp,
+}
+
+impl From<Apply> for ReplicatedWrite {
+    #[inline]
+    fn from(apply: Apply) -> ReplicatedWrite {
+        ReplicatedWrite { apply, merged: None }
+    }
+}
+
+impl ReplicatedWrite {
+    /// The messages for a link below protocol 7, on which only whole values share one.
+    pub fn into_released(writes: Vec<ReplicatedWrite>) -> Vec<Message> {
+        let mut messages = Vec::new();
+        for ReplicatedWrite { apply, .. } in writes {
+            match messages.last_mut().filter(|_| apply.is_batchable()) {
+                Some(Message::ApplyAll(batch)) => batch.push(apply),
+                Some(last) if last.applies()[0].is_batchable() => *last = Message::ApplyAll(vec![last.applies()[0].clone(), apply]),
+                _ => messages.push(Message::Apply(apply)),
+            }
+        }
+        messages
+    }
+}
