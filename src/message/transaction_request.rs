@@ -3,7 +3,7 @@
 //! Peers exchange these types from protocol 7 on. Variants travel by name, so a later protocol can add more.
 
 use super::operation::{Action, Edit, Operation};
-use super::{Body, Change, Condition, Expiry, KeySnapshot, Part, RestoreMode, is_record_key};
+use super::{Body, Change, Condition, Expiry, Failure, FailureKind, KeySnapshot, Part, RestoreMode, is_record_key};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -155,6 +155,11 @@ impl KeyStep {
         KeyStep { wants_value: true, ..self }
     }
 
+    /// Fails for a part that a transaction cannot test.
+    pub fn check_part(&self) -> Result<(), Failure> {
+        if matches!(self.part, Part::Members(_) | Part::Snapshot { .. }) { Err(Failure::part_needs_plain_read()) } else { Ok(()) }
+    }
+
     /// The whole value that it writes, if any.
     pub fn body(&self) -> Option<&Body> {
         match self.write.as_ref()? {
@@ -200,6 +205,12 @@ impl KeyStep {
         };
         let conditions: usize = self.conditions.iter().map(Condition::bytes).sum();
         OVERHEAD + self.key.len() + part + conditions + self.write.as_ref().map_or(0, StepWrite::bytes)
+    }
+}
+
+impl Failure {
+    pub(crate) fn part_needs_plain_read() -> Failure {
+        Failure::new(FailureKind::BadRequest, "only a plain read can query members or snapshots")
     }
 }
 

@@ -65,7 +65,7 @@ impl Tested {
             Part::Whole => Ok(Tested::Path(Path::ROOT)),
             Part::Path(path) => Path::parse(path).map(Tested::Path).map_err(|error| invalid(error.to_string())),
             Part::Sample(paths) => Ok(Tested::Sample(Selection::sample(paths.iter().cloned().collect()))),
-            Part::Members(_) | Part::Snapshot { .. } => Err(invalid("only a plain read can query members or snapshots".into())),
+            Part::Members(_) | Part::Snapshot { .. } => Err(Failure::part_needs_plain_read()),
         }
     }
 

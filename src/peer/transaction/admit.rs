@@ -33,6 +33,9 @@ pub(super) fn validate(
         ));
     }
 
+    // Their size is not counted, so they must not wait for a round.
+    transaction.steps.iter().try_for_each(KeyStep::check_part)?;
+
     let partition = requests.admit_key(cluster, replica, &first.key, LookupHint::default())?;
     let is_bulk = transaction.is_bulk_restore() || transaction.is_eviction();
     for other in others {
