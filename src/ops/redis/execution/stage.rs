@@ -300,6 +300,7 @@ impl Stage {
     /// expires with the next one, but its copy does not.
     fn pin_expiry(&self, key: &Bytes, edit: &mut Edit) {
         if edit.expiry == Expiry::Keep
+            && !matches!(edit.change, Change::Delete { .. })
             && let Some(PlainReply::Found(found)) = self.copy.borrow().read(key, &Path::ROOT, Some(&[]))
         {
             edit.expiry = Expiry::exactly(found.expires_at()).clamped(self.wall_ms);
