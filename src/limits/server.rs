@@ -18,6 +18,8 @@ pub(crate) const FRONTEND_THREADS_MAX: u8 = 16;
 pub(crate) const MEMORY_BYTES_PER_FRONTEND_THREAD: u64 = 256 << 20;
 /// Requests that the core takes from one frontend thread before it serves its links and the other threads.
 pub(crate) const PORT_REQUESTS_PER_TURN: usize = 1_024;
+/// The WAL and the sockets are written after this many full batches, even if more input is ready. Fewer would cost more syncs.
+pub(crate) const FULL_BATCHES_PER_WRITE: usize = 2;
 /// A batch runs once its messages may end this many operations, so that their responses stay in the CPU cache.
 pub(crate) const RESPONSES_PER_BATCH_MAX: usize = 128;
 /// Messages up to this size (bytes) share a frame on a link, and at most `INPUTS_PER_BATCH_MAX` of them.

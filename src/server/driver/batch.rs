@@ -1,4 +1,4 @@
-//! Event batching. The events of a batch share the peer's deferred work, one WAL write and one write per socket.
+//! Event batching. The events of a batch share the peer's deferred work, a WAL write and a write to each socket.
 
 use super::{Driver, NATIVE, Phase};
 use crate::consensus::{ConsensusMessage, Proposal};
@@ -38,7 +38,17 @@ impl Driver {
 
         self.inbox.push((event, frontend));
         let has_room = self.batch_size < limits::INPUTS_PER_BATCH_MAX && self.batch_responses < limits::RESPONSES_PER_BATCH_MAX;
-        if has_room { self.signals.request_flush() } else { self.run_batch() }
+        if has_room { self.signals.request_flush() } else { self.run_full_batch() }
+    }
+
+    /// A turn of the event loop can hold all requests in flight. If the disk and the other peers got none of them before its end,
+    /// they and this thread would work in turns.
+    fn run_full_batch(&mut self) {
+        self.run_batch();
+        self.full_batches += 1;
+        if self.full_batches >= limits::FULL_BATCHES_PER_WRITE {
+            self.start_writes();
+        }
     }
 
     /// Whether the pending batch is non-empty but small enough to be worth a brief wait for more.

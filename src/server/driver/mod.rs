@@ -56,6 +56,8 @@ pub(super) struct Driver {
     batch_size: usize,
     /// An estimate of the operations that its messages end.
     batch_responses: usize,
+    /// The full batches since the last [`Driver::start_writes`].
+    full_batches: usize,
     outbox: Vec<Effect>,
     clients: SlotMap<DefaultKey, ClientState>,
     pub(super) frontends: Frontends,
@@ -167,6 +169,7 @@ impl Driver {
             inbox: Vec::new(),
             batch_size: 0,
             batch_responses: 0,
+            full_batches: 0,
             outbox: Vec::new(),
             clients: SlotMap::new(),
             frontends,
@@ -202,18 +205,7 @@ impl Driver {
     pub(super) fn flush(&mut self) -> Option<u64> {
         self.run_batch();
         self.signals.flush_due.set(false);
-
-        if self.signals.halted.borrow().is_none() {
-            let now = self.clock.now();
-            if let Some(job) = self.peer.take_log_write(now)
-                && !self.disk.as_ref().is_some_and(|disk| disk.write_log(job))
-            {
-                self.signals.halt("the WAL thread exited; restart the peer".to_string());
-            }
-        }
-        for connection in self.unflushed.drain(..) {
-            connection.flush();
-        }
+        self.start_writes();
 
         let now_ms = self.clock.now().monotonic_ms;
         self.start_forwarded_reads(now_ms);
@@ -250,6 +242,22 @@ impl Driver {
         }
 
         self.peer.next_wake()
+    }
+
+    /// Submits the next WAL write, and writes to the sockets that have queued frames.
+    fn start_writes(&mut self) {
+        self.full_batches = 0;
+        if self.signals.halted.borrow().is_none() {
+            let now = self.clock.now();
+            if let Some(job) = self.peer.take_log_write(now)
+                && !self.disk.as_ref().is_some_and(|disk| disk.write_log(job))
+            {
+                self.signals.halt("the WAL thread exited; restart the peer".to_string());
+            }
+        }
+        for connection in self.unflushed.drain(..) {
+            connection.flush();
+        }
     }
 
     /// Registers a client connection; `None` at the connection limit.
