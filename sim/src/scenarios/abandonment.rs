@@ -37,8 +37,9 @@ fn send(world: &mut World, peer: usize, text: &str) -> Sent {
 }
 
 fn expect_reply(world: &mut World, sent: Sent, expected: &str, what: &str) {
-    let replies = format!("{:?}", world.join(sent.replies));
-    expect(world, "redis", replies.contains(expected), &format!("{what}: {replies} instead of {expected}"));
+    let describe = |reply: &Response| if let Response::Error(error) = reply { error.to_string() } else { format!("{reply:?}") };
+    let replies = Vec::from_iter(world.join(sent.replies).iter().flatten().map(describe)).join(", ");
+    expect(world, "redis", replies.contains(expected), &format!("{what}: [{replies}] instead of {expected}"));
 }
 
 fn set(world: &mut World, peer: usize, value: &str) {
