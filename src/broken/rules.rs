@@ -671,7 +671,7 @@ rules! {
     FoldedCounterDeleted("folded_counter_deleted", "peer", Gate),
     /// A cut-off coordinator folds the amounts from before the cut.
     FoldsAcrossCut("folds_across_cut", "peer", Gate),
-    /// An increment in a block or script turns a counter into a string.
+    /// An increment turns a counter into a string.
     TransactionRewritesCounter("transaction_rewrites_counter", "coordinator", Gate),
     /// A transaction folds the amounts of plain increments.
     TransactionFoldsPlain("transaction_folds_plain", "coordinator", Gate),

@@ -14,7 +14,10 @@ use bytes::Bytes;
 pub(super) fn add(key: &KeyView<'_>, amount: i64) -> Result<Evaluation, OperationError> {
     let before = match key.contents() {
         None => 0,
-        Some(Contents::Counter(sum)) => *sum,
+        Some(Contents::Counter(sum)) => {
+            mutant!(TransactionRewritesCounter, return add_to_value(&key.string()?, amount));
+            *sum
+        }
         Some(_) => return add_to_value(&key.string()?, amount),
     };
     Ok(increment(&Path::ROOT, amount, counter_add(before, amount).ok_or(OperationError::Overflow)?))
