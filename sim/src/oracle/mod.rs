@@ -8,6 +8,7 @@
 //! | sibling (reported as false-sibling, resurrection, phantom, scope, blind-write or swallowed-write) | siblings are exact: no false conflicts, resurrections or phantoms; a write supersedes only values in its causal context | after healing (`siblings`); phantoms also in every response; scope in every receipt (`receipts`) |
 //! | convergence | entries and Merkle hashes converge in bounded time after healing, before the final reads; after an idle minute (a quarter of the seeds) no explicit contexts remain and clocks have one interval per actor | after healing (`world::convergence`) |
 //! | session, quorum-read | a read of a key or path reflects its session and every write acknowledged before it began, including the absence of superseded values; unacknowledged values held only by a lost disk are exempt | after the run (`reads`) |
+//! | install | a record that a replica installs equals the result of its own merge | at every install whose old record is in memory (`world::driver`) |
 //! | deletion | deleted values stay deleted and take no space in any trie | after healing (`siblings`, `world::convergence`) |
 //! | placement | every partition has N distinct owners, balanced across zones; fallback nodes are not owners | at bootstrap (`placement`) |
 //! | resource | held outputs, WAL backlog, keys, contexts, operations, pulls, the dedup table, hints and hint bytes stay within `limits` and what the workload justifies; no operation, pull or hint remains at the end; no timer busy loops | every 64th event and at the end (`world::convergence`) |
