@@ -1,7 +1,7 @@
 //! The functions on released requests, kept for source compatibility.
 
 use super::Action;
-use crate::message::{Expire, Get, Put, Remove, Request, Update, Why};
+use crate::message::{Expire, Get, KeyOperation, Put, Remove, Request, Update, Why};
 
 impl<'a> Action<'a> {
     /// The action of a request. `Describe` is harmless once its reply is redacted.
@@ -16,5 +16,10 @@ impl<'a> Action<'a> {
             Request::Ring | Request::Status | Request::Describe => Action::Status,
             Request::Form(_) => Action::Peer,
         }
+    }
+
+    /// The action of one step of a transaction.
+    pub fn of_operation(operation: &'a KeyOperation) -> Action<'a> {
+        if operation.mutation.is_some() { Action::Write(&operation.key) } else { Action::Read(&operation.key) }
     }
 }

@@ -4,7 +4,7 @@ use super::{BucketKey, Role};
 use crate::limits::{TOKEN_PREFIX_BYTES_MAX, TOKEN_PREFIXES_MAX};
 use crate::membership::AdminRequest;
 use crate::message::reserved_channels::is_notification_channel;
-use crate::message::{KeyOperation, KeyStep, PlainRead, PlainRequest, Why, database_suffix, key_name, prefix_covers};
+use crate::message::{KeyStep, PlainRead, PlainRequest, Why, database_suffix, key_name, prefix_covers};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -143,10 +143,6 @@ impl<'a> Action<'a> {
     }
 
     /// The action of one step of a transaction.
-    pub fn of_operation(operation: &'a KeyOperation) -> Action<'a> {
-        if operation.mutation.is_some() { Action::Write(&operation.key) } else { Action::Read(&operation.key) }
-    }
-
     pub(crate) fn of_step(step: &'a KeyStep) -> Action<'a> {
         if step.write.is_some() { Action::Write(&step.key) } else { Action::Read(&step.key) }
     }
