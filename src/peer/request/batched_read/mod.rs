@@ -285,7 +285,7 @@ impl Requests {
                 agreed.extend(slot.take());
             } else if read.missing_answers == 0 {
                 // It stays in the round, whose timer turns to the other owners if this peer's disk has stalled.
-                round.awaited_lsn = round.awaited_lsn.max(Some(read.needed_lsn()));
+                round.unsynced_lsn = round.unsynced_lsn.max(Some(read.needed_lsn()));
             }
         }
 
@@ -305,11 +305,11 @@ impl Requests {
     #[inline]
     pub fn finish_synced_reads(&mut self, cx: &mut Cx<'_>, replica: &mut Replica) {
         let durable = replica.store().durable();
-        let is_synced = |round: &Round| round.awaited_lsn.is_some_and(|lsn| lsn <= durable);
+        let is_synced = |round: &Round| round.unsynced_lsn.is_some_and(|lsn| lsn <= durable);
 
         while let Some(position) = self.batched_reads.sent.iter().position(is_synced) {
             let round = &mut self.batched_reads.sent[position];
-            round.awaited_lsn = None;
+            round.unsynced_lsn = None;
             let agreed = round.reads.iter_mut().filter_map(|slot| slot.take_if(|read| read.missing_answers == 0)).collect();
             if round.has_ended() {
                 self.batched_reads.sent.remove(position);

@@ -21,7 +21,7 @@ pub(super) struct Round {
     /// The owners that have yet to answer.
     pub targets: Vec<Target>,
     /// Present while reads on which the owners agree wait for the local disk: the LSN that all of them need.
-    pub awaited_lsn: Option<Lsn>,
+    pub unsynced_lsn: Option<Lsn>,
     pub sent_ms: u64,
     /// When to check next whether to stop waiting (monotonic milliseconds).
     pub due_ms: u64,
@@ -80,7 +80,7 @@ impl Round {
     }
 
     pub fn has_ended(&self) -> bool {
-        self.targets.is_empty() && self.awaited_lsn.is_none()
+        self.targets.is_empty() && self.unsynced_lsn.is_none()
     }
 
     /// Turns the reads that compare a key's hash into [`Source::LocalCopy`] where that is cheap.
