@@ -15,10 +15,11 @@ pub use crate::message::key_group::{KeyGroup, ObjectChanges};
 pub use crate::message::lock::{Acquire, Grant, LockId, LockMessage, LockMode, LockName, LockNeed, LockRequest, LockedCall};
 pub use crate::message::operation::{Operation, OperationError, Outcome};
 pub use crate::message::plain::{PlainReply, PlainRequest};
-pub use crate::message::transaction_request::TransactionRequest;
+pub use crate::message::request_error::RequestError;
+pub use crate::message::transaction_request::{TransactionRequest, TransactionResult};
 pub use crate::message::update::{KeyUpdate, Locking, UpdateCall, UpdateReply};
 pub use crate::message::values::{BriefReply, QueryResult, ValueAnswer, ValueMessage, ValueQuery};
-pub use crate::message::writes::{MergeResult, ReplicatedWrite};
+pub use crate::message::writes::{MergeResult, ReplicatedWrite, WriteRefusal};
 pub use crate::ops::patch::{Patch, PatchError};
 pub use crate::ops::{
     Backend, Change, Guard, Lookup, Page, Read, Runtime, Scan, ScanError, Swap, Verdict, Write, WriteOptions, Written, redis,
@@ -30,7 +31,7 @@ pub use crate::server::run::DRAIN_TIMEOUT;
 pub use crate::vclock::sorted::{RankQuery, Score, escape_scores, unescape_scores};
 pub use crate::wire::extension::forwarding::{decode_forwarding, encode_forwarding};
 pub use crate::wire::extension::rounds::{decode_rounds, encode_rounds};
-pub use crate::wire::extension::writes::{decode_writes, encode_writes};
+pub use crate::wire::extension::writes::{decode_refusal, decode_writes, encode_refusal, encode_writes};
 
 /// The S3 operations, and the parsers of their frontend.
 pub mod s3 {

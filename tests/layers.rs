@@ -201,12 +201,13 @@ fn frontends_leave_requests_on_keys_to_the_operations() {
 #[test]
 fn the_core_imports_no_released_request_type() {
     let plain = ["Request", "Reply", "Get", "Put", "Remove", "Update", "Expire", "PatchBody", "Forward", "Forwarded"];
-    let is_released = |name: &&str| plain.contains(name) || ["Transaction", "KeyOperation", "Mutation"].contains(name);
+    let others = ["Transaction", "KeyOperation", "Mutation", "TransactionReply", "Failure"];
+    let is_released = |name: &&str| plain.contains(name) || others.contains(name);
 
     for module in CORE.iter().chain(&["ops"]).filter(|module| **module != "message") {
         for (file, code) in production_sources(&Path::new("src").join(module)) {
-            // It defines the released messages that carry transactions, and translates them.
-            if file == Path::new("src/consensus/message.rs") {
+            // These translate: for older proposers, for stored replies, and from the released interface of the object layer.
+            if ["consensus/message.rs", "consensus/receipts.rs", "s3/error.rs"].iter().any(|edge| file.ends_with(edge)) {
                 continue;
             }
             let released = names_from_message(&code).into_iter().find(is_released);

@@ -38,10 +38,13 @@ impl Patience {
     }
 
     /// Repeats an idempotent request until it succeeds, or [`Backoff::after`] fails.
-    pub(super) async fn retry<T, F: Future<Output = Result<T, Failure>>>(&self, request: impl Fn() -> F) -> Result<T, Failure> {
+    pub(super) async fn retry<T, E: Into<Failure>, F: Future<Output = Result<T, E>>>(
+        &self,
+        request: impl Fn() -> F,
+    ) -> Result<T, Failure> {
         let mut backoff = self.backoff();
         loop {
-            match request().await {
+            match request().await.map_err(E::into) {
                 Err(failure) => backoff.after(failure).await?,
                 success => return success,
             }
@@ -60,7 +63,7 @@ impl Patience {
 impl Backoff<'_> {
     /// Pauses before the next attempt. Returns the failure if it is permanent, or has lasted too long.
     pub(super) async fn after(&mut self, failure: Failure) -> Result<(), Failure> {
-        if self.retry.after(&SystemRuntime, failure.clone()).await? >= WARNING_INTERVAL {
+        if self.retry.after(&SystemRuntime, failure.clone().into()).await? >= WARNING_INTERVAL {
             self.patience.warn(&failure);
         }
         Ok(())

@@ -129,14 +129,14 @@ impl Client {
 
     /// Reads a key, or a subtree of its document. Fails as described for [`Client::request`].
     pub async fn get(&self, get: Get) -> Result<Read, Failure> {
-        Read::of(self.request(Request::Get(get)).await.into())
+        Ok(Read::of(self.request(Request::Get(get)).await.into())?)
     }
 
     /// Lists a page of keys. Fails as described for [`Client::request`].
     pub async fn list(&self, list: List) -> Result<Listed, Failure> {
         match self.request(Request::List(list)).await {
             Reply::Listed(listed) => Ok(listed),
-            other => Err(unexpected(other)),
+            other => Err(unexpected(other).into()),
         }
     }
 
@@ -149,7 +149,7 @@ impl Client {
     pub async fn ring_table(&self) -> Result<Arc<RingTable>, Failure> {
         match self.request(Request::Ring).await {
             Reply::Ring(table) => Ok(self.install_ring(table)),
-            other => Err(unexpected(other)),
+            other => Err(unexpected(other).into()),
         }
     }
 
@@ -204,7 +204,7 @@ impl Client {
     pub async fn describe_at(&self, address: &str) -> Result<Description, Failure> {
         match self.request_at(address, Request::Describe).await {
             Reply::Description(description) => Ok(description),
-            other => Err(unexpected(other)),
+            other => Err(unexpected(other).into()),
         }
     }
 
@@ -212,7 +212,7 @@ impl Client {
     pub async fn form_at(&self, address: &str, change: Change) -> Result<(), Failure> {
         match self.request_at(address, Request::Form(Form { change })).await {
             Reply::Formed => Ok(()),
-            other => Err(unexpected(other)),
+            other => Err(unexpected(other).into()),
         }
     }
 
@@ -391,13 +391,13 @@ fn unknown_outcome(address: &str, error: &CallError) -> String {
 fn into_receipt(reply: Reply) -> Result<Receipt, Failure> {
     match reply {
         Reply::Written(receipt) => Ok(receipt),
-        other => Err(unexpected(other)),
+        other => Err(unexpected(other).into()),
     }
 }
 
 fn status(reply: Reply) -> Result<Status, Failure> {
     match reply {
         Reply::Status(status) => Ok(*status),
-        other => Err(unexpected(other)),
+        other => Err(unexpected(other).into()),
     }
 }

@@ -1,7 +1,7 @@
 //! Runs operations over the network.
 
 use super::Client;
-use crate::message::{PlainReply, PlainRequest, TransactionReply, TransactionRequest};
+use crate::message::{PlainReply, PlainRequest, TransactionRequest, TransactionResult};
 use crate::ops::Backend;
 use crate::system::SystemRuntime;
 
@@ -12,8 +12,8 @@ impl Backend for Client {
         self.request_with_manifests(&mut request.into()).await.into()
     }
 
-    async fn transact(&self, transaction: TransactionRequest) -> TransactionReply {
-        self.transact_with_manifests(transaction.to_released().expect("a client runs no Redis commands")).await
+    async fn transact(&self, transaction: TransactionRequest) -> TransactionResult {
+        Ok(self.transact_with_manifests(transaction.to_released().expect("a client runs no Redis commands")).await?)
     }
 
     fn runtime(&self) -> &SystemRuntime {

@@ -3,6 +3,7 @@
 use super::testing::{Action, MockPeer, failed, three_peers};
 use super::*;
 use crate::limits;
+use crate::message::RequestError;
 use crate::message::*;
 use crate::ring::{MemberId, partition_of};
 use bytes::{Bytes, BytesMut};
@@ -170,10 +171,10 @@ async fn a_write_that_is_unanswered_at_a_dismissal_moves_to_the_next_owner() {
 
 #[tokio::test]
 async fn unavailable_is_retried_around_a_restart() {
-    let mut starting = Failure::new(FailureKind::Unavailable, "no quorum");
+    let mut starting = RequestError::new(FailureKind::Unavailable, "no quorum");
     starting.mark_starting();
 
-    for failure in [Failure::stopping(), starting] {
+    for failure in [RequestError::stopping(), starting].map(Failure::from) {
         let peers = three_peers().await;
         let client = connect(&peers).await;
         peers[0].script([Action::Reply(Reply::Failed(failure))]);

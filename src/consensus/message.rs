@@ -3,7 +3,7 @@
 use super::{Batch, Ticket};
 use crate::membership::paxos::{Acceptor, Ballot};
 use crate::message::lock::LockNeed;
-use crate::message::{Detail, Failure, OperationId, Transaction, TransactionReply, TransactionRequest};
+use crate::message::{Detail, Failure, OperationId, RequestError, Transaction, TransactionReply, TransactionRequest};
 use crate::vclock::{Selection, Size};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -59,6 +59,9 @@ pub enum ConsensusMessage {
     /// Takes the place of `Forward` and `Attempt`. Protocol 7.
     #[doc(hidden)]
     Propose(Proposal),
+    /// Takes the place of `Declined`, and of `Forwarded` with a failure. Protocol 7.
+    #[doc(hidden)]
+    Failed(FailedProposal),
 }
 
 /// Asks an owner to propose a client's transaction. A write is ignored unless its id exceeds those of the sender's earlier ones.
@@ -85,6 +88,27 @@ impl Proposal {
     }
 }
 
+/// The response to a [`Proposal`] that has no outcome.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct FailedProposal {
+    pub(crate) id: OperationId,
+    pub(crate) error: RequestError,
+    /// True if another owner may be able to propose it. Otherwise the error is for the client.
+    pub(crate) is_declined: bool,
+}
+
+impl FailedProposal {
+    /// The message for a peer before protocol 7.
+    pub(crate) fn into_released(self) -> ConsensusMessage {
+        let FailedProposal { id, error, is_declined } = self;
+        if is_declined {
+            ConsensusMessage::Declined { id, failure: error.into() }
+        } else {
+            ConsensusMessage::Forwarded { id, reply: Err(error.into()) }
+        }
+    }
+}
+
 impl ConsensusMessage {
     /// The first key that its recipient will look up, and whether that reads the value.
     #[inline]
@@ -96,18 +120,20 @@ impl ConsensusMessage {
         }
     }
 
-    /// Translates the proposal of an older peer.
+    /// Translates the proposal or the failure of an older peer.
     #[inline]
     pub(crate) fn into_current(self) -> ConsensusMessage {
-        ConsensusMessage::Propose(match self {
-            ConsensusMessage::Forward { id, transaction } => {
-                Proposal { id, transaction: transaction.into(), ticket: None, lock: None }
+        use ConsensusMessage::{Attempt, Declined, Failed, Forward, Forwarded, Propose};
+        match self {
+            Forward { id, transaction } => Propose(Proposal { id, transaction: transaction.into(), ticket: None, lock: None }),
+            Attempt { id, transaction, ticket, lock, detail } => {
+                let transaction = TransactionRequest::from(transaction).with_detail(detail);
+                Propose(Proposal { id, transaction, ticket: Some(ticket), lock })
             }
-            ConsensusMessage::Attempt { id, transaction, ticket, lock, detail } => {
-                Proposal { id, transaction: TransactionRequest::from(transaction).with_detail(detail), ticket: Some(ticket), lock }
-            }
-            other => return other,
-        })
+            Forwarded { id, reply: Err(failure) } => Failed(FailedProposal { id, error: failure.into(), is_declined: false }),
+            Declined { id, failure } => Failed(FailedProposal { id, error: failure.into(), is_declined: true }),
+            other => other,
+        }
     }
 }
 

@@ -15,8 +15,8 @@ pub(crate) mod receipts;
 mod register;
 pub(crate) mod ticket;
 
-pub(crate) use message::Proposal;
 pub use message::{ConsensusMessage, KeyState, ReadRequest, ReadResponse};
+pub(crate) use message::{FailedProposal, Proposal};
 #[cfg(feature = "server")]
 pub use proposer::{Proposer, Stage};
 pub use quorum::Votes;

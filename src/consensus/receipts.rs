@@ -4,7 +4,7 @@
 use super::ticket::{Closed, Sender, Ticket};
 use crate::broken::mutant;
 use crate::limits::{RECEIPT_BYTES_MAX, RECEIPTS_BYTES_MAX, RECEIPTS_MAX};
-use crate::message::{Failure, FailureKind, Found, KeyResult, TransactionOutcome, TransactionReply};
+use crate::message::{Failure, FailureKind, Found, KeyResult, RequestError, TransactionOutcome, TransactionResult};
 use crate::msgpack::{self, BodyWriter};
 use bytes::{BufMut, Bytes};
 use serde::{Deserialize, Serialize};
@@ -99,14 +99,14 @@ impl Receipts {
     }
 
     /// Returns the reply of an earlier attempt, or else of `run`.
-    pub fn run_once(&mut self, ticket: &Ticket, run: impl FnOnce() -> TransactionReply) -> TransactionReply {
+    pub fn run_once(&mut self, ticket: &Ticket, run: impl FnOnce() -> TransactionResult) -> TransactionResult {
         mutant!(ReceiptIgnored, return run());
         let account = self.accounts.entry(ticket.sender).or_default();
 
         let mut is_closed = account.closed.contains(ticket.number);
         mutant!(ClosedTicketRuns, is_closed = false);
         if is_closed {
-            return Err(Failure::new(FailureKind::Unknown, "the transaction has been answered already"));
+            return Err(RequestError::new(FailureKind::Unknown, "the transaction has been answered already"));
         }
         if let Some(receipt) = account.receipts.get(&ticket.number) {
             return receipt.reply();
@@ -153,8 +153,8 @@ impl Account {
 }
 
 impl Receipt {
-    fn reply(&self) -> TransactionReply {
-        msgpack::decode(&self.reply).unwrap_or_else(|_| Err(Failure::reply_lost(self.has_written)))
+    fn reply(&self) -> TransactionResult {
+        msgpack::decode(&self.reply).unwrap_or_else(|_| Err(RequestError::reply_lost(self.has_written)))
     }
 }
 
@@ -167,14 +167,17 @@ pub fn reencode_receipts(bytes: &[u8]) -> Option<Bytes> {
     Some(receipts.encode())
 }
 
-pub(crate) fn has_written(reply: &TransactionReply) -> bool {
+pub(crate) fn has_written(reply: &TransactionResult) -> bool {
     reply.as_ref().is_ok_and(|outcome| outcome.fencing_token != 0)
 }
 
-fn encode_whole(reply: &TransactionReply) -> Option<Bytes> {
+fn encode_whole(reply: &TransactionResult) -> Option<Bytes> {
+    // Receipts are stored, and older peers read them.
+    let reply = reply.as_ref().map_err(|error| Failure::from(error.clone()));
+
     // The limit ends the encoding of a large value early.
     let mut writer = Vec::with_capacity(TYPICAL_RECEIPT_BYTES).limit(RECEIPT_BYTES_MAX).writer();
-    rmp_serde::encode::write(&mut writer, reply).ok()?;
+    rmp_serde::encode::write(&mut writer, &reply).ok()?;
     Some(Bytes::copy_from_slice(writer.get_ref().get_ref()))
 }
 
@@ -187,7 +190,7 @@ fn encode_abridged(outcome: &TransactionOutcome) -> Option<Bytes> {
     };
 
     let results = outcome.results.iter().map(abridge).collect();
-    let reply: TransactionReply = Ok(TransactionOutcome { results, is_abridged: true, ..*outcome });
+    let reply: TransactionResult = Ok(TransactionOutcome { results, is_abridged: true, ..*outcome });
     rmp_serde::to_vec(&reply).ok().map(Bytes::from)
 }
 
@@ -204,7 +207,7 @@ mod tests {
         Ticket { sender: SENDER, number, is_retry: true, closed: Closed::default() }
     }
 
-    fn reply(fencing_token: u64, results: usize) -> TransactionReply {
+    fn reply(fencing_token: u64, results: usize) -> TransactionResult {
         Ok(TransactionOutcome {
             results: vec![KeyResult::default(); results],
             failed_condition: None,
@@ -245,7 +248,7 @@ mod tests {
     #[test]
     fn a_large_reply_is_abridged_if_it_wrote_and_is_otherwise_dropped() {
         let abridged = reply(1, 1_000).map(|outcome| TransactionOutcome { is_abridged: true, ..outcome });
-        for (token, expected) in [(1, abridged), (0, Err(Failure::reply_lost(false)))] {
+        for (token, expected) in [(1, abridged), (0, Err(RequestError::reply_lost(false)))] {
             let mut receipts = Receipts::default();
             assert_eq!(receipts.run_once(&ticket(0), || reply(token, 1_000)), reply(token, 1_000));
             assert_eq!(receipts.run_once(&ticket(0), || unreachable!()), expected);
@@ -261,7 +264,7 @@ mod tests {
             number += 1;
         }
         assert!(!receipts.is_full_for(&ticket(number - 1)));
-        assert_eq!(receipts.run_once(&ticket(number - 1), || unreachable!()), Err(Failure::reply_lost(true)));
+        assert_eq!(receipts.run_once(&ticket(number - 1), || unreachable!()), Err(RequestError::reply_lost(true)));
         assert!(receipts.encode().len() < (crate::limits::FRAME_BYTES_MAX - crate::limits::ROUND_BYTES_MAX) * 3 / 4);
     }
 }

@@ -5,7 +5,7 @@
 
 use super::draft::{Draft, DraftError, Intent, View, check_seen};
 use crate::limits::TTL_MS_MAX;
-use crate::message::{Failure, FailureKind};
+use crate::message::{FailureKind, RequestError};
 use crate::vclock::array::{self, BadIndex};
 use crate::vclock::version::Version;
 use crate::vclock::{
@@ -43,14 +43,14 @@ pub(crate) enum PrepareError {
     TtlTooLong,
 }
 
-impl From<PrepareError> for Failure {
-    fn from(error: PrepareError) -> Failure {
+impl From<PrepareError> for RequestError {
+    fn from(error: PrepareError) -> RequestError {
         use DraftError::{Behind, DocumentTooLarge, SiblingsTooLarge, TooManyMembers, TooManySiblings, ValueTooLarge};
         let kind = match error {
             PrepareError::Draft(Behind) => {
                 let message = "too few owners of the key are reachable to fetch the versions in the context: try again later, or \
                                write without a context";
-                return Failure::new(FailureKind::Unavailable, message);
+                return RequestError::new(FailureKind::Unavailable, message);
             }
             PrepareError::Draft(TooManySiblings(_) | SiblingsTooLarge(_))
             | PrepareError::ArrayConflict(_)
@@ -59,7 +59,7 @@ impl From<PrepareError> for Failure {
             PrepareError::Draft(ValueTooLarge(_) | DocumentTooLarge { .. } | TooManyMembers(_)) => FailureKind::TooLarge,
             _ => FailureKind::BadRequest,
         };
-        Failure::new(kind, error.to_string())
+        RequestError::new(kind, error.to_string())
     }
 }
 

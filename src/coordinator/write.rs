@@ -351,17 +351,7 @@ impl Write {
     /// Handles a response from an owner or fallback node.
     pub fn on_applied(&mut self, from: MemberId, applied: &Applied) -> Outcome<Written> {
         if let Some(reason) = &applied.refused {
-            let is_owner = self.tally.group().contains(&from);
-            let slow_path = self.slow_path.get_or_insert_default();
-            if is_owner && !self.tally.has_answered(from) && !slow_path.rejected_by.contains(&from) {
-                slow_path.rejected_by.push(from);
-            }
-            if (is_owner || slow_path.fallbacks.on_rejected(from)) && !slow_path.rejections.contains(reason) {
-                slow_path.rejections.push(reason.clone());
-            }
-
-            slow_path.stragglers.retain(|member| *member != from);
-            return self.outcome();
+            return self.on_refused(from, reason);
         }
 
         if let Some(slow_path) = &mut self.slow_path {
@@ -375,6 +365,22 @@ impl Write {
         if !applied.uncovered.is_empty() {
             self.record_reported(&applied.uncovered);
         }
+        self.outcome()
+    }
+
+    /// Handles a refusal. Its message is shown to the client if the write fails.
+    #[cold]
+    pub(crate) fn on_refused(&mut self, from: MemberId, message: &str) -> Outcome<Written> {
+        let is_owner = self.tally.group().contains(&from);
+        let slow_path = self.slow_path.get_or_insert_default();
+        if is_owner && !self.tally.has_answered(from) && !slow_path.rejected_by.contains(&from) {
+            slow_path.rejected_by.push(from);
+        }
+        if (is_owner || slow_path.fallbacks.on_rejected(from)) && !slow_path.rejections.iter().any(|known| known == message) {
+            slow_path.rejections.push(message.to_string());
+        }
+
+        slow_path.stragglers.retain(|member| *member != from);
         self.outcome()
     }
 

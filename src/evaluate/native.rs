@@ -4,7 +4,7 @@ use super::condition::Current;
 use super::evaluation::Evaluation;
 use super::{hashes, strings};
 use crate::message::operation::OperationError;
-use crate::message::{Failure, FailureKind, ValueType};
+use crate::message::{FailureKind, RequestError, ValueType};
 use crate::vclock::Path;
 
 /// `whole` is the key's value.
@@ -24,5 +24,5 @@ pub(super) fn append(whole: &Current<'_>, suffix: &[u8]) -> Result<Evaluation, O
 }
 
 fn bad_request(message: &str) -> OperationError {
-    Failure::new(FailureKind::BadRequest, message).into()
+    RequestError::new(FailureKind::BadRequest, message).into()
 }

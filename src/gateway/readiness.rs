@@ -3,7 +3,7 @@
 use super::health::reachable_members;
 use crate::limits::CLOCK_AHEAD_MS_MAX;
 use crate::membership::{Phase, RingConfig, RingReport};
-use crate::message::{Failure, Quorum, Reply, Request, RingTable, Status};
+use crate::message::{Quorum, Reply, Request, RequestError, RingTable, Status};
 use crate::ring::MemberId;
 use crate::server::LocalClient;
 use std::collections::BTreeSet;
@@ -23,7 +23,7 @@ pub(super) enum NotReady {
     CutOff,
     /// The peer did not report its state.
     #[error(transparent)]
-    Failed(Failure),
+    Failed(RequestError),
 }
 
 /// The part of the cluster that this peer can reach.
@@ -116,7 +116,7 @@ async fn ring_report(client: &LocalClient) -> Result<RingReport, NotReady> {
 
 async fn query(client: &LocalClient, request: Request) -> Result<Reply, NotReady> {
     match client.call(request).await {
-        Reply::Failed(failure) => Err(NotReady::Failed(failure)),
+        Reply::Failed(failure) => Err(NotReady::Failed(failure.into())),
         reply => Ok(reply),
     }
 }

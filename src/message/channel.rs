@@ -1,6 +1,6 @@
 //! Publish and subscribe: a local frontend's calls, the messages between members, and deliveries to subscribers.
 
-use super::Failure;
+use super::RequestError;
 use super::glob::Pattern;
 use crate::vclock::Generation;
 use bytes::Bytes;
@@ -71,7 +71,7 @@ pub struct ChannelReport {
 }
 
 /// The response to a [`ChannelCall`].
-pub type ChannelReply = Result<ChannelReport, Failure>;
+pub type ChannelReply = Result<ChannelReport, RequestError>;
 
 /// A message for one process of a member. Numbers and positions start again with each, so another one must ignore it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

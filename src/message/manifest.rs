@@ -10,7 +10,7 @@
 
 use super::extent::{Extent, deserialize_extents};
 use super::key_group::{KeyGroup, slot_of};
-use super::{Body, DatabaseId, Failure, FailureKind, Found, KeySnapshot, Typed, Value, key_name};
+use super::{Body, DatabaseId, FailureKind, Found, KeySnapshot, RequestError, Typed, Value, key_name};
 use crate::limits::{OBJECT_BYTES_MAX, PARTITIONS_MAX, VALUE_BYTES_MAX};
 use crate::msgpack;
 use crate::vclock::version::Version;
@@ -53,9 +53,9 @@ pub(crate) fn is_record_key(key: &[u8]) -> bool {
 
 /// Fails if a client must not use this key or write this value.
 #[inline]
-pub(crate) fn check_unreserved(key: &[u8], body: Option<&Body>) -> Result<(), Failure> {
+pub(crate) fn check_unreserved(key: &[u8], body: Option<&Body>) -> Result<(), RequestError> {
     if let Some(Body::Typed(typed)) = body {
-        typed.check_writable().map_err(|error| Failure::new(FailureKind::BadRequest, error.to_string()))?;
+        typed.check_writable().map_err(|error| RequestError::new(FailureKind::BadRequest, error.to_string()))?;
     }
     let is_reserved_key =
         is_reserved_name(key) && (is_internal_key(key) || key_name(key).is_empty() || is_reserved_name(key_name(key)));
@@ -66,7 +66,7 @@ pub(crate) fn check_unreserved(key: &[u8], body: Option<&Body>) -> Result<(), Fa
 }
 
 /// Fails if an encoded snapshot holds a manifest, which only an upload may write.
-pub(crate) fn check_no_manifest(packed: &Bytes) -> Result<(), Failure> {
+pub(crate) fn check_no_manifest(packed: &Bytes) -> Result<(), RequestError> {
     let is_manifest = |version: &Version| Typed::stored_in(version).is_some_and(|typed| Manifest::is_reserved(&typed));
     // Values are encoded verbatim, so the search saves decoding all other snapshots.
     let has_manifest = memchr::memmem::find(packed, MANIFEST_TYPE.as_bytes()).is_some()
@@ -74,8 +74,8 @@ pub(crate) fn check_no_manifest(packed: &Bytes) -> Result<(), Failure> {
     if has_manifest { Err(reserved()) } else { Ok(()) }
 }
 
-fn reserved() -> Failure {
-    Failure::new(FailureKind::BadRequest, "this key prefix or content type is reserved for the parts of large values")
+fn reserved() -> RequestError {
+    RequestError::new(FailureKind::BadRequest, "this key prefix or content type is reserved for the parts of large values")
 }
 
 /// Identifies one upload. The low 12 bits are the slot of the user's key, and the others are random.

@@ -25,6 +25,7 @@ pub(crate) mod plain_write;
 pub(crate) mod released;
 mod reply;
 mod request;
+pub(crate) mod request_error;
 pub(crate) mod reserved_channels;
 pub(crate) mod snapshot;
 mod transaction;
@@ -68,6 +69,7 @@ pub use reply::{
 };
 pub(crate) use request::TTL_INHERITED;
 pub use request::{Attempt, Body, Expire, Form, Get, List, PatchBody, Put, Quorum, Remove, Request, Retry, TTL_ABSOLUTE, Update};
+pub(crate) use request_error::{FailureReason, RequestError};
 #[doc(hidden)]
 pub use snapshot::{KeySnapshot, PROTOCOL_SNAPSHOTS, SnapshotError};
 pub use snapshot::{RestoreMode, Restored};
@@ -75,5 +77,5 @@ pub(crate) use transaction::PROTOCOL_COLLECTION_TRANSACTIONS;
 pub use transaction::{
     Condition, Expiry, KeyOperation, KeyResult, Mutation, Transaction, TransactionOutcome, TransactionReply, ValueType,
 };
-pub(crate) use transaction_request::{Detail, KeyStep, StepWrite, TransactionRequest};
+pub(crate) use transaction_request::{Detail, KeyStep, StepWrite, TransactionRequest, TransactionResult};
 pub use why::{Choice, Explained, Fate, Held, Judged, Replica, ReplicaDiagnostics, Says, Why, Would};

@@ -2,7 +2,7 @@
 //!
 //! Peers exchange these types from protocol 7 on. Variants travel by name, so a later protocol can add more.
 
-use super::{Body, Change, Condition, Expiry, Failure, FailureKind, KeyStep, Part};
+use super::{Body, Change, Condition, Expiry, FailureKind, KeyStep, Part, RequestError};
 use crate::vclock::Path;
 use crate::vclock::sorted::Score;
 use bytes::Bytes;
@@ -193,7 +193,7 @@ pub enum OperationError {
     #[error("an owner of the key predates protocol {PROTOCOL_OPERATIONS}")]
     OlderProposer,
     #[error("{}", .0.message)]
-    Failed(Box<Failure>),
+    Failed(Box<RequestError>),
 }
 
 /// The end of an operation.
@@ -342,17 +342,17 @@ impl Outcome {
     }
 }
 
-impl From<Failure> for OperationError {
-    fn from(failure: Failure) -> OperationError {
+impl From<RequestError> for OperationError {
+    fn from(failure: RequestError) -> OperationError {
         OperationError::Failed(Box::new(failure))
     }
 }
 
-impl From<OperationError> for Failure {
-    fn from(error: OperationError) -> Failure {
+impl From<OperationError> for RequestError {
+    fn from(error: OperationError) -> RequestError {
         match error {
             OperationError::Failed(failure) => *failure,
-            other => Failure::new(FailureKind::BadRequest, other.to_string()),
+            other => RequestError::new(FailureKind::BadRequest, other.to_string()),
         }
     }
 }

@@ -3,7 +3,8 @@
 //! These types can grow, unlike those of native clients. `released` translates between the two.
 
 use super::{
-    Description, Explained, Failure, Form, Found, List, Listed, Missing, PlainRead, PlainWrite, Receipt, RingTable, Status, Why,
+    Description, Explained, Form, Found, List, Listed, Missing, PlainRead, PlainWrite, Receipt, RequestError, RingTable, Status,
+    Why,
 };
 use crate::vclock::MemberReport;
 use bytes::Bytes;
@@ -65,7 +66,7 @@ pub enum PlainReply {
     /// The initial membership is durable.
     Formed,
     /// The request has failed, or its outcome is unknown.
-    Failed(Failure),
+    Failed(RequestError),
 }
 
 /// See [`PlainReply::Members`].
@@ -115,5 +116,11 @@ impl PlainReply {
     #[inline]
     pub(crate) fn take(&mut self) -> PlainReply {
         std::mem::replace(self, PlainReply::Formed)
+    }
+}
+
+impl From<RequestError> for PlainReply {
+    fn from(failure: RequestError) -> PlainReply {
+        PlainReply::Failed(failure)
     }
 }

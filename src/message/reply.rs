@@ -1,5 +1,6 @@
 //! Responses from a peer to a client.
 
+use super::RequestError;
 use super::request::Attempt;
 use super::why::Explained;
 use crate::limits::CLOCK_AHEAD_MS_MAX;
@@ -128,17 +129,17 @@ impl Found {
     }
 
     /// Fails unless R complete owners responded, so that the value reflects every write that an overlapping quorum acknowledged.
-    pub(crate) fn require_owners(&self) -> Result<(), Failure> {
+    pub(crate) fn require_owners(&self) -> Result<(), RequestError> {
         Found::check_stood_in(self.stood_in)
     }
 
     /// The same, given the number of fallback nodes that a read has counted.
-    pub(crate) fn check_stood_in(stood_in: u8) -> Result<(), Failure> {
+    pub(crate) fn check_stood_in(stood_in: u8) -> Result<(), RequestError> {
         if stood_in == 0 {
             return Ok(());
         }
         let message = "too few owners of the key responded, so its value may be stale: nothing was done; try again later";
-        Err(Failure::new(FailureKind::Unavailable, message))
+        Err(RequestError::new(FailureKind::Unavailable, message))
     }
 }
 
@@ -433,14 +434,6 @@ pub struct Failure {
     pub message: String,
     /// Suggested delay before a retry, in milliseconds; 0 if no retry is suggested.
     pub retry_after_ms: u32,
-}
-
-impl Failure {
-    /// A failure, with a retry delay if its kind is transient.
-    pub(crate) fn new(kind: FailureKind, message: impl Into<String>) -> Failure {
-        let is_transient = matches!(kind, FailureKind::Unavailable | FailureKind::Overloaded | FailureKind::Storage);
-        Failure { kind, message: message.into(), retry_after_ms: if is_transient { crate::limits::RETRY_AFTER_MS } else { 0 } }
-    }
 }
 
 /// The kinds of failure. The discriminants are wire values.

@@ -2,7 +2,7 @@
 
 use super::operation::OperationResult;
 use super::transaction_request::{KeyStep, OVERHEAD, TransactionRequest};
-use super::{Body, ETag, Failure, FailureKind, Found, ObjectId, Receipt, RestoreMode, Value};
+use super::{Body, ETag, Failure, Found, ObjectId, Receipt, RestoreMode, Value};
 use crate::limits::TTL_MS_MAX;
 use crate::vclock::ExpiresAt;
 use bytes::Bytes;
@@ -332,18 +332,5 @@ impl TransactionOutcome {
     pub(crate) fn answers(&self, steps: usize) -> bool {
         let results = self.results.len();
         if self.succeeded() { results == steps } else { (1..=steps).contains(&results) }
-    }
-}
-
-impl Failure {
-    /// Replaces a reply that was too large for a receipt.
-    pub(crate) fn reply_lost(has_written: bool) -> Failure {
-        let cause = "its reply was too large to survive the failure of an owner";
-        if has_written {
-            // Clients repeat a request after any other kind of failure.
-            Failure::new(FailureKind::Unknown, format!("the write was applied, but {cause}; do not repeat it"))
-        } else {
-            Failure::new(FailureKind::Unavailable, format!("the transaction wrote nothing, and {cause}; try again"))
-        }
     }
 }

@@ -3,9 +3,14 @@
 //! Peers exchange these types from protocol 7 on. Variants travel by name, so a later protocol can add more.
 
 use super::operation::{Action, Edit, Operation};
-use super::{Body, Change, Condition, Expiry, Failure, FailureKind, KeySnapshot, Part, RestoreMode, is_record_key};
+use super::{
+    Body, Change, Condition, Expiry, FailureKind, KeySnapshot, Part, RequestError, RestoreMode, TransactionOutcome, is_record_key,
+};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+
+/// The response to a [`TransactionRequest`].
+pub type TransactionResult = Result<TransactionOutcome, RequestError>;
 
 /// The size of a step or a condition without its data (bytes).
 pub(super) const OVERHEAD: usize = 64;
@@ -156,8 +161,12 @@ impl KeyStep {
     }
 
     /// Fails for a part that a transaction cannot test.
-    pub fn check_part(&self) -> Result<(), Failure> {
-        if matches!(self.part, Part::Members(_) | Part::Snapshot { .. }) { Err(Failure::part_needs_plain_read()) } else { Ok(()) }
+    pub fn check_part(&self) -> Result<(), RequestError> {
+        if matches!(self.part, Part::Members(_) | Part::Snapshot { .. }) {
+            Err(RequestError::part_needs_plain_read())
+        } else {
+            Ok(())
+        }
     }
 
     /// The whole value that it writes, if any.
@@ -208,9 +217,9 @@ impl KeyStep {
     }
 }
 
-impl Failure {
-    pub(crate) fn part_needs_plain_read() -> Failure {
-        Failure::new(FailureKind::BadRequest, "only a plain read can query members or snapshots")
+impl RequestError {
+    pub(crate) fn part_needs_plain_read() -> RequestError {
+        RequestError::new(FailureKind::BadRequest, "only a plain read can query members or snapshots")
     }
 }
 

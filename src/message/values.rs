@@ -2,7 +2,7 @@
 //!
 //! A request or a [`PlainReply`] takes four cache lines. With thousands in flight, moving them costs more than serving them.
 
-use super::{Failure, Found, OperationId, PlainReply, Value};
+use super::{Found, OperationId, PlainReply, RequestError, Value};
 use crate::limits::{LARGE_READ_COST_MIN, REPLY_BYTES_PER_COST};
 use crate::ring::PartitionId;
 use crate::vclock::MemberReport;
@@ -71,8 +71,8 @@ pub struct ValueAnswer {
     pub entry: Bytes,
 }
 
-impl From<Failure> for BriefReply {
-    fn from(failure: Failure) -> BriefReply {
+impl From<RequestError> for BriefReply {
+    fn from(failure: RequestError) -> BriefReply {
         BriefReply::Other(Box::new(PlainReply::Failed(failure)))
     }
 }

@@ -1,10 +1,10 @@
 //! Replicated writes that share a message, and the merge results that spare a replica its own merge.
 
-use super::{Apply, Message};
+use super::{Apply, Message, OperationId, RequestError};
 use crate::vclock::{Dots, ExpiresAt, Timestamp};
 use bytes::Bytes;
 
-/// The first protocol version with [`ReplicatedWrite`].
+/// The first protocol version with [`ReplicatedWrite`] and [`WriteRefusal`].
 pub(crate) const PROTOCOL_WRITES: u16 = 7;
 
 /// A write for an owner of its key. It is never a hint.
@@ -33,6 +33,13 @@ pub struct MergeResult {
     pub(crate) new_dots: Dots,
     /// The latest timestamp in the write.
     pub(crate) newest: Timestamp,
+}
+
+/// A replica's response to a write that it has not stored.
+#[derive(Clone, PartialEq, Debug)]
+pub struct WriteRefusal {
+    pub(crate) operation: OperationId,
+    pub(crate) error: RequestError,
 }
 
 impl From<Apply> for ReplicatedWrite {

@@ -1,7 +1,7 @@
 //! The interface between the operations and whatever runs them.
 
 use crate::abandonment::SharedRequester;
-use crate::message::{Failure, FailureKind, PlainReply, PlainRequest, TransactionReply, TransactionRequest};
+use crate::message::{FailureKind, PlainReply, PlainRequest, RequestError, TransactionRequest, TransactionResult};
 use std::time::Duration;
 
 /// Access to a cluster. Large objects appear as their manifests.
@@ -13,7 +13,7 @@ pub trait Backend {
     fn call(&self, request: PlainRequest) -> impl Future<Output = PlainReply>;
 
     /// Runs a transaction.
-    fn transact(&self, transaction: TransactionRequest) -> impl Future<Output = TransactionReply>;
+    fn transact(&self, transaction: TransactionRequest) -> impl Future<Output = TransactionResult>;
 
     /// The client that waits for the running operation, if the backend can tell when that gives up.
     fn requester(&self) -> Option<SharedRequester> {
@@ -48,7 +48,7 @@ pub trait Runtime {
 }
 
 /// The failure in a reply that is not of the expected kind.
-pub(crate) fn unexpected(reply: impl Into<PlainReply>) -> Failure {
+pub(crate) fn unexpected(reply: impl Into<PlainReply>) -> RequestError {
     match reply.into() {
         PlainReply::Failed(failure) => failure,
         _ => unexpected_reply(),
@@ -56,11 +56,11 @@ pub(crate) fn unexpected(reply: impl Into<PlainReply>) -> Failure {
 }
 
 /// A remote coordinator may send any kind of reply.
-pub(crate) fn unexpected_reply() -> Failure {
-    Failure::new(FailureKind::Unknown, "unexpected response type; check that clients and peers run the same version")
+pub(crate) fn unexpected_reply() -> RequestError {
+    RequestError::new(FailureKind::Unknown, "unexpected response type; check that clients and peers run the same version")
 }
 
 /// The failure of an operation that was not sent.
-pub(crate) fn invalid(reason: &str) -> Failure {
-    Failure::new(FailureKind::BadRequest, format!("{reason}; nothing was done"))
+pub(crate) fn invalid(reason: &str) -> RequestError {
+    RequestError::new(FailureKind::BadRequest, format!("{reason}; nothing was done"))
 }

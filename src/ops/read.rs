@@ -2,7 +2,7 @@
 
 use super::{Backend, Runtime, invalid, unexpected, unexpected_reply};
 use crate::message::{
-    Explained, Failure, FailureKind, Found, KeyStep, Manifest, Missing, Part, PlainRead, PlainReply, PlainRequest, Quorum,
+    Explained, FailureKind, Found, KeyStep, Manifest, Missing, Part, PlainRead, PlainReply, PlainRequest, Quorum, RequestError,
     TransactionRequest, Why,
 };
 use bytes::Bytes;
@@ -65,7 +65,7 @@ impl Read {
         self.consistency = self.consistency.max(consistency);
     }
 
-    pub async fn send(&self, backend: &impl Backend) -> Result<Lookup, Failure> {
+    pub async fn send(&self, backend: &impl Backend) -> Result<Lookup, RequestError> {
         let mut part = &self.part;
         loop {
             let result = match self.consistency {
@@ -87,7 +87,7 @@ impl Read {
     }
 
     /// Repeats the read after any failure but an invalid request, up to this many attempts in all.
-    pub(crate) async fn send_with_attempts(&self, backend: &impl Backend, attempts: u32) -> Result<Lookup, Failure> {
+    pub(crate) async fn send_with_attempts(&self, backend: &impl Backend, attempts: u32) -> Result<Lookup, RequestError> {
         for _ in 1..attempts {
             match self.send(backend).await {
                 Err(failure) if failure.kind != FailureKind::BadRequest => {}
@@ -100,7 +100,7 @@ impl Read {
 
     /// A strict read or, if that fails, one from a single replica, for a check before a write that needs no majority. The flag is
     /// true in the second case, in which the result may be stale and has a context.
-    pub(crate) async fn send_or_stale(self, backend: &impl Backend) -> Result<(Lookup, bool), Failure> {
+    pub(crate) async fn send_or_stale(self, backend: &impl Backend) -> Result<(Lookup, bool), RequestError> {
         let strict = Read { consistency: Consistency::Strict, ..self.clone() };
         if let Ok(lookup) = strict.send(backend).await {
             return Ok((lookup, false));
@@ -121,7 +121,7 @@ impl Read {
         Read { key: self.key.clone(), part: part.clone(), session: self.session.clone(), ..*self }
     }
 
-    async fn transact(&self, part: &Part, backend: &impl Backend) -> Result<Lookup, Failure> {
+    async fn transact(&self, part: &Part, backend: &impl Backend) -> Result<Lookup, RequestError> {
         if self.r != Quorum::Default || !self.session.is_empty() {
             return Err(invalid("a linearizable read takes no quorum or session"));
         }
@@ -138,7 +138,7 @@ impl Read {
 
 impl Lookup {
     #[inline]
-    pub(crate) fn of(reply: PlainReply) -> Result<Lookup, Failure> {
+    pub(crate) fn of(reply: PlainReply) -> Result<Lookup, RequestError> {
         match reply {
             PlainReply::Found(found) => Ok(Lookup::Found(found)),
             PlainReply::Missing(missing) => Ok(Lookup::Missing(missing)),
@@ -147,7 +147,7 @@ impl Lookup {
     }
 
     /// Fails on a large object, for a caller that would mistake its manifest for the value.
-    pub(crate) fn without_objects(self) -> Result<Lookup, Failure> {
+    pub(crate) fn without_objects(self) -> Result<Lookup, RequestError> {
         if let Lookup::Found(found) = &self {
             check_no_object(found)?;
         }
@@ -166,7 +166,12 @@ impl Lookup {
 }
 
 /// Asks every live peer for its versions of a path, and explains the result of reading it.
-pub(crate) async fn explain(backend: &impl Backend, key: Bytes, path: String, deadline_ms: u32) -> Result<Box<Explained>, Failure> {
+pub(crate) async fn explain(
+    backend: &impl Backend,
+    key: Bytes,
+    path: String,
+    deadline_ms: u32,
+) -> Result<Box<Explained>, RequestError> {
     match backend.call(PlainRequest::Why(Why { key, path, deadline_ms })).await {
         PlainReply::Explained(explained) => Ok(explained),
         other => Err(unexpected(other)),
@@ -174,11 +179,11 @@ pub(crate) async fn explain(backend: &impl Backend, key: Bytes, path: String, de
 }
 
 /// Fails if the value or one of its siblings is a large object.
-pub(crate) fn check_no_object(found: &Found) -> Result<(), Failure> {
+pub(crate) fn check_no_object(found: &Found) -> Result<(), RequestError> {
     let Some(Manifest { length, .. }) = found.manifests().next() else { return Ok(()) };
 
     let (subject, method) = if found.conflicts.is_empty() { ("the value", "") } else { ("a sibling", ".siblings()") };
     let message =
         format!("{subject} is a large object of {length} bytes; read it with `Db::get_stream(key){method}` or `henge get`");
-    Err(Failure::new(FailureKind::TooLarge, message))
+    Err(RequestError::new(FailureKind::TooLarge, message))
 }

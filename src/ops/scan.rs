@@ -2,7 +2,7 @@
 
 use super::{Backend, unexpected};
 use crate::limits::SCAN_PAGE_KEYS_MAX;
-use crate::message::{DatabaseId, Failure, FailureKind, List, PlainReply, PlainRequest, Quorum};
+use crate::message::{DatabaseId, FailureKind, List, PlainReply, PlainRequest, Quorum, RequestError};
 use bytes::Bytes;
 
 /// The position of a scan. It is not a snapshot, but it lists every key that exists throughout.
@@ -28,7 +28,7 @@ pub struct Page {
 #[derive(Debug, thiserror::Error)]
 pub enum ScanError {
     #[error(transparent)]
-    Failed(Failure),
+    Failed(RequestError),
     /// Following the cursor would never end.
     #[error("the scan cursor did not advance")]
     Stalled,
@@ -72,12 +72,12 @@ impl Page {
     }
 }
 
-impl From<ScanError> for Failure {
-    fn from(error: ScanError) -> Failure {
+impl From<ScanError> for RequestError {
+    fn from(error: ScanError) -> RequestError {
         match error {
             ScanError::Failed(failure) => failure,
             ScanError::Stalled => {
-                Failure::new(FailureKind::BadRequest, format!("{error}; check that both sides run the same version"))
+                RequestError::new(FailureKind::BadRequest, format!("{error}; check that both sides run the same version"))
             }
         }
     }

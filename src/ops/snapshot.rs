@@ -2,7 +2,7 @@
 
 use super::{Backend, Consistency, Lookup, Part, Read, Verdict, invalid};
 use crate::message::{
-    Condition, ETag, Failure, FailureKind, Found, KeySnapshot, KeyStep, Quorum, RestoreMode, Restored, StepWrite,
+    Condition, ETag, FailureKind, Found, KeySnapshot, KeyStep, Quorum, RequestError, RestoreMode, Restored, StepWrite,
     TransactionRequest, Value,
 };
 use bytes::Bytes;
@@ -18,7 +18,12 @@ pub(crate) enum SnapshotRead {
 
 /// Reads a key's snapshot from `r` complete owners, unless it has more than `bytes_max` bytes. The flag is true if the
 /// coordinator has other clients.
-pub(crate) async fn read(backend: &impl Backend, key: Bytes, r: Quorum, bytes_max: u32) -> Result<(SnapshotRead, bool), Failure> {
+pub(crate) async fn read(
+    backend: &impl Backend,
+    key: Bytes,
+    r: Quorum,
+    bytes_max: u32,
+) -> Result<(SnapshotRead, bool), RequestError> {
     let lookup =
         Read { part: Part::Snapshot { bytes_max }, r, consistency: Consistency::Strict, ..Read::of(key) }.send(backend).await;
 
@@ -45,7 +50,7 @@ pub(crate) async fn restore(
     keys: &[(Bytes, Bytes)],
     mode: RestoreMode,
     deadline_ms: u32,
-) -> Result<Vec<Restored>, Failure> {
+) -> Result<Vec<Restored>, RequestError> {
     let step = |(key, packed): &(Bytes, Bytes)| KeyStep::new(key.clone()).then(StepWrite::Restore(packed.clone(), mode));
     let outcome = backend.transact(TransactionRequest { deadline_ms, ..TransactionRequest::new(keys.iter().map(step)) }).await?;
 
@@ -60,7 +65,7 @@ pub(crate) async fn restore_if(
     condition: Condition,
     packed: Bytes,
     mode: RestoreMode,
-) -> Result<Verdict, Failure> {
+) -> Result<Verdict, RequestError> {
     let step = KeyStep::new(key).when(condition).then(StepWrite::Restore(packed, mode));
     Verdict::of(backend.transact(TransactionRequest::new([step])).await?)
 }
@@ -70,7 +75,7 @@ pub(crate) async fn find_digest(
     backend: &impl Backend,
     key: Bytes,
     digests: &[u128],
-) -> Result<(Option<usize>, Option<ETag>), Failure> {
+) -> Result<(Option<usize>, Option<ETag>), RequestError> {
     let step = digests.iter().copied().map(Condition::DigestDiffers).fold(KeyStep::new(key), KeyStep::when);
     let outcome = backend.transact(TransactionRequest::new([step])).await?;
 
@@ -78,6 +83,6 @@ pub(crate) async fn find_digest(
     Ok((index, outcome.results.first().ok_or_else(invalid_response)?.previous_etag))
 }
 
-fn invalid_response() -> Failure {
+fn invalid_response() -> RequestError {
     invalid("a peer sent an invalid response; check that all peers run the same release")
 }

@@ -10,7 +10,7 @@ use crate::message::lock::{LockId, LockNeed, LockRequest};
 use crate::message::update::{Locking, UpdateCall, UpdateReply};
 use crate::message::values::BriefReply;
 use crate::message::{
-    Failure, Found, Manifest, PlainRead, PlainReply, PlainRequest, Request, TransactionReply, TransactionRequest, Value,
+    Found, Manifest, PlainRead, PlainReply, PlainRequest, Request, RequestError, TransactionRequest, TransactionResult, Value,
 };
 use crate::object::Publication;
 use bytes::Bytes;
@@ -28,7 +28,7 @@ pub(super) struct MockBackend(Rc<State>);
 #[derive(Default)]
 pub(super) struct State {
     pub(super) replies: RefCell<VecDeque<PlainReply>>,
-    pub(super) outcomes: RefCell<VecDeque<TransactionReply>>,
+    pub(super) outcomes: RefCell<VecDeque<TransactionResult>>,
     pub(super) requests: RefCell<Vec<Request>>,
     pub(super) transactions: RefCell<Vec<TransactionRequest>>,
     pub(super) now: Cell<Duration>,
@@ -49,7 +49,7 @@ impl std::ops::Deref for MockBackend {
 
 pub(super) fn backend(
     replies: impl IntoIterator<Item = PlainReply>,
-    outcomes: impl IntoIterator<Item = TransactionReply>,
+    outcomes: impl IntoIterator<Item = TransactionResult>,
 ) -> MockBackend {
     let backend = MockBackend::default();
     backend.replies.borrow_mut().extend(replies);
@@ -86,7 +86,7 @@ impl Backend for MockBackend {
         self.replies.borrow_mut().pop_front().expect("a scripted reply")
     }
 
-    async fn transact(&self, transaction: TransactionRequest) -> TransactionReply {
+    async fn transact(&self, transaction: TransactionRequest) -> TransactionResult {
         self.transactions.borrow_mut().push(transaction);
         self.outcomes.borrow_mut().pop_front().expect("a scripted outcome")
     }
@@ -133,7 +133,7 @@ impl MockBackend {
 }
 
 impl RedisBackend for MockBackend {
-    fn authorize(&self, _: Action<'_>) -> Result<(), Failure> {
+    fn authorize(&self, _: Action<'_>) -> Result<(), RequestError> {
         Ok(())
     }
 
@@ -191,7 +191,7 @@ impl RedisBackend for MockBackend {
         self.grant().await;
     }
 
-    async fn transact_locked(&self, transaction: TransactionRequest, _: LockNeed) -> TransactionReply {
+    async fn transact_locked(&self, transaction: TransactionRequest, _: LockNeed) -> TransactionResult {
         self.grant().await;
         self.transact(transaction).await
     }
@@ -204,15 +204,15 @@ impl RedisBackend for MockBackend {
         self.unlocks.borrow_mut().push(commands);
     }
 
-    async fn upload(&self, _: Publication, _: Option<Manifest>, _: Bytes) -> Result<Uploaded, Failure> {
+    async fn upload(&self, _: Publication, _: Option<Manifest>, _: Bytes) -> Result<Uploaded, RequestError> {
         panic!("no upload is scripted")
     }
 
-    async fn abort_upload(&self, _: Bytes, _: UploadId) -> Result<(), Failure> {
+    async fn abort_upload(&self, _: Bytes, _: UploadId) -> Result<(), RequestError> {
         panic!("no upload is scripted")
     }
 
-    async fn download(&self, _: Manifest, _: impl FnMut(&[u8]) -> bool) -> Result<(), Failure> {
+    async fn download(&self, _: Manifest, _: impl FnMut(&[u8]) -> bool) -> Result<(), RequestError> {
         panic!("no download is scripted")
     }
 }

@@ -5,8 +5,8 @@ use super::patch::{Patch, PatchError};
 use super::testing::{MockBackend, backend, found, run};
 use super::*;
 use crate::message::{
-    Body, Condition, ETag, Expiry, Failure, FailureKind, Found, KeyResult, Listed, Missing, Mutation, PlainReply, Quorum, Request,
-    TTL_ABSOLUTE, TransactionOutcome, TransactionReply, Value,
+    Body, Condition, ETag, Expiry, FailureKind, Found, KeyResult, Listed, Missing, Mutation, PlainReply, Quorum, Request,
+    RequestError, TTL_ABSOLUTE, TransactionOutcome, TransactionResult, Value,
 };
 use crate::vclock::Path;
 use bytes::Bytes;
@@ -18,11 +18,11 @@ fn missing() -> PlainReply {
     PlainReply::Missing(Missing { context: Bytes::new(), answered: 2 })
 }
 
-fn failure(kind: FailureKind) -> Failure {
-    Failure::new(kind, "scripted")
+fn failure(kind: FailureKind) -> RequestError {
+    RequestError::new(kind, "scripted")
 }
 
-fn outcome(previous: Vec<Option<Found>>, failed_condition: Option<u32>) -> TransactionReply {
+fn outcome(previous: Vec<Option<Found>>, failed_condition: Option<u32>) -> TransactionResult {
     let result =
         |previous: Option<Found>| KeyResult { previous_etag: Some(ETag::of(&[], false)), previous, ..KeyResult::default() };
     Ok(TransactionOutcome {
@@ -116,7 +116,7 @@ fn a_swap_repeats_only_after_a_false_condition() {
     let (read, lost) = (|json| outcome(vec![Some(found(json, 0))], None), || outcome(vec![None], Some(0)));
     let swap = |second_write| {
         let backend = backend([], [read("1"), lost(), read("2"), second_write]);
-        let echo = |found: Option<Found>| async { Ok::<_, Failure>(Some((found.unwrap().value, Body::Json("0".into())))) };
+        let echo = |found: Option<Found>| async { Ok::<_, RequestError>(Some((found.unwrap().value, Body::Json("0".into())))) };
         run(Swap { attempts_max: 2, ..Swap::of(KEY) }.run(&backend, echo))
     };
     assert!(matches!(swap(outcome(vec![None], None)), Ok(Some((Some(Value::Json(seen)), Verdict::Applied { .. }))) if seen == "2"));

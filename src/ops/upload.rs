@@ -1,7 +1,7 @@
 //! Writes of values of any size. Whoever holds the data streams it: `crate::object` in a peer, or a client to a peer.
 
 use super::{Backend, Change, Write, WriteOptions, unexpected};
-use crate::message::{Body, Failure, PlainReply, PlainRequest, Quorum};
+use crate::message::{Body, PlainReply, PlainRequest, Quorum, RequestError};
 use crate::object::Publication;
 use bytes::Bytes;
 
@@ -35,7 +35,7 @@ impl Upload {
 }
 
 /// True if a large object, which waits for a majority of its owners, meets this write quorum.
-pub(crate) async fn object_meets_quorum(backend: &impl Backend, w: Quorum) -> Result<bool, Failure> {
+pub(crate) async fn object_meets_quorum(backend: &impl Backend, w: Quorum) -> Result<bool, RequestError> {
     if matches!(w, Quorum::Default | Quorum::Exactly(1)) {
         return Ok(true);
     }

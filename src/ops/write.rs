@@ -3,8 +3,8 @@
 use super::{Backend, Consistency, Part, Read, invalid, unexpected, unexpected_reply};
 use crate::message::operation::Edit;
 use crate::message::{
-    Change, Condition, ETag, Expiry, Failure, KeyRead, KeyStep, PlainReply, PlainRequest, PlainWrite, Quorum, Receipt, StepWrite,
-    TTL_ABSOLUTE, TransactionOutcome, TransactionRequest, WriteExpiry,
+    Change, Condition, ETag, Expiry, KeyRead, KeyStep, PlainReply, PlainRequest, PlainWrite, Quorum, Receipt, RequestError,
+    StepWrite, TTL_ABSOLUTE, TransactionOutcome, TransactionRequest, WriteExpiry,
 };
 use bytes::Bytes;
 
@@ -115,7 +115,7 @@ impl Guard {
 
 impl Write {
     /// Uses a plain write if one can express this, since that needs no majority of owners. Otherwise runs a transaction.
-    pub async fn send(self, backend: &impl Backend) -> Result<Written, Failure> {
+    pub async fn send(self, backend: &impl Backend) -> Result<Written, RequestError> {
         if self.is_plain() {
             return Written::of(backend.call(self.into_request()).await);
         }
@@ -128,7 +128,7 @@ impl Write {
     }
 
     /// Reads the key's expiry, and adds to the key as it was read, like HSET. A transaction would ignore W, and a patch's context.
-    async fn send_keeping_expiry(self, backend: &impl Backend) -> Result<Written, Failure> {
+    async fn send_keeping_expiry(self, backend: &impl Backend) -> Result<Written, RequestError> {
         let read = Read {
             part: Part::SUMMARY,
             // A stale replica may have an expiry that has been extended since.
@@ -177,7 +177,7 @@ impl Write {
         PlainRequest::Write(PlainWrite { key, change, expiry, context, w, strict, deadline_ms, retry, wants_context })
     }
 
-    fn into_transaction(self) -> Result<TransactionRequest, Failure> {
+    fn into_transaction(self) -> Result<TransactionRequest, RequestError> {
         let Write { key, change, options: WriteOptions { expiry, guard, context, deadline_ms, .. } } = self;
         let tests_change = guard.scope == Scope::Key && guard.conditions == [Condition::Absent];
         let tested_path = match &change {
@@ -206,7 +206,7 @@ impl Write {
 
 impl Written {
     #[inline]
-    pub(super) fn of(reply: PlainReply) -> Result<Written, Failure> {
+    pub(super) fn of(reply: PlainReply) -> Result<Written, RequestError> {
         match reply {
             PlainReply::Written(receipt) => Ok(Written::Plain(receipt)),
             PlainReply::Missing(_) => Ok(Written::Missing),
@@ -216,7 +216,7 @@ impl Written {
 
     /// The receipt of a write that has no guard, and is not a [`Change::Expire`].
     #[inline]
-    pub(crate) fn into_receipt(self) -> Result<Receipt, Failure> {
+    pub(crate) fn into_receipt(self) -> Result<Receipt, RequestError> {
         let receipt = match self {
             Written::Plain(receipt) => Some(receipt),
             Written::Missing => None,
@@ -225,7 +225,7 @@ impl Written {
         receipt.ok_or_else(unexpected_reply)
     }
 
-    pub(crate) fn into_verdict(self) -> Result<Verdict, Failure> {
+    pub(crate) fn into_verdict(self) -> Result<Verdict, RequestError> {
         let plain = |receipt| Verdict::Applied { receipt, previous_etag: None, etag: None, fencing_token: 0 };
         match self {
             Written::Plain(receipt) => Ok(plain(Some(Box::new(receipt)))),
@@ -237,7 +237,7 @@ impl Written {
 
 impl Verdict {
     /// Interprets a guarded write, or the publication of an object.
-    pub(crate) fn of(outcome: TransactionOutcome) -> Result<Verdict, Failure> {
+    pub(crate) fn of(outcome: TransactionOutcome) -> Result<Verdict, RequestError> {
         let TransactionOutcome { mut results, failed_condition, fencing_token, .. } = outcome;
         let previous_etag = results.first().and_then(|guard| guard.previous_etag);
         let last = results.pop().ok_or_else(unexpected_reply)?;

@@ -1,10 +1,10 @@
 //! Admin requests, which span all components.
 
-use super::request::admit::{Rejection, not_formed};
+use super::request::admit::not_formed;
 use super::request::operation::{ReplyTo, send_reply, send_uncounted};
 use super::{Effect, Now, Peer};
 use crate::membership::{PROTOCOL, RingConfig, RingState};
-use crate::message::{FailureKind, Lsn, PlainReply, PlainRequest};
+use crate::message::{FailureKind, Lsn, PlainReply, PlainRequest, RequestError};
 use crate::ring::{Change, ClusterId, MemberId, Placement, PlacementError};
 
 /// Why this peer cannot form a cluster.
@@ -27,7 +27,7 @@ impl Peer {
             PlainRequest::Status => (PlainReply::Status(Box::new(self.status(now))), Lsn(0)),
             PlainRequest::Form(form) => match self.form(now, form.change.clone(), outbox) {
                 Ok(after) => (PlainReply::Formed, after),
-                Err(error) => (Rejection(FailureKind::BadRequest, error.to_string(), 0).into(), Lsn(0)),
+                Err(error) => (RequestError::new(FailureKind::BadRequest, error.to_string()).into(), Lsn(0)),
             },
             PlainRequest::Ring => {
                 // Every client asks when it connects, `henge form` included, so having no ring yet is not counted as a failure.

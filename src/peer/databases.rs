@@ -3,11 +3,11 @@
 use super::cluster::Cluster;
 use super::interface::Call;
 use crate::broken::mutant;
-use crate::message::{DatabaseId, Failure, FailureKind, PlainRequest};
+use crate::message::{DatabaseId, FailureKind, PlainRequest, RequestError};
 use crate::ring::database::PROTOCOL_DATABASES;
 
 #[inline]
-pub(super) fn check_databases(cluster: &Cluster, call: &Call) -> Result<(), Failure> {
+pub(super) fn check_databases(cluster: &Cluster, call: &Call) -> Result<(), RequestError> {
     mutant!(DatabasesUngated, return Ok(()));
     if cluster.topology().is_none_or(|topology| topology.config().protocol >= PROTOCOL_DATABASES) || !leaves_default(call) {
         return Ok(());
@@ -16,7 +16,7 @@ pub(super) fn check_databases(cluster: &Cluster, call: &Call) -> Result<(), Fail
     let message = format!(
         "databases other than 0 need a cluster of protocol {PROTOCOL_DATABASES}: upgrade every peer, and run `henge cluster upgrade`"
     );
-    Err(Failure::new(FailureKind::BadRequest, message))
+    Err(RequestError::new(FailureKind::BadRequest, message))
 }
 
 /// A scan does not count: it finds those databases empty.

@@ -7,7 +7,7 @@ use super::objects::check_access;
 use super::outgoing::abandoned;
 use super::repair::clock_gaps::{on_actor_query, on_fence_request};
 use super::repair::corruption::REPAIR_TICKET;
-use super::replica::{Refusal, Task};
+use super::replica::{Refusal, Task, refuse_write};
 use super::request::locked::Locked;
 use super::request::operation::ReplyTo;
 use super::update::{Runners, Updates};
@@ -16,7 +16,7 @@ use crate::membership::AdminRequest;
 use crate::message::channel::ChannelCall;
 use crate::message::folders::FolderAsk;
 use crate::message::lock::LockedCall;
-use crate::message::{Failure, FailureKind, Lsn, Message, PlainRequest};
+use crate::message::{Lsn, Message, OperationId, PlainRequest, RequestError};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{LookupHint, ReadFailure};
 use crate::vclock::Generation;
@@ -65,7 +65,7 @@ impl Peer {
     }
 
     #[inline]
-    fn check_call(&mut self, now: Now, from: Origin, call: &Call) -> Result<(), Failure> {
+    fn check_call(&mut self, now: Now, from: Origin, call: &Call) -> Result<(), RequestError> {
         if call.is_write() && self.env.outgoing.requesters.is_abandoned(from) {
             return Err(abandoned());
         }
@@ -116,6 +116,7 @@ impl Peer {
         let is_accepted = match message {
             PeerMessage::Data(_)
             | PeerMessage::Writes(_)
+            | PeerMessage::Refusal(_)
             | PeerMessage::Forwarding(_)
             | PeerMessage::PartialFetch(_)
             | PeerMessage::Values(_)
@@ -138,6 +139,7 @@ impl Peer {
         let message = match message {
             PeerMessage::Data(message) => message,
             PeerMessage::Writes(writes) => return self.replica.on_writes(cx, from, &writes, &[]),
+            PeerMessage::Refusal(refusal) => return self.on_write_refused(now, from, refusal.operation, &refusal.error, outbox),
             PeerMessage::Forwarding(mut message) => {
                 return self.on_forwarding(now, from, &mut message, LookupHint::default(), outbox);
             }
@@ -169,10 +171,15 @@ impl Peer {
                 self.replica.on_scan_request(cx, from, &FolderAsk { scan, delimiter: Bytes::new(), wall_ms: now.wall_ms })
             }
             Message::Forward(_) | Message::Forwarded(_) => self.on_message(now, from, generation, message.into(), outbox),
+            Message::Applied(applied) if let Some(error) = applied.refusal() => {
+                for id in &applied.operations {
+                    self.on_write_refused(now, from, *id, &error, outbox);
+                }
+            }
             Message::Applied(applied) => {
                 cx.latency.on_applied(from);
                 for id in &applied.operations {
-                    if !self.repair.hints.on_hint_applied(cx, &mut self.replica, from, *id, &applied)
+                    if !self.repair.hints.on_hint_applied(cx, &mut self.replica, from, *id)
                         && !self.transactions.on_applied(from, *id, &applied)
                     {
                         self.requests.on_write_applied(cx, &mut self.replica, from, *id, &applied);
@@ -207,6 +214,15 @@ impl Peer {
             }
             Message::Gossip(gossip) => self.on_gossip(now, from, *gossip, outbox),
         }
+    }
+
+    /// A commit ignores a refusal, and sends its write again later.
+    #[cold]
+    fn on_write_refused(&mut self, now: Now, from: MemberId, id: OperationId, error: &RequestError, outbox: &mut Vec<Effect>) {
+        let cx = &mut self.env.cx(now, outbox);
+        cx.latency.on_applied(from);
+        self.repair.hints.on_hint_refused(now, from, id, error);
+        self.requests.on_write_refused(cx, &mut self.replica, from, id, error);
     }
 
     /// Handles a request from a client or a forwarding peer, and may move out of it. `lookup` is the prefetched lookup of its key.
@@ -288,10 +304,10 @@ impl Peer {
         let cx = &mut self.env.cx(now, outbox);
         match task {
             Task::Apply(from, apply, ..) => {
-                self.replica.reject_write(cx, from, apply.operation, reason.to_string());
+                refuse_write(cx, from, apply.operation, RequestError::unreadable(reason));
             }
             Task::Fetch(from, fetch, _) => self.replica.reject_fetch(cx, from, fetch.operation, fetch.mode),
-            Task::Prepare(_, id) => self.requests.fail(cx, &mut self.replica, id, FailureKind::Storage, reason.to_string(), 0),
+            Task::Prepare(_, id) => self.requests.fail(cx, &mut self.replica, id, RequestError::unreadable(reason)),
             // The other owners may still complete the write.
             Task::SendWholeEntry(..) => {}
             Task::Read(_, id) => self.requests.stop_waiting(cx, &mut self.replica, id),

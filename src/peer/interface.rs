@@ -10,9 +10,9 @@ use crate::message::key_group::Retirements;
 use crate::message::lock::{LockId, LockMessage, LockedCall};
 use crate::message::update::{UpdateCall, UpdateReply};
 use crate::message::values::{BriefReply, ValueMessage};
-use crate::message::writes::ReplicatedWrite;
+use crate::message::writes::{ReplicatedWrite, WriteRefusal};
 use crate::message::{
-    Failure, Lsn, Message, PartialFetch, PlainReply, PlainRequest, Recipients, TransactionReply, TransactionRequest,
+    Lsn, Message, PartialFetch, PlainReply, PlainRequest, Recipients, RequestError, TransactionRequest, TransactionResult,
 };
 use crate::ring::MemberId;
 use crate::storage::{DiskDone, DiskJob};
@@ -172,7 +172,7 @@ pub enum Response {
     /// To a plain request.
     Request(PlainReply),
     /// To a transaction.
-    Transaction(TransactionReply),
+    Transaction(TransactionResult),
     /// To a request about the ring.
     Admin(Box<AdminReply>),
     /// To a request for a lock.
@@ -193,6 +193,8 @@ pub enum PeerMessage {
     Data(Message),
     /// Writes for an owner, to apply in order. Never empty. From protocol 7 on.
     Writes(Vec<ReplicatedWrite>),
+    /// The response to a write that a replica has not stored. The driver translates it for a link below protocol 7.
+    Refusal(Box<WriteRefusal>),
     /// A forwarded request or its reply. The driver translates it for a link below protocol 7.
     Forwarding(Box<ForwardMessage>),
     /// A read of part of a collection, from protocol 4 on.
@@ -326,7 +328,7 @@ impl Call {
     }
 
     /// The response that fails this call.
-    pub(crate) fn fail(&self, failure: Failure) -> Response {
+    pub(crate) fn fail(&self, failure: RequestError) -> Response {
         match self {
             Call::Locked(_) if self.transaction().is_some() => Response::Transaction(Err(failure)),
             Call::Locked(call) if call.request().is_none() => Response::Locked,

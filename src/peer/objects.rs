@@ -9,8 +9,8 @@ use crate::consensus::PROTOCOL_TRANSACTIONS;
 use crate::limits::SCAN_PAGE_KEYS_MAX;
 use crate::message::key_group::{KeyGroup, ObjectChanges, PROTOCOL_RETIRED, Retirements};
 use crate::message::{
-    Body, Failure, FailureKind, KeyStep, Lsn, ObjectId, PROTOCOL_ATTRIBUTES, PROTOCOL_SPREAD, PlainRead, PlainRequest, StepWrite,
-    Why, check_no_manifest, check_unreserved,
+    Body, FailureKind, KeyStep, Lsn, ObjectId, PROTOCOL_ATTRIBUTES, PROTOCOL_SPREAD, PlainRead, PlainRequest, RequestError,
+    StepWrite, Why, check_no_manifest, check_unreserved,
 };
 use crate::ring::{MemberId, PartitionId};
 use bytes::Bytes;
@@ -94,7 +94,7 @@ impl Peer {
     /// Refuses to write attributes while an older release may still run a member. Its collector would not recognize their
     /// manifests, and would delete the objects. The first such write starts the upgrade that rules this out.
     #[inline]
-    pub(super) fn check_attributes(&mut self, now: Now, call: &Call) -> Result<(), Failure> {
+    pub(super) fn check_attributes(&mut self, now: Now, call: &Call) -> Result<(), RequestError> {
         mutant!(AttributesUngated, return Ok(()));
         let uses_attributes = || match call.transaction() {
             Some(transaction) => transaction.steps.iter().any(KeyStep::uses_attributes),
@@ -109,13 +109,13 @@ impl Peer {
             Err(obstacle) => obstacle.to_string(),
         };
         let message = format!("nothing was written: S3 objects need a cluster of protocol {PROTOCOL_ATTRIBUTES}, and {state}");
-        Err(Failure::new(FailureKind::Unavailable, message))
+        Err(RequestError::new(FailureKind::Unavailable, message))
     }
 }
 
 /// Keeps clients from internal keys and from forging manifests.
 #[inline]
-pub(super) fn check_access(cluster: &Cluster, from: Origin, call: &Call) -> Result<(), Failure> {
+pub(super) fn check_access(cluster: &Cluster, from: Origin, call: &Call) -> Result<(), RequestError> {
     match call {
         Call::Transaction(_) if from.client == Origin::OBJECTS_CLIENT => check_links_support_objects(cluster),
         _ if matches!(from.client, Origin::OBJECTS_CLIENT | Origin::EVICTION_CLIENT) => Ok(()),
@@ -127,7 +127,7 @@ pub(super) fn check_access(cluster: &Cluster, from: Origin, call: &Call) -> Resu
 }
 
 #[inline]
-fn check_request(request: &PlainRequest) -> Result<(), Failure> {
+fn check_request(request: &PlainRequest) -> Result<(), RequestError> {
     match request {
         PlainRequest::Write(write) => check_unreserved(&write.key, write.body()),
         PlainRequest::Read(PlainRead { key, .. }) | PlainRequest::Why(Why { key, .. }) => check_unreserved(key, None),
@@ -137,10 +137,10 @@ fn check_request(request: &PlainRequest) -> Result<(), Failure> {
     }
 }
 
-fn check_step(step: &KeyStep) -> Result<(), Failure> {
+fn check_step(step: &KeyStep) -> Result<(), RequestError> {
     match &step.write {
         Some(StepWrite::Evict) => {
-            return Err(Failure::new(FailureKind::BadRequest, "only peers evict keys; delete the key instead"));
+            return Err(RequestError::new(FailureKind::BadRequest, "only peers evict keys; delete the key instead"));
         }
         Some(StepWrite::Restore(packed, _)) => check_no_manifest(packed)?,
         _ => {}
@@ -149,9 +149,9 @@ fn check_step(step: &KeyStep) -> Result<(), Failure> {
 }
 
 /// Suspends the object layer while an older peer is linked, which would expose internal keys and accept forged manifests.
-fn check_links_support_objects(cluster: &Cluster) -> Result<(), Failure> {
+fn check_links_support_objects(cluster: &Cluster) -> Result<(), RequestError> {
     let is_older = |member: &&MemberId| cluster.protocol_of(**member) < Some(PROTOCOL_TRANSACTIONS);
     let Some(older) = cluster.links().keys().find(is_older) else { return Ok(()) };
     let message = format!("{} runs a version without large values: upgrade every peer first", cluster.name_of(*older));
-    Err(Failure::new(FailureKind::Unavailable, message))
+    Err(RequestError::new(FailureKind::Unavailable, message))
 }

@@ -6,7 +6,7 @@ pub(super) use crate::message::{
     Body, Failure, Form, Found, Get, Message, PatchBody, Put, Quorum, Receipt, Remove, Reply, Request, Update,
 };
 pub(super) use crate::message::{List, Retry, SyncMode, Value};
-use crate::message::{Part, Recipients, TransactionReply, TransactionRequest};
+use crate::message::{Part, Recipients, TransactionRequest, TransactionResult};
 pub(super) use crate::ring::{Change, ClusterId, Founder, MemberId, PartitionId};
 pub(super) use crate::storage::memory_disk::MemoryDisk;
 pub(super) use crate::storage::{OpenFiles, OpenOptions, Store, StoreOptions, execute};
@@ -50,7 +50,7 @@ pub(super) struct TestCluster {
     pub options: StoreOptions,
     /// The protocol version of new links.
     pub protocol: u16,
-    pub transaction_reply: Option<TransactionReply>,
+    pub transaction_reply: Option<TransactionResult>,
 }
 
 impl TestCluster {
@@ -295,7 +295,7 @@ impl TestCluster {
     }
 
     /// Sends a transaction to a peer and advances time until it responds.
-    pub fn transact(&mut self, node: usize, transaction: impl Into<TransactionRequest>) -> TransactionReply {
+    pub fn transact(&mut self, node: usize, transaction: impl Into<TransactionRequest>) -> TransactionResult {
         self.step(node, Event::Call { from: Origin { client: 1, request: 0 }, call: Call::Transaction(transaction.into()) });
         self.run();
         self.wait_for(|cluster| cluster.transaction_reply.take())
@@ -367,6 +367,7 @@ fn in_released_form(effect: Effect) -> Vec<Effect> {
     let Effect::Send { to, message, after } = effect else { return vec![effect] };
     let messages = match message {
         PeerMessage::Writes(writes) => ReplicatedWrite::into_released(writes).into_iter().map(PeerMessage::Data).collect(),
+        PeerMessage::Refusal(refusal) => vec![PeerMessage::Data(refusal.into_released())],
         PeerMessage::Forwarding(message) => {
             let (announcement, message) = message.into_released();
             announcement.map(Box::new).map(PeerMessage::Lock).into_iter().chain([PeerMessage::Data(message)]).collect()

@@ -14,7 +14,7 @@ use crate::abandonment::ConnectionWatch;
 use crate::auth::{AccessRequest, Action};
 use crate::limits;
 use crate::message::released::PROTOCOL_DISMISSAL;
-use crate::message::{Failure, FailureKind};
+use crate::message::{FailureKind, RequestError};
 use crate::peer::{Call, Response};
 use crate::transport::linger;
 use crate::wire::{
@@ -47,7 +47,7 @@ pub(super) async fn serve_client(driver: SharedDriver, established: Established,
     let mut expelled = pin!(principal.clone().expelled());
     let ending = tokio::select! {
         biased;
-        Ok(()) = dismissed => Ending::Refused(Refused { code: RefusalCode::Stopping, message: Failure::stopping().message }),
+        Ok(()) = dismissed => Ending::Refused(Refused { code: RefusalCode::Stopping, message: RequestError::stopping().message }),
         ending = serve_requests(&driver, &mut reader, &connection, client) => ending,
         () = &mut expelled => Ending::Closed,
     };
@@ -220,7 +220,7 @@ fn submit_request(driver: &mut Driver, frame: &Frame, client: Client<'_>) -> Res
     } else {
         match decode_request(frame) {
             Ok(request) => driver.on_client_call(client, watch, frame.id(), Call::Request(request.into())),
-            Err(error) => driver.fail_request(client, frame.id(), error.failure().ok_or(error)?),
+            Err(error) => driver.fail_request(client, frame.id(), error.failure().ok_or(error)?.into()),
         }
     }
     Ok(())
@@ -228,16 +228,16 @@ fn submit_request(driver: &mut Driver, frame: &Frame, client: Client<'_>) -> Res
 
 /// Answers the request, unless it starts a stream.
 fn submit_stream_request(driver: &mut Driver, frame: &Frame, client: Client<'_>) -> Option<NextAction> {
-    let misplaced = |message: &str| StreamReply::Failed(Failure::new(FailureKind::BadRequest, message));
+    let misplaced = |message: &str| StreamReply::Failed(RequestError::new(FailureKind::BadRequest, message).into());
     let transfer = match decode_stream_request(frame) {
         Ok(StreamRequest::Upload(request)) => Ok(Transfer::Upload(request)),
         Ok(StreamRequest::Download(request)) => Ok(Transfer::Download(request)),
         Ok(StreamRequest::Usage) => Err(client
             .principal
             .authorize(Action::Status)
-            .map_or_else(StreamReply::Failed, |()| StreamReply::Usage(driver.object_usage))),
+            .map_or_else(|denied| StreamReply::Failed(denied.into()), |()| StreamReply::Usage(driver.object_usage))),
         Ok(StreamRequest::End(_)) => Err(misplaced("no upload is in progress on this connection")),
-        Err(error) => Err(StreamReply::Failed(bad_request(error))),
+        Err(error) => Err(StreamReply::Failed(bad_request(error).into())),
     };
 
     let reply = match transfer {
@@ -253,6 +253,6 @@ fn submit_stream_request(driver: &mut Driver, frame: &Frame, client: Client<'_>)
     None
 }
 
-fn bad_request(error: ExtensionError) -> Failure {
-    Failure { kind: FailureKind::BadRequest, message: error.to_string(), retry_after_ms: 0 }
+fn bad_request(error: ExtensionError) -> RequestError {
+    RequestError::new(FailureKind::BadRequest, error.to_string())
 }

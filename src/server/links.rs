@@ -13,7 +13,8 @@ use crate::vclock::Generation;
 use crate::wire::{
     ExtensionError, ExtensionKind, Reassembly, RefusalCode, WireError, decode_channels, decode_consensus, decode_control,
     decode_folders, decode_forwarding, decode_frontend_addresses, decode_heartbeat, decode_lock, decode_message,
-    decode_mixed_batch, decode_partial_fetch, decode_retired, decode_rounds, decode_token_sync, decode_values, decode_writes,
+    decode_mixed_batch, decode_partial_fetch, decode_refusal, decode_retired, decode_rounds, decode_token_sync, decode_values,
+    decode_writes,
 };
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -132,6 +133,8 @@ fn submit_frames(
         } else if ExtensionKind::Heartbeat.matches(&frame, protocol) {
             let heartbeat = decode_heartbeat(&frame)?;
             driver.enqueue(received(PeerMessage::Heartbeat(Box::new(heartbeat))));
+        } else if ExtensionKind::WriteRefusal.matches(&frame, protocol) {
+            driver.enqueue(received(PeerMessage::Refusal(Box::new(decode_refusal(&frame)?))));
         } else if ExtensionKind::PartialFetch.matches(&frame, protocol) {
             driver.enqueue(received(PeerMessage::PartialFetch(decode_partial_fetch(&frame)?)));
         } else if ExtensionKind::Folders.matches(&frame, protocol) {

@@ -18,7 +18,8 @@ use crate::message::lock::{LockId, LockNeed, LockRequest, LockedCall};
 use crate::message::update::{Locking, UpdateCall, UpdateReply};
 use crate::message::values::BriefReply;
 use crate::message::{
-    DatabaseId, Failure, PlainReply, PlainRequest, Reply, Request, Transaction, TransactionReply, TransactionRequest,
+    DatabaseId, PlainReply, PlainRequest, Reply, Request, RequestError, Transaction, TransactionReply, TransactionRequest,
+    TransactionResult,
 };
 use crate::peer::Call;
 use crate::ring::MemberId;
@@ -274,10 +275,10 @@ impl LocalClient {
     }
 
     #[inline]
-    fn submit_batch<T: Clone + From<Failure>>(
+    fn submit_batch<T: Clone + From<RequestError>>(
         &self,
         lane: LaneId,
-        authorized: Result<(), Failure>,
+        authorized: Result<(), RequestError>,
         call: Call,
         into_replies: fn(Completion, usize) -> Vec<T>,
     ) -> impl Future<Output = Vec<T>> {
@@ -296,7 +297,7 @@ impl LocalClient {
     }
 
     /// Runs a transaction under the shared locks of its keys.
-    pub(crate) async fn submit_locked_transaction(&self, transaction: TransactionRequest, need: LockNeed) -> TransactionReply {
+    pub(crate) async fn submit_locked_transaction(&self, transaction: TransactionRequest, need: LockNeed) -> TransactionResult {
         self.principal().authorize_transaction(&transaction)?;
 
         let call = Box::new(LockedCall::Transact(transaction, need));
@@ -352,10 +353,10 @@ impl LocalClient {
 
     /// Like [`LocalClient::call`], for a transaction.
     pub async fn transact(&self, transaction: Transaction) -> TransactionReply {
-        self.submit_transaction(transaction.into()).await
+        Ok(self.submit_transaction(transaction.into()).await?)
     }
 
-    pub(crate) async fn submit_transaction(&self, transaction: TransactionRequest) -> TransactionReply {
+    pub(crate) async fn submit_transaction(&self, transaction: TransactionRequest) -> TransactionResult {
         self.principal().authorize_transaction(&transaction)?;
         let is_write = !transaction.is_read_only();
         let lane = if is_write { self.commit_lane } else { self.transaction_lane };

@@ -5,7 +5,7 @@ use super::requester::{current_requester, on_behalf_of};
 use super::{LocalClient, PeerBackend};
 use crate::abandonment::SharedRequester;
 use crate::auth::Action;
-use crate::message::{Failure, PlainReply, PlainRequest, TransactionReply, TransactionRequest};
+use crate::message::{PlainReply, PlainRequest, RequestError, TransactionRequest, TransactionResult};
 use crate::ops::Backend;
 use crate::ops::s3::S3Backend;
 use crate::system::SystemRuntime;
@@ -18,7 +18,7 @@ impl Backend for LocalClient {
         self.submit(request)
     }
 
-    fn transact(&self, transaction: TransactionRequest) -> impl Future<Output = TransactionReply> {
+    fn transact(&self, transaction: TransactionRequest) -> impl Future<Output = TransactionResult> {
         self.submit_transaction(transaction)
     }
 
@@ -38,7 +38,7 @@ impl Backend for LocalClient {
 impl S3Backend for LocalClient {
     type Objects = PeerBackend;
 
-    fn authorize(&self, action: Action<'_>) -> Result<(), Failure> {
+    fn authorize(&self, action: Action<'_>) -> Result<(), RequestError> {
         self.principal().authorize(action)
     }
 

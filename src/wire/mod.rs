@@ -69,7 +69,7 @@ pub use extension::transaction::{
     decode_consensus, decode_transaction, decode_transaction_reply, encode_consensus, encode_transaction, encode_transaction_reply,
 };
 pub use extension::values::{decode_values, encode_values};
-pub(crate) use extension::writes::{decode_writes, encode_writes};
+pub(crate) use extension::writes::{decode_refusal, decode_writes, encode_refusal, encode_writes};
 pub use extension::{
     ExtensionError, ExtensionKind, decode_admin_reply, decode_admin_request, decode_control, encode_admin_reply,
     encode_admin_request, encode_control,

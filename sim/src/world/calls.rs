@@ -8,7 +8,8 @@ use bytes::Bytes;
 use henge::message::{Failure, FailureKind, Reply, Request, Transaction, TransactionReply};
 use henge::peer::Origin;
 use henge::unstable::{
-    BriefReply, Call as PeerCall, ChannelReply, Event as PeerEvent, LockId, LockedCall, TransactionRequest, UpdateReply,
+    BriefReply, Call as PeerCall, ChannelReply, Event as PeerEvent, LockId, LockedCall, RequestError, TransactionRequest,
+    TransactionResult, UpdateReply,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -54,11 +55,15 @@ pub(crate) enum Response {
 
 impl Response {
     pub fn into_reply(self) -> Reply {
-        if let Response::Request(reply) = self { reply } else { Reply::Failed(self.failure()) }
+        if let Response::Request(reply) = self { reply } else { Reply::Failed(self.failure().into()) }
     }
 
     pub fn into_transaction_reply(self) -> TransactionReply {
-        if let Response::Transaction(reply) = self { reply } else { Err(self.failure()) }
+        if let Response::Transaction(reply) = self { reply } else { Err(self.failure().into()) }
+    }
+
+    pub fn into_transaction_result(self) -> TransactionResult {
+        Ok(self.into_transaction_reply()?)
     }
 
     pub fn into_brief_replies(self, count: usize) -> Vec<BriefReply> {
@@ -73,13 +78,13 @@ impl Response {
         if let Response::Channels(reply) = self { reply } else { Err(self.failure()) }
     }
 
-    fn failure(&self) -> Failure {
+    fn failure(&self) -> RequestError {
         let (kind, message) = match self {
             Response::Refused => (FailureKind::Unavailable, "the peer is down"),
             Response::Lost => (FailureKind::Unknown, "there was no response"),
             other => unreachable!("a call got the wrong kind of response: {other:?}"),
         };
-        Failure { kind, message: message.into(), retry_after_ms: 0 }
+        Failure { kind, message: message.into(), retry_after_ms: 0 }.into()
     }
 }
 

@@ -32,6 +32,9 @@ impl World {
                 }
                 self.send_frame(from, to, &PeerMessage::Data(message));
             }
+            PeerMessage::Refusal(refusal) if !ExtensionKind::WriteRefusal.is_in(self.network.link(from, to).protocol) => {
+                self.send_frame(from, to, &PeerMessage::Data(refusal.clone().into_released()));
+            }
             PeerMessage::Consensus(messages) => self.send_consensus(from, to, messages),
             // Like the server, this skips a link that has been replaced by an older one.
             PeerMessage::Writes(_) if !ExtensionKind::Writes.is_in(self.network.link(from, to).protocol) => {}

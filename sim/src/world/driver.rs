@@ -199,7 +199,9 @@ impl World {
                 self.send_reply(delay, to, &reply);
                 self.maybe_cut_power_after_ack(n, matches!(reply, Reply::Written(_)));
             }
-            Effect::Respond { to, response: Response::Transaction(reply), .. } => self.send_transaction_reply(n, to, &reply),
+            Effect::Respond { to, response: Response::Transaction(reply), .. } => {
+                self.send_transaction_reply(n, to, &reply.map_err(Into::into))
+            }
             Effect::Respond { to, response: Response::Values(replies), .. } => {
                 self.trace.event_in(&Category::Consensus, self.time, format_args!("reply {n} {to:?}"), || {
                     format!("{} ⇒ client {}.{}: {replies:?}", self.nodes[n].name, to.client, to.request)

@@ -8,7 +8,8 @@ use henge::consensus::ConsensusMessage;
 use henge::limits::FRAME_BYTES_MAX;
 use henge::message::{Message, PartialFetch, Reply, Request, Transaction, TransactionReply};
 use henge::unstable::{
-    Event, PeerMessage, decode_forwarding, decode_rounds, decode_writes, encode_forwarding, encode_rounds, encode_writes,
+    Event, PeerMessage, decode_forwarding, decode_refusal, decode_rounds, decode_writes, encode_forwarding, encode_refusal,
+    encode_rounds, encode_writes,
 };
 use henge::wire::{
     ExtensionKind, Frame, WireError, decode_channels, decode_consensus, decode_control, decode_folders, decode_heartbeat,
@@ -23,6 +24,7 @@ use std::borrow::Cow;
 pub(super) fn observed(payload: &PeerMessage) -> Cow<'_, PeerMessage> {
     match payload {
         PeerMessage::Forwarding(message) => Cow::Owned(PeerMessage::Data(message.clone().into_released().1)),
+        PeerMessage::Refusal(refusal) => Cow::Owned(PeerMessage::Data(refusal.clone().into_released())),
         PeerMessage::Writes(writes) => Cow::Owned(PeerMessage::Data(match &writes[..] {
             [only] => Message::Apply(only.apply.clone()),
             _ => Message::ApplyAll(writes.iter().map(|write| write.apply.clone()).collect()),
@@ -73,6 +75,7 @@ pub(super) fn of_payload(payload: &PeerMessage) -> Result<Bytes, String> {
     encode(|out| match payload {
         PeerMessage::Data(message) => encode_message(message, out),
         PeerMessage::Writes(writes) => encode_writes(writes, out),
+        PeerMessage::Refusal(refusal) => encode_refusal(refusal, out),
         PeerMessage::Forwarding(message) => encode_forwarding(message, out),
         PeerMessage::Control(control) => encode_control(control, out),
         PeerMessage::PartialFetch(partial) => encode_partial_fetch(partial, out),
@@ -125,6 +128,9 @@ pub(super) fn payload(frame: Bytes, protocol: u16) -> Result<PeerMessage, String
     }
     if ExtensionKind::Writes.matches(&frame, protocol) {
         return decode_writes(&frame).map(PeerMessage::Writes).map_err(|error| error.to_string());
+    }
+    if ExtensionKind::WriteRefusal.matches(&frame, protocol) {
+        return decode_refusal(&frame).map(Box::new).map(PeerMessage::Refusal).map_err(|error| error.to_string());
     }
     if ExtensionKind::Rounds.matches(&frame, protocol) {
         return decode_rounds(&frame).map(PeerMessage::Consensus).map_err(|error| error.to_string());

@@ -7,7 +7,7 @@ use super::{is_expired, lock};
 use crate::cli::compatibility::Compatibility;
 use crate::client::Client;
 use crate::limits::DOCUMENT_BYTES_MAX;
-use crate::message::{Body, Expiry, Failure, FailureKind, Quorum};
+use crate::message::{Body, Expiry, FailureKind, Quorum, RequestError};
 use crate::ops::{Change, Retry, Write, WriteOptions, is_transient, replace};
 use crate::system::SystemRuntime;
 use bytes::Bytes;
@@ -128,7 +128,7 @@ impl Load {
     }
 
     /// The client assigns a new id to each request, so every attempt is a new write.
-    async fn attempt(&self, record: &Record) -> Result<(), Failure> {
+    async fn attempt(&self, record: &Record) -> Result<(), RequestError> {
         self.compatibility.check_record(record)?;
 
         let expiry = if record.expiry_ms == 0 { Expiry::Never } else { Expiry::At(record.expiry_ms) };

@@ -136,7 +136,8 @@ impl KeyInParts<'_> {
         let client = &self.target.client;
         let key = self.key.clone();
         let Some(object) = part.objects().next() else {
-            return snapshot::restore_if(client, key, condition, part.encode(), mode).await.map_err(UploadError::Request);
+            let restored = snapshot::restore_if(client, key, condition, part.encode(), mode).await;
+            return restored.map_err(|failure| UploadError::Request(failure.into()));
         };
 
         let upload = Upload { key, content_type: object.content_type, length: Some(object.length), options: only_if(condition) };

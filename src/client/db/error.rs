@@ -1,7 +1,7 @@
 //! The error type of the high-level client.
 
 use crate::client::{ClientError, TlsError, TokenError};
-use crate::message::{ETag, Failure, FailureKind};
+use crate::message::{ETag, Failure, FailureKind, RequestError};
 use crate::wire::SecretError;
 use bytes::Bytes;
 
@@ -60,6 +60,13 @@ pub enum Error {
     /// The source of [`put_stream`](crate::Db::put_stream) failed, or did not have the declared length. Nothing was written.
     #[error("cannot read the value: {0}; nothing was written")]
     Source(std::io::Error),
+}
+
+#[doc(hidden)]
+impl From<RequestError> for Error {
+    fn from(failure: RequestError) -> Error {
+        Failure::from(failure).into()
+    }
 }
 
 impl Error {

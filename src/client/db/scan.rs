@@ -54,7 +54,7 @@ impl Scan {
         // An empty page need not be the last one.
         while self.page.is_empty() && self.more {
             let page = self.position.page(&self.db.client).await.map_err(|error| match error {
-                ScanError::Failed(failure) => Error::Request(failure),
+                ScanError::Failed(failure) => failure.into(),
                 ScanError::Stalled => Error::Protocol(error.to_string()),
             })?;
             self.page = page.keys.into();

@@ -8,7 +8,7 @@ use crate::coordinator::selection::select_step;
 use crate::evaluate::{self, Evaluation, KeyView};
 use crate::limits::DOCUMENT_BYTES_MAX;
 use crate::message::operation::{Operation, OperationError};
-use crate::message::{Attempt, Failure, Found, PlainReply, TransactionReply, TransactionRequest};
+use crate::message::{Attempt, Found, PlainReply, RequestError, TransactionRequest, TransactionResult};
 use crate::ring::MemberId;
 use crate::vclock::{
     Actor, DocumentError, Dot, DotSet, Entry, ExpiresAt, Generation, HybridClock, IndexedEntry, Kind, Leaf, Outline, Path,
@@ -34,7 +34,7 @@ pub(crate) struct DryRun {
 
 impl DryRun {
     /// Copies the results of sample reads. Every member gets the expiry of its key. Fails if a document exceeds the limits.
-    pub fn new<'a>(values: impl Iterator<Item = (&'a Bytes, Option<&'a Found>)>, wall_ms: u64) -> Result<DryRun, Failure> {
+    pub fn new<'a>(values: impl Iterator<Item = (&'a Bytes, Option<&'a Found>)>, wall_ms: u64) -> Result<DryRun, RequestError> {
         let mut run =
             DryRun { keys: MergedKeys::default(), indexed: BTreeMap::new(), clock: HybridClock::default(), wall_ms, dots: 0 };
         let mut keys = Vec::with_capacity(values.size_hint().0);
@@ -90,7 +90,7 @@ impl DryRun {
     }
 
     /// Evaluates a transaction, whose writes later calls see.
-    pub fn run(&mut self, transaction: &TransactionRequest) -> TransactionReply {
+    pub fn run(&mut self, transaction: &TransactionRequest) -> TransactionResult {
         let mut parts = Vec::new();
         for (key, indexed) in self.indexed.iter().filter(|(key, _)| transaction.keys().any(|named| named == *key)) {
             let part = part_of(indexed, selection_of(key, transaction).as_ref());
@@ -114,7 +114,7 @@ impl DryRun {
         reply
     }
 
-    fn run_on_parts(&mut self, transaction: &TransactionRequest) -> TransactionReply {
+    fn run_on_parts(&mut self, transaction: &TransactionRequest) -> TransactionResult {
         let environment = Environment {
             wall_ms: self.wall_ms,
             first_dot: self.take_dots(0),

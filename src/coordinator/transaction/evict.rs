@@ -2,13 +2,13 @@
 
 use super::{Evaluator, MergedKey, too_large};
 use crate::broken::mutant;
-use crate::message::{Failure, KeyResult, Manifest, TransactionOutcome, TransactionReply, TransactionRequest};
+use crate::message::{KeyResult, Manifest, RequestError, TransactionOutcome, TransactionRequest, TransactionResult};
 use crate::vclock::{DotSet, Entry, Kind, pack};
 use bytes::Bytes;
 
 impl Evaluator<'_> {
     /// The keys are independent, so a failure leaves the earlier ones evicted.
-    pub(super) fn evict(&mut self, transaction: &TransactionRequest) -> TransactionReply {
+    pub(super) fn evict(&mut self, transaction: &TransactionRequest) -> TransactionResult {
         let mut results = Vec::with_capacity(transaction.steps.len());
         for key in transaction.keys() {
             results.push(KeyResult { number: self.evict_key(key)?, ..KeyResult::default() });
@@ -19,7 +19,7 @@ impl Evaluator<'_> {
     }
 
     /// Returns the size of the key's large objects, if it was evicted.
-    fn evict_key(&mut self, key: &Bytes) -> Result<Option<i64>, Failure> {
+    fn evict_key(&mut self, key: &Bytes) -> Result<Option<i64>, RequestError> {
         let MergedKey { entry, is_divergent, .. } = self.keys.get_mut(key).ok_or_else(too_large)?;
         if !expires_whole(entry) {
             return Ok(None);

@@ -10,7 +10,9 @@ mod step;
 use crate::broken::mutant;
 use crate::consensus::Delta;
 use crate::limits::{CLOCK_AHEAD_MS_MAX, ROUND_BYTES_MAX, ROUND_BYTES_TARGET, ROUND_SEARCH_BYTES_MAX};
-use crate::message::{Attempt, Detail, Failure, FailureKind, KeyResult, TransactionOutcome, TransactionReply, TransactionRequest};
+use crate::message::{
+    Attempt, Detail, FailureKind, KeyResult, RequestError, TransactionOutcome, TransactionRequest, TransactionResult,
+};
 use crate::vclock::{Dot, DotSet, Entry, HybridClock, SigningKeys, has_no_versions, pack, unpack};
 use bytes::Bytes;
 pub(crate) use dry_run::DryRun;
@@ -60,7 +62,7 @@ pub(crate) struct Evaluator<'a> {
 }
 
 impl Changes {
-    fn push(&mut self, key: &Bytes, entry: Bytes) -> Result<(), Failure> {
+    fn push(&mut self, key: &Bytes, entry: Bytes) -> Result<(), RequestError> {
         self.reserve(key.len() + entry.len())?;
         // The key may be a slice of a socket buffer, which the register would keep alive.
         self.deltas.push(Delta { key: Bytes::copy_from_slice(key), entry });
@@ -69,7 +71,7 @@ impl Changes {
 
     /// If a transaction writes, also replicates the deletes that it saw in its other keys. Equal replicas do not prove that a plain
     /// delete is on a majority: some may never have had the version.
-    fn write_back_deletes(&mut self, entries: &[(&Bytes, Entry)]) -> Result<(), Failure> {
+    fn write_back_deletes(&mut self, entries: &[(&Bytes, Entry)]) -> Result<(), RequestError> {
         mutant!(ReadNotWrittenBack, return Ok(()));
 
         for (key, entry) in entries {
@@ -80,7 +82,7 @@ impl Changes {
         Ok(())
     }
 
-    fn reserve(&mut self, bytes: usize) -> Result<(), Failure> {
+    fn reserve(&mut self, bytes: usize) -> Result<(), RequestError> {
         let total = self.bytes + bytes;
         if total > ROUND_BYTES_MAX {
             return Err(too_large());
@@ -105,7 +107,7 @@ impl<'a> Evaluator<'a> {
     }
 
     /// Evaluates a transaction. Its reply, even a failure, holds only if the deltas are chosen. Its receipts list no acks yet.
-    pub fn run(&mut self, transaction: &TransactionRequest) -> TransactionReply {
+    pub fn run(&mut self, transaction: &TransactionRequest) -> TransactionResult {
         if transaction.is_eviction() {
             return self.evict(transaction);
         }
@@ -128,7 +130,7 @@ impl<'a> Evaluator<'a> {
                     "the operations of the transaction would search more than {ROUND_SEARCH_BYTES_MAX} bytes of arrays and paths: \
                      use fewer operations"
                 );
-                return Err(Failure::new(FailureKind::TooLarge, message));
+                return Err(RequestError::new(FailureKind::TooLarge, message));
             }
 
             let at = entries.binary_search_by_key(&&step.key, |(key, _)| key).expect("inserted above");
@@ -173,7 +175,7 @@ impl<'a> Evaluator<'a> {
     }
 
     /// Returns a key's entry, and makes sure that no later round sees an older one, whatever its quorum and its clock.
-    fn stabilize(&mut self, key: &Bytes) -> Result<Entry, Failure> {
+    fn stabilize(&mut self, key: &Bytes) -> Result<Entry, RequestError> {
         let merged = self.keys.get_mut(key).ok_or_else(too_large)?;
         let wall_ms = self.env.wall_ms;
         let mut entry = merged.entry.clone();
@@ -215,8 +217,8 @@ fn superseded_in(entry: &Entry) -> DotSet {
     superseded
 }
 
-fn too_large() -> Failure {
-    Failure::new(
+fn too_large() -> RequestError {
+    RequestError::new(
         FailureKind::TooLarge,
         format!(
             "the transaction would read or write more than {ROUND_BYTES_MAX} bytes: use fewer keys, or fewer operations on large ones"

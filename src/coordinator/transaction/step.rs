@@ -9,8 +9,8 @@ use crate::evaluate::{Current, Evaluation, KeyView, evaluate};
 use crate::limits::TTL_MS_MAX;
 use crate::message::operation::{Edit, OperationError, Outcome};
 use crate::message::{
-    Acks, Change, Detail, Expiry, Failure, FailureKind, Found, KeyRead, KeyResult, KeyStep, Part, PlainReply, Receipt, RestoreMode,
-    Restored, StepWrite, WriteExpiry,
+    Acks, Change, Detail, Expiry, FailureKind, Found, KeyRead, KeyResult, KeyStep, Part, PlainReply, Receipt, RequestError,
+    RestoreMode, Restored, StepWrite, WriteExpiry,
 };
 use crate::vclock::version::Version;
 use crate::vclock::{Dot, DotSet, Entry, ExpiresAt, Kind, Outline, Path, Selection, SignedContext, Timestamp, pack, unpack};
@@ -20,7 +20,7 @@ use bytes::Bytes;
 const DOT_BYTES: usize = 24;
 
 /// The result of a step, and the index of its first false condition.
-type StepResult = Result<(KeyResult, Option<u32>), Failure>;
+type StepResult = Result<(KeyResult, Option<u32>), RequestError>;
 
 /// An edit as an ordinary write.
 struct Write {
@@ -59,13 +59,13 @@ enum Tested {
 }
 
 impl Tested {
-    fn of(part: &Part) -> Result<Tested, Failure> {
-        let invalid = |message: String| Failure::new(FailureKind::BadRequest, message);
+    fn of(part: &Part) -> Result<Tested, RequestError> {
+        let invalid = |message: String| RequestError::new(FailureKind::BadRequest, message);
         match part {
             Part::Whole => Ok(Tested::Path(Path::ROOT)),
             Part::Path(path) => Path::parse(path).map(Tested::Path).map_err(|error| invalid(error.to_string())),
             Part::Sample(paths) => Ok(Tested::Sample(Selection::sample(paths.iter().cloned().collect()))),
-            Part::Members(_) | Part::Snapshot { .. } => Err(Failure::part_needs_plain_read()),
+            Part::Members(_) | Part::Snapshot { .. } => Err(RequestError::part_needs_plain_read()),
         }
     }
 
@@ -99,7 +99,7 @@ impl Evaluator<'_> {
             StepWrite::Edit(edit) => Some(edit.clone()),
             StepWrite::PutWithContext(body, expiry, context) => {
                 let verified = SignedContext::verify(context, &self.env.signing_keys, &step.key);
-                signed = Some(verified.map_err(|error| Failure::new(FailureKind::BadContext, error.to_string()))?);
+                signed = Some(verified.map_err(|error| RequestError::new(FailureKind::BadContext, error.to_string()))?);
                 Some(Edit::put(body.clone(), *expiry))
             }
             StepWrite::Operation(operation) => match evaluate(operation, &key) {
@@ -118,7 +118,7 @@ impl Evaluator<'_> {
                 return Ok((result, None));
             }
             StepWrite::Evict => {
-                return Err(Failure::new(FailureKind::BadRequest, "an eviction cannot have conditions or other operations"));
+                return Err(RequestError::new(FailureKind::BadRequest, "an eviction cannot have conditions or other operations"));
             }
         };
 
@@ -136,7 +136,7 @@ impl Evaluator<'_> {
     }
 
     /// Reports the tag of the tested part, and returns the index of the first false condition.
-    fn test(&mut self, step: &KeyStep, entry: &Entry, result: &mut KeyResult) -> Result<Option<u32>, Failure> {
+    fn test(&mut self, step: &KeyStep, entry: &Entry, result: &mut KeyResult) -> Result<Option<u32>, RequestError> {
         if step.conditions.is_empty() && self.detail != Detail::Full {
             // Only the operation of a Redis command renders the value.
             let is_rendered = self.detail == Detail::Outcome;
@@ -175,7 +175,7 @@ impl Evaluator<'_> {
         entry: &Entry,
         has_failed: bool,
         changes: &mut Changes,
-    ) -> Result<Option<Found>, Failure> {
+    ) -> Result<Option<Found>, RequestError> {
         if !step.wants_value || (self.detail == Detail::FailedValue && !has_failed) {
             return Ok(None);
         }
@@ -195,7 +195,7 @@ impl Evaluator<'_> {
     }
 
     /// Applies a write to the entry, and records its delta.
-    fn write(&mut self, key: &Bytes, entry: &mut Entry, write: Write, changes: &mut Changes) -> Result<Written, Failure> {
+    fn write(&mut self, key: &Bytes, entry: &mut Entry, write: Write, changes: &mut Changes) -> Result<Written, RequestError> {
         let Write { intent, expires_at, kept, signed } = write;
         let Environment { wall_ms, first_dot, .. } = self.env;
         let time = self.env.clock.issue(wall_ms);
@@ -229,7 +229,7 @@ impl Evaluator<'_> {
     }
 
     /// Adds the round's earlier changes of a key to its deadline. A replica may miss their deltas and still get this one.
-    fn push_with_earlier_deltas(&self, key: &Bytes, deadline: &Bytes, changes: &mut Changes) -> Result<(), Failure> {
+    fn push_with_earlier_deltas(&self, key: &Bytes, deadline: &Bytes, changes: &mut Changes) -> Result<(), RequestError> {
         // Merging all of a block's earlier deadlines again would take cubic time.
         let earlier = match changes.cumulative.iter().rfind(|at| changes.deltas[**at].key == *key) {
             Some(&at) => [&[], &changes.deltas[at..]],
@@ -247,7 +247,7 @@ impl Evaluator<'_> {
         Ok(())
     }
 
-    fn receipt(&self, key: &[u8], written: Written, changes: &mut Changes) -> Result<Receipt, Failure> {
+    fn receipt(&self, key: &[u8], written: Written, changes: &mut Changes) -> Result<Receipt, RequestError> {
         let receipt = receipt(written, self.env.coordinator, key, Some(self.env.signing_keys));
         changes.reserve((receipt.dots.len() + receipt.covered.len()) * DOT_BYTES + receipt.context.len())?;
         Ok(receipt)
@@ -268,7 +268,7 @@ impl Evaluator<'_> {
         packed: &Bytes,
         mode: RestoreMode,
         changes: &mut Changes,
-    ) -> Result<Restored, Failure> {
+    ) -> Result<Restored, RequestError> {
         let Environment { wall_ms, first_dot, .. } = self.env;
         let first_dot = Dot { counter: first_dot.counter + u64::from(changes.dots), ..first_dot };
         let (restored, delta) = restore(entry, packed, mode, Stamp { first_dot, time: self.env.clock.issue(wall_ms), wall_ms })?;

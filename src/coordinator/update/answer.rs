@@ -1,6 +1,6 @@
 //! The results of an update's steps.
 
-use crate::message::{Failure, FailureKind, Found, PlainReply, TransactionOutcome, TransactionReply};
+use crate::message::{FailureKind, Found, PlainReply, RequestError, TransactionOutcome, TransactionResult};
 use crate::vclock::{Contents, ExpiresAt, Outline};
 use bytes::Bytes;
 
@@ -16,7 +16,7 @@ pub(crate) enum Answer {
         is_sloppy: bool,
     },
     Transacted(Box<TransactionOutcome>),
-    Failed(Box<Failure>),
+    Failed(Box<RequestError>),
 }
 
 /// A value as an update has read it. The other fields are those of [`Found`].
@@ -40,7 +40,7 @@ impl Answer {
     }
 
     /// The result of a read; `None` if the value is missing.
-    pub(super) fn into_observed(self) -> Result<Option<Box<Observed>>, Failure> {
+    pub(super) fn into_observed(self) -> Result<Option<Box<Observed>>, RequestError> {
         match self {
             Answer::Found(observed) => Ok(Some(observed)),
             Answer::Missing => Ok(None),
@@ -49,14 +49,14 @@ impl Answer {
     }
 
     /// For an answer that is not the success that its step expects.
-    pub(super) fn into_failure(self) -> Failure {
+    pub(super) fn into_failure(self) -> RequestError {
         if let Answer::Failed(failure) = self { *failure } else { malformed() }
     }
 }
 
 impl Observed {
     /// Fails if the value may be stale.
-    pub(super) fn require_owners(&self) -> Result<(), Failure> {
+    pub(super) fn require_owners(&self) -> Result<(), RequestError> {
         Found::check_stood_in(self.stood_in)
     }
 }
@@ -76,18 +76,18 @@ impl From<PlainReply> for Answer {
     }
 }
 
-impl From<TransactionReply> for Answer {
-    fn from(reply: TransactionReply) -> Answer {
+impl From<TransactionResult> for Answer {
+    fn from(reply: TransactionResult) -> Answer {
         reply.map_or_else(Answer::from, |outcome| Answer::Transacted(Box::new(outcome)))
     }
 }
 
-impl From<Failure> for Answer {
-    fn from(failure: Failure) -> Answer {
+impl From<RequestError> for Answer {
+    fn from(failure: RequestError) -> Answer {
         Answer::Failed(Box::new(failure))
     }
 }
 
-pub(super) fn malformed() -> Failure {
-    Failure::new(FailureKind::Unknown, "an owner of the key sent a malformed response: read the key to check")
+pub(super) fn malformed() -> RequestError {
+    RequestError::new(FailureKind::Unknown, "an owner of the key sent a malformed response: read the key to check")
 }

@@ -15,7 +15,7 @@ use crate::auth::Action;
 use crate::concurrent::for_each_concurrent;
 use crate::gateway::json::{ConflictJson, KeyJson, ValueJson};
 use crate::limits::{BATCH_BYTES_MAX, BATCH_IN_FLIGHT_MAX, BATCH_RESPONSE_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::message::{Failure, Found, Manifest, Value};
+use crate::message::{Found, Manifest, RequestError, Value};
 use crate::ops::{Lookup, Read, Write, WriteOptions, Written};
 use crate::system::wall_ms;
 use crate::vclock::SignedContext;
@@ -177,7 +177,7 @@ impl<'a> Reading<'a> {
     }
 
     /// `None` if there is no room for the value.
-    fn outcome_of(&mut self, state: &AppState, key: &[u8], result: Result<Lookup, Failure>) -> Option<Outcome> {
+    fn outcome_of(&mut self, state: &AppState, key: &[u8], result: Result<Lookup, RequestError>) -> Option<Outcome> {
         let found = match result {
             Ok(Lookup::Found(found)) => found,
             Ok(Lookup::Missing(missing)) => {
@@ -215,7 +215,7 @@ pub(super) async fn put(Extension(state): Extension<AppState>, request: Request)
     let keys: Vec<Bytes> = puts.iter().map(|put| put.key.clone()).collect();
     authorize_all(&state, keys.iter().map(|key| Action::Write(key)))?;
 
-    let to_outcome = |index: usize, result: Result<Written, Failure>| match result.and_then(Written::into_receipt) {
+    let to_outcome = |index: usize, result: Result<Written, RequestError>| match result.and_then(Written::into_receipt) {
         Ok(receipt) => Outcome::written(&keys[index], &receipt.context),
         Err(failure) => Outcome::failed(&keys[index], &failure.into()),
     };

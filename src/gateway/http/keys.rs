@@ -8,7 +8,7 @@ use super::routes::HandlerResult;
 use super::state::AppState;
 use crate::gateway::json::KeyJson;
 use crate::limits::{KEY_BYTES_MAX, SCAN_PAGE_KEYS_MAX};
-use crate::message::Failure;
+use crate::message::RequestError;
 use crate::ops::Scan;
 use axum::extract::{Extension, Request};
 use axum::http::StatusCode;
@@ -37,7 +37,7 @@ pub(super) async fn keys(Extension(state): Extension<AppState>, request: Request
     let limit = query.number("limit", 1, SCAN_PAGE_KEYS_MAX as u64, "a number of keys")?.unwrap_or(LIMIT_DEFAULT);
     let scan =
         Scan { prefix: prefix?, after: after?, page_keys: limit as u32, r: query.quorum("r")?, deadline_ms: query.deadline_ms()? };
-    let page = scan.page(state.backend()).await.map_err(Failure::from)?;
+    let page = scan.page(state.backend()).await.map_err(RequestError::from)?;
 
     let next = page.next.map(|Scan { prefix, after, .. }| {
         let mut next = format!("/keys?after={}&limit={limit}", percent_encode(&after, NON_ALPHANUMERIC));

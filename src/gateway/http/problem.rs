@@ -1,7 +1,7 @@
 //! Error responses as RFC 9457 problem details, extended with a suggested next step.
 
 use super::read::json_response;
-use crate::message::{Failure, FailureKind};
+use crate::message::{Failure, FailureKind, RequestError};
 use axum::http::header::{CACHE_CONTROL, CONNECTION, CONTENT_TYPE, HeaderName, RETRY_AFTER};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
@@ -329,6 +329,12 @@ impl IntoResponse for Problem {
 
 impl From<Failure> for Problem {
     fn from(failure: Failure) -> Problem {
+        RequestError::from(failure).into()
+    }
+}
+
+impl From<RequestError> for Problem {
+    fn from(failure: RequestError) -> Problem {
         let kind = match failure.kind {
             _ if failure.is_permission_denied() => Kind::Forbidden,
             FailureKind::BadRequest => Kind::BadRequest,
@@ -359,7 +365,7 @@ mod tests {
     #[test]
     fn retry_after_is_rounded_up_to_seconds() {
         for (ms, seconds) in [(0, "1"), (50, "1"), (1_000, "1"), (1_001, "2")] {
-            let failure = Failure { kind: FailureKind::Overloaded, message: "busy".into(), retry_after_ms: ms };
+            let failure = RequestError::new(FailureKind::Overloaded, "busy").retry_after(ms);
             let response = Problem::from(failure).into_response();
             assert_eq!(response.status(), 503);
             assert_eq!(response.headers()[RETRY_AFTER], seconds);
@@ -371,7 +377,7 @@ mod tests {
         use FailureKind::*;
         let statuses =
             [BadRequest, TooLarge, BadContext, TooManySiblings, Unavailable, Unknown, Overloaded, NotFormed, Storage, OutOfMemory]
-                .map(|kind| Problem::from(Failure { kind, message: String::new(), retry_after_ms: 0 }).status().as_u16());
+                .map(|kind| Problem::from(RequestError::new(kind, "")).status().as_u16());
         assert_eq!(statuses, [400, 413, 400, 409, 503, 504, 503, 503, 507, 507]);
     }
 }

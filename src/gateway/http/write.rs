@@ -11,7 +11,7 @@ use super::routes::HandlerResult;
 use super::state::AppState;
 use super::transaction;
 use crate::gateway::json::{Names, receipt_json};
-use crate::message::Failure;
+use crate::message::RequestError;
 use crate::ops::{Change, Guard, Scope, Verdict, Write, WriteOptions, Written};
 use axum::http::header::ETAG;
 use axum::http::{HeaderMap, HeaderName, StatusCode};
@@ -60,7 +60,7 @@ impl WriteRequest {
         !self.options.guard.is_empty()
     }
 
-    pub(super) fn problem(&self, failure: Failure) -> Problem {
+    pub(super) fn problem(&self, failure: RequestError) -> Problem {
         if self.is_conditional() { transaction::problem(failure) } else { failure.into() }
     }
 

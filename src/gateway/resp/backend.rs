@@ -5,7 +5,9 @@ use crate::message::channel::{ChannelCall, ChannelReply};
 use crate::message::lock::{LockId, LockNeed, LockRequest};
 use crate::message::update::{UpdateCall, UpdateReply};
 use crate::message::values::BriefReply;
-use crate::message::{DatabaseId, Failure, Manifest, PlainReply, PlainRequest, TransactionReply, TransactionRequest};
+use crate::message::{
+    DatabaseId, Failure, Manifest, PlainReply, PlainRequest, RequestError, TransactionRequest, TransactionResult,
+};
 use crate::object::{Publication, Published};
 use crate::ops::redis::{Authorizer, RedisBackend, Uploaded};
 use crate::ops::s3::{self, UploadId};
@@ -16,7 +18,7 @@ use std::sync::Arc;
 
 impl RedisBackend for LocalClient {
     #[inline]
-    fn authorize(&self, action: Action<'_>) -> Result<(), Failure> {
+    fn authorize(&self, action: Action<'_>) -> Result<(), RequestError> {
         self.principal().authorize(action)
     }
 
@@ -76,7 +78,7 @@ impl RedisBackend for LocalClient {
         self.acquire(lock)
     }
 
-    fn transact_locked(&self, transaction: TransactionRequest, need: LockNeed) -> impl Future<Output = TransactionReply> {
+    fn transact_locked(&self, transaction: TransactionRequest, need: LockNeed) -> impl Future<Output = TransactionResult> {
         self.submit_locked_transaction(transaction, need)
     }
 
@@ -90,22 +92,22 @@ impl RedisBackend for LocalClient {
         self.release(id, commands);
     }
 
-    async fn upload(&self, publication: Publication, prefix: Option<Manifest>, data: Bytes) -> Result<Uploaded, Failure> {
+    async fn upload(&self, publication: Publication, prefix: Option<Manifest>, data: Bytes) -> Result<Uploaded, RequestError> {
         let objects = self.objects().for_received_value();
         let length = prefix.as_ref().map_or(0, |object| object.length) + data.len() as u64;
         let source = Joined { prefix: prefix.map(|object| objects.source(object, 0..u64::MAX)), data };
-        Ok(match objects.upload(publication, Some(length), source).await? {
+        Ok(match objects.upload(publication, Some(length), source).await.map_err(Failure::from)? {
             Stored::Small(bytes, _) => Uploaded::Small(bytes),
             Stored::Object(Published { outcome, .. }) | Stored::ConditionFailed(outcome) => Uploaded::Object(outcome),
         })
     }
 
-    async fn abort_upload(&self, key: Bytes, id: UploadId) -> Result<(), Failure> {
+    async fn abort_upload(&self, key: Bytes, id: UploadId) -> Result<(), RequestError> {
         self.authorize(Action::Write(&key))?;
         id.abort(s3::S3Backend::object_layer(self), key).await
     }
 
-    async fn download(&self, object: Manifest, mut visit: impl FnMut(&[u8]) -> bool) -> Result<(), Failure> {
+    async fn download(&self, object: Manifest, mut visit: impl FnMut(&[u8]) -> bool) -> Result<(), RequestError> {
         let whole = 0..object.length;
         let mut data = self.objects().download(object, whole);
         while data.next().await.transpose()?.is_some_and(|piece| visit(&piece)) {}

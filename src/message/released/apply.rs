@@ -1,11 +1,8 @@
 //! Constructors and accessors for the replication messages, whose released field names predate the terms of hinted handoff.
 
-use crate::message::{Applied, Apply, DotReport, OperationId, StoodIn};
+use crate::message::{Apply, DotReport, OperationId, StoodIn};
 use crate::ring::MemberId;
 use bytes::Bytes;
-
-/// The refusal of a deadline that came without its values. The text is part of the protocol.
-pub(crate) const LACKS_VALUES: &str = "the replica lacks the values of a deadline";
 
 impl Apply {
     /// A request that an owner apply a packed entry, and acknowledge it as its sync mode prescribes.
@@ -41,14 +38,6 @@ impl Apply {
     #[inline]
     pub(crate) fn hint_targets(&self) -> &[MemberId] {
         &self.owed
-    }
-}
-
-impl Applied {
-    /// True if the replica has refused a deadline, and needs the whole entry instead.
-    #[inline]
-    pub(crate) fn lacks_values(&self) -> bool {
-        self.refused.as_deref() == Some(LACKS_VALUES)
     }
 }
 

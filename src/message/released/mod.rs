@@ -11,8 +11,7 @@ mod request;
 mod transaction;
 mod ttl;
 
-pub(crate) use apply::LACKS_VALUES;
-pub(crate) use failure::{FailureReason, PROTOCOL_DISMISSAL};
+pub(crate) use failure::PROTOCOL_DISMISSAL;
 pub(crate) use forwarding::Announcements;
 pub(super) use request::patch_of;
 pub(crate) use transaction::add_to_string;

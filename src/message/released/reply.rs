@@ -20,7 +20,7 @@ impl From<PlainReply> for Reply {
             PlainReply::Ring(ring) => Reply::Ring(ring),
             PlainReply::Status(status) => Reply::Status(status),
             PlainReply::Description(description) => Reply::Description(description),
-            PlainReply::Failed(failure) => Reply::Failed(failure),
+            PlainReply::Failed(failure) => Reply::Failed(failure.into()),
             PlainReply::Formed => Reply::Formed,
         }
     }
@@ -38,7 +38,7 @@ impl From<Reply> for PlainReply {
             Reply::Ring(ring) => PlainReply::Ring(ring),
             Reply::Status(status) => PlainReply::Status(status),
             Reply::Description(description) => PlainReply::Description(description),
-            Reply::Failed(failure) => PlainReply::Failed(failure),
+            Reply::Failed(failure) => PlainReply::Failed(failure.into()),
             Reply::Formed => PlainReply::Formed,
         }
     }

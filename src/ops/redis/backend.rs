@@ -6,7 +6,7 @@ use crate::message::lock::{LockId, LockNeed, LockRequest};
 use crate::message::update::{UpdateCall, UpdateReply};
 use crate::message::values::BriefReply;
 use crate::message::{
-    DatabaseId, Failure, Manifest, PlainReply, PlainRequest, TransactionOutcome, TransactionReply, TransactionRequest,
+    DatabaseId, Manifest, PlainReply, PlainRequest, RequestError, TransactionOutcome, TransactionRequest, TransactionResult,
 };
 use crate::object::Publication;
 use crate::ops::Backend;
@@ -15,12 +15,12 @@ use bytes::Bytes;
 use std::sync::Arc;
 
 /// [`RedisBackend::authorize`] for any thread.
-pub type Authorizer = Arc<dyn Fn(Action<'_>) -> Result<(), Failure> + Send + Sync>;
+pub type Authorizer = Arc<dyn Fn(Action<'_>) -> Result<(), RequestError> + Send + Sync>;
 
 /// A [`Backend`] with the rights of one user, and access to locks and large objects.
 pub trait RedisBackend: Backend + Clone + 'static {
     /// Fails unless the user may do this.
-    fn authorize(&self, action: Action<'_>) -> Result<(), Failure>;
+    fn authorize(&self, action: Action<'_>) -> Result<(), RequestError>;
 
     /// True if the user may do this. A backend that counts refusals does not count this one.
     fn may(&self, action: Action<'_>) -> bool {
@@ -72,7 +72,7 @@ pub trait RedisBackend: Backend + Clone + 'static {
     fn lock(&self, lock: LockRequest) -> impl Future<Output = ()>;
 
     /// Like [`Backend::transact`], under the shared locks of the transaction's keys.
-    fn transact_locked(&self, transaction: TransactionRequest, need: LockNeed) -> impl Future<Output = TransactionReply>;
+    fn transact_locked(&self, transaction: TransactionRequest, need: LockNeed) -> impl Future<Output = TransactionResult>;
 
     /// Like [`Backend::call`], for a caller that has the lock of the request's key.
     fn call_locked(&self, request: PlainRequest) -> impl Future<Output = PlainReply>;
@@ -86,13 +86,13 @@ pub trait RedisBackend: Backend + Clone + 'static {
         publication: Publication,
         prefix: Option<Manifest>,
         data: Bytes,
-    ) -> impl Future<Output = Result<Uploaded, Failure>>;
+    ) -> impl Future<Output = Result<Uploaded, RequestError>>;
 
     /// Aborts a multipart upload to `key`, if it is still in progress.
-    fn abort_upload(&self, key: Bytes, id: UploadId) -> impl Future<Output = Result<(), Failure>>;
+    fn abort_upload(&self, key: Bytes, id: UploadId) -> impl Future<Output = Result<(), RequestError>>;
 
     /// Passes an object's data to `visit`, in order, until that returns false.
-    fn download(&self, object: Manifest, visit: impl FnMut(&[u8]) -> bool) -> impl Future<Output = Result<(), Failure>>;
+    fn download(&self, object: Manifest, visit: impl FnMut(&[u8]) -> bool) -> impl Future<Output = Result<(), RequestError>>;
 }
 
 /// The result of [`RedisBackend::upload`].

@@ -2,7 +2,7 @@
 
 use super::response::Response;
 use crate::message::operation::OperationError;
-use crate::message::{Failure, FailureKind};
+use crate::message::{FailureKind, RequestError};
 use std::borrow::Cow;
 use std::fmt;
 
@@ -106,8 +106,8 @@ impl Response {
     }
 }
 
-impl From<Failure> for Response {
-    fn from(failure: Failure) -> Response {
+impl From<RequestError> for Response {
+    fn from(failure: RequestError) -> Response {
         let code = match failure.kind {
             _ if failure.is_permission_denied() => ErrorCode::NoPerm,
             FailureKind::BadRequest | FailureKind::BadContext | FailureKind::TooManySiblings => ErrorCode::Generic,
@@ -130,7 +130,7 @@ impl From<OperationError> for Response {
     fn from(error: OperationError) -> Response {
         match error {
             OperationError::WrongType => ErrorCode::WrongType.reply(error.to_string()),
-            other => Failure::from(other).into(),
+            other => RequestError::from(other).into(),
         }
     }
 }
@@ -139,7 +139,7 @@ impl From<OperationError> for Response {
 mod tests {
     use super::*;
 
-    fn text_of(failure: Failure) -> String {
+    fn text_of(failure: RequestError) -> String {
         let Response::Error(error) = failure.into() else { panic!("no error") };
         error.to_string()
     }
@@ -159,9 +159,9 @@ mod tests {
             (Storage, "MISCONF"),
             (OutOfMemory, "OOM"),
         ] {
-            let failure = Failure { kind, message: "too few".into(), retry_after_ms: 50 };
+            let failure = RequestError::new(kind, "too few").retry_after(50);
             assert_eq!(text_of(failure.clone()), format!("{code} too few (retry in 50 ms)"));
-            assert_eq!(text_of(Failure { retry_after_ms: 0, ..failure }), format!("{code} too few"));
+            assert_eq!(text_of(RequestError { retry_after_ms: 0, ..failure }), format!("{code} too few"));
         }
     }
 

@@ -5,7 +5,7 @@ use crate::auth::Action;
 use crate::broken::mutant;
 use crate::limits::S3_INLINE_BYTES_MAX;
 use crate::limits::s3::{PART_BYTES_MIN, RETRY_MS};
-use crate::message::{Failure, FailureKind};
+use crate::message::{FailureKind, RequestError};
 use crate::object::writer::ChunkWriter;
 use crate::ops::{Backend, Retry};
 use bytes::Bytes;
@@ -20,7 +20,7 @@ pub trait S3Backend: Backend + Clone {
     type Objects: crate::object::Backend;
 
     /// Fails unless the user may do this.
-    fn authorize(&self, action: Action<'_>) -> Result<(), Failure>;
+    fn authorize(&self, action: Action<'_>) -> Result<(), RequestError>;
 
     /// Like `authorize`, but a refusal is not counted.
     fn may(&self, action: Action<'_>) -> bool;
@@ -79,7 +79,7 @@ pub(super) fn require_upgrade(backend: &impl S3Backend, feature: &str) -> Result
 }
 
 /// Repeats a read while it fails transiently. No failure of a read leaves an outcome unknown.
-pub(super) async fn retry_read<T, F: Future<Output = Result<T, Failure>>>(
+pub(super) async fn retry_read<T, F: Future<Output = Result<T, RequestError>>>(
     backend: &impl Backend,
     read: impl Fn() -> F,
 ) -> Result<T, Error> {
@@ -91,13 +91,13 @@ pub(super) async fn retry_read<T, F: Future<Output = Result<T, Failure>>>(
 }
 
 /// Repeats a write while it is refused for the moment, and so certainly has had no effect.
-pub(super) async fn retry_write<T, F: Future<Output = Result<T, Failure>>>(
+pub(super) async fn retry_write<T, E: Into<RequestError>, F: Future<Output = Result<T, E>>>(
     backend: &impl Backend,
     write: impl Fn() -> F,
 ) -> Result<T, Error> {
     let mut retry = Retry::for_up_to(Duration::from_millis(RETRY_MS));
     loop {
-        match write().await {
+        match write().await.map_err(E::into) {
             Err(failure) if matches!(failure.kind, FailureKind::Unavailable | FailureKind::Overloaded) => {
                 retry.after(backend.runtime(), failure).await?;
             }

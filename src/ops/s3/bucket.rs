@@ -15,7 +15,7 @@ use crate::auth::{Action, BUCKETS_ROOT, is_bucket_name};
 use crate::broken::mutant;
 use crate::limits::KEY_BYTES_MAX;
 use crate::limits::s3::{BUCKET_CACHE_MS, NAME_BYTES_MAX};
-use crate::message::{Body, Condition, ETag, Failure, Found, Typed, Value};
+use crate::message::{Body, Condition, ETag, Found, RequestError, Typed, Value};
 use crate::object::Backend as _;
 use crate::ops::attempts::{Attempts, Backoff};
 use crate::ops::{Backend, Change, Consistency, Guard, Part, Read, Runtime, Verdict, Write, WriteOptions};
@@ -292,7 +292,7 @@ impl<B: S3Backend> Bucket<B> {
 }
 
 /// True if the bucket's key has any value. A damaged configuration can be replaced, so its objects still count as such.
-pub(in crate::ops) async fn bucket_exists(backend: &impl Backend, name: &str) -> Result<bool, Failure> {
+pub(in crate::ops) async fn bucket_exists(backend: &impl Backend, name: &str) -> Result<bool, RequestError> {
     let key = format!("{BUCKETS_ROOT}{name}");
 
     // A quorum can miss a bucket whose creation is still being applied, and which already has objects.

@@ -15,7 +15,7 @@ use super::{
 use crate::auth::{Action, UPLOADS_ROOT};
 use crate::limits::OBJECT_PARTS_MAX;
 use crate::limits::s3::PAGE_ENTRIES_MAX;
-use crate::message::{Body, Expiry, Extent, Failure, KeyStep, Manifest, ObjectId, Typed};
+use crate::message::{Body, Expiry, Extent, KeyStep, Manifest, ObjectId, RequestError, Typed};
 use crate::msgpack;
 use crate::object::assembly::{Assembly, Table};
 use crate::object::{Backend, Download, Publication};
@@ -81,8 +81,9 @@ impl UploadId {
     }
 
     /// Aborts the upload to `key` if it is in progress, whether or not its bucket exists. Checks no rights.
-    pub async fn abort(self, objects: impl Backend, key: Bytes) -> Result<(), Failure> {
-        Assembly::of(objects, key, self.object).abort().await.map(drop)
+    pub async fn abort(self, objects: impl Backend, key: Bytes) -> Result<(), RequestError> {
+        Assembly::of(objects, key, self.object).abort().await?;
+        Ok(())
     }
 }
 

@@ -292,6 +292,7 @@ impl Untaken {
                     let messages = ReplicatedWrite::into_released(writes).into_iter();
                     outbox.extend(messages.map(|message| Output::Send { to: to.clone(), message, after }));
                 }
+                PeerMessage::Refusal(refusal) => outbox.push(Output::Send { to, message: refusal.into_released(), after }),
                 PeerMessage::Forwarding(message) => {
                     // No call of this interface uses a lock.
                     let (_, message) = message.into_released();
@@ -313,7 +314,9 @@ impl Untaken {
             },
             Effect::Respond { to, response, after } => match response {
                 Response::Request(reply) => outbox.push(Output::Reply { to, reply: reply.into(), after }),
-                Response::Transaction(reply) => self.transactions.push(TransactionOutput::Reply { to, reply }),
+                Response::Transaction(reply) => {
+                    self.transactions.push(TransactionOutput::Reply { to, reply: reply.map_err(Into::into) })
+                }
                 Response::Admin(reply) => self.ring.push(RingOutput::Reply { to, reply: *reply }),
                 Response::Locked | Response::Values(_) | Response::Updates(_) | Response::Channels(_) => {}
             },

@@ -32,7 +32,7 @@ use crate::broken::mutant;
 use crate::limits::{CLOCK_AHEAD_MS_MAX, LOCK_LEAK_MS, LOCK_TICK_MS, LOCK_WAIT_MS_MAX, SILENCE_MS};
 use crate::message::lock::{Acquire, Grant, LockId, LockMessage, LockMode, LockNeed, LockRequest, PROTOCOL_LOCKS};
 use crate::message::released::Announcements;
-use crate::message::{Failure, FailureKind, Lsn, OperationId, PlainReply, TransactionRequest};
+use crate::message::{FailureKind, Lsn, OperationId, PlainReply, RequestError, TransactionRequest};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::LookupHint;
 use bytes::Bytes;
@@ -265,7 +265,7 @@ impl Locks {
             Some(PendingCall::Handover(to, _)) => {
                 self.handovers.end_wait(cx, id);
                 // After any other failure, the sender would try again.
-                let failure = Failure::new(FailureKind::Unknown, "the command was cancelled. It may or may not take effect");
+                let failure = RequestError::new(FailureKind::Unknown, "the command was cancelled. It may or may not take effect");
                 send_uncounted(cx, to, PlainReply::Failed(failure), Lsn(0));
             }
             None if claim.is_ordered || !claim.is_counted => {}

@@ -1,15 +1,16 @@
 //! Write acks. Within a batch, compatible acks for the same coordinator are coalesced into one message.
 
 use super::Outgoing;
+use crate::message::writes::WriteRefusal;
 use crate::message::{Applied, Lsn, Message};
-use crate::peer::Effect;
+use crate::peer::{Effect, PeerMessage};
 use crate::ring::MemberId;
 
 /// A pending response to one or more writes.
 #[derive(Debug)]
 pub(in crate::peer) struct PendingAck {
     to: MemberId,
-    applied: Applied,
+    message: PeerMessage,
     /// The LSN that must be durable before it is sent.
     after: Lsn,
     class: AckClass,
@@ -30,18 +31,25 @@ impl Outgoing {
     #[inline(always)]
     pub fn queue_ack(&mut self, to: MemberId, applied: Applied, after: Lsn, class: AckClass) {
         // Coalesce only with the latest ack, so that two responses to one operation stay in order.
-        match self.acks.iter_mut().rfind(|last| last.to == to) {
-            Some(last) if class != AckClass::Alone && last.class == class && last.applied.complete == applied.complete => {
-                last.applied.operations.push(applied.operations[0]);
-                last.after = last.after.max(after);
-            }
-            _ => self.acks.push(PendingAck { to, applied, after, class }),
+        if class != AckClass::Alone
+            && let Some(last) = self.acks.iter_mut().rfind(|last| last.to == to)
+            && let PeerMessage::Data(Message::Applied(earlier)) = &mut last.message
+            && last.class == class
+            && earlier.complete == applied.complete
+        {
+            earlier.operations.push(applied.operations[0]);
+            last.after = last.after.max(after);
+        } else {
+            self.acks.push(PendingAck { to, message: PeerMessage::Data(Message::Applied(applied)), after, class });
         }
+    }
+
+    pub fn queue_refusal(&mut self, to: MemberId, refusal: Box<WriteRefusal>) {
+        self.acks.push(PendingAck { to, message: PeerMessage::Refusal(refusal), after: Lsn(0), class: AckClass::Alone });
     }
 
     /// Sends the acks and rejections queued in this batch.
     pub fn flush_acks(&mut self, outbox: &mut Vec<Effect>) {
-        let message = |PendingAck { to, applied, after, .. }| Effect::send(to, Message::Applied(applied), after);
-        outbox.extend(self.acks.drain(..).map(message));
+        outbox.extend(self.acks.drain(..).map(|ack| Effect::send(ack.to, ack.message, ack.after)));
     }
 }

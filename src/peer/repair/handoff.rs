@@ -2,7 +2,7 @@
 
 use crate::broken::mutant;
 use crate::hinted_handoff::{Delivery, Handoff, delivery_message};
-use crate::message::{Applied, DebtStatus, Lsn, Message, OperationId};
+use crate::message::{DebtStatus, Lsn, Message, OperationId, RequestError};
 use crate::peer::Now;
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
@@ -125,28 +125,24 @@ impl HintSender {
         self.handoff.retain_members(|member| cluster.is_member(member));
     }
 
-    /// Handles the response to a hint delivery. Returns false if `id` is not a delivery.
-    pub fn on_hint_applied(
-        &mut self,
-        cx: &Cx<'_>,
-        replica: &mut Replica,
-        from: MemberId,
-        id: OperationId,
-        applied: &Applied,
-    ) -> bool {
+    /// Handles the ack of a hint delivery. Returns false if `id` is not a delivery.
+    pub fn on_hint_applied(&mut self, cx: &Cx<'_>, replica: &mut Replica, from: MemberId, id: OperationId) -> bool {
         let Some(delivery) = self.handoff.delivery(id) else { return false };
 
-        match &applied.refused {
+        if keeps_hints(cx.cluster, delivery.partition, from) {
+            self.on_hint_delivered(replica, from, id);
+        } else {
             // The ring has changed since the hint was sent, and the target may drop its replica. Keep the hint to readdress it.
-            None if !keeps_hints(cx.cluster, delivery.partition, from) => self.handoff.cancel(id),
-            None => self.on_hint_delivered(replica, from, id),
-            Some(reason) => {
-                if self.handoff.on_refused(cx.now.monotonic_ms, id, from) {
-                    tracing::debug!(from = ?from, reason, "the hint target rejected a hint");
-                }
-            }
+            self.handoff.cancel(id);
         }
         true
+    }
+
+    /// Backs off, if `id` is a delivery.
+    pub fn on_hint_refused(&mut self, now: Now, from: MemberId, id: OperationId, error: &RequestError) {
+        if self.handoff.on_refused(now.monotonic_ms, id, from) {
+            tracing::debug!(?from, reason = error.message, "the hint target rejected a hint");
+        }
     }
 
     /// Backs off after a hint's record could not be read. The hint is retried later.

@@ -5,9 +5,12 @@ use super::{Blocked, Refusal, Replica, Task};
 use crate::broken::mutant;
 use crate::coordinator::select_scope;
 use crate::limits::{CLOCK_AHEAD_MS_MAX, KEY_BYTES_MAX};
-use crate::message::released::LACKS_VALUES;
-use crate::message::writes::{MergeResult, ReplicatedWrite};
-use crate::message::{Applied, Apply, DotFilter, DotReport, Lsn, Message, OperationId, Scope, is_internal_key, is_record_key};
+use crate::message::writes::{MergeResult, ReplicatedWrite, WriteRefusal};
+use crate::message::{
+    Applied, Apply, DotFilter, DotReport, FailureKind, Lsn, Message, OperationId, RequestError, Scope, is_internal_key,
+    is_record_key,
+};
+use crate::peer::PeerMessage;
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::outgoing::AckClass;
@@ -69,7 +72,7 @@ impl Replica {
     ) -> Option<Box<MergeResult>> {
         let partition = *lookup.partition.get_or_insert_with(|| cx.cluster.partition_of(&apply.key));
         if let Err(reason) = self.validate_apply(cx.cluster, from, partition, apply) {
-            self.reject_write(cx, from, apply.operation, reason.to_string());
+            refuse_write(cx, from, apply.operation, reason.into());
             return None;
         }
 
@@ -141,7 +144,7 @@ impl Replica {
         let is_hint = !is_holder || !apply.hint_targets().is_empty();
         if is_hint && !self.accepts_hint(cx.cluster, partition, apply.hint_targets()) {
             let reason = format!("{} does not own partition {}", cx.cluster.config().name, partition.0);
-            self.reject_write(cx, from, apply.operation, reason);
+            refuse_write(cx, from, apply.operation, RequestError::new(FailureKind::Unavailable, reason));
             return None;
         }
         if apply.is_optional_hint() && self.store.is_hint_costly(partition, &apply.key, &apply.entry) {
@@ -152,7 +155,7 @@ impl Replica {
         let applied = match ready.and_then(|()| Ok(from != cx.cluster.me() && self.lacks_values(partition, apply)?)) {
             Ok(true) => {
                 self.declined.push((partition, from));
-                self.reject_write(cx, from, apply.operation, LACKS_VALUES.to_string());
+                refuse_write(cx, from, apply.operation, RequestError::lacks_values());
                 return None;
             }
             Ok(false) if is_holder => self.apply_as_holder(cx, from, (partition, lookup), apply, dedup_entry, &mut method),
@@ -164,7 +167,7 @@ impl Replica {
             Err(blocked) => {
                 let task = Task::Apply(from, apply.clone(), dedup_entry.cloned().map(Box::new), method);
                 if let Err(reason) = self.defer(cx, partition, task, blocked) {
-                    self.reject_write(cx, from, apply.operation, reason.to_string());
+                    refuse_write(cx, from, apply.operation, reason.into());
                 }
                 None
             }
@@ -340,22 +343,16 @@ impl Replica {
         };
         cx.outgoing.queue_ack(to, applied, after, class);
     }
+}
 
-    /// Queues the rejection of a write, with a human-readable reason.
-    pub fn reject_write(&mut self, cx: &mut Cx<'_>, to: MemberId, operation: OperationId, reason: String) {
-        let applied = Applied {
-            operations: smallvec![operation],
-            sync: self.store().sync_mode(),
-            uncovered: Dots::new(),
-            refused: Some(reason),
-            complete: false,
-        };
-
-        if to == cx.cluster.me() {
-            self.send_loopback(cx, Message::Applied(applied), Lsn(0));
-        } else {
-            cx.outgoing.queue_ack(to, applied, Lsn(0), AckClass::Alone);
-        }
+/// Tells a coordinator that its write was not stored.
+#[cold]
+pub(in crate::peer) fn refuse_write(cx: &mut Cx<'_>, to: MemberId, operation: OperationId, error: RequestError) {
+    let refusal = Box::new(WriteRefusal { operation, error });
+    if to == cx.cluster.me() {
+        cx.outgoing.loopback.push_back(PeerMessage::Refusal(refusal));
+    } else {
+        cx.outgoing.queue_refusal(to, refusal);
     }
 }
 

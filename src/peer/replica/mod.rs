@@ -11,7 +11,7 @@ mod steps;
 #[cfg(test)]
 mod tests;
 
-pub(super) use apply::Method;
+pub(super) use apply::{Method, refuse_write};
 pub(super) use fetch::LocalCardinality;
 
 use super::cluster::ownership::NotServed;
@@ -20,7 +20,7 @@ use super::{Effect, Now};
 use crate::anti_entropy::PulledItem;
 use crate::broken::mutant;
 use crate::message::folders::FolderAsk;
-use crate::message::{Apply, Fetch, Lsn, Message, OperationId, is_internal_key};
+use crate::message::{Apply, FailureKind, Fetch, Lsn, Message, OperationId, RequestError, is_internal_key};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{DedupEntry, DiskJob, Location, Replacement, Store, StoreError};
 use crate::vclock::{DotSet, Selection};
@@ -107,6 +107,19 @@ pub(super) enum Refusal {
     /// The store's released error types describe this only as text.
     #[error("{0}")]
     Unreadable(String),
+}
+
+impl From<Refusal> for RequestError {
+    fn from(refusal: Refusal) -> RequestError {
+        let kind = match refusal {
+            Refusal::NotServed(_) | Refusal::WrongPartition { .. } | Refusal::Incomplete { .. } => FailureKind::Unavailable,
+            Refusal::Lagging { .. } | Refusal::OutOfMemory { .. } | Refusal::RoundLacksMemory { .. } => FailureKind::OutOfMemory,
+            Refusal::DiskFull { .. } | Refusal::RoundLacksSpace { .. } | Refusal::HintsFull { .. } | Refusal::Unreadable(_) => {
+                FailureKind::Storage
+            }
+        };
+        RequestError::new(kind, refusal.to_string())
+    }
 }
 
 /// Why work on a key cannot run now.

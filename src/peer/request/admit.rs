@@ -4,7 +4,6 @@ use super::Requests;
 use super::local_read::reply_from_local;
 use super::locked::Locked;
 use super::operation::{Caller, PendingWrite, ReadParams, ReplyTo, send_reply};
-use super::prepare::rejection;
 use super::prior_read::PriorRead;
 use super::quorum::{read_quorum, write_quorum};
 use super::read_mode::ReadMode;
@@ -13,10 +12,10 @@ use crate::broken::mutant;
 use crate::coordinator::{Intent, PrepareError, WriteConcern};
 use crate::limits::{
     CONTEXT_BYTES_MAX, KEY_BYTES_MAX, READ_FALLBACKS_MAX, REQUEST_DEADLINE_MS, REQUEST_DEADLINE_MS_MAX, REQUESTS_IN_FLIGHT_MAX,
-    RETRY_AFTER_MS, STARTUP_LINKS_MS, TTL_MS_MAX,
+    STARTUP_LINKS_MS, TTL_MS_MAX,
 };
 use crate::message::{
-    Change, Failure, FailureKind, Lsn, PlainRead, PlainReply, PlainRequest, PlainWrite, Quorum, WriteExpiry, is_chunk_key,
+    Change, FailureKind, Lsn, PlainRead, PlainRequest, PlainWrite, Quorum, RequestError, WriteExpiry, is_chunk_key,
 };
 use crate::peer::Now;
 use crate::peer::cluster::Cluster;
@@ -27,21 +26,6 @@ use crate::ring::{MemberId, PartitionId};
 use crate::storage::LookupHint;
 use crate::vclock::{ExpiresAt, Path, SignedContext};
 use bytes::Bytes;
-
-/// A rejection before the request had any effect: the kind, the message and the retry delay in milliseconds.
-pub(in crate::peer) struct Rejection(pub FailureKind, pub String, pub u32);
-
-impl From<Rejection> for Failure {
-    fn from(Rejection(kind, message, retry_after_ms): Rejection) -> Failure {
-        Failure { kind, message, retry_after_ms }
-    }
-}
-
-impl From<Rejection> for PlainReply {
-    fn from(rejection: Rejection) -> PlainReply {
-        PlainReply::Failed(rejection.into())
-    }
-}
 
 impl Requests {
     /// Starts or rejects a data request. `lookup` is the prefetched lookup of its key.
@@ -70,7 +54,7 @@ impl Requests {
 
     /// Rejects data requests before the cluster is formed, when this peer leaves it, and under overload.
     #[inline]
-    pub(super) fn check_serving(&self, cluster: &Cluster, replica: &Replica) -> Result<(), Rejection> {
+    pub(super) fn check_serving(&self, cluster: &Cluster, replica: &Replica) -> Result<(), RequestError> {
         match cluster.topology() {
             None => Err(not_formed(cluster)),
             Some(_) if cluster.is_departing() => Err(departing(cluster)),
@@ -80,13 +64,13 @@ impl Requests {
     }
 
     #[cold]
-    fn overloaded(&self, cluster: &Cluster) -> Rejection {
+    fn overloaded(&self, cluster: &Cluster) -> RequestError {
         let message = format!(
             "{} is overloaded, with {} requests in flight (limit {REQUESTS_IN_FLIGHT_MAX}) or a write backlog: try again shortly",
             cluster.config().name,
             self.in_flight()
         );
-        Rejection(FailureKind::Overloaded, message, RETRY_AFTER_MS)
+        RequestError::new(FailureKind::Overloaded, message)
     }
 
     /// The checks common to reads and writes. Returns the key's partition.
@@ -97,7 +81,7 @@ impl Requests {
         replica: &Replica,
         key: &[u8],
         lookup: LookupHint,
-    ) -> Result<PartitionId, Rejection> {
+    ) -> Result<PartitionId, RequestError> {
         self.check_serving(cluster, replica)?;
         if key.is_empty() || key.len() > KEY_BYTES_MAX {
             return Err(bad_key_length(key));
@@ -114,14 +98,14 @@ impl Requests {
         mut write: PlainWrite,
         lookup: LookupHint,
         locked: Option<&Locked>,
-    ) -> Result<(), Rejection> {
+    ) -> Result<(), RequestError> {
         let partition = self.admit_key(cx.cluster, replica, &write.key, lookup)?;
         let is_expiry = matches!(write.change, Change::Expire);
         let is_increment = matches!(write.change, Change::Increment { .. });
 
         // A counter's TTL hides only earlier amounts, so the increment would outlive a time in the past.
         if is_increment && matches!(write.expiry, WriteExpiry::At(_) | WriteExpiry::Inherited(_)) {
-            return Err(Rejection(FailureKind::BadRequest, "an increment cannot expire at a fixed time; give it a TTL".into(), 0));
+            return Err(RequestError::new(FailureKind::BadRequest, "an increment cannot expire at a fixed time; give it a TTL"));
         }
 
         // A frontend may have computed the time from a skewed clock, and one that is an hour behind would delete the key. Frontends
@@ -149,7 +133,7 @@ impl Requests {
         }
 
         let id = write.retry.map(|retry| WriteId::new(retry, write.digest()));
-        let intent = Intent::of(write.change, write.expiry).map_err(|error| rejection(error.into()))?;
+        let intent = Intent::of(write.change, write.expiry).map_err(PrepareError::from)?;
 
         // Replicas reclaim a value unless one of a majority of the owners has its extension.
         let mut needs_majority = is_expiry;
@@ -174,7 +158,7 @@ impl Requests {
         if !cx.cluster.is_holder(partition) && (write.context.is_empty() || is_expiry) && intent.needs_view() {
             let message = "no owner of the key is reachable, and changing an expiry, or a path without a context, requires the \
                  current value: try again when an owner is up, or write the whole key";
-            return Err(Rejection(FailureKind::Unavailable, message.to_string(), RETRY_AFTER_MS));
+            return Err(RequestError::new(FailureKind::Unavailable, message));
         }
 
         let signed = optional_context(cx.cluster, &write.key, &write.context)?;
@@ -242,7 +226,7 @@ impl Requests {
         read: PlainRead,
         lookup: LookupHint,
         locked: Option<&Locked>,
-    ) -> Result<(), Rejection> {
+    ) -> Result<(), RequestError> {
         let partition = self.admit_key(cx.cluster, replica, &read.key, lookup)?;
         let is_local = cx.cluster.is_owner(partition) && cx.cluster.is_fit_to_coordinate();
 
@@ -285,10 +269,10 @@ pub(super) fn read_params(
     read: PlainRead,
     partition: PartitionId,
     deadline_ms: u64,
-) -> Result<ReadParams, Rejection> {
+) -> Result<ReadParams, RequestError> {
     let r = read_quorum(cx.cluster.route(partition), read.r)?;
     check_read_quorum(cx, partition, r)?;
-    let (mode, path) = ReadMode::of(read.part).map_err(|error| Rejection(FailureKind::BadRequest, error.to_string(), 0))?;
+    let (mode, path) = ReadMode::of(read.part).map_err(|error| RequestError::new(FailureKind::BadRequest, error.to_string()))?;
     let must_see = optional_context(cx.cluster, &read.key, &read.session)?.filter(|signed| !signed.live.is_empty());
 
     Ok(ReadParams {
@@ -309,11 +293,11 @@ pub(super) fn read_params(
 }
 
 #[cold]
-fn awaits_lease(cluster: &Cluster) -> Rejection {
+fn awaits_lease(cluster: &Cluster) -> RequestError {
     let name = &cluster.config().name;
     let message =
         format!("the disk of {name} has no room for large values until earlier ones have outlived --object-lease: try later");
-    Rejection(FailureKind::Overloaded, message, RETRY_AFTER_MS)
+    RequestError::new(FailureKind::Overloaded, message)
 }
 
 /// Rejects a write that adds a key or an expiry entry while memory is low.
@@ -324,7 +308,7 @@ fn check_memory(
     key: &Bytes,
     expiry: WriteExpiry,
     intent: &Intent,
-) -> Result<(), Rejection> {
+) -> Result<(), RequestError> {
     let store = replica.store();
     if !store.is_short_of_memory() || intent.only_removes() {
         return Ok(());
@@ -345,7 +329,7 @@ fn check_memory(
         cluster.config().name,
         if is_new_key { "new keys" } else { "new expiries" }
     );
-    Err(Rejection(FailureKind::OutOfMemory, message, 0))
+    Err(RequestError::new(FailureKind::OutOfMemory, message))
 }
 
 /// An expiry that is kept may have been set to the longest TTL by a faster clock, which is no reason to refuse the write.
@@ -361,10 +345,10 @@ fn requested_expiry(cx: &Cx<'_>, expiry: WriteExpiry, is_increment: bool) -> Wri
 
 /// A write's expiry time. Rejects one that is too far away.
 #[inline]
-fn resolve_expiry(cx: &Cx<'_>, expiry: WriteExpiry) -> Result<ExpiresAt, Rejection> {
+fn resolve_expiry(cx: &Cx<'_>, expiry: WriteExpiry) -> Result<ExpiresAt, RequestError> {
     let expires_at = match expiry {
         WriteExpiry::Unset | WriteExpiry::AsRead(_) => return Ok(ExpiresAt::NEVER),
-        WriteExpiry::After(ttl_ms) if ttl_ms > TTL_MS_MAX => return Err(rejection(PrepareError::TtlTooLong)),
+        WriteExpiry::After(ttl_ms) if ttl_ms > TTL_MS_MAX => return Err(PrepareError::TtlTooLong.into()),
         WriteExpiry::After(ttl_ms) => ExpiresAt::at(cx.now.wall_ms.saturating_add(ttl_ms)),
         WriteExpiry::At(time_ms) | WriteExpiry::Inherited(time_ms) => ExpiresAt::from_stored(time_ms),
         WriteExpiry::Clear => ExpiresAt::NEVER,
@@ -373,18 +357,18 @@ fn resolve_expiry(cx: &Cx<'_>, expiry: WriteExpiry) -> Result<ExpiresAt, Rejecti
     // A skewed coordinator could expire values early on every replica, and cannot tell which values have already expired and must
     // not get a new expiry.
     check_clock(cx, "set an expiry")?;
-    if expires_at.exceeds_ttl(TTL_MS_MAX, cx.now.wall_ms) { Err(rejection(PrepareError::TtlTooLong)) } else { Ok(expires_at) }
+    if expires_at.exceeds_ttl(TTL_MS_MAX, cx.now.wall_ms) { Err(PrepareError::TtlTooLong.into()) } else { Ok(expires_at) }
 }
 
-pub(super) fn check_clock(cx: &Cx<'_>, action: &str) -> Result<(), Rejection> {
+pub(super) fn check_clock(cx: &Cx<'_>, action: &str) -> Result<(), RequestError> {
     let Some(skew) = cx.cluster.clock_skew_warning(cx.now) else { return Ok(()) };
     let message = format!("{} cannot {action}: {skew}. Correct its clock, or use another peer", cx.cluster.config().name);
-    Err(Rejection(FailureKind::Unavailable, message, RETRY_AFTER_MS))
+    Err(RequestError::new(FailureKind::Unavailable, message))
 }
 
 /// Rejects a read if fewer than R replicas are reachable. Fallback nodes count towards R when a value is found.
 #[inline]
-fn check_read_quorum(cx: &Cx<'_>, partition: PartitionId, r: usize) -> Result<(), Rejection> {
+fn check_read_quorum(cx: &Cx<'_>, partition: PartitionId, r: usize) -> Result<(), RequestError> {
     let cluster = cx.cluster;
     let owners = cx.cluster.owners_of(partition);
     let live = cluster.count_live(owners);
@@ -399,7 +383,7 @@ fn check_read_quorum(cx: &Cx<'_>, partition: PartitionId, r: usize) -> Result<()
 
 /// Rejects the use of fallback nodes just after startup, while the missing owners are probably up and about to link.
 #[cold]
-fn check_first_links(cx: &Cx<'_>, owners: &[MemberId], needed: usize) -> Result<(), Rejection> {
+fn check_first_links(cx: &Cx<'_>, owners: &[MemberId], needed: usize) -> Result<(), RequestError> {
     mutant!(SloppyAtStartup, return Ok(()));
     let expected = owners.iter().filter(|owner| cx.cluster.is_live(**owner) || cx.cluster.expects_first_link(**owner));
     if cx.stats.uptime_ms(cx.now) >= STARTUP_LINKS_MS || expected.count() < needed {
@@ -410,12 +394,12 @@ fn check_first_links(cx: &Cx<'_>, owners: &[MemberId], needed: usize) -> Result<
         "{} has just started and is still connecting to the key's owners: nothing was done; try again, or try another peer",
         cx.cluster.config().name
     );
-    Err(Rejection(FailureKind::Unavailable, message, RETRY_AFTER_MS))
+    Err(RequestError::new(FailureKind::Unavailable, message))
 }
 
 /// Rejects a write if fewer than W eligible replicas are reachable.
 #[inline]
-fn check_write_quorum(cx: &Cx<'_>, partition: PartitionId, owners: &[MemberId], concern: WriteConcern) -> Result<(), Rejection> {
+fn check_write_quorum(cx: &Cx<'_>, partition: PartitionId, owners: &[MemberId], concern: WriteConcern) -> Result<(), RequestError> {
     let cluster = cx.cluster;
     let WriteConcern { w, strict, needs_owners } = concern;
     let live = cluster.count_live(owners);
@@ -436,12 +420,12 @@ fn check_write_quorum(cx: &Cx<'_>, partition: PartitionId, owners: &[MemberId], 
             "a delete without a context needs {w} owners of the key, and {live} can be reached (down: {down}): nothing was \
              done; read the key first and delete with the returned context, or wait until they are back"
         );
-        return Err(Rejection(FailureKind::Unavailable, message, RETRY_AFTER_MS));
+        return Err(RequestError::new(FailureKind::Unavailable, message));
     }
     Err(too_few_replicas(cluster, live, w, "W", owners))
 }
 
-pub(super) fn too_few_replicas(cluster: &Cluster, live: usize, needed: usize, name: &str, owners: &[MemberId]) -> Rejection {
+pub(super) fn too_few_replicas(cluster: &Cluster, live: usize, needed: usize, name: &str, owners: &[MemberId]) -> RequestError {
     let down = owners.iter().filter(|owner| !cluster.is_live(**owner)).map(|owner| cluster.name_of(*owner)).collect::<Vec<_>>();
     let message = format!(
         "{live} of the key's {} owners can be reached, and {name}={needed} are needed (down: {}): nothing was done; bring them \
@@ -449,34 +433,34 @@ pub(super) fn too_few_replicas(cluster: &Cluster, live: usize, needed: usize, na
         owners.len(),
         down.join(", ")
     );
-    Rejection(FailureKind::Unavailable, message, RETRY_AFTER_MS)
+    RequestError::new(FailureKind::Unavailable, message)
 }
 
 #[inline]
-fn optional_context(cluster: &Cluster, key: &[u8], context: &[u8]) -> Result<Option<Box<SignedContext>>, Rejection> {
+fn optional_context(cluster: &Cluster, key: &[u8], context: &[u8]) -> Result<Option<Box<SignedContext>>, RequestError> {
     if context.is_empty() { Ok(None) } else { verify_context(cluster, key, context).map(Some) }
 }
 
-fn verify_context(cluster: &Cluster, key: &[u8], context: &[u8]) -> Result<Box<SignedContext>, Rejection> {
+fn verify_context(cluster: &Cluster, key: &[u8], context: &[u8]) -> Result<Box<SignedContext>, RequestError> {
     if context.len() > CONTEXT_BYTES_MAX {
         let message = format!("a context must be at most {CONTEXT_BYTES_MAX} bytes, got {}", context.len());
-        return Err(Rejection(FailureKind::TooLarge, message, 0));
+        return Err(RequestError::new(FailureKind::TooLarge, message));
     }
     match SignedContext::verify(context, &cluster.signing_keys(), key) {
         Ok(signed) => Ok(Box::new(signed)),
-        Err(error) => Err(Rejection(FailureKind::BadContext, error.to_string(), 0)),
+        Err(error) => Err(RequestError::new(FailureKind::BadContext, error.to_string())),
     }
 }
 
-pub(in crate::peer) fn not_formed(cluster: &Cluster) -> Rejection {
+pub(in crate::peer) fn not_formed(cluster: &Cluster) -> RequestError {
     let message = format!("{} belongs to no cluster yet: form one with `henge form ADDR…`", cluster.config().name);
-    Rejection(FailureKind::NotFormed, message, 0)
+    RequestError::new(FailureKind::NotFormed, message)
 }
 
 #[cold]
-fn bad_key_length(key: &[u8]) -> Rejection {
+fn bad_key_length(key: &[u8]) -> RequestError {
     let message = format!("a key must be 1 to {KEY_BYTES_MAX} bytes, got {}", key.len());
-    Rejection(if key.is_empty() { FailureKind::BadRequest } else { FailureKind::TooLarge }, message, 0)
+    RequestError::new(if key.is_empty() { FailureKind::BadRequest } else { FailureKind::TooLarge }, message)
 }
 
 pub(in crate::peer) fn deadline(now: Now, requested_ms: u32) -> u64 {
@@ -486,16 +470,16 @@ pub(in crate::peer) fn deadline(now: Now, requested_ms: u32) -> u64 {
 
 /// A leaver's links close when the change ends, so it must have no request in flight by then.
 #[cold]
-fn departing(cluster: &Cluster) -> Rejection {
+fn departing(cluster: &Cluster) -> RequestError {
     let message = format!("{} is leaving or has left the cluster; nothing was done; try another peer", cluster.config().name);
-    Rejection(FailureKind::Unavailable, message, 0)
+    RequestError::new(FailureKind::Unavailable, message).retry_after(0)
 }
 
 #[cold]
-pub(in crate::peer) fn unconfirmed(cluster: &Cluster) -> Rejection {
+pub(in crate::peer) fn unconfirmed(cluster: &Cluster) -> RequestError {
     let message = format!(
         "{} was rebuilt, and too few members have confirmed its ring; nothing was done; try another peer",
         cluster.config().name
     );
-    Rejection(FailureKind::Unavailable, message, RETRY_AFTER_MS)
+    RequestError::new(FailureKind::Unavailable, message)
 }

@@ -6,7 +6,7 @@
 
 use super::Requests;
 use super::operation::{Caller, Machine, Operation, PendingWrite, ReplyTo};
-use super::prepare::{NotPrepared, rejection};
+use super::prepare::NotPrepared;
 use super::prior_read::PriorRead;
 use super::write::{WriteRound, paces_uploads};
 use crate::broken::mutant;
@@ -54,7 +54,7 @@ impl PendingWrite {
                 return Err(NotPrepared::ReadFirst(Path::ROOT, PriorRead::Optional));
             }
             if !amounts.is_empty() && (lacks_reported || has_folded_since(signed, &amounts, view)) {
-                return Err(rejection(PrepareError::CounterChanged).into());
+                return Err(PrepareError::CounterChanged.into());
             }
 
             if is_whole && !unseen(&signed.live, view).is_empty() {

@@ -14,7 +14,9 @@ use crate::consensus::{ConsensusMessage, Proposal};
 use crate::limits::SILENCE_MS;
 use crate::message::forwarding::{ForwardBody, ForwardMessage, LockUse};
 use crate::message::operation::PROTOCOL_OPERATIONS;
-use crate::message::{Attempt, Failure, FailureKind, Lsn, OperationId, PlainReply, PlainRequest, PlainWrite, TransactionRequest};
+use crate::message::{
+    Attempt, FailureKind, Lsn, OperationId, PlainReply, PlainRequest, PlainWrite, RequestError, TransactionRequest,
+};
 use crate::peer::cluster::Cluster;
 use crate::peer::cluster::health::Purpose;
 use crate::peer::env::Cx;
@@ -396,6 +398,6 @@ fn clock_to_send(cx: &Cx<'_>, lock: LockUse) -> Timestamp {
 }
 
 #[cold]
-pub(in crate::peer) fn arrived_late(cluster: &Cluster, kind: FailureKind) -> Failure {
-    Failure::new(kind, format!("the request reached {} too late for its timeout; try again", cluster.config().name))
+pub(in crate::peer) fn arrived_late(cluster: &Cluster, kind: FailureKind) -> RequestError {
+    RequestError::new(kind, format!("the request reached {} too late for its timeout; try again", cluster.config().name))
 }

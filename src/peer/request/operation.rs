@@ -11,10 +11,9 @@ use super::scan::send_scan;
 use super::{Diverted, Requests};
 use crate::broken::mutant;
 use crate::coordinator::{Intent, PreferenceList, Read, RecordedWrite, Scan, WhyQuery, Write, WriteConcern};
-use crate::limits::RETRY_AFTER_MS;
 use crate::message::forwarding::{ForwardBody, ForwardMessage};
 use crate::message::values::BriefReply;
-use crate::message::{Failure, FailureKind, KeyRead, Lsn, OperationId, PlainReply, Quorum};
+use crate::message::{FailureKind, KeyRead, Lsn, OperationId, PlainReply, Quorum, RequestError};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::outgoing::{Part, UpdateId};
@@ -369,26 +368,16 @@ impl Requests {
             }
         };
 
-        let retry_after_ms = if kind == FailureKind::Unknown { 0 } else { RETRY_AFTER_MS };
-        self.fail(cx, replica, id, kind, message, retry_after_ms);
+        self.fail(cx, replica, id, RequestError::new(kind, message));
     }
 
     /// Ends an operation with a failure.
-    pub fn fail(
-        &mut self,
-        cx: &mut Cx<'_>,
-        replica: &mut Replica,
-        id: OperationId,
-        kind: FailureKind,
-        message: String,
-        retry_after_ms: u32,
-    ) {
+    pub fn fail(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId, failure: RequestError) {
         let Some(operation) = self.operations.remove(&id) else { return };
         if let Machine::Write { write, .. } = &operation.machine {
             self.probes.remove(&(write.key().clone(), id));
         }
 
-        let failure = PlainReply::Failed(Failure { kind, message, retry_after_ms });
         match operation.to {
             ReplyTo::Write(parent) if matches!(operation.machine, Machine::Write { .. }) => {
                 self.on_probed(cx, replica, parent, &[])
@@ -397,7 +386,7 @@ impl Requests {
             ReplyTo::Scan(parent) => self.end_without_quorum(cx, replica, parent),
             ReplyTo::Write(parent) => self.on_prior_read_failed(cx, replica, parent),
             ReplyTo::Nowhere => {}
-            to => send_reply(cx, to, failure, Lsn(0)),
+            to => send_reply(cx, to, failure.into(), Lsn(0)),
         }
     }
 

@@ -2,7 +2,6 @@
 //!
 //! A write stays on the stack unless it has to wait. The local replica applies it before the next write to its key is prepared.
 
-use super::admit::Rejection;
 use super::counter_delete::await_all_owners;
 use super::folding::folding;
 use super::operation::{Caller, Machine, PendingWrite, ReplyTo, send_reply};
@@ -12,11 +11,11 @@ use super::write::{WriteRound, paces_uploads};
 use super::{Diverted, Requests, expired};
 use crate::broken::mutant;
 use crate::coordinator::{Draft, DraftError, Intent, Lifetime, Plan, PrepareError, View, Write, WriteConcern};
-use crate::limits::{EXPIRY_CHANGE_MS_MAX, OBJECT_LINGER_MS, RETRY_AFTER_MS};
+use crate::limits::{EXPIRY_CHANGE_MS_MAX, OBJECT_LINGER_MS};
 use crate::message::operation::Edit;
 use crate::message::{
-    Change, Condition, Expiry, Failure, FailureKind, KeyStep, Lsn, Manifest, Missing, OperationId, PlainReply, TransactionRequest,
-    is_internal_key,
+    Change, Condition, Expiry, FailureKind, KeyStep, Lsn, Manifest, Missing, OperationId, PlainReply, RequestError,
+    TransactionRequest, is_internal_key,
 };
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
@@ -66,9 +65,15 @@ pub(super) enum NotPrepared {
     Reply(Box<PlainReply>),
 }
 
-impl From<Rejection> for NotPrepared {
-    fn from(rejection: Rejection) -> NotPrepared {
+impl From<RequestError> for NotPrepared {
+    fn from(rejection: RequestError) -> NotPrepared {
         NotPrepared::Reply(Box::new(rejection.into()))
+    }
+}
+
+impl From<PrepareError> for NotPrepared {
+    fn from(error: PrepareError) -> NotPrepared {
+        RequestError::from(error).into()
     }
 }
 
@@ -176,7 +181,7 @@ impl Requests {
                 let key = pending.key.clone();
                 let id = self.suspend(cx, caller, pending);
                 if let Err(reason) = replica.defer(cx, partition, Task::Prepare(key, id), blocked) {
-                    self.fail(cx, replica, id, FailureKind::Storage, reason.to_string(), 0);
+                    self.fail(cx, replica, id, RequestError::unreadable(reason));
                 }
             }
         }
@@ -195,7 +200,7 @@ impl Requests {
         if let Err(blocked) = ready.and_then(|()| self.try_resume_write(cx, replica, id))
             && let Err(reason) = replica.defer(cx, partition, Task::Prepare(key, id), blocked)
         {
-            self.fail(cx, replica, id, FailureKind::Storage, reason.to_string(), 0);
+            self.fail(cx, replica, id, RequestError::unreadable(reason));
         }
     }
 
@@ -372,10 +377,10 @@ impl Requests {
         let mut draft = drafted.map_err(|error| match error {
             // The read also waits for the versions that the client saw.
             PrepareError::Draft(DraftError::Behind) if may_read => NotPrepared::ReadFirst(Path::ROOT, PriorRead::Of(1)),
-            PrepareError::Draft(_) => rejection(error).into(),
+            PrepareError::Draft(_) => error.into(),
             // The error may be due to a stale replica.
             _ if may_read => NotPrepared::ReadFirst(Path::ROOT, live_majority(cx.cluster, *partition)),
-            _ => rejection(error).into(),
+            _ => error.into(),
         })?;
         if let Some(superseded) = pending.repeated_delete() {
             draft.supersede(superseded);
@@ -424,10 +429,10 @@ fn prepare_plain(
 
 /// Issues consecutive dots and returns the first.
 #[inline]
-fn issue_dots(cluster: &Cluster, replica: &mut Replica, partition: PartitionId, count: u32) -> Result<Dot, Rejection> {
+fn issue_dots(cluster: &Cluster, replica: &mut Replica, partition: PartitionId, count: u32) -> Result<Dot, RequestError> {
     if !replica.store().can_issue_dots(partition, count) {
         let message = format!("{} is out of version ids and is restarting; nothing was written, try again", cluster.config().name);
-        return Err(Rejection(FailureKind::Unavailable, message, RETRY_AFTER_MS));
+        return Err(RequestError::new(FailureKind::Unavailable, message));
     }
     Ok(replica.store_mut().issue_dots(partition, count))
 }
@@ -457,10 +462,4 @@ fn missing(cluster: &Cluster, replica: &Replica, pending: &PendingWrite, entry: 
     let answered = (cluster.owners_of(pending.partition).len() / 2 + 1) as u8;
     let signed = SignedContext { live: DotSet::new(), context: entry.context().clone() };
     PlainReply::Missing(Missing { context: signed.sign(&cluster.signing_keys(), &pending.key), answered })
-}
-
-/// The client's error for a write that cannot be prepared.
-pub(super) fn rejection(error: PrepareError) -> Rejection {
-    let Failure { kind, message, retry_after_ms } = error.into();
-    Rejection(kind, message, retry_after_ms)
 }

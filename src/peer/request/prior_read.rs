@@ -5,8 +5,7 @@ use super::operation::{Caller, Machine, PendingWrite, ReadParams, ReplyTo};
 use super::read_mode::ReadMode;
 use crate::broken::mutant;
 use crate::coordinator::Intent;
-use crate::limits::RETRY_AFTER_MS;
-use crate::message::{Failure, FailureKind, OperationId};
+use crate::message::{FailureKind, OperationId, RequestError};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::outgoing::abandoned;
@@ -102,8 +101,7 @@ impl Requests {
             && matches!(&operation.machine, Machine::PendingWrite(pending) if pending.first_attempt.is_none())
             && operation.to.is_abandoned(cx)
         {
-            let Failure { kind, message, retry_after_ms } = abandoned();
-            self.fail(cx, replica, id, kind, message, retry_after_ms);
+            self.fail(cx, replica, id, abandoned());
             return;
         }
         self.resume_write(cx, replica, partition, key, id);
@@ -121,8 +119,8 @@ impl Requests {
             return;
         }
 
-        let message = "too few owners of the key responded to the read that precedes this write: try again later".to_string();
-        self.fail(cx, replica, id, FailureKind::Unavailable, message, RETRY_AFTER_MS);
+        let message = "too few owners of the key responded to the read that precedes this write: try again later";
+        self.fail(cx, replica, id, RequestError::new(FailureKind::Unavailable, message));
     }
 }
 

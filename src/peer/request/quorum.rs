@@ -3,28 +3,26 @@
 //! A ring change may alter the number of owners. A number that fits only the other layout then stands for all of these, so that
 //! clients can move to new values before reads switch. A write is never admitted for fewer replicas than it asks for.
 
-use super::admit::Rejection;
 use crate::coordinator::quorum_size;
-use crate::limits::RETRY_AFTER_MS;
 use crate::membership::Route;
-use crate::message::{FailureKind, Quorum};
+use crate::message::{FailureKind, Quorum, RequestError};
 
 #[inline(always)]
-pub(super) fn read_quorum(route: &Route, r: Quorum) -> Result<usize, Rejection> {
+pub(super) fn read_quorum(route: &Route, r: Quorum) -> Result<usize, RequestError> {
     match quorum_size(r, route.owners().len(), "R") {
         Ok(size) => Ok(size),
         Err(_) if fits(r, route.old().len().max(route.target().len())) => Ok(route.owners().len()),
-        Err(message) => Err(Rejection(FailureKind::BadRequest, message, 0)),
+        Err(message) => Err(RequestError::new(FailureKind::BadRequest, message)),
     }
 }
 
 #[inline(always)]
-pub(super) fn write_quorum(route: &Route, w: Quorum) -> Result<usize, Rejection> {
+pub(super) fn write_quorum(route: &Route, w: Quorum) -> Result<usize, RequestError> {
     match quorum_size(w, route.owners().len(), "W") {
         Ok(size) => Ok(size),
         Err(_) if route.joint_owners().is_some_and(|owners| fits(w, owners.len())) => Ok(route.owners().len()),
         Err(_) if fits(w, route.target().len()) => Err(too_early(route)),
-        Err(message) => Err(Rejection(FailureKind::BadRequest, message, 0)),
+        Err(message) => Err(RequestError::new(FailureKind::BadRequest, message)),
     }
 }
 
@@ -33,14 +31,14 @@ fn fits(quorum: Quorum, owners: usize) -> bool {
 }
 
 #[cold]
-fn too_early(route: &Route) -> Rejection {
+fn too_early(route: &Route) -> RequestError {
     let message = format!(
         "W cannot be met yet: the key's replicas are growing from {} to {}, and the new ones receive no writes before the \
          dual-write phase; nothing was done; try again shortly",
         route.old().len(),
         route.target().len()
     );
-    Rejection(FailureKind::Unavailable, message, RETRY_AFTER_MS)
+    RequestError::new(FailureKind::Unavailable, message)
 }
 
 #[cfg(test)]
@@ -50,13 +48,13 @@ mod tests {
     use crate::ring::MemberId;
     use FailureKind::{BadRequest, Unavailable};
 
-    type Size = fn(&Route, Quorum) -> Result<usize, Rejection>;
+    type Size = fn(&Route, Quorum) -> Result<usize, RequestError>;
 
     /// The result in each phase of a change from `old` to `target` owners.
     fn by_phase(size: Size, old: u128, target: u128, count: u8) -> [Result<usize, FailureKind>; 7] {
         let owners = |count| (0..count).map(MemberId).collect();
         let route = |phase| Route::new(Some(phase), owners(old), owners(target));
-        Phase::ALL.map(|phase| size(&route(phase), Quorum::Exactly(count)).map_err(|rejection| rejection.0))
+        Phase::ALL.map(|phase| size(&route(phase), Quorum::Exactly(count)).map_err(|rejection| rejection.kind))
     }
 
     #[test]

@@ -1,13 +1,12 @@
 //! Retried writes: a coordinator recognizes them in its dedup table and never issues new dots for them.
 
 use super::Requests;
-use super::admit::Rejection;
 use super::operation::{Machine, PendingWrite, send_reply};
 use super::prepare::{as_view, clock_for};
 use crate::broken::mutant;
 use crate::coordinator::{Draft, FirstAttempt, Plan, ReceiptContext, RecordedWrite};
 use crate::message::plain_write::WriteDigest;
-use crate::message::{DotFilter, DotReport, FailureKind, Lsn, OperationId, PlainReply, Retry};
+use crate::message::{DotFilter, DotReport, FailureKind, Lsn, OperationId, PlainReply, RequestError, Retry};
 use crate::peer::Now;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
@@ -45,14 +44,14 @@ impl Requests {
         replica: &Replica,
         retry: Retry,
         id: WriteId,
-    ) -> Result<Option<Box<RecordedWrite>>, Rejection> {
+    ) -> Result<Option<Box<RecordedWrite>>, RequestError> {
         let first_attempt = self.dedup.get(retry.session, retry.number);
         if first_attempt.is_some_and(|first| !id.is_retry_of(first)) {
             let message = format!(
                 "write number {} of this session was already used for a different request: give each write a unique number",
                 retry.number
             );
-            return Err(Rejection(FailureKind::BadRequest, message, 0));
+            return Err(RequestError::new(FailureKind::BadRequest, message));
         }
 
         let generation = replica.store().generation();
@@ -62,7 +61,7 @@ impl Requests {
                 "{} has restarted since the first attempt and has no record of it: read the key to see whether it took effect",
                 cx.cluster.config().name
             );
-            return Err(Rejection(FailureKind::Unknown, message, 0));
+            return Err(RequestError::new(FailureKind::Unknown, message));
         }
 
         let is_retry_here = retry.first.is_some_and(|first| first.member == cx.cluster.me());
@@ -73,7 +72,7 @@ impl Requests {
                  effect",
                 cx.cluster.config().name
             );
-            return Err(Rejection(FailureKind::Unknown, message, 0));
+            return Err(RequestError::new(FailureKind::Unknown, message));
         }
         Ok(first_attempt.cloned().map(Box::new))
     }
@@ -109,7 +108,7 @@ impl Requests {
                      effect: read the key to check, or delete it again with a new write number",
                     cx.cluster.config().name
                 );
-                self.fail(cx, replica, id, FailureKind::Unknown, message, 0);
+                self.fail(cx, replica, id, RequestError::new(FailureKind::Unknown, message));
             }
         }
     }
@@ -122,14 +121,14 @@ pub(super) fn plan_retry(
     pending: &PendingWrite,
     entry: &Entry,
     first_attempt: &RecordedWrite,
-) -> Result<Plan, Rejection> {
+) -> Result<Plan, RequestError> {
     let partition = pending.partition;
     let key = pending.key.clone();
     if !cx.cluster.is_holder(partition) && !still_holds(entry, first_attempt, pending.signed.as_deref()) {
         let message =
             "this peer accepted the write as a fallback node and has since delivered it to the owners: read the key to check"
                 .to_string();
-        return Err(Rejection(FailureKind::Unknown, message, 0));
+        return Err(RequestError::new(FailureKind::Unknown, message));
     }
 
     let key_id = (partition, key);
@@ -144,7 +143,7 @@ pub(super) fn plan_retry(
              the key to check, or write again with a new write number",
             cx.cluster.config().name
         );
-        return Err(Rejection(FailureKind::Unknown, message, 0));
+        return Err(RequestError::new(FailureKind::Unknown, message));
     }
 
     let (_, key) = key_id;
@@ -157,7 +156,7 @@ pub(super) fn plan_retry(
              effect",
             cx.cluster.config().name
         );
-        return Err(Rejection(FailureKind::Unknown, message, 0));
+        return Err(RequestError::new(FailureKind::Unknown, message));
     }
 
     // Replicas must not report versions newer than the first attempt for superseding: they may have been acknowledged since.

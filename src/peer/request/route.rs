@@ -2,11 +2,11 @@
 //! Otherwise it is the nearest owner that is reachable, and neither impaired nor slow.
 
 use super::Requests;
-use super::admit::{Rejection, too_few_replicas, unconfirmed};
+use super::admit::{too_few_replicas, unconfirmed};
 use super::operation::ReplyTo;
 use crate::broken::mutant;
 use crate::limits::RETRY_AFTER_MS;
-use crate::message::{Attempt, Change, FailureKind, PlainWrite, Retry};
+use crate::message::{Attempt, Change, FailureKind, PlainWrite, RequestError, Retry};
 use crate::peer::cluster::Cluster;
 use crate::peer::cluster::health::{Criterion, Purpose};
 use crate::peer::env::Cx;
@@ -24,7 +24,7 @@ impl Requests {
         partition: PartitionId,
         purpose: Purpose,
         write: Option<&PlainWrite>,
-    ) -> Result<Option<MemberId>, Rejection> {
+    ) -> Result<Option<MemberId>, RequestError> {
         let Some(target) = self.choose_coordinator(cx, replica, to, partition, purpose, write)? else { return Ok(None) };
 
         let first = write.and_then(|write| self.first_coordinator(cx.cluster, replica, &write.retry?));
@@ -34,7 +34,7 @@ impl Requests {
                 "{} received the first attempt and cannot coordinate the retry: read the key to see whether the write took effect",
                 cx.cluster.config().name
             );
-            return Err(Rejection(FailureKind::Unknown, message, 0));
+            return Err(RequestError::new(FailureKind::Unknown, message));
         }
         Ok(Some(target))
     }
@@ -48,7 +48,7 @@ impl Requests {
         partition: PartitionId,
         purpose: Purpose,
         write: Option<&PlainWrite>,
-    ) -> Result<Option<MemberId>, Rejection> {
+    ) -> Result<Option<MemberId>, RequestError> {
         let retry = write.and_then(|write| write.retry);
         let strict = write.is_some_and(|write| write.strict);
         let is_write = write.is_some();
@@ -67,7 +67,7 @@ impl Requests {
                     "{} no longer has a record of the first attempt: read the key to see whether it took effect",
                     cx.cluster.name_of(first.member)
                 );
-                return Err(Rejection(FailureKind::Unknown, message, 0));
+                return Err(RequestError::new(FailureKind::Unknown, message));
             }
             if cx.cluster.is_live(first.member) {
                 return Ok(Some(first.member));
@@ -76,7 +76,7 @@ impl Requests {
                 "{}, which received the first attempt, is unreachable: read the key to see whether the write took effect",
                 cx.cluster.name_of(first.member)
             );
-            return Err(Rejection(FailureKind::Unknown, message, 0));
+            return Err(RequestError::new(FailureKind::Unknown, message));
         }
 
         if !cx.cluster.is_confirmed() {
@@ -122,7 +122,7 @@ impl Requests {
                 cx.cluster.config().name,
                 partition.0
             );
-            return Err(Rejection(FailureKind::Unavailable, message, RETRY_AFTER_MS));
+            return Err(RequestError::new(FailureKind::Unavailable, message));
         }
         match live {
             Some(owner) => Ok(Some(owner)),
@@ -158,7 +158,12 @@ impl Requests {
     }
 
     /// Selects another owner to coordinate a write because the local disk is full.
-    fn other_coordinator(&self, cx: &Cx<'_>, partition: PartitionId, was_forwarded: bool) -> Result<Option<MemberId>, Rejection> {
+    fn other_coordinator(
+        &self,
+        cx: &Cx<'_>,
+        partition: PartitionId,
+        was_forwarded: bool,
+    ) -> Result<Option<MemberId>, RequestError> {
         match cx.health().best_owner(partition, Purpose::Write, |owner| owner != cx.cluster.me()).filter(|_| !was_forwarded) {
             Some(other) => Ok(Some(other)),
             None => Err(disk_is_full(cx.cluster)),
@@ -174,14 +179,14 @@ fn fallback_coordinator(
     partition: PartitionId,
     retry: Option<Retry>,
     was_forwarded: bool,
-) -> Result<Option<MemberId>, Rejection> {
+) -> Result<Option<MemberId>, RequestError> {
     let name = &cluster.config().name;
     if retry.is_some_and(|retry| retry.first.is_some()) {
         let message = format!(
             "{name} has no record of the first attempt, and no owner of the key is reachable: read the key later to \
                  see whether it took effect"
         );
-        return Err(Rejection(FailureKind::Unknown, message, 0));
+        return Err(RequestError::new(FailureKind::Unknown, message));
     }
     match cluster.live_fallbacks(partition).next() {
         Some(first) if first != cluster.me() && !was_forwarded => Ok(Some(first)),
@@ -190,16 +195,16 @@ fn fallback_coordinator(
     }
 }
 
-fn is_behind(cluster: &Cluster) -> Rejection {
+fn is_behind(cluster: &Cluster) -> RequestError {
     let name = &cluster.config().name;
     let message = format!("{name} has missed writes, and has no memory left to catch up: try again, or give it a larger --memory");
-    Rejection(FailureKind::OutOfMemory, message, RETRY_AFTER_MS)
+    RequestError::new(FailureKind::OutOfMemory, message).retry_after(RETRY_AFTER_MS)
 }
 
-fn disk_is_full(cluster: &Cluster) -> Rejection {
+fn disk_is_full(cluster: &Cluster) -> RequestError {
     let message = format!(
         "the disk of {} is full: writes are rejected until space is freed; reads still work, and so do deletes while they fit",
         cluster.config().name
     );
-    Rejection(FailureKind::Storage, message, RETRY_AFTER_MS)
+    RequestError::new(FailureKind::Storage, message)
 }

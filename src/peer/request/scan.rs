@@ -1,7 +1,7 @@
 //! Starts scans, and drives them through their rounds and reads.
 
 use super::Requests;
-use super::admit::{Rejection, check_clock, deadline, not_formed, too_few_replicas, unconfirmed};
+use super::admit::{check_clock, deadline, not_formed, too_few_replicas, unconfirmed};
 use super::operation::{Machine, Operation, ReadParams, ReplyTo, send_reply};
 use super::quorum::read_quorum;
 use super::read_mode::ReadMode;
@@ -9,7 +9,7 @@ use crate::broken::mutant;
 use crate::coordinator::{Outcome, Scan, ScanStep};
 use crate::limits::{KEY_BYTES_MAX, SCAN_PAGE_KEYS_MAX};
 use crate::message::folders::PROTOCOL_FOLDERS;
-use crate::message::{FailureKind, List, Listed, Lsn, Message, OperationId, PlainReply, ScanPage, key_name};
+use crate::message::{FailureKind, List, Listed, Lsn, Message, OperationId, PlainReply, RequestError, ScanPage, key_name};
 use crate::peer::cluster::health::{Criterion, Health};
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
@@ -29,7 +29,7 @@ impl Requests {
         to: ReplyTo,
         list: &List,
         delimiter: Bytes,
-    ) -> Result<(), Rejection> {
+    ) -> Result<(), RequestError> {
         self.check_serving(cx.cluster, replica)?;
         cx.stats.counts_mut().lists += 1;
         let Some(placement) = cx.cluster.placement() else { return Err(not_formed(cx.cluster)) };
@@ -43,11 +43,11 @@ impl Requests {
 
         if list.limit == 0 || list.limit as usize > SCAN_PAGE_KEYS_MAX {
             let message = format!("the page size must be 1 to {SCAN_PAGE_KEYS_MAX} keys, got {}", list.limit);
-            return Err(Rejection(FailureKind::BadRequest, message, 0));
+            return Err(RequestError::new(FailureKind::BadRequest, message));
         }
         if list.prefix.len() > KEY_BYTES_MAX || list.after.len() > KEY_BYTES_MAX {
             let message = format!("a scan's prefix and start key must each be at most {KEY_BYTES_MAX} bytes");
-            return Err(Rejection(FailureKind::TooLarge, message, 0));
+            return Err(RequestError::new(FailureKind::TooLarge, message));
         }
 
         // Keys with the same `{group}` hash tag share a partition, so a prefix with a complete tag scans only that partition.

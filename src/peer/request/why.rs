@@ -1,11 +1,11 @@
 //! The `why` request: collects a key's state from every reachable member.
 
 use super::Requests;
-use super::admit::{Rejection, deadline, not_formed};
+use super::admit::{deadline, not_formed};
 use super::operation::{Machine, Operation, ReplyTo, send_reply};
 use crate::coordinator::{Outcome, ReadFilter, WhyQuery};
 use crate::limits::KEY_BYTES_MAX;
-use crate::message::{Explained, FailureKind, Lsn, OperationId, PlainReply, Why};
+use crate::message::{Explained, FailureKind, Lsn, OperationId, PlainReply, RequestError, Why};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
@@ -14,9 +14,9 @@ use crate::vclock::{Actor, Path};
 use bytes::Bytes;
 
 impl Requests {
-    pub(super) fn start_why(&mut self, cx: &mut Cx<'_>, replica: &Replica, to: ReplyTo, why: &Why) -> Result<(), Rejection> {
+    pub(super) fn start_why(&mut self, cx: &mut Cx<'_>, replica: &Replica, to: ReplyTo, why: &Why) -> Result<(), RequestError> {
         let Some(placement) = cx.cluster.placement() else { return Err(not_formed(cx.cluster)) };
-        let bad = |message: String| Rejection(FailureKind::BadRequest, message, 0);
+        let bad = |message: String| RequestError::new(FailureKind::BadRequest, message);
         if why.key.is_empty() || why.key.len() > KEY_BYTES_MAX {
             return Err(bad(format!("a key must be 1 to {KEY_BYTES_MAX} bytes, got {}", why.key.len())));
         }

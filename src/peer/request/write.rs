@@ -6,7 +6,7 @@ use super::operation::{Machine, Operation, ReplyTo, send_reply};
 use crate::broken::mutant;
 use crate::coordinator::{Acknowledged, Outcome, Write, Written, receipt};
 use crate::message::writes::ReplicatedWrite;
-use crate::message::{Applied, Apply, Attempt, Lsn, Message, OperationId, PlainReply};
+use crate::message::{Applied, Apply, Attempt, FailureReason, Lsn, Message, OperationId, PlainReply, RequestError};
 use crate::peer::cluster::health::{Criterion, Health};
 use crate::peer::env::Cx;
 use crate::peer::replica::{Method, Replica, Task};
@@ -62,23 +62,39 @@ impl Requests {
         }
     }
 
-    /// Handles a replica's response to a write.
+    /// Handles a replica's ack of a write.
     pub fn on_write_applied(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, from: MemberId, id: OperationId, applied: &Applied) {
         let Some(operation) = self.operations.get_mut(&id) else { return };
         let Machine::Write { write, .. } = &mut operation.machine else { return };
-        if applied.lacks_values() {
-            return self.send_whole_entry(cx, replica, from, id);
-        }
 
         // The value may be a counter. The lock of a Redis command already orders it with the increments.
         if !applied.uncovered.is_empty() && write.deletes_unseen_value() && !matches!(operation.to, ReplyTo::Update(_)) {
             await_all_owners(cx, write);
         }
 
-        match write.on_applied(from, applied) {
+        let outcome = write.on_applied(from, applied);
+        self.finish_round(cx, replica, id, outcome);
+    }
+
+    /// Handles a replica's refusal, if `id` is a write.
+    pub fn on_write_refused(
+        &mut self,
+        cx: &mut Cx<'_>,
+        replica: &mut Replica,
+        from: MemberId,
+        id: OperationId,
+        error: &RequestError,
+    ) {
+        if error.reason == Some(FailureReason::LacksValues) {
+            return self.send_whole_entry(cx, replica, from, id);
+        }
+
+        let Some(Machine::Write { write, .. }) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) else {
+            return;
+        };
+        match write.on_refused(from, &error.message) {
             // Another fallback node may accept it.
-            Outcome::Pending if applied.refused.is_some() => self.replicate_to_fallbacks(cx, id),
-            Outcome::Pending => {}
+            Outcome::Pending => self.replicate_to_fallbacks(cx, id),
             outcome => self.finish_round(cx, replica, id, outcome),
         }
     }

@@ -47,7 +47,7 @@ impl Commit {
         let is_last = index + 1 == self.deltas.len();
         let (_, votes) = &mut self.deltas[index];
 
-        if applied.refused.is_none() && !votes.contains(from) {
+        if !votes.contains(from) {
             votes.insert(from, true);
             if is_last {
                 self.acks.push(Ack { member: from, sync: applied.sync });

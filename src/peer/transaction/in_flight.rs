@@ -2,22 +2,22 @@
 
 use super::TransactionStats;
 use super::tickets::Tickets;
-use crate::consensus::ConsensusMessage;
+use crate::consensus::{ConsensusMessage, FailedProposal, PROTOCOL_ROUNDS};
 use crate::limits::{REQUESTS_IN_FLIGHT_MAX, TRANSACTION_BYTES_IN_FLIGHT_MAX};
 use crate::message::heartbeat::Stage;
 use crate::message::lock::LockMessage;
-use crate::message::{Failure, FailureKind, Lsn, Missing, PlainReply, Recipients, TransactionReply, TransactionRequest};
+use crate::message::{FailureKind, Lsn, Missing, PlainReply, Recipients, RequestError, TransactionRequest, TransactionResult};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::request::operation::send_reply;
 use crate::peer::request::pending_transaction::{CallLock, Caller, PendingCall};
 use crate::peer::{Effect, Response};
-use crate::ring::PartitionId;
+use crate::ring::{MemberId, PartitionId};
 
 #[derive(Default, Debug)]
 pub(super) struct InFlight {
     /// Calls of this peer's clients that it could not propose itself.
-    declined: Vec<(PendingCall, Failure)>,
+    declined: Vec<(PendingCall, RequestError)>,
     calls: usize,
     call_bytes: usize,
     pub tickets: Tickets,
@@ -39,10 +39,10 @@ impl InFlight {
         self.calls > REQUESTS_IN_FLIGHT_MAX || self.call_bytes > TRANSACTION_BYTES_IN_FLIGHT_MAX
     }
 
-    pub fn reply(&mut self, cx: &mut Cx<'_>, call: PendingCall, mut reply: TransactionReply) {
+    pub fn reply(&mut self, cx: &mut Cx<'_>, call: PendingCall, mut reply: TransactionResult) {
         let accepts_abridged = call.transaction.accepts_abridged || matches!(call.caller, Caller::Peer(..));
         if !accepts_abridged && reply.as_ref().is_ok_and(|outcome| outcome.is_abridged) {
-            reply = Err(Failure::reply_lost(true));
+            reply = Err(RequestError::reply_lost(true));
         }
 
         // The sender may hold the locks, and their next server needs the timestamps of this write.
@@ -62,16 +62,19 @@ impl InFlight {
                 self.stats.count(&reply);
                 cx.outgoing.answers.push(Lsn(0), (id, reply.into()));
             }
-            Caller::Peer(to, id) => cx.send_consensus([to], ConsensusMessage::Forwarded { id, reply }),
+            Caller::Peer(to, id) => match reply {
+                Ok(outcome) => cx.send_consensus([to], ConsensusMessage::Forwarded { id, reply: Ok(outcome) }),
+                Err(error) => send_failure(cx, to, FailedProposal { id, error, is_declined: false }),
+            },
             Caller::Request(to) => send_reply(cx, to, plain_reply(cx.cluster, reply), Lsn(0)),
         }
     }
 
     /// Returns a call to the peer that received it, which will try another owner.
-    pub fn decline(&mut self, cx: &mut Cx<'_>, call: PendingCall, failure: Failure) {
+    pub fn decline(&mut self, cx: &mut Cx<'_>, call: PendingCall, failure: RequestError) {
         if let Caller::Peer(to, id) = call.caller {
             self.close_call(cx, call);
-            cx.send_consensus([to], ConsensusMessage::Declined { id, failure });
+            send_failure(cx, to, FailedProposal { id, error: failure, is_declined: true });
         } else {
             self.declined.push((call, failure));
         }
@@ -82,7 +85,7 @@ impl InFlight {
         !self.declined.is_empty()
     }
 
-    pub fn take_declined(&mut self) -> Vec<(PendingCall, Failure)> {
+    pub fn take_declined(&mut self) -> Vec<(PendingCall, RequestError)> {
         std::mem::take(&mut self.declined)
     }
 
@@ -90,7 +93,7 @@ impl InFlight {
     pub fn give_up(&mut self, cx: &mut Cx<'_>, call: PendingCall, may_take_effect: bool, reason: &str) {
         if !may_take_effect {
             let message = format!("{reason}; nothing was written, try again");
-            self.decline(cx, call, Failure::new(FailureKind::Unavailable, message));
+            self.decline(cx, call, RequestError::new(FailureKind::Unavailable, message));
         } else if call.is_repeatable() {
             self.decline(cx, call, unknown_outcome(reason));
         } else {
@@ -113,15 +116,23 @@ impl InFlight {
     }
 }
 
-pub(super) fn unknown_outcome(reason: &str) -> Failure {
-    Failure::new(FailureKind::Unknown, format!("{reason}. The write may or may not take effect: check with a linearizable read"))
+fn send_failure(cx: &mut Cx<'_>, to: MemberId, failed: FailedProposal) {
+    let is_current = cx.cluster.protocol_of(to) >= Some(PROTOCOL_ROUNDS);
+    cx.send_consensus([to], if is_current { ConsensusMessage::Failed(failed) } else { failed.into_released() });
+}
+
+pub(super) fn unknown_outcome(reason: &str) -> RequestError {
+    RequestError::new(
+        FailureKind::Unknown,
+        format!("{reason}. The write may or may not take effect: check with a linearizable read"),
+    )
 }
 
 fn is_regular_proposer(cluster: &Cluster, partition: PartitionId) -> bool {
     cluster.owners_of(partition).first() == Some(&cluster.me()) && cluster.stages.own() == Stage::Serving
 }
 
-fn plain_reply(cluster: &Cluster, reply: TransactionReply) -> PlainReply {
+fn plain_reply(cluster: &Cluster, reply: TransactionResult) -> PlainReply {
     let majority = cluster.owners_of(PartitionId(0)).len() / 2 + 1;
     match reply.map(|mut outcome| outcome.results.pop().and_then(|result| result.receipt)) {
         Ok(Some(receipt)) => PlainReply::Written(receipt),

@@ -33,7 +33,7 @@ use super::request::forward::arrived_late;
 use super::request::pending_transaction::{CallLock, Caller, PendingCall};
 use super::request::{Diverted, Requests};
 use crate::broken::mutant;
-use crate::consensus::{ConsensusMessage, PROTOCOL_RECEIPTS, Proposal, ReadResponse};
+use crate::consensus::{ConsensusMessage, FailedProposal, PROTOCOL_RECEIPTS, Proposal, ReadResponse};
 use crate::membership::Phase;
 use crate::message::lock::LockNeed;
 use crate::message::{Applied, FailureKind, OperationId, TransactionRequest};
@@ -199,18 +199,21 @@ impl Transactions {
                     self.route(cx, replica, requests, call, None);
                 }
             }
-            ConsensusMessage::Forwarded { id, reply } => {
+            ConsensusMessage::Forwarded { id, reply: Ok(outcome) } => {
                 let Some(call) = requests.take_transaction(id) else { return };
-                if reply.as_ref().is_ok_and(|outcome| !outcome.answers(call.transaction.steps.len())) {
+                if !outcome.answers(call.transaction.steps.len()) {
                     let may_take_effect = !call.transaction.is_read_only();
                     self.in_flight.give_up(cx, call, may_take_effect, "an owner of the key sent a malformed response");
                 } else {
-                    self.in_flight.reply(cx, call, reply);
+                    self.in_flight.reply(cx, call, Ok(outcome));
                 }
             }
-            ConsensusMessage::Declined { id, failure } => {
-                if let Some(call) = requests.take_transaction(id) {
-                    self.route(cx, replica, requests, call, Some(failure));
+            ConsensusMessage::Failed(FailedProposal { id, error, is_declined }) => {
+                let Some(call) = requests.take_transaction(id) else { return };
+                if is_declined {
+                    self.route(cx, replica, requests, call, Some(error));
+                } else {
+                    self.in_flight.reply(cx, call, Err(error));
                 }
             }
             message => self.on_replica_message(cx, replica, from, message),
@@ -276,6 +279,7 @@ impl Transactions {
                 self.recovery.on_survey_result(cx, from, PartitionId(partition), id, &votes);
             }
             ConsensusMessage::Propose(_)
+            | ConsensusMessage::Failed(_)
             | ConsensusMessage::Forward { .. }
             | ConsensusMessage::Forwarded { .. }
             | ConsensusMessage::Declined { .. }

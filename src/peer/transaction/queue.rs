@@ -8,7 +8,7 @@ use crate::consensus::ticket::{Closed, Sender, Ticket};
 use crate::consensus::{ConsensusMessage, PROTOCOL_RECEIPTS};
 use crate::coordinator::Evaluator;
 use crate::limits::TRANSACTION_OPERATIONS_MAX;
-use crate::message::{Acks, TransactionReply};
+use crate::message::{Acks, TransactionResult};
 use crate::peer::env::Cx;
 use crate::peer::outgoing::abandoned;
 use crate::peer::request::pending_transaction::{Caller, PendingCall};
@@ -23,7 +23,7 @@ pub(super) struct CallQueue {
     /// The calls that the current read serves. All arrived before it began.
     reading: Vec<PendingCall>,
     /// The calls of the proposed batch, with the replies to send if it is chosen.
-    evaluated: Vec<(PendingCall, TransactionReply)>,
+    evaluated: Vec<(PendingCall, TransactionResult)>,
     /// No call has an earlier deadline.
     earliest_deadline_ms: u64,
     /// What the calls since the last round have reported as answered.

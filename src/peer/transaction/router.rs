@@ -8,8 +8,8 @@ use super::in_flight::unknown_outcome;
 use crate::broken::mutant;
 use crate::message::operation::{OperationError, PROTOCOL_OPERATIONS};
 use crate::message::{
-    Detail, Failure, FailureKind, KeyResult, OperationId, PROTOCOL_COLLECTION_TRANSACTIONS, PROTOCOL_SNAPSHOTS, TransactionOutcome,
-    TransactionRequest,
+    Detail, FailureKind, KeyResult, OperationId, PROTOCOL_COLLECTION_TRANSACTIONS, PROTOCOL_SNAPSHOTS, RequestError,
+    TransactionOutcome, TransactionRequest,
 };
 use crate::peer::cluster::Cluster;
 use crate::peer::cluster::health::Purpose;
@@ -34,7 +34,7 @@ impl Transactions {
         replica: &Replica,
         requests: &mut Requests,
         mut call: PendingCall,
-        mut refusal: Option<Failure>,
+        mut refusal: Option<RequestError>,
     ) {
         let cluster = cx.cluster;
         let partition = call.partition(cluster);
@@ -82,7 +82,7 @@ impl Transactions {
         self.on_no_proposer(cx, call, refusal);
     }
 
-    fn on_no_proposer(&mut self, cx: &mut Cx<'_>, mut call: PendingCall, refusal: Option<Failure>) {
+    fn on_no_proposer(&mut self, cx: &mut Cx<'_>, mut call: PendingCall, refusal: Option<RequestError>) {
         let cluster = cx.cluster;
         let partition = call.partition(cluster);
         let mut may_take_effect = call.is_retry();
@@ -150,7 +150,7 @@ fn older_proposer() -> TransactionOutcome {
 }
 
 /// An older owner would close the link on a message that it cannot decode.
-fn check_protocol(cluster: &Cluster, owner: MemberId, transaction: &TransactionRequest) -> Result<(), Failure> {
+fn check_protocol(cluster: &Cluster, owner: MemberId, transaction: &TransactionRequest) -> Result<(), RequestError> {
     let protocol = cluster.protocol_of(owner);
     if protocol >= Some(PROTOCOL_OPERATIONS) {
         return Ok(());
@@ -163,7 +163,7 @@ fn check_protocol(cluster: &Cluster, owner: MemberId, transaction: &TransactionR
     };
 
     let message = format!("{} needs an upgrade {purpose}; nothing was written", cluster.name_of(owner));
-    Err(Failure::new(FailureKind::Unavailable, message))
+    Err(RequestError::new(FailureKind::Unavailable, message))
 }
 
 /// Recognizes a forwarded transaction that arrives twice.

@@ -1,7 +1,7 @@
 //! Metrics of transactions.
 
 use crate::message::operation::OperationError;
-use crate::message::{FailureKind, TransactionReply};
+use crate::message::{FailureKind, TransactionResult};
 
 /// Counters since startup, and two gauges. Outcomes are counted by the peer that the client contacted.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -30,7 +30,7 @@ pub struct TransactionStats {
 }
 
 impl TransactionStats {
-    pub(super) fn count(&mut self, reply: &TransactionReply) {
+    pub(super) fn count(&mut self, reply: &TransactionResult) {
         match reply {
             Ok(outcome) if outcome.succeeded() => self.succeeded += 1,
             Ok(outcome) => match outcome.results.last().and_then(|result| result.outcome.as_ref()) {

@@ -3,7 +3,7 @@
 use super::Failures;
 use crate::auth::{Action, Grant, Rights};
 use crate::limits::REVOKED_CLOSE_MS;
-use crate::message::{Failure, PlainReply, Status, TransactionRequest, key_name};
+use crate::message::{PlainReply, RequestError, Status, TransactionRequest, key_name};
 use crate::ring::Change;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -46,14 +46,14 @@ impl Principal {
         &self.0.name
     }
 
-    /// Fails with [`Failure::is_permission_denied`] unless the action is allowed.
+    /// Fails with [`RequestError::is_permission_denied`] unless the action is allowed.
     #[inline]
-    pub(crate) fn authorize(&self, action: Action<'_>) -> Result<(), Failure> {
+    pub(crate) fn authorize(&self, action: Action<'_>) -> Result<(), RequestError> {
         if self.may(action) { Ok(()) } else { Err(self.deny(action)) }
     }
 
     /// Authorizes every step of a transaction.
-    pub(crate) fn authorize_transaction(&self, transaction: &TransactionRequest) -> Result<(), Failure> {
+    pub(crate) fn authorize_transaction(&self, transaction: &TransactionRequest) -> Result<(), RequestError> {
         transaction.steps.iter().try_for_each(|step| self.authorize(Action::of_step(step)))
     }
 
@@ -118,7 +118,7 @@ impl Principal {
     }
 
     /// Completes when the token is revoked, with the failure for work in progress.
-    pub(crate) async fn revoked(&self) -> Failure {
+    pub(crate) async fn revoked(&self) -> RequestError {
         // Created first, so that a revocation after the check wakes it.
         let revocation = self.0.revocation.notified();
         if !self.is_revoked() {
@@ -143,10 +143,10 @@ impl Principal {
     }
 
     #[cold]
-    fn deny(&self, action: Action<'_>) -> Failure {
+    fn deny(&self, action: Action<'_>) -> RequestError {
         let Identity { name, authority, failures, .. } = &*self.0;
         failures.authorization.fetch_add(1, Ordering::Relaxed);
-        Failure::permission_denied(match authority {
+        RequestError::permission_denied(match authority {
             Authority::Granted(_) if self.is_revoked() => format!("token {name} has been revoked"),
             Authority::Granted(grant) => format!("token {name} has {grant} and may not {action}"),
             Authority::Anonymous => format!("a request without credentials may not {action}"),

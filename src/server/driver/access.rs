@@ -2,7 +2,7 @@
 
 use super::Driver;
 use crate::auth::{Action, TokenSync};
-use crate::message::Failure;
+use crate::message::RequestError;
 use crate::ring::MemberId;
 use crate::server::access::Principal;
 use crate::wire::{self, ExtensionKind};
@@ -14,7 +14,7 @@ impl Driver {
         principal: &Principal,
         address: &str,
         action: Action<'_>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), RequestError> {
         principal.authorize(action).inspect_err(|failure| {
             if action != Action::Status && self.should_log(&failure.message) {
                 tracing::warn!(by = %principal.name(), %address, "{}", failure.message);

@@ -128,6 +128,7 @@ impl Driver {
         match message {
             PeerMessage::Data(message) => self.trace_data(from, message),
             PeerMessage::Writes(writes) => writes.iter().for_each(|it| self.trace_data(from, &Message::Apply(it.apply.clone()))),
+            PeerMessage::Refusal(refusal) => self.trace_data(from, &refusal.clone().into_released()),
             PeerMessage::Forwarding(message) => self.trace_forwarding(from, message),
             PeerMessage::PartialFetch(partial) => self.trace_data(from, &Message::Fetch(partial.fetch.clone())),
             PeerMessage::Consensus(messages) => messages.iter().for_each(|message| self.trace_consensus(from, message)),
@@ -169,7 +170,10 @@ impl Driver {
                 tracing::debug!(request = %request(from, *id), ?from, "forward")
             }
             ConsensusMessage::Forwarded { id, .. } => tracing::debug!(request = %request(self.me, *id), ?from, "forwarded"),
-            ConsensusMessage::Declined { id, .. } => tracing::debug!(request = %request(self.me, *id), ?from, "declined"),
+            ConsensusMessage::Failed(failed) => {
+                let event = if failed.is_declined { "declined" } else { "forwarded" };
+                tracing::debug!(request = %request(self.me, failed.id), ?from, "{event}");
+            }
             _ => {}
         }
     }

@@ -7,7 +7,7 @@ use crate::abandonment::{ConnectionWatch, SharedRequester};
 use crate::auth::Action;
 use crate::limits;
 use crate::membership::AdminRequest;
-use crate::message::{Failure, FailureKind, Part, PlainReply, PlainRequest, Reply, TransactionReply};
+use crate::message::{Failure, FailureKind, Part, PlainReply, PlainRequest, Reply, RequestError, TransactionReply};
 use crate::peer::{Call, Event, Origin, Response};
 use crate::ring::database::PROTOCOL_DATABASES;
 use crate::server::clock::PauseDetector;
@@ -88,17 +88,17 @@ impl Driver {
     }
 
     /// Fails if the peer is about to exit, and so starts no transaction or upload.
-    pub(in crate::server) fn check_admission(&self) -> Result<(), Failure> {
+    pub(in crate::server) fn check_admission(&self) -> Result<(), RequestError> {
         match self.phase {
             Phase::Serving if self.peer.is_departing() => Err(departure_failure(FailureKind::Unavailable)),
             Phase::Serving => Ok(()),
-            Phase::Draining | Phase::Stopping => Err(Failure::stopping()),
+            Phase::Draining | Phase::Stopping => Err(RequestError::stopping()),
         }
     }
 
     /// Like `check_admission`, with the exceptions for each kind of call.
     #[inline]
-    fn check_call(&self, from: Origin, call: &Call, protocol: u16) -> Result<(), Failure> {
+    fn check_call(&self, from: Origin, call: &Call, protocol: u16) -> Result<(), RequestError> {
         let is_accepted = match call {
             // Uploads must be published or aborted while the peer drains.
             _ if from.client == Origin::OBJECTS_CLIENT => self.is_running(),
@@ -113,17 +113,17 @@ impl Driver {
                 self.is_running() && (self.phase == Phase::Serving || !matches!(**request, AdminRequest::Propose(_)))
             }
         };
-        if is_accepted { Ok(()) } else { Err(Failure::stopping()) }
+        if is_accepted { Ok(()) } else { Err(RequestError::stopping()) }
     }
 
     /// The backup of an older release would omit all databases but the first, and report success.
-    fn check_backup_client(&self, request: &PlainRequest, protocol: u16) -> Result<(), Failure> {
+    fn check_backup_client(&self, request: &PlainRequest, protocol: u16) -> Result<(), RequestError> {
         if protocol < PROTOCOL_DATABASES
             && matches!(request, PlainRequest::Read(read) if matches!(read.part, Part::Snapshot { .. }))
             && self.peer.store().database_sizes()[1..].iter().any(|size| size.keys > 0)
         {
             // That client would replace the message of a `BadRequest`.
-            return Err(Failure::new(
+            return Err(RequestError::new(
                 FailureKind::TooLarge,
                 "the cluster has several databases, which this client cannot back up; upgrade it",
             ));
@@ -133,7 +133,7 @@ impl Driver {
 
     /// Fails a call, bypassing the peer.
     #[cold]
-    fn refuse(&mut self, from: Origin, call: &Call, failure: Failure) {
+    fn refuse(&mut self, from: Origin, call: &Call, failure: RequestError) {
         self.deliver(from, &mut call.fail(failure));
         self.signals.request_flush();
     }
@@ -146,7 +146,7 @@ impl Driver {
     }
 
     /// Like `answer`, with a failure.
-    pub(in crate::server) fn fail_request(&mut self, client: u64, id: u64, failure: Failure) {
+    pub(in crate::server) fn fail_request(&mut self, client: u64, id: u64, failure: RequestError) {
         self.answer(client, id, Response::Request(PlainReply::Failed(failure)));
     }
 
@@ -194,10 +194,12 @@ impl Driver {
         match response {
             Response::Request(reply) => self.deliver_reply(to, reply),
             Response::Transaction(reply) => {
-                if let (Ok(outcome), Some(state)) = (&mut *reply, self.clients.get(slot_key(to.client))) {
+                let placeholder = Err(RequestError::new(FailureKind::Unknown, ""));
+                let mut reply = std::mem::replace(reply, placeholder).map_err(Failure::from);
+                if let (Ok(outcome), Some(state)) = (&mut reply, self.clients.get(slot_key(to.client))) {
                     outcome.adapt_to_protocol(state.protocol);
                 }
-                self.queue_reply(to.client, |out| encode_transaction_reply(to.request, reply, out));
+                self.queue_reply(to.client, |out| encode_transaction_reply(to.request, &reply, out));
             }
             Response::Admin(reply) => {
                 if let Some(state) = self.clients.get(slot_key(to.client)) {
@@ -219,7 +221,7 @@ impl Driver {
         if let Reply::Found(found) = &mut reply
             && let Err(failure) = adapt_to_protocol(found, state.protocol)
         {
-            reply = Reply::Failed(failure);
+            reply = Reply::Failed(failure.into());
         }
         self.queue_reply(to.client, |out| encode_reply(to.request, &reply, out));
     }
@@ -244,7 +246,7 @@ impl Driver {
 fn encode_reply(id: u64, reply: &Reply, out: &mut BytesMut) {
     if let Err(error) = wire::encode_reply(id, reply, out) {
         let message = format!("cannot send the response: {error}; read a path of the document, or a smaller page");
-        let failed = Reply::Failed(Failure { kind: FailureKind::TooLarge, message, retry_after_ms: 0 });
+        let failed = Reply::Failed(Failure::new(FailureKind::TooLarge, message));
         wire::encode_reply(id, &failed, out).expect("a short failure fits a frame");
     }
 }
@@ -253,7 +255,7 @@ fn encode_reply(id: u64, reply: &Reply, out: &mut BytesMut) {
 fn encode_transaction_reply(id: u64, reply: &TransactionReply, out: &mut BytesMut) {
     if let Err(error) = wire::encode_transaction_reply(id, reply, out) {
         let message = format!("cannot send the response: {error}; the transaction may have taken effect");
-        let failed = Err(Failure { kind: FailureKind::Unknown, message, retry_after_ms: 0 });
+        let failed = Err(Failure::new(FailureKind::Unknown, message));
         wire::encode_transaction_reply(id, &failed, out).expect("a short failure fits a frame");
     }
 }

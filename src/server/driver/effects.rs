@@ -81,6 +81,11 @@ impl Driver {
             }
             PeerMessage::Data(message) => self.send_data(to, message),
             PeerMessage::Writes(writes) => self.send_extension(ExtensionKind::Writes, to, &|out| wire::encode_writes(writes, out)),
+            PeerMessage::Refusal(refusal) => {
+                self.send_extension(ExtensionKind::WriteRefusal, to, &|out| wire::encode_refusal(refusal, out));
+                let is_older = |protocol| !ExtensionKind::WriteRefusal.is_in(protocol);
+                self.send_frame(to, is_older, |out| wire::encode_message(&refusal.clone().into_released(), out));
+            }
             PeerMessage::Forwarding(message) => {
                 self.send_forwarding(to, message);
                 if matches!(message.body, ForwardBody::Reply(_)) {

@@ -2,7 +2,7 @@
 //! replies would overflow the link, so each waits until the link has room. Other messages pass it.
 
 use super::Driver;
-use crate::consensus::ConsensusMessage;
+use crate::consensus::{ConsensusMessage, FailedProposal};
 use crate::limits::{FORWARDED_REPLY_SHARE, REPLY_BYTES_PER_COST, REPLY_WINDOW_BYTES};
 use crate::message::OperationId;
 use crate::peer::{Event, PeerMessage};
@@ -57,9 +57,9 @@ impl Driver {
     /// Calls [`Driver::end_forwarded_read`] for the transactions that these messages answer.
     #[inline]
     pub(super) fn end_proposed_reads(&mut self, to: &[MemberId], messages: &[ConsensusMessage]) {
-        use ConsensusMessage::{Declined, Forwarded, Moved};
+        use ConsensusMessage::{Declined, Failed, Forwarded, Moved};
         for message in messages {
-            if let Forwarded { id, .. } | Declined { id, .. } | Moved { id } = message {
+            if let Forwarded { id, .. } | Declined { id, .. } | Failed(FailedProposal { id, .. }) | Moved { id } = message {
                 self.end_forwarded_read(to, *id);
             }
         }

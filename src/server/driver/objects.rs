@@ -1,7 +1,7 @@
 //! The driver's part in large objects: the collector's listings and native streams.
 
 use super::{Driver, NATIVE, slot_key};
-use crate::message::{Failure, FailureKind, Found, PROTOCOL_ATTRIBUTES};
+use crate::message::{FailureKind, Found, PROTOCOL_ATTRIBUTES, RequestError};
 use crate::peer::{Event, Peer};
 use crate::server::LocalClient;
 use crate::wire::ExtensionKind;
@@ -29,14 +29,14 @@ impl Driver {
 
 /// Adapts the result of a read to a client of an older protocol, or fails if that client would misread it.
 #[inline]
-pub(super) fn adapt_to_protocol(found: &mut Found, protocol: u16) -> Result<(), Failure> {
+pub(super) fn adapt_to_protocol(found: &mut Found, protocol: u16) -> Result<(), RequestError> {
     if protocol >= PROTOCOL_ATTRIBUTES {
         return Ok(());
     }
 
     if found.is_snapshot_with_attributes() {
         // That client would replace the message of a `BadRequest`.
-        return Err(Failure::new(
+        return Err(RequestError::new(
             FailureKind::TooLarge,
             "the key holds an S3 object, which this client cannot back up; upgrade it",
         ));
@@ -52,5 +52,5 @@ pub(super) fn adapt_to_protocol(found: &mut Found, protocol: u16) -> Result<(), 
         "the value has {} bytes, which this client cannot stream; read it over HTTP, or upgrade and use `henge get -o FILE`",
         manifest.length
     );
-    Err(Failure::new(FailureKind::TooLarge, message))
+    Err(RequestError::new(FailureKind::TooLarge, message))
 }

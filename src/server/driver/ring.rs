@@ -3,14 +3,19 @@
 use super::{Driver, Phase};
 use crate::auth::Action;
 use crate::membership::{AdminRequest, PROTOCOL_RING_CHANGES};
-use crate::message::{Failure, FailureKind, PlainRequest};
+use crate::message::{FailureKind, PlainRequest, RequestError};
 use crate::ring::MemberId;
 use crate::server::access::Principal;
 use crate::wire::printable;
 
 impl Driver {
     /// Authorizes a client's admin request, and logs a proposal.
-    pub(super) fn authorize_admin(&mut self, principal: &Principal, address: &str, request: &AdminRequest) -> Result<(), Failure> {
+    pub(super) fn authorize_admin(
+        &mut self,
+        principal: &Principal,
+        address: &str,
+        request: &AdminRequest,
+    ) -> Result<(), RequestError> {
         self.authorize_management(principal, address, Action::of_admin_request(request))?;
         if matches!(request, AdminRequest::Exchange(Some(_))) {
             self.signals.introduced.notify_waiters();
@@ -56,7 +61,7 @@ impl Driver {
     /// The failure that sends a client elsewhere, if this peer is about to leave. A write in flight at its exit would have an
     /// unknown outcome. `protocol` is the client's version.
     #[inline]
-    pub(super) fn redirection(&self, request: &PlainRequest, protocol: u16) -> Option<Failure> {
+    pub(super) fn redirection(&self, request: &PlainRequest, protocol: u16) -> Option<RequestError> {
         if !self.peer.is_departing() {
             return None;
         }
@@ -78,6 +83,6 @@ impl Driver {
     }
 }
 
-pub(super) fn departure_failure(kind: FailureKind) -> Failure {
-    Failure { kind, message: "this peer is leaving the cluster; nothing was done; try another peer".into(), retry_after_ms: 0 }
+pub(super) fn departure_failure(kind: FailureKind) -> RequestError {
+    RequestError::new(kind, "this peer is leaving the cluster; nothing was done; try another peer").retry_after(0)
 }

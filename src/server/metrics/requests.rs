@@ -5,7 +5,7 @@ use crate::message::operation::{OperationError, Outcome};
 use crate::message::update::UpdateReply;
 use crate::message::values::BriefReply;
 use crate::message::{
-    Change, Failure, Found, OperationId, PlainReply, PlainRequest, PlainWrite, TransactionReply, TransactionRequest, Why,
+    Change, Found, OperationId, PlainReply, PlainRequest, PlainWrite, RequestError, TransactionRequest, TransactionResult, Why,
 };
 use crate::peer::{Call, Origin, Response};
 use crate::prefetch::prefetch;
@@ -448,7 +448,7 @@ fn update_outcome(reply: &UpdateReply) -> usize {
     }
 }
 
-fn transaction_outcome(reply: &TransactionReply) -> usize {
+fn transaction_outcome(reply: &TransactionResult) -> usize {
     match reply {
         Ok(outcome) if outcome.succeeded() => 0,
         Ok(_) => 3,
@@ -456,7 +456,7 @@ fn transaction_outcome(reply: &TransactionReply) -> usize {
     }
 }
 
-fn failure_outcome(failure: &Failure) -> usize {
+fn failure_outcome(failure: &RequestError) -> usize {
     3 + failure.kind as usize
 }
 
@@ -488,8 +488,7 @@ mod tests {
         for kind in (1..).map_while(|number| FailureKind::try_from(number).ok()) {
             let origin =
                 request_metrics.begin(Origin { client: 1, request: 7 }, "native", &Call::Request(PlainRequest::Status), id);
-            request_metrics
-                .end(origin, &Response::Request(PlainReply::Failed(Failure { kind, message: String::new(), retry_after_ms: 0 })));
+            request_metrics.end(origin, &Response::Request(PlainReply::Failed(RequestError::new(kind, ""))));
             let name = format!("{kind:?}").to_lowercase();
             assert!(
                 request_metrics.series[0]

@@ -69,6 +69,7 @@ fn kind_of(event: &Event) -> &'static str {
             "replica read"
         }
         Event::Message { message: PeerMessage::Values(ValueMessage::Answers(..)), .. } => "read response",
+        Event::Message { message: PeerMessage::Refusal(_), .. } => "acknowledgement",
         Event::Message { message: PeerMessage::Writes(_), .. } => "replicated write",
         Event::Message { message: PeerMessage::Forwarding(_), .. } => "forwarded request",
         Event::Message { message: PeerMessage::Consensus(_), .. } => "consensus",

@@ -47,7 +47,7 @@ impl PeerBackend {
 
     /// Fails if the peer takes no new work.
     pub(super) async fn check_admission(&self) -> Result<(), Failure> {
-        self.port.query(Query::Admission).await.ok_or_else(|| Completion::Rejected.failure(false))?
+        Ok(self.port.query(Query::Admission).await.ok_or_else(|| Completion::Rejected.failure(false))??)
     }
 }
 
@@ -68,7 +68,7 @@ impl Backend for PeerBackend {
 
     fn transact(&self, transaction: Transaction) -> impl Future<Output = TransactionReply> {
         let mut ticket = self.port.submit(LaneId::DEFAULT, NATIVE, Work::Objects(Box::new(Call::Transaction(transaction.into()))));
-        poll_fn(move |context| ticket.poll(context).map(|completion| completion.into_transaction_reply(true)))
+        poll_fn(move |context| ticket.poll(context).map(|completion| Ok(completion.into_transaction_reply(true)?)))
     }
 
     fn is_abandoned(&self) -> bool {

@@ -75,7 +75,7 @@ impl Objects {
         declared_length: Option<u64>,
         source: impl Source,
     ) -> Result<Stored, UploadError> {
-        self.principal.authorize(Action::Write(&publication.operation.key))?;
+        self.principal.authorize(Action::Write(&publication.operation.key)).map_err(Failure::from)?;
         upload::run(self, publication, declared_length, source).await
     }
 
@@ -159,7 +159,7 @@ impl Objects {
             biased;
             () = lifecycle.stopping(), if self.ends_at_shutdown => "is stopping",
             () = self.lifecycle.disconnected() => "was paused",
-            failure = self.principal.revoked() => return Err(failure.into()),
+            failure = self.principal.revoked() => return Err(Failure::from(failure).into()),
             result = work => return result,
         };
         Err(Failure::new(FailureKind::Unavailable, format!("this peer {state}; nothing was changed; try another peer")).into())

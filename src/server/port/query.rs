@@ -2,7 +2,7 @@
 
 use crate::membership::RingReport;
 use crate::message::key_group::{KeyGroup, ObjectChanges};
-use crate::message::{Failure, ObjectId};
+use crate::message::{ObjectId, RequestError};
 use crate::object::ObjectUsage;
 use crate::ring::{MemberId, PartitionId};
 use crate::server::survey::KeyCounts;
@@ -27,7 +27,7 @@ pub(in crate::server) enum Query {
     /// The number of keys in the cluster. Without one, the channel is closed.
     KeyCounts(Sender<KeyCounts>),
     /// Whether the peer takes new work.
-    Admission(Sender<Result<(), Failure>>),
+    Admission(Sender<Result<(), RequestError>>),
     /// The garbage collector's last report.
     ObjectUsage(Sender<ObjectUsage>),
     /// See `Objects::http_address_of_owner`.

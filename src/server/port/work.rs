@@ -5,7 +5,7 @@ use crate::message::channel::{ChannelReply, SubscriberId};
 use crate::message::lock::{LockId, LockedCall};
 use crate::message::update::UpdateReply;
 use crate::message::values::BriefReply;
-use crate::message::{Failure, FailureKind, PlainReply, PlainRequest, TransactionReply, is_internal_key};
+use crate::message::{FailureKind, PlainReply, PlainRequest, RequestError, TransactionResult, is_internal_key};
 use crate::ops::unexpected_reply;
 use crate::peer::{Call, Response};
 use std::task::Waker;
@@ -108,7 +108,7 @@ impl Completion {
     }
 
     /// Like `into_reply`, for a transaction.
-    pub fn into_transaction_reply(self, is_write: bool) -> TransactionReply {
+    pub fn into_transaction_reply(self, is_write: bool) -> TransactionResult {
         let Completion::Response(response) = self else { return Err(self.failure(is_write)) };
         if let Response::Transaction(reply) = *response { reply } else { Err(unexpected_reply()) }
     }
@@ -132,12 +132,12 @@ impl Completion {
     }
 
     /// Describes a call that got no response.
-    pub fn failure(&self, is_write: bool) -> Failure {
+    pub fn failure(&self, is_write: bool) -> RequestError {
         let (kind, outcome) = match self {
             Completion::Rejected => (FailureKind::Unavailable, "nothing was done"),
             _ if is_write => (FailureKind::Unknown, "it is not known whether the write took effect"),
             _ => (FailureKind::Unavailable, "no result is available"),
         };
-        Failure::new(kind, format!("this peer is stopping or was paused; {outcome}; try another peer"))
+        RequestError::new(kind, format!("this peer is stopping or was paused; {outcome}; try another peer"))
     }
 }

@@ -97,6 +97,8 @@ pub enum ExtensionKind {
     Rounds = 110,
     /// Writes for an owner, on a link.
     Writes = 111,
+    /// A replica's refusal of a write, on a link.
+    WriteRefusal = 112,
 }
 
 impl ExtensionKind {
@@ -129,6 +131,7 @@ impl ExtensionKind {
         Self::Forwarding,
         Self::Rounds,
         Self::Writes,
+        Self::WriteRefusal,
     ];
 
     /// Whether a connection with this negotiated version may carry the kind.
@@ -152,7 +155,7 @@ impl ExtensionKind {
             Self::Channels => protocol >= PROTOCOL_CHANNELS,
             Self::Forwarding => protocol >= PROTOCOL_FORWARDING,
             Self::Rounds => protocol >= PROTOCOL_ROUNDS,
-            Self::Writes => protocol >= PROTOCOL_WRITES,
+            Self::Writes | Self::WriteRefusal => protocol >= PROTOCOL_WRITES,
             Self::Lock => protocol >= PROTOCOL_LOCKS,
             Self::Values => protocol >= PROTOCOL_VALUES,
             Self::Heartbeat | Self::Fragment | Self::Batch => protocol >= PROTOCOL_HEARTBEATS,
@@ -173,7 +176,7 @@ impl ExtensionKind {
             Self::StreamData | Self::Fragment | Self::Batch => 0,
             Self::Transaction | Self::StreamRequest | Self::Channels | Self::Retired | Self::Folders => REQUEST_FRAME_BYTES_MAX,
             Self::TransactionReply | Self::StreamReply | Self::Consensus | Self::PartialFetch | Self::Lock => FRAME_BYTES_MAX,
-            Self::Forwarding | Self::Rounds | Self::Writes => FRAME_BYTES_MAX,
+            Self::Forwarding | Self::Rounds | Self::Writes | Self::WriteRefusal => FRAME_BYTES_MAX,
         }
     }
 }

@@ -1,10 +1,10 @@
-//! The frame of protocol 7 that carries writes for an owner.
+//! The frames of protocol 7 that carry writes for an owner, and the refusal of one.
 //!
-//! Its payload is the CRC-32C of its body. A replica stores a merge result together with the sender's hash of it, so anti-entropy
-//! would never find one that was damaged on its way.
+//! The payload of the first is the CRC-32C of its body. A replica stores a merge result together with the sender's hash of it, so
+//! anti-entropy would never find one that was damaged on its way.
 
-use super::ExtensionKind;
-use crate::message::writes::{MergeResult, ReplicatedWrite};
+use super::{ExtensionError, ExtensionKind, decode, encode};
+use crate::message::writes::{MergeResult, ReplicatedWrite, WriteRefusal};
 use crate::message::{Apply, DotReport, OperationId};
 use crate::vclock::{ExpiresAt, Timestamp};
 use crate::wire::body_reader::BodyReader;
@@ -80,6 +80,22 @@ pub fn decode_writes(frame: &Frame) -> Result<Vec<ReplicatedWrite>, WireError> {
     })
 }
 
+/// Appends a refusal to a send buffer.
+///
+/// # Errors
+/// `FrameTooLarge`; the buffer's contents are unchanged.
+pub fn encode_refusal(refusal: &WriteRefusal, out: &mut BytesMut) -> Result<(), WireError> {
+    encode(ExtensionKind::WriteRefusal, refusal.operation.0, &refusal.error, out)
+}
+
+/// Decodes a refusal.
+///
+/// # Errors
+/// If the frame has another kind, or is oversized or malformed. The caller must close the link.
+pub fn decode_refusal(frame: &Frame) -> Result<WriteRefusal, ExtensionError> {
+    Ok(WriteRefusal { operation: OperationId(frame.id()), error: decode(ExtensionKind::WriteRefusal, frame)? })
+}
+
 #[inline]
 fn write_write(ReplicatedWrite { apply, merged }: &ReplicatedWrite, last: OperationId, out: &mut BodyWriter<'_>) {
     let is_short = apply.naming == DotReport::Rest && !apply.needs_sync() && merged.is_none();
@@ -139,6 +155,7 @@ fn read_result(body: &mut BodyReader<'_>) -> Result<MergeResult, WireError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::message::{FailureKind, RequestError};
     use crate::vclock::{Actor, Dot};
     use crate::wire::extension::tests::{assert_golden, frame};
     use crate::wire::take_frame;
@@ -166,6 +183,13 @@ mod tests {
     fn writes_match_the_golden_file() {
         let encode = |writes: &Vec<_>, out: &mut BytesMut| encode_writes(writes, out);
         assert_golden(ExtensionKind::Writes, &[samples()], encode, |frame| Ok(decode_writes(frame).unwrap()));
+    }
+
+    #[test]
+    fn refusals_match_the_golden_file() {
+        let errors = [RequestError::new(FailureKind::Storage, "full"), RequestError::lacks_values()];
+        let samples = errors.map(|error| WriteRefusal { operation: OperationId(7), error });
+        assert_golden(ExtensionKind::WriteRefusal, &samples, encode_refusal, decode_refusal);
     }
 
     #[test]

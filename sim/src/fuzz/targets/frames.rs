@@ -6,7 +6,10 @@ use crate::rng::SimRng;
 use bytes::{Bytes, BytesMut};
 use henge::limits::{FRAME_BYTES_BEFORE_HELLO_MAX, FRAME_BYTES_MAX};
 use henge::message::{KeyResult, Message};
-use henge::unstable::{decode_forwarding, decode_rounds, decode_writes, encode_forwarding, encode_rounds, encode_writes};
+use henge::unstable::{
+    decode_forwarding, decode_refusal, decode_rounds, decode_writes, encode_forwarding, encode_refusal, encode_rounds,
+    encode_writes,
+};
 use henge::wire::{
     BatchRecord, Frame, OpenBatch, Reassembly, WireError, decode_access_reply, decode_access_request, decode_admin_reply,
     decode_admin_request, decode_authenticate, decode_authenticated, decode_batch, decode_channels, decode_consensus,
@@ -87,6 +90,7 @@ pub(super) fn targets() -> Vec<Target> {
         body("forwarding", || frames_of_kinds(109..=109), check_forwarding, result_memory_max),
         body("rounds", || frames_of_kinds(110..=110), check_rounds, result_memory_max),
         body("writes", || frames_of_kinds(111..=111), check_writes, result_memory_max),
+        body("write-refusals", || frames_of_kinds(112..=112), check_refusal, list_memory_max),
         body("locks", || frames_of_kinds(101..=101), check_lock, list_memory_max),
         body("heartbeats", || frames_of_kinds(102..=102), check_heartbeat, list_memory_max),
         Target {
@@ -408,6 +412,10 @@ fn check_forwarding(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> 
 
 fn check_rounds(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     check_frame(input, probe, decode_rounds, |_, messages: &Vec<_>, out: &mut BytesMut| encode_rounds(messages, out).map(drop))
+}
+
+fn check_refusal(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
+    check_frame(input, probe, decode_refusal, |_, refusal: &_, out: &mut BytesMut| encode_refusal(refusal, out))
 }
 
 fn check_writes(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {

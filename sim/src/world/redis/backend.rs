@@ -6,13 +6,13 @@ use crate::world::calls::{self, DELAYED_CLIENT, LOCAL_CLIENT};
 use crate::world::tasks::{Task, written_key};
 use bytes::Bytes;
 use henge::auth::Action;
-use henge::message::{Failure, Manifest, Reply, Request, TransactionReply};
+use henge::message::{Manifest, Reply, Request};
 use henge::object::{Download, Publication, Upload};
 use henge::unstable::redis::{Authorizer, Feature, Policy, Quorums, RedisBackend, Shared, Uploaded};
 use henge::unstable::s3::{Buckets, UploadId};
 use henge::unstable::{
     Backend, BriefReply, Call, ChannelCall, ChannelReply, LockId, LockNeed, LockRequest, LockedCall, PlainReply, PlainRequest,
-    Runtime, SharedRequester, TransactionRequest, UpdateCall, UpdateReply,
+    RequestError, Runtime, SharedRequester, TransactionRequest, TransactionResult, UpdateCall, UpdateReply,
 };
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -129,8 +129,8 @@ impl Backend for Frontend {
         async move { self.observe(key, response.await.into_reply().into()) }
     }
 
-    fn transact(&self, transaction: TransactionRequest) -> impl Future<Output = TransactionReply> {
-        self.task.send(self.task.listener.client, calls::Call::Frontend(transaction), calls::Response::into_transaction_reply)
+    fn transact(&self, transaction: TransactionRequest) -> impl Future<Output = TransactionResult> {
+        self.task.send(self.task.listener.client, calls::Call::Frontend(transaction), calls::Response::into_transaction_result)
     }
 
     fn requester(&self) -> Option<SharedRequester> {
@@ -170,7 +170,7 @@ impl Runtime for Frontend {
 }
 
 impl RedisBackend for Frontend {
-    fn authorize(&self, _: Action<'_>) -> Result<(), Failure> {
+    fn authorize(&self, _: Action<'_>) -> Result<(), RequestError> {
         Ok(())
     }
 
@@ -226,9 +226,9 @@ impl RedisBackend for Frontend {
         self.task.call_locked(LockedCall::Acquire(lock)).await;
     }
 
-    async fn transact_locked(&self, transaction: TransactionRequest, need: LockNeed) -> TransactionReply {
+    async fn transact_locked(&self, transaction: TransactionRequest, need: LockNeed) -> TransactionResult {
         self.delay().await;
-        self.task.call_locked(LockedCall::Transact(transaction, need)).await.into_transaction_reply()
+        self.task.call_locked(LockedCall::Transact(transaction, need)).await.into_transaction_result()
     }
 
     async fn call_locked(&self, request: PlainRequest) -> PlainReply {
@@ -245,7 +245,7 @@ impl RedisBackend for Frontend {
     }
 
     /// Stores even a small value as an object.
-    async fn upload(&self, publication: Publication, prefix: Option<Manifest>, data: Bytes) -> Result<Uploaded, Failure> {
+    async fn upload(&self, publication: Publication, prefix: Option<Manifest>, data: Bytes) -> Result<Uploaded, RequestError> {
         let mut upload = match Upload::begin(self.task.clone(), publication).await? {
             Ok(upload) => upload,
             Err(condition_failed) => return Ok(Uploaded::Object(condition_failed)),
@@ -260,11 +260,11 @@ impl RedisBackend for Frontend {
         Ok(Uploaded::Object(upload.finish(None).await?.outcome))
     }
 
-    async fn abort_upload(&self, key: Bytes, id: UploadId) -> Result<(), Failure> {
+    async fn abort_upload(&self, key: Bytes, id: UploadId) -> Result<(), RequestError> {
         id.abort(self.task.clone(), key).await
     }
 
-    async fn download(&self, object: Manifest, mut visit: impl FnMut(&[u8]) -> bool) -> Result<(), Failure> {
+    async fn download(&self, object: Manifest, mut visit: impl FnMut(&[u8]) -> bool) -> Result<(), RequestError> {
         let mut download = Download::new(self.task.clone(), object, 0..u64::MAX);
         while download.next(PREFETCH).await?.is_some_and(|piece| visit(&piece)) {}
         Ok(())

@@ -3,9 +3,11 @@
 use super::Frontend;
 use crate::oracle::redis::Outcome;
 use bytes::Bytes;
-use henge::message::{Body, Condition, Expiry, Failure, FailureKind, Found, Get, Quorum, Reply, Request, Value};
+use henge::message::{Body, Condition, Expiry, FailureKind, Found, Get, Quorum, Reply, Request, Value};
 use henge::unstable::redis::Response;
-use henge::unstable::{Change, Guard, Lookup, Patch, PatchError, Read, Scan, ScanError, Swap, Verdict, Write, WriteOptions};
+use henge::unstable::{
+    Change, Guard, Lookup, Patch, PatchError, Read, RequestError, Scan, ScanError, Swap, Verdict, Write, WriteOptions,
+};
 use henge::vclock::Path;
 use std::collections::BTreeMap;
 use std::future::ready;
@@ -17,10 +19,10 @@ fn bytes(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
 }
 
-fn outcome(result: Result<Verdict, Failure>) -> Outcome {
+fn outcome(result: Result<Verdict, RequestError>) -> Outcome {
     match result {
         Ok(Verdict::Applied { .. }) => Outcome::Replied(Response::Integer(1)),
-        Ok(Verdict::ConditionFailed { .. }) | Err(Failure { kind: FailureKind::TooManySiblings, .. }) => Outcome::Refused,
+        Ok(Verdict::ConditionFailed { .. }) | Err(RequestError { kind: FailureKind::TooManySiblings, .. }) => Outcome::Refused,
         Err(failure) => Response::from(failure).into(),
     }
 }
@@ -32,7 +34,7 @@ pub(super) async fn add_by_swap(frontend: &Frontend, key: &str, amount: u64) -> 
             Value::Bytes(digits) => str::from_utf8(&digits).ok()?.parse::<u64>().ok(),
             _ => None,
         });
-        ready(Ok::<_, Failure>(before.map(|before| ((), Body::Bytes((before + amount).to_string().into())))))
+        ready(Ok::<_, RequestError>(before.map(|before| ((), Body::Bytes((before + amount).to_string().into())))))
     };
     match Swap::of(bytes(key)).run(frontend, add).await.transpose() {
         Some(result) => outcome(result.map(|((), verdict)| verdict)),
@@ -59,7 +61,7 @@ pub(super) async fn patch_element(frontend: &Frontend, key: &str, number: usize,
 }
 
 /// The members of the patched element in all siblings of its array, as HGETALL would show them. An error if there is anything else.
-pub(super) async fn read_element(frontend: &Frontend, key: &str) -> Result<Response, Failure> {
+pub(super) async fn read_element(frontend: &Frontend, key: &str) -> Result<Response, RequestError> {
     type Array = [BTreeMap<String, String>; 1];
     let Lookup::Found(found) = Read::of(bytes(key)).send(frontend).await? else { return Ok(Response::Null) };
     let json = |value: &Value| if let Value::Json(json) = value { json.clone() } else { Bytes::new() };
@@ -87,7 +89,7 @@ pub(super) async fn scan(frontend: &Frontend, prefix: &str, page_keys: u32) -> R
 }
 
 /// Applies a plain write with an absolute expiry.
-pub(super) async fn write_until(frontend: &Frontend, key: &str, change: Change, expiry_ms: u64) -> Result<(), Failure> {
+pub(super) async fn write_until(frontend: &Frontend, key: &str, change: Change, expiry_ms: u64) -> Result<(), RequestError> {
     let options = WriteOptions { expiry: Expiry::At(expiry_ms), ..WriteOptions::default() };
     Write { key: bytes(key), change, options }.send(frontend).await.map(drop)
 }

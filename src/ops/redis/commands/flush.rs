@@ -6,7 +6,7 @@ use super::scan::fetch_page;
 use crate::auth::{BucketKey, Role};
 use crate::concurrent::for_each_concurrent;
 use crate::limits::RESP_CONCURRENT_KEYS;
-use crate::message::{DatabaseId, Failure};
+use crate::message::{DatabaseId, RequestError};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::database::Database;
@@ -91,7 +91,7 @@ async fn page_to_delete(db: &Database<impl RedisBackend>, scan: &Scan, scope: Sc
 }
 
 /// The names of the buckets that these keys belong to.
-async fn existing_buckets<'a>(backend: &impl Backend, keys: &'a [Bytes]) -> Result<BTreeSet<&'a str>, Failure> {
+async fn existing_buckets<'a>(backend: &impl Backend, keys: &'a [Bytes]) -> Result<BTreeSet<&'a str>, RequestError> {
     let candidates: BTreeSet<&str> = keys.iter().filter_map(|key| BucketKey::of(key)).map(|key| key.bucket).collect();
     let reads = candidates.into_iter().map(async |name| (name, bucket_exists(backend, name).await));
 
@@ -105,7 +105,7 @@ async fn existing_buckets<'a>(backend: &impl Backend, keys: &'a [Bytes]) -> Resu
             Ok(false) => {}
             Err(failure) => {
                 let message = format!("cannot tell whether the keys under {name}/ are S3 objects: {}", failure.message);
-                failed = Some(Failure { message, ..failure });
+                failed = Some(RequestError { message, ..failure });
             }
         }
         failed.is_none()
@@ -136,7 +136,7 @@ async fn delete(db: &Database<impl RedisBackend>, key: &Bytes, scope: Scope) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message::{FailureKind, KeyResult, Listed, PlainReply, Quorum, Request, TransactionOutcome, TransactionReply};
+    use crate::message::{FailureKind, KeyResult, Listed, PlainReply, Quorum, Request, TransactionOutcome, TransactionResult};
     use crate::ops::redis::Policy;
     use crate::ops::testing::{MockBackend, backend, found, run};
 
@@ -150,7 +150,7 @@ mod tests {
         PlainReply::Listed(Listed { resume_after: keys.last().unwrap().clone(), keys, more: true })
     }
 
-    fn bucket(exists: bool) -> TransactionReply {
+    fn bucket(exists: bool) -> TransactionResult {
         let result = KeyResult { previous: exists.then(|| found("{}", 0)), ..KeyResult::default() };
         Ok(TransactionOutcome { results: vec![result], failed_condition: None, fencing_token: 0, is_abridged: false })
     }
@@ -170,7 +170,7 @@ mod tests {
 
     #[test]
     fn nothing_is_deleted_if_a_bucket_cannot_be_read() {
-        let backend = backend([listed(&[b"a", b"files/a"])], [Err(Failure::new(FailureKind::Unavailable, "no majority"))]);
+        let backend = backend([listed(&[b"a", b"files/a"])], [Err(RequestError::new(FailureKind::Unavailable, "no majority"))]);
 
         let Err(Response::Error(error)) = run(flushdb(&database(&backend), &["FLUSHDB".into()])) else { panic!("no error") };
         assert!(error.code == ErrorCode::Unavailable && error.message.contains("files/"), "{error}");
@@ -180,7 +180,7 @@ mod tests {
     #[test]
     fn flush_scans_one_replica_only_if_it_also_writes_to_one() {
         for w in [Quorum::Default, Quorum::Exactly(1)] {
-            let backend = backend([PlainReply::Failed(Failure::new(FailureKind::BadRequest, "refused"))], []);
+            let backend = backend([PlainReply::Failed(RequestError::new(FailureKind::BadRequest, "refused"))], []);
             let policy = Policy { quorums: Quorums { r: Quorum::Exactly(1), w }, ..Policy::default() };
             assert!(run(flushdb(&Database::with_policy(backend.clone(), policy), &["FLUSHDB".into()])).is_err());
             assert!(matches!(&backend.requests.borrow()[..], [Request::List(list)] if list.r == w));

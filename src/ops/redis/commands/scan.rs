@@ -4,7 +4,7 @@ use super::keys::type_name;
 use crate::concurrent::for_each_concurrent;
 use crate::limits::{KEY_BYTES_MAX, RESP_CONCURRENT_KEYS};
 use crate::limits::{RESP_COUNTED_KEYS_MAX, RESP_RESPONSE_BYTES_MAX, SCAN_PAGE_KEYS_MAX};
-use crate::message::{DatabaseId, Failure, INTERNAL_PREFIX, is_reserved_name, key_name};
+use crate::message::{DatabaseId, INTERNAL_PREFIX, RequestError, is_reserved_name, key_name};
 use crate::ops::Backend;
 use crate::ops::redis::arguments::parse_integer;
 use crate::ops::redis::backend::RedisBackend;
@@ -169,7 +169,7 @@ pub(crate) async fn dbsize(db: &Database<impl RedisBackend>, _: &[Bytes]) -> Com
 
 pub(super) async fn fetch_page(db: &Database<impl RedisBackend>, scan: &Scan) -> Result<Page, Response> {
     let scan = Scan { r: db.quorums.r, ..scan.clone() };
-    Ok(scan.page(&*db.backend).await.map_err(Failure::from)?)
+    Ok(scan.page(&*db.backend).await.map_err(RequestError::from)?)
 }
 
 #[cfg(test)]

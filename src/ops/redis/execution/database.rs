@@ -10,8 +10,8 @@ use crate::message::lock::LockNeed;
 use crate::message::operation::Operation;
 use crate::message::values::BriefReply;
 use crate::message::{
-    DatabaseId, Detail, Failure, Found, KeyStep, PlainRead, PlainReply, PlainRequest, Quorum, TransactionReply, TransactionRequest,
-    key_name,
+    DatabaseId, Detail, Found, KeyStep, PlainRead, PlainReply, PlainRequest, Quorum, RequestError, TransactionRequest,
+    TransactionResult, key_name,
 };
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::response::Response;
@@ -68,7 +68,7 @@ impl<B: RedisBackend> Backend for Database<B> {
     }
 
     /// A transaction that writes shares the locks of its keys with other transactions, unless the command has them already.
-    async fn transact(&self, transaction: TransactionRequest) -> TransactionReply {
+    async fn transact(&self, transaction: TransactionRequest) -> TransactionResult {
         let mut needs_lock = !transaction.is_read_only();
         mutant!(TransactionUnlocked, needs_lock = false);
 
@@ -159,7 +159,7 @@ impl<B: RedisBackend> Database<B> {
         Ok(found)
     }
 
-    async fn read_watched(&self, watches: &Watches, key: &Bytes, part: Part) -> Result<Option<Found>, Failure> {
+    async fn read_watched(&self, watches: &Watches, key: &Bytes, part: Part) -> Result<Option<Found>, RequestError> {
         mutant!(WatchedReadSloppy, return self.peek(key, part).await);
 
         let tag = watches.contains(key).then(|| KeyStep::on(key.clone(), Part::whole_sample()));
@@ -174,7 +174,7 @@ impl<B: RedisBackend> Database<B> {
     }
 
     /// A read whose value the client does not see. It is not ordered with watches, and counts no siblings.
-    pub(crate) async fn peek(&self, key: &Bytes, part: Part) -> Result<Option<Found>, Failure> {
+    pub(crate) async fn peek(&self, key: &Bytes, part: Part) -> Result<Option<Found>, RequestError> {
         if let Mode::Staged(stage) = &self.mode {
             return stage.read(key, &part);
         }
@@ -190,7 +190,7 @@ impl<B: RedisBackend> Database<B> {
     }
 
     /// Like [`Database::peek`], but from one replica, which may be stale.
-    pub(super) async fn peek_one_replica(&self, key: &Bytes, part: Part) -> Result<Option<Found>, Failure> {
+    pub(super) async fn peek_one_replica(&self, key: &Bytes, part: Part) -> Result<Option<Found>, RequestError> {
         match &self.mode {
             Mode::Staged(stage) => stage.read(key, &part),
             _ => Ok(Read { part, r: Quorum::Exactly(1), ..read_of(key) }.send(self).await?.into_found()),
@@ -241,7 +241,7 @@ impl<B: RedisBackend> Database<B> {
     }
 
     /// Runs a transaction of one step.
-    pub(crate) async fn apply(&self, step: KeyStep) -> Result<Applied, Failure> {
+    pub(crate) async fn apply(&self, step: KeyStep) -> Result<Applied, RequestError> {
         let transaction = TransactionRequest::new([KeyStep { last_writer_wins: true, ..step }]).with_detail(Detail::Values);
         let mut outcome = self.transact(transaction).await?;
         let previous = outcome.results.pop().ok_or_else(unexpected_reply)?.previous;

@@ -1,7 +1,7 @@
 //! Counts, pages and ranks of a collection, which its owners can compute without reading all members.
 
 use super::database::Database;
-use crate::message::{Failure, Found, FoundMembers, Part, PlainRead, PlainReply, PlainRequest, Quorum};
+use crate::message::{Found, FoundMembers, Part, PlainRead, PlainReply, PlainRequest, Quorum, RequestError};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::response::Response;
 use crate::ops::{Backend, Lookup, unexpected_reply};
@@ -48,7 +48,7 @@ impl<B: RedisBackend> Database<B> {
     }
 
     /// Like [`Database::peek`].
-    pub(crate) async fn peek_members(&self, key: &Bytes, query: MemberQuery) -> Result<Queried, Failure> {
+    pub(crate) async fn peek_members(&self, key: &Bytes, query: MemberQuery) -> Result<Queried, RequestError> {
         if self.is_staged() || self.is_linearizable(key) {
             return Ok(Queried::Whole(self.peek(key, Part::Whole).await?));
         }

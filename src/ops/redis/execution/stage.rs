@@ -7,7 +7,7 @@ use crate::limits::{RESP_STAGED_MESSAGE_BYTES_MAX, RESP_STAGED_READ_BYTES_MAX, T
 use crate::message::channel::Published;
 use crate::message::operation::{Edit, Operation, OperationError, Outcome};
 use crate::message::{
-    Change, Detail, Expiry, Failure, FailureKind, Found, KeyStep, PlainReply, StepWrite, TransactionReply, TransactionRequest,
+    Change, Detail, Expiry, FailureKind, Found, KeyStep, PlainReply, RequestError, StepWrite, TransactionRequest, TransactionResult,
 };
 use crate::ops::redis::response::Response;
 use crate::ops::{Lookup, Part, unexpected_reply};
@@ -77,7 +77,11 @@ impl Origin {
 
 impl Stage {
     /// Fails if a document exceeds the limits.
-    pub(super) fn new(values: Arc<[(Bytes, Option<Found>)]>, wall_ms: u64, script_time_ms: Option<u64>) -> Result<Stage, Failure> {
+    pub(super) fn new(
+        values: Arc<[(Bytes, Option<Found>)]>,
+        wall_ms: u64,
+        script_time_ms: Option<u64>,
+    ) -> Result<Stage, RequestError> {
         let copy = RefCell::new(copy_of(&values, wall_ms)?);
         let wall_ms = copy.borrow().wall_ms();
 
@@ -202,14 +206,14 @@ impl Stage {
     }
 
     /// Gives up on the block, and returns a failure for the current command.
-    pub(crate) fn refuse(&self, reason: String) -> Failure {
-        Failure::new(FailureKind::Unavailable, self.refusal.get_or_init(|| reason).clone())
+    pub(crate) fn refuse(&self, reason: String) -> RequestError {
+        RequestError::new(FailureKind::Unavailable, self.refusal.get_or_init(|| reason).clone())
     }
 
     /// Reads the copy.
-    pub(super) fn read(&self, key: &Bytes, part: &Part) -> Result<Option<Found>, Failure> {
+    pub(super) fn read(&self, key: &Bytes, part: &Part) -> Result<Option<Found>, RequestError> {
         let path = match part {
-            Part::Path(path) => Path::parse(path).map_err(|error| Failure::new(FailureKind::BadRequest, error.to_string()))?,
+            Part::Path(path) => Path::parse(path).map_err(|error| RequestError::new(FailureKind::BadRequest, error.to_string()))?,
             Part::Whole | Part::Sample(_) | Part::Members(_) | Part::Snapshot { .. } => Path::ROOT,
         };
 
@@ -224,7 +228,7 @@ impl Stage {
     }
 
     /// Records a message to send after the commit.
-    pub(crate) fn publish(&self, message: Published) -> Result<(), Failure> {
+    pub(crate) fn publish(&self, message: Published) -> Result<(), RequestError> {
         self.message_bytes.update(|bytes| bytes + message.bytes());
         if self.message_bytes.get() > RESP_STAGED_MESSAGE_BYTES_MAX {
             return Err(self.refuse(format!("it publishes more than {RESP_STAGED_MESSAGE_BYTES_MAX} bytes")));
@@ -255,7 +259,7 @@ impl Stage {
         Ok((outcome, previous))
     }
 
-    fn previous_value(&self, key: &Bytes, operation: &Operation) -> Result<Option<Found>, Failure> {
+    fn previous_value(&self, key: &Bytes, operation: &Operation) -> Result<Option<Found>, RequestError> {
         if operation.returns_previous() { self.read(key, &Part::Whole) } else { Ok(None) }
     }
 
@@ -271,7 +275,7 @@ impl Stage {
     }
 
     /// Evaluates a transaction. Only its writes are recorded: the commit has conditions of its own.
-    pub(super) fn transact(&self, mut transaction: TransactionRequest) -> TransactionReply {
+    pub(super) fn transact(&self, mut transaction: TransactionRequest) -> TransactionResult {
         let mut writes = self.writes.borrow_mut();
         for step in &mut transaction.steps {
             let Some(StepWrite::Edit(edit)) = &mut step.write else { continue };
@@ -308,7 +312,7 @@ impl Stage {
     }
 }
 
-fn copy_of(values: &[(Bytes, Option<Found>)], wall_ms: u64) -> Result<DryRun, Failure> {
+fn copy_of(values: &[(Bytes, Option<Found>)], wall_ms: u64) -> Result<DryRun, RequestError> {
     DryRun::new(values.iter().map(|(key, found)| (key, found.as_ref())), wall_ms)
 }
 

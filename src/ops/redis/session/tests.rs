@@ -1,7 +1,7 @@
 //! Commands that wait together, on a scripted backend.
 
 use super::command::{Command, Handler};
-use crate::message::{Attempt, Failure, FailureKind, Found, Members, Missing, PatchBody, PlainReply, Receipt, Request, Value};
+use crate::message::{Attempt, FailureKind, Found, Members, Missing, PatchBody, PlainReply, Receipt, Request, RequestError, Value};
 use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::{CommandFuture, Policy, Response};
@@ -76,7 +76,7 @@ fn each_member_counts_for_the_first_command_that_names_it() {
 
 #[test]
 fn refused_write_is_repeated_one_by_one_but_an_unknown_one_is_not() {
-    let refusal = |kind| PlainReply::Failed(Failure::new(kind, "no"));
+    let refusal = |kind| PlainReply::Failed(RequestError::new(kind, "no"));
     let (lines, too_large) = (["HSET k a 1", "HSET k b 2"], || refusal(FailureKind::TooLarge));
     let split = backend([missing(), too_large(), missing(), written(), missing(), too_large()], []);
     assert_eq!(replies(group(&split, &lines)), [Response::Integer(1), ErrorCode::TooLarge.reply("no")]);
@@ -86,7 +86,7 @@ fn refused_write_is_repeated_one_by_one_but_an_unknown_one_is_not() {
 
 #[test]
 fn delete_after_an_unavailable_read_needs_a_replica_with_a_live_value() {
-    let unavailable = || PlainReply::Failed(Failure::new(FailureKind::Unavailable, "no"));
+    let unavailable = || PlainReply::Failed(RequestError::new(FailureKind::Unavailable, "no"));
     for (second_read, writes) in [(holding(Value::Bytes("v".into())), true), (missing(), false), (unavailable(), false)] {
         let backend = backend([unavailable(), second_read, written()], []);
         let reply = replies(group(&backend, &["DEL k"])).remove(0);

@@ -1,5 +1,5 @@
 use super::*;
-use crate::message::{Listed, PlainReply, PlainRequest, TransactionReply, TransactionRequest};
+use crate::message::{Listed, PlainReply, PlainRequest, TransactionRequest, TransactionResult};
 use crate::system::SystemRuntime;
 use crate::vclock::testing::check;
 use proptest::collection::{btree_set, vec};
@@ -22,7 +22,7 @@ impl Backend for Keys {
         PlainReply::Listed(Listed { more: matching.next().is_some(), resume_after: keys.last().cloned().unwrap_or_default(), keys })
     }
 
-    async fn transact(&self, _: TransactionRequest) -> TransactionReply {
+    async fn transact(&self, _: TransactionRequest) -> TransactionResult {
         unreachable!()
     }
 

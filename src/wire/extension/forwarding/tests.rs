@@ -104,7 +104,7 @@ fn replies() -> Vec<PlainReply> {
         members(MemberReport::Page(Cardinality { members: 3, has_only_strings: true, page_end: 4 })),
         members(MemberReport::Ranks(Ranked { rank: 1, count: 2, members: Vec::new() })),
         PlainReply::Diverged { answered: 2 },
-        PlainReply::Failed(Failure::new(FailureKind::Unknown, "m")),
+        PlainReply::Failed(Failure::new(FailureKind::Unknown, "m").into()),
     ]
 }
 

@@ -6,7 +6,9 @@ use crate::message::channel::{ChannelCall, ChannelReply, ChannelReport};
 use crate::message::lock::{LockId, LockNeed, LockRequest};
 use crate::message::update::{UpdateCall, UpdateReply};
 use crate::message::values::BriefReply;
-use crate::message::{Failure, FailureKind, Manifest, ObjectId, PlainReply, PlainRequest, TransactionReply, TransactionRequest};
+use crate::message::{
+    FailureKind, Manifest, ObjectId, PlainReply, PlainRequest, RequestError, TransactionRequest, TransactionResult,
+};
 use crate::object::Publication;
 use crate::ops::redis::backend::{Authorizer, RedisBackend, Uploaded};
 use crate::ops::redis::response::{CommandFuture, CommandResult};
@@ -65,8 +67,8 @@ impl Detached {
     }
 }
 
-fn no_peer() -> Failure {
-    Failure::new(FailureKind::BadRequest, "the command needs more than its keys, so it cannot run with a script")
+fn no_peer() -> RequestError {
+    RequestError::new(FailureKind::BadRequest, "the command needs more than its keys, so it cannot run with a script")
 }
 
 impl Backend for Detached {
@@ -76,7 +78,7 @@ impl Backend for Detached {
         PlainReply::Failed(no_peer())
     }
 
-    async fn transact(&self, _: TransactionRequest) -> TransactionReply {
+    async fn transact(&self, _: TransactionRequest) -> TransactionResult {
         Err(no_peer())
     }
 
@@ -106,7 +108,7 @@ impl Runtime for Detached {
 
 /// Nobody else has the copy, so every lock is free.
 impl RedisBackend for Detached {
-    fn authorize(&self, action: Action<'_>) -> Result<(), Failure> {
+    fn authorize(&self, action: Action<'_>) -> Result<(), RequestError> {
         (self.authorizer)(action)
     }
 
@@ -148,7 +150,7 @@ impl RedisBackend for Detached {
 
     async fn lock(&self, _: LockRequest) {}
 
-    async fn transact_locked(&self, transaction: TransactionRequest, _: LockNeed) -> TransactionReply {
+    async fn transact_locked(&self, transaction: TransactionRequest, _: LockNeed) -> TransactionResult {
         self.transact(transaction).await
     }
 
@@ -158,15 +160,15 @@ impl RedisBackend for Detached {
 
     fn unlock(&self, _: LockId, _: u32) {}
 
-    async fn upload(&self, _: Publication, _: Option<Manifest>, _: Bytes) -> Result<Uploaded, Failure> {
+    async fn upload(&self, _: Publication, _: Option<Manifest>, _: Bytes) -> Result<Uploaded, RequestError> {
         Err(no_peer())
     }
 
-    async fn abort_upload(&self, _: Bytes, _: UploadId) -> Result<(), Failure> {
+    async fn abort_upload(&self, _: Bytes, _: UploadId) -> Result<(), RequestError> {
         Err(no_peer())
     }
 
-    async fn download(&self, object: Manifest, mut visit: impl FnMut(&[u8]) -> bool) -> Result<(), Failure> {
+    async fn download(&self, object: Manifest, mut visit: impl FnMut(&[u8]) -> bool) -> Result<(), RequestError> {
         let Some(data) = self.fetched.objects.get(&object.id) else {
             self.missing_object.get_or_init(|| object);
             return Err(no_peer());
