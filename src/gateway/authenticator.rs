@@ -1,7 +1,7 @@
 //! Turns the token that a frontend's client presents into a [`LocalClient`] with that token's rights.
 
 use super::Token;
-use crate::server::LocalClient;
+use crate::server::{AuthenticationError, LocalClient};
 use tokio::net::TcpListener;
 
 #[derive(Debug)]
@@ -34,8 +34,7 @@ impl Authenticator {
         (!self.requires_token()).then(|| self.client.clone())
     }
 
-    /// The error is a message for the client.
-    pub(super) fn authenticate(&self, presented: &[u8]) -> Result<LocalClient, &'static str> {
+    pub(super) fn authenticate(&self, presented: &[u8]) -> Result<LocalClient, AuthenticationError> {
         self.client.access().authenticate(presented, self.token.as_ref()).map(|principal| self.client.acting_as(principal))
     }
 

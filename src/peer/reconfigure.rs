@@ -1,6 +1,6 @@
 //! Ring requests and control messages, and the dispatch of a new configuration to the other subsystems.
 
-use super::ring::Obstacle;
+use super::ring::{Obstacle, Unwritable};
 use super::{Effect, Now, Origin, Peer, State};
 use crate::broken::mutant;
 use crate::membership::{AdminReply, AdminRequest, Control, Phase, Progress, RingConfig, RingState, Snapshot, Topology};
@@ -33,11 +33,11 @@ impl Peer {
                 self.ring.reply(from, AdminReply::Snapshot(self.ring_snapshot()));
             }
             AdminRequest::Propose(proposal) => {
-                match ready.and(self.replica.store().membership().first().ok_or("belongs to no cluster yet")) {
+                match ready.and(self.replica.store().membership().first().ok_or(Unwritable::NotFormed)) {
                     Ok(formed) => self.ring.on_proposal(now, &self.env.cluster, formed, from, &proposal),
                     Err(reason) => {
-                        let message = format!("{} {reason}: use another peer", self.env.cluster.config().name);
-                        self.ring.reply(from, AdminReply::Refused(message));
+                        let obstacle = Obstacle::Unwritable { name: self.env.cluster.config().name.clone(), reason };
+                        self.ring.reply(from, AdminReply::Refused(obstacle.to_string()));
                     }
                 }
             }
@@ -46,7 +46,7 @@ impl Peer {
 
     /// Proposes to raise the cluster's protocol, unless a proposal is in progress.
     pub(super) fn start_upgrade(&mut self, now: Now, protocol: u16) -> Result<(), Obstacle> {
-        let formed = self.check_ring_writable().and(self.replica.store().membership().first().ok_or("belongs to no cluster yet"));
+        let formed = self.check_ring_writable().and(self.replica.store().membership().first().ok_or(Unwritable::NotFormed));
         let formed = formed.map_err(|reason| Obstacle::Unwritable { name: self.env.cluster.config().name.clone(), reason })?;
         self.ring.start_upgrade(now, &self.env.cluster, formed, protocol)
     }
@@ -81,15 +81,15 @@ impl Peer {
     }
 
     /// Fails if the ring state must not change now.
-    fn check_ring_writable(&self) -> Result<(), &'static str> {
+    fn check_ring_writable(&self) -> Result<(), Unwritable> {
         if self.state == State::Stopping {
-            Err("is stopping")
+            Err(Unwritable::Stopping)
         } else if self.state == State::DiscardingBatch {
-            Err("was paused")
+            Err(Unwritable::Paused)
         } else if self.is_removed() {
-            Err("is no longer a member")
+            Err(Unwritable::Removed)
         } else if !self.replica.store().accepts_deletes() {
-            Err("has a full disk")
+            Err(Unwritable::DiskFull)
         } else {
             Ok(())
         }

@@ -48,7 +48,7 @@ mod survey;
 mod workers;
 
 pub use crate::transport::{FrontendTls, ServerTls, TlsFiles, linger};
-pub(crate) use access::{Principal, S3Credentials};
+pub(crate) use access::{AuthenticationError, Principal, S3Credentials};
 pub use address::{check_dial_address, check_http_address};
 pub(crate) use backlog::Backlog;
 #[allow(deprecated)]

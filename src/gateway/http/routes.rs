@@ -7,7 +7,7 @@ use super::representation::accept_patch;
 use super::state::AppState;
 use super::{batch, console, diagnostics, doc, health, keys, kv, metrics, openapi};
 use crate::gateway::authenticator::Authenticator;
-use crate::server::LocalClient;
+use crate::server::{AuthenticationError, LocalClient};
 use axum::Router;
 use axum::extract::Request;
 use axum::http::header::{AUTHORIZATION, CACHE_CONTROL, CONTENT_LENGTH, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS};
@@ -120,10 +120,10 @@ impl App {
 
         let client = match bearer(request.headers()) {
             Some(presented) => self.authenticator.authenticate(presented),
-            None => self.authenticator.anonymous().ok_or("no token was sent"),
+            None => self.authenticator.anonymous().ok_or(AuthenticationError::NoToken),
         };
         let challenge = HeaderValue::from_static("Bearer realm=\"henge\"");
-        client.map_err(|detail| Problem::new(Kind::Unauthorized, detail).with(WWW_AUTHENTICATE, challenge))
+        client.map_err(|error| Problem::new(Kind::Unauthorized, error.to_string()).with(WWW_AUTHENTICATE, challenge))
     }
 }
 

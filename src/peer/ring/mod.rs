@@ -4,7 +4,7 @@ mod proposal;
 #[cfg(test)]
 mod tests;
 
-pub(super) use proposal::Obstacle;
+pub(super) use proposal::{Obstacle, Unwritable};
 
 use super::{Effect, Now, Origin, PeerMessage, Response};
 use crate::membership::{AdminReply, Agent, RingState};

@@ -28,7 +28,7 @@ pub(super) struct PendingCommand {
 #[derive(Debug, thiserror::Error)]
 pub(in crate::peer) enum Obstacle {
     #[error("{name} {reason}: use another peer")]
-    Unwritable { name: String, reason: &'static str },
+    Unwritable { name: String, reason: Unwritable },
     #[error(transparent)]
     Plan(#[from] PlanError),
     #[error("cancelling would remove {name}: send the command to an established member")]
@@ -46,6 +46,21 @@ pub(in crate::peer) enum Obstacle {
          recover --force`"
     )]
     NoMajority,
+}
+
+/// Why a peer must not change its ring state.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+pub(in crate::peer) enum Unwritable {
+    #[error("is stopping")]
+    Stopping,
+    #[error("was paused")]
+    Paused,
+    #[error("is no longer a member")]
+    Removed,
+    #[error("has a full disk")]
+    DiskFull,
+    #[error("belongs to no cluster yet")]
+    NotFormed,
 }
 
 impl RingControl {

@@ -23,7 +23,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The option that sets the address of the native listener.
 pub(super) const NATIVE_FLAG: &str = "listen";
-const UNKNOWN_TOKEN: &str = "the token is unknown or has been revoked; see `henge token list`";
+
+/// Why a client is not authenticated.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum AuthenticationError {
+    #[error("no token was sent")]
+    NoToken,
+    #[error("the token is unknown or has been revoked; see `henge token list`")]
+    UnknownToken,
+}
 
 /// A peer's security settings and the principals of its tokens.
 #[derive(Debug)]
@@ -115,15 +123,15 @@ impl Access {
         &self.peer
     }
 
-    /// Authenticates the token of a frontend's client. `own` is that frontend's token. The error is a message for the client.
-    pub(crate) fn authenticate(&self, presented: &[u8], own: Option<&Token>) -> Result<Principal, &'static str> {
+    /// Authenticates the token of a frontend's client. `own` is that frontend's token.
+    pub(crate) fn authenticate(&self, presented: &[u8], own: Option<&Token>) -> Result<Principal, AuthenticationError> {
         match self.look_up(presented, own) {
             Some(principal) => Ok(principal),
             // Some clients always send a password. A revoked token must not pass as one, and so gain all rights.
             None if !self.requires_token(own) && !Token::is_generated(presented) => Ok(self.peer.clone()),
             None => {
                 self.count_failed_authentication();
-                Err(UNKNOWN_TOKEN)
+                Err(AuthenticationError::UnknownToken)
             }
         }
     }
@@ -154,7 +162,7 @@ impl Access {
             return self
                 .look_up(token.expose(), self.client_token.as_ref())
                 .or_else(guest)
-                .ok_or_else(|| Refused::credentials(UNKNOWN_TOKEN));
+                .ok_or_else(|| Refused::credentials(AuthenticationError::UnknownToken.to_string()));
         }
 
         match (has_certificate || !self.requires_tls(), has_secret, self.secrets.is_empty()) {

@@ -14,6 +14,23 @@ use std::collections::btree_map::Entry;
 /// A store can have more segments than a process may open files.
 const FILES_OPEN_MAX: usize = 16;
 
+/// Why a location does not hold the record of its key.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum BadRecord {
+    #[error("there is no such segment")]
+    NoSegment,
+    #[error("it is past the end of the file")]
+    PastEnd,
+    #[error("invalid length")]
+    Length,
+    #[error("checksum mismatch")]
+    Checksum,
+    #[error("it cannot be decoded")]
+    Undecodable,
+    #[error("it belongs to a different key")]
+    OtherKey,
+}
+
 /// Reads records by location.
 pub(super) struct Records<F> {
     /// Sorted by id.
@@ -35,9 +52,9 @@ impl<F> Records<F> {
         partition: PartitionId,
         key: &[u8],
         is_hint: bool,
-    ) -> Result<Result<(usize, Bytes), &'static str>, DiskError> {
+    ) -> Result<Result<(usize, Bytes), BadRecord>, DiskError> {
         let Ok(at) = self.segments.binary_search_by_key(&location.segment, |segment| segment.id) else {
-            return Ok(Err("there is no such segment"));
+            return Ok(Err(BadRecord::NoSegment));
         };
 
         if self.files.len() == FILES_OPEN_MAX && !self.files.contains_key(&location.segment) {
@@ -53,14 +70,14 @@ impl<F> Records<F> {
         let bytes = Bytes::from(bytes).slice(..count);
 
         if count < frame::FRAME_BYTES {
-            return Ok(Err("it is past the end of the file"));
+            return Ok(Err(BadRecord::PastEnd));
         }
-        let Ok(size) = frame::size(&bytes, count as u64) else { return Ok(Err("invalid length")) };
+        let Ok(size) = frame::size(&bytes, count as u64) else { return Ok(Err(BadRecord::Length)) };
         if frame::verify(&bytes[..size], self.segments[at].salt, location.byte()).is_err() {
-            return Ok(Err("checksum mismatch"));
+            return Ok(Err(BadRecord::Checksum));
         }
 
-        let Ok((_, record)) = Record::read(&bytes[..size]) else { return Ok(Err("it cannot be decoded")) };
+        let Ok((_, record)) = Record::read(&bytes[..size]) else { return Ok(Err(BadRecord::Undecodable)) };
         let packed = if is_hint {
             let mut found = None;
             hint_of(&record, partition.0, key, &mut found);
@@ -70,6 +87,6 @@ impl<F> Records<F> {
             entry_of(&record, partition.0, key, &mut packed);
             Some(packed).filter(|packed| !packed.is_empty())
         };
-        Ok(packed.map(|packed| (size, bytes.slice_ref(packed))).ok_or("it belongs to a different key"))
+        Ok(packed.map(|packed| (size, bytes.slice_ref(packed))).ok_or(BadRecord::OtherKey))
     }
 }
