@@ -7,6 +7,7 @@ mod limits;
 mod scores;
 #[cfg(test)]
 mod tests;
+mod winners;
 
 pub(crate) use amount::FoldScope;
 pub(crate) use life::Lifetime;

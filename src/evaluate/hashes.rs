@@ -54,6 +54,7 @@ pub(super) fn add_at(field: &Current<'_>, path: &Path, amount: i64) -> Result<Ev
     Ok(Evaluation::update(Change::Set { path: path.to_text(), json: json.into() }, Outcome::Number(sum.into())))
 }
 
+/// The field stays a string or a number.
 pub(super) fn add_float(key: &KeyView<'_>, Field { name, value }: &Field) -> Result<Evaluation, OperationError> {
     let amount = floats::parse(value).ok_or(OperationError::NotAFloat)?;
     if amount.is_infinite() {
@@ -62,7 +63,8 @@ pub(super) fn add_float(key: &KeyView<'_>, Field { name, value }: &Field) -> Res
 
     let json = field_at(key, &path_of(name)?)?.bytes_or(ZERO);
     let sum = floats::add(floats::parse(unquoted(&json)).ok_or(OperationError::FieldNotAFloat)?, amount)?;
-    members::set([(name, to_json(&sum))], Outcome::Text(sum))
+    let json = if json.starts_with(b"\"") { to_json(&sum) } else { sum.clone() };
+    members::set([(name, json)], Outcome::Text(sum))
 }
 
 /// Fails unless the key is a hash.

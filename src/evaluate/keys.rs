@@ -53,6 +53,7 @@ pub(super) fn write_if(key: &KeyView<'_>, conditional: &Conditional) -> Result<E
     let Evaluation { edit, .. } = match action {
         Action::Put(value, expiry) => put(key, value, *expiry),
         Action::Delete => delete(key),
+        Action::Expire(Expiry::Never) => persist(key)?,
         Action::Expire(expiry) => expire(key, *expiry),
     };
     Ok(Evaluation { edit, outcome: returns.outcome(true) })

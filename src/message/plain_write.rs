@@ -20,6 +20,8 @@ pub struct PlainWrite {
     pub(crate) deadline_ms: u32,
     pub(crate) retry: Option<Retry>,
     pub(crate) wants_context: bool,
+    /// True if an edit without a context also supersedes the siblings that last-writer-wins hides behind the edited value.
+    pub(crate) drops_losers: bool,
 }
 
 /// The hashes of a write's contents.

@@ -174,7 +174,18 @@ impl Write {
 
         // A client that can retry adds its own token.
         let retry = None;
-        PlainRequest::Write(PlainWrite { key, change, expiry, context, w, strict, deadline_ms, retry, wants_context })
+        PlainRequest::Write(PlainWrite {
+            key,
+            change,
+            expiry,
+            context,
+            w,
+            strict,
+            deadline_ms,
+            retry,
+            wants_context,
+            drops_losers: false,
+        })
     }
 
     fn into_transaction(self) -> Result<TransactionRequest, RequestError> {

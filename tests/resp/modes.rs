@@ -2,7 +2,7 @@
 
 use crate::harness::{Cluster, Frontend, bytes, json, put};
 use crate::resp_client::Redis;
-use henge::message::Put;
+use henge::message::{PatchBody, Put, Update};
 use serde_json::json;
 
 /// Each creates one kind of value. In all commands, `#` stands for the key.
@@ -124,14 +124,26 @@ async fn every_command_has_one_reply_and_one_effect_in_all_modes() {
 }
 
 #[tokio::test]
-async fn a_write_does_not_see_the_sibling_that_get_hides() {
-    let cluster = Cluster::new("resp-modes-siblings", 1).serving(&[Frontend::Resp]).form().await;
+async fn a_command_neither_sees_nor_revives_the_sibling_that_get_hides() {
+    // With four peers, some writes are forwarded.
+    let cluster = Cluster::new("resp-modes-siblings", 4).serving(&[Frontend::Resp]).form().await;
     let client = cluster.client().await;
     let mut redis = Redis::connect(cluster.peers[0].resp()).await;
 
     let objects = [json!({"b": {"c": 1}}), json!({"b": "3"})];
     let array_and_hash = [json!([1, 2]), json!({"a": "1"})];
+    let string_and_hash = [json!("old"), json!({"a": "1"})];
+    let nested = [json!({"b": 7}), json!({"b": {"c": 1}})];
+    let numbers = [json!({"n": 1}), json!({"n": 2})];
     let cases = [
+        (&string_and_hash, "HDEL # a", ":1", "nil"),
+        (&array_and_hash, "HDEL # a", ":1", "nil"),
+        (&array_and_hash, "HINCRBY # a 1", ":2", r#"{"a":"2"}"#),
+        (&array_and_hash, "JSON.SET # $.a 3", "+OK", r#"{"a":3}"#),
+        (&array_and_hash, "JSON.GET # $[0]", "[]", r#"{"a":"1"}"#),
+        (&nested, "JSON.DEL # $.b.c", ":1", r#"{"b":{}}"#),
+        (&numbers, "HINCRBYFLOAT # n 0.5", "2.5", r#"{"n":2.5}"#),
+        (&objects, "JSON.GET # $.b.c", "[]", r#"{"b":"3"}"#),
         (&objects, "JSON.DEL # $.b.c", ":0", r#"{"b":"3"}"#),
         (&objects, "JSON.SET # $.b.c 3 XX", "nil", r#"{"b":"3"}"#),
         (&array_and_hash, "HSETNX # 0 5", ":1", r#"{"0":"5","a":"1"}"#),
@@ -166,4 +178,29 @@ async fn assert_all_commands_are_listed(redis: &mut Redis) {
         }
     }
     assert_eq!(untested, ["dbsize", "flushall", "flushdb", "keys", "scan"], "only commands without a key are left out");
+}
+
+#[tokio::test]
+async fn a_field_that_a_block_adds_after_a_removal_gets_the_expiry_that_the_block_saw() {
+    let cluster = Cluster::new("resp-modes-pinned", 1).serving(&[Frontend::Resp]).form().await;
+    let client = cluster.client().await;
+    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
+
+    for command in ["HSET", "HINCRBY", "HINCRBYFLOAT"] {
+        let pipeline = |lines: &str| Vec::from_iter(lines.replace('#', command).split("; ").map(String::from));
+        assert_eq!(redis.pipeline(&pipeline("HSET # a 1; EXPIRE # 1000")).await, [":1", ":1"]);
+        let patch = PatchBody::Merge(r#"{"permanent":"2"}"#.into());
+        client.update(Update { patch, ..Update::increment(command.into(), "", 0) }).await.unwrap();
+
+        let replies = redis.pipeline(&pipeline("MULTI; HDEL # permanent; # # c 1; EXEC; HGET # c; TTL #")).await;
+        assert_eq!(replies[4..], ["1", ":-1"], "{command}");
+    }
+}
+
+#[tokio::test]
+async fn getex_persist_of_a_permanent_string_writes_nothing() {
+    let cluster = Cluster::new("resp-modes-persist", 1).serving(&[Frontend::Resp]).form().await;
+    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
+    let commands = ["SET k v", "WATCH k", "GETEX k PERSIST", "MULTI", "SET k w", "EXEC"].map(String::from);
+    assert_eq!(redis.pipeline(&commands).await, ["+OK", "+OK", "v", "+OK", "+QUEUED", "[+OK]"]);
 }

@@ -30,6 +30,8 @@ struct Write {
     kept: Option<KeyRead>,
     /// The versions that it supersedes, unless that is all.
     signed: Option<SignedContext>,
+    /// True for a Redis command.
+    drops_losers: bool,
 }
 
 impl Write {
@@ -48,7 +50,7 @@ impl Write {
             change => Intent::of(change, WriteExpiry::Unset)?,
         };
         let kept = (expiry == Expiry::Keep).then_some(KeyRead { expires_at: current, is_majority: true });
-        Ok(Write { intent, expires_at, kept, signed: None })
+        Ok(Write { intent, expires_at, kept, signed: None, drops_losers: false })
     }
 }
 
@@ -126,7 +128,9 @@ impl Evaluator<'_> {
         // An operation that writes nothing counts as a false condition.
         let Some(edit) = edit else { return Ok((result, Some(0))) };
         let kept = if edit.expiry == Expiry::Keep { key.expires_at() } else { None };
-        let written = self.write(&step.key, entry, Write { signed, ..Write::of(edit, kept, wall_ms)? }, changes)?;
+        // Native and HTTP clients, which get the full detail, can still read the losers.
+        let drops_losers = lww && self.detail != Detail::Full && signed.is_none();
+        let written = self.write(&step.key, entry, Write { signed, drops_losers, ..Write::of(edit, kept, wall_ms)? }, changes)?;
 
         if self.detail == Detail::Full {
             result.receipt = Some(self.receipt(&step.key, written, changes)?);
@@ -196,13 +200,17 @@ impl Evaluator<'_> {
 
     /// Applies a write to the entry, and records its delta.
     fn write(&mut self, key: &Bytes, entry: &mut Entry, write: Write, changes: &mut Changes) -> Result<Written, RequestError> {
-        let Write { intent, expires_at, kept, signed } = write;
+        let Write { intent, expires_at, kept, signed, drops_losers } = write;
         let Environment { wall_ms, first_dot, .. } = self.env;
         let time = self.env.clock.issue(wall_ms);
         let view = View { entry, clock: &DotSet::new(), folds: None, wall_ms, time };
 
         let lifetime = Lifetime { expires_at, kept, folding: self.fold_scope(key, entry), is_cut_off: false, collection: None };
-        let mut draft = intent.prepare_in_life(view, signed.as_ref(), lifetime)?;
+        let mut draft = if drops_losers {
+            intent.prepare_on_winners(view, lifetime)?
+        } else {
+            intent.prepare_in_life(view, signed.as_ref(), lifetime)?
+        };
         let &MergedKey { omitted, is_at_all_owners, .. } = self.keys.get(key).expect("the key was stabilized");
         if matches!(intent, Intent::Increment { .. }) && omitted.leaves == 0 {
             // A replica that has missed the previous fold would count its amounts twice.

@@ -122,6 +122,7 @@ impl UpdateMachine {
                 deadline_ms: 0,
                 retry: None,
                 wants_context: false,
+                drops_losers: self.hidden > 0,
             }),
         }
     }

@@ -19,19 +19,63 @@ impl From<Request> for PlainRequest {
             }
             Request::Put(Put { key, body, context, w, deadline_ms, retry, strict, ttl_ms, wants_context }) => {
                 let expiry = WriteExpiry::decode(ttl_ms);
-                Write(PlainWrite { key, change: Change::Put(body), expiry, context, w, strict, deadline_ms, retry, wants_context })
+                Write(PlainWrite {
+                    key,
+                    change: Change::Put(body),
+                    expiry,
+                    context,
+                    w,
+                    strict,
+                    deadline_ms,
+                    retry,
+                    wants_context,
+                    drops_losers: false,
+                })
             }
             Request::Remove(Remove { key, path, context, w, deadline_ms, retry, strict }) => {
                 let change = Change::Delete { path };
-                Write(PlainWrite { key, change, expiry: WriteExpiry::Unset, context, w, strict, deadline_ms, retry, wants_context })
+                Write(PlainWrite {
+                    key,
+                    change,
+                    expiry: WriteExpiry::Unset,
+                    context,
+                    w,
+                    strict,
+                    deadline_ms,
+                    retry,
+                    wants_context,
+                    drops_losers: false,
+                })
             }
             Request::Expire(Expire { key, expiry_ms, context, w, deadline_ms, retry, strict }) => {
                 let expiry = ExpiresAt::from_stored(expiry_ms).unix_ms().map_or(WriteExpiry::Clear, WriteExpiry::At);
-                Write(PlainWrite { key, change: Change::Expire, expiry, context, w, strict, deadline_ms, retry, wants_context })
+                Write(PlainWrite {
+                    key,
+                    change: Change::Expire,
+                    expiry,
+                    context,
+                    w,
+                    strict,
+                    deadline_ms,
+                    retry,
+                    wants_context,
+                    drops_losers: false,
+                })
             }
             Request::Update(Update { key, patch, context, w, deadline_ms, retry, strict, ttl_ms }) => {
                 let expiry = WriteExpiry::decode(ttl_ms);
-                Write(PlainWrite { key, change: Change::of(patch), expiry, context, w, strict, deadline_ms, retry, wants_context })
+                Write(PlainWrite {
+                    key,
+                    change: Change::of(patch),
+                    expiry,
+                    context,
+                    w,
+                    strict,
+                    deadline_ms,
+                    retry,
+                    wants_context,
+                    drops_losers: false,
+                })
             }
             Request::List(list) => PlainRequest::Scan { list, delimiter: Bytes::new() },
             Request::Why(why) => PlainRequest::Why(why),
@@ -63,7 +107,7 @@ impl From<PlainRequest> for Request {
 
 #[inline]
 fn request_of(write: PlainWrite) -> Request {
-    let PlainWrite { key, change, expiry, context, w, strict, deadline_ms, retry, wants_context } = write;
+    let PlainWrite { key, change, expiry, context, w, strict, deadline_ms, retry, wants_context, .. } = write;
     let ttl_ms = expiry.encode();
 
     let patch = match change {

@@ -140,7 +140,7 @@ impl PendingWrite {
         let Some(mut selection) = collection.map(|_| Selection::summary()).or_else(|| self.intent.selection()) else {
             return Ok(None);
         };
-        if self.kept.is_some() && matches!(self.intent, Intent::Changes(_)) {
+        if (self.kept.is_some() || self.drops_losers) && matches!(self.intent, Intent::Changes(_)) {
             selection.add_sample();
         }
 
@@ -371,7 +371,11 @@ impl Requests {
             let folding = folding(cx, pending, view)?;
             let is_cut_off = !cx.health().has_majority(*partition);
             let lifetime = Lifetime { expires_at: pending.expires_at, kept: pending.kept, folding, is_cut_off, collection };
-            intent.prepare_in_life(view, signed, lifetime)
+            if pending.drops_losers {
+                intent.prepare_on_winners(view, lifetime)
+            } else {
+                intent.prepare_in_life(view, signed, lifetime)
+            }
         };
         let drafted = drafted.and_then(|draft| Ok(draft.with_omitted(view, signed, omitted)?));
         let mut draft = drafted.map_err(|error| match error {

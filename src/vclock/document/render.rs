@@ -389,7 +389,7 @@ fn bytes_value(version: &Version) -> Value {
 }
 
 /// Bytes as they appear in JSON: in hex if they are not UTF-8.
-pub(crate) fn bytes_text(bytes: &[u8]) -> String {
+fn bytes_text(bytes: &[u8]) -> String {
     match std::str::from_utf8(bytes) {
         Ok(text) => text.to_owned(),
         Err(_) => bytes.iter().map(|byte| format!("{byte:02x}")).collect(),

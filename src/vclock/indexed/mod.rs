@@ -129,7 +129,7 @@ impl IndexedEntry {
         let competes = |version: &Version| {
             !matches!(version.kind, Kind::Term | Kind::EmptyMap)
                 && !version.path.is_root()
-                && selection.objects.contains(&version.path)
+                && (selection.is_sample || selection.objects.contains(&version.path))
         };
         let mut selection = selection.clone();
         for value in versions.iter().filter(|version| version.kind == Kind::Array || competes(version)) {

@@ -122,7 +122,7 @@ pub(super) fn read(frame: &Frame, id: u64, body: &[u8], payload_bytes: &[u8]) ->
 
         let body = match body.number("tag")? {
             READ => Request(PlainRequest::Read(body.array("contents", 7, decode_read)?), lock),
-            WRITE => Request(PlainRequest::Write(body.array("contents", 9, |body| decode_write(body, contents))?), lock),
+            WRITE => Request(PlainRequest::Write(body.array("contents", 10, |body| decode_write(body, contents))?), lock),
             WRITTEN => Reply(PlainReply::Written(body.array("contents", 6, reply::read_written)?)),
             FOUND => Reply(PlainReply::Found(body.array("contents", 9, |body| reply::read_found(body, contents))?)),
             MISSING => Reply(PlainReply::Missing(body.array("contents", 2, reply::read_missing)?)),
@@ -170,7 +170,7 @@ fn decode_read(body: &mut BodyReader<'_>) -> Result<PlainRead, WireError> {
 }
 
 fn encode_write(write: &PlainWrite, out: &mut BodyWriter<'_>) {
-    out.array(9);
+    out.array(10);
     out.bytes(&write.key);
     match &write.change {
         Change::Put(Body::Bytes(_)) => out.nil(),
@@ -187,6 +187,7 @@ fn encode_write(write: &PlainWrite, out: &mut BodyWriter<'_>) {
     out.number(write.deadline_ms);
     out.retry(&write.retry);
     out.flag(write.wants_context);
+    out.flag(write.drops_losers);
 }
 
 fn decode_write(body: &mut BodyReader<'_>, contents: &Contents<'_>) -> Result<PlainWrite, WireError> {
@@ -203,6 +204,7 @@ fn decode_write(body: &mut BodyReader<'_>, contents: &Contents<'_>) -> Result<Pl
         deadline_ms: body.number("timeout")?,
         retry: body.retry("retry")?,
         wants_context: body.flag("wants_context")?,
+        drops_losers: body.flag("drops_losers")?,
     })
 }
 

@@ -9,7 +9,7 @@ use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::json_path::JsonPath;
 use crate::ops::redis::response::{CommandResult, Response, response_too_large, syntax_error, wrong_arity, wrong_type};
 use crate::vclock::sorted::{escape_scores, unescape_scores};
-use crate::vclock::{Path, bytes_text, leaves_from_json};
+use crate::vclock::{Path, array, leaves_from_json};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -17,16 +17,18 @@ fn parse_path(text: &[u8]) -> Result<JsonPath, Response> {
     JsonPath::parse(text).map_err(|error| Response::error(format!("invalid JSON path: {error}")))
 }
 
-/// The JSON text at a path of a document.
-async fn read(db: &Database<impl RedisBackend>, key: &Bytes, path: &Path) -> Result<Option<String>, Response> {
-    Ok(match db.read(key, Part::Path(path.to_text())).await?.and_then(|found| found.value) {
-        None => None,
-        Some(Value::Json(json) | Value::Counter(json)) => Some(String::from_utf8_lossy(&unescape_scores(json)).into_owned()),
-        Some(Value::Set(members)) => {
-            Some(members.iter().map(|member| bytes_text(&member)).collect::<serde_json::Value>().to_string())
-        }
-        Some(Value::Bytes(_) | Value::Typed(_)) => return Err(wrong_type()),
-    })
+/// The part of a document that has this path. A read of the path alone would also find it in a sibling that GET hides.
+async fn read_around(db: &Database<impl RedisBackend>, key: &Bytes, path: &Path) -> Result<Option<Bytes>, Response> {
+    match db.read(key, Part::Sample(vec![path.clone()])).await?.map(|found| found.value) {
+        None => Ok(None),
+        Some(Some(Value::Json(document))) => Ok(Some(document)),
+        Some(_) => Err(wrong_type()),
+    }
+}
+
+fn text_at(document: &Bytes, path: &Path) -> Option<String> {
+    let json = if path.is_root() { &document[..] } else { array::select(document, &path.segments_below(&Path::ROOT))? };
+    Some(String::from_utf8_lossy(&unescape_scores(document.slice_ref(json))).into_owned())
 }
 
 /// `JSON.GET key [NOESCAPE] [path …]`. Several paths give an object with a member for each.
@@ -47,20 +49,14 @@ pub(crate) async fn get(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Com
         paths.insert(".".into(), parse_path(b".")?);
     }
 
-    match db.sample(&args[1], &[]).await?.map(|found| found.value) {
-        None => return Ok(Response::Null),
-        Some(Some(Value::Json(_))) => {}
-        Some(_) => return Err(wrong_type()),
-    }
-
     let is_legacy = paths.values().all(|path| path.is_legacy);
     let mut members = Vec::new();
     let mut bytes = 0;
     for (text, JsonPath { path, .. }) in &paths {
-        let json = match read(db, &args[1], path).await? {
+        let Some(document) = read_around(db, &args[1], path).await? else { return Ok(Response::Null) };
+        let json = match text_at(&document, path) {
             json if !is_legacy => format!("[{}]", json.unwrap_or_default()),
             Some(json) => json,
-            None if path.is_root() => return Ok(Response::Null),
             None => return Err(Response::error(format!("Path '{text}' does not exist"))),
         };
         if paths.len() == 1 {

@@ -249,7 +249,7 @@ impl Stage {
 
         if let Some(Edit { change, expiry }) = edit {
             // The commit may guard only the key's type, and the copy does not show which numbers are counters.
-            let write = if operation.is_cumulative() {
+            let write = if operation.is_cumulative() && !self.adds_field_after_removal(key, operation) {
                 StepWrite::Operation(operation.clone())
             } else {
                 StepWrite::Edit(Edit { change, expiry: self.expiry_to_commit(expiry) })
@@ -257,6 +257,15 @@ impl Stage {
             self.transact(TransactionRequest::new([KeyStep::writing(key.clone()).then(write)]).with_detail(Detail::Values))?;
         }
         Ok((outcome, previous))
+    }
+
+    /// Such a field needs [a pinned expiry](Self::pin_expiry), which only an edit has. A block that removes members guards their
+    /// values, so the field is still missing at the commit.
+    fn adds_field_after_removal(&self, key: &Bytes, operation: &Operation) -> bool {
+        let is_missing = |path: &Path| matches!(self.copy.borrow().read(key, path, None), Some(PlainReply::Missing(_)));
+        matches!(operation, Operation::AddToField(..))
+            && changes_of(&self.writes.borrow(), key).any(removes_members)
+            && operation.paths().iter().all(is_missing)
     }
 
     fn previous_value(&self, key: &Bytes, operation: &Operation) -> Result<Option<Found>, RequestError> {

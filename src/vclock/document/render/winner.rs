@@ -1,7 +1,8 @@
 //! The value at a path as the whole value has it under last-writer-wins. A plain render of a path ignores the conflicts above it.
 
 use super::{ExpiryOf, Rendered, candidates, render_with, with_visible};
-use crate::vclock::{DotSet, Entry, Path};
+use crate::vclock::version::Version;
+use crate::vclock::{DotSet, Entry, Kind, Path, at_path};
 use std::borrow::Cow;
 
 /// `None` if there is no value at the path, or only a sibling that loses at one of its ancestors.
@@ -14,6 +15,39 @@ pub(crate) fn render_winner(entry: &Entry, at: &Path, now_ms: u64) -> Option<Ren
         }
     }
     render_with(&entry, at, now_ms, true, ExpiryOf::WholeValue)
+}
+
+/// The siblings that the objects, sets and arrays above a path hide. A removal at that path could make one of them the newest.
+pub(crate) fn hidden_above(entry: &Entry, at: &Path, now_ms: u64) -> DotSet {
+    let mut hidden = DotSet::new();
+    if !may_conflict_above(entry, at) {
+        return hidden;
+    }
+
+    let mut entry = entry.clone();
+    for ancestor in at.ancestors() {
+        let Some(losers) = losers_at(&entry, &ancestor, now_ms) else { break };
+        entry.supersede(&losers);
+
+        // If a plain value has won, the path belongs to a loser.
+        let is_plain = |version: &Version| !matches!(version.kind, Kind::Term | Kind::EmptyMap | Kind::Array);
+        let expiries = entry.expiries();
+        if at_path(entry.live(), &ancestor).iter().any(|version| is_plain(version) && !expiries.has_expired(version, now_ms)) {
+            break;
+        }
+        hidden.union_with(&losers);
+    }
+    hidden
+}
+
+/// False for an ordinary object or set.
+fn may_conflict_above(entry: &Entry, at: &Path) -> bool {
+    let values = || entry.live().iter().filter(|version| version.kind != Kind::Term);
+    let is_above = |path: &Path| path.as_bytes().len() < at.as_bytes().len() && path.contains(at);
+    let has_leaf_above = values().any(|version| version.kind != Kind::EmptyMap && is_above(&version.path));
+
+    let is_element = |version: &Version| version.kind == Kind::Element;
+    has_leaf_above || (values().any(is_element) && !values().all(|version| is_element(version) && version.path.depth() == 1))
 }
 
 /// The versions that lose a conflict at exactly this path. `None` if it has no value.
@@ -29,8 +63,8 @@ fn losers_at(entry: &Entry, at: &Path, now_ms: u64) -> Option<DotSet> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vclock::version::{Life, Version};
-    use crate::vclock::{Actor, Dot, ExpiresAt, Kind, Timestamp, Value, render};
+    use crate::vclock::version::Life;
+    use crate::vclock::{Actor, Dot, ExpiresAt, Timestamp, Value, render};
     use bytes::Bytes;
     use rand::rngs::ChaCha8Rng;
     use rand::{RngExt, SeedableRng};
@@ -74,6 +108,10 @@ mod tests {
                 let expected = whole.as_ref().and_then(|whole| whole.pointer(&format!("/{}", path.replace('.', "/"))));
                 let actual = json_of(render_winner(&entry, &Path::parse(path).unwrap(), 0));
                 assert_eq!(actual.as_ref(), expected, "{path} of {entry:?}");
+
+                let mut resolved = entry.clone();
+                resolved.supersede(&hidden_above(&entry, &Path::parse(path).unwrap(), 0));
+                assert_eq!(json_of(render(&resolved, &Path::ROOT, 0, true)), whole, "without the losers above {path}: {entry:?}");
             }
         }
     }
