@@ -66,11 +66,16 @@ impl<V> KeyMap<V> {
         (stored, value)
     }
 
-    /// Returns the stored key and its value.
-    pub fn remove(&mut self, key: &[u8]) -> Option<(Bytes, V)> {
-        let (removed, _) = self.table.find_entry(self.hasher.hash(key), |(stored, _)| stored == key).ok()?.remove();
-        self.shrink();
-        Some(removed)
+    /// Like [`KeyMap::retain`], for one key.
+    #[inline]
+    pub fn retain_key(&mut self, key: &[u8], keep: impl FnOnce(&mut V) -> bool) {
+        if !self.is_empty()
+            && let Ok(mut entry) = self.table.find_entry(self.hasher.hash(key), |(stored, _)| stored == key)
+            && !keep(&mut entry.get_mut().1)
+        {
+            entry.remove();
+            self.shrink();
+        }
     }
 
     pub fn retain(&mut self, mut keep: impl FnMut(&Bytes, &mut V) -> bool) {
@@ -108,7 +113,10 @@ mod tests {
                     map.retain(|_, value| *value % 16 == 0);
                     model.retain(|_, value| *value % 16 == 0);
                 }
-                1..60 => assert_eq!(map.remove(&key), model.remove_entry(&key)),
+                1..60 => {
+                    map.retain_key(&key, |value| *value % 2 == 0);
+                    model.retain(|other, value| *other != key || *value % 2 == 0);
+                }
                 60..80 => assert_eq!(map.get_mut(&key).map(|(_, value)| value), model.get_mut(&key)),
                 _ => assert_eq!(map.get_or_insert_with(&key, || step), (&key, model.entry(key.clone()).or_insert(step))),
             }
@@ -121,7 +129,7 @@ mod tests {
     fn removing_most_keys_releases_their_memory() {
         let mut map = KeyMap::default();
         (0..10_000_u32).for_each(|key| _ = map.get_or_insert_with(&key.to_be_bytes(), || key));
-        (5..10_000_u32).for_each(|key| _ = map.remove(&key.to_be_bytes()));
+        (5..10_000_u32).for_each(|key| map.retain_key(&key.to_be_bytes(), |_| false));
         assert!(map.table.num_buckets() <= CAPACITY_KEPT);
         assert_eq!(map.get(&4_u32.to_be_bytes()), Some(&4));
     }

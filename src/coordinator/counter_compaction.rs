@@ -8,6 +8,7 @@
 //! * An unacknowledged fold is itself absorbed. A replica that missed the first fold would keep the original amounts alongside the
 //!   second. So absorbing an unacknowledged fold also supersedes every dot that it superseded.
 
+use super::Draft;
 use crate::broken::mutant;
 use crate::key_map::KeyMap;
 use crate::limits::COUNTER_COMPACTIONS_MAX;
@@ -27,18 +28,43 @@ pub struct CounterCompaction {
 
 /// Minimum increments between sweeps.
 const SWEEP_INTERVAL_MIN: usize = 256;
+/// Most keys leave the table with their acknowledgement, so a sweep finds few to drop.
+const SWEEP_INTERVAL_PER_KEY: usize = 4;
 
 #[derive(Debug, Default)]
 struct KeyCompactions {
     /// Folds that the local replica may not have applied.
     unapplied: SmallVec<[Dot; 1]>,
     /// Unacknowledged folds, in order, each with the dots it supersedes. There is usually one.
-    unacked: Vec<(Dot, DotSet)>,
+    unacked: SmallVec<[(Dot, DotSet); 1]>,
 }
 
 impl KeyCompactions {
     fn find_unacked(&self, fold: Dot) -> Result<usize, usize> {
         self.unacked.binary_search_by_key(&fold, |(dot, _)| *dot)
+    }
+
+    fn superseded_by(&self, compacted: &[Dot]) -> DotSet {
+        mutant!(FoldsAlone, return DotSet::new());
+
+        let mut superseded = DotSet::new();
+        for index in compacted.iter().filter_map(|dot| self.find_unacked(*dot).ok()) {
+            superseded.union_with(&self.unacked[index].1);
+        }
+        superseded
+    }
+
+    #[inline]
+    fn begin(&mut self, fold: Dot, superseded_dots: DotSet) {
+        self.unapplied.push(fold);
+        match self.find_unacked(fold) {
+            Ok(index) => self.unacked[index].1 = superseded_dots,
+            Err(index) => self.unacked.insert(index, (fold, superseded_dots)),
+        }
+    }
+
+    fn is_pending(&self) -> bool {
+        !self.unapplied.is_empty() || !self.unacked.is_empty()
     }
 }
 
@@ -72,9 +98,9 @@ impl CounterCompaction {
         if self.sweep_in == 0 {
             self.keys.retain(|key, compactions| {
                 compactions.unapplied.retain(|dot| !is_applied(key, *dot));
-                !compactions.unapplied.is_empty() || !compactions.unacked.is_empty()
+                compactions.is_pending()
             });
-            self.sweep_in = self.keys.len().max(SWEEP_INTERVAL_MIN);
+            self.sweep_in = (SWEEP_INTERVAL_PER_KEY * self.keys.len()).max(SWEEP_INTERVAL_MIN);
         }
         self.sweep_in -= 1;
     }
@@ -86,44 +112,46 @@ impl CounterCompaction {
 
     /// The dots superseded by any unacknowledged folds among `compacted`.
     pub fn superseded_by(&self, key: &[u8], compacted: &[Dot]) -> DotSet {
-        mutant!(FoldsAlone, return DotSet::new());
-
-        let mut superseded = DotSet::new();
-        if let Some(compactions) = self.keys.get(key) {
-            for index in compacted.iter().filter_map(|dot| compactions.find_unacked(*dot).ok()) {
-                superseded.union_with(&compactions.unacked[index].1);
-            }
-        }
-        superseded
+        self.keys.get(key).map(|compactions| compactions.superseded_by(compacted)).unwrap_or_default()
     }
 
     /// Registers a fold that supersedes `superseded_dots`.
     pub fn begin(&mut self, key: &Bytes, fold: Dot, superseded_dots: DotSet) {
+        self.keys.get_or_insert_with(key, KeyCompactions::default).1.begin(fold, superseded_dots);
+        self.count += 1;
+    }
+
+    /// Registers the draft of a fold, and makes it supersede what the unacknowledged folds that it absorbs do.
+    pub(crate) fn begin_draft(&mut self, key: &[u8], fold: Dot, draft: &mut Draft) {
         let (_, compactions) = self.keys.get_or_insert_with(key, KeyCompactions::default);
-        compactions.unapplied.push(fold);
-        match compactions.find_unacked(fold) {
-            Ok(index) => compactions.unacked[index].1 = superseded_dots,
-            Err(index) => compactions.unacked.insert(index, (fold, superseded_dots)),
-        }
+        draft.extend_context(&compactions.superseded_by(draft.superseded()));
+        compactions.begin(fold, draft.context().clone());
         self.count += 1;
     }
 
     /// Records that a write was acknowledged. If it is a fold, neither it nor the folds it absorbed remain open.
     pub fn acknowledge(&mut self, key: &[u8], dots: &[Dot]) {
-        let Some((_, compactions)) = self.keys.get_mut(key) else { return };
+        self.end(key, dots, false);
+    }
 
-        let before = compactions.unacked.len();
-        for dot in dots {
-            if let Ok(index) = compactions.find_unacked(*dot) {
-                let (_, superseded_dots) = compactions.unacked.remove(index);
-                compactions.unacked.retain(|(other, _)| !superseded_dots.contains(*other));
+    /// Like [`Self::acknowledge`]. The key needs no sweep if the local replica is known to have applied the write.
+    #[inline]
+    pub(crate) fn end(&mut self, key: &[u8], dots: &[Dot], is_applied: bool) {
+        self.keys.retain_key(key, |compactions| {
+            let before = compactions.unacked.len();
+            for dot in dots {
+                if let Ok(index) = compactions.find_unacked(*dot) {
+                    let (_, superseded_dots) = compactions.unacked.remove(index);
+                    compactions.unacked.retain(|(other, _)| !superseded_dots.contains(*other));
+                }
             }
-        }
-        self.count -= before - compactions.unacked.len();
+            self.count -= before - compactions.unacked.len();
 
-        if compactions.unacked.is_empty() && compactions.unapplied.is_empty() {
-            self.keys.remove(key);
-        }
+            if is_applied {
+                compactions.unapplied.retain(|dot| !dots.contains(dot));
+            }
+            compactions.is_pending()
+        });
     }
 
     /// Evicts folds that the local replica has applied. At worst, a read that reaches no replica with such a fold overcounts

@@ -220,8 +220,8 @@ impl Intent {
             Intent::Whole(leaves) => draft_whole(leaves, view, signed),
             Intent::Changes(changes) => draft_patch(changes, view, signed)?,
             Intent::Increment { path, amount, ends: has_ttl } => {
-                let draft =
-                    draft_amount(path, *amount, *has_ttl, view, Lifetime::before_plan(*has_ttl, view)).passing_context(signed);
+                let mut draft = draft_amount(path, *amount, *has_ttl, view, Lifetime::before_plan(*has_ttl, view));
+                draft.pass_context(signed);
                 if *has_ttl { Draft { expires_at: None, ..draft } } else { draft }
             }
             // The value does not grow, so the size checks are skipped.
@@ -310,14 +310,13 @@ impl Draft {
     }
 
     /// Passes the client's context through to the receipt of a write that does not depend on it.
-    fn passing_context(mut self, signed: Option<&SignedContext>) -> Draft {
+    fn pass_context(&mut self, signed: Option<&SignedContext>) {
         if let Some(signed) = signed {
             self.receipt.union_with(&signed.context);
             self.receipt.union_with(&signed.live);
             self.remaining = signed.live.clone();
             self.remaining.subtract(&self.context);
         }
-        self
     }
 
     /// Number of dots needed: one per leaf.
@@ -365,12 +364,12 @@ impl Draft {
     }
 
     /// Completes a patch that was prepared against a part of the entry. `omitted` is the size of the rest.
-    pub(crate) fn with_omitted(
-        mut self,
+    pub(crate) fn count_omitted(
+        &mut self,
         view: View<'_>,
         signed: Option<&SignedContext>,
         omitted: Size,
-    ) -> Result<Draft, DraftError> {
+    ) -> Result<(), DraftError> {
         if omitted.leaves > 0 {
             // A deadline counts towards no limit.
             if self.leaves.iter().any(|leaf| leaf.kind != Kind::Term) {
@@ -382,7 +381,7 @@ impl Draft {
                 self.remaining.subtract(&self.context);
             }
         }
-        Ok(self)
+        Ok(())
     }
 
     /// The scope in which replicas report siblings, for a write without a context.
@@ -398,19 +397,23 @@ impl Draft {
     /// Builds the plan, assigning consecutive dots from `first`, one per leaf in path order. `expiry_ms` is in milliseconds since
     /// 1970; 0 means never.
     pub fn plan(self, key: Bytes, first: Dot, time: Timestamp, expiry_ms: u64) -> Plan {
-        self.into_plan(key, first, time, ExpiresAt::from_stored(expiry_ms))
+        self.into_plan(key, first, time, ExpiresAt::from_stored(expiry_ms), true)
     }
 
-    pub(crate) fn into_plan(self, key: Bytes, first: Dot, time: Timestamp, expires_at: ExpiresAt) -> Plan {
-        let dot_of = |n: usize| Dot { actor: first.actor, counter: first.counter + n as u64 };
-        let dots: Dots = (0..self.leaves.len()).map(dot_of).collect();
-        let mut times = self.times.into_iter();
+    /// Only a plan that `wants_context` can give its receipt one.
+    pub(crate) fn into_plan(self, key: Bytes, first: Dot, time: Timestamp, expires_at: ExpiresAt, wants_context: bool) -> Plan {
         let expires_at = self.expires_at.unwrap_or(expires_at);
-        let versions = self
-            .leaves
-            .into_iter()
-            .zip(&dots)
-            .map(|(leaf, dot)| Version { life: self.life, ..leaf.stamp(*dot, times.next().flatten().unwrap_or(time), expires_at) });
+        let mut dots = Dots::with_capacity(self.leaves.len());
+        let mut versions = Versions::with_capacity(self.leaves.len() + self.carried.len());
+        for (index, leaf) in self.leaves.into_iter().enumerate() {
+            let dot = Dot { actor: first.actor, counter: first.counter + index as u64 };
+            let time = self.times.get(index).copied().flatten().unwrap_or(time);
+            dots.push(dot);
+            versions.push(Version { life: self.life, ..leaf.stamp(dot, time, expires_at) });
+        }
+        for version in self.carried {
+            versions.push(version);
+        }
 
         let mut context = self.context;
         mutant!(
@@ -419,9 +422,9 @@ impl Draft {
                 context.insert_interval(Interval { actor: last.actor, first: 1, last: last.counter })
             }
         );
-        let entry = pack(&Entry::of(versions.chain(self.carried).collect::<Versions>(), context));
+        let entry = pack(&Entry::of(versions, context));
 
-        let shown = Some(Box::new(ReceiptContext { context: self.receipt, left: self.remaining }));
+        let shown = wants_context.then(|| Box::new(ReceiptContext { context: self.receipt, left: self.remaining }));
         let before = if dots.is_empty() { Timestamp(u64::MAX) } else { time };
         let naming = match self.scope {
             None => DotReport::Nothing,

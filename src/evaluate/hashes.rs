@@ -38,20 +38,28 @@ pub(super) fn add(key: &KeyView<'_>, name: &[u8], amount: i64) -> Result<Evaluat
     {
         return Ok(increment(&path, amount, counter_add(before, amount).ok_or(OperationError::Overflow)?));
     }
-    add_at(&field, &path, amount)
+
+    let (sum, json) = sum_of(&field, amount)?;
+    Ok(Evaluation::update(Change::Members(vec![(path, json)]), Outcome::Number(sum.into())))
 }
 
 /// The field stays a string, a number or a counter.
 pub(super) fn add_at(field: &Current<'_>, path: &Path, amount: i64) -> Result<Evaluation, OperationError> {
-    let json = field.bytes_or(ZERO);
-    let before = parse_integer(unquoted(&json)).ok_or(OperationError::FieldNotAnInteger)?;
-    let sum = before.checked_add(amount).ok_or(OperationError::Overflow)?;
+    let (sum, json) = sum_of(field, amount)?;
     if is_counted(field.is_counter()) {
         return Ok(increment(path, amount, sum.into()));
     }
+    Ok(Evaluation::update(Change::Set { path: path.to_text(), json }, Outcome::Number(sum.into())))
+}
+
+/// The sum, and its JSON text, which is quoted if the field is.
+fn sum_of(field: &Current<'_>, amount: i64) -> Result<(i64, Bytes), OperationError> {
+    let json = field.bytes_or(ZERO);
+    let before = parse_integer(unquoted(&json)).ok_or(OperationError::FieldNotAnInteger)?;
+    let sum = before.checked_add(amount).ok_or(OperationError::Overflow)?;
 
     let json = if json.starts_with(b"\"") { format!("\"{sum}\"") } else { sum.to_string() };
-    Ok(Evaluation::update(Change::Set { path: path.to_text(), json: json.into() }, Outcome::Number(sum.into())))
+    Ok((sum, json.into()))
 }
 
 /// The field stays a string or a number.

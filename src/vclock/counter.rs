@@ -17,8 +17,12 @@ pub fn counter_add(sum: i128, amount: i64) -> Option<i128> {
 
 impl Leaf {
     pub(crate) fn amount(path: &Path, amount: i64, is_transacted: bool) -> Leaf {
-        let suffix: &[u8] = if is_transacted { &[TRANSACTED] } else { &[] };
-        Leaf { path: path.clone(), kind: Kind::Amount, value: [&amount.to_le_bytes(), suffix].concat().into() }
+        let mut value = Vec::with_capacity(size_of::<i64>() + usize::from(is_transacted));
+        value.extend_from_slice(&amount.to_le_bytes());
+        if is_transacted {
+            value.push(TRANSACTED);
+        }
+        Leaf { path: path.clone(), kind: Kind::Amount, value: value.into() }
     }
 }
 

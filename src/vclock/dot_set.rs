@@ -154,7 +154,14 @@ impl DotSet {
     }
 
     /// Adds every dot of another set.
+    #[inline]
     pub fn union_with(&mut self, other: &DotSet) {
+        if !other.is_empty() {
+            self.insert_all(other);
+        }
+    }
+
+    fn insert_all(&mut self, other: &DotSet) {
         if self.is_empty() {
             self.clone_from(other);
         } else if other.intervals.len() <= INSERT_IN_PLACE_MAX {
@@ -226,7 +233,11 @@ impl From<Dot> for Interval {
 
 impl FromIterator<Dot> for DotSet {
     fn from_iter<I: IntoIterator<Item = Dot>>(dots: I) -> DotSet {
-        let mut intervals = dots.into_iter().map(Interval::from).collect();
+        // Most sets have one dot, for which `collect` costs several times as much.
+        let mut intervals = SmallVec::new();
+        for dot in dots {
+            intervals.push(Interval::from(dot));
+        }
         coalesce(&mut intervals);
         DotSet { intervals }
     }

@@ -17,26 +17,33 @@ const INTERVAL_BYTES_MIN: usize = 2;
 
 /// Appends an encoded dot set to `out`.
 pub fn encode_dot_set(set: &DotSet, out: &mut Vec<u8>) {
-    encode_dot_set_with(set, |chunk| out.extend_from_slice(chunk));
+    with_encoded(set, |encoded| out.extend_from_slice(encoded));
 }
 
-/// Encodes a dot set through a stack buffer, so that `sink` and its per-call overhead usually run only once.
-pub(super) fn encode_dot_set_with(set: &DotSet, mut sink: impl FnMut(&[u8])) {
+/// Lends the encoding of a dot set to `finish`. Only that of a large set is allocated.
+#[inline]
+pub(super) fn with_encoded(set: &DotSet, finish: impl FnOnce(&[u8])) {
+    let mut spilled = Vec::new();
     let mut chunk = Chunk { bytes: [0; CHUNK_BYTES], used: 0 };
     chunk.push_varint(set.runs().count() as u64);
 
     for (actor, intervals) in set.runs() {
-        chunk.reserve(size_of::<Actor>() + VARINT_BYTES_MAX, &mut sink);
+        chunk.reserve(size_of::<Actor>() + VARINT_BYTES_MAX, &mut spilled);
         chunk.push(actor.0.to_be_bytes(), size_of::<Actor>());
         chunk.push_varint(intervals.len() as u64);
         each_pair(intervals, |gap, length| {
-            chunk.reserve(2 * VARINT_BYTES_MAX, &mut sink);
+            chunk.reserve(2 * VARINT_BYTES_MAX, &mut spilled);
             chunk.push_varint(gap);
             chunk.push_varint(length);
         });
     }
 
-    sink(&chunk.bytes[..chunk.used]);
+    let mut encoded = &chunk.bytes[..chunk.used];
+    if !spilled.is_empty() {
+        spilled.extend_from_slice(encoded);
+        encoded = &spilled;
+    }
+    finish(encoded);
 }
 
 struct Chunk {
@@ -50,9 +57,9 @@ const VARINT_BYTES_MAX: usize = 10;
 
 impl Chunk {
     #[inline]
-    fn reserve(&mut self, bytes: usize, sink: &mut impl FnMut(&[u8])) {
+    fn reserve(&mut self, bytes: usize, spilled: &mut Vec<u8>) {
         if self.used + bytes > CHUNK_BYTES {
-            sink(&self.bytes[..self.used]);
+            spilled.extend_from_slice(&self.bytes[..self.used]);
             self.used = 0;
         }
     }

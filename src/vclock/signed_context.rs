@@ -7,7 +7,7 @@
 //! key's length (4 bytes, little-endian), the data key and both sets. With a forged context, a client could supersede versions it
 //! never read, or inject dots that were never issued.
 
-use super::dot_set_codec::encode_dot_set_with;
+use super::dot_set_codec::with_encoded;
 use super::{DotSet, PackError, decode_dot_set};
 use crate::limits::CONTEXT_BYTES_MAX;
 use bytes::Bytes;
@@ -77,7 +77,7 @@ impl SignedContext {
         let mut mac_input = mac_prefix(header, key);
         let body_start = mac_input.len();
         for set in [&self.context, &self.live] {
-            encode_dot_set_with(set, |chunk| mac_input.extend_from_slice(chunk));
+            with_encoded(set, |encoded| mac_input.extend_from_slice(encoded));
         }
 
         let mac = mac(&mac_input, &keys.newest.secret);

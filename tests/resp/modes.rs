@@ -189,7 +189,7 @@ async fn a_field_that_a_block_adds_after_a_removal_gets_the_expiry_that_the_bloc
     for command in ["HSET", "HINCRBY", "HINCRBYFLOAT"] {
         let pipeline = |lines: &str| Vec::from_iter(lines.replace('#', command).split("; ").map(String::from));
         assert_eq!(redis.pipeline(&pipeline("HSET # a 1; EXPIRE # 1000")).await, [":1", ":1"]);
-        let patch = PatchBody::Merge(r#"{"permanent":"2"}"#.into());
+        let patch = PatchBody::Merge { json: r#"{"permanent":"2"}"#.into() };
         client.update(Update { patch, ..Update::increment(command.into(), "", 0) }).await.unwrap();
 
         let replies = redis.pipeline(&pipeline("MULTI; HDEL # permanent; # # c 1; EXEC; HGET # c; TTL #")).await;

@@ -56,7 +56,7 @@ pub(super) fn draft_amount(path: &Path, amount: i64, has_ttl: bool, view: View<'
     draft.life = if has_ttl { Life(view.time) } else { Life::FIRST };
     mutant!(NewCountersDiffer, draft.life = Life(view.time));
 
-    let mut draft = draft.continuing(witness, view, lifetime);
+    draft.continue_life(witness, view, lifetime);
     if has_ttl && current.is_some() {
         draft.add_counter_deadline(path, view, &expiries, lifetime.expires_at);
     }

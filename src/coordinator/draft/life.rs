@@ -49,16 +49,19 @@ impl Intent {
         signed: Option<&SignedContext>,
         lifetime: Lifetime,
     ) -> Result<Draft, PrepareError> {
-        let draft = match self {
+        let mut draft = match self {
             Intent::Expire { .. } => return Ok(draft_deadline(view, signed, lifetime)?),
             Intent::Increment { path, amount, ends: has_ttl } => {
                 self.check_increment(view)?;
-                let draft = draft_amount(path, *amount, *has_ttl, view, lifetime).passing_context(signed);
+                let mut draft = draft_amount(path, *amount, *has_ttl, view, lifetime);
+                draft.pass_context(signed);
                 draft.check(view, true, Size::default())?;
-                return self.keep_scores(draft, view);
+                self.keep_scores(&mut draft, view)?;
+                return Ok(draft);
             }
-            _ => self.keep_scores(self.prepare(view, signed, !lifetime.expires_at.is_never() && lifetime.kept.is_none())?, view)?,
+            _ => self.prepare(view, signed, !lifetime.expires_at.is_never() && lifetime.kept.is_none())?,
         };
+        self.keep_scores(&mut draft, view)?;
 
         let values = view.entry.live().iter().filter(|version| version.kind != Kind::Term);
         let (longest, is_live) = match lifetime.kept {
@@ -77,8 +80,11 @@ impl Intent {
             None => (None, false),
         };
 
-        let draft = if is_live { draft.keeping_deadlines(view) } else { draft };
-        Ok(draft.continuing(longest.map(|version| Witness { version, is_live }), view, lifetime))
+        if is_live {
+            draft.keep_deadlines(view);
+        }
+        draft.continue_life(longest.map(|version| Witness { version, is_live }), view, lifetime);
+        Ok(draft)
     }
 }
 
@@ -98,7 +104,7 @@ fn longest_lived_until<'a>(
 
 impl Draft {
     /// Gives the new values the life of a witness, if there is one.
-    pub(super) fn continuing(mut self, mut witness: Option<Witness<'_>>, view: View<'_>, lifetime: Lifetime) -> Draft {
+    pub(super) fn continue_life(&mut self, mut witness: Option<Witness<'_>>, view: View<'_>, lifetime: Lifetime) {
         mutant!(AdditionStartsLife, witness = None);
         mutant!(LateAdditionStartsLife, witness = witness.filter(|witness| witness.is_live));
         self.life = witness.map_or(self.life, |witness| Life(witness.version.born()));
@@ -116,8 +122,8 @@ impl Draft {
             witness.is_some_and(|Witness { version, is_live }| is_live && deadline.governs(Newest::of(version), version.expires_at))
         };
         let unwanted = deadlines.clone().filter(|deadline| deadline.governs(new, expires_at) && !is_wanted(deadline));
-        let Some(until) = unwanted.clone().map(|deadline| deadline.until).max() else { return self };
-        mutant!(DeadlineCapturesNewValue, return self);
+        let Some(until) = unwanted.clone().map(|deadline| deadline.until).max() else { return };
+        mutant!(DeadlineCapturesNewValue, return);
 
         // A later timestamp keeps the life, but pushes the hybrid clocks ahead. So only a site that may miss extensions uses it.
         let have_ended = unwanted.clone().all(|deadline| deadline.expires_at.has_passed(view.wall_ms));
@@ -126,12 +132,11 @@ impl Draft {
         } else {
             self.life = Life(deadlines.map(|deadline| deadline.last_born.successor()).fold(view.time, Ord::max));
         }
-        self
     }
 
     /// A string that keeps its key's expiry must leave the deadlines to a concurrent one, which may win.
-    fn keeping_deadlines(mut self, view: View<'_>) -> Draft {
-        mutant!(KeptExpiryDropsDeadline, return self);
+    fn keep_deadlines(&mut self, view: View<'_>) {
+        mutant!(KeptExpiryDropsDeadline, return);
 
         let deadlines = view.entry.live().iter().filter(|version| version.is_key_expiry() && version.is_deadline());
         let kept: DotSet = deadlines.map(|deadline| deadline.dot).filter(|dot| self.context.contains(*dot)).collect();
@@ -139,6 +144,5 @@ impl Draft {
             self.context.subtract(&kept);
             self.superseded.retain(|dot| !kept.contains(*dot));
         }
-        self
     }
 }

@@ -31,7 +31,9 @@ impl Intent {
 impl Draft {
     /// Enforces the limits. `omitted` is the size of the versions outside the view, which count as live.
     pub(super) fn check(&self, view: View<'_>, is_patch: bool, omitted: Size) -> Result<(), DraftError> {
-        if view.entry.live().len() == self.superseded.len() && !is_patch {
+        let added = size_of_leaves(&self.leaves);
+        let replaces_view = view.entry.live().len() == self.superseded.len();
+        if replaces_view && (!is_patch || (omitted + added).fits_document()) {
             return Ok(());
         }
 
@@ -39,7 +41,6 @@ impl Draft {
         let stored = || without_markers(view.entry.live());
         let live = || stored().filter(|version| !expiries.has_expired(version, view.wall_ms));
         let is_kept = |version: &&Version| !self.context.contains(version.dot);
-        let added = size_of_leaves(&self.leaves);
         let stored_after = omitted + Size::measure(stored().filter(is_kept)) + added;
 
         if is_patch && !stored_after.fits_document() {

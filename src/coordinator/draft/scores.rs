@@ -9,18 +9,18 @@ use crate::vclock::{KeyType, Kind, Leaf, Outline, Path, Size, at_path};
 impl Intent {
     /// Spells as scores the numbers that a draft adds to a sorted set or writes over a score. Fails if it gives a sorted set
     /// any other value.
-    pub(super) fn keep_scores(&self, mut draft: Draft, view: View<'_>) -> Result<Draft, PrepareError> {
+    pub(super) fn keep_scores(&self, draft: &mut Draft, view: View<'_>) -> Result<(), PrepareError> {
         if matches!(self, Intent::Whole(_))
+            || !view.entry.live().iter().any(is_score)
             || self.target().is_some_and(Path::is_root)
             || draft.leaves.iter().all(is_spelled_as_score)
         {
-            return Ok(draft);
+            return Ok(());
         }
 
         let expiries = view.entry.expiries();
-        // Most objects have no score, and need no outline.
-        let is_sorted_set = view.entry.live().iter().any(is_score)
-            && Outline::of_key(view.entry, view.wall_ms).is_some_and(|outline| outline.contents.key_type() == KeyType::SortedSet);
+        let is_sorted_set =
+            Outline::of_key(view.entry, view.wall_ms).is_some_and(|outline| outline.contents.key_type() == KeyType::SortedSet);
         let has_score = |member: &Path| {
             at_path(view.entry.live(), member)
                 .iter()
@@ -43,7 +43,7 @@ impl Intent {
             // The digits of a score are longer.
             draft.check(view, true, Size::default())?;
         }
-        Ok(draft)
+        Ok(())
     }
 }
 
@@ -57,5 +57,5 @@ fn is_spelled_as_score(leaf: &Leaf) -> bool {
 }
 
 fn is_score(version: &Version) -> bool {
-    version.kind == Kind::Scalar && version.path.depth() == 1 && Score::from_json(&version.value).is_some()
+    version.kind == Kind::Scalar && Score::from_json(&version.value).is_some() && version.path.depth() == 1
 }

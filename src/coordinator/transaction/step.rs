@@ -216,7 +216,7 @@ impl Evaluator<'_> {
             // A replica that has missed the previous fold would count its amounts twice.
             draft.extend_context(&superseded_in(entry));
         }
-        let mut draft = draft.with_omitted(view, signed.as_ref(), omitted).map_err(PrepareError::from)?;
+        draft.count_omitted(view, signed.as_ref(), omitted).map_err(PrepareError::from)?;
         let omits_values = is_at_all_owners && matches!(intent, Intent::Expire { .. });
         if omits_values {
             draft.omit_values();
@@ -224,7 +224,7 @@ impl Evaluator<'_> {
 
         let first = Dot { counter: first_dot.counter + u64::from(changes.dots), ..first_dot };
         changes.dots += draft.dots();
-        let plan = draft.into_plan(key.clone(), first, time, expires_at);
+        let plan = draft.into_plan(key.clone(), first, time, expires_at, self.detail == Detail::Full);
         if !plan.dots.is_empty() || !plan.covered.is_empty() {
             entry.merge(unpack(&plan.entry).expect("a locally packed entry is valid"));
             if omits_values {

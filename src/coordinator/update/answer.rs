@@ -1,7 +1,7 @@
 //! The results of an update's steps.
 
-use crate::message::{FailureKind, Found, PlainReply, RequestError, TransactionOutcome, TransactionResult};
-use crate::vclock::{Contents, ExpiresAt, Outline};
+use crate::message::{FailureKind, Found, PlainReply, RequestError, StoodIn, TransactionOutcome, TransactionResult};
+use crate::vclock::{Contents, Dot, ExpiresAt, Outline};
 use bytes::Bytes;
 
 /// Thousands wait at the end of a batch, so the large variants are boxed.
@@ -39,6 +39,11 @@ impl Answer {
         }))
     }
 
+    #[inline]
+    pub fn of_write(superseded: &[Dot], fallbacks: &[StoodIn]) -> Answer {
+        Answer::Written { has_replaced: !superseded.is_empty(), is_sloppy: !fallbacks.is_empty() }
+    }
+
     /// The result of a read; `None` if the value is missing.
     pub(super) fn into_observed(self) -> Result<Option<Box<Observed>>, RequestError> {
         match self {
@@ -67,9 +72,7 @@ impl From<PlainReply> for Answer {
         match reply {
             PlainReply::Found(found) => Answer::of_found(Some(found)),
             PlainReply::Missing(_) => Answer::Missing,
-            PlainReply::Written(receipt) => {
-                Answer::Written { has_replaced: !receipt.covered.is_empty(), is_sloppy: !receipt.stood_in.is_empty() }
-            }
+            PlainReply::Written(receipt) => Answer::of_write(&receipt.covered, &receipt.stood_in),
             PlainReply::Failed(failure) => failure.into(),
             _ => malformed().into(),
         }

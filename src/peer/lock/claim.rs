@@ -67,7 +67,10 @@ impl Claim {
     pub fn new(health: Health<'_>, keys: &[Bytes], mode: LockMode, cohort: u64, since_tick: u64) -> Claim {
         let cluster = health.cluster;
         let hasher = SipHasher13::new_with_key(cluster.placement().map_or(&[0; 16], |placement| placement.secret()));
-        let mut names: SmallVec<[LockName; 1]> = keys.iter().map(|key| LockName(hasher.hash(key))).collect();
+        let mut names = SmallVec::<[LockName; 1]>::new();
+        for key in keys {
+            names.push(LockName(hasher.hash(key)));
+        }
         names.sort_unstable();
         names.dedup();
         mutant!(LockFirstKeyOnly, names.truncate(1));

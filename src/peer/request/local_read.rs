@@ -1,7 +1,7 @@
 //! Reads that the local replica answers alone.
 
 use super::cardinality::reply_with_cardinality;
-use super::operation::{ReadParams, send_reply};
+use super::operation::{ReadParams, ReplyTo, send_reply};
 use super::read_mode::ReadMode;
 use super::read_reply::ReadReply;
 use crate::coordinator::{Merged, plain_reply};
@@ -18,7 +18,10 @@ pub(super) fn reply_from_local(cx: &mut Cx<'_>, replica: &mut Replica, params: &
     }
 
     let answered = params.r as u8;
+    // Of the updates, mainly increments read a whole value, and a counter is no string.
+    let expects_counter = matches!((params.to, &params.mode), (ReplyTo::Update(_), ReadMode::Value));
     if params.path.is_root()
+        && !expects_counter
         && !params.wants_context
         && !matches!(params.mode, ReadMode::Snapshot { .. })
         && let Some((plain, value)) = replica.read_local_plain(cx.cluster, params.partition, &params.key, lookup)

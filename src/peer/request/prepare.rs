@@ -29,10 +29,11 @@ use bytes::Bytes;
 const PROTOCOL_STRING_DEADLINES: u16 = 7;
 
 /// As much of a key's local state as a write needs.
+#[allow(clippy::large_enum_variant, reason = "it stays on the stack, and is passed by reference")]
 enum LocalState {
     /// For a plain value that replaces at most one: the dot of that version. See [`Plan::plain`].
     Plain(Option<Dot>),
-    Entry(Box<LocalEntry>),
+    Entry(LocalEntry),
 }
 
 /// An entry or a part of it.
@@ -96,7 +97,7 @@ impl PendingWrite {
             && store.is_collection_at(partition, key, lookup)
             && let Some(part) = self.read_part(cx, store)?
         {
-            return Ok(LocalState::Entry(Box::new(part)));
+            return Ok(LocalState::Entry(part));
         }
 
         let (entry, _) = if !is_holder {
@@ -116,7 +117,7 @@ impl PendingWrite {
         let digest = if is_deadline { self.string_digest(cx.cluster, store, &entry) } else { None };
         // The entry is whole, so there are no other values to bound.
         let collection = digest.map(|digest| (Newest::default(), digest));
-        Ok(LocalState::Entry(Box::new(LocalEntry { entry, omitted: Size::default(), collection })))
+        Ok(LocalState::Entry(LocalEntry { entry, omitted: Size::default(), collection }))
     }
 
     /// The digest with which the deadline of a large string is replicated alone. The string is stored as a collection from its
@@ -176,7 +177,7 @@ impl Requests {
 
         let ready = replica.check_ready(partition, &pending.key);
         match ready.and_then(|()| Ok(pending.read_state(cx, replica.store_mut(), lookup)?)) {
-            Ok(state) => self.continue_write(cx, replica, caller, pending, state, lookup),
+            Ok(ref state) => self.continue_write(cx, replica, caller, pending, state, lookup),
             Err(blocked) => {
                 let key = pending.key.clone();
                 let id = self.suspend(cx, caller, pending);
@@ -222,7 +223,7 @@ impl Requests {
         let state = pending.read_state(cx, replica.store_mut(), lookup)?;
 
         if let Some(Machine::PendingWrite(pending)) = self.operations.remove(&id).map(|operation| operation.machine) {
-            self.continue_write(cx, replica, caller, *pending, state, lookup);
+            self.continue_write(cx, replica, caller, *pending, &state, lookup);
         }
         Ok(())
     }
@@ -234,16 +235,16 @@ impl Requests {
         replica: &mut Replica,
         caller: Caller,
         pending: PendingWrite,
-        state: LocalState,
+        state: &LocalState,
         lookup: LookupHint,
     ) {
         // The lock of a Redis command already orders it with the increments.
         let is_update = matches!(caller.to, ReplyTo::Update(_));
         let awaits_all_owners =
-            !is_update && matches!(&state, LocalState::Entry(local) if pending.collects_amounts(cx, &local.entry));
+            !is_update && matches!(state, LocalState::Entry(local) if pending.collects_amounts(cx, &local.entry));
         let prepared = match state {
-            LocalState::Plain(current) => prepare_plain(cx, replica, &pending, current, caller.wants_context),
-            LocalState::Entry(local) => self.prepare_general(cx, replica, &pending, &local),
+            LocalState::Plain(current) => prepare_plain(cx, replica, &pending, *current, caller.wants_context),
+            LocalState::Entry(local) => self.prepare_general(cx, replica, &pending, local, caller.wants_context),
         };
 
         match prepared {
@@ -303,6 +304,7 @@ impl Requests {
         replica: &mut Replica,
         pending: &PendingWrite,
         local: &LocalEntry,
+        wants_context: bool,
     ) -> Result<Prepared, NotPrepared> {
         let entry = &local.entry;
         if pending.waits_for_first_attempt() {
@@ -322,11 +324,11 @@ impl Requests {
         replica.store_mut().allow_lives();
         let first = issue_dots(cx.cluster, replica, pending.partition, draft.dots())?;
         if is_increment && !draft.superseded().is_empty() {
-            draft.extend_context(&self.counter_compaction.superseded_by(&pending.key, draft.superseded()));
-            self.counter_compaction.begin(&pending.key, first, draft.context().clone());
+            self.counter_compaction.begin_draft(&pending.key, first, &mut draft);
         }
 
-        let plan = draft.into_plan(pending.key.clone(), first, cx.clock.issue(cx.now.wall_ms), pending.expires_at);
+        let time = cx.clock.issue(cx.now.wall_ms);
+        let plan = draft.into_plan(pending.key.clone(), first, time, pending.expires_at, wants_context);
         Ok(Prepared { plan, first_dot: Some(first) })
     }
 
@@ -377,15 +379,16 @@ impl Requests {
                 intent.prepare_in_life(view, signed, lifetime)
             }
         };
-        let drafted = drafted.and_then(|draft| Ok(draft.with_omitted(view, signed, omitted)?));
-        let mut draft = drafted.map_err(|error| match error {
+        let not_prepared = |error: PrepareError| match error {
             // The read also waits for the versions that the client saw.
             PrepareError::Draft(DraftError::Behind) if may_read => NotPrepared::ReadFirst(Path::ROOT, PriorRead::Of(1)),
             PrepareError::Draft(_) => error.into(),
             // The error may be due to a stale replica.
             _ if may_read => NotPrepared::ReadFirst(Path::ROOT, live_majority(cx.cluster, *partition)),
             _ => error.into(),
-        })?;
+        };
+        let mut draft = drafted.map_err(not_prepared)?;
+        draft.count_omitted(view, signed, omitted).map_err(|error| not_prepared(error.into()))?;
         if let Some(superseded) = pending.repeated_delete() {
             draft.supersede(superseded);
         }

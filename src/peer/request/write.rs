@@ -4,6 +4,7 @@ use super::Requests;
 use super::counter_delete::await_all_owners;
 use super::operation::{Machine, Operation, ReplyTo, send_reply};
 use crate::broken::mutant;
+use crate::coordinator::update::Answer;
 use crate::coordinator::{Acknowledged, Outcome, Write, Written, receipt};
 use crate::message::writes::ReplicatedWrite;
 use crate::message::{Applied, Apply, Attempt, FailureReason, Lsn, Message, OperationId, PlainReply, RequestError};
@@ -182,7 +183,13 @@ impl Requests {
             self.operations.end(&id);
             return self.on_probed(cx, replica, delete, &written.covered);
         }
-        self.counter_compaction.acknowledge(write.key(), &written.dots);
+        let is_applied = written.stood_in.is_empty() && written.acks.iter().any(|ack| ack.member == cx.cluster.me());
+        self.counter_compaction.end(write.key(), &written.dots, is_applied);
+
+        if let ReplyTo::Update(update) = operation.to {
+            self.operations.end(&id);
+            return cx.outgoing.answers.push(Lsn(0), (update, Answer::of_write(&written.covered, &written.stood_in)));
+        }
 
         let coordinator = Attempt { member: cx.cluster.me(), start: replica.store().generation() };
         let signing_keys = operation.wants_context.then(|| cx.cluster.signing_keys());

@@ -126,18 +126,21 @@ fn with_visible<T>(
     let is_live = |version: &Version| !expiries.has_expired(version, now_ms);
     let is_masked = |version: &Version| last_writer_wins && expiries.is_masked(versions, version, now_ms);
 
-    let from = versions.partition_point(|version| version.path < *at);
+    let from = if at.is_root() { 0 } else { versions.partition_point(|version| version.path < *at) };
     let below = versions[from..].iter().take_while(|version| at.contains(&version.path));
-    let arrays: Vec<&Version> = versions[..from].iter().filter(|version| version.is_array_above(at) && is_live(version)).collect();
-    let elements = array_elements(&arrays, at, last_writer_wins);
-    let mut visible: SmallVec<[&Version; 8]> = elements.iter().chain(below.filter(|version| is_live(version))).collect();
+    let arrays = versions[..from].iter().filter(|version| version.is_array_above(at) && is_live(version));
+    let elements = array_elements(arrays, at, last_writer_wins);
+
+    let mut visible: SmallVec<[&Version; 8]> = SmallVec::new();
+    elements.iter().chain(below.filter(|version| is_live(version))).for_each(|version| visible.push(version));
 
     // The context of a path read is these dots alone, so they must include the markers. A root read's context has them anyway.
-    let dots = if at.is_root() {
-        tagged(versions).filter(|version| is_live(version)).map(|version| version.dot).collect()
+    let mut dots = Dots::with_capacity(visible.len());
+    if at.is_root() {
+        tagged(versions).filter(|version| is_live(version)).for_each(|version| dots.push(version.dot));
     } else {
-        visible.iter().map(|version| version.dot).collect()
-    };
+        dots.extend(visible.iter().map(|version| version.dot));
+    }
 
     visible.retain(|version| version.kind != Kind::Term && !is_masked(version));
     if visible.is_empty() {
@@ -148,12 +151,13 @@ fn with_visible<T>(
 }
 
 /// The values that sibling arrays have at a path, as if each were a leaf there.
-fn array_elements(arrays: &[&Version], at: &Path, last_writer_wins: bool) -> Vec<Version> {
-    let newest = arrays.iter().max_by_key(|array| (array.time, array.dot));
-    if last_writer_wins && newest.is_some_and(|array| array.array_element(at).is_none()) {
+#[inline]
+fn array_elements<'a>(arrays: impl Iterator<Item = &'a Version> + Clone, at: &Path, last_writer_wins: bool) -> Vec<Version> {
+    let Some(newest) = arrays.clone().max_by_key(|array| (array.time, array.dot)) else { return Vec::new() };
+    if last_writer_wins && newest.array_element(at).is_none() {
         return Vec::new();
     }
-    arrays.iter().filter_map(|array| Some(Version { path: at.clone(), value: array.array_element(at)?, ..**array })).collect()
+    arrays.filter_map(|array| Some(Version { path: at.clone(), value: array.array_element(at)?, ..*array })).collect()
 }
 
 /// A candidate value for a path. Multiple candidates are siblings.

@@ -2,12 +2,11 @@
 
 use super::{EXPIRY, FORM, KIND, LIVES, PLAIN, PLAIN_CONTEXT, PackError, VersionRef, kind_of};
 use crate::broken::mutant;
-use crate::vclock::dot_set_codec::{each_interval, encode_dot_set_with};
+use crate::vclock::dot_set_codec::{each_interval, with_encoded};
 use crate::vclock::varint::{encoded_len, put, take_bytes, take_count};
 use crate::vclock::version::{Life, Version};
 use crate::vclock::{Actor, Dot, DotSet, Entry, ExpiresAt, Interval, Kind, Path, Timestamp, decode_dot_set};
 use bytes::Bytes;
-use smallvec::SmallVec;
 use std::ops::Range;
 
 /// Header size without an expiry or a life.
@@ -123,8 +122,11 @@ impl WithoutContext<'_> {
 pub fn without_context<'a>(packed: &'a [u8], plain: &PlainHeader) -> WithoutContext<'a> {
     let header_bytes = header_bytes(packed[0]);
     let mut header = [0; HEADER_BYTES_MAX];
-    header[..HEADER_BYTES].copy_from_slice(&packed[..HEADER_BYTES]);
-    header[HEADER_BYTES..header_bytes].copy_from_slice(&packed[HEADER_BYTES..header_bytes]);
+    match packed.first_chunk() {
+        // A copy of a fixed size needs no call.
+        Some(start) => header = *start,
+        None => header[..header_bytes].copy_from_slice(&packed[..header_bytes]),
+    }
     header[0] = PLAIN | packed[0] & !FORM;
     WithoutContext { header, header_bytes, value: &packed[plain.value.clone()] }
 }
@@ -145,12 +147,6 @@ pub(super) fn pack_root_version(version: &Version, context: &DotSet, omit_values
 }
 
 fn encode(VersionRef { dot, kind, value, time, expires_at, life, .. }: VersionRef<'_>, context: &DotSet, out: &mut Vec<u8>) {
-    // Sized for the usual case of one interval for each of a few owners.
-    let mut encoded_context: SmallVec<[u8; 128]> = SmallVec::new();
-    if !context.is_empty() {
-        encode_dot_set_with(context, |chunk| encoded_context.extend_from_slice(chunk));
-    }
-
     let form = if context.is_empty() { PLAIN } else { PLAIN_CONTEXT };
     let mut has_expiry = !expires_at.is_never();
     mutant!(ExpiryUnpacked, has_expiry &= context.is_empty());
@@ -166,16 +162,17 @@ fn encode(VersionRef { dot, kind, value, time, expires_at, life, .. }: VersionRe
         header[header_bytes - 8..header_bytes].copy_from_slice(&life.0.0.to_be_bytes());
     }
 
-    // With exact capacity, the conversion to `Bytes` does not allocate.
-    let context_bytes =
-        if encoded_context.is_empty() { 0 } else { encoded_len(encoded_context.len() as u64) + encoded_context.len() };
-    out.reserve_exact(header_bytes + context_bytes + value.len());
-    out.extend_from_slice(&header[..header_bytes]);
-    if !encoded_context.is_empty() {
-        put(out, encoded_context.len() as u64);
-        out.extend_from_slice(&encoded_context);
-    }
-    out.extend_from_slice(value);
+    with_encoded(context, |encoded| {
+        // With exact capacity, the conversion to `Bytes` does not allocate.
+        let context_bytes = if context.is_empty() { 0 } else { encoded_len(encoded.len() as u64) + encoded.len() };
+        out.reserve_exact(header_bytes + context_bytes + value.len());
+        out.extend_from_slice(&header[..header_bytes]);
+        if !context.is_empty() {
+            put(out, encoded.len() as u64);
+            out.extend_from_slice(encoded);
+        }
+        out.extend_from_slice(value);
+    });
 }
 
 /// The tag byte must indicate one of the two plain forms.
@@ -197,7 +194,7 @@ pub(super) fn unpack_root_version(packed: &Bytes) -> Result<Entry, PackError> {
     }
 
     let value = packed.slice(packed.len() - rest.len()..);
-    Ok(Entry::of(
+    Ok(Entry::from_sorted(
         [Version { dot, path: Path::ROOT, kind, value, time, expires_at: ExpiresAt::from_stored(expiry_ms), life }],
         context,
     ))
