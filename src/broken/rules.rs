@@ -631,6 +631,8 @@ rules! {
     DeadlineCapturesNewValue("deadline_captures_new_value", "coordinator", Gate),
     /// KEEPTTL supersedes the deadline that a concurrent one needs.
     KeptExpiryDropsDeadline("kept_expiry_drops_deadline", "coordinator", Gate),
+    /// A Redis command leaves the siblings that the collection it edits hides.
+    EditKeepsLosers("edit_keeps_losers", "coordinator", Gate),
     /// A change of expiry does not supersede the values that it finds expired.
     DeadlineKeepsExpired("deadline_keeps_expired", "coordinator", Gate),
     /// A deadline does not govern the unseen values that its predecessor has extended.

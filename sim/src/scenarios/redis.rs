@@ -18,8 +18,10 @@ use crate::world::{Action, World};
 use henge::limits::VALUE_BYTES_MAX;
 use henge::object::Settings;
 use henge::unstable::redis::Response;
+use henge::unstable::{Backend, Change, Runtime, Write, WriteOptions};
 use std::cell::Cell;
 use std::rc::Rc;
+use std::time::Duration;
 
 const GROUP: u64 = 0;
 /// A TTL that ends after the scripted steps (milliseconds).
@@ -98,6 +100,33 @@ pub(super) fn delete_at_a_cut_off_owner(seed: u64, print_trace: bool) -> Vec<Vio
     wait(&mut world, SECOND);
     let reply = run(&mut world, stale, "DEL $");
     expect(&mut world, "redis", matches!(reply, Some(Response::Error(_))), &format!("a DEL that missed a SET got {reply:?}"));
+    world.violations
+}
+
+/// A set has won against a string, and loses its last member: at each peer, alone and in a block.
+pub(super) fn last_member_of_a_winning_set(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, _) = start_upgraded_owners(seed, print_trace);
+    for (peer, is_block) in (0..5).flat_map(|peer| [(peer, false), (peer, true)]) {
+        let key = key(&format!("contested{peer}{is_block}"));
+        let replies = world.run_task(peer, async move |task| {
+            let frontend = Frontend::new(task);
+            let mut connection = Connection::new(&frontend);
+            connection.send(format!("SET {key} old")).await;
+            frontend.runtime().sleep(Duration::from_secs(1)).await;
+
+            // Unlike SADD, a native client may add a member beside a string.
+            let change = Change::Elements { path: String::new(), add: vec!["x".into()], remove: Vec::new() };
+            Write { key: key.clone().into(), change, options: WriteOptions::default() }.send(&frontend).await.ok()?;
+
+            let removal = format!("SREM {key} x");
+            let members = connection.send(format!("SCARD {key}")).await;
+            connection.send(if is_block { Request::Block(vec![removal]) } else { removal.into() }).await;
+            Some([members, connection.send(format!("EXISTS {key}")).await])
+        });
+
+        let is_gone = replies == Some(Some([1, 0].map(Response::Integer)));
+        expect(&mut world, "redis", is_gone, &format!("SCARD before the removal and EXISTS after it gave {replies:?}"));
+    }
     world.violations
 }
 

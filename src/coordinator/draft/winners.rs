@@ -3,12 +3,15 @@
 //! An object ranks by its newest leaf. If the siblings that it hides stayed, a removal of that leaf would bring one of them back.
 
 use super::{Draft, Intent, Lifetime, View};
+use crate::broken::mutant;
 use crate::coordinator::PrepareError;
 use crate::vclock::{DocumentEdit, Path, hidden_above};
 
 impl Intent {
     /// Like [`Intent::prepare_in_life`] without a context, but also supersedes the siblings that the edited value hides.
     pub(crate) fn prepare_on_winners(&self, view: View<'_>, lifetime: Lifetime) -> Result<Draft, PrepareError> {
+        mutant!(EditKeepsLosers, return self.prepare_in_life(view, None, lifetime));
+
         let hidden = self.edited_member().map(|path| hidden_above(view.entry, path, view.wall_ms));
         let Some(hidden) = hidden.filter(|hidden| !hidden.is_empty()) else { return self.prepare_in_life(view, None, lifetime) };
 

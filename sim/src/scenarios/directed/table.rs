@@ -288,6 +288,7 @@ pub const DIRECTED: &[Directed] = &[
         run: abandonment::healthy_peers_drop_nothing,
         detects: &[Rule::CloseAloneAbandons],
     },
+    Directed { name: "a set hides a string", run: redis::last_member_of_a_winning_set, detects: &[Rule::EditKeepsLosers] },
     Directed { name: "a stale owner is cut off", run: redis::delete_at_a_cut_off_owner, detects: &[Rule::DeleteTrustsSloppyRead] },
     Directed {
         name: "a cut-off site has missed an expiry",
