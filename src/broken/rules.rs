@@ -631,7 +631,7 @@ rules! {
     DeadlineCapturesNewValue("deadline_captures_new_value", "coordinator", Gate),
     /// KEEPTTL supersedes the deadline that a concurrent one needs.
     KeptExpiryDropsDeadline("kept_expiry_drops_deadline", "coordinator", Gate),
-    /// A Redis command leaves the siblings that the collection it edits hides.
+    /// A Redis command removes members without regard to the siblings that they hide.
     EditKeepsLosers("edit_keeps_losers", "coordinator", Gate),
     /// A change of expiry does not supersede the values that it finds expired.
     DeadlineKeepsExpired("deadline_keeps_expired", "coordinator", Gate),

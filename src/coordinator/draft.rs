@@ -336,7 +336,7 @@ impl Draft {
         self.receipt.union_with(dots);
     }
 
-    /// Also supersedes the dots that an earlier attempt superseded.
+    /// Also supersedes these dots, such as those of an earlier attempt, and reports them as replaced.
     pub fn supersede(&mut self, superseded: &DotSet) {
         self.extend_context(superseded);
         let mut more = superseded.clone();

@@ -68,6 +68,12 @@ impl Part {
         Part::Sample(members.filter_map(|member| Path::ROOT.push(&element_text(member)).ok()).collect())
     }
 
+    /// The sample of these subtrees, or of all if their paths are too long.
+    pub fn sample_at(paths: Vec<Path>) -> Part {
+        let bytes: usize = paths.iter().map(|path| path.as_bytes().len()).sum();
+        if bytes > SAMPLE_BYTES_MAX { Part::whole_sample() } else { Part::Sample(paths) }
+    }
+
     /// How many of these members, from the first, fit one sample.
     pub fn sample_capacity<'a>(members: impl Iterator<Item = &'a Bytes>) -> usize {
         let mut bytes = 0;

@@ -20,8 +20,8 @@ pub struct PlainWrite {
     pub(crate) deadline_ms: u32,
     pub(crate) retry: Option<Retry>,
     pub(crate) wants_context: bool,
-    /// True if an edit without a context also supersedes the siblings that last-writer-wins hides behind the edited value.
-    pub(crate) drops_losers: bool,
+    /// True if its client has read a majority and sees only winners, so that no hidden sibling may appear through this edit.
+    pub(crate) last_writer_wins: bool,
 }
 
 /// The hashes of a write's contents.
@@ -99,6 +99,23 @@ impl KeyRead {
 }
 
 impl PlainWrite {
+    /// A write with the default options.
+    #[inline]
+    pub(crate) fn new(key: Bytes, change: Change, expiry: WriteExpiry) -> PlainWrite {
+        PlainWrite {
+            key,
+            change,
+            expiry,
+            context: Bytes::new(),
+            w: Quorum::Default,
+            strict: false,
+            deadline_ms: 0,
+            retry: None,
+            wants_context: false,
+            last_writer_wins: false,
+        }
+    }
+
     /// The whole value that it writes, if any.
     #[inline]
     pub(crate) fn body(&self) -> Option<&Body> {

@@ -11,7 +11,7 @@ use std::fmt::Display;
 pub struct RequestError {
     /// Says whether the request may have had an effect, and whether a retry can succeed.
     pub kind: FailureKind,
-    /// The description for people. No decision depends on it.
+    /// The description for people. Only `released` derives anything from it.
     pub message: String,
     /// The suggested delay before a retry, in milliseconds; 0 if none is suggested.
     pub retry_after_ms: u32,

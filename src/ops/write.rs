@@ -174,18 +174,8 @@ impl Write {
 
         // A client that can retry adds its own token.
         let retry = None;
-        PlainRequest::Write(PlainWrite {
-            key,
-            change,
-            expiry,
-            context,
-            w,
-            strict,
-            deadline_ms,
-            retry,
-            wants_context,
-            drops_losers: false,
-        })
+        let write = PlainWrite::new(key, change, expiry);
+        PlainRequest::Write(PlainWrite { context, w, strict, deadline_ms, retry, wants_context, ..write })
     }
 
     fn into_transaction(self) -> Result<TransactionRequest, RequestError> {

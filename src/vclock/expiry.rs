@@ -169,7 +169,8 @@ pub(crate) fn unused_at(key_expiries: &[Version]) -> ExpiresAt {
 
 /// `versions` must be sorted by path.
 pub(crate) fn at_path<'a>(versions: &'a [Version], path: &Path) -> &'a [Version] {
-    let rest = &versions[versions.partition_point(|version| version.path < *path)..];
+    let from = if path.is_root() { 0 } else { versions.partition_point(|version| version.path < *path) };
+    let rest = &versions[from..];
     &rest[..rest.iter().take_while(|version| version.path == *path).count()]
 }
 

@@ -31,7 +31,7 @@ struct Write {
     /// The versions that it supersedes, unless that is all.
     signed: Option<SignedContext>,
     /// True for a Redis command.
-    drops_losers: bool,
+    last_writer_wins: bool,
 }
 
 impl Write {
@@ -50,7 +50,7 @@ impl Write {
             change => Intent::of(change, WriteExpiry::Unset)?,
         };
         let kept = (expiry == Expiry::Keep).then_some(KeyRead { expires_at: current, is_majority: true });
-        Ok(Write { intent, expires_at, kept, signed: None, drops_losers: false })
+        Ok(Write { intent, expires_at, kept, signed: None, last_writer_wins: false })
     }
 }
 
@@ -129,8 +129,9 @@ impl Evaluator<'_> {
         let Some(edit) = edit else { return Ok((result, Some(0))) };
         let kept = if edit.expiry == Expiry::Keep { key.expires_at() } else { None };
         // Native and HTTP clients, which get the full detail, can still read the losers.
-        let drops_losers = lww && self.detail != Detail::Full && signed.is_none();
-        let written = self.write(&step.key, entry, Write { signed, drops_losers, ..Write::of(edit, kept, wall_ms)? }, changes)?;
+        let last_writer_wins = lww && self.detail != Detail::Full && signed.is_none();
+        let written =
+            self.write(&step.key, entry, Write { signed, last_writer_wins, ..Write::of(edit, kept, wall_ms)? }, changes)?;
 
         if self.detail == Detail::Full {
             result.receipt = Some(self.receipt(&step.key, written, changes)?);
@@ -200,13 +201,13 @@ impl Evaluator<'_> {
 
     /// Applies a write to the entry, and records its delta.
     fn write(&mut self, key: &Bytes, entry: &mut Entry, write: Write, changes: &mut Changes) -> Result<Written, RequestError> {
-        let Write { intent, expires_at, kept, signed, drops_losers } = write;
+        let Write { intent, expires_at, kept, signed, last_writer_wins } = write;
         let Environment { wall_ms, first_dot, .. } = self.env;
         let time = self.env.clock.issue(wall_ms);
         let view = View { entry, clock: &DotSet::new(), folds: None, wall_ms, time };
 
         let lifetime = Lifetime { expires_at, kept, folding: self.fold_scope(key, entry), is_cut_off: false, collection: None };
-        let mut draft = if drops_losers {
+        let mut draft = if last_writer_wins {
             intent.prepare_on_winners(view, lifetime)?
         } else {
             intent.prepare_in_life(view, signed.as_ref(), lifetime)?

@@ -122,7 +122,8 @@ impl UpdateMachine {
                 deadline_ms: 0,
                 retry: None,
                 wants_context: false,
-                drops_losers: self.hidden > 0,
+                // A smaller read may take the real winner for a loser.
+                last_writer_wins: self.hidden > 0 && self.has_read_majority(),
             }),
         }
     }
@@ -140,6 +141,10 @@ impl UpdateMachine {
             Err(error) => Err(error),
         };
         Some(UpdateReply { result, hidden: self.hidden, has_sloppy_read: self.has_sloppy_read, has_sloppy_write })
+    }
+
+    fn has_read_majority(&self) -> bool {
+        self.isolation != Isolation::Unordered && !self.has_sloppy_read
     }
 
     fn read(&self, part: Part) -> PlainRead {

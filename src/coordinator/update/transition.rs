@@ -109,8 +109,7 @@ impl UpdateMachine {
     }
 
     fn key_read(&self, value: Option<&Observed>) -> KeyRead {
-        let is_majority = self.isolation != Isolation::Unordered && !self.has_sloppy_read;
-        KeyRead { expires_at: value.map(|value| value.outline.expires_at), is_majority }
+        KeyRead { expires_at: value.map(|value| value.outline.expires_at), is_majority: self.has_read_majority() }
     }
 
     #[inline]

@@ -19,63 +19,23 @@ impl From<Request> for PlainRequest {
             }
             Request::Put(Put { key, body, context, w, deadline_ms, retry, strict, ttl_ms, wants_context }) => {
                 let expiry = WriteExpiry::decode(ttl_ms);
-                Write(PlainWrite {
-                    key,
-                    change: Change::Put(body),
-                    expiry,
-                    context,
-                    w,
-                    strict,
-                    deadline_ms,
-                    retry,
-                    wants_context,
-                    drops_losers: false,
-                })
+                let write = PlainWrite::new(key, Change::Put(body), expiry);
+                Write(PlainWrite { context, w, strict, deadline_ms, retry, wants_context, ..write })
             }
             Request::Remove(Remove { key, path, context, w, deadline_ms, retry, strict }) => {
                 let change = Change::Delete { path };
-                Write(PlainWrite {
-                    key,
-                    change,
-                    expiry: WriteExpiry::Unset,
-                    context,
-                    w,
-                    strict,
-                    deadline_ms,
-                    retry,
-                    wants_context,
-                    drops_losers: false,
-                })
+                let write = PlainWrite::new(key, change, WriteExpiry::Unset);
+                Write(PlainWrite { context, w, strict, deadline_ms, retry, wants_context, ..write })
             }
             Request::Expire(Expire { key, expiry_ms, context, w, deadline_ms, retry, strict }) => {
                 let expiry = ExpiresAt::from_stored(expiry_ms).unix_ms().map_or(WriteExpiry::Clear, WriteExpiry::At);
-                Write(PlainWrite {
-                    key,
-                    change: Change::Expire,
-                    expiry,
-                    context,
-                    w,
-                    strict,
-                    deadline_ms,
-                    retry,
-                    wants_context,
-                    drops_losers: false,
-                })
+                let write = PlainWrite::new(key, Change::Expire, expiry);
+                Write(PlainWrite { context, w, strict, deadline_ms, retry, wants_context, ..write })
             }
             Request::Update(Update { key, patch, context, w, deadline_ms, retry, strict, ttl_ms }) => {
                 let expiry = WriteExpiry::decode(ttl_ms);
-                Write(PlainWrite {
-                    key,
-                    change: Change::of(patch),
-                    expiry,
-                    context,
-                    w,
-                    strict,
-                    deadline_ms,
-                    retry,
-                    wants_context,
-                    drops_losers: false,
-                })
+                let write = PlainWrite::new(key, Change::of(patch), expiry);
+                Write(PlainWrite { context, w, strict, deadline_ms, retry, wants_context, ..write })
             }
             Request::List(list) => PlainRequest::Scan { list, delimiter: Bytes::new() },
             Request::Why(why) => PlainRequest::Why(why),

@@ -128,7 +128,7 @@ impl Channels {
             }
             // The count 0 would hide that the message has missed the cluster's subscribers.
             ChannelCall::Publish(_) | ChannelCall::CountReceivers(_) if cluster.topology().is_none() => {
-                let response = Response::Channels(Err(not_formed(cluster).into()));
+                let response = Response::Channels(Err(not_formed(cluster)));
                 cx.outbox.push(Effect::Respond { to: origin, response, after: Lsn(0) });
             }
             ChannelCall::Publish(messages) => self.publishers.push_back(Publisher { origin, messages, counts: Vec::new() }),

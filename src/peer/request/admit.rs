@@ -206,7 +206,7 @@ impl Requests {
             concern,
             expires_at,
             kept: write.expiry.kept(),
-            drops_losers: write.drops_losers && write.context.is_empty(),
+            last_writer_wins: write.last_writer_wins && write.context.is_empty(),
             id,
             caught_up: has_read.then(|| Box::new((Path::ROOT, PriorRead::Majority))),
             reported: None,

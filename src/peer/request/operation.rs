@@ -119,8 +119,8 @@ pub(in crate::peer) struct PendingWrite {
     pub expires_at: ExpiresAt,
     /// Present if the write keeps its key's expiry.
     pub kept: Option<KeyRead>,
-    /// See `PlainWrite::drops_losers`.
-    pub drops_losers: bool,
+    /// See `PlainWrite::last_writer_wins`.
+    pub last_writer_wins: bool,
     /// Present if the client may retry the write.
     pub id: Option<WriteId>,
     /// The subtree that has been read from other owners to bring the local replica up to date.

@@ -141,7 +141,7 @@ impl PendingWrite {
         let Some(mut selection) = collection.map(|_| Selection::summary()).or_else(|| self.intent.selection()) else {
             return Ok(None);
         };
-        if (self.kept.is_some() || self.drops_losers) && matches!(self.intent, Intent::Changes(_)) {
+        if (self.kept.is_some() || self.last_writer_wins) && matches!(self.intent, Intent::Changes(_)) {
             selection.add_sample();
         }
 
@@ -373,7 +373,7 @@ impl Requests {
             let folding = folding(cx, pending, view)?;
             let is_cut_off = !cx.health().has_majority(*partition);
             let lifetime = Lifetime { expires_at: pending.expires_at, kept: pending.kept, folding, is_cut_off, collection };
-            if pending.drops_losers {
+            if pending.last_writer_wins {
                 intent.prepare_on_winners(view, lifetime)
             } else {
                 intent.prepare_in_life(view, signed, lifetime)

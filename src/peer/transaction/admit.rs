@@ -71,7 +71,7 @@ pub(super) fn check_proposer(
     let is_new_key = |step: &KeyStep| step.adds_data() && !store.may_contain(partition, &step.key);
 
     if !cluster.is_confirmed() {
-        Err(unconfirmed(cluster).into())
+        Err(unconfirmed(cluster))
     } else if !cluster.is_writer(partition) {
         refuse(FailureKind::Unavailable, "does not own the key")
     } else if !replica.has_disk_space(transaction.adds_data()) {

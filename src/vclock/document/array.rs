@@ -96,6 +96,20 @@ pub(crate) fn select<'a>(json: &'a [u8], segments: &[Cow<'_, str>]) -> Option<&'
     Some(&rest[..rest.len() - after.len()])
 }
 
+/// Like [`select`] for each of these paths. Each array or object on their ways is parsed once, however many they are.
+pub(crate) fn select_all<'a>(json: &'a [u8], paths: &[Path]) -> Vec<Option<&'a [u8]>> {
+    if let [path] = paths
+        && !path.is_root()
+    {
+        return vec![select(json, &path.segments_below(&Path::ROOT))];
+    }
+
+    // No two values begin at the same byte.
+    let mut nodes = BTreeMap::new();
+    let mut child = |json: &'a [u8], segment: &str| nodes.entry(json.as_ptr()).or_insert_with(|| Node::parse(json)).child(segment);
+    paths.iter().map(|path| path.segments().try_fold(json, |json, segment| child(json, &segment))).collect()
+}
+
 /// True if a relative path leads into an array of a normalized JSON text, with a valid index or not.
 pub(crate) fn enters_array(json: &[u8], segments: &[Cow<'_, str>]) -> bool {
     let Some((segment, rest)) = segments.split_first() else { return false };

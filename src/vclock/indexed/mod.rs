@@ -121,6 +121,10 @@ impl IndexedEntry {
         mutant!(PartLacksExtension, versions.clear());
         for path in above.chain(selection.objects.iter().cloned()).collect::<BTreeSet<Path>>() {
             check_cost()?;
+            // A nested set has no version at its own path, yet competes with an object there.
+            if selection.is_sample && !path.is_root() && self.totals.has_set(&path) {
+                return None;
+            }
             versions.extend(self.at(&path));
         }
 

@@ -187,7 +187,7 @@ fn encode_write(write: &PlainWrite, out: &mut BodyWriter<'_>) {
     out.number(write.deadline_ms);
     out.retry(&write.retry);
     out.flag(write.wants_context);
-    out.flag(write.drops_losers);
+    out.flag(write.last_writer_wins);
 }
 
 fn decode_write(body: &mut BodyReader<'_>, contents: &Contents<'_>) -> Result<PlainWrite, WireError> {
@@ -204,7 +204,7 @@ fn decode_write(body: &mut BodyReader<'_>, contents: &Contents<'_>) -> Result<Pl
         deadline_ms: body.number("timeout")?,
         retry: body.retry("retry")?,
         wants_context: body.flag("wants_context")?,
-        drops_losers: body.flag("drops_losers")?,
+        last_writer_wins: body.flag("last_writer_wins")?,
     })
 }
 

@@ -17,20 +17,6 @@ fn parse_path(text: &[u8]) -> Result<JsonPath, Response> {
     JsonPath::parse(text).map_err(|error| Response::error(format!("invalid JSON path: {error}")))
 }
 
-/// The part of a document that has this path. A read of the path alone would also find it in a sibling that GET hides.
-async fn read_around(db: &Database<impl RedisBackend>, key: &Bytes, path: &Path) -> Result<Option<Bytes>, Response> {
-    match db.read(key, Part::Sample(vec![path.clone()])).await?.map(|found| found.value) {
-        None => Ok(None),
-        Some(Some(Value::Json(document))) => Ok(Some(document)),
-        Some(_) => Err(wrong_type()),
-    }
-}
-
-fn text_at(document: &Bytes, path: &Path) -> Option<String> {
-    let json = if path.is_root() { &document[..] } else { array::select(document, &path.segments_below(&Path::ROOT))? };
-    Some(String::from_utf8_lossy(&unescape_scores(document.slice_ref(json))).into_owned())
-}
-
 /// `JSON.GET key [NOESCAPE] [path …]`. Several paths give an object with a member for each.
 pub(crate) async fn get(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
     let mut paths = BTreeMap::new();
@@ -49,12 +35,17 @@ pub(crate) async fn get(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Com
         paths.insert(".".into(), parse_path(b".")?);
     }
 
+    // A read of a path alone would also find it in a sibling that GET hides.
+    let subtrees = Vec::from_iter(paths.values().map(|parsed| parsed.path.clone()));
+    let Some(found) = db.read(&args[1], Part::sample_at(subtrees.clone())).await? else { return Ok(Response::Null) };
+    let Some(Value::Json(document)) = found.value else { return Err(wrong_type()) };
+    let to_text = |json: &[u8]| String::from_utf8_lossy(&unescape_scores(document.slice_ref(json))).into_owned();
+
     let is_legacy = paths.values().all(|path| path.is_legacy);
     let mut members = Vec::new();
     let mut bytes = 0;
-    for (text, JsonPath { path, .. }) in &paths {
-        let Some(document) = read_around(db, &args[1], path).await? else { return Ok(Response::Null) };
-        let json = match text_at(&document, path) {
+    for (text, json) in paths.keys().zip(array::select_all(&document, &subtrees)) {
+        let json = match json.map(to_text) {
             json if !is_legacy => format!("[{}]", json.unwrap_or_default()),
             Some(json) => json,
             None => return Err(Response::error(format!("Path '{text}' does not exist"))),

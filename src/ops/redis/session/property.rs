@@ -41,8 +41,6 @@ pub(super) enum Flag {
     ScriptByDigest,
     /// Is one transaction for any number of keys, and so needs no block to be linearizable.
     OneTransaction,
-    /// Reads its key several times, and so needs a block to be linearizable.
-    SeveralReads,
     /// Takes several steps that must be atomic on any key, and so runs as a block even on its own.
     AlwaysBlock,
     /// Is not limited to the selected database.

@@ -8,7 +8,7 @@ use super::command::Keys::{self, All, Counted, CountedFirst, First, Pairs};
 use super::command::{Command, Control, Local};
 use super::property::Flag::{
     self, AllDatabases, AlwaysBlock, Introspection, NoAuth, NoBlock, NotQueued, OneTransaction, Publishes, ReadOnlyScript,
-    ScriptByDigest, SeveralReads, WhileSubscribed,
+    ScriptByDigest, WhileSubscribed,
 };
 use super::property::Group::{
     self, Connection, Generic, Hashes, Json, PubSub, Scripting, Server, Sets, SortedSets, Strings, Transactions,
@@ -256,7 +256,7 @@ impl<B: RedisBackend> Command<B> {
         refuse_in("json.clear", Json, unsupported::JSON),
         command("json.del", Json, -2, First, Write(operation!(json::del)), "Deletes a document, or a path of it."),
         refuse_in("json.forget", Json, unsupported::JSON),
-        command("json.get", Json, -2, First, Read(run!(json::get)), "Returns a document, or paths of it.").flags(&[SeveralReads]),
+        command("json.get", Json, -2, First, Read(run!(json::get)), "Returns a document, or paths of it."),
         refuse_in("json.merge", Json, unsupported::JSON),
         refuse_in("json.mget", Json, unsupported::JSON),
         refuse_in("json.mset", Json, unsupported::JSON),

@@ -12,6 +12,10 @@ fn a_value_set_inside_an_array_reads_back_and_leaves_its_neighbors_unchanged() {
         let after = array::edit(before.as_bytes(), &path.segments_below(&Path::ROOT), Some(value.text().as_bytes()));
         let after = String::from_utf8(after.unwrap().unwrap()).unwrap();
         prop_assert_eq!(TestKey::with(&after).text(&path), Some(value.text()));
+        let paths = Vec::from_iter(path.ancestors().chain([path.clone(), path.push("0").unwrap()]));
+        let one_by_one =
+            Vec::from_iter(paths.iter().map(|path| array::select(after.as_bytes(), &path.segments_below(&Path::ROOT))));
+        prop_assert_eq!(array::select_all(after.as_bytes(), &paths), one_by_one);
         prop_assert_eq!(after, around(Doc::set(None, &names, value)));
         Ok(())
     });

@@ -44,7 +44,7 @@ fn write(change: Change, expiry: WriteExpiry) -> PlainRequest {
         deadline_ms: 9,
         retry: None,
         wants_context: true,
-        drops_losers: false,
+        last_writer_wins: false,
     })
 }
 

@@ -397,7 +397,7 @@ fn is_linearizable_compound<B: RedisBackend>(db: &Database<B>, command: &Command
     }
 
     let keys: BTreeSet<Bytes> = command.keys(args).map(Bytes::copy_from_slice).collect();
-    let is_compound = (keys.len() > 1 && !command.has(Flag::OneTransaction)) || command.has(Flag::SeveralReads);
+    let is_compound = keys.len() > 1 && !command.has(Flag::OneTransaction);
     is_compound && share_tag(keys.iter())
 }
 
