@@ -84,7 +84,8 @@ impl World {
         if config.epoch == 0 {
             return;
         }
-        self.nodes[n].is_bootstrapped = true;
+        // Peers raise the protocol by themselves, perhaps before a founder has synced its formation. It must still acknowledge.
+        self.nodes[n].is_bootstrapped |= config.epoch > 1 || config.phase().is_some();
         let released: Vec<_> = self.all_keys().into_iter().filter(|key| !self.holds(n, self.partition_of(key))).collect();
         self.nodes[n].shadow.forget(|key| released.contains(key));
         if is_newest {
