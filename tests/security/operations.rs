@@ -172,7 +172,7 @@ const S3: &[(Need, &str, &str)] = &[
 /// Messages that are not operations: they authenticate, answer, continue a stream, or travel between peers.
 const NOT_OPERATIONS: &str = "auth, Hello, Proof, Refused, Authenticate, Authenticated, AccessReply, AdminReply, TransactionReply, \
     StreamReply, StreamData, StreamRequest End, Control, Consensus, HttpAddress, TokenSync, PartialFetch, Lock, Heartbeat, \
-    Fragment, Batch, Values, Channels, Forwarding, Rounds, Writes, Retired, Folders";
+    Fragment, Batch, Values, Channels, Forwarding, Rounds, Writes, WriteRefusal, Retired, Folders";
 
 pub fn all() -> Vec<Operation> {
     let mut all = native();
