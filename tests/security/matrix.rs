@@ -146,7 +146,12 @@ async fn revocation_denies_every_operation_on_open_connections_and_then_closes_t
     std::fs::write(site.path("large"), vec![7; 32 << 20]).unwrap();
     succeeds(site.as_token("admin", 0, &format!("put a:large -f {}", site.path("large"))).await);
     let identity = site.identity("doomed", "--rights admin").await;
-    let open = |frontend| Connection::open(&site, 1, frontend, &identity).unwrap();
+    let open = |frontend| {
+        let mut connection = Connection::open(&site, 1, frontend, &identity).unwrap();
+        // Completes the TLS handshake, which could otherwise time out while the other connections are opened.
+        std::io::Write::flush(connection.stream.get_mut()).unwrap();
+        connection
+    };
     let table: Vec<_> =
         operations::all().into_iter().filter(|operation| operation.need > Need::Nothing && operation.name != "hello").collect();
     let mut connections: Vec<_> = table.iter().map(|operation| open(operation.frontend)).collect();
