@@ -21,6 +21,7 @@ mod packed;
 mod path;
 mod released;
 mod selection;
+mod short_bytes;
 mod signed_context;
 pub(crate) mod sorted;
 #[cfg(test)]

@@ -4,9 +4,11 @@
 //! name, which JSON allows, is a segment of just `\e`. The empty string is the root, meaning the whole value. Every path thus has
 //! one text form, and typos such as `a..b` or `a.` are errors. Below an array, a name is an index: `tags.0`.
 
+use super::short_bytes::{INLINE_BYTES_MAX, ShortBytes};
 use crate::limits::{DOCUMENT_DEPTH_MAX, PATH_BYTES_MAX};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::fmt;
@@ -17,16 +19,17 @@ use std::hash::{Hash, Hasher};
 ///
 /// The empty path is the key's whole value. A path has at most `limits::DOCUMENT_DEPTH_MAX` UTF-8 segments and
 /// `limits::PATH_BYTES_MAX` encoded bytes.
-#[derive(Clone, Eq, Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(try_from = "Bytes", into = "Bytes")]
-pub struct Path(Bytes);
+pub struct Path(ShortBytes);
 
-// The comparisons keep the root, by far the most common path, away from `memcmp`. Its pointer is dangling, and glibc's AVX-512
-// version is slow on an unmapped address, even for a length of 0.
+impl Eq for Path {}
+
+// The comparisons spare the root, by far the most common path, a call of `memcmp`.
 impl PartialEq for Path {
     #[inline]
     fn eq(&self, other: &Path) -> bool {
-        self.0.len() == other.0.len() && (self.is_root() || self.0 == other.0)
+        self.0.len() == other.0.len() && (self.is_root() || *self.0 == *other.0)
     }
 }
 
@@ -87,11 +90,11 @@ const ESCAPE: u8 = 1;
 
 impl Path {
     /// The path of the whole value.
-    pub const ROOT: Path = Path(Bytes::new());
+    pub const ROOT: Path = Path(ShortBytes::inline(&[]));
 
-    /// Requires: the encoding is valid.
+    /// Requires: the encoding is valid, and short enough to be stored inline.
     pub(super) const fn from_static(encoded: &'static [u8]) -> Path {
-        Path(Bytes::from_static(encoded))
+        Path(ShortBytes::inline(encoded))
     }
 
     /// Parses a path in the client syntax.
@@ -146,15 +149,29 @@ impl Path {
     /// Validates an encoded path from a peer or disk.
     pub fn from_encoded(encoded: Bytes) -> Result<Path, PathError> {
         check_encoded(&encoded)?;
-        Ok(Path(encoded))
+        Ok(Path(encoded.into()))
     }
 
     /// Requires: the bytes have passed `check_encoded`.
     pub(super) fn from_checked(encoded: Bytes) -> Path {
-        Path(encoded)
+        Path(encoded.into())
+    }
+
+    /// Like [`Path::from_checked`], for borrowed bytes. `share` is called only for a long path.
+    #[inline]
+    pub(super) fn from_checked_slice(encoded: &[u8], share: impl FnOnce(&[u8]) -> Bytes) -> Path {
+        Path(ShortBytes::new(encoded, share))
+    }
+
+    /// Like [`Path::from_encoded`], for a slice of `buffer`.
+    #[inline]
+    pub(crate) fn from_slice_of(buffer: &Bytes, encoded: &[u8]) -> Result<Path, PathError> {
+        check_encoded(encoded)?;
+        Ok(Path::from_checked_slice(encoded, |long| buffer.slice_ref(long)))
     }
 
     /// The encoded form.
+    #[inline]
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
@@ -189,26 +206,29 @@ impl Path {
     pub fn parent(&self) -> Option<Path> {
         let inner = self.0.len().checked_sub(1)?;
         let end = self.0[..inner].iter().rposition(|byte| *byte == END).map_or(0, |at| at + 1);
-        Some(Path(self.0.slice(..end)))
+        Some(Path(self.0.prefix(end)))
     }
 
     /// The child of the root that contains this path; `None` for the root.
     pub(crate) fn first_segment(&self) -> Option<Path> {
-        Some(Path(self.0.slice(..=self.0.iter().position(|byte| *byte == END)?)))
+        Some(Path(self.0.prefix(self.0.iter().position(|byte| *byte == END)? + 1)))
     }
 
     /// The proper ancestors, starting with the root.
     pub fn ancestors(&self) -> impl Iterator<Item = Path> {
-        (0..self.0.len()).filter(|end| *end == 0 || self.0[end - 1] == END).map(|end| Path(self.0.slice(..end)))
+        (0..self.0.len()).filter(|end| *end == 0 || self.0[end - 1] == END).map(|end| Path(self.0.prefix(end)))
     }
 
     /// Returns this path extended by one segment. Fails if that exceeds the depth or length limit.
     pub fn push(&self, segment: &str) -> Result<Path, PathError> {
-        // With exact capacity, the conversion to `Bytes` does not allocate.
-        let mut encoded = Vec::with_capacity(self.0.len() + segment.len() + 1);
-        encoded.extend_from_slice(&self.0);
-        push_segment(&mut encoded, segment);
-        Path::from_encoded(encoded.into())
+        let mut encoded = SmallVec::<[u8; INLINE_BYTES_MAX]>::with_capacity(self.0.len() + segment.len() + 1);
+        if !self.is_root() {
+            encoded.extend_from_slice(&self.0);
+        }
+        escape_segment(segment, |byte| encoded.push(byte));
+
+        check_encoded(&encoded)?;
+        Ok(Path(if encoded.spilled() { Bytes::from(encoded.into_vec()).into() } else { ShortBytes::inline(&encoded) }))
     }
 
     /// The path in the client's syntax.
@@ -227,7 +247,7 @@ impl TryFrom<Bytes> for Path {
 
 impl From<Path> for Bytes {
     fn from(path: Path) -> Bytes {
-        path.0
+        path.0.into()
     }
 }
 
@@ -261,20 +281,29 @@ impl fmt::Debug for Path {
 
 /// Appends a name to an encoded path.
 pub(super) fn push_segment(encoded: &mut Vec<u8>, segment: &str) {
+    escape_segment(segment, |byte| encoded.push(byte));
+}
+
+/// Passes the bytes of an encoded name to `put`, and then its terminator.
+#[inline]
+fn escape_segment(segment: &str, mut put: impl FnMut(u8)) {
     for byte in segment.bytes() {
-        match byte {
-            END => encoded.extend([ESCAPE, 1]),
-            ESCAPE => encoded.extend([ESCAPE, 2]),
-            _ => encoded.push(byte),
+        if byte <= ESCAPE {
+            put(ESCAPE);
+            put(byte + 1);
+        } else {
+            put(byte);
         }
     }
-    encoded.push(END);
+    put(END);
 }
 
 /// Unescapes a segment given without its terminator.
 pub(super) fn segment_name(escaped: &[u8]) -> Cow<'_, str> {
-    if !escaped.contains(&ESCAPE) {
-        return String::from_utf8_lossy(escaped);
+    if !escaped.contains(&ESCAPE)
+        && let Ok(name) = std::str::from_utf8(escaped)
+    {
+        return name.into();
     }
 
     let mut name = Vec::with_capacity(escaped.len());
@@ -294,8 +323,8 @@ pub(super) fn check_encoded(encoded: &[u8]) -> Result<(), PathError> {
         return Err(PathError::TooLong);
     }
 
-    // Most paths are one name of printable ASCII.
-    if encoded.split_last().is_some_and(|(last, name)| *last == END && name.iter().all(|byte| (2..0x80).contains(byte))) {
+    // Most paths are the root, or one name of printable ASCII.
+    if encoded.split_last().is_none_or(|(last, name)| *last == END && name.iter().all(|byte| (2..0x80).contains(byte))) {
         return Ok(());
     }
 

@@ -4,7 +4,7 @@ use super::{Kind, WireError};
 use crate::message::{Attempt, Quorum, Retry, SyncMode};
 use crate::msgpack::skip_values;
 use crate::ring::MemberId;
-use crate::vclock::{Actor, Dot, Dots, Generation};
+use crate::vclock::{Actor, Dot, Dots, Generation, Path};
 use bytes::Bytes;
 use rmp::{Marker, decode};
 use smallvec::{Array, SmallVec};
@@ -164,6 +164,12 @@ impl<'a> BodyReader<'a> {
         self.raw(field).map(|bytes| self.frame.slice_ref(bytes))
     }
 
+    /// An encoded path. A long one is a slice of the frame.
+    #[inline]
+    pub(super) fn path(&mut self, field: &str) -> Result<Path, WireError> {
+        Path::from_slice_of(self.frame, self.raw(field)?).map_err(|_| self.malformed(field, "invalid path encoding"))
+    }
+
     /// A byte string that outlives the frame.
     pub(super) fn copied_bytes(&mut self, field: &str) -> Result<Bytes, WireError> {
         self.raw(field).map(Bytes::copy_from_slice)
@@ -218,7 +224,7 @@ impl<'a> BodyReader<'a> {
     }
 
     /// Like `list`, but stores short lists inline.
-    #[inline]
+    #[inline(always)]
     pub(super) fn small_list<A: Array>(
         &mut self,
         field: &str,
@@ -226,7 +232,7 @@ impl<'a> BodyReader<'a> {
         mut read: impl FnMut(&mut Self) -> Result<A::Item, WireError>,
     ) -> Result<SmallVec<A>, WireError> {
         let length = self.list_length(field, item_bytes_min)?;
-        let mut small_list = SmallVec::with_capacity(length);
+        let mut small_list = if length > A::size() { SmallVec::with_capacity(length) } else { SmallVec::new() };
         for _ in 0..length {
             small_list.push(read(self)?);
         }

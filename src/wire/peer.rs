@@ -12,7 +12,7 @@ use crate::message::{
     OperationId, ReplicaDiagnostics, ScanAsk, ScanItem, ScanPage, Scope,
 };
 use crate::ring::PartitionId;
-use crate::vclock::{Path, Timestamp};
+use crate::vclock::Timestamp;
 use bytes::{Bytes, BytesMut};
 use rmp::Marker;
 use serde::{Deserialize, Serialize};
@@ -321,14 +321,13 @@ pub(super) fn read_dot_report(body: &mut BodyReader<'_>) -> Result<DotReport, Wi
 
 fn read_dot_filter(body: &mut BodyReader<'_>) -> Result<DotFilter, WireError> {
     let extra = body.fields("naming", 5)?;
-    let paths = |body: &mut BodyReader<'_>| {
-        body.list("naming's paths", 1, |body| {
-            let encoded = body.bytes("naming's path")?;
-            Path::from_encoded(encoded).map_err(|_| body.malformed("naming's path", "invalid path encoding"))
-        })
+    let path = |body: &mut BodyReader<'_>| body.path("naming's path");
+    let scope = Scope {
+        set: body.small_list("naming's paths", 1, path)?,
+        removed: body.list("naming's paths", 1, path)?,
+        objects: body.list("naming's paths", 1, path)?,
     };
 
-    let scope = Scope { set: paths(body)?.into(), removed: paths(body)?, objects: paths(body)? };
     let dots = body.dots("naming's dots")?;
     let filter = DotFilter { scope, dots, before: Timestamp(body.number("naming's time")?) };
     body.skip(extra)?;

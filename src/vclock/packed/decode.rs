@@ -14,6 +14,7 @@ use super::{
 use crate::limits::DOCUMENT_PATH_BYTES_MAX;
 use crate::vclock::dot_set_codec::each_interval;
 use crate::vclock::path::check_encoded;
+use crate::vclock::short_bytes::INLINE_BYTES_MAX;
 use crate::vclock::varint::{take, take_array, take_bytes, take_count};
 use crate::vclock::version::{Life, Version, Versions};
 use crate::vclock::{Actor, Dot, DotSet, Entry, ExpiresAt, Generation, Kind, Path, Timestamp};
@@ -216,7 +217,7 @@ impl Cursor<'_, '_> {
         let length = take_count(&mut self.rest, 1)?;
         let path = take_bytes(&mut self.rest, length)?;
 
-        // See `Path` for the cost of comparing with an empty slice.
+        // The pointer of an empty slice dangles, and glibc's AVX-512 `memcmp` is slow on an unmapped address even for no bytes.
         let order = if self.path.is_empty() { path.len().cmp(&0) } else { path.cmp(&self.path) };
         if order != Ordering::Equal {
             check_encoded(path)?;
@@ -291,7 +292,7 @@ fn take_nonzero(rest: &mut &[u8]) -> Result<u64, PackError> {
     if number == 0 { Err(PackError::Spelling) } else { Ok(number) }
 }
 
-/// Collects leaves into versions. The paths that are not slices of the entry share one allocation, so they are attached at the end.
+/// Collects leaves into versions. Long paths that are not slices of the entry share one allocation, and are attached at the end.
 struct Collector<'a> {
     packed: &'a Bytes,
     /// Offset of the blocks in `packed`.
@@ -333,7 +334,8 @@ impl<'a> Collector<'a> {
         }
 
         let path = match &cursor.path {
-            Cow::Borrowed(path) => Path::from_checked(self.packed.slice_ref(path)),
+            Cow::Borrowed(path) => Path::from_checked_slice(path, |long| self.packed.slice_ref(long)),
+            Cow::Owned(path) if path.len() <= INLINE_BYTES_MAX => Path::from_checked_slice(path, Bytes::copy_from_slice),
             Cow::Owned(path) => {
                 if !is_same_path || self.versions.is_empty() {
                     self.paths.extend(path);
