@@ -24,10 +24,11 @@ def with_baseline(henge: Henge) -> list[Henge]:
 
 
 def commands(rounds: int = 3, seconds: float = 1.0, keys: int = 50_000, pipeline: int = 16) -> Comparison:
-    """Common commands and mixes from 50 clients at one of three peers, beside Valkey, Kvrocks and any BASELINE. All sync."""
+    """Common commands and mixes from 50 clients at one or all of three peers, beside Valkey, Kvrocks and any BASELINE."""
     # As durable as henge: the client waits until two nodes have synced its writes.
     waiting = Redis("Valkey WAITAOF")
-    systems = [*with_baseline(HENGE), VALKEY, waiting, Kvrocks("Kvrocks")]
+    spread = replace(HENGE, name="henge, spread", spreads_clients=True)
+    systems = [*with_baseline(HENGE), spread, VALKEY, waiting, Kvrocks("Kvrocks")]
 
     workloads = []
     for row in COMMANDS + MIXES:

@@ -93,7 +93,7 @@ class RespLoad:
 
     def run(self, turn: Turn) -> Sample:
         ports = turn.deployment.resp_ports
-        if self.first_node_only:
+        if self.first_node_only and not turn.system.spreads_clients:
             ports = ports[:1]
 
         flags: list[object] = ["--clients", self.clients, "--pipeline", self.pipeline, "--ports", *ports]

@@ -42,6 +42,8 @@ class Deployment:
 class System(ABC):
     name: str
     program: Program
+    # True if even a load that is meant for the first node goes to all that accept writes.
+    spreads_clients: bool = field(default=False, kw_only=True)
 
     @abstractmethod
     def start(self, directory: Path, base_port: int, cleanup: ExitStack) -> Deployment:
