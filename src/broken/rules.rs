@@ -130,10 +130,8 @@ rules! {
     ClockUnreplayed("clock_unreplayed", "storage", Gate),
     /// Replay treats partitions that have lost data as complete.
     StandingUnreplayed("standing_unreplayed", "storage", Gate),
-    /// The fast path for plain values overwrites a version that the incoming one has not seen.
+    /// A plain value is installed over a version that it has not seen.
     PlainOverwrites("plain_overwrites", "storage", Gate),
-    /// The fast path for plain values applies a dot that has already been seen.
-    PlainAgain("plain_again", "storage", Night),
     /// A store that has lost data becomes complete after pulling from only one other owner.
     WholeAfterOne("whole_after_one", "storage", Gate),
     /// A hint overwrites the existing hint instead of merging with it.
@@ -254,6 +252,8 @@ rules! {
     CommitOnOne("commit_on_one", "peer", Gate),
     /// A vote is sent before it is durable.
     VoteUnsynced("vote_unsynced", "peer", Gate),
+    /// A proposer counts the keys of its own replica before they are durable.
+    OwnReadUnsynced("own_read_unsynced", "peer", Gate),
     /// A new or recovering owner does not adopt the other holders' votes.
     RegisterUncopied("register_uncopied", "peer", Gate),
     /// Clock gaps are sealed without first deciding the partition's accepted batch.

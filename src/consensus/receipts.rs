@@ -6,9 +6,10 @@ use crate::broken::mutant;
 use crate::limits::{RECEIPT_BYTES_MAX, RECEIPTS_BYTES_MAX, RECEIPTS_MAX};
 use crate::message::{Failure, FailureKind, Found, KeyResult, RequestError, TransactionOutcome, TransactionResult};
 use crate::msgpack::{self, BodyWriter};
-use bytes::{BufMut, Bytes};
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::io;
 
 /// The most that a receipt takes beside its reply.
 const RECEIPT_FIELDS_BYTES: usize = 16;
@@ -175,10 +176,32 @@ fn encode_whole(reply: &TransactionResult) -> Option<Bytes> {
     // Receipts are stored, and older peers read them.
     let reply = reply.as_ref().map_err(|error| Failure::from(error.clone()));
 
-    // The limit ends the encoding of a large value early.
-    let mut writer = Vec::with_capacity(TYPICAL_RECEIPT_BYTES).limit(RECEIPT_BYTES_MAX).writer();
-    rmp_serde::encode::write(&mut writer, &reply).ok()?;
-    Some(Bytes::copy_from_slice(writer.get_ref().get_ref()))
+    let mut buffer = ReplyBuffer(Vec::with_capacity(TYPICAL_RECEIPT_BYTES));
+    rmp_serde::encode::write(&mut buffer, &reply).ok()?;
+    Some(Bytes::copy_from_slice(&buffer.0))
+}
+
+/// Takes up to [`RECEIPT_BYTES_MAX`], and so ends the encoding of a large value early.
+struct ReplyBuffer(Vec<u8>);
+
+impl io::Write for ReplyBuffer {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.write_all(bytes).map(|()| bytes.len())
+    }
+
+    // Serde writes most bytes one at a time.
+    #[inline(always)]
+    fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
+        if self.0.len() + bytes.len() > RECEIPT_BYTES_MAX {
+            return Err(io::ErrorKind::WriteZero.into());
+        }
+        self.0.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// The tags, numbers and outcomes alone. They take at most 50 bytes for each operation, apart from the digits of a float.

@@ -125,9 +125,8 @@ pub struct Draft {
     context: DotSet,
     superseded: Dots,
     scope: Option<Scope>,
-    receipt: DotSet,
-    /// Live dots of the client's context that the patch does not supersede.
-    remaining: DotSet,
+    /// What the receipt's context has beyond `context`. A draft is moved several times, and most have nothing.
+    receipt: Option<Box<ReceiptContext>>,
     /// Overrides the expiry of the request.
     expires_at: Option<ExpiresAt>,
     /// The life of the new values.
@@ -215,6 +214,7 @@ impl Intent {
     /// With a context, the write supersedes the dots in that context. Without one, it supersedes the local versions and the
     /// replicas report any others. A whole-value write carries the filled context; a patch carries only the dots it replaces
     /// (mutant `filled_patch`).
+    #[inline]
     pub fn draft(&self, view: View<'_>, signed: Option<&SignedContext>) -> Result<Draft, DraftError> {
         let draft = match self {
             Intent::Whole(leaves) => draft_whole(leaves, view, signed),
@@ -233,24 +233,31 @@ impl Intent {
     }
 }
 
+#[inline(always)]
 fn draft_whole(leaves: &[Leaf], view: View<'_>, signed: Option<&SignedContext>) -> Draft {
-    let mut context = match signed {
-        Some(signed) => signed.context.clone(),
-        None => view.clock.clone(),
-    };
-    match signed {
-        Some(signed) => {
-            context.union_with(&signed.live);
-            mutant!(CoversUnseen, context.union_with(view.clock));
-        }
-        None => {
-            context.union_with(view.entry.context());
-            context.extend(view.entry.dots());
-        }
+    let context = signed.map_or(view.clock, |signed| &signed.context).clone();
+    let mut draft = Draft::with_context(Leaves::new(), Dots::new(), context);
+    draft.leaves.reserve_exact(leaves.len());
+    for leaf in leaves {
+        draft.leaves.push(leaf.clone());
     }
 
-    let superseded = view.entry.dots().filter(|dot| context.contains(*dot)).collect();
-    Draft { scope: signed.is_none().then(Scope::whole), ..Draft::with_context(leaves.into(), superseded, context) }
+    if let Some(signed) = signed {
+        draft.context.union_with(&signed.live);
+        mutant!(CoversUnseen, draft.context.union_with(view.clock));
+        draft.superseded.extend(view.entry.dots().filter(|dot| draft.context.contains(*dot)));
+    } else {
+        draft.scope = Some(Scope::whole());
+        draft.context.union_with(view.entry.context());
+        for dot in view.entry.dots() {
+            draft.superseded.push(dot);
+        }
+        // The clock has all live dots, except at a fallback node and after a loss of data.
+        if !draft.superseded.iter().all(|dot| draft.context.contains(*dot)) {
+            draft.context.extend(view.entry.dots());
+        }
+    }
+    draft
 }
 
 fn draft_patch(changes: &[DocumentEdit], view: View<'_>, signed: Option<&SignedContext>) -> Result<Draft, DraftError> {
@@ -260,8 +267,10 @@ fn draft_patch(changes: &[DocumentEdit], view: View<'_>, signed: Option<&SignedC
     freshness?;
 
     let edit = prepare_edit(view.entry, changes);
-    let allowed = |dot: &Dot| signed.is_none_or(|signed| signed.context.contains(*dot) || signed.live.contains(*dot));
-    let superseded: Dots = edit.covers.into_iter().filter(allowed).collect();
+    let mut superseded = Dots::from(edit.covers);
+    if let Some(signed) = signed {
+        superseded.retain(|dot| signed.context.contains(*dot) || signed.live.contains(*dot));
+    }
 
     // The context has only the replaced dots. The partition clock would also supersede the leaves that the patch keeps.
     let mut context: DotSet = superseded.iter().copied().collect();
@@ -281,12 +290,6 @@ pub(super) fn check_seen(view: View<'_>, signed: Option<&SignedContext>) -> Resu
     if unseen.is_empty() { Ok(()) } else { Err(DraftError::Behind) }
 }
 
-/// The client's live dots that a patch does not supersede. The receipt repeats them, because the coordinator of the next patch with
-/// that context must be able to map each to its leaf (mutant `blind_patch`).
-fn surviving_dots(entry: &Entry, signed: &SignedContext, superseded: &DotSet) -> DotSet {
-    entry.dots().filter(|dot| signed.live.contains(*dot) && !superseded.contains(*dot)).collect()
-}
-
 impl Draft {
     /// A write of these leaves that supersedes exactly these versions.
     fn new(leaves: Leaves, superseded: Dots) -> Draft {
@@ -294,29 +297,46 @@ impl Draft {
         Draft::with_context(leaves, superseded, context)
     }
 
+    #[inline(always)]
     fn with_context(leaves: Leaves, superseded: Dots, context: DotSet) -> Draft {
         Draft {
             leaves,
             times: Vec::new(),
-            receipt: context.clone(),
+            receipt: None,
             context,
             superseded,
             scope: None,
-            remaining: DotSet::new(),
             expires_at: None,
             life: Life::OWN,
             carried: Vec::new(),
         }
     }
 
+    /// The dots that only the receipt's context has.
+    fn receipt_mut(&mut self) -> &mut DotSet {
+        &mut self.receipt.get_or_insert_default().context
+    }
+
+    /// Passes the client's context through to the receipt. `live` are those of its live dots that may still be.
+    fn show_context(&mut self, signed: &SignedContext, mut live: DotSet) {
+        live.subtract(&self.context);
+        let receipt = self.receipt.get_or_insert_default();
+        receipt.context.union_with(&signed.context);
+        receipt.context.union_with(&signed.live);
+        receipt.left = live;
+    }
+
     /// Passes the client's context through to the receipt of a write that does not depend on it.
+    #[inline]
     fn pass_context(&mut self, signed: Option<&SignedContext>) {
         if let Some(signed) = signed {
-            self.receipt.union_with(&signed.context);
-            self.receipt.union_with(&signed.live);
-            self.remaining = signed.live.clone();
-            self.remaining.subtract(&self.context);
+            self.show_context(signed, signed.live.clone());
         }
+    }
+
+    /// True if the new values continue or name a life.
+    pub(crate) fn has_life(&self) -> bool {
+        self.life != Life::OWN
     }
 
     /// Number of dots needed: one per leaf.
@@ -333,7 +353,6 @@ impl Draft {
     /// compactions that may not have reached the replicas.
     pub fn extend_context(&mut self, dots: &DotSet) {
         self.context.union_with(dots);
-        self.receipt.union_with(dots);
     }
 
     /// Also supersedes these dots, such as those of an earlier attempt, and reports them as replaced.
@@ -354,16 +373,17 @@ impl Draft {
     }
 
     /// Carries the client's context over to the receipt of a write that was prepared under a narrower one.
+    #[inline(always)]
     pub(super) fn with_client_context(mut self, entry: &Entry, signed: Option<&SignedContext>) -> Draft {
         if let Some(signed) = signed {
-            self.receipt.union_with(&signed.context);
-            self.receipt.union_with(&signed.live);
-            self.remaining = surviving_dots(entry, signed, &self.context);
+            // The coordinator of the next patch with that context must be able to map each live dot to its leaf (mutant `blind_patch`).
+            self.show_context(signed, entry.dots().filter(|dot| signed.live.contains(*dot)).collect());
         }
         self
     }
 
     /// Completes a patch that was prepared against a part of the entry. `omitted` is the size of the rest.
+    #[inline]
     pub(crate) fn count_omitted(
         &mut self,
         view: View<'_>,
@@ -375,11 +395,8 @@ impl Draft {
             if self.leaves.iter().any(|leaf| leaf.kind != Kind::Term) {
                 self.check(view, true, omitted)?;
             }
-            if let Some(signed) = signed {
-                // The view does not show which of the client's other dots are still live. Repeating a dead one is harmless.
-                self.remaining = signed.live.clone();
-                self.remaining.subtract(&self.context);
-            }
+            // The view does not show which of the client's other dots are still live. Repeating a dead one is harmless.
+            self.pass_context(signed);
         }
         Ok(())
     }
@@ -397,14 +414,29 @@ impl Draft {
     /// Builds the plan, assigning consecutive dots from `first`, one per leaf in path order. `expiry_ms` is in milliseconds since
     /// 1970; 0 means never.
     pub fn plan(self, key: Bytes, first: Dot, time: Timestamp, expiry_ms: u64) -> Plan {
-        self.into_plan(key, first, time, ExpiresAt::from_stored(expiry_ms), true)
+        self.into_plan(key, first, time, ExpiresAt::from_stored(expiry_ms), true).0
     }
 
-    /// Only a plan that `wants_context` can give its receipt one.
-    pub(crate) fn into_plan(self, key: Bytes, first: Dot, time: Timestamp, expires_at: ExpiresAt, wants_context: bool) -> Plan {
+    /// Also returns the plan's entry in decoded form. Only a plan that `wants_context` can give its receipt one.
+    #[inline(always)]
+    pub(crate) fn into_plan(
+        self,
+        key: Bytes,
+        first: Dot,
+        time: Timestamp,
+        expires_at: ExpiresAt,
+        wants_context: bool,
+    ) -> (Plan, Entry) {
+        let shown = wants_context.then(|| {
+            let mut receipt = self.receipt.unwrap_or_default();
+            receipt.context.union_with(&self.context);
+            receipt
+        });
+
         let expires_at = self.expires_at.unwrap_or(expires_at);
-        let mut dots = Dots::with_capacity(self.leaves.len());
-        let mut versions = Versions::with_capacity(self.leaves.len() + self.carried.len());
+        let mut dots = Dots::new();
+        let mut versions = Versions::new();
+        versions.reserve_exact(self.leaves.len() + self.carried.len());
         for (index, leaf) in self.leaves.into_iter().enumerate() {
             let dot = Dot { actor: first.actor, counter: first.counter + index as u64 };
             let time = self.times.get(index).copied().flatten().unwrap_or(time);
@@ -422,9 +454,8 @@ impl Draft {
                 context.insert_interval(Interval { actor: last.actor, first: 1, last: last.counter })
             }
         );
-        let entry = pack(&Entry::of(versions, context));
+        let entry = Entry::of(versions, context);
 
-        let shown = wants_context.then(|| Box::new(ReceiptContext { context: self.receipt, left: self.remaining }));
         let before = if dots.is_empty() { Timestamp(u64::MAX) } else { time };
         let naming = match self.scope {
             None => DotReport::Nothing,
@@ -432,6 +463,6 @@ impl Draft {
             Some(scope) => DotReport::Of(Arc::new(DotFilter { scope, dots: dots.clone(), before })),
         };
 
-        Plan { key, entry, naming, dots, covered: self.superseded, shown }
+        (Plan { key, entry: pack(&entry), naming, dots, covered: self.superseded, shown }, entry)
     }
 }

@@ -10,7 +10,6 @@ mod counter_compaction;
 mod dedup;
 mod draft;
 mod fallback;
-mod plain;
 mod prepare;
 mod read;
 mod reply;

@@ -93,6 +93,7 @@ impl Intent {
     }
 
     /// Like [`Intent::draft`], but resolves the write against the stored value first.
+    #[inline(always)]
     pub(crate) fn prepare(&self, view: View<'_>, signed: Option<&SignedContext>, has_ttl: bool) -> Result<Draft, PrepareError> {
         self.check_increment(view)?;
 

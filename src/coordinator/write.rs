@@ -259,28 +259,31 @@ impl Write {
         prefetch(&self.acks);
     }
 
-    /// Starts a round: sends the entry to the fallback nodes, and returns the copy for `me`, which the coordinator must apply before
-    /// it prepares another write. A coordinator that holds a replica always gets a copy, even if it has just ceased to be an owner.
+    /// Starts a round: sends the entry to the fallback nodes, but returns the hint for `me`, if there is one.
     ///
-    /// The caller sends the entry to [`Write::other_owners`].
+    /// The caller applies the entry or that hint before it prepares another write, and sends the entry to [`Write::other_owners`].
     #[inline(always)]
     pub(crate) fn start(
         &mut self,
         me: MemberId,
-        is_holder: bool,
         id: OperationId,
         preference_list: &PreferenceList,
         effects: &mut Effects,
     ) -> Option<Apply> {
-        let mut local = (is_holder && !self.tally.has_answered(me)).then(|| self.apply(id));
+        let mut own_hint = None;
         self.assign_fallbacks(id, preference_list, false, |member, apply| {
             if member == me {
-                local = Some(apply);
+                own_hint = Some(apply);
             } else {
                 effects.send(member, Message::Apply(apply));
             }
         });
-        local
+        own_hint
+    }
+
+    #[inline]
+    pub(crate) fn is_acknowledged_by(&self, owner: MemberId) -> bool {
+        self.tally.has_answered(owner)
     }
 
     /// Resends the entry to all owners and fallback nodes that have not acknowledged it.

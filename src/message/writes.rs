@@ -21,18 +21,33 @@ pub struct ReplicatedWrite {
 pub struct MergeResult {
     /// The hash of the key's state before the write; 0 if it was absent.
     pub(crate) base_digest: u64,
-    /// The hash of `entry`.
+    /// Its hash after the write.
     pub(crate) digest: u64,
-    /// The packed entry after the write. It has no explicit context, and is no single version at the root.
-    pub(crate) entry: Bytes,
+    /// The packed entry after the write. It has no explicit context, and is no single version at the root. `None` if the write
+    /// has all of its versions.
+    pub(crate) entry: Option<Bytes>,
     /// When its first version becomes obsolete.
     pub(crate) first_expiry: ExpiresAt,
     /// When its last version expires.
     pub(crate) hidden_at: ExpiresAt,
     /// The dots that the write has added. Its other versions were live before.
     pub(crate) new_dots: Dots,
-    /// The latest timestamp in the write.
+    /// The latest of their timestamps.
     pub(crate) newest: Timestamp,
+}
+
+/// A new write that its coordinator has merged with a key, from which a store makes the [`MergeResult`].
+#[cfg(feature = "server")]
+pub(crate) struct MergedWrite<'a> {
+    pub key: &'a [u8],
+    /// The hash of all versions of the key before the write.
+    pub base_digest: u64,
+    /// The packed write. All of its versions must be live in `merged`.
+    pub write: &'a [u8],
+    /// The dots that were issued for it.
+    pub issued: std::ops::Range<crate::vclock::Dot>,
+    /// Its context is ignored.
+    pub merged: &'a crate::vclock::Entry,
 }
 
 /// A replica's response to a write that it has not stored.
@@ -40,6 +55,14 @@ pub struct MergeResult {
 pub struct WriteRefusal {
     pub(crate) operation: OperationId,
     pub(crate) error: RequestError,
+}
+
+impl MergeResult {
+    /// The size of the entry that travels beside the write.
+    #[inline]
+    pub(crate) fn entry_bytes(&self) -> usize {
+        self.entry.as_ref().map_or(0, Bytes::len)
+    }
 }
 
 impl From<Apply> for ReplicatedWrite {

@@ -7,7 +7,7 @@ use super::objects::check_access;
 use super::outgoing::abandoned;
 use super::repair::clock_gaps::{on_actor_query, on_fence_request};
 use super::repair::corruption::REPAIR_TICKET;
-use super::replica::{Refusal, Task, refuse_write};
+use super::replica::{Incoming, Refusal, Task, refuse_write};
 use super::request::locked::Locked;
 use super::request::operation::ReplyTo;
 use super::update::{Runners, Updates};
@@ -247,8 +247,9 @@ impl Peer {
         let cx = &mut self.env.cx(now, outbox);
         match task {
             Task::Apply(from, apply, dedup_entry, method) => {
-                let lookup = LookupHint::default();
-                if let Some(ack) = self.replica.apply_in_order(cx, from, lookup, &apply, dedup_entry.as_deref(), method) {
+                let write =
+                    Incoming { apply: &apply, merged: None, dedup_entry: dedup_entry.as_deref(), lookup: LookupHint::default() };
+                if let Some(ack) = self.replica.apply_in_order(cx, from, &write, method) {
                     self.replica.acknowledge(cx, from, &apply, ack);
                 }
             }
@@ -257,7 +258,7 @@ impl Peer {
             Task::SendWholeEntry(_, to, id) => self.requests.send_whole_entry(cx, &mut self.replica, to, id),
             Task::DeliverHint(key, id) => self.repair.hints.deliver_hint(cx, &mut self.replica, partition, key, id),
             Task::Read(_, id) => self.requests.resume_read(cx, &mut self.replica, id),
-            Task::ReadForRound(_, id) => self.transactions.resume_read(cx, &mut self.replica, id, Ok(())),
+            Task::ReadForRound(key, id) => self.transactions.resume_read(cx, &mut self.replica, &key, id, Ok(())),
             Task::MeasureObjects(key) => self.replica.measure_objects(cx, partition, key),
             Task::Expire(key, cutoff_ms) => self.replica.expire(cx, partition, key, cutoff_ms),
             Task::ApplyPulled(pull, item) => self.repair.anti_entropy.apply_pulled(cx, &mut self.replica, partition, pull, item),
@@ -311,8 +312,8 @@ impl Peer {
             // The other owners may still complete the write.
             Task::SendWholeEntry(..) => {}
             Task::Read(_, id) => self.requests.stop_waiting(cx, &mut self.replica, id),
-            Task::ReadForRound(_, id) => {
-                self.transactions.resume_read(cx, &mut self.replica, id, Err(Refusal::Unreadable(reason.to_string())))
+            Task::ReadForRound(key, id) => {
+                self.transactions.resume_read(cx, &mut self.replica, &key, id, Err(Refusal::Unreadable(reason.to_string())))
             }
             Task::DeliverHint(_, id) => self.repair.hints.on_hint_unreadable(now, id, reason),
             // The expired version stays hidden, and a later sweep retries.

@@ -281,7 +281,7 @@ impl Peer {
 
         self.requests.drop_idle_hedges(cx);
         cx.outgoing.flush_consensus(cx.outbox);
-        cx.outgoing.flush_acks(cx.outbox);
+        cx.outgoing.acks.flush(cx.outbox);
         self.requests.drive_drain(cx, self.transactions.in_flight() + self.locks.claims());
     }
 
@@ -309,7 +309,7 @@ impl Peer {
         self.requests.send_read_round(&mut self.env.cx(now, outbox), &mut self.replica);
         self.flush_messages(now, outbox);
 
-        while self.transactions.is_due(now) || self.requests.has_diverted() {
+        while self.transactions.is_due(now, self.durable_lsn()) || self.requests.has_diverted() {
             self.measure_clock(now, outbox);
             self.transactions.reroute(&mut self.env.cx(now, outbox), &self.replica, &mut self.requests);
             self.transactions.poll(&mut self.env.cx(now, outbox), &mut self.replica, &mut self.repair.anti_entropy);

@@ -4,9 +4,11 @@ use super::{Call, Event, Peer, PeerMessage};
 use crate::consensus::ConsensusMessage;
 use crate::limits::INPUTS_PER_BATCH_MAX;
 use crate::message::forwarding::ForwardBody;
+use crate::message::writes::ReplicatedWrite;
 use crate::message::{Agreed, Applied, Change, Fetch, FetchMode, Fetched, Message, OperationId, PlainRequest, Quorum};
 use crate::ring::{PartitionId, Placement};
 use crate::storage::{DiskDone, LookupHint, RecordRead};
+use crate::vclock::is_general_form;
 use bytes::Bytes;
 use smallvec::SmallVec;
 use std::slice;
@@ -47,10 +49,13 @@ impl Peer {
             let mut add = |key: &'a Bytes, is_read| keys.push(Some((placement.partition(key), &key[..], is_read)));
             match event {
                 Event::Message { message: PeerMessage::Data(message), .. } => {
-                    message.applies().iter().for_each(|apply| add(&apply.key, false));
+                    message.applies().iter().for_each(|apply| add(&apply.key, is_general_form(&apply.entry)));
                 }
                 Event::Message { message: PeerMessage::Writes(writes), .. } => {
-                    writes.iter().for_each(|write| add(&write.apply.key, false));
+                    for ReplicatedWrite { apply, merged } in writes {
+                        // An install does not read the record that it replaces.
+                        add(&apply.key, merged.is_none() && is_general_form(&apply.entry));
+                    }
                 }
                 Event::Message { message: PeerMessage::Consensus(messages), .. } => {
                     messages.iter().filter_map(ConsensusMessage::first_key).for_each(|(key, is_read)| add(key, is_read));

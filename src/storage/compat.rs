@@ -609,10 +609,30 @@ impl Store {
             dedup_entry.first = dot;
         }
         let mut packed = Vec::new();
-        let plain = pack_plain((dot, time), kind, value, self.clock(partition), &mut packed);
+        pack_plain((dot, time), kind, value, self.clock(partition), &mut packed);
         let entry = Bytes::from(packed);
-        let lsn = self.write_plain(partition, current.0, current.1, &entry, &plain, dedup_entry.as_deref());
-        (dot, entry, lsn)
+        let outcome = self.apply(partition, current.0, &entry, dedup_entry.as_deref());
+        (dot, entry, outcome.expect("a key with a plain state is replaced without a read").position)
+    }
+
+    /// Like [`Store::apply`], for a plain version that replaces at most one other. Otherwise does nothing and returns `None`.
+    pub fn apply_plain(
+        &mut self,
+        partition: PartitionId,
+        (key, lookup): (&Bytes, LookupHint),
+        incoming: &Bytes,
+        dedup_entry: Option<&DedupEntry>,
+    ) -> Option<ApplyOutcome> {
+        self.install(partition, key, lookup, incoming, None, dedup_entry)
+    }
+
+    /// The key's state, if it is absent or has one plain version that is in the clock, and has no explicit context.
+    pub fn plain_state(&self, partition: PartitionId, key: &Bytes, _lookup: LookupHint) -> Option<PlainKeyState> {
+        let dot = match self.index.locate_with_dot(partition, key) {
+            Some((_, dot)) => Some(dot.filter(|dot| self.clock(partition).contains(*dot))?),
+            None => None,
+        };
+        self.index.context(partition, key).is_empty().then_some(PlainKeyState { dot })
     }
 }
 

@@ -40,7 +40,13 @@ impl Interval {
 impl Clone for DotSet {
     #[inline]
     fn clone(&self) -> DotSet {
-        DotSet { intervals: SmallVec::from_slice(&self.intervals) }
+        // A copy of a variable length is a call, which would cost more than the rest for the most common sets.
+        let intervals = match self.intervals[..] {
+            [] => SmallVec::new(),
+            [only] => SmallVec::from_buf_and_len([only; 3], 1),
+            ref all => SmallVec::from_slice(all),
+        };
+        DotSet { intervals }
     }
 }
 

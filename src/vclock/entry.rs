@@ -23,10 +23,13 @@ pub struct Entry {
 impl Entry {
     /// Creates an entry from versions in any order and an explicit context. If two versions share a dot, the greater is kept (see
     /// `normalize`).
+    #[inline]
     pub(crate) fn of(versions: impl Into<Versions>, context: DotSet) -> Entry {
-        let mut versions = versions.into();
-        normalize(&mut versions);
-        Entry::from_sorted(versions, context)
+        let mut entry = Entry::from_sorted(versions, context);
+        if entry.versions.len() > 1 {
+            normalize(&mut entry.versions);
+        }
+        entry
     }
 
     /// Like [`Entry::of`], for versions that are sorted and have distinct dots.
@@ -250,10 +253,6 @@ fn drop_superseded(versions: &mut Versions, seen: &DotSet, live: &[Version]) {
 /// Sorts versions and keeps one per dot. Different values or paths for one dot imply a bug or corruption; the greater always wins
 /// so that replicas still converge.
 fn normalize(versions: &mut Versions) {
-    if versions.len() < 2 {
-        return;
-    }
-
     // The stable sort merges two sorted runs in one pass.
     versions.sort_by(|a, b| a.sort_key().cmp(&b.sort_key()));
     versions.dedup_by(|later, earlier| later.dot == earlier.dot && later == earlier);

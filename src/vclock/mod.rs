@@ -61,7 +61,8 @@ pub(crate) use inherited::{counter_ttl, tagged, without_markers};
 pub(crate) use leaf_hash::{LeafHasher, version_hash};
 pub use leaf_hash::{leaf_hash, plain_leaf_hash};
 pub(crate) use packed::{
-    LiveDots, Unpacker, has_context_within, has_no_versions, has_one_member, is_general_form, live_bytes, live_dots, pack_single,
+    LiveDots, Unpacker, count_versions, has_no_versions, has_one_member, is_general_form, live_bytes, live_dots,
+    needs_general_form, pack_versions, packed_bytes_min, split_context,
 };
 pub use packed::{
     PackError, PlainHeader, WithoutContext, pack, pack_plain, pack_without_values, plain, plain_with_context, select, unpack,

@@ -244,10 +244,8 @@ pub(super) fn proposer_restarts(seed: u64, print_trace: bool) -> Vec<Violation> 
     audit(world)
 }
 
-/// A plain write reaches only a. Once a transaction has read it, every later one must.
-pub(super) fn minority_write_is_read(seed: u64, print_trace: bool) -> Vec<Violation> {
-    let (mut world, [a, b, _]) = start_owners(seed, print_trace);
-    block(&mut world, |_, _, message| exchange_partition(message).is_some() || message.applies().iter().any(|apply| !apply.relief));
+/// Writes X plainly, with W = 1.
+fn put_on_one_owner(world: &mut World, peer: usize) {
     let request = Request::Put(Put {
         key: X.into(),
         body: Body::Bytes("1".into()),
@@ -259,8 +257,38 @@ pub(super) fn minority_write_is_read(seed: u64, print_trace: bool) -> Vec<Violat
         ttl_ms: 0,
         wants_context: false,
     });
-    world.write_among_transactions(CLIENT, a, request, transaction([put(X, "1")]));
+    world.write_among_transactions(CLIENT, peer, request, transaction([put(X, "1")]));
     world.await_transactions();
+}
+
+/// A plain write reaches b and a, which reads it in a round and loses power before its sync. Then a and c form the majority.
+pub(super) fn reading_proposer_loses_power(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [a, b, c]) = start_owners(seed, print_trace);
+    run(&mut world, a, [read(X)]);
+    sever(&mut world, a, c);
+    block_applies(&mut world, move |from, to, _| from == b && to == c);
+
+    world.nodes[a].disk_delay = 3 * SECOND;
+    put_on_one_owner(&mut world, b);
+    send(&mut world, a, [read(X)]);
+    world.nodes[a].disk_delay = 0;
+    cut_power_before_sync(&mut world, a);
+
+    world.network.set_cut(a, c, false);
+    world.network.set_cut(c, a, false);
+    world.wait_until("all peers reconnect", World::is_fully_connected);
+    wait(&mut world, 3 * SECOND);
+    sever(&mut world, a, b);
+    sever(&mut world, c, b);
+    run(&mut world, a, [read(X)]);
+    audit(world)
+}
+
+/// A plain write reaches only a. Once a transaction has read it, every later one must.
+pub(super) fn minority_write_is_read(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [a, b, _]) = start_owners(seed, print_trace);
+    block(&mut world, |_, _, message| exchange_partition(message).is_some() || message.applies().iter().any(|apply| !apply.relief));
+    put_on_one_owner(&mut world, a);
     run(&mut world, a, [read(X)]);
     sever(&mut world, a, b);
     run(&mut world, b, [read(X)]);

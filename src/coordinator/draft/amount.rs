@@ -79,7 +79,7 @@ impl Draft {
         self.times = vec![None, Some(deadline.time)];
 
         // A write with the receipt's context must not remove the deadline and leave its amounts.
-        self.receipt.extend(counter().map(|version| version.dot));
+        self.receipt_mut().extend(counter().map(|version| version.dot));
     }
 }
 

@@ -41,14 +41,16 @@ pub(super) fn draft_deadline(view: View<'_>, signed: Option<&SignedContext>, lif
     // A write with the receipt's context must not remove the deadline and leave its values.
     let mut seen = view.clock.clone();
     seen.union_with(view.entry.context());
-    seen.extend(view.entry.dots());
-    draft.receipt.union_with(&seen);
+    seen.extend(view.entry.dots().filter(|dot| !view.clock.contains(*dot)));
 
     // A replica with only the deadline could delete or reclaim it, and the values would have their old expiry again.
-    mutant!(DeadlineSentAlone, return Ok(draft));
-    if digest == 0 {
+    let mut carries_values = digest == 0;
+    mutant!(DeadlineSentAlone, carries_values = false);
+    if carries_values {
         draft.context = seen;
         draft.carried.extend(view.entry.live().iter().filter(|version| !is_replaced(version)).cloned());
+    } else {
+        draft.receipt_mut().union_with(&seen);
     }
     Ok(draft)
 }
@@ -57,7 +59,8 @@ impl Draft {
     /// Reduces a change of expiry to its deadline. Requires: every replica has seen the values.
     pub(in crate::coordinator) fn omit_values(&mut self) {
         self.carried.clear();
-        self.context = self.superseded.iter().copied().collect();
+        let seen = std::mem::replace(&mut self.context, self.superseded.iter().copied().collect());
+        self.receipt_mut().union_with(&seen);
     }
 }
 

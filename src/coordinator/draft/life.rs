@@ -109,6 +109,10 @@ impl Draft {
         mutant!(LateAdditionStartsLife, witness = witness.filter(|witness| witness.is_live));
         self.life = witness.map_or(self.life, |witness| Life(witness.version.born()));
 
+        if !view.entry.live().iter().any(Version::is_deadline) {
+            return;
+        }
+
         let new = Newest { born: self.life.start(view.time), written: view.time };
         let expires_at = self.expires_at.unwrap_or(lifetime.expires_at);
         let applies = |term: &&Version| {
@@ -142,6 +146,7 @@ impl Draft {
         let kept: DotSet = deadlines.map(|deadline| deadline.dot).filter(|dot| self.context.contains(*dot)).collect();
         if !kept.is_empty() {
             self.context.subtract(&kept);
+            self.receipt_mut().union_with(&kept);
             self.superseded.retain(|dot| !kept.contains(*dot));
         }
     }

@@ -26,7 +26,7 @@ fn write(entry: &mut Entry, replica: usize, intent: Intent, wall_ms: u64, expiry
     let lifetime = Lifetime { expires_at, kept, folding: FoldScope::ALL, is_cut_off: replica == 2, collection: None };
 
     let draft = intent.prepare_in_life(view, None, lifetime).unwrap();
-    let plan = draft.into_plan(Bytes::new(), Dot { actor, counter: 2 * wall_ms }, time, expires_at, false);
+    let (plan, _) = draft.into_plan(Bytes::new(), Dot { actor, counter: 2 * wall_ms }, time, expires_at, false);
     entry.merge(unpack(&plan.entry).unwrap());
 }
 

@@ -18,8 +18,7 @@ impl Evaluator<'_> {
         }
 
         let mut merged = merge_by_key(deltas);
-        let dot_at = |offset: u32| Dot { counter: self.env.first_dot.counter + u64::from(offset), ..self.env.first_dot };
-        let issued: DotSet = (self.changes.dots..changes.dots).map(dot_at).collect();
+        let issued: DotSet = (self.changes.dots..changes.dots).map(|offset| self.dot_at(offset)).collect();
         let mut kept = Vec::from_iter(merged.iter().flat_map(|(_, delta)| delta.dots()).filter(|dot| issued.contains(*dot)));
         kept.sort_unstable();
 
@@ -34,7 +33,7 @@ impl Evaluator<'_> {
             changes.dots = dots;
             for (key, entry) in entries {
                 let Some((_, delta)) = merged.iter_mut().find(|(written, _)| written == *key) else { continue };
-                *delta = renumber(std::mem::take(delta), &issued, &kept, dot_at(self.changes.dots));
+                *delta = renumber(std::mem::take(delta), &issued, &kept, self.dot_at(self.changes.dots));
                 *entry = self.keys.get(key).expect("the key was stabilized").entry.clone();
                 entry.merge_with(delta);
             }

@@ -47,7 +47,7 @@ impl DryRun {
             let versions: Vec<_> = leaves.into_iter().map(|leaf| leaf.stamp(run.take_dots(1), Timestamp(0), expires_at)).collect();
             let entry = Entry::of(versions, DotSet::new());
             run.indexed.extend(index(&entry).map(|indexed| (key.clone(), indexed)));
-            keys.push((key.clone(), MergedKey { entry, is_divergent: false, is_at_all_owners: false, omitted: Size::default() }));
+            keys.push((key.clone(), MergedKey::new(entry, None, Size::default())));
         }
         Ok(DryRun { keys: keys.into_iter().collect(), ..run })
     }
@@ -123,6 +123,7 @@ impl DryRun {
             coordinator: Attempt { member: MemberId(0), start: Generation(0) },
             answered: 0,
             is_being_deleted: &|_, _| false,
+            merge_result: &|_| None,
         };
 
         let mut evaluator = Evaluator::new(environment, std::mem::take(&mut self.keys), 0);
@@ -152,7 +153,7 @@ fn part_of(indexed: &IndexedEntry, selection: Option<&Selection>) -> MergedKey {
         Some((versions, omitted)) => (Entry::of(versions, DotSet::new()), omitted),
         None => (indexed.to_entry(DotSet::new()), Size::default()),
     };
-    MergedKey { entry, is_divergent: false, is_at_all_owners: false, omitted }
+    MergedKey::new(entry, None, omitted)
 }
 
 /// `None` if the transaction needs the whole key.

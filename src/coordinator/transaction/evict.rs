@@ -20,7 +20,7 @@ impl Evaluator<'_> {
 
     /// Returns the size of the key's large objects, if it was evicted.
     fn evict_key(&mut self, key: &Bytes) -> Result<Option<i64>, RequestError> {
-        let MergedKey { entry, is_divergent, .. } = self.keys.get_mut(key).ok_or_else(too_large)?;
+        let MergedKey { entry, digest, is_divergent, .. } = self.keys.get_mut(key).ok_or_else(too_large)?;
         if !expires_whole(entry) {
             return Ok(None);
         }
@@ -34,6 +34,7 @@ impl Evaluator<'_> {
 
         let object_bytes = Manifest::total_length(entry.live());
         entry.supersede(&gone);
+        *digest = None;
         Ok(Some(object_bytes as i64))
     }
 }

@@ -8,6 +8,8 @@ use bytes::Bytes;
 pub(crate) struct MergedKey {
     /// The merged versions, with a filled context.
     pub entry: Entry,
+    /// The hash of those versions, if they are the whole key and it is known. It is the base of the next delta's result.
+    pub digest: Option<u64>,
     /// True if the replicas differed.
     pub is_divergent: bool,
     /// True if a deadline need not carry the versions that were read, because every owner has synced them.
@@ -19,6 +21,14 @@ pub(crate) struct MergedKey {
 /// Distinct keys, sorted. There are usually one or two, for which the node of a tree would take kilobytes.
 #[derive(Default, Debug)]
 pub(crate) struct MergedKeys(Vec<(Bytes, MergedKey)>);
+
+impl MergedKey {
+    /// A key as one replica has it.
+    #[inline]
+    pub fn new(entry: Entry, digest: Option<u64>, omitted: Size) -> MergedKey {
+        MergedKey { entry, digest, is_divergent: false, is_at_all_owners: false, omitted }
+    }
+}
 
 impl MergedKeys {
     pub fn get(&self, key: &[u8]) -> Option<&MergedKey> {

@@ -10,6 +10,7 @@ mod step;
 use crate::broken::mutant;
 use crate::consensus::Delta;
 use crate::limits::{CLOCK_AHEAD_MS_MAX, ROUND_BYTES_MAX, ROUND_BYTES_TARGET, ROUND_SEARCH_BYTES_MAX};
+use crate::message::writes::{MergeResult, MergedWrite};
 use crate::message::{
     Attempt, Detail, FailureKind, KeyResult, RequestError, TransactionOutcome, TransactionRequest, TransactionResult,
 };
@@ -34,6 +35,8 @@ pub(crate) struct Environment<'a> {
     pub first_dot: Dot,
     /// True if a plain delete may be about to remove this amount of this key.
     pub is_being_deleted: &'a dyn Fn(&[u8], Dot) -> bool,
+    /// Encodes what the owners can install in place of a delta.
+    pub merge_result: &'a dyn Fn(MergedWrite<'_>) -> Option<Box<MergeResult>>,
 }
 
 /// The effects of one or more transactions.
@@ -41,6 +44,8 @@ pub(crate) struct Environment<'a> {
 pub(crate) struct Changes {
     /// Those of different transactions stay separate: a dot that no replica ever saw live would leave a hole in the clocks.
     pub deltas: Vec<Delta>,
+    /// The results of the first deltas, as far as they are known.
+    pub results: Vec<Option<Box<MergeResult>>>,
     /// The number of dots used.
     pub dots: u32,
     /// The size of the deltas and results.
@@ -121,7 +126,7 @@ impl<'a> Evaluator<'a> {
         }
 
         // Steps work on copies, so that an error or a false condition discards the writes of the whole transaction.
-        let mut changes = Changes { deltas: Vec::new(), cumulative: Vec::new(), ..self.changes };
+        let mut changes = Changes { dots: self.changes.dots, bytes: self.changes.bytes, ..Changes::default() };
         let mut results = Vec::with_capacity(transaction.steps.len());
         let searched_before = self.searched_bytes;
         for step in &transaction.steps {
@@ -157,16 +162,45 @@ impl<'a> Evaluator<'a> {
         }
         let fencing_token = if changes.deltas.is_empty() { 0 } else { self.next_fencing_token() };
 
-        for (key, entry) in entries {
-            self.keys.get_mut(key).expect("the key was stabilized").entry = entry;
-        }
+        self.keep(changes, &mut entries);
+        Ok(TransactionOutcome { results, failed_condition: None, fencing_token, is_abridged: false })
+    }
+
+    /// Adds the changes of a successful transaction to the round. `entries` are its keys afterwards.
+    fn keep(&mut self, mut changes: Changes, entries: &mut [(&Bytes, Entry)]) {
         if let Some(first) = changes.deltas.first() {
             self.changes.deltas.pop_if(|last| is_implied_delete(last, first));
+            self.changes.results.truncate(self.changes.deltas.len());
         }
+        let earlier = self.changes.deltas.len();
+        self.changes.results.resize(earlier + changes.deltas.len(), None);
+
+        let issued = self.dot_at(self.changes.dots)..self.dot_at(changes.dots);
+        for (key, entry) in entries {
+            let merged = self.keys.get_mut(key).expect("the key was stabilized");
+            std::mem::swap(&mut merged.entry, entry);
+
+            // The states between several deltas of one key are not known any more.
+            let mut deltas = changes.deltas.iter().enumerate().filter(|(_, delta)| delta.key == **key);
+            if let Some((index, delta)) = deltas.next()
+                && let Some(base_digest) = merged.digest.take()
+                && deltas.next().is_none()
+            {
+                let write = MergedWrite { key, base_digest, write: &delta.entry, issued: issued.clone(), merged: &merged.entry };
+                let result = (self.env.merge_result)(write);
+                merged.digest = result.as_ref().map(|result| result.digest);
+                self.changes.results[earlier + index] = result;
+            }
+        }
+
         self.changes.deltas.append(&mut changes.deltas);
         self.changes.dots = changes.dots;
         self.changes.bytes = changes.bytes;
-        Ok(TransactionOutcome { results, failed_condition: None, fencing_token, is_abridged: false })
+    }
+
+    /// The dot that follows this many others in the round.
+    fn dot_at(&self, offset: u32) -> Dot {
+        Dot { counter: self.env.first_dot.counter + u64::from(offset), ..self.env.first_dot }
     }
 
     /// The effects of all transactions, and the last fencing token.
@@ -192,6 +226,7 @@ impl<'a> Evaluator<'a> {
             let delta = if merged.is_divergent { pack(&entry) } else { pack(&Entry::of(Vec::new(), expired)) };
             self.changes.push(key, delta)?;
             merged.entry = entry.clone();
+            merged.digest = None;
             merged.is_divergent = false;
         }
         Ok(entry)

@@ -1,7 +1,7 @@
 //! Runs one step of a transaction on its copy of a key: evaluates it, and turns its edit into a delta.
 
 use super::restore::{Stamp, restore};
-use super::{Changes, Environment, Evaluator, MergedKey, superseded_in};
+use super::{Changes, Evaluator, MergedKey, superseded_in};
 use crate::broken::mutant;
 use crate::coordinator::reply::{ReplicaCounts, Target, render_reply};
 use crate::coordinator::{FoldScope, Intent, Lifetime, PrepareError, View, Written, receipt};
@@ -13,7 +13,7 @@ use crate::message::{
     RestoreMode, Restored, StepWrite, WriteExpiry,
 };
 use crate::vclock::version::Version;
-use crate::vclock::{Dot, DotSet, Entry, ExpiresAt, Kind, Outline, Path, Selection, SignedContext, Timestamp, pack, unpack};
+use crate::vclock::{DotSet, Entry, ExpiresAt, Kind, Outline, Path, Selection, SignedContext, Timestamp, pack, unpack};
 use bytes::Bytes;
 
 /// An upper bound on the size of one dot in a response.
@@ -202,7 +202,7 @@ impl Evaluator<'_> {
     /// Applies a write to the entry, and records its delta.
     fn write(&mut self, key: &Bytes, entry: &mut Entry, write: Write, changes: &mut Changes) -> Result<Written, RequestError> {
         let Write { intent, expires_at, kept, signed, last_writer_wins } = write;
-        let Environment { wall_ms, first_dot, .. } = self.env;
+        let wall_ms = self.env.wall_ms;
         let time = self.env.clock.issue(wall_ms);
         let view = View { entry, clock: &DotSet::new(), folds: None, wall_ms, time };
 
@@ -223,11 +223,11 @@ impl Evaluator<'_> {
             draft.omit_values();
         }
 
-        let first = Dot { counter: first_dot.counter + u64::from(changes.dots), ..first_dot };
+        let first = self.dot_at(changes.dots);
         changes.dots += draft.dots();
-        let plan = draft.into_plan(key.clone(), first, time, expires_at, self.detail == Detail::Full);
+        let (plan, delta) = draft.into_plan(key.clone(), first, time, expires_at, self.detail == Detail::Full);
         if !plan.dots.is_empty() || !plan.covered.is_empty() {
-            entry.merge(unpack(&plan.entry).expect("a locally packed entry is valid"));
+            entry.merge(delta);
             if omits_values {
                 self.push_with_earlier_deltas(key, &plan.entry, changes)?;
             } else {
@@ -278,8 +278,8 @@ impl Evaluator<'_> {
         mode: RestoreMode,
         changes: &mut Changes,
     ) -> Result<Restored, RequestError> {
-        let Environment { wall_ms, first_dot, .. } = self.env;
-        let first_dot = Dot { counter: first_dot.counter + u64::from(changes.dots), ..first_dot };
+        let wall_ms = self.env.wall_ms;
+        let first_dot = self.dot_at(changes.dots);
         let (restored, delta) = restore(entry, packed, mode, Stamp { first_dot, time: self.env.clock.issue(wall_ms), wall_ms })?;
 
         if let Some(delta) = delta {

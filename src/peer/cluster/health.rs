@@ -66,7 +66,7 @@ impl Purpose {
 }
 
 /// The sort key of [`Health::best_owner`]. Fields compare in order, and the lowest rank wins.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
+#[derive(PartialEq, Eq, PartialOrd, Ord, Default)]
 struct OwnerRank {
     is_unresponsive: bool,
     is_draining: bool,
@@ -130,7 +130,18 @@ impl Health<'_> {
     /// The owner that should serve a call, among those that are live and eligible: the one in the best condition, then the
     /// nearest, then the first.
     pub fn best_owner(self, partition: PartitionId, purpose: Purpose, is_eligible: impl Fn(MemberId) -> bool) -> Option<MemberId> {
-        self.classify(self.cluster.owners_of(partition))
+        let owners = self.cluster.owners_of(partition);
+        // Latency plays no part in these purposes, so no owner can beat a first one that has the lowest possible rank.
+        let first = *owners.first()?;
+        if matches!(purpose, Purpose::Transaction | Purpose::Locked)
+            && !self.has_faults()
+            && is_eligible(first)
+            && self.rank(first, Responsiveness::Quick, partition, purpose) == OwnerRank::default()
+        {
+            return Some(first);
+        }
+
+        self.classify(owners)
             .into_iter()
             .filter(|(owner, responsiveness)| *responsiveness != Responsiveness::Down && is_eligible(*owner))
             .min_by_key(|(owner, responsiveness)| self.rank(*owner, *responsiveness, partition, purpose))

@@ -71,8 +71,10 @@ impl Claim {
         for key in keys {
             names.push(LockName(hasher.hash(key)));
         }
-        names.sort_unstable();
-        names.dedup();
+        if names.len() > 1 {
+            names.sort_unstable();
+            names.dedup();
+        }
         mutant!(LockFirstKeyOnly, names.truncate(1));
 
         let partition = keys.first().map_or(PartitionId(0), |key| cluster.partition_of(key));

@@ -23,7 +23,7 @@ use crate::message::lock::LockId;
 use crate::message::values::{BriefReply, ValueMessage};
 use crate::message::{Lsn, Message, OperationId, PROTOCOL_PARTIAL_READS, PlainRequest, Recipients};
 use crate::ring::MemberId;
-use acks::PendingAck;
+use acks::PendingAcks;
 use sends::Queued;
 use smallvec::smallvec;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -53,9 +53,11 @@ pub(super) struct Outgoing {
     /// The locks that this peer has taken for forwarded SETs. Each is released with the reply.
     pub handover_locks: BTreeMap<(MemberId, OperationId), LockId>,
     /// The local replica's acks and read responses that wait for the WAL.
-    held_loopback: DurabilityQueue<Message>,
+    held_loopback: DurabilityQueue<PeerMessage>,
     /// Write acks to send at the end of this batch.
-    acks: Vec<PendingAck>,
+    pub acks: PendingAcks,
+    /// Those for this peer's own writes, until the next [`Outgoing::release`].
+    pub own_acks: PendingAcks,
     /// What the state machines have sent since the last write was queued.
     messages: Effects,
     sends: Vec<(Recipients, Queued)>,
@@ -101,15 +103,18 @@ impl Outgoing {
         if after <= durable {
             self.loopback.push_back(PeerMessage::Data(message));
         } else {
-            self.held_loopback.push(after, message);
+            self.held_loopback.push(after, PeerMessage::Data(message));
         }
     }
 
     /// Sends the held messages whose LSN is durable.
     #[inline]
     pub fn release(&mut self, cluster: &Cluster, durable: Lsn) {
+        for (after, message) in self.own_acks.drain() {
+            self.held_loopback.push(after, message);
+        }
         while let Some(message) = self.held_loopback.pop_durable(durable) {
-            self.loopback.push_back(PeerMessage::Data(message));
+            self.loopback.push_back(message);
         }
         while let Some((to, message)) = self.held_votes.pop_durable(durable) {
             self.send_consensus(cluster, smallvec![to], message);

@@ -12,6 +12,8 @@ use crate::peer::{Effect, PeerMessage};
 const WRITES_MAX: usize = INPUTS_PER_BATCH_MAX;
 /// A larger write has a message of its own, to keep messages small (bytes).
 const SHARED_BYTES_MAX: usize = 4 << 10;
+/// A larger merged entry would cost the links more than it saves the replicas (bytes).
+const MERGED_BYTES_MAX: usize = 1 << 10;
 /// How many queued messages are searched for one to join.
 const LOOKBACK_MAX: usize = 32;
 
@@ -24,7 +26,7 @@ pub(super) enum Queued {
 impl Outgoing {
     /// Queues a write for other owners until [`Outgoing::flush`]. It never overtakes another message about its key.
     #[inline]
-    pub fn send_write(&mut self, mut to: Recipients, write: ReplicatedWrite) {
+    pub fn send_write(&mut self, mut to: Recipients, mut write: ReplicatedWrite) {
         if to.is_empty() {
             return;
         }
@@ -34,6 +36,8 @@ impl Outgoing {
         if bytes_of(&write.apply) > SHARED_BYTES_MAX || is_chunk_key(&write.apply.key) {
             return self.messages.send_entry(to, write.apply);
         }
+
+        write.merged.take_if(|merged| merged.entry_bytes() > MERGED_BYTES_MAX);
 
         self.queue_messages();
         let key = &write.apply.key;

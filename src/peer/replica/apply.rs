@@ -1,23 +1,21 @@
 //! Applies replicated writes to the store and acknowledges them.
 
-use super::deletes::proposed_amounts;
+use super::reports::is_probe;
 use super::{Blocked, Refusal, Replica, Task};
 use crate::broken::mutant;
 use crate::coordinator::select_scope;
 use crate::limits::{CLOCK_AHEAD_MS_MAX, KEY_BYTES_MAX};
 use crate::message::writes::{MergeResult, ReplicatedWrite, WriteRefusal};
 use crate::message::{
-    Applied, Apply, DotFilter, DotReport, FailureKind, Lsn, Message, OperationId, RequestError, Scope, is_internal_key,
-    is_record_key,
+    Applied, Apply, DotReport, FailureKind, Lsn, Message, OperationId, RequestError, is_internal_key, is_record_key,
 };
 use crate::peer::PeerMessage;
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::outgoing::AckClass;
 use crate::ring::{MemberId, PartitionId};
-use crate::storage::{ApplyOutcome, DedupEntry, KeyState, LookupHint, Store, StoreError};
-use crate::vclock::version::Version;
-use crate::vclock::{DotSet, Dots, Entry, Kind, Newest, Path, Selection, Timestamp, has_one_member, unpack};
+use crate::storage::{ApplyOutcome, DedupEntry, KeyState, LookupHint, StoreError};
+use crate::vclock::{Dots, Selection, Timestamp, has_one_member, unpack};
 use bytes::Bytes;
 use smallvec::smallvec;
 
@@ -29,12 +27,18 @@ pub(in crate::peer) struct WriteAck {
     pub applied: Applied,
     /// The LSN that must be durable before it is delivered.
     pub after: Lsn,
-    /// What the other owners can install, if this peer coordinates the write.
-    pub merged: Option<Box<MergeResult>>,
 }
 
-/// The result of storing a write.
-type Stored = (ApplyOutcome, Option<Box<MergeResult>>);
+/// A write on its way into the store.
+#[derive(Clone, Copy)]
+pub(in crate::peer) struct Incoming<'a> {
+    pub apply: &'a Apply,
+    /// Its coordinator's result, which has no sibling to report.
+    pub merged: Option<&'a MergeResult>,
+    /// Present at the coordinator of a write that may be retried. It is logged together with the value.
+    pub dedup_entry: Option<&'a DedupEntry>,
+    pub lookup: LookupHint,
+}
 
 /// How a write may be applied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -61,7 +65,7 @@ impl Replica {
         }
     }
 
-    /// Validates, applies and acknowledges a write. If it is this peer's own, returns what the other owners can install.
+    /// Validates, applies and acknowledges a write.
     pub fn on_write(
         &mut self,
         cx: &mut Cx<'_>,
@@ -69,38 +73,15 @@ impl Replica {
         apply: &Apply,
         merged: Option<&MergeResult>,
         mut lookup: LookupHint,
-    ) -> Option<Box<MergeResult>> {
+    ) {
         let partition = *lookup.partition.get_or_insert_with(|| cx.cluster.partition_of(&apply.key));
         if let Err(reason) = self.validate_apply(cx.cluster, from, partition, apply) {
-            refuse_write(cx, from, apply.operation, reason.into());
-            return None;
+            return refuse_write(cx, from, apply.operation, reason.into());
         }
 
-        let installed = merged.and_then(|merged| self.install(cx, from, lookup, apply, merged));
-        let mut ack = installed.or_else(|| self.apply_in_order(cx, from, lookup, apply, None, Method::Any))?;
-        let merged = ack.merged.take();
-        self.acknowledge(cx, from, apply, ack);
-        merged
-    }
-
-    /// Stores the coordinator's result of a valid write. `None` if the write must be merged instead.
-    fn install(
-        &mut self,
-        cx: &mut Cx<'_>,
-        from: MemberId,
-        lookup: LookupHint,
-        apply: &Apply,
-        merged: &MergeResult,
-    ) -> Option<WriteAck> {
-        let partition = lookup.partition?;
-        if !cx.cluster.is_holder(partition) || self.check_ready(partition, &apply.key).is_err() {
-            return None;
+        if let Some(ack) = self.apply_in_order(cx, from, &Incoming { apply, merged, dedup_entry: None, lookup }, Method::Any) {
+            self.acknowledge(cx, from, apply, ack);
         }
-
-        let position = self.store.install(partition, &apply.key, lookup, &apply.entry, merged)?;
-        self.observe_time(cx, from, merged.newest);
-        // The coordinator has found no sibling to report in the same versions.
-        Some(self.ack(apply, position, Dots::new(), self.counts_as_complete(partition)))
     }
 
     #[inline]
@@ -132,12 +113,11 @@ impl Replica {
         &mut self,
         cx: &mut Cx<'_>,
         from: MemberId,
-        lookup: LookupHint,
-        apply: &Apply,
-        dedup_entry: Option<&DedupEntry>,
+        write: &Incoming<'_>,
         mut method: Method,
     ) -> Option<WriteAck> {
-        let partition = lookup.partition.unwrap_or_else(|| cx.cluster.partition_of(&apply.key));
+        let &Incoming { apply, dedup_entry, .. } = write;
+        let partition = write.lookup.partition.unwrap_or_else(|| cx.cluster.partition_of(&apply.key));
 
         // Checked again when a queued write resumes, because the ring may have changed.
         let is_holder = cx.cluster.is_holder(partition);
@@ -152,18 +132,21 @@ impl Replica {
         }
 
         let ready = self.check_ready(partition, &apply.key);
-        let applied = match ready.and_then(|()| Ok(from != cx.cluster.me() && self.lacks_values(partition, apply)?)) {
+        let applied = match ready
+            .and_then(|()| Ok(from != cx.cluster.me() && write.merged.is_none() && self.lacks_values(partition, apply)?))
+        {
             Ok(true) => {
                 self.declined.push((partition, from));
                 refuse_write(cx, from, apply.operation, RequestError::lacks_values());
                 return None;
             }
-            Ok(false) if is_holder => self.apply_as_holder(cx, from, (partition, lookup), apply, dedup_entry, &mut method),
-            Ok(false) => self.apply_as_hint(cx, partition, apply).map(|outcome| (outcome, None)).map_err(Blocked::Store),
+            Ok(false) if !is_holder => self.apply_as_hint(cx, from, partition, apply),
+            Ok(false) if dedup_entry.is_none() && is_probe(apply) => self.answer_probe(cx, partition, write),
+            Ok(false) => self.apply_as_holder(cx, from, partition, write, &mut method),
             Err(blocked) => Err(blocked),
         };
         match applied {
-            Ok(stored) => Some(self.finish_apply(cx, from, partition, is_holder, apply, stored)),
+            Ok((position, reported)) => Some(self.ack(apply, position, reported, is_holder && self.counts_as_complete(partition))),
             Err(blocked) => {
                 let task = Task::Apply(from, apply.clone(), dedup_entry.cloned().map(Box::new), method);
                 if let Err(reason) = self.defer(cx, partition, task, blocked) {
@@ -219,53 +202,68 @@ impl Replica {
         Ok(())
     }
 
-    /// Stores an entry in this peer's replica of the partition.
+    /// Stores an entry in this peer's replica of the partition. Returns its LSN, and the dots to report.
     #[inline(always)]
     fn apply_as_holder(
-        &mut self,
-        cx: &Cx<'_>,
-        from: MemberId,
-        (partition, lookup): (PartitionId, LookupHint),
-        apply: &Apply,
-        dedup_entry: Option<&DedupEntry>,
-        method: &mut Method,
-    ) -> Result<Stored, Blocked> {
-        if let Some(outcome) = self.store.apply_plain(partition, (&apply.key, lookup), &apply.entry, dedup_entry) {
-            return Ok((outcome, None));
-        }
-        if let Some(outcome) = self.replace_in_steps(partition, apply, dedup_entry, method)? {
-            return Ok((outcome, None));
-        }
-        Ok(apply_general(cx, &mut self.store, partition, lookup, apply, dedup_entry, from == cx.cluster.me())?)
-    }
-
-    /// Stores an entry as a hint for its targets.
-    fn apply_as_hint(&mut self, cx: &Cx<'_>, partition: PartitionId, apply: &Apply) -> Result<ApplyOutcome, StoreError> {
-        self.store.patch_hint(partition, &apply.key, &apply.entry, apply.hint_targets(), cx.now.wall_ms)
-    }
-
-    /// Advances the hybrid clock past a stored entry, and returns the write's ack.
-    #[inline(always)]
-    fn finish_apply(
         &mut self,
         cx: &mut Cx<'_>,
         from: MemberId,
         partition: PartitionId,
-        is_holder: bool,
-        apply: &Apply,
-        (outcome, merged): Stored,
-    ) -> WriteAck {
+        write: &Incoming<'_>,
+        method: &mut Method,
+    ) -> Result<(Lsn, Dots), Blocked> {
+        let &Incoming { apply, merged, dedup_entry, lookup } = write;
+        let outcome = match self.store.install(partition, &apply.key, lookup, &apply.entry, merged, dedup_entry) {
+            Some(outcome) => outcome,
+            None => self.merge(partition, write, method, cx.now.monotonic_ms)?,
+        };
         self.observe_time(cx, from, outcome.newest);
 
-        let mut uncovered = dots_to_report(apply, &outcome);
-        if let KeyState::Entry(entry) = &outcome.held
-            && !uncovered.is_empty()
-        {
-            self.hold_amounts(partition, apply, entry, &mut uncovered, cx.now.monotonic_ms);
+        let KeyState::Entry(entry) = &outcome.held else { return Ok((outcome.position, Dots::new())) };
+        Ok((outcome.position, self.report(partition, apply, entry, cx.now.monotonic_ms)))
+    }
+
+    /// Merges an entry in steps, into a part of a collection, or with the whole key.
+    fn merge(
+        &mut self,
+        partition: PartitionId,
+        write: &Incoming<'_>,
+        method: &mut Method,
+        now_ms: u64,
+    ) -> Result<ApplyOutcome, Blocked> {
+        let &Incoming { apply, dedup_entry, lookup, .. } = write;
+        if let Some(outcome) = self.replace_in_steps(partition, apply, dedup_entry, method)? {
+            return Ok(outcome);
         }
 
-        let merged = merged.filter(|_| uncovered.is_empty());
-        WriteAck { merged, ..self.ack(apply, outcome.position, uncovered, is_holder && self.counts_as_complete(partition)) }
+        let Apply { key, entry, naming, .. } = apply;
+        let store = &mut self.store;
+        let lookup = store.refresh_lookup(partition, key, lookup);
+        let reported = match naming {
+            DotReport::Nothing if store.is_collection_at(partition, key, lookup) => Selection::default(),
+            DotReport::Of(filter) if store.is_collection_at(partition, key, lookup) => select_scope(&filter.scope),
+            _ => return Ok(store.merge(partition, key, lookup, entry, dedup_entry)?),
+        };
+        Ok(store.apply_patch(partition, (key, &reported), entry, dedup_entry, now_ms)?)
+    }
+
+    /// Stores an entry as a hint for its targets. A fallback node lacks the key's state, and so reports nothing.
+    fn apply_as_hint(
+        &mut self,
+        cx: &mut Cx<'_>,
+        from: MemberId,
+        partition: PartitionId,
+        apply: &Apply,
+    ) -> Result<(Lsn, Dots), Blocked> {
+        let outcome = self.store.patch_hint(partition, &apply.key, &apply.entry, apply.hint_targets(), cx.now.wall_ms)?;
+        self.observe_time(cx, from, outcome.newest);
+        Ok((outcome.position, Dots::new()))
+    }
+
+    /// Reads the dots of a key for its delete.
+    fn answer_probe(&mut self, cx: &Cx<'_>, partition: PartitionId, write: &Incoming<'_>) -> Result<(Lsn, Dots), Blocked> {
+        let (entry, position) = self.store.read_only_dots(partition, &write.apply.key, write.lookup)?;
+        Ok((position, self.report(partition, write.apply, &entry, cx.now.monotonic_ms)))
     }
 
     #[inline(always)]
@@ -282,22 +280,7 @@ impl Replica {
     fn ack(&mut self, apply: &Apply, position: Lsn, uncovered: Dots, complete: bool) -> WriteAck {
         let sync = self.store().sync_mode();
         let applied = Applied { operations: smallvec![apply.operation], sync, uncovered, refused: None, complete };
-        WriteAck { applied, after: self.ack_barrier(apply, position), merged: None }
-    }
-
-    /// Keeps the reported amounts from being compacted. If a transaction has already done that, a delete is told of the result too.
-    fn hold_amounts(&mut self, partition: PartitionId, apply: &Apply, entry: &Entry, reported: &mut Dots, now_ms: u64) {
-        self.reported_amounts.record(&apply.key, entry.live(), reported, now_ms);
-
-        if let DotReport::Of(filter) = &apply.naming
-            && filter.dots.is_empty()
-            && entry.live().iter().any(|version| version.kind == Kind::Amount)
-        {
-            let mut proposed = proposed_amounts(self.store.register(partition), &apply.key, entry, self.store.clock(partition));
-            proposed.retain(|amount| replaces(&filter.scope, &amount.path, amount.kind));
-            reported.extend(proposed.iter().map(|amount| amount.dot));
-            self.reported_amounts.record(&apply.key, &proposed, reported, now_ms);
-        }
+        WriteAck { applied, after: self.ack_barrier(apply, position) }
     }
 
     /// Applies a large entry that replaces a collection. `None` for any other.
@@ -325,11 +308,11 @@ impl Replica {
 
     /// Queues the ack of a write. A read repair, which belongs to no operation, gets none.
     #[inline(always)]
-    pub fn acknowledge(&mut self, cx: &mut Cx<'_>, to: MemberId, apply: &Apply, WriteAck { applied, after, .. }: WriteAck) {
+    pub fn acknowledge(&mut self, cx: &mut Cx<'_>, to: MemberId, apply: &Apply, WriteAck { applied, after }: WriteAck) {
         if apply.operation == OperationId(0) {
             return;
         }
-        if to == cx.cluster.me() {
+        if to == cx.cluster.me() && after <= self.store.durable() {
             self.send_loopback(cx, Message::Applied(applied), after);
             return;
         }
@@ -341,7 +324,8 @@ impl Replica {
         } else {
             AckClass::Plain
         };
-        cx.outgoing.queue_ack(to, applied, after, class);
+        let acks = if to == cx.cluster.me() { &mut cx.outgoing.own_acks } else { &mut cx.outgoing.acks };
+        acks.push(to, applied, after, class);
     }
 }
 
@@ -352,7 +336,7 @@ pub(in crate::peer) fn refuse_write(cx: &mut Cx<'_>, to: MemberId, operation: Op
     if to == cx.cluster.me() {
         cx.outgoing.loopback.push_back(PeerMessage::Refusal(refusal));
     } else {
-        cx.outgoing.queue_refusal(to, refusal);
+        cx.outgoing.acks.push_refusal(to, refusal);
     }
 }
 
@@ -372,101 +356,4 @@ fn needs_complete_owner(cluster: &Cluster, from: MemberId, partition: PartitionI
     let Ok(entry) = unpack(packed) else { return false };
     let is_whole = entry.dots().any(|dot| entry.context().contains(dot));
     !is_whole && entry.live().iter().any(|version| version.is_key_expiry() && version.is_deadline())
-}
-
-/// Applies an entry that is more than one plain value replacing another.
-fn apply_general(
-    cx: &Cx<'_>,
-    store: &mut Store,
-    partition: PartitionId,
-    lookup: LookupHint,
-    Apply { key, entry, naming, .. }: &Apply,
-    dedup_entry: Option<&DedupEntry>,
-    is_own: bool,
-) -> Result<Stored, StoreError> {
-    let monotonic_ms = cx.now.monotonic_ms;
-    // A dedup record is logged together with the value.
-    if dedup_entry.is_none()
-        && selects_every_version(naming)
-        && let Some(outcome) = store.probe(partition, key, entry)
-    {
-        return Ok((outcome, None));
-    }
-
-    let lookup = store.refresh_lookup(partition, key, lookup);
-    let reported = match naming {
-        DotReport::Nothing if store.is_collection_at(partition, key, lookup) => Some(Selection::default()),
-        DotReport::Of(filter) if store.is_collection_at(partition, key, lookup) => Some(select_scope(&filter.scope)),
-        _ => None,
-    };
-
-    match reported {
-        Some(reported) => Ok((store.apply_patch(partition, (key, &reported), entry, dedup_entry, monotonic_ms)?, None)),
-        None => store.apply_entry(partition, key, lookup, entry, dedup_entry, is_own),
-    }
-}
-
-/// The live dots that a write without a context should have superseded here but did not. They are reported to the coordinator.
-fn dots_to_report(apply: &Apply, outcome: &ApplyOutcome) -> Dots {
-    // The key is empty or holds only this write.
-    let KeyState::Entry(entry) = &outcome.held else { return Dots::new() };
-    match &apply.naming {
-        DotReport::Nothing => Dots::new(),
-        DotReport::Of(filter) if entry.dots().eq(filter.dots.iter().copied()) => Dots::new(),
-        DotReport::Rest => match unpack(&apply.entry) {
-            Ok(written) => superseded_dots(&DotFilter::for_whole_value(&written), entry),
-            Err(_) => Dots::new(),
-        },
-        DotReport::Of(filter) => superseded_dots(filter, entry),
-    }
-}
-
-/// True for the report of a key delete, which depends on neither the kinds nor the timestamps of versions.
-fn selects_every_version(report: &DotReport) -> bool {
-    matches!(report, DotReport::Of(filter) if filter.scope.is_whole() && filter.before == Timestamp(u64::MAX))
-}
-
-fn superseded_dots(filter: &DotFilter, entry: &Entry) -> Dots {
-    let live: DotSet = entry.dots().collect();
-    if !filter.dots.iter().all(|dot| live.contains(*dot)) {
-        return Dots::new();
-    }
-
-    let written: DotSet = filter.dots.iter().copied().collect();
-    let is_before = |version: &Version| match filter.dots.first() {
-        Some(first) => (version.time, version.dot) < (filter.before, *first),
-        None => version.time < filter.before,
-    };
-
-    // Only a write that ends the key's life replaces its deadlines.
-    let continued = entry.live().iter().find(|version| version.has_life() && written.contains(version.dot));
-    let is_needed = |version: &Version| {
-        let governs =
-            version.deadline().zip(continued).is_some_and(|(deadline, new)| deadline.governs(Newest::of(new), new.expires_at));
-        mutant!(KeptExpiryDropsDeadline, return false);
-        version.is_key_expiry() && (governs || !filter.scope.set.contains(&Path::ROOT))
-    };
-
-    let superseded = entry
-        .live()
-        .iter()
-        .filter(|version| !written.contains(version.dot) && replaces(&filter.scope, &version.path, version.kind))
-        .filter(|version| is_before(version) && !is_needed(version));
-    superseded.map(|version| version.dot).collect()
-}
-
-/// True if a write of this scope replaces a version of this path and kind.
-fn replaces(scope: &Scope, path: &Path, kind: Kind) -> bool {
-    let contains = |paths: &[Path], path: &Path| paths.binary_search(path).is_ok();
-    let lies_above_one_of = |paths: &[Path]| {
-        let index = paths.partition_point(|other| other < path);
-        paths.get(index).is_some_and(|other| path.contains(other))
-    };
-
-    // A coordinator that sets a path inside an array has not seen that array, which must survive as a sibling.
-    let is_overwritten = if kind == Kind::Array { contains(&scope.set, path) } else { lies_above_one_of(&scope.set) };
-    is_overwritten
-        || contains(&scope.removed, path)
-        || path.ancestors().any(|above| contains(&scope.set, &above) || contains(&scope.removed, &above))
-        || (kind != Kind::EmptyMap && lies_above_one_of(&scope.objects))
 }

@@ -7,12 +7,14 @@ mod fetch;
 mod losses;
 mod maintenance;
 mod object_sizes;
+mod reports;
 mod steps;
 #[cfg(test)]
 mod tests;
 
-pub(super) use apply::{Method, refuse_write};
+pub(super) use apply::{Incoming, Method, refuse_write};
 pub(super) use fetch::LocalCardinality;
+pub(super) use reports::dots_to_report;
 
 use super::cluster::ownership::NotServed;
 use super::env::Cx;

@@ -15,7 +15,6 @@ use crate::limits::DELETE_LINGER_MS;
 use crate::message::OperationId;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
-use crate::storage::LookupHint;
 use crate::vclock::version::Version;
 use crate::vclock::{Dot, DotSet, Entry, Kind, Path, SignedContext};
 
@@ -135,7 +134,7 @@ impl Requests {
             machine: Machine::Write { write, delete_id: None },
             wants_context: false,
         };
-        let round = WriteRound { id: cx.next_operation_id(), is_resumed: false, partition, lookup: LookupHint::default() };
+        let round = WriteRound::new(cx.next_operation_id(), partition);
         self.replicate(cx, replica, round, operation, None);
     }
 

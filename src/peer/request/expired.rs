@@ -15,11 +15,13 @@ pub(super) fn needs_whole_collection(cx: &Cx<'_>, store: &Store, write: &Pending
 }
 
 /// True if a write may not fit unless the expired members of `entry` are deleted.
+#[inline]
 pub(super) fn needs_room(cx: &Cx<'_>, store: &Store, write: &PendingWrite, entry: &Entry) -> bool {
-    has_expired_versions(cx, store, write) && lacks_room(&write.intent, Size::measure(entry.live()))
+    write.intent.needs_values() && lacks_room(&write.intent, Size::measure(entry.live())) && has_expired_versions(cx, store, write)
 }
 
 /// The expired versions of `entry` that a write supersedes besides those in its way.
+#[inline]
 pub(super) fn deleted_by(cx: &Cx<'_>, store: &Store, write: &PendingWrite, entry: &Entry) -> DotSet {
     // A peer with a slower clock would add the old count to the new one, and its EXPIRE would keep both.
     let mut is_new_counter =

@@ -14,6 +14,7 @@ mod folding;
 pub(super) mod forward;
 mod hedge;
 pub(super) mod large_read;
+mod local_entry;
 mod local_read;
 pub(super) mod locked;
 pub(super) mod operation;

@@ -4,6 +4,7 @@
 
 use super::counter_delete::await_all_owners;
 use super::folding::folding;
+use super::local_entry::LocalEntry;
 use super::operation::{Caller, Machine, PendingWrite, ReplyTo, send_reply};
 use super::prior_read::{PriorRead, live_majority};
 use super::retry::plan_retry;
@@ -13,6 +14,7 @@ use crate::broken::mutant;
 use crate::coordinator::{Draft, DraftError, Intent, Lifetime, Plan, PrepareError, View, Write, WriteConcern};
 use crate::limits::{EXPIRY_CHANGE_MS_MAX, OBJECT_LINGER_MS};
 use crate::message::operation::Edit;
+use crate::message::writes::MergeResult;
 use crate::message::{
     Change, Condition, Expiry, FailureKind, KeyStep, Lsn, Manifest, Missing, OperationId, PlainReply, RequestError,
     TransactionRequest, is_internal_key,
@@ -21,35 +23,16 @@ use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::{Blocked, Replica, Task};
 use crate::ring::PartitionId;
-use crate::storage::{LookupHint, Store, StoreError};
-use crate::vclock::{Dot, DotSet, Entry, ExpiresAt, Newest, Path, Selection, SignedContext, Size};
+use crate::storage::LookupHint;
+use crate::vclock::{Dot, DotSet, Entry, ExpiresAt, Path, SignedContext, needs_general_form};
 use bytes::Bytes;
-
-/// The first protocol whose replicas compare the digest in the deadline of a string.
-const PROTOCOL_STRING_DEADLINES: u16 = 7;
-
-/// As much of a key's local state as a write needs.
-#[allow(clippy::large_enum_variant, reason = "it stays on the stack, and is passed by reference")]
-enum LocalState {
-    /// For a plain value that replaces at most one: the dot of that version. See [`Plan::plain`].
-    Plain(Option<Dot>),
-    Entry(LocalEntry),
-}
-
-/// An entry or a part of it.
-struct LocalEntry {
-    entry: Entry,
-    /// The size of the rest.
-    omitted: Size,
-    /// See [`Lifetime::collection`].
-    collection: Option<(Newest, u64)>,
-}
 
 /// A write that is ready for replication.
 struct Prepared {
     plan: Plan,
     /// The first dot issued for it. `None` for a retry, which issues none.
     first_dot: Option<Dot>,
+    merged: Option<Box<MergeResult>>,
 }
 
 /// Why a write is not replicated now.
@@ -78,85 +61,6 @@ impl From<PrepareError> for NotPrepared {
     }
 }
 
-impl PendingWrite {
-    #[inline(always)]
-    fn read_state(&self, cx: &Cx<'_>, store: &mut Store, lookup: LookupHint) -> Result<LocalState, StoreError> {
-        let partition = self.partition;
-        let key = &self.key;
-        let is_holder = cx.cluster.is_holder(partition);
-        let is_plain = is_holder && self.signed.is_none() && self.first_attempt.is_none() && self.intent.plain_leaf().is_some();
-        if is_plain
-            && self.kept.is_none()
-            && let Some(current) = store.plain_state(partition, key, lookup)
-        {
-            return Ok(LocalState::Plain(current.dot));
-        }
-
-        if is_holder
-            && self.first_attempt.is_none()
-            && store.is_collection_at(partition, key, lookup)
-            && let Some(part) = self.read_part(cx, store)?
-        {
-            return Ok(LocalState::Entry(part));
-        }
-
-        let (entry, _) = if !is_holder {
-            // A fallback node has only its hint for the key.
-            store.read_hint(partition, key)?.unwrap_or_default()
-        } else if self.first_attempt.is_some() || self.kept.is_some() || self.intent.needs_values() {
-            // A patch needs the document's paths, and a retry replicates the values.
-            store.read_at(partition, key, lookup).map(|(entry, position, _)| (entry, position))?
-        } else if self.signed.is_none() || self.intent.only_removes() {
-            // Paths and sizes matter only for the siblings of a new value.
-            store.read_only_dots(partition, key)?
-        } else {
-            store.read_dots(partition, key)?
-        };
-
-        let is_deadline = is_holder && matches!(self.intent, Intent::Expire { .. });
-        let digest = if is_deadline { self.string_digest(cx.cluster, store, &entry) } else { None };
-        // The entry is whole, so there are no other values to bound.
-        let collection = digest.map(|digest| (Newest::default(), digest));
-        Ok(LocalState::Entry(LocalEntry { entry, omitted: Size::default(), collection }))
-    }
-
-    /// The digest with which the deadline of a large string is replicated alone. The string is stored as a collection from its
-    /// first deadline on, and [`Self::read_part`] has indexed it.
-    fn string_digest(&self, cluster: &Cluster, store: &Store, entry: &Entry) -> Option<u64> {
-        let digest = store.collection_digest(self.partition, &self.key)?;
-        let (value, others) = entry.live().split_first()?;
-        let is_string = value.is_plain() && others.iter().all(|other| other.is_key_expiry() && other.is_deadline());
-
-        // An older owner would decline the deadline, and so would the fallback node of an owner that is down.
-        let is_accepted = cluster.topology().is_some_and(|topology| topology.config().protocol >= PROTOCOL_STRING_DEADLINES)
-            && cluster.preference_list(self.partition).down.is_empty();
-        (is_string && is_accepted && !is_internal_key(&self.key)).then_some(digest)
-    }
-
-    /// `None` if the write needs the whole collection.
-    fn read_part(&self, cx: &Cx<'_>, store: &mut Store) -> Result<Option<LocalEntry>, StoreError> {
-        let is_deadline = matches!(self.intent, Intent::Expire { .. });
-        let collection = if is_deadline { store.read_newest(self.partition, &self.key)? } else { None };
-
-        let Some(mut selection) = collection.map(|_| Selection::summary()).or_else(|| self.intent.selection()) else {
-            return Ok(None);
-        };
-        if (self.kept.is_some() || self.last_writer_wins) && matches!(self.intent, Intent::Changes(_)) {
-            selection.add_sample();
-        }
-
-        let part = store.read_part(self.partition, &self.key, Some(&selection))?;
-        if expired::needs_whole_collection(cx, store, self, &part) {
-            return Ok(None);
-        }
-        Ok(Some(LocalEntry {
-            entry: part.entry,
-            omitted: part.omitted,
-            collection: collection.filter(|_| part.omitted.leaves > 0),
-        }))
-    }
-}
-
 impl Requests {
     /// Starts an admitted write. `lookup` is the prefetched lookup of its key.
     #[inline]
@@ -177,7 +81,7 @@ impl Requests {
 
         let ready = replica.check_ready(partition, &pending.key);
         match ready.and_then(|()| Ok(pending.read_state(cx, replica.store_mut(), lookup)?)) {
-            Ok(ref state) => self.continue_write(cx, replica, caller, pending, state, lookup),
+            Ok(ref mut local) => self.continue_write(cx, replica, caller, pending, local, lookup),
             Err(blocked) => {
                 let key = pending.key.clone();
                 let id = self.suspend(cx, caller, pending);
@@ -220,10 +124,10 @@ impl Requests {
         }
 
         let lookup = LookupHint::default();
-        let state = pending.read_state(cx, replica.store_mut(), lookup)?;
+        let mut local = pending.read_state(cx, replica.store_mut(), lookup)?;
 
         if let Some(Machine::PendingWrite(pending)) = self.operations.remove(&id).map(|operation| operation.machine) {
-            self.continue_write(cx, replica, caller, *pending, &state, lookup);
+            self.continue_write(cx, replica, caller, *pending, &mut local, lookup);
         }
         Ok(())
     }
@@ -235,20 +139,15 @@ impl Requests {
         replica: &mut Replica,
         caller: Caller,
         pending: PendingWrite,
-        state: &LocalState,
+        local: &mut LocalEntry,
         lookup: LookupHint,
     ) {
         // The lock of a Redis command already orders it with the increments.
         let is_update = matches!(caller.to, ReplyTo::Update(_));
-        let awaits_all_owners =
-            !is_update && matches!(state, LocalState::Entry(local) if pending.collects_amounts(cx, &local.entry));
-        let prepared = match state {
-            LocalState::Plain(current) => prepare_plain(cx, replica, &pending, *current, caller.wants_context),
-            LocalState::Entry(local) => self.prepare_general(cx, replica, &pending, local, caller.wants_context),
-        };
+        let awaits_all_owners = !is_update && pending.collects_amounts(cx, &local.entry);
 
-        match prepared {
-            Ok(Prepared { plan, first_dot }) => {
+        match self.prepare(cx, replica, &pending, local, lookup, caller.wants_context) {
+            Ok(Prepared { plan, first_dot, merged }) => {
                 let mut dedup_entry =
                     pending.id.zip(first_dot).map(|(id, first)| self.record_attempt(cx.now, id, &plan, first, caller.deadline_ms));
                 let is_blind_delete = pending.signed.is_none() && plan.dots.is_empty();
@@ -282,7 +181,7 @@ impl Requests {
                 if matches!(pending.intent, Intent::Expire { .. }) {
                     operation.deadline_ms = operation.deadline_ms.min(cx.now.monotonic_ms + EXPIRY_CHANGE_MS_MAX);
                 }
-                let round = WriteRound { id, is_resumed: caller.resumed.is_some(), partition: pending.partition, lookup };
+                let round = WriteRound { id, is_resumed: caller.resumed.is_some(), partition: pending.partition, lookup, merged };
                 self.replicate(cx, replica, round, operation, dedup_entry.as_ref());
             }
             Err(NotPrepared::ReadFirst(path, kind)) => self.read_first(cx, replica, caller, pending, path, kind),
@@ -298,12 +197,13 @@ impl Requests {
         }
     }
 
-    fn prepare_general(
+    fn prepare(
         &mut self,
         cx: &mut Cx<'_>,
         replica: &mut Replica,
         pending: &PendingWrite,
-        local: &LocalEntry,
+        local: &mut LocalEntry,
+        lookup: LookupHint,
         wants_context: bool,
     ) -> Result<Prepared, NotPrepared> {
         let entry = &local.entry;
@@ -315,37 +215,46 @@ impl Requests {
         let mut is_repeated = pending.repeated_delete().is_some();
         mutant!(IncrementAgain, is_repeated |= is_increment);
         if !is_repeated && let Some(first_attempt) = &pending.first_attempt {
-            return Ok(Prepared { plan: plan_retry(cx, replica, pending, entry, first_attempt)?, first_dot: None });
+            return Ok(Prepared { plan: plan_retry(cx, replica, pending, entry, first_attempt)?, first_dot: None, merged: None });
         }
 
         let mut draft = self.draft(cx, replica, pending, local, is_repeated)?;
         draft.extend_context(&expired::deleted_by(cx, replica.store(), pending, entry));
 
-        replica.store_mut().allow_lives();
+        // Every storage format can hold a new value that keeps nothing of its key.
+        if pending.intent.needs_values() || pending.kept.is_some() || draft.has_life() {
+            replica.store_mut().allow_lives();
+        }
         let first = issue_dots(cx.cluster, replica, pending.partition, draft.dots())?;
         if is_increment && !draft.superseded().is_empty() {
             self.counter_compaction.begin_draft(&pending.key, first, &mut draft);
         }
 
         let time = cx.clock.issue(cx.now.wall_ms);
-        let plan = draft.into_plan(pending.key.clone(), first, time, pending.expires_at, wants_context);
-        Ok(Prepared { plan, first_dot: Some(first) })
+        let (plan, write) = draft.into_plan(pending.key.clone(), first, time, pending.expires_at, wants_context);
+
+        // A plain value that replaces the key is its own result.
+        let is_own_result = !needs_general_form(&write) && local.is_replaced_by(&write);
+        let needs_result = !is_own_result && cx.cluster.is_holder(pending.partition);
+        let merged = if needs_result { local.merge(replica.store(), pending.partition, lookup, &plan, first, write) } else { None };
+        Ok(Prepared { plan, first_dot: Some(first), merged })
     }
 
     /// Works out the leaves that a write creates and the versions that it supersedes.
+    #[inline(always)]
     fn draft(
         &mut self,
         cx: &Cx<'_>,
         replica: &Replica,
         pending: &PendingWrite,
-        &LocalEntry { ref entry, omitted, collection }: &LocalEntry,
+        &LocalEntry { ref entry, omitted, collection, .. }: &LocalEntry,
         is_repeated: bool,
     ) -> Result<Draft, NotPrepared> {
         let PendingWrite { partition, key, intent, .. } = pending;
         let is_unread =
             |path: &Path| pending.caught_up.as_ref().is_none_or(|read| !read.0.contains(path) || read.1 == PriorRead::Failed);
-        let may_read = cx.cluster.is_holder(*partition) && is_unread(&Path::ROOT);
-        let mut must_read = may_read && intent.may_index() && !is_repeated;
+        let may_read = || cx.cluster.is_holder(*partition) && is_unread(&Path::ROOT);
+        let mut must_read = intent.may_index() && may_read() && !is_repeated;
         mutant!(StaleArrayEdit, must_read = false);
         if must_read {
             let extent = intent.extent(entry).filter(|_| omitted.leaves > 0).cloned().unwrap_or_default();
@@ -381,13 +290,16 @@ impl Requests {
         };
         let not_prepared = |error: PrepareError| match error {
             // The read also waits for the versions that the client saw.
-            PrepareError::Draft(DraftError::Behind) if may_read => NotPrepared::ReadFirst(Path::ROOT, PriorRead::Of(1)),
+            PrepareError::Draft(DraftError::Behind) if may_read() => NotPrepared::ReadFirst(Path::ROOT, PriorRead::Of(1)),
             PrepareError::Draft(_) => error.into(),
             // The error may be due to a stale replica.
-            _ if may_read => NotPrepared::ReadFirst(Path::ROOT, live_majority(cx.cluster, *partition)),
+            _ if may_read() => NotPrepared::ReadFirst(Path::ROOT, live_majority(cx.cluster, *partition)),
             _ => error.into(),
         };
-        let mut draft = drafted.map_err(not_prepared)?;
+        let mut draft = match drafted {
+            Ok(draft) => draft,
+            Err(error) => return Err(not_prepared(error)),
+        };
         draft.count_omitted(view, signed, omitted).map_err(|error| not_prepared(error.into()))?;
         if let Some(superseded) = pending.repeated_delete() {
             draft.supersede(superseded);
@@ -417,21 +329,6 @@ impl Requests {
         }
         Ok(draft)
     }
-}
-
-#[inline(always)]
-fn prepare_plain(
-    cx: &mut Cx<'_>,
-    replica: &mut Replica,
-    pending: &PendingWrite,
-    current: Option<Dot>,
-    wants_context: bool,
-) -> Result<Prepared, NotPrepared> {
-    let leaf = pending.intent.plain_leaf().expect("only a plain write reads a plain state").clone();
-    let dot = issue_dots(cx.cluster, replica, pending.partition, 1)?;
-    let version = leaf.stamp(dot, cx.clock.issue(cx.now.wall_ms), pending.expires_at);
-    let clock = replica.store().clock(pending.partition);
-    Ok(Prepared { plan: Plan::plain(pending.key.clone(), &version, current, clock, wants_context), first_dot: Some(dot) })
 }
 
 /// Issues consecutive dots and returns the first.

@@ -6,17 +6,16 @@ use super::operation::{Machine, Operation, ReplyTo, send_reply};
 use crate::broken::mutant;
 use crate::coordinator::update::Answer;
 use crate::coordinator::{Acknowledged, Outcome, Write, Written, receipt};
-use crate::message::writes::ReplicatedWrite;
+use crate::message::writes::{MergeResult, ReplicatedWrite};
 use crate::message::{Applied, Apply, Attempt, FailureReason, Lsn, Message, OperationId, PlainReply, RequestError};
 use crate::peer::cluster::health::{Criterion, Health};
 use crate::peer::env::Cx;
-use crate::peer::replica::{Method, Replica, Task};
+use crate::peer::replica::{Incoming, Method, Replica, Task};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{DedupEntry, LookupHint};
 use crate::vclock::pack;
 
 /// One round of a write's replication.
-#[derive(Clone, Copy)]
 pub(super) struct WriteRound {
     pub id: OperationId,
     /// True if the write was suspended under this id, and so already has a scheduled check.
@@ -24,6 +23,15 @@ pub(super) struct WriteRound {
     pub partition: PartitionId,
     /// The prefetched lookup of the key.
     pub lookup: LookupHint,
+    /// What the owners can install.
+    pub merged: Option<Box<MergeResult>>,
+}
+
+impl WriteRound {
+    /// A round under a new id, for which nothing has been prepared.
+    pub fn new(id: OperationId, partition: PartitionId) -> WriteRound {
+        WriteRound { id, is_resumed: false, partition, lookup: LookupHint::default(), merged: None }
+    }
 }
 
 impl Requests {
@@ -37,7 +45,7 @@ impl Requests {
         mut operation: Operation,
         dedup_entry: Option<&DedupEntry>,
     ) {
-        let WriteRound { id, is_resumed, partition, lookup } = round;
+        let WriteRound { id, is_resumed, partition, lookup, merged } = round;
         let Machine::Write { write, .. } = &mut operation.machine else { return };
         let me = cx.cluster.me();
         let preference_list = cx.cluster.preference_list(partition);
@@ -46,20 +54,28 @@ impl Requests {
             require_owners(cx, write);
         }
 
-        let mut local = write.start(me, cx.cluster.is_holder(partition), id, &preference_list, cx.outgoing.messages());
+        let own_hint = write.start(me, id, &preference_list, cx.outgoing.messages());
         let others = write.other_owners(me);
         let apply = write.apply(id);
+        // A coordinator that holds a replica always applies the write, even if it has just ceased to be an owner.
+        let is_missing_here = cx.cluster.is_holder(partition) && !write.is_acknowledged_by(me);
+        let mut local = own_hint.as_ref().or(is_missing_here.then_some(&apply));
         // Register first: the local ack below may complete the write at once.
         self.register(cx.now, id, is_resumed, operation);
 
-        mutant!(FoldsUnseen, local.take().into_iter().for_each(|it| replica.send_loopback(cx, Message::Apply(it), Lsn(0))));
-        let mut ack = local.as_ref().and_then(|local| replica.apply_in_order(cx, me, lookup, local, dedup_entry, Method::Any));
-        cx.outgoing.send_write(others, ReplicatedWrite { apply, merged: ack.as_mut().and_then(|ack| ack.merged.take()) });
+        mutant!(FoldsUnseen, local.take().into_iter().for_each(|it| replica.send_loopback(cx, Message::Apply(it.clone()), Lsn(0))));
+        let mut durable_ack = None;
+        if let Some(apply) = local {
+            match replica.apply_in_order(cx, me, &Incoming { apply, merged: merged.as_deref(), dedup_entry, lookup }, Method::Any) {
+                Some(ack) if ack.after > replica.store().durable() => replica.acknowledge(cx, me, apply, ack),
+                ack => durable_ack = ack,
+            }
+        }
 
-        match (ack, &local) {
-            (Some(ack), _) if ack.after <= replica.store().durable() => self.on_write_applied(cx, replica, me, id, &ack.applied),
-            (Some(ack), Some(local)) => replica.acknowledge(cx, me, local, ack),
-            _ => {}
+        // The ack may start a second round, which must follow this one on the links.
+        cx.outgoing.send_write(others, ReplicatedWrite { apply, merged });
+        if let Some(ack) = durable_ack {
+            self.on_write_applied(cx, replica, me, id, &ack.applied);
         }
     }
 
@@ -157,7 +173,7 @@ impl Requests {
                 let Machine::Write { write, .. } = &operation.machine else { return };
                 let partition = cx.cluster.partition_of(write.key());
                 let dedup_entry = self.probes.remove(&(write.key().clone(), id)).flatten();
-                let round = WriteRound { id: self.renumber(cx, id), is_resumed: false, partition, lookup: LookupHint::default() };
+                let round = WriteRound::new(self.renumber(cx, id), partition);
                 self.replicate(cx, replica, round, operation, dedup_entry.as_ref());
             }
             Outcome::Done(written) => self.finish_write(cx, replica, id, written),

@@ -5,11 +5,13 @@ use crate::consensus::{Batch, ConsensusMessage, KeyState, ReadRequest, ReadRespo
 use crate::limits::ROUND_BYTES_MAX;
 use crate::membership::paxos::Ballot;
 use crate::message::{Lsn, OperationId};
+use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::{Blocked, Refusal, Replica, Task};
 use crate::ring::{MemberId, PartitionId};
-use crate::storage::Store;
+use crate::storage::{Part, Store};
 use crate::vclock::{Selection, Size, pack};
+use bytes::Bytes;
 use std::collections::BTreeMap;
 
 /// True if this replica has lost neither data nor votes.
@@ -54,13 +56,65 @@ pub(super) fn vote(
 
 /// Sends a response once the partition's keys and register are synced.
 pub(super) fn respond(cx: &mut Cx<'_>, store: &mut Store, partition: PartitionId, to: MemberId, message: ConsensusMessage) {
-    mutant!(VoteUnsynced, return cx.outgoing.hold_vote(Lsn(0), to, message));
-    let lsn = store.changed_at(partition);
-    store.want_durable(lsn);
-    cx.outgoing.hold_vote(lsn, to, message);
+    cx.outgoing.hold_vote(request_sync(store, partition), to, message);
 }
 
-/// Serves the reads of rounds, which may have to wait for the disk at each key.
+/// Has the partition's keys and register synced, and returns the LSN at which they are.
+pub(super) fn request_sync(store: &mut Store, partition: PartitionId) -> Lsn {
+    mutant!(VoteUnsynced, return Lsn(0));
+    let lsn = store.changed_at(partition);
+    store.want_durable(lsn);
+    lsn
+}
+
+/// Fails if this replica could not store the writes that may follow a read.
+pub(super) fn check_room(cluster: &Cluster, store: &Store, request: &ReadRequest) -> Result<(), Refusal> {
+    let is_new = |key: &Bytes| !store.may_contain(PartitionId(request.partition), key);
+    if !request.adds_data {
+        Ok(())
+    } else if store.is_out_of_memory() && request.keys.iter().any(|(key, _)| is_new(key)) {
+        Err(Refusal::RoundLacksMemory { name: cluster.config().name.clone() })
+    } else if store.is_full() {
+        Err(Refusal::RoundLacksSpace { name: cluster.config().name.clone() })
+    } else {
+        Ok(())
+    }
+}
+
+/// Reads a key for a round, with a filled context. The versions are left out if the proposer has `known` their hash.
+#[inline]
+pub(super) fn read_key(
+    replica: &mut Replica,
+    partition: PartitionId,
+    key: &Bytes,
+    selection: Option<&Selection>,
+    known: Option<u64>,
+) -> Result<Part, Blocked> {
+    replica.check_ready(partition, key)?;
+    let store = replica.store_mut();
+
+    let mut part = match known {
+        // The hash of a whole key is in the index, so its record may stay on disk.
+        Some(hash) if selection.is_none() && hash == store.state_hash(partition, key) => {
+            Part { entry: store.read_context(partition, key), omitted: Size::default(), hash, position: Lsn(0) }
+        }
+        _ => store.read_part(partition, key, selection)?,
+    };
+    if selection.is_some() && known == Some(part.hash) {
+        part.entry = store.read_context(partition, key);
+    }
+
+    part.entry.fill(store.clock(partition));
+    Ok(part)
+}
+
+/// A read checks this last: if a quorum has made no such promise, their keys include no part of a later batch.
+pub(super) fn higher_promise(store: &Store, partition: PartitionId, ballot: Ballot) -> Option<Ballot> {
+    mutant!(ReadIgnoresBallot, return None);
+    store.register(partition).promised().filter(|promised| *promised > ballot)
+}
+
+/// Serves the reads of other proposers, which may have to wait for the disk at each key.
 #[derive(Default, Debug)]
 pub(super) struct ReadServer {
     waiting: BTreeMap<(MemberId, OperationId), ServedRead>,
@@ -74,6 +128,7 @@ struct ServedRead {
     selections: Vec<Option<Selection>>,
     was_voter: bool,
     states: Vec<KeyState>,
+    /// The response has these, although a proposer uses only those of its own replica.
     omitted: Vec<Size>,
     bytes: usize,
 }
@@ -93,17 +148,13 @@ impl ReadServer {
             return;
         }
 
-        let lacks_memory = store.is_out_of_memory() && request.keys.iter().any(|(key, _)| !store.may_contain(partition, key));
         let was_voter = is_voter(store, partition);
-        let read = ServedRead { from, request, selections, was_voter, states: Vec::new(), omitted: Vec::new(), bytes: 0 };
-        if read.request.adds_data && (store.is_full() || lacks_memory) {
-            let name = cx.cluster.config().name.clone();
-            let refusal = if lacks_memory { Refusal::RoundLacksMemory { name } } else { Refusal::RoundLacksSpace { name } };
-            read.finish(cx, replica, Err(refusal));
-            return;
+        let states = Vec::with_capacity(request.keys.len());
+        let read = ServedRead { from, request, selections, was_voter, states, omitted: Vec::new(), bytes: 0 };
+        match check_room(cx.cluster, store, &read.request) {
+            Ok(()) => self.advance(cx, replica, read),
+            refused => read.finish(cx, replica, refused),
         }
-
-        self.advance(cx, replica, read);
     }
 
     /// Continues a read after its [`Task`] was resumed or rejected.
@@ -137,22 +188,8 @@ impl ServedRead {
     fn read_keys(&mut self, replica: &mut Replica) -> Result<(), Blocked> {
         let partition = PartitionId(self.request.partition);
         for (key, known) in &self.request.keys[self.states.len()..] {
-            replica.check_ready(partition, key)?;
-            let store = replica.store_mut();
             let selection = self.selections.get(self.states.len()).and_then(Option::as_ref);
-            let part = selection.map(|selection| store.read_part(partition, key, Some(selection))).transpose()?;
-            let (hash, omitted) = match &part {
-                Some(part) => (part.hash, part.omitted),
-                None => (store.state_hash(partition, key), Size::default()),
-            };
-
-            let mut entry = match part {
-                // The proposer already has these versions.
-                _ if *known == Some(hash) => store.read_context(partition, key),
-                Some(part) => part.entry,
-                None => store.read(partition, key)?.0,
-            };
-            entry.fill(store.clock(partition));
+            let Part { entry, omitted, hash, .. } = read_key(replica, partition, key, selection, *known)?;
             let entry = pack(&entry);
 
             self.bytes += entry.len();
@@ -160,12 +197,13 @@ impl ServedRead {
                 break;
             }
             self.states.push(KeyState { hash, entry });
-            self.omitted.push(omitted);
+            if !self.selections.is_empty() {
+                self.omitted.push(omitted);
+            }
         }
         Ok(())
     }
 
-    /// The promise is checked last: if a quorum still holds it, their keys include no part of a later batch.
     fn finish(self, cx: &mut Cx<'_>, replica: &mut Replica, result: Result<(), Refusal>) {
         let ReadRequest { partition, id, ballot, .. } = self.request;
         let store = replica.store_mut();
@@ -174,13 +212,11 @@ impl ServedRead {
             return;
         }
 
-        let mut higher = store.register(PartitionId(partition)).promised().filter(|promised| *promised > ballot);
-        mutant!(ReadIgnoresBallot, higher = None);
         // A replica that became a voter during the read may have read some keys before it had recovered them.
         let is_voter = self.was_voter && is_voter(store, PartitionId(partition));
         let response =
             ReadResponse { partition, id, is_voter, states: result.map_err(|refusal| refusal.to_string()).map(|()| self.states) };
-        let response = match higher {
+        let response = match higher_promise(store, PartitionId(partition), ballot) {
             Some(promised) => ConsensusMessage::Rejected { partition, promised },
             None if self.selections.is_empty() => ConsensusMessage::ReadResult(response),
             None => ConsensusMessage::ReadPartsResult(response, self.omitted),

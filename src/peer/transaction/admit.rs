@@ -1,6 +1,7 @@
 //! The checks that a transaction passes at the peer that receives it, and at its proposer.
 
 use super::in_flight::InFlight;
+use crate::consensus::PROTOCOL_TRANSACTIONS;
 use crate::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
 use crate::message::{FailureKind, KeyStep, RequestError, TransactionRequest, is_record_key};
 use crate::peer::cluster::Cluster;
@@ -92,6 +93,11 @@ pub(super) fn check_proposer(
 
 /// True if enough replicas are reachable for a round.
 pub(super) fn has_quorum(cluster: &Cluster, partition: PartitionId) -> bool {
+    // Each round asks at every input.
+    if cluster.are_all_live() && cluster.topology().is_some_and(|topology| topology.config().protocol >= PROTOCOL_TRANSACTIONS) {
+        return true;
+    }
+
     let route = cluster.route(partition);
     let has_majority =
         |owners: &[MemberId]| owners.iter().filter(|owner| can_take_part(cluster, **owner)).nth(owners.len() / 2).is_some();

@@ -3,8 +3,8 @@
 use crate::broken::mutant;
 use crate::consensus::{Batch, Votes};
 use crate::membership::Route;
-use crate::message::writes::ReplicatedWrite;
-use crate::message::{Ack, Acks, Applied, Apply, OperationId};
+use crate::message::writes::{MergeResult, ReplicatedWrite};
+use crate::message::{Ack, Acks, Applied, Apply, OperationId, Recipients};
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
 use crate::ring::MemberId;
@@ -14,30 +14,38 @@ use crate::storage::LookupHint;
 pub(super) struct Commit {
     /// For each delta, its id and the replicas that have synced it. The ids ascend.
     deltas: Vec<(OperationId, Votes)>,
+    /// The results of the first deltas, until they have been sent once.
+    results: Vec<Option<Box<MergeResult>>>,
     acks: Acks,
 }
 
 impl Commit {
-    pub fn new(cx: &mut Cx<'_>, batch: &Batch) -> Commit {
+    pub fn new(cx: &mut Cx<'_>, batch: &Batch, results: Vec<Option<Box<MergeResult>>>) -> Commit {
         let deltas = batch.deltas().iter().map(|_| (cx.next_operation_id(), Votes::default())).collect();
-        Commit { deltas, acks: Acks::new() }
+        Commit { deltas, results, acks: Acks::new() }
     }
 
     pub fn first_id(&self) -> Option<OperationId> {
         self.deltas.first().map(|(id, _)| *id)
     }
 
-    /// Sends each delta to the replicas that have not acknowledged it. This peer applies it first, so that they can install the
-    /// result.
-    pub fn send(&self, cx: &mut Cx<'_>, replica: &mut Replica, route: &Route, batch: &Batch) {
+    /// Sends each delta to the replicas that have not acknowledged it.
+    pub fn send(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, route: &Route, batch: &Batch) {
         let me = cx.cluster.me();
+        let mut results = std::mem::take(&mut self.results).into_iter();
         for ((id, votes), delta) in self.deltas.iter().zip(batch.deltas()) {
             let apply = Apply::synced(*id, delta.key.clone(), delta.entry.clone());
-            let missing = || route.writers().filter(|writer| !votes.contains(*writer));
+            let merged = results.next().flatten();
 
-            let is_missing_here = missing().any(|writer| writer == me);
-            let merged = if is_missing_here { replica.on_write(cx, me, &apply, None, LookupHint::default()) } else { None };
-            cx.outgoing.send_write(missing().filter(|writer| *writer != me).collect(), ReplicatedWrite { apply, merged });
+            let mut others = Recipients::new();
+            for writer in route.writers().filter(|writer| !votes.contains(*writer)) {
+                if writer == me {
+                    replica.on_write(cx, me, &apply, merged.as_deref(), LookupHint::default());
+                } else {
+                    others.push(writer);
+                }
+            }
+            cx.outgoing.send_write(others, ReplicatedWrite { apply, merged });
         }
     }
 

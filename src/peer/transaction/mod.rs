@@ -36,7 +36,7 @@ use crate::broken::mutant;
 use crate::consensus::{ConsensusMessage, FailedProposal, PROTOCOL_RECEIPTS, Proposal, ReadResponse};
 use crate::membership::Phase;
 use crate::message::lock::LockNeed;
-use crate::message::{Applied, FailureKind, OperationId, TransactionRequest};
+use crate::message::{Applied, FailureKind, Lsn, OperationId, TransactionRequest};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::Store;
 use crate::vclock::Generation;
@@ -226,7 +226,6 @@ impl Transactions {
         self.sweep.arm(cx);
 
         if let ConsensusMessage::Read(read) | ConsensusMessage::ReadParts(read, _) = &message
-            && from != cluster.me()
             && let Some(rounds) = self.schedule.get(PartitionId(read.partition))
         {
             rounds.on_rival_ready(cx, replica, &mut self.in_flight, read.ballot);
@@ -300,10 +299,15 @@ impl Transactions {
         &mut self,
         cx: &mut Cx<'_>,
         replica: &mut Replica,
-        id: (MemberId, OperationId),
+        key: &[u8],
+        (proposer, id): (MemberId, OperationId),
         result: Result<(), Refusal>,
     ) {
-        self.reads.resume(cx, replica, id, result);
+        if proposer != cx.cluster.me() {
+            self.reads.resume(cx, replica, (proposer, id), result);
+        } else if let Some(rounds) = self.schedule.get(cx.cluster.partition_of(key)) {
+            rounds.resume_read(cx, replica, id, result);
+        }
     }
 
     /// Called when a link comes up or a member returns.
@@ -349,8 +353,8 @@ impl Transactions {
 
     /// True if [`Transactions::poll`] has work.
     #[inline]
-    pub fn is_due(&self, now: Now) -> bool {
-        self.schedule.is_dirty()
+    pub fn is_due(&self, now: Now, durable: Lsn) -> bool {
+        self.schedule.has_input(durable)
             || self.in_flight.has_declined()
             || self.next_wake().is_some_and(|due_ms| due_ms <= now.monotonic_ms)
     }

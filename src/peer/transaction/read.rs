@@ -4,20 +4,22 @@
 //!
 //! Before a large key gets a new expiry, it waits briefly for all owners. If they have the same values, the batch can omit those.
 
+use super::acceptor::{check_room, higher_promise, is_voter, read_key, request_sync};
 use crate::broken::mutant;
 use crate::consensus::{ConsensusMessage, ReadRequest, ReadResponse, Votes};
 use crate::coordinator::{MergedKey, MergedKeys, select_step};
+use crate::limits::ROUND_BYTES_MAX;
 use crate::membership::paxos::Ballot;
-use crate::message::{Manifest, OperationId, PROTOCOL_PARTIAL_READS, Recipients, is_internal_key, is_record_key};
+use crate::message::{Lsn, Manifest, OperationId, PROTOCOL_PARTIAL_READS, Recipients, is_internal_key, is_record_key};
 use crate::peer::cluster::Cluster;
 use crate::peer::cluster::health::Criterion;
 use crate::peer::env::Cx;
+use crate::peer::replica::{Refusal, Replica, Task};
 use crate::peer::request::pending_transaction::{PendingCall, can_take_part};
 use crate::ring::{MemberId, PartitionId};
-use crate::storage::Store;
-use crate::vclock::{DotSet, Entry, Kind, Selection, Size, unpack};
+use crate::storage::{Part, Store};
+use crate::vclock::{DotSet, Entry, Kind, Selection, Size, packed_bytes_min, unpack};
 use bytes::Bytes;
-use smallvec::smallvec;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The first protocol whose incomplete owners refuse a committed deadline without its values.
@@ -28,14 +30,31 @@ const COLLECTIONS_PER_WAIT_MS: usize = 4;
 /// The wait holds up the other transactions of the partition.
 const WAIT_MS_MAX: u64 = 50;
 
+/// The progress of the proposer at its own replica.
+#[derive(Clone, Copy, Debug)]
+enum LocalRead {
+    NotBegun,
+    /// The next key waits for the disk. `bytes` is the size of those before it.
+    Blocked {
+        bytes: usize,
+        was_voter: bool,
+    },
+    /// The replica has promised a higher ballot, and its rejection is about to end the round.
+    Preempted,
+    /// The replica has no space, or cannot read a key.
+    Refused,
+    /// Its state counts once the log is durable up to this LSN. The others are asked meanwhile.
+    Done(Lsn),
+}
+
 #[derive(Debug)]
 pub(super) struct QuorumRead {
     request: ReadRequest,
     /// The part needed of each key. Empty if all are read whole.
     selections: Vec<Option<Selection>>,
-    /// The keys that fitted into every response, in request order, each with its live dots at the local replica. `None`
-    /// until the local replica has responded.
-    merged: Option<Vec<(MergedKey, DotSet)>>,
+    /// The keys that fitted into every response, in request order, each with its live dots at the local replica.
+    merged: Vec<(MergedKey, DotSet)>,
+    local: LocalRead,
     /// False if the calls only evict.
     writes_back: bool,
     /// The keys whose expiry the calls may change.
@@ -49,13 +68,17 @@ pub(super) struct QuorumRead {
 impl QuorumRead {
     pub fn new(id: OperationId, partition: PartitionId, ballot: Ballot, calls: &[PendingCall], store: &Store) -> QuorumRead {
         let mut distinct = BTreeSet::new();
-        let keys = calls.iter().flat_map(|call| call.transaction.keys());
-        let keys: Vec<_> = keys.filter(|key| distinct.insert(*key)).map(|key| (key.clone(), None)).collect();
+        let mut keys = Vec::with_capacity(calls.len());
+        for key in calls.iter().flat_map(|call| call.transaction.keys()).filter(|key| distinct.insert(*key)) {
+            keys.push((key.clone(), None));
+        }
 
-        let mut selections: Vec<_> =
-            keys.iter().map(|(key, _)| store.is_collection(partition, key).then(|| selection_of(key, calls)).flatten()).collect();
-        if selections.iter().all(Option::is_none) {
-            selections.clear();
+        let mut selections = Vec::new();
+        for (index, (key, _)) in keys.iter().enumerate().filter(|(_, (key, _))| store.is_collection(partition, key)) {
+            if let Some(selection) = selection_of(key, calls) {
+                selections.resize(keys.len(), None);
+                selections[index] = Some(selection);
+            }
         }
 
         let adds_data = calls.iter().any(|call| call.transaction.adds_data());
@@ -66,7 +89,8 @@ impl QuorumRead {
         QuorumRead {
             request,
             selections,
-            merged: None,
+            merged: Vec::new(),
+            local: LocalRead::NotBegun,
             writes_back,
             expiring,
             wait_until_ms: None,
@@ -75,10 +99,81 @@ impl QuorumRead {
         }
     }
 
+    /// Reads the local replica, unless that has begun. Returns false while the round must wait for it.
+    pub fn read_locally(&mut self, cx: &mut Cx<'_>, replica: &mut Replica) -> bool {
+        if let LocalRead::NotBegun = self.local {
+            self.merged.reserve_exact(self.request.keys.len());
+            self.local = LocalRead::Blocked { bytes: 0, was_voter: is_voter(replica.store(), PartitionId(self.request.partition)) };
+            self.resume(cx, replica, self.request.id, check_room(cx.cluster, replica.store(), &self.request));
+        }
+        matches!(self.local, LocalRead::Done(_) | LocalRead::Refused)
+    }
+
+    /// Continues or fails the local read with this id.
+    pub fn resume(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId, ready: Result<(), Refusal>) {
+        if let LocalRead::Blocked { bytes, was_voter } = self.local
+            && id == self.request.id
+        {
+            self.local = ready.and_then(|()| self.read_keys(cx, replica, bytes, was_voter)).unwrap_or_else(|refusal| {
+                self.merged.clear();
+                self.refusals.insert(cx.cluster.me(), refusal.to_string());
+                LocalRead::Refused
+            });
+        }
+    }
+
+    fn read_keys(
+        &mut self,
+        cx: &mut Cx<'_>,
+        replica: &mut Replica,
+        mut bytes: usize,
+        was_voter: bool,
+    ) -> Result<LocalRead, Refusal> {
+        let me = cx.cluster.me();
+        let partition = PartitionId(self.request.partition);
+
+        for (key, known) in &mut self.request.keys[self.merged.len()..] {
+            let selection = self.selections.get(self.merged.len()).and_then(Option::as_ref);
+            let Part { entry, omitted, hash, .. } = match read_key(replica, partition, key, selection, None) {
+                Ok(part) => part,
+                Err(blocked) => {
+                    replica.defer(cx, partition, Task::ReadForRound(key.clone(), (me, self.request.id)), blocked)?;
+                    return Ok(LocalRead::Blocked { bytes, was_voter });
+                }
+            };
+
+            bytes += packed_bytes_min(&entry);
+            if bytes > ROUND_BYTES_MAX {
+                break;
+            }
+            *known = Some(hash);
+            let live = entry.dots().collect();
+            self.merged.push((MergedKey::new(entry, selection.is_none().then_some(hash), omitted), live));
+        }
+        self.request.keys.truncate(self.merged.len());
+
+        let store = replica.store_mut();
+        if let Some(promised) = higher_promise(store, partition, self.request.ballot) {
+            cx.send_consensus([me], ConsensusMessage::Rejected { partition: partition.0, promised });
+            return Ok(LocalRead::Preempted);
+        }
+        // A replica that became a voter during the read may have read some keys before it had recovered them.
+        self.votes.insert(me, was_voter && is_voter(store, partition));
+        Ok(LocalRead::Done(request_sync(store, partition)))
+    }
+
+    /// The LSN of the local state that was read, while that is not durable.
+    #[inline]
+    pub fn awaited_sync(&self, store: &Store) -> Option<Lsn> {
+        mutant!(OwnReadUnsynced, return None);
+        let LocalRead::Done(lsn) = self.local else { return None };
+        (lsn > store.durable()).then_some(lsn)
+    }
+
     /// Sends the request to the replicas that have yet to respond.
     pub fn send(&self, cx: &mut Cx<'_>) {
         let cluster = cx.cluster;
-        let to: Recipients = if self.merged.is_none() { smallvec![cluster.me()] } else { self.outstanding(cluster).collect() };
+        let to: Recipients = self.outstanding(cluster).collect();
 
         // An older peer returns whole keys, which then count as different.
         let is_older = |member: &MemberId| cluster.protocol_of(*member) < Some(PROTOCOL_PARTIAL_READS);
@@ -90,16 +185,17 @@ impl QuorumRead {
         cx.send_consensus(to, request);
     }
 
-    pub fn on_response(&mut self, cx: &mut Cx<'_>, from: MemberId, response: ReadResponse, omitted: &[Size]) {
-        // The local replica responds first, because the request to the others carries its hashes.
-        let is_in_turn = self.merged.is_none() == (from == cx.cluster.me());
-        if response.id != self.request.id || self.votes.contains(from) || !is_in_turn {
+    pub fn on_response(&mut self, from: MemberId, response: ReadResponse) {
+        if response.id != self.request.id || self.votes.contains(from) || !matches!(self.local, LocalRead::Done(_)) {
             return;
         }
 
         let decoded = response.states.and_then(|states| {
-            let entries = states.into_iter().map(|state| unpack(&state.entry).map(|entry| (state.hash, entry)));
-            entries.collect::<Result<Vec<(u64, Entry)>, _>>().map_err(|error| error.to_string())
+            let mut entries = Vec::with_capacity(states.len());
+            for state in &states {
+                entries.push((state.hash, unpack(&state.entry).map_err(|error| error.to_string())?));
+            }
+            Ok(entries)
         });
         let states = match decoded {
             Ok(states) => states,
@@ -110,40 +206,27 @@ impl QuorumRead {
         };
         self.votes.insert(from, response.is_voter);
 
-        let Some(merged) = &mut self.merged else {
-            self.request.keys.truncate(states.len());
-            let mut omitted = omitted.iter().copied();
-            let local = self.request.keys.iter_mut().zip(states).map(|((_, known), (hash, entry))| {
-                *known = Some(hash);
-                let live: DotSet = entry.dots().collect();
-                (
-                    MergedKey { entry, is_divergent: false, is_at_all_owners: false, omitted: omitted.next().unwrap_or_default() },
-                    live,
-                )
-            });
-            self.merged = Some(local.collect());
-            self.send(cx);
-            return;
-        };
-
         mutant!(RoundReadsLocally, return);
-        merged.truncate(states.len());
-        for (((key, live), (_, known)), (hash, entry)) in merged.iter_mut().zip(&self.request.keys).zip(states) {
+        self.merged.truncate(states.len());
+        for (((key, live), (_, known)), (hash, entry)) in self.merged.iter_mut().zip(&self.request.keys).zip(states) {
             if *known == Some(hash) {
                 // The replica has the local versions and sent only its context, which must not supersede them.
-                let (_, mut superseded) = entry.split();
-                superseded.subtract(live);
-                key.entry.supersede(&superseded);
+                if key.is_divergent || entry.context() != key.entry.context() {
+                    let (_, mut superseded) = entry.split();
+                    superseded.subtract(live);
+                    key.entry.supersede(&superseded);
+                }
             } else {
                 // Equal collections can have different hashes.
                 key.is_divergent |= entry.live() != key.entry.live();
+                key.digest = None;
                 key.entry.merge(entry);
             }
         }
     }
 
     pub fn is_done(&self, cluster: &Cluster) -> bool {
-        self.merged.is_some() && self.votes.is_read_quorum(cluster.route(PartitionId(self.request.partition)))
+        matches!(self.local, LocalRead::Done(_)) && self.votes.is_read_quorum(cluster.route(PartitionId(self.request.partition)))
     }
 
     /// If the read has its majority, but the remaining responses could keep large values out of the batch: when to give up on them.
@@ -162,7 +245,7 @@ impl QuorumRead {
 
         let now_ms = cx.now.monotonic_ms;
         if self.wait_until_ms.is_none() {
-            let keys = self.request.keys.iter().zip(self.merged.iter().flatten());
+            let keys = self.request.keys.iter().zip(&self.merged);
             let bytes: usize = keys.filter_map(|((key, _), (merged, _))| self.omissible_bytes(key, merged, store)).sum();
             let wait_ms = bytes / store.collection_bytes_min().max(1) / COLLECTIONS_PER_WAIT_MS;
             self.wait_until_ms = Some(now_ms + WAIT_MS_MAX.min(wait_ms as u64));
@@ -205,7 +288,7 @@ impl QuorumRead {
                 || entry.live().iter().any(|version| !version.is_deadline() && expiries.has_expired(version, cx.now.wall_ms))
         };
 
-        let mut keys = self.merged.iter().flatten().zip(&self.selections);
+        let mut keys = self.merged.iter().zip(&self.selections);
         let restarts = keys.any(|((merged, _), selection)| {
             selection.as_ref().is_some_and(|selection| needs_whole(merged) || may_fold(&merged.entry, selection))
         });
@@ -219,7 +302,7 @@ impl QuorumRead {
     /// Starts over if the result must be written back, and the replicas have not confirmed that they have space. A batch that a
     /// majority cannot store would block the partition.
     pub fn restart_for_write_back(&mut self, cx: &mut Cx<'_>) -> bool {
-        let mut keys = self.merged.iter().flatten().zip(&self.request.keys).filter(|(_, (key, _))| !is_record_key(key));
+        let mut keys = self.merged.iter().zip(&self.request.keys).filter(|(_, (key, _))| !is_record_key(key));
         let restarts = self.writes_back
             && !self.request.adds_data
             && keys.any(|((merged, _), _)| merged.is_divergent && !merged.entry.live().is_empty());
@@ -238,7 +321,8 @@ impl QuorumRead {
 
         // With a new id, late responses to the previous request are ignored.
         self.request.id = cx.next_operation_id();
-        self.merged = None;
+        self.merged.clear();
+        self.local = LocalRead::NotBegun;
         self.wait_until_ms = None;
         self.votes = Votes::default();
         self.refusals = BTreeMap::new();
@@ -251,7 +335,7 @@ impl QuorumRead {
     }
 
     pub fn into_keys(mut self, cluster: &Cluster, store: &Store) -> MergedKeys {
-        let mut merged = self.merged.take().unwrap_or_default();
+        let mut merged = std::mem::take(&mut self.merged);
         if self.may_omit_values(cluster) && self.has_all_owners(cluster) {
             for ((key, _), (merged, _)) in self.request.keys.iter().zip(&mut merged) {
                 merged.is_at_all_owners = self.omissible_bytes(key, merged, store).is_some();

@@ -13,11 +13,12 @@ use crate::coordinator::{Changes, Environment, Evaluator};
 use crate::limits::{RECEIPT_BYTES_MAX, RESEND_BYTES_MAX};
 use crate::membership::Phase;
 use crate::membership::paxos::Ballot;
-use crate::message::{Acks, Applied, Attempt, OperationId};
+use crate::message::writes::MergeResult;
+use crate::message::{Acks, Applied, Attempt, Lsn, OperationId};
 use crate::peer::CHECK_MS;
 use crate::peer::cluster::health::Purpose;
 use crate::peer::env::Cx;
-use crate::peer::replica::Replica;
+use crate::peer::replica::{Refusal, Replica};
 use crate::peer::request::pending_transaction::{PendingCall, can_take_part};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::Store;
@@ -61,6 +62,17 @@ struct SentRequest {
     interval_ms: u64,
 }
 
+/// A batch that this peer has evaluated and proposed.
+#[derive(Debug)]
+struct OwnBatch {
+    /// Its original ballot.
+    ballot: Ballot,
+    /// The dots that were issued for it.
+    dots: DotSet,
+    /// What the owners can install in place of its deltas.
+    results: Vec<Option<Box<MergeResult>>>,
+}
+
 #[derive(Debug)]
 pub(super) struct Rounds {
     pub partition: PartitionId,
@@ -71,8 +83,8 @@ pub(super) struct Rounds {
     barrier: Barrier,
     read: Option<QuorumRead>,
     commit: Option<Commit>,
-    /// The original ballot and the new dots of this peer's last batch, until its fate is known.
-    undecided: Option<(Ballot, DotSet)>,
+    /// This peer's last batch, until its fate is known.
+    undecided: Option<OwnBatch>,
     /// The last committed ballot, and when to send its `Settle` to the replicas.
     unsettled: Option<(Ballot, u64)>,
     sent: Option<SentRequest>,
@@ -160,6 +172,18 @@ impl Rounds {
         self.commit.as_ref()?.first_id()
     }
 
+    /// The LSN that the running read waits for.
+    pub fn awaited_sync(&self, store: &Store) -> Option<Lsn> {
+        self.read.as_ref()?.awaited_sync(store)
+    }
+
+    /// Continues or fails a read of the local replica that has waited for one of its keys.
+    pub fn resume_read(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId, ready: Result<(), Refusal>) {
+        if let Some(read) = &mut self.read {
+            read.resume(cx, replica, id, ready);
+        }
+    }
+
     /// Returns false if the ack is not for the running commit.
     pub fn on_applied(&mut self, from: MemberId, id: OperationId, applied: &Applied) -> bool {
         self.commit.as_mut().is_some_and(|commit| commit.on_applied(from, id, applied))
@@ -171,8 +195,9 @@ impl Rounds {
         match (response, &mut self.read) {
             (ConsensusMessage::Promise { votes, is_voter, .. }, _) => self.proposer.on_promise(from, &votes, is_voter, route),
             (ConsensusMessage::Accepted { ballot, is_voter, .. }, _) => self.proposer.on_accepted(from, ballot, is_voter, route),
-            (ConsensusMessage::ReadResult(response), Some(read)) => read.on_response(cx, from, response, &[]),
-            (ConsensusMessage::ReadPartsResult(response, omitted), Some(read)) => read.on_response(cx, from, response, &omitted),
+            (ConsensusMessage::ReadResult(response) | ConsensusMessage::ReadPartsResult(response, _), Some(read)) => {
+                read.on_response(from, response)
+            }
             (ConsensusMessage::Rejected { promised, .. }, _) if self.proposer.on_rejected(promised) => {
                 in_flight.stats.preemptions += 1;
                 self.reset();
@@ -202,7 +227,7 @@ impl Rounds {
         }
 
         let votes = replica.store().register(self.partition).votes();
-        let own = self.undecided.as_ref().map(|(own, _)| *own);
+        let own = self.undecided.as_ref().map(|own| own.ballot);
         let is_committed = votes.accepted_ballot().is_some_and(|accepted| accepted.next() == ballot && Some(accepted) > own);
         let Some(committed) = votes.value().filter(|_| is_committed && votes.promised() == Some(ballot)) else { return };
 
@@ -326,10 +351,14 @@ impl Rounds {
 
     fn drive_commit(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, in_flight: &mut InFlight) -> Flow {
         let route = cx.cluster.route(self.partition);
-        let commit = self.commit.get_or_insert_with(|| Commit::new(cx, self.proposer.batch()));
+        let commit = self.commit.get_or_insert_with(|| {
+            // Under a later ballot, the batch may be that of another proposer.
+            let own = self.undecided.as_mut().filter(|own| own.ballot == self.proposer.ballot());
+            Commit::new(cx, self.proposer.batch(), own.map(|own| std::mem::take(&mut own.results)).unwrap_or_default())
+        });
         let Some(acks) = commit.result(route) else {
             self.wait_to_send(cx)?;
-            if let Some(commit) = &self.commit {
+            if let Some(commit) = &mut self.commit {
                 commit.send(cx, replica, route, self.proposer.batch());
             }
             return Continue(());
@@ -339,7 +368,7 @@ impl Rounds {
         let delay_ms = if bytes <= LAZY_SETTLE_BYTES_MAX { CHECK_MS } else { 0 };
         self.unsettled = (bytes > 0).then_some((self.proposer.ballot(), cx.now.monotonic_ms + delay_ms));
 
-        let own = self.undecided.as_ref().map(|(own, _)| *own);
+        let own = self.undecided.as_ref().map(|own| own.ballot);
         let mut was_chosen = own.and_then(|own| self.proposer.batch().includes(own));
         mutant!(PreemptedRerun, was_chosen = Some(own == Some(self.proposer.ballot())));
         self.decide(cx, replica, in_flight, was_chosen, &acks);
@@ -350,7 +379,7 @@ impl Rounds {
 
     /// Resolves this peer's last batch, now that it or a batch under a higher ballot is committed.
     fn decide(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, in_flight: &mut InFlight, was_chosen: Option<bool>, acks: &Acks) {
-        let Some((_, dots)) = self.undecided.take() else { return };
+        let Some(OwnBatch { dots, .. }) = self.undecided.take() else { return };
 
         // A preempted batch may still have been chosen. Evaluating its calls again would then apply them twice.
         match was_chosen {
@@ -379,12 +408,17 @@ impl Rounds {
             self.resend();
         }
 
-        let has_restarted =
-            self.read.as_mut().is_some_and(|read| read.restart_for_whole_keys(cx) || read.restart_for_write_back(cx));
-        if has_restarted {
+        let read = self.read.as_mut().expect("it was begun above");
+        if !read.read_locally(cx, replica) {
+            return Break(None);
+        }
+
+        if read.restart_for_whole_keys(cx) || read.restart_for_write_back(cx) {
             self.resend();
-        } else if let Some(until_ms) = self.read.as_mut().and_then(|read| read.wait_for_all_owners(cx, replica.store())) {
+        } else if let Some(until_ms) = read.wait_for_all_owners(cx, replica.store()) {
             return Break(Some(until_ms));
+        } else if read.awaited_sync(replica.store()).is_some() && read.is_done(cx.cluster) {
+            return Break(None);
         } else if let Some(read) = self.read.take_if(|read| read.is_done(cx.cluster)) {
             self.advance_barrier(Barrier::Reading, Barrier::Passed);
             self.calls.end_abandoned(cx, in_flight);
@@ -427,10 +461,11 @@ impl Rounds {
             answered: (cx.cluster.owners_of(self.partition).len() / 2 + 1) as u8,
             first_dot,
             is_being_deleted: &|key, dot| replica.reported_amounts.last(key, dot.actor, now_ms) >= Some(dot),
+            merge_result: &|write| store.merge_result(write),
         };
         let mut evaluator = Evaluator::new(env, read.into_keys(cx.cluster, store), self.proposer.batch().fencing_token());
         let refused = self.calls.evaluate(&mut evaluator, &mut receipts, now_ms);
-        let (Changes { deltas, dots, .. }, fencing_token) = evaluator.finish();
+        let (Changes { deltas, results, dots, .. }, fencing_token) = evaluator.finish();
 
         for call in refused {
             in_flight.give_up(cx, call, false, "the key's partition has too many transactions in flight");
@@ -442,7 +477,7 @@ impl Rounds {
         } else if store.can_issue_dots(self.partition, dots) {
             replica.store_mut().issue_dots(self.partition, dots);
             let dots = (first_dot.counter..).take(dots as usize).map(|counter| Dot { counter, ..first_dot }).collect();
-            self.undecided = Some((self.proposer.ballot(), dots));
+            self.undecided = Some(OwnBatch { ballot: self.proposer.ballot(), dots, results });
             self.proposer.propose_with(fencing_token, deltas, &receipts);
             self.receipts = Some((self.proposer.batch().receipts.clone(), receipts.into_chosen()));
             in_flight.stats.batches += 1;

@@ -2,8 +2,9 @@
 
 use super::in_flight::InFlight;
 use super::rounds::Rounds;
-use crate::message::{Applied, OperationId};
+use crate::message::{Applied, Lsn, OperationId};
 use crate::peer::env::Cx;
+use crate::peer::outgoing::DurabilityQueue;
 use crate::peer::replica::Replica;
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::Store;
@@ -16,6 +17,8 @@ pub(super) struct Schedule {
     /// Partitions with an input since their last poll, possibly repeated.
     dirty: Vec<PartitionId>,
     timers: BTreeSet<(u64, PartitionId)>,
+    /// Partitions whose read waits for the local log.
+    syncing: DurabilityQueue<PartitionId>,
     /// Running commits, by their first operation id.
     commits: BTreeMap<OperationId, PartitionId>,
 }
@@ -25,6 +28,7 @@ pub(super) struct Schedule {
 struct Slot {
     rounds: Rounds,
     timer_ms: Option<u64>,
+    awaited_sync: Option<Lsn>,
     commit_id: Option<OperationId>,
 }
 
@@ -43,7 +47,7 @@ impl Schedule {
         }
 
         self.dirty.push(partition);
-        let new = || Box::new(Slot { rounds: Rounds::new(partition, store), timer_ms: None, commit_id: None });
+        let new = || Box::new(Slot { rounds: Rounds::new(partition, store), timer_ms: None, awaited_sync: None, commit_id: None });
         &mut self.slots[index].get_or_insert_with(new).rounds
     }
 
@@ -71,8 +75,8 @@ impl Schedule {
     }
 
     #[inline]
-    pub fn is_dirty(&self) -> bool {
-        !self.dirty.is_empty()
+    pub fn has_input(&self, durable: Lsn) -> bool {
+        !self.dirty.is_empty() || self.syncing.has_durable(durable)
     }
 
     #[inline]
@@ -85,6 +89,7 @@ impl Schedule {
         let now_ms = cx.now.monotonic_ms;
         let due = self.timers.iter().take_while(|(due_ms, _)| *due_ms <= now_ms);
         self.dirty.extend(due.map(|(_, partition)| *partition));
+        self.dirty.extend(std::iter::from_fn(|| self.syncing.pop_durable(replica.store().durable())));
         self.dirty.sort_unstable();
         self.dirty.dedup();
 
@@ -104,6 +109,12 @@ impl Schedule {
                     self.timers.insert((new, partition));
                 }
                 slot.timer_ms = timer_ms;
+            }
+
+            if let Some(lsn) = slot.rounds.awaited_sync(replica.store())
+                && slot.awaited_sync.replace(lsn) != Some(lsn)
+            {
+                self.syncing.push(lsn, partition);
             }
 
             let commit_id = slot.rounds.commit_id();

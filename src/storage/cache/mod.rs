@@ -6,7 +6,7 @@ pub(super) mod budget;
 pub(super) mod collections;
 
 use crate::storage::log::location::Location;
-use alloc::shared_copy;
+use alloc::{shared_concat, shared_copy};
 use buckets::{Buckets, hash};
 use bytes::Bytes;
 
@@ -88,6 +88,11 @@ impl Cache {
         let entry = shared_copy(entry);
         self.insert_shared(location, entry.clone());
         entry
+    }
+
+    /// Caches a copy of an entry that is given in two parts.
+    pub fn insert_joined(&mut self, location: Location, pieces: [&[u8]; 2]) {
+        self.insert_shared(location, shared_concat(pieces));
     }
 
     /// Keeps a chunk until the next one. That suffices, because the tasks that wait for a disk read run as soon as it completes.

@@ -20,7 +20,9 @@ use crate::storage::log::error::BadRecord;
 use crate::storage::log::fields::decode_targets;
 use crate::storage::log::location::Location;
 use crate::storage::trie::{Descent, LOOKUP_BATCH, LeafRef, Slot, descend_interleaved};
-use crate::vclock::{Actor, Dot, DotSet, Entry, Generation, Kind, PlainHeader, leaf_hash, plain_leaf_hash, unpack};
+use crate::vclock::{
+    Actor, Dot, DotSet, Entry, Generation, Kind, PlainHeader, leaf_hash, needs_general_form, plain_leaf_hash, unpack,
+};
 use aliases::AuthorAliases;
 use bytes::Bytes;
 use detached::Detached;
@@ -51,6 +53,15 @@ pub(super) struct Index {
     /// The keys of dropped and unloaded partitions that have not been accounted for yet.
     detached: VecDeque<Detached>,
     hash_key: [u8; 16],
+}
+
+/// What the index keeps about the versions of a key.
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub(super) struct EntrySummary {
+    pub hash: u64,
+    pub expiry: Option<Expiry>,
+    /// Present if there is only one version, and that is at the root.
+    pub root: Option<(Dot, Kind)>,
 }
 
 /// Slot flag for a single version at the root path, whose dot is stored in the slot.
@@ -244,53 +255,60 @@ impl Index {
         entry: &Entry,
         location: Location,
     ) -> Option<Location> {
-        let old = if entry.live().is_empty() {
-            self.set_expiry(partition, key, leaf, None);
-            self.partition_mut(partition).trie_mut().remove(key)
-        } else {
-            let slot = self.slot_of(entry, leaf_hash(key, entry, &self.hash_key), location);
-            self.put_slot(partition, key, leaf, slot, Expiry::from_entry(entry))
-        };
-
         self.partition_mut(partition).set_context(key, entry.context().clone());
+        if !entry.live().is_empty() {
+            return self.put(partition, key, leaf, self.summarize(key, entry), location);
+        }
+
+        self.set_expiry(partition, key, leaf, None);
+        let old = self.partition_mut(partition).trie_mut().remove(key);
         self.release(partition, old)
     }
 
-    /// Like `update`, for an entry with this hash and expiry that is no single version at the root. Keeps the explicit context.
-    pub fn update_hashed(
+    /// Like `update`, for a live key whose entry need not be decoded. Keeps the explicit context.
+    #[inline(always)]
+    pub fn put(
         &mut self,
         partition: PartitionId,
-        key: &Bytes,
+        key: &[u8],
         leaf: Option<&LeafRef>,
-        hash: u64,
-        expiry: Option<Expiry>,
+        EntrySummary { hash, expiry, root }: EntrySummary,
         location: Location,
     ) -> Option<Location> {
-        let old = self.put_slot(partition, key, leaf, slot(location, hash, 0, NO_DOT, 0), expiry);
-        self.release(partition, old)
-    }
+        // Once the aliases are exhausted, a slot cannot hold the dot of a new author.
+        let slot = match root {
+            Some((dot, kind)) if let Some(author) = self.authors.alias(dot) => slot(location, hash, author, dot, plain_flags(kind)),
+            _ => slot(location, hash, 0, NO_DOT, 0),
+        };
 
-    /// Returns the key's previous slot, whose record the caller must release.
-    #[inline]
-    fn put_slot(
-        &mut self,
-        partition: PartitionId,
-        key: &Bytes,
-        leaf: Option<&LeafRef>,
-        slot: Slot,
-        expiry: Option<Expiry>,
-    ) -> Option<Slot> {
-        self.retain(partition, location_of(slot));
         let trie = self.partition_mut(partition).trie_mut();
         let old = match leaf.filter(|leaf| trie.at(leaf).is_some()) {
             Some(leaf) => Some(trie.replace(leaf, slot)),
             None => trie.insert(key, slot),
         };
+        self.retain(partition, location);
+        let old = self.release(partition, old);
+
+        mutant!(ExpiryUnindexed, return old);
         self.set_expiry(partition, key, leaf, expiry);
         old
     }
 
-    /// Like `update_hashed`, with the entry's explicit context.
+    /// Requires: the entry has a version.
+    pub fn summarize(&self, key: &[u8], entry: &Entry) -> EntrySummary {
+        let root = entry.live().first().filter(|_| !needs_general_form(entry)).map(|only| (only.dot, only.kind));
+        EntrySummary { hash: self.leaf_hash(key, entry), expiry: Expiry::from_entry(entry), root }
+    }
+
+    /// Like `summarize`, from the header of a packed entry.
+    #[inline(always)]
+    pub fn summarize_plain(&self, key: &[u8], packed: &[u8], plain: &PlainHeader) -> EntrySummary {
+        let &PlainHeader { dot, kind, expiry_ms, .. } = plain;
+        let hash = plain_leaf_hash(key, dot, kind, expiry_ms, &packed[plain.value.clone()], &self.hash_key);
+        EntrySummary { hash, expiry: Expiry::from_plain(expiry_ms), root: Some((dot, kind)) }
+    }
+
+    /// Like `put`, with the entry's explicit context.
     pub fn update_collection(
         &mut self,
         partition: PartitionId,
@@ -301,7 +319,7 @@ impl Index {
         location: Location,
     ) -> Option<Location> {
         self.partition_mut(partition).set_context(key, context);
-        self.update_hashed(partition, key, None, hash, expiry, location)
+        self.put(partition, key, None, EntrySummary { hash, expiry, root: None }, location)
     }
 
     /// Updates the hash and expiry of a live key that has changed without a new `Entry` record.
@@ -329,36 +347,6 @@ impl Index {
         Some(old)
     }
 
-    /// Like `update`, for a plain version without a context. `leaf` is the key's trie position, if known. Fails if author aliases
-    /// are exhausted.
-    #[inline]
-    pub fn update_plain(
-        &mut self,
-        partition: PartitionId,
-        key: &[u8],
-        leaf: Option<&LeafRef>,
-        plain: &PlainHeader,
-        value: &[u8],
-        location: Location,
-    ) -> Result<Option<Location>, AliasesExhausted> {
-        let author = self.authors.alias(plain.dot).ok_or(AliasesExhausted)?;
-        let hash = plain_leaf_hash(key, plain.dot, plain.kind, plain.expiry_ms, value, &self.hash_key);
-
-        let state = self.partition_mut(partition);
-        state.remove_context(key);
-        let slot = slot(location, hash, author, plain.dot, plain_flags(plain.kind));
-        let old = match leaf {
-            Some(leaf) => Some(state.trie_mut().replace(leaf, slot)),
-            None => state.trie_mut().insert(key, slot),
-        };
-
-        self.retain(partition, location);
-        let old = self.release(partition, old);
-        mutant!(ExpiryUnindexed, return Ok(old));
-        self.set_expiry(partition, key, leaf, Expiry::from_plain(plain.expiry_ms));
-        Ok(old)
-    }
-
     /// True if the author of this dot has an alias, or can be given one.
     pub fn can_alias(&mut self, dot: Dot) -> bool {
         self.authors.alias(dot).is_some()
@@ -372,16 +360,6 @@ impl Index {
     /// The secret key for leaf hashes.
     pub fn hash_key(&self) -> &[u8; 16] {
         &self.hash_key
-    }
-
-    fn slot_of(&mut self, entry: &Entry, hash: u64, location: Location) -> Slot {
-        if let [only] = entry.live()
-            && only.path.is_root()
-            && let Some(author) = self.authors.alias(only.dot)
-        {
-            return slot(location, hash, author, only.dot, plain_flags(only.kind));
-        }
-        slot(location, hash, 0, NO_DOT, 0)
     }
 
     /// Replays a hint record.
@@ -421,10 +399,6 @@ pub(super) struct LoggedHint<'a> {
     /// True if the entry is merged with the key's earlier hint instead of replacing it.
     pub is_delta: bool,
 }
-
-/// Author aliases are exhausted, so the dot cannot be stored in a slot.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct AliasesExhausted;
 
 fn plain_flags(kind: Kind) -> u8 {
     if kind == Kind::Amount { PLAIN | AMOUNT } else { PLAIN }

@@ -460,9 +460,9 @@ impl Replay {
         }
 
         let index = self.index(partition)?;
-        if let Some(plain) = plain(packed)
-            && index.update_plain(partition, key, None, &plain, &packed[plain.value.clone()], location).is_ok()
-        {
+        if let Some(plain) = plain(packed) {
+            index.put(partition, key, None, index.summarize_plain(key, packed, &plain), location);
+            index.partition_mut(partition).remove_context(key);
             index.partition_mut(partition).clock_mut().insert(plain.dot);
         } else {
             let entry = match packed {

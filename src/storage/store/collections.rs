@@ -24,6 +24,7 @@ use crate::storage::index::{PLAIN, location_of};
 use crate::storage::log::fields::encode_dots;
 use crate::storage::log::record::Record;
 use crate::storage::meta::dedup::DedupEntry;
+use crate::storage::trie::Slot;
 use crate::vclock::version::Version;
 use crate::vclock::{
     Dot, DotSet, Entry, IndexedEntry, LeafHasher, MemberQuery, MemberReport, Newest, Path, Selection, Size, pack, unpack,
@@ -107,9 +108,14 @@ impl Store {
     /// Like [`Store::is_collection`], with a prefetched lookup.
     pub(crate) fn is_collection_at(&self, partition: PartitionId, key: &[u8], lookup: LookupHint) -> bool {
         let found = self.index.partition(partition).loaded().and_then(|_| self.slot_at(partition, key, lookup));
-        found.filter(|(slot, _)| slot.flags & PLAIN == 0).is_some_and(|(slot, _)| {
-            location_of(slot).bytes_max() >= self.collections.record_bytes_min || self.collections.get(partition, key).is_some()
-        })
+        found.is_some_and(|(slot, _)| self.is_slot_of_collection(partition, key, slot))
+    }
+
+    #[inline]
+    pub(super) fn is_slot_of_collection(&self, partition: PartitionId, key: &[u8], slot: Slot) -> bool {
+        slot.flags & PLAIN == 0
+            && (location_of(slot).bytes_max() >= self.collections.record_bytes_min
+                || self.collections.get(partition, key).is_some())
     }
 
     /// Reads at least the selected versions of a key, or all without a selection.

@@ -1,46 +1,30 @@
-//! Stores the result of another owner's merge, without reading, decoding or hashing the key.
+//! Stores the known result of a merge, without reading or decoding the key.
 //!
 //! A merge depends only on the live versions, the explicit context, the write, and on which of the write's dots the clock
-//! contains. If those are as they were at the coordinator, its result is what a merge here would give. Otherwise the write is merged.
+//! contains. So a coordinator merges once, and every owner in the same state installs that result. A plain value needs none if it
+//! replaces all that the key has: it is its own result.
 
-use super::Store;
 use super::read::LookupHint;
+use super::{ApplyOutcome, KeyState, Pieces, Store};
 use crate::broken::mutant;
 use crate::message::Lsn;
-use crate::message::writes::MergeResult;
+use crate::message::writes::{MergeResult, MergedWrite};
 use crate::ring::PartitionId;
+use crate::storage::index::EntrySummary;
 use crate::storage::index::expiry::Expiry;
 use crate::storage::log::record::Record;
 use crate::storage::meta::dedup::DedupEntry;
-use crate::vclock::{DotSet, Dots, Entry, ExpiresAt, Timestamp, has_context_within, pack, unpack};
+use crate::storage::trie::LeafRef;
+use crate::vclock::{
+    Dot, DotSet, Dots, Entry, ExpiresAt, Kind, Timestamp, count_versions, needs_general_form, pack, pack_versions, plain,
+    split_context, unpack,
+};
 use bytes::Bytes;
 
-/// The result travels beside its write, so a larger one would cost the links more than it saves the replicas (bytes).
-const RESULT_BYTES_MAX: usize = 1 << 10;
+/// A larger entry is a collection, which is changed in parts and checked against the size limits (bytes).
+const RESULT_BYTES_MAX: usize = 4 << 10;
 /// Roughly what a packed version takes besides its path and value.
 const VERSION_BYTES: usize = 8;
-
-/// What is known before a merge whose result may be offered to the other owners.
-pub(super) struct MergeInput {
-    base_digest: u64,
-    dots: Dots,
-    new_dots: Dots,
-    newest: Timestamp,
-}
-
-impl MergeInput {
-    /// `None` if the result could not be installed elsewhere.
-    pub fn of(base: &Entry, base_digest: u64, write: &Entry, clock: &DotSet) -> Option<MergeInput> {
-        if !base.context().is_empty() || !is_small(write) {
-            return None;
-        }
-
-        let dots: Dots = write.dots().collect();
-        let new_dots = dots.iter().copied().filter(|dot| !clock.contains(*dot)).collect();
-        let newest = write.live().iter().map(|version| version.time).max().unwrap_or_default();
-        Some(MergeInput { base_digest, dots, new_dots, newest })
-    }
-}
 
 fn is_small(entry: &Entry) -> bool {
     let bytes = entry.live().iter().map(|version| VERSION_BYTES + version.path.as_bytes().len() + version.value.len());
@@ -48,83 +32,131 @@ fn is_small(entry: &Entry) -> bool {
 }
 
 impl Store {
-    /// Encodes a merged entry for the other owners. `None` if they could not install it.
-    pub(super) fn merge_result(&self, key: &[u8], input: MergeInput, merged: &Entry) -> Option<Box<MergeResult>> {
-        let MergeInput { base_digest, dots, new_dots, newest } = input;
+    /// The hash of a key's versions, as the base of a merge. `None` for a collection, over which nothing is installed.
+    pub(crate) fn base_digest(&self, partition: PartitionId, key: &[u8], lookup: LookupHint) -> Option<u64> {
+        let Some((slot, _)) = self.slot_at(partition, key, lookup) else { return Some(0) };
+        (!self.is_slot_of_collection(partition, key, slot)).then_some(slot.hash)
+    }
+
+    /// Encodes and hashes the result of a merge for all owners. `None` if they could not install it.
+    pub(crate) fn merge_result(
+        &self,
+        MergedWrite { key, base_digest, write, issued, merged }: MergedWrite<'_>,
+    ) -> Option<Box<MergeResult>> {
         // The slot of a single version at the root holds its dot, and an absent key has no slot.
-        let is_general = merged.live().len() > 1 || merged.live().first().is_some_and(|only| !only.path.is_root());
-        // A replica that has not seen such a dot would keep its version.
-        let has_superseded_dot = || dots.iter().any(|dot| !merged.is_live(*dot));
-        if !is_general || !merged.context().is_empty() || !is_small(merged) || has_superseded_dot() {
+        if merged.live().is_empty() || !needs_general_form(merged) || !is_small(merged) {
             return None;
         }
 
-        let expiry = Expiry::from_entry(merged);
-        Some(Box::new(MergeResult {
-            base_digest,
-            digest: self.index.leaf_hash(key, merged),
-            entry: pack(merged),
-            first_expiry: expiry.map_or(ExpiresAt::NEVER, |expiry| ExpiresAt::at(expiry.first_ms)),
-            hidden_at: expiry.map_or(ExpiresAt::NEVER, |expiry| expiry.hidden_at()),
-            new_dots,
-            newest,
-        }))
+        let mut new_dots = Dots::new();
+        let mut newest = Timestamp::default();
+        for version in merged.live().iter().filter(|version| issued.contains(&version.dot)) {
+            new_dots.push(version.dot);
+            newest = newest.max(version.time);
+        }
+
+        let EntrySummary { hash, expiry, .. } = self.index.summarize(key, merged);
+        let is_whole_in_write = count_versions(write) == Some(merged.live().len() as u64);
+        (hash != base_digest).then(|| {
+            Box::new(MergeResult {
+                base_digest,
+                digest: hash,
+                entry: (!is_whole_in_write).then(|| pack_versions(merged)),
+                first_expiry: expiry.map_or(ExpiresAt::NEVER, |expiry| ExpiresAt::at(expiry.first_ms)),
+                hidden_at: expiry.map_or(ExpiresAt::NEVER, |expiry| expiry.hidden_at()),
+                new_dots,
+                newest,
+            })
+        })
     }
 
-    /// Stores the coordinator's result of merging `write`, and returns its LSN. Does nothing and returns `None` if a merge here
-    /// could give another result.
-    #[inline]
+    /// Has the effect of [`Store::merge`], but reports no versions of a `result`. Does nothing and returns `None` if the result
+    /// is unknown, or if a merge here could give another.
     pub(crate) fn install(
         &mut self,
         partition: PartitionId,
         key: &Bytes,
         lookup: LookupHint,
         write: &Bytes,
-        result: &MergeResult,
-    ) -> Option<Lsn> {
+        result: Option<&MergeResult>,
+        dedup_entry: Option<&DedupEntry>,
+    ) -> Option<ApplyOutcome> {
         let state = self.index.partition(partition);
-        let found = self.slot_at(partition, key, lookup);
+        let (slot, leaf) = self.slot_at(partition, key, lookup).unzip();
+        if slot.is_some_and(|slot| self.is_slot_of_collection(partition, key, slot)) {
+            return None;
+        }
 
-        let mut has_same_base = found.map_or(0, |(slot, _)| slot.hash) == result.base_digest;
+        let only_dot = slot.and_then(|slot| self.index.dot_of(slot));
+        let mut replaces_key = slot.is_none();
+        let mut knows_context = true;
+        let (versions, plain) = split_context(write, |interval| {
+            replaces_key |= only_dot.is_some_and(|dot| interval.contains(dot));
+            knows_context &= state.clock().contains_interval(&interval);
+        })?;
+
+        let mut has_same_base = result.is_some_and(|result| result.base_digest == slot.map_or(0, |slot| slot.hash));
         mutant!(InstallOverOtherBase, has_same_base = true);
+        mutant!(PlainOverwrites, replaces_key |= only_dot.is_some());
+        let (summary, new_dots, newest) = match (result, &plain) {
+            (Some(result), _) if has_same_base => {
+                let expiry = Expiry::new(result.first_expiry, result.hidden_at);
+                (EntrySummary { hash: result.digest, expiry, root: None }, &result.new_dots[..], result.newest)
+            }
+            (None, Some(plain)) if replaces_key => {
+                (self.index.summarize_plain(key, write, plain), std::slice::from_ref(&plain.dot), plain.time)
+            }
+            _ => return None,
+        };
+
         // An explicit context may have superseded a new dot already.
         let mut has_context = !state.contexts().is_empty() && state.contexts().get(key).is_some();
         mutant!(InstallDropsOwnContext, has_context = false);
         // What the clock lacks of the write's context must be kept with the key.
-        let mut knows_context = has_context_within(write, state.clock());
         mutant!(InstallDropsWritesContext, knows_context = true);
         // A dot that is in the clock may have been deleted since. Writing it again would revive it.
-        let mut is_new = !result.new_dots.iter().any(|dot| state.clock().contains(*dot));
+        let mut is_new = !new_dots.iter().any(|dot| state.clock().contains(*dot));
         mutant!(InstallRevives, is_new = true);
-        if !has_same_base || has_context || !knows_context || !is_new {
+        if has_context || !knows_context || !is_new {
             return None;
         }
 
+        let record = result.and_then(|result| result.entry.as_ref()).map_or(versions.pieces(), |entry| entry.split_at(0).into());
         if self.wrong_installs.is_some() {
-            self.compare_with_merge(partition, key, write, result);
+            self.compare_with_merge(partition, key, write, record, summary, new_dots);
         }
         if !self.watches.is_empty() {
-            self.watches.note_arrival(partition, key, &result.new_dots);
+            self.watches.note_arrival(partition, key, new_dots);
         }
-        self.index.partition_mut(partition).clock_mut().extend(result.new_dots.iter().copied());
+        for dot in new_dots {
+            self.index.partition_mut(partition).clock_mut().insert(*dot);
+        }
 
-        let lookup = LookupHint { leaf: found.and_then(|(_, leaf)| leaf), ..lookup };
-        Some(self.put_result(partition, key, lookup, result, None))
+        let position = self.put_packed(partition, key, leaf.flatten().as_ref(), record, summary, dedup_entry);
+        let held = summary.root.map_or(KeyState::Absent, |(dot, _)| KeyState::Plain(dot));
+        Some(ApplyOutcome { position, held, newest })
     }
 
     /// Like [`Store::put_at`], for an entry that is encoded already.
-    pub(super) fn put_result(
+    #[inline(always)]
+    fn put_packed(
         &mut self,
         partition: PartitionId,
         key: &Bytes,
-        lookup: LookupHint,
-        result: &MergeResult,
+        leaf: Option<&LeafRef>,
+        record: Pieces<'_>,
+        summary: EntrySummary,
         dedup_entry: Option<&DedupEntry>,
     ) -> Lsn {
-        let (position, location) = self.append_entry(partition, key, &result.entry, &DotSet::new(), dedup_entry);
-        let expiry = Expiry::new(result.first_expiry, result.hidden_at);
-        let old = self.index.update_hashed(partition, key, lookup.leaf.as_ref(), result.digest, expiry, location);
-        self.replace_cached(partition, key, old, Some((location, &result.entry)));
+        let (position, location) = match dedup_entry {
+            None => self.append_pieces(partition, key, record),
+            dedup_entry => self.append_entry(partition, key, &record.concat(), &DotSet::new(), dedup_entry),
+        };
+        let old = self.index.put(partition, key, leaf, summary, location);
+
+        // The next write reads a counter or a document, but replaces a string unseen.
+        let is_read_again = summary.root.is_none_or(|(_, kind)| kind == Kind::Amount);
+        self.replace_cached(old, is_read_again.then_some((location, record)));
         position
     }
 
@@ -141,13 +173,26 @@ impl Store {
     }
 
     #[cold]
-    fn compare_with_merge(&mut self, partition: PartitionId, key: &[u8], write: &Bytes, result: &MergeResult) {
+    fn compare_with_merge(
+        &mut self,
+        partition: PartitionId,
+        key: &[u8],
+        write: &Bytes,
+        record: Pieces<'_>,
+        summary: EntrySummary,
+        new_dots: &[Dot],
+    ) {
         let (Some(mut entry), Ok(write)) = (self.peek_entry(partition, key), unpack(write)) else { return };
-        entry.apply(write, &mut self.clock(partition).clone());
+        let mut clock = self.clock(partition).clone();
+        // After a loss of data, the clock may lack a version that has survived.
+        let has_same_dots =
+            write.dots().filter(|dot| !clock.contains(*dot) && !entry.is_live(*dot)).all(|dot| new_dots.contains(&dot));
+        entry.apply(write, &mut clock);
 
-        let is_equal = pack(&entry) == result.entry
-            && self.index.leaf_hash(key, &entry) == result.digest
-            && Expiry::from_entry(&entry) == Expiry::new(result.first_expiry, result.hidden_at);
+        let merged = pack(&entry);
+        let expected =
+            plain(&merged).map_or_else(|| self.index.summarize(key, &entry), |it| self.index.summarize_plain(key, &merged, &it));
+        let is_equal = has_same_dots && merged == record.concat() && summary == expected;
         self.wrong_installs = self.wrong_installs.map(|wrong| wrong + u64::from(!is_equal));
     }
 

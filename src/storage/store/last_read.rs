@@ -1,5 +1,5 @@
-//! Keeps the entry that was read last in decoded form. A coordinator evaluates, drafts and merges a write in one go, and each of
-//! those steps reads the key.
+//! Keeps the entry that was read last in decoded form. A coordinator evaluates and drafts a write in one go, and both steps
+//! read the key.
 
 use crate::vclock::version::Versions;
 use crate::vclock::{PackError, is_general_form, unpack};

@@ -28,7 +28,6 @@ mod unload;
 
 use crate::broken::mutant;
 use crate::limits::RECORD_BYTES_MAX;
-use crate::message::writes::MergeResult;
 use crate::message::{DatabaseId, Lsn, SyncMode, is_chunk_key};
 use crate::ring::database::DatabaseSize;
 use crate::ring::{MemberId, PartitionId};
@@ -55,19 +54,18 @@ use crate::storage::meta::dedup::DedupEntry;
 use crate::storage::meta::fences::Fences;
 use crate::storage::meta::identity::{Identity, IdentityState};
 use crate::storage::meta::members::Members;
-use crate::storage::trie::{LeafRef, Summary};
-use crate::vclock::{
-    Actor, Dot, DotSet, Entry, ExpiresAt, Generation, Kind, PackError, PlainHeader, Timestamp, WithoutContext, pack,
-    plain_with_context, unpack, without_context,
-};
+use crate::storage::trie::Summary;
+use crate::vclock::{Actor, Dot, DotSet, Entry, ExpiresAt, Generation, PackError, Timestamp, pack, unpack};
 use bytes::Bytes;
 use collections::Work;
-use install::MergeInput;
-use last_read::{Afterwards, LastRead};
+use last_read::LastRead;
 use near_limit::NearLimit;
 use read::LookupHint;
 use std::collections::BTreeMap;
 use steps::Steps;
+
+/// A packed entry in two parts, which are joined only as they are copied.
+type Pieces<'a> = [&'a [u8]; 2];
 
 /// A peer's open store. It performs no I/O itself and issues disk jobs instead.
 #[derive(Debug)]
@@ -117,7 +115,7 @@ pub struct Store {
 /// A key's state after a write.
 #[derive(Clone, PartialEq, Debug)]
 pub enum KeyState {
-    /// No live version.
+    /// No live version, or none that the method reports.
     Absent,
     /// Only the incoming version, at the root path.
     Plain(Dot),
@@ -156,10 +154,10 @@ pub struct ApplyOutcome {
 
 /// The state of a key that a plain value is about to replace.
 #[derive(Debug)]
+#[non_exhaustive]
 pub struct PlainKeyState {
     /// The dot of its only version; `None` if the key is absent.
     pub dot: Option<Dot>,
-    leaf: Option<LeafRef>,
 }
 
 /// Why an operation on a key cannot complete immediately.
@@ -305,9 +303,6 @@ impl Store {
     }
 
     /// Applies an entry from any source, such as a coordinator or a repair.
-    ///
-    /// The common case, a plain version for an absent key or superseding a single plain version, neither reads a record nor builds
-    /// an `Entry`.
     pub fn apply(
         &mut self,
         partition: PartitionId,
@@ -315,102 +310,21 @@ impl Store {
         incoming: &Bytes,
         dedup_entry: Option<&DedupEntry>,
     ) -> Result<ApplyOutcome, StoreError> {
-        match self.apply_plain(partition, (key, LookupHint::default()), incoming, dedup_entry) {
+        match self.install(partition, key, LookupHint::default(), incoming, None, dedup_entry) {
             Some(outcome) => Ok(outcome),
-            None => Ok(self.apply_entry(partition, key, LookupHint::default(), incoming, dedup_entry, false)?.0),
+            None => self.merge(partition, key, LookupHint::default(), incoming, dedup_entry),
         }
     }
 
-    /// The fast path of `apply`. Does nothing and returns `None` if it does not apply. `lookup` is a lookup hint.
-    pub fn apply_plain(
-        &mut self,
-        partition: PartitionId,
-        (key, lookup): (&Bytes, LookupHint),
-        incoming: &Bytes,
-        dedup_entry: Option<&DedupEntry>,
-    ) -> Option<ApplyOutcome> {
-        let current = self.plain_state(partition, key, lookup)?;
-        let clock = self.clock(partition);
-
-        let mut is_known = true;
-        let mut is_superseded = current.dot.is_none();
-        mutant!(PlainOverwrites, is_superseded = true);
-        let plain = plain_with_context(incoming, |interval| {
-            is_known &= clock.contains_interval(&interval);
-            is_superseded |= current.dot.is_some_and(|dot| interval.contains(dot));
-        })?;
-
-        // A dot that is in the clock may have been deleted since. Writing it again would revive it.
-        let mut is_new = !clock.contains(plain.dot);
-        mutant!(PlainAgain, is_new = true);
-        if !(is_new && is_known && is_superseded && self.index.can_alias(plain.dot)) {
-            return None;
-        }
-
-        let position = self.write_plain(partition, key, &current, incoming, &plain, dedup_entry);
-        Some(ApplyOutcome { position, held: KeyState::Plain(plain.dot), newest: plain.time })
-    }
-
-    /// Logs and indexes a plain entry that supersedes `current`. Its author must have an alias.
-    pub(super) fn write_plain(
-        &mut self,
-        partition: PartitionId,
-        key: &Bytes,
-        current: &PlainKeyState,
-        packed: &Bytes,
-        plain: &PlainHeader,
-        dedup_entry: Option<&DedupEntry>,
-    ) -> Lsn {
-        let bare = without_context(packed, plain);
-        let (position, location) = match dedup_entry {
-            None => self.append_plain(partition, key, bare),
-            dedup_entry => self.append_entry(partition, key, &bare.pieces().concat(), &DotSet::new(), dedup_entry),
-        };
-
-        let value = &packed[plain.value.clone()];
-        let old = self
-            .index
-            .update_plain(partition, key, current.leaf.as_ref(), plain, value, location)
-            .expect("the author has an alias");
-        self.index.partition_mut(partition).clock_mut().insert(plain.dot);
-
-        if !self.watches.is_empty() {
-            self.watches.note_arrival(partition, key, &[plain.dot]);
-        }
-
-        // The next increment reads a counter again.
-        if self.evict(old) && plain.kind == Kind::Amount {
-            self.cache.insert(location, &bare.pieces().concat());
-        }
-        position
-    }
-
-    /// The key's state if it qualifies for the fast path: absent or a single plain version, with no explicit context. `lookup` is a
-    /// lookup hint.
-    #[inline(always)]
-    pub fn plain_state(&self, partition: PartitionId, key: &Bytes, lookup: LookupHint) -> Option<PlainKeyState> {
-        let state = self.index.partition(partition);
-        if !state.contexts().is_empty() && state.contexts().get(key).is_some() {
-            return None;
-        }
-
-        let Some((slot, leaf)) = self.slot_at(partition, key, lookup) else { return Some(PlainKeyState { dot: None, leaf: None }) };
-        // After data loss, a surviving dot may be missing from the clock. A context equal to the clock would then not supersede it.
-        let dot = self.index.dot_of(slot).filter(|dot| state.clock().contains(*dot))?;
-        Some(PlainKeyState { dot: Some(dot), leaf })
-    }
-
-    /// The general path of `apply`, which rewrites the whole entry. If `wants_result`, also returns what other owners can
-    /// [install](Store::install), if anything.
-    pub(crate) fn apply_entry(
+    /// Merges an entry with the key's own, and rewrites that whole.
+    pub(crate) fn merge(
         &mut self,
         partition: PartitionId,
         key: &Bytes,
         lookup: LookupHint,
         incoming: &Bytes,
         dedup_entry: Option<&DedupEntry>,
-        wants_result: bool,
-    ) -> Result<(ApplyOutcome, Option<Box<MergeResult>>), StoreError> {
+    ) -> Result<ApplyOutcome, StoreError> {
         let malformed = |error: PackError| StoreError::Unreadable(format!("cannot decode the incoming entry: {error}"));
         let incoming = unpack(incoming).map_err(malformed)?;
         let newest = incoming.live().iter().map(|version| version.time).max().unwrap_or_default();
@@ -419,11 +333,8 @@ impl Store {
             && matches!(self.index.locate_with_dot(partition, key), Some((_, Some(dot))) if incoming.context().contains(dot));
         let is_collection = self.is_collection_at(partition, key, lookup);
         let replaces_all = deletes_plain || (is_collection && self.replaces_collection(partition, key, &incoming)?);
-        let (mut entry, position, digest) = if replaces_all {
-            (self.read_context(partition, key), Lsn(0), 0)
-        } else {
-            self.read_entry(partition, key, lookup, Afterwards::Replaced)?
-        };
+        let (mut entry, position) =
+            if replaces_all { (self.read_context(partition, key), Lsn(0)) } else { self.read_to_replace(partition, key, lookup)? };
 
         let bytes = |entry: &Entry| {
             entry.live().iter().map(|version| version.value.len() + version.path.as_bytes().len() + 64).sum::<usize>()
@@ -432,10 +343,6 @@ impl Store {
             let message = "the merged entry exceeds the log record size limit: resolve the key's siblings";
             return Err(StoreError::Unreadable(message.to_string()));
         }
-
-        // An install skips what only a collection needs: its size warning, and the check that a deadline has its values.
-        let is_offered = wants_result && !is_collection && !replaces_all;
-        let input = if is_offered { MergeInput::of(&entry, digest, &incoming, self.clock(partition)) } else { None };
 
         // Report arrivals before the merge, which adds the incoming dots to the clock.
         self.note_arrival(partition, key, &incoming);
@@ -450,13 +357,12 @@ impl Store {
         }
 
         let unchanged = before.is_some_and(|before| entry.live() == before.live() && entry.context() == before.context());
-        let result = input.filter(|_| !unchanged).and_then(|input| self.merge_result(key, input, &entry));
-        let position = match &result {
-            Some(result) => self.put_result(partition, key, lookup, result, dedup_entry),
-            None if unchanged && dedup_entry.is_none() => position,
-            None => self.put_at(partition, key, lookup, &entry, &gone, dedup_entry),
+        let position = if unchanged && dedup_entry.is_none() {
+            position
+        } else {
+            self.put_at(partition, key, lookup, &entry, &gone, dedup_entry)
         };
-        Ok((ApplyOutcome { position, held: key_state(entry), newest }, result))
+        Ok(ApplyOutcome { position, held: key_state(entry), newest })
     }
 
     /// Reports an entry that is about to be merged to the running pulls.
@@ -468,18 +374,6 @@ impl Store {
             let new: Vec<Dot> = incoming.dots().filter(|dot| !clock.contains(*dot)).collect();
             self.watches.note_arrival(partition, key, &new);
         }
-    }
-
-    /// The outcome of applying `incoming` if it is empty, as the probe of a delete is, and no disk read is needed. Only the dots of
-    /// the returned versions are meaningful.
-    #[cold]
-    pub(crate) fn probe(&mut self, partition: PartitionId, key: &[u8], incoming: &Bytes) -> Option<ApplyOutcome> {
-        if !unpack(incoming).ok()?.is_empty() {
-            return None;
-        }
-
-        let (entry, position) = self.read_only_dots(partition, key).ok()?;
-        Some(ApplyOutcome { position, held: key_state(entry), newest: Timestamp::default() })
     }
 
     /// Logs a key's state and updates the index.
@@ -503,7 +397,8 @@ impl Store {
         let (position, location) = self.append_entry(partition, key, &packed, gone, dedup_entry);
 
         let old = self.index.update(partition, key, lookup.leaf.as_ref(), entry, location);
-        self.replace_cached(partition, key, old, (!entry.live().is_empty()).then_some((location, &packed)));
+        self.collections.remove(partition, key);
+        self.replace_cached(old, (!entry.live().is_empty()).then_some((location, packed.split_at(0).into())));
 
         if let Some(old) = old
             && entry.live().is_empty()
@@ -518,17 +413,15 @@ impl Store {
         position
     }
 
-    /// Drops what is cached of a key's `old` record. If that was in the record cache, the `new` one takes its place.
+    /// Drops a key's `old` record from the cache. If it was there, the `new` one takes its place.
     #[inline]
-    fn replace_cached(&mut self, partition: PartitionId, key: &Bytes, old: Option<Location>, new: Option<(Location, &Bytes)>) {
-        self.collections.remove(partition, key);
-
-        // The next merge at each owner needs this record too, and would read it from disk once it has left the log's tail.
+    fn replace_cached(&mut self, old: Option<Location>, new: Option<(Location, Pieces<'_>)>) {
+        // The next write needs this record too, and would read it from disk once it has left the log's tail.
         if self.evict(old)
-            && let Some((location, packed)) = new
-            && packed.len() < self.collections.record_bytes_min
+            && let Some((location, pieces)) = new
+            && pieces[0].len() + pieces[1].len() < self.collections.record_bytes_min
         {
-            self.cache.insert(location, packed);
+            self.cache.insert_joined(location, pieces);
         }
     }
 
@@ -551,11 +444,11 @@ impl Store {
         self.append(&Record::Entry { partition: partition.0, epoch: 0, key, entry, gone: &gone, retry: dedup_entry })
     }
 
-    /// Logs a plain entry without `gone` or `retry`.
+    /// Logs an entry without `gone` or `retry`.
     #[inline]
-    fn append_plain(&mut self, partition: PartitionId, key: &[u8], entry: WithoutContext<'_>) -> (Lsn, Location) {
+    fn append_pieces(&mut self, partition: PartitionId, key: &[u8], entry: Pieces<'_>) -> (Lsn, Location) {
         self.objects.on_write(partition, key);
-        let appended = self.log.append_entry(partition.0, key, entry.pieces()).expect(BOUNDED);
+        let appended = self.log.append_entry(partition.0, key, entry).expect(BOUNDED);
         self.flush.note_activity();
         self.checkpoints.mark_dirty(usize::from(partition.0) + 1, appended.position);
         self.on_appended(appended)

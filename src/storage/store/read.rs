@@ -12,7 +12,7 @@ use crate::storage::index::{AMOUNT, PLAIN, location_of};
 use crate::storage::log::location::Location;
 use crate::storage::log::record::Record;
 use crate::storage::trie::{Descent, LeafRef, Slot, Trie, descend_interleaved};
-use crate::vclock::version::{Life, Version};
+use crate::vclock::version::{Life, Version, Versions};
 use crate::vclock::{Dot, Entry, ExpiresAt, Kind, LiveDots, PackError, Path, PlainHeader, Timestamp, pack, plain};
 use bytes::{Buf, Bytes};
 use smallvec::SmallVec;
@@ -86,8 +86,7 @@ impl Store {
 
                 let location = location_of(slot);
                 self.cache.prefetch(location);
-                // Only a plain value is replaced without reading its record.
-                locations.push((location, *is_read || slot.flags & PLAIN == 0));
+                locations.push((location, *is_read));
             }
         }
 
@@ -207,7 +206,18 @@ impl Store {
         self.read_entry(partition, key, lookup, Afterwards::Unchanged)
     }
 
-    pub(super) fn read_entry(
+    /// Like [`Store::read_at`], for the last read before a write.
+    #[inline]
+    pub(crate) fn read_to_replace(
+        &mut self,
+        partition: PartitionId,
+        key: &[u8],
+        lookup: LookupHint,
+    ) -> Result<(Entry, Lsn), StoreError> {
+        self.read_entry(partition, key, lookup, Afterwards::Replaced).map(|(entry, position, _)| (entry, position))
+    }
+
+    fn read_entry(
         &mut self,
         partition: PartitionId,
         key: &[u8],
@@ -238,31 +248,42 @@ impl Store {
 
     /// Like `read`, but omits the value where that avoids reading the record.
     pub fn read_dots(&mut self, partition: PartitionId, key: &[u8]) -> Result<(Entry, Lsn), StoreError> {
-        match self.index.locate_with_dot(partition, key) {
-            None => Ok(self.absent(partition, key)),
-            Some((_, None)) => self.read(partition, key),
-            Some((location, Some(dot))) => {
-                Ok((Entry::of([dot_only_version(dot)], self.index.context(partition, key)), self.read_barrier(partition, location)))
-            }
-        }
+        self.read_dots_at(partition, key, LookupHint::default())
+    }
+
+    /// Like [`Store::read_dots`], with a prefetched lookup.
+    #[inline]
+    pub(crate) fn read_dots_at(
+        &mut self,
+        partition: PartitionId,
+        key: &[u8],
+        lookup: LookupHint,
+    ) -> Result<(Entry, Lsn), StoreError> {
+        let Some((slot, _)) = self.slot_at(partition, key, lookup) else { return Ok(self.absent(partition, key)) };
+        let Some(dot) = self.index.dot_of(slot) else { return self.read(partition, key) };
+
+        let entry = Entry::from_sorted([dot_only_version(dot)], self.index.context(partition, key));
+        Ok((entry, self.read_barrier(partition, location_of(slot))))
     }
 
     /// Like `read_dots`, but only the dots of the versions are meaningful, even those of a collection. A key with a counter is read
     /// whole, since its delete must allow for compaction.
-    pub(crate) fn read_only_dots(&mut self, partition: PartitionId, key: &[u8]) -> Result<(Entry, Lsn), StoreError> {
+    pub(crate) fn read_only_dots(
+        &mut self,
+        partition: PartitionId,
+        key: &[u8],
+        lookup: LookupHint,
+    ) -> Result<(Entry, Lsn), StoreError> {
+        let is_one_amount = self.slot_at(partition, key, lookup).is_some_and(|(slot, _)| slot.flags & AMOUNT != 0);
         let mut dots = match self.collection_dots(partition, key)? {
             Some(LiveDots { dots, has_amounts: false, .. }) => dots,
-            None if !self.is_one_amount(partition, key) => return self.read_dots(partition, key),
+            None if !is_one_amount => return self.read_dots_at(partition, key, lookup),
             _ => return self.read(partition, key),
         };
 
         dots.sort();
         let versions: Vec<Version> = dots.into_iter().map(dot_only_version).collect();
         Ok((Entry::from_sorted(versions, self.index.context(partition, key)), self.key_barrier(partition, key)))
-    }
-
-    fn is_one_amount(&self, partition: PartitionId, key: &[u8]) -> bool {
-        self.index.partition(partition).trie().get(key).is_some_and(|slot| slot.flags & AMOUNT != 0)
     }
 
     /// A key's explicit context without its versions, which needs no disk read.
@@ -372,7 +393,7 @@ impl Store {
         let mut position = self.unsynced.removal_of(partition, key);
         mutant!(AbsentEarly, position = None);
         let position = position.unwrap_or_default().max(self.index.partition(partition).clock_lsn());
-        (Entry::of(Vec::new(), self.index.context(partition, key)), position)
+        (Entry::from_sorted(Versions::new(), self.index.context(partition, key)), position)
     }
 
     /// The LSN at which both a key's record and the clock that completes its context are durable.

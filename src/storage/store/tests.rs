@@ -3,7 +3,7 @@
 use super::*;
 use crate::storage::testing::harness::Harness;
 use crate::vclock::version::{Life, Version};
-use crate::vclock::{ExpiresAt, Path};
+use crate::vclock::{ExpiresAt, Kind, Path};
 
 const PARTITION: PartitionId = PartitionId(1);
 const KEY: Bytes = Bytes::from_static(b"key");

@@ -7,10 +7,7 @@ pub(crate) use string::live_bytes;
 pub(crate) use validate::Unpacker;
 pub(super) use validate::unpack_general;
 
-use super::{
-    BLOCK_LEAVES, EXPIRY, KIND, LEAVES, LIVES, LOGICAL, PackError, ROW_FOLLOWS, ROW_SHIFT, VersionRef, is_general_form, kind_of,
-    plain_with_context,
-};
+use super::{BLOCK_LEAVES, EXPIRY, KIND, LEAVES, LIVES, LOGICAL, PackError, ROW_FOLLOWS, ROW_SHIFT, VersionRef, kind_of};
 use crate::limits::DOCUMENT_PATH_BYTES_MAX;
 use crate::vclock::dot_set_codec::each_interval;
 use crate::vclock::path::check_encoded;
@@ -25,7 +22,7 @@ use std::cmp::Ordering;
 use std::ops::Range;
 
 /// Minimum encoded size of a leaf: path, flags, sequence number, time and value length.
-const LEAF_BYTES_MIN: usize = 5;
+pub(super) const LEAF_BYTES_MIN: usize = 5;
 /// Minimum encoded size of an actor: id, count, one generation and its lowest sequence number.
 const ACTOR_BYTES_MIN: usize = 11;
 /// Minimum encoded size of a generation.
@@ -95,20 +92,6 @@ fn header(packed: &[u8]) -> Result<Header<'_>, PackError> {
     let min_time_ms = take(&mut rest)?;
     let table = take_bytes(&mut rest, 4 * (count.div_ceil(BLOCK_LEAVES) - 1))?;
     Ok(Header { count, has_lives, context, after_context, rows, min_time_ms, table: table.as_chunks().0, body: rest })
-}
-
-/// True if `clock` contains the explicit context of a packed entry. Its versions are not decoded.
-#[inline]
-pub(crate) fn has_context_within(packed: &[u8], clock: &DotSet) -> bool {
-    let mut is_within = true;
-    let check = |interval| is_within &= clock.contains_interval(&interval);
-    let is_valid = if is_general_form(packed) {
-        let mut rest = &packed[1..];
-        take_count(&mut rest, LEAF_BYTES_MIN).is_ok() && each_interval(&mut rest, check).is_ok()
-    } else {
-        plain_with_context(packed, check).is_some()
-    };
-    is_valid && is_within
 }
 
 #[inline]

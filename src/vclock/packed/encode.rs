@@ -2,8 +2,8 @@
 
 use super::{BLOCK_LEAVES, EXPIRY, LEAVES, LIVES, LOGICAL, ROW_FOLLOWS, ROW_SHIFT, VersionRef};
 use crate::vclock::varint::put;
-use crate::vclock::version::Life;
-use crate::vclock::{Actor, Dot, DotSet, Entry, encode_dot_set};
+use crate::vclock::version::{Life, Version};
+use crate::vclock::{Actor, Dot, DotSet, encode_dot_set};
 use bytes::Bytes;
 use smallvec::SmallVec;
 
@@ -28,13 +28,12 @@ fn split(dot: Dot) -> (Author, u32) {
     (Author { actor: dot.actor, generation: dot.generation().0 }, dot.counter as u32)
 }
 
-pub(super) fn pack_general(entry: &Entry, omit_values: bool) -> Bytes {
-    let versions = entry.live();
+pub(super) fn pack_general(versions: &[Version], context: &DotSet, omit_values: bool) -> Bytes {
     let values: usize = if omit_values { 0 } else { versions.iter().map(|version| version.value.len()).sum() };
     let min_time_ms = versions.iter().map(|version| version.time.wall_ms()).min().unwrap_or(0);
     let has_lives = versions.iter().any(|version| version.has_life());
-    let mut encoder =
-        Encoder::new(versions.len(), entry.context(), entry.dots(), min_time_ms, has_lives, values + 32 * versions.len());
+    let dots = versions.iter().map(|version| version.dot);
+    let mut encoder = Encoder::new(versions.len(), context, dots, min_time_ms, has_lives, values + 32 * versions.len());
 
     let mut previous: &[u8] = &[];
     for version in versions.iter().map(VersionRef::from) {
@@ -116,13 +115,19 @@ fn block_offset(bytes: usize) -> [u8; 4] {
 fn put_path(index: usize, previous: &[u8], path: &[u8], out: &mut Vec<u8>) {
     let mut suffix = path;
     if !index.is_multiple_of(BLOCK_LEAVES) {
-        let shared = previous.iter().zip(path).take_while(|(a, b)| a == b).count();
+        let shared = shared_bytes(previous, path);
         put(out, shared as u64);
         suffix = &path[shared..];
     }
 
     put(out, suffix.len() as u64);
     out.extend(suffix);
+}
+
+/// The length of the common prefix of two paths.
+#[inline]
+pub(super) fn shared_bytes(previous: &[u8], path: &[u8]) -> usize {
+    previous.iter().zip(path).take_while(|(a, b)| a == b).count()
 }
 
 /// The sorted author table, with each author's lowest sequence number.

@@ -42,8 +42,9 @@ mod plain;
 mod tests;
 
 pub(super) use decode::{Blocks, Run};
-pub(crate) use decode::{Unpacker, has_context_within, live_bytes};
+pub(crate) use decode::{Unpacker, live_bytes};
 pub(super) use encode::Encoder;
+pub(crate) use plain::split_context;
 pub use plain::{PlainHeader, WithoutContext, pack_plain, plain, plain_with_context, without_context};
 
 use super::version::{Life, Version};
@@ -129,15 +130,21 @@ pub fn pack_without_values(entry: &Entry) -> Bytes {
     pack_as(entry, true)
 }
 
-/// Encodes an entry of one version, which must be at the root path, without copying its context.
-pub(crate) fn pack_single(version: &Version, context: &super::DotSet) -> Bytes {
-    plain::pack_root_version(version, context, false)
+/// Encodes an entry without its context. Requires: [`needs_general_form`].
+pub(crate) fn pack_versions(entry: &Entry) -> Bytes {
+    encode::pack_general(entry.live(), &super::DotSet::new(), false)
+}
+
+/// False for a single version at the root.
+#[inline]
+pub(crate) fn needs_general_form(entry: &Entry) -> bool {
+    !matches!(entry.live(), [only] if only.path.is_root())
 }
 
 fn pack_as(entry: &Entry, omit_values: bool) -> Bytes {
     match entry.live() {
         [version] if version.path.is_root() => plain::pack_root_version(version, entry.context(), omit_values),
-        _ => encode::pack_general(entry, omit_values),
+        _ => encode::pack_general(entry.live(), entry.context(), omit_values),
     }
 }
 
@@ -173,6 +180,23 @@ pub(crate) fn has_one_member(packed: &[u8]) -> bool {
 /// True if an entry starts like one without versions.
 pub(crate) fn has_no_versions(packed: &[u8]) -> bool {
     packed.starts_with(&[LEAVES, 0])
+}
+
+/// The number of versions that a packed entry declares.
+#[inline]
+pub(crate) fn count_versions(packed: &[u8]) -> Option<u64> {
+    if is_general_form(packed) { super::varint::take(&mut &packed[1..]).ok() } else { Some(1) }
+}
+
+/// A lower bound on the size of an entry's encoding. It omits only a few bytes for each version.
+pub(crate) fn packed_bytes_min(entry: &Entry) -> usize {
+    let mut previous: &[u8] = &[];
+    let mut bytes = 0;
+    for VersionRef { path, value, .. } in entry.live().iter().map(VersionRef::from) {
+        bytes += decode::LEAF_BYTES_MIN + path.len() - encode::shared_bytes(previous, path) + value.len();
+        previous = path;
+    }
+    bytes
 }
 
 /// A summary of an entry's live versions that suffices to remove them all.

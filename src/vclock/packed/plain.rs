@@ -1,6 +1,6 @@
 //! The encoding of plain entries: a single version at the root path.
 
-use super::{EXPIRY, FORM, KIND, LIVES, PLAIN, PLAIN_CONTEXT, PackError, VersionRef, kind_of};
+use super::{EXPIRY, FORM, KIND, LIVES, PLAIN, PLAIN_CONTEXT, PackError, VersionRef, is_general_form, kind_of};
 use crate::broken::mutant;
 use crate::vclock::dot_set_codec::{each_interval, with_encoded};
 use crate::vclock::varint::{encoded_len, put, take_bytes, take_count};
@@ -101,7 +101,7 @@ pub fn plain_with_context(packed: &[u8], mut visit: impl FnMut(Interval)) -> Opt
     (rest.len() == value.len() && !is_empty).then_some(PlainHeader { value, ..header })
 }
 
-/// A plain entry re-encoded without its context, borrowing the value.
+/// An entry re-encoded without its context. It borrows all that follows the context, which in a plain entry is the value.
 #[derive(Clone, Copy, Debug)]
 pub struct WithoutContext<'a> {
     header: [u8; HEADER_BYTES_MAX],
@@ -129,6 +129,26 @@ pub fn without_context<'a>(packed: &'a [u8], plain: &PlainHeader) -> WithoutCont
     }
     header[0] = PLAIN | packed[0] & !FORM;
     WithoutContext { header, header_bytes, value: &packed[plain.value.clone()] }
+}
+
+/// Passes the context of an entry in any form to `visit`, and returns the rest, with its header if it is plain. `None` if the
+/// context is malformed. The leaves of the general form are not validated.
+#[inline(always)]
+pub(crate) fn split_context(packed: &[u8], visit: impl FnMut(Interval)) -> Option<(WithoutContext<'_>, Option<PlainHeader>)> {
+    if !is_general_form(packed) {
+        let plain = plain_with_context(packed, visit)?;
+        return Some((without_context(packed, &plain), Some(plain)));
+    }
+
+    let mut rest = &packed[1..];
+    take_count(&mut rest, 1).ok()?;
+    let prefix = &packed[..packed.len() - rest.len()];
+    each_interval(&mut rest, visit).ok()?;
+
+    // An empty context is one zero byte.
+    let mut header = [0; HEADER_BYTES_MAX];
+    header[..prefix.len()].copy_from_slice(prefix);
+    Some((WithoutContext { header, header_bytes: prefix.len() + 1, value: rest }, None))
 }
 
 /// Overwrites `out` with an entry of one non-expiring version at the root path, and returns its header.

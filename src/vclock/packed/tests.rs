@@ -38,10 +38,26 @@ fn entry_round_trips() {
 }
 
 #[test]
+fn an_entry_is_split_and_measured_without_decoding_it() {
+    check("split entries", 1_000, entry(), |entry| {
+        let packed = pack(&entry);
+        let mut context = DotSet::new();
+        let (rest, _) = split_context(&packed, |interval| context.insert_interval(interval)).unwrap();
+
+        prop_assert_eq!(&context, entry.context());
+        prop_assert_eq!(rest.pieces().concat(), pack(&Entry::of(entry.live().to_vec(), DotSet::new())));
+        prop_assert_eq!(count_versions(&packed), Some(entry.live().len() as u64));
+        prop_assert!(packed_bytes_min(&entry) <= packed.len());
+        Ok(())
+    });
+}
+
+#[test]
 fn only_canonical_encodings_are_accepted() {
     let accepted = Cell::new(0u32);
     let property = |bytes: Bytes, path: Path| {
         // These must not panic on any input.
+        let _ = (split_context(&bytes, drop), count_versions(&bytes));
         let (peeked, selected) = (plain(&bytes), select(&bytes, &path));
         if let Some((mut unpacker, context)) = Unpacker::if_larger(&bytes, 1) {
             let steps = std::iter::from_fn(|| (!unpacker.is_done()).then(|| unpacker.next(1 + bytes.len() % 3)));

@@ -31,7 +31,7 @@ const CHECKSUM_BYTES: usize = size_of::<u32>();
 /// `FrameTooLarge`; the buffer's contents are unchanged.
 pub fn encode_writes(writes: &[ReplicatedWrite], out: &mut BytesMut) -> Result<(), WireError> {
     let first = writes[0].apply.operation;
-    let result_bytes = |write: &ReplicatedWrite| write.merged.as_ref().map_or(0, |merged| FIELDS_BYTES + merged.entry.len());
+    let result_bytes = |write: &ReplicatedWrite| write.merged.as_ref().map_or(0, |merged| FIELDS_BYTES + merged.entry_bytes());
     let bytes = writes.iter().map(|write| FIELDS_BYTES + write.apply.key.len() + write.apply.entry.len() + result_bytes(write));
 
     let mut checksum = 0;
@@ -133,7 +133,7 @@ fn write_result(out: &mut BodyWriter<'_>, result: &MergeResult) {
     out.array(7);
     out.number(result.base_digest);
     out.number(result.digest);
-    out.bytes(&result.entry);
+    out.option(result.entry.as_deref(), BodyWriter::bytes);
     out.number(result.first_expiry.to_stored());
     out.number(result.hidden_at.to_stored());
     out.dots(&result.new_dots);
@@ -144,7 +144,7 @@ fn read_result(body: &mut BodyReader<'_>) -> Result<MergeResult, WireError> {
     Ok(MergeResult {
         base_digest: body.number("base digest")?,
         digest: body.number("digest")?,
-        entry: body.bytes("merged entry")?,
+        entry: body.option(|body| body.bytes("merged entry"))?,
         first_expiry: ExpiresAt::from_stored(body.number("first expiry")?),
         hidden_at: ExpiresAt::from_stored(body.number("last expiry")?),
         new_dots: body.dots("new dots")?,
@@ -166,7 +166,7 @@ mod tests {
         let merged = MergeResult {
             base_digest: 1,
             digest: 2,
-            entry: "m".into(),
+            entry: Some("m".into()),
             first_expiry: ExpiresAt::at(3),
             hidden_at: ExpiresAt::NEVER,
             new_dots: smallvec![Dot { actor: Actor(4), counter: 5 }],
@@ -183,6 +183,13 @@ mod tests {
     fn writes_match_the_golden_file() {
         let encode = |writes: &Vec<_>, out: &mut BytesMut| encode_writes(writes, out);
         assert_golden(ExtensionKind::Writes, &[samples()], encode, |frame| Ok(decode_writes(frame).unwrap()));
+    }
+
+    #[test]
+    fn a_result_may_lack_an_entry_of_its_own() {
+        let mut writes = samples();
+        writes[2].merged.as_mut().unwrap().entry = None;
+        assert_eq!(decode_writes(&frame(|out| encode_writes(&writes, out))).unwrap(), writes);
     }
 
     #[test]

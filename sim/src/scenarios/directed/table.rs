@@ -505,6 +505,11 @@ pub const DIRECTED: &[Directed] = &[
     },
     Directed { name: "a voter loses power", run: transactions::voter_loses_power, detects: &[Rule::VoteUnsynced] },
     Directed {
+        name: "a proposer loses power after its read",
+        run: transactions::reading_proposer_loses_power,
+        detects: &[Rule::OwnReadUnsynced],
+    },
+    Directed {
         name: "a proposer restarts before its commit",
         run: transactions::proposer_restarts,
         detects: &[Rule::SealsOverBatch],

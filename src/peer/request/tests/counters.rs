@@ -490,3 +490,15 @@ fn a_sample_has_no_context_if_any_part_is_a_counter() {
         written(cluster.request(0, increment("k", "visits", 1)));
     }
 }
+
+#[test]
+fn a_put_replaces_a_counter_without_reading_its_record() {
+    let cluster = &mut TestCluster::new(3);
+    written(cluster.request(0, increment("k", "", 1)));
+    let decoded = |cluster: &TestCluster| [0, 1, 2].map(|node| cluster.peer(node).store().work().decoded_versions);
+    let before = decoded(cluster);
+
+    cluster.put(0, "k", "7", &Bytes::new());
+    assert_eq!(decoded(cluster), before);
+    assert_eq!(value_at_each_owner(cluster, "k"), [json("7"), json("7"), json("7")]);
+}

@@ -116,10 +116,9 @@ fn a_cold_value_is_probed_and_deleted_without_a_read() {
     let [dot, other] = [0, 1].map(|index| put(&mut harness, &chunk(index), SMALL_CHUNK, 0));
     harness.run_until_idle();
     harness.restart();
-    let probed = harness.store.probe(HOME, &chunk(0), &pack(&Entry::default())).unwrap();
-    assert!(matches!(probed.held, KeyState::Entry(entry) if entry.dots().eq([dot])));
+    let (probed, _) = harness.store.read_only_dots(HOME, &chunk(0), Default::default()).unwrap();
+    assert!(probed.dots().eq([dot]));
     let unrelated = pack(&Entry::of(Vec::new(), [other].into_iter().collect()));
-    assert!(harness.store.probe(HOME, &chunk(0), &unrelated).is_none());
     assert!(matches!(harness.store.apply(HOME, &chunk(0), &unrelated, None), Err(StoreError::Cold(_))));
     delete(&mut harness, 0..1);
     harness.run_until_idle();

@@ -7,8 +7,9 @@ use std::borrow::Cow;
 
 /// `None` if there is no value at the path, or only a sibling that loses at one of its ancestors.
 pub(crate) fn render_winner(entry: &Entry, at: &Path, now_ms: u64) -> Option<Rendered> {
+    let may_conflict = !at.is_root() && may_conflict_above(entry, at);
     let mut entry = Cow::Borrowed(entry);
-    for ancestor in at.ancestors() {
+    for ancestor in at.ancestors().filter(|_| may_conflict) {
         let losers = losers_at(&entry, &ancestor, now_ms)?;
         if !losers.is_empty() {
             entry.to_mut().supersede(&losers);
