@@ -164,7 +164,7 @@ impl QuorumRead {
 
     /// The LSN of the local state that was read, while that is not durable.
     #[inline]
-    pub fn awaited_sync(&self, store: &Store) -> Option<Lsn> {
+    pub fn pending_sync(&self, store: &Store) -> Option<Lsn> {
         mutant!(OwnReadUnsynced, return None);
         let LocalRead::Done(lsn) = self.local else { return None };
         (lsn > store.durable()).then_some(lsn)

@@ -173,8 +173,8 @@ impl Rounds {
     }
 
     /// The LSN that the running read waits for.
-    pub fn awaited_sync(&self, store: &Store) -> Option<Lsn> {
-        self.read.as_ref()?.awaited_sync(store)
+    pub fn pending_sync(&self, store: &Store) -> Option<Lsn> {
+        self.read.as_ref()?.pending_sync(store)
     }
 
     /// Continues or fails a read of the local replica that has waited for one of its keys.
@@ -417,7 +417,7 @@ impl Rounds {
             self.resend();
         } else if let Some(until_ms) = read.wait_for_all_owners(cx, replica.store()) {
             return Break(Some(until_ms));
-        } else if read.awaited_sync(replica.store()).is_some() && read.is_done(cx.cluster) {
+        } else if read.pending_sync(replica.store()).is_some() && read.is_done(cx.cluster) {
             return Break(None);
         } else if let Some(read) = self.read.take_if(|read| read.is_done(cx.cluster)) {
             self.advance_barrier(Barrier::Reading, Barrier::Passed);

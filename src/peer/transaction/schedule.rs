@@ -28,7 +28,7 @@ pub(super) struct Schedule {
 struct Slot {
     rounds: Rounds,
     timer_ms: Option<u64>,
-    awaited_sync: Option<Lsn>,
+    pending_sync: Option<Lsn>,
     commit_id: Option<OperationId>,
 }
 
@@ -47,7 +47,7 @@ impl Schedule {
         }
 
         self.dirty.push(partition);
-        let new = || Box::new(Slot { rounds: Rounds::new(partition, store), timer_ms: None, awaited_sync: None, commit_id: None });
+        let new = || Box::new(Slot { rounds: Rounds::new(partition, store), timer_ms: None, pending_sync: None, commit_id: None });
         &mut self.slots[index].get_or_insert_with(new).rounds
     }
 
@@ -111,8 +111,8 @@ impl Schedule {
                 slot.timer_ms = timer_ms;
             }
 
-            if let Some(lsn) = slot.rounds.awaited_sync(replica.store())
-                && slot.awaited_sync.replace(lsn) != Some(lsn)
+            if let Some(lsn) = slot.rounds.pending_sync(replica.store())
+                && slot.pending_sync.replace(lsn) != Some(lsn)
             {
                 self.syncing.push(lsn, partition);
             }
