@@ -125,7 +125,7 @@ pub struct Draft {
     context: DotSet,
     superseded: Dots,
     scope: Option<Scope>,
-    /// What the receipt's context has beyond `context`. A draft is moved several times, and most have nothing.
+    /// The dots that the receipt lists in addition to `context`. Boxed, because a draft is moved often and rarely has any.
     receipt: Option<Box<ReceiptContext>>,
     /// Overrides the expiry of the request.
     expires_at: Option<ExpiresAt>,

@@ -258,7 +258,9 @@ impl Peer {
             Task::SendWholeEntry(_, to, id) => self.requests.send_whole_entry(cx, &mut self.replica, to, id),
             Task::DeliverHint(key, id) => self.repair.hints.deliver_hint(cx, &mut self.replica, partition, key, id),
             Task::Read(_, id) => self.requests.resume_read(cx, &mut self.replica, id),
-            Task::ReadForRound(key, id) => self.transactions.resume_read(cx, &mut self.replica, &key, id, Ok(())),
+            Task::ReadForRound(key, (proposer, id)) => {
+                self.transactions.resume_read(cx, &mut self.replica, &key, proposer, id, Ok(()))
+            }
             Task::MeasureObjects(key) => self.replica.measure_objects(cx, partition, key),
             Task::Expire(key, cutoff_ms) => self.replica.expire(cx, partition, key, cutoff_ms),
             Task::ApplyPulled(pull, item) => self.repair.anti_entropy.apply_pulled(cx, &mut self.replica, partition, pull, item),
@@ -312,9 +314,14 @@ impl Peer {
             // The other owners may still complete the write.
             Task::SendWholeEntry(..) => {}
             Task::Read(_, id) => self.requests.stop_waiting(cx, &mut self.replica, id),
-            Task::ReadForRound(key, id) => {
-                self.transactions.resume_read(cx, &mut self.replica, &key, id, Err(Refusal::Unreadable(reason.to_string())))
-            }
+            Task::ReadForRound(key, (proposer, id)) => self.transactions.resume_read(
+                cx,
+                &mut self.replica,
+                &key,
+                proposer,
+                id,
+                Err(Refusal::Unreadable(reason.to_string())),
+            ),
             Task::DeliverHint(_, id) => self.repair.hints.on_hint_unreadable(now, id, reason),
             // The expired version stays hidden, and a later sweep retries.
             Task::Expire(..) | Task::MeasureObjects(_) => {}

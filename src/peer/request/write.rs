@@ -23,7 +23,7 @@ pub(super) struct WriteRound {
     pub partition: PartitionId,
     /// The prefetched lookup of the key.
     pub lookup: LookupHint,
-    /// What the owners can install.
+    /// The merge result for the owners to install.
     pub merged: Option<Box<MergeResult>>,
 }
 

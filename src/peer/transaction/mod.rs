@@ -300,7 +300,8 @@ impl Transactions {
         cx: &mut Cx<'_>,
         replica: &mut Replica,
         key: &[u8],
-        (proposer, id): (MemberId, OperationId),
+        proposer: MemberId,
+        id: OperationId,
         result: Result<(), Refusal>,
     ) {
         if proposer != cx.cluster.me() {

@@ -69,7 +69,7 @@ struct OwnBatch {
     ballot: Ballot,
     /// The dots that were issued for it.
     dots: DotSet,
-    /// What the owners can install in place of its deltas.
+    /// The merge results of its deltas, in the same order.
     results: Vec<Option<Box<MergeResult>>>,
 }
 

@@ -55,7 +55,7 @@ pub(super) struct Index {
     hash_key: [u8; 16],
 }
 
-/// What the index keeps about the versions of a key.
+/// The index's metadata for the versions of a key.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(super) struct EntrySummary {
     pub hash: u64,
