@@ -1,0 +1,70 @@
+// BullMQ: results through its event stream, a delay, a retry, a priority and a flow. run.py describes the environment and files.
+import { deepStrictEqual } from "node:assert";
+import { appendFileSync, readFileSync } from "node:fs";
+import { createRequire } from "node:module";
+import { argv, env } from "node:process";
+import { setTimeout as sleep } from "node:timers/promises";
+
+const { FlowProducer, Queue, QueueEvents, Worker } = createRequire(new URL("../../../target/node/", import.meta.url))("bullmq");
+
+const faults = env.QUEUE_MODE === "faults";
+const peers = env.QUEUE_PORTS.split(",").map((port) => ({ host: "127.0.0.1", port: Number(port) }));
+// Without these timeouts, ioredis waits for a frozen server forever. An idle worker blocks for 5 s, which must fit into the first.
+const sentinel = { name: "mymaster", sentinels: peers, socketTimeout: 7000, sentinelCommandTimeout: 2000 };
+const connection = { db: Number(env.QUEUE_DATABASE), ...(faults ? sentinel : peers[0]) };
+
+const record = (file, job) => appendFileSync(file, `${job}\n`);
+const count = (file) => readFileSync(file, "utf8").split("\n").length - 1;
+
+async function perform(job) {
+  if (job.name === "retried" && job.attemptsMade === 0) throw new Error("the first attempt fails on purpose");
+
+  record("performed", job.name);
+  return job.name === "parent" ? Object.values(await job.getChildrenValues()) : job.data;
+}
+
+function work() {
+  // If the reply to a fetch is lost, the job stays active until it counts as stalled. By default that takes up to 90 s.
+  const stalls = faults && { lockDuration: 15000, stalledInterval: 2000 };
+  new Worker("jobs", perform, { connection, ...stalls }).on("error", console.error);
+}
+
+async function exercise() {
+  const queue = new Queue("jobs", { connection });
+  const flows = new FlowProducer({ connection });
+  // From the stream's start, since a job may finish before the first read.
+  const events = new QueueEvents("jobs", { connection, lastEventId: "0" });
+
+  const jobs = await queue.addBulk(Array.from({ length: 10 }, (_, number) => ({ name: `${number}`, data: { number } })));
+  jobs.push(await queue.add("delayed", "later", { delay: 1000 }));
+  jobs.push(await queue.add("retried", "again", { attempts: 2, backoff: 500 }));
+  jobs.push(await queue.add("prioritized", "urgent", { priority: 1 }));
+  const flow = await flows.add({ name: "parent", queueName: "jobs", children: [{ name: "child", queueName: "jobs", data: 7 }] });
+  for (const job of [...jobs, flow.job, flow.children[0].job]) record("acknowledged", job.name);
+
+  for (const job of jobs) deepStrictEqual(await job.waitUntilFinished(events), job.data);
+  deepStrictEqual(await flow.job.waitUntilFinished(events), [7]);
+  deepStrictEqual(await queue.getJobCounts("completed", "active", "failed"), { completed: jobs.length + 2, active: 0, failed: 0 });
+
+  await queue.obliterate();
+  await Promise.all([queue.close(), flows.close(), events.close()]);
+}
+
+async function stream() {
+  const queue = new Queue("jobs", { connection }).on("error", console.error);
+  for (let job = 0; ; job++) {
+    try {
+      await queue.add(`${job}`, {});
+      record("acknowledged", job);
+    } catch (error) {
+      console.error(`job ${job}: ${error}`);
+    }
+
+    do await sleep(200);
+    while (count("acknowledged") - count("performed") >= 20);
+  }
+}
+
+if (argv[2] === "worker") work();
+else if (faults) await stream();
+else await exercise();

@@ -1,0 +1,204 @@
+"""Runs real job queues on the serial port of a new cluster, with producers and workers at different peers.
+
+    python3 run.py HENGE_BINARY SCRATCH_DIR FIRST_PORT defaults|faults [LIBRARY...]
+
+It prints `ok`, or explains the failure on standard error. It needs the packages of .ci/install, and eight ports.
+
+Each library has a directory, a database (QUEUE_DATABASE), a worker and a producer. QUEUE_MODE tells them what to do:
+
+* `defaults`: connect to the first of QUEUE_PORTS. The producer uses the library's main features, checks the results, and exits.
+* `faults`: use QUEUE_PORTS as sentinels. The producer sends numbered jobs until it is killed. It stays at most 20 ahead of the
+  worker, which on a slow machine would never catch up.
+
+The producer appends each job that its library has accepted to the file `acknowledged`, and the worker each job that it runs to
+`performed`, so the verdict does not depend on henge.
+"""
+
+import signal
+import sys
+import tempfile
+import time
+from collections import Counter
+from pathlib import Path
+
+# The imports below would leave a __pycache__ in the repository.
+sys.dont_write_bytecode = True
+
+from cluster import Cluster
+from processes import Failure, Process, holds_in_time, kill_all, until
+
+HERE = Path(__file__).resolve().parent
+VENV = HERE.parents[2] / "target/venv-queues/bin"
+PYTHON = VENV / "python"
+
+# The commands of the producer and of the worker. Celery and Dramatiq would start a process per core of the host.
+LIBRARIES = {
+    "celery": ([PYTHON, HERE / "celery_app.py"], [VENV / "celery", "--app", "celery_app", "worker", "--concurrency", "2"]),
+    "bullmq": (["node", HERE / "bullmq_app.mjs"], ["node", HERE / "bullmq_app.mjs", "worker"]),
+    "sidekiq": (["ruby", HERE / "sidekiq_app.rb"], ["sidekiq", "--require", HERE / "sidekiq_app.rb"]),
+    "rq": ([PYTHON, HERE / "rq_app.py"], [VENV / "rq", "worker", "--with-scheduler"]),
+    "dramatiq": ([PYTHON, HERE / "dramatiq_app.py"], [VENV / "dramatiq", "dramatiq_app", "--processes", "2"]),
+    "huey": ([PYTHON, HERE / "huey_app.py"], [PYTHON, "-m", "huey.bin.huey_consumer", "huey_app.huey"]),
+    "channels": ([PYTHON, HERE / "channels_app.py"], [VENV / "django-admin", "runworker", "jobs"]),
+}
+
+
+class Application:
+    def __init__(self, name, database, mode, cluster):
+        self.name = name
+        self.database = database
+        self.mode = mode
+        self.directory = cluster.directory / name
+        self.directory.mkdir()
+        for file in ["acknowledged", "performed"]:
+            (self.directory / file).touch()
+
+        producer, worker = LIBRARIES[name]
+        first, second, third = (peer.serial_port for peer in cluster.peers)
+        self.worker = self.start("worker", worker, [first, second, third], may_finish=False)
+        self.producer = self.start("producer", producer, [second, third, first], may_finish=mode == "defaults")
+        self.processes = [self.producer, self.worker]
+
+    def start(self, role, command, ports, may_finish):
+        environment = {
+            "QUEUE_MODE": self.mode,
+            "QUEUE_DATABASE": str(self.database),
+            "QUEUE_PORTS": ",".join(map(str, ports)),
+            "RQ_REDIS_URL": f"redis://127.0.0.1:{ports[0]}/{self.database}",
+            "DJANGO_SETTINGS_MODULE": "channels_app",
+            "PYTHONPATH": str(HERE),
+            "PYTHONDONTWRITEBYTECODE": "1",
+            "PYTHONUNBUFFERED": "1",
+        }
+        return Process(f"{self.name}-{role}", command, self.directory, environment, may_finish)
+
+    def jobs(self, file):
+        # The last line may be incomplete.
+        return (self.directory / file).read_text().split("\n")[:-1]
+
+    def wait_for_new_jobs(self, old_jobs):
+        def has_new_jobs():
+            return len(set(self.jobs("acknowledged")) & set(self.jobs("performed")) - old_jobs) >= 3
+
+        until(f"{self.name} to acknowledge and perform new jobs", has_new_jobs, self.processes)
+
+    def check_nothing_lost(self):
+        acknowledged = self.jobs("acknowledged")
+        if not acknowledged:
+            raise Failure(f"{self.name} acknowledged no job", self.processes)
+
+        def missing():
+            return sorted(set(acknowledged) - set(self.jobs("performed")))
+
+        if not holds_in_time(lambda: not missing()):
+            raise Failure(f"{self.name} lost these of its {len(acknowledged)} jobs: {missing()}", self.processes)
+
+    def check_not_repeated(self, jobs):
+        counts = Counter(self.jobs("performed"))
+        repeated = [job for job in jobs if counts[job] > 1]
+        if repeated:
+            raise Failure(f"{self.name} performed these jobs more than once: {repeated}", self.processes)
+
+
+class Test:
+    def __init__(self, cluster, applications):
+        self.cluster = cluster
+        self.applications = applications
+
+    def step(self, description):
+        """Notes the time and the jobs so far, which attributes a lost or repeated job to its fault."""
+        counts = ", ".join(f"{it.name} {len(it.jobs('acknowledged'))}" for it in self.applications)
+        with (self.cluster.directory / "steps.log").open("a") as log:
+            print(f"{time.strftime('%T')} {description} (acknowledged: {counts})", file=log)
+
+    def acknowledged(self):
+        return {application: set(application.jobs("acknowledged")) for application in self.applications}
+
+    def wait_for_progress(self):
+        for application, old_jobs in self.acknowledged().items():
+            application.wait_for_new_jobs(old_jobs)
+
+    def peers_in_use(self):
+        """The libraries choose their peers, so a fault visits all of these in turn to hit every producer and worker."""
+        databases = {peer: peer.databases_in_use() for peer in self.cluster.peers}
+        for application in self.applications:
+            if not any(application.database in numbers for numbers in databases.values()):
+                raise Failure(f"no peer lists a connection of {application.name}", application.processes)
+        return [peer for peer, numbers in databases.items() if numbers]
+
+    def defaults(self):
+        for application in self.applications:
+            until(f"the results of {application.name}", application.producer.has_succeeded, application.processes)
+            application.check_nothing_lost()
+            application.worker.kill()
+            application.check_not_repeated(application.jobs("acknowledged"))
+
+    def faults(self):
+        for peer in self.cluster.peers:
+            self.wait_for_progress()
+            self.step(f"restart {peer.name}")
+            peer.signal(signal.SIGTERM)
+            peer.process.finish()
+            peer.start()
+            self.cluster.wait_until_ready()
+        jobs_of_restarts = self.acknowledged()
+
+        self.wait_for_progress()
+        self.step("join")
+        self.cluster.join()
+        self.wait_for_progress()
+        for application in self.applications:
+            application.check_nothing_lost()
+            application.check_not_repeated(application.jobs("acknowledged"))
+
+        for peer in self.peers_in_use():
+            self.step(f"kill {peer.name}")
+            peer.process.kill()
+            self.wait_for_progress()
+            peer.start()
+            self.cluster.wait_until_ready()
+
+        for peer in self.peers_in_use():
+            self.step(f"freeze {peer.name}")
+            peer.signal(signal.SIGSTOP)
+            self.wait_for_progress()
+            peer.signal(signal.SIGCONT)
+            self.cluster.wait_until_ready()
+
+        self.step("drain")
+        self.wait_for_progress()
+        for application in self.applications:
+            application.check_nothing_lost()
+            # A pop that a stopping peer left unconfirmed returns only after 10 s, which the check above did not wait for.
+            application.check_not_repeated(jobs_of_restarts[application])
+
+
+MODES = {"defaults": (Test.defaults, list(LIBRARIES)), "faults": (Test.faults, ["celery", "bullmq", "sidekiq"])}
+
+
+def main(binary, scratch, first_port, mode, *chosen):
+    scenario, names = MODES[mode]
+    Path(scratch).mkdir(parents=True, exist_ok=True)
+    directory = Path(tempfile.mkdtemp(prefix=f"{mode}-", dir=scratch)).resolve()
+    steps = directory / "steps.log"
+    steps.touch()
+
+    try:
+        cluster = Cluster(Path(binary).resolve(), directory, int(first_port))
+        applications = [Application(name, database, mode, cluster) for database, name in enumerate(chosen or names, 1)]
+        scenario(Test(cluster, applications))
+
+        for peer in cluster.peers:
+            if "panicked" in peer.process.log.read_text():
+                raise Failure(f"{peer.name} has panicked", [peer.process])
+    except Failure as failure:
+        sys.exit(f"{failure}\n{steps.read_text()}")
+    finally:
+        kill_all()
+    print("ok")
+
+
+if __name__ == "__main__":
+    if len(sys.argv) < 5 or sys.argv[4] not in MODES:
+        sys.exit(__doc__)
+    main(*sys.argv[1:])
