@@ -6,7 +6,17 @@ import time
 from pathlib import Path
 
 from celery import Celery, chord
-from common import DATABASE, DOUBLES, NUMBERS, PORTS, URL, expect, perform, record, until
+from common import (
+    DATABASE,
+    DOUBLES,
+    NUMBERS,
+    PORTS,
+    URL,
+    expect,
+    perform,
+    record,
+    until,
+)
 from kombu.exceptions import OperationalError
 
 FAULTS = os.environ["QUEUE_MODE"] == "faults"
