@@ -40,6 +40,7 @@ mod key_map;
 mod msgpack;
 #[cfg(feature = "server")]
 mod prefetch;
+mod sequence;
 
 #[cfg_attr(doc, doc(hidden))]
 pub mod hedging;
@@ -56,6 +57,9 @@ pub mod ring;
 pub mod membership;
 
 pub mod message;
+
+#[cfg(feature = "server")]
+mod serial;
 
 #[cfg(feature = "server")]
 mod evaluate;

@@ -20,6 +20,7 @@ pub use crate::message::transaction_request::{TransactionRequest, TransactionRes
 pub use crate::message::update::{KeyUpdate, Locking, UpdateCall, UpdateReply};
 pub use crate::message::values::{BriefReply, QueryResult, ValueAnswer, ValueMessage, ValueQuery};
 pub use crate::message::writes::{MergeResult, ReplicatedWrite, WriteRefusal};
+pub use crate::ops::journal::JournalSettings;
 pub use crate::ops::patch::{Patch, PatchError};
 pub use crate::ops::{
     Backend, Change, Guard, Lookup, Page, Read, Runtime, Scan, ScanError, Swap, Verdict, Write, WriteOptions, Written, redis,
@@ -27,6 +28,7 @@ pub use crate::ops::{
 pub use crate::peer::eviction::EvictionPolicy;
 pub use crate::peer::interface::{Call, Effect, Event, PeerMessage, Response};
 pub use crate::ring::database::DatabaseId;
+pub use crate::serial::{Dataset, FormatError};
 pub use crate::server::run::DRAIN_TIMEOUT;
 pub use crate::vclock::sorted::{RankQuery, Score, escape_scores, unescape_scores};
 pub use crate::wire::extension::forwarding::{decode_forwarding, encode_forwarding};

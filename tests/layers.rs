@@ -14,7 +14,8 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("ring", &["vclock"]),
     ("membership", &["vclock", "ring"]),
     ("message", &["vclock", "ring"]),
-    ("evaluate", &["vclock", "message"]),
+    ("serial", &["vclock"]),
+    ("evaluate", &["vclock", "message", "serial"]),
     ("consensus", &["vclock", "ring", "membership", "message"]),
     ("storage", &["vclock", "ring", "membership", "message", "consensus"]),
     ("gossip", &["vclock", "ring", "message"]),
@@ -39,9 +40,9 @@ const LAYERS: &[(&str, &[&str])] = &[
         ],
     ),
     ("object", &["ring", "message"]),
-    ("backup", &["vclock", "ring", "message", "storage"]),
+    ("backup", &["vclock", "ring", "message", "serial", "storage"]),
     ("auth", &["membership", "message"]),
-    ("ops", &["abandonment", "vclock", "ring", "message", "evaluate", "coordinator", "object", "auth"]),
+    ("ops", &["abandonment", "vclock", "ring", "message", "serial", "evaluate", "coordinator", "object", "auth"]),
     ("wire", &["vclock", "ring", "membership", "message", "consensus", "object", "auth"]),
     ("transport", &["auth"]),
     ("client", &["hedging", "vclock", "ring", "membership", "message", "consensus", "object", "auth", "ops", "wire", "transport"]),
@@ -73,6 +74,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "ring",
             "membership",
             "message",
+            "serial",
             "evaluate",
             "consensus",
             "storage",
@@ -101,6 +103,7 @@ const CORE: &[&str] = &[
     "ring",
     "membership",
     "message",
+    "serial",
     "evaluate",
     "consensus",
     "storage",
@@ -134,7 +137,7 @@ fn the_table_holds_every_module_in_order() {
     let lib = fs::read_to_string("src/lib.rs").expect("a readable source file");
     let declared = lib.lines().filter_map(|line| line.trim_start_matches("pub ").strip_prefix("mod ")?.strip_suffix(';'));
     let modules: Vec<&str> = declared
-        .filter(|name| !["concurrent", "key_map", "manual", "msgpack", "prefetch", "system", "unstable"].contains(name))
+        .filter(|name| !["concurrent", "key_map", "manual", "msgpack", "prefetch", "sequence", "system", "unstable"].contains(name))
         .collect();
     assert_eq!(modules, LAYERS.iter().map(|layer| layer.0).collect::<Vec<_>>());
 }

@@ -33,6 +33,7 @@ mod samples;
 mod scores;
 mod scripts;
 mod sentinel;
+mod serial;
 #[cfg(target_os = "linux")]
 mod slow_disk;
 mod sorted_sets;
@@ -167,10 +168,10 @@ async fn check_unsupported_commands(address: &str) {
         ("DELEX a IFDNE 0", "digests"),
         ("EVAL x 0", "--resp-allow scripts"),
         ("FCALL f 0", "use EVAL"),
-        ("BLPOP a 0", "lists and streams"),
+        ("BLPOP a 0", "--resp-serial"),
         ("HEXPIRE a 1 FIELDS 1 b", "EXPIRE the hash"),
         ("JSON.ARRAPPEND a $ 1", "JSON.SET"),
-        ("XADD a * b c", "lists and streams"),
+        ("XADD a * b c", "--resp-serial"),
         ("ZUNION 1 a", "sorted sets"),
         ("COPY a b", "GET the value"),
         ("SSUBSCRIBE a", "use PUBLISH"),

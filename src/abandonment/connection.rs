@@ -54,6 +54,11 @@ impl ConnectionWatch {
             || (self.has_lacked_memory.load(Relaxed) && self.interruptions.now_ms() >= since_ms + HOLD_UP_MS)
     }
 
+    /// True if the client has closed its sending side. It may be a system call.
+    pub(crate) fn is_closed(&self) -> bool {
+        (self.is_closed)()
+    }
+
     /// Tells one pause or isolation of the peer from the next.
     pub(crate) fn last_outage_ms(&self) -> u64 {
         self.interruptions.last_outage_ms()

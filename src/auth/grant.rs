@@ -3,8 +3,9 @@
 use super::{BucketKey, Role};
 use crate::limits::{TOKEN_PREFIX_BYTES_MAX, TOKEN_PREFIXES_MAX};
 use crate::membership::AdminRequest;
+use crate::message::journal_key::JournalKey;
 use crate::message::reserved_channels::is_notification_channel;
-use crate::message::{KeyStep, PlainRead, PlainRequest, Why, database_suffix, key_name, prefix_covers};
+use crate::message::{DatabaseId, KeyStep, PlainRead, PlainRequest, Why, database_suffix, key_name, prefix_covers};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -92,7 +93,14 @@ impl Grant {
     /// True if the grant covers the action. Writing a key that describes an S3 bucket or upload also needs the right to write
     /// that bucket or object.
     pub fn allows(&self, action: Action<'_>) -> bool {
-        let covers = |key: &[u8]| self.prefixes.is_empty() || self.prefixes.iter().any(|prefix| prefix_covers(prefix, key));
+        let covers = |key: &[u8]| {
+            if self.prefixes.is_empty() {
+                return true;
+            }
+            // A journal has the changes of all keys of its database.
+            let whole = JournalKey::database(key).map(DatabaseId::whole);
+            self.prefixes.iter().any(|prefix| prefix_covers(prefix, whole.as_deref().unwrap_or(key)))
+        };
         // As in Redis, channels belong to no database.
         let covers_channel =
             |name: &[u8]| self.prefixes.is_empty() || self.prefixes.iter().any(|prefix| name.starts_with(key_name(prefix)));
@@ -208,6 +216,10 @@ struct Quoted<'a>(&'a [u8]);
 impl fmt::Display for Quoted<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const BYTES_MAX: usize = 64;
+        if let Some(database) = JournalKey::database(self.0) {
+            return write!(f, "all of serial database {database}");
+        }
+
         let name = key_name(self.0);
         let ellipsis = if name.len() > BYTES_MAX { "..." } else { "" };
         write!(f, "\"{}{ellipsis}\"{}", name[..name.len().min(BYTES_MAX)].escape_ascii(), database_suffix(self.0))

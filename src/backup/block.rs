@@ -11,6 +11,8 @@ pub const FORMAT: u32 = 1;
 pub(crate) const FORMAT_ATTRIBUTES: u32 = 2;
 /// The same, with keys of numbered databases, which an earlier release would report as damage.
 pub(crate) const FORMAT_DATABASES: u32 = 3;
+/// The format of a backup that has serial databases.
+pub(crate) const FORMAT_SERIAL: u32 = 4;
 /// The most that a block may hold, before compression.
 pub const BLOCK_BYTES: usize = 1 << 20;
 
@@ -93,7 +95,7 @@ impl<R: Read> BlockReader<R> {
         match blocks.read_header() {
             Err(ReadError::Io(error)) => Err(error.into()),
             _ if blocks.buffer.iter().zip(MAGIC).any(|(byte, expected)| *byte != expected) => Err(ReadError::NotABackup),
-            Ok((_, format @ FORMAT..=FORMAT_DATABASES)) => Ok(BlockReader { format, ..blocks }),
+            Ok((_, format @ FORMAT..=FORMAT_SERIAL)) => Ok(BlockReader { format, ..blocks }),
             Ok((_, format)) => Err(ReadError::Newer(format)),
             Err(error) => Err(error),
         }

@@ -7,11 +7,12 @@ mod block;
 mod copies;
 mod reader;
 mod record;
+mod serial;
 #[cfg(test)]
 mod tests;
 
 pub use block::{BLOCK_BYTES, BlockWriter, FORMAT, check_blocks};
-pub(crate) use block::{FORMAT_ATTRIBUTES, FORMAT_DATABASES};
+pub(crate) use block::{FORMAT_ATTRIBUTES, FORMAT_DATABASES, FORMAT_SERIAL};
 pub use copies::{Copies, CopiesError, Coverage};
 pub use reader::{Reader, Record};
 pub use record::{Encoder, Losses, Origin, Totals};
@@ -27,7 +28,7 @@ pub enum ReadError {
     #[error("is not a henge backup, or its first bytes are damaged")]
     NotABackup,
     /// It has a format that this release does not know.
-    #[error("has backup format {0}, and this release reads only formats up to {FORMAT_DATABASES}; use a newer henge")]
+    #[error("has backup format {0}, and this release reads only formats up to {FORMAT_SERIAL}; use a newer henge")]
     Newer(u32),
     /// It ends early, after this many bytes.
     #[error("is unfinished: it ends at byte {0}, so the backup or a copy of it was interrupted")]

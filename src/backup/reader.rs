@@ -1,13 +1,14 @@
 //! Reads and validates the records of an untrusted backup.
 
-use super::block::BlockReader;
-use super::record::{CANCEL, DATA, END, KEY, START};
+use super::block::{BlockReader, FORMAT_SERIAL};
+use super::record::{CANCEL, DATA, END, KEY, SERIAL, START};
 use super::{Losses, Origin, ReadError, Totals};
 use crate::limits::{KEY_BYTES_MAX, RECORD_BYTES_MAX};
-use crate::message::{KeySnapshot, Manifest, SnapshotError, Verifier, is_internal_key};
+use crate::message::{DatabaseId, KeySnapshot, Manifest, SnapshotError, Verifier, is_internal_key};
 use crate::ring::ClusterId;
+use crate::serial::{Dataset, FormatError, Replay};
 use bytes::{Buf, Bytes};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io::Read;
 
 /// A record after the first. Each has its own allocation.
@@ -41,6 +42,7 @@ pub struct Reader<R> {
     /// The last key's objects that lack data, and the progress of the first.
     pending: VecDeque<Manifest>,
     verifier: Verifier,
+    serial: BTreeMap<DatabaseId, Replay>,
 }
 
 /// Why a record of an intact block is invalid.
@@ -56,6 +58,8 @@ enum BadRecord {
     ObjectLength,
     #[error("a large object does not match its checksum")]
     ObjectChecksum,
+    #[error("a serial database is invalid: {0}")]
+    Serial(#[from] FormatError),
     #[error("its last record is invalid")]
     End,
     #[error("it should have {keys} keys and {objects} large objects")]
@@ -77,7 +81,15 @@ impl<R: Read> Reader<R> {
         };
         let origin = Origin { cluster: ClusterId(cluster), started_ms, prefix: body };
         let totals = Totals::default();
-        Ok(Reader { stream, origin, totals, before_last: totals, pending: VecDeque::new(), verifier: Verifier::starting_at(0) })
+        Ok(Reader {
+            stream,
+            origin,
+            totals,
+            before_last: totals,
+            pending: VecDeque::new(),
+            verifier: Verifier::starting_at(0),
+            serial: BTreeMap::new(),
+        })
     }
 
     /// The backup's source.
@@ -95,7 +107,12 @@ impl<R: Read> Reader<R> {
     /// # Errors
     /// If the backup is unfinished or damaged here. All earlier records are intact.
     pub fn read(&mut self) -> Result<Record, ReadError> {
-        let (tag, body) = self.stream.record()?;
+        let (mut tag, mut body) = self.stream.record()?;
+        while tag == SERIAL && self.pending.is_empty() && self.format() >= FORMAT_SERIAL {
+            self.serial_part(body).map_err(|bad| self.damaged(bad.to_string()))?;
+            (tag, body) = self.stream.record()?;
+        }
+
         let record = match (tag, self.pending.is_empty()) {
             (KEY, true) => self.key(body),
             (DATA, false) => self.data(body),
@@ -109,6 +126,11 @@ impl<R: Read> Reader<R> {
         record.map_err(|bad| self.damaged(bad.to_string()))
     }
 
+    /// The serial databases, which [`Reader::read`] collects. Requires: it has returned [`Record::End`].
+    pub(crate) fn serial_databases(&self) -> impl Iterator<Item = (DatabaseId, &Dataset)> {
+        self.serial.iter().map(|(database, replay)| (*database, &replay.dataset))
+    }
+
     /// A second reader that continues from here. `open_at` gives it the same backup from a byte offset on.
     ///
     /// Requires: the last record was a key.
@@ -120,6 +142,7 @@ impl<R: Read> Reader<R> {
             before_last: self.before_last,
             pending: self.pending.clone(),
             verifier: Verifier::starting_at(0),
+            serial: self.serial.clone(),
         }
     }
 
@@ -154,7 +177,17 @@ impl<R: Read> Reader<R> {
         Ok(Record::Data(piece))
     }
 
-    fn end(&self, body: &[u8]) -> Result<Record, BadRecord> {
+    fn serial_part(&mut self, mut part: Bytes) -> Result<(), BadRecord> {
+        let database = part.try_get_u8().ok().and_then(|number| DatabaseId::new(number.into())).ok_or(BadRecord::Key)?;
+        self.serial.entry(database).or_default().push(&part)?;
+        Ok(())
+    }
+
+    fn end(&mut self, body: &[u8]) -> Result<Record, BadRecord> {
+        for replay in self.serial.values() {
+            self.totals.keys += replay.clone().finish()?.keys().len() as u64;
+        }
+
         let (&[keys, objects, missing_partitions, damaged_keys], []) = body.as_chunks() else {
             return Err(BadRecord::End);
         };

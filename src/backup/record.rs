@@ -1,6 +1,6 @@
 //! The inner layer of a backup: its records, and their encoder.
 
-use crate::message::KeySnapshot;
+use crate::message::{DatabaseId, KeySnapshot};
 use crate::ring::ClusterId;
 use bytes::Bytes;
 
@@ -9,6 +9,7 @@ pub(super) const KEY: u8 = 2;
 pub(super) const DATA: u8 = 3;
 pub(super) const CANCEL: u8 = 4;
 pub(super) const END: u8 = 5;
+pub(super) const SERIAL: u8 = 6;
 
 /// The source of a backup.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -77,6 +78,16 @@ impl Encoder {
     /// Adds a piece of one object.
     pub fn data(&mut self, piece: &[u8]) {
         self.push(DATA, &[piece]);
+    }
+
+    /// Adds the next part of the snapshot of a serial database.
+    pub(crate) fn serial_part(&mut self, database: DatabaseId, part: &[u8]) {
+        self.push(SERIAL, &[&[database.index() as u8], part]);
+    }
+
+    /// Counts the keys of a serial database whose parts have been added.
+    pub(crate) fn count_serial_keys(&mut self, keys: usize) {
+        self.totals.keys += keys as u64;
     }
 
     /// Withdraws the last key, whose data must be incomplete. It may be added again.

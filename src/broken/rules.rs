@@ -781,4 +781,36 @@ rules! {
     ServesBeforeInformed("serves_before_informed", "peer", Gate),
     /// Sorted sets are written before the cluster requires a protocol that knows them.
     SortedSetsUngated("sorted_sets_ungated", "ops", Gate),
+    /// An append to a journal requires only that its entry is absent, which it is again after a trim.
+    JournalGuardsEntry("journal_guards_entry", "ops", Gate),
+    /// A batch of a serial database takes requests that arrive after its read of the head.
+    BatchClosedAfterRead("batch_closed_after_read", "ops", Gate),
+    /// A batch that could have written, and did not, replies without reading the head.
+    IdleBatchUnconfirmed("idle_batch_unconfirmed", "ops", Gate),
+    /// A copy keeps the effects of a batch whose commit has an unknown outcome.
+    UnknownBatchKept("unknown_batch_kept", "ops", Gate),
+    /// A peer that is behind replaces a journal's snapshot with its own.
+    OlderSnapshotAdopted("older_snapshot_adopted", "ops", Gate),
+    /// Entries are deleted before the snapshot that replaces them is complete.
+    TrimBeforeSnapshot("trim_before_snapshot", "ops", Gate),
+    /// A reader of a journal passes over the entries that have been trimmed.
+    MissingEntrySkipped("missing_entry_skipped", "ops", Gate),
+    /// The fragments of a record that lost its race are joined with the next record.
+    UnfinishedRecordKept("unfinished_record_kept", "serial", Gate),
+    /// The deletion of an expired key is not written to the journal.
+    ExpiryUnlogged("expiry_unlogged", "ops", Gate),
+    /// A watch of a serial database ignores other peers' entries.
+    WatchMissesOtherPeers("watch_misses_other_peers", "ops", Gate),
+    /// A blocked client is woken only by a notice, which may be lost.
+    WaitersNeedNotice("waiters_need_notice", "ops", Gate),
+    /// A pop removes its elements for good, before its reply is sent.
+    PopNotHeld("pop_not_held", "ops", Gate),
+    /// A pop is confirmed before its reply has been written.
+    PopConfirmedEarly("pop_confirmed_early", "ops", Gate),
+    /// The end of a hold also releases all earlier ones.
+    ConfirmsEarlierHolds("confirms_earlier_holds", "ops", Gate),
+    /// A hold outlasts the return of its elements, so they return again.
+    ReturnKeepsHold("return_keeps_hold", "ops", Gate),
+    /// A delete leaves the key's holds, so a purged job comes back.
+    DeleteKeepsHolds("delete_keeps_holds", "serial", Gate),
 }

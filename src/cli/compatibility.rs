@@ -7,6 +7,7 @@ use super::load_input::{Content, Record};
 use crate::auth::is_bucket_key;
 use crate::client::Admin;
 use crate::membership::{AdminReply, AdminRequest};
+use crate::message::journal_key::PROTOCOL_SERIAL;
 use crate::message::{Body, DatabaseId, Failure, FailureKind, KeySnapshot, PROTOCOL_ATTRIBUTES, Value};
 use crate::ops::s3::{Attributes, Configuration};
 use crate::vclock::{KeyType, Outline, Typed};
@@ -36,6 +37,10 @@ impl Compatibility {
 
     pub fn may_have_attributes(self) -> bool {
         self.protocol.is_none_or(|protocol| protocol >= PROTOCOL_ATTRIBUTES)
+    }
+
+    pub fn may_have_serial_databases(self) -> bool {
+        self.protocol.is_none_or(|protocol| protocol >= PROTOCOL_SERIAL)
     }
 
     /// Fails if a key of a backup needs a later protocol.

@@ -1,13 +1,17 @@
-//! `henge export`: writes keys and values as JSON Lines, in key order.
+//! `henge export`: writes keys and values as JSON Lines in key order, or serial databases as Redis commands.
 
 mod fetch;
 mod line;
 mod loss;
+mod serial;
 
+use super::compatibility::Compatibility;
 use super::key_filter::KeyFilterFlags;
 use super::layout::{nonzero, plural};
 use super::output_file::{OutputFile, STDOUT};
+use super::patience::Patience;
 use super::request_flags::parse_quorum;
+use super::serial::SerialSource;
 use super::tally::Tally;
 use super::transfer::check_written;
 use super::{Exit, GlobalArgs, output};
@@ -47,6 +51,9 @@ pub struct Args {
     /// Do not check documents for counters, sets and mixed expiries, which saves a request per document
     #[arg(long)]
     no_inspect: bool,
+    /// Export the serial databases instead, as commands for `redis-cli --pipe`
+    #[arg(long)]
+    serial: bool,
 }
 
 /// Output is written in blocks of about this size.
@@ -60,6 +67,22 @@ struct Summary {
     inexact: Tally<InexactKey>,
     losses: BTreeMap<Loss, u64>,
     uninspected: u64,
+    /// Those that are in use, and are not in this export.
+    serial_databases: Vec<usize>,
+}
+
+/// The output of an export that is under way.
+struct Sink<'a> {
+    file: OutputFile,
+    block: Vec<u8>,
+    summary: &'a mut Summary,
+    progress: &'a ProgressBar,
+}
+
+/// Why an export has ended early.
+enum Stop {
+    Cluster(Exit),
+    Output(io::Error),
 }
 
 /// A key that was changed or omitted, and how.
@@ -79,20 +102,23 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
     };
 
     let patience = Duration::from_secs(args.patience.into());
-    let fetcher =
-        Fetcher { filter: args.filter.parse()?, client: global.connect().await?, r: args.r, patience, inspects: !args.no_inspect };
-    let scan = Scan::start(fetcher);
+    let filter = args.filter.parse()?;
+    let client = global.connect().await?;
 
     let started = Instant::now();
     let mut summary = Summary::default();
     let progress = if is_stdout && io::stdout().is_terminal() { ProgressBar::hidden() } else { progress_bar() };
-    let written = copy(scan, file, &mut summary, &progress).await;
+    let sink = Sink { file, block: Vec::new(), summary: &mut summary, progress: &progress };
+    let written = copy(Fetcher { filter, client, r: args.r, patience, inspects: !args.no_inspect }, &args, global, sink).await;
     progress.finish_and_clear();
 
-    let outcome = if is_stdout { "the output is incomplete".into() } else { format!("{} is unchanged", path.display()) };
-    let written = written.map_err(|exit| Exit::new(exit.code, format!("{}; {outcome}", exit.message.unwrap_or_default())))?;
-    if written.is_err() {
-        return check_written(path, written);
+    match written {
+        Ok(()) => {}
+        Err(Stop::Output(error)) => return check_written(path, Err(error)),
+        Err(Stop::Cluster(exit)) => {
+            let outcome = if is_stdout { "the output is incomplete".into() } else { format!("{} is unchanged", path.display()) };
+            return Err(Exit::new(exit.code, format!("{}; {outcome}", exit.message.unwrap_or_default())));
+        }
     }
 
     let report = if global.json { summary.json(started.elapsed()).to_string() } else { summary.print_findings(started.elapsed()) };
@@ -109,22 +135,42 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
     }
 }
 
-/// Writes every line and commits the file. The outer error is the cluster's, and the inner one the output's.
-async fn copy(mut scan: Scan, mut file: OutputFile, summary: &mut Summary, progress: &ProgressBar) -> Result<io::Result<()>, Exit> {
-    let mut block = Vec::new();
-    while let Some(exported) = scan.next().await? {
-        block.extend(&exported.line);
-        summary.add(exported);
-        if block.len() >= BLOCK_BYTES {
-            if let Err(error) = file.write(&block) {
-                return Ok(Err(error));
-            }
-            block.clear();
-            progress.set_position(summary.keys);
-            progress.set_message(output::bytes_text(summary.bytes));
+/// Writes every key, and commits the file.
+async fn copy(fetcher: Fetcher, args: &Args, global: &GlobalArgs, mut sink: Sink<'_>) -> Result<(), Stop> {
+    let patience = Patience::new(args.patience, sink.progress);
+    let source = SerialSource { client: &fetcher.client, filter: &fetcher.filter, patience: &patience };
+    let used =
+        source.databases(Compatibility::of_cluster(global).await, args.r).await.map_err(|failure| Stop::Cluster(failure.into()))?;
+
+    if args.serial {
+        if let Some(failure) = used.denial {
+            return Err(Stop::Cluster(failure.into()));
+        }
+        serial::copy(&source, &used.readable, &mut sink).await?;
+    } else {
+        sink.summary.serial_databases = used.readable.iter().map(|database| database.index()).collect();
+        let mut scan = Scan::start(fetcher);
+        while let Some(exported) = scan.next().await.map_err(Stop::Cluster)? {
+            sink.write(&exported.line)?;
+            sink.summary.add(exported);
         }
     }
-    Ok(file.write(&block).and_then(|()| file.commit()))
+    sink.file.write(&sink.block).and_then(|()| sink.file.commit()).map_err(Stop::Output)
+}
+
+impl Sink<'_> {
+    fn write(&mut self, bytes: &[u8]) -> Result<(), Stop> {
+        self.block.extend(bytes);
+        self.summary.bytes += bytes.len() as u64;
+
+        if self.block.len() >= BLOCK_BYTES {
+            self.file.write(&self.block).map_err(Stop::Output)?;
+            self.block.clear();
+            self.progress.set_position(self.summary.keys);
+            self.progress.set_message(output::bytes_text(self.summary.bytes));
+        }
+        Ok(())
+    }
 }
 
 fn progress_bar() -> ProgressBar {
@@ -137,7 +183,6 @@ fn progress_bar() -> ProgressBar {
 impl Summary {
     fn add(&mut self, Exported { key, line, losses, is_uninspected }: Exported) {
         self.keys += u64::from(!line.is_empty());
-        self.bytes += line.len() as u64;
         self.uninspected += u64::from(is_uninspected);
 
         for loss in &losses {
@@ -155,6 +200,9 @@ impl Summary {
             let consequences = Vec::from_iter(losses.iter().map(|loss| loss.consequence())).join("; ");
             format!("key {}: {consequences}", output::key_label(key))
         });
+        if !self.serial_databases.is_empty() {
+            output::eprint_line("note: the cluster also has serial databases, which `henge export --serial` writes");
+        }
         if self.uninspected > 0 {
             let count = plural(self.uninspected, "value");
             output::eprint_line(format!("note: {count} not checked for nested counters, nested sets and mixed expiries"));
@@ -176,7 +224,7 @@ impl Summary {
         let listed: Json = self.inexact.first.iter().map(describe).collect();
         json!({
             "keys": self.keys, "bytes": self.bytes, "inexact": self.inexact.count, "inexact_keys": listed, "losses": self.losses,
-            "uninspected": self.uninspected, "seconds": elapsed.as_secs_f64(),
+            "uninspected": self.uninspected, "serial_dbs": self.serial_databases, "seconds": elapsed.as_secs_f64(),
         })
     }
 }

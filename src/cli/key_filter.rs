@@ -2,8 +2,9 @@
 
 use super::Exit;
 use crate::limits::KEY_BYTES_MAX;
-use crate::message::{DatabaseId, prefix_covers};
+use crate::message::{DatabaseId, key_name, prefix_covers};
 use crate::ops::{Page, Scan};
+use crate::serial::Dataset;
 use bytes::Bytes;
 use std::ffi::OsString;
 
@@ -55,6 +56,16 @@ impl KeyFilter {
             KeyFilter::AllDatabases => true,
             KeyFilter::Prefix(prefix) => prefix_covers(prefix, key),
         }
+    }
+
+    /// The databases in which it selects keys.
+    pub(super) fn databases(&self) -> impl Iterator<Item = DatabaseId> {
+        DatabaseId::all().filter(|database| *self == KeyFilter::AllDatabases || *database == DatabaseId::of(&self.prefix()))
+    }
+
+    /// The selected keys of one of those databases.
+    pub(super) fn extract(&self, dataset: Dataset) -> Dataset {
+        dataset.extract(key_name(&self.prefix()))
     }
 
     /// Lets the last page of a database lead to the next one, if that is included.

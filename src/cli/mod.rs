@@ -49,6 +49,7 @@ mod restore;
 mod ring;
 mod round_trips;
 mod scan;
+mod serial;
 mod serve;
 mod shell;
 mod signals;

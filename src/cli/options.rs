@@ -124,6 +124,16 @@ pub struct PeerOptions {
     #[arg(long, env = "HENGE_RESP_W", value_name = "W", value_parser = parse_quorum, help_heading = "Frontends")]
     #[serde(serialize_with = "serialize_quorum", deserialize_with = "deserialize_quorum")]
     pub resp_w: Option<Quorum>,
+    /// Address of a second Redis listener, with serial databases for job queues and large collections. It runs Lua scripts
+    #[arg(long, env = "HENGE_RESP_SERIAL", value_name = "HOST:PORT", help_heading = "Frontends")]
+    pub resp_serial: Option<String>,
+    /// Like --resp-advertise, for that listener
+    #[arg(long, env = "HENGE_RESP_SERIAL_ADVERTISE", value_name = "HOST:PORT", help_heading = "Frontends")]
+    pub resp_serial_advertise: Option<String>,
+    /// The part of --memory that the serial databases may fill, at most half [default: a quarter]
+    #[arg(long, env = "HENGE_SERIAL_MEMORY", value_name = "SIZE", value_parser = parse_size, help_heading = "Frontends")]
+    #[serde(serialize_with = "serialize_size", deserialize_with = "deserialize_size")]
+    pub serial_memory: Option<u64>,
     /// Address of the S3 listener; its clients need credentials from `henge token create --s3`, or --s3-access-key
     #[arg(long, env = "HENGE_S3", value_name = "HOST:PORT", help_heading = "Frontends")]
     pub s3: Option<String>,
@@ -427,6 +437,11 @@ pub fn parse_memory(text: &str) -> Result<u64, String> {
 
 fn serialize_size<S: serde::Serializer>(bytes: &Option<u64>, serializer: S) -> Result<S::Ok, S::Error> {
     bytes.map(format_size).serialize(serializer)
+}
+
+fn deserialize_size<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
+    let text = Option::<String>::deserialize(deserializer)?;
+    text.map(|text| parse_size(&text).map_err(|reason| D::Error::custom(format!("invalid size {text:?}: {reason}")))).transpose()
 }
 
 fn deserialize_memory<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {

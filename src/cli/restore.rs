@@ -16,8 +16,10 @@ use super::why::time_text;
 use super::{Exit, GlobalArgs, round_trips};
 use crate::backup::{ReadError, Reader, Record, check_blocks};
 use crate::client::Client;
-use crate::message::{Failure, FailureKind, RestoreMode, Restored};
+use crate::message::{DatabaseId, Failure, FailureKind, RestoreMode, Restored};
+use crate::ops::journal::Journal;
 use crate::ops::snapshot;
+use crate::serial::{Dataset, Replay};
 use bookmark::FileCursor;
 use bytes::Bytes;
 use input::{Batch, Destination, Input, Item};
@@ -155,6 +157,7 @@ impl Target {
                         Ok(Some(restored)) => tally.add(&large.key, Ok(restored)),
                         Ok(None) => {}
                     },
+                    Item::Serial(database, dataset) => self.restore_serial(database, &dataset, tally).await?,
                     Item::Skipped(key, result) => tally.add(&key, result),
                     Item::End(read) => end = Some(read),
                     Item::Data(_) | Item::Cancel => unreachable!("they are consumed with their key"),
@@ -162,6 +165,27 @@ impl Target {
             }
         }
         Ok(end.expect("the loop has ended"))
+    }
+
+    async fn restore_serial(&self, database: DatabaseId, source: &Dataset, tally: &mut Tally) -> Result<(), Failure> {
+        let journal = Journal::new(&self.client, database);
+        let mut copy = Replay::default();
+        let mut backoff = self.patience.backoff();
+        let mut done = 0;
+
+        while done < source.keys().len() {
+            match journal.restore(&mut copy, source, done, self.mode).await {
+                Ok(results) => {
+                    backoff = self.patience.backoff();
+                    for result in results {
+                        tally.add(&database.key(&source.keys().at(done).0), Ok(result));
+                        done += 1;
+                    }
+                }
+                Err(failure) => backoff.after(failure.into()).await?,
+            }
+        }
+        Ok(())
     }
 
     /// Restores a batch. If it is rejected, it is split until the keys at fault are alone.

@@ -5,6 +5,7 @@ use super::global::{Secrets, read_credential, read_token};
 use super::options::{EffectiveOptions, PeerOptions};
 use super::reexec::{Reexec, is_restart};
 use super::signals::{StartupGuard, ignored, on_reload_signals};
+use super::size::format_size;
 use super::{Exit, GlobalArgs, cgroup, logging, replace};
 use crate::auth::text_file;
 use crate::client::{Connector, Options};
@@ -319,19 +320,36 @@ fn gateways(options: &PeerOptions, token: Option<Token>) -> Result<Vec<Gateway>,
     let allowed = items(&options.resp_allow).map(feature).collect::<Result<Vec<resp::Feature>, Exit>>()?;
     let linearizable = prefixes(&options.resp_linearizable);
     let quorums = resp::Quorums { r: options.resp_r.unwrap_or_default(), w: options.resp_w.unwrap_or_default() };
-    let policy = resp::Policy { allowed, linearizable, quorums };
-    let discovery = discovery(options)?;
+    let policy = resp::Policy { allowed, linearizable, quorums, is_serial: false };
+    let serial = serial_gateway(options, token.clone())?;
+    let discovery = discovery(options, "--resp-advertise", options.resp_advertise.as_ref())?;
     let resp =
         options.resp.clone().map(|listen| resp::gateway_with_policy(listen, insecure, resp::Options { token }, policy, discovery));
 
     let domain = |name: &str| name.parse().map_err(|error| Exit::new(Exit::USAGE, format!("invalid --s3-domain: {error}")));
     let domains = items(&options.s3_domain).map(domain).collect::<Result<Vec<s3::Domain>, Exit>>()?;
     let s3 = options.s3.clone().map(|listen| s3::gateway(listen, insecure, domains));
-    Ok(http.into_iter().chain(resp).chain(s3).collect())
+    Ok(http.into_iter().chain(resp).chain(serial).chain(s3).collect())
 }
 
-fn discovery(options: &PeerOptions) -> Result<resp::Discovery, Exit> {
-    let advertise = options.resp_advertise.as_ref().map(|text| checked_address("--resp-advertise", text, check_http_address));
+fn serial_gateway(options: &PeerOptions, token: Option<Token>) -> Result<Option<Gateway>, Exit> {
+    let memory = options.memory.unwrap_or(limits::MEMORY_BYTES_DEFAULT);
+    let bytes = options.serial_memory.unwrap_or(memory / 4);
+    // The rest is for a snapshot in progress, and for the peer that stores the journal.
+    if !(1 << 20..=memory / 2).contains(&bytes) {
+        let message = format!("--serial-memory must be from 1MiB to half of --memory, which is {}", format_size(memory));
+        return Err(Exit::new(Exit::USAGE, message));
+    }
+
+    let insecure = options.insecure.unwrap_or_default();
+    let discovery = discovery(options, "--resp-serial-advertise", options.resp_serial_advertise.as_ref())?;
+    let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
+    Ok(options.resp_serial.clone().map(|listen| resp::serial_gateway(listen, insecure, resp::Options { token }, discovery, bytes)))
+}
+
+/// `advertise` is the value of `flag`.
+fn discovery(options: &PeerOptions, flag: &str, advertise: Option<&String>) -> Result<resp::Discovery, Exit> {
+    let advertise = advertise.map(|text| checked_address(flag, text, check_http_address));
     let name = |name: &str| name.parse().map_err(|error| Exit::new(Exit::USAGE, format!("invalid --resp-master-names: {error}")));
     let names = items(&options.resp_master_names).map(name).collect::<Result<_, _>>()?;
     Ok(resp::Discovery { advertise: advertise.transpose()?, names })

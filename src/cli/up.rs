@@ -14,7 +14,7 @@ use super::options::{
 };
 use super::request_flags::parse_quorum;
 use super::signals::{StopSignals, ignored, on_reload_signals};
-use super::size::format_size;
+use super::size::{format_size, parse_size};
 use super::{Exit, GlobalArgs, cgroup, cluster, output};
 use crate::client::{Client, ClientError, Connector};
 use crate::gateway::http::AllowedHost;
@@ -48,7 +48,7 @@ pub struct Args {
     /// Delay all messages between peers in different zones by this long, each way, for example 30ms
     #[arg(long, value_name = "DURATION", value_parser = parse_zone_delay, help_heading = "Network")]
     zone_delay: Option<u64>,
-    /// Peer i listens on 127.0.0.1 at this port + i, and 100, 200 and 300 ports above that for HTTP, Redis and S3 clients
+    /// Peer i listens on 127.0.0.1 at this port + i, and 100 to 400 ports above that for HTTP, Redis, S3 and serial Redis clients
     #[arg(long, default_value_t = 7400, value_parser = clap::value_parser!(u16).range(1..=65_000), help_heading = "Network")]
     base_port: u16,
     /// Parent of the peers' data directories
@@ -106,6 +106,9 @@ pub struct Args {
     /// Replicas that a plain Redis write waits for; below a majority, writes are not ordered [default: quorum]
     #[arg(long, value_name = "W", value_parser = parse_quorum, help_heading = "Network")]
     resp_w: Option<Quorum>,
+    /// The part of --memory that the serial databases may fill, at most half [default: a quarter]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size, help_heading = "Network")]
+    serial_memory: Option<u64>,
 }
 
 impl Args {
@@ -200,6 +203,8 @@ struct PeerSpec {
     resp: String,
     /// `None` if another process has the port.
     s3: Option<String>,
+    /// The same.
+    serial: Option<String>,
     log: PathBuf,
     /// Where the output of this run begins in the log file.
     log_start: usize,
@@ -218,7 +223,8 @@ struct PeerProcess {
 impl PeerSpec {
     fn new(args: &Args, global: &GlobalArgs, program: &Path, number: u16) -> PeerSpec {
         let name = peer_name(number);
-        let [address, http, resp, s3] = [0, 100, 200, 300].map(|offset| format!("127.0.0.1:{}", args.base_port + offset + number));
+        let [address, http, resp, s3, serial] =
+            [0, 100, 200, 300, 400].map(|offset| format!("127.0.0.1:{}", args.base_port + offset + number));
 
         // An absolute path makes the printed restart command work from any directory.
         let dir = std::path::absolute(args.dir.join(&name)).unwrap_or_else(|_| args.dir.join(&name));
@@ -227,14 +233,17 @@ impl PeerSpec {
             arguments.extend([flag.to_string(), at.clone()]);
         }
 
-        // Earlier releases left this port to others, so a conflict must not keep the cluster from starting.
-        let is_free = TcpListener::bind(&s3).inspect_err(|error| {
-            output::eprint_line(format!("warning: {name} serves no S3, because it cannot listen on {s3}: {error}"));
-        });
-        let s3 = is_free.is_ok().then_some(s3);
-        if let Some(at) = &s3 {
-            arguments.extend(["--s3".to_string(), at.clone()]);
-        }
+        // Earlier releases left these ports to others, so a conflict must not keep the cluster from starting.
+        let mut open_if_free = |flag: &str, service: &str, at: String| {
+            if let Err(error) = TcpListener::bind(&at) {
+                output::eprint_line(format!("warning: {name} serves no {service}, because it cannot listen on {at}: {error}"));
+                return None;
+            }
+            arguments.extend([flag.to_string(), at.clone()]);
+            Some(at)
+        };
+        let s3 = open_if_free("--s3", "S3", s3);
+        let serial = open_if_free("--resp-serial", "serial databases", serial);
 
         if let Some(zones) = args.zones {
             arguments.extend(["--zone".to_string(), zones::zone_name(number, zones)]);
@@ -265,6 +274,7 @@ impl PeerSpec {
         arguments.extend(args.resp_master_names.iter().map(|name| format!("--resp-master-names={name}")));
         arguments.extend(args.resp_allow.iter().map(|feature| format!("--resp-allow={feature}")));
         arguments.extend(args.resp_linearizable.iter().map(|prefix| format!("--resp-linearizable={prefix}")));
+        arguments.extend(args.serial_memory.map(|bytes| format!("--serial-memory={}", format_size(bytes))));
         arguments.extend(args.resp_r.map(|r| format!("--resp-r={}", quorum_text(r))));
         arguments.extend(args.resp_w.map(|w| format!("--resp-w={}", quorum_text(w))));
 
@@ -279,7 +289,7 @@ impl PeerSpec {
         }
 
         let log = args.dir.join(format!("{name}.log"));
-        PeerSpec { name, address, http, resp, s3, log, log_start: 0, program: program.to_path_buf(), arguments }
+        PeerSpec { name, address, http, resp, s3, serial, log, log_start: 0, program: program.to_path_buf(), arguments }
     }
 
     /// Spawns the peer. It stops when its standard input pipe closes, so it does not outlive this process, even after a crash.

@@ -85,7 +85,7 @@ pub enum DraftError {
     /// The document would get too large.
     #[error(
         "the document would have {leaves} leaves and {bytes} bytes; the limits are {DOCUMENT_LEAVES_MAX} and \
-         {DOCUMENT_BYTES_MAX}: split it across several keys"
+         {DOCUMENT_BYTES_MAX}: split it across several keys, or keep a Redis collection on the serial port (--resp-serial)"
     )]
     DocumentTooLarge {
         /// Leaves after the write.

@@ -69,27 +69,26 @@ impl<'a> Current<'a> {
 
     pub fn satisfies(&self, condition: &Condition) -> bool {
         let has_tag = |tags: &[ETag]| [false, true].into_iter().filter_map(|lww| self.etag(lww)).any(|tag| tags.contains(&tag));
-        let end = |expiry: Expiry| expiry.resolve(self.expires_at(), self.wall_ms).saturating_ms();
-        let exists = self.exists();
 
         match condition {
-            Condition::Absent => !exists,
-            Condition::Present => exists,
             Condition::Matches(tags) => has_tag(tags),
             Condition::NoneMatches(tags) => !has_tag(tags),
-            Condition::Equals(bytes) => self.bytes().as_ref() == Some(bytes),
-            Condition::Differs(bytes) => self.bytes().as_ref() != Some(bytes),
             Condition::HasType(wanted) => self.value().map(ValueType::of) == Some(*wanted) && !self.is_sorted_set(),
             Condition::NotASet => !matches!(self.value(), Some(Value::Set(_))),
             Condition::NotACounter => !self.is_counter(),
-            Condition::ExpiresBefore(expiry) => exists && end(Expiry::Keep) < end(*expiry),
-            Condition::ExpiresAfter(expiry) => exists && end(Expiry::Keep) > end(*expiry),
             Condition::NoObjectAbove(bytes) => self.manifest().is_none_or(|manifest| manifest.length <= *bytes),
             Condition::LacksObject(id) => !self.has_object(*id),
             Condition::DigestDiffers(digest) => {
                 self.digest.get_or_init(|| KeySnapshot::of(self.entry, self.wall_ms).digest()) != digest
             }
-            Condition::Persistent => self.expires_at() == Some(ExpiresAt::NEVER),
+            Condition::Equals(_) | Condition::Differs(_) => {
+                satisfies_on_contents(condition, self.expires_at(), self.bytes().as_ref(), self.wall_ms)
+            }
+            Condition::Absent
+            | Condition::Present
+            | Condition::ExpiresBefore(_)
+            | Condition::ExpiresAfter(_)
+            | Condition::Persistent => satisfies_on_contents(condition, self.expires_at(), None, self.wall_ms),
         }
     }
 
@@ -142,5 +141,28 @@ impl<'a> Current<'a> {
             .get_or_init(|| self.entry.live().iter().filter_map(Manifest::stored_in).map(|manifest| manifest.id).collect());
         mutant!(SiblingObjectIgnored, return objects.first() == Some(&id));
         objects.contains(&id)
+    }
+}
+
+/// Tests a condition that needs no versions. `expires_at` is `None` if the value is missing.
+pub(super) fn satisfies_on_contents(
+    condition: &Condition,
+    expires_at: Option<ExpiresAt>,
+    bytes: Option<&Bytes>,
+    wall_ms: u64,
+) -> bool {
+    let end = |expiry: Expiry| expiry.resolve(expires_at, wall_ms).saturating_ms();
+    let exists = expires_at.is_some();
+
+    match condition {
+        Condition::Absent => !exists,
+        Condition::Present => exists,
+        Condition::Equals(other) => bytes == Some(other),
+        Condition::Differs(other) => bytes != Some(other),
+        Condition::ExpiresBefore(expiry) => exists && end(Expiry::Keep) < end(*expiry),
+        Condition::ExpiresAfter(expiry) => exists && end(Expiry::Keep) > end(*expiry),
+        Condition::Persistent => expires_at == Some(ExpiresAt::NEVER),
+        Condition::NoObjectAbove(limit) => bytes.is_none_or(|bytes| bytes.len() as u64 <= *limit),
+        _ => unreachable!("{condition:?} needs versions, and so is not that of a Redis command"),
     }
 }

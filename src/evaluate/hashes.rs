@@ -11,6 +11,7 @@ use crate::message::operation::{Field, OperationError, Outcome};
 use crate::vclock::{Contents, Path, counter_add, element_text, write_string};
 use bytes::Bytes;
 use rustc_apfloat::Float;
+use rustc_apfloat::ieee::X87DoubleExtended;
 use std::collections::BTreeMap;
 
 /// The initial value of a missing field.
@@ -55,8 +56,7 @@ pub(super) fn add_at(field: &Current<'_>, path: &Path, amount: i64) -> Result<Ev
 /// The sum, and its JSON text, which is quoted if the field is.
 fn sum_of(field: &Current<'_>, amount: i64) -> Result<(i64, Bytes), OperationError> {
     let json = field.bytes_or(ZERO);
-    let before = parse_integer(unquoted(&json)).ok_or(OperationError::FieldNotAnInteger)?;
-    let sum = before.checked_add(amount).ok_or(OperationError::Overflow)?;
+    let sum = integer_sum(unquoted(&json), amount)?;
 
     let json = if json.starts_with(b"\"") { format!("\"{sum}\"") } else { sum.to_string() };
     Ok((sum, json.into()))
@@ -64,15 +64,24 @@ fn sum_of(field: &Current<'_>, amount: i64) -> Result<(i64, Bytes), OperationErr
 
 /// The field stays a string or a number.
 pub(super) fn add_float(key: &KeyView<'_>, Field { name, value }: &Field) -> Result<Evaluation, OperationError> {
-    let amount = floats::parse(value).ok_or(OperationError::NotAFloat)?;
-    if amount.is_infinite() {
-        return Err(OperationError::InfiniteAmount);
-    }
-
+    let amount = finite_amount(value)?;
     let json = field_at(key, &path_of(name)?)?.bytes_or(ZERO);
-    let sum = floats::add(floats::parse(unquoted(&json)).ok_or(OperationError::FieldNotAFloat)?, amount)?;
+    let sum = float_sum(unquoted(&json), amount)?;
     let json = if json.starts_with(b"\"") { to_json(&sum) } else { sum.clone() };
     members::set([(name, json)], Outcome::Text(sum))
+}
+
+pub(super) fn integer_sum(digits: &[u8], amount: i64) -> Result<i64, OperationError> {
+    parse_integer(digits).ok_or(OperationError::FieldNotAnInteger)?.checked_add(amount).ok_or(OperationError::Overflow)
+}
+
+pub(super) fn finite_amount(digits: &[u8]) -> Result<X87DoubleExtended, OperationError> {
+    let amount = floats::parse(digits).ok_or(OperationError::NotAFloat)?;
+    if amount.is_infinite() { Err(OperationError::InfiniteAmount) } else { Ok(amount) }
+}
+
+pub(super) fn float_sum(digits: &[u8], amount: X87DoubleExtended) -> Result<Bytes, OperationError> {
+    floats::add(floats::parse(digits).ok_or(OperationError::FieldNotAFloat)?, amount)
 }
 
 /// Fails unless the key is a hash.

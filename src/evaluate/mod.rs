@@ -2,6 +2,7 @@
 //!
 //! A frontend builds an [`Operation`]. [`evaluate`] turns it and a view of its key into an edit and an outcome. The edit is then
 //! committed by a quorum (`coordinator::update`), by a consensus round (`coordinator::transaction`), or to a block's copy.
+//! In a serial database, [`evaluate_serial`] turns it into changes for the journal.
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
@@ -13,6 +14,7 @@ mod json;
 mod keys;
 mod members;
 mod native;
+mod serial;
 mod sorted_sets;
 mod strings;
 mod view;
@@ -20,6 +22,7 @@ mod view;
 pub(crate) use condition::Current;
 pub(crate) use evaluation::Evaluation;
 pub(crate) use floats::FLOAT_BYTES_MAX;
+pub(crate) use serial::{evaluate_serial, typed};
 pub(crate) use sorted_sets::scores_in;
 pub(crate) use strings::parse_integer;
 pub(crate) use view::KeyView;

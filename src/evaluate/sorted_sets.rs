@@ -18,12 +18,22 @@ pub(super) fn set(key: &KeyView<'_>, scores: &Scores) -> Result<Evaluation, Oper
 
 pub(super) fn set_if(key: &KeyView<'_>, options: ScoreOptions, members: &[(Bytes, Score)]) -> Result<Evaluation, OperationError> {
     let stored = scores_in(key.at(&Path::ROOT)?.value())?;
+    let (changed, outcome) = decide_all(options, members, |name| stored.get(name).copied())?;
+    if changed.is_empty() { Ok(Evaluation::unchanged(outcome)) } else { write(&changed, outcome) }
+}
+
+/// The scores that a ZADD changes, and its outcome.
+pub(super) fn decide_all(
+    options: ScoreOptions,
+    members: &[(Bytes, Score)],
+    stored: impl Fn(&Bytes) -> Option<Score>,
+) -> Result<(Scores, Outcome), OperationError> {
     let mut changed = Scores::new();
     let mut count = 0;
     let mut decided = None;
 
     for (name, score) in members {
-        let old = changed.get(name).or(stored.get(name)).copied();
+        let old = changed.get(name).copied().or_else(|| stored(name));
         decided = decide(options, old, *score)?;
         if let Some(new) = decided.filter(|new| Some(*new) != old) {
             count += i128::from(old.is_none() || options.counts_changed);
@@ -32,7 +42,7 @@ pub(super) fn set_if(key: &KeyView<'_>, options: ScoreOptions, members: &[(Bytes
     }
 
     let outcome = if options.increments { decided.map_or(Outcome::Unmet, Outcome::Score) } else { Outcome::Number(count) };
-    if changed.is_empty() { Ok(Evaluation::unchanged(outcome)) } else { write(&changed, outcome) }
+    Ok((changed, outcome))
 }
 
 /// The new score of a member; `None` if a condition is false.

@@ -24,8 +24,7 @@ pub(super) fn add(key: &KeyView<'_>, amount: i64) -> Result<Evaluation, Operatio
 }
 
 pub(super) fn add_to_value(current: &Current<'_>, amount: i64) -> Result<Evaluation, OperationError> {
-    let before = parse_integer(&current.bytes_or(b"0")).ok_or(OperationError::NotAnInteger)?;
-    let sum = before.checked_add(amount).ok_or(OperationError::Overflow)?;
+    let sum = integer_sum(&current.bytes_or(b"0"), amount)?;
 
     // Redis commands, which see only winners, start a counter.
     if is_counted(current.is_counter() || (!current.exists() && current.last_writer_wins)) {
@@ -33,6 +32,15 @@ pub(super) fn add_to_value(current: &Current<'_>, amount: i64) -> Result<Evaluat
     }
 
     Ok(Evaluation::update(put_number(current, sum.to_string().into()), Outcome::Number(sum.into())))
+}
+
+pub(super) fn integer_sum(digits: &[u8], amount: i64) -> Result<i64, OperationError> {
+    parse_integer(digits).ok_or(OperationError::NotAnInteger)?.checked_add(amount).ok_or(OperationError::Overflow)
+}
+
+pub(super) fn float_sum(digits: &[u8], amount: &[u8]) -> Result<Bytes, OperationError> {
+    let before = floats::parse(digits).ok_or(OperationError::NotAFloat)?;
+    floats::add(before, floats::parse(amount).ok_or(OperationError::NotAFloat)?)
 }
 
 /// A JSON number stays one, and a string keeps its content type.
@@ -52,8 +60,7 @@ pub(super) fn increment(path: &Path, amount: i64, sum: i128) -> Evaluation {
 
 /// A sum of floats depends on its order, so it is never a counter.
 pub(super) fn add_float(current: &Current<'_>, amount: &[u8]) -> Result<Evaluation, OperationError> {
-    let before = floats::parse(&current.bytes_or(b"0")).ok_or(OperationError::NotAFloat)?;
-    let sum = floats::add(before, floats::parse(amount).ok_or(OperationError::NotAFloat)?)?;
+    let sum = float_sum(&current.bytes_or(b"0"), amount)?;
     Ok(Evaluation::update(put_number(current, sum.clone()), Outcome::Text(sum)))
 }
 

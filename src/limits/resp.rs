@@ -132,3 +132,27 @@ pub(crate) const CHANNEL_UNACKNOWLEDGED_BYTES_MAX: u64 = 8 << 20;
 
 /// Maximum bytes of messages that wait for the commit of a block or script. They reach their subscribers all at once.
 pub(crate) const RESP_STAGED_MESSAGE_BYTES_MAX: usize = 4 << 20;
+
+/// The most data in one entry of a serial database's journal (bytes). A consensus round of this size delays others only briefly.
+pub(crate) const SERIAL_FRAGMENT_BYTES: usize = 256 << 10;
+
+/// Maximum size of the changes of one command, block or script in a serial database (bytes). They are committed under one lock.
+pub(crate) const SERIAL_EFFECT_BYTES_MAX: usize = 64 << 20;
+
+/// A journal gets no snapshot for less than this many bytes of entries, which a peer replays in well under a second.
+pub(crate) const SERIAL_SNAPSHOT_BYTES_MIN: u64 = 4 << 20;
+
+/// How long a journal keeps what a snapshot has replaced (milliseconds). A peer or a backup must read a snapshot within this time.
+pub(crate) const SERIAL_RETENTION_MS: u64 = 60_000;
+
+/// A pop is undone if its delivery is not confirmed within this time (milliseconds). It outlasts the timeout of the pop's commit.
+pub(crate) const SERIAL_HOLD_MS: u64 = 2 * super::REQUEST_DEADLINE_MS;
+
+/// A key of a serial database. Each SCAN cursor holds one.
+pub(crate) const SERIAL_KEY_BYTES_MAX: usize = 16 << 10;
+
+/// The time that a worker has to record a popped job. Its pop stays unconfirmed, and a stopping peer keeps serving it.
+pub(crate) const SERIAL_HANDOVER: std::time::Duration = std::time::Duration::from_secs(2);
+
+/// Replies of this size end a batch of a serial database. They also pause a connection's requests, until it has encoded them.
+pub(crate) const SERIAL_REPLY_BYTES_MAX: usize = 2 << 20;

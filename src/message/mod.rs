@@ -14,6 +14,7 @@ pub(crate) mod forwarding;
 pub(crate) mod glob;
 mod gossip;
 pub(crate) mod heartbeat;
+pub(crate) mod journal_key;
 pub(crate) mod key_group;
 pub(crate) mod lock;
 mod manifest;

@@ -9,6 +9,8 @@
 
 mod attempts;
 mod backend;
+#[cfg(feature = "server")]
+pub(crate) mod journal;
 pub(crate) mod patch;
 mod read;
 #[cfg(feature = "server")]

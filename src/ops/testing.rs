@@ -138,7 +138,7 @@ impl RedisBackend for MockBackend {
     }
 
     fn authorizer(&self) -> Authorizer {
-        Arc::new(|_| Ok(()))
+        Arc::new(())
     }
 
     fn user(&self) -> &str {

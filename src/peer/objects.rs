@@ -7,6 +7,7 @@ use super::{Call, Effect, Now, Origin, Peer, PeerMessage};
 use crate::broken::mutant;
 use crate::consensus::PROTOCOL_TRANSACTIONS;
 use crate::limits::SCAN_PAGE_KEYS_MAX;
+use crate::message::journal_key::{JournalKey, PROTOCOL_SERIAL};
 use crate::message::key_group::{KeyGroup, ObjectChanges, PROTOCOL_RETIRED, Retirements};
 use crate::message::{
     Body, FailureKind, KeyStep, Lsn, ObjectId, PROTOCOL_ATTRIBUTES, PROTOCOL_SPREAD, PlainRead, PlainRequest, RequestError,
@@ -119,7 +120,7 @@ pub(super) fn check_access(cluster: &Cluster, from: Origin, call: &Call) -> Resu
     match call {
         Call::Transaction(_) if from.client == Origin::OBJECTS_CLIENT => check_links_support_objects(cluster),
         _ if matches!(from.client, Origin::OBJECTS_CLIENT | Origin::EVICTION_CLIENT) => Ok(()),
-        _ if let Some(transaction) = call.transaction() => transaction.steps.iter().try_for_each(check_step),
+        _ if let Some(transaction) = call.transaction() => transaction.steps.iter().try_for_each(|step| check_step(cluster, step)),
         Call::Reads(keys) => keys.iter().try_for_each(|key| check_unreserved(key, None)),
         Call::Updates(call) => call.updates.iter().try_for_each(|update| check_unreserved(&update.key, None)),
         _ => call.request().map_or(Ok(()), check_request),
@@ -130,6 +131,7 @@ pub(super) fn check_access(cluster: &Cluster, from: Origin, call: &Call) -> Resu
 fn check_request(request: &PlainRequest) -> Result<(), RequestError> {
     match request {
         PlainRequest::Write(write) => check_unreserved(&write.key, write.body()),
+        PlainRequest::Read(read) if JournalKey::database(&read.key).is_some() => Ok(()),
         PlainRequest::Read(PlainRead { key, .. }) | PlainRequest::Why(Why { key, .. }) => check_unreserved(key, None),
         PlainRequest::Scan { .. } | PlainRequest::Ring | PlainRequest::Status | PlainRequest::Describe | PlainRequest::Form(_) => {
             Ok(())
@@ -137,7 +139,7 @@ fn check_request(request: &PlainRequest) -> Result<(), RequestError> {
     }
 }
 
-fn check_step(step: &KeyStep) -> Result<(), RequestError> {
+fn check_step(cluster: &Cluster, step: &KeyStep) -> Result<(), RequestError> {
     match &step.write {
         Some(StepWrite::Evict) => {
             return Err(RequestError::new(FailureKind::BadRequest, "only peers evict keys; delete the key instead"));
@@ -145,7 +147,11 @@ fn check_step(step: &KeyStep) -> Result<(), RequestError> {
         Some(StepWrite::Restore(packed, _)) => check_no_manifest(packed)?,
         _ => {}
     }
-    check_unreserved(&step.key, step.body())
+
+    // The frontend of the serial databases, a backup and a restore reach journals as clients, with rights on the whole database.
+    let is_upgraded = || cluster.topology().is_none_or(|topology| topology.config().protocol >= PROTOCOL_SERIAL);
+    let is_journal = JournalKey::database(&step.key).is_some() && is_upgraded();
+    check_unreserved(if is_journal { &[] } else { &step.key }, step.body())
 }
 
 /// Suspends the object layer while an older peer is linked, which would expose internal keys and accept forged manifests.

@@ -20,6 +20,8 @@ pub(super) struct Stats {
     started_ms: u64,
     /// Operator alarms, kept until the process exits.
     alarms: Vec<String>,
+    /// Unlike those, it ends with its cause.
+    pub frontend_alarm: Option<String>,
     /// True if the driver has recently refused an upload or download for lack of memory.
     pub is_refusing_streams: bool,
 }
@@ -35,6 +37,7 @@ impl Stats {
             fallback_reads: 0,
             started_ms: now.monotonic_ms,
             alarms: Vec::new(),
+            frontend_alarm: None,
             is_refusing_streams: false,
         }
     }

@@ -88,6 +88,7 @@ impl Peer {
                 .iter()
                 .cloned()
                 .chain(self.shortages())
+                .chain(self.env.stats.frontend_alarm.clone())
                 .chain(self.replica.reclaim_alarm(now))
                 .chain(self.env.cluster.foreign_cluster_alarm(now))
                 .collect(),
@@ -134,6 +135,11 @@ impl Peer {
     /// Raises or clears the alarm for uploads and downloads that are refused for lack of memory.
     pub(crate) fn set_refusing_streams(&mut self, is_refusing: bool) {
         self.env.stats.is_refusing_streams = is_refusing;
+    }
+
+    /// Sets or clears the alarm of the frontends.
+    pub(crate) fn set_frontend_alarm(&mut self, alarm: Option<String>) {
+        self.env.stats.frontend_alarm = alarm;
     }
 
     /// Raises an alarm if the peer that has answered at a member's address keeps being one of another cluster.

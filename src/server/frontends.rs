@@ -11,6 +11,7 @@ use super::port::{Admitted, Batch, Port, Query, Work};
 use super::workers::Worker;
 use crate::limits;
 use crate::membership::PROTOCOL;
+use crate::ops::redis::SerialUsage;
 use crate::peer::{Call, Event, Origin};
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -79,6 +80,10 @@ impl Frontends {
 
     pub(super) fn mailboxes(&self) -> &Mailboxes {
         self.template.mailboxes()
+    }
+
+    pub(super) fn serial_usage(&self) -> Option<&Arc<SerialUsage>> {
+        self.template.serial_usage()
     }
 
     /// The memory of the commands, replies and messages that the frontends hold.
@@ -239,8 +244,8 @@ fn answer(driver: &mut Driver, query: Query) {
         Query::Admission(responder) => drop(responder.send(driver.check_admission())),
         Query::ObjectUsage(responder) => drop(responder.send(driver.object_usage)),
         Query::HttpAddressOfOwner(key, responder) => drop(responder.send(driver.http_address_of_owner(&key))),
-        Query::AnnounceRedisAddress(address, responder) => drop(responder.send(driver.announce_redis_address(address))),
-        Query::RedisAddresses(responder) => drop(responder.send(driver.redis_addresses())),
+        Query::AnnounceRedisAddress(port, address, responder) => drop(responder.send(driver.announce_redis_address(port, address))),
+        Query::RedisAddresses(port, responder) => drop(responder.send(driver.redis_addresses(port))),
         Query::ReportReferral(member, responder) => {
             driver.report_referral(member);
             _ = responder.send(());

@@ -7,7 +7,7 @@ use super::access::{Access, Principal};
 use super::lifecycle::LifecycleWatch;
 use super::mailboxes::{Mailboxes, Subscriber};
 use super::objects::Objects;
-use super::port::{Completion, LaneId, Port, Query, ReadGate, Ticket, Work};
+use super::port::{Completion, LaneId, Port, Query, ReadGate, RedisPort, Ticket, Work};
 use super::survey::Survey;
 use super::workers::Worker;
 use crate::auth::Action;
@@ -21,6 +21,7 @@ use crate::message::{
     DatabaseId, PlainReply, PlainRequest, Reply, Request, RequestError, Transaction, TransactionReply, TransactionRequest,
     TransactionResult,
 };
+use crate::ops::redis::SerialUsage;
 use crate::peer::Call;
 use crate::ring::MemberId;
 use crate::ring::database::DatabaseSize;
@@ -28,11 +29,14 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 use tokio::net::TcpListener;
 use tokio::sync::Notify;
+
+/// The name of the frontend that serves the serial databases.
+pub(crate) const SERIAL_FRONTEND: &str = "resp-serial";
 
 /// A frontend's client for the coordinator in this process. It checks each call against the rights of its principal.
 #[derive(Clone, Debug)]
@@ -64,6 +68,7 @@ struct Common {
     mailboxes: Arc<Mailboxes>,
     last_lock_id: AtomicU64,
     bytes_max: usize,
+    serial_usage: OnceLock<Arc<SerialUsage>>,
 }
 
 /// The response to a request that has been submitted.
@@ -152,7 +157,14 @@ impl LocalClient {
         let lane = LaneId::DEFAULT;
         let open = Arc::default();
         let mailboxes = Arc::new(Mailboxes::new(bytes_max));
-        let common = Arc::new(Common { access, workers, mailboxes, last_lock_id: AtomicU64::new(0), bytes_max });
+        let common = Arc::new(Common {
+            access,
+            workers,
+            mailboxes,
+            last_lock_id: AtomicU64::new(0),
+            bytes_max,
+            serial_usage: OnceLock::new(),
+        });
         LocalClient {
             name: "",
             port,
@@ -407,12 +419,12 @@ impl LocalClient {
     /// Tells the other members where this peer serves Redis clients. The result is notified when one of them has sent a Sentinel
     /// client here. `None` once this peer has stopped.
     pub(crate) async fn announce_redis_address(&self, address: Option<String>) -> Option<Arc<Notify>> {
-        self.port.query(|responder| Query::AnnounceRedisAddress(address, responder)).await
+        self.port.query(|responder| Query::AnnounceRedisAddress(self.redis_port(), address, responder)).await
     }
 
-    /// The `HOST:PORT` that each other member has last announced. `None` once this peer has stopped.
+    /// The `HOST:PORT` that each other member has last announced for this frontend. `None` once this peer has stopped.
     pub(crate) async fn redis_addresses(&self) -> Option<BTreeMap<MemberId, String>> {
-        self.port.query(Query::RedisAddresses).await
+        self.port.query(|responder| Query::RedisAddresses(self.redis_port(), responder)).await
     }
 
     /// Tells a member that a Sentinel client has been sent to it: now, or when the two are linked again.
@@ -438,6 +450,19 @@ impl LocalClient {
     /// Where the frontend counts the bytes that its connections hold. The peer's cache makes room for them.
     pub(crate) fn buffered_bytes(&self) -> &Arc<AtomicUsize> {
         &self.buffered_bytes
+    }
+
+    /// Lets the peer account for its serial databases.
+    pub(crate) fn set_serial_usage(&self, usage: Arc<SerialUsage>) {
+        self.common.serial_usage.get_or_init(|| usage);
+    }
+
+    pub(super) fn serial_usage(&self) -> Option<&Arc<SerialUsage>> {
+        self.common.serial_usage.get()
+    }
+
+    fn redis_port(&self) -> RedisPort {
+        if self.name == SERIAL_FRONTEND { RedisPort::Serial } else { RedisPort::First }
     }
 
     /// Counts a new connection until the returned guard is dropped.

@@ -54,6 +54,7 @@ pub(crate) use backlog::Backlog;
 #[allow(deprecated)]
 pub use compat::{Door, Seat};
 pub use config::{Config, Replacement, ServeError, ServeOptions};
+pub(crate) use local_client::SERIAL_FRONTEND;
 pub use local_client::{ConnectionGuard, Gateway, LocalClient, Serve, Usage};
 pub(crate) use mailboxes::{Dropped, Subscriber};
 pub(crate) use objects::PeerBackend;

@@ -53,14 +53,20 @@ def resp_port(ports: Iterator[int]) -> int:
 
 
 @pytest.fixture(scope="session")
+def serial_port(ports: Iterator[int]) -> int:
+    return next(ports)
+
+
+@pytest.fixture(scope="session")
 def cluster(
-    start_peer: Callable[..., HttpPeer], tmp_path_factory: pytest.TempPathFactory, token: str, resp_port: int
+    start_peer: Callable[..., HttpPeer], tmp_path_factory: pytest.TempPathFactory, token: str, resp_port: int, serial_port: int
 ) -> list[HttpPeer]:
     """Three peers that stay up. The last requires the token."""
     token_file = tmp_path_factory.mktemp("token") / "token"
     token_file.touch(mode=0o600)
     token_file.write_text(token)
-    options = [["--resp", f"127.0.0.1:{resp_port}"], [], ["--client-token-file", str(token_file)]]
+    redis_ports = ["--resp", f"127.0.0.1:{resp_port}", "--resp-serial", f"127.0.0.1:{serial_port}"]
+    options = [redis_ports, [], ["--client-token-file", str(token_file)]]
     members = [start_peer(f"peer-{number}", *extra) for number, extra in enumerate(options, 1)]
     form(members)
     return members

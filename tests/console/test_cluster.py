@@ -7,6 +7,7 @@ from collections.abc import Callable
 from http_peer import HttpPeer, form
 from peers import wait_until
 from playwright.sync_api import Locator, Page, expect
+from redis import Redis
 
 
 def row(page: Page, name: str) -> Locator:
@@ -148,3 +149,10 @@ def test_fifty_peers_do_not_overlap_and_fit_a_phone(page: Page, peer: HttpPeer) 
         )
     page.set_viewport_size({"width": 360, "height": 740})
     assert page.evaluate("document.documentElement.scrollWidth") == 360
+
+
+def test_serial_databases_in_use_are_listed(page: Page, peer: HttpPeer, serial_port: int) -> None:
+    Redis("127.0.0.1", serial_port, db=3).mset({"a": "1", "b": "2"})
+    page.goto(peer.url)
+    expect(page.locator("#serial tr > *")).to_have_text(["3", "2", re.compile("B$"), "0", "0"])
+    expect(page.locator("#serial-summary")).to_contain_text("of 256 MiB at peer-1")

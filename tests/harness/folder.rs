@@ -70,5 +70,5 @@ pub fn free_address() -> String {
 
 /// A base port for `henge up`. Also reserves the ports of the frontends, which another test could take while a peer is down.
 pub fn free_base_port(peers: u16) -> u16 {
-    free_ports(301 + peers)
+    free_ports(401 + peers)
 }

@@ -17,6 +17,7 @@ pub enum Frontend {
     Http,
     Resp,
     S3,
+    Serial,
 }
 
 impl Frontend {
@@ -26,6 +27,7 @@ impl Frontend {
             Frontend::Http => "--http",
             Frontend::Resp => "--resp",
             Frontend::S3 => "--s3",
+            Frontend::Serial => "--resp-serial",
         }
     }
 }

@@ -113,9 +113,13 @@ pub async fn henge(arguments: &[&str]) -> CommandOutput {
 
 /// Runs a command to completion.
 pub async fn run(command: &mut Command) -> CommandOutput {
+    run_within(command, TIMEOUT).await
+}
+
+pub async fn run_within(command: &mut Command, timeout: std::time::Duration) -> CommandOutput {
     let mut command = tokio::process::Command::from(std::mem::replace(command, Command::new("")));
     let running = command.stdin(Stdio::null()).kill_on_drop(true).output();
-    let output = tokio::time::timeout(TIMEOUT, running).await.expect("the program ends").expect("the program starts");
+    let output = tokio::time::timeout(timeout, running).await.expect("the program ends").expect("the program starts");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     CommandOutput::new(output.status.code(), text(&output.stdout), text(&output.stderr))
 }

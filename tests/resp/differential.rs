@@ -2,6 +2,8 @@
 //!
 //! `HENGE_TEST_SEED` selects another random sequence.
 
+mod serial;
+
 use super::samples::{self, Case, Outcome, Runner, Schedule};
 use super::scripts::generated;
 use crate::harness::{Cluster, Frontend, free_ports, tools, until};
@@ -25,7 +27,6 @@ const INTENDED: &[(&str, &str, &str, &str)] = &[
     ("atomic only within a hash tag", "SET a v; RENAME a {g}h", "+OK", "-CROSSSLOT "),
     ("atomic only within a hash tag", "EVAL return(1) 2 a {g}h", ":1", "-CROSSSLOT "),
     ("scripts declare their keys", "EVAL return(redis.call('GET','a')) 0", "nil", "-ERR the script accessed the undeclared key"),
-    ("scripts lack some libraries", "EVAL return(type(cmsgpack)) 0", "table", "-ERR user_script:1: Script attempted to access"),
     ("scripts lack some libraries", "EVAL return(type(loadstring)) 0", "function", "-ERR user_script:1: Script attempted to access"),
     ("scripts see replies in RESP 2", "EVAL redis.setresp(3) 0", "nil", "-ERR redis.setresp supports only"),
     ("a block has one token", "MULTI; AUTH default x", "+QUEUED", "-ERR Command not allowed inside a transaction"),
@@ -127,6 +128,7 @@ fn choices(word: &'static str) -> Vec<&'static str> {
         "$integer" => "0|1|2|-1|-2|-100|-200|100|9223372036854775807|-9223372036854775808|9223372036854775808|01|-0|+1|1.0|''",
         "$float" => "1|-1|0.1|0.2|-0.7|1e3|2.5E-3|.5|+1.|1e18|123456789.123456789|inf|nan|1e|x|''",
         "$score" => "0|1|2|-1|2.5|-0.25|1e3|+3|inf|-inf|nan|1e999|x|''",
+        "$id" => "1|1-1|2|2-1|3|3-1|4|4-1|x",
         "$bound" => "-inf|+inf|-inf|inf|0|1|(1|2|(2|(2.5|(-inf|x|nan",
         "$duration" => "5000000|7000001|9000500|0|-1|-5000|05000000|+5000000|1e9|''|9223372036854775807|-9223372036854775808",
         "$seconds" => "4000000000|4000000001|4100000000|1|1000000000|0|-1|04000000000|9223372036854776|-9223372036854776",
@@ -213,13 +215,17 @@ struct Pair {
 impl Pair {
     /// Returns `None` if Redis 7.0 is not installed. Other versions differ from it in some of these cases.
     async fn start(name: &str, arguments: &[&str]) -> Option<Pair> {
+        Pair::start_at(name, Frontend::Resp, arguments).await
+    }
+
+    async fn start_at(name: &str, port: Frontend, arguments: &[&str]) -> Option<Pair> {
         if !tools::available("sh", &["-c", "redis-server --version | grep -F v=7.0."]) {
             return None;
         }
         // With four peers some keys are coordinated locally and others are forwarded.
         let arguments = [&["--sync", "never", "--resp-allow", "batch-multi,flush,scripts"], arguments].concat();
-        let cluster = Cluster::new(name, 4).serving(&[Frontend::Resp]).flags(&arguments).form().await;
-        let addresses = cluster.resp_addresses();
+        let cluster = Cluster::new(name, 4).serving(&[port]).flags(&arguments).form().await;
+        let addresses = Vec::from_iter(cluster.peers.iter().map(|peer| peer.address_of(port).to_string()));
         let port = free_ports(1).to_string();
         let mut command = Command::new("redis-server");
         command.args(["--bind", "127.0.0.1", "--port", &port, "--save", ""]).current_dir(cluster.folder.path());
@@ -276,6 +282,7 @@ impl Pair {
         let started = Instant::now();
         let (redis, henge) = self.call(command).await;
         let agrees = match name.as_str() {
+            name if is_error(&redis) && serial::REWORDED.contains(&name) => redis.split(' ').next() == henge.split(' ').next(),
             _ if is_error(&redis) => {
                 henge.starts_with(redis.trim_end_matches('.'))
                     || INTENDED.iter().any(|(_, _, theirs, ours)| redis.starts_with(theirs) && henge.starts_with(ours))
@@ -320,6 +327,8 @@ impl Pair {
             }
             let read = match self.redis.call(&format!("TYPE {key}")).await.as_str() {
                 "+hash" => format!("HGETALL {key}"),
+                "+list" => format!("LRANGE {key} 0 -1"),
+                "+stream" => format!("XRANGE {key} - +"),
                 "+zset" => format!("ZRANGE {key} 0 -1 WITHSCORES"),
                 _ => format!("GET {key}"),
             };

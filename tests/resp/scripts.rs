@@ -67,7 +67,7 @@ async fn a_script_beyond_a_limit_is_stopped_and_writes_nothing() {
         ("local t = {('x'):rep(1000)} for i = 1, 60 do t = {t, t} end return t", "bytes of memory"),
         ("redis.pcall('get', 'other')", "undeclared key 'other'"),
         ("redis.pcall('keys', '*')", "only the keys that it declares"),
-        ("redis.call('lpush', KEYS[1], 1)", "lists and streams are not supported"),
+        ("redis.call('lpush', KEYS[1], 1)", "need the serial port"),
         ("for i = 1, 300 do redis.call('set', KEYS[1], i) end", "more than 256 writes"),
     ] {
         let reply = redis.call_args(&["EVAL", &format!("redis.call('set', KEYS[1], 1) {body}"), "1", "k"]).await;

@@ -161,7 +161,7 @@ impl Connection {
         match self.frontend {
             Frontend::Native => self.native_response(),
             Frontend::Http | Frontend::S3 => self.http_response(matches!(request, Message::Http(request) if request.is_head())),
-            Frontend::Resp => self.resp_response(),
+            Frontend::Resp | Frontend::Serial => self.resp_response(),
         }
     }
 

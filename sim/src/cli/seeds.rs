@@ -141,6 +141,9 @@ struct ForcedFeatures {
     /// Makes the zones distant sites in every seed.
     #[arg(long)]
     zones: bool,
+    /// Uses a serial database in every seed.
+    #[arg(long)]
+    serial: bool,
     /// Skews the wall clocks in every seed.
     #[arg(long)]
     skew: bool,
@@ -168,6 +171,7 @@ impl ForcedFeatures {
             (self.redis, Feature::Redis),
             (self.s3, Feature::S3),
             (self.zones, Feature::Zones),
+            (self.serial, Feature::Serial),
             (self.skew, Feature::Skew),
             (self.heartbeat_loss, Feature::HeartbeatLoss),
             (self.old_links, Feature::OldLinks),

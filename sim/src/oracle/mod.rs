@@ -39,6 +39,7 @@ pub mod reads;
 pub mod receipts;
 pub mod redis;
 pub mod replication_factor;
+pub mod serial;
 pub mod siblings;
 pub mod transactions;
 pub mod views;

@@ -34,10 +34,12 @@ pub enum Feature {
     Restarts,
     /// Redis clients also use channels and numbered databases, and S3 clients tags and lifecycle rules.
     Web,
+    /// Clients use a serial database, unless some peers link at the previous protocol.
+    Serial,
 }
 
 /// Each feature with its name and its share of the seeds. Even the rarest two must meet among the seeds of the gate.
-const TABLE: [(Feature, &str, f64); 12] = [
+const TABLE: [(Feature, &str, f64); 13] = [
     (Feature::Ring, "ring", 0.11),
     (Feature::Replicas, "replicas", 0.06),
     (Feature::Transactions, "transactions", 0.15),
@@ -50,6 +52,7 @@ const TABLE: [(Feature, &str, f64); 12] = [
     (Feature::OldLinks, "old-links", 0.15),
     (Feature::Restarts, "restarts", 0.25),
     (Feature::Web, "web", 0.5),
+    (Feature::Serial, "serial", 0.07),
 ];
 
 /// A set of features, written as `ring,s3` or `none`.

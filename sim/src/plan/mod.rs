@@ -140,6 +140,8 @@ pub struct Plan {
     pub has_web_clients: bool,
     /// Whether the cluster starts at the newest protocol of all its founders, which is at least 6. Otherwise it starts at 1.
     pub is_upgraded: bool,
+    /// See [`Feature::Serial`].
+    pub has_serial_clients: bool,
 }
 
 /// Faults triggered by rare states. They use separate RNG streams, both here and at run time.
@@ -399,6 +401,7 @@ impl Plan {
         if features.has(Feature::OldLinks) && !plan.is_healthy_or_calm() {
             plan.add_old_peers(features);
         }
+        plan.has_serial_clients = features.has(Feature::Serial) && plan.old_peers.is_empty();
         plan.has_web_clients = features.has(Feature::Web);
         // A calm run loses a zone, and relies on all peers of the others.
         plan.has_rolling_restarts = features.has(Feature::Restarts) && (plan.is_fault_free() || !plan.is_healthy_or_calm());
@@ -492,6 +495,7 @@ impl Plan {
             has_rolling_restarts: false,
             has_web_clients: false,
             is_upgraded: true,
+            has_serial_clients: false,
         }
     }
 

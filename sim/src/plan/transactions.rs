@@ -36,7 +36,7 @@ impl Plan {
 
     /// Whether a workload with shared keys relies on transactions.
     pub fn checks_linearizability(&self) -> bool {
-        self.transactions.is_some() || self.redis.is_some()
+        self.transactions.is_some() || self.redis.is_some() || self.has_serial_clients
     }
 
     /// Whether every acknowledged write is synced. Transactions are, in every sync mode.

@@ -54,6 +54,7 @@ pub fn gaps(summary: &Summary) -> Vec<String> {
         ("Redis race in a numbered database", stats.database_histories),
         ("write given up at a paused peer", stats.abandoned_in_pauses),
         ("write given up at a cut-off peer", stats.abandoned_in_cuts),
+        ("job of a serial database", stats.serial_jobs),
         ("swap or patch", stats.swaps_and_patches),
         ("scan", stats.scans),
         ("write with a TTL", stats.expiring),

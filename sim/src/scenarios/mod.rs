@@ -25,6 +25,7 @@ mod ring_changes;
 mod s3;
 mod scale;
 mod scarce_memory;
+mod serial;
 mod sites;
 mod transactions;
 mod upgrades;

@@ -27,6 +27,7 @@ pub(crate) mod redis;
 mod restarts;
 mod ring;
 pub(crate) mod s3;
+pub(crate) mod serial;
 pub(crate) mod sites;
 mod stats;
 mod streams;
@@ -180,6 +181,7 @@ pub struct World {
     tasks: Tasks,
     /// The keys that have no [`KeyId`]. A workload adds each before its first use, for the oracles that inspect replicas.
     named_keys: BTreeSet<Bytes>,
+    serial: serial::Serial,
     transactions: Transactions,
     objects: Objects,
     redis: Redis,
@@ -267,6 +269,7 @@ impl World {
             calls: Calls::default(),
             tasks: Tasks::default(),
             named_keys: BTreeSet::new(),
+            serial: serial::Serial::default(),
             transactions: Transactions::default(),
             objects: Objects::default(),
             redis: Redis::default(),

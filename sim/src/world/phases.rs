@@ -162,6 +162,7 @@ impl World {
         self.finish_transactions();
         self.finish_collections();
         self.finish_site_clients();
+        self.finish_serial();
         self.finish_redis_clients();
         self.finish_s3();
         self.finish_objects();

@@ -60,6 +60,8 @@ pub struct Stats {
     pub redis_requests: u64,
     /// Those that were neither refused nor unknown.
     pub redis_replies: u64,
+    /// Pops of the serial database that the oracle has checked.
+    pub serial_jobs: u64,
     /// Histories of plain Redis commands whose order was checked.
     pub ordered_histories: u64,
     /// The same for keys with a linearizable prefix.

@@ -64,6 +64,8 @@ struct Running {
     future: Pin<Box<dyn Future<Output = ()>>>,
     waker: Waker,
     on_end: Effect,
+    /// True if it runs for as long as its process, so that a graceful stop does not wait for it.
+    is_service: bool,
 }
 
 /// A future's access to the world.
@@ -294,10 +296,22 @@ impl World {
         let task = Task { id, node, settings, listener, shared };
         let future = Box::pin(body(task.clone()));
         let waker = Waker::from(Arc::new(TaskWaker { task: id, woken: tasks.woken.0.clone() }));
-        tasks
-            .running
-            .insert(id, Running { task, incarnation: self.nodes[node].incarnation, future, waker, on_end: Box::new(on_end) });
+        tasks.running.insert(
+            id,
+            Running { task, incarnation: self.nodes[node].incarnation, future, waker, on_end: Box::new(on_end), is_service: false },
+        );
         self.wake_task(0, id);
+    }
+
+    /// Like [`World::spawn_then`], for a task that no client waits for.
+    pub(super) fn spawn_service(
+        &mut self,
+        node: usize,
+        body: impl AsyncFnOnce(Task) + 'static,
+        on_end: impl FnOnce(&mut World) + 'static,
+    ) {
+        self.spawn_then(node, body, on_end);
+        self.tasks.running.get_mut(&self.tasks.spawned).expect("it has not been polled").is_service = true;
     }
 
     /// Starts a task for [`World::join`].
@@ -321,7 +335,7 @@ impl World {
     }
 
     pub(super) fn has_tasks_at(&self, n: usize) -> bool {
-        self.tasks.running.values().any(|running| running.task.node == n)
+        self.tasks.running.values().any(|running| running.task.node == n && !running.is_service)
     }
 
     fn wake_task(&mut self, delay: u64, id: usize) {
@@ -330,6 +344,10 @@ impl World {
 
     fn poll_task(&mut self, id: usize) {
         self.advance_task(id);
+        self.schedule_woken_tasks();
+    }
+
+    pub(super) fn schedule_woken_tasks(&mut self) {
         while let Ok(woken) = self.tasks.woken.1.try_recv() {
             self.wake_task(0, woken);
         }

@@ -34,6 +34,11 @@ pub(super) async fn run(args: &Args, mut filter: KeyFilter) -> Result<(Summary, 
         ));
     }
 
+    let mut journals = Vec::new();
+    for database in filter.databases() {
+        journals.extend(copies.has_journal(database)?.then_some(database));
+    }
+
     if filter == KeyFilter::AllDatabases && copies.partitions().all(|partition| copies.keys(partition, DATABASES_PREFIX).is_empty())
     {
         filter = KeyFilter::DEFAULT_DATABASE;
@@ -42,8 +47,18 @@ pub(super) async fn run(args: &Args, mut filter: KeyFilter) -> Result<(Summary, 
     let progress = summary::progress(Some(partitions as u64));
     let started_ms = wall_ms();
     let origin = Origin { cluster: copies.cluster(), started_ms, prefix: prefix.clone() };
-    let mut sink = Sink::create(&args.dest, origin, &filter, copies.allows_attributes(), &progress)?;
+    let mut sink = Sink::create(&args.dest, origin, &filter, copies.allows_attributes(), &journals, &progress)?;
     let mut losses = Losses { missing_partitions: missing, damaged_keys: 0 };
+    let mut accept_damage = |damage: String| {
+        if !args.allow_partial {
+            return Err(Exit::new(Exit::DAMAGED, format!("{damage}; {PARTIAL_ADVICE}")));
+        }
+        losses.damaged_keys += 1;
+        if losses.damaged_keys <= KEYS_LISTED as u64 {
+            progress.suspend(|| output::eprint_line(format!("henge: warning: {damage}")));
+        }
+        Ok(())
+    };
 
     // Buckets must precede their objects in the backup.
     let mut buckets: Vec<Bytes> =
@@ -59,16 +74,17 @@ pub(super) async fn run(args: &Args, mut filter: KeyFilter) -> Result<(Summary, 
                 true if is_corrupt => "its record is corrupt, and no other directory has the same version",
                 true => continue,
             };
-            let damage = format!("key {} is damaged: {damage}", quoted(&key));
-            if !args.allow_partial {
-                return Err(Exit::new(Exit::DAMAGED, format!("{damage}; {PARTIAL_ADVICE}")));
-            }
-            losses.damaged_keys += 1;
-            if losses.damaged_keys <= KEYS_LISTED as u64 {
-                progress.suspend(|| output::eprint_line(format!("henge: warning: {damage}")));
-            }
+            accept_damage(format!("key {} is damaged: {damage}", quoted(&key)))?;
         }
         progress.inc(1);
+    }
+
+    for database in journals {
+        let (dataset, is_whole) = copies.read_serial(database)?;
+        if !is_whole {
+            accept_damage(format!("serial database {database} lacks its latest changes: no directory has all of its journal"))?;
+        }
+        sink.serial_database(database, &filter.extract(dataset)).await?;
     }
     sink.finish(losses).await
 }

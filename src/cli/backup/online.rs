@@ -9,7 +9,8 @@ use crate::backup::{Losses, Origin};
 use crate::cli::compatibility::Compatibility;
 use crate::cli::key_filter::KeyFilter;
 use crate::cli::patience::Patience;
-use crate::cli::{Exit, GlobalArgs};
+use crate::cli::serial::{SerialSource, UsedDatabases};
+use crate::cli::{Exit, GlobalArgs, output};
 use crate::client::Client;
 use crate::client::download::Download;
 use crate::message::{DatabaseId, Failure, KeySnapshot, Quorum, RequestError};
@@ -52,15 +53,24 @@ pub(super) async fn run(args: &Args, filter: KeyFilter, global: &GlobalArgs) -> 
     let progress = summary::progress(None);
     let patience = Patience::new(args.patience, &progress);
     let large_reads = Arc::new(Semaphore::new(LARGE_READS_IN_FLIGHT));
-    let mut source = Source { client, filter, r: args.r, patience, pace: Pace::new(ring.members.len()), large_reads };
+    let mut source =
+        Source { client, filter: filter.clone(), r: args.r, patience, pace: Pace::new(ring.members.len()), large_reads };
 
     // The format is fixed at the start, and a backup need not have the keys that are created later.
     if source.filter == KeyFilter::AllDatabases && !source.has_other_databases().await? {
         source.filter = KeyFilter::DEFAULT_DATABASE;
     }
     let source = Arc::new(source);
-    let allows_attributes = Compatibility::of_cluster(global).await.may_have_attributes();
-    let mut sink = Sink::create(&args.dest, origin, &source.filter, allows_attributes, &progress)?;
+
+    let compatibility = Compatibility::of_cluster(global).await;
+    let serial = SerialSource { client: &source.client, filter: &filter, patience: &source.patience };
+    let UsedDatabases { readable: journals, denial } =
+        serial.databases(compatibility, args.r).await.map_err(|failure| failed("list the serial databases", failure))?;
+    if denial.is_some() {
+        output::eprint_line("note: any keys of serial databases are left out, unless the token covers their whole database");
+    }
+
+    let mut sink = Sink::create(&args.dest, origin, &source.filter, compatibility.may_have_attributes(), &journals, &progress)?;
 
     let list = |scan| {
         let source = source.clone();
@@ -93,6 +103,12 @@ pub(super) async fn run(args: &Args, filter: KeyFilter, global: &GlobalArgs) -> 
 
     while !reads.is_empty() {
         source.write_next(&mut reads, &mut sink).await?;
+    }
+
+    for database in journals {
+        let dataset =
+            serial.read(database).await.map_err(|failure| failed(&format!("read serial database {database}"), failure))?;
+        sink.serial_database(database, &dataset).await?;
     }
     sink.finish(Losses::default()).await
 }

@@ -1,13 +1,17 @@
 //! The destination of a backup. Another thread compresses and writes, so that a slow disk or pipe does not stall the connections.
 
 use super::summary::{Summary, is_milestone};
-use crate::backup::{BLOCK_BYTES, BlockWriter, Encoder, FORMAT, FORMAT_ATTRIBUTES, FORMAT_DATABASES, Losses, Origin};
+use crate::backup::{
+    BLOCK_BYTES, BlockWriter, Encoder, FORMAT, FORMAT_ATTRIBUTES, FORMAT_DATABASES, FORMAT_SERIAL, Losses, Origin,
+};
 use crate::cli::Exit;
 use crate::cli::key_filter::KeyFilter;
 use crate::cli::layout::plural;
 use crate::cli::output::bytes_text;
 use crate::cli::output_file::{CommitError, OutputFile, STDOUT};
-use crate::message::KeySnapshot;
+use crate::limits::SERIAL_FRAGMENT_BYTES;
+use crate::message::{DatabaseId, KeySnapshot};
+use crate::serial::Dataset;
 use indicatif::ProgressBar;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -35,9 +39,12 @@ impl Sink {
         origin: Origin,
         filter: &KeyFilter,
         allows_attributes: bool,
+        serial_databases: &[DatabaseId],
         progress: &ProgressBar,
     ) -> Result<Sink, Exit> {
-        let format = if filter.leaves_default() {
+        let format = if !serial_databases.is_empty() {
+            FORMAT_SERIAL
+        } else if filter.leaves_default() {
             FORMAT_DATABASES
         } else if allows_attributes {
             FORMAT_ATTRIBUTES
@@ -81,6 +88,15 @@ impl Sink {
     pub async fn data(&mut self, piece: &[u8]) -> Result<(), Exit> {
         self.encoder.data(piece);
         self.send_whole_blocks().await
+    }
+
+    pub async fn serial_database(&mut self, database: DatabaseId, dataset: &Dataset) -> Result<(), Exit> {
+        for part in dataset.to_parts(SERIAL_FRAGMENT_BYTES) {
+            self.encoder.serial_part(database, &part);
+            self.send_whole_blocks().await?;
+        }
+        self.encoder.count_serial_keys(dataset.keys().len());
+        Ok(())
     }
 
     /// See [`Encoder::cancel`].

@@ -7,8 +7,10 @@ use crate::cli::backup::summary::Summary;
 use crate::cli::compatibility::Compatibility;
 use crate::cli::key_filter::KeyFilter;
 use crate::limits::{TRANSACTION_OPERATIONS_MAX, VALUE_BYTES_MAX};
-use crate::message::{Failure, KeySnapshot, Restored};
+use crate::message::journal_key::needs_upgrade;
+use crate::message::{DatabaseId, Failure, KeySnapshot, Restored};
 use crate::ring::partition_of;
+use crate::serial::Dataset;
 use crate::system::wall_ms;
 use bytes::Bytes;
 use std::io::{self, Read};
@@ -40,6 +42,8 @@ pub(super) enum Item {
     /// The key of an S3 bucket.
     Bucket(Batch),
     Large(Box<LargeKey>),
+    /// The selected keys of a serial database.
+    Serial(DatabaseId, Dataset),
     /// A key that the cluster cannot hold. No data follows.
     Skipped(Bytes, Result<Restored, Failure>),
     /// See [`Record::Data`].
@@ -208,6 +212,11 @@ impl Batcher {
                 Record::Data(piece) => self.send(Item::Data(piece))?,
                 Record::Cancel => self.send(Item::Cancel)?,
                 Record::End(totals, losses) => {
+                    for (database, dataset) in
+                        reader.serial_databases().filter(|(it, _)| filter.databases().any(|other| other == *it))
+                    {
+                        self.send_serial(database, filter.extract(dataset.clone()))?;
+                    }
                     return Ok(Summary { format: reader.format(), origin: reader.origin().clone(), totals, losses });
                 }
             }
@@ -221,6 +230,13 @@ impl Batcher {
         let has_expired = KeySnapshot::of(snapshot.entry(), wall_ms()).is_empty();
         self.send(Item::Skipped(key.clone(), if has_expired { Ok(Restored::Expired) } else { Err(failure) }))?;
         Ok(false)
+    }
+
+    fn send_serial(&self, database: DatabaseId, dataset: Dataset) -> io::Result<()> {
+        if self.compatibility.may_have_serial_databases() {
+            return self.send(Item::Serial(database, dataset));
+        }
+        dataset.keys().iter().try_for_each(|(name, _)| self.send(Item::Skipped(database.key(name), Err(needs_upgrade().into()))))
     }
 
     fn add(&mut self, key: Bytes, packed: Bytes) -> io::Result<()> {

@@ -113,6 +113,9 @@ pub(super) fn show(args: &Args, rows: &[Row], is_new: bool, has_s3: bool) -> Res
         output::print_line(format!("  henge{peer} {line}"))?;
     }
     output::print_line(format!("  {redis} -p {} get ada", port + 200))?;
+    if let Some(address) = rows.iter().find_map(|row| row.spec.serial.as_deref()) {
+        output::print_line(format!("  {redis} -p {} lpush jobs first", port_of(address)))?;
+    }
     output::print_line(format!("  {curl}://127.0.0.1:{}/doc/ada/name", port + 100))?;
     if has_s3 {
         let path = s3::path(&args.dir);
@@ -127,6 +130,7 @@ pub(super) fn show_json(rows: &[Row]) -> Result<(), Exit> {
         let member = &status.member;
         let line = serde_json::json!({
             "name": member.name, "address": member.address, "http": spec.http, "resp": spec.resp, "s3": spec.s3,
+            "resp_serial": spec.serial,
             "member": member.member.to_string(), "zone": zone,
             "start": member.start.0, "partitions": member.partitions, "keys": member.keys, "links_up": links_up(status),
         });

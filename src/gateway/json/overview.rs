@@ -6,6 +6,7 @@ use crate::gateway::text::change_text;
 use crate::gateway::zones::{Zone, Zones};
 use crate::membership::{Phase, Route};
 use crate::message::{Status, ViewState};
+use crate::ops::redis::SerialUsage;
 use crate::ring::{Founder, MemberId};
 use crate::server::names::DisplayNames;
 use crate::server::{Principal, Survey};
@@ -67,7 +68,19 @@ pub(crate) fn overview_json(survey: &Survey, viewer: &Principal) -> Value {
         "zones": zones_json(survey),
         "latency": latency.collect::<Vec<_>>(),
         "disk_free_bytes": report.resources.disk_free,
+        "serial": survey.serial.as_deref().map(serial_json),
     })
+}
+
+fn serial_json(usage: &SerialUsage) -> Value {
+    let used = usage.databases().into_iter().enumerate().filter(|(_, it)| it.position > 0 || it.blocked_clients > 0);
+    let databases = used.map(|(db, it)| {
+        json!({
+            "db": db, "keys": it.keys, "memory_bytes": it.memory_bytes,
+            "blocked_clients": it.blocked_clients, "held_pops": it.held_pops,
+        })
+    });
+    json!({ "memory_bytes_max": usage.memory_bytes_max, "databases": Vec::from_iter(databases) })
 }
 
 /// The participants, the members that are being removed and this peer, in natural order: peer-2 before peer-10.

@@ -9,12 +9,26 @@ use crate::message::{
     DatabaseId, Failure, Manifest, PlainReply, PlainRequest, RequestError, TransactionRequest, TransactionResult,
 };
 use crate::object::{Publication, Published};
-use crate::ops::redis::{Authorizer, RedisBackend, Uploaded};
+use crate::ops::redis::{Authority, Authorizer, RedisBackend, Uploaded};
 use crate::ops::s3::{self, UploadId};
-use crate::server::{LocalClient, Source, Stored};
+use crate::server::{LocalClient, Principal, Source, Stored};
 use bytes::Bytes;
 use std::io;
 use std::sync::Arc;
+
+impl Authority for Principal {
+    fn authorize(&self, action: Action<'_>) -> Result<(), RequestError> {
+        Principal::authorize(self, action)
+    }
+
+    fn may(&self, action: Action<'_>) -> bool {
+        Principal::may(self, action)
+    }
+
+    fn user(&self) -> &str {
+        self.name()
+    }
+}
 
 impl RedisBackend for LocalClient {
     #[inline]
@@ -27,8 +41,7 @@ impl RedisBackend for LocalClient {
     }
 
     fn authorizer(&self) -> Authorizer {
-        let principal = self.principal().clone();
-        Arc::new(move |action| principal.authorize(action))
+        Arc::new(self.principal().clone())
     }
 
     fn user(&self) -> &str {

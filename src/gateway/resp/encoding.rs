@@ -66,6 +66,7 @@ impl Response {
             Response::Bulk(bytes) => put_bulk(out, b'$', b"", bytes),
             Response::Object(..) => unreachable!("objects are streamed"),
             Response::Unread(..) => unreachable!("the queue reads such a key again"),
+            Response::Held(..) => unreachable!("the connection takes its receipt"),
             Response::Text(text) if protocol == Protocol::Three => put_bulk(out, b'=', b"txt:", text.as_bytes()),
             Response::Text(text) => put_bulk(out, b'$', b"", text.as_bytes()),
             Response::Null | Response::NullArray if protocol == Protocol::Three => out.put_slice(b"_\r\n"),
@@ -78,15 +79,9 @@ impl Response {
                     put_items(out, push_type(protocol), message, protocol);
                 }
             }
-            Response::Pairs(pairs) if protocol == Protocol::Three => {
-                put_length(out, b'*', pairs.len());
-                for (first, second) in pairs {
-                    put_length(out, b'*', 2);
-                    first.write(protocol, out);
-                    second.write(protocol, out);
-                }
-            }
-            Response::Map(pairs) | Response::Pairs(pairs) => {
+            Response::Pairs(pairs) if protocol == Protocol::Three => put_nested_pairs(out, pairs, protocol),
+            Response::Keyed(pairs) if protocol == Protocol::Two => put_nested_pairs(out, pairs, protocol),
+            Response::Map(pairs) | Response::Pairs(pairs) | Response::Keyed(pairs) => {
                 match protocol {
                     Protocol::Three => put_length(out, b'%', pairs.len()),
                     Protocol::Two => put_length(out, b'*', 2 * pairs.len()),
@@ -100,6 +95,16 @@ impl Response {
     }
 }
 
+/// A command as a client sends it.
+pub(crate) fn encode_command(words: Vec<bytes::Bytes>) -> BytesMut {
+    let mut out = BytesMut::new();
+    put_length(&mut out, b'*', words.len());
+    for word in words {
+        put_bulk(&mut out, b'$', b"", &word);
+    }
+    out
+}
+
 fn push_type(protocol: Protocol) -> u8 {
     if protocol == Protocol::Three { b'>' } else { b'*' }
 }
@@ -108,6 +113,15 @@ fn put_items(out: &mut BytesMut, type_byte: u8, items: &[Response], protocol: Pr
     put_length(out, type_byte, items.len());
     for item in items {
         item.write(protocol, out);
+    }
+}
+
+fn put_nested_pairs(out: &mut BytesMut, pairs: &[(Response, Response)], protocol: Protocol) {
+    put_length(out, b'*', pairs.len());
+    for (first, second) in pairs {
+        put_length(out, b'*', 2);
+        first.write(protocol, out);
+        second.write(protocol, out);
     }
 }
 

@@ -21,6 +21,8 @@ pub(super) struct Shared {
     pub(super) commands: Arc<redis::Global>,
     pub(super) scripts: ScriptLanes,
     pub(super) sentinel: Sentinel,
+    /// Present on the serial port.
+    pub(super) serial: Option<Arc<redis::SerialDatabases>>,
     clients: Mutex<BTreeMap<i64, Arc<ClientInfo>>>,
     pub(super) stats: Stats,
     pub(super) command_stats: CommandStats,
@@ -92,6 +94,7 @@ impl Shared {
         client: &LocalClient,
         policy: &Policy,
         sentinel: Sentinel,
+        serial: Option<Arc<redis::SerialDatabases>>,
     ) -> Arc<Shared> {
         let commands = Arc::new(redis::Global::new(rand::random()));
         let bytes_max = client.bytes_max();
@@ -100,6 +103,7 @@ impl Shared {
             scripts: ScriptLanes::start(policy, &commands, bytes_max),
             commands,
             sentinel,
+            serial,
             clients: Mutex::default(),
             stats: Stats::default(),
             command_stats: CommandStats::new(),

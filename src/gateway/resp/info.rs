@@ -43,9 +43,16 @@ impl Report<'_> {
 
 /// `INFO [section …]`, on a connection with these quorums and this server mode.
 pub(super) async fn info(client: LocalClient, shared: Arc<Shared>, quorums: Quorums, mode: &str, args: Args) -> CommandResult {
-    let (Reply::Status(status), Some(usage)) = (client.call(Request::Status).await, client.usage().await) else {
+    let (Reply::Status(status), Some(mut usage)) = (client.call(Request::Status).await, client.usage().await) else {
         return Err(stopping());
     };
+    if let Some(serial) = &shared.serial {
+        usage.evicted_keys = None;
+        for (size, database) in usage.databases.iter_mut().zip(serial.usage.databases()) {
+            size.keys = database.keys as u64;
+            size.expiring_keys = database.expiring_keys as u64;
+        }
+    }
 
     let mut report = Report { wanted: &args[1..], text: String::new(), is_section_wanted: false };
     describe_process(&mut report, &shared, mode, &status.member, &usage);
@@ -69,6 +76,9 @@ pub(super) async fn info(client: LocalClient, shared: Arc<Shared>, quorums: Quor
 }
 
 fn describe_process(report: &mut Report<'_>, shared: &Shared, mode: &str, member: &MemberStatus, usage: &Usage) {
+    let serial = shared.serial.as_ref().map(|serial| &serial.usage);
+    let used_bytes = serial.map_or(usage.resident_bytes, |serial| serial.memory_bytes() as u64);
+
     report.section("Server");
     report.line("redis_version", REDIS_VERSION);
     report.line("redis_mode", mode);
@@ -83,15 +93,16 @@ fn describe_process(report: &mut Report<'_>, shared: &Shared, mode: &str, member
     report.section("Clients");
     report.line("connected_clients", shared.clients().len());
     report.line("maxclients", shared.connections_max);
+    report.line("blocked_clients", serial.iter().flat_map(|it| it.databases()).map(|it| it.blocked_clients).sum::<usize>());
     report.line("pubsub_clients", shared.clients().values().filter(|client| client.is_subscriber()).count());
     report.line("scan_cursors", shared.commands.reads.cursors().len());
 
     report.section("Memory");
-    report.line("used_memory", usage.resident_bytes);
-    report.line("used_memory_human", format!("{:.2}M", usage.resident_bytes as f64 / f64::from(1 << 20)));
+    report.line("used_memory", used_bytes);
+    report.line("used_memory_human", format!("{:.2}M", used_bytes as f64 / f64::from(1 << 20)));
     report.line("used_memory_rss", usage.resident_bytes);
-    report.line("maxmemory", member.memory_bytes_max);
-    report.line("maxmemory_policy", eviction_policy(usage));
+    report.line("maxmemory", serial.map_or(member.memory_bytes_max, |serial| serial.memory_bytes_max as u64));
+    report.line("maxmemory_policy", eviction_policy(shared, usage));
     report.line("used_memory_buffers", shared.buffered_bytes());
     report.line("used_memory_keys", member.trie_bytes);
 

@@ -21,6 +21,7 @@ mod large_reads;
 mod script_host;
 mod script_pool;
 mod sentinel;
+mod serial;
 mod server_info;
 mod session;
 mod streamed;
@@ -32,13 +33,16 @@ use super::authenticator::Authenticator;
 use crate::limits::{RESP_REQUESTS_MAX, RESP_THREAD_REQUESTS_MIN};
 pub use crate::ops::redis::{Feature, ParseFeatureError};
 pub(crate) use crate::ops::redis::{Policy, Quorums};
+use crate::ops::redis::{SerialDatabases, SerialSettings};
 #[doc(hidden)]
 pub use crate::ops::redis::{glob, json_path};
-use crate::server::{Gateway, LocalClient};
+use crate::server::{Gateway, LocalClient, SERIAL_FRONTEND, Serve};
+pub(crate) use encoding::encode_command;
 use frontend::{PerThread, Shared};
 use sentinel::Sentinel;
 pub(crate) use sentinel::{Discovery, MasterName};
 use std::rc::Rc;
+use std::sync::Arc;
 use tokio::net::TcpListener;
 
 /// Options of the RESP frontend.
@@ -67,17 +71,36 @@ pub(crate) fn gateway_with_policy(
     policy: Policy,
     discovery: Discovery,
 ) -> Gateway {
+    let serve = server(&listen, options, policy, discovery, None);
+    Gateway { name: "resp", listen, insecure, serve }
+}
+
+/// The port of the serial databases, which may take this many bytes of memory together.
+pub(crate) fn serial_gateway(
+    listen: String,
+    insecure: bool,
+    options: Options,
+    discovery: Discovery,
+    memory_bytes: usize,
+) -> Gateway {
+    let databases = SerialDatabases::new(SerialSettings::with_memory(memory_bytes));
+    let serve = server(&listen, options, Policy::serial(), discovery, Some(databases));
+    Gateway { name: SERIAL_FRONTEND, listen, insecure, serve }
+}
+
+fn server(listen: &str, options: Options, policy: Policy, discovery: Discovery, databases: Option<Arc<SerialDatabases>>) -> Serve {
     const REFUSALS: Refusals = Refusals {
         busy: b"-ERR max number of clients reached\r\n",
         plaintext: b"-ERR this port requires TLS: use rediss:// or redis-cli --tls\r\n",
     };
 
-    let sentinel = Sentinel::new(discovery, &listen, policy.quorums);
-    let serve = move |listener: TcpListener, client: LocalClient, connections_max| {
+    let sentinel = Sentinel::new(discovery, listen, policy.quorums);
+    Box::new(move |listener: TcpListener, client: LocalClient, connections_max| {
         let address = listener.local_addr().map(|address| address.to_string()).unwrap_or_default();
         let authenticator = Authenticator::new(&listener, client.clone(), options.token);
         let public_address = listener.local_addr().ok().and_then(|bound| sentinel.public_address(bound, &client));
-        let shared = Shared::new(address, connections_max, &client, &policy, sentinel);
+        let shared = Shared::new(address, connections_max, &client, &policy, sentinel, databases.clone());
+        let global = shared.commands.clone();
         let monitor = shared.sentinel.monitor.clone().run(client.clone(), public_address);
 
         let start_thread = move |client: LocalClient| {
@@ -87,13 +110,19 @@ pub(crate) fn gateway_with_policy(
             move |socket, address| connection::serve(thread.clone(), socket, address)
         };
 
+        let connections = serve_listener(listener, client.clone(), connections_max, REFUSALS, start_thread);
+        let serving = async move {
+            let Some(databases) = databases else { return connections.await };
+            if let Err(error) = serial::serve(databases, client, global, connections).await {
+                tracing::error!(%error, "cannot start the serial databases; raise the limit on threads and restart the peer");
+            }
+        };
+
         Box::pin(async move {
             tokio::select! {
-                () = serve_listener(listener, client, connections_max, REFUSALS, start_thread) => {}
+                () = serving => {}
                 never = monitor => match never {},
             }
-        }) as _
-    };
-
-    Gateway { name: "resp", listen, insecure, serve: Box::new(serve) }
+        })
+    })
 }

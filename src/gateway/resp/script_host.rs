@@ -56,13 +56,13 @@ pub(super) enum Output {
 }
 
 impl ScriptLanes {
-    /// Starts the threads, if scripts are allowed. `bytes_max` is the frontend's memory limit.
+    /// Starts the threads, if scripts are allowed and need them. `bytes_max` is the frontend's memory limit.
     pub(super) fn start(policy: &Policy, global: &Arc<Global>, bytes_max: usize) -> ScriptLanes {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let results = (bytes_max / limits::RESP_SCRIPT_VALUE_BYTES_MAX).clamp(1, limits::RESP_HEAVY_SCRIPT_THREADS_MAX);
         let light_threads = (2 * results).min(limits::RESP_LIGHT_SCRIPT_THREADS_MAX);
         let start = |name, threads| {
-            let threads = if policy.allowed.contains(&Feature::Scripts) { threads } else { 0 };
+            let threads = if policy.allowed.contains(&Feature::Scripts) && !policy.is_serial { threads } else { 0 };
             Pool::start(name, threads, policy, global)
         };
 

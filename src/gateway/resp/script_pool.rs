@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 /// Lua nests at most 200 C calls, some with a buffer of 8 KiB. The innermost may convert a value of the greatest depth.
-const STACK_BYTES: usize = 8 << 20;
+pub(super) const STACK_BYTES: usize = 8 << 20;
 /// Timeouts are counted in steps of this length, so that a pause of the whole process counts as one.
 const TICK_MS: u64 = 50;
 
@@ -168,8 +168,7 @@ impl Inbox {
                 has_started.store(true, Relaxed);
             }
 
-            let clock =
-                ThreadClock { waiter: task.has_started, read_at: Cell::new(Instant::now()), time: Cell::new(thread_time()) };
+            let clock = ThreadClock::new(Some(task.has_started));
 
             // A heavy job has reserved its room. Light ones share the clients' buffers with those on the other threads.
             let mut job = task.job;
@@ -189,10 +188,17 @@ impl Inbox {
 }
 
 /// The processor time of this thread, so that a busy machine does not make a script fail.
-struct ThreadClock {
-    waiter: Weak<AtomicBool>,
+pub(super) struct ThreadClock {
+    /// Gone once nobody waits for the work. `None` if that cannot be abandoned.
+    waiter: Option<Weak<AtomicBool>>,
     read_at: Cell<Instant>,
     time: Cell<Duration>,
+}
+
+impl ThreadClock {
+    pub(super) fn new(waiter: Option<Weak<AtomicBool>>) -> ThreadClock {
+        ThreadClock { waiter, read_at: Cell::new(Instant::now()), time: Cell::new(thread_time()) }
+    }
 }
 
 impl Clock for ThreadClock {
@@ -202,7 +208,7 @@ impl Clock for ThreadClock {
             self.read_at.set(Instant::now());
             self.time.set(thread_time());
         }
-        (self.waiter.strong_count() > 0).then(|| self.time.get())
+        self.waiter.as_ref().is_none_or(|waiter| waiter.strong_count() > 0).then(|| self.time.get())
     }
 }
 

@@ -42,8 +42,8 @@ pub(super) fn stopping() -> Response {
 }
 
 /// Redis's name for it.
-pub(super) fn eviction_policy(usage: &Usage) -> String {
-    if usage.evicted_keys.is_some() { "volatile-ttl" } else { "noeviction" }.into()
+pub(super) fn eviction_policy(shared: &Shared, usage: &Usage) -> String {
+    if usage.evicted_keys.is_some() && shared.serial.is_none() { "volatile-ttl" } else { "noeviction" }.into()
 }
 
 /// `CONFIG GET pattern …`.
@@ -59,8 +59,8 @@ pub(super) async fn config(client: LocalClient, shared: Arc<Shared>, args: Args)
         ("bind", shared.address.rsplit_once(':').map(|(host, _)| host.to_owned()).unwrap_or_default()),
         ("databases", DatabaseId::COUNT.to_string()),
         ("maxclients", shared.connections_max.to_string()),
-        ("maxmemory", "0".into()),
-        ("maxmemory-policy", eviction_policy(&usage)),
+        ("maxmemory", shared.serial.as_ref().map_or(0, |serial| serial.usage.memory_bytes_max).to_string()),
+        ("maxmemory-policy", eviction_policy(&shared, &usage)),
         ("port", shared.address.rsplit_once(':').map(|(_, port)| port.to_owned()).unwrap_or_default()),
         ("proto-max-bulk-len", limits::RESP_COMMAND_BYTES_MAX.to_string()),
         ("save", String::new()),
@@ -80,17 +80,20 @@ pub(super) async fn config(client: LocalClient, shared: Arc<Shared>, args: Args)
 }
 
 /// `COMMAND [COUNT | LIST | INFO [name …] | DOCS [name …]]`.
-pub(super) fn commands(args: &Args) -> CommandResult {
-    let Some(subcommand) = args.get(1) else { return Ok(Response::Array(Command::supported().map(command_info).collect())) };
+pub(super) fn commands(args: &Args, is_serial: bool) -> CommandResult {
+    let find_supported = |name: &Bytes| Command::find(name).filter(|command| command.refusal(is_serial).is_none());
+    let Some(subcommand) = args.get(1) else {
+        return Ok(Response::Array(Command::supported(is_serial).map(command_info).collect()));
+    };
     match (&subcommand.to_ascii_uppercase()[..], &args[2..]) {
-        (b"COUNT", []) => Ok(Response::count(Command::supported().count())),
-        (b"LIST", filter) => list_commands(filter),
-        (b"INFO", []) => Ok(Response::Array(Command::supported().map(command_info).collect())),
+        (b"COUNT", []) => Ok(Response::count(Command::supported(is_serial).count())),
+        (b"LIST", filter) => list_commands(filter, is_serial),
+        (b"INFO", []) => Ok(Response::Array(Command::supported(is_serial).map(command_info).collect())),
         (b"INFO", names) => {
             Ok(Response::Array(names.iter().map(|name| find_supported(name).map_or(Response::Null, command_info)).collect()))
         }
-        (b"DOCS", []) => Ok(Response::Map(Command::supported().map(command_docs).collect())),
-        (b"DOCS", names) => Ok(Response::Map(names.iter().filter_map(|name| find_supported(name)).map(command_docs).collect())),
+        (b"DOCS", []) => Ok(Response::Map(Command::supported(is_serial).map(command_docs).collect())),
+        (b"DOCS", names) => Ok(Response::Map(names.iter().filter_map(find_supported).map(command_docs).collect())),
         _ => {
             Err(Response::error(format!("unknown subcommand '{}'. Try COMMAND COUNT, LIST, INFO, DOCS", subcommand.escape_ascii())))
         }
@@ -98,7 +101,7 @@ pub(super) fn commands(args: &Args) -> CommandResult {
 }
 
 /// `COMMAND LIST [FILTERBY PATTERN pattern | FILTERBY MODULE name]`.
-fn list_commands(filter: &[Bytes]) -> CommandResult {
+fn list_commands(filter: &[Bytes], is_serial: bool) -> CommandResult {
     let pattern = match filter {
         [] => b"*".to_vec(),
         [option, kind, argument] if option.eq_ignore_ascii_case(b"FILTERBY") => match &kind.to_ascii_uppercase()[..] {
@@ -110,12 +113,8 @@ fn list_commands(filter: &[Bytes]) -> CommandResult {
         _ => return Err(syntax_error()),
     };
     let pattern = Pattern::new(&pattern)?;
-    let names = Command::supported().map(|command| command.name).filter(|name| pattern.matches(name.as_bytes()));
+    let names = Command::supported(is_serial).map(|command| command.name).filter(|name| pattern.matches(name.as_bytes()));
     Ok(Response::Array(names.map(Response::bulk).collect()))
-}
-
-fn find_supported(name: &Bytes) -> Option<&'static Command> {
-    Command::find(name).filter(|command| command.is_supported())
 }
 
 /// Describes a command in Redis 7 format, without categories, tips or key specifications.

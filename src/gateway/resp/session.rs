@@ -76,7 +76,7 @@ impl Connection for Session {
                 }
                 result
             }
-            Local::Command => server_info::commands(&args),
+            Local::Command => server_info::commands(&args, self.thread.shared.serial.is_some()),
             Local::Config => {
                 let config = server_info::config(self.local_client().clone(), self.thread.shared.clone(), args);
                 return Step::Async(Box::pin(config), KeyAccess::Nothing);
@@ -134,6 +134,14 @@ impl Session {
             large_reads,
             since: Instant::now(),
         };
+
+        if let Some(databases) = &thread.shared.serial {
+            session.commands.set_serial_databases(databases.clone());
+            // INFO and the memory limit cover all databases, also those that no client selects.
+            if session.info.id == 1 {
+                databases.refresh();
+            }
+        }
 
         session.act_as(thread.authenticator.anonymous());
         session

@@ -8,6 +8,7 @@ use super::sentinel;
 use crate::auth::Action;
 use crate::limits::{CHANNEL_BYTES_MAX, CHANNEL_PATTERN_BYTES_MAX, SHARED_PAYLOAD_BYTES_MIN, SUBSCRIPTIONS_BYTES_MAX};
 use crate::message::channel::{ChannelCall, Narrowed, Published, Topic};
+use crate::message::is_reserved_name;
 use crate::ops::redis::glob::Pattern;
 use crate::ops::redis::{ErrorCode, KeyAccess, Response, SWITCH_MASTER, Step};
 use crate::server::{Dropped, LocalClient, Subscriber};
@@ -57,6 +58,7 @@ impl Kind {
     fn parse(self, name: &[u8]) -> Result<Topic, Response> {
         // A slice would keep its whole input buffer alive.
         match self {
+            _ if is_reserved_name(name) => Err(Response::error("the prefix of this channel is reserved")),
             Kind::Channel if name.len() <= CHANNEL_BYTES_MAX => Ok(Topic::Channel(Bytes::copy_from_slice(name))),
             Kind::Pattern if name.len() <= CHANNEL_PATTERN_BYTES_MAX => Ok(Topic::Pattern(Bytes::copy_from_slice(name))),
             _ => Err(Response::error(format!(

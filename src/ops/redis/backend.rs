@@ -14,8 +14,33 @@ use crate::ops::s3::UploadId;
 use bytes::Bytes;
 use std::sync::Arc;
 
-/// [`RedisBackend::authorize`] for any thread.
-pub type Authorizer = Arc<dyn Fn(Action<'_>) -> Result<(), RequestError> + Send + Sync>;
+/// The rights of a user, for any thread. See [`RedisBackend`] for its methods.
+#[allow(missing_docs, reason = "they are those of the backend")]
+pub trait Authority: Send + Sync {
+    fn authorize(&self, action: Action<'_>) -> Result<(), RequestError>;
+
+    fn may(&self, action: Action<'_>) -> bool;
+
+    fn user(&self) -> &str;
+}
+
+/// A user with all rights.
+impl Authority for () {
+    fn authorize(&self, _: Action<'_>) -> Result<(), RequestError> {
+        Ok(())
+    }
+
+    fn may(&self, _: Action<'_>) -> bool {
+        true
+    }
+
+    fn user(&self) -> &str {
+        "default"
+    }
+}
+
+/// A shared [`Authority`].
+pub type Authorizer = Arc<dyn Authority>;
 
 /// A [`Backend`] with the rights of one user, and access to locks and large objects.
 pub trait RedisBackend: Backend + Clone + 'static {

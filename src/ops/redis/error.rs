@@ -22,6 +22,7 @@ pub(crate) enum ErrorCode {
     Generic,
     /// A size limit was exceeded. Clients see it as `Generic`.
     TooLarge,
+    BusyGroup,
     CrossSlot,
     ExecAbort,
     /// The peer's disk is failing or full.
@@ -29,6 +30,7 @@ pub(crate) enum ErrorCode {
     /// A sentinel's answer while it knows no master.
     NoMaster,
     NoAuth,
+    NoGroup,
     NoPerm,
     NoProto,
     NoScript,
@@ -54,11 +56,13 @@ impl ErrorCode {
     fn prefix(self) -> &'static str {
         match self {
             ErrorCode::Generic | ErrorCode::TooLarge => "ERR ",
+            ErrorCode::BusyGroup => "BUSYGROUP ",
             ErrorCode::CrossSlot => "CROSSSLOT ",
             ErrorCode::ExecAbort => "EXECABORT ",
             ErrorCode::Misconf => "MISCONF ",
             ErrorCode::NoMaster => "IDONTKNOW ",
             ErrorCode::NoAuth => "NOAUTH ",
+            ErrorCode::NoGroup => "NOGROUP ",
             ErrorCode::NoPerm => "NOPERM ",
             ErrorCode::NoProto => "NOPROTO ",
             ErrorCode::NoScript => "NOSCRIPT ",

@@ -5,7 +5,7 @@
 //! 1. The files of this directory: arguments, responses and the backend.
 //! 2. `execution`: a `Database` reads keys and commits operations. It knows no command.
 //! 3. `commands`: one function for each command.
-//! 4. `session`: the command table, and a connection's queue, blocks and scripts.
+//! 4. `session`: the command table, a connection's queue, blocks and scripts, and the serial databases.
 
 mod arguments;
 mod backend;
@@ -13,6 +13,7 @@ mod error;
 mod feature;
 pub mod glob;
 pub mod json_path;
+mod receipt;
 mod response;
 mod text;
 mod unsupported;
@@ -22,13 +23,14 @@ mod execution;
 mod session;
 
 pub(crate) use arguments::parse_integer;
-pub use backend::{Authorizer, RedisBackend, Uploaded};
+pub use backend::{Authority, Authorizer, RedisBackend, Uploaded};
 pub(crate) use commands::channels::SWITCH_MASTER;
 pub(crate) use error::ErrorCode;
 pub use error::ErrorReply;
 pub use execution::listener::Policy;
 pub use execution::quorums::Quorums;
 pub use feature::{Feature, ParseFeatureError};
+pub use receipt::Receipt;
 pub(crate) use response::syntax_error;
 pub use response::{CommandFuture, CommandResult, Response};
 pub(crate) use session::command::Command;
@@ -37,6 +39,8 @@ pub use session::dispatch::{Connection, Session, Step, dispatch};
 pub use session::plain::{Plain, Run, Runner};
 pub use session::queue::{KeyAccess, Queue};
 pub use session::script;
+pub(crate) use session::serial::{DatabaseUsage, SerialUsage};
+pub use session::serial::{SerialDatabases, SerialSettings, notice_channel};
 pub(crate) use session::shared::Global;
 pub use session::shared::Shared;
 pub(crate) use session::turn::Turn;

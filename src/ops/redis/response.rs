@@ -1,6 +1,7 @@
 //! The responses of commands, and the errors that they share.
 
 use super::error::ErrorReply;
+use super::receipt::Receipt;
 use crate::limits::RESP_RESPONSE_BYTES_MAX;
 use crate::message::operation::{OperationError, Outcome};
 use crate::message::{Manifest, ObjectId, key_name};
@@ -44,12 +45,16 @@ pub enum Response {
     Map(Vec<(Response, Response)>),
     /// An array of arrays of two; a flat array in RESP 2.
     Pairs(Vec<(Response, Response)>),
+    /// A map; an array of arrays of two in RESP 2.
+    Keyed(Vec<(Response, Response)>),
     /// A set; an array in RESP 2.
     Set(Vec<Response>),
     /// Consecutive push messages; arrays in RESP 2. It is never inside another response.
     Pushes(Vec<Vec<Response>>),
     /// In the result of a run, a key that is too large to be read with others. The queue reads it alone, so no client gets this.
     Unread(Bytes, ReadAs),
+    /// The reply of a pop, which is undone unless its receipt is confirmed. It is never inside another response.
+    Held(Box<Response>, Receipt),
 }
 
 /// The reply that a command makes of a whole value.
@@ -116,7 +121,10 @@ impl Response {
             Response::Text(text) | Response::Status(text) => text.len(),
             Response::Array(items) | Response::Set(items) => items.iter().map(Response::bytes).sum(),
             Response::Pushes(messages) => messages.iter().flatten().map(Response::bytes).sum(),
-            Response::Map(pairs) | Response::Pairs(pairs) => pairs.iter().map(|(name, value)| name.bytes() + value.bytes()).sum(),
+            Response::Held(response, _) => response.bytes(),
+            Response::Map(pairs) | Response::Pairs(pairs) | Response::Keyed(pairs) => {
+                pairs.iter().map(|(name, value)| name.bytes() + value.bytes()).sum()
+            }
         };
         FRAME + payload
     }

@@ -1,5 +1,14 @@
 //! Error messages for unsupported commands, with reasons and alternatives.
 
+/// Ends a refusal that only the first port makes.
+pub(super) const SERIAL_ADVICE: &str = "The serial port (--resp-serial) has no such limit";
+/// Lists, streams, blocking pops and BITFIELD on the first port.
+pub(super) const SERIAL_ONLY: &str =
+    "not supported on this port: lists, streams, blocking pops and BITFIELD need the serial port, which --resp-serial opens";
+/// The commands of RedisJSON on the serial port.
+pub(super) const JSON_IN_SERIAL: &str = "serial databases have no JSON documents: use the port of --resp";
+/// FLUSHALL in a block or script on the serial port.
+pub(super) const FLUSHALL_IN_BLOCK: &str = "a block or script stays in one database: use FLUSHDB, or send FLUSHALL on its own";
 /// DIGEST, and the options IFDEQ and IFDNE.
 pub(super) const DIGEST: &str = "digests are not supported: compare the value itself with IFEQ or IFNE";
 /// MSETEX.
@@ -7,16 +16,17 @@ pub(super) const MSETEX: &str = "MSETEX is not supported: use MSET, MSETNX, or o
 /// SETRANGE.
 pub(super) const SETRANGE: &str = "SETRANGE is not supported: use APPEND, or GET the value and write it back with SET IFEQ";
 /// The script commands, unless they are allowed.
-pub(super) const SCRIPT: &str = "scripts are disabled: start the peer with --resp-allow scripts";
+pub(super) const SCRIPT: &str =
+    "scripts are disabled: start the peer with --resp-allow scripts, or use the serial port (--resp-serial)";
 /// Scans and flushes in a script.
-pub(super) const SCAN_IN_SCRIPT: &str = "a script can access only the keys that it declares: run KEYS or SCAN outside of it";
+pub(super) const SCAN_IN_SCRIPT: &str =
+    "a script can access only the keys that it declares: run KEYS or SCAN outside of it, or on the serial port (--resp-serial)";
 /// INFO, COMMAND and PUBSUB in a script.
 pub(super) const INFO_IN_SCRIPT: &str = "INFO, COMMAND and PUBSUB are not supported in a script: run them outside of it";
 /// Redis functions.
 pub(super) const FUNCTION: &str = "functions are not supported: use EVAL and EVALSHA, with --resp-allow scripts";
-/// Lists and streams, including blocking commands.
-pub(super) const LIST: &str = "lists and streams are not supported: concurrent appends on different peers have no defined \
-     order. Use a sorted set (ZADD and ZPOPMIN), or one key for each item and SCAN";
+/// SORT.
+pub(super) const SORT: &str = "SORT is not supported: use a sorted set, or sort in the client";
 /// HRANDFIELD.
 pub(super) const RANDOM_FIELD: &str = "HRANDFIELD is not supported: use HKEYS or HSCAN, and choose in the client";
 /// The expiry of hash fields.
@@ -27,8 +37,6 @@ pub(super) const HASH: &str = "not supported for hashes: use HGET, HSET, HDEL an
 pub(super) const JSON: &str = "not supported for documents: use JSON.GET, JSON.SET and JSON.DEL, with WATCH if needed";
 /// Unsupported operations on sorted sets.
 pub(super) const SORTED: &str = "not supported for sorted sets: use ZRANGE and ZADD, and combine or choose in the client";
-/// The blocking pops of sorted sets.
-pub(super) const BLOCKING: &str = "blocking pops are not supported: poll with ZPOPMIN or ZPOPMAX, or PUBLISH after each ZADD";
 /// Unsupported set operations.
 pub(super) const SET: &str = "not supported for sets: use SMEMBERS, SADD and SREM, and combine sets in the client";
 /// Sharded pub/sub.

@@ -2,6 +2,7 @@
 
 use crate::message::channel::Topic;
 use crate::message::glob::Pattern;
+use crate::message::is_reserved_name;
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
 
@@ -34,8 +35,10 @@ impl Patterns {
         }
     }
 
+    /// The peers' own channels match no pattern.
     pub fn matching(&self, channel: &[u8]) -> impl Iterator<Item = &Topic> {
-        self.candidates(channel).flatten().filter(|(_, pattern)| pattern.matches(channel)).map(|(topic, _)| topic)
+        let groups = self.candidates(channel).filter(|_| !is_reserved_name(channel));
+        groups.flatten().filter(|(_, pattern)| pattern.matches(channel)).map(|(topic, _)| topic)
     }
 
     /// The number of patterns that [`Patterns::matching`] tests.

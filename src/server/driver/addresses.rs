@@ -3,6 +3,7 @@
 use super::Driver;
 use crate::ring::MemberId;
 use crate::server::address::check_http_address;
+use crate::server::port::RedisPort;
 use crate::wire::{self, ExtensionKind, FrontendAddresses};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,25 +12,26 @@ use tokio::sync::Notify;
 /// The Redis frontends of the members, as announced on their links.
 #[derive(Default)]
 pub(super) struct RedisDirectory {
-    own: Option<String>,
+    own: BTreeMap<RedisPort, String>,
     /// An address outlasts its link, since a peer that is cut off must send its clients across the cut.
-    others: BTreeMap<MemberId, String>,
+    others: BTreeMap<(MemberId, RedisPort), String>,
     /// The members that have yet to be told that this peer has sent a Sentinel client to them.
     unreported_referrals: BTreeSet<MemberId>,
-    /// Notified when another member has sent a Sentinel client here.
-    referrals: Arc<Notify>,
+    /// Notified when another member has sent a Sentinel client here. It does not say to which port.
+    referrals: BTreeMap<RedisPort, Arc<Notify>>,
 }
 
 impl Driver {
     /// Sends this peer's addresses to a member, if there is a link.
     pub(super) fn announce_addresses(&mut self, to: MemberId) {
-        if !self.links.contains_key(&to) || (self.http_address.is_none() && self.redis.own.is_none()) {
+        if !self.links.contains_key(&to) || (self.http_address.is_none() && self.redis.own.is_empty()) {
             return;
         }
 
         let addresses = FrontendAddresses {
             http: self.http_address.clone().unwrap_or_default(),
-            redis: self.redis.own.clone(),
+            redis: self.redis.own.get(&RedisPort::First).cloned(),
+            serial: self.redis.own.get(&RedisPort::Serial).cloned(),
             has_referred: self.redis.unreported_referrals.remove(&to),
         };
         self.send_extension(ExtensionKind::HttpAddress, &[to], &|out| wire::encode_frontend_addresses(&addresses, out));
@@ -47,13 +49,18 @@ impl Driver {
         }
 
         let members = self.peer.members();
-        self.redis.others.retain(|other, _| *other != member && members.iter().any(|info| info.member == *other));
+        self.redis.others.retain(|(other, _), _| *other != member && members.iter().any(|info| info.member == *other));
         if let Some(address) = addresses.redis.filter(|address| is_valid(address, "--resp-advertise")) {
-            self.redis.others.insert(member, address);
+            self.redis.others.insert((member, RedisPort::First), address);
+        }
+        if let Some(address) = addresses.serial.filter(|address| is_valid(address, "--resp-serial-advertise")) {
+            self.redis.others.insert((member, RedisPort::Serial), address);
         }
 
         if addresses.has_referred {
-            self.redis.referrals.notify_one();
+            for referrals in self.redis.referrals.values() {
+                referrals.notify_one();
+            }
         }
     }
 
@@ -67,17 +74,17 @@ impl Driver {
     }
 
     /// See `LocalClient::announce_redis_address`.
-    pub(in crate::server) fn announce_redis_address(&mut self, address: Option<String>) -> Arc<Notify> {
-        self.redis.own = address;
+    pub(in crate::server) fn announce_redis_address(&mut self, port: RedisPort, address: Option<String>) -> Arc<Notify> {
+        self.redis.own.extend(address.map(|address| (port, address)));
         for member in self.links.keys().copied().collect::<Vec<_>>() {
             self.announce_addresses(member);
         }
-        self.redis.referrals.clone()
+        self.redis.referrals.entry(port).or_default().clone()
     }
 
     /// See `LocalClient::redis_addresses`.
-    pub(in crate::server) fn redis_addresses(&self) -> BTreeMap<MemberId, String> {
-        let address_of = |member: MemberId| Some((member, self.redis.others.get(&member)?.clone()));
+    pub(in crate::server) fn redis_addresses(&self, port: RedisPort) -> BTreeMap<MemberId, String> {
+        let address_of = |member: MemberId| Some((member, self.redis.others.get(&(member, port))?.clone()));
         self.peer.members().iter().filter_map(|info| address_of(info.member)).collect()
     }
 

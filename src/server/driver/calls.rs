@@ -7,6 +7,7 @@ use crate::abandonment::{ConnectionWatch, SharedRequester};
 use crate::auth::Action;
 use crate::limits;
 use crate::membership::AdminRequest;
+use crate::message::journal_key::PROTOCOL_SERIAL;
 use crate::message::{Failure, FailureKind, Part, PlainReply, PlainRequest, Reply, RequestError, TransactionReply};
 use crate::peer::{Call, Event, Origin, Response};
 use crate::ring::database::PROTOCOL_DATABASES;
@@ -116,19 +117,25 @@ impl Driver {
         if is_accepted { Ok(()) } else { Err(RequestError::stopping()) }
     }
 
-    /// The backup of an older release would omit all databases but the first, and report success.
+    /// The backup of an older release would omit the databases that it does not know, and report success.
     fn check_backup_client(&self, request: &PlainRequest, protocol: u16) -> Result<(), RequestError> {
-        if protocol < PROTOCOL_DATABASES
-            && matches!(request, PlainRequest::Read(read) if matches!(read.part, Part::Snapshot { .. }))
-            && self.peer.store().database_sizes()[1..].iter().any(|size| size.keys > 0)
+        if protocol >= PROTOCOL_SERIAL || !matches!(request, PlainRequest::Read(read) if matches!(read.part, Part::Snapshot { .. }))
         {
-            // That client would replace the message of a `BadRequest`.
-            return Err(RequestError::new(
-                FailureKind::TooLarge,
-                "the cluster has several databases, which this client cannot back up; upgrade it",
-            ));
+            return Ok(());
         }
-        Ok(())
+
+        let unknown = if protocol < PROTOCOL_DATABASES && self.peer.store().database_sizes()[1..].iter().any(|size| size.keys > 0) {
+            "several databases"
+        } else if self.frontends.serial_usage().is_some_and(|usage| usage.databases().iter().any(|it| it.keys > 0)) {
+            "serial databases"
+        } else {
+            return Ok(());
+        };
+        // That client would replace the message of a `BadRequest`.
+        Err(RequestError::new(
+            FailureKind::TooLarge,
+            format!("the cluster has {unknown}, which this client cannot back up; upgrade it"),
+        ))
     }
 
     /// Fails a call, bypassing the peer.

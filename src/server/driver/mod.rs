@@ -227,7 +227,8 @@ impl Driver {
         let buffers = self.unsent.bytes() + self.partial_frames.bytes() + links + streams + self.frontends.buffered_bytes();
         let connections = self.clients.len() * CONNECTION_BYTES + self.peer.channel_stats().memory_bytes;
         let eviction = if self.peer.has_cache() { limits::MEMORY_BYTES_FOR_EVICTION } else { 0 };
-        self.peer.set_memory_overhead_with_buffers(limits::MEMORY_BYTES_BASELINE + eviction + connections, buffers);
+        let serial = self.frontends.serial_usage().map_or(0, |usage| usage.reserved_bytes());
+        self.peer.set_memory_overhead_with_buffers(limits::MEMORY_BYTES_BASELINE + eviction + connections + serial, buffers);
 
         if now_ms >= self.measured_ms + MEMORY_SAMPLE_INTERVAL_MS {
             self.measured_ms = now_ms;
@@ -235,6 +236,7 @@ impl Driver {
             for port in self.frontends.completions.ports() {
                 port.set_window_factor(window_factor);
             }
+            self.peer.set_frontend_alarm(self.frontends.serial_usage().and_then(|usage| usage.alarm()));
             self.peer.set_refusing_streams(self.frontends.objects().is_refusing());
             if let Some(resident) = metrics::resident_bytes() {
                 self.peer.set_resident_memory(resident as usize);
@@ -312,6 +314,7 @@ impl Driver {
             held_messages: self.held_messages.len(),
             unsent_bytes: self.unsent.bytes(),
             steps: &self.step_metrics,
+            serial: self.frontends.serial_usage().map(AsRef::as_ref),
             links: self.links.iter().map(|(member, link)| (*member, link.connection.queued_bytes())).collect(),
         };
 

@@ -9,6 +9,7 @@ use super::steps::StepMetrics;
 use crate::membership::{MemberReport, Phase, RingReport};
 use crate::message::{ComparisonStatus, Status, ViewState};
 use crate::object::ObjectUsage;
+use crate::ops::redis::{DatabaseUsage, SerialUsage};
 use crate::peer::{Load, Now, Peer, TransactionStats};
 use crate::ring::MemberId;
 use crate::server::access::Access;
@@ -40,6 +41,8 @@ pub(in crate::server) struct Queues<'a> {
     /// Bytes queued on each link.
     pub links: Vec<(MemberId, usize)>,
     pub steps: &'a StepMetrics,
+    /// `None` without a serial port.
+    pub serial: Option<&'a SerialUsage>,
 }
 
 type Labelled<M> = Family<Vec<(&'static str, String)>, M>;
@@ -135,6 +138,7 @@ pub(in crate::server) fn render(
     let help = "Copies of those messages that were not sent, because a member with subscribers was unreachable";
     scrape.counter("pubsub_skipped_messages", help, peer.channel_stats().skipped);
 
+    serial(&mut scrape, queues.serial);
     objects(&mut scrape, object_usage, queues);
     contents(&mut scrape, &status, peer.store().collections_near_limit());
     on_disk(&mut scrape, peer.store());
@@ -265,6 +269,23 @@ fn transactions(scrape: &mut Scrape, stats: TransactionStats) {
     scrape.counter("consensus_undecided", "Batches with an unknown outcome, which may leave clock gaps", stats.undecided);
     scrape.gauge("partitions_recovering", "Partitions that cannot vote on transactions yet", stats.recovering_partitions);
     scrape.gauge("partitions_unsettled", "Partitions with a batch that is not known to be committed", stats.unsettled_partitions);
+}
+
+fn serial(scrape: &mut Scrape, usage: Option<&SerialUsage>) {
+    let databases = usage.map(SerialUsage::databases).unwrap_or_default();
+    let total = |count: fn(&DatabaseUsage) -> u64| databases.iter().map(count).fold(0, u64::saturating_add);
+
+    scrape.bytes("serial_memory", "Memory of this peer's copies of the serial databases", total(|it| it.memory_bytes as u64));
+    scrape.bytes(
+        "serial_memory_max",
+        "Their limit (--serial-memory); 0 without the port",
+        usage.map_or(0, |it| it.memory_bytes_max),
+    );
+    scrape.gauge("serial_keys", "Keys in those copies", total(|it| it.keys as u64));
+    scrape.gauge("serial_entries", "Journal entries that those copies include", total(|it| it.position));
+    scrape.gauge("serial_blocked_clients", "This peer's clients that wait for a key", total(|it| it.blocked_clients as u64));
+    scrape.gauge("serial_held_pops", "Pops whose delivery has yet to be confirmed", total(|it| it.held_pops as u64));
+    scrape.counter("serial_returned_pops", "Pops that this peer has undone for lack of that", total(|it| it.returned_pops));
 }
 
 fn objects(scrape: &mut Scrape, usage: ObjectUsage, queues: &Queues<'_>) {

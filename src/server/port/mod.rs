@@ -11,7 +11,7 @@ mod ticket;
 mod unsized_read;
 mod work;
 
-pub(super) use query::Query;
+pub(super) use query::{Query, RedisPort};
 pub(crate) use ticket::ReadGate;
 pub(super) use ticket::Ticket;
 pub(super) use work::{Admitted, Batch, Completion, Work};

@@ -33,9 +33,9 @@ pub(in crate::server) enum Query {
     /// See `Objects::http_address_of_owner`.
     HttpAddressOfOwner(Bytes, Sender<Option<String>>),
     /// See `LocalClient::announce_redis_address`.
-    AnnounceRedisAddress(Option<String>, Sender<Arc<Notify>>),
+    AnnounceRedisAddress(RedisPort, Option<String>, Sender<Arc<Notify>>),
     /// See `LocalClient::redis_addresses`.
-    RedisAddresses(Sender<BTreeMap<MemberId, String>>),
+    RedisAddresses(RedisPort, Sender<BTreeMap<MemberId, String>>),
     /// See `LocalClient::report_referral`.
     ReportReferral(MemberId, Sender<()>),
     /// See `Peer::partitions_to_collect`.
@@ -52,4 +52,11 @@ pub(in crate::server) enum Query {
     MaySpreadChunks(Sender<bool>),
     /// See `Peer::list_internal`.
     ListInternal(PartitionId, Bytes, Sender<Option<Vec<(Bytes, u64)>>>),
+}
+
+/// One of a peer's two Redis frontends. A Sentinel client must stay with its own.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(in crate::server) enum RedisPort {
+    First,
+    Serial,
 }

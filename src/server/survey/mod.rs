@@ -14,6 +14,7 @@ use crate::auth::SecurityReport;
 use crate::limits::{SURVEY_AGE_MS_MIN, SURVEY_AGE_MS_PER_MEMBER, SURVEY_IDLE_MS, SURVEY_WAIT_MS};
 use crate::membership::{RingReport, RoundTrips, Topology};
 use crate::message::Status;
+use crate::ops::redis::SerialUsage;
 use crate::ring::MemberId;
 use crate::system::wall_ms;
 use bytes::Bytes;
@@ -43,6 +44,8 @@ pub(crate) struct Survey {
     pub(crate) latency: Vec<(f64, u64)>,
     /// This peer's security settings.
     pub(crate) security: SecurityReport,
+    /// This peer's copies of the serial databases; `None` without a serial port.
+    pub(crate) serial: Option<Arc<SerialUsage>>,
     /// The response body without and with the text of alarms. The first viewer renders it for all.
     pub(crate) rendered: [OnceLock<Bytes>; 2],
 }
@@ -147,6 +150,7 @@ impl Surveyor<'_> {
             round_trips,
             latency,
             security: driver.access.report(),
+            serial: driver.frontends.serial_usage().cloned(),
             rendered: Default::default(),
         }
     }

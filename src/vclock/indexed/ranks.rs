@@ -4,6 +4,7 @@ use super::IndexedEntry;
 use crate::vclock::sorted::{RankQuery, Ranked, Ranking, Score, Scored};
 use crate::vclock::version::Version;
 use crate::vclock::{Kind, Path, Selection, element_member, element_text};
+use bytes::Bytes;
 
 impl IndexedEntry {
     /// The result, and a sample that shows the key's expiry. `None` if finding it needs the whole entry.
@@ -17,7 +18,7 @@ impl IndexedEntry {
             self.ranking = Some(Ranking::new(scored_members(&versions).collect()));
         }
 
-        let score_of = |name: &[u8]| Some(scored_members(&self.at(&Path::ROOT.push(&element_text(name)).ok()?)).next()?.score);
+        let score_of = |name: &Bytes| Some(scored_members(&self.at(&Path::ROOT.push(&element_text(name)).ok()?)).next()?.score);
         Some((query.evaluate(self.ranking.as_ref()?, score_of), sample))
     }
 }

@@ -1,6 +1,7 @@
 //! Counts, ranks and ranges of a sorted set, which are all one kind of query.
 
 use super::{Ranking, Score, Scored};
+use crate::limits::PATH_BYTES_MAX;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
@@ -59,8 +60,23 @@ impl RankQuery {
         RankQuery { span, is_reversed: false, offset: 0, limit: u32::MAX, may_decline: false }
     }
 
+    /// Every member of a document is shorter than a path, and so compares with a shortened name as with the whole one.
+    pub(crate) fn shorten_names(&mut self) {
+        match &mut self.span {
+            Span::Ranks(..) => {}
+            Span::Member(name) => name.truncate(PATH_BYTES_MAX),
+            Span::Between(lower, upper) => {
+                for boundary in [lower, upper] {
+                    if let Boundary::BeforeName(name) | Boundary::AfterName(name) = boundary {
+                        name.truncate(PATH_BYTES_MAX);
+                    }
+                }
+            }
+        }
+    }
+
     /// `score_of` looks up a member of the ranking by name.
-    pub(crate) fn evaluate(&self, ranking: &Ranking, score_of: impl Fn(&[u8]) -> Option<Score>) -> Ranked {
+    pub(crate) fn evaluate(&self, ranking: &Ranking, score_of: impl Fn(&Bytes) -> Option<Score>) -> Ranked {
         let len = ranking.len();
         // Converts between ascending ranks and those of the query, either way.
         let directed = |ranks: Range<usize>| if self.is_reversed { len - ranks.end..len - ranks.start } else { ranks };

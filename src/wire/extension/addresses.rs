@@ -16,6 +16,9 @@ pub struct FrontendAddresses {
     /// Whether the sender has given the receiver's Redis address to a Sentinel client as its master.
     #[serde(default)]
     pub(crate) has_referred: bool,
+    /// The Redis port of the serial databases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) serial: Option<String>,
 }
 
 /// Appends the sender's addresses to a link's send buffer.
@@ -42,14 +45,14 @@ mod tests {
 
     #[test]
     fn peers_with_and_without_the_appended_fields_understand_each_other() {
-        let addresses = FrontendAddresses { http: "h:1".into(), redis: Some("r:2".into()), has_referred: true };
+        let addresses = FrontendAddresses { http: "h:1".into(), redis: Some("r:2".into()), has_referred: true, serial: None };
         let newer = frame(|out| encode_frontend_addresses(&addresses, out));
         assert_eq!(newer.body(), b"\x93\xa3h:1\xa3r:2\xc3");
         assert_eq!(decode_frontend_addresses(&newer), Ok(addresses));
         assert_eq!(decode_http_address(&newer).unwrap(), "h:1");
 
         let older = frame(|out| encode_http_address("h:1", out));
-        let expected = FrontendAddresses { http: "h:1".into(), redis: None, has_referred: false };
+        let expected = FrontendAddresses { http: "h:1".into(), redis: None, has_referred: false, serial: None };
         assert_eq!(decode_frontend_addresses(&older), Ok(expected));
     }
 }

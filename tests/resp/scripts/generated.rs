@@ -63,6 +63,12 @@ pub const FUNCTIONS: &[(&str, &str)] = &[
     ("cjson.encode", "v"),
     ("cjson.encode", "t"),
     ("cjson.decode", "J"),
+    ("cmsgpack.pack", "vt"),
+    ("cmsgpack.unpack cmsgpack.unpack_one", "M"),
+    ("cmsgpack.unpack_limit", "M2"),
+    ("struct.pack", "LIIS"),
+    ("struct.unpack", "LB"),
+    ("struct.size", "L"),
     ("redis.call redis.pcall", "Ev"),
     ("redis.error_reply redis.status_reply redis.sha1hex", "V"),
     ("redis.replicate_commands", ""),
@@ -78,6 +84,7 @@ const STRINGS: &str = r#"''|'a'|'abc'|'a b  c'|'k=1, Ab=22'|'f(a(b))'|'1e2'|'-x 
 const PATTERN_ITEMS: &str = r"a|b|.|.|%a|%d|%s|%W|%z|[ab]|[^a-c]|*|+|-|?|(.)|(%w+)|()|(|)|^|$|%1|%b()|%f[%w]|%|[|\0";
 const REPLACEMENTS: &str = "''|'x'|'%0%0'|'<%1>'|'%2'|'%%'|'%a'|'x%'|5|{a = 1, b = false, c = {}}|string.upper|function() end";
 const FORMATS: &str = "'%d'|'%5.2f %s'|'%x'|'%g %q'|'%e'|'%05i%%'|'%-8s.'|'%.3s'|'%o'|'%+.14g'|'%y'|'%'";
+const LAYOUTS: &str = "'bB'|'>hHs'|'<i3I2c1'|'>!4bi'|'fd'|'!xl'|'bBc0'|'>L T'|'y'";
 const CALLBACKS: &str = "function(a, b) return a > b end|function(a, b) return b end|function() end|rawequal|error|type";
 const NAMES: &str = "a|b|id|name|ts|tokens|z|count|user|goto";
 const OPERATORS: &str = "+|-|*|/|%|%|^|..|==|~=|<|<=|and|or";
@@ -131,6 +138,9 @@ fn argument(rng: &mut ChaCha8Rng, kind: char) -> String {
         'f' => pick(rng, CALLBACKS),
         't' => table(rng),
         'j' => format!("[=[{}]=]", json(rng, 2)),
+        'm' => format!("cmsgpack.pack({}, {}, {})", table(rng), pick(rng, NUMBERS), pick(rng, STRINGS)),
+        'l' => pick(rng, LAYOUTS),
+        'b' => r"'\2\254ab\0cdefghijklmnop\0'".into(),
         'e' => "'echo'".into(),
         'v' => {
             let choices = [NUMBERS, STRINGS, "nil|true|false|{}|{1, {a = 2}}"].choose(rng).expect("a choice");

@@ -1,8 +1,9 @@
-//! The parts of scripts that henge parses itself: their patterns and long brackets.
+//! The parts of scripts that henge parses itself: their patterns, long brackets and the formats of `struct`.
 
 use super::super::{Outcome, Probe, Target, outcome_class};
 use super::{no_fix_up, no_structure};
 use henge::unstable::redis::script::brackets::raise_levels;
+use henge::unstable::redis::script::layout::Layout;
 use henge::unstable::redis::script::pattern::{Capture, find};
 
 pub(super) fn targets() -> Vec<Target> {
@@ -24,7 +25,29 @@ pub(super) fn targets() -> Vec<Target> {
         mutate_structure: no_structure,
         memory_max: |bytes| 32 * bytes + (4 << 10),
     };
-    vec![patterns, brackets]
+    let layouts = Target {
+        name: "layouts",
+        seeds: || [&b">!4 bi3xc10"[..], b"<HLdsBc0"].map(<[u8]>::to_vec).into(),
+        dictionary: &[b"!", b"i", b"c", b"0", b"32", b"4294967296"],
+        check: check_layout,
+        fix_up: no_fix_up,
+        mutate_structure: no_structure,
+        memory_max: |bytes| 128 * bytes + (4 << 10),
+    };
+    vec![patterns, brackets, layouts]
+}
+
+/// No field can make an offset overflow, or need more padding than the largest integer.
+fn check_layout(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
+    let mut layout = Layout::new(input);
+    let class = outcome_class("layout", &[input.len()]);
+    let fields = probe.decode(|| std::iter::from_fn(|| layout.next_field().transpose()).collect::<Result<Vec<_>, _>>());
+    let Ok(fields) = fields else { return Ok(Outcome::Rejected(class)) };
+
+    match fields.iter().find(|field| field.size > u32::MAX as usize || !(1..=32).contains(&field.alignment)) {
+        Some(field) => Err(format!("{} has {field:?}", input.escape_ascii())),
+        None => Ok(Outcome::Accepted(class)),
+    }
 }
 
 /// The rewrite only adds equal signs, and leaves nothing for a second one.

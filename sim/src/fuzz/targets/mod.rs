@@ -8,6 +8,7 @@ mod etag;
 mod frames;
 mod glob;
 mod hosts;
+mod journal;
 mod json_path;
 mod load_input;
 mod lua;
@@ -40,6 +41,7 @@ pub fn all() -> Vec<Target> {
         collections::targets(),
         etag::targets(),
         hosts::targets(),
+        journal::targets(),
         json_path::targets(),
         glob::targets(),
         load_input::targets(),

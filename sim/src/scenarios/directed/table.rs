@@ -8,7 +8,7 @@ use super::{
 use crate::scenarios::{
     abandonment, channels, clocks, distant_locks, eviction, extensions, failover, frontends, installs, isolation, lifetimes,
     objects, ordering, prior_reads, redis, replica_repair, replication_factor, restarts, rewrites, ring_changes, s3, scale,
-    scarce_memory, sites, transactions, upgrades,
+    scarce_memory, serial, sites, transactions, upgrades,
 };
 use henge::broken::Rule;
 
@@ -848,5 +848,42 @@ pub const DIRECTED: &[Directed] = &[
         name: "databases and sorted sets precede the upgrade",
         run: redis::new_data_awaits_the_upgrade,
         detects: &[Rule::DatabasesUngated, Rule::SortedSetsUngated],
+    },
+    Directed {
+        name: "a serial copy falls behind a trim",
+        run: serial::copy_falls_behind_a_trim,
+        detects: &[Rule::JournalGuardsEntry, Rule::MissingEntrySkipped, Rule::OlderSnapshotAdopted],
+    },
+    Directed {
+        name: "the writers of a journal die halfway",
+        run: serial::writers_die_halfway,
+        detects: &[Rule::UnfinishedRecordKept, Rule::TrimBeforeSnapshot],
+    },
+    Directed {
+        name: "a stale serial copy answers",
+        run: serial::stale_copy_answers,
+        detects: &[Rule::IdleBatchUnconfirmed, Rule::BatchClosedAfterRead],
+    },
+    Directed { name: "an append to a journal is lost", run: serial::commit_is_lost, detects: &[Rule::UnknownBatchKept] },
+    Directed {
+        name: "a serial key expires at a fast clock",
+        run: serial::key_expires_at_a_fast_clock,
+        detects: &[Rule::ExpiryUnlogged],
+    },
+    Directed {
+        name: "another peer pushes without a notice",
+        run: serial::another_peer_pushes,
+        detects: &[Rule::WaitersNeedNotice, Rule::WatchMissesOtherPeers],
+    },
+    Directed {
+        name: "pops are not delivered",
+        run: serial::pops_are_not_delivered,
+        detects: &[
+            Rule::PopNotHeld,
+            Rule::PopConfirmedEarly,
+            Rule::ConfirmsEarlierHolds,
+            Rule::ReturnKeepsHold,
+            Rule::DeleteKeepsHolds,
+        ],
     },
 ];

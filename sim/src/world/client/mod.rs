@@ -132,6 +132,7 @@ impl World {
         self.start_redis_clients();
         self.start_s3_clients();
         self.start_site_clients();
+        self.start_serial_clients();
     }
 
     /// Starts the counter and set clients.

@@ -44,7 +44,7 @@ pub(crate) struct Listener {
 }
 
 pub(super) fn policy(quorums: Quorums) -> Policy {
-    Policy { allowed: vec![Feature::Scripts], linearizable: vec![LINEARIZABLE_PREFIX.into()], quorums }
+    Policy { allowed: vec![Feature::Scripts], linearizable: vec![LINEARIZABLE_PREFIX.into()], quorums, is_serial: false }
 }
 
 impl Listener {
@@ -175,7 +175,7 @@ impl RedisBackend for Frontend {
     }
 
     fn authorizer(&self) -> Authorizer {
-        Arc::new(|_| Ok(()))
+        Arc::new(())
     }
 
     fn user(&self) -> &str {

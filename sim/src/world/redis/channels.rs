@@ -74,7 +74,8 @@ impl World {
     }
 
     /// Channels oracle: without faults, no subscriber is disconnected.
-    pub(in crate::world) fn on_delivery(&mut self, delivery: Delivery) {
+    pub(in crate::world) fn on_delivery(&mut self, mut delivery: Delivery) {
+        self.take_notices(&mut delivery);
         match delivery {
             Delivery::Messages(fanout) => {
                 for subscriber in fanout.audiences.iter().flat_map(|(_, subscribers)| subscribers) {
@@ -83,7 +84,7 @@ impl World {
                 }
             }
             Delivery::Gap(subscribers) => {
-                if self.plan.is_fault_free() {
+                if self.plan.is_fault_free() && !subscribers.is_empty() {
                     self.violations.push(Violation::new("channels", format!("{subscribers:?} were disconnected without a fault")));
                 }
                 self.redis.channels.disconnected.extend(subscribers);

@@ -7,11 +7,13 @@ use crate::workload::redis::{Request, words};
 use bytes::Bytes;
 use henge::unstable::DatabaseId;
 use henge::unstable::redis::{
-    self, Args, CommandFuture, KeyAccess, Local, Queue, Quorums, Response, Run, Runner, Session, Shared, Step,
+    self, Args, CommandFuture, KeyAccess, Local, Policy, Queue, Quorums, Response, Run, Runner, SerialDatabases, Session, Shared,
+    Step,
 };
 use std::cell::{OnceCell, RefCell};
 use std::future::{poll_fn, ready};
 use std::rc::Rc;
+use std::sync::Arc;
 
 /// An event in the life of a request.
 #[derive(Clone)]
@@ -97,6 +99,12 @@ impl Connection {
     /// The only connection to another listener of the same process.
     pub fn with_quorums(frontend: &Frontend, quorums: Quorums) -> Connection {
         let session = Session::new(frontend.clone(), Rc::new(Shared::new(policy(quorums), 0)));
+        Connection { frontend: frontend.clone(), session, has_watched: false }
+    }
+
+    pub fn to_serial_port(frontend: &Frontend, databases: Arc<SerialDatabases>) -> Connection {
+        let mut session = Session::new(frontend.clone(), Rc::new(Shared::new(Policy::serial(), 0)));
+        session.set_serial_databases(databases);
         Connection { frontend: frontend.clone(), session, has_watched: false }
     }
 

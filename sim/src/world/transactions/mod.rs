@@ -122,6 +122,7 @@ impl World {
         self.transactions.histories.contains_key(&partition)
             && self.plan.objects.is_none()
             && self.plan.redis.is_none()
+            && !self.plan.has_serial_clients
             && !self.has_collection_in(partition)
             && self.disks_lost == 0
             && self.history.writes().iter().all(|write| self.partition(write.key) != partition)

@@ -10,6 +10,15 @@ interface Overview {
   zones: { summary: string; zones: Zone[] } | null;
   latency: [bound: number | null, count: number][];
   disk_free_bytes: number | null;
+  serial: { memory_bytes_max: number; databases: SerialDatabase[] } | null;
+}
+
+interface SerialDatabase {
+  db: number;
+  keys: number;
+  memory_bytes: number;
+  blocked_clients: number;
+  held_pops: number;
 }
 
 interface Finding {

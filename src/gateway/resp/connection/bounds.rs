@@ -83,7 +83,8 @@ impl Connection {
     /// The time of the next timeout, lease renewal or memory budget poll.
     pub(super) fn deadline(&self, lacks_memory: bool) -> Option<Instant> {
         let deadlines = self.timers().into_iter().filter_map(|timer| Some(timer.since? + Duration::from_millis(timer.timeout_ms)));
-        deadlines.chain(self.renew_at).chain(lacks_memory.then(|| Instant::now() + MEMORY_POLL_INTERVAL)).min()
+        let memory_poll = lacks_memory.then(|| Instant::now() + MEMORY_POLL_INTERVAL);
+        deadlines.chain([self.renew_at, self.closes_at, self.deliveries.due_at(), memory_poll].into_iter().flatten()).min()
     }
 
     /// The close reason, if a timeout has expired.

@@ -6,6 +6,7 @@
 
 mod bounds;
 mod commands;
+mod deliveries;
 mod replies;
 
 use super::buffer::ChunkedBuffer;
@@ -18,7 +19,7 @@ use super::script_host::{Output, ScriptHost};
 use super::sentinel::Arrival;
 use super::session::Session;
 use super::streamed::StreamedReply;
-use crate::abandonment::ConnectionWatch;
+use crate::abandonment::{ConnectionWatch, Requester};
 use crate::limits;
 use crate::message::Failure;
 use crate::ops::redis::{Connection as _, Queue};
@@ -26,14 +27,18 @@ use crate::server::{Backlog, Dropped, LocalClient, linger, on_behalf_of};
 use crate::transport::Socket;
 use bounds::has_expired;
 use bytes::Bytes;
+use deliveries::Deliveries;
 use std::future::poll_fn;
 use std::io::{Error, ErrorKind, Result};
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, sleep_until};
+
+const CLOSE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 struct Connection {
     shared: Arc<Shared>,
@@ -49,6 +54,9 @@ struct Connection {
     /// The reply that follows `out` and precedes those in `queue`.
     streamed: StreamedReply,
     out: ChunkedBuffer,
+    deliveries: Deliveries,
+    /// Set on the serial port once the peer is stopping. Until then the connection serves all but blocking commands.
+    closes_at: Option<Instant>,
     /// Set while commands are rejected: the number of refusals that follow the replies in `queue`.
     rejected: Option<u64>,
     /// Bytes that this connection has charged to the shared buffer budget.
@@ -78,10 +86,13 @@ enum Event {
     Switched(Vec<Bytes>),
     /// Shutdown has begun, or the peer sends its clients elsewhere.
     Stopping,
+    /// The peer is no longer ready, and sends its Sentinel clients elsewhere.
+    Evicted,
     /// Another connection waits for the memory that this one's blocked reply takes.
     OverdraftWanted,
     /// A timer has expired.
     Timeout,
+    CloseCheckDue,
 }
 
 /// Serves one client until either side closes the connection.
@@ -111,6 +122,8 @@ pub(super) async fn serve(thread: Rc<PerThread>, socket: Socket, address: Socket
         scripts,
         streamed: StreamedReply::default(),
         out: ChunkedBuffer::default(),
+        deliveries: Deliveries::default(),
+        closes_at: None,
         rejected: None,
         buffered_bytes: 0,
         closing: false,
@@ -124,6 +137,9 @@ pub(super) async fn serve(thread: Rc<PerThread>, socket: Socket, address: Socket
     }
     // The writes that have started stay within the connection's budget until they end.
     connection.queue.abandon();
+    connection.session.commands.discard_replies();
+    connection.settle_deliveries();
+    connection.deliveries.undo_unwritten();
     connection.scripts.set_output(Output::Closed);
     connection.session.large_reads.on_drained();
     on_behalf_of(watch, poll_fn(|context| connection.queue.poll(context))).await;
@@ -136,8 +152,8 @@ impl Connection {
         let stopping = async {
             tokio::select! {
                 biased;
-                () = lifecycle.stopping() => {}
-                _ = evictions.changed() => {}
+                () = lifecycle.stopping() => Event::Stopping,
+                _ = evictions.changed() => Event::Evicted,
             }
         };
         tokio::pin!(stopping);
@@ -145,6 +161,13 @@ impl Connection {
         loop {
             if self.backlog.is_due(&self.watch) && self.input.len() > 0 && self.session.is_authenticated() {
                 Box::pin(self.read_backlog()).await.or_else(|error| self.on_socket_error(error))?;
+            }
+
+            if self.closes_at.take_if(|due| *due <= Instant::now()).is_some() {
+                self.begin_close();
+            }
+            if self.deliveries.due_at().is_some_and(|due| due <= Instant::now()) {
+                self.settle_deliveries();
             }
 
             // First, so that a client that keeps its pipeline full still gets messages.
@@ -182,6 +205,8 @@ impl Connection {
             let reads = wants_input && if has_capacity { self.may_read() } else { self.shared.has_spare_budget() };
             let lacks_memory = wants_input && !reads;
             let deadline = self.deadline(lacks_memory);
+            // A blocked command must not take a job for a client whose close goes unread.
+            let polls_close = !reads && self.shared.serial.is_some() && !self.queue.is_empty();
 
             let is_streaming = self.streamed.is_active();
             let client = self.session.commands.backend();
@@ -196,7 +221,7 @@ impl Connection {
                 result = poll_fn(|context| self.streamed.poll(client, &shared.stats, &mut self.out, context)),
                     if can_buffer && is_streaming => Event::Streamed(result),
                 // Before input: a stopping peer would refuse a command that the client can instead resend to another.
-                () = &mut stopping, if !self.closing => Event::Stopping,
+                event = &mut stopping, if !self.closing && self.closes_at.is_none() => event,
                 ready = self.socket.reader.readable(), if reads => ready.map(|()| Event::Readable)?,
                 ready = self.socket.writer.writable(), if !self.out.is_empty() => ready.map(|()| Event::Writable)?,
                 () = self.session.expulsion.as_mut() => return Ok(()),
@@ -204,6 +229,7 @@ impl Connection {
                 ready = poll_fn(|context| self.session.subscriptions.poll(takes_messages, context)) => Event::Published(ready),
                 () = async { shared.overdraft_wanted.notified().await }, if blocks_overdraft => Event::OverdraftWanted,
                 () = async { sleep_until(deadline.unwrap_or_else(Instant::now)).await }, if deadline.is_some() => Event::Timeout,
+                () = async { tokio::time::sleep(CLOSE_POLL_INTERVAL).await }, if polls_close => Event::CloseCheckDue,
             };
 
             // Until this thread polls its sockets, a subscriber cannot tell that its own has room again. A publisher could read
@@ -218,6 +244,10 @@ impl Connection {
                 Event::Streamed(Err(failure)) => self.abandon_reply(&failure.message),
                 Event::Readable => {
                     self.session.local_client().detect_pause();
+                    // A client that has left during a pause must be noticed before that pause is forgotten.
+                    if self.deliveries.due_at().is_some() && self.watch.has_given_up() {
+                        self.settle_deliveries();
+                    }
                     if self.queue.is_empty() && self.input.len() == 0 {
                         self.watch.on_first_request();
                     }
@@ -228,9 +258,15 @@ impl Connection {
                         self.input.read_ahead(&self.socket.reader)
                     };
                     match received {
-                        Ok(true) => self.blocked_since = None,
+                        Ok(true) => {
+                            self.blocked_since = None;
+                            self.settle_deliveries();
+                        }
                         Ok(false) => {}
                         Err(error) => self.on_socket_error(error)?,
+                    }
+                    if self.input.at_eof() {
+                        self.session.commands.stop_waiting();
                     }
 
                     if !has_capacity || self.rejected.is_some() || self.input.is_discarding() {
@@ -250,9 +286,17 @@ impl Connection {
                     return Ok(());
                 }
                 Event::Switched(payloads) => self.queue_notice(self.session.subscriptions.switch_messages(payloads)),
-                Event::Stopping => {
-                    self.queue_messages();
-                    self.closing = true;
+                Event::CloseCheckDue if self.watch.is_closed() => self.session.commands.stop_waiting(),
+                Event::CloseCheckDue => {}
+                Event::Stopping if self.shared.serial.is_some() => {
+                    self.session.commands.stop_waiting();
+                    self.closes_at = Some(Instant::now() + limits::SERIAL_HANDOVER);
+                }
+                Event::Stopping => self.begin_close(),
+                Event::Evicted => {
+                    // Its workers may have failed to record their latest jobs.
+                    self.deliveries = Deliveries::default();
+                    self.begin_close();
                 }
                 Event::OverdraftWanted => {
                     if has_expired(self.blocked_since, limits::RESP_OVERDRAFT_STALL_MS) {
@@ -294,10 +338,19 @@ impl Connection {
         }
 
         self.is_reset = true;
+        self.session.commands.stop_waiting();
         self.out = ChunkedBuffer::default();
+        self.deliveries.undo_unwritten();
         self.streamed = StreamedReply::default();
         self.blocked_since = None;
         Ok(())
+    }
+
+    /// The commands that have begun are still answered.
+    fn begin_close(&mut self) {
+        self.queue_messages();
+        self.session.commands.stop_waiting();
+        self.closing = true;
     }
 
     /// Closes with a linger, so that a client that is still sending can read the last response.

@@ -14,6 +14,8 @@ use tokio::time::Instant;
 
 /// The reply to each command of a pipeline that did not fit the buffer budget.
 const REJECTED: &str = "not executed: the pipeline exceeds this peer's client buffers; send smaller pipelines or raise --memory";
+/// The reply of a pop to a client that has closed its sending side. That cannot be told from one that has gone.
+const UNDELIVERED: &str = "the client has closed its side of the connection, so the popped elements return to their key";
 
 impl Connection {
     pub(super) fn queue_messages(&mut self) {
@@ -32,15 +34,29 @@ impl Connection {
 
     /// Encodes ready responses into the output buffer, in command order.
     pub(super) fn encode_responses(&mut self) {
+        // The check is a system call, so the pops of one pass share it.
+        let mut is_closed = None;
         while !self.streamed.is_active()
             && self.can_buffer_response()
             && let Some((response, protocol)) = self.next_response()
         {
+            if self.shared.serial.is_some() {
+                self.session.commands.release_replies(if self.queue.is_empty() { usize::MAX } else { response.bytes() });
+            }
+
             // Sentinel clients take a closed connection to the next peer, but would pass this error on to the application.
-            if response.is_unavailable() && self.is_peer_stopping() {
+            if response.is_unavailable() && (self.is_peer_stopping() || (self.closing && self.shared.serial.is_some())) {
                 self.abandon_reply("the peer is stopping");
                 return;
             }
+
+            let (response, receipt) = match response {
+                Response::Held(..) if *is_closed.get_or_insert_with(|| self.watch.is_closed()) => {
+                    (Response::error(UNDELIVERED), None)
+                }
+                Response::Held(response, receipt) => (*response, Some(receipt)),
+                response => (response, None),
+            };
 
             self.watch.on_progress();
             self.scripts.on_reply();
@@ -61,6 +77,9 @@ impl Connection {
                 self.streamed = StreamedReply::start(response, protocol, &mut self.out);
             } else {
                 response.write_chunked(protocol, &mut self.out);
+            }
+            if let Some(receipt) = receipt {
+                self.deliveries.push(receipt, self.out.len());
             }
             // The client may be blocked in a write until its earlier commands have run.
             self.blocked_since = None;
@@ -84,10 +103,15 @@ impl Connection {
 
     /// Writes buffered output until the socket would block.
     pub(super) fn write(&mut self) -> Result<()> {
+        if self.deliveries.has_unwritten() && self.watch.is_closed() {
+            self.deliveries.undo_unwritten();
+        }
+
         while !self.out.is_empty() {
             match self.socket.writer.try_write(self.out.front()) {
                 Ok(written) => {
                     self.out.consume(written);
+                    self.deliveries.on_written(written);
                     self.blocked_since = None;
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
@@ -104,6 +128,13 @@ impl Connection {
             self.out.shrink();
         }
         Ok(())
+    }
+
+    pub(super) fn settle_deliveries(&mut self) {
+        if self.deliveries.due_at().is_some() {
+            self.session.local_client().detect_pause();
+            self.deliveries.settle(&self.watch);
+        }
     }
 
     /// Keeps the objects of waiting replies. After GETDEL, nothing else refers to them.
@@ -128,6 +159,7 @@ impl Connection {
     pub(super) fn abandon_reply(&mut self, reason: &str) {
         tracing::debug!(address = %self.session.info.address, reason, "truncated a Redis reply");
         self.queue.abandon();
+        self.session.commands.discard_replies();
         self.scripts.set_output(Output::Closed);
         self.streamed = StreamedReply::default();
         self.rejected = None;

@@ -1,10 +1,10 @@
 //! String commands that read and write atomically, such as SET NX and APPEND.
 
 use super::string_options::{GetexOptions, exchange};
-use super::strings::distinct_pairs;
+use super::strings::{distinct_pairs, mset};
 use crate::limits::VALUE_BYTES_MAX;
 use crate::message::operation::{Action, Conditional, Operation, Returns};
-use crate::message::{Condition, Detail, Expiry, KeyStep, TransactionRequest};
+use crate::message::{Condition, Detail, Expiry, TransactionRequest};
 use crate::ops::Backend;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::error::ErrorCode;
@@ -30,10 +30,19 @@ pub(crate) fn setnx(args: &[Bytes]) -> Result<Operation, Response> {
 
 /// `MSETNX key value …`. Keys that share a partition only by chance are refused too, so that the result is the same on any cluster.
 pub(crate) async fn msetnx(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    let pairs = distinct_pairs(&args[1..], "msetnx")?;
+    let pairs = distinct_pairs(db, &args[1..], "msetnx")?;
+    if let Some(is_free) = db.workspace().map(|mut workspace| pairs.keys().all(|key| workspace.item(key).is_none())) {
+        if is_free {
+            Box::pin(mset(db, args)).await?;
+        }
+        return Ok(Response::Integer(is_free.into()));
+    }
+
     let tag = routing_key(&args[1]);
     if pairs.keys().any(|key| routing_key(key) != tag) {
-        return Err(ErrorCode::CrossSlot.reply("Keys in request don't hash to the same slot"));
+        return Err(
+            ErrorCode::CrossSlot.reply(format!("Keys in request don't hash to the same slot. {}", unsupported::SERIAL_ADVICE))
+        );
     }
 
     if let Some((key, value)) = pairs.iter().find(|(_, value)| value.len() > VALUE_BYTES_MAX) {
@@ -106,7 +115,7 @@ async fn compare_and_delete(db: &Database<impl RedisBackend>, key: &Bytes, optio
         b"IFDEQ" | b"IFDNE" => Err(Response::error(unsupported::DIGEST)),
         _ => {
             // Redis reports an unknown option only if the key holds a string.
-            let found = db.apply(KeyStep::new(key.clone()).returning_value()).await?.previous;
+            let found = db.get(key).await?;
             require_string(found.as_ref())?;
             found.map_or(Ok(Response::Integer(0)), |_| Err(Response::error("Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE")))
         }

@@ -4,6 +4,7 @@ use crate::auth::Action;
 use crate::broken::mutant;
 use crate::limits::CHANNEL_BYTES_MAX;
 use crate::message::channel::{ChannelCall, Published, Topic};
+use crate::message::is_reserved_name;
 use crate::message::reserved_channels::is_sentinel_channel;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::execution::database::{Database, Mode};
@@ -20,6 +21,9 @@ pub(crate) async fn publish(db: &Database<impl RedisBackend>, args: &[Bytes]) ->
     if args[1].len() > CHANNEL_BYTES_MAX {
         return Err(Response::error(format!("a channel's name must be at most {CHANNEL_BYTES_MAX} bytes")));
     }
+    if is_reserved_name(&args[1]) {
+        return Err(Response::error("the prefix of this channel is reserved"));
+    }
     if is_sentinel_channel(&args[1]) {
         return Err(Response::error(format!("only peers publish to {}, a channel of Sentinel", args[1].escape_ascii())));
     }
@@ -28,11 +32,11 @@ pub(crate) async fn publish(db: &Database<impl RedisBackend>, args: &[Bytes]) ->
     let message = Published { channel: Bytes::copy_from_slice(&args[1]), payload: Bytes::copy_from_slice(&args[2]) };
     let mut mode = &db.mode;
     mutant!(PublishedBeforeCommit, mode = &Mode::Direct);
-    let call = if let Mode::Staged(stage) = mode {
-        stage.publish(message)?;
-        ChannelCall::CountReceivers(vec![args[1].clone()])
-    } else {
-        ChannelCall::Publish(vec![message])
+    let count = || ChannelCall::CountReceivers(vec![args[1].clone()]);
+    let call = match mode {
+        Mode::Staged(stage) => stage.publish(message).map(|()| count())?,
+        Mode::Serial(workspace) => workspace.borrow_mut().publish(message).map(|()| count())?,
+        _ => ChannelCall::Publish(vec![message]),
     };
 
     let receivers = db.backend.call_channels(call).await?.counts.pop().ok_or_else(unexpected_reply)?;
@@ -75,6 +79,6 @@ async fn list_channels(db: &Database<impl RedisBackend>, pattern: &[u8]) -> Comm
 
 async fn visible_topics(db: &Database<impl RedisBackend>) -> Result<Vec<Topic>, Response> {
     let mut topics = db.backend.call_channels(ChannelCall::ListTopics).await?.topics;
-    topics.retain(|topic| db.backend.may(Action::Subscribe(topic.name())));
+    topics.retain(|topic| !is_reserved_name(topic.name()) && db.backend.may(Action::Subscribe(topic.name())));
     Ok(topics)
 }

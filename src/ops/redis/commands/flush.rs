@@ -12,6 +12,7 @@ use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::execution::quorums::Quorums;
 use crate::ops::redis::response::{CommandResult, Response, syntax_error};
+use crate::ops::redis::unsupported::FLUSHALL_IN_BLOCK;
 use crate::ops::s3::{CACHE_WAIT, UploadId, bucket_exists, is_written_by_s3};
 use crate::ops::{Backend, Page, Runtime, Scan};
 use bytes::Bytes;
@@ -31,6 +32,10 @@ pub(crate) async fn flushdb(db: &Database<impl RedisBackend>, args: &[Bytes]) ->
 
 /// `FLUSHALL [ASYNC | SYNC]`.
 pub(crate) async fn flushall(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    // On its own, it reaches each serial database as a FLUSHDB.
+    if db.is_serial() {
+        return Err(Response::error(FLUSHALL_IN_BLOCK));
+    }
     flush(db, args, Scope::Everything).await
 }
 
@@ -41,6 +46,10 @@ async fn flush(db: &Database<impl RedisBackend>, args: &[Bytes], scope: Scope) -
         _ => return Err(syntax_error()),
     }
     tracing::info!(by = db.backend.user(), ?scope, db = %db.selected, "deleting all keys for a Redis client");
+    if let Some(mut workspace) = db.workspace() {
+        workspace.flush();
+        return Ok(Response::OK);
+    }
 
     // Like the read inside any other write, the scan ignores READONLY.
     let reader = db.with_quorums(if db.writes_to_minority().await { db.listener.policy.quorums } else { Quorums::default() });

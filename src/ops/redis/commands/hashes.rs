@@ -3,55 +3,44 @@
 //! Names and values that are not UTF-8 are escaped like set members. A member that is not a string reads as its JSON text.
 
 use super::member_scan;
-use crate::limits::{DOCUMENT_BYTES_MAX, PATH_BYTES_MAX};
 use crate::message::operation::{Field, Operation};
 use crate::message::{Found, Value};
 use crate::ops::redis::arguments::parse_integer;
 use crate::ops::redis::backend::RedisBackend;
+use crate::ops::redis::execution::collection::{Collection, Entries};
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::response::{CommandResult, Response, bounded, wrong_arity, wrong_type};
-use crate::vclock::{DocumentError, PageRequest, Path, element_member, element_text};
+use crate::serial;
+use crate::vclock::element_member;
 use bytes::Bytes;
 use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// All or some of a hash's fields. A missing key is an empty hash.
-#[derive(Default)]
-pub(super) struct Hash {
-    pub fields: BTreeMap<Bytes, Bytes>,
+pub(super) const HASH: Collection<Bytes> = Collection { parse: fields_of, view: serial::Value::as_hash };
+
+fn fields_of(found: Option<Found>) -> Result<Entries<Bytes>, Response> {
+    let Some(found) = found else { return Ok(Entries::new()) };
+    let json = found.value.as_ref().and_then(Value::as_fields).ok_or_else(wrong_type)?;
+    serde_json::Deserializer::from_slice(json).deserialize_map(FieldVisitor).map_err(|_| wrong_type())
 }
 
-impl Hash {
-    pub fn of(found: Option<Found>) -> Result<Hash, Response> {
-        let Some(found) = found else { return Ok(Hash::default()) };
-        let json = found.value.as_ref().and_then(Value::as_fields).ok_or_else(wrong_type)?;
-        serde_json::Deserializer::from_slice(json).deserialize_map(Hash::default()).map_err(|_| wrong_type())
-    }
+struct FieldVisitor;
 
-    /// May omit the fields that are not named.
-    async fn part(db: &Database<impl RedisBackend>, key: &Bytes, names: &[Bytes]) -> Result<Hash, Response> {
-        Hash::of(db.sample(key, names).await?)
-    }
-
-    fn reply(&self, name: &Bytes) -> Response {
-        self.fields.get(name).cloned().map_or(Response::Null, Response::Bulk)
-    }
-}
-
-impl<'de> Visitor<'de> for Hash {
-    type Value = Hash;
+impl<'de> Visitor<'de> for FieldVisitor {
+    type Value = Entries<Bytes>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("an object")
     }
 
-    fn visit_map<A: MapAccess<'de>>(mut self, mut members: A) -> Result<Hash, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Entries<Bytes>, A::Error> {
+        let mut fields = Entries::new();
         while let Some((name, value)) = members.next_entry()? {
-            self.fields.insert(from_json(name), from_json(value));
+            fields.insert(from_json(name), from_json(value));
         }
-        Ok(self)
+        Ok(fields)
     }
 }
 
@@ -62,15 +51,6 @@ fn from_json(json: &RawValue) -> Bytes {
         Some(_) if let Ok(text) = serde_json::from_str::<String>(json) => element_member(&text),
         _ => Bytes::copy_from_slice(json.as_bytes()),
     }
-}
-
-/// Refuses a name that is too long for a path.
-pub(super) fn check_field(name: &[u8]) -> Result<(), Response> {
-    // Escaping little more than doubles a name.
-    if name.len() < PATH_BYTES_MAX / 4 || Path::ROOT.push(&element_text(name)).is_ok() {
-        return Ok(());
-    }
-    Err(Response::error(format!("a field or member must be under {PATH_BYTES_MAX} bytes, or about half that if it is not UTF-8")))
 }
 
 /// `HSET key field value …`: returns the number of new fields.
@@ -88,39 +68,29 @@ fn set_fields(args: &[Bytes], command: &str) -> Result<Operation, Response> {
 
     let mut fields = BTreeMap::new();
     for [name, value] in pairs {
-        check_field(name)?;
         fields.insert(name.clone(), value.clone());
     }
-
-    // The peer would refuse it too, but only after encoding all of it while other requests wait.
-    let operation = Operation::SetFields(fields);
-    let bytes = 1 + operation.bytes(r#""":"","#.len());
-    if bytes > DOCUMENT_BYTES_MAX {
-        return Err(Response::error(format!("{}", DocumentError::TooLarge { bytes })));
-    }
-    Ok(operation)
+    Ok(Operation::SetFields(fields))
 }
 
 /// `HSETNX key field value`.
 pub(crate) fn hsetnx(args: &[Bytes]) -> Result<Operation, Response> {
-    Ok(Operation::CreateField(field_of(args)?))
+    Ok(Operation::CreateField(field_of(args)))
 }
 
 /// `HINCRBY key field amount`.
 pub(crate) fn hincrby(args: &[Bytes]) -> Result<Operation, Response> {
     let amount = parse_integer(&args[3])?;
-    check_field(&args[2])?;
     Ok(Operation::AddToField(args[2].clone(), amount))
 }
 
 /// `HINCRBYFLOAT key field amount`.
 pub(crate) fn hincrbyfloat(args: &[Bytes]) -> Result<Operation, Response> {
-    Ok(Operation::AddFloatToField(field_of(args)?))
+    Ok(Operation::AddFloatToField(field_of(args)))
 }
 
-fn field_of(args: &[Bytes]) -> Result<Box<Field>, Response> {
-    check_field(&args[2])?;
-    Ok(Box::new(Field { name: args[2].clone(), value: args[3].clone() }))
+fn field_of(args: &[Bytes]) -> Box<Field> {
+    Box::new(Field { name: args[2].clone(), value: args[3].clone() })
 }
 
 /// `HDEL key field …`: returns the number of fields removed.
@@ -130,7 +100,7 @@ pub(crate) fn hdel(args: &[Bytes]) -> Result<Operation, Response> {
 
 /// Replies with a function of the value of one field.
 async fn read_field(db: &Database<impl RedisBackend>, args: &[Bytes], reply: fn(Option<Bytes>) -> Response) -> CommandResult {
-    Ok(reply(Hash::part(db, &args[1], &args[2..]).await?.fields.remove(&args[2])))
+    Ok(reply(HASH.named(db, &args[1], &args[2..]).await?.remove(&args[2])))
 }
 
 /// `HGET key field`.
@@ -150,20 +120,17 @@ pub(crate) async fn hstrlen(db: &Database<impl RedisBackend>, args: &[Bytes]) ->
 
 /// `HMGET key field …`.
 pub(crate) async fn hmget(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    let hash = Hash::part(db, &args[1], &args[2..]).await?;
+    let hash = HASH.named(db, &args[1], &args[2..]).await?;
     // A field may be named any number of times.
-    bounded(Response::Array(args[2..].iter().map(|name| hash.reply(name)).collect()))
+    bounded(Response::Array(args[2..].iter().map(|name| hash.get(name).cloned().map_or(Response::Null, Response::Bulk)).collect()))
 }
 
 /// `HLEN key`.
 pub(crate) async fn hlen(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    let (found, cardinality) = db.cardinality(&args[1], PageRequest::default()).await?;
-    let hash = Hash::of(found)?;
-    Ok(Response::count(cardinality.map_or(hash.fields.len(), |cardinality| cardinality.members as usize)))
+    HASH.count(db, &args[1]).await.map(Response::count)
 }
 
 /// `HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES]`.
 pub(crate) async fn hscan(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    member_scan::scan(db, args, |found| Ok(Hash::of(found)?.fields.into_iter().map(|(name, value)| (name, Some(value))).collect()))
-        .await
+    member_scan::scan(db, args, &HASH, Some).await
 }

@@ -4,7 +4,6 @@ use super::failures::Failures;
 use crate::concurrent::for_each_concurrent;
 use crate::limits::RESP_CONCURRENT_KEYS;
 use crate::message::operation::Operation;
-use crate::ops::redis::arguments::check_key;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::response::{CommandResult, Response, wrong_arity};
@@ -15,7 +14,7 @@ use std::collections::BTreeSet;
 /// `DEL key …` and `UNLINK key …`: returns the number of keys that existed.
 pub(crate) async fn del(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
     for key in &args[1..] {
-        check_key(key)?;
+        db.check_key(key)?;
     }
 
     let keys: BTreeSet<&Bytes> = args[1..].iter().collect();
@@ -63,6 +62,10 @@ pub(crate) async fn kind(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Co
 
 /// The Redis type name of a key's value.
 pub(super) async fn type_name(db: &Database<impl RedisBackend>, key: &Bytes) -> Result<&'static str, Response> {
+    if let Some(mut workspace) = db.workspace() {
+        return Ok(workspace.item(key).map_or("none", |item| item.value.type_name()));
+    }
+
     let (found, cardinality) = db.cardinality(key, PageRequest::default()).await?;
     let Some(found) = found else { return Ok("none") };
 

@@ -2,17 +2,18 @@
 
 use super::scan::{COUNT_DEFAULT, parse_count, parse_cursor};
 use crate::limits::RESP_MEMBER_PAGES_MAX;
-use crate::message::Found;
 use crate::ops::Backend;
 use crate::ops::redis::backend::RedisBackend;
+use crate::ops::redis::execution::collection::Collection;
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::glob::Pattern;
 use crate::ops::redis::response::{CommandResult, Response, syntax_error};
+use crate::sequence::HeapSize;
 use crate::vclock::{PageRequest, member_position};
 use bytes::Bytes;
 
 /// A member, with its value or score if it has one.
-pub(super) type Member = (Bytes, Option<Bytes>);
+type Member = (Bytes, Option<Bytes>);
 
 struct Options {
     pattern: Option<Pattern>,
@@ -36,18 +37,19 @@ impl Options {
     }
 }
 
-/// Runs `HSCAN`, `SSCAN` or `ZSCAN`. `members_of` checks the type of a value and lists its members.
-pub(super) async fn scan(
+/// Runs `HSCAN`, `SSCAN` or `ZSCAN`. `text_of` gives the text of a member's value, if it has one.
+pub(super) async fn scan<V: Clone + HeapSize>(
     db: &Database<impl RedisBackend>,
     args: &[Bytes],
-    members_of: fn(Option<Found>) -> Result<Vec<Member>, Response>,
+    collection: &Collection<V>,
+    text_of: fn(V) -> Option<Bytes>,
 ) -> CommandResult {
     let cursor = parse_cursor(&args[2])?;
     let options = Options::parse(&args[3..]);
     let count = options.as_ref().map_or(0, |options| u32::try_from(options.count).unwrap_or(u32::MAX));
 
-    let (found, cardinality) = db.cardinality(&args[1], PageRequest { from: cursor, members: count }).await?;
-    let members = members_of(found)?;
+    let (entries, cardinality) = collection.page(db, &args[1], PageRequest { from: cursor, members: count }).await?;
+    let members = Vec::from_iter(entries.into_iter().map(|(name, value)| (name, text_of(value))));
 
     // Redis ignores the options if the key is missing.
     let Some((_, first_value)) = members.first() else { return Ok(reply(u64::MAX, Vec::new())) };

@@ -1,12 +1,12 @@
-//! RENAME and RENAMENX, between keys that share a hash tag. Each is a block that writes one key and deletes the other.
+//! RENAME and RENAMENX. On the first port, each is a block that writes one key of a hash tag and deletes another.
 
 use crate::limits::{DOCUMENT_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::message::operation::Edit;
-use crate::message::{Body, Change, Expiry, KeyStep, Manifest, Value};
-use crate::ops::redis::arguments::check_key;
+use crate::message::{Body, Change, Expiry, KeyStep, Manifest, Value, key_name};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::response::{CommandResult, Response};
+use crate::serial::KeyChange;
 use bytes::Bytes;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
@@ -23,7 +23,7 @@ pub(crate) async fn renamenx(db: &Database<impl RedisBackend>, args: &[Bytes]) -
 
 /// Returns true if the value has moved.
 async fn move_value(db: &Database<impl RedisBackend>, from: &Bytes, to: &Bytes, may_replace: bool) -> Result<bool, Response> {
-    check_key(to)?;
+    db.check_key(to)?;
     let found = db.get(from).await?;
     let expiry = found.as_ref().map_or(Expiry::Never, |found| Expiry::exactly(found.expires_at()));
     let value = found.and_then(|found| found.value).ok_or_else(|| Response::error("no such key"))?;
@@ -32,6 +32,11 @@ async fn move_value(db: &Database<impl RedisBackend>, from: &Bytes, to: &Bytes, 
     if from == to || (is_taken && !may_replace) {
         return Ok(false);
     }
+    if let Some(mut workspace) = db.workspace() {
+        workspace.change(from, KeyChange::Rename(to.slice_ref(key_name(to))));
+        return Ok(true);
+    }
+
     if Manifest::of(&value).is_some() {
         return Err(Response::error(format!(
             "a string above {VALUE_BYTES_MAX} bytes, or an S3 object in chunks, cannot be renamed: SET it again"

@@ -1,6 +1,7 @@
-//! SCAN, KEYS and DBSIZE. They list keys in order from a read quorum of each partition.
+//! SCAN, KEYS and DBSIZE. They list keys in order from a read quorum of each partition, or from the copy of a serial database.
 
 use super::keys::type_name;
+use crate::auth::Action;
 use crate::concurrent::for_each_concurrent;
 use crate::limits::{KEY_BYTES_MAX, RESP_CONCURRENT_KEYS};
 use crate::limits::{RESP_COUNTED_KEYS_MAX, RESP_RESPONSE_BYTES_MAX, SCAN_PAGE_KEYS_MAX};
@@ -153,6 +154,17 @@ pub(crate) async fn keys(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Co
 
 /// `DBSIZE`: counts up to `RESP_COUNTED_KEYS_MAX` keys, and beyond that adds up the sizes of the partitions.
 pub(crate) async fn dbsize(db: &Database<impl RedisBackend>, _: &[Bytes]) -> CommandResult {
+    if let Some(mut workspace) = db.workspace() {
+        workspace.sweep();
+        let keys = workspace.dataset().keys();
+        let may_read = |name: &[u8]| db.backend.may(Action::Read(&db.selected.key(name)));
+        return Ok(Response::count(if may_read(b"") {
+            keys.len()
+        } else {
+            keys.iter().filter(|(name, _)| may_read(name)).count()
+        }));
+    }
+
     let mut count = 0;
     let mut scan = Scan::of(db.selected.key(b""));
     while count <= RESP_COUNTED_KEYS_MAX {
@@ -168,6 +180,12 @@ pub(crate) async fn dbsize(db: &Database<impl RedisBackend>, _: &[Bytes]) -> Com
 }
 
 pub(super) async fn fetch_page(db: &Database<impl RedisBackend>, scan: &Scan) -> Result<Page, Response> {
+    if let Some(mut workspace) = db.workspace() {
+        let mut page = workspace.page(scan);
+        page.keys.retain(|key| db.backend.may(Action::Read(key)));
+        return Ok(page);
+    }
+
     let scan = Scan { r: db.quorums.r, ..scan.clone() };
     Ok(scan.page(&*db.backend).await.map_err(RequestError::from)?)
 }

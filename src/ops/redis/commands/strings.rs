@@ -9,7 +9,7 @@ use crate::message::operation::Operation;
 use crate::message::update::KeyUpdate;
 use crate::message::values::BriefReply;
 use crate::message::{Expiry, Found, PlainReply, Value};
-use crate::ops::redis::arguments::{check_key, parse_integer};
+use crate::ops::redis::arguments::parse_integer;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::response::{CommandResult, Response, response_too_large, wrong_arity};
@@ -154,7 +154,7 @@ pub(crate) fn psetex(args: &[Bytes]) -> Result<Operation, Response> {
 /// `MSET key value …`. Not atomic; for a duplicate key, the last value wins.
 pub(crate) async fn mset(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
     let is_plain = |(key, value): &(&Bytes, &Bytes)| db.batches_write(key) && value.len() <= limits::VALUE_BYTES_MAX;
-    let (plain, others): (Vec<_>, Vec<_>) = distinct_pairs(&args[1..], "mset")?.into_iter().partition(is_plain);
+    let (plain, others): (Vec<_>, Vec<_>) = distinct_pairs(db, &args[1..], "mset")?.into_iter().partition(is_plain);
     let mut failures = Failures::default();
 
     let write =
@@ -175,12 +175,16 @@ pub(crate) async fn mset(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Co
 }
 
 /// Validates alternating keys and values, and keeps the last value of each key.
-pub(super) fn distinct_pairs<'a>(pairs: &'a [Bytes], command: &str) -> Result<BTreeMap<&'a Bytes, &'a Bytes>, Response> {
+pub(super) fn distinct_pairs<'a>(
+    db: &Database<impl RedisBackend>,
+    pairs: &'a [Bytes],
+    command: &str,
+) -> Result<BTreeMap<&'a Bytes, &'a Bytes>, Response> {
     if !pairs.len().is_multiple_of(2) {
         return Err(wrong_arity(command));
     }
     for key in pairs.iter().step_by(2) {
-        check_key(key)?;
+        db.check_key(key)?;
     }
 
     Ok(pairs.chunks_exact(2).map(|pair| (&pair[0], &pair[1])).collect())

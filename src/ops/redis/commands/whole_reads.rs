@@ -1,20 +1,42 @@
-//! The replies of commands that return a whole value, such as HGETALL.
+//! The commands that return a whole value, such as HGETALL.
 
-use super::hashes::Hash;
-use super::sets::as_set;
+use super::hashes::HASH;
+use super::sets::SET;
 use crate::message::Found;
+use crate::ops::redis::backend::RedisBackend;
+use crate::ops::redis::execution::collection::Entries;
+use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::response::{CommandResult, ReadAs, Response};
 use crate::ops::redis::text::text_reply;
+use bytes::Bytes;
 
 impl ReadAs {
-    pub(crate) fn reply(self, found: Option<Found>) -> CommandResult {
-        let pair = |(name, value)| (Response::Bulk(name), Response::Bulk(value));
-        Ok(match self {
-            ReadAs::Text => text_reply(found)?,
-            ReadAs::Hash => Response::Map(Hash::of(found)?.fields.into_iter().map(pair).collect()),
-            ReadAs::FieldNames => Response::Array(Hash::of(found)?.fields.into_keys().map(Response::Bulk).collect()),
-            ReadAs::FieldValues => Response::Array(Hash::of(found)?.fields.into_values().map(Response::Bulk).collect()),
-            ReadAs::Set => Response::Set(as_set(found)?.into_iter().map(Response::Bulk).collect()),
-        })
+    pub(crate) async fn read(self, db: &Database<impl RedisBackend>, key: &Bytes) -> CommandResult {
+        match self {
+            ReadAs::Text => text_reply(db.get(key).await?),
+            ReadAs::Set => SET.all(db, key).await.map(set_reply),
+            ReadAs::Hash | ReadAs::FieldNames | ReadAs::FieldValues => Ok(self.hash_reply(HASH.all(db, key).await?)),
+        }
     }
+
+    /// The same reply, for a key that a run has read.
+    pub(crate) fn reply(self, found: Option<Found>) -> CommandResult {
+        match self {
+            ReadAs::Text => text_reply(found),
+            ReadAs::Set => (SET.parse)(found).map(set_reply),
+            ReadAs::Hash | ReadAs::FieldNames | ReadAs::FieldValues => Ok(self.hash_reply((HASH.parse)(found)?)),
+        }
+    }
+
+    fn hash_reply(self, fields: Entries<Bytes>) -> Response {
+        match self {
+            ReadAs::FieldNames => Response::Array(fields.into_keys().map(Response::Bulk).collect()),
+            ReadAs::FieldValues => Response::Array(fields.into_values().map(Response::Bulk).collect()),
+            _ => Response::Map(fields.into_iter().map(|(name, value)| (Response::Bulk(name), Response::Bulk(value))).collect()),
+        }
+    }
+}
+
+fn set_reply(members: Entries<()>) -> Response {
+    Response::Set(members.into_keys().map(Response::Bulk).collect())
 }

@@ -5,6 +5,7 @@ use super::lock::Hold;
 use super::quorums::Quorums;
 use super::stage::Stage;
 use super::watch::Watches;
+use super::workspace::Workspace;
 use crate::broken::mutant;
 use crate::message::lock::LockNeed;
 use crate::message::operation::Operation;
@@ -13,10 +14,12 @@ use crate::message::{
     DatabaseId, Detail, Found, KeyStep, PlainRead, PlainReply, PlainRequest, Quorum, RequestError, TransactionRequest,
     TransactionResult, key_name,
 };
+use crate::ops::redis::arguments::check_key;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::response::Response;
 use crate::ops::{Backend, Consistency, Lookup, Part, Read, Runtime, unexpected_reply};
 use bytes::Bytes;
+use std::cell::{RefCell, RefMut};
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
@@ -41,6 +44,8 @@ pub(crate) enum Mode {
     Locked(Hold),
     /// To a copy of the keys, while EXEC prepares its write.
     Staged(Rc<Stage>),
+    /// To the copy of a serial database, while its sequencer prepares a batch.
+    Serial(Rc<RefCell<Workspace>>),
 }
 
 impl<B: RedisBackend> Backend for Database<B> {
@@ -124,17 +129,38 @@ impl<B: RedisBackend> Database<B> {
 
     /// True if the command runs on a copy of its keys.
     pub(crate) fn is_staged(&self) -> bool {
-        matches!(self.mode, Mode::Staged(_))
+        matches!(self.mode, Mode::Staged(_) | Mode::Serial(_))
+    }
+
+    /// True on the serial port, also before a command reaches its sequencer.
+    #[inline]
+    pub(crate) fn is_serial(&self) -> bool {
+        self.listener.policy.is_serial
+    }
+
+    /// The copy of the database, if it is a serial one.
+    #[inline]
+    pub(crate) fn workspace(&self) -> Option<RefMut<'_, Workspace>> {
+        if let Mode::Serial(workspace) = &self.mode { Some(workspace.borrow_mut()) } else { None }
+    }
+
+    /// See [`check_key`]. A serial database takes any key, as Redis does.
+    pub(crate) fn check_key(&self, key: &[u8]) -> Result<(), Response> {
+        if self.is_serial() { Ok(()) } else { check_key(key) }
     }
 
     /// True if no other Redis command writes between this one's requests.
     pub(super) fn is_exclusive(&self) -> bool {
-        matches!(self.mode, Mode::Locked(_) | Mode::Staged(_))
+        matches!(self.mode, Mode::Locked(_) | Mode::Staged(_) | Mode::Serial(_))
     }
 
     /// The local Unix time in milliseconds. It stands still for the commands on a copy.
     pub(crate) fn wall_ms(&self) -> u64 {
-        if let Mode::Staged(stage) = &self.mode { stage.wall_ms() } else { self.runtime().wall_ms() }
+        match &self.mode {
+            Mode::Staged(stage) => stage.wall_ms(),
+            Mode::Serial(workspace) => workspace.borrow().time_ms(),
+            _ => self.runtime().wall_ms(),
+        }
     }
 
     /// The TIME of a script that starts now, in Unix milliseconds. Scripts store it and subtract it later at another peer, so it
@@ -175,8 +201,10 @@ impl<B: RedisBackend> Database<B> {
 
     /// A read whose value the client does not see. It is not ordered with watches, and counts no siblings.
     pub(crate) async fn peek(&self, key: &Bytes, part: Part) -> Result<Option<Found>, RequestError> {
-        if let Mode::Staged(stage) = &self.mode {
-            return stage.read(key, &part);
+        match &self.mode {
+            Mode::Staged(stage) => return stage.read(key, &part),
+            Mode::Serial(workspace) => return Ok(workspace.borrow_mut().found(key)),
+            _ => {}
         }
 
         let mut consistency = if self.is_linearizable(key) { Consistency::Linearizable } else { Consistency::Sloppy };
@@ -215,9 +243,9 @@ impl<B: RedisBackend> Database<B> {
     #[inline]
     pub(crate) fn reads_plainly(&self, key: &[u8]) -> bool {
         let is_plain = match &self.mode {
-            Mode::Direct => true,
+            Mode::Direct => !self.is_serial(),
             Mode::Watching(watches) => !watches.shares_tag_with(key),
-            Mode::Locked(_) | Mode::Staged(_) => false,
+            Mode::Locked(_) | Mode::Staged(_) | Mode::Serial(_) => false,
         };
         is_plain && !self.is_linearizable(key)
     }

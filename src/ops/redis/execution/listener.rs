@@ -18,6 +18,15 @@ pub struct Policy {
     pub linearizable: Vec<Bytes>,
     /// The quorums of plain commands on other keys.
     pub quorums: Quorums,
+    /// True for the port of the serial databases.
+    pub is_serial: bool,
+}
+
+impl Policy {
+    /// That of the serial port, which has no options.
+    pub fn serial() -> Policy {
+        Policy { allowed: vec![Feature::Flush, Feature::Scripts], is_serial: true, ..Policy::default() }
+    }
 }
 
 /// A listener as one thread sees it. Commands are combined within a thread; locks order them with those of other threads, as with

@@ -48,11 +48,14 @@ impl<B: RedisBackend> Database<B> {
     }
 
     /// Like [`Database::peek`].
-    pub(crate) async fn peek_members(&self, key: &Bytes, query: MemberQuery) -> Result<Queried, RequestError> {
+    pub(crate) async fn peek_members(&self, key: &Bytes, mut query: MemberQuery) -> Result<Queried, RequestError> {
         if self.is_staged() || self.is_linearizable(key) {
             return Ok(Queried::Whole(self.peek(key, Part::Whole).await?));
         }
 
+        if let MemberQuery::Ranks(ranks) = &mut query {
+            ranks.shorten_names();
+        }
         let read = PlainRead { part: Part::Members(query), r: self.quorums.r, ..PlainRead::of_value(key.clone()) };
         match self.call(PlainRequest::Read(read)).await {
             PlainReply::Members(found) => Ok(Queried::Answered(*found)),

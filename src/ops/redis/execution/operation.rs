@@ -1,7 +1,7 @@
 //! Runs an operation: chooses how its edit is committed, and turns its outcome into a reply.
 
 use super::database::{Database, Mode};
-use super::{objects, older_proposer};
+use super::{document_limits, objects, older_proposer};
 use crate::broken::mutant;
 use crate::message::operation::{Operation, OperationError, Outcome};
 use crate::message::{FailureKind, Found, Part, RequestError, TransactionRequest};
@@ -14,6 +14,12 @@ use bytes::Bytes;
 impl<B: RedisBackend> Database<B> {
     /// Runs an operation in the order of the key's writes, and returns its command's reply.
     pub(crate) async fn run(&self, key: &Bytes, operation: Operation) -> CommandResult {
+        if let Some(mut workspace) = self.workspace() {
+            let (outcome, previous) = workspace.run(key, &operation)?;
+            return outcome_reply(&operation, outcome, previous);
+        }
+        document_limits::check(&operation)?;
+
         // The rare branches are boxed, so that the future of a plain write stays small.
         if objects::is_large(&operation) {
             Box::pin(objects::run(self, key, operation)).await

@@ -6,6 +6,7 @@ use super::queue::KeyAccess;
 use super::script;
 use super::shared::Shared;
 use crate::ops::redis::backend::RedisBackend;
+use crate::ops::redis::execution::database::Database;
 
 impl<B: RedisBackend> Command<B> {
     /// True if it must keep its place among all of a connection's messages.
@@ -13,10 +14,12 @@ impl<B: RedisBackend> Command<B> {
         self.has(Flag::Publishes) || (self.runs_script() && script::may_publish(shared, self, args))
     }
 
-    pub(super) fn access(&self, shared: &Shared, args: &Args) -> KeyAccess {
+    pub(super) fn access(&self, shared: &Shared, db: &Database<B>, args: &Args) -> KeyAccess {
         match self.handler {
             Handler::Channel(_) => KeyAccess::Channels,
             Handler::Script if self.may_publish(shared, args) => KeyAccess::All { writes: true },
+            _ if self.has(Flag::Blocking) || self.has(Flag::AllDatabases) => KeyAccess::All { writes: true },
+            _ if db.is_serial() => KeyAccess::Serial(db.selected),
             Handler::Scan(_) => KeyAccess::All { writes: false },
             Handler::Flush(_) => KeyAccess::All { writes: true },
             Handler::Read(_) => KeyAccess::keys(self.keys(args), false),

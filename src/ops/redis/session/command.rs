@@ -6,7 +6,8 @@ use crate::limits::VALUE_BYTES_MAX;
 use crate::message::RequestError;
 use crate::ops::redis::arguments::parse_integer;
 use crate::ops::redis::backend::RedisBackend;
-use crate::ops::redis::commands::sorted_sets;
+use crate::ops::redis::commands::pop_arguments::popped_keys;
+use crate::ops::redis::commands::{sorted_sets, streams};
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::feature::Feature;
 use crate::ops::redis::response::{CommandFuture, Response};
@@ -54,6 +55,14 @@ pub(super) enum Keys {
     First,
     /// All arguments after the name.
     All,
+    /// The same without the last, which is a timeout.
+    AllButLast,
+    /// A source and a destination.
+    FirstTwo,
+    /// The argument after a subcommand.
+    Second,
+    /// The first half of the arguments after `STREAMS`.
+    Streams,
     /// Alternating keys and values.
     Pairs,
     /// The second argument is the number of keys that follow it.
@@ -82,6 +91,18 @@ pub(super) enum Handler<B> {
     Transaction(Control),
     /// Unsupported; holds the error message.
     Unsupported(&'static str),
+}
+
+impl<B> Handler<B> {
+    /// The function of a command that needs only a database.
+    pub(super) fn function(&self) -> Option<Run<B>> {
+        match *self {
+            Handler::Read(run) | Handler::Write(run) | Handler::Channel(run) | Handler::Scan(run) | Handler::Flush(run) => {
+                Some(run)
+            }
+            Handler::Local(_) | Handler::Script | Handler::Transaction(_) | Handler::Unsupported(_) => None,
+        }
+    }
 }
 
 /// The commands that control a block.
@@ -153,8 +174,12 @@ impl<B: RedisBackend> Command<B> {
         Self::ALL.iter().map(|command| command.name)
     }
 
-    pub(crate) fn supported() -> impl Iterator<Item = &'static Command<B>> {
-        Self::ALL.iter().filter(|command| command.is_supported())
+    pub(crate) fn supported(is_serial: bool) -> impl Iterator<Item = &'static Command<B>> {
+        Self::ALL.iter().filter(move |command| command.refusal(is_serial).is_none())
+    }
+
+    pub(crate) fn is_blocking(&self) -> bool {
+        self.has(Flag::Blocking)
     }
 
     pub(super) fn has(&self, flag: Flag) -> bool {
@@ -165,8 +190,19 @@ impl<B: RedisBackend> Command<B> {
         !self.has(Flag::NoAuth)
     }
 
-    pub(crate) fn is_supported(&self) -> bool {
-        !matches!(self.handler, Handler::Unsupported(_))
+    /// Why a port does not support it.
+    #[inline]
+    pub(crate) fn refusal(&self, is_serial: bool) -> Option<&'static str> {
+        match self.handler {
+            _ if is_serial && self.group == Group::Json => Some(unsupported::JSON_IN_SERIAL),
+            Handler::Unsupported(reason) => Some(reason),
+            _ if !is_serial && self.has(Flag::SerialOnly) => Some(unsupported::SERIAL_ONLY),
+            _ => None,
+        }
+    }
+
+    pub(super) fn may_write(&self) -> bool {
+        matches!(self.handler, Handler::Write(_) | Handler::Flush(_)) || (self.runs_script() && !self.has(Flag::ReadOnlyScript))
     }
 
     /// True if it takes this many arguments, including its name.
@@ -177,8 +213,10 @@ impl<B: RedisBackend> Command<B> {
     }
 
     /// True if an argument may be larger than an ordinary value. [`Group::Other`] is refused whatever its arguments are.
-    fn accepts_large_arguments(&self) -> bool {
+    fn accepts_large_arguments(&self, is_serial: bool) -> bool {
         matches!(self.group, Group::Strings | Group::Other)
+            || self.has(Flag::SerialOnly)
+            || (is_serial && !matches!(self.keys, Keys::None))
     }
 
     /// The command's role in a MULTI block, if it controls one.
@@ -205,9 +243,12 @@ impl<B: RedisBackend> Command<B> {
     /// Key positions as `(first, last, step)`. A negative `last` counts from the end.
     pub(crate) fn key_positions(&self) -> (i64, i64, i64) {
         match self.keys {
-            Keys::None | Keys::Counted | Keys::CountedFirst => (0, 0, 0),
+            Keys::None | Keys::Counted | Keys::CountedFirst | Keys::Streams => (0, 0, 0),
             Keys::First => (1, 1, 1),
             Keys::All => (1, -1, 1),
+            Keys::AllButLast => (1, -2, 1),
+            Keys::FirstTwo => (1, 2, 1),
+            Keys::Second => (2, 2, 1),
             Keys::Pairs => (1, -1, 2),
         }
     }
@@ -215,7 +256,10 @@ impl<B: RedisBackend> Command<B> {
     /// The flags reported by `COMMAND INFO`.
     pub(crate) fn info_flags(&self) -> &'static [&'static str] {
         match self.handler {
-            Handler::Write(_) if matches!(self.keys, Keys::CountedFirst) => &["write", "movablekeys"],
+            Handler::Write(_) if matches!(self.keys, Keys::Counted | Keys::CountedFirst | Keys::Streams) => {
+                &["write", "movablekeys"]
+            }
+            Handler::Read(_) if matches!(self.keys, Keys::Streams) => &["readonly", "movablekeys"],
             Handler::Write(_) | Handler::Flush(_) => &["write"],
             Handler::Read(_) | Handler::Scan(_) => &["readonly"],
             Handler::Channel(_) => &["pubsub"],
@@ -235,13 +279,13 @@ impl<B: RedisBackend> Command<B> {
     #[inline]
     pub(super) fn check(&self, db: &Database<B>, args: &Args) -> Result<(), Response> {
         // Only string values may be larger. Other arguments, such as patterns, are processed without yielding.
-        if args.iter().any(|arg| arg.len() > VALUE_BYTES_MAX) && !self.accepts_large_arguments() {
+        if args.iter().any(|arg| arg.len() > VALUE_BYTES_MAX) && !self.accepts_large_arguments(db.is_serial()) {
             return Err(Response::error(format!("an argument of '{}' must be at most {VALUE_BYTES_MAX} bytes", self.name)));
         }
 
         self.authorize(db, args)?;
         match self.handler {
-            Handler::Unsupported(reason) => Err(Response::error(reason)),
+            _ if let Some(reason) = self.refusal(db.is_serial()) => Err(Response::error(reason)),
             Handler::Flush(_) if !db.listener.policy.allowed.contains(&Feature::Flush) => Err(Response::error(unsupported::FLUSH)),
             Handler::Script if !db.listener.policy.allowed.contains(&Feature::Scripts) => Err(Response::error(unsupported::SCRIPT)),
             Handler::Write(_) if matches!(self.group, Group::SortedSets) => sorted_sets::require_upgrade(db.backend.as_ref()),
@@ -257,6 +301,8 @@ impl<B: RedisBackend> Command<B> {
             _ if !self.needs_authentication() => Ok(()),
             Handler::Read(_) => self.keys(args).try_for_each(|key| backend.authorize(Action::Read(key))),
             Handler::Write(_) => self.keys(args).try_for_each(|key| backend.authorize(Action::Write(key))),
+            // Its declared keys are only arguments there, and libraries pass empty ones.
+            Handler::Script if db.is_serial() => backend.authorize(Action::Status),
             Handler::Transaction(_) | Handler::Script => {
                 backend.authorize(Action::Status)?;
                 self.keys(args).try_for_each(|key| backend.authorize(Action::Read(key)))
@@ -282,14 +328,23 @@ impl<B: RedisBackend> Command<B> {
         self.key_indexes(args).map(|index| &args[index][..])
     }
 
+    /// The keys for which a blocking command waits.
+    pub(super) fn awaited_keys<'a>(&self, args: &'a Args) -> impl Iterator<Item = &'a [u8]> + use<'a, B> {
+        self.keys(args).take(if matches!(self.keys, Keys::FirstTwo) { 1 } else { usize::MAX })
+    }
+
     #[inline]
     pub(super) fn key_indexes(&self, args: &[Bytes]) -> StepBy<Range<usize>> {
         match self.keys {
             Keys::None => (0..0).step_by(1),
             Keys::First => (1..2).step_by(1),
             Keys::All => (1..args.len()).step_by(1),
+            Keys::AllButLast => (1..args.len() - 1).step_by(1),
+            Keys::FirstTwo => (1..3).step_by(1),
+            Keys::Second => (2..args.len().min(3)).step_by(1),
+            Keys::Streams => streams::read_keys(args).step_by(1),
             Keys::Pairs => (1..args.len()).step_by(2),
-            Keys::CountedFirst => (2..2 + sorted_sets::popped_keys(args).map_or(0, <[Bytes]>::len)).step_by(1),
+            Keys::CountedFirst => (2..2 + popped_keys(&args[1..]).map_or(0, <[Bytes]>::len)).step_by(1),
             Keys::Counted => (3..3 + declared_keys(args).map_or(0, <[Bytes]>::len)).step_by(1),
         }
     }
@@ -318,11 +373,11 @@ mod tests {
 
     #[test]
     fn unsupported_commands_have_explanatory_errors() {
-        let unsupported: Vec<_> = COMMANDS.iter().filter(|command| !command.is_supported()).collect();
-        assert!(unsupported.len() > 50);
-        for command in unsupported {
-            let Handler::Unsupported(reason) = command.handler else { unreachable!("filtered to unsupported commands") };
-            assert!(reason.len() > 36, "{}: {reason}", command.name);
+        let reasons: Vec<_> =
+            COMMANDS.iter().flat_map(|command| [command.refusal(false), command.refusal(true)]).flatten().collect();
+        assert!(reasons.len() > 100);
+        for reason in reasons {
+            assert!(reason.len() > 36, "{reason}");
         }
     }
 }

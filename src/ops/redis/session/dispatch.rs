@@ -7,6 +7,8 @@ use super::property::Flag;
 use super::queue::KeyAccess;
 use super::script::{self, Host};
 use super::select::{parse_database, qualify_keys};
+use super::serial::SerialDatabases;
+use super::serial::client::SerialClient;
 use super::shared::{Environment, Shared};
 use super::turn::Turn;
 use crate::message::{DatabaseId, Quorum};
@@ -75,7 +77,7 @@ impl<B: RedisBackend> Session<B> {
     pub fn new(backend: B, shared: Rc<Shared>) -> Session<B> {
         Session {
             db: Rc::new(Database::new(backend, shared.listener.clone())),
-            env: Environment { shared, script_host: None },
+            env: Environment { shared, script_host: None, serial: None },
             multi: Multi::default(),
             turn: Arc::default(),
             last_command: None,
@@ -95,6 +97,32 @@ impl<B: RedisBackend> Session<B> {
     /// Runs later scripts on this host.
     pub(crate) fn set_script_host(&mut self, host: Rc<dyn Host>) {
         self.env.script_host = Some(host);
+    }
+
+    /// Sends later commands to these databases. Requires: the listener has the [serial policy](crate::ops::redis::Policy::serial).
+    pub fn set_serial_databases(&mut self, databases: Arc<SerialDatabases>) {
+        self.env.serial = Some(SerialClient::new(databases));
+    }
+
+    /// Reports replies that have left the queue, or with `usize::MAX` all of them. A serial database waits for that.
+    pub(crate) fn release_replies(&self, bytes: usize) {
+        if let Some(serial) = &self.env.serial {
+            serial.release_replies(bytes);
+        }
+    }
+
+    /// Reports that the queue has been abandoned, so that its last commands end.
+    pub(crate) fn discard_replies(&self) {
+        if let Some(serial) = &self.env.serial {
+            serial.discard_replies();
+        }
+    }
+
+    /// Makes blocked commands fail, since the connection is closing.
+    pub fn stop_waiting(&self) {
+        if let Some(serial) = &self.env.serial {
+            serial.stop_waiting();
+        }
     }
 
     /// `SELECT index`.
@@ -186,7 +214,7 @@ fn admit<C: Connection>(
     }
 
     let db = &connection.session().db;
-    qualify_keys(db.selected, command, args)?;
+    qualify_keys(db.selected, db.is_serial(), command, args)?;
     command.check(db, args)?;
     Ok(command)
 }
@@ -196,15 +224,21 @@ pub(super) fn start<C: Connection>(connection: &mut C, command: &Command<C::Back
     match command.handler {
         Handler::Local(local) => connection.run(local, args),
         Handler::Transaction(control) => multi::control(connection, control, &args).unwrap_or_else(Step::Response),
+        Handler::Scan(_) | Handler::Flush(_) | Handler::Read(_) | Handler::Write(_)
+            if let Session { db, env: Environment { shared, serial: Some(serial), .. }, .. } = connection.session() =>
+        {
+            let access = command.access(shared, db, &args);
+            Step::Async(serial.run_command(db.clone(), command, args), access)
+        }
         Handler::Scan(run) | Handler::Flush(run) | Handler::Read(run) | Handler::Write(run) | Handler::Channel(run) => {
             let Session { db, env, multi, .. } = connection.session();
-            let access = command.access(&env.shared, &args);
+            let access = command.access(&env.shared, db, &args);
             let db = multi.attach_watches(db);
             Step::Async(multi::wrap_in_block(env, &db, command, &args).unwrap_or_else(|| run(db, args)), access)
         }
         Handler::Script => {
             let Session { db, env, multi, .. } = connection.session();
-            let access = command.access(&env.shared, &args);
+            let access = command.access(&env.shared, db, &args);
             Step::Async(script::start(env, multi.attach_watches(db), command, args), access)
         }
         Handler::Unsupported(reason) => Step::Response(Response::error(reason)),

@@ -1,7 +1,7 @@
 //! Runs the commands of a connection.
 //!
 //! `dispatch` finds a command in the `table`, checks it and starts it, and the `queue` orders commands by their keys. `multi` and
-//! `script` run commands of the same table on a copy of their keys.
+//! `script` run commands of the same table on a copy of their keys, and `serial` on that of a whole database.
 
 mod access;
 pub(super) mod command;
@@ -12,6 +12,7 @@ mod property;
 pub(super) mod queue;
 pub mod script;
 mod select;
+pub(super) mod serial;
 pub(super) mod shared;
 mod table;
 pub(super) mod turn;

@@ -6,7 +6,7 @@ use crate::message::update::KeyUpdate;
 use crate::message::values::BriefReply;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::execution::database::Database;
-use crate::ops::redis::execution::objects;
+use crate::ops::redis::execution::{document_limits, objects};
 use crate::ops::redis::response::{CommandFuture, ReadAs, Response, wrong_type};
 use crate::ops::redis::text::Text;
 use bytes::Bytes;
@@ -47,6 +47,7 @@ impl Plain {
             PlainForm::Update(_) if !db.batches_write(&args[1]) => None,
             PlainForm::Update(parse) => {
                 let operation = parse(args).ok().filter(|operation| operation.is_plain() && !objects::is_large(operation))?;
+                document_limits::check(&operation).ok()?;
                 Some(Plain::Update(KeyUpdate { key: take(&mut args[1]), operation }))
             }
         }

@@ -11,11 +11,13 @@ pub(super) enum Group {
     Generic,
     Hashes,
     Json,
+    Lists,
     PubSub,
     Scripting,
     Server,
     Sets,
     SortedSets,
+    Streams,
     Strings,
     Transactions,
     /// An unsupported command whose group the table does not record.
@@ -47,6 +49,10 @@ pub(super) enum Flag {
     AllDatabases,
     /// Sends a message to the channel in its first argument.
     Publishes,
+    /// Exists only on the serial port.
+    SerialOnly,
+    /// May wait for one of its keys.
+    Blocking,
 }
 
 /// The syntax of a command that can be part of a [run](super::plain::Run).
@@ -89,11 +95,13 @@ impl Group {
             Group::Generic => "generic",
             Group::Hashes => "hash",
             Group::Json => "json",
+            Group::Lists => "list",
             Group::PubSub => "pubsub",
             Group::Scripting => "scripting",
             Group::Server => "server",
             Group::Sets => "set",
             Group::SortedSets => "sorted-set",
+            Group::Streams => "stream",
             Group::Strings => "string",
             Group::Transactions => "transactions",
             Group::Other => "other",

@@ -10,6 +10,7 @@ use super::plain::{Plain, Run, Runner};
 use super::turn::Turn;
 use crate::broken::mutant;
 use crate::limits::{RESP_IN_FLIGHT_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::message::DatabaseId;
 use crate::ops::redis::response::{CommandFuture, Response};
 use smallvec::{SmallVec, smallvec};
 use std::collections::VecDeque;
@@ -26,6 +27,8 @@ pub enum KeyAccess {
     /// Channels. Such commands take effect in the order in which they start, so they need not wait for each other. They do wait for
     /// writes, which a message often announces.
     Channels,
+    /// A serial database. It runs commands in the order in which they start, so those need not wait for each other either.
+    Serial(DatabaseId),
     /// Specific keys.
     Keys {
         /// Key hashes. A collision only makes a command wait for another of its connection.
@@ -53,19 +56,22 @@ impl KeyAccess {
 
     fn weight(&self) -> usize {
         match self {
-            KeyAccess::Nothing | KeyAccess::Channels => 1,
+            KeyAccess::Nothing | KeyAccess::Channels | KeyAccess::Serial(_) => 1,
             KeyAccess::Keys { hashes, .. } => hashes.len().max(1),
             KeyAccess::All { .. } => KEYS_MAX,
         }
     }
 
     fn writes(&self) -> bool {
-        matches!(self, KeyAccess::Keys { writes: true, .. } | KeyAccess::All { writes: true } | KeyAccess::Channels)
+        matches!(
+            self,
+            KeyAccess::Keys { writes: true, .. } | KeyAccess::All { writes: true } | KeyAccess::Channels | KeyAccess::Serial(_)
+        )
     }
 
     /// True if a read may have to wait for this command.
     fn may_block(&self) -> bool {
-        matches!(self, KeyAccess::Keys { writes: true, .. } | KeyAccess::All { .. })
+        matches!(self, KeyAccess::Keys { writes: true, .. } | KeyAccess::All { .. } | KeyAccess::Serial(_))
     }
 
     /// True if a later command must wait for this one.
@@ -73,6 +79,7 @@ impl KeyAccess {
         match (self, other) {
             (KeyAccess::Nothing, _) | (_, KeyAccess::Nothing) => false,
             (KeyAccess::All { .. }, _) | (_, KeyAccess::All { .. }) => true,
+            (KeyAccess::Serial(_), _) | (_, KeyAccess::Serial(_)) => self != other,
             (KeyAccess::Channels, _) => false,
             (KeyAccess::Keys { writes, .. }, KeyAccess::Channels) => {
                 mutant!(MessageOvertakesWrite, return false);
@@ -130,7 +137,11 @@ impl<T> Slot<T> {
 
     fn blocks(&self, access: &KeyAccess) -> bool {
         mutant!(PipelineUnordered, return false);
-        !matches!(self.state, State::Done(_)) && self.access.conflicts_with(access)
+        match self.state {
+            State::Done(_) => false,
+            State::Waiting(_) if matches!(access, KeyAccess::Serial(_)) => true,
+            _ => self.access.conflicts_with(access),
+        }
     }
 }
 

@@ -1,7 +1,7 @@
 //! SELECT, and the keys that a command's names have in the selected database. Handlers see only those keys.
 
 use super::command::{Args, Command};
-use crate::limits::KEY_BYTES_MAX;
+use crate::limits::{KEY_BYTES_MAX, SERIAL_KEY_BYTES_MAX};
 use crate::message::{DatabaseId, is_reserved_name};
 use crate::ops::redis::arguments::parse_integer;
 use crate::ops::redis::backend::RedisBackend;
@@ -15,22 +15,30 @@ pub(super) fn parse_database(arg: &[u8]) -> Result<DatabaseId, Response> {
 
 /// Replaces the names among a command's arguments with their keys. Requires: its arity has been checked.
 #[inline]
-pub(super) fn qualify_keys(database: DatabaseId, command: &Command<impl RedisBackend>, args: &mut Args) -> Result<(), Response> {
+pub(super) fn qualify_keys(
+    database: DatabaseId,
+    is_serial: bool,
+    command: &Command<impl RedisBackend>,
+    args: &mut Args,
+) -> Result<(), Response> {
     for index in command.key_indexes(args) {
+        if is_serial && args[index].len() > SERIAL_KEY_BYTES_MAX {
+            return Err(Response::error(format!("a key has at most {SERIAL_KEY_BYTES_MAX} bytes")));
+        }
         if !database.is_default() || is_reserved_name(&args[index]) {
-            args[index] = qualify(database, &args[index])?;
+            args[index] = qualify(database, is_serial, &args[index])?;
         }
     }
     Ok(())
 }
 
-fn qualify(database: DatabaseId, name: &[u8]) -> Result<Bytes, Response> {
+fn qualify(database: DatabaseId, is_serial: bool, name: &[u8]) -> Result<Bytes, Response> {
     if is_reserved_name(name) {
         return Err(Response::error("the prefix of this key is reserved"));
     }
 
     let key = database.key(name);
-    if name.is_empty() || key.len() > KEY_BYTES_MAX {
+    if !is_serial && (name.is_empty() || key.len() > KEY_BYTES_MAX) {
         let bytes_max = KEY_BYTES_MAX - (key.len() - name.len());
         return Err(Response::error(format!("a key must be 1 to {bytes_max} bytes in database {database}, got {}", name.len())));
     }

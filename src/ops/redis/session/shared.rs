@@ -2,6 +2,7 @@
 
 use super::multi::Block;
 use super::script::{Cache, Host, Vm};
+use super::serial::client::SerialClient;
 use crate::ops::redis::execution::combine::Groups;
 use crate::ops::redis::execution::listener::{Listener, Policy, Reads};
 use std::cell::Cell;
@@ -13,6 +14,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 pub(super) struct Environment {
     pub(super) shared: Rc<Shared>,
     pub(super) script_host: Option<Rc<dyn Host>>,
+    /// Present on the serial port.
+    pub(super) serial: Option<SerialClient>,
 }
 
 /// The state of one thread's connections.

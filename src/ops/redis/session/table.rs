@@ -4,22 +4,27 @@
 //! Other modules read these columns instead of comparing names.
 
 use super::command::Handler::{self, Channel, Flush, Read, Scan, Script, Transaction, Write};
-use super::command::Keys::{self, All, Counted, CountedFirst, First, Pairs};
-use super::command::{Command, Control, Local};
+use super::command::Keys::{self, All, AllButLast, Counted, CountedFirst, First, FirstTwo, Pairs, Second};
+use super::command::{Args, Command, Control, Local};
 use super::property::Flag::{
-    self, AllDatabases, AlwaysBlock, Introspection, NoAuth, NoBlock, NotQueued, OneTransaction, Publishes, ReadOnlyScript,
-    ScriptByDigest, WhileSubscribed,
+    self, AllDatabases, AlwaysBlock, Blocking, Introspection, NoAuth, NoBlock, NotQueued, OneTransaction, Publishes,
+    ReadOnlyScript, ScriptByDigest, SerialOnly, WhileSubscribed,
 };
 use super::property::Group::{
-    self, Connection, Generic, Hashes, Json, PubSub, Scripting, Server, Sets, SortedSets, Strings, Transactions,
+    self, Connection, Generic, Hashes, Json, Lists, PubSub, Scripting, Server, Sets, SortedSets, Streams, Strings, Transactions,
 };
 use super::property::{Members, PlainForm, TypeGuard};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::commands::{
-    atomic, channels, counters, expiry, flush, hashes, json, keys, rename, scan, sets, sorted_sets as zsets, strings,
+    atomic, bitfield, channels, counters, expiry, flush, hashes, json, keys, lists, rename, scan, sets, sorted_sets as zsets,
+    streams, strings,
 };
-use crate::ops::redis::response::ReadAs;
+use crate::ops::redis::execution::database::Database;
+use crate::ops::redis::execution::workspace::Workspace;
+use crate::ops::redis::response::{CommandFuture, CommandResult, ReadAs};
 use crate::ops::redis::unsupported;
+use bytes::Bytes;
+use std::rc::Rc;
 
 /// Turns a handler into a function that returns a future which owns the arguments.
 macro_rules! run {
@@ -38,8 +43,23 @@ macro_rules! operation {
 /// The handler of a command that reads its whole key.
 macro_rules! read {
     ($read_as:path) => {
-        |db, args| Box::pin(async move { $read_as.reply(db.get(&args[1]).await?) })
+        |db, args| Box::pin(async move { $read_as.read(&db, &args[1]).await })
     };
+}
+
+/// The handler of a command that needs the copy of a serial database.
+macro_rules! on_copy {
+    ($handler:path) => {
+        |db, args| run_on_copy(db, args, $handler)
+    };
+}
+
+fn run_on_copy<B: RedisBackend>(
+    db: Rc<Database<B>>,
+    args: Args,
+    handler: fn(&mut Workspace, &[Bytes]) -> CommandResult,
+) -> CommandFuture {
+    Box::pin(async move { handler(&mut db.workspace().expect("only the serial port admits the command"), &args) })
 }
 
 const fn command<B>(
@@ -53,6 +73,17 @@ const fn command<B>(
     // Guarding values is always safe, so a command that may write has to opt in to guarding only types.
     let type_guard = if matches!(handler, Handler::Write(_) | Handler::Script) { TypeGuard::Never } else { TypeGuard::Always };
     Command { name, group, arity, keys, handler, summary, flags: &[], plain: None, members: None, type_guard }
+}
+
+const fn serial<B>(
+    name: &'static str,
+    group: Group,
+    arity: i64,
+    keys: Keys,
+    handler: Handler<B>,
+    summary: &'static str,
+) -> Command<B> {
+    command(name, group, arity, keys, handler, summary).flags(&[SerialOnly])
 }
 
 const fn local<B>(name: &'static str, group: Group, arity: i64, local: Local, summary: &'static str) -> Command<B> {
@@ -100,18 +131,26 @@ impl<B: RedisBackend> Command<B> {
         refuse("bgrewriteaof", unsupported::SERVER),
         refuse("bgsave", unsupported::SERVER),
         refuse("bitcount", unsupported::BITS),
-        refuse("bitfield", unsupported::BITS),
-        refuse("bitfield_ro", unsupported::BITS),
+        serial("bitfield", Strings, -2, First, Write(on_copy!(bitfield::bitfield)), "Reads and writes integers within a string."),
+        serial("bitfield_ro", Strings, -2, First, Read(on_copy!(bitfield::bitfield_ro)), "Reads integers within a string."),
         refuse("bitop", unsupported::BITS),
         refuse("bitpos", unsupported::BITS),
-        refuse("blmove", unsupported::LIST),
-        refuse("blmpop", unsupported::LIST),
-        refuse("blpop", unsupported::LIST),
-        refuse("brpop", unsupported::LIST),
-        refuse("brpoplpush", unsupported::LIST),
-        refuse("bzmpop", unsupported::BLOCKING),
-        refuse("bzpopmax", unsupported::BLOCKING),
-        refuse("bzpopmin", unsupported::BLOCKING),
+        serial("blmove", Lists, 6, FirstTwo, Write(on_copy!(lists::blmove)), "LMOVE, waiting for an element.")
+            .flags(&[SerialOnly, Blocking]),
+        serial("blmpop", Lists, -5, Counted, Write(on_copy!(lists::blmpop)), "LMPOP, waiting for an element.")
+            .flags(&[SerialOnly, Blocking]),
+        serial("blpop", Lists, -3, AllButLast, Write(on_copy!(lists::blpop)), "LPOP, waiting for an element.")
+            .flags(&[SerialOnly, Blocking]),
+        serial("brpop", Lists, -3, AllButLast, Write(on_copy!(lists::brpop)), "RPOP, waiting for an element.")
+            .flags(&[SerialOnly, Blocking]),
+        serial("brpoplpush", Lists, 4, FirstTwo, Write(on_copy!(lists::brpoplpush)), "RPOPLPUSH, waiting for an element.")
+            .flags(&[SerialOnly, Blocking]),
+        serial("bzmpop", SortedSets, -5, Counted, Write(run!(zsets::bzmpop)), "ZMPOP, waiting for a member.")
+            .flags(&[SerialOnly, Blocking]),
+        serial("bzpopmax", SortedSets, -3, AllButLast, Write(run!(zsets::bzpopmax)), "ZPOPMAX, waiting for a member.")
+            .flags(&[SerialOnly, Blocking]),
+        serial("bzpopmin", SortedSets, -3, AllButLast, Write(run!(zsets::bzpopmin)), "ZPOPMIN, waiting for a member.")
+            .flags(&[SerialOnly, Blocking]),
         local("client", Server, -2, Local::Client, "Inspects and configures client connections.").flags(&[Introspection]),
         refuse("cluster", unsupported::CLUSTER),
         local("command", Server, -1, Local::Command, "Describes the supported commands.").flags(&[Introspection]),
@@ -272,19 +311,19 @@ impl<B: RedisBackend> Command<B> {
         refuse("lastsave", unsupported::SERVER),
         refuse("latency", unsupported::SERVER),
         refuse("lcs", unsupported::BITS),
-        refuse("lindex", unsupported::LIST),
-        refuse("linsert", unsupported::LIST),
-        refuse("llen", unsupported::LIST),
-        refuse("lmove", unsupported::LIST),
-        refuse("lmpop", unsupported::LIST),
-        refuse("lpop", unsupported::LIST),
-        refuse("lpos", unsupported::LIST),
-        refuse("lpush", unsupported::LIST),
-        refuse("lpushx", unsupported::LIST),
-        refuse("lrange", unsupported::LIST),
-        refuse("lrem", unsupported::LIST),
-        refuse("lset", unsupported::LIST),
-        refuse("ltrim", unsupported::LIST),
+        serial("lindex", Lists, 3, First, Read(on_copy!(lists::lindex)), "Returns the element at an index."),
+        serial("linsert", Lists, 5, First, Write(on_copy!(lists::linsert)), "Inserts an element beside another."),
+        serial("llen", Lists, 2, First, Read(on_copy!(lists::llen)), "Returns the length of a list."),
+        serial("lmove", Lists, 5, FirstTwo, Write(on_copy!(lists::lmove)), "Moves an element between the ends of lists."),
+        serial("lmpop", Lists, -4, CountedFirst, Write(on_copy!(lists::lmpop)), "Pops from the first list that exists."),
+        serial("lpop", Lists, -2, First, Write(on_copy!(lists::lpop)), "Removes and returns the first elements."),
+        serial("lpos", Lists, -3, First, Read(on_copy!(lists::lpos)), "Returns the indexes of an element."),
+        serial("lpush", Lists, -3, First, Write(on_copy!(lists::lpush)), "Prepends elements."),
+        serial("lpushx", Lists, -3, First, Write(on_copy!(lists::lpushx)), "Prepends elements if the list exists."),
+        serial("lrange", Lists, 4, First, Read(on_copy!(lists::lrange)), "Returns a range of elements."),
+        serial("lrem", Lists, 4, First, Write(on_copy!(lists::lrem)), "Removes elements by value."),
+        serial("lset", Lists, 4, First, Write(on_copy!(lists::lset)), "Replaces the element at an index."),
+        serial("ltrim", Lists, 4, First, Write(on_copy!(lists::ltrim)), "Keeps only a range of elements."),
         refuse("memory", unsupported::SERVER),
         command(
             "mget",
@@ -361,10 +400,10 @@ impl<B: RedisBackend> Command<B> {
         local("reset", Connection, 1, Local::Reset, "Resets the connection state.").flags(&[NoAuth, NotQueued, WhileSubscribed]),
         refuse("restore", unsupported::DUMP),
         local("role", Server, 1, Local::Role, "Returns the role of every peer: master."),
-        refuse("rpop", unsupported::LIST),
-        refuse("rpoplpush", unsupported::LIST),
-        refuse("rpush", unsupported::LIST),
-        refuse("rpushx", unsupported::LIST),
+        serial("rpop", Lists, -2, First, Write(on_copy!(lists::rpop)), "Removes and returns the last elements."),
+        serial("rpoplpush", Lists, 3, FirstTwo, Write(on_copy!(lists::rpoplpush)), "LMOVE from the right to the left."),
+        serial("rpush", Lists, -3, First, Write(on_copy!(lists::rpush)), "Appends elements."),
+        serial("rpushx", Lists, -3, First, Write(on_copy!(lists::rpushx)), "Appends elements if the list exists."),
         command("sadd", Sets, -3, First, Write(operation!(sets::sadd)), "Adds members to a set.")
             .plain(PlainForm::Update(sets::sadd))
             .members(Members::All)
@@ -407,8 +446,8 @@ impl<B: RedisBackend> Command<B> {
         )
         .members(Members::All),
         refuse("smove", unsupported::SET),
-        refuse("sort", unsupported::LIST),
-        refuse("sort_ro", unsupported::LIST),
+        refuse("sort", unsupported::SORT),
+        refuse("sort_ro", unsupported::SORT),
         refuse("spop", unsupported::SET),
         refuse("spublish", unsupported::CHANNEL),
         refuse("srandmember", unsupported::SET),
@@ -438,21 +477,23 @@ impl<B: RedisBackend> Command<B> {
         refuse("waitaof", unsupported::WAIT),
         command("watch", Transactions, -2, All, Transaction(Control::Watch), "Makes the next EXEC depend on keys being unchanged.")
             .flags(&[NotQueued]),
-        refuse("xack", unsupported::LIST),
-        refuse("xadd", unsupported::LIST),
-        refuse("xautoclaim", unsupported::LIST),
-        refuse("xclaim", unsupported::LIST),
-        refuse("xdel", unsupported::LIST),
-        refuse("xgroup", unsupported::LIST),
-        refuse("xinfo", unsupported::LIST),
-        refuse("xlen", unsupported::LIST),
-        refuse("xpending", unsupported::LIST),
-        refuse("xrange", unsupported::LIST),
-        refuse("xread", unsupported::LIST),
-        refuse("xreadgroup", unsupported::LIST),
-        refuse("xrevrange", unsupported::LIST),
-        refuse("xsetid", unsupported::LIST),
-        refuse("xtrim", unsupported::LIST),
+        serial("xack", Streams, -4, First, Write(on_copy!(streams::xack)), "Acknowledges entries for a group."),
+        serial("xadd", Streams, -5, First, Write(on_copy!(streams::xadd)), "Appends an entry to a stream."),
+        serial("xautoclaim", Streams, -6, First, Write(on_copy!(streams::xautoclaim)), "Takes over idle pending entries."),
+        serial("xclaim", Streams, -6, First, Write(on_copy!(streams::xclaim)), "Takes over pending entries by id."),
+        serial("xdel", Streams, -3, First, Write(on_copy!(streams::xdel)), "Deletes entries by id."),
+        serial("xgroup", Streams, -2, Second, Write(on_copy!(streams::xgroup)), "Manages groups and their consumers."),
+        serial("xinfo", Streams, -2, Second, Read(on_copy!(streams::xinfo)), "Describes a stream or its groups."),
+        serial("xlen", Streams, 2, First, Read(on_copy!(streams::xlen)), "Returns the length of a stream."),
+        serial("xpending", Streams, -3, First, Read(on_copy!(streams::xpending)), "Lists unacknowledged entries."),
+        serial("xrange", Streams, -4, First, Read(on_copy!(streams::xrange)), "Returns a range of entries."),
+        serial("xread", Streams, -4, Keys::Streams, Read(on_copy!(streams::xread)), "Returns or awaits later entries.")
+            .flags(&[SerialOnly, Blocking]),
+        serial("xreadgroup", Streams, -7, Keys::Streams, Write(on_copy!(streams::xreadgroup)), "XREAD for a consumer of a group.")
+            .flags(&[SerialOnly, Blocking]),
+        serial("xrevrange", Streams, -4, First, Read(on_copy!(streams::xrevrange)), "XRANGE in descending order."),
+        serial("xsetid", Streams, -3, First, Write(on_copy!(streams::xsetid)), "Sets the last id of a stream."),
+        serial("xtrim", Streams, -4, First, Write(on_copy!(streams::xtrim)), "Deletes the oldest entries."),
         command("zadd", SortedSets, -4, First, Write(operation!(zsets::zadd)), "Adds members, or changes their scores.")
             .plain(PlainForm::Update(zsets::zadd))
             .members(Members::Scored),

@@ -8,6 +8,7 @@ import { latency, plural, short, size, sum, whole } from "./format.js";
 import { History } from "./history.js";
 import { PeerTable } from "./peers.js";
 import { Ring } from "./ring.js";
+import { showSerial } from "./serial.js";
 import { showZones } from "./zones.js";
 
 /** How long moved partitions stay marked. A small cluster can finish a change between two surveys. */
@@ -71,6 +72,7 @@ export function showCluster(overview) {
   table.update(overview, history);
   showChange(overview);
   showZones(overview);
+  showSerial(overview);
   logEvents(previous, overview, moved);
   previous = overview;
 }

@@ -1,9 +1,7 @@
 //! The commands that change members by name.
 
 use super::arguments::parse_score;
-use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENT_LEAVES_MAX};
 use crate::message::operation::{Operation, ScoreOptions};
-use crate::ops::redis::commands::hashes::check_field;
 use crate::ops::redis::response::{Response, syntax_error};
 use crate::vclock::sorted::Score;
 use bytes::Bytes;
@@ -48,16 +46,8 @@ fn parse_members(mut args: &[Bytes]) -> Result<(ScoreOptions, Vec<(Bytes, Score)
     let (pairs @ [_, ..], []) = args.as_chunks() else { return Err(syntax_error()) };
     options.check(pairs.len())?;
 
-    // The peer would refuse it too, but only after encoding all of it while other requests wait.
-    if pairs.iter().map(|[_, name]| name.len()).sum::<usize>() > DOCUMENT_BYTES_MAX {
-        return Err(Response::error(format!(
-            "a sorted set has at most {DOCUMENT_LEAVES_MAX} members and {DOCUMENT_BYTES_MAX} bytes: split it across several keys"
-        )));
-    }
-
     let mut members = Vec::with_capacity(pairs.len());
     for [score, name] in pairs {
-        check_field(name)?;
         members.push((name.clone(), parse_score(score)?));
     }
     Ok((options, members))

@@ -1,6 +1,5 @@
 //! Scores and ranges as commands spell them.
 
-use crate::limits::PATH_BYTES_MAX;
 use crate::ops::redis::arguments::parse_integer;
 use crate::ops::redis::response::Response;
 use crate::vclock::sorted::{Boundary, Score, Span};
@@ -57,15 +56,12 @@ fn name_boundary(arg: &[u8], side: Side) -> Result<Boundary, Response> {
     match (arg, side) {
         (b"-", _) => Ok(Boundary::Start),
         (b"+", _) => Ok(Boundary::End),
-        ([b'[', name @ ..], Side::Lower) | ([b'(', name @ ..], Side::Upper) => Ok(Boundary::BeforeName(shortened(name))),
-        ([b'[' | b'(', name @ ..], _) => Ok(Boundary::AfterName(shortened(name))),
+        ([b'[', name @ ..], Side::Lower) | ([b'(', name @ ..], Side::Upper) => {
+            Ok(Boundary::BeforeName(Bytes::copy_from_slice(name)))
+        }
+        ([b'[' | b'(', name @ ..], _) => Ok(Boundary::AfterName(Bytes::copy_from_slice(name))),
         _ => Err(Response::error("min or max not valid string range item")),
     }
-}
-
-/// Every member is shorter than this limit, and so compares with the result as with the whole name.
-pub(super) fn shortened(name: &[u8]) -> Bytes {
-    Bytes::copy_from_slice(&name[..name.len().min(PATH_BYTES_MAX)])
 }
 
 /// A count or offset of a query. One that is negative or too large reaches beyond every member.

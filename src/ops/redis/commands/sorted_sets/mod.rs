@@ -11,7 +11,7 @@ mod read;
 mod take;
 
 pub(crate) use add::{zadd, zincrby, zrem};
-pub(crate) use pop::{popped_keys, zmpop, zpopmax, zpopmin, zremrangebylex, zremrangebyrank, zremrangebyscore};
+pub(crate) use pop::{bzmpop, bzpopmax, bzpopmin, zmpop, zpopmax, zpopmin, zremrangebylex, zremrangebyrank, zremrangebyscore};
 pub(crate) use ranges::{
     zcard, zcount, zlexcount, zrange, zrangebylex, zrangebyscore, zrank, zrevrange, zrevrangebylex, zrevrangebyscore, zrevrank,
 };

@@ -1,19 +1,29 @@
 //! The commands that remove members by their position.
 
-use super::arguments::{By, saturate};
-use super::read::pairs_reply;
-use super::take::take;
-use crate::ops::redis::arguments::parse_integer;
+use super::arguments::By;
+use super::read::{pairs_reply, read_ranks};
+use super::take::{remove, take};
 use crate::ops::redis::backend::RedisBackend;
+use crate::ops::redis::commands::pop_arguments::{MultiPop, parse_pop_count, parse_wait};
 use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::response::{CommandResult, Response, name_reply, syntax_error};
+use crate::serial::{Popped, Value};
 use crate::vclock::sorted::{RankQuery, Scored, Span};
 use bytes::Bytes;
 
 /// Removes and returns the members at one end, in order.
-async fn take_first(db: &Database<impl RedisBackend>, key: &Bytes, count: i64, is_reversed: bool) -> Result<Vec<Scored>, Response> {
-    let query = RankQuery { is_reversed, limit: saturate(count), ..RankQuery::of(Span::ALL) };
+async fn take_first(
+    db: &Database<impl RedisBackend>,
+    key: &Bytes,
+    count: usize,
+    is_reversed: bool,
+) -> Result<Vec<Scored>, Response> {
+    let query = RankQuery { is_reversed, limit: count.try_into().unwrap_or(u32::MAX), ..RankQuery::of(Span::ALL) };
+    if db.is_serial() {
+        return take_held(db, key, query).await;
+    }
+
     let mut removed = Vec::new();
 
     match take(db, key, &query, &mut removed).await {
@@ -30,6 +40,14 @@ async fn take_first(db: &Database<impl RedisBackend>, key: &Bytes, count: i64, i
     Ok(removed)
 }
 
+async fn take_held(db: &Database<impl RedisBackend>, key: &Bytes, query: RankQuery) -> Result<Vec<Scored>, Response> {
+    let members = read_ranks(db, key, query).await?.members;
+    if let Some(mut workspace) = db.workspace().filter(|_| !members.is_empty()) {
+        workspace.hold(key, Popped::Members(members.clone()));
+    }
+    remove(db, key, &members).await.map(|()| members)
+}
+
 fn interrupted() -> Response {
     ErrorCode::Unknown.reply("the command was interrupted after it had removed some of the members")
 }
@@ -41,16 +59,9 @@ fn member_reply(member: Scored) -> Response {
 async fn pop(db: &Database<impl RedisBackend>, args: &[Bytes], is_reversed: bool) -> CommandResult {
     match &args[2..] {
         [] => Ok(take_first(db, &args[1], 1, is_reversed).await?.pop().map_or(Response::Array(Vec::new()), member_reply)),
-        [count] => {
-            let count = at_least(0, count, "value is out of range, must be positive")?;
-            Ok(pairs_reply(take_first(db, &args[1], count, is_reversed).await?))
-        }
+        [count] => Ok(pairs_reply(take_first(db, &args[1], parse_pop_count(count)?, is_reversed).await?)),
         _ => Err(syntax_error()),
     }
-}
-
-fn at_least(least: i64, arg: &[u8], error: &'static str) -> Result<i64, Response> {
-    parse_integer(arg).ok().filter(|number| *number >= least).ok_or_else(|| Response::error(error))
 }
 
 /// `ZPOPMIN key [count]`.
@@ -63,34 +74,64 @@ pub async fn zpopmax(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Comman
     pop(db, args, true).await
 }
 
-/// The keys of ZMPOP.
-pub fn popped_keys(args: &[Bytes]) -> Result<&[Bytes], Response> {
-    let count = saturate(at_least(1, &args[1], "numkeys should be greater than 0")?);
-    args[2..].get(..count as usize).ok_or_else(syntax_error)
+/// True for the end with the highest scores.
+fn parse_end(arg: &[u8]) -> Result<bool, Response> {
+    match &arg.to_ascii_uppercase()[..] {
+        b"MIN" => Ok(false),
+        b"MAX" => Ok(true),
+        _ => Err(syntax_error()),
+    }
+}
+
+/// Pops from the first key that exists, and replies with its name and its members. With a timeout, it waits for one.
+async fn pop_first(
+    db: &Database<impl RedisBackend>,
+    pop: MultiPop<'_, bool>,
+    timeout: Option<&Bytes>,
+    reply: fn(Response, Vec<Scored>) -> Vec<Response>,
+) -> CommandResult {
+    let wait = timeout.map(|timeout| parse_wait(timeout, |value| matches!(value, Some(Value::SortedSet(_))))).transpose()?;
+    for key in pop.keys {
+        let members = take_first(db, key, pop.count, pop.end).await?;
+        if !members.is_empty() {
+            return Ok(Response::Array(reply(name_reply(key), members)));
+        }
+    }
+
+    if let Some((wait, mut workspace)) = wait.zip(db.workspace()) {
+        workspace.wait(wait);
+    }
+    Ok(Response::NullArray)
+}
+
+fn nested_reply(key: Response, members: Vec<Scored>) -> Vec<Response> {
+    vec![key, Response::Array(members.into_iter().map(member_reply).collect())]
 }
 
 /// `ZMPOP numkeys key … MIN | MAX [COUNT count]`.
 pub async fn zmpop(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    let keys = popped_keys(args)?;
-    let (end, options) = args[2 + keys.len()..].split_first().ok_or_else(syntax_error)?;
-    let is_reversed = match &end.to_ascii_uppercase()[..] {
-        b"MIN" => false,
-        b"MAX" => true,
-        _ => return Err(syntax_error()),
-    };
-    let count = match options {
-        [] => 1,
-        [option, count] if option.eq_ignore_ascii_case(b"COUNT") => at_least(1, count, "count should be greater than 0")?,
-        _ => return Err(syntax_error()),
-    };
+    pop_first(db, MultiPop::parse(&args[1..], parse_end)?, None, nested_reply).await
+}
 
-    for key in keys {
-        let members = take_first(db, key, count, is_reversed).await?;
-        if !members.is_empty() {
-            return Ok(Response::Array(vec![name_reply(key), Response::Array(members.into_iter().map(member_reply).collect())]));
-        }
-    }
-    Ok(Response::NullArray)
+/// `BZMPOP timeout numkeys key … MIN | MAX [COUNT count]`.
+pub async fn bzmpop(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    pop_first(db, MultiPop::parse(&args[2..], parse_end)?, Some(&args[1]), nested_reply).await
+}
+
+async fn blocking_pop(db: &Database<impl RedisBackend>, args: &[Bytes], is_reversed: bool) -> CommandResult {
+    let pop = MultiPop { keys: &args[1..args.len() - 1], end: is_reversed, count: 1 };
+    let reply = |key, members: Vec<Scored>| vec![key, Response::Bulk(members[0].name.clone()), Response::Double(members[0].score)];
+    pop_first(db, pop, args.last(), reply).await
+}
+
+/// `BZPOPMIN key … timeout`.
+pub async fn bzpopmin(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    blocking_pop(db, args, false).await
+}
+
+/// `BZPOPMAX key … timeout`.
+pub async fn bzpopmax(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    blocking_pop(db, args, true).await
 }
 
 async fn remove_range(db: &Database<impl RedisBackend>, args: &[Bytes], by: By) -> CommandResult {

@@ -1,6 +1,6 @@
 //! The commands that read counts, ranks and ranges.
 
-use super::arguments::{By, saturate, shortened};
+use super::arguments::{By, saturate};
 use super::read::{pairs_reply, read_ranks};
 use crate::ops::redis::arguments::parse_integer;
 use crate::ops::redis::backend::RedisBackend;
@@ -130,7 +130,7 @@ async fn rank(db: &Database<impl RedisBackend>, args: &[Bytes], is_reversed: boo
         _ => return Err(syntax_error()),
     };
 
-    let ranked = read_ranks(db, &args[1], RankQuery { is_reversed, ..RankQuery::of(Span::Member(shortened(&args[2]))) }).await?;
+    let ranked = read_ranks(db, &args[1], RankQuery { is_reversed, ..RankQuery::of(Span::Member(args[2].clone())) }).await?;
     let rank = Response::Integer(ranked.rank.into());
     Ok(match ranked.members.first() {
         Some(member) if has_score => Response::Array(vec![rank, Response::Double(member.score)]),

@@ -5,19 +5,19 @@ use crate::message::lock::LockMode;
 use crate::message::{Found, FoundMembers};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::commands::member_scan;
+use crate::ops::redis::execution::collection::{Collection, Entries};
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::execution::members::Queried;
 use crate::ops::redis::response::{CommandResult, Response};
 use crate::ops::unexpected_reply;
+use crate::serial;
 use crate::vclock::sorted::{RankQuery, Ranked, Ranking, Score, Scored};
 use crate::vclock::{MemberQuery, MemberReport};
 use bytes::Bytes;
-use std::collections::BTreeMap;
 
-/// All or some members of a sorted set.
-pub(super) type Scores = BTreeMap<Bytes, Score>;
+const SCORES: Collection<Score> = Collection { parse: scores_of, view: serial::Value::as_scores };
 
-pub(super) fn scores_of(found: Option<Found>) -> Result<Scores, Response> {
+pub(super) fn scores_of(found: Option<Found>) -> Result<Entries<Score>, Response> {
     Ok(scores_in(found.and_then(|found| found.value).as_ref())?)
 }
 
@@ -35,6 +35,11 @@ pub(super) fn ranked_in(queried: Queried, query: &RankQuery) -> Result<Ranked, R
 }
 
 pub(super) async fn read_ranks(db: &Database<impl RedisBackend>, key: &Bytes, query: RankQuery) -> Result<Ranked, Response> {
+    if let Some(mut workspace) = db.workspace() {
+        let set = workspace.get(key, serial::Value::as_sorted_set)?;
+        return Ok(set.map(|set| query.evaluate(&set.ranking, |name| set.scores.get(name).copied())).unwrap_or_default());
+    }
+
     let mut queried = db.read_members(key, MemberQuery::Ranks(Box::new(RankQuery { may_decline: true, ..query.clone() }))).await?;
 
     // The replicas of a set that keeps changing never agree, and merging them costs all its members. The lock pauses the writes.
@@ -57,18 +62,16 @@ pub(super) fn pairs_reply(members: Vec<Scored>) -> Response {
 
 /// `ZSCORE key member`.
 pub async fn zscore(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    Ok(score_reply(scores_of(db.sample(&args[1], &args[2..]).await?)?.get(&args[2])))
+    Ok(score_reply(SCORES.named(db, &args[1], &args[2..]).await?.get(&args[2])))
 }
 
 /// `ZMSCORE key member …`.
 pub async fn zmscore(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    let scores = scores_of(db.sample(&args[1], &args[2..]).await?)?;
+    let scores = SCORES.named(db, &args[1], &args[2..]).await?;
     Ok(Response::Array(args[2..].iter().map(|name| score_reply(scores.get(name))).collect()))
 }
 
 /// `ZSCAN key cursor [MATCH pattern] [COUNT count]`.
 pub async fn zscan(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    let members_of =
-        |found| Ok(scores_of(found)?.into_iter().map(|(name, score)| (name, Some(score.to_string().into()))).collect());
-    member_scan::scan(db, args, members_of).await
+    member_scan::scan(db, args, &SCORES, |score| Some(score.to_string().into())).await
 }

@@ -3,7 +3,7 @@
 //! Under the key's lock, a query finds the members. A conditional write then removes them if they still have those scores. So even
 //! without the lock no member is popped twice, and the cost does not depend on the other members.
 
-use super::read::{ranked_in, scores_of};
+use super::read::{ranked_in, read_ranks, scores_of};
 use crate::broken::mutant;
 use crate::limits::RESP_SWAP_ATTEMPTS_MAX;
 use crate::message::lock::LockMode;
@@ -96,7 +96,7 @@ async fn take_from_copy(
     query: &RankQuery,
     removed: &[Scored],
 ) -> Result<Vec<Scored>, Response> {
-    let found = ranked_in(Queried::Whole(copy.peek(key, Part::Whole).await?), query)?.members;
+    let found = read_ranks(copy, key, query.clone()).await?.members;
     let members = outstanding(found, query, removed);
     remove(copy, key, &members).await?;
     Ok(members)
@@ -150,7 +150,7 @@ async fn remove_unchanged<B: RedisBackend>(
     }
 }
 
-async fn remove(db: &Database<impl RedisBackend>, key: &Bytes, members: &[Scored]) -> Result<(), Response> {
+pub(super) async fn remove(db: &Database<impl RedisBackend>, key: &Bytes, members: &[Scored]) -> Result<(), Response> {
     if !members.is_empty() {
         db.run(key, Operation::RemoveScores(members.iter().map(|member| member.name.clone()).collect())).await?;
     }

@@ -34,7 +34,7 @@ pub(super) async fn run<B: RedisBackend>(
             match item {
                 Item::Done(response) => queue.push_response(response, ()),
                 Item::Pending(command, args) => {
-                    let access = command.access(&env.shared, &args);
+                    let access = command.access(&env.shared, db, &args);
                     let future = wrap_in_block(env, db, command, &args).unwrap_or_else(|| start(env, db.clone(), command, args));
                     queue.push(future, access, (), 0);
                 }

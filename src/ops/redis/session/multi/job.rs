@@ -162,7 +162,7 @@ impl Job {
             let savepoint = stage.savepoint();
             let result = match exhausted.get(&index) {
                 Some(abort) => Err(abort.clone()),
-                None => script::run_staged(shared, db, stage, &meter, program.script.clone(), command, args),
+                None => script::run_staged(shared, db, &meter, program.script.clone(), command, args),
             };
             let abort = match result {
                 Ok(reply) if result_bytes + reply.bytes() <= result_bytes_max => {

@@ -2,12 +2,14 @@
 //!
 //! This file collects a connection's block. `block` runs it as one conditional write, through `execution::optimistic`;
 //! `batch` runs it as a pipeline. If it has scripts, `offload` makes it a `job` for another thread.
+//! On the serial port, `serial` passes it to its database instead.
 
 mod batch;
 mod block;
 mod job;
 mod offload;
 mod replies;
+mod serial;
 
 use super::command::{Args, Command, Control, Handler, Local};
 use super::dispatch::{self, Connection, Session, Step};
@@ -15,6 +17,7 @@ use super::property::Flag;
 use super::queue::KeyAccess;
 use super::script::Script;
 use super::select::parse_database;
+use super::serial::watches::Watch as SerialWatch;
 use super::shared::Environment;
 use super::turn::Turn;
 use crate::broken::mutant;
@@ -28,7 +31,7 @@ use crate::ops::redis::execution::optimistic::NotRun;
 use crate::ops::redis::execution::watch::{Watch, Watched, Watches};
 use crate::ops::redis::feature::Feature;
 use crate::ops::redis::response::{CommandFuture, CommandResult, Response};
-use crate::ops::redis::unsupported;
+use crate::ops::redis::unsupported::{self, SERIAL_ADVICE};
 use crate::ops::{Backend, Part};
 use crate::ring::routing_key;
 pub(super) use block::Block;
@@ -48,6 +51,7 @@ pub(crate) struct Multi<B: 'static> {
     block: State<B>,
     block_bytes: usize,
     watches: Rc<Watches>,
+    serial_watches: Vec<Arc<SerialWatch>>,
     watch_bytes: usize,
     /// A WATCH was refused. A client that pipelines it must not get an unguarded write.
     lacks_watch: bool,
@@ -69,7 +73,14 @@ enum Item<B: 'static> {
 
 impl<B> Default for Multi<B> {
     fn default() -> Multi<B> {
-        Multi { block: State::Closed, block_bytes: 0, watches: Rc::default(), watch_bytes: 0, lacks_watch: false }
+        Multi {
+            block: State::Closed,
+            block_bytes: 0,
+            watches: Rc::default(),
+            serial_watches: Vec::new(),
+            watch_bytes: 0,
+            lacks_watch: false,
+        }
     }
 }
 
@@ -151,9 +162,9 @@ impl<B: RedisBackend> Multi<B> {
             check_key(key)?;
         }
         if !share_tag(keys.iter().chain(self.watches.0.keys().next())) {
-            return Err(
-                ErrorCode::CrossSlot.reply("Keys in request don't hash to the same slot: watched keys must share a {hash tag}")
-            );
+            return Err(ErrorCode::CrossSlot.reply(format!(
+                "Keys in request don't hash to the same slot: watched keys must share a {{hash tag}}. {SERIAL_ADVICE}"
+            )));
         }
 
         let new = keys.iter().filter(|key| !self.watches.0.contains_key(*key));
@@ -225,6 +236,10 @@ pub(super) fn control(connection: &mut impl Connection, command: Control, args: 
 fn watch(connection: &mut impl Connection, keys: &[Bytes]) -> Result<Step, Response> {
     let has_spare_budget = connection.has_spare_budget();
     let session = connection.session();
+    if let Some(client) = session.env.serial.clone() {
+        return serial::watch(session, &client, has_spare_budget, keys);
+    }
+
     let new = match session.multi.add_watches(has_spare_budget, keys) {
         Ok(Watches(new)) => new,
         Err(error) => {
@@ -260,13 +275,16 @@ fn exec(connection: &mut impl Connection) -> Result<Step, Response> {
     let env = session.env.clone();
     let turn = session.turn.clone();
     let bytes = session.multi.bytes();
-    let Multi { block, watches, lacks_watch, .. } = std::mem::take(&mut session.multi);
+    let Multi { block, watches, serial_watches, lacks_watch, .. } = std::mem::take(&mut session.multi);
 
     let State::Open(commands) = block else {
         return Err(ErrorCode::ExecAbort.reply("Transaction discarded because of previous errors."));
     };
     if lacks_watch {
         return Err(failed_watch());
+    }
+    if let Some(client) = env.serial.clone() {
+        return serial::exec(connection, client, commands, serial_watches, bytes);
     }
 
     let named = commands.iter().flat_map(|(command, args)| command.keys(args));
@@ -282,12 +300,12 @@ fn exec(connection: &mut impl Connection) -> Result<Step, Response> {
 
     let is_barrier = scans || commands.iter().any(|(command, args)| command.may_publish(&env.shared, args));
     let access = if is_barrier { KeyAccess::All { writes: true } } else { KeyAccess::keys(keys.iter().map(|key| &key[..]), true) };
-    let mut info_bytes = 0;
-    let items = commands.into_iter().map(|(command, args)| start(connection, command, args, &mut info_bytes)).collect();
+    let items = start_all(connection, commands);
     Ok(Step::Block(Box::pin(run(env, db, items, is_one_group.then_some(keys), watches, turn)), access, bytes))
 }
 
-const BATCH_ADVICE: &str = "With --resp-allow batch-multi, a peer runs such a block as a non-atomic batch, unless it uses WATCH";
+const BATCH_ADVICE: &str = "The serial port (--resp-serial) runs any block atomically. With --resp-allow batch-multi, a peer \
+     runs such a block as a non-atomic batch, unless it uses WATCH";
 
 fn may_batch(db: &Database<impl RedisBackend>, watches: &Watches) -> bool {
     watches.0.is_empty() && db.listener.policy.allowed.contains(&Feature::BatchMulti)
@@ -301,6 +319,11 @@ fn failed_watch() -> Response {
 enum Started<B: 'static> {
     Item(Item<B>),
     Local(CommandFuture),
+}
+
+fn start_all<C: Connection>(connection: &mut C, commands: Vec<(&'static Command<C::Backend>, Args)>) -> Vec<Started<C::Backend>> {
+    let mut info_bytes = 0;
+    commands.into_iter().map(|(command, args)| start(connection, command, args, &mut info_bytes)).collect()
 }
 
 /// `info_bytes` counts the replies that describe the server.
@@ -332,6 +355,28 @@ fn start<C: Connection>(
     started
 }
 
+async fn finish_local<B>(started: Vec<Started<B>>) -> Vec<Item<B>> {
+    let mut items = Vec::with_capacity(started.len());
+    for command in started {
+        items.push(match command {
+            Started::Item(item) => item,
+            Started::Local(future) => Item::Done(future.await.unwrap_or_else(|error| error)),
+        });
+    }
+    items
+}
+
+fn pending<B>(items: &[Item<B>]) -> impl Iterator<Item = Args> {
+    items.iter().filter_map(|item| if let Item::Pending(_, args) = item { Some(args.clone()) } else { None })
+}
+
+/// The reply of EXEC, given those of the pending commands.
+fn merge_replies<B>(items: Vec<Item<B>>, replies: Vec<Response>) -> Response {
+    let mut replies = replies.into_iter();
+    let reply = |item| if let Item::Done(response) = item { Some(response) } else { replies.next() };
+    Response::Array(items.into_iter().filter_map(reply).collect())
+}
+
 /// `group` holds the keys, if they share a hash tag.
 async fn run<B: RedisBackend>(
     env: Environment,
@@ -341,14 +386,7 @@ async fn run<B: RedisBackend>(
     watches: Rc<Watches>,
     turn: Arc<Turn>,
 ) -> CommandResult {
-    let mut items = Vec::with_capacity(started.len());
-    for command in started {
-        items.push(match command {
-            Started::Item(item) => item,
-            Started::Local(future) => Item::Done(future.await.unwrap_or_else(|error| error)),
-        });
-    }
-
+    let items = finish_local(started).await;
     if let Some(keys) = group {
         let mut tags = Watched::new();
         for (key, watch) in &watches.0 {
@@ -359,13 +397,8 @@ async fn run<B: RedisBackend>(
             };
         }
 
-        let pending = items.iter().filter_map(|item| if let Item::Pending(_, args) = item { Some(args.clone()) } else { None });
-        match Block::new(env.clone(), &db, pending.collect(), None).run(&db, &Vec::from_iter(keys), &tags).await {
-            Ok(Response::Array(replies)) => {
-                let mut replies = replies.into_iter();
-                let reply = |item| if let Item::Done(response) = item { Some(response) } else { replies.next() };
-                return Ok(Response::Array(items.into_iter().filter_map(reply).collect()));
-            }
+        match Block::new(env.clone(), &db, pending(&items).collect(), None).run(&db, &Vec::from_iter(keys), &tags).await {
+            Ok(Response::Array(replies)) => return Ok(merge_replies(items, replies)),
             Err(NotRun::TooLarge(_)) if may_batch(&db, &watches) => {}
             Err(NotRun::TooLarge(reason)) => return Err(NotRun::TooLarge(format!("{reason}. {BATCH_ADVICE}")).into()),
             result => return Ok(result?),
@@ -415,7 +448,7 @@ pub(super) async fn run_as_block<B: RedisBackend>(
     match Block::new(env, &db, [args].into(), script).run(&db, &keys, &Watched::new()).await {
         Ok(Response::Array(mut replies)) => Ok(replies.swap_remove(0)),
         Err(NotRun::TooLarge(reason)) => {
-            Err(Response::error(format!("the command is too large for one linearizable operation: {reason}")))
+            Err(Response::error(format!("the command is too large for one linearizable operation: {reason}. {SERIAL_ADVICE}")))
         }
         result => Ok(result?),
     }
@@ -423,5 +456,5 @@ pub(super) async fn run_as_block<B: RedisBackend>(
 
 pub(super) fn require_one_tag(keys: &[Bytes]) -> Result<(), Response> {
     let refusal = "Keys in request don't hash to the same slot: they must share a {hash tag}; nothing was written";
-    if share_tag(keys.iter()) { Ok(()) } else { Err(ErrorCode::CrossSlot.reply(refusal)) }
+    if share_tag(keys.iter()) { Ok(()) } else { Err(ErrorCode::CrossSlot.reply(format!("{refusal}. {SERIAL_ADVICE}"))) }
 }

@@ -30,12 +30,14 @@ pub(in crate::ops::redis::session) enum Abort {
     DeepValue,
     #[error("the results of the scripts in this block exceed {0} bytes, the room that is left: send smaller blocks")]
     LargeResults(usize),
-    #[error("the script accessed the undeclared key '{0}': pass every key in KEYS")]
+    #[error("the script accessed the undeclared key '{0}': pass every key in KEYS, or use the serial port (--resp-serial)")]
     UndeclaredKey(String),
     #[error("a script cannot read or write a string above {VALUE_BYTES_MAX} bytes")]
     LargeObject,
     #[error("the script is too large for one write: {0}")]
     TooLarge(String),
+    #[error("{0}")]
+    Denied(String),
     #[error("{WRONG_CLOCK}")]
     WrongClock,
     #[error("{0}")]
@@ -94,6 +96,7 @@ impl From<Abort> for Response {
     fn from(abort: Abort) -> Response {
         let code = match abort {
             Abort::Busy => ErrorCode::Retry,
+            Abort::Denied(_) => ErrorCode::NoPerm,
             Abort::WrongClock => ErrorCode::Unavailable,
             _ => ErrorCode::Generic,
         };

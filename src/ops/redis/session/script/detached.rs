@@ -109,7 +109,11 @@ impl Runtime for Detached {
 /// Nobody else has the copy, so every lock is free.
 impl RedisBackend for Detached {
     fn authorize(&self, action: Action<'_>) -> Result<(), RequestError> {
-        (self.authorizer)(action)
+        self.authorizer.authorize(action)
+    }
+
+    fn may(&self, action: Action<'_>) -> bool {
+        self.authorizer.may(action)
     }
 
     fn authorizer(&self) -> Authorizer {
@@ -117,7 +121,7 @@ impl RedisBackend for Detached {
     }
 
     fn user(&self) -> &str {
-        "(script)"
+        self.authorizer.user()
     }
 
     async fn read_all(&self, keys: Vec<Bytes>) -> Vec<BriefReply> {

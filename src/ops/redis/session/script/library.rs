@@ -6,7 +6,7 @@ use super::pattern::{self, Capture, Match, PatternError};
 use super::run::Invocation;
 use super::values::{Converter, line_of};
 use super::vm::CHUNK_NAME;
-use super::{Abort, Lane, bit, json};
+use super::{Abort, Lane, bit, json, msgpack, packing};
 use crate::ops::redis::response::Response;
 use mlua::{Error, FromLuaMulti, Function, IntoLua, IntoLuaMulti, Lua, LuaString, MultiValue, Result, Table, Value};
 use std::rc::Rc;
@@ -38,6 +38,8 @@ pub(super) fn natives(lua: &Lua) -> Result<Table> {
         ("record_line", lua.create_function(record_line)?),
     ])?;
     natives.raw_set("bit", bit::library(lua)?)?;
+    natives.raw_set("cmsgpack", msgpack::library(lua)?)?;
+    natives.raw_set("struct", packing::library(lua)?)?;
     natives.raw_set("null", Value::NULL)?;
     Ok(natives)
 }

@@ -12,8 +12,11 @@ mod cache;
 mod detached;
 mod host;
 mod json;
+pub mod layout;
 mod library;
 mod meter;
+mod msgpack;
+mod packing;
 pub mod pattern;
 mod random;
 mod run;
@@ -34,12 +37,11 @@ use super::multi;
 use super::property::Flag;
 use super::shared::{Environment, Shared};
 use crate::auth::{Action, Rights};
-use crate::limits::TRANSACTION_OPERATIONS_MAX;
+use crate::limits::{RESP_LIGHT_SCRIPT_MEMORY_MAX, RESP_SCRIPT_MEMORY_MAX, TRANSACTION_OPERATIONS_MAX};
 use crate::ops::redis::arguments::check_key;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::database::Database;
-use crate::ops::redis::execution::stage::Stage;
 use crate::ops::redis::response::{CommandFuture, CommandResult, Response};
 use crate::ops::{Backend, Runtime};
 use bytes::Bytes;
@@ -69,7 +71,10 @@ pub(super) fn start<B: RedisBackend>(
     if command.runs_script() && !script.may_write {
         args[0] = "eval_ro".into();
     }
-    Box::pin(multi::run_as_block(env.clone(), db, args, Some(script)))
+    match &env.serial {
+        Some(serial) => serial.run_script(db, args, script),
+        None => Box::pin(multi::run_as_block(env.clone(), db, args, Some(script))),
+    }
 }
 
 /// True if a script or one of its arguments names PUBLISH.
@@ -84,11 +89,10 @@ pub(super) fn may_publish<B: RedisBackend>(shared: &Shared, command: &Command<B>
     shared.scripts().get(&args[1]).is_none_or(|script| script.names_publish)
 }
 
-/// Runs any of these commands in a job. `found` is its script, if that has been looked up.
+/// Runs any of these commands on a copy. `found` is its script, if that has been looked up.
 pub(super) fn run_staged(
     shared: &Shared,
     db: &Rc<Database<Detached>>,
-    stage: &Rc<Stage>,
     meter: &Meter,
     found: Option<Arc<Script>>,
     command: &Command<Detached>,
@@ -113,7 +117,7 @@ pub(super) fn run_staged(
             let keys = declared_keys(args).unwrap_or_default();
             let invocation = Invocation {
                 db: db.clone(),
-                stage: stage.clone(),
+                earlier_effect_bytes: db.workspace().map_or(0, |workspace| workspace.effect_bytes()),
                 keys: keys.into(),
                 is_read_only: command.has(Flag::ReadOnlyScript) || !script.may_write,
                 script,
@@ -125,7 +129,7 @@ pub(super) fn run_staged(
         }
     };
 
-    shared.interpreter.set(vm.recycle());
+    shared.interpreter.set(vm.recycle(if db.is_serial() { RESP_SCRIPT_MEMORY_MAX / 4 } else { RESP_LIGHT_SCRIPT_MEMORY_MAX / 2 }));
     Ok(reply)
 }
 
@@ -134,8 +138,7 @@ fn is_load(command: &Command<impl RedisBackend>, args: &[Bytes]) -> bool {
     !command.runs_script() && matches!(args, [_, action, _] if action.eq_ignore_ascii_case(b"load"))
 }
 
-fn check_keys(args: &[Bytes]) -> Result<(), Response> {
-    let keys = declared_keys(args)?;
+fn check_keys(keys: &[Bytes]) -> Result<(), Response> {
     if keys.len() > TRANSACTION_OPERATIONS_MAX {
         return Err(Response::error(format!("a script can declare at most {TRANSACTION_OPERATIONS_MAX} keys")));
     }
@@ -151,7 +154,11 @@ fn find<B: RedisBackend>(shared: &Shared, command: &Command<B>, args: &[Bytes]) 
         return load(shared, &args[2]);
     }
 
-    check_keys(args)?;
+    let keys = declared_keys(args)?;
+    if !shared.listener.policy.is_serial {
+        check_keys(keys)?;
+    }
+
     if !command.has(Flag::ScriptByDigest) {
         return load(shared, &args[1]);
     }

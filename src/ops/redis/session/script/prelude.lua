@@ -407,7 +407,11 @@ end
 
 ---- Runs
 
-for name, library in next, { table = tables, string = strings, math = maths, bit = native.bit, cjson = cjson, redis = redis } do
+local libraries = {
+  table = tables, string = strings, math = maths, cjson = cjson, redis = redis,
+  bit = native.bit, cmsgpack = native.cmsgpack, struct = native.struct,
+}
+for name, library in next, libraries do
   globals[name] = read_only(library)
 end
 

@@ -2,12 +2,13 @@
 
 use super::random::Random;
 use super::{Abort, Detached, Meter, Script};
-use crate::limits::VALUE_BYTES_MAX;
+use crate::limits::{SERIAL_EFFECT_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::message::{DatabaseId, key_name};
-use crate::ops::redis::execution::database::Database;
+use crate::ops::redis::error::ErrorCode;
+use crate::ops::redis::execution::database::{Database, Mode};
 use crate::ops::redis::execution::stage::Stage;
 use crate::ops::redis::response::{CommandResult, Response};
-use crate::ops::redis::session::command::{Args, Command, Handler, Local};
+use crate::ops::redis::session::command::{Args, Command, Handler, Local, Run};
 use crate::ops::redis::session::property::Flag;
 use crate::ops::redis::session::select::{parse_database, qualify_keys};
 use crate::ops::redis::unsupported;
@@ -17,9 +18,10 @@ use std::sync::Arc;
 
 /// One call of a script.
 pub(super) struct Invocation {
-    /// In [`Mode::Staged`](crate::ops::redis::execution::database::Mode::Staged).
+    /// On a copy of its keys, or of a serial database.
     pub db: Rc<Database<Detached>>,
-    pub stage: Rc<Stage>,
+    /// The size of the effects that the latter had before the script.
+    pub earlier_effect_bytes: usize,
     pub script: Arc<Script>,
     pub keys: Args,
     pub is_read_only: bool,
@@ -39,27 +41,33 @@ impl Invocation {
             return error("Wrong number of args calling Redis command from script");
         }
 
-        let database = self.keys.first().map(|key| DatabaseId::of(key));
-        let qualified = qualify_keys(database.unwrap_or_default(), command, &mut args);
+        let is_serial = self.db.is_serial();
+        let database = if is_serial { Some(self.db.selected) } else { self.keys.first().map(|key| DatabaseId::of(key)) };
+        let qualified = qualify_keys(database.unwrap_or_default(), is_serial, command, &mut args);
         if let Err(refusal) = qualified.and_then(|()| command.check(&self.db, &args)) {
-            return match command.handler {
+            return match (command.refusal(is_serial), &refusal) {
                 // In Redis it would have succeeded, so the script is not prepared to keep its earlier writes.
-                Handler::Unsupported(reason) if !is_protected => Err(Abort::Unsupported(reason)),
+                (Some(reason), _) if !is_protected => Err(Abort::Unsupported(reason)),
+                (_, Response::Error(error)) if is_serial && error.code == ErrorCode::NoPerm => {
+                    Err(Abort::Denied(error.message.to_string()))
+                }
                 _ if args.iter().any(|arg| arg.len() > VALUE_BYTES_MAX) => Err(Abort::LargeObject),
                 _ => Ok(Err(refusal)),
             };
         }
 
-        if self.is_read_only && (matches!(command.handler, Handler::Write(_)) || command.has(Flag::Publishes)) {
+        if self.is_read_only && (matches!(command.handler, Handler::Write(_) | Handler::Flush(_)) || command.has(Flag::Publishes)) {
             return error("Write commands are not allowed from read-only scripts.");
         }
 
         let run = match command.handler {
             Handler::Read(run) | Handler::Write(run) => run,
             Handler::Channel(run) if command.has(Flag::Publishes) => run,
+            Handler::Scan(run) | Handler::Flush(run) if is_serial => run,
             Handler::Scan(_) | Handler::Flush(_) => return Err(Abort::Unsupported(unsupported::SCAN_IN_SCRIPT)),
             Handler::Local(Local::Time) => {
-                let time_ms = self.stage.script_time_ms.ok_or(Abort::WrongClock)?;
+                let time_ms =
+                    self.stage().map_or(Some(self.db.wall_ms()), |stage| stage.script_time_ms).ok_or(Abort::WrongClock)?;
                 return Ok(Ok(Response::time(time_ms)));
             }
             Handler::Local(Local::Ping | Local::Echo) => {
@@ -76,13 +84,31 @@ impl Invocation {
             }
             _ => return error("This Redis command is not allowed from script"),
         };
+
+        let Some(stage) = self.stage() else { return self.call_in_serial(run, args) };
         if let Some(key) = command.keys(&args).find(|key| !self.keys.iter().any(|declared| declared == key)) {
             let name = key_name(key);
             return Err(Abort::UndeclaredKey(name[..name.len().min(64)].escape_ascii().to_string()));
         }
 
-        self.stage.begin_command(command.keys(&args));
+        stage.begin_command(command.keys(&args));
         let result = Detached::complete(run(self.db.clone(), args));
-        self.stage.refusal().map_or(Ok(result), |reason| Err(Abort::TooLarge(reason.clone())))
+        stage.refusal().map_or(Ok(result), |reason| Err(Abort::TooLarge(reason.clone())))
+    }
+
+    fn stage(&self) -> Option<&Stage> {
+        if let Mode::Staged(stage) = &self.db.mode { Some(stage) } else { None }
+    }
+
+    fn call_in_serial(&self, run: Run<Detached>, args: Args) -> Result<CommandResult, Abort> {
+        let result = Detached::complete(run(self.db.clone(), args));
+        if self
+            .db
+            .workspace()
+            .is_some_and(|workspace| workspace.effect_bytes() - self.earlier_effect_bytes > SERIAL_EFFECT_BYTES_MAX)
+        {
+            return Err(Abort::TooLarge(format!("it changes more than {SERIAL_EFFECT_BYTES_MAX} bytes")));
+        }
+        Ok(result)
     }
 }

@@ -70,6 +70,10 @@ impl<'a> Converter<'a> {
             Response::Object(..) => Err(Abort::LargeObject),
             Response::Pushes(_) => unreachable!("scripts cannot subscribe"),
             Response::Unread(..) => unreachable!("scripts form no runs"),
+            Response::Held(..) => unreachable!("the pops of scripts are not held"),
+            Response::Keyed(pairs) => {
+                self.list(pairs, |converter, (name, value)| converter.list([name, value], Self::response_to_lua))
+            }
             Response::Null | Response::NullArray => Ok(Value::Boolean(false)),
             Response::Array(items) | Response::Set(items) => self.list(items, Self::response_to_lua),
             Response::Map(pairs) | Response::Pairs(pairs) => {

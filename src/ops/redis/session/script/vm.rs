@@ -4,7 +4,7 @@ use super::cache::{Script, compile_error};
 use super::run::Invocation;
 use super::values::{Converter, FORMAT, line_of};
 use super::{Abort, Lane, Meter, brackets, library};
-use crate::limits::{RESP_LIGHT_SCRIPT_BYTES_MAX, RESP_LIGHT_SCRIPT_MEMORY_MAX, RESP_LIGHT_SCRIPT_RUN_MS_MAX};
+use crate::limits::{RESP_LIGHT_SCRIPT_BYTES_MAX, RESP_LIGHT_SCRIPT_RUN_MS_MAX};
 use crate::message::key_name;
 use crate::ops::redis::response::Response;
 use bytes::Bytes;
@@ -52,8 +52,8 @@ impl Vm {
     }
 
     /// Returns the interpreter if it leaves enough memory for another script. This also bounds its cache of compiled scripts.
-    pub(super) fn recycle(self) -> Option<Vm> {
-        let has_room = || self.lua.used_memory() < RESP_LIGHT_SCRIPT_MEMORY_MAX / 2;
+    pub(super) fn recycle(self, bytes_max: usize) -> Option<Vm> {
+        let has_room = || self.lua.used_memory() < bytes_max;
         if !has_room() {
             self.lua.gc_collect().ok()?;
         }

@@ -1,0 +1,179 @@
+//! Directed runs for the rules of a serial database. Its journal has the owners a, b and c, and no notices arrive.
+
+use super::directed::{SECOND, start, wait};
+use super::ring_changes::{expect, finish};
+use super::transactions::{hold, plan, release};
+use crate::node::Down;
+use crate::oracle::Violation;
+use crate::oracle::redis::OK;
+use crate::plan::Plan;
+use crate::plan::redis::RedisPlan;
+use crate::workload::redis::Request;
+use crate::world::World;
+use crate::world::serial::HOLD_TIMEOUT;
+use crate::world::tasks::Promise;
+use henge::consensus::ConsensusMessage;
+use henge::unstable::redis::Response::{self, Integer};
+
+fn start_owners(seed: u64, print_trace: bool) -> (World, [usize; 3]) {
+    let world = start(Plan { is_upgraded: true, redis: Some(RedisPlan::default()), ..plan(seed, 3) }, print_trace);
+    let owners = world.owners_of(world.journal_partition()).try_into().expect("there are three owners");
+    (world, owners)
+}
+
+fn send(world: &mut World, node: usize, command: &str) -> Promise<Response> {
+    let command = command.to_string();
+    let client = world.serial_client(node, async |mut connection, _| connection.send(command).await);
+    world.spawn(node, client)
+}
+
+fn call(world: &mut World, node: usize, command: &str) -> Option<Response> {
+    let reply = send(world, node, command);
+    world.join(reply)
+}
+
+fn expect_reply(world: &mut World, reply: Promise<Response>, expected: Response) {
+    let reply = world.join(reply);
+    expect(world, "serial", reply.as_ref() == Some(&expected), &format!("the reply is {reply:?}, and not {expected:?}"));
+}
+
+fn check(world: &mut World, node: usize, command: &str, expected: Response) {
+    let reply = send(world, node, command);
+    expect_reply(world, reply, expected);
+}
+
+fn bulk(text: &'static str) -> Response {
+    Response::Bulk(text.into())
+}
+
+/// Peer b is frozen while the entries after its copy are replaced by a snapshot.
+pub(super) fn copy_falls_behind_a_trim(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [a, b, c]) = start_owners(seed, print_trace);
+    check(&mut world, b, "SADD members first", Integer(1));
+    world.nodes[b].paused_until = world.time + 60 * SECOND;
+    for member in 0..14 {
+        check(&mut world, c, &format!("SADD members {member}"), Integer(1));
+    }
+    world.poll_until(3 * SECOND, "serial", "the journal is trimmed", |world| world.internal_keys_at(a) < 8);
+
+    world.resume(b);
+    wait(&mut world, 3 * SECOND / 2);
+    check(&mut world, b, "SADD members last", Integer(1));
+    for node in [b, a, c] {
+        check(&mut world, node, "SCARD members", Integer(16));
+    }
+    finish(world)
+}
+
+/// Peer c dies within a record of several entries, and then b within a snapshot.
+pub(super) fn writers_die_halfway(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [a, b, c]) = start_owners(seed, print_trace);
+    let value = "x".repeat(8_000);
+    send(&mut world, c, &format!("SET lost {value}"));
+    world.wait_until("the record has begun", |world| world.journal_keys_named(b'e') >= 3);
+    world.go_down_for(c, Down::Kill, SECOND);
+    wait(&mut world, 4 * SECOND);
+
+    check(&mut world, b, "EXISTS lost", Integer(0));
+    check(&mut world, b, &format!("SET large {value}"), OK);
+    world.wait_until("the snapshot has begun", |world| world.journal_keys_named(b'p') >= 3);
+    world.go_down_for(b, Down::Kill, SECOND);
+
+    check(&mut world, a, "STRLEN large", Integer(8_000));
+    finish(world)
+}
+
+/// Commands at c follow writes at b, which its copy lacks.
+pub(super) fn stale_copy_answers(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [_, b, c]) = start_owners(seed, print_trace);
+    check(&mut world, c, "INCR count", Integer(1));
+    check(&mut world, b, "SADD members m", Integer(1));
+    check(&mut world, c, "SREM members m", Integer(1));
+
+    hold(&mut world, move |_, to, message| to == c && matches!(message, ConsensusMessage::Forwarded { .. }));
+    send(&mut world, c, "GET count");
+    wait(&mut world, SECOND / 20);
+    check(&mut world, b, "INCR count", Integer(2));
+    let later = send(&mut world, c, "GET count");
+    wait(&mut world, 1_000);
+
+    world.stop_intercepting();
+    release(&mut world);
+    expect_reply(&mut world, later, bulk("2"));
+    finish(world)
+}
+
+/// A commit of c never arrives.
+pub(super) fn commit_is_lost(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [_, b, c]) = start_owners(seed, print_trace);
+    check(&mut world, c, "INCR count", Integer(1));
+    hold(&mut world, move |from, _, _| from == c);
+    call(&mut world, c, "INCR count");
+    world.take_held_messages();
+    world.stop_intercepting();
+    wait(&mut world, 11 * SECOND);
+
+    for node in [c, b] {
+        check(&mut world, node, "GET count", bulk("1"));
+    }
+    finish(world)
+}
+
+/// Peer c finds a key expired that b's clock would keep.
+pub(super) fn key_expires_at_a_fast_clock(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [_, b, c]) = start_owners(seed, print_trace);
+    check(&mut world, b, "SET lease 1 EX 20", OK);
+    world.nodes[c].clock.set_wall_offset(world.time, 30_000);
+    check(&mut world, c, "EXISTS lease", Integer(0));
+    world.go_down_for(c, Down::Kill, SECOND);
+    check(&mut world, b, "EXISTS lease", Integer(0));
+    finish(world)
+}
+
+/// Clients of b wait for a key and watch it, and c takes the push.
+pub(super) fn another_peer_pushes(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [_, b, c]) = start_owners(seed, print_trace);
+    let watcher = world.serial_client(b, async |mut connection, task| {
+        connection.send("WATCH watched".to_string()).await;
+        task.wait(3 * SECOND).await;
+        connection.send(Request::Block(vec!["DEL watched".into()])).await
+    });
+    let watcher = world.spawn(b, watcher);
+    let worker = send(&mut world, b, "BRPOPLPUSH jobs active 2");
+
+    wait(&mut world, SECOND / 2);
+    check(&mut world, c, "LPUSH jobs job", Integer(1));
+    check(&mut world, c, "LPUSH watched job", Integer(1));
+    expect_reply(&mut world, worker, bulk("job"));
+    expect_reply(&mut world, watcher, Response::NullArray);
+    finish(world)
+}
+
+/// The replies of pops are delivered, dropped, lost with their peer, or overtaken by a delete.
+pub(super) fn pops_are_not_delivered(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [_, b, c]) = start_owners(seed, print_trace);
+    let rest = Response::Array(vec![bulk("1"), bulk("3")]);
+    check(&mut world, b, "RPUSH jobs 1 2 3", Integer(3));
+
+    let first = call(&mut world, c, "LPOP jobs");
+    if let Some(Response::Held(_, receipt)) = call(&mut world, c, "LPOP jobs") {
+        receipt.confirm();
+    }
+    wait(&mut world, SECOND);
+    drop(first);
+    wait(&mut world, SECOND);
+    check(&mut world, b, "LRANGE jobs 0 -1", rest.clone());
+
+    let _unsent = [(); 2].map(|()| call(&mut world, c, "LPOP jobs"));
+    world.go_down_for(c, Down::Kill, SECOND);
+    check(&mut world, b, "LLEN jobs", Integer(0));
+    wait(&mut world, HOLD_TIMEOUT + SECOND);
+    check(&mut world, b, "LRANGE jobs 0 -1", rest);
+
+    let purged = call(&mut world, b, "LPOP jobs 2");
+    check(&mut world, b, "DEL jobs", Integer(0));
+    drop(purged);
+    wait(&mut world, SECOND);
+    check(&mut world, b, "LLEN jobs", Integer(0));
+    finish(world)
+}

@@ -1,0 +1,116 @@
+//! The checks of the serial database after healing.
+
+use super::clients::Client;
+use super::{HOLD_TIMEOUT, SECOND, journal_prefix};
+use crate::oracle::Violation;
+use crate::oracle::redis::Outcome;
+use crate::workload::redis::Request;
+use crate::world::World;
+use crate::world::redis::Frontend;
+use crate::world::tasks::Task;
+use henge::message::{KeyOperation, Mutation, Transaction};
+use henge::unstable::Backend;
+use henge::unstable::redis::Response;
+
+/// The time until the last commit with an unknown outcome has landed, and its holds have been seen and have timed out.
+const SETTLING: u64 = 11 * SECOND + HOLD_TIMEOUT;
+
+impl World {
+    pub(in crate::world) fn finish_serial(&mut self) {
+        if self.serial.ports.is_empty() {
+            return;
+        }
+
+        self.wait_until("every serial command has ended", |world| world.serial.busy_clients == 0);
+        if self.plan.has_serial_clients && !self.has_lost_majority(self.journal_partition()) {
+            self.drain_jobs();
+            self.compare_copies();
+            self.serve_blocked_client();
+            self.check_serial_history();
+        }
+
+        self.close_serial_ports();
+        if self.plan.objects.is_some() {
+            self.delete_journal();
+        }
+    }
+
+    /// `None` unless the request has run.
+    fn ask_serial(&mut self, node: usize, request: Request) -> Option<Response> {
+        let ask = self.serial_client(node, async |mut connection, _| connection.send(request).await);
+        if let Outcome::Replied(response) = self.run_task(node, ask)?.into() { Some(response) } else { None }
+    }
+
+    fn drain_jobs(&mut self) {
+        self.repeat_after_healing("draining the queue", |world, node| {
+            world.ask_serial(node, "DBSIZE".to_string().into())?;
+            world.run_to(world.time + SETTLING);
+
+            let history = world.serial.history.clone();
+            let drain = world.serial_client(node, async |connection, task| {
+                let mut client = Client { connection, task, history };
+                while client.pop("RPOP jobs", false).await? {}
+                client.read_count("GET count").await
+            });
+            world.run_task(node, drain)?
+        });
+    }
+
+    /// Every peer's copy equals one that is loaded anew.
+    fn compare_copies(&mut self) {
+        let dump = Request::Block(["GET count", "LRANGE jobs 0 -1"].map(String::from).into());
+        let read = |world: &mut World, node| world.repeat_after_healing("a dump", |world, _| world.ask_serial(node, dump.clone()));
+
+        let contacts = self.contacts();
+        let mut dumps = Vec::from_iter(contacts.iter().map(|node| read(self, *node)));
+        self.open_serial_port(contacts[0]);
+        dumps.push(read(self, contacts[0]));
+
+        if dumps.iter().any(|dump| *dump != dumps[0]) {
+            self.violations.push(Violation::new("serial", format!("the copies differ: {dumps:?}")));
+        }
+    }
+
+    fn serve_blocked_client(&mut self) {
+        let contacts = self.contacts();
+        self.repeat_after_healing("a blocking pop of another peer's push", |world, node| {
+            let pop = world
+                .serial_client(node, async |mut connection, _| connection.send("BLMOVE last done LEFT LEFT 20".to_string()).await);
+            let popped = world.spawn(node, pop);
+            world.run_to(world.time + SECOND);
+
+            let pushed = world.ask_serial(contacts[contacts.len() - 1], "LPUSH last job".to_string().into());
+            let reply = world.join(popped)?;
+            if pushed.is_some() && reply == Response::NullArray {
+                world.violations.push(Violation::new("serial", "a client has stayed blocked beside a job"));
+            }
+            matches!(reply, Response::Bulk(_)).then_some(())
+        });
+    }
+
+    fn check_serial_history(&mut self) {
+        let history = self.serial.history.take();
+        self.stats.serial_jobs += history.pops.len() as u64;
+
+        // A peer's monotonic clock may run at twice the true rate.
+        let mut result = history.check(HOLD_TIMEOUT / 2);
+        if self.plan.is_fault_free() && self.plan.ring.is_none() {
+            result = result.and_then(|()| history.check_order());
+        }
+        self.violations.extend(result.err().map(|what| Violation::new("serial", what)));
+    }
+
+    /// The audit of large objects counts all internal keys.
+    fn delete_journal(&mut self) {
+        self.run_to(self.time + SETTLING);
+        let keys = Vec::from_iter(self.named_keys.iter().filter(|key| key.starts_with(&journal_prefix())).cloned());
+
+        for keys in keys.chunks(200) {
+            self.repeat_after_healing("deleting the journal", |world, node| {
+                let deletes =
+                    Transaction::new(keys.iter().map(|key| KeyOperation::new(key.clone()).then(Mutation::Delete(String::new()))));
+                world.run_task(node, async |task: Task| Frontend::new(task).transact(deletes.into()).await)?.ok()
+            });
+        }
+    }
+}

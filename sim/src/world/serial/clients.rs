@@ -1,0 +1,169 @@
+//! The clients of the serial database. Each turn sends one random request to a random peer.
+
+use super::{HOLD_TIMEOUT, SECOND};
+use crate::oracle::redis::{OK, Outcome};
+use crate::oracle::serial::{Count, History, LeaseRead, Pop, Push};
+use crate::plan::schedule::Kind;
+use crate::workload::redis::Request;
+use crate::world::redis::Connection;
+use crate::world::tasks::Task;
+use crate::world::{Event, World};
+use henge::unstable::redis::Response;
+use std::cell::RefCell;
+use std::ops::Range;
+use std::rc::Rc;
+
+const CLIENTS: usize = 3;
+
+pub(super) struct Client {
+    pub connection: Connection,
+    pub task: Task,
+    pub history: Rc<RefCell<History>>,
+}
+
+impl World {
+    pub(in crate::world) fn start_serial_clients(&mut self) {
+        for _ in 0..if self.plan.has_serial_clients { CLIENTS } else { 0 } {
+            if let Some(injection) = self.schedule.next_injection(Kind::Client) {
+                self.record(injection.name, |_| "client of the serial database".into());
+                self.serial.clients.push(injection.rng);
+                self.schedule_serial_client(self.serial.clients.len() - 1);
+            }
+        }
+    }
+
+    fn schedule_serial_client(&mut self, client: usize) {
+        let idle = self.idle_until.saturating_sub(self.time).min(20 * SECOND);
+        let pause = self.serial.clients[client].log_uniform(5_000, SECOND);
+        self.after(idle + pause, Event::Resume { client, step: World::run_serial_client });
+    }
+
+    fn run_serial_client(&mut self, client: usize) {
+        if self.is_recovered {
+            return;
+        }
+
+        let contacts = self.contacts();
+        let node = *self.serial.clients[client].pick(&contacts);
+        let history = self.serial.history.clone();
+        let lease = self.serial.leases.last().copied();
+        let turn =
+            self.serial_client(node, async move |connection, task| Client { connection, task, history }.take_turn(lease).await);
+
+        self.serial.busy_clients += 1;
+        self.spawn_then(node, turn, move |world| {
+            world.serial.busy_clients -= 1;
+            world.schedule_serial_client(client);
+        });
+    }
+}
+
+/// The first integer in a reply, which may be spelled as a string. A missing counter is 0.
+fn number(response: &Response) -> Option<i64> {
+    match response {
+        Response::Integer(number) => Some(*number),
+        Response::Bulk(text) => str::from_utf8(text).ok()?.trim_end_matches('.').parse().ok(),
+        Response::Null => Some(0),
+        Response::Array(items) => items.iter().find_map(number),
+        _ => None,
+    }
+}
+
+impl Client {
+    /// `lease` is the latest key with a TTL.
+    async fn take_turn(mut self, lease: Option<u64>) {
+        let choice = self.task.rng().weighted(&[6, 4, 3, 1, 1, 2, 2, 1, 1, 3]);
+        match choice {
+            0 => self.push().await,
+            1 => _ = self.pop("RPOP jobs", true).await,
+            2 => _ = self.pop("BRPOP jobs 0.5", true).await,
+            3 => _ = self.increment("INCR count".to_string().into()).await,
+            4 => _ = self.increment("EVAL return(redis.call('INCR','count')) 0".to_string().into()).await,
+            5 => self.increment_with_watch().await,
+            6 => _ = self.read_count("GET count").await,
+            7 => _ = self.read_count("EVAL return(redis.call('GET','count')) 0").await,
+            9 if let Some(lease) = lease => self.read_lease(lease).await,
+            _ => self.create_lease().await,
+        }
+    }
+
+    async fn send(&mut self, request: impl Into<Request>) -> (Range<u64>, Outcome) {
+        let start = self.task.true_time();
+        let response = self.connection.send(request).await;
+        (start..self.task.true_time(), response.into())
+    }
+
+    pub async fn read_count(&mut self, command: &str) -> Option<i64> {
+        let (during, Outcome::Replied(reply)) = self.send(command.to_string()).await else { return None };
+        let value = number(&reply).unwrap_or_else(|| panic!("{command} has replied {reply:?}"));
+        self.history.borrow_mut().counts.push(Count { during, value, is_increment: false });
+        Some(value)
+    }
+
+    async fn increment(&mut self, request: Request) -> Push {
+        self.history.borrow_mut().possible_increments += 1;
+        match self.send(request).await {
+            (_, Outcome::Unknown) => Push::Unknown,
+            (_, Outcome::Refused | Outcome::Replied(Response::NullArray)) => {
+                self.history.borrow_mut().possible_increments -= 1;
+                Push::Refused
+            }
+            (during, Outcome::Replied(reply)) => {
+                let value = number(&reply).unwrap_or_else(|| panic!("an increment has replied {reply:?}"));
+                self.history.borrow_mut().counts.push(Count { during, value, is_increment: true });
+                Push::Acknowledged(value)
+            }
+        }
+    }
+
+    async fn increment_with_watch(&mut self) {
+        self.send("WATCH count".to_string()).await;
+        let Some(value) = self.read_count("GET count").await else { return };
+
+        let pause = self.task.rng().log_uniform(1_000, SECOND / 2);
+        self.task.wait(pause).await;
+        self.increment(Request::Block(vec![format!("SET count {}", value + 1), "GET count".into()])).await;
+    }
+
+    /// Some jobs take several entries.
+    async fn push(&mut self) {
+        let job = self.history.borrow().pushes.len();
+        self.history.borrow_mut().pushes.push(Push::Unknown);
+
+        let padding = ".".repeat(if self.task.rng().chance(0.1) { 700 } else { 0 });
+        let push = self.increment(Request::Block(vec!["INCR count".into(), format!("LPUSH jobs {job}{padding}")])).await;
+        self.history.borrow_mut().pushes[job] = push;
+    }
+
+    /// Returns whether there was a job, unless the command has failed. An unreliable client may leave, or be slow to read.
+    pub async fn pop(&mut self, command: &str, is_unreliable: bool) -> Option<bool> {
+        let (during, Outcome::Replied(reply)) = self.send(command.to_string()).await else { return None };
+        let Response::Held(reply, receipt) = reply else { return Some(false) };
+        let job = number(&reply).expect("a job is a number") as usize;
+
+        if is_unreliable && self.task.rng().chance(0.1) {
+            let delay = self.task.rng().log_uniform(10_000, 2 * HOLD_TIMEOUT);
+            self.task.wait(delay).await;
+        }
+
+        let is_delivered = !is_unreliable || self.task.rng().chance(0.85);
+        self.history.borrow_mut().pops.push(Pop { during, job, is_delivered });
+        if is_delivered {
+            receipt.confirm();
+        }
+        Some(true)
+    }
+
+    async fn create_lease(&mut self) {
+        let lease = self.task.rng().next_u64();
+        if self.connection.send(format!("SET lease{lease} 1 PX 500")).await == OK {
+            self.task.effect(move |world| world.serial.leases.push(lease));
+        }
+    }
+
+    async fn read_lease(&mut self, lease: u64) {
+        if let (during, Outcome::Replied(reply)) = self.send(format!("EXISTS lease{lease}")).await {
+            self.history.borrow_mut().lease_reads.push(LeaseRead { during, lease, exists: reply == Response::Integer(1) });
+        }
+    }
+}

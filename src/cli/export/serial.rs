@@ -1,0 +1,76 @@
+//! Writes serial databases as the Redis commands that rebuild them.
+
+use super::{Sink, Stop};
+use crate::cli::serial::SerialSource;
+use crate::gateway::resp::encode_command;
+use crate::message::DatabaseId;
+use crate::serial::stream::{Delivery, History, StreamChange};
+use crate::serial::{Item, KeyChange, Value};
+use bytes::Bytes;
+use std::fmt::Display;
+
+pub(super) async fn copy(source: &SerialSource<'_>, databases: &[DatabaseId], sink: &mut Sink<'_>) -> Result<(), Stop> {
+    for database in databases {
+        let dataset = source.read(*database).await.map_err(|failure| Stop::Cluster(failure.into()))?;
+        sink.write(&encode_command(words(format_args!("SELECT {database}"))))?;
+
+        for (key, item) in dataset.keys().iter() {
+            for command in commands(key, item) {
+                sink.write(&encode_command(command))?;
+            }
+            sink.summary.keys += 1;
+        }
+    }
+    Ok(())
+}
+
+/// They begin with a delete, so that a load can be repeated.
+fn commands(key: &Bytes, item: &Item) -> impl Iterator<Item = Vec<Bytes>> {
+    let is_empty_stream = matches!(&item.value, Value::Stream(stream) if stream.entries.is_empty());
+    let creation = is_empty_stream.then(|| {
+        // Unlike an entry that is added and trimmed, a group leaves no trace.
+        [("XGROUP CREATE", words("temporary 0 MKSTREAM")), ("XGROUP DESTROY", words("temporary"))]
+    });
+
+    let all = [("DEL", Vec::new())].into_iter().chain(creation.into_iter().flatten()).chain(item.changes().map(command));
+    all.map(|(name, arguments)| [words(name), vec![key.clone()], arguments].concat())
+}
+
+/// Its name, and its arguments after the key.
+fn command(change: KeyChange) -> (&'static str, Vec<Bytes>) {
+    match change {
+        KeyChange::Put(value) => ("SET", vec![value]),
+        KeyChange::SetFields(fields) => ("HSET", fields.into_iter().flat_map(|(name, value)| [name, value]).collect()),
+        KeyChange::AddMembers(members) => ("SADD", members),
+        KeyChange::SetScores(members) => {
+            ("ZADD", members.into_iter().flat_map(|it| [it.score.to_string().into(), it.name]).collect())
+        }
+        KeyChange::Insert { elements, .. } => ("RPUSH", elements),
+        KeyChange::Expire(Some(expiry_ms)) => ("PEXPIREAT", words(expiry_ms)),
+        KeyChange::Stream(change) => stream_command(change),
+        other => unreachable!("no snapshot has {other:?}"),
+    }
+}
+
+fn stream_command(change: StreamChange) -> (&'static str, Vec<Bytes>) {
+    match change {
+        StreamChange::Add(id, fields) => ("XADD", [words(id), fields].concat()),
+        StreamChange::SetHistory(History { last_id, max_deleted_id, entries_added }) => {
+            ("XSETID", words(format_args!("{last_id} ENTRIESADDED {entries_added} MAXDELETEDID {max_deleted_id}")))
+        }
+        StreamChange::SetGroup { group, cursor } => {
+            let entries_read = cursor.entries_read.map_or(-1, i128::from);
+            ("XGROUP CREATE", [vec![group], words(format_args!("{} ENTRIESREAD {entries_read}", cursor.last_id))].concat())
+        }
+        StreamChange::SetConsumer { group, consumer, .. } => ("XGROUP CREATECONSUMER", vec![group, consumer]),
+        StreamChange::SetPending { group, id, delivery: Delivery { consumer, time_ms, count } } => {
+            let options = words(format_args!("0 {id} TIME {time_ms} RETRYCOUNT {count} FORCE JUSTID"));
+            ("XCLAIM", [vec![group, consumer], options].concat())
+        }
+        other => unreachable!("no snapshot has {other:?}"),
+    }
+}
+
+fn words(text: impl Display) -> Vec<Bytes> {
+    text.to_string().split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect()
+}

@@ -1,0 +1,26 @@
+// The table of serial databases, from the copies of the serving peer.
+
+import { byId, html, patch } from "./dom.js";
+import { size, sum, whole } from "./format.js";
+
+/** @param {Overview} overview */
+export function showSerial({ serial, peers, me }) {
+  byId("serial-card").hidden = !serial?.databases.length;
+  if (!serial) return;
+
+  const used = sum(serial.databases, (database) => database.memory_bytes);
+  patch(byId("serial-summary"), [new Text(`${size(used)} of ${size(serial.memory_bytes_max)} at ${peers[me].name}`)]);
+  patch(byId("serial"), serial.databases.map(row));
+}
+
+/** @param {SerialDatabase} database */
+const row = (database) =>
+  html(
+    "tr",
+    {},
+    html("th", { scope: "row" }, whole(database.db)),
+    html("td", {}, whole(database.keys)),
+    html("td", {}, size(database.memory_bytes)),
+    html("td", {}, whole(database.blocked_clients)),
+    html("td", {}, whole(database.held_pops)),
+  );

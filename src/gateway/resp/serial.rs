@@ -1,0 +1,85 @@
+//! The thread of the serial databases. Their commands and scripts run there one at a time, and delay no other frontend.
+
+use super::script_pool::{STACK_BYTES, ThreadClock};
+use crate::limits::RESP_THREAD_REQUESTS_MIN;
+use crate::message::DatabaseId;
+use crate::message::channel::{ChannelCall, Topic};
+use crate::message::journal_key::PROTOCOL_SERIAL;
+use crate::ops::redis::{self, Policy, RedisBackend, SerialDatabases, notice_channel};
+use crate::server::LocalClient;
+use futures_util::future::join_all;
+use std::convert::Infallible;
+use std::future::poll_fn;
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::oneshot;
+use tokio::task::{LocalSet, spawn_local};
+
+const RESUBSCRIBE_DELAY: Duration = Duration::from_millis(100);
+
+/// Serves the databases until `connections` has completed, and then stops them.
+pub(super) async fn serve(
+    databases: Arc<SerialDatabases>,
+    client: LocalClient,
+    global: Arc<redis::Global>,
+    connections: impl Future<Output = ()>,
+) -> io::Result<()> {
+    client.set_serial_usage(databases.usage.clone());
+
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
+    let (mut running, ended) = oneshot::channel::<Infallible>();
+    let served = databases.clone();
+    let backend = client.clone().limited_to(RESP_THREAD_REQUESTS_MIN);
+
+    std::thread::Builder::new().name("henge-serial".into()).stack_size(STACK_BYTES).spawn(move || {
+        let shared = Rc::new(redis::Shared::for_thread(Policy::serial(), global));
+        LocalSet::new().block_on(&runtime, async {
+            tokio::select! {
+                () = run_sequencers(&served, &backend, &shared) => {}
+                never = receive_notices(&served, &backend) => match never {},
+                () = running.closed() => {}
+            }
+        });
+    })?;
+
+    // A stopping peer takes calls for as long as a frontend has connections. The last pops must still be confirmed after those.
+    let stopping = async {
+        client.stopping().await;
+        client.track_connection()
+    };
+    let (_guard, ()) = tokio::join!(stopping, connections);
+    databases.stop();
+    _ = ended.await;
+    Ok(())
+}
+
+async fn run_sequencers(databases: &Arc<SerialDatabases>, client: &LocalClient, shared: &Rc<redis::Shared>) {
+    let tasks = DatabaseId::all().map(|database| {
+        let databases = databases.clone();
+        let client = client.clone();
+        let shared = shared.clone();
+        spawn_local(async move { databases.serve_with_clock(database, client, shared, Rc::new(ThreadClock::new(None))).await })
+    });
+    join_all(tasks).await;
+}
+
+async fn receive_notices(databases: &SerialDatabases, client: &LocalClient) -> Infallible {
+    // An older peer would list the channel to its clients.
+    while client.cluster_protocol().is_none_or(|protocol| protocol < PROTOCOL_SERIAL) {
+        tokio::time::sleep(RESUBSCRIBE_DELAY).await;
+    }
+
+    loop {
+        // A subscription ends when it misses a message. The next notice then shows that a copy is behind.
+        let subscriber = client.new_subscriber();
+        let subscribe = ChannelCall::Subscribe(subscriber.id(), vec![Topic::Channel(notice_channel())]);
+        if client.submit_channel_call(subscribe).await.is_ok() {
+            while poll_fn(|context| subscriber.poll(true, context)).await.is_ok() {
+                subscriber.take(usize::MAX, |_, _| true, |_, message| databases.on_notice(&message.payload));
+            }
+        }
+        tokio::time::sleep(RESUBSCRIBE_DELAY).await;
+    }
+}

@@ -1,0 +1,53 @@
+//! The keys that store the journal of a serial database. Those of one database share a hash tag.
+//!
+//! ```text
+//! INTERNAL_PREFIX | 'j' | '{' | 's' | database u8 | '}' | kind u8 | number u64
+//! ```
+
+use super::{DatabaseId, FailureKind, INTERNAL_PREFIX, RequestError};
+use bytes::Bytes;
+
+/// An older peer would refuse these keys, and leave them out of backups.
+pub(crate) const PROTOCOL_SERIAL: u16 = 7;
+
+const TAG_START: &[u8] = b"j{s";
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum JournalKey {
+    /// The end of the journal.
+    Head,
+    /// By position, from 1.
+    Entry(u64),
+    /// The current snapshot.
+    Catalog,
+    /// A part of a snapshot.
+    Part(u64),
+    /// The first entry and part that have not been deleted.
+    Floor,
+}
+
+impl JournalKey {
+    pub fn of(self, database: DatabaseId) -> Bytes {
+        let (kind, number) = match self {
+            JournalKey::Head => (b'h', 0),
+            JournalKey::Entry(position) => (b'e', position),
+            JournalKey::Catalog => (b'c', 0),
+            JournalKey::Part(number) => (b'p', number),
+            JournalKey::Floor => (b'f', 0),
+        };
+        [INTERNAL_PREFIX, TAG_START, &[database.index() as u8, b'}', kind], &number.to_be_bytes()].concat().into()
+    }
+
+    /// `None` unless the key belongs to a journal.
+    #[inline]
+    pub fn database(key: &[u8]) -> Option<DatabaseId> {
+        let number = key.strip_prefix(INTERNAL_PREFIX)?.strip_prefix(TAG_START)?.first()?;
+        DatabaseId::new((*number).into())
+    }
+}
+
+/// The refusal of a cluster that does not require [`PROTOCOL_SERIAL`].
+pub(crate) fn needs_upgrade() -> RequestError {
+    let remedy = "upgrade every peer, and run `henge cluster upgrade`";
+    RequestError::new(FailureKind::BadRequest, format!("serial databases need a cluster of protocol {PROTOCOL_SERIAL}: {remedy}"))
+}

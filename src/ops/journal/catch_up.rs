@@ -1,0 +1,165 @@
+//! Brings a copy of a database up to the head of its journal.
+
+use super::Journal;
+use crate::broken::mutant;
+use crate::message::journal_key::JournalKey;
+use crate::message::{FailureKind, RequestError};
+use crate::ops::Backend;
+use crate::serial::{Catalog, Effect, FormatError, Head, Replay, Snapshot};
+use bytes::Bytes;
+use std::ops::Range;
+
+/// The size of a read. It shares consensus rounds with the database's writes, and so delays them.
+const READ_BYTES: u64 = 1 << 20;
+const READ_KEYS_MAX: u64 = 128;
+/// A load starts over if a newer snapshot has replaced the one that it reads.
+const LOADS_MAX: usize = 4;
+
+type Observer<'a> = dyn FnMut(&[Effect]) + 'a;
+
+/// Why a copy has not caught up.
+pub(crate) enum CatchUpError {
+    Failed(RequestError),
+    /// The snapshot and the entries after it do not lead to the head, as can happen after the loss of a majority.
+    Damaged(RequestError),
+}
+
+impl From<RequestError> for CatchUpError {
+    fn from(failure: RequestError) -> CatchUpError {
+        CatchUpError::Failed(failure)
+    }
+}
+
+impl From<CatchUpError> for RequestError {
+    fn from(error: CatchUpError) -> RequestError {
+        let (CatchUpError::Failed(failure) | CatchUpError::Damaged(failure)) = error;
+        failure
+    }
+}
+
+enum ReplayError {
+    Failed(RequestError),
+    /// The copy cannot be continued. A snapshot may still lead to the head.
+    Broken(FormatError),
+}
+
+impl From<RequestError> for ReplayError {
+    fn from(failure: RequestError) -> ReplayError {
+        ReplayError::Failed(failure)
+    }
+}
+
+impl From<FormatError> for ReplayError {
+    fn from(error: FormatError) -> ReplayError {
+        ReplayError::Broken(error)
+    }
+}
+
+impl<B: Backend> Journal<'_, B> {
+    /// Reads the database as of one instant during the call.
+    pub async fn load(&self) -> Result<Replay, RequestError> {
+        let mut copy = Replay::default();
+        self.catch_up(&mut copy, &mut |_| {}).await?;
+        Ok(copy)
+    }
+
+    /// Makes a copy include every entry from before the call. `observe` gets their effects, or a flush if the copy is replaced.
+    /// After an error, the copy is that of some earlier position.
+    pub(crate) async fn catch_up(&self, copy: &mut Replay, observe: &mut Observer<'_>) -> Result<(), CatchUpError> {
+        let mut loaded = None;
+        let mut result = if copy.position() == 0 { self.load_first(copy, observe).await } else { self.follow(copy, observe).await };
+
+        for _ in 0..LOADS_MAX {
+            let error = match result {
+                Ok(()) => return Ok(()),
+                Err(ReplayError::Failed(failure)) => return Err(failure.into()),
+                Err(ReplayError::Broken(error)) => error,
+            };
+
+            *copy = Replay::default();
+            observe(&[Effect::Flush]);
+            let snapshot = self.read::<Catalog>(JournalKey::Catalog).await?.snapshot;
+            if loaded.as_ref() == Some(&snapshot) {
+                let is_newer = matches!(error, FormatError::Version(_));
+                let failure = self.unreadable(error);
+                return Err(if is_newer { failure.into() } else { CatchUpError::Damaged(failure) });
+            }
+            result = self.load_from(loaded.insert(snapshot), copy, observe).await;
+        }
+
+        *copy = Replay::default();
+        observe(&[Effect::Flush]);
+        let message = format!("serial database {} changes faster than it can be loaded; try again", self.database);
+        Err(RequestError::new(FailureKind::Unavailable, message).into())
+    }
+
+    /// The first entries may still exist, but the snapshot is the shorter way.
+    async fn load_first(&self, copy: &mut Replay, observe: &mut Observer<'_>) -> Result<(), ReplayError> {
+        let catalog: Catalog = self.read(JournalKey::Catalog).await?;
+        self.load_from(&catalog.snapshot, copy, observe).await
+    }
+
+    async fn load_from(&self, snapshot: &Snapshot, copy: &mut Replay, observe: &mut Observer<'_>) -> Result<(), ReplayError> {
+        if !snapshot.parts.is_empty() {
+            let mut loading = Replay::default();
+            self.replay(&mut loading, JournalKey::Part, snapshot.parts.clone(), snapshot.bytes, &mut |_| {}).await?;
+            *copy = Replay::at(snapshot.head, loading.finish()?);
+            observe(&[Effect::Flush]);
+        }
+        self.follow(copy, observe).await
+    }
+
+    /// Applies the entries up to the current head.
+    async fn follow(&self, copy: &mut Replay, observe: &mut Observer<'_>) -> Result<(), ReplayError> {
+        // A copy is seldom behind by more than one entry, so that is read with the head.
+        let mut values = self.read_all(vec![JournalKey::Head, JournalKey::Entry(copy.position().saturating_add(1))]).await?;
+        let head: Head = self.decode(values.remove(0))?;
+        if let Some(next) = values.remove(0).filter(|_| head.position > copy.position()) {
+            observe(&copy.push(&next)?);
+        }
+
+        let missing = copy.position().saturating_add(1)..head.position.saturating_add(1);
+        let bytes = head.weight.saturating_sub(copy.head.weight);
+        self.replay(copy, JournalKey::Entry, missing, bytes, observe).await?;
+
+        mutant!(MissingEntrySkipped, copy.head = head);
+        if copy.head == head { Ok(()) } else { Err(FormatError::Diverged.into()) }
+    }
+
+    /// Applies consecutive entries or parts, which have about this many bytes in all.
+    async fn replay(
+        &self,
+        copy: &mut Replay,
+        key_of: fn(u64) -> JournalKey,
+        mut numbers: Range<u64>,
+        bytes: u64,
+        observe: &mut Observer<'_>,
+    ) -> Result<(), ReplayError> {
+        let average_bytes = bytes / numbers.end.saturating_sub(numbers.start).max(1);
+        let count = (READ_BYTES / average_bytes.max(1)).clamp(1, READ_KEYS_MAX) as usize;
+
+        while !numbers.is_empty() {
+            for fragment in self.read_some(numbers.clone().take(count).map(key_of).collect()).await? {
+                numbers.start += 1;
+                mutant!(
+                    MissingEntrySkipped,
+                    if fragment.is_none() {
+                        continue;
+                    }
+                );
+                observe(&copy.push(&fragment.ok_or(FormatError::Incomplete)?)?);
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads as many of the keys as fit a transaction.
+    async fn read_some(&self, mut keys: Vec<JournalKey>) -> Result<Vec<Option<Bytes>>, RequestError> {
+        loop {
+            match self.read_all(keys.clone()).await {
+                Err(failure) if failure.kind == FailureKind::TooLarge && keys.len() > 1 => keys.truncate(keys.len().div_ceil(4)),
+                result => return result,
+            }
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! Bounds a journal: writes snapshots, and deletes the entries and parts before them. Any peer may do either.
+
+use super::Journal;
+use crate::broken::mutant;
+use crate::limits::{REQUEST_DEADLINE_MS, TRANSACTION_OPERATIONS_MAX};
+use crate::message::journal_key::JournalKey;
+use crate::message::operation::Edit;
+use crate::message::{KeyStep, RequestError};
+use crate::ops::{Backend, Runtime};
+use crate::serial::{Catalog, Dataset, Floor, Replay, Snapshot};
+use std::collections::VecDeque;
+use std::time::Duration;
+
+/// Another peer's upload is taken over once it has not advanced for this long.
+const UPLOAD_TIMEOUT: Duration = Duration::from_millis(2 * REQUEST_DEADLINE_MS);
+/// The entries that one transaction deletes.
+const TRIM_ENTRIES: u64 = TRANSACTION_OPERATIONS_MAX as u64 / 4;
+/// The same for parts. They are large, and a delete reads its key.
+const TRIM_PARTS: u64 = 4;
+
+/// One peer's knowledge of a journal's snapshots.
+#[derive(Default)]
+pub(crate) struct Compactor {
+    /// `None` until it has been read.
+    catalog: Option<Catalog>,
+    /// The monotonic time since which it has been seen unchanged.
+    unchanged_since: Duration,
+    /// The floor that each snapshot allows, and the monotonic time from which it does.
+    trims: VecDeque<(Duration, Floor)>,
+}
+
+impl Compactor {
+    /// Does the work that is due. `copy` must have only committed entries.
+    pub async fn step(&mut self, journal: &Journal<'_, impl Backend>, copy: Replay) -> Result<(), RequestError> {
+        let runtime = journal.backend.runtime();
+
+        // Deletes come first, since a full disk refuses the snapshot.
+        while let Some((due, floor)) = self.trims.front()
+            && *due <= runtime.monotonic()
+        {
+            journal.trim(*floor).await?;
+            self.trims.pop_front();
+        }
+
+        if self.catalog.as_ref().is_some_and(|known| !journal.needs_snapshot(&known.snapshot, &copy)) {
+            return Ok(());
+        }
+        let mut catalog: Catalog = journal.read(JournalKey::Catalog).await?;
+        self.record(journal, &catalog);
+
+        let is_taken = catalog.upload.is_some() && runtime.monotonic() < self.unchanged_since + UPLOAD_TIMEOUT;
+        if is_taken || !journal.needs_snapshot(&catalog.snapshot, &copy) {
+            return Ok(());
+        }
+
+        mutant!(TrimBeforeSnapshot, journal.trim(Floor { entry: copy.position() + 1, part: 0 }).await?);
+        let Some(uploaded) = journal.upload(&mut catalog, &copy.dataset).await? else { return Ok(()) };
+        let adopted = Catalog { snapshot: Snapshot { head: copy.head, ..uploaded }, upload: None };
+        if journal.commit([journal.swap(JournalKey::Catalog, &catalog, &adopted)]).await? {
+            self.record(journal, &adopted);
+        }
+        Ok(())
+    }
+
+    fn record(&mut self, journal: &Journal<'_, impl Backend>, catalog: &Catalog) {
+        let now = journal.backend.runtime().monotonic();
+        let known = self.catalog.replace(catalog.clone()).unwrap_or_default();
+        if known != *catalog {
+            self.unchanged_since = now;
+        }
+
+        let Snapshot { head, parts, .. } = &catalog.snapshot;
+        if known.snapshot != catalog.snapshot {
+            let floor = Floor { entry: head.position.saturating_add(1), part: parts.start };
+            self.trims.push_back((now + journal.settings.retention, floor));
+        }
+    }
+}
+
+impl<B: Backend> Journal<'_, B> {
+    /// True if the entries since a snapshot outweigh the dataset, or the dataset has shrunk to a fraction of it.
+    fn needs_snapshot(&self, current: &Snapshot, copy: &Replay) -> bool {
+        mutant!(
+            OlderSnapshotAdopted,
+            if copy.position() < current.head.position {
+                return true;
+            }
+        );
+        if copy.position() <= current.head.position || copy.is_inside_record() {
+            return false;
+        }
+
+        let memory_bytes = copy.dataset.memory_bytes() as u64;
+        let bytes_min = self.settings.snapshot_bytes_min;
+        copy.head.weight.saturating_sub(current.head.weight) >= bytes_min.max(memory_bytes)
+            || current.bytes > 2 * memory_bytes + bytes_min
+    }
+
+    /// Writes the parts of a snapshot, over those of any unfinished one. The caller sets its head, and swaps it into `catalog`.
+    /// `None` if another upload has taken over.
+    pub(super) async fn upload(&self, catalog: &mut Catalog, dataset: &Dataset) -> Result<Option<Snapshot>, RequestError> {
+        let first = catalog.snapshot.parts.end;
+        let mut snapshot = Snapshot { parts: first..first, ..Snapshot::default() };
+
+        for part in dataset.to_parts(self.settings.fragment_bytes) {
+            snapshot.bytes += part.len() as u64;
+            let next = Catalog { upload: Some(self.backend.runtime().random_fraction().to_bits()), ..catalog.clone() };
+            let steps = [self.swap(JournalKey::Catalog, catalog, &next), self.put(JournalKey::Part(snapshot.parts.end), part)];
+            if !self.commit(steps).await? {
+                return Ok(None);
+            }
+
+            *catalog = next;
+            snapshot.parts.end = snapshot.parts.end.saturating_add(1);
+        }
+        Ok(Some(snapshot))
+    }
+
+    /// Deletes the entries and parts below `target`. It leaves the rest to another peer that does the same.
+    async fn trim(&self, target: Floor) -> Result<(), RequestError> {
+        let mut floor: Floor = self.read(JournalKey::Floor).await?;
+        while floor.entry < target.entry || floor.part < target.part {
+            let next = Floor {
+                entry: target.entry.clamp(floor.entry, floor.entry.saturating_add(TRIM_ENTRIES)),
+                part: target.part.clamp(floor.part, floor.part.saturating_add(TRIM_PARTS)),
+            };
+
+            let keys = (floor.entry..next.entry).map(JournalKey::Entry).chain((floor.part..next.part).map(JournalKey::Part));
+            let deletes = keys.map(|key| KeyStep::writing(key.of(self.database)).then(Edit::DELETE_KEY));
+            if !self.commit([self.swap(JournalKey::Floor, &floor, &next)].into_iter().chain(deletes)).await? {
+                break;
+            }
+            floor = next;
+        }
+        Ok(())
+    }
+}

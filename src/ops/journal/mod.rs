@@ -1,0 +1,130 @@
+//! Reads and writes the journal of a serial database, through transactions on its keys. `src/serial/README.md` has the rules.
+
+mod catch_up;
+mod compact;
+mod restore;
+
+pub(crate) use catch_up::CatchUpError;
+pub(crate) use compact::Compactor;
+
+use super::{Backend, Consistency, Part, Read, unexpected_reply};
+use crate::broken::mutant;
+use crate::limits::{SERIAL_FRAGMENT_BYTES, SERIAL_RETENTION_MS, SERIAL_SNAPSHOT_BYTES_MIN};
+use crate::message::journal_key::JournalKey;
+use crate::message::operation::Edit;
+use crate::message::{
+    Body, Condition, DatabaseId, Detail, Expiry, FailureKind, KeyStep, Quorum, RequestError, TransactionRequest, Value,
+};
+use crate::serial::{self, FormatError, Head};
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::time::Duration;
+
+/// Sizes and times, which the simulator shrinks. Peers need not agree on them.
+#[derive(Clone, Copy, Debug)]
+pub struct JournalSettings {
+    /// The most data in one entry or part, in bytes.
+    pub fragment_bytes: usize,
+    /// The least weight of the entries between two snapshots, in bytes.
+    pub snapshot_bytes_min: u64,
+    /// How long the entries and parts before a snapshot are kept for their readers.
+    pub retention: Duration,
+}
+
+impl Default for JournalSettings {
+    fn default() -> JournalSettings {
+        JournalSettings {
+            fragment_bytes: SERIAL_FRAGMENT_BYTES,
+            snapshot_bytes_min: SERIAL_SNAPSHOT_BYTES_MIN,
+            retention: Duration::from_millis(SERIAL_RETENTION_MS),
+        }
+    }
+}
+
+/// The journal of one database.
+pub(crate) struct Journal<'a, B> {
+    /// It needs rights on the whole database.
+    pub backend: &'a B,
+    pub database: DatabaseId,
+    pub settings: JournalSettings,
+}
+
+impl<'a, B: Backend> Journal<'a, B> {
+    pub(crate) fn new(backend: &'a B, database: DatabaseId) -> Journal<'a, B> {
+        Journal { backend, database, settings: JournalSettings::default() }
+    }
+
+    /// Appends the fragments of a record, and returns the new head. `None` if another writer has moved the head, in which case the
+    /// record has no effect.
+    pub(crate) async fn append(&self, mut head: Head, fragments: &[Bytes]) -> Result<Option<Head>, RequestError> {
+        for fragment in fragments {
+            let next = head.then(fragment);
+            let mut steps =
+                [self.swap(JournalKey::Head, &head, &next), self.put(JournalKey::Entry(next.position), fragment.clone())];
+            mutant!(JournalGuardsEntry, {
+                steps[0].conditions.clear();
+                steps[1].conditions.push(Condition::Absent);
+            });
+
+            if !self.commit(steps).await? {
+                return Ok(None);
+            }
+            head = next;
+        }
+        Ok(Some(head))
+    }
+
+    /// False if nothing has ever been written. It is a plain read, and so needs no majority if `r` is smaller.
+    pub(crate) async fn exists(&self, r: Quorum) -> Result<bool, RequestError> {
+        let read = Read { r, consistency: Consistency::Strict, ..Read::of(JournalKey::Head.of(self.database)) };
+        Ok(read.send(self.backend).await?.into_found().is_some())
+    }
+
+    /// Reads keys at one instant.
+    async fn read_all(&self, keys: Vec<JournalKey>) -> Result<Vec<Option<Bytes>>, RequestError> {
+        let steps = keys.iter().map(|key| KeyStep::on(key.of(self.database), Part::Whole).returning_value());
+        let outcome = self.backend.transact(TransactionRequest::new(steps).with_detail(Detail::Values)).await?;
+        if outcome.results.len() != keys.len() {
+            return Err(unexpected_reply());
+        }
+
+        let values = outcome.results.into_iter().map(|result| match result.previous?.value? {
+            Value::Bytes(bytes) => Some(bytes),
+            _ => None,
+        });
+        Ok(values.collect())
+    }
+
+    async fn read<T: DeserializeOwned + Default>(&self, key: JournalKey) -> Result<T, RequestError> {
+        self.decode(self.read_all(vec![key]).await?.remove(0))
+    }
+
+    /// A missing key stands for the default value.
+    fn decode<T: DeserializeOwned + Default>(&self, stored: Option<Bytes>) -> Result<T, RequestError> {
+        stored.map_or_else(|| Ok(T::default()), |bytes| serial::decode(&bytes).map_err(|error| self.unreadable(error)))
+    }
+
+    fn unreadable(&self, error: FormatError) -> RequestError {
+        let advice =
+            if let FormatError::Version(_) = error { "upgrade henge" } else { "run `henge restore --overwrite`, or FLUSHDB" };
+        let message = format!("the journal of serial database {} is unreadable: {error}; {advice}", self.database);
+        RequestError::new(FailureKind::Storage, message)
+    }
+
+    fn put(&self, key: JournalKey, value: Bytes) -> KeyStep {
+        KeyStep::on(key.of(self.database), Part::Whole).then(Edit::put(Body::Bytes(value), Expiry::Never))
+    }
+
+    /// A compare-and-swap. Requires: `new` is not the default value.
+    fn swap<T: Serialize + Default + PartialEq>(&self, key: JournalKey, old: &T, new: &T) -> KeyStep {
+        let condition = if *old == T::default() { Condition::Absent } else { Condition::Equals(serial::encode(old)) };
+        self.put(key, serial::encode(new)).when(condition)
+    }
+
+    /// Returns false if a condition was false.
+    async fn commit(&self, steps: impl IntoIterator<Item = KeyStep>) -> Result<bool, RequestError> {
+        let transaction = TransactionRequest::new(steps).accepting_abridged().with_detail(Detail::Values);
+        Ok(self.backend.transact(transaction).await?.succeeded())
+    }
+}

@@ -1,0 +1,73 @@
+//! Writes the keys of a backup, as one more writer of the journal.
+
+use super::Journal;
+use super::catch_up::CatchUpError;
+use crate::message::journal_key::JournalKey;
+use crate::message::{FailureKind, RequestError, RestoreMode, Restored};
+use crate::ops::{Backend, Runtime};
+use crate::serial::{Catalog, Dataset, Effect, Head, KeyChange, Record, Replay, Snapshot};
+
+/// A record ends with the key that takes it over this size. Most then fit one entry, which no other writer can interrupt.
+const RECORD_BYTES: usize = 128 << 10;
+
+impl<B: Backend> Journal<'_, B> {
+    /// Restores some of the keys of `source`, from the one with index `first`, and returns the result for each. `copy` is kept
+    /// between calls. A call that fails can be repeated.
+    pub(crate) async fn restore(
+        &self,
+        copy: &mut Replay,
+        source: &Dataset,
+        first: usize,
+        mode: RestoreMode,
+    ) -> Result<Vec<Restored>, RequestError> {
+        match self.catch_up(copy, &mut |_| {}).await {
+            Err(CatchUpError::Damaged(_)) if mode == RestoreMode::Replace => return self.reset().await.map(|()| Vec::new()),
+            result => result?,
+        }
+
+        let wall_ms = self.backend.runtime().wall_ms();
+        let mut record = Record { time_ms: copy.dataset.time_ms, effects: Vec::new() };
+        let mut bytes = 0;
+        let mut results = Vec::new();
+        for (key, item) in source.keys().range(first..source.keys().len()) {
+            let result = match copy.dataset.get(key).filter(|current| !current.has_expired(wall_ms)) {
+                _ if item.has_expired(wall_ms) => Restored::Expired,
+                None => Restored::Created,
+                Some(current) if current == item => Restored::Unchanged,
+                Some(_) if mode == RestoreMode::Replace => Restored::Replaced,
+                Some(_) => Restored::Conflict,
+            };
+            results.push(result);
+
+            if matches!(result, Restored::Created | Restored::Replaced) {
+                for change in [KeyChange::Delete].into_iter().chain(item.changes()) {
+                    let effect = Effect::Key(key.clone(), change);
+                    bytes += effect.bytes();
+                    record.effects.push(effect);
+                }
+            }
+            if bytes >= RECORD_BYTES {
+                break;
+            }
+        }
+
+        if !record.effects.is_empty() && self.append(copy.head, &record.fragments(self.settings.fragment_bytes)).await?.is_none() {
+            let message = format!("clients keep changing serial database {}; stop them during the restore", self.database);
+            return Err(RequestError::new(FailureKind::Overloaded, message));
+        }
+        Ok(results)
+    }
+
+    /// Replaces a damaged journal with an empty snapshot, unless another writer interferes.
+    pub(crate) async fn reset(&self) -> Result<(), RequestError> {
+        let mut catalog: Catalog = self.read(JournalKey::Catalog).await?;
+        let Some(uploaded) = self.upload(&mut catalog, &Dataset::default()).await? else { return Ok(()) };
+
+        // The position must rise, or a peer that still trims the old journal would delete new entries.
+        let head: Head = self.read(JournalKey::Head).await?;
+        let next = std::cmp::max_by_key(head, catalog.snapshot.head, |head| head.position).then(&[]);
+
+        let adopted = Catalog { snapshot: Snapshot { head: next, ..uploaded }, upload: None };
+        self.commit([self.swap(JournalKey::Head, &head, &next), self.swap(JournalKey::Catalog, &catalog, &adopted)]).await.map(drop)
+    }
+}

@@ -1,0 +1,177 @@
+//! The commands that add and delete entries.
+
+use super::ids::{NewId, parse_id};
+use super::{change, existing, id_reply};
+use crate::ops::redis::arguments::{parse_at_least, parse_integer};
+use crate::ops::redis::execution::workspace::Workspace;
+use crate::ops::redis::response::{CommandResult, Response, syntax_error, wrong_arity};
+use crate::serial::Value;
+use crate::serial::stream::{History, Stream, StreamChange, StreamId};
+use bytes::Bytes;
+use std::collections::BTreeSet;
+
+/// An approximate trim removes a multiple of this many entries. That is a node of Redis, and readers rely on the slack.
+pub(super) const NODE_ENTRIES: usize = 100;
+const APPROXIMATE_LIMIT_DEFAULT: usize = 100 * NODE_ENTRIES;
+
+/// The options of XADD and XTRIM.
+#[derive(Default)]
+struct Options {
+    threshold: Option<Threshold>,
+    is_approximate: bool,
+    limit: Option<usize>,
+    needs_stream: bool,
+}
+
+enum Threshold {
+    Length(usize),
+    FirstId(StreamId),
+}
+
+impl Options {
+    /// Takes the options from the start of `args`.
+    fn take(args: &mut &[Bytes]) -> Result<Options, Response> {
+        let mut options = Options::default();
+        while let [option, rest @ ..] = *args {
+            *args = match (&option.to_ascii_uppercase()[..], rest) {
+                (b"MAXLEN" | b"MINID", [_, ..]) if options.threshold.is_some() => {
+                    return Err(Response::error("syntax error, MAXLEN and MINID options at the same time are not compatible"));
+                }
+                (name @ (b"MAXLEN" | b"MINID"), [operator, value, rest @ ..]) if matches!(&operator[..], b"~" | b"=") => {
+                    options.is_approximate = operator == "~";
+                    options.threshold = Some(Threshold::parse(name, value)?);
+                    rest
+                }
+                (name @ (b"MAXLEN" | b"MINID"), [value, rest @ ..]) => {
+                    options.threshold = Some(Threshold::parse(name, value)?);
+                    rest
+                }
+                (b"LIMIT", [limit, rest @ ..]) => {
+                    options.limit = Some(parse_size("LIMIT", limit)?);
+                    rest
+                }
+                (b"NOMKSTREAM", rest) => {
+                    options.needs_stream = true;
+                    rest
+                }
+                _ => break,
+            };
+        }
+
+        if options.limit.is_some() && !options.is_approximate {
+            return Err(Response::error("syntax error, LIMIT cannot be used without the special ~ option"));
+        }
+        Ok(options)
+    }
+
+    /// Returns the number of entries removed.
+    fn trim(&self, workspace: &mut Workspace, key: &Bytes) -> Result<usize, Response> {
+        let count = workspace.get(key, Value::as_stream)?.map_or(0, |stream| self.excess(stream));
+        if count > 0 {
+            change(workspace, key, StreamChange::Trim(count));
+        }
+        Ok(count)
+    }
+
+    fn excess(&self, Stream { entries, .. }: &Stream) -> usize {
+        let excess = match self.threshold {
+            None => 0,
+            Some(Threshold::Length(length)) => entries.len().saturating_sub(length),
+            Some(Threshold::FirstId(first)) => entries.partition_point(|(id, _)| *id < first),
+        };
+        if !self.is_approximate {
+            return excess;
+        }
+
+        let count = match self.limit.unwrap_or(APPROXIMATE_LIMIT_DEFAULT) {
+            0 => excess,
+            limit => excess.min(limit),
+        };
+        if count == entries.len() { count } else { count - count % NODE_ENTRIES }
+    }
+}
+
+impl Threshold {
+    fn parse(name: &[u8], value: &[u8]) -> Result<Threshold, Response> {
+        if name == b"MAXLEN" { parse_size("MAXLEN", value).map(Threshold::Length) } else { parse_id(value).map(Threshold::FirstId) }
+    }
+}
+
+fn parse_size(option: &str, arg: &[u8]) -> Result<usize, Response> {
+    usize::try_from(parse_integer(arg)?).map_err(|_| Response::error(format!("The {option} argument must be >= 0.")))
+}
+
+/// `XADD key [NOMKSTREAM] [MAXLEN | MINID [= | ~] threshold [LIMIT count]] id field value …`.
+pub fn xadd(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
+    let mut fields = &args[2..];
+    let options = Options::take(&mut fields)?;
+    let id = NewId::parse(fields.split_off_first().ok_or_else(|| wrong_arity("xadd"))?)?;
+    if fields.is_empty() || !fields.len().is_multiple_of(2) {
+        return Err(wrong_arity("xadd"));
+    }
+    if let NewId::Exact(StreamId::MIN) = id {
+        return Err(Response::error("The ID specified in XADD must be greater than 0-0"));
+    }
+
+    let last = match workspace.get(&args[1], Value::as_stream)? {
+        Some(stream) => stream.history.last_id,
+        None if options.needs_stream => return Ok(Response::Null),
+        None => StreamId::MIN,
+    };
+    let id = id.resolve(last, workspace.time_ms())?;
+
+    change(workspace, &args[1], StreamChange::Add(id, fields.to_vec()));
+    options.trim(workspace, &args[1])?;
+    Ok(id_reply(id))
+}
+
+/// `XTRIM key MAXLEN | MINID [= | ~] threshold [LIMIT count]`.
+pub fn xtrim(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
+    let mut rest = &args[2..];
+    let options = Options::take(&mut rest)?;
+    if !rest.is_empty() || options.needs_stream {
+        return Err(syntax_error());
+    }
+    options.trim(workspace, &args[1]).map(Response::count)
+}
+
+/// `XDEL key id …`.
+pub fn xdel(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
+    let Some(stream) = workspace.get(&args[1], Value::as_stream)? else { return Ok(Response::Integer(0)) };
+    let mut ids: BTreeSet<StreamId> = args[2..].iter().map(|id| parse_id(id)).collect::<Result<_, _>>()?;
+    ids.retain(|id| stream.entries.get(id).is_some());
+
+    for id in &ids {
+        change(workspace, &args[1], StreamChange::Remove(*id));
+    }
+    Ok(Response::count(ids.len()))
+}
+
+/// `XSETID key id [ENTRIESADDED count] [MAXDELETEDID id]`.
+pub fn xsetid(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
+    let last_id = parse_id(&args[2])?;
+    let (options, []) = args[3..].as_chunks() else { return Err(syntax_error()) };
+    let stream = existing(workspace, &args[1])?;
+
+    let mut history = History { last_id, ..stream.history };
+    for [option, value] in options {
+        match &option.to_ascii_uppercase()[..] {
+            b"ENTRIESADDED" => history.entries_added = parse_at_least(0, value, "entries_added must be positive")? as u64,
+            b"MAXDELETEDID" => history.max_deleted_id = parse_id(value)?,
+            _ => return Err(syntax_error()),
+        }
+    }
+
+    if last_id < history.max_deleted_id {
+        return Err(Response::error("The ID specified in XSETID is smaller than current max_deleted_entry_id"));
+    }
+    if stream.entries.iter().next_back().is_some_and(|(top, _)| last_id < *top) {
+        return Err(Response::error("The ID specified in XSETID is smaller than the target stream top item"));
+    }
+    if history.entries_added < stream.entries.len() as u64 {
+        return Err(Response::error("The entries_added specified in XSETID is smaller than the target stream length"));
+    }
+
+    change(workspace, &args[1], StreamChange::SetHistory(history));
+    Ok(Response::OK)
+}

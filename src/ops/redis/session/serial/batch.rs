@@ -1,0 +1,215 @@
+//! Runs the waiting requests on a clone of a sequencer's copy. Nothing of the result is visible before it has been committed.
+
+use super::program::{Room, Runner};
+use super::request::{Program, Reply, Request};
+use super::sequencer::Sequencer;
+use super::waiters::WaiterId;
+use crate::abandonment::SharedRequester;
+use crate::broken::mutant;
+use crate::limits::SERIAL_REPLY_BYTES_MAX;
+use crate::message::channel::ChannelCall;
+use crate::ops::Runtime;
+use crate::ops::redis::backend::RedisBackend;
+use crate::ops::redis::execution::database::{Database, Mode};
+use crate::ops::redis::execution::workspace::{Outputs, Wait, Workspace};
+use crate::ops::redis::response::CommandResult;
+use crate::ops::redis::session::script::{Detached, Fetched};
+use crate::serial::{Dataset, Effect, HoldId, Record};
+use bytes::Bytes;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// A batch takes no further request after this much processor time, since the other peers wait for its lock.
+const TIME_MAX: Duration = Duration::from_millis(20);
+
+pub(super) struct Batch {
+    pub record: Record,
+    /// The state after the record.
+    pub dataset: Dataset,
+    pub results: Results,
+}
+
+#[derive(Default)]
+pub(super) struct Results {
+    /// For the first requests of the queue.
+    pub queued: Vec<Outcome>,
+    /// For the blocked commands that have ended.
+    pub served: BTreeMap<WaiterId, Outcome>,
+    /// The changed keys whose waiters have not all had their turn.
+    pub unserved_keys: BTreeSet<Bytes>,
+    /// The clients of the requests that have effects.
+    pub writers: Vec<SharedRequester>,
+    pub returned_pops: u64,
+}
+
+/// The result of one request.
+pub(super) struct Outcome {
+    pub reply: Reply,
+    /// If set, the command blocks instead of replying.
+    pub wait: Option<Wait>,
+    pub hold: Option<HoldId>,
+    pub has_effects: bool,
+}
+
+struct Builder<'a, B> {
+    sequencer: &'a Sequencer<'a, B>,
+    workspace: Rc<RefCell<Workspace>>,
+    results: Results,
+    room: Room,
+    next_hold: HoldId,
+    /// The number of effects that `unserved_keys` reflects.
+    observed_effects: usize,
+    /// The numbers of receivers that PUBLISH has needed.
+    fetched: Fetched,
+    reply_bytes: usize,
+    /// On the sequencer's clock.
+    deadline: Duration,
+}
+
+impl<B: RedisBackend> Sequencer<'_, B> {
+    /// With `has_lock`, the batch also deletes expired keys and ends holds.
+    pub(super) async fn run_batch(&self, time_ms: u64, has_lock: bool) -> Batch {
+        let mut workspace = Workspace::new(self.copy.dataset.clone(), time_ms);
+        let mut results = Results { unserved_keys: self.waiters.changed.clone(), ..Results::default() };
+        if has_lock {
+            workspace.sweep();
+            results.returned_pops = self.holds.settle(&mut workspace);
+        }
+
+        let mut builder = Builder {
+            sequencer: self,
+            workspace: Rc::new(RefCell::new(workspace)),
+            results,
+            room: self.room(),
+            next_hold: HoldId { position: self.copy.position(), number: self.runtime().random_fraction().to_bits() },
+            observed_effects: 0,
+            fetched: Fetched::default(),
+            reply_bytes: 0,
+            deadline: self.clock.now().unwrap_or_default() + TIME_MAX,
+        };
+
+        builder.serve_waiters().await;
+        for request in &self.queue {
+            let outcome = builder.run(request).await;
+            builder.results.queued.push(outcome);
+            builder.serve_waiters().await;
+            if builder.is_full() {
+                break;
+            }
+        }
+
+        let (record, dataset) = builder.workspace.borrow_mut().finish();
+        Batch { record, dataset, results: builder.results }
+    }
+
+    fn room(&self) -> Room {
+        self.report_usage();
+        let usage = &self.databases.usage;
+        let elsewhere = usage.memory_bytes() - self.copy.dataset.memory_bytes();
+        Room { bytes_max: usage.memory_bytes_max, elsewhere }
+    }
+}
+
+impl<B: RedisBackend> Builder<'_, B> {
+    fn is_full(&self) -> bool {
+        self.workspace.borrow().effect_bytes() >= self.sequencer.journal.settings.fragment_bytes / 4 * 3
+            || self.reply_bytes >= SERIAL_REPLY_BYTES_MAX
+            || self.sequencer.clock.now().is_none_or(|now| now >= self.deadline)
+    }
+
+    /// Runs the blocked commands whose keys have changed. They go before later requests, as in Redis.
+    async fn serve_waiters(&mut self) {
+        while let Some(name) = self.next_changed_key() {
+            for (id, waiter) in self.sequencer.waiters.of_key(&name) {
+                if self.results.served.contains_key(&id) || !waiter.may_proceed(self.workspace.borrow().dataset(), &name) {
+                    continue;
+                }
+                if !self.results.served.is_empty() && self.is_full() {
+                    self.results.unserved_keys.insert(name.clone());
+                    return;
+                }
+
+                let outcome = self.run(&waiter.request).await;
+                if outcome.wait.is_none() {
+                    self.results.served.insert(id, outcome);
+                }
+            }
+        }
+    }
+
+    fn next_changed_key(&mut self) -> Option<Bytes> {
+        let workspace = self.workspace.borrow();
+        for effect in &workspace.effects()[self.observed_effects..] {
+            self.results.unserved_keys.extend(self.sequencer.waiters.affected_by(effect));
+        }
+        self.observed_effects = workspace.effects().len();
+        self.results.unserved_keys.pop_first()
+    }
+
+    async fn run(&mut self, request: &Request) -> Outcome {
+        let start = self.workspace.borrow().savepoint();
+        let (mut result, uncounted) = self.attempt(request);
+        if !uncounted.is_empty() && self.count_receivers(uncounted).await {
+            self.workspace.borrow_mut().roll_back(start);
+            self.workspace.borrow_mut().take_outputs();
+            (result, _) = self.attempt(request);
+        }
+
+        let mut workspace = self.workspace.borrow_mut();
+        let Outputs { messages, hold, wait, .. } = workspace.take_outputs();
+        let response = match result {
+            Ok(response) => response,
+            Err(refusal) => {
+                workspace.roll_back(start);
+                return Outcome { reply: refusal.into(), wait: None, hold: None, has_effects: false };
+            }
+        };
+
+        self.reply_bytes += response.bytes();
+        let has_effects = workspace.effects().len() > start.effects;
+        if has_effects {
+            self.results.writers.extend(request.requester.clone());
+        }
+
+        let mut outcome = Outcome { reply: Reply { response, messages }, wait: None, hold: None, has_effects };
+        if let Program::Command(_) = request.program {
+            outcome.wait = wait;
+            mutant!(PopNotHeld, return outcome);
+            if let Some(hold) = hold {
+                self.next_hold.number += 1;
+                workspace.apply(Effect::Hold(self.next_hold, hold));
+                outcome.hold = Some(self.next_hold);
+            }
+        }
+        outcome
+    }
+
+    /// Also returns the channels for which PUBLISH has replied 0, because their receivers had not been counted.
+    fn attempt(&self, request: &Request) -> (CommandResult, Vec<Bytes>) {
+        let Sequencer { journal, shared, clock, .. } = self.sequencer;
+        let backend = Detached::new(
+            request.authorizer.clone(),
+            self.sequencer.runtime().random_fraction(),
+            self.workspace.borrow().time_ms(),
+            journal.backend.cluster_protocol(),
+            self.fetched.clone(),
+        );
+        let mode = Mode::Serial(self.workspace.clone());
+        let db = Rc::new(Database { mode, selected: journal.database, ..Database::new(backend, shared.listener.clone()) });
+
+        let start = self.workspace.borrow().savepoint();
+        let runner = Runner { shared, clock, workspace: &self.workspace, db, room: self.room, start };
+        (runner.run(&request.program), runner.db.backend.uncounted.take())
+    }
+
+    /// Returns true if any of the channels has a receiver.
+    async fn count_receivers(&mut self, channels: Vec<Bytes>) -> bool {
+        let call = ChannelCall::CountReceivers(channels.clone());
+        let counts = self.sequencer.journal.backend.call_channels(call).await.unwrap_or_default().counts;
+
+        self.fetched.receivers.extend(channels.into_iter().zip(counts.iter().copied()));
+        counts.iter().any(|count| *count > 0)
+    }
+}

@@ -1,0 +1,112 @@
+//! A connection's side of the serial databases.
+
+use super::SerialDatabases;
+use super::request::{Program, Reply, Request, Sender};
+use super::watches::Watch;
+use crate::limits::SERIAL_REPLY_BYTES_MAX;
+use crate::message::DatabaseId;
+use crate::message::channel::ChannelCall;
+use crate::message::journal_key::{PROTOCOL_SERIAL, needs_upgrade};
+use crate::ops::redis::backend::RedisBackend;
+use crate::ops::redis::error::ErrorCode;
+use crate::ops::redis::execution::database::Database;
+use crate::ops::redis::response::{CommandFuture, CommandResult, Response};
+use crate::ops::redis::session::command::{Args, Command};
+use crate::ops::redis::session::property::Flag;
+use crate::ops::redis::session::script::Script;
+use futures_channel::oneshot;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+/// Its requests to one database run in the order of their first polls.
+#[derive(Clone)]
+pub(in crate::ops::redis::session) struct SerialClient {
+    databases: Arc<SerialDatabases>,
+    sender: Arc<Sender>,
+}
+
+impl SerialClient {
+    pub fn new(databases: Arc<SerialDatabases>) -> SerialClient {
+        SerialClient { databases, sender: Arc::default() }
+    }
+
+    /// Makes the connection's commands fail instead of waiting for a key.
+    pub fn stop_waiting(&self) {
+        self.sender.is_closing.store(true, Ordering::Relaxed);
+    }
+
+    pub fn discard_replies(&self) {
+        self.stop_waiting();
+        self.sender.discards_replies.store(true, Ordering::Relaxed);
+        self.release_replies(usize::MAX);
+    }
+
+    pub fn release_replies(&self, bytes: usize) {
+        let before = self.sender.reply_bytes.update(Ordering::Relaxed, Ordering::Relaxed, |held| held.saturating_sub(bytes));
+        if before >= SERIAL_REPLY_BYTES_MAX {
+            self.databases.inboxes[self.sender.database.load(Ordering::Relaxed)].update(|_| {});
+        }
+    }
+
+    pub fn run_command<B: RedisBackend>(&self, db: Rc<Database<B>>, command: &Command<B>, args: Args) -> CommandFuture {
+        if command.has(Flag::AllDatabases) {
+            return Box::pin(self.clone().flush_all(db, args));
+        }
+        self.run(db, Program::Command(args), command.may_write())
+    }
+
+    pub fn run_script<B: RedisBackend>(&self, db: Rc<Database<B>>, args: Args, script: Arc<Script>) -> CommandFuture {
+        let may_write = Command::<B>::of(&args).may_write();
+        self.run(db, Program::Script(args, script), may_write)
+    }
+
+    /// Its result is an array of replies, or a null one if a watch has tripped.
+    pub fn run_block<B: RedisBackend>(&self, db: Rc<Database<B>>, commands: Vec<Args>, watches: Vec<Arc<Watch>>) -> CommandFuture {
+        let may_write = commands.iter().any(|args| Command::<B>::of(args).may_write());
+        self.run(db, Program::Block(commands, watches), may_write)
+    }
+
+    pub fn watch<B: RedisBackend>(&self, db: Rc<Database<B>>, watch: Arc<Watch>) -> CommandFuture {
+        self.run(db, Program::Watch(watch), false)
+    }
+
+    fn run<B: RedisBackend>(&self, db: Rc<Database<B>>, program: Program, may_write: bool) -> CommandFuture {
+        let client = self.clone();
+        Box::pin(async move { client.submit(&*db.backend, db.selected, program, may_write).await })
+    }
+
+    async fn flush_all<B: RedisBackend>(self, db: Rc<Database<B>>, mut args: Args) -> CommandResult {
+        args[0] = "flushdb".into();
+        for database in DatabaseId::all() {
+            match self.submit(&*db.backend, database, Program::Command(args.clone()), true).await {
+                Err(Response::Error(error)) if !database.is_default() => {
+                    return Err(ErrorCode::Unknown.reply(format!("the flush stopped halfway, so repeat it: {error}")));
+                }
+                result => result?,
+            };
+        }
+        Ok(Response::OK)
+    }
+
+    async fn submit(&self, backend: &impl RedisBackend, database: DatabaseId, program: Program, may_write: bool) -> CommandResult {
+        if backend.cluster_protocol().is_some_and(|protocol| protocol < PROTOCOL_SERIAL) {
+            return Err(needs_upgrade().into());
+        }
+
+        let (reply, replied) = oneshot::channel();
+        let sender = self.sender.clone();
+        sender.database.store(database.index(), Ordering::Relaxed);
+        let request =
+            Request { program, may_write, authorizer: backend.authorizer(), requester: backend.requester(), sender, reply };
+        self.databases.inboxes[database.index()].update(|mail| mail.requests.push(request));
+
+        let stopped = |_| ErrorCode::Unknown.reply("this peer is stopping; it is not known whether the command took effect");
+        let Reply { response, messages } = replied.await.map_err(stopped)?;
+        if !messages.is_empty() {
+            // This fails only if the peer has stopped. The request has committed all the same, and delivery is at most once.
+            _ = Box::pin(backend.call_channels(ChannelCall::Publish(messages))).await;
+        }
+        if let Response::Error(_) = response { Err(response) } else { Ok(response) }
+    }
+}

@@ -1,0 +1,73 @@
+//! Decides the end of each held pop: it is released once its reply has been delivered, and undone otherwise.
+
+use crate::broken::mutant;
+use crate::ops::redis::execution::workspace::Workspace;
+use crate::serial::{Dataset, Effect, HoldId, Replay};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Fate {
+    Delivered,
+    Undelivered,
+}
+
+/// One peer's knowledge of the holds of a database.
+#[derive(Default)]
+pub(super) struct Holds {
+    fates: BTreeMap<HoldId, Fate>,
+    /// In monotonic time.
+    first_seen: BTreeMap<HoldId, Duration>,
+}
+
+impl Holds {
+    pub fn record(&mut self, ids: &[HoldId], fate: Fate) {
+        self.fates.extend(ids.iter().map(|id| (*id, fate)));
+    }
+
+    /// Forgets the holds that have ended. One whose entry the copy may yet get is kept.
+    pub fn prune(&mut self, copy: &Replay) {
+        self.fates.retain(|id, _| id.position >= copy.position() || copy.dataset.holds().get(id).is_some());
+    }
+
+    /// Gives up on the holds that have been unconfirmed for too long. Returns true if any hold has lasted since the last call, and
+    /// can be ended. Younger ones are likely to end with some peer's next write.
+    pub fn review(&mut self, dataset: &Dataset, now: Duration, timeout: Duration) -> bool {
+        let earlier = std::mem::take(&mut self.first_seen);
+        self.first_seen = dataset.holds().iter().map(|(id, _)| (*id, earlier.get(id).copied().unwrap_or(now))).collect();
+
+        for (id, _) in self.first_seen.iter().filter(|(_, since)| now >= **since + timeout) {
+            self.fates.entry(*id).or_insert(Fate::Undelivered);
+        }
+        self.first_seen.keys().any(|id| earlier.contains_key(id) && self.fates.contains_key(id))
+    }
+
+    pub fn has_fates(&self) -> bool {
+        !self.fates.is_empty()
+    }
+
+    /// Ends the holds whose fate is known, and returns how many were undone.
+    pub fn settle(&self, workspace: &mut Workspace) -> u64 {
+        let mut returned = 0;
+        // The latest first, which restores the order of a list.
+        for (id, fate) in self.fates.iter().rev() {
+            let Some(hold) = workspace.dataset().holds().get(id) else { continue };
+            if *fate == Fate::Undelivered {
+                returned += 1;
+                for effect in hold.undo(workspace.dataset()) {
+                    workspace.apply(effect);
+                }
+                mutant!(ReturnKeepsHold, continue);
+            }
+
+            mutant!(
+                ConfirmsEarlierHolds,
+                for (earlier, _) in workspace.dataset().holds().clone().iter().filter(|(earlier, _)| earlier < id) {
+                    workspace.apply(Effect::Release(*earlier));
+                }
+            );
+            workspace.apply(Effect::Release(*id));
+        }
+        returned
+    }
+}

@@ -1,0 +1,110 @@
+//! Runs the commands of the serial port. `src/serial/README.md` has the design.
+//!
+//! A connection's `client` puts a `request` into the `inbox` of its database. That database's `sequencer` takes the requests that
+//! wait, runs them as a `batch` on its copy, and appends their effects to the journal. Between batches it keeps the blocked
+//! commands (`waiters`), the watched keys (`watches`) and the state of unconfirmed pops (`holds`).
+
+mod batch;
+pub(super) mod client;
+mod holds;
+mod inbox;
+mod notice;
+mod program;
+mod request;
+mod round;
+mod sequencer;
+mod usage;
+mod waiters;
+pub(super) mod watches;
+
+pub use notice::notice_channel;
+pub(crate) use usage::{DatabaseUsage, SerialUsage};
+
+use super::script::{Clock, CountingClock};
+use super::shared::Shared;
+use crate::limits::SERIAL_HOLD_MS;
+use crate::message::DatabaseId;
+use crate::ops::journal::JournalSettings;
+use crate::ops::redis::backend::RedisBackend;
+use crate::serial;
+use inbox::Inbox;
+use notice::Notice;
+use sequencer::Sequencer;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The settings of one peer's serial databases.
+#[derive(Clone, Copy, Debug)]
+pub struct SerialSettings {
+    /// For all databases together, in bytes.
+    pub memory_bytes_max: usize,
+    /// Popped elements return to their key once they have been seen unconfirmed for this long.
+    pub hold_timeout: Duration,
+    /// Those of their journals.
+    pub journal: JournalSettings,
+}
+
+impl SerialSettings {
+    /// The defaults, with this memory limit in bytes.
+    pub fn with_memory(memory_bytes_max: usize) -> SerialSettings {
+        SerialSettings {
+            memory_bytes_max,
+            hold_timeout: Duration::from_millis(SERIAL_HOLD_MS),
+            journal: JournalSettings::default(),
+        }
+    }
+}
+
+/// The serial databases of one peer, as all its threads see them.
+pub struct SerialDatabases {
+    settings: SerialSettings,
+    inboxes: [Arc<Inbox>; DatabaseId::COUNT],
+    pub(crate) usage: Arc<SerialUsage>,
+}
+
+impl SerialDatabases {
+    /// Each answers requests while [`SerialDatabases::serve`] runs for it.
+    pub fn new(settings: SerialSettings) -> Arc<SerialDatabases> {
+        let usage = Arc::new(SerialUsage::new(settings.memory_bytes_max));
+        Arc::new(SerialDatabases { settings, inboxes: Default::default(), usage })
+    }
+
+    /// Serves a database until [`SerialDatabases::stop`]. `backend` must have all rights. The time of scripts is counted in steps.
+    pub async fn serve(&self, database: DatabaseId, backend: impl RedisBackend, shared: Rc<Shared>) {
+        self.serve_with_clock(database, backend, shared, Rc::new(CountingClock::default())).await;
+    }
+
+    pub(crate) async fn serve_with_clock(
+        &self,
+        database: DatabaseId,
+        backend: impl RedisBackend,
+        shared: Rc<Shared>,
+        clock: Rc<dyn Clock>,
+    ) {
+        Sequencer::new(self, database, &backend, shared, clock).run().await;
+    }
+
+    /// Handles a message of the [`notice_channel`]. One of an unknown format is ignored, since notices only save time.
+    pub fn on_notice(&self, payload: &[u8]) {
+        if let Ok(notice) = serial::decode::<Notice>(payload)
+            && let Some(inbox) = self.inboxes.get(notice.database)
+        {
+            inbox.push_notice(notice);
+        }
+    }
+
+    /// Makes every database read its journal. One that has never been written does not by itself.
+    pub fn refresh(&self) {
+        for inbox in &self.inboxes {
+            inbox.update(|mail| mail.wants_refresh = true);
+        }
+    }
+
+    /// Makes every database commit what it knows of its pops, and end. Call it once all connections have closed.
+    pub fn stop(&self) {
+        for inbox in &self.inboxes {
+            inbox.update(|mail| mail.wants_stop = true);
+        }
+    }
+}

@@ -1,0 +1,47 @@
+//! The messages with which peers keep each other's copies warm. They may be lost, and nothing depends on them but speed.
+
+use crate::message::INTERNAL_PREFIX;
+use crate::message::channel::{ChannelCall, Published};
+use crate::ops::redis::backend::RedisBackend;
+use crate::serial::{self, Head, HoldId};
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::LocalBoxFuture;
+use serde::{Deserialize, Serialize};
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Notice {
+    pub database: usize,
+    /// That of the sender's copy.
+    pub head: Head,
+    /// The entry at that position, if the sender has just committed it as a whole record.
+    pub entry: Option<Bytes>,
+    /// The pops whose replies the sender has delivered.
+    pub delivered: Vec<HoldId>,
+}
+
+/// The channel of notices. Clients can neither publish nor subscribe to it.
+pub fn notice_channel() -> Bytes {
+    [&INTERNAL_PREFIX[..], b"serial"].concat().into()
+}
+
+/// The notices that the peer has yet to take. Dropping their calls would cancel them.
+#[derive(Default)]
+pub(super) struct Outbox<'a>(Vec<LocalBoxFuture<'a, ()>>);
+
+impl<'a> Outbox<'a> {
+    const NOTICES_MAX: usize = 16;
+
+    /// Submits a notice at once, so that it precedes the release of the lock. It is dropped if publishers are held up.
+    pub fn send(&mut self, backend: &'a impl RedisBackend, notice: &Notice) {
+        if self.0.len() < Self::NOTICES_MAX {
+            let message = Published { channel: notice_channel(), payload: serial::encode(notice) };
+            self.0.push(backend.call_channels(ChannelCall::Publish(vec![message])).map(drop).boxed_local());
+        }
+        self.poll();
+    }
+
+    pub fn poll(&mut self) {
+        self.0.retain_mut(|call| call.now_or_never().is_none());
+    }
+}

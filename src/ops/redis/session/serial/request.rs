@@ -1,0 +1,83 @@
+//! A command, block or script on its way to a sequencer, and its reply.
+
+use super::watches::Watch;
+use crate::abandonment::SharedRequester;
+use crate::auth::Action;
+use crate::limits::SERIAL_REPLY_BYTES_MAX;
+use crate::message::channel::Published;
+use crate::ops::redis::backend::Authorizer;
+use crate::ops::redis::response::Response;
+use crate::ops::redis::session::command::Args;
+use crate::ops::redis::session::script::Script;
+use futures_channel::oneshot;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+pub(super) struct Request {
+    pub program: Program,
+    pub may_write: bool,
+    pub authorizer: Authorizer,
+    pub requester: Option<SharedRequester>,
+    pub sender: Arc<Sender>,
+    pub reply: oneshot::Sender<Reply>,
+}
+
+/// The state of a request's connection.
+#[derive(Default)]
+pub(super) struct Sender {
+    pub is_closing: AtomicBool,
+    pub discards_replies: AtomicBool,
+    /// The size of the replies that it has yet to encode.
+    pub reply_bytes: AtomicUsize,
+    /// The index of the database of its running requests.
+    pub database: AtomicUsize,
+}
+
+/// Its commands have been admitted.
+pub(super) enum Program {
+    Command(Args),
+    /// The script has been looked up, since the cache may evict it.
+    Script(Args, Arc<Script>),
+    Block(Vec<Args>, Vec<Arc<Watch>>),
+    Watch(Arc<Watch>),
+}
+
+pub(super) struct Reply {
+    pub response: Response,
+    /// The connection publishes them, so that they keep their place among its others.
+    pub messages: Vec<Published>,
+}
+
+impl Request {
+    pub fn is_abandoned(&self) -> bool {
+        self.reply.is_canceled() || self.requester.as_ref().is_some_and(|requester| requester.has_given_up())
+    }
+
+    pub fn is_paused(&self) -> bool {
+        self.sender.reply_bytes.load(Ordering::Relaxed) >= SERIAL_REPLY_BYTES_MAX
+            && !self.sender.discards_replies.load(Ordering::Relaxed)
+    }
+
+    pub fn is_flush(&self) -> bool {
+        matches!(&self.program, Program::Command(args) if args.len() == 1 && args[0].eq_ignore_ascii_case(b"flushdb"))
+    }
+
+    pub fn may_wait(&self) -> bool {
+        let is_revoked = !self.authorizer.may(Action::Status);
+        !self.sender.is_closing.load(Ordering::Relaxed) && !self.is_abandoned() && !is_revoked
+    }
+
+    pub fn respond(self, reply: impl Into<Reply>) {
+        let reply = reply.into();
+        self.sender.reply_bytes.fetch_add(reply.response.bytes(), Ordering::Relaxed);
+
+        // If the connection has gone, the reply is dropped, which returns any popped elements.
+        _ = self.reply.send(reply);
+    }
+}
+
+impl From<Response> for Reply {
+    fn from(response: Response) -> Reply {
+        Reply { response, messages: Vec::new() }
+    }
+}

@@ -1,0 +1,191 @@
+//! One round of a sequencer: it runs a batch, confirms that its copy was current, and replies.
+//!
+//! A commit is that confirmation, since it is conditional on the head. A batch without effects needs a read of the head instead,
+//! which must begin after its last request has arrived.
+
+use super::batch::{Batch, Outcome, Results};
+use super::holds::Fate;
+use super::request::{Program, Request};
+use super::sequencer::Sequencer;
+use crate::abandonment::{Requester, SharedRequester};
+use crate::broken::mutant;
+use crate::limits::{CLOCK_AHEAD_MS_MAX, RESP_EXEC_ATTEMPTS_MAX, SERIAL_EFFECT_BYTES_MAX};
+use crate::message::journal_key::JournalKey;
+use crate::message::lock::LockMode;
+use crate::message::{FailureKind, RequestError};
+use crate::ops::Runtime;
+use crate::ops::redis::backend::RedisBackend;
+use crate::ops::redis::commands::expiry::WRONG_CLOCK;
+use crate::ops::redis::error::ErrorCode;
+use crate::ops::redis::execution::database::Database;
+use crate::ops::redis::receipt::Receipt;
+use crate::ops::redis::response::Response;
+use crate::serial::{Effect, Head, Replay};
+use std::sync::Arc;
+
+#[derive(PartialEq)]
+enum Attempt {
+    Done,
+    /// Nothing was written, and the batch must run again.
+    Discarded,
+}
+
+impl<B: RedisBackend> Sequencer<'_, B> {
+    /// After an error, nothing has been written for the requests that are still queued.
+    pub(super) async fn run_round(&mut self) -> Result<(), RequestError> {
+        // A long load must not keep the other peers from writing.
+        if self.is_behind {
+            self.catch_up().await?;
+        }
+
+        let db = Database::new(self.journal.backend.clone(), self.shared.listener.clone());
+        let may_write = self.queue.iter().chain(self.waiters.ready(&self.copy.dataset)).any(|request| request.may_write);
+        let mut discarded_bytes = 0;
+        for attempt in 0..RESP_EXEC_ATTEMPTS_MAX {
+            // The lock only prevents wasted work. It is taken anew each time, since a holder is not told when it loses it.
+            let needs_lock = may_write || self.needs_upkeep || attempt > 0;
+            let head_key = JournalKey::Head.of(self.journal.database);
+            let mut lock = if needs_lock { Some(db.lock([head_key], LockMode::Exclusive).await) } else { None };
+            if let Some(lock) = &mut lock {
+                lock.count_commands(0);
+            }
+
+            // This closes the batch.
+            self.read_mail();
+            let is_current = !needs_lock || attempt > 0 || self.is_behind;
+            if is_current {
+                self.catch_up().await?;
+                mutant!(BatchClosedAfterRead, self.read_mail());
+            }
+
+            self.dismiss_abandoned();
+            let batch = self.run_batch(self.batch_time_ms()?, needs_lock).await;
+            let bytes: usize = batch.record.effects.iter().map(Effect::bytes).sum();
+            let result =
+                if batch.record.effects.is_empty() { self.confirm(batch, is_current).await? } else { self.commit(batch).await? };
+            if result == Attempt::Done {
+                return Ok(());
+            }
+
+            // A record that outlasts its lock may be interrupted each time, and its entries still fill the journal.
+            discarded_bytes += bytes;
+            if attempt > 0 && discarded_bytes > SERIAL_EFFECT_BYTES_MAX {
+                break;
+            }
+        }
+
+        Err(RequestError::new(FailureKind::Overloaded, "other peers kept writing first; nothing was written"))
+    }
+
+    /// Time does not go back from one batch to the next, unless a wrong clock has set it far ahead.
+    pub(super) fn batch_time_ms(&self) -> Result<u64, RequestError> {
+        let hybrid_ms = self.journal.backend.hybrid_ms().ok_or_else(|| RequestError::new(FailureKind::Unavailable, WRONG_CLOCK))?;
+        let own_ms = hybrid_ms.max(self.runtime().wall_ms());
+
+        let last_ms = self.copy.dataset.time_ms;
+        Ok(if last_ms > own_ms + CLOCK_AHEAD_MS_MAX { own_ms } else { own_ms.max(last_ms) })
+    }
+
+    fn dismiss_abandoned(&mut self) {
+        for request in self.queue.extract_if(.., |request| request.is_abandoned()) {
+            request.respond(ErrorCode::Unavailable.reply("the command was held up, and its client has left; nothing was written"));
+        }
+    }
+
+    /// Ends a batch without effects. `is_current` is true if the copy has caught up since the batch was closed.
+    async fn confirm(&mut self, batch: Batch, is_current: bool) -> Result<Attempt, RequestError> {
+        let head = self.copy.head;
+        let has_replies = !batch.results.queued.is_empty() || !batch.results.served.is_empty();
+        mutant!(IdleBatchUnconfirmed, return Ok(self.finish(batch)));
+        if has_replies && !is_current {
+            self.catch_up().await?;
+        }
+        Ok(if self.copy.head == head { self.finish(batch) } else { Attempt::Discarded })
+    }
+
+    async fn commit(&mut self, mut batch: Batch) -> Result<Attempt, RequestError> {
+        let fragments = batch.record.fragments(self.journal.settings.fragment_bytes);
+        let writers: Arc<Vec<SharedRequester>> = Arc::new(std::mem::take(&mut batch.results.writers));
+        let result = self.journal.backend.on_behalf_of(writers.clone(), self.journal.append(self.copy.head, &fragments)).await;
+
+        match result {
+            Ok(Some(head)) => {
+                self.adopt(head, &batch);
+                self.announce(fragments.first().filter(|_| fragments.len() == 1).cloned(), Vec::new());
+                Ok(self.finish(batch))
+            }
+            Ok(None) => Ok(Attempt::Discarded),
+            Err(failure) if failure.kind == FailureKind::Unknown => {
+                mutant!(UnknownBatchKept, self.adopt(self.copy.head, &batch));
+                self.report_unknown(batch.results, &failure);
+                Err(RequestError::new(FailureKind::Unavailable, "the journal did not respond in time; nothing was written"))
+            }
+            // The peer has refused the commit for the sake of one client. The others run again without it.
+            Err(_) if writers.has_given_up() => Ok(Attempt::Discarded),
+            Err(failure) => Err(failure),
+        }
+    }
+
+    fn adopt(&mut self, head: Head, batch: &Batch) {
+        self.copy = Replay::at(head, batch.dataset.clone());
+        self.confirmed_at = self.runtime().monotonic();
+        self.returned_pops += batch.results.returned_pops;
+        self.holds.prune(&self.copy);
+        self.report_usage();
+    }
+
+    fn finish(&mut self, Batch { record, results, .. }: Batch) -> Attempt {
+        // A watch of this batch begins after all of its effects. Its client has sent nothing else meanwhile.
+        for effect in &record.effects {
+            self.watches.observe(effect);
+        }
+
+        for (id, outcome) in results.served {
+            let request = self.waiters.remove(id);
+            self.deliver(request, outcome);
+        }
+        for (request, outcome) in Vec::from_iter(self.queue.drain(..results.queued.len())).into_iter().zip(results.queued) {
+            self.deliver(request, outcome);
+        }
+
+        // A command that has just blocked may have been followed by a push.
+        self.waiters.changed = results.unserved_keys;
+        for effect in &record.effects {
+            self.waiters.observe(effect);
+        }
+        self.needs_upkeep = self.copy.dataset.has_expired_keys(record.time_ms);
+        Attempt::Done
+    }
+
+    fn deliver(&mut self, request: Request, Outcome { mut reply, wait, hold, .. }: Outcome) {
+        if let Some(wait) = wait {
+            return self.waiters.insert(request, wait, self.runtime().monotonic());
+        }
+        if let Program::Watch(watch) = &request.program {
+            self.watches.insert(watch);
+        }
+
+        if let Some(id) = hold {
+            let inbox = self.inbox().clone();
+            let receipt = Receipt::new(move |is_delivered| {
+                inbox.update(|mail| if is_delivered { mail.delivered.push(id) } else { mail.undelivered.push(id) });
+            });
+            mutant!(PopConfirmedEarly, receipt.clone().confirm());
+            reply.response = Response::Held(Box::new(reply.response), receipt);
+        }
+        request.respond(reply);
+    }
+
+    /// Answers the requests whose effects may have been committed. A blocked pop keeps waiting, since its elements will return.
+    fn report_unknown(&mut self, results: Results, failure: &RequestError) {
+        let holds = results.queued.iter().chain(results.served.values()).filter_map(|outcome| outcome.hold);
+        self.holds.record(&Vec::from_iter(holds), Fate::Undelivered);
+
+        let mut outcomes = results.queued.iter();
+        let queued = self.queue.extract_if(.., |_| outcomes.next().is_some_and(|outcome| outcome.has_effects));
+        let served = results.served.iter().filter(|(_, outcome)| outcome.has_effects && outcome.hold.is_none());
+        for request in queued.chain(served.map(|(id, _)| self.waiters.remove(*id))) {
+            request.respond(Response::from(failure.clone()));
+        }
+    }
+}

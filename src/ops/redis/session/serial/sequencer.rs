@@ -1,0 +1,297 @@
+//! The task that serves one database at one peer. It keeps its copy up to date, and runs a `round` whenever there is work.
+
+use super::holds::{Fate, Holds};
+use super::inbox::{Inbox, Mail};
+use super::notice::{Notice, Outbox};
+use super::request::Request;
+use super::waiters::Waiters;
+use super::watches::Watches;
+use super::{DatabaseUsage, SerialDatabases};
+use crate::broken::mutant;
+use crate::message::journal_key::PROTOCOL_SERIAL;
+use crate::message::{DatabaseId, RequestError};
+use crate::ops::Runtime;
+use crate::ops::journal::{CatchUpError, Compactor, Journal};
+use crate::ops::redis::backend::RedisBackend;
+use crate::ops::redis::response::Response;
+use crate::ops::redis::session::script::Clock;
+use crate::ops::redis::session::shared::Shared;
+use crate::serial::{Effect, HoldId, Replay};
+use bytes::Bytes;
+use futures_util::future::select;
+use std::collections::BTreeSet;
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The interval of upkeep. While clients are blocked, it is also that of reads, in case a notice was lost.
+const TICK: Duration = Duration::from_millis(250);
+/// The interval of reads otherwise.
+const IDLE_POLL: Duration = Duration::from_secs(5);
+
+pub(super) struct Sequencer<'a, B> {
+    pub databases: &'a SerialDatabases,
+    pub journal: Journal<'a, B>,
+    pub shared: Rc<Shared>,
+    /// The processor time of this thread.
+    pub clock: Rc<dyn Clock>,
+    /// It has only committed entries.
+    pub copy: Replay,
+    /// True if the copy is known or likely to lack entries.
+    pub is_behind: bool,
+    /// The monotonic time at which the copy was last found to be current.
+    pub confirmed_at: Duration,
+    /// The requests that have not run, oldest first.
+    pub queue: Vec<Request>,
+    /// Those whose connections are behind with earlier replies.
+    paused: Vec<Request>,
+    pub waiters: Waiters,
+    pub watches: Watches,
+    pub holds: Holds,
+    outbox: Outbox<'a>,
+    /// True if keys are to be deleted or holds to be ended, even if no request writes.
+    pub needs_upkeep: bool,
+    pub returned_pops: u64,
+    /// Set by a failure. Until the next tick, only a new request starts a round.
+    is_backing_off: bool,
+    is_stopping: bool,
+}
+
+impl<'a, B: RedisBackend> Sequencer<'a, B> {
+    pub fn new(
+        databases: &'a SerialDatabases,
+        database: DatabaseId,
+        backend: &'a B,
+        shared: Rc<Shared>,
+        clock: Rc<dyn Clock>,
+    ) -> Self {
+        Sequencer {
+            databases,
+            journal: Journal { backend, database, settings: databases.settings.journal },
+            shared,
+            clock,
+            copy: Replay::default(),
+            is_behind: true,
+            confirmed_at: Duration::ZERO,
+            queue: Vec::new(),
+            paused: Vec::new(),
+            waiters: Waiters::default(),
+            watches: Watches::default(),
+            holds: Holds::default(),
+            outbox: Outbox::default(),
+            needs_upkeep: false,
+            returned_pops: 0,
+            is_backing_off: false,
+            is_stopping: false,
+        }
+    }
+
+    pub fn runtime(&self) -> &'a B::Runtime {
+        self.journal.backend.runtime()
+    }
+
+    pub fn inbox(&self) -> &'a Arc<Inbox> {
+        &self.databases.inboxes[self.journal.database.index()]
+    }
+
+    pub async fn run(mut self) {
+        // A database that nobody uses causes no traffic.
+        self.inbox().wait().await;
+
+        let journal = Journal { ..self.journal };
+        let copies = Inbox::default();
+        select(pin!(self.serve(&copies)), pin!(compact(journal, &copies))).await;
+    }
+
+    async fn serve(&mut self, compactor: &Inbox<Replay>) {
+        let mut next_tick = Duration::ZERO;
+        while !self.is_stopping {
+            self.read_mail();
+            let now = self.runtime().monotonic();
+            self.waiters.time_out(now);
+            if now >= next_tick {
+                next_tick = now + TICK;
+                self.tick(now, compactor);
+            }
+            self.report_usage();
+
+            match self.work().await {
+                Some(Ok(())) => {}
+                Some(Err(failure)) => self.fail(failure),
+                None if self.is_stopping => {}
+                None => {
+                    self.sleep(self.waiters.next_deadline().map_or(next_tick, |it| it.min(next_tick)).saturating_sub(now)).await
+                }
+            }
+        }
+
+        if self.holds.has_fates() {
+            self.needs_upkeep = true;
+            // After a failure, the holds time out at the other peers.
+            _ = self.run_round().await;
+        }
+    }
+
+    /// `None` if there is nothing to do.
+    async fn work(&mut self) -> Option<Result<(), RequestError>> {
+        let is_upgraded = self.journal.backend.cluster_protocol().is_some_and(|protocol| protocol >= PROTOCOL_SERIAL);
+        if self.queue.is_empty() && (self.is_backing_off || self.is_stopping || !is_upgraded) {
+            return None;
+        }
+
+        if !self.queue.is_empty() || self.needs_upkeep || self.waiters.ready(&self.copy.dataset).next().is_some() {
+            return Some(self.run_round().await);
+        }
+        self.waiters.changed.clear();
+        if self.is_behind { Some(self.catch_up().await) } else { None }
+    }
+
+    async fn sleep(&self, duration: Duration) {
+        let needs_ticks = self.copy.position() > 0 || self.waiters.len() > 0 || !self.watches.is_empty() || self.is_behind;
+        if needs_ticks {
+            select(self.inbox().wait(), pin!(self.runtime().sleep(duration))).await;
+        } else {
+            self.inbox().wait().await;
+        }
+    }
+
+    fn fail(&mut self, failure: RequestError) {
+        self.is_backing_off = true;
+        self.is_behind = true;
+        // A full disk refuses the upkeep, which must not fail the reads after it.
+        self.needs_upkeep = false;
+        for request in self.queue.drain(..) {
+            request.respond(Response::from(failure.clone()));
+        }
+    }
+
+    fn tick(&mut self, now: Duration, compactor: &Inbox<Replay>) {
+        self.is_backing_off = false;
+        self.waiters.dismiss_closing();
+        self.watches.prune();
+        self.outbox.poll();
+        self.holds.prune(&self.copy);
+
+        self.needs_upkeep |= self.holds.review(&self.copy.dataset, now, self.databases.settings.hold_timeout);
+        self.needs_upkeep |= self.has_expired_keys();
+
+        if self.copy.position() > 0 && !self.is_behind {
+            compactor.update(|offered| *offered = self.copy.clone());
+        }
+
+        let unconfirmed = now.saturating_sub(self.confirmed_at);
+        if unconfirmed >= IDLE_POLL && self.copy.position() > 0 {
+            // This also tells a peer that has just started which databases to load.
+            self.announce(None, Vec::new());
+        }
+        mutant!(WaitersNeedNotice, return);
+        self.is_behind |= unconfirmed >= if self.waiters.len() > 0 { TICK / 2 } else { IDLE_POLL };
+    }
+
+    fn has_expired_keys(&self) -> bool {
+        self.batch_time_ms().is_ok_and(|time_ms| self.copy.dataset.has_expired_keys(time_ms))
+    }
+
+    pub fn read_mail(&mut self) {
+        let Mail { requests, notices, delivered, undelivered, wants_refresh, wants_stop } = self.inbox().take();
+        self.enqueue(requests);
+        self.is_behind |= wants_refresh;
+        self.is_stopping |= wants_stop;
+        for notice in notices {
+            self.on_notice(notice);
+        }
+
+        self.needs_upkeep |= !undelivered.is_empty();
+        self.holds.record(&undelivered, Fate::Undelivered);
+        self.holds.record(&delivered, Fate::Delivered);
+        if !delivered.is_empty() {
+            // If this peer dies before its next commit, the others need not deliver these again.
+            self.announce(None, delivered);
+        }
+    }
+
+    fn enqueue(&mut self, requests: Vec<Request>) {
+        self.queue.append(&mut self.paused);
+        self.queue.extend(requests);
+
+        // A connection may catch up meanwhile, but its later requests must not overtake a paused one.
+        let mut paused_senders = BTreeSet::new();
+        self.paused.extend(self.queue.extract_if(.., |request| {
+            let sender = Arc::as_ptr(&request.sender);
+            paused_senders.contains(&sender) || (request.is_paused() && paused_senders.insert(sender))
+        }));
+    }
+
+    fn on_notice(&mut self, Notice { head, entry, delivered, .. }: Notice) {
+        self.holds.record(&delivered, Fate::Delivered);
+        if head.position <= self.copy.position() {
+            return;
+        }
+
+        let Some(entry) = entry.filter(|entry| self.copy.head.then(entry) == head) else {
+            self.is_behind = true;
+            return;
+        };
+        let effects = self.copy.push(&entry).unwrap_or_else(|_| {
+            // The reload reports the error.
+            self.copy = Replay::default();
+            self.is_behind = true;
+            vec![Effect::Flush]
+        });
+        observe(&mut self.waiters, &mut self.watches, &effects);
+    }
+
+    pub fn announce(&mut self, entry: Option<Bytes>, delivered: Vec<HoldId>) {
+        let notice = Notice { database: self.journal.database.index(), head: self.copy.head, entry, delivered };
+        self.outbox.send(self.journal.backend, &notice);
+    }
+
+    pub async fn catch_up(&mut self) -> Result<(), RequestError> {
+        while let Err(error) =
+            self.journal.catch_up(&mut self.copy, &mut |effects| observe(&mut self.waiters, &mut self.watches, effects)).await
+        {
+            if !matches!(error, CatchUpError::Damaged(_)) || !self.queue.iter().any(Request::is_flush) {
+                return Err(error.into());
+            }
+            self.journal.reset().await?;
+        }
+
+        self.is_behind = false;
+        self.confirmed_at = self.runtime().monotonic();
+        Ok(())
+    }
+
+    pub fn report_usage(&self) {
+        let dataset = &self.copy.dataset;
+        let usage = DatabaseUsage {
+            keys: dataset.keys().len(),
+            expiring_keys: dataset.expiring_keys(),
+            memory_bytes: dataset.memory_bytes(),
+            blocked_clients: self.waiters.len(),
+            held_pops: dataset.holds().len(),
+            returned_pops: self.returned_pops,
+            position: self.copy.position(),
+        };
+        self.databases.usage.report(self.journal.database, usage);
+    }
+}
+
+/// Handles the effects that another peer has committed.
+fn observe(waiters: &mut Waiters, watches: &mut Watches, effects: &[Effect]) {
+    for effect in effects {
+        waiters.observe(effect);
+        mutant!(WatchMissesOtherPeers, continue);
+        watches.observe(effect);
+    }
+}
+
+async fn compact(journal: Journal<'_, impl RedisBackend>, copies: &Inbox<Replay>) {
+    let mut compactor = Compactor::default();
+    loop {
+        copies.wait().await;
+        if let Err(failure) = compactor.step(&journal, copies.take()).await {
+            tracing::debug!(db = %journal.database, %failure, "a journal was not compacted; trying again");
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! The keys of one database.
+
+use super::effect::{Effect, KeyChange, Mismatch, detached};
+use super::hold::{Hold, HoldId};
+use super::map::Map;
+use super::value::Value;
+use crate::broken::mutant;
+use crate::sequence::HeapSize;
+use bytes::Bytes;
+
+/// The state of a serial database at one position of its journal. A clone takes constant time.
+///
+/// It has no clock: an expired key stays until an effect deletes it. So a peer with a slow clock cannot revive one.
+#[derive(Clone, PartialEq, Default, Debug)]
+pub struct Dataset {
+    keys: Map<Bytes, Item>,
+    by_expiry: Map<(u64, Bytes), ()>,
+    holds: Map<HoldId, Hold>,
+    /// The time of the last batch, in Unix milliseconds.
+    pub(crate) time_ms: u64,
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) struct Item {
+    pub value: Value,
+    /// Unix milliseconds.
+    pub expiry_ms: Option<u64>,
+}
+
+impl Item {
+    pub fn has_expired(&self, wall_ms: u64) -> bool {
+        self.expiry_ms.is_some_and(|expiry_ms| expiry_ms <= wall_ms)
+    }
+}
+
+impl HeapSize for Item {
+    fn heap_bytes(&self) -> usize {
+        // Every key is charged for an expiry, so that EXPIRE works in a full database.
+        self.value.heap_bytes() + 2 * size_of::<(u64, Bytes)>()
+    }
+}
+
+impl Dataset {
+    pub(crate) fn get(&self, key: &[u8]) -> Option<&Item> {
+        self.keys.get(key)
+    }
+
+    pub(crate) fn keys(&self) -> &Map<Bytes, Item> {
+        &self.keys
+    }
+
+    pub(crate) fn holds(&self) -> &Map<HoldId, Hold> {
+        &self.holds
+    }
+
+    pub(crate) fn holds_of(&self, key: &[u8]) -> Vec<HoldId> {
+        self.holds.iter().filter(|(_, hold)| hold.key == key).map(|(id, _)| *id).collect()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.keys.is_empty() && self.holds.is_empty()
+    }
+
+    pub(crate) fn expiring_keys(&self) -> usize {
+        self.by_expiry.len()
+    }
+
+    pub(crate) fn has_expired_keys(&self, wall_ms: u64) -> bool {
+        self.by_expiry.iter().next().is_some_and(|((expiry_ms, _), ())| *expiry_ms <= wall_ms)
+    }
+
+    pub(crate) fn expired_keys(&self, wall_ms: u64) -> impl ExactSizeIterator<Item = &Bytes> {
+        let count = self.by_expiry.partition_point(|((expiry_ms, _), ())| *expiry_ms <= wall_ms);
+        self.by_expiry.range(0..count).map(|((_, key), ())| key)
+    }
+
+    /// An estimate, which is the same at every peer.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        if self.keys.is_empty() { 0 } else { self.keys.heap_bytes() }
+    }
+
+    /// After an error, the dataset must be discarded.
+    pub(crate) fn apply(&mut self, effect: &Effect) -> Result<(), Mismatch> {
+        match effect {
+            Effect::Flush => *self = Dataset { time_ms: self.time_ms, ..Dataset::default() },
+            Effect::Key(key, KeyChange::Delete) => self.delete(key),
+            Effect::Key(key, KeyChange::Expire(expiry_ms)) => self.expire(key, *expiry_ms)?,
+            Effect::Key(key, KeyChange::Rename(target)) => self.rename(key, target)?,
+            Effect::Key(key, change) => self.change_value(key, change)?,
+            Effect::Hold(id, hold) => _ = self.holds.insert(*id, hold.clone()),
+            Effect::Release(id) => _ = self.holds.remove(id),
+        }
+        Ok(())
+    }
+
+    fn delete(&mut self, key: &Bytes) {
+        self.remove(key);
+
+        mutant!(DeleteKeepsHolds, return);
+        for id in self.holds_of(key) {
+            self.holds.remove(&id);
+        }
+    }
+
+    fn remove(&mut self, key: &Bytes) -> Option<Item> {
+        let item = self.keys.remove(key)?;
+        if let Some(expiry_ms) = item.expiry_ms {
+            self.by_expiry.remove(&(expiry_ms, key.clone()));
+        }
+        Some(item)
+    }
+
+    /// Requires: the key is missing.
+    fn insert(&mut self, key: &Bytes, item: Item) {
+        let key = detached(key);
+        if let Some(expiry_ms) = item.expiry_ms {
+            self.by_expiry.insert((expiry_ms, key.clone()), ());
+        }
+        self.keys.insert(key, item);
+    }
+
+    fn expire(&mut self, key: &Bytes, expiry_ms: Option<u64>) -> Result<(), Mismatch> {
+        let item = self.remove(key).ok_or(Mismatch)?;
+        self.insert(key, Item { expiry_ms, ..item });
+        Ok(())
+    }
+
+    fn rename(&mut self, key: &Bytes, target: &Bytes) -> Result<(), Mismatch> {
+        let item = self.remove(key).ok_or(Mismatch)?;
+        self.delete(target);
+        self.insert(target, item);
+
+        for id in self.holds_of(key) {
+            self.holds.update(&id, |hold| hold.key = detached(target));
+        }
+        Ok(())
+    }
+
+    fn change_value(&mut self, key: &Bytes, change: &KeyChange) -> Result<(), Mismatch> {
+        let apply = |item: &mut Item| item.value.apply(change).map(|()| item.value.is_exhausted());
+        let is_exhausted = match self.keys.update(key, apply) {
+            Some(result) => result?,
+            None => {
+                let mut item = Item { value: Value::initial(change)?, expiry_ms: None };
+                let is_exhausted = apply(&mut item)?;
+                self.insert(key, item);
+                is_exhausted
+            }
+        };
+
+        if is_exhausted {
+            self.remove(key);
+        }
+        Ok(())
+    }
+
+    /// The keys with a prefix, after all held elements have returned to them. Holds mean nothing outside their journal.
+    pub(crate) fn extract(mut self, prefix: &[u8]) -> Dataset {
+        for (_, hold) in std::mem::take(&mut self.holds).iter().rev() {
+            for effect in hold.undo(&self) {
+                self.apply(&effect).expect("it was computed on this dataset");
+            }
+        }
+
+        for (key, _) in self.keys.clone().iter().filter(|(key, _)| !key.starts_with(prefix)) {
+            self.remove(key);
+        }
+        self
+    }
+}

@@ -1,0 +1,118 @@
+//! The changes that a journal records. Commands cannot be recorded: scripts are not deterministic, and handlers change over time.
+//!
+//! These types are part of the stored format. Variants are stored by name, and fields by position.
+
+use super::hold::{Hold, HoldId};
+use super::stream::StreamChange;
+use crate::vclock::sorted::Scored;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// The approximate encoded size of an effect or an element, without its data.
+pub(super) const OVERHEAD_BYTES: usize = 16;
+
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub(crate) enum Effect {
+    /// Deletes all keys and holds.
+    Flush,
+    Key(Bytes, KeyChange),
+    /// Keeps popped elements until their client has them.
+    Hold(HoldId, Hold),
+    Release(HoldId),
+}
+
+/// A change creates its key if necessary. A collection other than a stream is deleted with its last element.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub(crate) enum KeyChange {
+    /// Also drops the key's holds.
+    Delete,
+    /// Sets the Unix time in milliseconds at which the key is to be deleted.
+    Expire(Option<u64>),
+    /// Moves the value, its expiry and its holds to another key.
+    Rename(Bytes),
+    /// Replaces a value of any type with a string.
+    Put(Bytes),
+    /// Overwrites a part of a string, which is padded with zeros if necessary.
+    Patch {
+        offset: usize,
+        bytes: Bytes,
+    },
+    SetFields(Vec<(Bytes, Bytes)>),
+    AddMembers(Vec<Bytes>),
+    SetScores(Vec<Scored>),
+    /// Removes from a hash, set or sorted set.
+    RemoveMembers(Vec<Bytes>),
+    /// Inserts into a list.
+    Insert {
+        index: usize,
+        elements: Vec<Bytes>,
+    },
+    /// Removes from a list.
+    Remove {
+        index: usize,
+        count: usize,
+    },
+    Stream(StreamChange),
+}
+
+/// An effect was computed for another state than the one that it is applied to.
+#[derive(Debug, thiserror::Error)]
+#[error("a change does not fit the state of its key")]
+pub struct Mismatch;
+
+impl Effect {
+    /// Its approximate encoded size.
+    pub fn bytes(&self) -> usize {
+        OVERHEAD_BYTES
+            + match self {
+                Effect::Flush | Effect::Release(_) => OVERHEAD_BYTES,
+                Effect::Key(key, change) => key.len() + change.bytes(),
+                Effect::Hold(_, hold) => hold.bytes(),
+            }
+    }
+
+    /// The keys whose value or expiry it changes, unless it is a flush.
+    pub fn keys(&self) -> impl Iterator<Item = &Bytes> {
+        let keys = match self {
+            Effect::Key(key, KeyChange::Rename(target)) => [Some(key), Some(target)],
+            Effect::Key(key, _) => [Some(key), None],
+            Effect::Flush | Effect::Hold(..) | Effect::Release(_) => [None, None],
+        };
+        keys.into_iter().flatten()
+    }
+
+    /// True if it adds to a list or stream, as a producer does.
+    pub fn enqueues(&self) -> bool {
+        matches!(self, Effect::Key(_, KeyChange::Insert { .. } | KeyChange::Stream(StreamChange::Add(..))))
+    }
+
+    /// True if it takes an element from a collection, as a worker does.
+    pub fn consumes(&self) -> bool {
+        use KeyChange::{Remove, RemoveMembers, Stream};
+        matches!(self, Effect::Key(_, Remove { .. } | RemoveMembers(_) | Stream(StreamChange::SetPending { .. })))
+    }
+}
+
+impl KeyChange {
+    fn bytes(&self) -> usize {
+        match self {
+            KeyChange::Delete | KeyChange::Expire(_) | KeyChange::Remove { .. } => 0,
+            KeyChange::Rename(bytes) | KeyChange::Put(bytes) | KeyChange::Patch { bytes, .. } => bytes.len(),
+            KeyChange::SetFields(fields) => total_bytes(fields.iter().flat_map(|(name, value)| [name, value])),
+            KeyChange::AddMembers(all) | KeyChange::RemoveMembers(all) | KeyChange::Insert { elements: all, .. } => {
+                total_bytes(all)
+            }
+            KeyChange::SetScores(members) => total_bytes(members.iter().map(|member| &member.name)),
+            KeyChange::Stream(change) => change.bytes(),
+        }
+    }
+}
+
+pub(super) fn total_bytes<'a>(elements: impl IntoIterator<Item = &'a Bytes>) -> usize {
+    elements.into_iter().map(|element| OVERHEAD_BYTES + element.len()).sum()
+}
+
+/// A copy to store. The data of an effect may be a slice, which would keep a whole input buffer alive.
+pub(super) fn detached(bytes: &Bytes) -> Bytes {
+    Bytes::copy_from_slice(bytes)
+}

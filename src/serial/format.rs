@@ -1,0 +1,114 @@
+//! The values of a journal's keys. See `spec/journal-format.md`.
+
+use super::effect::{Effect, Mismatch};
+use crate::msgpack;
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::ops::Range;
+use twox_hash::XxHash3_64;
+
+/// The first byte of every encoded value.
+const VERSION: u8 = 1;
+/// An entry costs a key and a read, however short it is.
+const ENTRY_WEIGHT_MIN: u64 = 1 << 10;
+
+/// Flags in the first byte of a fragment.
+pub(super) const FIRST: u8 = 1;
+pub(super) const LAST: u8 = 2;
+
+/// Why a journal cannot be read.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum FormatError {
+    #[error("it has format {0}, and this release reads format {VERSION}")]
+    Version(u8),
+    #[error("a record is incomplete")]
+    Incomplete,
+    #[error("a record is malformed: {0}")]
+    Malformed(#[from] rmp_serde::decode::Error),
+    #[error(transparent)]
+    Mismatch(#[from] Mismatch),
+    #[error("its entries do not lead to its head")]
+    Diverged,
+}
+
+/// The end of a journal.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub(crate) struct Head {
+    pub position: u64,
+    /// A hash of all entries. After the loss of a majority, a position alone could stand for two histories.
+    pub digest: u64,
+    /// The cost of replaying all entries, in bytes.
+    pub weight: u64,
+}
+
+/// Effects that apply together.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Record {
+    /// Unix milliseconds.
+    pub time_ms: u64,
+    pub effects: Vec<Effect>,
+}
+
+#[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
+pub(crate) struct Catalog {
+    pub snapshot: Snapshot,
+    /// Set while the next snapshot is written. Each of its parts changes it at random.
+    pub upload: Option<u64>,
+}
+
+/// The default is the empty database at the start of the journal.
+#[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
+pub(crate) struct Snapshot {
+    pub head: Head,
+    pub parts: Range<u64>,
+    pub bytes: u64,
+}
+
+/// The first entry and the first part that have not been deleted.
+#[derive(Clone, Copy, PartialEq, Default, Debug, Serialize, Deserialize)]
+pub(crate) struct Floor {
+    pub entry: u64,
+    pub part: u64,
+}
+
+impl Head {
+    /// The head after one more entry.
+    pub fn then(self, entry: &[u8]) -> Head {
+        Head {
+            position: self.position.wrapping_add(1),
+            digest: XxHash3_64::oneshot_with_seed(self.digest, entry),
+            weight: self.weight.saturating_add(ENTRY_WEIGHT_MIN.max(entry.len() as u64)),
+        }
+    }
+}
+
+impl Record {
+    /// Its encoding, cut into entries or parts with at most this much data each.
+    pub fn fragments(&self, bytes_max: usize) -> Vec<Bytes> {
+        let encoded = encode(self);
+        let count = encoded.len().div_ceil(bytes_max);
+
+        let fragments = encoded.chunks(bytes_max).enumerate().map(|(index, data)| {
+            let first = if index == 0 { FIRST } else { 0 };
+            let last = if index + 1 == count { LAST } else { 0 };
+            Bytes::from([&[first | last], data].concat())
+        });
+        fragments.collect()
+    }
+}
+
+pub(crate) fn encode(value: &impl Serialize) -> Bytes {
+    let mut encoded = vec![VERSION];
+    rmp_serde::encode::write(&mut encoded, value).expect("a vector accepts every write");
+    encoded.into()
+}
+
+pub(crate) fn decode<T: DeserializeOwned>(encoded: &[u8]) -> Result<T, FormatError> {
+    match encoded {
+        [VERSION, body @ ..] => Ok(msgpack::decode(body)?),
+        [other, ..] => Err(FormatError::Version(*other)),
+        [] => Err(FormatError::Incomplete),
+    }
+}

@@ -1,0 +1,86 @@
+//! Popped elements whose delivery has not been confirmed.
+
+use super::effect::{Effect, KeyChange, total_bytes};
+use super::{Dataset, Value};
+use crate::sequence::HeapSize;
+use crate::vclock::sorted::Scored;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// Ids are in the order of their pops.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub(crate) struct HoldId {
+    /// The position of the journal to which its batch is appended.
+    pub position: u64,
+    /// It starts at random in each batch, since several may compete for a position.
+    pub number: u64,
+}
+
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub(crate) struct Hold {
+    pub key: Bytes,
+    /// The key's expiry in Unix milliseconds, in case the pop has emptied it.
+    pub expiry_ms: Option<u64>,
+    pub popped: Popped,
+}
+
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub(crate) enum Popped {
+    /// From a list, in its order.
+    Elements(End, Vec<Bytes>),
+    Members(Vec<Scored>),
+}
+
+/// An end of a list.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) enum End {
+    Left,
+    Right,
+}
+
+impl HeapSize for HoldId {}
+
+/// Holds do not count as used memory, so that a full database can be drained.
+impl HeapSize for Hold {}
+
+impl End {
+    /// The index at which to insert into a list of this length.
+    pub fn index(self, len: usize) -> usize {
+        if self == End::Left { 0 } else { len }
+    }
+}
+
+impl Hold {
+    pub(super) fn bytes(&self) -> usize {
+        self.key.len()
+            + match &self.popped {
+                Popped::Elements(_, elements) => total_bytes(elements),
+                Popped::Members(members) => total_bytes(members.iter().map(|member| &member.name)),
+            }
+    }
+
+    /// The effects that put its elements back. A newer member stays, and so does a value of another type.
+    pub fn undo(&self, dataset: &Dataset) -> Vec<Effect> {
+        let value = dataset.get(&self.key).map(|item| &item.value);
+        let change = match (self.popped.clone(), value) {
+            (Popped::Elements(_, elements), _) if elements.is_empty() => return Vec::new(),
+            (Popped::Members(members), _) if members.is_empty() => return Vec::new(),
+            (Popped::Elements(_, elements), None) => KeyChange::Insert { index: 0, elements },
+            (Popped::Elements(end, elements), Some(Value::List(list))) => {
+                KeyChange::Insert { index: end.index(list.len()), elements }
+            }
+            (Popped::Members(members), None) => KeyChange::SetScores(members),
+            (Popped::Members(mut members), Some(Value::SortedSet(set))) => {
+                members.retain(|member| set.scores.get(&member.name).is_none());
+                KeyChange::SetScores(members)
+            }
+            _ => return Vec::new(),
+        };
+
+        let mut effects = vec![Effect::Key(self.key.clone(), change)];
+        if value.is_none() && self.expiry_ms.is_some() {
+            effects.push(Effect::Key(self.key.clone(), KeyChange::Expire(self.expiry_ms)));
+        }
+        effects
+    }
+}

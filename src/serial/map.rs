@@ -1,0 +1,118 @@
+//! Persistent ordered maps.
+
+use crate::sequence::{HeapSize, Sequence};
+use crate::vclock::{PageRequest, member_position};
+use bytes::Bytes;
+use std::borrow::Borrow;
+use std::ops::{Deref, Range};
+
+/// It dereferences to its pairs, in the order of their keys.
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) struct Map<K, V>(Sequence<(K, V)>);
+
+impl<K: Ord + Clone + HeapSize, V: Clone + HeapSize> Map<K, V> {
+    /// Like `binary_search`.
+    fn search(&self, key: &K) -> Result<usize, usize> {
+        let index = self.partition_point(|(other, _)| other < key);
+        if index < self.len() && self.at(index).0 == *key { Ok(index) } else { Err(index) }
+    }
+
+    pub fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
+    where
+        K: Borrow<Q>,
+    {
+        let index = self.partition_point(|(other, _)| other.borrow() < key);
+        self.range(index..self.len()).next().filter(|(other, _)| other.borrow() == key).map(|(_, value)| value)
+    }
+
+    /// The pairs from `first` to `last`, inclusive.
+    pub fn between(&self, first: K, last: K) -> impl DoubleEndedIterator<Item = &(K, V)> + ExactSizeIterator {
+        self.range(self.partition_point(|(key, _)| *key < first)..self.partition_point(|(key, _)| *key <= last))
+    }
+
+    /// Returns the previous value.
+    pub fn insert(&mut self, key: K, value: V) -> Option<V> {
+        match self.search(&key) {
+            Ok(index) => Some(self.0.update(index, |(_, old)| std::mem::replace(old, value))),
+            Err(index) => {
+                self.0.insert(index, (key, value));
+                None
+            }
+        }
+    }
+
+    /// `None` if the key is missing.
+    pub fn update<R>(&mut self, key: &K, change: impl FnOnce(&mut V) -> R) -> Option<R> {
+        Some(self.0.update(self.search(key).ok()?, |(_, value)| change(value)))
+    }
+
+    pub fn remove(&mut self, key: &K) -> Option<V> {
+        Some(self.remove_at(self.search(key).ok()?))
+    }
+
+    pub fn remove_at(&mut self, index: usize) -> V {
+        self.0.remove(index).1
+    }
+}
+
+impl<K, V> Default for Map<K, V> {
+    fn default() -> Map<K, V> {
+        Map(Sequence::default())
+    }
+}
+
+impl<K, V> Deref for Map<K, V> {
+    type Target = Sequence<(K, V)>;
+
+    fn deref(&self) -> &Sequence<(K, V)> {
+        &self.0
+    }
+}
+
+/// The members of a hash, set or sorted set, in the order of HSCAN.
+#[derive(Clone, PartialEq, Default, Debug)]
+pub(crate) struct Members<V>(Map<(u64, Bytes), V>);
+
+impl<V: Clone + HeapSize> Members<V> {
+    pub fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    pub fn get(&self, name: &Bytes) -> Option<&V> {
+        self.0.get(&(member_position(name), name.clone()))
+    }
+
+    pub fn range(&self, indexes: Range<usize>) -> impl Iterator<Item = (&Bytes, &V)> {
+        self.0.range(indexes).map(|((_, name), value)| (name, value))
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (&Bytes, &V)> {
+        self.range(0..self.len())
+    }
+
+    /// The indexes of a page's members, and its last position. Members with the same position share a page.
+    pub fn page(&self, page: PageRequest) -> (Range<usize>, u64) {
+        let start = self.0.partition_point(|((position, _), _)| *position < page.from);
+        let end = start + page.members.max(1) as usize;
+        if end >= self.len() {
+            return (start..self.len(), u64::MAX);
+        }
+
+        let ((last, _), _) = self.0.at(end - 1);
+        (start..self.0.partition_point(|((position, _), _)| position <= last), *last)
+    }
+
+    pub(super) fn insert(&mut self, name: Bytes, value: V) -> Option<V> {
+        self.0.insert((member_position(&name), name), value)
+    }
+
+    pub(super) fn remove(&mut self, name: &Bytes) -> Option<V> {
+        self.0.remove(&(member_position(name), name.clone()))
+    }
+}
+
+impl<V> HeapSize for Members<V> {
+    fn heap_bytes(&self) -> usize {
+        self.0.heap_bytes()
+    }
+}

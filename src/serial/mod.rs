@@ -1,0 +1,27 @@
+//! The contents of a serial database, and the format of its journal. `README.md` has the design.
+//!
+//! A [`Dataset`] changes only through an [`Effect`]. The journal stores effects, so every [`Replay`] of it gives the same dataset.
+
+#![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
+
+mod dataset;
+mod effect;
+mod format;
+mod hold;
+mod map;
+mod replay;
+mod snapshot;
+pub(crate) mod stream;
+#[cfg(test)]
+mod tests;
+mod value;
+
+pub use dataset::Dataset;
+pub(crate) use dataset::Item;
+pub(crate) use effect::{Effect, KeyChange};
+pub use format::FormatError;
+pub(crate) use format::{Catalog, Floor, Head, Record, Snapshot, decode, encode};
+pub(crate) use hold::{End, Hold, HoldId, Popped};
+pub(crate) use map::Members;
+pub(crate) use replay::Replay;
+pub(crate) use value::{List, Value};

@@ -1,0 +1,64 @@
+//! Rebuilds a dataset from the parts of a snapshot, and from the entries after it.
+
+use super::format::{FIRST, FormatError, Head, LAST, Record, decode};
+use super::{Dataset, Effect};
+use crate::broken::mutant;
+use bytes::Bytes;
+
+/// A database as of one position of its journal.
+#[derive(Clone, PartialEq, Default, Debug)]
+pub(crate) struct Replay {
+    pub head: Head,
+    pub dataset: Dataset,
+    /// The data of a record whose last fragment has not arrived.
+    unfinished: Vec<Bytes>,
+}
+
+impl Replay {
+    pub fn at(head: Head, dataset: Dataset) -> Replay {
+        Replay { head, dataset, unfinished: Vec::new() }
+    }
+
+    /// The number of entries that it includes.
+    pub fn position(&self) -> u64 {
+        self.head.position
+    }
+
+    pub fn is_inside_record(&self) -> bool {
+        !self.unfinished.is_empty()
+    }
+
+    /// Applies the next fragment, and returns the effects that it completes. After an error the replay must be discarded.
+    pub fn push(&mut self, fragment: &Bytes) -> Result<Vec<Effect>, FormatError> {
+        let flags = *fragment.first().ok_or(FormatError::Incomplete)?;
+        self.head = self.head.then(fragment);
+
+        if flags & FIRST != 0 {
+            self.discard_unfinished();
+        } else if !self.is_inside_record() {
+            return Err(FormatError::Incomplete);
+        }
+        self.unfinished.push(fragment.slice(1..));
+        if flags & LAST == 0 {
+            return Ok(Vec::new());
+        }
+
+        let record: Record = decode(&std::mem::take(&mut self.unfinished).concat())?;
+        for effect in &record.effects {
+            self.dataset.apply(effect)?;
+        }
+        self.dataset.time_ms = record.time_ms;
+        Ok(record.effects)
+    }
+
+    /// Its writer has lost the race for the head, or has failed.
+    fn discard_unfinished(&mut self) {
+        mutant!(UnfinishedRecordKept, return);
+        self.unfinished.clear();
+    }
+
+    /// The dataset after the last part of a snapshot.
+    pub fn finish(self) -> Result<Dataset, FormatError> {
+        if self.is_inside_record() { Err(FormatError::Incomplete) } else { Ok(self.dataset) }
+    }
+}

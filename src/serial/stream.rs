@@ -1,0 +1,261 @@
+//! Streams and their consumer groups.
+
+use super::effect::{OVERHEAD_BYTES, detached, total_bytes};
+use super::map::Map;
+use crate::sequence::HeapSize;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::sync::Arc;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug, Serialize, Deserialize)]
+pub(crate) struct StreamId {
+    pub ms: u64,
+    pub sequence: u64,
+}
+
+/// Alternating names and values.
+pub(crate) type Fields = Arc<[Bytes]>;
+
+#[derive(Clone, PartialEq, Default, Debug)]
+pub(crate) struct Stream {
+    pub entries: Map<StreamId, Fields>,
+    pub history: History,
+    pub groups: Map<Bytes, Group>,
+}
+
+/// The facts about a stream that outlast its entries.
+#[derive(Clone, Copy, PartialEq, Default, Debug, Serialize, Deserialize)]
+pub(crate) struct History {
+    pub last_id: StreamId,
+    /// The greatest id that XDEL has removed.
+    pub max_deleted_id: StreamId,
+    pub entries_added: u64,
+}
+
+#[derive(Clone, PartialEq, Default, Debug)]
+pub(crate) struct Group {
+    pub cursor: Cursor,
+    pub pending: Map<StreamId, Delivery>,
+    pub consumers: Map<Bytes, Consumer>,
+}
+
+/// How far a group has read.
+#[derive(Clone, Copy, PartialEq, Default, Debug, Serialize, Deserialize)]
+pub(crate) struct Cursor {
+    pub last_id: StreamId,
+    /// `None` if deletions have made it unknown.
+    pub entries_read: Option<u64>,
+}
+
+/// The latest delivery of an entry that has not been acknowledged.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub(crate) struct Delivery {
+    pub consumer: Bytes,
+    /// Unix milliseconds.
+    pub time_ms: u64,
+    pub count: u64,
+}
+
+#[derive(Clone, PartialEq, Default, Debug)]
+pub(crate) struct Consumer {
+    /// Unix milliseconds.
+    pub seen_ms: u64,
+    pub pending: Map<StreamId, ()>,
+}
+
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub(crate) enum StreamChange {
+    Add(StreamId, Vec<Bytes>),
+    Remove(StreamId),
+    /// Removes this many of the oldest entries.
+    Trim(usize),
+    SetHistory(History),
+    SetGroup {
+        group: Bytes,
+        cursor: Cursor,
+    },
+    RemoveGroup {
+        group: Bytes,
+    },
+    SetConsumer {
+        group: Bytes,
+        consumer: Bytes,
+        seen_ms: u64,
+    },
+    /// Also removes its pending entries.
+    RemoveConsumer {
+        group: Bytes,
+        consumer: Bytes,
+    },
+    SetPending {
+        group: Bytes,
+        id: StreamId,
+        delivery: Delivery,
+    },
+    RemovePending {
+        group: Bytes,
+        id: StreamId,
+    },
+}
+
+impl StreamId {
+    pub const MIN: StreamId = StreamId { ms: 0, sequence: 0 };
+    pub const MAX: StreamId = StreamId { ms: u64::MAX, sequence: u64::MAX };
+
+    pub fn successor(self) -> Option<StreamId> {
+        self.offset(1)
+    }
+
+    pub fn predecessor(self) -> Option<StreamId> {
+        self.offset(-1)
+    }
+
+    fn offset(self, amount: i128) -> Option<StreamId> {
+        let number = ((u128::from(self.ms) << 64) | u128::from(self.sequence)).checked_add_signed(amount)?;
+        Some(StreamId { ms: (number >> 64) as u64, sequence: number as u64 })
+    }
+}
+
+impl fmt::Display for StreamId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.ms, self.sequence)
+    }
+}
+
+impl Stream {
+    /// `None` if the change refers to something that is missing.
+    pub(super) fn apply(&mut self, change: &StreamChange) -> Option<()> {
+        match change {
+            StreamChange::Add(id, fields) => {
+                self.entries.insert(*id, fields.iter().map(detached).collect());
+                self.history.last_id = *id;
+                self.history.entries_added = self.history.entries_added.saturating_add(1);
+            }
+            StreamChange::Remove(id) => {
+                self.entries.remove(id)?;
+                self.history.max_deleted_id = self.history.max_deleted_id.max(*id);
+            }
+            StreamChange::Trim(count) => {
+                for _ in 0..self.entries.len().min(*count) {
+                    self.entries.remove_at(0);
+                }
+            }
+            StreamChange::SetHistory(history) => self.history = *history,
+            StreamChange::SetGroup { group, cursor } => {
+                if self.groups.update(group, |group| group.cursor = *cursor).is_none() {
+                    self.groups.insert(detached(group), Group { cursor: *cursor, ..Group::default() });
+                }
+            }
+            StreamChange::RemoveGroup { group } => _ = self.groups.remove(group)?,
+            StreamChange::SetConsumer { group, consumer, seen_ms } => {
+                self.groups.update(group, |group| group.set_consumer(consumer, *seen_ms))?;
+            }
+            StreamChange::RemoveConsumer { group, consumer } => {
+                self.groups.update(group, |group| group.remove_consumer(consumer))??
+            }
+            StreamChange::SetPending { group, id, delivery } => {
+                self.groups.update(group, |group| group.set_pending(*id, delivery))??
+            }
+            StreamChange::RemovePending { group, id } => self.groups.update(group, |group| group.remove_pending(id))??,
+        }
+        Some(())
+    }
+
+    /// The changes that build it.
+    pub(super) fn changes(&self) -> impl Iterator<Item = StreamChange> {
+        let entries = self.entries.iter().map(|(id, fields)| StreamChange::Add(*id, fields.to_vec()));
+        let groups = self.groups.iter().flat_map(|(name, group)| group.changes(name));
+        entries.chain([StreamChange::SetHistory(self.history)]).chain(groups)
+    }
+}
+
+impl Group {
+    /// A consumer's pending entries from `first` to `last`, inclusive.
+    pub fn pending_of(&self, consumer: &Bytes, first: StreamId, last: StreamId) -> impl Iterator<Item = (StreamId, &Delivery)> {
+        let ids = self.consumers.get(consumer).into_iter().flat_map(move |consumer| consumer.pending.between(first, last));
+        ids.filter_map(|(id, ())| Some((*id, self.pending.get(id)?)))
+    }
+
+    fn set_consumer(&mut self, name: &Bytes, seen_ms: u64) {
+        if self.consumers.update(name, |consumer| consumer.seen_ms = seen_ms).is_none() {
+            self.consumers.insert(detached(name), Consumer { seen_ms, ..Consumer::default() });
+        }
+    }
+
+    fn remove_consumer(&mut self, name: &Bytes) -> Option<()> {
+        for (id, ()) in self.consumers.remove(name)?.pending.iter() {
+            self.pending.remove(id);
+        }
+        Some(())
+    }
+
+    fn set_pending(&mut self, id: StreamId, delivery: &Delivery) -> Option<()> {
+        self.remove_pending(&id);
+        self.consumers.update(&delivery.consumer, |consumer| consumer.pending.insert(id, ()))?;
+        self.pending.insert(id, Delivery { consumer: detached(&delivery.consumer), ..*delivery });
+        Some(())
+    }
+
+    fn remove_pending(&mut self, id: &StreamId) -> Option<()> {
+        let delivery = self.pending.remove(id)?;
+        self.consumers.update(&delivery.consumer, |consumer| consumer.pending.remove(id))?
+    }
+
+    fn changes(&self, name: &Bytes) -> impl Iterator<Item = StreamChange> {
+        let consumers = self.consumers.iter().map(|(consumer, state)| StreamChange::SetConsumer {
+            group: name.clone(),
+            consumer: consumer.clone(),
+            seen_ms: state.seen_ms,
+        });
+        let pending =
+            self.pending.iter().cloned().map(|(id, delivery)| StreamChange::SetPending { group: name.clone(), id, delivery });
+        [StreamChange::SetGroup { group: name.clone(), cursor: self.cursor }].into_iter().chain(consumers).chain(pending)
+    }
+}
+
+impl StreamChange {
+    pub(super) fn bytes(&self) -> usize {
+        use StreamChange::*;
+        OVERHEAD_BYTES
+            + match self {
+                Add(_, fields) => total_bytes(fields),
+                Remove(_) | Trim(_) | SetHistory(_) => 0,
+                SetGroup { group, .. } | RemoveGroup { group } | RemovePending { group, .. } => total_bytes([group]),
+                SetConsumer { group, consumer, .. } | RemoveConsumer { group, consumer } => total_bytes([group, consumer]),
+                SetPending { group, delivery, .. } => total_bytes([group, &delivery.consumer]),
+            }
+    }
+}
+
+impl HeapSize for StreamId {}
+
+impl HeapSize for Fields {
+    fn heap_bytes(&self) -> usize {
+        size_of_val(&self[..]) + self.iter().map(Bytes::heap_bytes).sum::<usize>()
+    }
+}
+
+impl HeapSize for Delivery {
+    fn heap_bytes(&self) -> usize {
+        self.consumer.heap_bytes()
+    }
+}
+
+impl HeapSize for Consumer {
+    fn heap_bytes(&self) -> usize {
+        self.pending.heap_bytes()
+    }
+}
+
+impl HeapSize for Group {
+    fn heap_bytes(&self) -> usize {
+        self.pending.heap_bytes() + self.consumers.heap_bytes()
+    }
+}
+
+impl HeapSize for Stream {
+    fn heap_bytes(&self) -> usize {
+        size_of::<Stream>() + self.entries.heap_bytes() + self.groups.heap_bytes()
+    }
+}

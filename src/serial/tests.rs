@@ -1,0 +1,141 @@
+use super::stream::{Cursor, Delivery, History, StreamChange, StreamId};
+use super::*;
+use crate::vclock::sorted::{Score, Scored};
+use bytes::Bytes;
+use rand::SeedableRng;
+use rand::rngs::ChaCha8Rng;
+use rand::seq::IndexedRandom;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+fn words(text: &'static str) -> Vec<Bytes> {
+    text.split(' ').map(Bytes::from).collect()
+}
+
+fn scored(name: &'static str, score: f64) -> Scored {
+    Scored { score: Score::new(score).unwrap(), name: name.into() }
+}
+
+fn change(key: &'static str, change: KeyChange) -> Effect {
+    Effect::Key(key.into(), change)
+}
+
+fn hold(number: u64, key: &'static str, popped: Popped) -> Effect {
+    Effect::Hold(HoldId { position: 0, number }, Hold { key: key.into(), expiry_ms: Some(9), popped })
+}
+
+fn dataset_of(effects: &[Effect]) -> Dataset {
+    let mut dataset = Dataset::default();
+    for effect in effects {
+        dataset.apply(effect).unwrap();
+    }
+    dataset
+}
+
+/// The effects of the fixture: at least one of each kind.
+fn every_effect() -> Vec<Effect> {
+    let id = |ms| StreamId { ms, sequence: 1 };
+    let cursor = Cursor { last_id: id(3), entries_read: Some(3) };
+    let delivery = Delivery { consumer: "c".into(), time_ms: 5, count: 2 };
+    let stream = [
+        StreamChange::Add(id(1), words("f 1")),
+        StreamChange::Add(id(2), words("f 2")),
+        StreamChange::Add(id(3), words("f 3")),
+        StreamChange::Remove(id(2)),
+        StreamChange::Trim(1),
+        StreamChange::SetHistory(History { last_id: id(4), max_deleted_id: id(2), entries_added: 7 }),
+        StreamChange::SetGroup { group: "g".into(), cursor },
+        StreamChange::SetGroup { group: "h".into(), cursor },
+        StreamChange::RemoveGroup { group: "h".into() },
+        StreamChange::SetConsumer { group: "g".into(), consumer: "c".into(), seen_ms: 5 },
+        StreamChange::SetConsumer { group: "g".into(), consumer: "d".into(), seen_ms: 6 },
+        StreamChange::RemoveConsumer { group: "g".into(), consumer: "d".into() },
+        StreamChange::SetPending { group: "g".into(), id: id(2), delivery: delivery.clone() },
+        StreamChange::SetPending { group: "g".into(), id: id(3), delivery },
+        StreamChange::RemovePending { group: "g".into(), id: id(2) },
+    ];
+
+    let others = [
+        Effect::Flush,
+        change("old", KeyChange::Put("ab".into())),
+        change("old", KeyChange::Patch { offset: 1, bytes: "cd".into() }),
+        change("old", KeyChange::Expire(Some(8))),
+        change("old", KeyChange::Rename("string".into())),
+        change("list", KeyChange::Delete),
+        change("hash", KeyChange::SetFields(vec![("f".into(), "v".into())])),
+        change("set", KeyChange::AddMembers(words("a b"))),
+        change("set", KeyChange::RemoveMembers(words("a"))),
+        change("zset", KeyChange::SetScores(vec![scored("m", 1.5)])),
+        change("list", KeyChange::Insert { index: 0, elements: words("a b c") }),
+        change("list", KeyChange::Remove { index: 1, count: 1 }),
+        hold(1, "list", Popped::Elements(End::Left, words("x"))),
+        hold(2, "list", Popped::Elements(End::Right, words("y"))),
+        hold(3, "zset", Popped::Members(vec![scored("n", 2.0)])),
+        Effect::Release(HoldId { position: 0, number: 1 }),
+    ];
+    others.into_iter().chain(stream.map(|it| change("stream", KeyChange::Stream(it)))).collect()
+}
+
+fn fixture(name: &str) -> Bytes {
+    Bytes::from_static(match name {
+        "catalog" => include_bytes!("../../tests/fixtures/journal-1/catalog"),
+        "entry" => include_bytes!("../../tests/fixtures/journal-1/entry"),
+        "floor" => include_bytes!("../../tests/fixtures/journal-1/floor"),
+        "head" => include_bytes!("../../tests/fixtures/journal-1/head"),
+        _ => panic!("there is no fixture {name}"),
+    })
+}
+
+/// A compare-and-swap encodes the value that it has decoded, so the bytes must be the same too.
+fn assert_stored<T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug>(name: &str, value: T) {
+    assert_eq!(encode(&value), fixture(name), "{name}");
+    assert_eq!(decode::<T>(&fixture(name)).unwrap(), value);
+}
+
+#[test]
+fn a_journal_of_format_1_is_read() {
+    let mut replay = Replay::default();
+    assert_eq!(replay.push(&fixture("entry")).unwrap(), every_effect());
+    assert_eq!(replay.dataset.get(b"string"), Some(&Item { value: Value::String("acd".into()), expiry_ms: Some(8) }));
+
+    assert_stored("head", replay.head);
+    assert_stored("catalog", Catalog { snapshot: Snapshot { head: replay.head, parts: 2..5, bytes: 900 }, upload: Some(7) });
+    assert_stored("floor", Floor { entry: 1, part: 2 });
+    assert!(matches!(decode::<Head>(&[2]), Err(FormatError::Version(2))));
+}
+
+#[test]
+fn a_snapshot_has_the_contents_and_the_size_of_its_dataset() {
+    let rng = &mut ChaCha8Rng::seed_from_u64(1);
+    let effects = every_effect();
+    let mut dataset = Dataset::default();
+
+    for step in 0..600 {
+        let mut next = dataset.clone();
+        if next.apply(effects[usize::from(step % 20 > 0)..].choose(rng).unwrap()).is_ok() {
+            dataset = next;
+        }
+
+        let reloaded = Dataset::from_parts(dataset.to_parts(1 + step % 200)).unwrap();
+        assert_eq!(reloaded, dataset);
+        assert_eq!(reloaded.memory_bytes(), dataset.memory_bytes());
+    }
+}
+
+#[test]
+fn returned_pops_keep_their_order_and_expiry_and_replace_nothing_newer() {
+    let newer = [change("zset", KeyChange::SetScores(vec![scored("m", 5.0)])), change("string", KeyChange::Put("v".into()))];
+    let holds = [
+        hold(1, "list", Popped::Elements(End::Right, words("c d"))),
+        hold(2, "list", Popped::Elements(End::Left, words("a"))),
+        hold(3, "list", Popped::Elements(End::Right, words("b"))),
+        hold(4, "zset", Popped::Members(vec![scored("m", 1.0), scored("n", 2.0)])),
+        hold(5, "string", Popped::Elements(End::Left, words("x"))),
+    ];
+    let returned = [
+        change("list", KeyChange::Insert { index: 0, elements: words("a b c d") }),
+        change("list", KeyChange::Expire(Some(9))),
+        change("zset", KeyChange::SetScores(vec![scored("n", 2.0)])),
+    ];
+    assert_eq!(dataset_of(&[&newer[..], &holds].concat()).extract(b""), dataset_of(&[&newer[..], &returned].concat()));
+}

@@ -1,0 +1,186 @@
+//! The value of a key, and how each change applies to it.
+
+use super::effect::{KeyChange, Mismatch, detached};
+use super::map::Members;
+use super::stream::Stream;
+use crate::limits::RESP_COMMAND_BYTES_MAX;
+use crate::sequence::{HeapSize, Sequence};
+use crate::vclock::sorted::{Ranking, Score, Scored};
+use bytes::Bytes;
+use std::sync::Arc;
+
+pub(crate) type List = Sequence<Bytes>;
+
+/// A clone takes constant time.
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) enum Value {
+    String(Bytes),
+    Hash(Members<Bytes>),
+    Set(Members<()>),
+    SortedSet(SortedSet),
+    List(List),
+    Stream(Arc<Stream>),
+}
+
+#[derive(Clone, PartialEq, Default, Debug)]
+pub(crate) struct SortedSet {
+    pub scores: Members<Score>,
+    pub ranking: Ranking,
+}
+
+impl Value {
+    /// The reply of TYPE.
+    pub fn type_name(&self) -> &'static str {
+        match self {
+            Value::String(_) => "string",
+            Value::Hash(_) => "hash",
+            Value::Set(_) => "set",
+            Value::SortedSet(_) => "zset",
+            Value::List(_) => "list",
+            Value::Stream(_) => "stream",
+        }
+    }
+
+    pub fn as_string(&self) -> Option<&Bytes> {
+        if let Value::String(bytes) = self { Some(bytes) } else { None }
+    }
+
+    pub fn as_hash(&self) -> Option<&Members<Bytes>> {
+        if let Value::Hash(fields) = self { Some(fields) } else { None }
+    }
+
+    pub fn as_set(&self) -> Option<&Members<()>> {
+        if let Value::Set(members) = self { Some(members) } else { None }
+    }
+
+    pub fn as_sorted_set(&self) -> Option<&SortedSet> {
+        if let Value::SortedSet(set) = self { Some(set) } else { None }
+    }
+
+    pub fn as_scores(&self) -> Option<&Members<Score>> {
+        self.as_sorted_set().map(|set| &set.scores)
+    }
+
+    pub fn as_list(&self) -> Option<&List> {
+        if let Value::List(list) = self { Some(list) } else { None }
+    }
+
+    pub fn as_stream(&self) -> Option<&Stream> {
+        if let Value::Stream(stream) = self { Some(stream) } else { None }
+    }
+
+    /// The value to which a change of a missing key applies.
+    pub(super) fn initial(change: &KeyChange) -> Result<Value, Mismatch> {
+        Ok(match change {
+            KeyChange::Put(_) | KeyChange::Patch { .. } => Value::String(Bytes::new()),
+            KeyChange::SetFields(_) => Value::Hash(Members::default()),
+            KeyChange::AddMembers(_) => Value::Set(Members::default()),
+            KeyChange::SetScores(_) => Value::SortedSet(SortedSet::default()),
+            KeyChange::Insert { .. } => Value::List(List::default()),
+            KeyChange::Stream(_) => Value::Stream(Arc::default()),
+            _ => return Err(Mismatch),
+        })
+    }
+
+    /// True if its key no longer exists.
+    pub(super) fn is_exhausted(&self) -> bool {
+        match self {
+            Value::String(_) | Value::Stream(_) => false,
+            Value::Hash(fields) => fields.len() == 0,
+            Value::Set(members) => members.len() == 0,
+            Value::SortedSet(set) => set.scores.len() == 0,
+            Value::List(list) => list.is_empty(),
+        }
+    }
+
+    pub(super) fn apply(&mut self, change: &KeyChange) -> Result<(), Mismatch> {
+        match (self, change) {
+            (value, KeyChange::Put(bytes)) => *value = Value::String(detached(bytes)),
+            (Value::String(string), KeyChange::Patch { offset, bytes }) => *string = patched(string, *offset, bytes)?,
+            (Value::Hash(hash), KeyChange::SetFields(fields)) => {
+                for (name, value) in fields {
+                    hash.insert(detached(name), detached(value));
+                }
+            }
+            (Value::Set(set), KeyChange::AddMembers(names)) => {
+                for name in names {
+                    set.insert(detached(name), ());
+                }
+            }
+            (Value::SortedSet(set), KeyChange::SetScores(members)) => {
+                for member in members {
+                    set.insert(detached(&member.name), member.score);
+                }
+            }
+            (value, KeyChange::RemoveMembers(names)) => {
+                for name in names {
+                    value.remove_member(name).ok_or(Mismatch)?;
+                }
+            }
+            (Value::List(list), KeyChange::Insert { index, elements }) if *index <= list.len() => {
+                for (offset, element) in elements.iter().enumerate() {
+                    list.insert(index + offset, detached(element));
+                }
+            }
+            (Value::List(list), KeyChange::Remove { index, count }) if index.saturating_add(*count) <= list.len() => {
+                for _ in 0..*count {
+                    list.remove(*index);
+                }
+            }
+            (Value::Stream(stream), KeyChange::Stream(change)) => Arc::make_mut(stream).apply(change).ok_or(Mismatch)?,
+            _ => return Err(Mismatch),
+        }
+        Ok(())
+    }
+
+    fn remove_member(&mut self, name: &Bytes) -> Option<()> {
+        match self {
+            Value::Hash(fields) => fields.remove(name).map(drop),
+            Value::Set(members) => members.remove(name),
+            Value::SortedSet(set) => set.remove(name),
+            _ => None,
+        }
+    }
+}
+
+fn patched(string: &[u8], offset: usize, bytes: &[u8]) -> Result<Bytes, Mismatch> {
+    let end = offset.saturating_add(bytes.len());
+    if end > RESP_COMMAND_BYTES_MAX {
+        return Err(Mismatch);
+    }
+
+    let mut result = vec![0; end.max(string.len())];
+    result[..string.len()].copy_from_slice(string);
+    result[offset..end].copy_from_slice(bytes);
+    Ok(result.into())
+}
+
+impl SortedSet {
+    fn insert(&mut self, name: Bytes, score: Score) {
+        self.remove(&name);
+        self.scores.insert(name.clone(), score);
+        self.ranking.insert(Scored { score, name });
+    }
+
+    fn remove(&mut self, name: &Bytes) -> Option<()> {
+        let score = self.scores.remove(name)?;
+        self.ranking.remove(&Scored { score, name: name.clone() });
+        Some(())
+    }
+}
+
+impl HeapSize for Score {}
+
+impl HeapSize for Value {
+    fn heap_bytes(&self) -> usize {
+        match self {
+            Value::String(bytes) => bytes.heap_bytes(),
+            Value::Hash(fields) => fields.heap_bytes(),
+            Value::Set(members) => members.heap_bytes(),
+            // The ranking shares the names.
+            Value::SortedSet(set) => set.scores.heap_bytes() + set.ranking.len() * size_of::<Scored>() * 3 / 2,
+            Value::List(list) => list.heap_bytes(),
+            Value::Stream(stream) => stream.heap_bytes(),
+        }
+    }
+}

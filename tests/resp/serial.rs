@@ -1,0 +1,277 @@
+//! The serial port: blocked clients, held pops, limits, tokens, backups and real workers.
+
+use super::{assert_replies, info_number, last_reply};
+use crate::harness::process::{self, PROGRAM};
+use crate::harness::{Cluster, Folder, Frontend, assert_contains, free_ports, henge, tools, until};
+use crate::resp_client::{Redis, encoded};
+use std::process::Command;
+use std::time::Duration;
+
+const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+/// Each of the driver's many waits has its own, shorter timeout.
+const WORKERS_TIMEOUT: Duration = Duration::from_secs(900);
+
+/// The contents of the fixture of backup format 4.
+const FILL: &str = "SET text v PXAT 4000000000000; HSET hash f v; SADD set m; ZADD zset 1.5 m; XADD log 1-1 f v; \
+    XGROUP CREATE log g 0; XREADGROUP GROUP g c STREAMS log >; SELECT 3; RPUSH jobs a b; SELECT 0";
+const FILLED: &[(&str, &str)] = &[
+    ("PEXPIRETIME text", ":4000000000000"),
+    ("HGETALL hash", "[f v]"),
+    ("SMEMBERS set", "[m]"),
+    ("ZSCORE zset m", "1.5"),
+    ("XPENDING log g", "[:1 1-1 1-1 [[c 1]]]"),
+    ("SELECT 3", "+OK"),
+    ("LRANGE jobs 0 -1", "[a b]"),
+    ("SELECT 0", "+OK"),
+];
+
+async fn start(name: &str, peers: usize, flags: &[&str]) -> Cluster {
+    let cluster = Cluster::new(name, peers).serving(&[Frontend::Resp, Frontend::Serial]).flags(flags);
+    cluster.form_with(&["--replicas", &peers.to_string(), "--partitions", "16"]).await
+}
+
+async fn connect(cluster: &Cluster, peer: usize) -> Redis {
+    Redis::connect(cluster.peers[peer].address_of(Frontend::Serial)).await
+}
+
+/// Runs `henge`, in whose arguments `$` is the cluster's folder.
+async fn run(cluster: &Cluster, command: &str, code: i32) -> String {
+    let command =
+        format!("--peer {} {}", cluster.peers[0].address, command.replace('$', &cluster.folder.path().display().to_string()));
+    let output = henge(&Vec::from_iter(command.split(' '))).await;
+    assert_eq!(output.code, Some(code), "{command}: {output:?}");
+    output.stdout
+}
+
+/// Sends a command, and waits until it has blocked.
+async fn block(cluster: &Cluster, peer: usize, command: &str) -> Redis {
+    let mut observer = connect(cluster, peer).await;
+    let before = info_number(&mut observer, "blocked_clients").await;
+
+    let mut worker = connect(cluster, peer).await;
+    worker.send(&encoded(&Vec::from_iter(command.split(' ')))).await;
+    until("the client blocks", async || (info_number(&mut observer, "blocked_clients").await > before).then_some(())).await;
+    worker
+}
+
+#[tokio::test]
+async fn blocked_clients_are_served_in_order_by_a_push_at_another_peer() {
+    let mut cluster = start("serial-blocked", 3, &[]).await;
+    let mut first = block(&cluster, 1, "BLPOP other jobs 0").await;
+    let mut gone = block(&cluster, 1, "BLPOP jobs 0").await;
+    let mut second = block(&cluster, 1, "BLMOVE jobs active LEFT LEFT 0").await;
+    let mut reader = block(&cluster, 2, "XREAD BLOCK 0 STREAMS log $").await;
+    let mut idle = block(&cluster, 1, "BZPOPMIN nothing 0").await;
+    gone.send(b"QUIT\r\n").await;
+    gone.finish().await;
+    assert_eq!(gone.next().await, None);
+
+    let mut producer = connect(&cluster, 0).await;
+    assert_replies(&mut producer, &[("RPUSH jobs a b c", ":3"), ("XADD log 1-1 f v", "1-1")]).await;
+    assert_eq!(first.next().await.unwrap(), "[jobs a]");
+    assert_eq!(second.next().await.unwrap(), "b");
+    assert_eq!(reader.next().await.unwrap(), "[[log [[1-1 [f v]]]]]");
+
+    // A stopping peer closes its blocked connections, and confirms the pops that it has delivered.
+    drop((first, second));
+    let (status, end) = tokio::join!(cluster.peers[1].stop(), async move { idle.next().await });
+    assert!(status.success() && end.is_none(), "{status}, {end:?}");
+    run(&cluster, "backup $/after", 0).await;
+    assert_contains(&run(&cluster, "restore $/after", 0).await, &["3 already matching"]);
+    assert_eq!(producer.call("LRANGE jobs 0 -1").await, "[c]");
+}
+
+#[tokio::test]
+async fn a_job_whose_reply_is_not_written_returns_to_its_queue() {
+    let mut cluster = start("serial-held", 3, &[]).await;
+    let mut producer = connect(&cluster, 0).await;
+    let job = "x".repeat(8_000_000);
+    assert_eq!(producer.pipeline(&vec![format!("RPUSH jobs {job}"); 2]).await, [":1", ":2"]);
+
+    for kills_peer in [false, true] {
+        // The worker reads nothing, and the reply exceeds the socket's buffers.
+        let mut worker = connect(&cluster, 1).await;
+        worker.send(b"LPOP jobs 2\r\n").await;
+        until("the job is popped", async || (producer.call("LLEN jobs").await == ":0").then_some(())).await;
+
+        if kills_peer {
+            cluster.peers[1].kill().await;
+        }
+        drop(worker);
+        until("the job returns", async || (producer.call("LLEN jobs").await == ":2").then_some(())).await;
+    }
+}
+
+#[tokio::test]
+async fn a_pipeline_of_large_replies_waits_for_its_reader() {
+    let cluster = start("serial-paused", 1, &[]).await;
+    let mut observer = connect(&cluster, 0).await;
+    let mut reader = connect(&cluster, 0).await;
+    observer.call(&format!("SET large {}", "x".repeat(1_000_000))).await;
+
+    // After small replies, a connection starts a whole pipeline at once.
+    reader.pipeline(&vec!["EXISTS large".to_string(); 200]).await;
+    reader.send("INCR count\r\nGET large\r\n".repeat(60).as_bytes()).await;
+    assert_eq!(reader.next().await.unwrap(), ":1");
+    assert_ne!(observer.call("GET count").await, "60");
+
+    for count in 2..=60 {
+        assert_eq!(reader.next().await.unwrap().len(), 1_000_000);
+        assert_eq!(reader.next().await.unwrap(), format!(":{count}"));
+    }
+}
+
+#[tokio::test]
+async fn a_large_collection_outlasts_a_restart_and_a_flush_of_the_first_port() {
+    let mut cluster = start("serial-restart", 1, &["--resp-allow", "flush"]).await;
+    let mut redis = connect(&cluster, 0).await;
+    for first in (0..70_000).step_by(35_000) {
+        let members = String::from_iter((first..first + 35_000).map(|player| format!(" {player} player-{player}")));
+        assert_eq!(redis.call(&format!("ZADD board{members}")).await, ":35000");
+    }
+
+    let mut plain = Redis::connect(cluster.peers[0].resp()).await;
+    assert_replies(&mut plain, &[("DBSIZE", ":0"), ("FLUSHALL", "+OK"), ("SET board plain", "+OK")]).await;
+    for refused in ["LPUSH a b", "WATCH a b", "RENAME a b", &format!("HSET h f {0}; HSET h g {0}", "x".repeat(600_000))] {
+        assert_contains(&last_reply(&mut plain, refused).await, &["--resp-serial"]);
+    }
+
+    cluster.peers[0].kill().await;
+    cluster.peers[0].start().await;
+    let mut redis = connect(&cluster, 0).await;
+    assert_replies(&mut redis, &[("ZRANK board player-69000", ":69000"), ("FLUSHALL", "+OK"), ("DBSIZE", ":0")]).await;
+    assert_eq!(Redis::connect(cluster.peers[0].resp()).await.call("GET board").await, "plain");
+}
+
+#[tokio::test]
+async fn a_full_database_raises_an_alarm_and_can_be_drained() {
+    let cluster = start("serial-full", 1, &["--serial-memory", "1MiB"]).await;
+    let has_alarm = async || cluster.peers[0].status().await.unwrap().member.alarms.concat().contains("--serial-memory");
+    let mut redis = connect(&cluster, 0).await;
+    let job = "x".repeat(100_000);
+
+    let replies = redis.pipeline(&vec![format!("LPUSH jobs {job}"); 10]).await;
+    assert_eq!(replies[8], ":9");
+    assert_contains(&replies[9], &["-OOM", "--serial-memory"]);
+    assert_eq!(redis.call(&format!("HSET unacknowledged 1 {job}")).await, ":1");
+    assert_contains(&last_reply(&mut redis, &format!("MULTI; SET a 1; SET b {job}; EXEC")).await, &["-OOM"]);
+    until("the alarm is raised", async || has_alarm().await.then_some(())).await;
+
+    let take = "EVAL return(redis.call('SET','result',redis.call('RPOPLPUSH','jobs','active'))) 0";
+    assert_replies(&mut redis, &[("EXISTS a", ":0"), (take, "+OK"), ("RPOP jobs", &job), ("LTRIM jobs 0 0", "+OK")]).await;
+    until("the alarm ends", async || (!has_alarm().await).then_some(())).await;
+}
+
+#[tokio::test]
+async fn a_short_request_cannot_take_unbounded_memory_or_time() {
+    let cluster = start("serial-bounds", 1, &[]).await;
+    let mut redis = connect(&cluster, 0).await;
+    last_reply(&mut redis, &format!("XADD s 1-1 f {}; XGROUP CREATE s g 0", "x".repeat(500_000))).await;
+
+    let cases = [
+        (format!("XREAD STREAMS{}{}", " s".repeat(200), " 0".repeat(200)), "the response exceeds"),
+        (format!("XCLAIM s g c 0{} FORCE", " 1-1".repeat(200)), "the response exceeds"),
+        (format!("XREADGROUP GROUP g {} STREAMS s >", "c".repeat(5_000)), "at most 4096 bytes"),
+        (format!("SET {} v", "k".repeat(20_000)), "at most 16384 bytes"),
+        (format!("MULTI; {}EXEC", "BITFIELD k INCRBY u8 #16000000 1; ".repeat(100)), "can change at most"),
+        (format!("MULTI; SET k v; {}EXEC", "EVAL while(true)do(type)(1)end 0; ".repeat(100)), "the block ran for over"),
+    ];
+    for (request, error) in cases {
+        assert_contains(&last_reply(&mut redis, &request).await, &[error]);
+    }
+    assert_replies(&mut redis, &[("KEYS *", "[s]"), ("XPENDING s g - + 1", "[]")]).await;
+}
+
+#[tokio::test]
+async fn a_token_holds_for_undeclared_keys_listings_and_journals() {
+    let cluster = start("serial-tokens", 1, &[]).await;
+    let mut listener = Redis::connect(cluster.peers[0].resp()).await;
+    listener.call("PSUBSCRIBE *").await;
+    let mut redis = connect(&cluster, 0).await;
+    assert_eq!(last_reply(&mut redis, "SELECT 2; MSET app:a 1 secret 2").await, "+OK");
+
+    let token = run(&cluster, "token create app --rights write --db 2 --prefix app:", 0).await;
+    assert_eq!(redis.call(&format!("AUTH {}", token.trim())).await, "+OK");
+    let script = "EVAL redis.call('DEL','app:a');redis.pcall('GET','secret') 0";
+    for denied in [script, "BRPOPLPUSH app:a secret 0", "XREAD STREAMS app:a secret 0 0", "XINFO STREAM secret", "FLUSHDB"] {
+        assert_contains(&redis.call(denied).await, &["-NOPERM"]);
+    }
+    let listings = [("KEYS *", "[app:a]"), ("EVAL return(redis.call('SCAN',0)) 0", "[0 [app:a]]"), ("DBSIZE", ":1")];
+    assert_replies(&mut redis, &listings).await;
+
+    // The subscriber has heard none of the notices before this message.
+    assert_eq!(redis.call("EVAL return(redis.call('PUBLISH','app:news','hello')) 0").await, ":1");
+    assert_eq!(listener.next().await.unwrap(), "[pmessage * app:news hello]");
+    assert_contains(&last_reply(&mut redis, "SELECT 0; GET app:a").await, &["-NOPERM"]);
+
+    let mut producer = connect(&cluster, 0).await;
+    redis.send(b"SELECT 2\r\nBLMOVE app:jobs app:active LEFT LEFT 0\r\n").await;
+    until("the client blocks", async || (info_number(&mut producer, "blocked_clients").await == 1).then_some(())).await;
+    run(&cluster, "token revoke app", 0).await;
+    assert_eq!(last_reply(&mut producer, "SELECT 2; LPUSH app:jobs a; LLEN app:jobs").await, ":1");
+}
+
+#[tokio::test]
+async fn backups_hold_the_serial_databases() {
+    let mut cluster = start("serial-backup", 1, &[]).await;
+    last_reply(&mut connect(&cluster, 0).await, FILL).await;
+    assert_contains(&run(&cluster, "backup $/online --json", 0).await, &["\"format\":4", "\"keys\":6"]);
+
+    cluster.peers[0].stop().await;
+    run(&cluster, &format!("backup $/offline --from-dir {}", cluster.peers[0].dir.display()), 0).await;
+    cluster.peers[0].start().await;
+
+    let mut redis = connect(&cluster, 0).await;
+    for backup in ["$/online", "$/offline", "tests/fixtures/backup-4/backup.henge"] {
+        assert_eq!(last_reply(&mut redis, "FLUSHALL; MSET hash other unrelated 1").await, "+OK");
+        assert_contains(&run(&cluster, &format!("restore {backup} --db 3"), 0).await, &["1 key: 1 created"]);
+        assert_contains(&run(&cluster, &format!("restore {backup}"), 7).await, &["4 created", "1 kept with other contents"]);
+        assert_contains(&run(&cluster, &format!("restore {backup} --overwrite"), 0).await, &["1 replaced", "5 already matching"]);
+
+        assert_replies(&mut redis, FILLED).await;
+        assert_eq!(redis.call("GET unrelated").await, "1");
+    }
+}
+
+#[tokio::test]
+async fn an_export_rebuilds_the_serial_databases() {
+    let cluster = start("serial-export", 1, &[]).await;
+    let mut redis = connect(&cluster, 0).await;
+    last_reply(&mut redis, &format!("{FILL}; XADD empty MAXLEN 0 7-7 f v")).await;
+    assert_contains(&run(&cluster, "export -o $/lines --json", 0).await, &["\"serial_dbs\":[0,3]"]);
+    let commands = run(&cluster, "export --serial", 0).await;
+
+    assert_eq!(redis.call("FLUSHALL").await, "+OK");
+    redis.send(format!("{commands}{commands}SELECT 0\r\nPING\r\n").as_bytes()).await;
+    while let Some(reply) = redis.next().await.filter(|reply| reply != "+PONG") {
+        assert!(!reply.starts_with('-'), "{reply}");
+    }
+    assert_replies(&mut redis, FILLED).await;
+    assert_eq!(run(&cluster, "export --serial", 0).await, commands);
+}
+
+async fn run_workers(mode: &str) {
+    if !tools::available("test", &["-d", &format!("{ROOT}/target/node/node_modules/bullmq")]) {
+        return;
+    }
+
+    let folder = Folder::new(&format!("serial-workers-{mode}"));
+    let mut driver = Command::new("python3");
+    driver
+        .arg(format!("{ROOT}/tests/resp/queues/run.py"))
+        .arg(PROGRAM)
+        .arg(folder.path())
+        .args([&free_ports(12).to_string(), mode]);
+    let output = process::run_within(&mut driver, WORKERS_TIMEOUT).await;
+    assert_eq!((output.code, output.stdout.trim()), (Some(0), "ok"), "{}", output.stderr);
+}
+
+#[tokio::test]
+async fn job_queue_libraries_work_with_their_defaults() {
+    run_workers("defaults").await;
+}
+
+#[tokio::test]
+async fn workers_lose_no_job_in_a_failover() {
+    run_workers("faults").await;
+}
