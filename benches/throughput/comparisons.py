@@ -9,10 +9,10 @@ from dataclasses import replace
 from callgrind import Instructions, UnderCallgrind
 from common_commands import COMMANDS, MIXES, RATE_LIMITER, Row
 from fan_out import FanOut
-from generators import CpuTime, Fill, HengeBench, RedisBenchmark, RespLoad
+from generators import CpuTime, Fill, HengeBench, Once, RedisBenchmark, RespLoad
 from programs import OTHER_BUILD, REDIS_SERVER
 from runner import Comparison, Workload
-from systems import Henge, Kvrocks, Redis
+from systems import SERIAL_PORT_OFFSET, Henge, Kvrocks, Redis
 
 HENGE = Henge("henge", flags="--resp-allow scripts")
 VALKEY = Redis("Valkey")
@@ -35,6 +35,31 @@ def commands(rounds: int = 3, seconds: float = 1.0, keys: int = 50_000, pipeline
         load = replace(row.load(keys), seconds=seconds, pipeline=pipeline, after={waiting: "WAITAOF 1 1 0"})
         workloads.append(Workload(row.name, load, row.needs(keys)))
     return Comparison(systems, workloads, rounds, ratios=[(HENGE, other) for other in systems[1:]], waits_for_idle=True)
+
+
+def serial(rounds: int = 3, requests: int = 100_000, keys: int = 50_000, backlog: int = 1_000_000) -> Comparison:
+    """A queue, hashes and a script on the serial port, from 50 clients at one or all of three peers, beside Valkey with WAITAOF."""
+    henge = Henge("henge", port_offset=SERIAL_PORT_OFFSET)
+    spread = replace(henge, name="henge, spread", spreads_clients=True)
+    waiting = Redis("Valkey WAITAOF")
+
+    def workload(row: Row) -> Workload:
+        # The number of requests is fixed, so that each pop finds a job.
+        load = replace(row.load(keys), requests=requests, after={waiting: "WAITAOF 1 1 0"})
+        return Workload(row.name, load, row.needs(keys))
+
+    def queue(suffix: str) -> list[Workload]:
+        rows = [Row(f"LPUSH{suffix}", "LPUSH jobs VALUE"), Row(f"RPOP{suffix}", "RPOP jobs")]
+        return [replace(workload(row), needs=(), phase=suffix) for row in rows]
+
+    push, pop = queue(" with a backlog")
+    workloads = [
+        *queue(""),
+        *(workload(row) for row in COMMANDS if row.name in ("HINCRBY", "Rate-limit script")),
+        replace(push, relative_to="LPUSH", prepare=Once(Fill("LPUSH jobs VALUE", backlog, first_node_only=True))),
+        replace(pop, relative_to="RPOP"),
+    ]
+    return Comparison([henge, spread, waiting], workloads, rounds, [(henge, waiting), (spread, waiting)], waits_for_idle=True)
 
 
 def valkey(rounds: int = 3, requests: int = 100_000, keys: int = 50_000, pipeline: int = 16) -> Comparison:
@@ -193,6 +218,7 @@ def channels(rounds: int = 3, subscribers: int = 100, messages: int = 32_000) ->
 
 COMPARISONS: list[Callable[..., Comparison]] = [
     commands,
+    serial,
     valkey,
     instructions,
     baseline,

@@ -153,6 +153,16 @@ class Fill:
 
 
 @dataclass
+class Once:
+    """Runs a load only in the first round."""
+
+    load: Load
+
+    def run(self, turn: Turn) -> Sample:
+        return self.load.run(turn) if turn.is_first_round else {}
+
+
+@dataclass
 class HengeBench:
     """`henge bench`: the native protocol at henge, and elsewhere RESP with WAIT 1, so that all writes reach two copies."""
 

@@ -18,8 +18,9 @@ from programs import (
 
 # The distance between the base ports of two systems, and so the most nodes that one can have.
 PORTS_PER_SYSTEM = 10
-# From a peer's native port to its Redis port, as `henge up` assigns them.
+# From a peer's native port to its Redis ports, as `henge up` assigns them.
 RESP_PORT_OFFSET = 200
+SERIAL_PORT_OFFSET = 400
 
 
 @dataclass
@@ -57,6 +58,7 @@ class Henge(System):
     program: Program = THIS_BUILD
     peers: int = 3
     flags: str = ""
+    port_offset: int = RESP_PORT_OFFSET
 
     def launcher(self, directory: Path) -> list[str]:
         """The command under which the cluster runs, if any."""
@@ -69,7 +71,7 @@ class Henge(System):
         pid = serve(self.launcher(directory) + command, directory / "log", "The cluster is", cleanup)
 
         first_port = base_port + 1
-        resp_ports = [first_port + RESP_PORT_OFFSET + index for index in range(self.peers)]
+        resp_ports = [first_port + self.port_offset + index for index in range(self.peers)]
         deployment = Deployment(directory, children(pid), resp_ports, f"127.0.0.1:{first_port}")
 
         if "--tls" in command:
