@@ -31,6 +31,7 @@ chapters! {
     keys_stay_in_memory_and_values_are_cached: "10-memory.md",
     a_join_passes_through_every_phase_and_loses_nothing: "11-ring-changes.md",
     three_sites_survive_one_loss_and_a_lone_site_serves_itself: "12-distant-sites.md",
+    every_peer_appends_to_one_journal: "13-journal.md",
 }
 
 fn guide() -> PathBuf {
@@ -42,7 +43,7 @@ fn read(file: &str) -> String {
 }
 
 async fn run_experiment(chapter: &str) {
-    if !["curl", "jq"].iter().all(|tool| tools::available(tool, &["--version"])) {
+    if !["curl", "jq", "redis-cli"].iter().all(|tool| tools::available(tool, &["--version"])) {
         return;
     }
     let steps = console::steps(&read(chapter));

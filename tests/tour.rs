@@ -18,7 +18,8 @@ fn has_required_tool(step: &Step) -> bool {
 
 /// Replaces the documented ports with the test cluster's.
 fn with_test_ports(command: &str, base_port: u16) -> String {
-    let listeners = (1..=5).flat_map(|peer| [("127.0.0.1:", peer), ("localhost:", 100 + peer), ("-p ", 200 + peer)]);
+    let listeners =
+        (1..=5).flat_map(|peer| [("127.0.0.1:", peer), ("localhost:", 100 + peer), ("-p ", 200 + peer), ("-p ", 400 + peer)]);
     listeners.fold(command.to_string(), |command, (before, offset)| {
         command.replace(&format!("{before}{}", 7_400 + offset), &format!("{before}{}", base_port + offset))
     })

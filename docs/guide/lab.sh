@@ -3,7 +3,7 @@
 
 # Data directories and logs.
 lab=$PWD/target/lab
-# As with `henge up`, peer-N listens at this port + N, for HTTP 100 higher, and for Redis clients 200 higher.
+# As with `henge up`, peer-N listens at this port + N, for HTTP 100 higher, and for Redis clients 200 and 400 higher.
 lab_port=${LAB_BASE_PORT:-7400}
 # By name: the process ids of this shell's children, and whether each peer is running, paused or crashed.
 declare -gA lab_children lab_peers
@@ -37,7 +37,7 @@ trap teardown EXIT
 # start PEER: starts a peer that has crashed, or a new one.
 start() {
     local flags=(--listen "$(address "$1")" --http "$(address "$1" 100)" --resp "$(address "$1" 200)")
-    flags+=(--zone-delay "$lab_zone_delay")
+    flags+=(--resp-serial "$(address "$1" 400)" --zone-delay "$lab_zone_delay")
     launch "$1" http_get "$1" healthz -- serve --dir "$lab/$1" "${flags[@]}" && mark "$1" running && await links_settled
 }
 
