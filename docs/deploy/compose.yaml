@@ -19,7 +19,7 @@ x-peer: &peer
   build: { context: ../.., dockerfile: docs/deploy/Containerfile }
   secrets: [henge]
   restart: unless-stopped
-  stop_grace_period: 30s
+  stop_grace_period: 40s
 
 x-environment: &environment
   HENGE_LISTEN: 0.0.0.0:7401

@@ -55,7 +55,7 @@ struct Connection {
     streamed: StreamedReply,
     out: ChunkedBuffer,
     deliveries: Deliveries,
-    /// Set on the serial port once the peer is stopping. Until then the connection serves all but blocking commands.
+    /// Set on the serial port once the peer is stopping. Until then the connection stays open, and serves all but blocking commands.
     closes_at: Option<Instant>,
     /// Set while commands are rejected: the number of refusals that follow the replies in `queue`.
     rejected: Option<u64>,
@@ -184,7 +184,9 @@ impl Connection {
             if is_drained && self.rejected == Some(0) && needs_input {
                 self.rejected = None;
             }
-            if is_drained && self.closing && self.rejected.is_none() {
+            // When Celery loses any connection, it puts back the jobs that it has started and not yet acknowledged.
+            let awaits_handover = self.closes_at.is_some() && !self.input.at_eof();
+            if is_drained && self.closing && self.rejected.is_none() && !awaits_handover {
                 return self.close().await;
             }
 

@@ -52,6 +52,10 @@ impl Connection {
 
             let (response, receipt) = match response {
                 Response::Held(..) if *is_closed.get_or_insert_with(|| self.watch.is_closed()) => {
+                    // A worker stops waiting by closing its side, and would report an error.
+                    if self.queue.is_empty() && self.session.commands.is_last_command_blocking() {
+                        return self.abandon_reply("the client has left");
+                    }
                     (Response::error(UNDELIVERED), None)
                 }
                 Response::Held(response, receipt) => (*response, Some(receipt)),

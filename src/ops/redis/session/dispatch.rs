@@ -136,6 +136,10 @@ impl<B: RedisBackend> Session<B> {
         self.last_command.map(|command| command.name)
     }
 
+    pub(crate) fn is_last_command_blocking(&self) -> bool {
+        self.last_command.is_some_and(Command::is_blocking)
+    }
+
     pub(crate) fn selected(&self) -> DatabaseId {
         self.db.selected
     }
