@@ -145,7 +145,8 @@ impl History {
             return Err(format!("request {id} started before an earlier one of its connection had ended\n{self}"));
         }
         let end = self.disturbed_at().unwrap_or(u64::MAX);
-        if self.find_order(|call| call.evidence_before(end)).is_ok() {
+        // This is only a shortcut, and a history with racing reads may take minutes to fail it.
+        if self.find_order_within(STEPS_MAX / 100, |call| call.evidence_before(end)).is_ok() {
             return Ok(());
         }
 
@@ -174,6 +175,10 @@ impl History {
 
     /// Searches for an order of the calls that agrees with the evidence.
     fn find_order<'a>(&'a self, evidence_of: impl Fn(&'a Call) -> Evidence<'a>) -> Result<(), String> {
+        self.find_order_within(STEPS_MAX, evidence_of)
+    }
+
+    fn find_order_within<'a>(&'a self, steps: u64, evidence_of: impl Fn(&'a Call) -> Evidence<'a>) -> Result<(), String> {
         let mut effects = Vec::new();
         for call in &self.calls {
             let reply = match evidence_of(call) {
@@ -187,7 +192,7 @@ impl History {
         if search::holds_in_reply_order(&effects) {
             return Ok(());
         }
-        match search::run(&effects, STEPS_MAX) {
+        match search::run(&effects, steps) {
             Verdict::Linearizable => Ok(()),
             Verdict::Undecided => Err("the linearizability check ran out of steps".into()),
             Verdict::Violated { at } => Err(format!("not linearizable, at the reply at event {at}")),
