@@ -79,12 +79,36 @@ impl<O: Operation> Clone for Branch<'_, O> {
     }
 }
 
-/// True if the calls have their outcomes when each takes effect as it returns, and no unknown one does. With dozens of concurrent
-/// calls, a search can spend all its steps before it reaches that order.
-pub(crate) fn holds_in_reply_order<O: Operation>(group: &[O]) -> bool {
-    let mut returned = Vec::from_iter(group.iter().filter(|call| call.returned_at().is_some()));
-    returned.sort_by_key(|call| call.returned_at());
-    returned.into_iter().try_fold(O::State::default(), |state, call| call.apply(&state)).is_some()
+/// True if the calls have their outcomes when most take effect as they return, a few earlier, and no unknown one does. With dozens
+/// of concurrent calls, a search can spend all its steps before it reaches such an order.
+pub(crate) fn holds_near_reply_order<O: Operation>(group: &[O]) -> bool {
+    let mut order = Vec::from_iter(group.iter().filter(|call| call.returned_at().is_some()));
+    order.sort_by_key(|call| call.returned_at());
+
+    while let Some(failed) = first_failure(&order) {
+        // A move that only puts the failure off by one place is no progress.
+        let improves = |other: &Vec<&O>| first_failure(other).is_none_or(|index| index > failed + 1);
+        let Some(better) = with_one_call_earlier(&order).find(improves) else { return false };
+        order = better;
+    }
+    true
+}
+
+/// The index of the first call that cannot have its outcome.
+fn first_failure<O: Operation>(order: &[&O]) -> Option<usize> {
+    order.iter().enumerate().try_fold(O::State::default(), |state, (index, call)| call.apply(&state).ok_or(index)).err()
+}
+
+/// A call overtakes only those that returned after its start.
+fn with_one_call_earlier<'a, O: Operation>(order: &[&'a O]) -> impl Iterator<Item = Vec<&'a O>> {
+    (0..order.len()).flat_map(move |from| {
+        let targets = (0..from).rev().take_while(move |to| order[*to].returned_at() > Some(order[from].invoked_at()));
+        targets.map(move |to| {
+            let mut moved = order.to_vec();
+            moved[to..=from].rotate_right(1);
+            moved
+        })
+    })
 }
 
 /// A full search can spend all its steps on permuting unknown calls. It is then repeated with only short runs of them, which may

@@ -189,7 +189,7 @@ impl History {
             effects.extend(self.parts_of(call).iter().map(|&part| Effect { call, part, reply }));
         }
 
-        if search::holds_in_reply_order(&effects) {
+        if search::holds_near_reply_order(&effects) {
             return Ok(());
         }
         match search::run(&effects, steps) {
