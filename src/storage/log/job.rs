@@ -145,6 +145,8 @@ pub(in crate::storage) fn run_write<D: Disk>(disk: &D, files: &mut OpenFiles<D>,
 
 /// Write size for zero-filling: large enough for disk throughput without using much memory.
 const ZEROS_BYTES: usize = 256 << 10;
+/// Zeros are synced in portions of this size, since a sync of the WAL may have to wait for a whole one.
+const ZEROS_SYNC_BYTES: u64 = 2 << 20;
 
 /// Creates or recycles a segment. Its directory entry is durable on return.
 pub(in crate::storage) fn prepare_segment<D: Disk>(disk: &D, prepare: &PrepareSegment) -> Result<(), DiskError> {
@@ -199,6 +201,10 @@ fn write_zeros<D: Disk>(disk: &D, file: &D::File, range: Range<u64>) -> Result<(
         let count = (range.end - at).min(zeros.len() as u64);
         disk.write_at(file, at, &zeros[..count as usize])?;
         at += count;
+
+        if (at - range.start).is_multiple_of(ZEROS_SYNC_BYTES) {
+            disk.sync(file)?;
+        }
     }
     Ok(())
 }
