@@ -36,6 +36,7 @@ pub const REWORDED: [&str; 3] = ["xgroup", "xreadgroup", "xinfo"];
 
 const SERIAL_SCRIPTS: &[&str] = &[
     "RPUSH a 1 2 3 4 5 6 7; BLPOP x a 0; BRPOP a 0; BLMPOP 0 2 x a RIGHT COUNT 2; BLMOVE a a LEFT RIGHT 0; BRPOPLPUSH a {g}h 0",
+    "SET a value; SUBSTR a 1 2; PTTL a",
     "ZADD a 1 b 2 c 3 d 4 e; BZPOPMIN x a 0; BZPOPMAX a 0; BZMPOP 0 1 a MIN COUNT 5; BZMPOP 0.01 1 a MAX",
     "MULTI; BLPOP a 0; BLMOVE a a LEFT LEFT 0; BZPOPMIN a 0; XREAD BLOCK 0 STREAMS a 0; EXEC; XREAD BLOCK 5 STREAMS a $",
     "RPUSH a x; PEXPIREAT a 4000000000001; LSET a 0 y; LMOVE a a LEFT LEFT; RPOPLPUSH a a; LPUSHX a z; RPUSHX a z; LINSERT a AFTER y w",

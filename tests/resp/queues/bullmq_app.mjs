@@ -8,6 +8,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 const { FlowProducer, Queue, QueueEvents, Worker } = createRequire(new URL("../../../target/node/", import.meta.url))("bullmq");
 
 const faults = env.QUEUE_MODE === "faults";
+const flood = Boolean(env.QUEUE_FLOOD);
 const peers = env.QUEUE_PORTS.split(",").map((port) => ({ host: "127.0.0.1", port: Number(port) }));
 // Without these timeouts, ioredis waits for a frozen server forever. An idle worker blocks for 5 s, which must fit into the first.
 const sentinel = { name: "mymaster", sentinels: peers, socketTimeout: 7000, sentinelCommandTimeout: 2000 };
@@ -26,7 +27,7 @@ async function perform(job) {
 function work() {
   // If the reply to a fetch is lost, the job stays active until it counts as stalled. By default that takes up to 90 s.
   const stalls = faults && { lockDuration: 15000, stalledInterval: 2000 };
-  new Worker("jobs", perform, { connection, ...stalls }).on("error", console.error);
+  new Worker("jobs", perform, { connection, ...stalls, concurrency: flood ? 10 : 1 }).on("error", console.error);
 }
 
 async function exercise() {
@@ -50,9 +51,9 @@ async function exercise() {
   await Promise.all([queue.close(), flows.close(), events.close()]);
 }
 
-async function stream() {
+async function stream(first, step) {
   const queue = new Queue("jobs", { connection }).on("error", console.error);
-  for (let job = 0; ; job++) {
+  for (let job = first; ; job += step) {
     try {
       await queue.add(`${job}`, {});
       record("acknowledged", job);
@@ -60,11 +61,13 @@ async function stream() {
       console.error(`job ${job}: ${error}`);
     }
 
+    if (flood) continue;
     do await sleep(200);
     while (count("acknowledged") - count("performed") >= 20);
   }
 }
 
 if (argv[2] === "worker") work();
-else if (faults) await stream();
+else if (flood) await Promise.all(Array.from({ length: 10 }, (_, first) => stream(first, 10)));
+else if (faults) await stream(0, 1);
 else await exercise();

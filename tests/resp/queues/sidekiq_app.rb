@@ -3,6 +3,7 @@ require "sidekiq"
 require "sidekiq/api"
 
 FAULTS = ENV.fetch("QUEUE_MODE") == "faults"
+FLOOD = ENV.key?("QUEUE_FLOOD")
 $stdout.sync = true
 
 database = ENV.fetch("QUEUE_DATABASE")
@@ -13,7 +14,7 @@ redis = if FAULTS
           { url: "redis://127.0.0.1:#{peers.first[:port]}/#{database}" }
         end
 Sidekiq.configure_server { |config| config.redis = redis }
-Sidekiq.configure_client { |config| config.redis = redis }
+Sidekiq.configure_client { |config| config.redis = FLOOD ? redis.merge(size: 10) : redis }
 
 def record(file, job)
   File.write(file, "#{job}\n", mode: "a")
@@ -54,16 +55,25 @@ def exercise
   raise "the worker is not listed" unless Sidekiq::ProcessSet.new.count == 1
 end
 
-def stream
-  (0..).each do |job|
+def pause
+  sleep 0.2
+  sleep 0.2 while File.foreach("acknowledged").count - File.foreach("performed").count >= 20
+end
+
+def stream(first, step)
+  (first..).step(step) do |job|
     Work.perform_async(job)
     record("acknowledged", job)
   rescue Redis::BaseError => error
     warn "job #{job}: #{error.inspect}"
   ensure
-    sleep 0.2
-    sleep 0.2 while File.foreach("acknowledged").count - File.foreach("performed").count >= 20
+    pause unless FLOOD
   end
 end
 
-(FAULTS ? stream : exercise) unless Sidekiq.server?
+def produce
+  threads = FLOOD ? 10 : 1
+  Array.new(threads) { |first| Thread.new { stream(first, threads) } }.each(&:join)
+end
+
+(FAULTS ? produce : exercise) unless Sidekiq.server?
