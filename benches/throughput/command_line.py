@@ -22,6 +22,7 @@ from report import print_report
 from runner import run
 
 OPTION_HELP = {
+    "backlog": "jobs that wait in the queue during the last rows",
     "messages": "published in each run",
     "subscribers": "connections that receive each message",
     "rounds": "runs of each workload at each system",

@@ -37,9 +37,9 @@ def commands(rounds: int = 3, seconds: float = 1.0, keys: int = 50_000, pipeline
     return Comparison(systems, workloads, rounds, ratios=[(HENGE, other) for other in systems[1:]], waits_for_idle=True)
 
 
-def serial(rounds: int = 3, requests: int = 100_000, keys: int = 50_000, backlog: int = 1_000_000) -> Comparison:
+def serial(rounds: int = 3, requests: int = 50_000, keys: int = 50_000, backlog: int = 1_000_000) -> Comparison:
     """A queue, hashes and a script on the serial port, from 50 clients at one or all of three peers, beside Valkey with WAITAOF."""
-    henge = Henge("henge", port_offset=SERIAL_PORT_OFFSET)
+    henge = Henge("henge", flags="--memory 2GiB", port_offset=SERIAL_PORT_OFFSET)
     spread = replace(henge, name="henge, spread", spreads_clients=True)
     waiting = Redis("Valkey WAITAOF")
 
