@@ -240,6 +240,7 @@ impl Summary {
             format!("{}, {} of reads that overlap a write", stats.plain_replies_under_faults, stats.racing_reads_under_faults),
         );
         row("abandoned writes checked", format!("{} in pauses, {} in cuts", stats.abandoned_in_pauses, stats.abandoned_in_cuts));
+        row("jobs of a serial database", stats.serial_jobs.to_string());
         row("messages to subscribers", stats.deliveries.to_string());
         row("other operations", format!("{} swaps and patches, {} scans", stats.swaps_and_patches, stats.scans));
         row("ring changes ended", stats.ring_changes.to_string());
@@ -289,6 +290,7 @@ impl Stats {
         self.database_histories += other.database_histories;
         self.abandoned_in_pauses += other.abandoned_in_pauses;
         self.abandoned_in_cuts += other.abandoned_in_cuts;
+        self.serial_jobs += other.serial_jobs;
         self.swaps_and_patches += other.swaps_and_patches;
         self.scans += other.scans;
         self.uploads += other.uploads;
