@@ -56,7 +56,7 @@ impl World {
         });
     }
 
-    /// Every peer's copy equals one that is loaded anew.
+    /// Every peer's copy equals one that is freshly loaded.
     fn compare_copies(&mut self) {
         let dump = Request::Block(["GET count", "LRANGE jobs 0 -1"].map(String::from).into());
         let read = |world: &mut World, node| world.repeat_after_healing("a dump", |world, _| world.ask_serial(node, dump.clone()));

@@ -42,7 +42,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         let may_write = self.queue.iter().chain(self.waiters.ready(&self.copy.dataset)).any(|request| request.may_write);
         let mut discarded_bytes = 0;
         for attempt in 0..RESP_EXEC_ATTEMPTS_MAX {
-            // The lock only prevents wasted work. It is taken anew each time, since a holder is not told when it loses it.
+            // The lock only prevents wasted work. Each attempt reacquires it, since a holder is not told when it loses it.
             let needs_lock = may_write || self.needs_upkeep || attempt > 0;
             let head_key = JournalKey::Head.of(self.journal.database);
             let mut lock = if needs_lock { Some(db.lock([head_key], LockMode::Exclusive).await) } else { None };
