@@ -323,7 +323,9 @@ mod tests {
     #[test]
     fn the_workload_has_every_write_command_of_the_table() {
         let table = include_str!("../../../../src/ops/redis/session/table.rs");
-        let writes = table.split("command(").filter(|entry| entry.contains("Write(") && entry.trim_start().starts_with('"'));
+        // The rows of the serial port, whose commands this workload cannot send, follow those of the first.
+        let rows = table.split("command(").filter_map(|rows| rows.split("serial(").next());
+        let writes = rows.filter(|row| row.contains("Write(") && row.trim_start().starts_with('"'));
         let mut supported = BTreeSet::from_iter(writes.filter_map(|entry| Some(entry.split('"').nth(1)?.to_uppercase())));
         supported.insert("EVAL".into());
         let (mut workload, choices, rng) = (Workload::new(false, true), &mut SimRng::new(0, 0), &mut SimRng::new(0, 1));
