@@ -45,6 +45,7 @@ spec:
     - { name: http, port: 7501 }
     - { name: resp, port: 7601 }
     - { name: s3, port: 7701 }
+    - { name: resp-serial, port: 7801 }
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -108,6 +109,7 @@ spec:
             - { name: HENGE_TLS_KEY, value: /etc/henge-tls/tls.key }
             - { name: HENGE_HTTP, value: "0.0.0.0:7501" }
             - { name: HENGE_RESP, value: "0.0.0.0:7601" }
+            - { name: HENGE_RESP_SERIAL, value: "0.0.0.0:7801" }
             - { name: HENGE_S3, value: "0.0.0.0:7701" }
             - { name: HENGE_CLIENT_TOKEN_FILE, value: /etc/henge/token }
           ports:
@@ -115,6 +117,7 @@ spec:
             - { name: http, containerPort: 7501 }
             - { name: resp, containerPort: 7601 }
             - { name: s3, containerPort: 7701 }
+            - { name: resp-serial, containerPort: 7801 }
           startupProbe: { httpGet: { path: /healthz, port: http, scheme: HTTPS }, periodSeconds: 2, failureThreshold: 300 }
           livenessProbe: { httpGet: { path: /healthz, port: http, scheme: HTTPS }, timeoutSeconds: 5, failureThreshold: 6 }
           readinessProbe: { httpGet: { path: /readyz, port: http, scheme: HTTPS }, periodSeconds: 2 }

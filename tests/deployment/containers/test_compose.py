@@ -82,6 +82,7 @@ def test_the_host_reaches_the_console_http_redis_and_s3_but_only_with_a_token(en
                 cleanup.callback(publish((ip, int(outside)), (container.ip, int(inside))).shutdown)
             assert service["environment"]["HENGE_HTTP_ADVERTISE"] == ":".join(published[0][:2]), "redirects must work on the host"
             assert service["environment"]["HENGE_RESP_ADVERTISE"] == ":".join(published[1][:2]), "so must Sentinel clients"
+            assert service["environment"]["HENGE_RESP_SERIAL_ADVERTISE"] == ":".join(published[3][:2])
         peers = first, *_ = list(engine.containers)
         succeeded(create(engine, "form").run_once(SERVICES["form"]["command"]))
         until("a cluster of three", lambda: first.has_links(3))
@@ -89,11 +90,13 @@ def test_the_host_reaches_the_console_http_redis_and_s3_but_only_with_a_token(en
 
         command = documented("compose.yaml", "token create").partition(f" {first.hostname} ")[2].rstrip(")")
         token = succeeded(first.execute(*command.split()))
-        script = "\n".join([f"token={token}", documented("compose.yaml", "curl"), documented("compose.yaml", "redis-cli")])
+        script = "\n".join([f"token={token}", documented("compose.yaml", "curl"), documented("compose.yaml", "GET greeting")])
         assert output("sh", "-ec", script) == "hello"
+        assert output("sh", "-ec", f"token={token}\n{documented('compose.yaml', 'LPUSH')}") == "1"
         make_bucket("compose.yaml", first)
         for number in (1, 2, 3):
             assert "<title>" in output("curl", "--fail", f"localhost:750{number}/")
             assert output("curl", "-o", "/dev/null", "-w", "%{http_code}", f"localhost:750{number}/kv/greeting") == "401"
             assert "NOAUTH" in output("redis-cli", "-p", f"760{number}", "GET", "greeting")
+            assert "NOAUTH" in output("redis-cli", "-p", f"780{number}", "LLEN", "jobs")
             assert "AccessDenied" in output("curl", f"localhost:770{number}/files")

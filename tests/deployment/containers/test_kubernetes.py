@@ -81,6 +81,8 @@ def test_the_pods_form_a_cluster_with_tls_and_return_from_a_full_stop(engine: En
     output("curl", "--fail", "--cacert", ca, "--oauth2-bearer", token, "-X", "PUT", "-d", "v", f"https://{service}:7501/kv/k")
     get = ["redis-cli", "--tls", "--cacert", ca, "-h", service, "-p", "7601", "GET", "k"]
     assert "NOAUTH" in output(*get)
+    push = ["redis-cli", "--tls", "--cacert", ca, "-h", service, "-p", "7801", "--no-auth-warning", "-a", token, "LPUSH", "jobs", "a"]
+    assert output(*push) == "1"
     assert run("curl", "--fail", f"http://{service}:7501/healthz").returncode != 0
     make_bucket(FILE, first)
     assert [port["port"] for port in SPECS["Service"]["ports"]] == [port["containerPort"] for port in CONTAINER["ports"]]
