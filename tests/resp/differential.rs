@@ -298,6 +298,10 @@ impl Pair {
             _ => redis == henge,
         };
         if !is_error(&redis) {
+            // A read that finds nothing creates its consumer in later versions of Redis, but not in 7.0.
+            if let ["XREADGROUP", "GROUP", group, consumer, .., key, ">"] = Vec::from_iter(command.split(' '))[..] {
+                self.redis.call(&format!("XGROUP CREATECONSUMER {key} {group} {consumer}")).await;
+            }
             self.covered.insert(name);
         }
         self.expect(agrees, command, (redis, henge));

@@ -11,6 +11,32 @@ use crate::serial::stream::{Cursor, Delivery, Group, Stream, StreamChange, Strea
 use bytes::Bytes;
 use std::collections::BTreeSet;
 
+/// The options of XGROUP CREATE and SETID.
+#[derive(Default)]
+struct Options {
+    may_create: bool,
+    entries_read: Option<u64>,
+}
+
+impl Options {
+    fn parse(mut args: &[Bytes], allows_create: bool) -> Result<Options, Response> {
+        let mut options = Options::default();
+        while let Some(option) = args.split_off_first() {
+            match &option.to_ascii_uppercase()[..] {
+                b"MKSTREAM" if allows_create => options.may_create = true,
+                b"ENTRIESREAD" => {
+                    options.entries_read = match parse_integer(args.split_off_first().ok_or_else(syntax_error)?)? {
+                        ..-1 => return Err(Response::error("value for ENTRIESREAD must be positive or -1")),
+                        count => u64::try_from(count).ok(),
+                    };
+                }
+                _ => return Err(syntax_error()),
+            }
+        }
+        Ok(options)
+    }
+}
+
 /// `XGROUP CREATE | SETID | DESTROY | CREATECONSUMER | DELCONSUMER key group …`.
 pub fn xgroup(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
     let unknown = || unknown_subcommand(&args[1], "XGROUP CREATE, SETID, DESTROY, CREATECONSUMER, DELCONSUMER");
@@ -18,26 +44,30 @@ pub fn xgroup(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
     let subcommand = subcommand.to_ascii_uppercase();
     let group = GroupName { key, name };
 
-    let mut rest = rest.to_vec();
-    let may_create = subcommand == b"CREATE" && rest.extract_if(.., |arg| arg.eq_ignore_ascii_case(b"MKSTREAM")).count() > 0;
-    let stream = workspace.get(key, Value::as_stream)?.cloned().or_else(|| may_create.then(Stream::default)).ok_or_else(|| {
+    let options = match (&subcommand[..], rest) {
+        (b"CREATE", [_, options @ ..]) => Options::parse(options, true)?,
+        (b"SETID", [_, options @ ..]) => Options::parse(options, false)?,
+        (b"DESTROY", []) | (b"CREATECONSUMER" | b"DELCONSUMER", [_]) => Options::default(),
+        _ => return Err(unknown()),
+    };
+    let stream = workspace.get(key, Value::as_stream)?.cloned().or_else(|| options.may_create.then(Stream::default));
+    let stream = stream.ok_or_else(|| {
         Response::error("The XGROUP subcommand requires the key to exist. With MKSTREAM, CREATE makes an empty stream")
     })?;
     let exists = stream.groups.get(name).is_some();
 
-    match (&subcommand[..], &rest[..]) {
-        (b"CREATE", [id, options @ ..]) => {
-            let cursor = parse_cursor(&stream, id, options)?;
+    match (&subcommand[..], rest) {
+        (b"CREATE", [id, ..]) => {
+            let last_id = if id == "$" { stream.history.last_id } else { parse_id(id)? };
             if exists {
                 return Err(ErrorCode::BusyGroup.reply("Consumer Group name already exists"));
             }
-            change(workspace, key, StreamChange::SetGroup { group: name.clone(), cursor });
-            Ok(Response::OK)
+            set_cursor(workspace, group, Cursor { last_id, entries_read: options.entries_read })
         }
-        (b"SETID", [id, options @ ..]) => {
+        (b"SETID", [id, ..]) => {
             group.find(workspace)?;
-            change(workspace, key, StreamChange::SetGroup { group: name.clone(), cursor: parse_cursor(&stream, id, options)? });
-            Ok(Response::OK)
+            let last_id = if id == "$" { stream.history.last_id } else { parse_bound(id, 0)? };
+            set_cursor(workspace, group, Cursor { last_id, entries_read: options.entries_read })
         }
         (b"DESTROY", []) => {
             if exists {
@@ -51,17 +81,9 @@ pub fn xgroup(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
     }
 }
 
-/// `id | $ [ENTRIESREAD count]`.
-fn parse_cursor(stream: &Stream, id: &Bytes, options: &[Bytes]) -> Result<Cursor, Response> {
-    let entries_read = match options {
-        [] => None,
-        [option, count] if option.eq_ignore_ascii_case(b"ENTRIESREAD") => match parse_integer(count)? {
-            ..-1 => return Err(Response::error("value for ENTRIESREAD must be positive or -1")),
-            count => u64::try_from(count).ok(),
-        },
-        _ => return Err(syntax_error()),
-    };
-    Ok(Cursor { last_id: if id == "$" { stream.history.last_id } else { parse_bound(id, 0)? }, entries_read })
+fn set_cursor(workspace: &mut Workspace, group: GroupName<'_>, cursor: Cursor) -> CommandResult {
+    change(workspace, group.key, StreamChange::SetGroup { group: group.name.clone(), cursor });
+    Ok(Response::OK)
 }
 
 fn create_consumer(workspace: &mut Workspace, name: GroupName<'_>, consumer: &Bytes) -> CommandResult {

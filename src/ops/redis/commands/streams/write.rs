@@ -10,8 +10,13 @@ use crate::serial::stream::{History, Stream, StreamChange, StreamId};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 
-/// An approximate trim removes a multiple of this many entries. That is a node of Redis, and readers rely on the slack.
+/// An approximate trim removes only what would be whole nodes in Redis, since readers rely on the slack. These are the default
+/// limits of a node there.
 pub(super) const NODE_ENTRIES: usize = 100;
+const NODE_BYTES: usize = 4096;
+/// The approximate size of an entry in a node without its fields, and of a name or value without its data.
+const ENTRY_OVERHEAD_BYTES: usize = 8;
+const FIELD_OVERHEAD_BYTES: usize = 3;
 const APPROXIMATE_LIMIT_DEFAULT: usize = 100 * NODE_ENTRIES;
 
 /// The options of XADD and XTRIM.
@@ -73,7 +78,8 @@ impl Options {
         Ok(count)
     }
 
-    fn excess(&self, Stream { entries, .. }: &Stream) -> usize {
+    fn excess(&self, stream: &Stream) -> usize {
+        let entries = &stream.entries;
         let excess = match self.threshold {
             None => 0,
             Some(Threshold::Length(length)) => entries.len().saturating_sub(length),
@@ -87,8 +93,23 @@ impl Options {
             0 => excess,
             limit => excess.min(limit),
         };
-        if count == entries.len() { count } else { count - count % NODE_ENTRIES }
+        if count == entries.len() { count } else { whole_nodes(stream, count) }
     }
+}
+
+/// The number of entries in the nodes that lie within the first `count`. Requires: the stream has more than those.
+fn whole_nodes(stream: &Stream, count: usize) -> usize {
+    let mut node_start = 0;
+    let mut node_bytes = 0;
+    for (index, (_, fields)) in stream.entries.range(0..count + 1).enumerate() {
+        let data_bytes: usize = fields.iter().map(Bytes::len).sum();
+        if index - node_start == NODE_ENTRIES || node_bytes + data_bytes >= NODE_BYTES {
+            node_start = index;
+            node_bytes = 0;
+        }
+        node_bytes += ENTRY_OVERHEAD_BYTES + fields.len() * FIELD_OVERHEAD_BYTES + data_bytes;
+    }
+    node_start
 }
 
 impl Threshold {
@@ -151,18 +172,28 @@ pub fn xdel(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
 pub fn xsetid(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
     let last_id = parse_id(&args[2])?;
     let (options, []) = args[3..].as_chunks() else { return Err(syntax_error()) };
-    let stream = existing(workspace, &args[1])?;
 
-    let mut history = History { last_id, ..stream.history };
+    let mut entries_added = None;
+    let mut max_deleted_id = None;
     for [option, value] in options {
         match &option.to_ascii_uppercase()[..] {
-            b"ENTRIESADDED" => history.entries_added = parse_at_least(0, value, "entries_added must be positive")? as u64,
-            b"MAXDELETEDID" => history.max_deleted_id = parse_id(value)?,
+            b"ENTRIESADDED" => entries_added = Some(parse_at_least(0, value, "entries_added must be positive")? as u64),
+            b"MAXDELETEDID" if parse_id(value)? > last_id => {
+                return Err(Response::error("The ID specified in XSETID is smaller than the provided max_deleted_entry_id"));
+            }
+            // Zero leaves it unchanged.
+            b"MAXDELETEDID" => max_deleted_id = Some(parse_id(value)?).filter(|id| *id != StreamId::MIN),
             _ => return Err(syntax_error()),
         }
     }
 
-    if last_id < history.max_deleted_id {
+    let stream = existing(workspace, &args[1])?;
+    let history = History {
+        last_id,
+        entries_added: entries_added.unwrap_or(stream.history.entries_added),
+        max_deleted_id: max_deleted_id.unwrap_or(stream.history.max_deleted_id),
+    };
+    if last_id < stream.history.max_deleted_id {
         return Err(Response::error("The ID specified in XSETID is smaller than current max_deleted_entry_id"));
     }
     if stream.entries.iter().next_back().is_some_and(|(top, _)| last_id < *top) {
