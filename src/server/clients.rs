@@ -4,17 +4,19 @@ use super::LocalClient;
 use super::access::{Principal, serve_access_request};
 use super::backlog::Backlog;
 use super::connection::Connection;
-use super::driver::{Driver, SharedDriver};
+use super::driver::{Driver, NATIVE, SharedDriver};
 use super::frontends::yield_to_eviction;
 use super::handshake::{Established, write_refused};
+use super::older_backups::{backup_quorum, check_no_serial_databases};
 use super::reader::FrameReader;
 use super::requester::{on_behalf_of, watch_connection};
 use super::streams::{Transfer, serve_stream};
 use crate::abandonment::ConnectionWatch;
 use crate::auth::{AccessRequest, Action};
 use crate::limits;
+use crate::message::journal_key::PROTOCOL_SERIAL;
 use crate::message::released::PROTOCOL_DISMISSAL;
-use crate::message::{FailureKind, RequestError};
+use crate::message::{FailureKind, PlainRequest, Quorum, RequestError};
 use crate::peer::{Call, Response};
 use crate::transport::linger;
 use crate::wire::{
@@ -43,7 +45,7 @@ pub(super) async fn serve_client(driver: SharedDriver, established: Established,
     };
 
     let watch = watch_connection(driver.borrow().peer.interruptions(), &connection.socket());
-    let client = Client { id, protocol, principal: &principal, watch: &watch };
+    let client = Client { id, protocol, principal: &principal, watch: &watch, may_back_up: protocol >= PROTOCOL_SERIAL };
     let mut expelled = pin!(principal.clone().expelled());
     let ending = tokio::select! {
         biased;
@@ -102,6 +104,8 @@ struct Client<'a> {
     protocol: u16,
     principal: &'a Principal,
     watch: &'a Arc<ConnectionWatch>,
+    /// False for an older client, until the cluster has been found to have no serial databases.
+    may_back_up: bool,
 }
 
 /// How a connection ends.
@@ -115,7 +119,12 @@ enum Ending {
 }
 
 /// Serves requests until the connection ends.
-async fn serve_requests(driver: &SharedDriver, reader: &mut FrameReader, connection: &Connection, client: Client<'_>) -> Ending {
+async fn serve_requests(
+    driver: &SharedDriver,
+    reader: &mut FrameReader,
+    connection: &Connection,
+    mut client: Client<'_>,
+) -> Ending {
     let mut has_waited = false;
     let mut backlog = Backlog::default();
     let pauses = driver.borrow().pause_detector();
@@ -145,6 +154,19 @@ async fn serve_requests(driver: &SharedDriver, reader: &mut FrameReader, connect
                 let reply = Box::pin(serve_access_request(driver, client.principal, &connection.address, *request)).await;
                 driver.borrow_mut().end_request(client.id, |out| encode_access_reply(id, &reply, out));
             }
+            NextAction::CheckBackup(id, request, r) => {
+                let peer = driver.borrow().frontends.client(NATIVE);
+                driver.borrow_mut().begin_request(client.id);
+                let checked = Box::pin(check_no_serial_databases(&peer, r)).await;
+                client.may_back_up = checked.is_ok();
+
+                let mut driver = driver.borrow_mut();
+                match checked {
+                    Ok(()) => driver.on_client_call(client.id, client.watch, id, Call::Request(*request)),
+                    Err(failure) => driver.fail_request(client.id, id, failure),
+                }
+                driver.end_request(client.id, |_| Ok(()));
+            }
             NextAction::Close(error) => return Ending::Refused(Refused { code: RefusalCode::NoHello, message: error.to_string() }),
         }
     }
@@ -165,6 +187,8 @@ enum NextAction {
     Stream(Box<LocalClient>, u64, Transfer),
     /// Answer the request with this ID, which may wait for other members.
     Access(u64, Box<AccessRequest>),
+    /// Submit the request with this ID, an older backup's first read, once the journals have been read with this quorum.
+    CheckBackup(u64, Box<PlainRequest>, Quorum),
     /// Close the connection after a framing error.
     Close(WireError),
 }
@@ -193,8 +217,8 @@ fn submit_frames(driver: &SharedDriver, reader: &mut FrameReader, client: Client
                 Err(error) => driver.fail_request(client.id, frame.id(), bad_request(error)),
             },
             Ok(Some(frame)) => {
-                if let Err(error) = submit_request(&mut driver, &frame, client) {
-                    return NextAction::Close(error);
+                if let Some(action) = submit_request(&mut driver, &frame, client) {
+                    return action;
                 }
             }
             Ok(None) => return NextAction::Read,
@@ -204,9 +228,9 @@ fn submit_frames(driver: &SharedDriver, reader: &mut FrameReader, client: Client
     NextAction::Yield
 }
 
-/// Fails only if the stream is unusable after this frame.
-fn submit_request(driver: &mut Driver, frame: &Frame, client: Client<'_>) -> Result<(), WireError> {
-    let Client { id: client, protocol, watch, .. } = client;
+/// `None` if the next frame may follow at once.
+fn submit_request(driver: &mut Driver, frame: &Frame, client: Client<'_>) -> Option<NextAction> {
+    let Client { id: client, protocol, watch, may_back_up, .. } = client;
     if ExtensionKind::Transaction.matches(frame, protocol) {
         match decode_transaction(frame) {
             Ok(transaction) => driver.on_client_call(client, watch, frame.id(), Call::Transaction(transaction.into())),
@@ -218,12 +242,18 @@ fn submit_request(driver: &mut Driver, frame: &Frame, client: Client<'_>) -> Res
             Err(error) => driver.fail_request(client, frame.id(), bad_request(error)),
         }
     } else {
-        match decode_request(frame) {
-            Ok(request) => driver.on_client_call(client, watch, frame.id(), Call::Request(request.into())),
-            Err(error) => driver.fail_request(client, frame.id(), error.failure().ok_or(error)?.into()),
+        match decode_request(frame).map(PlainRequest::from) {
+            Ok(request) if !may_back_up && let Some(r) = backup_quorum(&request) => {
+                return Some(NextAction::CheckBackup(frame.id(), Box::new(request), r));
+            }
+            Ok(request) => driver.on_client_call(client, watch, frame.id(), Call::Request(request)),
+            Err(error) => match error.failure() {
+                Some(failure) => driver.fail_request(client, frame.id(), failure.into()),
+                None => return Some(NextAction::Close(error)),
+            },
         }
     }
-    Ok(())
+    None
 }
 
 /// Answers the request, unless it starts a stream.

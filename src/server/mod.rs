@@ -32,6 +32,7 @@ mod mailboxes;
 mod metrics;
 pub(crate) mod names;
 mod objects;
+mod older_backups;
 mod ops_backend;
 mod port;
 mod preflight;

@@ -7,12 +7,12 @@ use crate::abandonment::{ConnectionWatch, SharedRequester};
 use crate::auth::Action;
 use crate::limits;
 use crate::membership::AdminRequest;
-use crate::message::journal_key::PROTOCOL_SERIAL;
-use crate::message::{Failure, FailureKind, Part, PlainReply, PlainRequest, Reply, RequestError, TransactionReply};
+use crate::message::{Failure, FailureKind, PlainReply, PlainRequest, Reply, RequestError, TransactionReply};
 use crate::peer::{Call, Event, Origin, Response};
 use crate::ring::database::PROTOCOL_DATABASES;
 use crate::server::clock::PauseDetector;
 use crate::server::completions::Recipient;
+use crate::server::older_backups::{backup_quorum, refusal};
 use crate::wire::{self, WireError};
 use bytes::BytesMut;
 use std::sync::Arc;
@@ -119,23 +119,13 @@ impl Driver {
 
     /// The backup of an older release would omit the databases that it does not know, and report success.
     fn check_backup_client(&self, request: &PlainRequest, protocol: u16) -> Result<(), RequestError> {
-        if protocol >= PROTOCOL_SERIAL || !matches!(request, PlainRequest::Read(read) if matches!(read.part, Part::Snapshot { .. }))
+        if protocol < PROTOCOL_DATABASES
+            && backup_quorum(request).is_some()
+            && self.peer.store().database_sizes()[1..].iter().any(|size| size.keys > 0)
         {
-            return Ok(());
+            return Err(refusal("several databases"));
         }
-
-        let unknown = if protocol < PROTOCOL_DATABASES && self.peer.store().database_sizes()[1..].iter().any(|size| size.keys > 0) {
-            "several databases"
-        } else if self.frontends.serial_usage().is_some_and(|usage| usage.databases().iter().any(|it| it.keys > 0)) {
-            "serial databases"
-        } else {
-            return Ok(());
-        };
-        // That client would replace the message of a `BadRequest`.
-        Err(RequestError::new(
-            FailureKind::TooLarge,
-            format!("the cluster has {unknown}, which this client cannot back up; upgrade it"),
-        ))
+        Ok(())
     }
 
     /// Fails a call, bypassing the peer.
