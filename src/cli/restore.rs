@@ -177,8 +177,8 @@ impl Target {
             match journal.restore(&mut copy, source, done, self.mode).await {
                 Ok(results) => {
                     backoff = self.patience.backoff();
-                    for result in results {
-                        tally.add(&database.key(&source.keys().at(done).0), Ok(result));
+                    for ((name, _), result) in source.keys().range(done..done + results.len()).zip(results) {
+                        tally.add(&database.key(name), Ok(result));
                         done += 1;
                     }
                 }

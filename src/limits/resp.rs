@@ -148,7 +148,7 @@ pub(crate) const SERIAL_RETENTION_MS: u64 = 60_000;
 /// A pop is undone if its delivery is not confirmed within this time (milliseconds). It outlasts the timeout of the pop's commit.
 pub(crate) const SERIAL_HOLD_MS: u64 = 2 * super::REQUEST_DEADLINE_MS;
 
-/// A key of a serial database. Each SCAN cursor holds one.
+/// A key of a serial database (bytes). The journal repeats it in each change.
 pub(crate) const SERIAL_KEY_BYTES_MAX: usize = 16 << 10;
 
 /// The time that a worker has to record a popped job. Its pop stays unconfirmed, and a stopping peer keeps serving it.

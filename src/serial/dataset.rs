@@ -1,8 +1,8 @@
 //! The keys of one database.
 
 use super::effect::{Effect, KeyChange, Mismatch, detached};
-use super::hold::{Hold, HoldId};
-use super::map::Map;
+use super::hold::{End, Hold, HoldId};
+use super::map::{Map, Members};
 use super::value::Value;
 use crate::broken::mutant;
 use crate::sequence::HeapSize;
@@ -13,7 +13,7 @@ use bytes::Bytes;
 /// It has no clock: an expired key stays until an effect deletes it. So a peer with a slow clock cannot revive one.
 #[derive(Clone, PartialEq, Default, Debug)]
 pub struct Dataset {
-    keys: Map<Bytes, Item>,
+    keys: Members<Item>,
     by_expiry: Map<(u64, Bytes), ()>,
     holds: Map<HoldId, Hold>,
     /// The time of the last batch, in Unix milliseconds.
@@ -45,7 +45,7 @@ impl Dataset {
         self.keys.get(key)
     }
 
-    pub(crate) fn keys(&self) -> &Map<Bytes, Item> {
+    pub(crate) fn keys(&self) -> &Members<Item> {
         &self.keys
     }
 
@@ -58,7 +58,7 @@ impl Dataset {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.keys.is_empty() && self.holds.is_empty()
+        self.keys.len() == 0 && self.holds.is_empty()
     }
 
     pub(crate) fn expiring_keys(&self) -> usize {
@@ -76,7 +76,7 @@ impl Dataset {
 
     /// An estimate, which is the same at every peer.
     pub(crate) fn memory_bytes(&self) -> usize {
-        if self.keys.is_empty() { 0 } else { self.keys.heap_bytes() }
+        if self.keys.len() == 0 { 0 } else { self.keys.heap_bytes() }
     }
 
     /// After an error, the dataset must be discarded.
@@ -86,6 +86,7 @@ impl Dataset {
             Effect::Key(key, KeyChange::Delete) => self.delete(key),
             Effect::Key(key, KeyChange::Expire(expiry_ms)) => self.expire(key, *expiry_ms)?,
             Effect::Key(key, KeyChange::Rename(target)) => self.rename(key, target)?,
+            Effect::Key(key, KeyChange::Pop { end, count, hold }) => self.pop(key, *end, *count, *hold)?,
             Effect::Key(key, change) => self.change_value(key, change)?,
             Effect::Hold(id, hold) => _ = self.holds.insert(*id, hold.clone()),
             Effect::Release(id) => _ = self.holds.remove(id),
@@ -132,6 +133,19 @@ impl Dataset {
 
         for id in self.holds_of(key) {
             self.holds.update(&id, |hold| hold.key = detached(target));
+        }
+        Ok(())
+    }
+
+    fn pop(&mut self, key: &Bytes, end: End, count: usize, hold: Option<HoldId>) -> Result<(), Mismatch> {
+        let pop = |item: &mut Item| Some((item.value.pop(end, count)?, item.expiry_ms, item.value.is_exhausted()));
+        let (popped, expiry_ms, is_exhausted) = self.keys.update(key, pop).flatten().ok_or(Mismatch)?;
+
+        if is_exhausted {
+            self.remove(key);
+        }
+        if let Some(id) = hold {
+            self.holds.insert(id, Hold { key: detached(key), expiry_ms, popped });
         }
         Ok(())
     }

@@ -2,7 +2,7 @@
 //!
 //! These types are part of the stored format. Variants are stored by name, and fields by position.
 
-use super::hold::{Hold, HoldId};
+use super::hold::{End, Hold, HoldId};
 use super::stream::StreamChange;
 use crate::vclock::sorted::Scored;
 use bytes::Bytes;
@@ -16,7 +16,7 @@ pub(crate) enum Effect {
     /// Deletes all keys and holds.
     Flush,
     Key(Bytes, KeyChange),
-    /// Keeps popped elements until their client has them.
+    /// Recreates a hold in a snapshot.
     Hold(HoldId, Hold),
     Release(HoldId),
 }
@@ -51,6 +51,12 @@ pub(crate) enum KeyChange {
     Remove {
         index: usize,
         count: usize,
+    },
+    /// Removes from an end of a list or sorted set. With a hold, the elements are kept until their client has them.
+    Pop {
+        end: End,
+        count: usize,
+        hold: Option<HoldId>,
     },
     Stream(StreamChange),
 }
@@ -88,8 +94,8 @@ impl Effect {
 
     /// True if it takes an element from a collection, as a worker does.
     pub fn consumes(&self) -> bool {
-        use KeyChange::{Remove, RemoveMembers, Stream};
-        matches!(self, Effect::Key(_, Remove { .. } | RemoveMembers(_) | Stream(StreamChange::SetPending { .. })))
+        use KeyChange::{Pop, Remove, RemoveMembers, Stream};
+        matches!(self, Effect::Key(_, Pop { .. } | Remove { .. } | RemoveMembers(_) | Stream(StreamChange::SetPending { .. })))
     }
 }
 
@@ -97,6 +103,7 @@ impl KeyChange {
     fn bytes(&self) -> usize {
         match self {
             KeyChange::Delete | KeyChange::Expire(_) | KeyChange::Remove { .. } => 0,
+            KeyChange::Pop { .. } => 2 * OVERHEAD_BYTES,
             KeyChange::Rename(bytes) | KeyChange::Put(bytes) | KeyChange::Patch { bytes, .. } => bytes.len(),
             KeyChange::SetFields(fields) => total_bytes(fields.iter().flat_map(|(name, value)| [name, value])),
             KeyChange::AddMembers(all) | KeyChange::RemoveMembers(all) | KeyChange::Insert { elements: all, .. } => {

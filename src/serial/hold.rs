@@ -31,7 +31,7 @@ pub(crate) enum Popped {
     Members(Vec<Scored>),
 }
 
-/// An end of a list.
+/// An end of a list. In a sorted set, the lowest scores are at the left.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum End {
     Left,

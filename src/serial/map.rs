@@ -69,17 +69,27 @@ impl<K, V> Deref for Map<K, V> {
     }
 }
 
-/// The members of a hash, set or sorted set, in the order of HSCAN.
-#[derive(Clone, PartialEq, Default, Debug)]
-pub(crate) struct Members<V>(Map<(u64, Bytes), V>);
+/// The keys of a database, or the members of a hash, set or sorted set. They are in the order of their hashes, so a hash can serve
+/// as the cursor of a scan.
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) struct Members<V>(Sequence<((u64, Bytes), V)>);
 
 impl<V: Clone + HeapSize> Members<V> {
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    pub fn get(&self, name: &Bytes) -> Option<&V> {
-        self.0.get(&(member_position(name), name.clone()))
+    /// The index of a name and its value, or else the index at which it belongs.
+    fn search(&self, position: u64, name: &[u8]) -> Result<(usize, &V), usize> {
+        let index = self.0.partition_point(|((at, other), _)| (*at, &other[..]) < (position, name));
+        match self.0.range(index..self.len()).next() {
+            Some(((at, other), value)) if *at == position && other == name => Ok((index, value)),
+            _ => Err(index),
+        }
+    }
+
+    pub fn get(&self, name: &[u8]) -> Option<&V> {
+        self.search(member_position(name), name).ok().map(|(_, value)| value)
     }
 
     pub fn range(&self, indexes: Range<usize>) -> impl Iterator<Item = (&Bytes, &V)> {
@@ -102,12 +112,29 @@ impl<V: Clone + HeapSize> Members<V> {
         (start..self.0.partition_point(|((position, _), _)| position <= last), *last)
     }
 
-    pub(super) fn insert(&mut self, name: Bytes, value: V) -> Option<V> {
-        self.0.insert((member_position(&name), name), value)
+    pub(super) fn insert(&mut self, name: Bytes, value: V) {
+        let position = member_position(&name);
+        match self.search(position, &name) {
+            Ok((index, _)) => self.0.update(index, |(_, old)| *old = value),
+            Err(index) => self.0.insert(index, ((position, name), value)),
+        }
     }
 
-    pub(super) fn remove(&mut self, name: &Bytes) -> Option<V> {
-        self.0.remove(&(member_position(name), name.clone()))
+    /// `None` if the name is missing.
+    pub(super) fn update<R>(&mut self, name: &[u8], change: impl FnOnce(&mut V) -> R) -> Option<R> {
+        let (index, _) = self.search(member_position(name), name).ok()?;
+        Some(self.0.update(index, |(_, value)| change(value)))
+    }
+
+    pub(super) fn remove(&mut self, name: &[u8]) -> Option<V> {
+        let (index, _) = self.search(member_position(name), name).ok()?;
+        Some(self.0.remove(index).1)
+    }
+}
+
+impl<V> Default for Members<V> {
+    fn default() -> Members<V> {
+        Members(Sequence::default())
     }
 }
 

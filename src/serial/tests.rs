@@ -1,3 +1,4 @@
+use super::hold::{Hold, Popped};
 use super::stream::{Cursor, Delivery, History, StreamChange, StreamId};
 use super::*;
 use crate::vclock::sorted::{Score, Scored};
@@ -32,7 +33,16 @@ fn dataset_of(effects: &[Effect]) -> Dataset {
     dataset
 }
 
-/// The effects of the fixture: at least one of each kind.
+/// The effects of the fixture `next-entry`.
+fn pops() -> Vec<Effect> {
+    let held = Some(HoldId { position: 1, number: 4 });
+    vec![
+        change("list", KeyChange::Pop { end: End::Right, count: 1, hold: None }),
+        change("zset", KeyChange::Pop { end: End::Left, count: 1, hold: held }),
+    ]
+}
+
+/// The effects of the fixture `entry`: at least one of each other kind.
 fn every_effect() -> Vec<Effect> {
     let id = |ms| StreamId { ms, sequence: 1 };
     let cursor = Cursor { last_id: id(3), entries_read: Some(3) };
@@ -80,6 +90,7 @@ fn fixture(name: &str) -> Bytes {
     Bytes::from_static(match name {
         "catalog" => include_bytes!("../../tests/fixtures/journal-1/catalog"),
         "entry" => include_bytes!("../../tests/fixtures/journal-1/entry"),
+        "next-entry" => include_bytes!("../../tests/fixtures/journal-1/next-entry"),
         "floor" => include_bytes!("../../tests/fixtures/journal-1/floor"),
         "head" => include_bytes!("../../tests/fixtures/journal-1/head"),
         _ => panic!("there is no fixture {name}"),
@@ -102,12 +113,16 @@ fn a_journal_of_format_1_is_read() {
     assert_stored("catalog", Catalog { snapshot: Snapshot { head: replay.head, parts: 2..5, bytes: 900 }, upload: Some(7) });
     assert_stored("floor", Floor { entry: 1, part: 2 });
     assert!(matches!(decode::<Head>(&[2]), Err(FormatError::Version(2))));
+
+    assert_eq!(replay.push(&fixture("next-entry")).unwrap(), pops());
+    let held = replay.dataset.holds().get(&HoldId { position: 1, number: 4 }).map(|hold| &hold.popped);
+    assert_eq!((replay.dataset.get(b"zset"), held), (None, Some(&Popped::Members(vec![scored("m", 1.5)]))));
 }
 
 #[test]
 fn a_snapshot_has_the_contents_and_the_size_of_its_dataset() {
     let rng = &mut ChaCha8Rng::seed_from_u64(1);
-    let effects = every_effect();
+    let effects = [every_effect(), pops()].concat();
     let mut dataset = Dataset::default();
 
     for step in 0..600 {
@@ -119,6 +134,27 @@ fn a_snapshot_has_the_contents_and_the_size_of_its_dataset() {
         let reloaded = Dataset::from_parts(dataset.to_parts(1 + step % 200)).unwrap();
         assert_eq!(reloaded, dataset);
         assert_eq!(reloaded.memory_bytes(), dataset.memory_bytes());
+    }
+}
+
+/// A hold is read from the journal, so it need not fit its key.
+#[test]
+fn any_hold_can_be_undone_on_any_value() {
+    let all_popped = [
+        Popped::Elements(End::Left, Vec::new()),
+        Popped::Elements(End::Right, words("x x")),
+        Popped::Members(Vec::new()),
+        Popped::Members(vec![scored("m", 1.0), scored("m", 2.0)]),
+    ];
+    for key in ["missing", "string", "hash", "set", "zset", "list", "stream"] {
+        for popped in &all_popped {
+            let before = dataset_of(&every_effect());
+            let after = dataset_of(&[every_effect(), vec![hold(9, key, popped.clone())]].concat()).extract(b"");
+
+            let type_in = |dataset: &Dataset| dataset.get(key.as_bytes()).map(|item| item.value.type_name());
+            assert!(after.holds().is_empty());
+            assert!(key == "missing" || type_in(&after) == type_in(&before), "{key}, {popped:?}");
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! The value of a key, and how each change applies to it.
 
 use super::effect::{KeyChange, Mismatch, detached};
+use super::hold::{End, Popped};
 use super::map::Members;
 use super::stream::Stream;
 use crate::limits::RESP_COMMAND_BYTES_MAX;
@@ -131,6 +132,25 @@ impl Value {
             _ => return Err(Mismatch),
         }
         Ok(())
+    }
+
+    /// `None` unless it is a list or sorted set with at least `count` elements.
+    pub(super) fn pop(&mut self, end: End, count: usize) -> Option<Popped> {
+        match self {
+            Value::List(list) => {
+                let first = end.index(list.len().checked_sub(count)?);
+                Some(Popped::Elements(end, (0..count).map(|_| list.remove(first)).collect()))
+            }
+            Value::SortedSet(set) => {
+                let first = end.index(set.ranking.len().checked_sub(count)?);
+                let members = Vec::from_iter(set.ranking.starting_at(first).take(count).cloned());
+                for member in &members {
+                    set.remove(&member.name);
+                }
+                Some(Popped::Members(members))
+            }
+            _ => None,
+        }
     }
 
     fn remove_member(&mut self, name: &Bytes) -> Option<()> {

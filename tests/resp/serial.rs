@@ -2,8 +2,12 @@
 
 use super::{assert_replies, info_number, last_reply};
 use crate::harness::process::{self, PROGRAM};
-use crate::harness::{Cluster, Folder, Frontend, assert_contains, free_ports, henge, tools, until};
+use crate::harness::{Cluster, Folder, Frontend, assert_contains, free_ports, get, henge, tools, until};
+use crate::negotiation;
 use crate::resp_client::{Redis, encoded};
+use henge::message::{Get, Request};
+use henge::wire::encode_request;
+use std::collections::BTreeSet;
 use std::process::Command;
 use std::time::Duration;
 
@@ -144,6 +148,45 @@ async fn a_large_collection_outlasts_a_restart_and_a_flush_of_the_first_port() {
 }
 
 #[tokio::test]
+async fn a_scan_continues_at_any_peer() {
+    let cluster = start("serial-scan", 3, &[]).await;
+    let mut peers = [connect(&cluster, 0).await, connect(&cluster, 1).await, connect(&cluster, 2).await];
+    let names = BTreeSet::from_iter((0..500).map(|number| format!("job:{number}")));
+    let pairs = String::from_iter(names.iter().map(|name| format!(" {name} v other:{name} v")));
+    assert_eq!(last_reply(&mut peers[0], &format!("MSET{pairs}; SET job:expired v PXAT 1")).await, "+OK");
+
+    let mut found = Vec::new();
+    let mut cursor = "0".to_string();
+    for turn in 0.. {
+        let reply = peers[turn % 3].call(&format!("SCAN {cursor} MATCH job:* COUNT 70")).await.replace(['[', ']'], "");
+        let mut words = reply.split_whitespace().map(String::from);
+        cursor = words.next().unwrap();
+        found.extend(words);
+        if cursor == "0" {
+            break;
+        }
+    }
+    found.sort();
+    assert_eq!(found, Vec::from_iter(names));
+}
+
+#[tokio::test]
+async fn an_approximate_trim_leaves_at_most_a_node_of_redis() {
+    let cluster = start("serial-trim", 1, &[]).await;
+    let mut redis = connect(&cluster, 0).await;
+
+    // Redis 7.0 reaches the same lengths, and 45 instead of 43.
+    for (bytes, length_max) in [(1, 109), (100, 43), (700, 14), (5_000, 10)] {
+        let add = format!("XADD s{bytes} MAXLEN ~ 10 * event {}", "x".repeat(bytes));
+        let commands = Vec::from_iter((0..250).flat_map(|_| [add.clone(), format!("XLEN s{bytes}")]));
+        let replies = redis.pipeline(&commands).await;
+
+        let lengths = replies.iter().skip(20).filter_map(|reply| reply.strip_prefix(':')?.parse::<usize>().ok());
+        assert_eq!((lengths.clone().min(), lengths.max()), (Some(10), Some(length_max)), "{bytes} bytes");
+    }
+}
+
+#[tokio::test]
 async fn a_full_database_raises_an_alarm_and_can_be_drained() {
     let cluster = start("serial-full", 1, &["--serial-memory", "1MiB"]).await;
     let has_alarm = async || cluster.peers[0].status().await.unwrap().member.alarms.concat().contains("--serial-memory");
@@ -231,6 +274,22 @@ async fn backups_hold_the_serial_databases() {
         assert_replies(&mut redis, FILLED).await;
         assert_eq!(redis.call("GET unrelated").await, "1");
     }
+}
+
+#[tokio::test]
+async fn an_older_backup_is_refused_even_by_a_peer_without_a_copy() {
+    let mut cluster = start("serial-older-backup", 1, &[]).await;
+    let read_as_backup = async |cluster: &Cluster| {
+        let get = Request::Get(Get { path: "\\snapshot:9999".into(), ..get("missing") });
+        let (mut raw, _) = negotiation::client(&cluster.peers[0], 6).await;
+        format!("{:?}", negotiation::call(&mut raw, &negotiation::frame(|out| encode_request(1, &get, out))).await)
+    };
+    assert_contains(&read_as_backup(&cluster).await, &["Missing"]);
+
+    assert_eq!(last_reply(&mut connect(&cluster, 0).await, "SELECT 9; RPUSH jobs a").await, ":1");
+    cluster.peers[0].stop().await;
+    cluster.peers[0].start().await;
+    assert_contains(&read_as_backup(&cluster).await, &["serial databases, which this client cannot back up"]);
 }
 
 #[tokio::test]

@@ -58,7 +58,7 @@ impl Ranking {
     }
 
     /// The members from this rank on.
-    pub(super) fn starting_at(&self, rank: usize) -> impl Iterator<Item = &Scored> {
+    pub fn starting_at(&self, rank: usize) -> impl Iterator<Item = &Scored> {
         self.0.range(rank..self.len())
     }
 }

@@ -6,10 +6,14 @@ use bytes::Bytes;
 use henge::limits::RESP_COMMAND_BYTES_MAX;
 use henge::unstable::Dataset;
 
+/// A record that inserts two elements into the list `k`, and holds one.
+const PUSH_AND_POP: &[u8] = b"\x03\x01\x92\x00\x92\x81\xa3Key\x92\xc4\x01k\x81\xa6Insert\x92\x00\x92\xc4\x01a\xc4\x01b\
+    \x81\xa3Key\x92\xc4\x01k\x81\xa3Pop\x93\xa4Left\x01\x92\x00\x01";
+
 pub(super) fn targets() -> Vec<Target> {
     vec![Target {
         name: "journal",
-        seeds: || vec![include_bytes!("../../../../tests/fixtures/journal-1/entry").to_vec()],
+        seeds: || vec![include_bytes!("../../../../tests/fixtures/journal-1/entry").to_vec(), PUSH_AND_POP.to_vec()],
         dictionary: &[b"\xa5Flush", b"\xa6Delete", b"\x81\xa3Key", b"\x81\xa6Remove", b"\x81\xa4Trim", b"\x90", b"\xc0", b"\xcf"],
         check,
         fix_up: no_fix_up,

@@ -1,4 +1,5 @@
-//! SCAN, KEYS and DBSIZE. They list keys in order from a read quorum of each partition, or from the copy of a serial database.
+//! SCAN, KEYS and DBSIZE. They list keys in order from a read quorum of each partition. The copy of a serial database lists them
+//! in the order of their hashes, as HSCAN does, so its cursors have no state.
 
 use super::keys::type_name;
 use crate::auth::Action;
@@ -14,6 +15,7 @@ use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::glob::Pattern;
 use crate::ops::redis::response::{CommandResult, Response, name_reply, response_too_large, syntax_error};
 use crate::ops::{Page, Runtime, Scan};
+use crate::vclock::PageRequest;
 use bytes::Bytes;
 
 /// Default SCAN page size. Every page queries all partitions, so small pages are inefficient.
@@ -78,6 +80,23 @@ pub(super) fn parse_cursor(arg: &[u8]) -> Result<u64, Response> {
 pub(crate) async fn scan(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
     let cursor = parse_cursor(&args[1])?;
     let scan = ScanOptions::parse(&args[2..])?;
+    let (keys, next) = next_page(db, &scan, cursor).await?;
+
+    let mut keys = scan.filter(db.runtime(), keys).await;
+    if let Some(kind) = &scan.kind {
+        keys = filter_by_type(db, keys, kind).await?;
+    }
+
+    let keys = keys.iter().map(name_reply).collect();
+    Ok(Response::Array(vec![Response::Bulk(next.to_string().into()), Response::Array(keys)]))
+}
+
+/// The keys at a cursor, and the next cursor.
+async fn next_page(db: &Database<impl RedisBackend>, scan: &ScanOptions, cursor: u64) -> Result<(Vec<Bytes>, u64), Response> {
+    if let Some(page) = serial_page(db, scan, PageRequest { from: cursor, members: scan.count as u32 }) {
+        return Ok(page);
+    }
+
     let after = match cursor {
         0 => Bytes::new(),
         _ => db.listener.reads.cursors().resume_key(db.backend.user(), cursor).ok_or_else(|| {
@@ -99,14 +118,14 @@ pub(crate) async fn scan(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Co
         db.listener.reads.cursors().finish(db.backend.user(), cursor);
         0
     };
+    Ok((page.keys, next))
+}
 
-    let mut keys = scan.filter(db.runtime(), page.keys).await;
-    if let Some(kind) = &scan.kind {
-        keys = filter_by_type(db, keys, kind).await?;
-    }
-
-    let keys = keys.iter().map(name_reply).collect();
-    Ok(Response::Array(vec![Response::Bulk(next.to_string().into()), Response::Array(keys)]))
+/// The keys of a page that the user may read, and the next cursor. `None` outside a serial database.
+fn serial_page(db: &Database<impl RedisBackend>, scan: &ScanOptions, page: PageRequest) -> Option<(Vec<Bytes>, u64)> {
+    let (names, last) = db.workspace()?.page(page, &scan.prefix());
+    let keys = names.iter().map(|name| db.selected.key(name)).filter(|key| db.backend.may(Action::Read(key)));
+    Some((keys.collect(), last.wrapping_add(1)))
 }
 
 /// Filters keys by value type.
@@ -134,10 +153,12 @@ pub(crate) async fn keys(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Co
     let scan = ScanOptions { pattern: Some(Pattern::new(&args[1])?), count: SCAN_PAGE_KEYS_MAX, kind: None };
     let mut keys = Vec::new();
     let mut bytes = 0;
-    let mut rest = Some(scan.scan_after(db.selected, Bytes::new()));
+    let mut page = match serial_page(db, &scan, PageRequest { from: 0, members: u32::MAX }) {
+        Some((keys, _)) => Page { keys, next: None },
+        None => fetch_page(db, &scan.scan_after(db.selected, Bytes::new())).await?,
+    };
 
-    while let Some(position) = rest {
-        let page = fetch_page(db, &position).await?;
+    loop {
         for key in scan.filter(db.runtime(), page.keys).await {
             // Include the per-element memory overhead.
             bytes += key.len() + size_of::<Response>();
@@ -146,10 +167,10 @@ pub(crate) async fn keys(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Co
         if bytes > RESP_RESPONSE_BYTES_MAX {
             return Err(response_too_large("use SCAN"));
         }
-        rest = page.next;
-    }
 
-    Ok(Response::Array(keys))
+        let Some(next) = page.next else { return Ok(Response::Array(keys)) };
+        page = fetch_page(db, &next).await?;
+    }
 }
 
 /// `DBSIZE`: counts up to `RESP_COUNTED_KEYS_MAX` keys, and beyond that adds up the sizes of the partitions.
@@ -180,12 +201,6 @@ pub(crate) async fn dbsize(db: &Database<impl RedisBackend>, _: &[Bytes]) -> Com
 }
 
 pub(super) async fn fetch_page(db: &Database<impl RedisBackend>, scan: &Scan) -> Result<Page, Response> {
-    if let Some(mut workspace) = db.workspace() {
-        let mut page = workspace.page(scan);
-        page.keys.retain(|key| db.backend.may(Action::Read(key)));
-        return Ok(page);
-    }
-
     let scan = Scan { r: db.quorums.r, ..scan.clone() };
     Ok(scan.page(&*db.backend).await.map_err(RequestError::from)?)
 }

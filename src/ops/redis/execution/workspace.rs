@@ -5,10 +5,10 @@ use crate::evaluate::{evaluate_serial, typed};
 use crate::limits::RESP_STAGED_MESSAGE_BYTES_MAX;
 use crate::message::channel::Published;
 use crate::message::operation::{Operation, OperationError, Outcome};
-use crate::message::{self, DatabaseId, Found, key_name};
+use crate::message::{self, Found, key_name};
 use crate::ops::redis::response::Response;
-use crate::ops::{Page, Scan};
-use crate::serial::{Dataset, Effect, Hold, Item, KeyChange, Popped, Record, Value};
+use crate::serial::{Dataset, Effect, End, HoldId, Item, KeyChange, Record, Value};
+use crate::vclock::PageRequest;
 use bytes::Bytes;
 use std::time::Duration;
 
@@ -22,6 +22,8 @@ pub(crate) struct Workspace {
     effect_bytes: usize,
     /// Earlier states, each with its number of effects. The first has none.
     checkpoints: Vec<(Dataset, usize)>,
+    /// If set, the next pop is held under this id.
+    pub next_hold: Option<HoldId>,
     outputs: Outputs,
 }
 
@@ -30,8 +32,8 @@ pub(crate) struct Workspace {
 pub(crate) struct Outputs {
     pub messages: Vec<Published>,
     message_bytes: usize,
-    /// Set by a pop.
-    pub hold: Option<Hold>,
+    /// Set by a pop that is held.
+    pub hold: Option<HoldId>,
     /// Set by a blocking command that has found nothing.
     pub wait: Option<Wait>,
 }
@@ -60,7 +62,7 @@ impl Workspace {
     pub(crate) fn new(mut dataset: Dataset, time_ms: u64) -> Workspace {
         dataset.time_ms = time_ms;
         let checkpoints = vec![(dataset.clone(), 0)];
-        Workspace { dataset, effects: Vec::new(), effect_bytes: 0, checkpoints, outputs: Outputs::default() }
+        Workspace { dataset, effects: Vec::new(), effect_bytes: 0, checkpoints, next_hold: None, outputs: Outputs::default() }
     }
 
     pub(crate) fn time_ms(&self) -> u64 {
@@ -117,19 +119,20 @@ impl Workspace {
         })
     }
 
-    pub(crate) fn page(&mut self, scan: &Scan) -> Page {
-        let (database, prefix) = DatabaseId::split(&scan.prefix);
-        let all = self.dataset.keys();
-        let first = all.partition_point(|(name, _)| name < prefix || (!scan.after.is_empty() && name <= key_name(&scan.after)));
+    /// The names in a page of the keys that start with `prefix`, and the last position of that page.
+    pub(crate) fn page(&mut self, page: PageRequest, prefix: &[u8]) -> (Vec<Bytes>, u64) {
+        let keys = self.dataset.keys().clone();
+        let (indexes, last) = keys.page(page);
 
-        // A page must not end with the empty key, since that cursor stands for the start.
-        let count = scan.page_keys.max(2) as usize;
-        let mut names = all.range(first..all.len()).map(|(name, _)| name).take_while(|name| name.starts_with(prefix));
-        let mut keys = Vec::from_iter(names.by_ref().take(count).map(|name| database.key(name)));
-        let next = { names }.next().and(keys.last()).map(|last| Scan { after: last.clone(), ..scan.clone() });
-
-        keys.retain(|key| self.item(key).is_some());
-        Page { keys, next }
+        let mut names = Vec::new();
+        for (name, item) in keys.range(indexes).filter(|(name, _)| name.starts_with(prefix)) {
+            if item.has_expired(self.time_ms()) {
+                self.apply(Effect::Key(name.clone(), KeyChange::Delete));
+            } else {
+                names.push(name.clone());
+            }
+        }
+        (names, last)
     }
 
     /// Runs an operation. Also returns the previous value, if the reply needs it.
@@ -176,10 +179,13 @@ impl Workspace {
         }
     }
 
-    /// Records the elements that a pop is about to remove. They are held unless it is part of a block or script.
-    pub(crate) fn hold(&mut self, key: &Bytes, popped: Popped) {
-        let expiry_ms = self.item(key).and_then(|item| item.expiry_ms);
-        self.outputs.hold = Some(Hold { key: Bytes::copy_from_slice(key_name(key)), expiry_ms, popped });
+    /// Removes elements from an end of a list or sorted set. Requires: it has that many.
+    pub(crate) fn pop(&mut self, key: &Bytes, end: End, count: usize) {
+        if count > 0 {
+            let hold = self.next_hold.take();
+            self.outputs.hold = self.outputs.hold.or(hold);
+            self.change(key, KeyChange::Pop { end, count, hold });
+        }
     }
 
     /// Makes the command wait, unless it is part of a block or script.

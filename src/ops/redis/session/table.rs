@@ -409,7 +409,7 @@ impl<B: RedisBackend> Command<B> {
             .members(Members::All)
             .type_guard(TypeGuard::Always),
         refuse("save", unsupported::SERVER),
-        command("scan", Generic, -2, Keys::None, Scan(run!(scan::scan)), "Iterates over keys in order."),
+        command("scan", Generic, -2, Keys::None, Scan(run!(scan::scan)), "Iterates over keys."),
         command("scard", Sets, 2, First, Read(run!(sets::scard)), "Returns the size of a set."),
         command("script", Scripting, -2, Keys::None, Script, "Loads, tests or forgets this peer's cached scripts."),
         refuse("sdiff", unsupported::SET),

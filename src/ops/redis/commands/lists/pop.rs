@@ -4,7 +4,7 @@ use super::length;
 use crate::ops::redis::commands::pop_arguments::{MultiPop, parse_pop_count, parse_wait};
 use crate::ops::redis::execution::workspace::Workspace;
 use crate::ops::redis::response::{CommandResult, Response, name_reply, syntax_error, wrong_arity};
-use crate::serial::{End, KeyChange, Popped, Value};
+use crate::serial::{End, KeyChange, Value};
 use bytes::Bytes;
 
 fn parse_end(arg: &[u8]) -> Result<End, Response> {
@@ -20,16 +20,12 @@ fn take(workspace: &mut Workspace, key: &Bytes, end: End, count: usize) -> Resul
     let Some(list) = workspace.get(key, Value::as_list)? else { return Ok(None) };
     let count = count.min(list.len());
     let index = end.index(list.len() - count);
-    let elements = Vec::from_iter(list.range(index..index + count).cloned());
 
-    let mut replies = Vec::from_iter(elements.iter().cloned().map(Response::Bulk));
+    let mut replies = Vec::from_iter(list.range(index..index + count).cloned().map(Response::Bulk));
     if end == End::Right {
         replies.reverse();
     }
-    if count > 0 {
-        workspace.hold(key, Popped::Elements(end, elements));
-        workspace.change(key, KeyChange::Remove { index, count });
-    }
+    workspace.pop(key, end, count);
     Ok(Some(replies))
 }
 

@@ -2,13 +2,13 @@
 
 use super::arguments::By;
 use super::read::{pairs_reply, read_ranks};
-use super::take::{remove, take};
+use super::take::take;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::commands::pop_arguments::{MultiPop, parse_pop_count, parse_wait};
 use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::response::{CommandResult, Response, name_reply, syntax_error};
-use crate::serial::{Popped, Value};
+use crate::serial::{End, Value};
 use crate::vclock::sorted::{RankQuery, Scored, Span};
 use bytes::Bytes;
 
@@ -21,7 +21,7 @@ async fn take_first(
 ) -> Result<Vec<Scored>, Response> {
     let query = RankQuery { is_reversed, limit: count.try_into().unwrap_or(u32::MAX), ..RankQuery::of(Span::ALL) };
     if db.is_serial() {
-        return take_held(db, key, query).await;
+        return take_serial(db, key, query).await;
     }
 
     let mut removed = Vec::new();
@@ -40,12 +40,13 @@ async fn take_first(
     Ok(removed)
 }
 
-async fn take_held(db: &Database<impl RedisBackend>, key: &Bytes, query: RankQuery) -> Result<Vec<Scored>, Response> {
+async fn take_serial(db: &Database<impl RedisBackend>, key: &Bytes, query: RankQuery) -> Result<Vec<Scored>, Response> {
+    let end = if query.is_reversed { End::Right } else { End::Left };
     let members = read_ranks(db, key, query).await?.members;
-    if let Some(mut workspace) = db.workspace().filter(|_| !members.is_empty()) {
-        workspace.hold(key, Popped::Members(members.clone()));
+    if let Some(mut workspace) = db.workspace() {
+        workspace.pop(key, end, members.len());
     }
-    remove(db, key, &members).await.map(|()| members)
+    Ok(members)
 }
 
 fn interrupted() -> Response {

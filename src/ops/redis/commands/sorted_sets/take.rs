@@ -150,7 +150,7 @@ async fn remove_unchanged<B: RedisBackend>(
     }
 }
 
-pub(super) async fn remove(db: &Database<impl RedisBackend>, key: &Bytes, members: &[Scored]) -> Result<(), Response> {
+async fn remove(db: &Database<impl RedisBackend>, key: &Bytes, members: &[Scored]) -> Result<(), Response> {
     if !members.is_empty() {
         db.run(key, Operation::RemoveScores(members.iter().map(|member| member.name.clone()).collect())).await?;
     }

@@ -14,7 +14,7 @@ use crate::ops::redis::execution::database::{Database, Mode};
 use crate::ops::redis::execution::workspace::{Outputs, Wait, Workspace};
 use crate::ops::redis::response::CommandResult;
 use crate::ops::redis::session::script::{Detached, Fetched};
-use crate::serial::{Dataset, Effect, HoldId, Record};
+use crate::serial::{Dataset, HoldId, Record};
 use bytes::Bytes;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -173,17 +173,15 @@ impl<B: RedisBackend> Builder<'_, B> {
             self.results.writers.extend(request.requester.clone());
         }
 
-        let mut outcome = Outcome { reply: Reply { response, messages }, wait: None, hold: None, has_effects };
-        if let Program::Command(_) = request.program {
-            outcome.wait = wait;
-            mutant!(PopNotHeld, return outcome);
-            if let Some(hold) = hold {
-                self.next_hold.number += 1;
-                workspace.apply(Effect::Hold(self.next_hold, hold));
-                outcome.hold = Some(self.next_hold);
-            }
-        }
-        outcome
+        let wait = wait.filter(|_| matches!(request.program, Program::Command(_)));
+        self.next_hold.number += u64::from(hold.is_some());
+        Outcome { reply: Reply { response, messages }, wait, hold, has_effects }
+    }
+
+    /// A pop inside a block or script is not held.
+    fn hold_for(&self, request: &Request) -> Option<HoldId> {
+        mutant!(PopNotHeld, return None);
+        matches!(request.program, Program::Command(_)).then_some(self.next_hold)
     }
 
     /// Also returns the channels for which PUBLISH has replied 0, because their receivers had not been counted.
@@ -199,6 +197,7 @@ impl<B: RedisBackend> Builder<'_, B> {
         let mode = Mode::Serial(self.workspace.clone());
         let db = Rc::new(Database { mode, selected: journal.database, ..Database::new(backend, shared.listener.clone()) });
 
+        self.workspace.borrow_mut().next_hold = self.hold_for(request);
         let start = self.workspace.borrow().savepoint();
         let runner = Runner { shared, clock, workspace: &self.workspace, db, room: self.room, start };
         (runner.run(&request.program), runner.db.backend.uncounted.take())
