@@ -797,6 +797,16 @@ rules! {
     MissingEntrySkipped("missing_entry_skipped", "ops", Gate),
     /// The fragments of a record that lost its race are joined with the next record.
     UnfinishedRecordKept("unfinished_record_kept", "serial", Gate),
+    /// A writer appends to a journal while another's record is unfinished.
+    UnfinishedRecordInterrupted("unfinished_record_interrupted", "ops", Gate),
+    /// A reader of a journal that has been reset starts at its first entry.
+    EmptySnapshotIgnored("empty_snapshot_ignored", "ops", Gate),
+    /// Replicas whose disks have filled up refuse the batch that is under way, however often they are asked.
+    FullReplicaBlocksBatch("full_replica_blocks_batch", "peer", Gate),
+    /// A full disk refuses the head, catalog and floor of a journal.
+    JournalPointersNeedSpace("journal_pointers_need_space", "message", Gate),
+    /// A blocked command times out while the batch that has served it is being committed.
+    ServedWaiterTimesOut("served_waiter_times_out", "ops", Gate),
     /// The deletion of an expired key is not written to the journal.
     ExpiryUnlogged("expiry_unlogged", "ops", Gate),
     /// A watch of a serial database ignores other peers' entries.

@@ -53,6 +53,11 @@ impl Batch {
         self.fencing_token
     }
 
+    /// The ballot under which it was first proposed.
+    pub(crate) fn original_ballot(&self) -> Option<Ballot> {
+        self.history.last().copied()
+    }
+
     /// Whether a proposer's last batch, first proposed under `ballot`, is this one or precedes it. `None` if too many other
     /// proposers have succeeded since.
     pub fn includes(&self, ballot: Ballot) -> Option<bool> {

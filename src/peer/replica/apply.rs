@@ -104,6 +104,14 @@ impl Replica {
             return Err(Refusal::Lagging { name: cluster.config().name.clone() });
         }
         self.check_space(cluster, partition, &apply.key, &apply.entry)
+            .or_else(|refusal| if self.has_voted_for(partition, apply) { Ok(()) } else { Err(refusal) })
+    }
+
+    /// True for a write of the batch that this replica has accepted. Its partition waits for it, so it may use the reserve.
+    #[cold]
+    fn has_voted_for(&self, partition: PartitionId, apply: &Apply) -> bool {
+        let mut deltas = self.store.register(partition).votes().value().into_iter().flat_map(|batch| batch.deltas());
+        !self.store.rejects_replica_writes() && deltas.any(|delta| delta.key == apply.key && delta.entry == apply.entry)
     }
 
     /// Applies a valid write and returns its ack. If it has to wait or fails, the response is sent to `from` later instead. An

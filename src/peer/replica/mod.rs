@@ -21,6 +21,7 @@ use super::env::Cx;
 use super::{Effect, Now};
 use crate::anti_entropy::PulledItem;
 use crate::broken::mutant;
+use crate::membership::paxos::Ballot;
 use crate::message::folders::FolderAsk;
 use crate::message::{Apply, FailureKind, Fetch, Lsn, Message, OperationId, RequestError, is_internal_key};
 use crate::ring::{MemberId, PartitionId};
@@ -52,6 +53,8 @@ pub(super) struct Replica {
     /// The results of [`Replica::measure_objects`], in bytes.
     pub object_sizes: BTreeMap<Bytes, u64>,
     pub reported_amounts: deletes::ReportedAmounts,
+    /// In each partition, the last ballot whose batch was refused for lack of space.
+    pub refused_ballots: BTreeMap<PartitionId, Ballot>,
     maintenance: Maintenance,
     losses: Losses,
     steps: Steps,
@@ -171,6 +174,7 @@ impl Replica {
             declined: Vec::new(),
             object_sizes: BTreeMap::new(),
             reported_amounts: Default::default(),
+            refused_ballots: BTreeMap::new(),
             maintenance: Maintenance::new(now),
             losses: Losses::default(),
             steps: Steps::default(),

@@ -29,12 +29,11 @@ pub(super) fn vote(
     batch: Option<Batch>,
 ) -> bool {
     let cluster = cx.cluster;
-    let mut deltas = batch.iter().flat_map(Batch::deltas);
     // A former holder that is one epoch behind gets no vote, because a recovering replica would not survey it.
     if !cluster.is_holder(id)
         || !cluster.route(id).is_holder(from)
         || !replica.store().accepts_deletes()
-        || deltas.any(|delta| replica.check_space(cluster, id, &delta.key, &delta.entry).is_err())
+        || batch.as_ref().is_some_and(|batch| !takes_batch(cluster, replica, id, ballot, batch))
     {
         return false;
     }
@@ -52,6 +51,18 @@ pub(super) fn vote(
     let response = vote.unwrap_or_else(|promised| ConsensusMessage::Rejected { partition, promised });
     respond(cx, replica.store_mut(), id, from, response);
     is_granted
+}
+
+/// A replica that is short of space leaves a new batch to the others. It uses its reserve once the batch is sent again or recovered,
+/// since a batch that a majority refuses would block its partition, including the deletes that free space.
+fn takes_batch(cluster: &Cluster, replica: &mut Replica, id: PartitionId, ballot: Ballot, batch: &Batch) -> bool {
+    if batch.deltas().iter().all(|delta| replica.check_space(cluster, id, &delta.key, &delta.entry).is_ok()) {
+        return true;
+    }
+
+    mutant!(FullReplicaBlocksBatch, return false);
+    let is_repeated = batch.original_ballot() != Some(ballot) || replica.refused_ballots.insert(id, ballot) == Some(ballot);
+    is_repeated && !replica.store().rejects_replica_writes()
 }
 
 /// Sends a response once the partition's keys and register are synced.
