@@ -46,6 +46,13 @@ impl JournalKey {
     }
 }
 
+/// True for the head, catalog or floor of a journal. They do not grow, and freeing the journal's space depends on them.
+pub(super) fn is_journal_pointer(key: &[u8]) -> bool {
+    JournalKey::database(key).is_some_and(|database| {
+        [JournalKey::Head, JournalKey::Catalog, JournalKey::Floor].iter().any(|pointer| pointer.of(database) == key)
+    })
+}
+
 /// The refusal of a cluster that does not require [`PROTOCOL_SERIAL`].
 pub(crate) fn needs_upgrade() -> RequestError {
     let remedy = "upgrade every peer, and run `henge cluster upgrade`";

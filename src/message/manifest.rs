@@ -9,8 +9,10 @@
 //! The hash tag selects one of `PARTITIONS_MAX` *slots*, so the ring places these keys like any other, whatever its partition count.
 
 use super::extent::{Extent, deserialize_extents};
+use super::journal_key::is_journal_pointer;
 use super::key_group::{KeyGroup, slot_of};
 use super::{Body, DatabaseId, FailureKind, Found, KeySnapshot, RequestError, Typed, Value, key_name};
+use crate::broken::mutant;
 use crate::limits::{OBJECT_BYTES_MAX, PARTITIONS_MAX, VALUE_BYTES_MAX};
 use crate::msgpack;
 use crate::vclock::version::Version;
@@ -46,9 +48,15 @@ pub(crate) fn is_chunk_key(key: &[u8]) -> bool {
     is_internal_key(key) && matches!(InternalKey::parse(key), Some(InternalKey::Chunk(..)))
 }
 
-/// True for the key of a control record. Records are written even when space is short, since reclaiming it depends on them.
+/// True for the key of a control record.
 pub(crate) fn is_record_key(key: &[u8]) -> bool {
     matches!(InternalKey::parse(key), Some(InternalKey::Record(_)))
+}
+
+/// True for a key that is written even when space is short, since reclaiming space depends on it.
+pub(crate) fn may_use_reserve(key: &[u8]) -> bool {
+    mutant!(JournalPointersNeedSpace, return is_record_key(key));
+    is_record_key(key) || is_journal_pointer(key)
 }
 
 /// Fails if a client must not use this key or write this value.

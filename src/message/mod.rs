@@ -54,7 +54,9 @@ pub use gossip::{Gossip, MemberRecord, MemberSummary, MemberUpdate, Probe, Rank,
 #[doc(hidden)]
 pub use manifest::{INTERNAL_PREFIX, InternalKey, is_internal_key};
 pub use manifest::{Manifest, ObjectId};
-pub(crate) use manifest::{PROTOCOL_SPREAD, check_no_manifest, check_unreserved, is_chunk_key, is_record_key, is_reserved_name};
+pub(crate) use manifest::{
+    PROTOCOL_SPREAD, check_no_manifest, check_unreserved, is_chunk_key, is_record_key, is_reserved_name, may_use_reserve,
+};
 #[doc(hidden)]
 pub use peer::{
     Agreed, Applied, Apply, Confirm, Confirmed, DotFilter, DotReport, Fetch, FetchMode, Fetched, Forward, Forwarded, Lsn, Message,

@@ -4,7 +4,7 @@
 
 use super::operation::{Action, Edit, Operation};
 use super::{
-    Body, Change, Condition, Expiry, FailureKind, KeySnapshot, Part, RequestError, RestoreMode, TransactionOutcome, is_record_key,
+    Body, Change, Condition, Expiry, FailureKind, KeySnapshot, Part, RequestError, RestoreMode, TransactionOutcome, may_use_reserve,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -185,7 +185,7 @@ impl KeyStep {
             Some(StepWrite::Operation(operation)) => operation.adds_data(),
             Some(_) => true,
         };
-        adds_data && !is_record_key(&self.key)
+        adds_data && !may_use_reserve(&self.key)
     }
 
     /// True if its write changes only the key's expiry.

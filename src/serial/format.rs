@@ -15,7 +15,7 @@ const ENTRY_WEIGHT_MIN: u64 = 1 << 10;
 
 /// Flags in the first byte of a fragment.
 pub(super) const FIRST: u8 = 1;
-pub(super) const LAST: u8 = 2;
+const LAST: u8 = 2;
 
 /// Why a journal cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -97,6 +97,11 @@ impl Record {
         });
         fragments.collect()
     }
+}
+
+/// True if this is the last fragment of its record.
+pub(crate) fn ends_record(fragment: &[u8]) -> bool {
+    fragment.first().is_some_and(|flags| flags & LAST != 0)
 }
 
 pub(crate) fn encode(value: &impl Serialize) -> Bytes {

@@ -1,6 +1,6 @@
 //! Rebuilds a dataset from the parts of a snapshot, and from the entries after it.
 
-use super::format::{FIRST, FormatError, Head, LAST, Record, decode};
+use super::format::{FIRST, FormatError, Head, Record, decode, ends_record};
 use super::{Dataset, Effect};
 use crate::broken::mutant;
 use bytes::Bytes;
@@ -39,7 +39,7 @@ impl Replay {
             return Err(FormatError::Incomplete);
         }
         self.unfinished.push(fragment.slice(1..));
-        if flags & LAST == 0 {
+        if !ends_record(fragment) {
             return Ok(Vec::new());
         }
 

@@ -10,7 +10,7 @@ use crate::plan::Plan;
 use crate::plan::redis::RedisPlan;
 use crate::workload::redis::Request;
 use crate::world::World;
-use crate::world::serial::HOLD_TIMEOUT;
+use crate::world::serial::{HOLD_TIMEOUT, journal_prefix};
 use crate::world::tasks::Promise;
 use henge::consensus::ConsensusMessage;
 use henge::unstable::redis::Response::{self, Integer};
@@ -40,6 +40,12 @@ fn expect_reply(world: &mut World, reply: Promise<Response>, expected: Response)
 fn check(world: &mut World, node: usize, command: &str, expected: Response) {
     let reply = send(world, node, command);
     expect_reply(world, reply, expected);
+}
+
+fn check_fails(world: &mut World, node: usize, command: &str, reason: &str) {
+    let reply = call(world, node, command);
+    let has_failed = matches!(&reply, Some(Response::Error(error)) if error.to_string().contains(reason));
+    expect(world, "serial", has_failed, &format!("the reply is {reply:?}, and not an error with {reason:?}"));
 }
 
 fn bulk(text: &'static str) -> Response {
@@ -175,5 +181,92 @@ pub(super) fn pops_are_not_delivered(seed: u64, print_trace: bool) -> Vec<Violat
     drop(purged);
     wait(&mut world, SECOND);
     check(&mut world, b, "LLEN jobs", Integer(0));
+    finish(world)
+}
+
+/// The commits of c are slow, so its record takes longer than it may keep the lock from b.
+pub(super) fn record_outlasts_its_lock(seed: u64, print_trace: bool) -> Vec<Violation> {
+    const ENTRIES: usize = 24;
+    let (mut world, [_, b, c]) = start_owners(seed, print_trace);
+    check(&mut world, c, "INCR count", Integer(1));
+
+    hold(&mut world, move |_, to, message| to == c && matches!(message, ConsensusMessage::Forwarded { .. }));
+    let large = send(&mut world, c, &format!("SET large {}", "x".repeat((ENTRIES - 1) * 512)));
+    wait(&mut world, SECOND / 10);
+    let small = send(&mut world, b, "INCR count");
+    for _ in 0..ENTRIES + 2 {
+        wait(&mut world, SECOND * 3 / 10);
+        let held = world.take_held_messages();
+        world.deliver_held(held);
+    }
+
+    expect(&mut world, "serial", large.is_resolved(), "the record has been interrupted");
+    world.stop_intercepting();
+    let held = world.take_held_messages();
+    world.deliver_held(held);
+    expect_reply(&mut world, large, OK);
+    expect_reply(&mut world, small, Integer(2));
+    finish(world)
+}
+
+/// The commits of c are held up beyond the deadlines of two blocked clients, one of which has been served.
+pub(super) fn blocked_clients_time_out(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [_, _, c]) = start_owners(seed, print_trace);
+    let served = send(&mut world, c, "BRPOPLPUSH jobs active 1");
+    let idle = send(&mut world, c, "BRPOPLPUSH nothing active 1");
+    wait(&mut world, SECOND / 2);
+
+    // After this read, no other is due before the commit.
+    check(&mut world, c, "LLEN jobs", Integer(0));
+    hold(&mut world, move |from, _, _| from == c);
+    let push = send(&mut world, c, "LPUSH jobs job");
+    wait(&mut world, SECOND * 6 / 10);
+    expect(&mut world, "serial", idle.is_resolved(), "a blocked client has not timed out");
+
+    world.stop_intercepting();
+    release(&mut world);
+    expect_reply(&mut world, idle, Response::NullArray);
+    expect_reply(&mut world, push, Integer(1));
+    expect_reply(&mut world, served, bulk("job"));
+    finish(world)
+}
+
+/// A queue fills all disks. Reads go on, and a flush leaves only the head, the catalog and the floor.
+pub(super) fn journal_fills_the_disks(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [a, b, c]) = start_owners(seed, print_trace);
+    for node in &mut world.nodes {
+        node.limit_free_space(1 << 20);
+    }
+
+    let push = format!("LPUSH jobs {}", "x".repeat(4_000));
+    let mut jobs = 0;
+    while call(&mut world, b, &push) == Some(Integer(jobs + 1)) {
+        jobs += 1;
+    }
+    check_fails(&mut world, c, "RPOP jobs", "nothing was written");
+
+    let [_, length] = [&push, "LLEN jobs"].map(|command| send(&mut world, c, command));
+    expect_reply(&mut world, length, Integer(jobs));
+    check(&mut world, c, "FLUSHDB ASYNC", OK);
+    check(&mut world, b, "LLEN jobs", Integer(0));
+
+    world.poll_until(5 * SECOND, "serial", "the journal is trimmed", |world| world.internal_keys_at(a) <= 3);
+    finish(world)
+}
+
+/// An entry is missing, as it can be after the loss of a majority. Peer b already has a copy, and c cannot load one.
+pub(super) fn journal_is_damaged(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [a, b, c]) = start_owners(seed, print_trace);
+    for length in 1..=3 {
+        check(&mut world, b, "LPUSH jobs job", Integer(length));
+    }
+    world.delete_journal_keys(&[[&journal_prefix()[..], b"e", &2u64.to_be_bytes()].concat().into()]);
+
+    check_fails(&mut world, c, "LLEN jobs", "unreadable");
+    check_fails(&mut world, c, "FLUSHDB NOW", "unreadable");
+    check(&mut world, c, "FLUSHDB", OK);
+    for (node, length) in [b, c, a].into_iter().zip(1..) {
+        check(&mut world, node, "LPUSH jobs job", Integer(length));
+    }
     finish(world)
 }

@@ -100,7 +100,13 @@ impl<B: Backend> Journal<'_, B> {
     }
 
     async fn load_from(&self, snapshot: &Snapshot, copy: &mut Replay, observe: &mut Observer<'_>) -> Result<(), ReplayError> {
-        if !snapshot.parts.is_empty() {
+        mutant!(
+            EmptySnapshotIgnored,
+            if snapshot.parts.is_empty() {
+                return self.follow(copy, observe).await;
+            }
+        );
+        if *snapshot != Snapshot::default() {
             let mut loading = Replay::default();
             self.replay(&mut loading, JournalKey::Part, snapshot.parts.clone(), snapshot.bytes, &mut |_| {}).await?;
             *copy = Replay::at(snapshot.head, loading.finish()?);

@@ -98,7 +98,7 @@ impl<B: Backend> Journal<'_, B> {
 
     /// Writes the parts of a snapshot, over those of any unfinished one. The caller sets its head, and swaps it into `catalog`.
     /// `None` if another upload has taken over.
-    pub(super) async fn upload(&self, catalog: &mut Catalog, dataset: &Dataset) -> Result<Option<Snapshot>, RequestError> {
+    async fn upload(&self, catalog: &mut Catalog, dataset: &Dataset) -> Result<Option<Snapshot>, RequestError> {
         let first = catalog.snapshot.parts.end;
         let mut snapshot = Snapshot { parts: first..first, ..Snapshot::default() };
 

@@ -4,10 +4,9 @@ mod catch_up;
 mod compact;
 mod restore;
 
-pub(crate) use catch_up::CatchUpError;
 pub(crate) use compact::Compactor;
 
-use super::{Backend, Consistency, Part, Read, unexpected_reply};
+use super::{Backend, Consistency, Part, Read, Runtime, unexpected_reply};
 use crate::broken::mutant;
 use crate::limits::{SERIAL_FRAGMENT_BYTES, SERIAL_RETENTION_MS, SERIAL_SNAPSHOT_BYTES_MIN};
 use crate::message::journal_key::JournalKey;
@@ -20,6 +19,10 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::time::Duration;
+
+/// The writer of a record of several entries counts as failed if it appends none for this long.
+const WRITER_TIMEOUT: Duration = Duration::from_millis(500);
+const WRITER_POLL: Duration = Duration::from_millis(20);
 
 /// Sizes and times, which the simulator shrinks. Peers need not agree on them.
 #[derive(Clone, Copy, Debug)]
@@ -50,6 +53,14 @@ pub(crate) struct Journal<'a, B> {
     pub settings: JournalSettings,
 }
 
+impl<B> Clone for Journal<'_, B> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<B> Copy for Journal<'_, B> {}
+
 impl<'a, B: Backend> Journal<'a, B> {
     pub(crate) fn new(backend: &'a B, database: DatabaseId) -> Journal<'a, B> {
         Journal { backend, database, settings: JournalSettings::default() }
@@ -73,6 +84,31 @@ impl<'a, B: Backend> Journal<'a, B> {
             head = next;
         }
         Ok(Some(head))
+    }
+
+    /// Gives way to another writer whose record is unfinished at `base`, since an append would discard that record. Waits until it
+    /// is finished or has stalled, and returns true if the head has moved.
+    pub(crate) async fn yield_to_writer(&self, base: Head) -> Result<bool, RequestError> {
+        mutant!(UnfinishedRecordInterrupted, return Ok(false));
+        let runtime = self.backend.runtime();
+        let mut head = base;
+        let mut moved_at = runtime.monotonic();
+
+        while runtime.monotonic() < moved_at + WRITER_TIMEOUT {
+            runtime.sleep(WRITER_POLL).await;
+            let current: Head = self.read(JournalKey::Head).await?;
+            if current == head {
+                continue;
+            }
+
+            head = current;
+            let entry = self.read_all(vec![JournalKey::Entry(head.position)]).await?.remove(0);
+            if entry.is_none_or(|entry| serial::ends_record(&entry)) {
+                break;
+            }
+            moved_at = runtime.monotonic();
+        }
+        Ok(head != base)
     }
 
     /// False if nothing has ever been written. It is a plain read, and so needs no majority if `r` is smaller.

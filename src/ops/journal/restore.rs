@@ -24,6 +24,9 @@ impl<B: Backend> Journal<'_, B> {
             Err(CatchUpError::Damaged(_)) if mode == RestoreMode::Replace => return self.reset().await.map(|()| Vec::new()),
             result => result?,
         }
+        if copy.is_inside_record() && self.yield_to_writer(copy.head).await? {
+            return Ok(Vec::new());
+        }
 
         let wall_ms = self.backend.runtime().wall_ms();
         let mut record = Record { time_ms: copy.dataset.time_ms, effects: Vec::new() };
@@ -52,22 +55,27 @@ impl<B: Backend> Journal<'_, B> {
         }
 
         if !record.effects.is_empty() && self.append(copy.head, &record.fragments(self.settings.fragment_bytes)).await?.is_none() {
-            let message = format!("clients keep changing serial database {}; stop them during the restore", self.database);
-            return Err(RequestError::new(FailureKind::Overloaded, message));
+            return Err(self.interference());
         }
         Ok(results)
     }
 
-    /// Replaces a damaged journal with an empty snapshot, unless another writer interferes.
+    /// Empties the database with a snapshot that has no parts. This needs neither a readable journal nor free disk space.
     pub(crate) async fn reset(&self) -> Result<(), RequestError> {
-        let mut catalog: Catalog = self.read(JournalKey::Catalog).await?;
-        let Some(uploaded) = self.upload(&mut catalog, &Dataset::default()).await? else { return Ok(()) };
+        let catalog: Catalog = self.read(JournalKey::Catalog).await?;
+        let head: Head = self.read(JournalKey::Head).await?;
 
         // The position must rise, or a peer that still trims the old journal would delete new entries.
-        let head: Head = self.read(JournalKey::Head).await?;
         let next = std::cmp::max_by_key(head, catalog.snapshot.head, |head| head.position).then(&[]);
+        let end = catalog.snapshot.parts.end;
+        let emptied = Catalog { snapshot: Snapshot { head: next, parts: end..end, bytes: 0 }, upload: None };
 
-        let adopted = Catalog { snapshot: Snapshot { head: next, ..uploaded }, upload: None };
-        self.commit([self.swap(JournalKey::Head, &head, &next), self.swap(JournalKey::Catalog, &catalog, &adopted)]).await.map(drop)
+        let swaps = [self.swap(JournalKey::Head, &head, &next), self.swap(JournalKey::Catalog, &catalog, &emptied)];
+        if self.commit(swaps).await? { Ok(()) } else { Err(self.interference()) }
+    }
+
+    fn interference(&self) -> RequestError {
+        let message = format!("other clients kept writing to serial database {} first; stop them and try again", self.database);
+        RequestError::new(FailureKind::Overloaded, message)
     }
 }

@@ -7,7 +7,7 @@ use crate::coordinator::select_scope;
 use crate::limits::{CLOCK_AHEAD_MS_MAX, KEY_BYTES_MAX};
 use crate::message::writes::{MergeResult, ReplicatedWrite, WriteRefusal};
 use crate::message::{
-    Applied, Apply, DotReport, FailureKind, Lsn, Message, OperationId, RequestError, is_internal_key, is_record_key,
+    Applied, Apply, DotReport, FailureKind, Lsn, Message, OperationId, RequestError, is_internal_key, may_use_reserve,
 };
 use crate::peer::PeerMessage;
 use crate::peer::cluster::Cluster;
@@ -200,7 +200,7 @@ impl Replica {
     #[inline]
     pub fn check_space(&self, cluster: &Cluster, partition: PartitionId, key: &Bytes, packed: &Bytes) -> Result<(), Refusal> {
         let store = self.store();
-        let needs_space = || !is_record_key(key) && unpack(packed).is_ok_and(|entry| !entry.live().is_empty());
+        let needs_space = || !may_use_reserve(key) && unpack(packed).is_ok_and(|entry| !entry.live().is_empty());
         if store.rejects_replica_writes() || (store.is_full() && needs_space()) {
             return Err(Refusal::DiskFull { name: cluster.config().name.clone() });
         }

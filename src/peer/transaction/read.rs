@@ -10,7 +10,7 @@ use crate::consensus::{ConsensusMessage, ReadRequest, ReadResponse, Votes};
 use crate::coordinator::{MergedKey, MergedKeys, select_step};
 use crate::limits::ROUND_BYTES_MAX;
 use crate::membership::paxos::Ballot;
-use crate::message::{Lsn, Manifest, OperationId, PROTOCOL_PARTIAL_READS, Recipients, is_internal_key, is_record_key};
+use crate::message::{Lsn, Manifest, OperationId, PROTOCOL_PARTIAL_READS, Recipients, is_internal_key, may_use_reserve};
 use crate::peer::cluster::Cluster;
 use crate::peer::cluster::health::Criterion;
 use crate::peer::env::Cx;
@@ -302,7 +302,7 @@ impl QuorumRead {
     /// Starts over if the result must be written back, and the replicas have not confirmed that they have space. A batch that a
     /// majority cannot store would block the partition.
     pub fn restart_for_write_back(&mut self, cx: &mut Cx<'_>) -> bool {
-        let mut keys = self.merged.iter().zip(&self.request.keys).filter(|(_, (key, _))| !is_record_key(key));
+        let mut keys = self.merged.iter().zip(&self.request.keys).filter(|(_, (key, _))| !may_use_reserve(key));
         let restarts = self.writes_back
             && !self.request.adds_data
             && keys.any(|((merged, _), _)| merged.is_divergent && !merged.entry.live().is_empty());

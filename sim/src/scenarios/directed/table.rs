@@ -860,6 +860,18 @@ pub const DIRECTED: &[Directed] = &[
         detects: &[Rule::UnfinishedRecordKept, Rule::TrimBeforeSnapshot],
     },
     Directed {
+        name: "a record of a journal outlasts its lock",
+        run: serial::record_outlasts_its_lock,
+        detects: &[Rule::UnfinishedRecordInterrupted],
+    },
+    Directed { name: "blocked clients time out", run: serial::blocked_clients_time_out, detects: &[Rule::ServedWaiterTimesOut] },
+    Directed {
+        name: "a journal fills the disks",
+        run: serial::journal_fills_the_disks,
+        detects: &[Rule::JournalPointersNeedSpace, Rule::FullReplicaBlocksBatch],
+    },
+    Directed { name: "a journal is damaged", run: serial::journal_is_damaged, detects: &[Rule::EmptySnapshotIgnored] },
+    Directed {
         name: "a stale serial copy answers",
         run: serial::stale_copy_answers,
         detects: &[Rule::IdleBatchUnconfirmed, Rule::BatchClosedAfterRead],

@@ -3,11 +3,12 @@
 use super::clients::Client;
 use super::{HOLD_TIMEOUT, SECOND, journal_prefix};
 use crate::oracle::Violation;
-use crate::oracle::redis::Outcome;
+use crate::oracle::redis::{OK, Outcome};
 use crate::workload::redis::Request;
 use crate::world::World;
 use crate::world::redis::Frontend;
 use crate::world::tasks::Task;
+use bytes::Bytes;
 use henge::message::{KeyOperation, Mutation, Transaction};
 use henge::unstable::Backend;
 use henge::unstable::redis::Response;
@@ -22,7 +23,12 @@ impl World {
         }
 
         self.wait_until("every serial command has ended", |world| world.serial.busy_clients == 0);
-        if self.plan.has_serial_clients && !self.has_lost_majority(self.journal_partition()) {
+        if self.plan.has_serial_clients && self.has_lost_majority(self.journal_partition()) {
+            // Acknowledged commands may have been lost, but the database must be usable again.
+            self.flush_at_new_port();
+            self.compare_copies();
+            self.serve_blocked_client();
+        } else if self.plan.has_serial_clients {
             self.drain_jobs();
             self.compare_copies();
             self.serve_blocked_client();
@@ -53,6 +59,15 @@ impl World {
                 client.read_count("GET count").await
             });
             world.run_task(node, drain)?
+        });
+    }
+
+    /// That port has no copy, so it notices any damage to the journal.
+    fn flush_at_new_port(&mut self) {
+        self.run_to(self.time + SETTLING);
+        self.repeat_after_healing("a flush after the loss of a majority", |world, node| {
+            world.open_serial_port(node);
+            world.ask_serial(node, "FLUSHDB".to_string().into()).filter(|reply| *reply == OK)
         });
     }
 
@@ -104,7 +119,10 @@ impl World {
     fn delete_journal(&mut self) {
         self.run_to(self.time + SETTLING);
         let keys = Vec::from_iter(self.named_keys.iter().filter(|key| key.starts_with(&journal_prefix())).cloned());
+        self.delete_journal_keys(&keys);
+    }
 
+    pub(crate) fn delete_journal_keys(&mut self, keys: &[Bytes]) {
         for keys in keys.chunks(200) {
             self.repeat_after_healing("deleting the journal", |world, node| {
                 let deletes =

@@ -39,12 +39,17 @@ pub(crate) async fn flushall(db: &Database<impl RedisBackend>, args: &[Bytes]) -
     flush(db, args, Scope::Everything).await
 }
 
-async fn flush(db: &Database<impl RedisBackend>, args: &[Bytes], scope: Scope) -> CommandResult {
+/// Fails unless these are the arguments of a flush.
+pub(crate) fn check_options(args: &[Bytes]) -> Result<(), Response> {
     match &args[1..] {
-        [] => {}
-        [mode] if mode.eq_ignore_ascii_case(b"ASYNC") || mode.eq_ignore_ascii_case(b"SYNC") => {}
-        _ => return Err(syntax_error()),
+        [] => Ok(()),
+        [mode] if mode.eq_ignore_ascii_case(b"ASYNC") || mode.eq_ignore_ascii_case(b"SYNC") => Ok(()),
+        _ => Err(syntax_error()),
     }
+}
+
+async fn flush(db: &Database<impl RedisBackend>, args: &[Bytes], scope: Scope) -> CommandResult {
+    check_options(args)?;
     tracing::info!(by = db.backend.user(), ?scope, db = %db.selected, "deleting all keys for a Redis client");
     if let Some(mut workspace) = db.workspace() {
         workspace.flush();

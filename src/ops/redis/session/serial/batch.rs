@@ -7,6 +7,7 @@ use super::waiters::WaiterId;
 use crate::abandonment::SharedRequester;
 use crate::broken::mutant;
 use crate::limits::SERIAL_REPLY_BYTES_MAX;
+use crate::message::RequestError;
 use crate::message::channel::ChannelCall;
 use crate::ops::Runtime;
 use crate::ops::redis::backend::RedisBackend;
@@ -23,6 +24,16 @@ use std::time::Duration;
 
 /// A batch takes no further request after this much processor time, since the other peers wait for its lock.
 const TIME_MAX: Duration = Duration::from_millis(20);
+
+/// The work that a batch may do.
+#[derive(Clone, Copy)]
+pub(super) enum Scope<'a> {
+    Requests,
+    /// It also deletes expired keys and ends holds.
+    WithUpkeep,
+    /// A request that would write gets this error, and blocked commands keep waiting.
+    ReadsOnly(&'a RequestError),
+}
 
 pub(super) struct Batch {
     pub record: Record,
@@ -55,6 +66,7 @@ pub(super) struct Outcome {
 
 struct Builder<'a, B> {
     sequencer: &'a Sequencer<'a, B>,
+    scope: Scope<'a>,
     workspace: Rc<RefCell<Workspace>>,
     results: Results,
     room: Room,
@@ -69,17 +81,17 @@ struct Builder<'a, B> {
 }
 
 impl<B: RedisBackend> Sequencer<'_, B> {
-    /// With `has_lock`, the batch also deletes expired keys and ends holds.
-    pub(super) async fn run_batch(&self, time_ms: u64, has_lock: bool) -> Batch {
+    pub(super) async fn run_batch(&self, time_ms: u64, scope: Scope<'_>) -> Batch {
         let mut workspace = Workspace::new(self.copy.dataset.clone(), time_ms);
         let mut results = Results { unserved_keys: self.waiters.changed.clone(), ..Results::default() };
-        if has_lock {
+        if let Scope::WithUpkeep = scope {
             workspace.sweep();
             results.returned_pops = self.holds.settle(&mut workspace);
         }
 
         let mut builder = Builder {
             sequencer: self,
+            scope,
             workspace: Rc::new(RefCell::new(workspace)),
             results,
             room: self.room(),
@@ -121,6 +133,10 @@ impl<B: RedisBackend> Builder<'_, B> {
 
     /// Runs the blocked commands whose keys have changed. They go before later requests, as in Redis.
     async fn serve_waiters(&mut self) {
+        if let Scope::ReadsOnly(_) = self.scope {
+            return;
+        }
+
         while let Some(name) = self.next_changed_key() {
             for (id, waiter) in self.sequencer.waiters.of_key(&name) {
                 if self.results.served.contains_key(&id) || !waiter.may_proceed(self.workspace.borrow().dataset(), &name) {
@@ -159,6 +175,11 @@ impl<B: RedisBackend> Builder<'_, B> {
 
         let mut workspace = self.workspace.borrow_mut();
         let Outputs { messages, hold, wait, .. } = workspace.take_outputs();
+        let has_effects = workspace.effects().len() > start.effects;
+        if has_effects && let Scope::ReadsOnly(refusal) = self.scope {
+            result = Err(refusal.clone().into());
+        }
+
         let response = match result {
             Ok(response) => response,
             Err(refusal) => {
@@ -168,7 +189,6 @@ impl<B: RedisBackend> Builder<'_, B> {
         };
 
         self.reply_bytes += response.bytes();
-        let has_effects = workspace.effects().len() > start.effects;
         if has_effects {
             self.results.writers.extend(request.requester.clone());
         }

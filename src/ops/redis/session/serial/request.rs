@@ -6,6 +6,7 @@ use crate::auth::Action;
 use crate::limits::SERIAL_REPLY_BYTES_MAX;
 use crate::message::channel::Published;
 use crate::ops::redis::backend::Authorizer;
+use crate::ops::redis::commands::flush::check_options;
 use crate::ops::redis::response::Response;
 use crate::ops::redis::session::command::Args;
 use crate::ops::redis::session::script::Script;
@@ -59,7 +60,7 @@ impl Request {
     }
 
     pub fn is_flush(&self) -> bool {
-        matches!(&self.program, Program::Command(args) if args.len() == 1 && args[0].eq_ignore_ascii_case(b"flushdb"))
+        matches!(&self.program, Program::Command(args) if args[0].eq_ignore_ascii_case(b"flushdb") && check_options(args).is_ok())
     }
 
     pub fn may_wait(&self) -> bool {

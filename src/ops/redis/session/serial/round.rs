@@ -3,10 +3,11 @@
 //! A commit is that confirmation, since it is conditional on the head. A batch without effects needs a read of the head instead,
 //! which must begin after its last request has arrived.
 
-use super::batch::{Batch, Outcome, Results};
+use super::batch::{Batch, Outcome, Results, Scope};
 use super::holds::Fate;
 use super::request::{Program, Request};
 use super::sequencer::Sequencer;
+use super::waiters::with_timeouts;
 use crate::abandonment::{Requester, SharedRequester};
 use crate::broken::mutant;
 use crate::limits::{CLOCK_AHEAD_MS_MAX, RESP_EXEC_ATTEMPTS_MAX, SERIAL_EFFECT_BYTES_MAX};
@@ -21,6 +22,7 @@ use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::receipt::Receipt;
 use crate::ops::redis::response::Response;
 use crate::serial::{Effect, Head, Replay};
+use std::cell::RefCell;
 use std::sync::Arc;
 
 #[derive(PartialEq)]
@@ -44,10 +46,10 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         for attempt in 0..RESP_EXEC_ATTEMPTS_MAX {
             // The lock only prevents wasted work. Each attempt reacquires it, since a holder is not told when it loses it.
             let needs_lock = may_write || self.needs_upkeep || attempt > 0;
-            let head_key = JournalKey::Head.of(self.journal.database);
-            let mut lock = if needs_lock { Some(db.lock([head_key], LockMode::Exclusive).await) } else { None };
-            if let Some(lock) = &mut lock {
-                lock.count_commands(0);
+            let mut lock = None;
+            if needs_lock {
+                let locking = db.lock([JournalKey::Head.of(self.journal.database)], LockMode::Exclusive);
+                lock.insert(self.await_peer(locking).await).count_commands(0);
             }
 
             // This closes the batch.
@@ -59,15 +61,18 @@ impl<B: RedisBackend> Sequencer<'_, B> {
             }
 
             self.dismiss_abandoned();
-            let batch = self.run_batch(self.batch_time_ms()?, needs_lock).await;
+            let batch = self.run_batch(self.batch_time_ms()?, if needs_lock { Scope::WithUpkeep } else { Scope::Requests }).await;
             let bytes: usize = batch.record.effects.iter().map(Effect::bytes).sum();
+
+            self.waiters.suspend_timeouts(batch.results.served.keys().copied());
             let result =
-                if batch.record.effects.is_empty() { self.confirm(batch, is_current).await? } else { self.commit(batch).await? };
-            if result == Attempt::Done {
+                if batch.record.effects.is_empty() { self.confirm(batch, is_current).await } else { self.commit(batch).await };
+            self.waiters.resume_timeouts();
+            if result? == Attempt::Done {
                 return Ok(());
             }
 
-            // A record that outlasts its lock may be interrupted each time, and its entries still fill the journal.
+            // On a very slow network a large record may be interrupted each time, and its entries still fill the journal.
             discarded_bytes += bytes;
             if attempt > 0 && discarded_bytes > SERIAL_EFFECT_BYTES_MAX {
                 break;
@@ -75,6 +80,11 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         }
 
         Err(RequestError::new(FailureKind::Overloaded, "other peers kept writing first; nothing was written"))
+    }
+
+    pub(super) async fn await_peer<T>(&mut self, call: impl Future<Output = T>) -> T {
+        let runtime = self.runtime();
+        with_timeouts(&RefCell::new(&mut self.waiters), runtime, call).await
     }
 
     /// Time does not go back from one batch to the next, unless a wrong clock has set it far ahead.
@@ -104,9 +114,15 @@ impl<B: RedisBackend> Sequencer<'_, B> {
     }
 
     async fn commit(&mut self, mut batch: Batch) -> Result<Attempt, RequestError> {
-        let fragments = batch.record.fragments(self.journal.settings.fragment_bytes);
+        let journal = self.journal;
+        let base = self.copy.head;
+        if self.copy.is_inside_record() && self.await_peer(journal.yield_to_writer(base)).await? {
+            return Ok(Attempt::Discarded);
+        }
+
+        let fragments = batch.record.fragments(journal.settings.fragment_bytes);
         let writers: Arc<Vec<SharedRequester>> = Arc::new(std::mem::take(&mut batch.results.writers));
-        let result = self.journal.backend.on_behalf_of(writers.clone(), self.journal.append(self.copy.head, &fragments)).await;
+        let result = self.await_peer(journal.backend.on_behalf_of(writers.clone(), journal.append(base, &fragments))).await;
 
         match result {
             Ok(Some(head)) => {
@@ -122,8 +138,21 @@ impl<B: RedisBackend> Sequencer<'_, B> {
             }
             // The peer has refused the commit for the sake of one client. The others run again without it.
             Err(_) if writers.has_given_up() => Ok(Attempt::Discarded),
+            // A flush has another way.
+            Err(failure) if failure.kind == FailureKind::Storage && !self.queue.iter().any(Request::is_flush) => {
+                self.serve_reads(&failure).await
+            }
             Err(failure) => Err(failure),
         }
+    }
+
+    /// Runs the batch again after full disks have refused it, so that only its writes fail.
+    async fn serve_reads(&mut self, refusal: &RequestError) -> Result<Attempt, RequestError> {
+        self.is_backing_off = true;
+        self.catch_up().await?;
+
+        let batch = self.run_batch(self.batch_time_ms()?, Scope::ReadsOnly(refusal)).await;
+        Ok(self.finish(batch))
     }
 
     fn adopt(&mut self, head: Head, batch: &Batch) {

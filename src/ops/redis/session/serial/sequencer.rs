@@ -4,14 +4,14 @@ use super::holds::{Fate, Holds};
 use super::inbox::{Inbox, Mail};
 use super::notice::{Notice, Outbox};
 use super::request::Request;
-use super::waiters::Waiters;
+use super::waiters::{Waiters, with_timeouts};
 use super::watches::Watches;
 use super::{DatabaseUsage, SerialDatabases};
 use crate::broken::mutant;
 use crate::message::journal_key::PROTOCOL_SERIAL;
-use crate::message::{DatabaseId, RequestError};
+use crate::message::{DatabaseId, FailureKind, RequestError};
 use crate::ops::Runtime;
-use crate::ops::journal::{CatchUpError, Compactor, Journal};
+use crate::ops::journal::{Compactor, Journal};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::response::Response;
 use crate::ops::redis::session::script::Clock;
@@ -19,6 +19,7 @@ use crate::ops::redis::session::shared::Shared;
 use crate::serial::{Effect, HoldId, Replay};
 use bytes::Bytes;
 use futures_util::future::select;
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::rc::Rc;
@@ -54,7 +55,7 @@ pub(super) struct Sequencer<'a, B> {
     pub needs_upkeep: bool,
     pub returned_pops: u64,
     /// Set by a failure. Until the next tick, only a new request starts a round.
-    is_backing_off: bool,
+    pub is_backing_off: bool,
     is_stopping: bool,
 }
 
@@ -99,7 +100,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
         // A database that nobody uses causes no traffic.
         self.inbox().wait().await;
 
-        let journal = Journal { ..self.journal };
+        let journal = self.journal;
         let copies = Inbox::default();
         select(pin!(self.serve(&copies)), pin!(compact(journal, &copies))).await;
     }
@@ -118,7 +119,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
 
             match self.work().await {
                 Some(Ok(())) => {}
-                Some(Err(failure)) => self.fail(failure),
+                Some(Err(failure)) => self.fail(failure).await,
                 None if self.is_stopping => {}
                 None => {
                     self.sleep(self.waiters.next_deadline().map_or(next_tick, |it| it.min(next_tick)).saturating_sub(now)).await
@@ -156,14 +157,27 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
         }
     }
 
-    fn fail(&mut self, failure: RequestError) {
+    async fn fail(&mut self, failure: RequestError) {
         self.is_backing_off = true;
         self.is_behind = true;
-        // A full disk refuses the upkeep, which must not fail the reads after it.
         self.needs_upkeep = false;
-        for request in self.queue.drain(..) {
+
+        let flush = self.queue.iter().position(Request::is_flush).filter(|_| failure.kind == FailureKind::Storage);
+        for request in self.queue.drain(..flush.unwrap_or(self.queue.len())) {
             request.respond(Response::from(failure.clone()));
         }
+        if flush.is_some() {
+            let request = self.queue.remove(0);
+            self.flush_by_reset(request).await;
+        }
+    }
+
+    /// A reset neither reads the journal nor adds to it, so it works if that is damaged or the disks are full.
+    async fn flush_by_reset(&mut self, request: Request) {
+        let journal = self.journal;
+        let requester = Arc::new(Vec::from_iter(request.requester.clone()));
+        let result = self.await_peer(journal.backend.on_behalf_of(requester, journal.reset())).await;
+        request.respond(result.map_or_else(Response::from, |()| Response::OK));
     }
 
     fn tick(&mut self, now: Duration, compactor: &Inbox<Replay>) {
@@ -248,14 +262,9 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
     }
 
     pub async fn catch_up(&mut self) -> Result<(), RequestError> {
-        while let Err(error) =
-            self.journal.catch_up(&mut self.copy, &mut |effects| observe(&mut self.waiters, &mut self.watches, effects)).await
-        {
-            if !matches!(error, CatchUpError::Damaged(_)) || !self.queue.iter().any(Request::is_flush) {
-                return Err(error.into());
-            }
-            self.journal.reset().await?;
-        }
+        let waiters = RefCell::new(&mut self.waiters);
+        let mut observer = |effects: &[Effect]| observe(&mut waiters.borrow_mut(), &mut self.watches, effects);
+        with_timeouts(&waiters, self.journal.backend.runtime(), self.journal.catch_up(&mut self.copy, &mut observer)).await?;
 
         self.is_behind = false;
         self.confirmed_at = self.runtime().monotonic();

@@ -1,7 +1,9 @@
 //! The blocked commands of one peer. Those of a key are served first in, first out; there is no order between peers.
 
 use super::request::{Program, Request};
+use crate::broken::mutant;
 use crate::message::key_name;
+use crate::ops::Runtime;
 use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::workspace::Wait;
 use crate::ops::redis::response::Response;
@@ -9,7 +11,11 @@ use crate::ops::redis::session::command::Command;
 use crate::ops::redis::session::script::Detached;
 use crate::serial::{Dataset, Effect, Value};
 use bytes::Bytes;
+use futures_util::future::select;
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::future::pending;
+use std::pin::pin;
 use std::time::Duration;
 
 /// Ids rise in the order of arrival.
@@ -21,6 +27,8 @@ pub(super) struct Waiters {
     all: BTreeMap<WaiterId, Waiter>,
     by_key: BTreeMap<Bytes, BTreeSet<WaiterId>>,
     by_deadline: BTreeSet<(Duration, WaiterId)>,
+    /// The deadlines of those that the current batch has served.
+    suspended: Vec<(Duration, WaiterId)>,
     /// The keys that have changed since their waiters last ran.
     pub changed: BTreeSet<Bytes>,
     last_id: WaiterId,
@@ -119,9 +127,35 @@ impl Waiters {
         }
     }
 
+    /// Keeps these from timing out while their batch may yet commit.
+    pub fn suspend_timeouts(&mut self, served: impl Iterator<Item = WaiterId>) {
+        mutant!(ServedWaiterTimesOut, return);
+        for entry in served.filter_map(|id| Some((self.all[&id].deadline?, id))) {
+            self.by_deadline.remove(&entry);
+            self.suspended.push(entry);
+        }
+    }
+
+    pub fn resume_timeouts(&mut self) {
+        self.by_deadline.extend(self.suspended.drain(..).filter(|(_, id)| self.all.contains_key(id)));
+    }
+
     pub fn dismiss_closing(&mut self) {
         for id in Vec::from_iter(self.all.iter().filter(|(_, waiter)| !waiter.request.may_wait()).map(|(id, _)| *id)) {
             self.remove(id).respond(ErrorCode::Unavailable.reply("the connection is closing, so the command no longer waits"));
         }
     }
+}
+
+/// Awaits a call to the peer, and lets blocked commands time out meanwhile. Without a majority, the call takes seconds.
+pub(super) async fn with_timeouts<T>(waiters: &RefCell<&mut Waiters>, runtime: &impl Runtime, call: impl Future<Output = T>) -> T {
+    let next_deadline = || waiters.borrow().next_deadline();
+    let timeouts = async {
+        while let Some(deadline) = next_deadline() {
+            runtime.sleep(deadline.saturating_sub(runtime.monotonic())).await;
+            waiters.borrow_mut().time_out(runtime.monotonic());
+        }
+        pending().await
+    };
+    select(pin!(call), pin!(timeouts)).await.factor_first().0
 }
