@@ -56,6 +56,9 @@ pub(crate) struct Catalog {
     pub snapshot: Snapshot,
     /// Set while the next snapshot is written. Each of its parts changes it at random.
     pub upload: Option<u64>,
+    /// The end of all parts that have been written. Those of an abandoned upload lie beyond the snapshot's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub written_parts: Option<u64>,
 }
 
 /// The default is the empty database at the start of the journal.

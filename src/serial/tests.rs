@@ -91,6 +91,7 @@ fn fixture(name: &str) -> Bytes {
         "catalog" => include_bytes!("../../tests/fixtures/journal-1/catalog"),
         "entry" => include_bytes!("../../tests/fixtures/journal-1/entry"),
         "next-entry" => include_bytes!("../../tests/fixtures/journal-1/next-entry"),
+        "next-catalog" => include_bytes!("../../tests/fixtures/journal-1/next-catalog"),
         "floor" => include_bytes!("../../tests/fixtures/journal-1/floor"),
         "head" => include_bytes!("../../tests/fixtures/journal-1/head"),
         _ => panic!("there is no fixture {name}"),
@@ -110,7 +111,9 @@ fn a_journal_of_format_1_is_read() {
     assert_eq!(replay.dataset.get(b"string"), Some(&Item { value: Value::String("acd".into()), expiry_ms: Some(8) }));
 
     assert_stored("head", replay.head);
-    assert_stored("catalog", Catalog { snapshot: Snapshot { head: replay.head, parts: 2..5, bytes: 900 }, upload: Some(7) });
+    let snapshot = Snapshot { head: replay.head, parts: 2..5, bytes: 900 };
+    assert_stored("catalog", Catalog { snapshot: snapshot.clone(), upload: Some(7), written_parts: None });
+    assert_stored("next-catalog", Catalog { snapshot, upload: Some(7), written_parts: Some(6) });
     assert_stored("floor", Floor { entry: 1, part: 2 });
     assert!(matches!(decode::<Head>(&[2]), Err(FormatError::Version(2))));
 

@@ -55,7 +55,7 @@ impl Compactor {
 
         mutant!(TrimBeforeSnapshot, journal.trim(Floor { entry: copy.position() + 1, part: 0 }).await?);
         let Some(uploaded) = journal.upload(&mut catalog, &copy.dataset).await? else { return Ok(()) };
-        let adopted = Catalog { snapshot: Snapshot { head: copy.head, ..uploaded }, upload: None };
+        let adopted = Catalog { snapshot: Snapshot { head: copy.head, ..uploaded }, upload: None, ..catalog };
         if journal.commit([journal.swap(JournalKey::Catalog, &catalog, &adopted)]).await? {
             self.record(journal, &adopted);
         }
@@ -104,14 +104,20 @@ impl<B: Backend> Journal<'_, B> {
 
         for part in dataset.to_parts(self.settings.fragment_bytes) {
             snapshot.bytes += part.len() as u64;
-            let next = Catalog { upload: Some(self.backend.runtime().random_fraction().to_bits()), ..catalog.clone() };
+            let part_end = snapshot.parts.end.saturating_add(1);
+            let next = Catalog {
+                snapshot: catalog.snapshot.clone(),
+                upload: Some(self.backend.runtime().random_fraction().to_bits()),
+                written_parts: catalog.written_parts.max(Some(part_end)),
+            };
+
             let steps = [self.swap(JournalKey::Catalog, catalog, &next), self.put(JournalKey::Part(snapshot.parts.end), part)];
             if !self.commit(steps).await? {
                 return Ok(None);
             }
 
             *catalog = next;
-            snapshot.parts.end = snapshot.parts.end.saturating_add(1);
+            snapshot.parts.end = part_end;
         }
         Ok(Some(snapshot))
     }

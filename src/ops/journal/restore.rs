@@ -67,8 +67,9 @@ impl<B: Backend> Journal<'_, B> {
 
         // The position must rise, or a peer that still trims the old journal would delete new entries.
         let next = std::cmp::max_by_key(head, catalog.snapshot.head, |head| head.position).then(&[]);
-        let end = catalog.snapshot.parts.end;
-        let emptied = Catalog { snapshot: Snapshot { head: next, parts: end..end, bytes: 0 }, upload: None };
+        // The trim then also deletes the parts of an upload that has filled the disks.
+        let end = catalog.snapshot.parts.end.max(catalog.written_parts.unwrap_or(0));
+        let emptied = Catalog { snapshot: Snapshot { head: next, parts: end..end, bytes: 0 }, upload: None, ..catalog };
 
         let swaps = [self.swap(JournalKey::Head, &head, &next), self.swap(JournalKey::Catalog, &catalog, &emptied)];
         if self.commit(swaps).await? { Ok(()) } else { Err(self.interference()) }
