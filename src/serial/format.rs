@@ -87,7 +87,16 @@ impl Head {
     }
 }
 
+impl Catalog {
+    pub fn first_unused_part(&self) -> u64 {
+        self.snapshot.parts.end.max(self.written_parts.unwrap_or(0))
+    }
+}
+
 impl Record {
+    /// A fragment that begins a record, and has none of its data.
+    pub const EMPTY_START: Bytes = Bytes::from_static(&[FIRST]);
+
     /// Its encoding, cut into entries or parts with at most this much data each.
     pub fn fragments(&self, bytes_max: usize) -> Vec<Bytes> {
         let encoded = encode(self);

@@ -293,6 +293,27 @@ async fn an_older_backup_is_refused_even_by_a_peer_without_a_copy() {
 }
 
 #[tokio::test]
+async fn a_large_key_is_restored_beside_a_busy_writer() {
+    let cluster = start("serial-restore", 1, &[]).await;
+    let mut redis = connect(&cluster, 0).await;
+    let push = format!("RPUSH jobs{}", format!(" {}", "x".repeat(100)).repeat(50_000));
+    assert_eq!(redis.call(&push).await, ":50000");
+    run(&cluster, "backup $/jobs", 0).await;
+    assert_eq!(redis.call("FLUSHDB").await, "+OK");
+
+    let mut writer = connect(&cluster, 0).await;
+    let write = async {
+        for count in 1.. {
+            assert_eq!(writer.call("INCR count").await, format!(":{count}"));
+        }
+    };
+    tokio::select! {
+        _ = run(&cluster, "restore $/jobs", 0) => assert_eq!(redis.call("LLEN jobs").await, ":50000"),
+        () = write => unreachable!("it never ends"),
+    }
+}
+
+#[tokio::test]
 async fn an_export_rebuilds_the_serial_databases() {
     let cluster = start("serial-export", 1, &[]).await;
     let mut redis = connect(&cluster, 0).await;

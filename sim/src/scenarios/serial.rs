@@ -231,11 +231,12 @@ pub(super) fn blocked_clients_time_out(seed: u64, print_trace: bool) -> Vec<Viol
     finish(world)
 }
 
-/// A queue fills all disks. Reads go on, and a flush leaves only the head, the catalog and the floor.
+/// A queue fills all disks, and first that of c, which then lacks entries. Reads go on, and a flush leaves only the head, the
+/// catalog and the floor.
 pub(super) fn journal_fills_the_disks(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, [a, b, c]) = start_owners(seed, print_trace);
-    for node in &mut world.nodes {
-        node.limit_free_space(1 << 20);
+    for (node, bytes) in [(a, 3 << 19), (b, 3 << 19), (c, 1 << 20)] {
+        world.nodes[node].limit_free_space(bytes);
     }
 
     let push = format!("LPUSH jobs {}", "x".repeat(4_000));

@@ -2,14 +2,16 @@
 
 use super::Journal;
 use crate::broken::mutant;
+use crate::concurrent::for_each_concurrent;
 use crate::message::journal_key::JournalKey;
 use crate::message::{FailureKind, RequestError};
 use crate::ops::Backend;
 use crate::serial::{Catalog, Effect, FormatError, Head, Replay, Snapshot};
 use bytes::Bytes;
+use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// The size of a read. It shares consensus rounds with the database's writes, and so delays them.
+/// The size of the reads that run together.
 const READ_BYTES: u64 = 1 << 20;
 const READ_KEYS_MAX: u64 = 128;
 /// A load starts over if a newer snapshot has replaced the one that it reads.
@@ -117,13 +119,7 @@ impl<B: Backend> Journal<'_, B> {
 
     /// Applies the entries up to the current head.
     async fn follow(&self, copy: &mut Replay, observe: &mut Observer<'_>) -> Result<(), ReplayError> {
-        // A copy is seldom behind by more than one entry, so that is read with the head.
-        let mut values = self.read_all(vec![JournalKey::Head, JournalKey::Entry(copy.position().saturating_add(1))]).await?;
-        let head: Head = self.decode(values.remove(0))?;
-        if let Some(next) = values.remove(0).filter(|_| head.position > copy.position()) {
-            observe(&copy.push(&next)?);
-        }
-
+        let head: Head = self.read(JournalKey::Head).await?;
         let missing = copy.position().saturating_add(1)..head.position.saturating_add(1);
         let bytes = head.weight.saturating_sub(copy.head.weight);
         self.replay(copy, JournalKey::Entry, missing, bytes, observe).await?;
@@ -145,7 +141,7 @@ impl<B: Backend> Journal<'_, B> {
         let count = (READ_BYTES / average_bytes.max(1)).clamp(1, READ_KEYS_MAX) as usize;
 
         while !numbers.is_empty() {
-            for fragment in self.read_some(numbers.clone().take(count).map(key_of).collect()).await? {
+            for fragment in self.read_fragments(numbers.clone().take(count).map(key_of)).await? {
                 numbers.start += 1;
                 mutant!(
                     MissingEntrySkipped,
@@ -159,13 +155,13 @@ impl<B: Backend> Journal<'_, B> {
         Ok(())
     }
 
-    /// Reads as many of the keys as fit a transaction.
-    async fn read_some(&self, mut keys: Vec<JournalKey>) -> Result<Vec<Option<Bytes>>, RequestError> {
-        loop {
-            match self.read_all(keys.clone()).await {
-                Err(failure) if failure.kind == FailureKind::TooLarge && keys.len() > 1 => keys.truncate(keys.len().div_ceil(4)),
-                result => return result,
-            }
-        }
+    async fn read_fragments(&self, keys: impl Iterator<Item = JournalKey>) -> Result<Vec<Option<Bytes>>, RequestError> {
+        let mut results = BTreeMap::new();
+        for_each_concurrent(READ_KEYS_MAX as usize, keys.map(|key| self.read_fragment(key)), |index, result| {
+            results.insert(index, result);
+            true
+        })
+        .await;
+        results.into_values().collect()
     }
 }

@@ -99,7 +99,8 @@ impl<B: Backend> Journal<'_, B> {
     /// Writes the parts of a snapshot, over those of any unfinished one. The caller sets its head, and swaps it into `catalog`.
     /// `None` if another upload has taken over.
     async fn upload(&self, catalog: &mut Catalog, dataset: &Dataset) -> Result<Option<Snapshot>, RequestError> {
-        let first = catalog.snapshot.parts.end;
+        // An earlier upload may have left more parts than its successor overwrote. They are trimmed if this one starts after them.
+        let first = if catalog.upload.is_some() { catalog.snapshot.parts.end } else { catalog.first_unused_part() };
         let mut snapshot = Snapshot { parts: first..first, ..Snapshot::default() };
 
         for part in dataset.to_parts(self.settings.fragment_bytes) {

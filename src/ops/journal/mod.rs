@@ -1,4 +1,4 @@
-//! Reads and writes the journal of a serial database, through transactions on its keys. `src/serial/README.md` has the rules.
+//! Reads and writes the journal of a serial database, through requests on its keys. `src/serial/README.md` has the rules.
 
 mod catch_up;
 mod compact;
@@ -102,7 +102,7 @@ impl<'a, B: Backend> Journal<'a, B> {
             }
 
             head = current;
-            let entry = self.read_all(vec![JournalKey::Entry(head.position)]).await?.remove(0);
+            let entry = self.read_fragment(JournalKey::Entry(head.position)).await?;
             if entry.is_none_or(|entry| serial::ends_record(&entry)) {
                 break;
             }
@@ -117,23 +117,20 @@ impl<'a, B: Backend> Journal<'a, B> {
         Ok(read.send(self.backend).await?.into_found().is_some())
     }
 
-    /// Reads keys at one instant.
-    async fn read_all(&self, keys: Vec<JournalKey>) -> Result<Vec<Option<Bytes>>, RequestError> {
-        let steps = keys.iter().map(|key| KeyStep::on(key.of(self.database), Part::Whole).returning_value());
-        let outcome = self.backend.transact(TransactionRequest::new(steps).with_detail(Detail::Values)).await?;
-        if outcome.results.len() != keys.len() {
-            return Err(unexpected_reply());
-        }
+    /// Reads the head, the catalog or the floor in a transaction, which orders it with all commits.
+    async fn read<T: DeserializeOwned + Default>(&self, key: JournalKey) -> Result<T, RequestError> {
+        let step = KeyStep::on(key.of(self.database), Part::Whole).returning_value();
+        let outcome = self.backend.transact(TransactionRequest::new([step]).with_detail(Detail::Values)).await?;
 
-        let values = outcome.results.into_iter().map(|result| match result.previous?.value? {
-            Value::Bytes(bytes) => Some(bytes),
-            _ => None,
-        });
-        Ok(values.collect())
+        let result = outcome.results.into_iter().next().ok_or_else(unexpected_reply)?;
+        self.decode(result.previous.and_then(|previous| bytes_of(previous.value)))
     }
 
-    async fn read<T: DeserializeOwned + Default>(&self, key: JournalKey) -> Result<T, RequestError> {
-        self.decode(self.read_all(vec![key]).await?.remove(0))
+    /// Reads an entry or a part. Requires: a head or a catalog that includes it has been read, so a majority has it, and it no longer
+    /// changes. A transaction would delay the commits, and would fail if a full disk kept it from repairing a replica.
+    async fn read_fragment(&self, key: JournalKey) -> Result<Option<Bytes>, RequestError> {
+        let read = Read { consistency: Consistency::Strict, ..Read::of(key.of(self.database)) };
+        Ok(read.send(self.backend).await?.into_found().and_then(|found| bytes_of(found.value)))
     }
 
     /// A missing key stands for the default value.
@@ -163,4 +160,8 @@ impl<'a, B: Backend> Journal<'a, B> {
         let transaction = TransactionRequest::new(steps).accepting_abridged().with_detail(Detail::Values);
         Ok(self.backend.transact(transaction).await?.succeeded())
     }
+}
+
+fn bytes_of(value: Option<Value>) -> Option<Bytes> {
+    if let Some(Value::Bytes(bytes)) = value { Some(bytes) } else { None }
 }

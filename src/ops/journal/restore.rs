@@ -5,10 +5,11 @@ use super::catch_up::CatchUpError;
 use crate::message::journal_key::JournalKey;
 use crate::message::{FailureKind, RequestError, RestoreMode, Restored};
 use crate::ops::{Backend, Runtime};
-use crate::serial::{Catalog, Dataset, Effect, Head, KeyChange, Record, Replay, Snapshot};
+use crate::serial::{Catalog, Dataset, Effect, Head, Item, KeyChange, Record, Replay, Snapshot};
 
-/// A record ends with the key that takes it over this size. Most then fit one entry, which no other writer can interrupt.
+/// A record ends with the key that takes it over this size. Most then fit one entry, for which no other writer has to wait.
 const RECORD_BYTES: usize = 128 << 10;
+const HOLD_ATTEMPTS_MAX: usize = 100;
 
 impl<B: Backend> Journal<'_, B> {
     /// Restores some of the keys of `source`, from the one with index `first`, and returns the result for each. `copy` is kept
@@ -33,13 +34,7 @@ impl<B: Backend> Journal<'_, B> {
         let mut bytes = 0;
         let mut results = Vec::new();
         for (key, item) in source.keys().range(first..source.keys().len()) {
-            let result = match copy.dataset.get(key).filter(|current| !current.has_expired(wall_ms)) {
-                _ if item.has_expired(wall_ms) => Restored::Expired,
-                None => Restored::Created,
-                Some(current) if current == item => Restored::Unchanged,
-                Some(_) if mode == RestoreMode::Replace => Restored::Replaced,
-                Some(_) => Restored::Conflict,
-            };
+            let result = compare(copy.dataset.get(key), item, mode, wall_ms);
             results.push(result);
 
             if matches!(result, Restored::Created | Restored::Replaced) {
@@ -53,11 +48,32 @@ impl<B: Backend> Journal<'_, B> {
                 break;
             }
         }
-
-        if !record.effects.is_empty() && self.append(copy.head, &record.fragments(self.settings.fragment_bytes)).await?.is_none() {
-            return Err(self.interference());
+        if record.effects.is_empty() {
+            return Ok(results);
         }
-        Ok(results)
+
+        let fragments = record.fragments(self.settings.fragment_bytes);
+        if self.append(copy.head, &fragments).await?.is_some() {
+            return Ok(results);
+        }
+
+        // Busy writers would always be first, if the record were built again after each loss.
+        self.hold_writers().await?;
+        self.catch_up(copy, &mut |_| {}).await?;
+
+        let keys = source.keys().range(first..first + results.len());
+        let is_current = keys.map(|(key, item)| compare(copy.dataset.get(key), item, mode, wall_ms)).eq(results.iter().copied());
+        if is_current && self.append(copy.head, &fragments).await?.is_some() { Ok(results) } else { Err(self.interference()) }
+    }
+
+    /// Makes the other writers wait for a moment, by beginning a record. That needs no current copy, so it is quick to repeat.
+    async fn hold_writers(&self) -> Result<(), RequestError> {
+        for _ in 0..HOLD_ATTEMPTS_MAX {
+            if self.append(self.read(JournalKey::Head).await?, &[Record::EMPTY_START]).await?.is_some() {
+                return Ok(());
+            }
+        }
+        Err(self.interference())
     }
 
     /// Empties the database with a snapshot that has no parts. This needs neither a readable journal nor free disk space.
@@ -68,7 +84,7 @@ impl<B: Backend> Journal<'_, B> {
         // The position must rise, or a peer that still trims the old journal would delete new entries.
         let next = std::cmp::max_by_key(head, catalog.snapshot.head, |head| head.position).then(&[]);
         // The trim then also deletes the parts of an upload that has filled the disks.
-        let end = catalog.snapshot.parts.end.max(catalog.written_parts.unwrap_or(0));
+        let end = catalog.first_unused_part();
         let emptied = Catalog { snapshot: Snapshot { head: next, parts: end..end, bytes: 0 }, upload: None, ..catalog };
 
         let swaps = [self.swap(JournalKey::Head, &head, &next), self.swap(JournalKey::Catalog, &catalog, &emptied)];
@@ -78,5 +94,15 @@ impl<B: Backend> Journal<'_, B> {
     fn interference(&self) -> RequestError {
         let message = format!("other clients kept writing to serial database {} first; stop them and try again", self.database);
         RequestError::new(FailureKind::Overloaded, message)
+    }
+}
+
+fn compare(current: Option<&Item>, restored: &Item, mode: RestoreMode, wall_ms: u64) -> Restored {
+    match current.filter(|current| !current.has_expired(wall_ms)) {
+        _ if restored.has_expired(wall_ms) => Restored::Expired,
+        None => Restored::Created,
+        Some(current) if current == restored => Restored::Unchanged,
+        Some(_) if mode == RestoreMode::Replace => Restored::Replaced,
+        Some(_) => Restored::Conflict,
     }
 }

@@ -116,8 +116,11 @@ impl<B: RedisBackend> Sequencer<'_, B> {
     async fn commit(&mut self, mut batch: Batch) -> Result<Attempt, RequestError> {
         let journal = self.journal;
         let base = self.copy.head;
-        if self.copy.is_inside_record() && self.await_peer(journal.yield_to_writer(base)).await? {
-            return Ok(Attempt::Discarded);
+        if self.copy.is_inside_record() && self.stalled_head != Some(base) {
+            if self.await_peer(journal.yield_to_writer(base)).await? {
+                return Ok(Attempt::Discarded);
+            }
+            self.stalled_head = Some(base);
         }
 
         let fragments = batch.record.fragments(journal.settings.fragment_bytes);

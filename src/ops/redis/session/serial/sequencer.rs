@@ -16,7 +16,7 @@ use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::response::Response;
 use crate::ops::redis::session::script::Clock;
 use crate::ops::redis::session::shared::Shared;
-use crate::serial::{Effect, HoldId, Replay};
+use crate::serial::{Effect, Head, HoldId, Replay};
 use bytes::Bytes;
 use futures_util::future::select;
 use std::cell::RefCell;
@@ -43,6 +43,8 @@ pub(super) struct Sequencer<'a, B> {
     pub is_behind: bool,
     /// The monotonic time at which the copy was last found to be current.
     pub confirmed_at: Duration,
+    /// Where the writer of an unfinished record was last found to have stalled. On full disks, the journal stays there.
+    pub stalled_head: Option<Head>,
     /// The requests that have not run, oldest first.
     pub queue: Vec<Request>,
     /// Those whose connections are behind with earlier replies.
@@ -75,6 +77,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
             copy: Replay::default(),
             is_behind: true,
             confirmed_at: Duration::ZERO,
+            stalled_head: None,
             queue: Vec::new(),
             paused: Vec::new(),
             waiters: Waiters::default(),
