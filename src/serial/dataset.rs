@@ -128,7 +128,10 @@ impl Dataset {
 
     fn rename(&mut self, key: &Bytes, target: &Bytes) -> Result<(), Mismatch> {
         let item = self.remove(key).ok_or(Mismatch)?;
-        self.delete(target);
+        // A queue whose last job is held does not exist, and so is not replaced.
+        if self.get(target).is_some() {
+            self.delete(target);
+        }
         self.insert(target, item);
 
         for id in self.holds_of(key) {

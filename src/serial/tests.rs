@@ -140,6 +140,19 @@ fn a_snapshot_has_the_contents_and_the_size_of_its_dataset() {
     }
 }
 
+#[test]
+fn a_rename_drops_the_holds_of_its_target_only_if_that_exists() {
+    let push = |key, element| change(key, KeyChange::Insert { index: 0, elements: words(element) });
+    let rename = [
+        hold(1, "jobs", Popped::Elements(End::Left, words("held"))),
+        push("new", "a"),
+        change("new", KeyChange::Rename("jobs".into())),
+    ];
+
+    assert_eq!(dataset_of(&rename).extract(b""), dataset_of(&[push("jobs", "held a")]));
+    assert_eq!(dataset_of(&[&[push("jobs", "b")], &rename[..]].concat()).extract(b""), dataset_of(&[push("jobs", "a")]));
+}
+
 /// A hold is read from the journal, so it need not fit its key.
 #[test]
 fn any_hold_can_be_undone_on_any_value() {

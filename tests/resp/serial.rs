@@ -10,6 +10,8 @@ use henge::wire::encode_request;
 use std::collections::BTreeSet;
 use std::process::Command;
 use std::time::Duration;
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 /// Each of the driver's many waits has its own, shorter timeout.
@@ -76,9 +78,13 @@ async fn blocked_clients_are_served_in_order_by_a_push_at_another_peer() {
     assert_eq!(second.next().await.unwrap(), "b");
     assert_eq!(reader.next().await.unwrap(), "[[log [[1-1 [f v]]]]]");
 
-    // A stopping peer closes its blocked connections, and confirms the pops that it has delivered.
-    drop((first, second));
-    let (status, end) = tokio::join!(cluster.peers[1].stop(), async move { idle.next().await });
+    // A stopping peer closes its blocked connections, and confirms the pop of a worker that sends nothing more.
+    let (status, end) = tokio::join!(cluster.peers[1].stop(), async move {
+        let end = idle.next().await;
+        assert_eq!(first.next().await, None);
+        drop(second);
+        end
+    });
     assert!(status.success() && end.is_none(), "{status}, {end:?}");
     run(&cluster, "backup $/after", 0).await;
     assert_contains(&run(&cluster, "restore $/after", 0).await, &["3 already matching"]);
@@ -104,6 +110,19 @@ async fn a_job_whose_reply_is_not_written_returns_to_its_queue() {
         drop(worker);
         until("the job returns", async || (producer.call("LLEN jobs").await == ":2").then_some(())).await;
     }
+}
+
+#[tokio::test]
+async fn a_job_whose_reply_is_left_unread_returns_to_its_queue() {
+    let cluster = start("serial-unread", 1, &[]).await;
+    let mut producer = connect(&cluster, 0).await;
+    assert_eq!(producer.call("ZADD jobs 1 a 2 b").await, ":2");
+
+    let mut worker = TcpStream::connect(cluster.peers[0].address_of(Frontend::Serial)).await.unwrap();
+    worker.write_all(b"BZPOPMAX jobs 0\r\n").await.unwrap();
+    worker.peek(&mut [0]).await.unwrap();
+    drop(worker);
+    until("the job returns", async || (producer.call("ZRANGE jobs 0 -1 WITHSCORES").await == "[a 1 b 2]").then_some(())).await;
 }
 
 #[tokio::test]
@@ -153,7 +172,7 @@ async fn a_scan_continues_at_any_peer() {
     let mut peers = [connect(&cluster, 0).await, connect(&cluster, 1).await, connect(&cluster, 2).await];
     let names = BTreeSet::from_iter((0..500).map(|number| format!("job:{number}")));
     let pairs = String::from_iter(names.iter().map(|name| format!(" {name} v other:{name} v")));
-    assert_eq!(last_reply(&mut peers[0], &format!("MSET{pairs}; SET job:expired v PXAT 1")).await, "+OK");
+    assert_eq!(peers[0].call(&format!("MSET{pairs}")).await, "+OK");
 
     let mut found = Vec::new();
     let mut cursor = "0".to_string();
@@ -231,7 +250,7 @@ async fn a_token_holds_for_undeclared_keys_listings_and_journals() {
     let mut listener = Redis::connect(cluster.peers[0].resp()).await;
     listener.call("PSUBSCRIBE *").await;
     let mut redis = connect(&cluster, 0).await;
-    assert_eq!(last_reply(&mut redis, "SELECT 2; MSET app:a 1 secret 2").await, "+OK");
+    assert_eq!(last_reply(&mut redis, "SELECT 2; MSET app:a 1 secret 2 b 3 c 4 d 5 e 6 f 7").await, "+OK");
 
     let token = run(&cluster, "token create app --rights write --db 2 --prefix app:", 0).await;
     assert_eq!(redis.call(&format!("AUTH {}", token.trim())).await, "+OK");
@@ -241,6 +260,7 @@ async fn a_token_holds_for_undeclared_keys_listings_and_journals() {
     }
     let listings = [("KEYS *", "[app:a]"), ("EVAL return(redis.call('SCAN',0)) 0", "[0 [app:a]]"), ("DBSIZE", ":1")];
     assert_replies(&mut redis, &listings).await;
+    assert_contains(&redis.call("SCAN 0 COUNT 1").await, &["[app:a]"]);
 
     // The subscriber has heard none of the notices before this message.
     assert_eq!(redis.call("EVAL return(redis.call('PUBLISH','app:news','hello')) 0").await, ":1");
@@ -277,22 +297,6 @@ async fn backups_hold_the_serial_databases() {
 }
 
 #[tokio::test]
-async fn an_older_backup_is_refused_even_by_a_peer_without_a_copy() {
-    let mut cluster = start("serial-older-backup", 1, &[]).await;
-    let read_as_backup = async |cluster: &Cluster| {
-        let get = Request::Get(Get { path: "\\snapshot:9999".into(), ..get("missing") });
-        let (mut raw, _) = negotiation::client(&cluster.peers[0], 6).await;
-        format!("{:?}", negotiation::call(&mut raw, &negotiation::frame(|out| encode_request(1, &get, out))).await)
-    };
-    assert_contains(&read_as_backup(&cluster).await, &["Missing"]);
-
-    assert_eq!(last_reply(&mut connect(&cluster, 0).await, "SELECT 9; RPUSH jobs a").await, ":1");
-    cluster.peers[0].stop().await;
-    cluster.peers[0].start().await;
-    assert_contains(&read_as_backup(&cluster).await, &["serial databases, which this client cannot back up"]);
-}
-
-#[tokio::test]
 async fn a_large_key_is_restored_beside_a_busy_writer() {
     let cluster = start("serial-restore", 1, &[]).await;
     let mut redis = connect(&cluster, 0).await;
@@ -311,6 +315,22 @@ async fn a_large_key_is_restored_beside_a_busy_writer() {
         _ = run(&cluster, "restore $/jobs", 0) => assert_eq!(redis.call("LLEN jobs").await, ":50000"),
         () = write => unreachable!("it never ends"),
     }
+}
+
+#[tokio::test]
+async fn an_older_backup_is_refused_even_by_a_peer_without_a_copy() {
+    let mut cluster = start("serial-older-backup", 1, &[]).await;
+    let read_as_backup = async |cluster: &Cluster| {
+        let get = Request::Get(Get { path: "\\snapshot:9999".into(), ..get("missing") });
+        let (mut raw, _) = negotiation::client(&cluster.peers[0], 6).await;
+        format!("{:?}", negotiation::call(&mut raw, &negotiation::frame(|out| encode_request(1, &get, out))).await)
+    };
+    assert_contains(&read_as_backup(&cluster).await, &["Missing"]);
+
+    assert_eq!(last_reply(&mut connect(&cluster, 0).await, "SELECT 9; RPUSH jobs a").await, ":1");
+    cluster.peers[0].stop().await;
+    cluster.peers[0].start().await;
+    assert_contains(&read_as_backup(&cluster).await, &["serial databases, which this client cannot back up"]);
 }
 
 #[tokio::test]

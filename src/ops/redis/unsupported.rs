@@ -67,6 +67,6 @@ pub(super) const MONITOR: &str = "not supported: no peer sees the commands of al
 /// Other value types.
 pub(super) const KIND: &str = "this data type is not supported: use strings, counters, sets, sorted sets, hashes or JSON documents";
 /// RANDOMKEY.
-pub(super) const RANDOM: &str = "not supported: no peer holds all keys. Use SCAN";
+pub(super) const RANDOM: &str = "RANDOMKEY is not supported: use SCAN, and choose in the client";
 /// Commands that use Redis's serialization format.
 pub(super) const DUMP: &str = "not supported: henge does not use the Redis serialization format. Use GET and SET";

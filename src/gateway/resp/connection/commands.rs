@@ -4,8 +4,7 @@ use super::Connection;
 use crate::gateway::resp::framing::{Bounds, Frame};
 use crate::gateway::resp::frontend::add;
 use crate::limits;
-use crate::ops::redis::{self, Args, Command, Connection as _, Response, Step};
-use crate::server::LocalClient;
+use crate::ops::redis::{self, Args, Connection as _, Response, Step};
 use tokio::time::Instant;
 
 impl Connection {
@@ -59,7 +58,9 @@ impl Connection {
                 self.shared.warn_of_http(&self.session.info.address);
                 self.closing = true;
             }
-            (Frame::Command(args, _), _) if self.closes_at.is_some() && is_blocking(&args) => self.closing = true,
+            (Frame::Command(args, _), _) if self.closes_at.is_some() && self.session.commands.may_block(&args) => {
+                self.closing = true
+            }
             (frame, Some(rejected)) => {
                 *rejected += 1;
                 // The session must still see where a transaction starts and ends.
@@ -94,10 +95,6 @@ impl Connection {
             }
         }
     }
-}
-
-fn is_blocking(args: &Args) -> bool {
-    Command::<LocalClient>::find(&args[0]).is_some_and(Command::is_blocking)
 }
 
 /// True for a line of an HTTP request. A web page can make a browser send one here, with commands in its body.

@@ -342,7 +342,8 @@ impl Connection {
         self.is_reset = true;
         self.session.commands.stop_waiting();
         self.out = ChunkedBuffer::default();
-        self.deliveries.undo_unwritten();
+        // A reset means that the client has left replies unread.
+        self.deliveries = Deliveries::default();
         self.streamed = StreamedReply::default();
         self.blocked_since = None;
         Ok(())

@@ -15,7 +15,7 @@ use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::glob::Pattern;
 use crate::ops::redis::response::{CommandResult, Response, name_reply, response_too_large, syntax_error};
 use crate::ops::{Page, Runtime, Scan};
-use crate::vclock::PageRequest;
+use crate::vclock::{PageRequest, member_position};
 use bytes::Bytes;
 
 /// Default SCAN page size. Every page queries all partitions, so small pages are inefficient.
@@ -122,10 +122,24 @@ async fn next_page(db: &Database<impl RedisBackend>, scan: &ScanOptions, cursor:
 }
 
 /// The keys of a page that the user may read, and the next cursor. `None` outside a serial database.
-fn serial_page(db: &Database<impl RedisBackend>, scan: &ScanOptions, page: PageRequest) -> Option<(Vec<Bytes>, u64)> {
-    let (names, last) = db.workspace()?.page(page, &scan.prefix());
-    let keys = names.iter().map(|name| db.selected.key(name)).filter(|key| db.backend.may(Action::Read(key)));
-    Some((keys.collect(), last.wrapping_add(1)))
+fn serial_page(db: &Database<impl RedisBackend>, scan: &ScanOptions, mut page: PageRequest) -> Option<(Vec<Bytes>, u64)> {
+    let mut workspace = db.workspace()?;
+    let prefix = scan.prefix();
+    let may_read = |key: &Bytes| db.backend.may(Action::Read(key));
+
+    loop {
+        let (names, last) = workspace.page(page, &prefix);
+        let keys = Vec::from_iter(names.iter().map(|name| db.selected.key(name)).filter(may_read));
+        if last == u64::MAX || may_read(&db.selected.key(b"")) {
+            return Some((keys, last.wrapping_add(1)));
+        }
+
+        // A cursor reveals the hash of the key before it, so that must be one that the user may read.
+        match keys.last().map(|key| member_position(key_name(key))) {
+            Some(position) => return Some((keys, position + 1)),
+            None => page.from = last + 1,
+        }
+    }
 }
 
 /// Filters keys by value type.

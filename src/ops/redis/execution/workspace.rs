@@ -232,3 +232,21 @@ impl Workspace {
         self.checkpoints.push((self.dataset.clone(), savepoint.effects));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_page_deletes_the_expired_keys_that_it_would_list() {
+        let mut workspace = Workspace::new(Dataset::default(), 10);
+        for (name, expiry_ms) in [("job:live", 11), ("job:expired", 10), ("other", 10)] {
+            workspace.change(&name.into(), KeyChange::Put("v".into()));
+            workspace.change(&name.into(), KeyChange::Expire(Some(expiry_ms)));
+        }
+        workspace.finish();
+
+        assert_eq!(workspace.page(PageRequest { from: 0, members: 9 }, b"job:"), (vec!["job:live".into()], u64::MAX));
+        assert_eq!(workspace.effects(), [Effect::Key("job:expired".into(), KeyChange::Delete)]);
+    }
+}

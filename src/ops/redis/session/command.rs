@@ -182,6 +182,11 @@ impl<B: RedisBackend> Command<B> {
         self.has(Flag::Blocking)
     }
 
+    /// A read of streams blocks only with an option.
+    pub(super) fn may_block(&self, args: &[Bytes]) -> bool {
+        self.is_blocking() && (!matches!(self.keys, Keys::Streams) || streams::has_block_option(args))
+    }
+
     pub(super) fn has(&self, flag: Flag) -> bool {
         self.flags.contains(&flag)
     }

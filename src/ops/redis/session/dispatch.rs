@@ -136,6 +136,11 @@ impl<B: RedisBackend> Session<B> {
         self.last_command.map(|command| command.name)
     }
 
+    /// True if this would wait for a key, were it the next command.
+    pub(crate) fn may_block(&self, args: &[Bytes]) -> bool {
+        !self.multi.is_open() && Command::<B>::find(&args[0]).is_some_and(|command| command.may_block(args))
+    }
+
     pub(crate) fn is_last_command_blocking(&self) -> bool {
         self.last_command.is_some_and(Command::is_blocking)
     }

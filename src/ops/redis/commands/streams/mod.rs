@@ -11,7 +11,7 @@ mod write;
 pub(crate) use claim::{xautoclaim, xclaim};
 pub(crate) use groups::{xack, xgroup, xpending};
 pub(crate) use info::xinfo;
-pub(crate) use read::{read_keys, xlen, xrange, xread, xreadgroup, xrevrange};
+pub(crate) use read::{has_block_option, read_keys, xlen, xrange, xread, xreadgroup, xrevrange};
 pub(crate) use write::{xadd, xdel, xsetid, xtrim};
 
 use crate::limits::{KEY_BYTES_MAX, RESP_RESPONSE_BYTES_MAX};

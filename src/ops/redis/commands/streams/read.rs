@@ -103,6 +103,10 @@ pub fn read_keys(args: &[Bytes]) -> Range<usize> {
     ReadOptions::parse(args).map_or(0..0, |options| options.keys)
 }
 
+pub fn has_block_option(args: &[Bytes]) -> bool {
+    ReadOptions::parse(args).is_ok_and(|options| options.wait.is_some())
+}
+
 fn entries_after(stream: &Stream, id: StreamId) -> impl Iterator<Item = &(StreamId, Fields)> {
     stream.entries.between(id, StreamId::MAX).skip_while(move |(other, _)| *other == id)
 }
