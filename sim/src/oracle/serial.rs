@@ -49,8 +49,8 @@ pub struct Pop {
     pub during: Range<u64>,
     /// An index of [`History::pushes`].
     pub job: usize,
-    /// False if its client had left.
-    pub is_delivered: bool,
+    /// `None` if its client had left.
+    pub confirmed_at: Option<u64>,
 }
 
 /// A read of a key with a TTL.
@@ -96,7 +96,7 @@ impl History {
 
     fn check_jobs(&self, hold_timeout: u64) -> Result<(), String> {
         for (job, push) in self.pushes.iter().enumerate() {
-            let deliveries = Vec::from_iter(self.pops.iter().filter(|pop| pop.job == job && pop.is_delivered));
+            let deliveries = Vec::from_iter(self.pops.iter().filter(|pop| pop.job == job && pop.confirmed_at.is_some()));
             let first = deliveries.iter().map(|pop| pop.during.start).min().unwrap_or(0);
             let last = deliveries.iter().map(|pop| pop.during.end).max().unwrap_or(0);
 
@@ -110,6 +110,13 @@ impl History {
             }
         }
         Ok(())
+    }
+
+    /// For a run without faults: a job that was confirmed within `prompt` of its request is never popped again.
+    pub fn check_no_repeats(&self, prompt: u64) -> Result<(), String> {
+        let is_settled = |pop: &Pop| pop.confirmed_at.is_some_and(|time| time - pop.during.start < prompt);
+        let repeat = find_in_order(&self.pops, |pop| &pop.during, |earlier, later| earlier.job == later.job && is_settled(earlier));
+        repeat.map_or(Ok(()), |pops| Err(format!("a confirmed job has come back: {pops:?}")))
     }
 
     /// For a run in which every pop had a reply: jobs first leave the queue in the order of their pushes.
@@ -137,7 +144,7 @@ mod tests {
     }
 
     fn pop(start: u64, job: usize) -> Pop {
-        Pop { during: start..start + 1, job, is_delivered: true }
+        Pop { during: start..start + 1, job, confirmed_at: Some(start + 50) }
     }
 
     fn check(change: fn(&mut History)) -> Result<(), String> {
@@ -149,7 +156,7 @@ mod tests {
             lease_reads: vec![LeaseRead { during: 0..1, lease: 0, exists: false }],
         };
         change(&mut history);
-        history.check(100).and_then(|()| history.check_order())
+        history.check(100).and_then(|()| history.check_order()).and_then(|()| history.check_no_repeats(25))
     }
 
     #[test]
@@ -159,7 +166,8 @@ mod tests {
             (check(|it| it.counts.push(count(2, 2, true))), "same result"),
             (check(|it| it.counts.push(count(9, 3, false))), "cannot give"),
             (check(|it| it.counts.push(count(9, 1, false))), "went back"),
-            (check(|it| it.pops[1].is_delivered = false), "is lost"),
+            (check(|it| it.pops[1].confirmed_at = None), "is lost"),
+            (check(|it| it.pops[0].confirmed_at = Some(11)), "has come back"),
             (check(|it| it.pops.push(pop(30, 2))), "was refused"),
             (check(|it| it.pops.push(pop(30, 1))), "arrived again"),
             (check(|it| it.pops[1].during = 5..6), "overtaken"),

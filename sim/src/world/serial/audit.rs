@@ -110,7 +110,7 @@ impl World {
         // A peer's monotonic clock may run at twice the true rate.
         let mut result = history.check(HOLD_TIMEOUT / 2);
         if self.plan.is_fault_free() && self.plan.ring.is_none() {
-            result = result.and_then(|()| history.check_order());
+            result = result.and_then(|()| history.check_order()).and_then(|()| history.check_no_repeats(HOLD_TIMEOUT / 6));
         }
         self.violations.extend(result.err().map(|what| Violation::new("serial", what)));
     }

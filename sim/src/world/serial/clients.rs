@@ -147,7 +147,8 @@ impl Client {
         }
 
         let is_delivered = !is_unreliable || self.task.rng().chance(0.85);
-        self.history.borrow_mut().pops.push(Pop { during, job, is_delivered });
+        let confirmed_at = is_delivered.then(|| self.task.true_time());
+        self.history.borrow_mut().pops.push(Pop { during, job, confirmed_at });
         if is_delivered {
             receipt.confirm();
         }
