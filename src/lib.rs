@@ -61,6 +61,9 @@ pub mod message;
 #[cfg(feature = "server")]
 mod serial;
 
+#[cfg(feature = "cli")]
+mod rdb;
+
 #[cfg(feature = "server")]
 mod evaluate;
 

@@ -57,6 +57,9 @@ enum Node<T> {
 }
 
 impl<T> Sequence<T> {
+    /// The memory of an item, without what it owns. Nodes have spare capacity.
+    pub const SLOT_BYTES: usize = size_of::<T>() * 3 / 2;
+
     pub fn len(&self) -> usize {
         self.root.len
     }
@@ -243,8 +246,7 @@ fn merge_if_sparse<T: Clone>(children: &mut Vec<Subtree<T>>, child: usize) {
 
 impl<T> HeapSize for Sequence<T> {
     fn heap_bytes(&self) -> usize {
-        // Nodes have spare capacity.
-        ALLOCATION_BYTES + self.len() * size_of::<T>() * 3 / 2 + self.item_heap_bytes
+        ALLOCATION_BYTES + self.len() * Self::SLOT_BYTES + self.item_heap_bytes
     }
 }
 

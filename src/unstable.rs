@@ -27,6 +27,8 @@ pub use crate::ops::{
 };
 pub use crate::peer::eviction::EvictionPolicy;
 pub use crate::peer::interface::{Call, Effect, Event, PeerMessage, Response};
+#[cfg(feature = "cli")]
+pub use crate::rdb::count_snapshot_keys;
 pub use crate::ring::database::DatabaseId;
 pub use crate::serial::{Dataset, FormatError};
 pub use crate::server::run::DRAIN_TIMEOUT;

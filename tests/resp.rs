@@ -36,6 +36,7 @@ mod sentinel;
 mod serial;
 #[cfg(target_os = "linux")]
 mod slow_disk;
+mod snapshots;
 mod sorted_sets;
 mod threads;
 mod web_application;

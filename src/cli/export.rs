@@ -1,9 +1,9 @@
-//! `henge export`: writes keys and values as JSON Lines in key order, or serial databases as Redis commands.
+//! `henge export`: writes keys and values as JSON Lines or as Redis commands.
 
+mod commands;
 mod fetch;
 mod line;
 mod loss;
-mod serial;
 
 use super::compatibility::Compatibility;
 use super::key_filter::KeyFilterFlags;
@@ -30,7 +30,7 @@ use std::time::{Duration, Instant};
 /// The flags of `henge export`.
 #[derive(clap::Args, Clone, Debug)]
 #[command(
-    after_help = "Each line is an object like {\"key\": …, \"value\": …}, which `henge load` reads back. An export is not a \
+    after_help = "By default each line is an object like {\"key\": …, \"value\": …}, which `henge load` reads back. An export is not a \
                   snapshot, but it has every key that exists throughout. Large objects, older siblings, and the types and \
                   expiries of a document's parts cannot be exported; `henge backup` keeps them. The summary goes to standard \
                   error, or with -o to standard output. Exit code 0: no loss was found; 3: the cluster stayed down; 4: the \
@@ -51,9 +51,18 @@ pub struct Args {
     /// Do not check documents for counters, sets and mixed expiries, which saves a request per document
     #[arg(long)]
     no_inspect: bool,
-    /// Export the serial databases instead, as commands for `redis-cli --pipe`
+    /// Lines for `henge load`, or commands for `redis-cli --pipe` [default: jsonl, and resp with --serial]
+    #[arg(long, value_enum)]
+    format: Option<Format>,
+    /// Export the serial databases instead of the other keys
     #[arg(long)]
     serial: bool,
+}
+
+#[derive(clap::ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
+enum Format {
+    Jsonl,
+    Resp,
 }
 
 /// Output is written in blocks of about this size.
@@ -93,6 +102,12 @@ struct InexactKey {
 
 /// Connects and exports.
 pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
+    let format = match (args.format, args.serial) {
+        (Some(Format::Jsonl), true) => return Err(Exit::new(Exit::USAGE, "serial databases are exported only with --format resp")),
+        (None, true) => Format::Resp,
+        (format, _) => format.unwrap_or(Format::Jsonl),
+    };
+
     let path = &args.output;
     let is_stdout = [STDOUT, "/dev/stdout", "/dev/fd/1"].iter().any(|name| path == Path::new(name));
     let path = if is_stdout { Path::new(STDOUT) } else { path };
@@ -109,7 +124,8 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
     let mut summary = Summary::default();
     let progress = if is_stdout && io::stdout().is_terminal() { ProgressBar::hidden() } else { progress_bar() };
     let sink = Sink { file, block: Vec::new(), summary: &mut summary, progress: &progress };
-    let written = copy(Fetcher { filter, client, r: args.r, patience, inspects: !args.no_inspect }, &args, global, sink).await;
+    let fetcher = Fetcher { filter, client, r: args.r, patience, format, inspects: !args.no_inspect };
+    let written = copy(fetcher, &args, global, sink).await;
     progress.finish_and_clear();
 
     match written {
@@ -146,16 +162,41 @@ async fn copy(fetcher: Fetcher, args: &Args, global: &GlobalArgs, mut sink: Sink
         if let Some(failure) = used.denial {
             return Err(Stop::Cluster(failure.into()));
         }
-        serial::copy(&source, &used.readable, &mut sink).await?;
+        copy_serial(&source, &used.readable, &mut sink).await?;
     } else {
         sink.summary.serial_databases = used.readable.iter().map(|database| database.index()).collect();
-        let mut scan = Scan::start(fetcher);
-        while let Some(exported) = scan.next().await.map_err(Stop::Cluster)? {
-            sink.write(&exported.line)?;
-            sink.summary.add(exported);
-        }
+        copy_keys(fetcher, &mut sink).await?;
     }
     sink.file.write(&sink.block).and_then(|()| sink.file.commit()).map_err(Stop::Output)
+}
+
+async fn copy_keys(fetcher: Fetcher, sink: &mut Sink<'_>) -> Result<(), Stop> {
+    let needs_select = fetcher.format == Format::Resp;
+    let mut selected = None;
+    let mut scan = Scan::start(fetcher);
+
+    while let Some(exported) = scan.next().await.map_err(Stop::Cluster)? {
+        let database = DatabaseId::of(&exported.key);
+        if needs_select && selected.replace(database) != Some(database) {
+            sink.write(&commands::select(database))?;
+        }
+        sink.write(&exported.line)?;
+        sink.summary.add(exported);
+    }
+    Ok(())
+}
+
+async fn copy_serial(source: &SerialSource<'_>, databases: &[DatabaseId], sink: &mut Sink<'_>) -> Result<(), Stop> {
+    for database in databases {
+        let dataset = source.read(*database).await.map_err(|failure| Stop::Cluster(failure.into()))?;
+        sink.write(&commands::select(*database))?;
+
+        for (name, item) in dataset.keys().iter() {
+            commands::of_item(name, item).try_for_each(|command| sink.write(&command))?;
+            sink.summary.keys += 1;
+        }
+    }
+    Ok(())
 }
 
 impl Sink<'_> {
@@ -181,7 +222,7 @@ fn progress_bar() -> ProgressBar {
 }
 
 impl Summary {
-    fn add(&mut self, Exported { key, line, losses, is_uninspected }: Exported) {
+    fn add(&mut self, Exported { key, line, losses, is_uninspected, .. }: Exported) {
         self.keys += u64::from(!line.is_empty());
         self.uninspected += u64::from(is_uninspected);
 

@@ -1,8 +1,11 @@
 //! `henge load`: bulk-loads records from a file, retrying until each is acknowledged.
 
+mod dry_run;
 mod key_set;
 mod report;
 mod sample;
+mod serial;
+mod snapshot;
 mod source;
 mod verify;
 mod write;
@@ -29,7 +32,8 @@ const IN_FLIGHT_DEFAULT: usize = 256;
 
 /// The flags of `henge load`.
 #[derive(clap::Args, Clone, Debug)]
-#[command(after_help = "With --key, the file holds JSON Lines, a JSON array of objects, or CSV or TSV with a header. Without it, \
+#[command(after_help = "A snapshot of Redis or Valkey (dump.rdb) is recognized by its contents. \
+                  With --key, the file holds JSON Lines, a JSON array of objects, or CSV or TSV with a header. Without it, \
                   lines look like {\"key\": …, \"value\": …}, as from `henge export`, or like 'key1' : {'city': 'Rome'} with \
                   single or double quotes. Malformed records are reported and skipped. Repeated keys are reported, and the last \
                   one wins. A write with an unknown outcome is resent as a new write and counted. Exit code 0: every record \
@@ -56,6 +60,12 @@ pub struct Args {
     /// With --verify, also check this many randomly sampled document paths
     #[arg(long, default_value_t = 0, value_name = "PATHS", requires = "verify", help_heading = "Verification")]
     paths: u32,
+    /// Load a Redis snapshot into the serial databases, which also have lists, streams and large collections
+    #[arg(long, conflicts_with_all = ["in_flight", "w", "r", "paths", "key", "format", "encoding"], help_heading = "Snapshots")]
+    serial: bool,
+    /// Only report which port can take the keys of a Redis snapshot, and how much memory they need. Needs no cluster
+    #[arg(long, conflicts_with_all = ["verify", "serial", "key", "format", "encoding"], help_heading = "Snapshots")]
+    dry_run: bool,
     #[command(flatten)]
     input: load_input::Options,
 }
@@ -63,6 +73,13 @@ pub struct Args {
 /// Connects, and loads or verifies.
 pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
     let (input, length) = open(&args.file)?;
+    if args.dry_run {
+        return dry_run::run(input, &progress_bar(length), global.json);
+    }
+    if args.serial {
+        return serial::run(input, progress_bar(length), &args, global).await;
+    }
+
     let client = global.connect().await?;
     let workers = match args.in_flight {
         Some(requests) => usize::from(requests),
@@ -120,7 +137,16 @@ fn open(path: &Path) -> Result<(Box<dyn Read + Send>, Option<u64>), Exit> {
     if metadata.is_dir() {
         return Err(Exit::new(Exit::USAGE, format!("{} is a directory; expected a file of records", path.display())));
     }
-    Ok((Box::new(file), metadata.is_file().then_some(metadata.len())))
+
+    let length = metadata.is_file().then_some(metadata.len());
+    if let Some(length) = length
+        && snapshot::is_damaged(&file, length).map_err(unreadable)?
+    {
+        let message = "the snapshot is damaged or truncated, or it is an append-only file; nothing was loaded. To load as much as \
+            can be read, pipe it to `henge load -`";
+        return Err(Exit::new(Exit::REFUSED, message));
+    }
+    Ok((Box::new(file), length))
 }
 
 /// A progress bar on standard error; nothing is drawn unless that is a terminal.

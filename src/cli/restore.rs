@@ -12,14 +12,14 @@ use super::compatibility::Compatibility;
 use super::key_filter::KeyFilterFlags;
 use super::output;
 use super::patience::Patience;
+use super::serial::SerialTarget;
 use super::why::time_text;
 use super::{Exit, GlobalArgs, round_trips};
 use crate::backup::{ReadError, Reader, Record, check_blocks};
 use crate::client::Client;
 use crate::message::{DatabaseId, Failure, FailureKind, RestoreMode, Restored};
-use crate::ops::journal::Journal;
 use crate::ops::snapshot;
-use crate::serial::{Dataset, Replay};
+use crate::serial::Dataset;
 use bookmark::FileCursor;
 use bytes::Bytes;
 use input::{Batch, Destination, Input, Item};
@@ -168,24 +168,8 @@ impl Target {
     }
 
     async fn restore_serial(&self, database: DatabaseId, source: &Dataset, tally: &mut Tally) -> Result<(), Failure> {
-        let journal = Journal::new(&self.client, database);
-        let mut copy = Replay::default();
-        let mut backoff = self.patience.backoff();
-        let mut done = 0;
-
-        while done < source.keys().len() {
-            match journal.restore(&mut copy, source, done, self.mode).await {
-                Ok(results) => {
-                    backoff = self.patience.backoff();
-                    for ((name, _), result) in source.keys().range(done..done + results.len()).zip(results) {
-                        tally.add(&database.key(name), Ok(result));
-                        done += 1;
-                    }
-                }
-                Err(failure) => backoff.after(failure.into()).await?,
-            }
-        }
-        Ok(())
+        let mut target = SerialTarget::new(&self.client, database, &self.patience);
+        target.write(source, self.mode, |name, result| tally.add(&database.key(name), Ok(result))).await
     }
 
     /// Restores a batch. If it is rejected, it is split until the keys at fault are alone.

@@ -1,12 +1,13 @@
-//! Reads the serial databases of a running cluster, for `backup` and `export`.
+//! Reads and writes the serial databases of a running cluster, for `backup`, `export`, `restore` and `load`.
 
 use super::compatibility::Compatibility;
 use super::key_filter::KeyFilter;
 use super::patience::Patience;
 use crate::client::Client;
-use crate::message::{DatabaseId, Failure, Quorum};
+use crate::message::{DatabaseId, Failure, Quorum, RequestError, RestoreMode, Restored};
 use crate::ops::journal::Journal;
-use crate::serial::Dataset;
+use crate::serial::{Dataset, Replay};
+use bytes::Bytes;
 
 pub(super) struct SerialSource<'a> {
     pub client: &'a Client,
@@ -40,5 +41,56 @@ impl SerialSource<'_> {
     pub async fn read(&self, database: DatabaseId) -> Result<Dataset, Failure> {
         let journal = Journal::new(self.client, database);
         Ok(self.filter.extract(self.patience.retry(|| journal.load()).await?.dataset))
+    }
+}
+
+/// A database that is being written. It keeps a copy, with which each key is compared first.
+pub(super) struct SerialTarget<'a> {
+    journal: Journal<'a, Client>,
+    patience: &'a Patience,
+    copy: Replay,
+}
+
+impl<'a> SerialTarget<'a> {
+    pub fn new(client: &'a Client, database: DatabaseId, patience: &'a Patience) -> SerialTarget<'a> {
+        SerialTarget { journal: Journal::new(client, database), patience, copy: Replay::default() }
+    }
+
+    pub fn database(&self) -> DatabaseId {
+        self.journal.database
+    }
+
+    /// Its current contents.
+    pub async fn read(&mut self) -> Result<&Dataset, Failure> {
+        let mut backoff = self.patience.backoff();
+        while let Err(error) = self.journal.catch_up(&mut self.copy, &mut |_| {}).await {
+            backoff.after(RequestError::from(error).into()).await?;
+        }
+        Ok(&self.copy.dataset)
+    }
+
+    /// Writes the keys of `source`, and reports the result for each name.
+    pub async fn write(
+        &mut self,
+        source: &Dataset,
+        mode: RestoreMode,
+        mut report: impl FnMut(&Bytes, Restored),
+    ) -> Result<(), Failure> {
+        let mut backoff = self.patience.backoff();
+        let mut done = 0;
+
+        while done < source.keys().len() {
+            match self.journal.restore(&mut self.copy, source, done, mode).await {
+                Ok(results) => {
+                    backoff = self.patience.backoff();
+                    for ((name, _), result) in source.keys().range(done..done + results.len()).zip(results) {
+                        report(name, result);
+                        done += 1;
+                    }
+                }
+                Err(failure) => backoff.after(failure.into()).await?,
+            }
+        }
+        Ok(())
     }
 }

@@ -6,7 +6,7 @@ use super::{Exit, output};
 use crate::client::Client;
 use crate::client::download::Download;
 use crate::client::upload::{Resends, Sent, UploadError};
-use crate::message::Manifest;
+use crate::message::{Failure, Manifest};
 use crate::ops::Upload;
 use bytes::Bytes;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
@@ -75,4 +75,16 @@ fn progress_bar(length: Option<u64>) -> ProgressBar {
         None => (ProgressBar::no_length(), "{bytes}, {bytes_per_sec}"),
     };
     bar.with_style(ProgressStyle::with_template(template).expect("the template is valid")).with_finish(ProgressFinish::AndClear)
+}
+
+/// Reads an object into memory.
+pub(super) async fn download_whole(client: &Client, key: &Bytes, object: Manifest) -> Result<Bytes, Failure> {
+    let range = 0..object.length;
+    let mut download = Download::new(client, key.clone(), object, range);
+
+    let mut data = Vec::new();
+    while let Some(piece) = download.next().await? {
+        data.extend_from_slice(&piece);
+    }
+    Ok(data.into())
 }

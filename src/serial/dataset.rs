@@ -28,6 +28,21 @@ pub(crate) struct Item {
 }
 
 impl Item {
+    /// The inverse of [`Item::changes`], for those that concern its value.
+    pub fn build(changes: impl IntoIterator<Item = KeyChange>, expiry_ms: Option<u64>) -> Result<Item, Mismatch> {
+        let mut changes = changes.into_iter().peekable();
+        let mut value = Value::initial(changes.peek().ok_or(Mismatch)?)?;
+        for change in changes {
+            value.apply(&change)?;
+        }
+        Ok(Item { value, expiry_ms })
+    }
+
+    /// What it adds to [`Dataset::memory_bytes`] under this name.
+    pub fn memory_bytes(&self, name: &Bytes) -> usize {
+        Members::<Item>::SLOT_BYTES + name.heap_bytes() + self.heap_bytes()
+    }
+
     pub fn has_expired(&self, wall_ms: u64) -> bool {
         self.expiry_ms.is_some_and(|expiry_ms| expiry_ms <= wall_ms)
     }
@@ -92,6 +107,12 @@ impl Dataset {
             Effect::Release(id) => _ = self.holds.remove(id),
         }
         Ok(())
+    }
+
+    /// Creates or replaces a key, in a dataset that belongs to no journal.
+    pub(crate) fn put(&mut self, key: &Bytes, item: Item) {
+        self.remove(key);
+        self.insert(key, item);
     }
 
     fn delete(&mut self, key: &Bytes) {

@@ -75,6 +75,9 @@ impl<K, V> Deref for Map<K, V> {
 pub(crate) struct Members<V>(Sequence<((u64, Bytes), V)>);
 
 impl<V: Clone + HeapSize> Members<V> {
+    /// The memory of a member, without what its name and its value own.
+    pub(super) const SLOT_BYTES: usize = Sequence::<((u64, Bytes), V)>::SLOT_BYTES;
+
     pub fn len(&self) -> usize {
         self.0.len()
     }

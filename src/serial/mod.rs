@@ -18,7 +18,7 @@ mod value;
 
 pub use dataset::Dataset;
 pub(crate) use dataset::Item;
-pub(crate) use effect::{Effect, KeyChange};
+pub(crate) use effect::{Effect, KeyChange, Mismatch};
 pub use format::FormatError;
 pub(crate) use format::{Catalog, Floor, Head, Record, Snapshot, decode, encode, ends_record};
 pub(crate) use hold::{End, HoldId};

@@ -2,15 +2,16 @@
 
 use super::super::Exit;
 use super::super::load_input::RECORD_BYTES_MAX;
-use super::line;
+use super::super::transfer::download_whole;
 use super::loss::{self, Inspection, Loss};
+use super::{Format, commands, line};
 use crate::cli::key_filter::KeyFilter;
 use crate::client::Client;
-use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENT_LEAVES_MAX};
-use crate::message::{Manifest, Quorum, Value};
+use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENT_LEAVES_MAX, RESP_COMMAND_BYTES_MAX};
+use crate::message::{Manifest, Quorum, Value, key_name};
 use crate::ops::{self, Consistency, Page, Read, Retry, replace};
 use crate::system::SystemRuntime;
-use crate::vclock::Path;
+use crate::vclock::{KeyType, Path};
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -30,6 +31,14 @@ pub(super) struct Exported {
     pub(super) losses: Vec<Loss>,
     /// True if the value may have losses that were not looked for.
     pub(super) is_uninspected: bool,
+    /// Its data is read only when it is next, so that one is in memory at a time.
+    large_string: Option<LargeString>,
+}
+
+/// An object that GET can return.
+struct LargeString {
+    object: Manifest,
+    expiry_ms: u64,
 }
 
 pub(super) struct Scan {
@@ -61,10 +70,16 @@ impl Scan {
             self.next_page = next.map(|scan| tokio::spawn(self.fetcher.clone().page(scan)));
         }
 
-        match self.reads.pop_front() {
-            Some(task) => join(task).await.map(Some),
-            None => Ok(None),
+        let Some(task) = self.reads.pop_front() else { return Ok(None) };
+        let mut exported = join(task).await?;
+        if let Some(LargeString { object, expiry_ms }) = exported.large_string.take() {
+            match download_whole(&self.fetcher.client, &exported.key, object).await {
+                Ok(data) => exported.line = commands::of_value(key_name(&exported.key), &Value::Bytes(data), expiry_ms),
+                // Most likely it has been replaced meanwhile.
+                Err(_) => exported.losses.push(Loss::LargeObject),
+            }
         }
+        Ok(Some(exported))
     }
 }
 
@@ -79,6 +94,7 @@ pub(super) struct Fetcher {
     pub(super) r: Quorum,
     /// How long to retry a request.
     pub(super) patience: Duration,
+    pub(super) format: Format,
     pub(super) inspects: bool,
 }
 
@@ -90,7 +106,7 @@ impl Fetcher {
 
     async fn export(self, key: Bytes) -> Result<Exported, Exit> {
         let read = Read { r: self.r, consistency: Consistency::Strict, last_writer_wins: true, ..Read::of(key.clone()) };
-        let mut exported = Exported { key, line: Vec::new(), losses: Vec::new(), is_uninspected: false };
+        let mut exported = Exported { key, line: Vec::new(), losses: Vec::new(), is_uninspected: false, large_string: None };
         let lookup = Retry::for_up_to(self.patience).run(&SystemRuntime, || read.send(&self.client)).await?;
         let Some(found) = lookup.into_found() else {
             // The newest sibling may have expired.
@@ -101,7 +117,10 @@ impl Fetcher {
             }
             return Ok(exported);
         };
-        let Some(value) = found.value.as_ref().filter(|value| Manifest::of(value).is_none()) else {
+
+        let object = found.value.as_ref().and_then(Manifest::of);
+        let is_exportable = |object: &Manifest| self.format == Format::Resp && object.length <= RESP_COMMAND_BYTES_MAX as u64;
+        let Some(value) = found.value.as_ref().filter(|_| object.as_ref().is_none_or(is_exportable)) else {
             exported.losses.push(Loss::LargeObject);
             return Ok(exported);
         };
@@ -122,6 +141,17 @@ impl Fetcher {
                 }
                 None => exported.is_uninspected = true,
             }
+        }
+
+        if self.format == Format::Resp {
+            if matches!(value.key_type(), KeyType::Document | KeyType::Mixed) {
+                exported.losses.push(Loss::Document);
+            }
+            match object {
+                Some(object) => exported.large_string = Some(LargeString { object, expiry_ms }),
+                None => exported.line = commands::of_value(key_name(&exported.key), value, expiry_ms),
+            }
+            return Ok(exported);
         }
 
         let exceeds_limit = match value {

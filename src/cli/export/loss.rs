@@ -16,6 +16,8 @@ pub(super) enum Loss {
     /// Concurrent updates have merged into a value beyond the limits.
     Oversized,
     S3Metadata,
+    /// Only in Redis commands.
+    Document,
 }
 
 impl Loss {
@@ -29,6 +31,7 @@ impl Loss {
             Loss::MixedExpiry => "with mixed expiries",
             Loss::Oversized => "too large to load",
             Loss::S3Metadata => "with S3 metadata",
+            Loss::Document => "documents written as strings",
         }
     }
 
@@ -41,6 +44,7 @@ impl Loss {
             Loss::MixedExpiry => "its parts expire at different times; all were given the longest life",
             Loss::Oversized => "written, but too large for `henge load`",
             Loss::S3Metadata => "written through S3; its ETag and metadata were left out",
+            Loss::Document => "a JSON document that is no hash; written as a string",
         }
     }
 }

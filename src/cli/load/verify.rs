@@ -7,9 +7,11 @@ use super::sample::{PathSample, SampledPath};
 use super::source::{Job, Source};
 use super::{is_expired, lock};
 use crate::cli::output::key_label;
+use crate::cli::transfer::download_whole;
 use crate::client::Client;
 use crate::gateway::json::ValueJson;
-use crate::message::{Body, Members, Quorum, Value};
+use crate::limits::RESP_COMMAND_BYTES_MAX;
+use crate::message::{Body, Found, Manifest, Members, Quorum, Value};
 use crate::ops::replace::leaves_of_long_text;
 use crate::ops::{Lookup, Part, Read};
 use crate::vclock::Path;
@@ -132,7 +134,14 @@ impl Verify {
 
     async fn read(&self, key: &Bytes, path: &str) -> Result<Lookup, String> {
         let read = Read { part: Part::Path(path.into()), r: self.r, ..Read::of(key.clone()) };
-        read.send_with_attempts(&self.client, ATTEMPTS_MAX).await.map_err(|failure| failure.message)
+        let mut lookup = read.send_with_attempts(&self.client, ATTEMPTS_MAX).await.map_err(|failure| failure.message)?;
+
+        if let Lookup::Found(Found { value: Some(value), .. }) = &mut lookup
+            && let Some(object) = Manifest::of(value).filter(|object| object.length <= RESP_COMMAND_BYTES_MAX as u64)
+        {
+            *value = Value::Bytes(Box::pin(download_whole(&self.client, key, object)).await.map_err(|failure| failure.message)?);
+        }
+        Ok(lookup)
     }
 }
 

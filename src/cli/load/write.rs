@@ -6,9 +6,10 @@ use super::source::Source;
 use super::{is_expired, lock};
 use crate::cli::compatibility::Compatibility;
 use crate::client::Client;
-use crate::limits::DOCUMENT_BYTES_MAX;
+use crate::client::upload::UploadError;
+use crate::limits::{DOCUMENT_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::message::{Body, Expiry, FailureKind, Quorum, RequestError};
-use crate::ops::{Change, Retry, Write, WriteOptions, is_transient, replace};
+use crate::ops::{Change, Retry, Upload, Write, WriteOptions, is_transient, replace};
 use crate::system::SystemRuntime;
 use bytes::Bytes;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -139,6 +140,9 @@ impl Load {
             Content::Body(Body::Json(json)) if json.len() > DOCUMENT_BYTES_MAX => {
                 Box::pin(replace::with_long_document(client, key, json, &options)).await
             }
+            Content::Body(Body::Bytes(bytes)) if bytes.len() > VALUE_BYTES_MAX => {
+                Box::pin(upload(client, key, bytes, options)).await
+            }
             Content::Body(body) => {
                 Write { key: key.clone(), change: Change::Put(body.clone()), options }.send(client).await.map(drop)
             }
@@ -146,6 +150,16 @@ impl Load {
             Content::Counter(amount) => Box::pin(replace::with_counter(client, key, *amount, &options)).await,
             Content::Set(members) => Box::pin(replace::with_set(client, key, members, &options)).await,
         }
+    }
+}
+
+/// Stores a string of a snapshot as a large object, as SET does.
+async fn upload(client: &Client, key: &Bytes, mut bytes: &[u8], options: WriteOptions) -> Result<(), RequestError> {
+    let upload = Upload { key: key.clone(), content_type: String::new(), length: Some(bytes.len() as u64), options };
+    match client.upload(&upload, None, &mut bytes).await {
+        Ok(_) => Ok(()),
+        Err(UploadError::Request(failure) | UploadError::Interrupted(failure)) => Err(failure.into()),
+        Err(UploadError::Source(error)) => Err(RequestError::new(FailureKind::BadRequest, error.to_string())),
     }
 }
 

@@ -25,6 +25,7 @@ mod session;
 pub(crate) use arguments::parse_integer;
 pub use backend::{Authority, Authorizer, RedisBackend, Uploaded};
 pub(crate) use commands::channels::SWITCH_MASTER;
+pub(crate) use commands::hashes::fields_in;
 pub(crate) use error::ErrorCode;
 pub use error::ErrorReply;
 pub use execution::listener::Policy;

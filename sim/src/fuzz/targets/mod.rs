@@ -18,6 +18,7 @@ mod resp;
 mod ring_state;
 mod s3;
 mod score_escapes;
+mod snapshot;
 mod text_files;
 mod texts;
 mod tokens;
@@ -42,6 +43,7 @@ pub fn all() -> Vec<Target> {
         etag::targets(),
         hosts::targets(),
         journal::targets(),
+        snapshot::targets(),
         json_path::targets(),
         glob::targets(),
         load_input::targets(),

@@ -22,8 +22,12 @@ pub(super) const HASH: Collection<Bytes> = Collection { parse: fields_of, view: 
 
 fn fields_of(found: Option<Found>) -> Result<Entries<Bytes>, Response> {
     let Some(found) = found else { return Ok(Entries::new()) };
-    let json = found.value.as_ref().and_then(Value::as_fields).ok_or_else(wrong_type)?;
-    serde_json::Deserializer::from_slice(json).deserialize_map(FieldVisitor).map_err(|_| wrong_type())
+    found.value.as_ref().and_then(fields_in).ok_or_else(wrong_type)
+}
+
+/// The fields that HGETALL returns. `None` for a value of the wrong type.
+pub(crate) fn fields_in(value: &Value) -> Option<Entries<Bytes>> {
+    serde_json::Deserializer::from_slice(value.as_fields()?).deserialize_map(FieldVisitor).ok()
 }
 
 struct FieldVisitor;

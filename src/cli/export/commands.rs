@@ -1,39 +1,55 @@
-//! Writes serial databases as the Redis commands that rebuild them.
+//! The Redis commands that rebuild a key, for `redis-cli --pipe`.
 
-use super::{Sink, Stop};
-use crate::cli::serial::SerialSource;
+use crate::evaluate::scores_in;
 use crate::gateway::resp::encode_command;
-use crate::message::DatabaseId;
+use crate::message::{self, DatabaseId};
+use crate::ops::redis::fields_in;
 use crate::serial::stream::{Delivery, History, StreamChange};
 use crate::serial::{Item, KeyChange, Value};
+use crate::vclock::KeyType;
+use crate::vclock::sorted::Scored;
 use bytes::Bytes;
 use std::fmt::Display;
 
-pub(super) async fn copy(source: &SerialSource<'_>, databases: &[DatabaseId], sink: &mut Sink<'_>) -> Result<(), Stop> {
-    for database in databases {
-        let dataset = source.read(*database).await.map_err(|failure| Stop::Cluster(failure.into()))?;
-        sink.write(&encode_command(words(format_args!("SELECT {database}"))))?;
-
-        for (key, item) in dataset.keys().iter() {
-            for command in commands(key, item) {
-                sink.write(&encode_command(command))?;
-            }
-            sink.summary.keys += 1;
-        }
-    }
-    Ok(())
+pub(super) fn select(database: DatabaseId) -> Vec<u8> {
+    encode_command(words(format_args!("SELECT {database}"))).to_vec()
 }
 
 /// They begin with a delete, so that a load can be repeated.
-fn commands(key: &Bytes, item: &Item) -> impl Iterator<Item = Vec<Bytes>> {
+pub(super) fn of_item(name: &[u8], item: &Item) -> impl Iterator<Item = Vec<u8>> {
     let is_empty_stream = matches!(&item.value, Value::Stream(stream) if stream.entries.is_empty());
     let creation = is_empty_stream.then(|| {
         // Unlike an entry that is added and trimmed, a group leaves no trace.
         [("XGROUP CREATE", words("temporary 0 MKSTREAM")), ("XGROUP DESTROY", words("temporary"))]
     });
 
+    let key = Bytes::copy_from_slice(name);
     let all = [("DEL", Vec::new())].into_iter().chain(creation.into_iter().flatten()).chain(item.changes().map(command));
-    all.map(|(name, arguments)| [words(name), vec![key.clone()], arguments].concat())
+    all.map(move |(name, arguments)| encode_command([words(name), vec![key.clone()], arguments].concat()).to_vec())
+}
+
+/// A value of the first port, with the type that TYPE reports. An `expiry_ms` of 0 means never.
+pub(super) fn of_value(name: &[u8], value: &message::Value, expiry_ms: u64) -> Vec<u8> {
+    let change = match value {
+        message::Value::Json(_)
+            if value.is_sorted_set()
+                && let Ok(scores) = scores_in(Some(value)) =>
+        {
+            KeyChange::SetScores(scores.into_iter().map(|(name, score)| Scored { score, name }).collect())
+        }
+        message::Value::Json(_)
+            if value.key_type() == KeyType::Hash
+                && let Some(fields) = fields_in(value) =>
+        {
+            KeyChange::SetFields(fields.into_iter().collect())
+        }
+        message::Value::Set(members) => KeyChange::AddMembers(members.iter().collect()),
+        message::Value::Bytes(text) | message::Value::Json(text) | message::Value::Counter(text) => KeyChange::Put(text.clone()),
+        message::Value::Typed(typed) => KeyChange::Put(typed.bytes()),
+    };
+
+    let item = Item::build([change], (expiry_ms != 0).then_some(expiry_ms)).expect("each of these changes creates a value");
+    of_item(name, &item).flatten().collect()
 }
 
 /// Its name, and its arguments after the key.

@@ -1,0 +1,201 @@
+//! Reads the snapshot files (RDB) of Redis 5 to 8 and of Valkey, one key at a time.
+//!
+//! ```text
+//! magic, version | { opcode and its arguments | type, key, value } | END | CRC-64 of all before
+//! ```
+//!
+//! Values have no length, so one of an unknown type ends the reading. The crate `rdb` is no alternative: it drops streams and the
+//! expiries of hash fields without a word.
+
+mod input;
+mod packed;
+mod stream;
+#[cfg(test)]
+mod tests;
+mod value;
+
+pub(crate) use input::has_valid_checksum;
+pub(crate) use value::{Contents, Unsupported};
+
+use bytes::Bytes;
+use input::Input;
+use std::io::{self, Read};
+
+/// The length of the magic and the version.
+pub(crate) const HEADER_BYTES: usize = 9;
+
+mod opcode {
+    pub const KEY_METADATA: u8 = 243;
+    pub const SLOT_SIZES: u8 = 244;
+    pub const FUNCTIONS: u8 = 245;
+    pub const MODULE_DATA: u8 = 247;
+    pub const IDLE_TIME: u8 = 248;
+    pub const FREQUENCY: u8 = 249;
+    pub const PROPERTY: u8 = 250;
+    pub const TABLE_SIZES: u8 = 251;
+    pub const EXPIRY_MS: u8 = 252;
+    pub const SELECT: u8 = 254;
+    pub const END: u8 = 255;
+}
+
+/// The two projects have given different meanings to the codes that they added after their split.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Dialect {
+    Redis,
+    /// From Valkey 9 on. Earlier versions write the files of Redis 7.2.
+    Valkey,
+}
+
+/// Why a snapshot cannot be read any further.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Error {
+    #[error("it is not a snapshot of Redis or Valkey")]
+    NotASnapshot,
+    #[error("it is truncated at byte {0}")]
+    Truncated(u64),
+    #[error("it is damaged before byte {offset}: {reason}")]
+    Damaged { offset: u64, reason: &'static str },
+    #[error("key {key} has the unknown type {code}; delete such keys in Redis, and save another snapshot")]
+    UnknownType { key: String, code: u8 },
+    #[error("it goes on after its end, as an append-only file does; use the file that BGSAVE writes")]
+    TrailingData,
+    #[error(transparent)]
+    Io(io::Error),
+}
+
+/// A key of a snapshot. Its time may have passed.
+#[derive(PartialEq, Debug)]
+pub(crate) struct Entry {
+    pub database: u64,
+    pub name: Bytes,
+    /// Unix milliseconds.
+    pub expiry_ms: Option<u64>,
+    pub contents: Result<Contents, Unsupported>,
+}
+
+/// Data of a snapshot, or missing from it, that is not a key.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub(crate) enum Note {
+    #[error("the snapshot has Redis functions, which henge does not run")]
+    Functions,
+    #[error("the snapshot has data of modules besides their keys, such as search indexes, which is left out")]
+    ModuleData,
+    #[error("this is only the base of an append-only file, without the later writes; BGSAVE writes a current snapshot")]
+    AppendOnlyBase,
+}
+
+pub(crate) struct Reader<R> {
+    input: Input<R>,
+    dialect: Dialect,
+    database: u64,
+    /// Each once, in the order of the file.
+    pub notes: Vec<Note>,
+}
+
+/// True if a file that starts with these bytes is a snapshot.
+pub(crate) fn is_snapshot(head: &[u8]) -> bool {
+    dialect_of(head).is_some()
+}
+
+fn dialect_of(head: &[u8]) -> Option<Dialect> {
+    let (dialect, version) = match head.get(..HEADER_BYTES)? {
+        [b'R', b'E', b'D', b'I', b'S', version @ ..] => (Dialect::Redis, version),
+        header => (Dialect::Valkey, header.strip_prefix(b"VALKEY")?),
+    };
+    version.iter().all(u8::is_ascii_digit).then_some(dialect)
+}
+
+impl<R: Read> Reader<R> {
+    /// A value that would take more than `value_bytes_max` of memory is passed over, and reported as too large.
+    pub fn open(source: R, value_bytes_max: u64) -> Result<Reader<R>, Error> {
+        let mut input = Input::new(source, value_bytes_max);
+        let header = match input.array::<HEADER_BYTES>() {
+            Err(Error::Truncated(_)) => return Err(Error::NotASnapshot),
+            result => result?,
+        };
+
+        let dialect = dialect_of(&header).ok_or(Error::NotASnapshot)?;
+        Ok(Reader { input, dialect, database: 0, notes: Vec::new() })
+    }
+
+    /// The next key, or `None` once the checksum has been verified. Do not call it again after that, or after an error.
+    pub fn read(&mut self) -> Result<Option<Entry>, Error> {
+        let mut expiry_ms = None;
+        loop {
+            self.input.renew_budget();
+            match self.input.byte()? {
+                opcode::END => return self.input.finish().map(|()| None),
+                opcode::SELECT => self.database = self.input.number()?,
+                opcode::EXPIRY_MS => expiry_ms = Some(self.input.time_ms()?),
+                opcode::FREQUENCY => self.input.skip(1)?,
+                opcode::IDLE_TIME => self.input.skip_numbers(1)?,
+                opcode::TABLE_SIZES => self.input.skip_numbers(2)?,
+                opcode::SLOT_SIZES => self.input.skip_numbers(3)?,
+                opcode::PROPERTY => self.read_property()?,
+                opcode::FUNCTIONS => {
+                    self.input.string()?;
+                    self.note(Note::Functions);
+                }
+                opcode::MODULE_DATA => {
+                    value::skip_module(&mut self.input)?;
+                    self.note(Note::ModuleData);
+                }
+                opcode::KEY_METADATA if self.dialect == Dialect::Redis => self.skip_key_metadata()?,
+                code => {
+                    let entry = self.read_key(code, expiry_ms.take())?;
+                    // Older versions could save an empty collection, which is no key.
+                    if !entry.contents.as_ref().is_ok_and(Contents::is_empty_collection) {
+                        return Ok(Some(entry));
+                    }
+                }
+            }
+        }
+    }
+
+    fn read_key(&mut self, code: u8, expiry_ms: Option<u64>) -> Result<Entry, Error> {
+        let name = self.input.string()?;
+        let Some(contents) = value::read(&mut self.input, code, self.dialect)? else {
+            let key = format!("\"{}\" of database {}", name[..name.len().min(100)].escape_ascii(), self.database);
+            return Err(Error::UnknownType { key, code });
+        };
+
+        let contents = if self.input.is_over_budget() { Err(Unsupported::TooLarge) } else { contents };
+        Ok(Entry { database: self.database, name, expiry_ms, contents })
+    }
+
+    fn read_property(&mut self) -> Result<(), Error> {
+        let name = self.input.string()?;
+        let value = self.input.string()?;
+        if name == "aof-base" && value == "1" {
+            self.note(Note::AppendOnlyBase);
+        }
+        Ok(())
+    }
+
+    /// Modules can attach data to any key.
+    fn skip_key_metadata(&mut self) -> Result<(), Error> {
+        const CLASS_BYTES: u64 = 4;
+        for _ in 0..self.input.number()? {
+            self.input.skip(CLASS_BYTES)?;
+            value::skip_module_fields(&mut self.input)?;
+        }
+        self.note(Note::ModuleData);
+        Ok(())
+    }
+
+    fn note(&mut self, note: Note) {
+        if !self.notes.contains(&note) {
+            self.notes.push(note);
+        }
+    }
+}
+
+/// For the fuzzer: reads a snapshot to its end, builds each key as a serial database would, and returns their number.
+pub fn count_snapshot_keys(snapshot: &[u8], value_bytes_max: u64) -> Option<usize> {
+    let mut reader = Reader::open(snapshot, value_bytes_max).ok()?;
+    let mut count = 0;
+    while let Some(entry) = reader.read().ok()? {
+        count += usize::from(entry.contents.is_ok_and(|contents| contents.into_item(entry.expiry_ms).is_ok()));
+    }
+    Some(count)
+}

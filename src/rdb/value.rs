@@ -1,0 +1,214 @@
+//! The value of a key, in each of its encodings.
+
+use super::input::Input;
+use super::packed::Packing::{self, Intset, Listpack, Ziplist};
+use super::{Dialect, Error, stream};
+use crate::serial::stream::StreamChange;
+use crate::serial::{Item, KeyChange, Mismatch};
+use crate::vclock::sorted::{Score, Scored};
+use bytes::Bytes;
+use std::io::Read;
+
+/// The type codes that Redis 5 and later write.
+mod code {
+    pub const STRING: u8 = 0;
+    pub const SET: u8 = 2;
+    pub const HASH: u8 = 4;
+    pub const SORTED_SET: u8 = 5;
+    pub const MODULE: u8 = 7;
+    pub const SET_INTSET: u8 = 11;
+    pub const SORTED_SET_ZIPLIST: u8 = 12;
+    pub const HASH_ZIPLIST: u8 = 13;
+    pub const LIST_ZIPLISTS: u8 = 14;
+    pub const STREAM_1: u8 = 15;
+    pub const HASH_LISTPACK: u8 = 16;
+    pub const SORTED_SET_LISTPACK: u8 = 17;
+    pub const LIST_LISTPACKS: u8 = 18;
+    pub const STREAM_2: u8 = 19;
+    pub const SET_LISTPACK: u8 = 20;
+    pub const STREAM_3: u8 = 21;
+    pub const VALKEY_EXPIRING_HASH: u8 = 22;
+    pub const EXPIRING_HASH: u8 = 24;
+    pub const EXPIRING_HASH_LISTPACK: u8 = 25;
+    pub const STREAM_4: u8 = 26;
+    pub const STREAM_5: u8 = 27;
+}
+
+#[derive(PartialEq, Debug)]
+pub(crate) enum Contents {
+    String(Bytes),
+    List(Vec<Bytes>),
+    Set(Vec<Bytes>),
+    Hash(Vec<(Bytes, Bytes)>),
+    SortedSet(Vec<Scored>),
+    /// The changes that build it.
+    Stream(Vec<StreamChange>),
+}
+
+/// Why a value has been passed over. The keys after it are unaffected.
+#[derive(Clone, PartialEq, Debug, thiserror::Error)]
+pub(crate) enum Unsupported {
+    #[error("it has the type {0} of a Redis module")]
+    Module(String),
+    #[error("some of its fields expire, and henge expires only whole keys")]
+    FieldExpiry,
+    #[error("it is too large")]
+    TooLarge,
+}
+
+/// A field of a hash, and whether it expires.
+type ExpiringField = ((Bytes, Bytes), bool);
+
+impl Contents {
+    pub(super) fn is_empty_collection(&self) -> bool {
+        match self {
+            Contents::String(_) | Contents::Stream(_) => false,
+            Contents::List(elements) | Contents::Set(elements) => elements.is_empty(),
+            Contents::Hash(fields) => fields.is_empty(),
+            Contents::SortedSet(members) => members.is_empty(),
+        }
+    }
+
+    /// The key of a serial database with these contents.
+    pub fn into_item(self, expiry_ms: Option<u64>) -> Result<Item, Mismatch> {
+        let change = match self {
+            Contents::String(bytes) => KeyChange::Put(bytes),
+            Contents::List(elements) => KeyChange::Insert { index: 0, elements },
+            Contents::Set(members) => KeyChange::AddMembers(members),
+            Contents::Hash(fields) => KeyChange::SetFields(fields),
+            Contents::SortedSet(members) => KeyChange::SetScores(members),
+            Contents::Stream(changes) => return Item::build(changes.into_iter().map(KeyChange::Stream), expiry_ms),
+        };
+        Item::build([change], expiry_ms)
+    }
+}
+
+/// `None` if the type is unknown.
+pub(super) fn read(
+    input: &mut Input<impl Read>,
+    code: u8,
+    dialect: Dialect,
+) -> Result<Option<Result<Contents, Unsupported>>, Error> {
+    let contents = match (code, dialect) {
+        (code::STRING, _) => Contents::String(input.string()?),
+        (code::SET, _) => Contents::Set(input.sequence(Input::string)?),
+        (code::SET_INTSET, _) => Contents::Set(input.packed(Intset)?),
+        (code::SET_LISTPACK, _) => Contents::Set(input.packed(Listpack)?),
+        (code::HASH, _) => Contents::Hash(input.sequence(field)?),
+        (code::HASH_ZIPLIST, _) => Contents::Hash(pairs(input, Ziplist)?),
+        (code::HASH_LISTPACK, _) => Contents::Hash(pairs(input, Listpack)?),
+        (code::SORTED_SET, _) => Contents::SortedSet(input.sequence(scored_member)?),
+        (code::SORTED_SET_ZIPLIST, _) => Contents::SortedSet(packed_scores(input, Ziplist)?),
+        (code::SORTED_SET_LISTPACK, _) => Contents::SortedSet(packed_scores(input, Listpack)?),
+        (code::LIST_ZIPLISTS, _) => list(input.sequence(|input| input.packed(Ziplist))?),
+        (code::LIST_LISTPACKS, _) => list(input.sequence(list_node)?),
+
+        (code::STREAM_1, _) => stream::read(input, 1)?,
+        (code::STREAM_2, _) => stream::read(input, 2)?,
+        (code::STREAM_3, _) => stream::read(input, 3)?,
+        (code::STREAM_4, Dialect::Redis) => stream::read(input, 4)?,
+        (code::STREAM_5, Dialect::Redis) => stream::read(input, 5)?,
+
+        (code::VALKEY_EXPIRING_HASH, Dialect::Valkey) => return Ok(Some(permanent_hash(input.sequence(valkey_field)?))),
+        (code::EXPIRING_HASH, Dialect::Redis) => return Ok(Some(permanent_hash(expiring_fields(input)?))),
+        (code::EXPIRING_HASH_LISTPACK, Dialect::Redis) => return Ok(Some(permanent_hash(packed_expiring_fields(input)?))),
+        (code::MODULE, _) => return Ok(Some(Err(Unsupported::Module(skip_module(input)?)))),
+        _ => return Ok(None),
+    };
+    Ok(Some(Ok(contents)))
+}
+
+fn field(input: &mut Input<impl Read>) -> Result<(Bytes, Bytes), Error> {
+    Ok((input.string()?, input.string()?))
+}
+
+/// A packed string whose elements come in groups of `N`.
+fn groups<const N: usize>(input: &mut Input<impl Read>, packing: Packing) -> Result<Vec<[Bytes; N]>, Error> {
+    match input.packed(packing)?.as_chunks() {
+        (groups, []) => Ok(groups.to_vec()),
+        _ => Err(input.damaged("a member lacks its value")),
+    }
+}
+
+fn pairs(input: &mut Input<impl Read>, packing: Packing) -> Result<Vec<(Bytes, Bytes)>, Error> {
+    Ok(groups::<2>(input, packing)?.into_iter().map(Into::into).collect())
+}
+
+fn scored_member(input: &mut Input<impl Read>) -> Result<Scored, Error> {
+    let name = input.string()?;
+    let score = Score::new(f64::from_le_bytes(input.array()?)).ok_or_else(|| input.damaged("a score is not a number"))?;
+    Ok(Scored { score, name })
+}
+
+fn packed_scores(input: &mut Input<impl Read>, packing: Packing) -> Result<Vec<Scored>, Error> {
+    let parse = |text: &[u8]| Score::new(str::from_utf8(text).ok()?.parse().ok()?);
+    let members = pairs(input, packing)?.into_iter().map(|(name, text)| Some(Scored { score: parse(&text)?, name }));
+    members.collect::<Option<_>>().ok_or_else(|| input.damaged("a score is not a number"))
+}
+
+fn list(nodes: Vec<Vec<Bytes>>) -> Contents {
+    Contents::List(nodes.into_iter().flatten().collect())
+}
+
+fn list_node(input: &mut Input<impl Read>) -> Result<Vec<Bytes>, Error> {
+    const ONE_ELEMENT: u64 = 1;
+    const PACKED: u64 = 2;
+    match input.number()? {
+        ONE_ELEMENT => Ok(vec![input.string()?]),
+        PACKED => input.packed(Listpack),
+        _ => Err(input.damaged("a node of a list has an unknown kind")),
+    }
+}
+
+/// A hash keeps the encoding for expiries after the last one has been removed.
+fn permanent_hash(fields: Vec<ExpiringField>) -> Result<Contents, Unsupported> {
+    let fields = fields.into_iter().map(|(field, expires)| if expires { Err(Unsupported::FieldExpiry) } else { Ok(field) });
+    fields.collect::<Result<_, _>>().map(Contents::Hash)
+}
+
+fn valkey_field(input: &mut Input<impl Read>) -> Result<ExpiringField, Error> {
+    Ok((field(input)?, i64::from_le_bytes(input.array()?) != -1))
+}
+
+/// It starts with the earliest expiry.
+fn expiring_fields(input: &mut Input<impl Read>) -> Result<Vec<ExpiringField>, Error> {
+    input.time_ms()?;
+    input.sequence(|input| {
+        let expires = input.number()? != 0;
+        Ok((field(input)?, expires))
+    })
+}
+
+fn packed_expiring_fields(input: &mut Input<impl Read>) -> Result<Vec<ExpiringField>, Error> {
+    input.time_ms()?;
+    Ok(groups(input, Listpack)?.into_iter().map(|[name, value, expiry]| ((name, value), expiry != "0")).collect())
+}
+
+/// Returns the name of the module's type. Its id holds that in nine characters of six bits, followed by a version of ten.
+pub(super) fn skip_module(input: &mut Input<impl Read>) -> Result<String, Error> {
+    const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+    let id = input.number()?;
+    skip_module_fields(input)?;
+    Ok((0..9).rev().map(|place| char::from(ALPHABET[(id >> (10 + 6 * place)) as usize % 64])).collect())
+}
+
+/// Each field has a tag, so that they can be read without their module.
+pub(super) fn skip_module_fields(input: &mut Input<impl Read>) -> Result<(), Error> {
+    const END: u64 = 0;
+    const SIGNED: u64 = 1;
+    const UNSIGNED: u64 = 2;
+    const FLOAT: u64 = 3;
+    const DOUBLE: u64 = 4;
+    const STRING: u64 = 5;
+
+    loop {
+        match input.number()? {
+            END => return Ok(()),
+            SIGNED | UNSIGNED => input.skip_numbers(1)?,
+            FLOAT => input.skip(4)?,
+            DOUBLE => input.skip(8)?,
+            STRING => _ = input.string()?,
+            _ => return Err(input.damaged("a field of a module has an unknown kind")),
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! Moving in from a snapshot of Redis, and out again. A real Redis judges the result, by the digest of all its data.
+
+use super::assert_replies;
+use crate::harness::process::{self, CommandOutput, PROGRAM};
+use crate::harness::{Cluster, Frontend, assert_contains, free_ports, tools, until};
+use crate::resp_client::Redis;
+use std::process::Stdio;
+use tokio::net::TcpStream;
+
+const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/rdb");
+const SNAPSHOTS: [&str; 5] = ["$F/redis-6.2.rdb", "dump.rdb", "$F/redis-7.4.rdb", "$F/redis-8.8.rdb", "$F/valkey-9.1.rdb"];
+/// The digest covers neither the times of expiry nor consumer groups.
+const PROBES: [&str; 8] = [
+    "DEBUG DIGEST",
+    "PEXPIRETIME session",
+    "PEXPIRETIME hash",
+    "PEXPIRETIME zset",
+    "XPENDING stream workers",
+    "XPENDING stream idle",
+    "XRANGE stream-empty - +",
+    "XADD stream-empty 7-7 f v",
+];
+
+struct Servers {
+    cluster: Cluster,
+    redis: Redis,
+    port: u16,
+    _redis_server: tokio::process::Child,
+}
+
+impl Servers {
+    async fn start(name: &str) -> Option<Servers> {
+        if !tools::available("sh", &["-c", "redis-server --version | grep -F v=7.0."]) {
+            return None;
+        }
+
+        let cluster = Cluster::new(name, 1).serving(&[Frontend::Resp, Frontend::Serial]).flags(&["--resp-allow", "flush"]);
+        let cluster = cluster.form_with(&["--replicas", "1", "--partitions", "16"]).await;
+
+        let port = free_ports(1);
+        let mut command = tokio::process::Command::new("redis-server");
+        command.args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--save", "", "--enable-debug-command", "yes"]);
+        let _redis_server = command.current_dir(cluster.folder.path()).stdout(Stdio::null()).kill_on_drop(true).spawn().unwrap();
+
+        let address = format!("127.0.0.1:{port}");
+        until("redis-server listens", async || TcpStream::connect(&address).await.ok()).await;
+        Some(Servers { cluster, redis: Redis::connect(&address).await, port, _redis_server })
+    }
+
+    /// Runs a script in the cluster's folder, where `henge` and `redis` are clients, and `$F` is the folder of the fixtures.
+    async fn shell(&self, script: &str, code: i32) -> CommandOutput {
+        let henge = format!("henge() {{ '{PROGRAM}' --peer {} \"$@\"; }}", self.cluster.peers[0].address);
+        let redis = format!("redis() {{ redis-cli -p {} \"$@\"; }}", self.port);
+
+        let mut shell = process::command("bash");
+        shell.args(["-eo", "pipefail", "-c", &format!("{henge}; {redis}; {script}")]);
+        let output = process::run(shell.env("F", FIXTURES).current_dir(self.cluster.folder.path())).await;
+        assert_eq!(output.code, Some(code), "{script}: {output:?}");
+        output
+    }
+
+    async fn connect(&self, port: Frontend) -> Redis {
+        Redis::connect(self.cluster.peers[0].address_of(port)).await
+    }
+
+    async fn probe_redis(&mut self) -> Vec<String> {
+        self.redis.pipeline(&PROBES.map(String::from)).await
+    }
+}
+
+#[tokio::test]
+async fn every_type_and_encoding_passes_through_the_serial_databases() {
+    let Some(mut servers) = Servers::start("snapshots-serial").await else { return };
+    let mut serial = servers.connect(Frontend::Serial).await;
+    servers.shell("redis <$F/commands.txt; redis SAVE", 0).await;
+    let original = servers.probe_redis().await;
+    assert_eq!(original[4], "[:2 2-2 3-0 [[ada 1] [bob 1]]]");
+
+    for snapshot in SNAPSHOTS {
+        assert_replies(&mut serial, &[("FLUSHALL", "+OK"), ("SET list other", "+OK")]).await;
+        let unequal = servers.shell(&format!("henge load {snapshot} --serial --verify"), 4).await;
+        assert_contains(&unequal.stdout, &["26 keys: 26 mismatched"]);
+
+        let load = format!("henge load {snapshot} --serial");
+        let loaded = servers.shell(&format!("{load}; {load} --verify"), 0).await;
+        assert_contains(&loaded.stdout, &["26 keys: 26 acknowledged", "26 keys: 26 matched"]);
+        assert_eq!(serial.call("XREADGROUP GROUP workers ada COUNT 1 STREAMS stream 0").await, "[[stream [[2-2 [n 2]]]]]");
+
+        servers.shell("redis FLUSHALL; henge export --serial --format resp | redis --pipe", 0).await;
+        assert_eq!(servers.probe_redis().await, original, "{snapshot}");
+    }
+}
+
+#[tokio::test]
+async fn the_first_port_takes_its_types_and_names_the_other_keys() {
+    let Some(mut servers) = Servers::start("snapshots-first").await else { return };
+    let mut first = servers.connect(Frontend::Resp).await;
+    servers.shell("redis <$F/commands.txt; redis SAVE; redis DEL list list-long list-nodes stream stream-empty", 0).await;
+    let original = servers.probe_redis().await;
+
+    for snapshot in SNAPSHOTS {
+        assert_replies(&mut first, &[("FLUSHALL", "+OK"), ("SADD hash other", ":1")]).await;
+        let loaded = servers.shell(&format!("henge load {snapshot}"), 4).await;
+        assert_contains(&loaded.stdout, &["26 keys: 21 acknowledged, 5 unsupported"]);
+        assert_contains(&loaded.stderr, &["key list-long: the first port has no lists or streams; try --serial"]);
+        assert_contains(&servers.shell(&format!("henge load {snapshot} --verify"), 4).await.stdout, &["21 reads matched"]);
+
+        servers.shell("redis FLUSHALL; henge export --format resp | redis --pipe", 0).await;
+        assert_eq!(servers.probe_redis().await, original, "{snapshot}");
+    }
+
+    let commands = [
+        ("INCR int8", ":-127"),
+        ("HINCRBY hash born 1", ":1816"),
+        ("HGET hash a.b", "1E-0"),
+        ("ZRANGE zset 0 0 WITHSCORES", "[low -inf]"),
+        ("SISMEMBER set-int32 -70000", ":1"),
+        ("PEXPIRETIME hash", ":4000000000002"),
+    ];
+    assert_replies(&mut first, &commands).await;
+}
+
+#[tokio::test]
+async fn large_values_are_loaded_whole_or_named() {
+    let Some(mut servers) = Servers::start("snapshots-large").await else { return };
+    let board = "redis EVAL \"for i=1,70000 do redis.call('ZADD','board',i,'player-'..i) end\" 0";
+    servers.shell(&format!("{board}; redis SETRANGE page 2000000 x; redis SETRANGE film 17000000 x; redis SAVE"), 0).await;
+
+    let survey = servers.shell("henge load dump.rdb --dry-run", 4).await;
+    assert_contains(&survey.stdout, &["first port cannot take 2 keys", "serial port cannot take 1 key", "key film: a string has"]);
+
+    servers.shell("redis DEL film; redis SAVE; henge load dump.rdb --dry-run; henge load dump.rdb --serial", 0).await;
+    assert_eq!(servers.connect(Frontend::Serial).await.call("ZRANK board player-69001").await, ":69000");
+
+    assert_contains(&servers.shell("henge load dump.rdb", 4).await.stderr, &["key board: ", "try --serial"]);
+    servers.shell("redis DEL board; redis SAVE; henge load dump.rdb --verify", 0).await;
+    let original = servers.probe_redis().await;
+    servers.shell("redis FLUSHALL; henge export --format resp | redis --pipe", 0).await;
+    assert_eq!(servers.probe_redis().await, original);
+}
+
+#[tokio::test]
+async fn nothing_is_left_out_silently() {
+    let Some(mut servers) = Servers::start("snapshots-unsupported").await else { return };
+    let output = servers.shell("henge load $F/redis-8.8-unsupported.rdb --serial", 4).await;
+    let reasons = ["key expiring: some of its fields expire", "(database 16): henge has only", "henge reserves", "Redis functions"];
+    assert_contains(&output.stderr, &reasons);
+    assert_contains(&output.stdout, &["7 keys: 3 acknowledged, 4 unsupported"]);
+
+    let mut serial = servers.connect(Frontend::Serial).await;
+    assert_replies(&mut serial, &[("XAUTOCLAIM released g other 60000 0", "[0-0 [[1-1 [f v]]] []]"), ("FLUSHALL", "+OK")]).await;
+
+    let damaged = servers.shell("head -c 3000 $F/redis-8.8.rdb >short.rdb; henge load short.rdb --serial", 4).await;
+    assert_contains(&damaged.stderr, &["damaged or truncated", "nothing was loaded"]);
+    assert_eq!(serial.call("DBSIZE").await, ":0");
+    for flags in ["", "--serial", "--dry-run"] {
+        assert_contains(&servers.shell(&format!("henge load - {flags} <short.rdb"), 4).await.stderr, &["truncated at byte 3000"]);
+    }
+    assert_contains(&servers.shell("henge load $F/commands.txt --serial", 4).await.stderr, &["not a snapshot"]);
+
+    let export = "henge put doc '{\"n\":1}'; henge incr visits 5; henge export --format resp | redis --pipe";
+    assert_contains(&servers.shell(export, 5).await.stderr, &["key doc: a JSON document that is no hash"]);
+    assert_eq!(servers.redis.call("MGET doc visits").await, "[{\"n\":1} 5]");
+}
