@@ -138,15 +138,12 @@ fn open(path: &Path) -> Result<(Box<dyn Read + Send>, Option<u64>), Exit> {
         return Err(Exit::new(Exit::USAGE, format!("{} is a directory; expected a file of records", path.display())));
     }
 
-    let length = metadata.is_file().then_some(metadata.len());
-    if let Some(length) = length
-        && snapshot::is_damaged(&file, length).map_err(unreadable)?
-    {
+    if metadata.is_file() && snapshot::is_damaged(&file).map_err(unreadable)? {
         let message = "the snapshot is damaged or truncated, or it is an append-only file; nothing was loaded. To load as much as \
             can be read, pipe it to `henge load -`";
         return Err(Exit::new(Exit::REFUSED, message));
     }
-    Ok((Box::new(file), length))
+    Ok((Box::new(file), metadata.is_file().then_some(metadata.len())))
 }
 
 /// A progress bar on standard error; nothing is drawn unless that is a terminal.

@@ -201,7 +201,7 @@ impl<'a> Reader<'a> {
         match &mut self.parser {
             Parser::Json(_) => Vec::new(),
             Parser::Table(table) => std::mem::take(&mut table.notes),
-            Parser::Snapshot(snapshot) => snapshot.take_notes(),
+            Parser::Snapshot(snapshot) => std::mem::take(&mut snapshot.notes),
         }
     }
 }

@@ -138,7 +138,7 @@ pub enum Command {
     Status(status::Args),
     /// Show members and partition ownership
     Ring(ring::Args),
-    /// Bulk-load records from JSON Lines, a JSON array, CSV or TSV
+    /// Bulk-load records from JSON Lines, a JSON array, CSV, TSV or a Redis snapshot
     Load(load::Args),
     /// Start an interactive shell
     Shell(shell::Args),

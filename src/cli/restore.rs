@@ -169,6 +169,9 @@ impl Target {
 
     async fn restore_serial(&self, database: DatabaseId, source: &Dataset, tally: &mut Tally) -> Result<(), Failure> {
         let mut target = SerialTarget::new(&self.client, database, &self.patience);
+        if self.mode == RestoreMode::Replace {
+            target.reset_if_damaged().await?;
+        }
         target.write(source, self.mode, |name, result| tally.add(&database.key(name), Ok(result))).await
     }
 

@@ -69,6 +69,14 @@ impl<'a> SerialTarget<'a> {
         Ok(&self.copy.dataset)
     }
 
+    pub async fn reset_if_damaged(&mut self) -> Result<(), Failure> {
+        let mut backoff = self.patience.backoff();
+        while let Err(failure) = self.journal.reset_if_damaged(&mut self.copy).await {
+            backoff.after(failure.into()).await?;
+        }
+        Ok(())
+    }
+
     /// Writes the keys of `source`, and reports the result for each name.
     pub async fn write(
         &mut self,

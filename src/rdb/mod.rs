@@ -55,6 +55,8 @@ pub(crate) enum Error {
     Truncated(u64),
     #[error("it is damaged before byte {offset}: {reason}")]
     Damaged { offset: u64, reason: &'static str },
+    #[error("its checksum does not match, so any of its keys may be damaged")]
+    Checksum,
     #[error("key {key} has the unknown type {code}; delete such keys in Redis, and save another snapshot")]
     UnknownType { key: String, code: u8 },
     #[error("it goes on after its end, as an append-only file does; use the file that BGSAVE writes")]
@@ -73,6 +75,12 @@ pub(crate) struct Entry {
     pub contents: Result<Contents, Unsupported>,
 }
 
+impl Entry {
+    pub fn has_expired(&self, wall_ms: u64) -> bool {
+        self.expiry_ms.is_some_and(|expiry_ms| expiry_ms <= wall_ms)
+    }
+}
+
 /// Data of a snapshot, or missing from it, that is not a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum Note {
@@ -88,6 +96,7 @@ pub(crate) struct Reader<R> {
     input: Input<R>,
     dialect: Dialect,
     database: u64,
+    is_finished: bool,
     /// Each once, in the order of the file.
     pub notes: Vec<Note>,
 }
@@ -115,16 +124,19 @@ impl<R: Read> Reader<R> {
         };
 
         let dialect = dialect_of(&header).ok_or(Error::NotASnapshot)?;
-        Ok(Reader { input, dialect, database: 0, notes: Vec::new() })
+        Ok(Reader { input, dialect, database: 0, is_finished: false, notes: Vec::new() })
     }
 
-    /// The next key, or `None` once the checksum has been verified. Do not call it again after that, or after an error.
+    /// The next key, or `None` once the checksum has been verified. Do not call it again after an error.
     pub fn read(&mut self) -> Result<Option<Entry>, Error> {
         let mut expiry_ms = None;
-        loop {
+        while !self.is_finished {
             self.input.renew_budget();
             match self.input.byte()? {
-                opcode::END => return self.input.finish().map(|()| None),
+                opcode::END => {
+                    self.input.finish()?;
+                    self.is_finished = true;
+                }
                 opcode::SELECT => self.database = self.input.number()?,
                 opcode::EXPIRY_MS => expiry_ms = Some(self.input.time_ms()?),
                 opcode::FREQUENCY => self.input.skip(1)?,
@@ -150,6 +162,7 @@ impl<R: Read> Reader<R> {
                 }
             }
         }
+        Ok(None)
     }
 
     fn read_key(&mut self, code: u8, expiry_ms: Option<u64>) -> Result<Entry, Error> {

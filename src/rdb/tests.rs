@@ -25,10 +25,13 @@ fn a_truncated_or_changed_snapshot_is_refused() {
         for invalid in [&SNAPSHOT[..index], &changed] {
             assert!(read_all(invalid, 1 << 20).is_err(), "byte {index}");
         }
-        assert!(!has_valid_checksum(&changed[..], changed.len() as u64).unwrap());
+        assert!(!has_valid_checksum(io::Cursor::new(changed)).unwrap());
     }
 
-    assert!(has_valid_checksum(SNAPSHOT, SNAPSHOT.len() as u64).unwrap());
+    for valid in [SNAPSHOT.to_vec(), [SNAPSHOT, &[b'e'; 40]].concat()] {
+        assert_eq!(read_all(&valid, 1 << 20).unwrap().len(), 26);
+        assert!(has_valid_checksum(io::Cursor::new(valid)).unwrap());
+    }
     assert!(matches!(read_all(&[SNAPSHOT, b"*1\r\n"].concat(), 1 << 20), Err(Error::TrailingData)));
 }
 

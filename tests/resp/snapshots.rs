@@ -162,3 +162,19 @@ async fn nothing_is_left_out_silently() {
     assert_contains(&servers.shell(export, 5).await.stderr, &["key doc: a JSON document that is no hash"]);
     assert_eq!(servers.redis.call("MGET doc visits").await, "[{\"n\":1} 5]");
 }
+
+#[tokio::test]
+async fn snapshots_without_usable_keys_and_extreme_expiries_are_loaded() {
+    let Some(servers) = Servers::start("snapshots-edges").await else { return };
+    servers.shell("redis --rdb - >streamed.rdb; henge load streamed.rdb; henge load - --serial <streamed.rdb", 0).await;
+
+    let fill =
+        "redis DEBUG SET-ACTIVE-EXPIRE 0; redis RPUSH gone a; redis PEXPIRE gone 1; redis SET far v EX 9999999999; redis SET t v";
+    let loaded = servers.shell(&format!("{fill}; redis SAVE; henge load dump.rdb; henge load dump.rdb --verify"), 0).await;
+    assert_contains(&loaded.stdout, &["3 keys: 2 acknowledged, 1 expired"]);
+    assert_contains(&loaded.stderr, &["1 key with over 100 years to live"]);
+
+    let mut first = servers.connect(Frontend::Resp).await;
+    assert_replies(&mut first, &[("EXPIRETIME far", ":4733510400"), ("EXPIRE t 999", ":1")]).await;
+    assert_contains(&servers.shell("henge load dump.rdb --verify", 4).await.stderr, &["t: expected expiry_ms 0"]);
+}

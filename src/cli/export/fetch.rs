@@ -71,15 +71,7 @@ impl Scan {
         }
 
         let Some(task) = self.reads.pop_front() else { return Ok(None) };
-        let mut exported = join(task).await?;
-        if let Some(LargeString { object, expiry_ms }) = exported.large_string.take() {
-            match download_whole(&self.fetcher.client, &exported.key, object).await {
-                Ok(data) => exported.line = commands::of_value(key_name(&exported.key), &Value::Bytes(data), expiry_ms),
-                // Most likely it has been replaced meanwhile.
-                Err(_) => exported.losses.push(Loss::LargeObject),
-            }
-        }
-        Ok(Some(exported))
+        self.fetcher.complete(join(task).await?).await.map(Some)
     }
 }
 
@@ -167,6 +159,22 @@ impl Fetcher {
         exported.line = line::encode(&exported.key, value, expiry_ms);
         if exceeds_limit || exported.line.len() > RECORD_BYTES_MAX {
             exported.losses.push(Loss::Oversized);
+        }
+        Ok(exported)
+    }
+
+    /// Downloads a large string.
+    async fn complete(&self, mut exported: Exported) -> Result<Exported, Exit> {
+        let mut retry = Retry::for_up_to(self.patience);
+        while let Some(LargeString { object, expiry_ms }) = exported.large_string.take() {
+            match download_whole(&self.client, &exported.key, object).await {
+                Ok(data) => exported.line = commands::of_value(key_name(&exported.key), &Value::Bytes(data), expiry_ms),
+                // It may have been replaced meanwhile.
+                Err(failure) => {
+                    retry.after(&SystemRuntime, failure.into()).await?;
+                    exported = self.clone().export(exported.key).await?;
+                }
+            }
         }
         Ok(exported)
     }

@@ -48,7 +48,7 @@ pub(super) fn run(input: impl Read, progress: &ProgressBar, is_json: bool) -> Re
     let now_ms = wall_ms();
 
     while let Some(entry) = reader.read().map_err(|error| snapshot::unreadable(&error, "there is no report"))? {
-        if entry.expiry_ms.is_some_and(|expiry_ms| expiry_ms <= now_ms) {
+        if entry.has_expired(now_ms) {
             survey.expired += 1;
         } else {
             survey.add(entry);

@@ -50,7 +50,11 @@ pub(super) fn load(load: &Load, elapsed: Duration, json: bool) -> Result<(), Exi
 
     let not_loaded = input.malformed.count + rejected.count;
     if let Some(error) = &input.error {
-        let outcome = if acked + unacked == 0 { "nothing was loaded" } else { "the records from there on were not loaded" };
+        let outcome = match acked + unacked {
+            0 => "nothing was loaded",
+            _ if input.is_snapshot => "the summary covers only the keys that were read",
+            _ => "the records from there on were not loaded",
+        };
         Err(unreadable(&input, error, outcome))
     } else if load.is_aborted() || unacked > 0 {
         let count = plural(unacked, noun(&input));

@@ -26,6 +26,7 @@ const BATCH_BYTES: usize = 4 << 20;
 #[derive(Default)]
 struct Input {
     keys: u64,
+    expired: u64,
     misfits: Misfits,
     notes: Vec<rdb::Note>,
     error: Option<rdb::Error>,
@@ -75,6 +76,10 @@ fn read(mut reader: rdb::Reader<impl Read>, sender: &mpsc::Sender<(DatabaseId, D
         None
     }) {
         input.keys += 1;
+        if entry.has_expired(wall_ms()) {
+            input.expired += 1;
+            continue;
+        }
         let Some(SerialKey { database, name, item }) = snapshot::serial_key(entry, &mut input.misfits) else { continue };
 
         let ends_batch = !batch.is_empty() && (database != batch_database || batch.memory_bytes() >= BATCH_BYTES);
@@ -144,11 +149,12 @@ impl Counts {
 
 fn report(input: &Input, counts: &Counts, is_verification: bool, seconds: f64, is_json: bool) -> Result<(), Exit> {
     let memory_bytes: usize = counts.memory_bytes.iter().sum();
+    let expired = input.expired + counts.expired;
     let failures = [(counts.different.0.count, "mismatched"), (input.misfits.0.count, "unsupported")];
 
     if is_json {
         print_line(json!({
-            "records": input.keys, if is_verification { "equal" } else { "acked" }: counts.matching, "expired": counts.expired,
+            "records": input.keys, if is_verification { "equal" } else { "acked" }: counts.matching, "expired": expired,
             "mismatched": counts.different.json(), "unsupported": input.misfits.json(), "serial_memory_bytes": memory_bytes,
             "notes": snapshot::notes_json(&input.notes), "input_error": input.error.as_ref().map(ToString::to_string),
             "seconds": seconds,
@@ -158,7 +164,7 @@ fn report(input: &Input, counts: &Counts, is_verification: bool, seconds: f64, i
         input.misfits.print();
         counts.different.print();
 
-        let successes = [(counts.matching, if is_verification { "matched" } else { "acknowledged" }), (counts.expired, "expired")];
+        let successes = [(counts.matching, if is_verification { "matched" } else { "acknowledged" }), (expired, "expired")];
         let summary = nonzero(&[successes, failures].concat()).unwrap_or_else(|| "no records".into());
         let memory = bytes_text(memory_bytes as u64);
         print_line(format!(
@@ -168,7 +174,7 @@ fn report(input: &Input, counts: &Counts, is_verification: bool, seconds: f64, i
     }
 
     match (&input.error, nonzero(&failures)) {
-        (Some(error), _) => Err(snapshot::unreadable(error, "the keys from there on were left out")),
+        (Some(error), _) => Err(snapshot::unreadable(error, "the summary covers only the keys that were read")),
         (None, Some(failures)) if is_verification => Err(Exit::new(Exit::REFUSED, format!("verification failed: {failures}"))),
         (None, Some(_)) => Err(Exit::new(Exit::REFUSED, format!("{} not loaded", plural(input.misfits.0.count, "key")))),
         (None, None) => Ok(()),

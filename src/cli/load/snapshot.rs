@@ -11,7 +11,7 @@ use crate::serial::Item;
 use bytes::Bytes;
 use serde_json::{Value as Json, json};
 use std::fs::File;
-use std::io::{self, Read, Seek};
+use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
 
 /// A damaged length cannot claim more memory than this.
@@ -43,19 +43,13 @@ impl Misfits {
 }
 
 /// Reads a snapshot once beforehand, so that a damaged one changes nothing. False for any other file.
-pub(super) fn is_damaged(mut file: &File, length: u64) -> io::Result<bool> {
+pub(super) fn is_damaged(file: &File) -> io::Result<bool> {
     let mut head = [0; rdb::HEADER_BYTES];
-    if file.read_exact_at(&mut head, 0).is_err() || !rdb::is_snapshot(&head) {
-        return Ok(false);
-    }
-
-    let is_whole = rdb::has_valid_checksum(file, length)?;
-    file.rewind()?;
-    Ok(!is_whole)
+    Ok(file.read_exact_at(&mut head, 0).is_ok() && rdb::is_snapshot(&head) && !rdb::has_valid_checksum(file)?)
 }
 
 pub(super) fn open<R: Read>(input: R) -> Result<rdb::Reader<R>, Exit> {
-    rdb::Reader::open(input, VALUE_BYTES_MAX).map_err(|error| unreadable(&error, "--serial and --dry-run need one"))
+    rdb::Reader::open(input, VALUE_BYTES_MAX).map_err(|error| unreadable(&error, "--serial and --dry-run need one, uncompressed"))
 }
 
 pub(super) fn unreadable(error: &rdb::Error, outcome: &str) -> Exit {

@@ -175,6 +175,11 @@ impl Source {
         next
     }
 
+    /// Requires: a record has been taken.
+    pub(super) fn is_snapshot(&self) -> bool {
+        lock(&self.state).summary.is_snapshot
+    }
+
     pub(super) fn summary(&self) -> Summary {
         lock(&self.state).summary.clone()
     }

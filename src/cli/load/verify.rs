@@ -71,7 +71,7 @@ impl Verify {
     pub(super) async fn verify_paths(&self, nth: usize, workers: usize) {
         let targets: Vec<SampledPath> = lock(&self.sample).paths().skip(nth).step_by(workers).cloned().collect();
         for SampledPath { key, path, expected, .. } in targets {
-            self.check(&key, &path, &Value::Json(expected), 0).await;
+            self.check(&key, &path, &Value::Json(expected), None).await;
         }
     }
 
@@ -107,7 +107,9 @@ impl Verify {
             Content::Counter(amount) => Value::Counter(amount.to_string().into()),
             Content::Set(members) => Value::Set(Members::new(members)),
         };
-        self.check(key, "", &expected, *expiry_ms).await;
+        // A line without an expiry says nothing about it, whereas a snapshot has them all.
+        let expiry_ms = (*expiry_ms != 0 || self.source.is_snapshot()).then_some(*expiry_ms);
+        self.check(key, "", &expected, expiry_ms).await;
     }
 
     /// Only the last record of a key has to match.
@@ -120,7 +122,7 @@ impl Verify {
         }
     }
 
-    async fn check(&self, key: &Bytes, path: &str, expected: &Value, expiry_ms: u64) {
+    async fn check(&self, key: &Bytes, path: &str, expected: &Value, expiry_ms: Option<u64>) {
         match self.read(key, path).await.and_then(|read| compare(read, expected, expiry_ms)) {
             Ok(()) => drop(self.equal.fetch_add(1, Ordering::Relaxed)),
             Err(reason) => {
@@ -145,8 +147,8 @@ impl Verify {
     }
 }
 
-/// Compares a read with the input. The error describes the difference. An `expiry_ms` of 0 matches any expiry.
-fn compare(read: Lookup, expected: &Value, expiry_ms: u64) -> Result<(), String> {
+/// Compares a read with the input. The error describes the difference. An `expiry_ms` of 0 means never.
+fn compare(read: Lookup, expected: &Value, expiry_ms: Option<u64>) -> Result<(), String> {
     let Lookup::Found(found) = read else { return Err("not found".into()) };
     let value = match found.value {
         Some(value) if found.conflicts.is_empty() => value,
@@ -156,7 +158,7 @@ fn compare(read: Lookup, expected: &Value, expiry_ms: u64) -> Result<(), String>
     if !is_same(&value, expected) {
         return Err(format!("expected {}, found {}", preview(expected), preview(&value)));
     }
-    if expiry_ms != 0 && expiry_ms != found.expiry_ms {
+    if let Some(expiry_ms) = expiry_ms.filter(|expiry_ms| *expiry_ms != found.expiry_ms) {
         return Err(format!("expected expiry_ms {expiry_ms}, found {}", found.expiry_ms));
     }
     Ok(())

@@ -1,12 +1,14 @@
 //! The keys of a Redis snapshot, as the records that the same commands would have stored through the first port.
 
+use super::super::layout::plural;
 use super::super::load_lines::{check_key, push_string};
 use super::super::output::key_label;
 use super::{Content, Entry, InputError, Malformed, Record};
-use crate::limits::{PATH_BYTES_MAX, RESP_COMMAND_BYTES_MAX};
+use crate::limits::{PATH_BYTES_MAX, RESP_COMMAND_BYTES_MAX, TTL_MS_MAX};
 use crate::message::{Body, DatabaseId, is_reserved_name};
 use crate::ops::replace::{check_set, leaves_of_long_text};
 use crate::rdb::{self, Contents, Unsupported};
+use crate::system::wall_ms;
 use crate::vclock::{Path, element_text};
 use crate::wire::escaped;
 use bytes::Bytes;
@@ -15,13 +17,17 @@ use std::io::Read;
 /// The longest string fits, also beside its compressed form. No collection of this size does.
 const VALUE_BYTES_MAX: u64 = 2 * RESP_COMMAND_BYTES_MAX as u64 + (1 << 20);
 
+/// The start of 2120, for expiries beyond the longest TTL. It is fixed so that `--verify` finds it again.
+const DISTANT_EXPIRY_MS: u64 = 4_733_510_400_000;
 const EXCEEDS_LIMITS: &str = "the value or one of its members is too large for the first port";
 
 pub(super) struct SnapshotReader<R> {
     reader: rdb::Reader<R>,
     /// The number of keys read.
     pub(super) keys: u64,
-    reported_notes: usize,
+    shortened_expiries: u64,
+    /// Filled at the end of the snapshot.
+    pub(super) notes: Vec<String>,
 }
 
 /// Why the first port cannot have a key.
@@ -32,29 +38,39 @@ pub(in crate::cli) struct Misfit {
 
 impl<R: Read> SnapshotReader<R> {
     pub(super) fn new(input: R) -> Result<SnapshotReader<R>, InputError> {
-        Ok(SnapshotReader { reader: rdb::Reader::open(input, VALUE_BYTES_MAX)?, keys: 0, reported_notes: 0 })
+        Ok(SnapshotReader { reader: rdb::Reader::open(input, VALUE_BYTES_MAX)?, keys: 0, shortened_expiries: 0, notes: Vec::new() })
     }
 
     pub(super) fn read(&mut self) -> Result<Option<Entry>, InputError> {
-        let Some(entry) = self.reader.read()? else { return Ok(None) };
+        let Some(entry) = self.reader.read()? else {
+            self.notes.extend(self.reader.notes.drain(..).map(|note| note.to_string()));
+            if let count @ 1.. = std::mem::take(&mut self.shortened_expiries) {
+                self.notes.push(format!("{} with over 100 years to live will expire in 2120 instead", plural(count, "key")));
+            }
+            return Ok(None);
+        };
         self.keys += 1;
 
         let line = self.keys;
-        let record = first_port_value(&entry).map(|(key, content)| {
-            // Zero would mean never.
-            Record { line, key, content, expiry_ms: entry.expiry_ms.map_or(0, |expiry_ms| expiry_ms.max(1)) }
-        });
+        let now_ms = wall_ms();
+        if entry.has_expired(now_ms) {
+            // It is only counted, so it need not fit.
+            let key = database_of(&entry).unwrap_or_default().key(&entry.name);
+            return Ok(Some(Ok(Record { line, key, content: Content::Body(Body::Bytes(Bytes::new())), expiry_ms: 1 })));
+        }
+
+        let mut expiry_ms = entry.expiry_ms.unwrap_or(0);
+        if expiry_ms > now_ms + TTL_MS_MAX {
+            expiry_ms = DISTANT_EXPIRY_MS;
+            self.shortened_expiries += 1;
+        }
+
+        let record = first_port_value(&entry).map(|(key, content)| Record { line, key, content, expiry_ms });
         let describe = |Misfit { reason, suits_serial_port }| {
             let advice = if suits_serial_port { "; try --serial" } else { "" };
             Malformed { line, column: 0, reason: format!("key {}: {reason}{advice}", entry_label(&entry)) }
         };
         Ok(Some(record.map_err(describe)))
-    }
-
-    pub(super) fn take_notes(&mut self) -> Vec<String> {
-        let new = &self.reader.notes[self.reported_notes..];
-        self.reported_notes += new.len();
-        new.iter().map(ToString::to_string).collect()
     }
 }
 

@@ -13,8 +13,9 @@ pub(super) const INVALID_TEXT: &str =
     "invalid UTF-8; if the file has another encoding, name it, as in --encoding windows-1252 (Excel on Western Windows)";
 
 /// Signatures of formats that are given by mistake.
-const SIGNATURES: [(&[u8], &str); 11] = [
+const SIGNATURES: [(&[u8], &str); 12] = [
     (b"HENGEBAK", "a henge backup; use `henge restore`"),
+    (b"*2\r\n$6\r\nSELECT", "a file of Redis commands; load the snapshot that BGSAVE writes, or use `redis-cli --pipe`"),
     (b"PK\x03\x04", "a ZIP archive or a spreadsheet such as .xlsx; unzip it, or save the sheet as CSV"),
     (b"\xd0\xcf\x11\xe0", "an Excel .xls workbook; save the sheet as CSV"),
     (b"\x1f\x8b", "compressed with gzip; use `gzip -dc FILE | henge load -`"),

@@ -21,10 +21,7 @@ impl<B: Backend> Journal<'_, B> {
         first: usize,
         mode: RestoreMode,
     ) -> Result<Vec<Restored>, RequestError> {
-        match self.catch_up(copy, &mut |_| {}).await {
-            Err(CatchUpError::Damaged(_)) if mode == RestoreMode::Replace => return self.reset().await.map(|()| Vec::new()),
-            result => result?,
-        }
+        self.catch_up(copy, &mut |_| {}).await?;
         if copy.is_inside_record() && self.yield_to_writer(copy.head).await? {
             return Ok(Vec::new());
         }
@@ -74,6 +71,14 @@ impl<B: Backend> Journal<'_, B> {
             }
         }
         Err(self.interference())
+    }
+
+    /// Catches up, after emptying the database if its journal is damaged.
+    pub(crate) async fn reset_if_damaged(&self, copy: &mut Replay) -> Result<(), RequestError> {
+        match self.catch_up(copy, &mut |_| {}).await {
+            Err(CatchUpError::Damaged(_)) => self.reset().await,
+            result => Ok(result?),
+        }
     }
 
     /// Empties the database with a snapshot that has no parts. This needs neither a readable journal nor free disk space.
