@@ -36,6 +36,19 @@ impl<A: HeapSize, B: HeapSize> HeapSize for (A, B) {
     }
 }
 
+/// An item of a sequence.
+pub(crate) trait Element: Clone + HeapSize {
+    /// A number that never falls along a sorted sequence, and that no update changes. Branches keep it, so that a search by it
+    /// visits only one leaf.
+    fn sort_prefix(&self) -> u64 {
+        0
+    }
+}
+
+impl Element for Bytes {}
+
+impl<A: Clone + HeapSize, B: Clone + HeapSize> Element for (A, B) {}
+
 /// Every method that takes an index panics if it is out of bounds.
 #[derive(Clone)]
 pub(crate) struct Sequence<T> {
@@ -47,6 +60,8 @@ pub(crate) struct Sequence<T> {
 #[derive(Clone)]
 struct Subtree<T> {
     len: usize,
+    /// The sort prefix of its first item.
+    first_prefix: u64,
     node: Arc<Node<T>>,
 }
 
@@ -82,13 +97,22 @@ impl<T> Sequence<T> {
 
     /// The number of leading items for which `is_before` holds.
     pub fn partition_point(&self, is_before: impl Fn(&T) -> bool) -> usize {
+        self.descend(|child| is_before(child.at(0)), &is_before)
+    }
+
+    /// The same, if `is_before` holds for all items with a lower sort prefix than this, and for none with a higher one.
+    pub fn partition_point_at(&self, prefix: u64, is_before: impl Fn(&T) -> bool) -> usize {
+        self.descend(|child| child.first_prefix < prefix || (child.first_prefix == prefix && is_before(child.at(0))), &is_before)
+    }
+
+    fn descend(&self, starts_before: impl Fn(&Subtree<T>) -> bool, is_before: impl Fn(&T) -> bool) -> usize {
         let mut skipped = 0;
         let mut subtree = &self.root;
         loop {
             match &*subtree.node {
                 Node::Leaf(items) => return skipped + items.partition_point(is_before),
                 Node::Branch(children) => {
-                    let child = children[1..].partition_point(|child| is_before(child.at(0)));
+                    let child = children[1..].partition_point(&starts_before);
                     skipped += total_len(&children[..child]);
                     subtree = &children[child];
                 }
@@ -97,7 +121,7 @@ impl<T> Sequence<T> {
     }
 }
 
-impl<T: Clone + HeapSize> Sequence<T> {
+impl<T: Element> Sequence<T> {
     pub fn insert(&mut self, index: usize, item: T) {
         self.item_heap_bytes += item.heap_bytes();
         if let Some(upper) = self.root.insert(index, item) {
@@ -127,14 +151,6 @@ impl<T: Clone + HeapSize> Sequence<T> {
 }
 
 impl<T> Subtree<T> {
-    fn of(node: Node<T>) -> Subtree<T> {
-        let len = match &node {
-            Node::Leaf(items) => items.len(),
-            Node::Branch(children) => total_len(children),
-        };
-        Subtree { len, node: Arc::new(node) }
-    }
-
     fn width(&self) -> usize {
         match &*self.node {
             Node::Leaf(items) => items.len(),
@@ -153,7 +169,24 @@ impl<T> Subtree<T> {
     }
 }
 
-impl<T: Clone> Subtree<T> {
+impl<T: Element> Node<T> {
+    fn first_prefix(&self) -> u64 {
+        match self {
+            Node::Leaf(items) => items.first().map_or(0, T::sort_prefix),
+            Node::Branch(children) => children.first().map_or(0, |child| child.first_prefix),
+        }
+    }
+}
+
+impl<T: Element> Subtree<T> {
+    fn of(node: Node<T>) -> Subtree<T> {
+        let len = match &node {
+            Node::Leaf(items) => items.len(),
+            Node::Branch(children) => total_len(children),
+        };
+        Subtree { len, first_prefix: node.first_prefix(), node: Arc::new(node) }
+    }
+
     fn at_mut(&mut self, index: usize) -> &mut T {
         match Arc::make_mut(&mut self.node) {
             Node::Leaf(items) => &mut items[index],
@@ -167,6 +200,10 @@ impl<T: Clone> Subtree<T> {
     /// Returns the upper half if the node was split.
     fn insert(&mut self, index: usize, item: T) -> Option<Subtree<T>> {
         self.len += 1;
+        if index == 0 {
+            self.first_prefix = item.sort_prefix();
+        }
+
         let upper = Subtree::of(match Arc::make_mut(&mut self.node) {
             Node::Leaf(items) => Node::Leaf(insert_and_split(items, index, item)?),
             Node::Branch(children) => {
@@ -182,7 +219,7 @@ impl<T: Clone> Subtree<T> {
 
     fn remove(&mut self, index: usize) -> T {
         self.len -= 1;
-        match Arc::make_mut(&mut self.node) {
+        let item = match Arc::make_mut(&mut self.node) {
             Node::Leaf(items) => items.remove(index),
             Node::Branch(children) => {
                 let (child, offset) = locate(children, index);
@@ -190,7 +227,12 @@ impl<T: Clone> Subtree<T> {
                 merge_if_sparse(children, child);
                 item
             }
+        };
+
+        if index == 0 {
+            self.first_prefix = self.node.first_prefix();
         }
+        item
     }
 
     fn append(&mut self, sibling: Subtree<T>) {
@@ -229,7 +271,7 @@ fn insert_and_split<T>(slots: &mut Vec<T>, index: usize, item: T) -> Option<Vec<
 }
 
 /// Sparse nodes would keep their capacity, and the tree its height.
-fn merge_if_sparse<T: Clone>(children: &mut Vec<Subtree<T>>, child: usize) {
+fn merge_if_sparse<T: Element>(children: &mut Vec<Subtree<T>>, child: usize) {
     if children[child].len == 0 {
         children.remove(child);
         return;
@@ -252,7 +294,7 @@ impl<T> HeapSize for Sequence<T> {
 
 impl<T> Default for Sequence<T> {
     fn default() -> Sequence<T> {
-        Sequence { root: Subtree::of(Node::Leaf(Vec::new())), item_heap_bytes: 0 }
+        Sequence { root: Subtree { len: 0, first_prefix: 0, node: Arc::new(Node::Leaf(Vec::new())) }, item_heap_bytes: 0 }
     }
 }
 
@@ -273,6 +315,30 @@ mod tests {
     use super::*;
     use rand::rngs::ChaCha8Rng;
     use rand::{RngExt, SeedableRng};
+
+    impl Element for u64 {
+        fn sort_prefix(&self) -> u64 {
+            self / 4
+        }
+    }
+
+    #[test]
+    fn a_search_by_prefix_finds_what_a_plain_one_does() {
+        let rng = &mut ChaCha8Rng::seed_from_u64(1);
+        let mut sequence = Sequence::<u64>::default();
+
+        for step in 0..6_000 {
+            let item = rng.random_range(0..2_000);
+            let index = sequence.partition_point_at(item.sort_prefix(), |other| *other < item);
+            assert_eq!(index, sequence.partition_point(|other| *other < item));
+
+            if rng.random_bool(if step % 3_000 < 1_000 { 0.9 } else { 0.2 }) {
+                sequence.insert(index, item);
+            } else if index < sequence.len() {
+                sequence.remove(index);
+            }
+        }
+    }
 
     #[test]
     fn a_sequence_equals_a_vector_and_its_clones_never_change() {

@@ -1,6 +1,6 @@
 //! Persistent ordered maps.
 
-use crate::sequence::{HeapSize, Sequence};
+use crate::sequence::{Element, HeapSize, Sequence};
 use crate::vclock::{PageRequest, member_position};
 use bytes::Bytes;
 use std::borrow::Borrow;
@@ -72,11 +72,31 @@ impl<K, V> Deref for Map<K, V> {
 /// The keys of a database, or the members of a hash, set or sorted set. They are in the order of their hashes, so a hash can serve
 /// as the cursor of a scan.
 #[derive(Clone, PartialEq, Debug)]
-pub(crate) struct Members<V>(Sequence<((u64, Bytes), V)>);
+pub(crate) struct Members<V>(Sequence<Member<V>>);
+
+#[derive(Clone, PartialEq, Debug)]
+struct Member<V> {
+    /// The hash of its name.
+    position: u64,
+    name: Bytes,
+    value: V,
+}
+
+impl<V: HeapSize> HeapSize for Member<V> {
+    fn heap_bytes(&self) -> usize {
+        self.name.heap_bytes() + self.value.heap_bytes()
+    }
+}
+
+impl<V: Clone + HeapSize> Element for Member<V> {
+    fn sort_prefix(&self) -> u64 {
+        self.position
+    }
+}
 
 impl<V: Clone + HeapSize> Members<V> {
     /// The memory of a member, without what its name and its value own.
-    pub(super) const SLOT_BYTES: usize = Sequence::<((u64, Bytes), V)>::SLOT_BYTES;
+    pub(super) const SLOT_BYTES: usize = Sequence::<Member<V>>::SLOT_BYTES;
 
     pub fn len(&self) -> usize {
         self.0.len()
@@ -84,9 +104,9 @@ impl<V: Clone + HeapSize> Members<V> {
 
     /// The index of a name and its value, or else the index at which it belongs.
     fn search(&self, position: u64, name: &[u8]) -> Result<(usize, &V), usize> {
-        let index = self.0.partition_point(|((at, other), _)| (*at, &other[..]) < (position, name));
+        let index = self.0.partition_point_at(position, |other| (other.position, &other.name[..]) < (position, name));
         match self.0.range(index..self.len()).next() {
-            Some(((at, other), value)) if *at == position && other == name => Ok((index, value)),
+            Some(member) if member.position == position && member.name == name => Ok((index, &member.value)),
             _ => Err(index),
         }
     }
@@ -96,7 +116,7 @@ impl<V: Clone + HeapSize> Members<V> {
     }
 
     pub fn range(&self, indexes: Range<usize>) -> impl Iterator<Item = (&Bytes, &V)> {
-        self.0.range(indexes).map(|((_, name), value)| (name, value))
+        self.0.range(indexes).map(|member| (&member.name, &member.value))
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (&Bytes, &V)> {
@@ -105,33 +125,33 @@ impl<V: Clone + HeapSize> Members<V> {
 
     /// The indexes of a page's members, and its last position. Members with the same position share a page.
     pub fn page(&self, page: PageRequest) -> (Range<usize>, u64) {
-        let start = self.0.partition_point(|((position, _), _)| *position < page.from);
+        let start = self.0.partition_point(|member| member.position < page.from);
         let end = start + page.members.max(1) as usize;
         if end >= self.len() {
             return (start..self.len(), u64::MAX);
         }
 
-        let ((last, _), _) = self.0.at(end - 1);
-        (start..self.0.partition_point(|((position, _), _)| position <= last), *last)
+        let last = self.0.at(end - 1).position;
+        (start..self.0.partition_point(|member| member.position <= last), last)
     }
 
     pub(super) fn insert(&mut self, name: Bytes, value: V) {
         let position = member_position(&name);
         match self.search(position, &name) {
-            Ok((index, _)) => self.0.update(index, |(_, old)| *old = value),
-            Err(index) => self.0.insert(index, ((position, name), value)),
+            Ok((index, _)) => self.0.update(index, |member| member.value = value),
+            Err(index) => self.0.insert(index, Member { position, name, value }),
         }
     }
 
     /// `None` if the name is missing.
     pub(super) fn update<R>(&mut self, name: &[u8], change: impl FnOnce(&mut V) -> R) -> Option<R> {
         let (index, _) = self.search(member_position(name), name).ok()?;
-        Some(self.0.update(index, |(_, value)| change(value)))
+        Some(self.0.update(index, |member| change(&mut member.value)))
     }
 
     pub(super) fn remove(&mut self, name: &[u8]) -> Option<V> {
         let (index, _) = self.search(member_position(name), name).ok()?;
-        Some(self.0.remove(index).1)
+        Some(self.0.remove(index).value)
     }
 }
 

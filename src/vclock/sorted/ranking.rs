@@ -1,7 +1,7 @@
 //! The members of a sorted set in order.
 
 use super::Score;
-use crate::sequence::{HeapSize, Sequence};
+use crate::sequence::{Element, HeapSize, Sequence};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -17,6 +17,8 @@ impl HeapSize for Scored {
         self.name.heap_bytes()
     }
 }
+
+impl Element for Scored {}
 
 #[derive(Clone, PartialEq, Default, Debug)]
 pub(crate) struct Ranking(Sequence<Scored>);
