@@ -18,6 +18,12 @@ struct Application {
 }
 
 impl Application {
+    /// Waits for the end of the round that is under way.
+    async fn finishes_round(&self) {
+        let before = self.process.stdout().len();
+        until(&format!("a round of {}", self.name), async || (self.process.stdout().len() > before).then_some(())).await;
+    }
+
     /// Waits until `peer` serves the application, and returns the problems since the previous call.
     async fn arrives_at(&mut self, peer: &Peer) -> Vec<String> {
         let arrival = format!("at {}\n", peer.name);
@@ -102,6 +108,10 @@ impl Applications {
 
     /// The same with SIGKILL, after which a library may repeat an increment whose reply was lost.
     pub async fn survive_kill(&mut self, current: &mut Peer, next: &Peer) {
+        // Predis tries each sentinel once in a request. One that began before `next` was started has already passed over it.
+        for application in &self.0 {
+            application.finishes_round().await;
+        }
         current.kill().await;
 
         let mut problems = self.arrive_at(next).await;
