@@ -168,8 +168,9 @@ async fn snapshots_without_usable_keys_and_extreme_expiries_are_loaded() {
     let Some(servers) = Servers::start("snapshots-edges").await else { return };
     servers.shell("redis --rdb - >streamed.rdb; henge load streamed.rdb; henge load - --serial <streamed.rdb", 0).await;
 
-    let fill =
-        "redis DEBUG SET-ACTIVE-EXPIRE 0; redis RPUSH gone a; redis PEXPIRE gone 1; redis SET far v EX 9999999999; redis SET t v";
+    // Without active expiry, Redis saves a key whose time has passed.
+    let expire = "redis DEBUG SET-ACTIVE-EXPIRE 0; redis RPUSH gone a; redis PEXPIRE gone 500; sleep 0.5";
+    let fill = format!("{expire}; redis SET far v EX 9999999999; redis SET t v");
     let loaded = servers.shell(&format!("{fill}; redis SAVE; henge load dump.rdb; henge load dump.rdb --verify"), 0).await;
     assert_contains(&loaded.stdout, &["3 keys: 2 acknowledged, 1 expired"]);
     assert_contains(&loaded.stderr, &["1 key with over 100 years to live"]);
