@@ -231,11 +231,20 @@ pub(super) fn blocked_clients_time_out(seed: u64, print_trace: bool) -> Vec<Viol
     finish(world)
 }
 
-/// A queue fills all disks, and first that of c, which then lacks entries. Reads go on, and a flush leaves only the head, the
-/// catalog and the floor.
-pub(super) fn journal_fills_the_disks(seed: u64, print_trace: bool) -> Vec<Violation> {
+/// All disks fill up during one consensus round.
+pub(super) fn journal_fills_equal_disks(seed: u64, print_trace: bool) -> Vec<Violation> {
+    fill_disks(seed, print_trace, [1 << 20; 3])
+}
+
+/// The disk of c fills up first, so that c lacks entries.
+pub(super) fn journal_fills_unequal_disks(seed: u64, print_trace: bool) -> Vec<Violation> {
+    fill_disks(seed, print_trace, [3 << 19, 3 << 19, 1 << 20])
+}
+
+/// A queue fills all disks. Reads go on, and a flush leaves only the head, the catalog and the floor.
+fn fill_disks(seed: u64, print_trace: bool, free_bytes: [u64; 3]) -> Vec<Violation> {
     let (mut world, [a, b, c]) = start_owners(seed, print_trace);
-    for (node, bytes) in [(a, 3 << 19), (b, 3 << 19), (c, 1 << 20)] {
+    for (node, bytes) in [a, b, c].into_iter().zip(free_bytes) {
         world.nodes[node].limit_free_space(bytes);
     }
 

@@ -866,9 +866,14 @@ pub const DIRECTED: &[Directed] = &[
     },
     Directed { name: "blocked clients time out", run: serial::blocked_clients_time_out, detects: &[Rule::ServedWaiterTimesOut] },
     Directed {
-        name: "a journal fills the disks",
-        run: serial::journal_fills_the_disks,
-        detects: &[Rule::JournalPointersNeedSpace, Rule::FullReplicaBlocksBatch],
+        name: "a journal fills equal disks",
+        run: serial::journal_fills_equal_disks,
+        detects: &[Rule::FullReplicaBlocksBatch],
+    },
+    Directed {
+        name: "a journal fills unequal disks",
+        run: serial::journal_fills_unequal_disks,
+        detects: &[Rule::JournalPointersNeedSpace],
     },
     Directed { name: "a journal is damaged", run: serial::journal_is_damaged, detects: &[Rule::EmptySnapshotIgnored] },
     Directed {
