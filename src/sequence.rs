@@ -72,7 +72,7 @@ enum Node<T> {
 }
 
 impl<T> Sequence<T> {
-    /// The memory of an item, without what it owns. Nodes have spare capacity.
+    /// The memory of an item, without its heap memory. Nodes have spare capacity.
     pub const SLOT_BYTES: usize = size_of::<T>() * 3 / 2;
 
     pub fn len(&self) -> usize {

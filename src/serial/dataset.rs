@@ -38,7 +38,7 @@ impl Item {
         Ok(Item { value, expiry_ms })
     }
 
-    /// What it adds to [`Dataset::memory_bytes`] under this name.
+    /// Its share of [`Dataset::memory_bytes`] under this name.
     pub fn memory_bytes(&self, name: &Bytes) -> usize {
         Members::<Item>::SLOT_BYTES + name.heap_bytes() + self.heap_bytes()
     }

@@ -95,7 +95,7 @@ impl<V: Clone + HeapSize> Element for Member<V> {
 }
 
 impl<V: Clone + HeapSize> Members<V> {
-    /// The memory of a member, without what its name and its value own.
+    /// The memory of a member, without the heap memory of its name and its value.
     pub(super) const SLOT_BYTES: usize = Sequence::<Member<V>>::SLOT_BYTES;
 
     pub fn len(&self) -> usize {

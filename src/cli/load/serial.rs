@@ -22,7 +22,7 @@ use tokio::sync::mpsc;
 /// The keys of one database are passed on together until they take this much memory.
 const BATCH_BYTES: usize = 4 << 20;
 
-/// What the reading thread has found.
+/// The findings of the reading thread.
 #[derive(Default)]
 struct Input {
     keys: u64,
