@@ -5,7 +5,7 @@ use crate::harness::process::{self, PROGRAM};
 use crate::harness::{Cluster, Folder, Frontend, assert_contains, free_ports, get, henge, tools, until};
 use crate::negotiation;
 use crate::resp_client::{Redis, encoded};
-use henge::message::{Get, Request};
+use henge::message::{Get, INTERNAL_PREFIX, KeyOperation, Mutation, Request};
 use henge::wire::encode_request;
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -294,6 +294,26 @@ async fn backups_hold_the_serial_databases() {
         assert_replies(&mut redis, FILLED).await;
         assert_eq!(redis.call("GET unrelated").await, "1");
     }
+}
+
+#[tokio::test]
+async fn only_an_overwriting_restore_empties_a_damaged_journal() {
+    let cluster = start("serial-damaged", 1, &[]).await;
+    let mut redis = connect(&cluster, 0).await;
+    assert_eq!(redis.call("RPUSH jobs a").await, ":1");
+    run(&cluster, "backup $/jobs", 0).await;
+    assert_eq!(redis.call("SET later v").await, "+OK");
+
+    let first_entry = [&INTERNAL_PREFIX[..], b"j{s\0}e", &1u64.to_be_bytes()].concat();
+    let db = henge::connect(&cluster.peers[0].address).await.unwrap();
+    db.transact([KeyOperation::new(first_entry).then(Mutation::Delete(String::new()))]).await.unwrap();
+
+    run(&cluster, "restore $/jobs --patience 0", 3).await;
+    run(&cluster, "load tests/fixtures/rdb/redis-8.8.rdb --serial --patience 0", 3).await;
+    assert_eq!(redis.call("GET later").await, "v");
+
+    run(&cluster, "restore $/jobs --overwrite", 0).await;
+    assert_replies(&mut redis, &[("KEYS *", "[jobs]"), ("LRANGE jobs 0 -1", "[a]")]).await;
 }
 
 #[tokio::test]
