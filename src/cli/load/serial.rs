@@ -60,7 +60,7 @@ pub(super) async fn run(
     let counts = apply(&client, receiver, args, &progress).await;
     progress.finish_and_clear();
 
-    let counts = counts.map_err(|failure| Failure { message: format!("{failure}; run the command again"), ..failure })?;
+    let counts = counts.map_err(|failure| Failure { message: format!("{failure}; not all keys were processed"), ..failure })?;
     let input = reading.join().map_err(|_| Exit::new(Exit::USAGE, "the reading of the snapshot has failed"))?;
     report(&input, &counts, args.verify, started.elapsed().as_secs_f64(), global.json)
 }

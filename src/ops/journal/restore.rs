@@ -9,7 +9,7 @@ use crate::serial::{Catalog, Dataset, Effect, Head, Item, KeyChange, Record, Rep
 
 /// A record ends with the key that takes it over this size. Most then fit one entry, for which no other writer has to wait.
 const RECORD_BYTES: usize = 128 << 10;
-const HOLD_ATTEMPTS_MAX: usize = 100;
+const PAUSE_ATTEMPTS_MAX: usize = 100;
 
 impl<B: Backend> Journal<'_, B> {
     /// Restores some of the keys of `source`, from the one with index `first`, and returns the result for each. `copy` is kept
@@ -55,7 +55,7 @@ impl<B: Backend> Journal<'_, B> {
         }
 
         // Busy writers would always be first, if the record were built again after each loss.
-        self.hold_writers().await?;
+        self.pause_writers().await?;
         self.catch_up(copy, &mut |_| {}).await?;
 
         let keys = source.keys().range(first..first + results.len());
@@ -64,8 +64,8 @@ impl<B: Backend> Journal<'_, B> {
     }
 
     /// Makes the other writers wait for a moment, by beginning a record. That needs no current copy, so it is quick to repeat.
-    async fn hold_writers(&self) -> Result<(), RequestError> {
-        for _ in 0..HOLD_ATTEMPTS_MAX {
+    async fn pause_writers(&self) -> Result<(), RequestError> {
+        for _ in 0..PAUSE_ATTEMPTS_MAX {
             if self.append(self.read(JournalKey::Head).await?, &[Record::EMPTY_START]).await?.is_some() {
                 return Ok(());
             }
