@@ -61,7 +61,7 @@ pub mod message;
 #[cfg(feature = "server")]
 mod serial;
 
-#[cfg(feature = "cli")]
+#[cfg(feature = "server")]
 mod rdb;
 
 #[cfg(feature = "server")]

@@ -4,6 +4,8 @@ pub use crate::abandonment::{ConnectionWatch, Interruptions, Requester, SharedRe
 pub use crate::auth::text_file::normalize as normalize_text_file;
 #[cfg(feature = "cli")]
 pub use crate::cli::allocator::shorten_purge_delay;
+#[cfg(feature = "cli")]
+pub use crate::cli::load::redis::reply::count_replies;
 pub use crate::consensus::receipts::reencode_receipts;
 pub use crate::message::channel::{
     ChannelCall, ChannelEnvelope, ChannelMessage, ChannelReply, Delivery, Published, SubscriberId, Topic,
@@ -27,8 +29,8 @@ pub use crate::ops::{
 };
 pub use crate::peer::eviction::EvictionPolicy;
 pub use crate::peer::interface::{Call, Effect, Event, PeerMessage, Response};
-#[cfg(feature = "cli")]
 pub use crate::rdb::count_snapshot_keys;
+pub use crate::rdb::payload::survives_dump;
 pub use crate::ring::database::DatabaseId;
 pub use crate::serial::{Dataset, FormatError};
 pub use crate::server::run::DRAIN_TIMEOUT;

@@ -43,7 +43,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("object", &["ring", "message"]),
     ("backup", &["vclock", "ring", "message", "serial", "storage"]),
     ("auth", &["membership", "message"]),
-    ("ops", &["abandonment", "vclock", "ring", "message", "serial", "evaluate", "coordinator", "object", "auth"]),
+    ("ops", &["abandonment", "vclock", "ring", "message", "serial", "rdb", "evaluate", "coordinator", "object", "auth"]),
     ("wire", &["vclock", "ring", "membership", "message", "consensus", "object", "auth"]),
     ("transport", &["auth"]),
     ("client", &["hedging", "vclock", "ring", "membership", "message", "consensus", "object", "auth", "ops", "wire", "transport"]),

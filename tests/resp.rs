@@ -19,21 +19,26 @@ mod json;
 mod large_reads;
 mod libraries;
 mod linearizable;
+mod live_load;
 mod metered;
 mod modes;
 mod multi;
 mod near_limit;
+mod notifications;
 mod objects;
 mod ordering;
 mod other_frontends;
+mod payloads;
 mod quorums;
 mod races;
+mod random;
 mod restarts;
 mod samples;
 mod scores;
 mod scripts;
 mod sentinel;
 mod serial;
+mod servers;
 #[cfg(target_os = "linux")]
 mod slow_disk;
 mod snapshots;
@@ -164,7 +169,6 @@ async fn check_scans(addresses: &[String]) {
 async fn check_unsupported_commands(address: &str) {
     let mut redis = Redis::connect(address).await;
     for (command, message) in [
-        ("SETRANGE a 0 x", "SET IFEQ"),
         ("SET a 1 IFDEQ 0", "digests"),
         ("DELEX a IFDNE 0", "digests"),
         ("EVAL x 0", "--resp-allow scripts"),
@@ -173,8 +177,8 @@ async fn check_unsupported_commands(address: &str) {
         ("HEXPIRE a 1 FIELDS 1 b", "EXPIRE the hash"),
         ("JSON.ARRAPPEND a $ 1", "JSON.SET"),
         ("XADD a * b c", "--resp-serial"),
-        ("ZUNION 1 a", "sorted sets"),
-        ("COPY a b", "GET the value"),
+        ("GEOADD a 0 0 m", "sorted set"),
+        ("MOVE a 1", "DUMP"),
         ("SSUBSCRIBE a", "use PUBLISH"),
         ("FLUSHALL", "--resp-allow flush"),
         ("CLUSTER SLOTS", "cluster support disabled"),

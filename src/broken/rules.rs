@@ -811,6 +811,8 @@ rules! {
     ExpiryUnlogged("expiry_unlogged", "ops", Gate),
     /// A watch of a serial database ignores other peers' entries.
     WatchMissesOtherPeers("watch_misses_other_peers", "ops", Gate),
+    /// Subscribers stay connected although their peer has loaded a snapshot in place of some keyspace events.
+    MissedEventsUnreported("missed_events_unreported", "ops", Gate),
     /// A blocked client is woken only by a notice, which may be lost.
     WaitersNeedNotice("waiters_need_notice", "ops", Gate),
     /// A pop removes its elements for good, before its reply is sent.

@@ -1,11 +1,9 @@
-//! `henge load`: bulk-loads records from a file, retrying until each is acknowledged.
+//! `henge load`: bulk-loads records from a file, retrying until each is acknowledged. `redis` loads the keys of Redis instead.
 
-mod dry_run;
 mod key_set;
+pub(crate) mod redis;
 mod report;
 mod sample;
-mod serial;
-mod snapshot;
 mod source;
 mod verify;
 mod write;
@@ -14,13 +12,15 @@ use super::compatibility::Compatibility;
 use super::load_input::{self, Record};
 use super::request_flags::parse_quorum;
 use super::{Exit, GlobalArgs, round_trips};
+use crate::client::Client;
 use crate::hedging::round_trip::window_factor;
 use crate::message::Quorum;
+use crate::rdb;
 use crate::system::wall_ms;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use source::Source;
 use std::future::Future;
-use std::io::Read;
+use std::io::{Cursor, Read};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
@@ -32,7 +32,9 @@ const IN_FLIGHT_DEFAULT: usize = 256;
 
 /// The flags of `henge load`.
 #[derive(clap::Args, Clone, Debug)]
-#[command(after_help = "A snapshot of Redis or Valkey (dump.rdb) is recognized by its contents. \
+#[command(after_help = "A snapshot of Redis or Valkey (dump.rdb) is recognized by its contents. A running server is \
+                  given as redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE], or with rediss:// for TLS; REDISCLI_AUTH may hold \
+                  the password. \
                   With --key, the file holds JSON Lines, a JSON array of objects, or CSV or TSV with a header. Without it, \
                   lines look like {\"key\": …, \"value\": …}, as from `henge export`, or like 'key1' : {'city': 'Rome'} with \
                   single or double quotes. Malformed records are reported and skipped. Repeated keys are reported, and the last \
@@ -40,7 +42,7 @@ const IN_FLIGHT_DEFAULT: usize = 256;
                   was acknowledged (with --verify: matched); 2: the file cannot be read to its end; 3: the cluster stayed down \
                   and records remain unacknowledged; 4: some records were malformed, were rejected or did not match.")]
 pub struct Args {
-    /// Input file; - reads standard input
+    /// Input file, or the URL of a Redis server; - reads standard input
     file: PathBuf,
     /// Number of concurrent requests [default: 256, and up to 2048 between distant sites]
     #[arg(long, value_name = "REQUESTS", value_parser = clap::value_parser!(u16).range(1..=8_192))]
@@ -60,31 +62,28 @@ pub struct Args {
     /// With --verify, also check this many randomly sampled document paths
     #[arg(long, default_value_t = 0, value_name = "PATHS", requires = "verify", help_heading = "Verification")]
     paths: u32,
-    /// Load a Redis snapshot into the serial databases, which also have lists, streams and large collections
-    #[arg(long, conflicts_with_all = ["in_flight", "w", "r", "paths", "key", "format", "encoding"], help_heading = "Snapshots")]
-    serial: bool,
-    /// Only report which port can take the keys of a Redis snapshot, and how much memory they need. Needs no cluster
-    #[arg(long, conflicts_with_all = ["verify", "serial", "key", "format", "encoding"], help_heading = "Snapshots")]
-    dry_run: bool,
+    #[command(flatten)]
+    redis: redis::Options,
     #[command(flatten)]
     input: load_input::Options,
 }
 
 /// Connects, and loads or verifies.
 pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
-    let (input, length) = open(&args.file)?;
-    if args.dry_run {
-        return dry_run::run(input, &progress_bar(length), global.json);
+    if let Some(url) = args.file.to_str().filter(|text| redis::is_url(text)) {
+        return redis::load_server(url, &args, global).await;
     }
-    if args.serial {
-        return serial::run(input, progress_bar(length), &args, global).await;
+
+    let Input { reader: input, length, is_snapshot } = open(&args.file)?;
+    if args.redis.needs_server() {
+        return Err(Exit::new(Exit::USAGE, "--follow and the --redis-tls flags need a running server, such as redis://HOST:6379"));
+    }
+    if is_snapshot || args.redis.serial || args.redis.dry_run {
+        return redis::load_snapshot(input, length, &args, global).await;
     }
 
     let client = global.connect().await?;
-    let workers = match args.in_flight {
-        Some(requests) => usize::from(requests),
-        None => IN_FLIGHT_DEFAULT * window_factor(round_trips::longest_ms(&client, &global.peer).await),
-    };
+    let workers = requests_in_flight(&client, &args, global).await;
 
     let started = Instant::now();
     let bar = progress_bar(length);
@@ -101,6 +100,13 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
         run_workers(workers, |_| load_records(load.clone())).await?;
         bar.finish_and_clear();
         report::load(&load, started.elapsed(), global.json)
+    }
+}
+
+async fn requests_in_flight(client: &Client, args: &Args, global: &GlobalArgs) -> usize {
+    match args.in_flight {
+        Some(requests) => usize::from(requests),
+        None => IN_FLIGHT_DEFAULT * window_factor(round_trips::longest_ms(client, &global.peer).await),
     }
 }
 
@@ -125,25 +131,42 @@ async fn run_workers<F: Future<Output = ()> + Send + 'static>(workers: usize, wo
     Ok(())
 }
 
-/// The input, and its length if it is a regular file.
-fn open(path: &Path) -> Result<(Box<dyn Read + Send>, Option<u64>), Exit> {
+struct Input {
+    reader: Box<dyn Read + Send>,
+    /// That of a regular file.
+    length: Option<u64>,
+    is_snapshot: bool,
+}
+
+fn open(path: &Path) -> Result<Input, Exit> {
+    let unreadable = |error| Exit::new(Exit::USAGE, format!("cannot read {}: {error}", path.display()));
     if path.as_os_str() == "-" {
-        return Ok((Box::new(std::io::stdin()), None));
+        return Input::of(std::io::stdin(), None).map_err(unreadable);
     }
 
-    let unreadable = |error| Exit::new(Exit::USAGE, format!("cannot read {}: {error}", path.display()));
     let file = std::fs::File::open(path).map_err(unreadable)?;
     let metadata = file.metadata().map_err(unreadable)?;
     if metadata.is_dir() {
         return Err(Exit::new(Exit::USAGE, format!("{} is a directory; expected a file of records", path.display())));
     }
 
-    if metadata.is_file() && snapshot::is_damaged(&file).map_err(unreadable)? {
+    if metadata.is_file() && redis::is_damaged_snapshot(&file).map_err(unreadable)? {
         let message = "the snapshot is damaged or truncated, or it is an append-only file; nothing was loaded. To load as much as \
             can be read, pipe it to `henge load -`";
         return Err(Exit::new(Exit::REFUSED, message));
     }
-    Ok((Box::new(file), metadata.is_file().then_some(metadata.len())))
+    Input::of(file, metadata.is_file().then_some(metadata.len())).map_err(unreadable)
+}
+
+impl Input {
+    fn of(mut reader: impl Read + Send + 'static, length: Option<u64>) -> std::io::Result<Input> {
+        let mut head = Vec::new();
+        reader.by_ref().take(rdb::HEADER_BYTES as u64).read_to_end(&mut head)?;
+
+        // A terminal would wait for a second end of file.
+        let rest = reader.take(if head.len() < rdb::HEADER_BYTES { 0 } else { u64::MAX });
+        Ok(Input { is_snapshot: rdb::is_snapshot(&head), reader: Box::new(Cursor::new(head).chain(rest)), length })
+    }
 }
 
 /// A progress bar on standard error; nothing is drawn unless that is a terminal.

@@ -1,9 +1,8 @@
 //! Reads the input of `load` as a stream of records, in bounded memory. `docs/use/import-export.md` defines the formats.
 //!
 //! ```text
-//! bytes ─┬─ text: decode ─┬─ json: lines or json_stream ─┬─ Record
-//!        │                └─ table: header, rows ────────┤
-//!        └─ snapshot ────────────────────────────────────┘
+//! bytes ─ text: decode ─┬─ json: lines or json_stream ─┬─ Record
+//!                       └─ table: header, rows ────────┘
 //! ```
 
 mod envelope;
@@ -13,25 +12,20 @@ mod json_stream;
 mod lines;
 mod position;
 mod rows;
-mod snapshot;
 mod table;
 mod text;
-
-pub(super) use snapshot::{database_of, entry_label, first_port_value, string_too_long};
 
 use super::load_lines::check_key;
 use crate::limits::DOCUMENT_BYTES_MAX;
 use crate::message::Body;
-use crate::rdb;
 use bytes::Bytes;
 use encoding_rs::Encoding;
 use header::Header;
 use json::{Framing, JsonReader};
-use snapshot::SnapshotReader;
 use std::collections::VecDeque;
 use std::io::Read;
 use table::TableReader;
-use text::{Text, TextReader};
+use text::Text;
 
 /// Maximum size of a record in the input, with room for any document: an escape makes six bytes of one, and punctuation adds more.
 pub(super) const RECORD_BYTES_MAX: usize = DOCUMENT_BYTES_MAX * 8;
@@ -80,7 +74,7 @@ pub enum Format {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Record {
-    /// The one-based line on which it starts. In a snapshot, each key counts as a line.
+    /// The one-based line on which it starts.
     pub line: u64,
     /// 1 to `limits::KEY_BYTES_MAX` bytes.
     pub key: Bytes,
@@ -108,7 +102,7 @@ pub enum Content {
 pub struct Malformed {
     /// One-based.
     pub line: u64,
-    /// One-based: a character in JSON, and a cell in a table. It is 0 in a snapshot.
+    /// One-based: a character in JSON, and a cell in a table.
     pub column: usize,
     /// The cause and the remedy.
     pub reason: String,
@@ -138,19 +132,12 @@ pub struct Reader<'a> {
 enum Parser<'a> {
     Json(JsonReader<'a>),
     Table(TableReader<'a>),
-    Snapshot(SnapshotReader<TextReader<'a>>),
 }
 
 impl<'a> Reader<'a> {
-    /// Detects the encoding and the format. Fails if the input is neither text nor a snapshot, or does not fit the options.
+    /// Detects the encoding and the format. Fails if the input is not text, or if it does not fit the options.
     pub fn new(input: impl Read + 'a, options: &Options) -> Result<Reader<'a>, InputError> {
-        let undecoded = Text::buffer_head(Box::new(input))?;
-        let mut parser = if rdb::is_snapshot(undecoded.head()) {
-            Parser::of_snapshot(undecoded, options)?
-        } else {
-            Parser::new(undecoded.decode(options.encoding)?, options)?
-        };
-
+        let mut parser = Parser::new(Text::open(input, options.encoding)?, options)?;
         let mut lookahead = VecDeque::new();
         while lookahead.len() < LOOKAHEAD_RECORDS
             && let Some(result) = parser.read().transpose()
@@ -183,7 +170,6 @@ impl<'a> Reader<'a> {
         match &self.parser {
             Parser::Json(json) => json.lines(),
             Parser::Table(table) => table.lines(),
-            Parser::Snapshot(snapshot) => snapshot.keys,
         }
     }
 
@@ -192,16 +178,11 @@ impl<'a> Reader<'a> {
         matches!(&self.parser, Parser::Json(json) if json.is_line_based())
     }
 
-    pub(super) fn is_snapshot(&self) -> bool {
-        matches!(self.parser, Parser::Snapshot(_))
-    }
-
     /// Warnings about the interpretation of the input, since the last call.
     pub fn take_notes(&mut self) -> Vec<String> {
         match &mut self.parser {
             Parser::Json(_) => Vec::new(),
             Parser::Table(table) => std::mem::take(&mut table.notes),
-            Parser::Snapshot(snapshot) => std::mem::take(&mut snapshot.notes),
         }
     }
 }
@@ -234,18 +215,10 @@ impl<'a> Parser<'a> {
         }
     }
 
-    fn of_snapshot(undecoded: Text<'a>, options: &Options) -> Result<Parser<'a>, InputError> {
-        if options.key.is_some() || options.format.is_some() || options.encoding.is_some() {
-            return Err(InputError::whole("it is a Redis snapshot, to which --key, --format and --encoding do not apply"));
-        }
-        SnapshotReader::new(undecoded.into_reader()).map(Parser::Snapshot)
-    }
-
     fn read(&mut self) -> Result<Option<Entry>, InputError> {
         match self {
             Parser::Json(json) => json.read(),
             Parser::Table(table) => table.read(),
-            Parser::Snapshot(snapshot) => snapshot.read(),
         }
     }
 }
@@ -265,6 +238,13 @@ impl KeyField {
         let key = [self.prefix.as_deref().unwrap_or_default(), value].concat();
         check_key(key.as_bytes(), 0).map_err(|(_, reason)| reason)?;
         Ok(key.into())
+    }
+}
+
+impl Options {
+    /// True if any is given. The others require `--key`.
+    pub(super) fn is_set(&self) -> bool {
+        self.key.is_some() || self.format.is_some() || self.encoding.is_some()
     }
 }
 

@@ -29,7 +29,7 @@ mod input_value;
 mod key_filter;
 mod key_path;
 mod layout;
-mod load;
+pub(crate) mod load;
 pub mod load_input;
 pub mod load_lines;
 mod logging;
@@ -138,7 +138,7 @@ pub enum Command {
     Status(status::Args),
     /// Show members and partition ownership
     Ring(ring::Args),
-    /// Bulk-load records from JSON Lines, a JSON array, CSV, TSV or a Redis snapshot
+    /// Bulk-load records from JSON Lines, a JSON array, CSV, TSV, or from Redis
     Load(load::Args),
     /// Start an interactive shell
     Shell(shell::Args),

@@ -1,10 +1,10 @@
-//! Reads and writes the serial databases of a running cluster, for `backup`, `export`, `restore` and `load`.
+//! Reads and writes the serial databases of a running cluster, for `backup`, `export` and `restore`.
 
 use super::compatibility::Compatibility;
 use super::key_filter::KeyFilter;
 use super::patience::Patience;
 use crate::client::Client;
-use crate::message::{DatabaseId, Failure, Quorum, RequestError, RestoreMode, Restored};
+use crate::message::{DatabaseId, Failure, Quorum, RestoreMode, Restored};
 use crate::ops::journal::Journal;
 use crate::serial::{Dataset, Replay};
 use bytes::Bytes;
@@ -54,19 +54,6 @@ pub(super) struct SerialTarget<'a> {
 impl<'a> SerialTarget<'a> {
     pub fn new(client: &'a Client, database: DatabaseId, patience: &'a Patience) -> SerialTarget<'a> {
         SerialTarget { journal: Journal::new(client, database), patience, copy: Replay::default() }
-    }
-
-    pub fn database(&self) -> DatabaseId {
-        self.journal.database
-    }
-
-    /// Its current contents.
-    pub async fn read(&mut self) -> Result<&Dataset, Failure> {
-        let mut backoff = self.patience.backoff();
-        while let Err(error) = self.journal.catch_up(&mut self.copy, &mut |_| {}).await {
-            backoff.after(RequestError::from(error).into()).await?;
-        }
-        Ok(&self.copy.dataset)
     }
 
     pub async fn reset_if_damaged(&mut self) -> Result<(), Failure> {

@@ -53,6 +53,10 @@ pub enum ChannelCall {
     Unsubscribe(SubscriberId, Vec<Topic>),
     /// Sends messages after those of all earlier calls. Returns the receivers of each.
     Publish(Vec<Published>),
+    /// The same for this peer's subscribers alone.
+    PublishLocally(Vec<Published>),
+    /// Disconnects this peer's subscribers of keyspace notifications, which have missed some. Returns nothing.
+    ReportMissedNotifications,
     /// Returns the receivers that a message to each of these channels would have.
     CountReceivers(Vec<Bytes>),
     /// The same, without subscriptions to patterns.

@@ -1,5 +1,8 @@
 //! The channels whose messages client libraries take for the server's.
 
+use super::DatabaseId;
+use bytes::Bytes;
+
 /// The events of Redis Sentinel. Each has a channel of its name after a `+`, a `-` or both.
 pub(crate) const SENTINEL_EVENTS: &[&str] = &[
     "cmd-link-reconnection",
@@ -55,8 +58,13 @@ pub(crate) const SENTINEL_EVENTS: &[&str] = &[
 const SENTINEL_UNSIGNED: &[&str] =
     &["__sentinel__:hello", "failover-end", "failover-end-for-timeout", "fix-slave-config", "switch-master"];
 
+/// A keyspace notification goes to the channel of its key, and to that of its event. The prefix is followed by `DATABASE__:`.
+pub(crate) const KEY_CHANNEL_PREFIX: &str = "__keyspace@";
+pub(crate) const EVENT_CHANNEL_PREFIX: &str = "__keyevent@";
+
 /// Keyspace notifications, invalidations of client-side caches, and the two on which StackExchange.Redis reconfigures itself.
-const NOTIFICATION_PREFIXES: &[&str] = &["__keyspace@", "__keyevent@", "__redis__:", "__Booksleeve_", "AzureRedisEvents"];
+const NOTIFICATION_PREFIXES: &[&str] =
+    &[KEY_CHANNEL_PREFIX, EVENT_CHANNEL_PREFIX, "__redis__:", "__Booksleeve_", "AzureRedisEvents"];
 
 /// No client may publish to these channels: others would take their tokens to the address in the message.
 pub(crate) fn is_sentinel_channel(channel: &[u8]) -> bool {
@@ -70,4 +78,22 @@ pub(crate) fn is_sentinel_channel(channel: &[u8]) -> bool {
 /// The messages of these channels concern all keys or all clients, so a token that is limited to some keys may not send them.
 pub(crate) fn is_notification_channel(channel: &[u8]) -> bool {
     NOTIFICATION_PREFIXES.iter().any(|prefix| channel.starts_with(prefix.as_bytes()))
+}
+
+/// True for a channel of keyspace notifications, or a pattern that is meant for them, such as `__key*__:*`.
+pub(crate) fn is_keyspace_topic(name: &[u8]) -> bool {
+    let rest = name.strip_prefix(b"__key").unwrap_or_default();
+    [&b"space"[..], b"event", b"*", b"?", b"["].iter().any(|start| rest.starts_with(start))
+}
+
+/// The key that a message concerns, if it is a keyspace notification.
+#[inline]
+pub(crate) fn notified_key(channel: &[u8], payload: &[u8]) -> Option<Bytes> {
+    let of_key = channel.strip_prefix(KEY_CHANNEL_PREFIX.as_bytes());
+    let rest = of_key.or_else(|| channel.strip_prefix(EVENT_CHANNEL_PREFIX.as_bytes()))?;
+
+    let (number, rest) = rest.split_at(rest.iter().take_while(|byte| byte.is_ascii_digit()).count());
+    let database: DatabaseId = str::from_utf8(number).ok()?.parse().ok()?;
+    let name = rest.strip_prefix(b"__:")?;
+    Some(database.key(if of_key.is_some() { name } else { payload }))
 }

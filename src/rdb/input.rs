@@ -55,7 +55,7 @@ impl<R: Read> Input<R> {
     }
 
     /// The bytes that can be read without waiting. Empty only at the end.
-    fn available(&mut self) -> Result<usize, Error> {
+    pub fn available(&mut self) -> Result<usize, Error> {
         loop {
             match self.source.fill_buf() {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}

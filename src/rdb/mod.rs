@@ -1,4 +1,4 @@
-//! Reads the snapshot files (RDB) of Redis 5 to 8 and of Valkey, one key at a time.
+//! Reads the snapshot files (RDB) of Redis 5 to 8 and of Valkey, one key at a time. A [`payload`] has one value in the same form.
 //!
 //! ```text
 //! magic, version | { opcode and its arguments | type, key, value } | END | CRC-64 of all before
@@ -8,7 +8,9 @@
 //! expiries of hash fields without a word.
 
 mod input;
+mod output;
 mod packed;
+pub(crate) mod payload;
 mod stream;
 #[cfg(test)]
 mod tests;
@@ -149,7 +151,8 @@ impl<R: Read> Reader<R> {
                     self.note(Note::Functions);
                 }
                 opcode::MODULE_DATA => {
-                    value::skip_module(&mut self.input)?;
+                    self.input.skip_numbers(1)?;
+                    value::module_fields(&mut self.input)?;
                     self.note(Note::ModuleData);
                 }
                 opcode::KEY_METADATA if self.dialect == Dialect::Redis => self.skip_key_metadata()?,
@@ -190,7 +193,7 @@ impl<R: Read> Reader<R> {
         const CLASS_BYTES: u64 = 4;
         for _ in 0..self.input.number()? {
             self.input.skip(CLASS_BYTES)?;
-            value::skip_module_fields(&mut self.input)?;
+            value::module_fields(&mut self.input)?;
         }
         self.note(Note::ModuleData);
         Ok(())
@@ -208,7 +211,7 @@ pub fn count_snapshot_keys(snapshot: &[u8], value_bytes_max: u64) -> Option<usiz
     let mut reader = Reader::open(snapshot, value_bytes_max).ok()?;
     let mut count = 0;
     while let Some(entry) = reader.read().ok()? {
-        count += usize::from(entry.contents.is_ok_and(|contents| contents.into_item(entry.expiry_ms).is_ok()));
+        count += usize::from(entry.contents.and_then(|contents| contents.into_item(entry.expiry_ms)).is_ok());
     }
     Some(count)
 }

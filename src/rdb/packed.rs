@@ -6,7 +6,7 @@ use bytes::{Buf, Bytes};
 use std::io::Read;
 
 /// The byte after the last element of a listpack or ziplist.
-const END: u8 = 0xff;
+pub(super) const END: u8 = 0xff;
 
 #[derive(Clone, Copy)]
 pub(super) enum Packing {

@@ -19,7 +19,7 @@ use std::io::Read;
 const IS_DELETED: i64 = 1;
 const HAS_NODE_NAMES: i64 = 2;
 /// The count of a group that does not know how many entries it has read.
-const UNKNOWN_COUNT: u64 = u64::MAX;
+pub(super) const UNKNOWN_COUNT: u64 = u64::MAX;
 
 pub(super) fn read(input: &mut Input<impl Read>, revision: u8) -> Result<Contents, Error> {
     let mut changes = Vec::from_iter(input.sequence(node)?.into_iter().flatten());
@@ -31,6 +31,10 @@ pub(super) fn read(input: &mut Input<impl Read>, revision: u8) -> Result<Content
         history.max_deleted_id = id(input)?;
         history.entries_added = input.number()?;
     }
+
+    // A payload comes from a client, and XADD relies on the last id to be the greatest.
+    let ids = changes.iter().filter_map(|change| if let StreamChange::Add(id, _) = change { Some(*id) } else { None });
+    history.last_id = ids.fold(history.last_id, StreamId::max);
     changes.push(StreamChange::SetHistory(history));
 
     changes.extend(input.sequence(|input| group(input, revision))?.into_iter().flatten());

@@ -63,12 +63,26 @@ fn a_hash_is_read_only_if_no_field_expires() {
 }
 
 #[test]
-fn the_keys_after_a_value_of_a_module_are_read() {
-    let module = b"\x07\x01j\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03\x05\x02{}\x02\x01\x0412345678\x00";
-    let entries = read_all(&snapshot_of(&[&module[..], b"\x00\x01k\x01v"].concat()), u64::MAX).unwrap();
+fn the_only_type_of_a_module_that_is_read_is_that_of_redisjson_2() {
+    let module =
+        |version| [&b"\x07\x01j\x81\x45\xe2\x52\x38\xdf\x91\x2c"[..], &[version], b"\x05\x02{}\x02\x01\x0412345678\x00"].concat();
+    let entries = read_all(&snapshot_of(&[module(0), module(3)].concat()), u64::MAX).unwrap();
 
     let contents = Vec::from_iter(entries.into_iter().map(|entry| entry.contents));
-    assert_eq!(contents, [Err(Unsupported::Module("ReJSON-RL".into())), Ok(Contents::String("v".into()))]);
+    assert_eq!(contents, [Err(Unsupported::Module("ReJSON-RL".into())), Ok(Contents::Document("{}".into()))]);
+}
+
+#[test]
+fn a_payload_has_its_value_and_is_refused_after_any_change() {
+    for entry in read_all(SNAPSHOT, u64::MAX).unwrap() {
+        let item = entry.contents.unwrap().into_item(None).unwrap();
+        let mut encoded = payload::encode(&item.value);
+        assert_eq!(payload::decode(&encoded, u64::MAX).unwrap().into_item(None).unwrap(), item);
+        assert_eq!(payload::decode(&encoded, 0) == Err(Unsupported::TooLarge), entry.name != "stream-empty");
+
+        encoded[1] ^= 1;
+        assert_eq!(payload::decode(&encoded, u64::MAX), Err(Unsupported::Checksum));
+    }
 }
 
 #[test]

@@ -1,17 +1,18 @@
 //! The value of a key, in each of its encodings.
 
-use super::input::Input;
+use super::input::{ELEMENT_BYTES, Input};
 use super::packed::Packing::{self, Intset, Listpack, Ziplist};
 use super::{Dialect, Error, stream};
 use crate::serial::stream::StreamChange;
-use crate::serial::{Item, KeyChange, Mismatch};
+use crate::serial::{Item, KeyChange};
 use crate::vclock::sorted::{Score, Scored};
 use bytes::Bytes;
 use std::io::Read;
 
-/// The type codes that Redis 5 and later write.
-mod code {
+/// The type codes that henge, or Redis 5 and later, write.
+pub(super) mod code {
     pub const STRING: u8 = 0;
+    pub const LIST: u8 = 1;
     pub const SET: u8 = 2;
     pub const HASH: u8 = 4;
     pub const SORTED_SET: u8 = 5;
@@ -43,6 +44,8 @@ pub(crate) enum Contents {
     SortedSet(Vec<Scored>),
     /// The changes that build it.
     Stream(Vec<StreamChange>),
+    /// The text of a RedisJSON document, which may be invalid.
+    Document(Bytes),
 }
 
 /// Why a value has been passed over. The keys after it are unaffected.
@@ -54,32 +57,58 @@ pub(crate) enum Unsupported {
     FieldExpiry,
     #[error("it is too large")]
     TooLarge,
+    #[error("it has the unknown type {0}")]
+    Type(u8),
+    #[error("its value is damaged")]
+    Damaged,
+    #[error("its checksum does not match")]
+    Checksum,
+    #[error("serial databases have no JSON documents")]
+    Document,
 }
 
 /// A field of a hash, and whether it expires.
 type ExpiringField = ((Bytes, Bytes), bool);
 
 impl Contents {
-    pub(super) fn is_empty_collection(&self) -> bool {
+    pub fn is_empty_collection(&self) -> bool {
         match self {
-            Contents::String(_) | Contents::Stream(_) => false,
+            Contents::String(_) | Contents::Stream(_) | Contents::Document(_) => false,
             Contents::List(elements) | Contents::Set(elements) => elements.is_empty(),
             Contents::Hash(fields) => fields.is_empty(),
             Contents::SortedSet(members) => members.is_empty(),
         }
     }
 
-    /// The key of a serial database with these contents.
-    pub fn into_item(self, expiry_ms: Option<u64>) -> Result<Item, Mismatch> {
-        let change = match self {
-            Contents::String(bytes) => KeyChange::Put(bytes),
-            Contents::List(elements) => KeyChange::Insert { index: 0, elements },
-            Contents::Set(members) => KeyChange::AddMembers(members),
-            Contents::Hash(fields) => KeyChange::SetFields(fields),
-            Contents::SortedSet(members) => KeyChange::SetScores(members),
-            Contents::Stream(changes) => return Item::build(changes.into_iter().map(KeyChange::Stream), expiry_ms),
-        };
-        Item::build([change], expiry_ms)
+    /// Its approximate memory.
+    pub fn bytes(&self) -> usize {
+        let element = |bytes: &Bytes| ELEMENT_BYTES as usize + bytes.len();
+        match self {
+            Contents::String(bytes) | Contents::Document(bytes) => element(bytes),
+            Contents::List(elements) | Contents::Set(elements) => elements.iter().map(element).sum(),
+            Contents::Hash(fields) => fields.iter().map(|(name, value)| element(name) + element(value)).sum(),
+            Contents::SortedSet(members) => members.iter().map(|member| element(&member.name)).sum(),
+            Contents::Stream(changes) => changes.iter().map(|change| size_of::<StreamChange>() + change.bytes()).sum(),
+        }
+    }
+
+    /// The changes that create a key of a serial database with these contents.
+    pub fn into_changes(self) -> Result<Vec<KeyChange>, Unsupported> {
+        Ok(match self {
+            _ if self.is_empty_collection() => Vec::new(),
+            Contents::String(bytes) => vec![KeyChange::Put(bytes)],
+            Contents::List(elements) => vec![KeyChange::Insert { index: 0, elements }],
+            Contents::Set(members) => vec![KeyChange::AddMembers(members)],
+            Contents::Hash(fields) => vec![KeyChange::SetFields(fields)],
+            Contents::SortedSet(members) => vec![KeyChange::SetScores(members)],
+            Contents::Stream(changes) => changes.into_iter().map(KeyChange::Stream).collect(),
+            Contents::Document(_) => return Err(Unsupported::Document),
+        })
+    }
+
+    /// The key that those changes create. Requires: it is not an empty collection.
+    pub fn into_item(self, expiry_ms: Option<u64>) -> Result<Item, Unsupported> {
+        Ok(Item::build(self.into_changes()?, expiry_ms).expect("each change refers only to what an earlier one has created"))
     }
 }
 
@@ -91,6 +120,7 @@ pub(super) fn read(
 ) -> Result<Option<Result<Contents, Unsupported>>, Error> {
     let contents = match (code, dialect) {
         (code::STRING, _) => Contents::String(input.string()?),
+        (code::LIST, _) => Contents::List(input.sequence(Input::string)?),
         (code::SET, _) => Contents::Set(input.sequence(Input::string)?),
         (code::SET_INTSET, _) => Contents::Set(input.packed(Intset)?),
         (code::SET_LISTPACK, _) => Contents::Set(input.packed(Listpack)?),
@@ -112,7 +142,7 @@ pub(super) fn read(
         (code::VALKEY_EXPIRING_HASH, Dialect::Valkey) => return Ok(Some(permanent_hash(input.sequence(valkey_field)?))),
         (code::EXPIRING_HASH, Dialect::Redis) => return Ok(Some(permanent_hash(expiring_fields(input)?))),
         (code::EXPIRING_HASH_LISTPACK, Dialect::Redis) => return Ok(Some(permanent_hash(packed_expiring_fields(input)?))),
-        (code::MODULE, _) => return Ok(Some(Err(Unsupported::Module(skip_module(input)?)))),
+        (code::MODULE, _) => return module(input).map(Some),
         _ => return Ok(None),
     };
     Ok(Some(Ok(contents)))
@@ -184,16 +214,21 @@ fn packed_expiring_fields(input: &mut Input<impl Read>) -> Result<Vec<ExpiringFi
     Ok(groups(input, Listpack)?.into_iter().map(|[name, value, expiry]| ((name, value), expiry != "0")).collect())
 }
 
-/// Returns the name of the module's type. Its id holds that in nine characters of six bits, followed by a version of ten.
-pub(super) fn skip_module(input: &mut Input<impl Read>) -> Result<String, Error> {
+/// The id of a module's type has its name in nine characters of six bits, followed by a version of ten.
+fn module(input: &mut Input<impl Read>) -> Result<Result<Contents, Unsupported>, Error> {
     const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     let id = input.number()?;
-    skip_module_fields(input)?;
-    Ok((0..9).rev().map(|place| char::from(ALPHABET[(id >> (10 + 6 * place)) as usize % 64])).collect())
+    let name: String = (0..9).rev().map(|place| char::from(ALPHABET[(id >> (10 + 6 * place)) as usize % 64])).collect();
+
+    Ok(match (name.as_str(), id % (1 << 10), module_fields(input)?) {
+        // RedisJSON 1 saved a tree instead of the text.
+        ("ReJSON-RL", 2 | 3, Some(json)) => Ok(Contents::Document(json)),
+        _ => Err(Unsupported::Module(name)),
+    })
 }
 
-/// Each field has a tag, so that they can be read without their module.
-pub(super) fn skip_module_fields(input: &mut Input<impl Read>) -> Result<(), Error> {
+/// Each field has a tag, so that they can be read without their module. Returns the first string.
+pub(super) fn module_fields(input: &mut Input<impl Read>) -> Result<Option<Bytes>, Error> {
     const END: u64 = 0;
     const SIGNED: u64 = 1;
     const UNSIGNED: u64 = 2;
@@ -201,13 +236,14 @@ pub(super) fn skip_module_fields(input: &mut Input<impl Read>) -> Result<(), Err
     const DOUBLE: u64 = 4;
     const STRING: u64 = 5;
 
+    let mut first_string = None;
     loop {
         match input.number()? {
-            END => return Ok(()),
+            END => return Ok(first_string),
             SIGNED | UNSIGNED => input.skip_numbers(1)?,
             FLOAT => input.skip(4)?,
             DOUBLE => input.skip(8)?,
-            STRING => _ = input.string()?,
+            STRING => _ = first_string.get_or_insert(input.string()?),
             _ => return Err(input.damaged("a field of a module has an unknown kind")),
         }
     }

@@ -3,6 +3,7 @@
 use super::effect::{Effect, KeyChange, Mismatch, detached};
 use super::hold::{End, Hold, HoldId};
 use super::map::{Map, Members};
+use super::notifications::Notifications;
 use super::value::Value;
 use crate::broken::mutant;
 use crate::sequence::HeapSize;
@@ -18,6 +19,7 @@ pub struct Dataset {
     holds: Map<HoldId, Hold>,
     /// The time of the last batch, in Unix milliseconds.
     pub(crate) time_ms: u64,
+    pub(crate) notifications: Notifications,
 }
 
 #[derive(Clone, PartialEq, Debug)]
@@ -97,7 +99,7 @@ impl Dataset {
     /// After an error, the dataset must be discarded.
     pub(crate) fn apply(&mut self, effect: &Effect) -> Result<(), Mismatch> {
         match effect {
-            Effect::Flush => *self = Dataset { time_ms: self.time_ms, ..Dataset::default() },
+            Effect::Flush => *self = Dataset { time_ms: self.time_ms, notifications: self.notifications, ..Dataset::default() },
             Effect::Key(key, KeyChange::Delete) => self.delete(key),
             Effect::Key(key, KeyChange::Expire(expiry_ms)) => self.expire(key, *expiry_ms)?,
             Effect::Key(key, KeyChange::Rename(target)) => self.rename(key, target)?,
@@ -105,14 +107,10 @@ impl Dataset {
             Effect::Key(key, change) => self.change_value(key, change)?,
             Effect::Hold(id, hold) => _ = self.holds.insert(*id, hold.clone()),
             Effect::Release(id) => _ = self.holds.remove(id),
+            Effect::SetNotifications(notifications) => self.notifications = *notifications,
+            Effect::Notify { .. } => {}
         }
         Ok(())
-    }
-
-    /// Creates or replaces a key, in a dataset that belongs to no journal.
-    pub(crate) fn put(&mut self, key: &Bytes, item: Item) {
-        self.remove(key);
-        self.insert(key, item);
     }
 
     fn delete(&mut self, key: &Bytes) {

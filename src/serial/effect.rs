@@ -3,6 +3,7 @@
 //! These types are part of the stored format. Variants are stored by name, and fields by position.
 
 use super::hold::{End, Hold, HoldId};
+use super::notifications::Notifications;
 use super::stream::StreamChange;
 use crate::vclock::sorted::Scored;
 use bytes::Bytes;
@@ -16,9 +17,15 @@ pub(crate) enum Effect {
     /// Deletes all keys and holds.
     Flush,
     Key(Bytes, KeyChange),
-    /// Recreates a hold in a snapshot.
+    /// Creates a hold in a snapshot, or after a pop from a set.
     Hold(HoldId, Hold),
     Release(HoldId),
+    SetNotifications(Notifications),
+    /// Changes nothing. Each peer tells its own subscribers.
+    Notify {
+        event: Bytes,
+        key: Bytes,
+    },
 }
 
 /// A change creates its key if necessary. A collection other than a stream is deleted with its last element.
@@ -71,7 +78,8 @@ impl Effect {
     pub fn bytes(&self) -> usize {
         OVERHEAD_BYTES
             + match self {
-                Effect::Flush | Effect::Release(_) => OVERHEAD_BYTES,
+                Effect::Flush | Effect::Release(_) | Effect::SetNotifications(_) => OVERHEAD_BYTES,
+                Effect::Notify { event, key } => event.len() + key.len(),
                 Effect::Key(key, change) => key.len() + change.bytes(),
                 Effect::Hold(_, hold) => hold.bytes(),
             }
@@ -82,7 +90,9 @@ impl Effect {
         let keys = match self {
             Effect::Key(key, KeyChange::Rename(target)) => [Some(key), Some(target)],
             Effect::Key(key, _) => [Some(key), None],
-            Effect::Flush | Effect::Hold(..) | Effect::Release(_) => [None, None],
+            Effect::Flush | Effect::Hold(..) | Effect::Release(_) | Effect::SetNotifications(_) | Effect::Notify { .. } => {
+                [None, None]
+            }
         };
         keys.into_iter().flatten()
     }

@@ -29,6 +29,7 @@ pub(crate) enum Popped {
     /// From a list, in its order.
     Elements(End, Vec<Bytes>),
     Members(Vec<Scored>),
+    SetMembers(Vec<Bytes>),
 }
 
 /// An end of a list. In a sorted set, the lowest scores are at the left.
@@ -54,7 +55,7 @@ impl Hold {
     pub(super) fn bytes(&self) -> usize {
         self.key.len()
             + match &self.popped {
-                Popped::Elements(_, elements) => total_bytes(elements),
+                Popped::Elements(_, elements) | Popped::SetMembers(elements) => total_bytes(elements),
                 Popped::Members(members) => total_bytes(members.iter().map(|member| &member.name)),
             }
     }
@@ -63,7 +64,7 @@ impl Hold {
     pub fn undo(&self, dataset: &Dataset) -> Vec<Effect> {
         let value = dataset.get(&self.key).map(|item| &item.value);
         let change = match (self.popped.clone(), value) {
-            (Popped::Elements(_, elements), _) if elements.is_empty() => return Vec::new(),
+            (Popped::Elements(_, elements) | Popped::SetMembers(elements), _) if elements.is_empty() => return Vec::new(),
             (Popped::Members(members), _) if members.is_empty() => return Vec::new(),
             (Popped::Elements(_, elements), None) => KeyChange::Insert { index: 0, elements },
             (Popped::Elements(end, elements), Some(Value::List(list))) => {
@@ -74,6 +75,7 @@ impl Hold {
                 members.retain(|member| set.scores.get(&member.name).is_none());
                 KeyChange::SetScores(members)
             }
+            (Popped::SetMembers(members), None | Some(Value::Set(_))) => KeyChange::AddMembers(members),
             _ => return Vec::new(),
         };
 

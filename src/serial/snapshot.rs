@@ -1,6 +1,6 @@
 //! A snapshot is the sequence of effects that builds a dataset.
 
-use super::{Dataset, Effect, FormatError, Item, KeyChange, Record, Replay, Value};
+use super::{Dataset, Effect, FormatError, Item, KeyChange, Notifications, Record, Replay, Value};
 use crate::vclock::sorted::Scored;
 use bytes::Bytes;
 
@@ -12,7 +12,8 @@ impl Dataset {
     pub fn to_parts(&self, bytes_max: usize) -> impl Iterator<Item = Bytes> {
         let keys = self.keys().iter().flat_map(|(key, item)| item.changes().map(|change| Effect::Key(key.clone(), change)));
         let holds = self.holds().iter().cloned().map(|(id, hold)| Effect::Hold(id, hold));
-        let mut remaining = [Effect::Flush].into_iter().chain(keys).chain(holds);
+        let setting = (self.notifications != Notifications::default()).then_some(Effect::SetNotifications(self.notifications));
+        let mut remaining = [Effect::Flush].into_iter().chain(setting).chain(keys).chain(holds);
 
         let records = std::iter::from_fn(move || {
             let mut effects = Vec::new();

@@ -215,7 +215,7 @@ impl Group {
 }
 
 impl StreamChange {
-    pub(super) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         use StreamChange::*;
         OVERHEAD_BYTES
             + match self {

@@ -1,4 +1,3 @@
-use super::hold::{Hold, Popped};
 use super::stream::{Cursor, Delivery, History, StreamChange, StreamId};
 use super::*;
 use crate::vclock::sorted::{Score, Scored};
@@ -39,6 +38,15 @@ fn pops() -> Vec<Effect> {
     vec![
         change("list", KeyChange::Pop { end: End::Right, count: 1, hold: None }),
         change("zset", KeyChange::Pop { end: End::Left, count: 1, hold: held }),
+    ]
+}
+
+/// The effects of the fixture `third-entry`.
+fn notifications() -> Vec<Effect> {
+    vec![
+        Effect::SetNotifications(Notifications::parse(b"Egx").unwrap()),
+        Effect::Notify { event: "del".into(), key: "set".into() },
+        hold(5, "set", Popped::SetMembers(words("a"))),
     ]
 }
 
@@ -91,6 +99,7 @@ fn fixture(name: &str) -> Bytes {
         "catalog" => include_bytes!("../../tests/fixtures/journal-1/catalog"),
         "entry" => include_bytes!("../../tests/fixtures/journal-1/entry"),
         "next-entry" => include_bytes!("../../tests/fixtures/journal-1/next-entry"),
+        "third-entry" => include_bytes!("../../tests/fixtures/journal-1/third-entry"),
         "next-catalog" => include_bytes!("../../tests/fixtures/journal-1/next-catalog"),
         "floor" => include_bytes!("../../tests/fixtures/journal-1/floor"),
         "head" => include_bytes!("../../tests/fixtures/journal-1/head"),
@@ -120,12 +129,15 @@ fn a_journal_of_format_1_is_read() {
     assert_eq!(replay.push(&fixture("next-entry")).unwrap(), pops());
     let held = replay.dataset.holds().get(&HoldId { position: 1, number: 4 }).map(|hold| &hold.popped);
     assert_eq!((replay.dataset.get(b"zset"), held), (None, Some(&Popped::Members(vec![scored("m", 1.5)]))));
+
+    assert_eq!(replay.push(&fixture("third-entry")).unwrap(), notifications());
+    assert_eq!(replay.dataset.notifications.to_string(), "gxE");
 }
 
 #[test]
 fn a_snapshot_has_the_contents_and_the_size_of_its_dataset() {
     let rng = &mut ChaCha8Rng::seed_from_u64(1);
-    let effects = [every_effect(), pops()].concat();
+    let effects = [every_effect(), pops(), notifications()].concat();
     let mut dataset = Dataset::default();
 
     for step in 0..600 {
@@ -160,6 +172,8 @@ fn any_hold_can_be_undone_on_any_value() {
         Popped::Elements(End::Left, Vec::new()),
         Popped::Elements(End::Right, words("x x")),
         Popped::Members(Vec::new()),
+        Popped::SetMembers(Vec::new()),
+        Popped::SetMembers(words("b z")),
         Popped::Members(vec![scored("m", 1.0), scored("m", 2.0)]),
     ];
     for key in ["missing", "string", "hash", "set", "zset", "list", "stream"] {

@@ -97,7 +97,7 @@ impl Value {
     pub(super) fn apply(&mut self, change: &KeyChange) -> Result<(), Mismatch> {
         match (self, change) {
             (value, KeyChange::Put(bytes)) => *value = Value::String(detached(bytes)),
-            (Value::String(string), KeyChange::Patch { offset, bytes }) => *string = patched(string, *offset, bytes)?,
+            (Value::String(string), KeyChange::Patch { offset, bytes }) => patch(string, *offset, bytes)?,
             (Value::Hash(hash), KeyChange::SetFields(fields)) => {
                 for (name, value) in fields {
                     hash.insert(detached(name), detached(value));
@@ -163,16 +163,19 @@ impl Value {
     }
 }
 
-fn patched(string: &[u8], offset: usize, bytes: &[u8]) -> Result<Bytes, Mismatch> {
+/// It copies the string only if that is shared or grows.
+fn patch(string: &mut Bytes, offset: usize, bytes: &[u8]) -> Result<(), Mismatch> {
     let end = offset.saturating_add(bytes.len());
     if end > RESP_COMMAND_BYTES_MAX {
         return Err(Mismatch);
     }
 
-    let mut result = vec![0; end.max(string.len())];
-    result[..string.len()].copy_from_slice(string);
-    result[offset..end].copy_from_slice(bytes);
-    Ok(result.into())
+    let mut patched = Vec::from(std::mem::take(string));
+    patched.reserve_exact(end.saturating_sub(patched.len()));
+    patched.resize(end.max(patched.len()), 0);
+    patched[offset..end].copy_from_slice(bytes);
+    *string = patched.into();
+    Ok(())
 }
 
 impl SortedSet {

@@ -241,6 +241,7 @@ fn answer(driver: &mut Driver, query: Query) {
         Query::RingReport(responder) => drop(responder.send(driver.peer.ring_report())),
         Query::Survey(responder) => driver.surveys.push(responder),
         Query::KeyCounts(responder) => driver.surveys.push_count(responder),
+        Query::SampleKey(database, fraction, responder) => drop(responder.send(driver.peer.store().sample_key(database, fraction))),
         Query::Admission(responder) => drop(responder.send(driver.check_admission())),
         Query::ObjectUsage(responder) => drop(responder.send(driver.object_usage)),
         Query::HttpAddressOfOwner(key, responder) => drop(responder.send(driver.http_address_of_owner(&key))),

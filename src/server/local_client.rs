@@ -321,7 +321,7 @@ impl LocalClient {
     pub(crate) async fn submit_channel_call(&self, call: ChannelCall) -> ChannelReply {
         // The holder of a lock counts receivers, and must not wait behind publishers.
         let lane = if matches!(call, ChannelCall::CountReceivers(_)) { self.lane } else { self.channel_lane };
-        let publishes = matches!(call, ChannelCall::Publish(_));
+        let publishes = matches!(call, ChannelCall::Publish(_) | ChannelCall::PublishLocally(_));
 
         let mut ticket = self.port.submit(lane, self.name, Work::Call(Box::new(Call::Channels(call))));
         let completion = poll_fn(|context| ticket.poll(context)).await;
@@ -440,6 +440,11 @@ impl LocalClient {
     /// The number of keys in each database of the cluster. `None` if a partition has no reachable owner.
     pub(crate) async fn key_counts(&self) -> Option<super::survey::KeyCounts> {
         self.port.query(Query::KeyCounts).await
+    }
+
+    /// See `Store::sample_key`. The caller must not reveal it.
+    pub(crate) async fn sample_local_key(&self, database: DatabaseId, fraction: f64) -> Option<Bytes> {
+        self.port.query(|responder| Query::SampleKey(database, fraction, responder)).await.flatten()
     }
 
     /// Memory limit for all of this frontend's connections together, in bytes.

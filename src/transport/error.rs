@@ -9,7 +9,7 @@ use std::io;
 pub struct TlsError {
     message: String,
     /// The remote side did not answer with TLS.
-    pub(super) is_plaintext: bool,
+    pub(crate) is_plaintext: bool,
 }
 
 impl TlsError {

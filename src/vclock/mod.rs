@@ -56,7 +56,7 @@ pub(crate) use expires_at::ExpiresAt;
 pub(crate) use expiry::{Expiries, at_path, unused_at};
 #[doc(hidden)]
 pub use indexed::PageRequest;
-pub(crate) use indexed::{Cardinality, IndexedEntry, Indexer, MemberQuery, MemberReport, member_position};
+pub(crate) use indexed::{Cardinality, IndexedEntry, Indexer, MemberQuery, MemberReport, POSITION_BITS, member_position};
 pub(crate) use inherited::{counter_ttl, tagged, without_markers};
 pub(crate) use leaf_hash::{LeafHasher, version_hash};
 pub use leaf_hash::{leaf_hash, plain_leaf_hash};

@@ -26,6 +26,7 @@ const INTENDED: &[(&str, &str, &str, &str)] = &[
     ("atomic only within a hash tag", "WATCH a; MULTI; SET {g}h v; EXEC", "[+OK]", "-CROSSSLOT "),
     ("atomic only within a hash tag", "SET a v; RENAME a {g}h", "+OK", "-CROSSSLOT "),
     ("atomic only within a hash tag", "EVAL return(1) 2 a {g}h", ":1", "-CROSSSLOT "),
+    ("atomic only within a hash tag", "SADD a m; SUNIONSTORE {g}h a", ":1", "-CROSSSLOT "),
     ("scripts declare their keys", "EVAL return(redis.call('GET','a')) 0", "nil", "-ERR the script accessed the undeclared key"),
     ("scripts lack some libraries", "EVAL return(type(loadstring)) 0", "function", "-ERR user_script:1: Script attempted to access"),
     ("scripts see replies in RESP 2", "EVAL redis.setresp(3) 0", "nil", "-ERR redis.setresp supports only"),
@@ -36,6 +37,7 @@ const INTENDED: &[(&str, &str, &str, &str)] = &[
     ("size limits", "HSET a x#4096 v", ":1", "-ERR a field or member must be"),
     ("size limits", "HSET a f x#600000; HSET a g x#600000", ":1", "-ERR the document would have"),
     ("size limits", "SET a x#1048576; APPEND a x#15728641", ":16777217", "-ERR string exceeds"),
+    ("size limits", "SETRANGE a 1048576 x", ":1048577", "-ERR only a string of at most"),
     ("size limits", "GET ''", "nil", "-ERR a key must be 1 to 4096 bytes"),
     ("size limits", "SET x#4097 v", "+OK", "-ERR a key must be 1 to 4096 bytes"),
     ("size limits", "SET a x#16777217", "+OK", "-ERR invalid bulk length"),
@@ -47,6 +49,8 @@ const INTENDED: &[(&str, &str, &str, &str)] = &[
     ("cursors are issued by a peer", "SCAN 12345", "[0 ", "-ERR invalid cursor"),
     ("cursors are issued by a peer", "SSCAN a -1", "[0 ", "-ERR invalid cursor"),
     ("a block has one database", "MULTI; SELECT 1", "+QUEUED", "-ERR a block or script stays in one database"),
+    ("a block has one database", "SET a v; COPY a a DB 1", ":1", "-ERR "),
+    ("a write has reached a second replica", "SET a v; WAIT 0 0", ":0", ":1"),
     ("sorted sets are documents", "ZADD a 1 m; GET a", "-WRONGTYPE", "{\"m\":1E-0}"),
     ("scores have their shortest digits, as in Redis 7.2", "ZINCRBY a 1.1 m", "1.1000000000000001", "1.1"),
     ("accepted for newer client libraries", "ZRANK a a a", "-ERR wrong number of arguments for 'zrank'", "-ERR syntax"),
@@ -117,8 +121,32 @@ const SORTED_TEMPLATES: &[&str] = &[
     "RENAME {g}h|{g}i {g}h|{g}i",
 ];
 
+/// Commands on several collections. A random choice is either of none or of all members.
+#[rustfmt::skip]
+const ALGEBRA_TEMPLATES: &[&str] = &[
+    "SADD $key m|n $member", "SADD $key m|n|o", "ZADD $key $score m|n 2 $member", "DEL|TYPE $key", "PEXPIREAT $key $millis",
+    "SUNION|SINTER|SDIFF $key $key", "SUNIONSTORE|SINTERSTORE|SDIFFSTORE $key $key $key", "SMOVE $key $key m|n|x",
+    "SINTERCARD 2|2|0|3 $key $key LIMIT 0|1|-1", "ZINTERCARD 2|2|0|3 $key $key LIMIT 0|1|-1", "SPOP|SRANDMEMBER|ZRANDMEMBER $key 0|99|x",
+    "ZUNION|ZINTER|ZDIFF 2|2|1|0 $key $key WITHSCORES", "ZUNIONSTORE|ZINTERSTORE|ZDIFFSTORE $key 2 $key $key",
+    "ZUNION|ZINTER 2 $key $key WEIGHTS $score 2|-1 AGGREGATE SUM|min|MAX|x WITHSCORES", "ZRANGESTORE $key $key 0|1|-2 -1|0|x",
+    "ZRANGESTORE $key $key $bound $bound BYSCORE LIMIT 0|1 -1|1", "COPY $key $key REPLACE|REPLACE|x", "COPY $key $key",
+];
+
+#[rustfmt::skip]
+const BIT_TEMPLATES: &[&str] = &[
+    "BITFIELD $key OVERFLOW WRAP|sat|FAIL|x SET|INCRBY u1|u4|i5|u16|i8|u63|i64 0|3|17|-1 0|1|-1|100|-200|70000 GET u8|i64 0|9",
+    "BITFIELD|BITFIELD_RO $key GET i3|u63 0|5|200", "STRLEN|BITFIELD|BITCOUNT|DEL $key", "APPEND $key ab", "PEXPIREAT $key $millis",
+    "SETBIT $key 0|7|8|100|-1|x 0|1|1|2", "GETBIT $key 0|7|100|9999|-1", "SETRANGE $key 0|1|30|-1|x $value",
+    "BITCOUNT $key 0|1|-9|-100 -1|0|13|100 BYTE|bit", "BITPOS $key 0|1|2", "BITPOS $key 0|1 0|1|-1|100",
+    "BITPOS $key 0|1 0|3|-9 -1|2|21 BYTE|BIT", "BITOP AND|or|XOR|NOT|x $key $key $key", "BITOP NOT $key $key",
+];
+
+/// Replies that list members in no particular order.
+const UNORDERED: &str = "keys scan smembers sscan hgetall hkeys hvals hscan zscan sunion sinter sdiff spop srandmember hrandfield \
+                         zrandmember";
+
 /// Parts of the templates whose replies are not exact, and so cannot be compared inside the reply of EXEC.
-const INEXACT: [&str; 5] = ["TTL|PTTL", "SCAN", "KEYS", "SMEMBERS", "HGETALL"];
+const INEXACT: [&str; 7] = ["TTL|PTTL", "SCAN", "KEYS", "SMEMBERS", "HGETALL", "SDIFF $", "SPOP"];
 
 /// Times are past or distant, so that no key expires between the two servers' replies.
 fn choices(word: &'static str) -> Vec<&'static str> {
@@ -191,6 +219,16 @@ const SCRIPTS: &[&str] = &[
     "ZADD a 1 b 2 c 3 d 4 e; ZREVRANGE a 0 1; ZREVRANGEBYSCORE a 3 (1; ZREMRANGEBYRANK a 0 0; ZREMRANGEBYSCORE a 2 2; ZMPOP 1 a MAX",
     "ZINCRBY a inf m; ZINCRBY a -inf m; ZRANGE a 0 1 LIMIT 0 1; ZRANGE a - + BYLEX WITHSCORES; ZADD a NX 1; ZPOPMIN a; ZPOPMAX a",
     "SET a v; SELECT 15; SADD a m; KEYS *; DBSIZE; EVAL return(KEYS[1]) 1 a; FLUSHDB; GET a; SELECT 0; GET a; SELECT 16",
+    "SADD a m; SRANDMEMBER a; SRANDMEMBER a -3; SRANDMEMBER a 1 1; SPOP a -1; SMOVE a a m; RANDOMKEY; SPOP a; SPOP a; RANDOMKEY",
+    "HRANDFIELD a; HRANDFIELD a 1; HSET a f v; HRANDFIELD a; HRANDFIELD a -2 WITHVALUES; HRANDFIELD a 5; HRANDFIELD a 1 x; SPOP a",
+    "ZRANDMEMBER a; ZADD a 1 m; ZRANDMEMBER a; ZRANDMEMBER a -2 WITHSCORES; ZRANGESTORE a a 0 0; ZINTERCARD 1 a; ZUNION 1 a; ZDIFF 1 a",
+    "SADD a m; SADD {g}h m n; SUNION a {g}h; SINTER a {g}h; SDIFF {g}h a; SINTERCARD 2 a {g}h; ZINTER 2 a {g}h WITHSCORES",
+    "PFADD {g}h; PFADD {g}h a b; PFADD {g}h a; PFADD {g}i c; PFCOUNT {g}h {g}i; PFMERGE {g}i {g}h; PFMERGE a; SET a v; PFADD a x",
+    "SETBIT a 9 1; GETBIT a 9; BITCOUNT a; BITPOS a 1; BITOP NOT a a; SETRANGE a 3 x; BITFIELD_RO a GET u8 0; SETRANGE {g}h 5 ''",
+    "DUMP a; MEMORY USAGE a; SET a v; MEMORY USAGE a; MEMORY USAGE a SAMPLES 0; WAIT 0 0; WAIT x 0; WAIT 0 -1; COPY a a",
+    "RESTORE a 0 \0\x03r13\n\0yG;_[-d$; RESTORE a 0 \0\x03r13\n\0yG;_[-d$; RESTORE {g}h 0 \0\x03r14\n\0yG;_[-d$; RESTORE {g}h -1 x",
+    "SET a v; RESTORE-ASKING a 4000000000001 \x02\x01\x04r360\n\0lH|=\x0b&Rh REPLACE ABSTTL; RESTORE a 0 x OTHER",
+    "SADD a m; RESTORE a 1 \0\x03r13\n\0yG;_[-d$ ABSTTL REPLACE",
     "PUBLISH c m; PUBSUB CHANNELS; PUBSUB NUMSUB c d; PUBSUB NUMPAT; MULTI; PUBLISH c m; INCR a; PUBSUB NUMPAT; EXEC",
     "INCRBY a 9223372036854775807; INCR a; DECR a; DECRBY a -9223372036854775808; DEL a; INCRBY a -9223372036854775808; DECR a",
 ];
@@ -287,12 +325,10 @@ impl Pair {
                 henge.starts_with(redis.trim_end_matches('.'))
                     || INTENDED.iter().any(|(_, _, theirs, ours)| redis.starts_with(theirs) && henge.starts_with(ours))
             }
-            "keys" | "scan" | "smembers" | "sscan" | "hgetall" | "hkeys" | "hvals" | "hscan" | "zscan" => {
-                unordered(&redis) == unordered(&henge)
-            }
+            name if UNORDERED.split(' ').any(|listed| listed == name) => unordered(&redis) == unordered(&henge),
             "ttl" => are_close(&redis, &henge, started.elapsed().as_secs() + 1),
             "pttl" => are_close(&redis, &henge, slack_ms(started)),
-            _ if name == "hello" || ["TIME", "CLIENT ID", "COMMAND COUNT"].contains(&command) => {
+            name if ["hello", "memory", "wait"].contains(&name) || ["TIME", "CLIENT ID", "COMMAND COUNT"].contains(&command) => {
                 redis.replace(char::is_numeric, "") == henge.replace(char::is_numeric, "")
             }
             _ => redis == henge,
@@ -544,6 +580,11 @@ async fn check_every_command(mut pair: Pair) {
     for round in 0..20 {
         pair.reset(round % 3 == 1).await;
         pair.run_random(&mut rng, SORTED_TEMPLATES, &KEYS[3..], [0, 0, 0, 3][round % 4]).await;
+    }
+    for round in 0..12 {
+        pair.reset(round % 3 == 1).await;
+        pair.run_random(&mut rng, if round < 8 { ALGEBRA_TEMPLATES } else { BIT_TEMPLATES }, &KEYS[3..], [0, 0, 0, 3][round % 4])
+            .await;
     }
     pair.compare("QUIT").await;
     assert!(pair.mismatches.is_empty(), "seed {seed}:\n{}", pair.mismatches.join("\n"));

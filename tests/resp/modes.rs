@@ -43,6 +43,13 @@ const COMMANDS: &[&str] = &[
     "ZPOPMIN #; ZPOPMAX # 2; ZMPOP 2 #2 # MIN; ZREMRANGEBYRANK # 0 0; ZREMRANGEBYSCORE # 2 3; ZREMRANGEBYLEX # - (b",
     "ZCARD #; ZCOUNT # 1 2; ZLEXCOUNT # - +; ZSCORE # a; ZMSCORE # a z; ZRANK # b; ZREVRANK # a; ZSCAN # 0",
     "ZRANGE # 0 1 WITHSCORES; ZREVRANGE # 0 1; ZRANGEBYSCORE # 1 2; ZREVRANGEBYSCORE # 3 1; ZRANGEBYLEX # - +; ZREVRANGEBYLEX # + -",
+    "COPY # #2; COPY #2 # REPLACE; DUMP #; RESTORE # 0 \0\x03r13\n\0yG;_[-d$; MEMORY USAGE #",
+    "RESTORE # 1000000000 \x02\x01\x04r360\n\0lH|=\x0b&Rh REPLACE; RESTORE-ASKING # 0 \x02\x01\x04r360\n\0lH|=\x0b&Rh",
+    "SETRANGE # 1 x; SETBIT # 7 0; GETBIT # 2; BITCOUNT #; BITPOS # 1; BITOP NOT #2 #; BITFIELD # INCRBY u4 4 1; BITFIELD_RO # GET u8 0",
+    "PFADD # a; PFCOUNT # #2; PFMERGE #2 #",
+    "SPOP # 9; SRANDMEMBER # 9; HRANDFIELD # 9; ZRANDMEMBER # 9; SMOVE # #2 a; SUNION # #2; SINTER # #; SDIFF # #2; SINTERCARD 1 #",
+    "SUNIONSTORE #2 #; SINTERSTORE # # #2; SDIFFSTORE # # #2; ZUNIONSTORE #2 1 #; ZINTERSTORE # 2 # #; ZDIFFSTORE #2 2 # #2",
+    "ZUNION 2 # #2; ZINTER 2 # #; ZDIFF 1 #; ZINTERCARD 1 #; ZRANGESTORE #2 # 0 1",
     "JSON.GET #; JSON.GET # $.a; JSON.SET # $ 1; JSON.SET # $.a 2; JSON.SET # $.z 2 NX; JSON.DEL # $.a; JSON.DEL #",
 ];
 
@@ -63,10 +70,12 @@ fn commands() -> impl Iterator<Item = &'static str> {
 
 /// For each command, its reply and then the state of its keys.
 async fn run(redis: &mut Redis, mode: Mode, value: usize) -> Vec<Vec<String>> {
+    // MEMORY USAGE counts the name, so all have one length.
+    let prefix = format!("{:_<13}", format!("{mode:?}:"));
     let mut pipeline = Vec::new();
     let mut results = Vec::new();
     for (index, command) in commands().enumerate() {
-        let key = format!("{mode:?}:{{{value}-{index}}}");
+        let key = format!("{prefix}{{{value}-{index}}}");
         let mut push = |lines: &str| {
             pipeline.extend(lines.replace('#', &key).split("; ").map(String::from));
             pipeline.len()
@@ -90,7 +99,7 @@ async fn run(redis: &mut Redis, mode: Mode, value: usize) -> Vec<Vec<String>> {
         if pipeline[at] == "EXEC" {
             reply = reply.strip_prefix('[').and_then(|items| items.strip_suffix(']')).unwrap_or(reply);
         }
-        reply.replace(&format!("{mode:?}:"), "")
+        reply.replace(&prefix, "")
     };
     results.into_iter().map(|range| range.map(normalize).collect()).collect()
 }
@@ -177,7 +186,11 @@ async fn assert_all_commands_are_listed(redis: &mut Redis) {
             untested.push(name);
         }
     }
-    assert_eq!(untested, ["dbsize", "flushall", "flushdb", "keys", "scan"], "only commands without a key are left out");
+    assert_eq!(
+        untested,
+        ["dbsize", "flushall", "flushdb", "keys", "randomkey", "scan"],
+        "only commands without a key are left out"
+    );
 }
 
 #[tokio::test]

@@ -37,7 +37,7 @@ async fn assert_unavailable(redis: &mut Redis, scripts: &[&str]) {
 async fn a_lone_peer_serves_plain_commands_and_loses_no_addition() {
     let mut peers = Metered::start("resp-local", 3, &LOCAL).await;
     let mut redis = Redis::connect(&peers.addresses[0]).await;
-    assert_replies(&mut redis, &[("SET base 100", "+OK")]).await;
+    assert_replies(&mut redis, &[("SET base 100", "+OK"), ("WAIT 1 0", ":0")]).await;
     for address in &peers.addresses {
         await_reply(address, "GET base", "100").await;
     }
@@ -188,7 +188,7 @@ async fn large_quorums_are_enforced() {
         let reply = too_many.call(command).await;
         assert!(reply.starts_with(&format!("-ERR {quorum} cannot be met: a key has 3 replicas")), "{command}: {reply}");
     }
-    assert_replies(&mut all, &[("INCR a", ":1"), ("MGET a b", "[1 nil]")]).await;
+    assert_replies(&mut all, &[("INCR a", ":1"), ("MGET a b", "[1 nil]"), ("WAIT 2 0", ":1")]).await;
     peers.cluster.peers[2].kill().await;
     peers.cluster.linked().await;
     assert_unavailable(&mut all, &["GET a", "MGET a b", "SET a 2", "MSET a 2", "INCR a"]).await;

@@ -116,13 +116,16 @@ async fn a_job_whose_reply_is_not_written_returns_to_its_queue() {
 async fn a_job_whose_reply_is_left_unread_returns_to_its_queue() {
     let cluster = start("serial-unread", 1, &[]).await;
     let mut producer = connect(&cluster, 0).await;
-    assert_eq!(producer.call("ZADD jobs 1 a 2 b").await, ":2");
+    assert_replies(&mut producer, &[("ZADD jobs 1 a 2 b", ":2"), ("SADD set a", ":1")]).await;
 
-    let mut worker = TcpStream::connect(cluster.peers[0].address_of(Frontend::Serial)).await.unwrap();
-    worker.write_all(b"BZPOPMAX jobs 0\r\n").await.unwrap();
-    worker.peek(&mut [0]).await.unwrap();
-    drop(worker);
-    until("the job returns", async || (producer.call("ZRANGE jobs 0 -1 WITHSCORES").await == "[a 1 b 2]").then_some(())).await;
+    for (pop, read, jobs) in [("BZPOPMAX jobs 0", "ZRANGE jobs 0 -1 WITHSCORES", "[a 1 b 2]"), ("SPOP set", "SMEMBERS set", "[a]")]
+    {
+        let mut worker = TcpStream::connect(cluster.peers[0].address_of(Frontend::Serial)).await.unwrap();
+        worker.write_all(format!("{pop}\r\n").as_bytes()).await.unwrap();
+        worker.peek(&mut [0]).await.unwrap();
+        drop(worker);
+        until("the job returns", async || (producer.call(read).await == jobs).then_some(())).await;
+    }
 }
 
 #[tokio::test]
@@ -235,7 +238,7 @@ async fn a_short_request_cannot_take_unbounded_memory_or_time() {
         (format!("XCLAIM s g c 0{} FORCE", " 1-1".repeat(200)), "the response exceeds"),
         (format!("XREADGROUP GROUP g {} STREAMS s >", "c".repeat(5_000)), "at most 4096 bytes"),
         (format!("SET {} v", "k".repeat(20_000)), "at most 16384 bytes"),
-        (format!("MULTI; {}EXEC", "BITFIELD k INCRBY u8 #16000000 1; ".repeat(100)), "can change at most"),
+        (format!("MULTI; {}EXEC", "BITFIELD k INCRBY u8 #16000000 1; DEL k; ".repeat(100)), "can change at most"),
         (format!("MULTI; SET k v; {}EXEC", "EVAL while(true)do(type)(1)end 0; ".repeat(100)), "the block ran for over"),
     ];
     for (request, error) in cases {

@@ -1,72 +1,10 @@
 //! Moving in from a snapshot of Redis, and out again. A real Redis judges the result, by the digest of all its data.
 
 use super::assert_replies;
-use crate::harness::process::{self, CommandOutput, PROGRAM};
-use crate::harness::{Cluster, Frontend, assert_contains, free_ports, tools, until};
-use crate::resp_client::Redis;
-use std::process::Stdio;
-use tokio::net::TcpStream;
+use super::servers::Servers;
+use crate::harness::{Frontend, assert_contains};
 
-const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/rdb");
 const SNAPSHOTS: [&str; 5] = ["$F/redis-6.2.rdb", "dump.rdb", "$F/redis-7.4.rdb", "$F/redis-8.8.rdb", "$F/valkey-9.1.rdb"];
-/// The digest covers neither the times of expiry nor consumer groups.
-const PROBES: [&str; 8] = [
-    "DEBUG DIGEST",
-    "PEXPIRETIME session",
-    "PEXPIRETIME hash",
-    "PEXPIRETIME zset",
-    "XPENDING stream workers",
-    "XPENDING stream idle",
-    "XRANGE stream-empty - +",
-    "XADD stream-empty 7-7 f v",
-];
-
-struct Servers {
-    cluster: Cluster,
-    redis: Redis,
-    port: u16,
-    _redis_server: tokio::process::Child,
-}
-
-impl Servers {
-    async fn start(name: &str) -> Option<Servers> {
-        if !tools::available("sh", &["-c", "redis-server --version | grep -F v=7.0."]) {
-            return None;
-        }
-
-        let cluster = Cluster::new(name, 1).serving(&[Frontend::Resp, Frontend::Serial]).flags(&["--resp-allow", "flush"]);
-        let cluster = cluster.form_with(&["--replicas", "1", "--partitions", "16"]).await;
-
-        let port = free_ports(1);
-        let mut command = tokio::process::Command::new("redis-server");
-        command.args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--save", "", "--enable-debug-command", "yes"]);
-        let _redis_server = command.current_dir(cluster.folder.path()).stdout(Stdio::null()).kill_on_drop(true).spawn().unwrap();
-
-        let address = format!("127.0.0.1:{port}");
-        until("redis-server listens", async || TcpStream::connect(&address).await.ok()).await;
-        Some(Servers { cluster, redis: Redis::connect(&address).await, port, _redis_server })
-    }
-
-    /// Runs a script in the cluster's folder, where `henge` and `redis` are clients, and `$F` is the folder of the fixtures.
-    async fn shell(&self, script: &str, code: i32) -> CommandOutput {
-        let henge = format!("henge() {{ '{PROGRAM}' --peer {} \"$@\"; }}", self.cluster.peers[0].address);
-        let redis = format!("redis() {{ redis-cli -p {} \"$@\"; }}", self.port);
-
-        let mut shell = process::command("bash");
-        shell.args(["-eo", "pipefail", "-c", &format!("{henge}; {redis}; {script}")]);
-        let output = process::run(shell.env("F", FIXTURES).current_dir(self.cluster.folder.path())).await;
-        assert_eq!(output.code, Some(code), "{script}: {output:?}");
-        output
-    }
-
-    async fn connect(&self, port: Frontend) -> Redis {
-        Redis::connect(self.cluster.peers[0].address_of(port)).await
-    }
-
-    async fn probe_redis(&mut self) -> Vec<String> {
-        self.redis.pipeline(&PROBES.map(String::from)).await
-    }
-}
 
 #[tokio::test]
 async fn every_type_and_encoding_passes_through_the_serial_databases() {
@@ -103,7 +41,7 @@ async fn the_first_port_takes_its_types_and_names_the_other_keys() {
         let loaded = servers.shell(&format!("henge load {snapshot}"), 4).await;
         assert_contains(&loaded.stdout, &["26 keys: 21 acknowledged, 5 unsupported"]);
         assert_contains(&loaded.stderr, &["key list-long: the first port has no lists or streams; try --serial"]);
-        assert_contains(&servers.shell(&format!("henge load {snapshot} --verify"), 4).await.stdout, &["21 reads matched"]);
+        assert_contains(&servers.shell(&format!("henge load {snapshot} --verify"), 4).await.stdout, &["21 matched"]);
 
         servers.shell("redis FLUSHALL; henge export --format resp | redis --pipe", 0).await;
         assert_eq!(servers.probe_redis().await, original, "{snapshot}");
@@ -177,5 +115,5 @@ async fn snapshots_without_usable_keys_and_extreme_expiries_are_loaded() {
 
     let mut first = servers.connect(Frontend::Resp).await;
     assert_replies(&mut first, &[("EXPIRETIME far", ":4733510400"), ("EXPIRE t 999", ":1")]).await;
-    assert_contains(&servers.shell("henge load dump.rdb --verify", 4).await.stderr, &["t: expected expiry_ms 0"]);
+    assert_contains(&servers.shell("henge load dump.rdb --verify", 4).await.stderr, &["t: expected no expiry"]);
 }

@@ -95,7 +95,16 @@ const RESP: &[(Need, &str)] = &[
     (Need::Read, "zrevrange a:z 0 1, zrevrangebyscore a:z 1 0, zrevrangebylex a:z + -"),
     (Need::Write, "publish a:c x, zadd a:z 1 x, zincrby a:z 1 x, zrem a:z x, zpopmin a:z, zpopmax a:z, zmpop 2 both:z a:z min"),
     (Need::Write, "zremrangebyrank a:z 0 1, zremrangebyscore a:z 0 1, zremrangebylex a:z - +"),
-    (Need::Read, "json.get a:d, watch a:k"),
+    (Need::Read, "json.get a:d, watch a:k, dump a:k, memory usage a:k, srandmember a:s, hrandfield a:h, zrandmember a:z"),
+    (Need::Read, "getbit a:k 0, bitcount a:k, bitpos a:k 1, bitfield_ro a:k get u8 0, pfcount both:p a:p"),
+    (Need::Read, "sunion both:s a:s, sinter both:s a:s, sdiff both:s a:s, sintercard 2 both:s a:s"),
+    (Need::Read, "zunion 2 both:z a:z, zinter 2 both:z a:z, zdiff 2 both:z a:z, zintercard 2 both:z a:z"),
+    (Need::AnyToken, "wait 0 0"),
+    (Need::Write, "setrange a:k 0 1, setbit a:k 7 1, bitfield a:k set u1 7 1, bitop not a:{t} both:{t}, spop a:s, pfadd a:p x"),
+    (Need::Write, "pfmerge a:{p} both:{p}, smove both:{s} a:{s} x, copy both:{t} a:{t}, restore a:k 0 x, restore-asking a:k 0 x"),
+    (Need::Write, "sunionstore a:{s} both:{s}, sinterstore a:{s} both:{s}, sdiffstore a:{s} both:{s}"),
+    (Need::Write, "zunionstore a:{z} 1 both:{z}, zinterstore a:{z} 1 both:{z}, zdiffstore a:{z} 1 both:{z}"),
+    (Need::Write, "zrangestore a:{z} both:{z} 0 1"),
     // These peers do not allow flushing. tests/resp/multi.rs checks its rights, and those of queued commands.
     (Need::AnyToken, "multi, exec, discard, unwatch, flushdb, flushall"),
     // Nor do they allow scripts. tests/resp/scripts.rs checks the rights of their commands.
@@ -103,7 +112,7 @@ const RESP: &[(Need, &str)] = &[
     (Need::Read, "eval x 1 a:k, eval_ro x 1 a:k, evalsha x 1 a:k, evalsha_ro x 1 a:k"),
     (Need::Write, "incrbyfloat a:f 1, hincrbyfloat a:h g 1, rename both:{t} a:{t}, renamenx a:{t} both:{t}"),
     (Need::Write, "hset a:h f 1, hmset a:h f 1, hsetnx a:h g 1, hincrby a:h f 1, hdel a:h f, json.set a:j $ 1, json.del a:j"),
-    (Need::ReadAll, "dbsize, scan 0, scan 0 match a*, keys *, keys [a]:*"),
+    (Need::ReadAll, "dbsize, randomkey, scan 0, scan 0 match a*, keys *, keys [a]:*"),
     (Need::Write, "set a:k 1, setex a:k 99 1, psetex a:k 99000 1, setnx a:k 1, getset a:k 1, append a:k 1, getex a:k ex 99"),
     (
         Need::Write,

@@ -1,13 +1,10 @@
 //! The Redis commands that rebuild a key, for `redis-cli --pipe`.
 
-use crate::evaluate::scores_in;
 use crate::gateway::resp::encode_command;
 use crate::message::{self, DatabaseId};
-use crate::ops::redis::fields_in;
+use crate::ops::redis::to_item;
 use crate::serial::stream::{Delivery, History, StreamChange};
 use crate::serial::{Item, KeyChange, Value};
-use crate::vclock::KeyType;
-use crate::vclock::sorted::Scored;
 use bytes::Bytes;
 use std::fmt::Display;
 
@@ -30,26 +27,7 @@ pub(super) fn of_item(name: &[u8], item: &Item) -> impl Iterator<Item = Vec<u8>>
 
 /// A value of the first port, with the type that TYPE reports. An `expiry_ms` of 0 means never.
 pub(super) fn of_value(name: &[u8], value: &message::Value, expiry_ms: u64) -> Vec<u8> {
-    let change = match value {
-        message::Value::Json(_)
-            if value.is_sorted_set()
-                && let Ok(scores) = scores_in(Some(value)) =>
-        {
-            KeyChange::SetScores(scores.into_iter().map(|(name, score)| Scored { score, name }).collect())
-        }
-        message::Value::Json(_)
-            if value.key_type() == KeyType::Hash
-                && let Some(fields) = fields_in(value) =>
-        {
-            KeyChange::SetFields(fields.into_iter().collect())
-        }
-        message::Value::Set(members) => KeyChange::AddMembers(members.iter().collect()),
-        message::Value::Bytes(text) | message::Value::Json(text) | message::Value::Counter(text) => KeyChange::Put(text.clone()),
-        message::Value::Typed(typed) => KeyChange::Put(typed.bytes()),
-    };
-
-    let item = Item::build([change], (expiry_ms != 0).then_some(expiry_ms)).expect("each of these changes creates a value");
-    of_item(name, &item).flatten().collect()
+    of_item(name, &to_item(value, (expiry_ms != 0).then_some(expiry_ms))).flatten().collect()
 }
 
 /// Its name, and its arguments after the key.

@@ -40,21 +40,18 @@ pub(super) fn load(load: &Load, elapsed: Duration, json: bool) -> Result<(), Exi
             (retried, "retried"),
             (expired, "expired"),
             (rejected.count, "rejected"),
-            (input.malformed.count, unloadable(&input)),
+            (input.malformed.count, "malformed"),
             (unacked, "unacknowledged"),
         ];
         print_findings(&input);
-        rejected.print("rejected record", |record| format!("{}: {}", locate(&input, record.line, &record.key), record.reason));
+        rejected
+            .print("rejected record", |record| format!("line {}, key {}: {}", record.line, key_label(&record.key), record.reason));
         print_summary(&input, &counts, elapsed, &format!(", {:.0}/s", acked as f64 / elapsed.as_secs_f64().max(0.001)))?;
     }
 
     let not_loaded = input.malformed.count + rejected.count;
     if let Some(error) = &input.error {
-        let outcome = match acked + unacked {
-            0 => "nothing was loaded",
-            _ if input.is_snapshot => "the summary covers only the keys that were read",
-            _ => "the records from there on were not loaded",
-        };
+        let outcome = if acked + unacked == 0 { "nothing was loaded" } else { "the records from there on were not loaded" };
         Err(unreadable(&input, error, outcome))
     } else if load.is_aborted() || unacked > 0 {
         let count = plural(unacked, noun(&input));
@@ -76,7 +73,7 @@ pub(super) fn verification(verify: &Verify, elapsed: Duration, json: bool) -> Re
     let paths = verify.sampled() as u64;
     let equal = verify.equal.load(Relaxed);
     let expired = verify.expired.load(Relaxed);
-    let failures = [(differing, "mismatched"), (input.malformed.count, unloadable(&input))];
+    let failures = [(differing, "mismatched"), (input.malformed.count, "malformed")];
 
     if json {
         let fields = json!({ "equal": equal, "paths": paths, "different": differing, "differences": first, "expired": expired });
@@ -103,20 +100,7 @@ pub(super) fn verification(verify: &Verify, elapsed: Duration, json: bool) -> Re
 }
 
 fn noun(input: &Summary) -> &'static str {
-    match input {
-        Summary { is_snapshot: true, .. } => "key",
-        Summary { is_line_based: true, .. } => "line",
-        _ => "record",
-    }
-}
-
-/// The word for records that the reader could not use.
-fn unloadable(input: &Summary) -> &'static str {
-    if input.is_snapshot { "unsupported" } else { "malformed" }
-}
-
-fn locate(input: &Summary, line: u64, key: &[u8]) -> String {
-    if input.is_snapshot { format!("key {}", key_label(key)) } else { format!("line {line}, key {}", key_label(key)) }
+    if input.is_line_based { "line" } else { "record" }
 }
 
 fn unreadable(input: &Summary, InputError { line, reason }: &InputError, outcome: &str) -> Exit {
@@ -130,10 +114,11 @@ fn print_findings(input: &Summary) {
         eprint_line(format!("note: {note}"));
     }
 
-    input.malformed.print(&format!("{} {}", unloadable(input), noun(input)), |Malformed { line, column, reason }| {
-        if input.is_snapshot { reason.clone() } else { format!("line {line}, column {column}: {reason}") }
-    });
-    input.repeated.print("repeat", |Repeat { line, key }| format!("{}: repeated; the last record wins", locate(input, *line, key)));
+    let malformed = format!("malformed {}", noun(input));
+    input.malformed.print(&malformed, |Malformed { line, column, reason }| format!("line {line}, column {column}: {reason}"));
+    input
+        .repeated
+        .print("repeat", |Repeat { line, key }| format!("line {line}, key {}: repeated; the last record wins", key_label(key)));
 }
 
 fn print_summary(input: &Summary, counts: &[(u64, &str)], elapsed: Duration, rate: &str) -> Result<(), Exit> {

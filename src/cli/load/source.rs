@@ -30,7 +30,6 @@ pub(super) struct Summary {
     /// Includes malformed records.
     pub(super) records: u64,
     pub(super) is_line_based: bool,
-    pub(super) is_snapshot: bool,
     pub(super) malformed: Tally<Malformed>,
     pub(super) repeated: Tally<Repeat>,
     pub(super) notes: Vec<String>,
@@ -175,11 +174,6 @@ impl Source {
         next
     }
 
-    /// Requires: a record has been taken.
-    pub(super) fn is_snapshot(&self) -> bool {
-        lock(&self.state).summary.is_snapshot
-    }
-
     pub(super) fn summary(&self) -> Summary {
         lock(&self.state).summary.clone()
     }
@@ -196,7 +190,6 @@ fn read_all(
     let mut keys = KeySet::new(KEYS_MAX);
     let mut batch_bytes = 0;
     summary.is_line_based = reader.is_line_based();
-    summary.is_snapshot = reader.is_snapshot();
 
     loop {
         let entry = reader.read();

@@ -11,7 +11,7 @@ use crate::cli::transfer::download_whole;
 use crate::client::Client;
 use crate::gateway::json::ValueJson;
 use crate::limits::RESP_COMMAND_BYTES_MAX;
-use crate::message::{Body, Found, Manifest, Members, Quorum, Value};
+use crate::message::{Body, Manifest, Members, Quorum, Value};
 use crate::ops::replace::leaves_of_long_text;
 use crate::ops::{Lookup, Part, Read};
 use crate::vclock::Path;
@@ -71,7 +71,7 @@ impl Verify {
     pub(super) async fn verify_paths(&self, nth: usize, workers: usize) {
         let targets: Vec<SampledPath> = lock(&self.sample).paths().skip(nth).step_by(workers).cloned().collect();
         for SampledPath { key, path, expected, .. } in targets {
-            self.check(&key, &path, &Value::Json(expected), None).await;
+            self.check(&key, &path, &Value::Json(expected), 0).await;
         }
     }
 
@@ -97,19 +97,10 @@ impl Verify {
             self.forget_earlier_record(key);
         }
 
-        let expected = match content {
-            Content::Body(Body::Json(json)) => {
-                lock(&self.sample).offer(key, json);
-                Value::Json(json.clone())
-            }
-            Content::Body(Body::Bytes(bytes)) => Value::Bytes(bytes.clone()),
-            Content::Body(Body::Typed(typed)) => Value::Typed(typed.clone()),
-            Content::Counter(amount) => Value::Counter(amount.to_string().into()),
-            Content::Set(members) => Value::Set(Members::new(members)),
-        };
-        // A line without an expiry says nothing about it, whereas a snapshot has them all.
-        let expiry_ms = (*expiry_ms != 0 || self.source.is_snapshot()).then_some(*expiry_ms);
-        self.check(key, "", &expected, expiry_ms).await;
+        if let Content::Body(Body::Json(json)) = content {
+            lock(&self.sample).offer(key, json);
+        }
+        self.check(key, "", &expected_value(content), *expiry_ms).await;
     }
 
     /// Only the last record of a key has to match.
@@ -122,8 +113,15 @@ impl Verify {
         }
     }
 
-    async fn check(&self, key: &Bytes, path: &str, expected: &Value, expiry_ms: Option<u64>) {
-        match self.read(key, path).await.and_then(|read| compare(read, expected, expiry_ms)) {
+    async fn check(&self, key: &Bytes, path: &str, expected: &Value, expiry_ms: u64) {
+        let compare_expiry = |found_ms| match expiry_ms {
+            // A line without an expiry says nothing about it.
+            0 => Ok(()),
+            _ if found_ms == expiry_ms => Ok(()),
+            _ => Err(format!("expected expiry_ms {expiry_ms}, found {found_ms}")),
+        };
+
+        match compare(&self.client, self.r, key, path, expected).await.and_then(compare_expiry) {
             Ok(()) => drop(self.equal.fetch_add(1, Ordering::Relaxed)),
             Err(reason) => {
                 let at = if path.is_empty() { String::new() } else { format!(" at {}", escaped(path.as_bytes())) };
@@ -133,35 +131,37 @@ impl Verify {
             }
         }
     }
+}
 
-    async fn read(&self, key: &Bytes, path: &str) -> Result<Lookup, String> {
-        let read = Read { part: Part::Path(path.into()), r: self.r, ..Read::of(key.clone()) };
-        let mut lookup = read.send_with_attempts(&self.client, ATTEMPTS_MAX).await.map_err(|failure| failure.message)?;
-
-        if let Lookup::Found(Found { value: Some(value), .. }) = &mut lookup
-            && let Some(object) = Manifest::of(value).filter(|object| object.length <= RESP_COMMAND_BYTES_MAX as u64)
-        {
-            *value = Value::Bytes(Box::pin(download_whole(&self.client, key, object)).await.map_err(|failure| failure.message)?);
-        }
-        Ok(lookup)
+pub(super) fn expected_value(content: &Content) -> Value {
+    match content {
+        Content::Body(Body::Json(json)) => Value::Json(json.clone()),
+        Content::Body(Body::Bytes(bytes)) => Value::Bytes(bytes.clone()),
+        Content::Body(Body::Typed(typed)) => Value::Typed(typed.clone()),
+        Content::Counter(amount) => Value::Counter(amount.to_string().into()),
+        Content::Set(members) => Value::Set(Members::new(members)),
     }
 }
 
-/// Compares a read with the input. The error describes the difference. An `expiry_ms` of 0 means never.
-fn compare(read: Lookup, expected: &Value, expiry_ms: Option<u64>) -> Result<(), String> {
-    let Lookup::Found(found) = read else { return Err("not found".into()) };
-    let value = match found.value {
+/// Compares a stored value with the input, and returns its expiry, or 0 if it has none. The error describes the difference.
+pub(super) async fn compare(client: &Client, r: Quorum, key: &Bytes, path: &str, expected: &Value) -> Result<u64, String> {
+    let read = Read { part: Part::Path(path.into()), r, ..Read::of(key.clone()) };
+    let lookup = read.send_with_attempts(client, ATTEMPTS_MAX).await.map_err(|failure| failure.message)?;
+    let Lookup::Found(found) = lookup else { return Err("not found".into()) };
+
+    let mut value = match found.value {
         Some(value) if found.conflicts.is_empty() => value,
         _ => return Err(format!("{} paths are in conflict", found.conflicts.len())),
     };
+    if let Some(object) = Manifest::of(&value).filter(|object| object.length <= RESP_COMMAND_BYTES_MAX as u64) {
+        value = Value::Bytes(Box::pin(download_whole(client, key, object)).await.map_err(|failure| failure.message)?);
+    }
 
-    if !is_same(&value, expected) {
-        return Err(format!("expected {}, found {}", preview(expected), preview(&value)));
+    if is_same(&value, expected) {
+        Ok(found.expiry_ms)
+    } else {
+        Err(format!("expected {}, found {}", preview(expected), preview(&value)))
     }
-    if let Some(expiry_ms) = expiry_ms.filter(|expiry_ms| *expiry_ms != found.expiry_ms) {
-        return Err(format!("expected expiry_ms {expiry_ms}, found {}", found.expiry_ms));
-    }
-    Ok(())
 }
 
 /// Ignores the order of members. Numbers must have the same spelling.

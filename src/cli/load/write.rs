@@ -109,7 +109,7 @@ impl Load {
                 return increment(&self.counts.unacked);
             }
 
-            let Err(failure) = self.attempt(record).await else {
+            let Err(failure) = put(&self.client, self.compatibility, record, self.w).await else {
                 *lock(&self.last_ack) = Instant::now();
                 return increment(&self.counts.acked);
             };
@@ -127,33 +127,28 @@ impl Load {
             }
         }
     }
+}
 
-    /// The client assigns a new id to each request, so every attempt is a new write.
-    async fn attempt(&self, record: &Record) -> Result<(), RequestError> {
-        self.compatibility.check_record(record)?;
+/// The client assigns a new id to each request, so every attempt is a new write.
+pub(super) async fn put(client: &Client, compatibility: Compatibility, record: &Record, w: Quorum) -> Result<(), RequestError> {
+    compatibility.check_record(record)?;
 
-        let expiry = if record.expiry_ms == 0 { Expiry::Never } else { Expiry::At(record.expiry_ms) };
-        let client = &self.client;
-        let key = &record.key;
-        let options = WriteOptions { w: self.w, expiry, ..WriteOptions::default() };
-        match &record.content {
-            Content::Body(Body::Json(json)) if json.len() > DOCUMENT_BYTES_MAX => {
-                Box::pin(replace::with_long_document(client, key, json, &options)).await
-            }
-            Content::Body(Body::Bytes(bytes)) if bytes.len() > VALUE_BYTES_MAX => {
-                Box::pin(upload(client, key, bytes, options)).await
-            }
-            Content::Body(body) => {
-                Write { key: key.clone(), change: Change::Put(body.clone()), options }.send(client).await.map(drop)
-            }
-            // Boxed, so that they do not enlarge the future of every put.
-            Content::Counter(amount) => Box::pin(replace::with_counter(client, key, *amount, &options)).await,
-            Content::Set(members) => Box::pin(replace::with_set(client, key, members, &options)).await,
+    let expiry = if record.expiry_ms == 0 { Expiry::Never } else { Expiry::At(record.expiry_ms) };
+    let key = &record.key;
+    let options = WriteOptions { w, expiry, ..WriteOptions::default() };
+    match &record.content {
+        Content::Body(Body::Json(json)) if json.len() > DOCUMENT_BYTES_MAX => {
+            Box::pin(replace::with_long_document(client, key, json, &options)).await
         }
+        Content::Body(Body::Bytes(bytes)) if bytes.len() > VALUE_BYTES_MAX => Box::pin(upload(client, key, bytes, options)).await,
+        Content::Body(body) => Write { key: key.clone(), change: Change::Put(body.clone()), options }.send(client).await.map(drop),
+        // Boxed, so that they do not enlarge the future of every put.
+        Content::Counter(amount) => Box::pin(replace::with_counter(client, key, *amount, &options)).await,
+        Content::Set(members) => Box::pin(replace::with_set(client, key, members, &options)).await,
     }
 }
 
-/// Stores a string of a snapshot as a large object, as SET does.
+/// Stores a string of Redis as a large object, as SET does.
 async fn upload(client: &Client, key: &Bytes, mut bytes: &[u8], options: WriteOptions) -> Result<(), RequestError> {
     let upload = Upload { key: key.clone(), content_type: String::new(), length: Some(bytes.len() as u64), options };
     match client.upload(&upload, None, &mut bytes).await {

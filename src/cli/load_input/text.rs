@@ -36,8 +36,8 @@ pub(super) struct Text<'a> {
 
 impl<'a> Text<'a> {
     /// A byte order mark takes precedence over the `declared` encoding.
-    pub(super) fn decode(self, declared: Option<&'static Encoding>) -> Result<Text<'a>, InputError> {
-        let mut text = self;
+    pub(super) fn open(input: impl Read + 'a, declared: Option<&'static Encoding>) -> Result<Text<'a>, InputError> {
+        let mut text = Text::buffer_head(Box::new(input))?;
         if let Some((_, format)) = SIGNATURES.iter().find(|(signature, _)| text.head.starts_with(signature)) {
             return Err(InputError::whole(format!("it is {format}")));
         }
@@ -53,8 +53,7 @@ impl<'a> Text<'a> {
         Text::buffer_head(Box::new(Transcoder { input: text.into_reader(), decoder, output: Cursor::default() }))
     }
 
-    /// The bytes as they are.
-    pub(super) fn buffer_head(mut rest: Box<dyn Read + 'a>) -> Result<Text<'a>, InputError> {
+    fn buffer_head(mut rest: Box<dyn Read + 'a>) -> Result<Text<'a>, InputError> {
         let mut head = Vec::new();
         rest.by_ref().take(HEAD_BYTES as u64).read_to_end(&mut head).map_err(|error| InputError::at(1, error))?;
         // A terminal would wait for a second end of file.

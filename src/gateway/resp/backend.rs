@@ -74,6 +74,10 @@ impl RedisBackend for LocalClient {
         Some(self.key_counts().await?[database.index()])
     }
 
+    fn sample_key(&self, database: DatabaseId, fraction: f64) -> impl Future<Output = Option<Bytes>> {
+        self.sample_local_key(database, fraction)
+    }
+
     fn cluster_protocol(&self) -> Option<u16> {
         self.peer_cluster_protocol()
     }

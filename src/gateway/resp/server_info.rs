@@ -4,13 +4,15 @@ use super::frontend::Shared;
 use crate::limits;
 use crate::message::DatabaseId;
 use crate::ops::redis::glob::{Pattern, PatternTooLong};
-use crate::ops::redis::{self, Args, CommandResult, ErrorCode, Response, syntax_error};
+use crate::ops::redis::{self, Args, CommandFuture, CommandResult, ErrorCode, KeyAccess, Response, Step, syntax_error};
 use crate::server::{LocalClient, Usage};
 use crate::system::wall_ms;
 use bytes::Bytes;
 use std::sync::Arc;
 
 type Command = redis::Command<LocalClient>;
+
+const NOTIFICATIONS_OPTION: &str = "notify-keyspace-events";
 
 /// `PING [text]`.
 pub(super) fn ping(args: &Args) -> CommandResult {
@@ -46,13 +48,29 @@ pub(super) fn eviction_policy(shared: &Shared, usage: &Usage) -> String {
     if usage.evicted_keys.is_some() && shared.serial.is_none() { "volatile-ttl" } else { "noeviction" }.into()
 }
 
-/// `CONFIG GET pattern …`.
-pub(super) async fn config(client: LocalClient, shared: Arc<Shared>, args: Args) -> CommandResult {
-    let [_, subcommand, patterns @ ..] = &args[..] else { return Err(syntax_error()) };
-    if !subcommand.eq_ignore_ascii_case(b"GET") || patterns.is_empty() {
-        return Err(Response::error("only CONFIG GET is supported: options are set at startup, see `henge serve --help`"));
+/// `CONFIG GET pattern …`, and `CONFIG SET` of the one option that clients need.
+pub(super) fn config(session: &redis::Session<LocalClient>, shared: &Arc<Shared>, args: Args) -> Result<Step, Response> {
+    match (&args[1].to_ascii_uppercase()[..], &args[2..]) {
+        (b"GET", patterns @ [_, ..]) => {
+            let notifications = session.configure_notifications(None);
+            let options = get_options(session.backend().clone(), shared.clone(), patterns.to_vec(), notifications);
+            Ok(Step::Async(Box::pin(options), KeyAccess::Nothing))
+        }
+        (b"SET", [name, value]) if name.eq_ignore_ascii_case(NOTIFICATIONS_OPTION.as_bytes()) => {
+            let refusal = || Response::error("keyspace notifications need the serial port, which --resp-serial opens");
+            let set = session.configure_notifications(Some(value.clone())).ok_or_else(refusal)?;
+            Ok(Step::Async(set, KeyAccess::All { writes: true }))
+        }
+        _ => Err(Response::error("only CONFIG GET is supported: options are set at startup, see `henge serve --help`")),
     }
+}
 
+async fn get_options(
+    client: LocalClient,
+    shared: Arc<Shared>,
+    patterns: Vec<Bytes>,
+    notifications: Option<CommandFuture>,
+) -> CommandResult {
     let usage = client.usage().await.ok_or_else(stopping)?;
     let options: [(&'static str, String); 11] = [
         ("appendonly", "yes".into()),
@@ -76,7 +94,17 @@ pub(super) async fn config(client: LocalClient, shared: Arc<Shared>, args: Args)
         patterns.iter().map(|pattern| Pattern::new(&pattern.to_ascii_lowercase())).collect::<Result<_, _>>()?;
     let wanted = |name: &str| patterns.iter().any(|pattern| pattern.matches(name.as_bytes()));
     let found = options.into_iter().filter(|(name, _)| wanted(name));
-    Ok(Response::Map(found.map(|(name, value)| (Response::bulk(name), Response::Bulk(value.into()))).collect()))
+    let mut found = Vec::from_iter(found.map(|(name, value)| (Response::bulk(name), Response::Bulk(value.into()))));
+
+    // The other options must stay readable without a majority.
+    if let Some(notifications) = notifications.filter(|_| wanted(NOTIFICATIONS_OPTION)) {
+        match notifications.await {
+            Ok(value) => found.push((Response::bulk(NOTIFICATIONS_OPTION), value)),
+            Err(error) if found.is_empty() => return Err(error),
+            Err(_) => {}
+        }
+    }
+    Ok(Response::Map(found))
 }
 
 /// `COMMAND [COUNT | LIST | INFO [name …] | DOCS [name …]]`.

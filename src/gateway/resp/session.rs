@@ -77,10 +77,7 @@ impl Connection for Session {
                 result
             }
             Local::Command => server_info::commands(&args, self.thread.shared.serial.is_some()),
-            Local::Config => {
-                let config = server_info::config(self.local_client().clone(), self.thread.shared.clone(), args);
-                return Step::Async(Box::pin(config), KeyAccess::Nothing);
-            }
+            Local::Config => return server_info::config(&self.commands, &self.thread.shared, args).unwrap_or_else(Step::Response),
             Local::Echo => Ok(Response::Bulk(args[1].clone())),
             Local::Hello => self.hello(&args),
             Local::Info => {
@@ -111,6 +108,7 @@ impl Connection for Session {
             Local::Subscribe => return self.subscribe(Kind::Channel, &args),
             Local::Time => Ok(server_info::time()),
             Local::Unsubscribe => return self.unsubscribe(Kind::Channel, &args),
+            Local::Wait => return self.commands.wait(&args).unwrap_or_else(Step::Response),
         };
         Step::Response(result.unwrap_or_else(|error| error))
     }

@@ -9,6 +9,7 @@ use crate::auth::Action;
 use crate::limits::{CHANNEL_BYTES_MAX, CHANNEL_PATTERN_BYTES_MAX, SHARED_PAYLOAD_BYTES_MIN, SUBSCRIPTIONS_BYTES_MAX};
 use crate::message::channel::{ChannelCall, Narrowed, Published, Topic};
 use crate::message::is_reserved_name;
+use crate::message::reserved_channels::{is_keyspace_topic, notified_key};
 use crate::ops::redis::glob::Pattern;
 use crate::ops::redis::{ErrorCode, KeyAccess, Response, SWITCH_MASTER, Step};
 use crate::server::{Dropped, LocalClient, Subscriber};
@@ -265,7 +266,9 @@ impl Inbox {
         // AUTH can change the rights, and an unsubscription can leave messages behind.
         let topics = self.topics.borrow();
         let is_wanted = |topic: &Topic, message: &Published| {
-            client.principal().may(Action::Subscribe(&message.channel)) && topics.contains(topic)
+            let key = notified_key(&message.channel, &message.payload);
+            let action = key.as_deref().map_or(Action::Subscribe(&message.channel), Action::Read);
+            client.principal().may(action) && topics.contains(topic)
         };
 
         let mut pushes = Vec::new();
@@ -301,7 +304,8 @@ fn push_of(topic: &Topic, message: Published) -> Vec<Response> {
 fn authorize(client: &LocalClient, topic: &Topic) -> Result<Option<Vec<Topic>>, Response> {
     let principal = client.principal();
     let action = Action::Subscribe(topic.name());
-    if !principal.may(action) && !matches_any(topic, &sentinel::CHANNELS) {
+    // Keyspace notifications are filtered by their keys.
+    if !principal.may(action) && !matches_any(topic, &sentinel::CHANNELS) && !is_keyspace_topic(topic.name()) {
         principal.authorize(action)?;
     }
 

@@ -17,7 +17,8 @@ const READ_KEYS_MAX: u64 = 128;
 /// A load starts over if a newer snapshot has replaced the one that it reads.
 const LOADS_MAX: usize = 4;
 
-type Observer<'a> = dyn FnMut(&[Effect]) + 'a;
+/// It gets the copy after each change, and the effects of that change.
+type Observer<'a> = dyn FnMut(&Replay, &[Effect]) + 'a;
 
 /// Why a copy has not caught up.
 pub(crate) enum CatchUpError {
@@ -61,7 +62,7 @@ impl<B: Backend> Journal<'_, B> {
     /// Reads the database as of one instant during the call.
     pub async fn load(&self) -> Result<Replay, RequestError> {
         let mut copy = Replay::default();
-        self.catch_up(&mut copy, &mut |_| {}).await?;
+        self.catch_up(&mut copy, &mut |_, _| {}).await?;
         Ok(copy)
     }
 
@@ -79,7 +80,7 @@ impl<B: Backend> Journal<'_, B> {
             };
 
             *copy = Replay::default();
-            observe(&[Effect::Flush]);
+            observe(copy, &[Effect::Flush]);
             let snapshot = self.read::<Catalog>(JournalKey::Catalog).await?.snapshot;
             if loaded.as_ref() == Some(&snapshot) {
                 let is_newer = matches!(error, FormatError::Version(_));
@@ -90,7 +91,7 @@ impl<B: Backend> Journal<'_, B> {
         }
 
         *copy = Replay::default();
-        observe(&[Effect::Flush]);
+        observe(copy, &[Effect::Flush]);
         let message = format!("serial database {} changes faster than it can be loaded; try again", self.database);
         Err(RequestError::new(FailureKind::Unavailable, message).into())
     }
@@ -110,9 +111,9 @@ impl<B: Backend> Journal<'_, B> {
         );
         if *snapshot != Snapshot::default() {
             let mut loading = Replay::default();
-            self.replay(&mut loading, JournalKey::Part, snapshot.parts.clone(), snapshot.bytes, &mut |_| {}).await?;
+            self.replay(&mut loading, JournalKey::Part, snapshot.parts.clone(), snapshot.bytes, &mut |_, _| {}).await?;
             *copy = Replay::at(snapshot.head, loading.finish()?);
-            observe(&[Effect::Flush]);
+            observe(copy, &[Effect::Flush]);
         }
         self.follow(copy, observe).await
     }
@@ -149,7 +150,8 @@ impl<B: Backend> Journal<'_, B> {
                         continue;
                     }
                 );
-                observe(&copy.push(&fragment.ok_or(FormatError::Incomplete)?)?);
+                let effects = copy.push(&fragment.ok_or(FormatError::Incomplete)?)?;
+                observe(copy, &effects);
             }
         }
         Ok(())

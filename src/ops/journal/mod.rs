@@ -5,6 +5,7 @@ mod compact;
 mod restore;
 
 pub(crate) use compact::Compactor;
+pub(crate) use restore::RECORD_BYTES;
 
 use super::{Backend, Consistency, Part, Read, Runtime, unexpected_reply};
 use crate::broken::mutant;

@@ -1,4 +1,4 @@
-//! Writes the keys of a backup, as one more writer of the journal.
+//! Writes the keys of a backup or of Redis, as one more writer of the journal.
 
 use super::Journal;
 use super::catch_up::CatchUpError;
@@ -8,7 +8,7 @@ use crate::ops::{Backend, Runtime};
 use crate::serial::{Catalog, Dataset, Effect, Head, Item, KeyChange, Record, Replay, Snapshot};
 
 /// A record ends with the key that takes it over this size. Most then fit one entry, for which no other writer has to wait.
-const RECORD_BYTES: usize = 128 << 10;
+pub(crate) const RECORD_BYTES: usize = 128 << 10;
 const PAUSE_ATTEMPTS_MAX: usize = 100;
 
 impl<B: Backend> Journal<'_, B> {
@@ -21,7 +21,7 @@ impl<B: Backend> Journal<'_, B> {
         first: usize,
         mode: RestoreMode,
     ) -> Result<Vec<Restored>, RequestError> {
-        self.catch_up(copy, &mut |_| {}).await?;
+        self.catch_up(copy, &mut |_, _| {}).await?;
         if copy.is_inside_record() && self.yield_to_writer(copy.head).await? {
             return Ok(Vec::new());
         }
@@ -56,18 +56,28 @@ impl<B: Backend> Journal<'_, B> {
 
         // Busy writers would always be first, if the record were built again after each loss.
         self.pause_writers().await?;
-        self.catch_up(copy, &mut |_| {}).await?;
+        self.catch_up(copy, &mut |_, _| {}).await?;
 
         let keys = source.keys().range(first..first + results.len());
         let is_current = keys.map(|(key, item)| compare(copy.dataset.get(key), item, mode, wall_ms)).eq(results.iter().copied());
         if is_current && self.append(copy.head, &fragments).await?.is_some() { Ok(results) } else { Err(self.interference()) }
     }
 
+    /// Appends effects that fit any dataset, and so needs no copy. `head` is a guess, and the result is the next one.
+    pub(crate) async fn overwrite(&self, head: Head, effects: Vec<Effect>) -> Result<Head, RequestError> {
+        // The caller's clock may be ahead, and the peers would adopt its time.
+        let fragments = Record { time_ms: Dataset::default().time_ms, effects }.fragments(self.settings.fragment_bytes);
+        if let Some(head) = self.append(head, &fragments).await? {
+            return Ok(head);
+        }
+        self.append(self.pause_writers().await?, &fragments).await?.ok_or_else(|| self.interference())
+    }
+
     /// Makes the other writers wait for a moment, by beginning a record. That needs no current copy, so it is quick to repeat.
-    async fn pause_writers(&self) -> Result<(), RequestError> {
+    async fn pause_writers(&self) -> Result<Head, RequestError> {
         for _ in 0..PAUSE_ATTEMPTS_MAX {
-            if self.append(self.read(JournalKey::Head).await?, &[Record::EMPTY_START]).await?.is_some() {
-                return Ok(());
+            if let Some(head) = self.append(self.read(JournalKey::Head).await?, &[Record::EMPTY_START]).await? {
+                return Ok(head);
             }
         }
         Err(self.interference())
@@ -75,7 +85,7 @@ impl<B: Backend> Journal<'_, B> {
 
     /// Catches up, after emptying the database if its journal is damaged.
     pub(crate) async fn reset_if_damaged(&self, copy: &mut Replay) -> Result<(), RequestError> {
-        match self.catch_up(copy, &mut |_| {}).await {
+        match self.catch_up(copy, &mut |_, _| {}).await {
             Err(CatchUpError::Damaged(_)) => self.reset().await,
             result => Ok(result?),
         }

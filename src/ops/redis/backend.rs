@@ -90,6 +90,11 @@ pub trait RedisBackend: Backend + Clone + 'static {
         async move { Some(self.local_keys(database).await) }
     }
 
+    /// The key at a fraction of those that the peer's replicas have in a database, if it can tell. It may have expired.
+    fn sample_key(&self, _: DatabaseId, _fraction: f64) -> impl Future<Output = Option<Bytes>> {
+        async { None }
+    }
+
     /// An id that no other lock request of this process has.
     fn next_lock_id(&self) -> LockId;
 

@@ -23,8 +23,10 @@ pub(crate) enum ErrorCode {
     /// A size limit was exceeded. Clients see it as `Generic`.
     TooLarge,
     BusyGroup,
+    BusyKey,
     CrossSlot,
     ExecAbort,
+    InvalidObject,
     /// The peer's disk is failing or full.
     Misconf,
     /// A sentinel's answer while it knows no master.
@@ -57,8 +59,10 @@ impl ErrorCode {
         match self {
             ErrorCode::Generic | ErrorCode::TooLarge => "ERR ",
             ErrorCode::BusyGroup => "BUSYGROUP ",
+            ErrorCode::BusyKey => "BUSYKEY ",
             ErrorCode::CrossSlot => "CROSSSLOT ",
             ErrorCode::ExecAbort => "EXECABORT ",
+            ErrorCode::InvalidObject => "INVALIDOBJ ",
             ErrorCode::Misconf => "MISCONF ",
             ErrorCode::NoMaster => "IDONTKNOW ",
             ErrorCode::NoAuth => "NOAUTH ",

@@ -2,9 +2,9 @@
 
 /// Ends a refusal that only the first port makes.
 pub(super) const SERIAL_ADVICE: &str = "The serial port (--resp-serial) has no such limit";
-/// Lists, streams, blocking pops and BITFIELD on the first port.
+/// Lists, streams and blocking pops on the first port.
 pub(super) const SERIAL_ONLY: &str =
-    "not supported on this port: lists, streams, blocking pops and BITFIELD need the serial port, which --resp-serial opens";
+    "not supported on this port: lists, streams and blocking pops need the serial port, which --resp-serial opens";
 /// The commands of RedisJSON on the serial port.
 pub(super) const JSON_IN_SERIAL: &str = "serial databases have no JSON documents: use the port of --resp";
 /// FLUSHALL in a block or script on the serial port.
@@ -13,8 +13,6 @@ pub(super) const FLUSHALL_IN_BLOCK: &str = "a block or script stays in one datab
 pub(super) const DIGEST: &str = "digests are not supported: compare the value itself with IFEQ or IFNE";
 /// MSETEX.
 pub(super) const MSETEX: &str = "MSETEX is not supported: use MSET, MSETNX, or one SET with an expiry for each key";
-/// SETRANGE.
-pub(super) const SETRANGE: &str = "SETRANGE is not supported: use APPEND, or GET the value and write it back with SET IFEQ";
 /// The script commands, unless they are allowed.
 pub(super) const SCRIPT: &str =
     "scripts are disabled: start the peer with --resp-allow scripts, or use the serial port (--resp-serial)";
@@ -27,22 +25,14 @@ pub(super) const INFO_IN_SCRIPT: &str = "INFO, COMMAND and PUBSUB are not suppor
 pub(super) const FUNCTION: &str = "functions are not supported: use EVAL and EVALSHA, with --resp-allow scripts";
 /// SORT.
 pub(super) const SORT: &str = "SORT is not supported: use a sorted set, or sort in the client";
-/// HRANDFIELD.
-pub(super) const RANDOM_FIELD: &str = "HRANDFIELD is not supported: use HKEYS or HSCAN, and choose in the client";
 /// The expiry of hash fields.
 pub(super) const FIELD_EXPIRY: &str = "hash fields cannot expire separately: EXPIRE the hash, or use one key for each field";
 /// Other hash commands that read and write.
 pub(super) const HASH: &str = "not supported for hashes: use HGET, HSET, HDEL and EXPIRE between MULTI and EXEC";
 /// The other commands of RedisJSON.
 pub(super) const JSON: &str = "not supported for documents: use JSON.GET, JSON.SET and JSON.DEL, with WATCH if needed";
-/// Unsupported operations on sorted sets.
-pub(super) const SORTED: &str = "not supported for sorted sets: use ZRANGE and ZADD, and combine or choose in the client";
-/// Unsupported set operations.
-pub(super) const SET: &str = "not supported for sets: use SMEMBERS, SADD and SREM, and combine sets in the client";
 /// Sharded pub/sub.
 pub(super) const CHANNEL: &str = "shard channels are not supported: use PUBLISH, which goes only to peers with subscribers";
-/// COPY and MOVE.
-pub(super) const COPY: &str = "not supported: use RENAME within one {hash tag}, or GET the value and SET it under the other name";
 /// FLUSHALL and FLUSHDB, unless they are allowed.
 pub(super) const FLUSH: &str = "flushing is disabled, because it deletes every key of the cluster and is not atomic: start the \
      peer with --resp-allow flush, or find keys with SCAN and DEL them";
@@ -50,12 +40,6 @@ pub(super) const FLUSH: &str = "flushing is disabled, because it deletes every k
 pub(super) const DATABASE: &str = "SWAPDB is not supported: let the clients SELECT the other database instead";
 /// SELECT in a block or script.
 pub(super) const SELECT_IN_BLOCK: &str = "a block or script stays in one database: send SELECT before it";
-/// Bit and partial-string operations.
-pub(super) const BITS: &str = "bit operations and LCS are not supported: GET the value and write it back with SET IFEQ, or \
-     keep flags in a set (SADD)";
-/// Waiting for replicas.
-pub(super) const WAIT: &str =
-    "WAIT is not supported: each write has been acknowledged by --resp-w replicas, by default a majority, before its reply";
 /// Server administration.
 pub(super) const SERVER: &str =
     "not supported: every peer keeps its own log at all times. See `henge status` and docs/operate/deploy.md on how to run one";
@@ -64,9 +48,14 @@ pub(super) const CLUSTER: &str =
     "This instance has cluster support disabled: connect to any peer as to a single Redis, it finds the keys";
 /// MONITOR.
 pub(super) const MONITOR: &str = "not supported: no peer sees the commands of all others. See `henge status`";
-/// Other value types.
-pub(super) const KIND: &str = "this data type is not supported: use strings, counters, sets, sorted sets, hashes or JSON documents";
-/// RANDOMKEY.
-pub(super) const RANDOM: &str = "RANDOMKEY is not supported: use SCAN, and choose in the client";
-/// Commands that use Redis's serialization format.
-pub(super) const DUMP: &str = "not supported: henge does not use the Redis serialization format. Use GET and SET";
+/// MOVE.
+pub(super) const MOVE: &str = "keys cannot move between databases: DUMP the key, and RESTORE it in the other one";
+/// LCS.
+pub(super) const LCS: &str = "LCS is not supported: GET both values, and compare them in the client";
+/// WAITAOF.
+pub(super) const WAITAOF: &str =
+    "WAITAOF is not supported: by default, a majority of the replicas has synced each write before its reply";
+/// Geospatial indexes.
+pub(super) const GEO: &str = "geospatial commands are not supported: keep geohashes in a sorted set, and query it by score";
+/// MIGRATE.
+pub(super) const MIGRATE: &str = "MIGRATE is not supported: use DUMP and RESTORE, or `henge export --format resp`";

@@ -292,7 +292,7 @@ impl<B: S3Backend> Bucket<B> {
 }
 
 /// True if the bucket's key has any value. A damaged configuration can be replaced, so its objects still count as such.
-pub(in crate::ops) async fn bucket_exists(backend: &impl Backend, name: &str) -> Result<bool, RequestError> {
+pub(crate) async fn bucket_exists(backend: &impl Backend, name: &str) -> Result<bool, RequestError> {
     let key = format!("{BUCKETS_ROOT}{name}");
 
     // A quorum can miss a bucket whose creation is still being applied, and which already has objects.

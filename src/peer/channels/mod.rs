@@ -22,10 +22,11 @@ use crate::message::Lsn;
 use crate::message::channel::{
     ChannelCall, ChannelEnvelope, ChannelMessage, ChannelReport, Delivery, Missed, PROTOCOL_CHANNELS, SubscriberId, Topic,
 };
+use crate::message::reserved_channels::is_keyspace_topic;
 use crate::ring::MemberId;
 use crate::vclock::Generation;
 use announcer::Announcer;
-use publish::{Census, Publisher};
+use publish::{Census, Publisher, Reach};
 use smallvec::smallvec;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use stream::{Inbound, Outbound};
@@ -131,7 +132,13 @@ impl Channels {
                 let response = Response::Channels(Err(not_formed(cluster)));
                 cx.outbox.push(Effect::Respond { to: origin, response, after: Lsn(0) });
             }
-            ChannelCall::Publish(messages) => self.publishers.push_back(Publisher { origin, messages, counts: Vec::new() }),
+            ChannelCall::Publish(messages) => self.publishers.push_back(Publisher::new(origin, messages, Reach::Cluster)),
+            ChannelCall::PublishLocally(messages) => self.publishers.push_back(Publisher::new(origin, messages, Reach::Peer)),
+            ChannelCall::ReportMissedNotifications => {
+                let topics = self.topics.select(|audience| !audience.local.is_empty()).into_iter();
+                self.disconnect_subscribers(cx, &Vec::from_iter(topics.filter(|topic| is_keyspace_topic(topic.name()))));
+                respond(cx, origin, ChannelReport::default());
+            }
             ChannelCall::CountReceivers(channels) => self.censuses.push_back(Census { origin, channels, counts: Vec::new() }),
             query if self.is_starting(cx) => self.early_queries.push((origin, query)),
             ChannelCall::CountSubscribers(channels) => {

@@ -26,10 +26,18 @@ type Audiences<'a> = SmallVec<[(&'a Topic, &'a Audience); 2]>;
 /// A call that publishes messages.
 #[derive(Debug)]
 pub(super) struct Publisher {
-    pub origin: Origin,
-    pub messages: Vec<Published>,
+    origin: Origin,
+    messages: Vec<Published>,
+    reach: Reach,
     /// The receivers of each message that has been sent.
-    pub counts: Vec<u64>,
+    counts: Vec<u64>,
+}
+
+/// Whose subscribers get a message.
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub(super) enum Reach {
+    Cluster,
+    Peer,
 }
 
 /// A call that counts the receivers of channels.
@@ -57,6 +65,12 @@ struct Deliveries {
     work: usize,
 }
 
+impl Publisher {
+    pub fn new(origin: Origin, messages: Vec<Published>, reach: Reach) -> Publisher {
+        Publisher { origin, messages, reach, counts: Vec::new() }
+    }
+}
+
 impl Channels {
     /// Sends messages in the order of their calls, until one has to wait. Returns true if it waits only for the next batch.
     pub(super) fn run_publishers(&mut self, cx: &mut Cx<'_>) -> bool {
@@ -65,7 +79,7 @@ impl Channels {
         while let Some(mut publisher) = self.publishers.pop_front() {
             while !deliveries.is_spent()
                 && let Some(message) = publisher.messages.get(publisher.counts.len())
-                && let Some(count) = self.publish(cx, message, &mut deliveries)
+                && let Some(count) = self.publish(cx, message, publisher.reach, &mut deliveries)
             {
                 publisher.counts.push(count);
             }
@@ -86,8 +100,11 @@ impl Channels {
     }
 
     /// Returns the number of receivers, or `None` if a member must catch up first.
-    fn publish(&mut self, cx: &mut Cx<'_>, message: &Published, deliveries: &mut Deliveries) -> Option<u64> {
+    fn publish(&mut self, cx: &mut Cx<'_>, message: &Published, reach: Reach, deliveries: &mut Deliveries) -> Option<u64> {
         let audiences = deliveries.look_up(&self.topics, &message.channel);
+        if reach == Reach::Peer {
+            return Some(deliveries.add(audiences, message.clone()));
+        }
 
         let mut recipients: BTreeMap<MemberId, Recipient<'_>> = BTreeMap::new();
         for (topic, audience) in &audiences {

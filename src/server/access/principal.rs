@@ -3,6 +3,7 @@
 use super::Failures;
 use crate::auth::{Action, Grant, Rights};
 use crate::limits::REVOKED_CLOSE_MS;
+use crate::message::reserved_channels::{EVENT_CHANNEL_PREFIX, KEY_CHANNEL_PREFIX};
 use crate::message::{PlainReply, RequestError, Status, TransactionRequest, key_name};
 use crate::ring::Change;
 use std::sync::Arc;
@@ -74,12 +75,13 @@ impl Principal {
         !is_read_only && self.may(Action::Locate(prefix))
     }
 
-    /// The prefixes of the channels that it may hear. None starts with another.
+    /// The prefixes of the channels of which it may hear any message. None starts with another.
     pub(crate) fn channel_prefixes(&self) -> Vec<&[u8]> {
         match &self.0.authority {
             _ if self.may(Action::Subscribe(b"")) => vec![b""],
             Authority::Granted(grant) => {
                 let mut prefixes: Vec<&[u8]> = grant.prefixes.iter().map(|prefix| key_name(prefix)).collect();
+                prefixes.extend([KEY_CHANNEL_PREFIX, EVENT_CHANNEL_PREFIX].map(str::as_bytes));
                 prefixes.sort_unstable();
                 prefixes.dedup_by(|longer, shorter| longer.starts_with(shorter));
                 prefixes

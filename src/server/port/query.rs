@@ -2,7 +2,7 @@
 
 use crate::membership::RingReport;
 use crate::message::key_group::{KeyGroup, ObjectChanges};
-use crate::message::{ObjectId, RequestError};
+use crate::message::{DatabaseId, ObjectId, RequestError};
 use crate::object::ObjectUsage;
 use crate::ring::{MemberId, PartitionId};
 use crate::server::survey::KeyCounts;
@@ -26,6 +26,8 @@ pub(in crate::server) enum Query {
     Survey(Sender<Arc<Survey>>),
     /// The number of keys in the cluster. Without one, the channel is closed.
     KeyCounts(Sender<KeyCounts>),
+    /// See `Store::sample_key`.
+    SampleKey(DatabaseId, f64, Sender<Option<Bytes>>),
     /// Whether the peer takes new work.
     Admission(Sender<Result<(), RequestError>>),
     /// The garbage collector's last report.

@@ -20,6 +20,7 @@ mod registers;
 mod repair;
 pub(super) mod replace;
 mod ring;
+mod sample;
 mod space;
 mod steps;
 #[cfg(test)]

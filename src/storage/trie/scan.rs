@@ -49,6 +49,25 @@ impl Trie {
         }
         scan
     }
+
+    /// The key at an index among those that begin with `prefix`, in order. It costs one descent.
+    pub(in crate::storage) fn nth_key(&self, prefix: &[u8], mut index: u64) -> Option<Vec<u8>> {
+        let (mut handle, consumed) = self.locate(prefix)?;
+        let mut key = prefix.to_vec();
+        self.slabs.label_append(handle, consumed, &mut key);
+
+        while handle.kind().is_inner() {
+            let (byte, child) = node::each_entry(handle.kind(), self.slabs.get(handle)).find(|(_, child)| {
+                let later = index.checked_sub(self.slabs.summary(*child).count);
+                index = later.unwrap_or(index);
+                later.is_none()
+            })?;
+            key.extend(byte);
+            self.slabs.label_append(child, 0, &mut key);
+            handle = child;
+        }
+        (index == 0).then_some(key)
+    }
 }
 
 impl Scan<'_> {

@@ -265,6 +265,18 @@ fn prefix_summary_matches_its_keys() {
 }
 
 #[test]
+fn the_keys_under_a_prefix_are_found_by_index() {
+    check_property(300, &(prop::collection::btree_map(keys(), slots(), 0..60), keys()), |(model, prefix)| {
+        let trie = build(&model);
+        for prefix in model.keys().map(|key| key[..key.len().min(2)].to_vec()).chain([prefix, Vec::new()]) {
+            let found = (0..=model.len() as u64).filter_map(|index| trie.nth_key(&prefix, index));
+            prop_assert!(found.eq(model.keys().filter(|key| key.starts_with(&prefix)).cloned()));
+        }
+        Ok(())
+    });
+}
+
+#[test]
 fn nibble_prefix_queries_match_the_model() {
     let cases = (prop::collection::btree_map(keys(), slots(), 1..60), any::<prop::sample::Index>(), any::<u64>());
     check_property(1_000, &cases, |(model, pick, seed)| {

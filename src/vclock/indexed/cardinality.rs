@@ -54,9 +54,11 @@ pub(super) struct Positions {
     added: BTreeSet<(u64, Dot)>,
 }
 
-/// A member's position. It is below 2^52, so that languages without integers keep it exact.
+/// Languages without integers keep a number of this width exact.
+pub(crate) const POSITION_BITS: u32 = 52;
+
 pub(crate) fn member_position(member: &[u8]) -> u64 {
-    XxHash3_64::oneshot(member) >> 12
+    XxHash3_64::oneshot(member) >> (u64::BITS - POSITION_BITS)
 }
 
 /// The position of the member that an encoded path leads into; `None` for the root.

@@ -10,7 +10,7 @@ mod rebase;
 mod tests;
 
 pub use cardinality::PageRequest;
-pub(crate) use cardinality::{Cardinality, MemberQuery, MemberReport, member_position};
+pub(crate) use cardinality::{Cardinality, MemberQuery, MemberReport, POSITION_BITS, member_position};
 pub(crate) use indexer::Indexer;
 
 use super::packed::{BLOCK_LEAVES, Blocks, Run};

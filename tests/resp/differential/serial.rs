@@ -1,6 +1,9 @@
 //! The same comparison for the serial port, where commands and blocks take any keys.
 
-use super::{CLUSTER_ONLY, HASH_TEMPLATES, KEYS, NEWER, Pair, SCRIPTS, SENTINEL, SORTED_TEMPLATES, TEMPLATES};
+use super::{
+    ALGEBRA_TEMPLATES, BIT_TEMPLATES, CLUSTER_ONLY, HASH_TEMPLATES, KEYS, NEWER, Pair, SCRIPTS, SENTINEL, SORTED_TEMPLATES,
+    TEMPLATES,
+};
 use crate::harness::Frontend;
 use rand::SeedableRng;
 use rand::rngs::ChaCha8Rng;
@@ -25,12 +28,6 @@ const STREAM_TEMPLATES: &[&str] = &[
     "XCLAIM $key g c|d 0|9999999 $id $id JUSTID|FORCE", "XAUTOCLAIM $key g c|d 0|9999999 0|2 COUNT 1|5", "XINFO GROUPS $key",
     "XGROUP CREATE|SETID $key g|h -|+|$|MKSTREAM|1 MKSTREAM|ENTRIESREAD MKSTREAM|1|-1|-2", "XGROUP CREATE $key h -|+|MKSTREAM|1",
     "XSETID $key 2|4-9 MAXDELETEDID 0|1|5 ENTRIESADDED 1|50|-1",
-];
-
-#[rustfmt::skip]
-const BIT_TEMPLATES: &[&str] = &[
-    "BITFIELD $key OVERFLOW WRAP|sat|FAIL|x SET|INCRBY u1|u4|i5|u16|i8|u63|i64 0|3|17|-1 0|1|-1|100|-200|70000 GET u8|i64 0|9",
-    "BITFIELD|BITFIELD_RO $key GET i3|u63 0|5|200", "STRLEN|BITFIELD $key", "APPEND $key ab",
 ];
 
 /// These commands explain some errors in other words, so only the code is compared.
@@ -69,7 +66,14 @@ async fn every_command_of_the_serial_port_behaves_as_in_redis() {
     }
 
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
-    let groups = [(TEMPLATES, 12), (HASH_TEMPLATES, 4), (SORTED_TEMPLATES, 4), (LIST_TEMPLATES, 8), (BIT_TEMPLATES, 2)];
+    let groups = [
+        (TEMPLATES, 12),
+        (HASH_TEMPLATES, 4),
+        (SORTED_TEMPLATES, 4),
+        (LIST_TEMPLATES, 8),
+        (BIT_TEMPLATES, 4),
+        (ALGEBRA_TEMPLATES, 8),
+    ];
     for (templates, rounds) in groups {
         for round in 0..rounds {
             pair.reset(round % 3 == 1).await;

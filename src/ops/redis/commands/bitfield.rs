@@ -1,10 +1,11 @@
 //! BITFIELD, which treats a string as an array of integers. Bit 0 is the highest of the first byte.
 
+use super::patch::{patch, read_string};
 use crate::limits::RESP_COMMAND_BYTES_MAX;
 use crate::ops::redis::arguments::parse_integer;
-use crate::ops::redis::execution::workspace::Workspace;
+use crate::ops::redis::backend::RedisBackend;
+use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::response::{CommandResult, Response, syntax_error};
-use crate::serial::{KeyChange, Value};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -43,27 +44,28 @@ struct Bits {
 }
 
 /// `BITFIELD key [GET type offset | SET type offset value | INCRBY type offset amount | OVERFLOW WRAP | SAT | FAIL] …`.
-pub(crate) fn bitfield(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
-    run(workspace, &args[1], &parse_steps(&args[2..])?)
+pub(crate) async fn bitfield(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    run(db, &args[1], &parse_steps(&args[2..])?).await
 }
 
 /// `BITFIELD_RO key [GET type offset] …`.
-pub(crate) fn bitfield_ro(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
+pub(crate) async fn bitfield_ro(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
     let steps = parse_steps(&args[2..])?;
     if steps.iter().any(|step| step.action != Action::Get) {
         return Err(Response::error("BITFIELD_RO only supports the GET subcommand"));
     }
-    run(workspace, &args[1], &steps)
+    run(db, &args[1], &steps).await
 }
 
-fn run(workspace: &mut Workspace, key: &Bytes, steps: &[Step]) -> CommandResult {
-    let stored = workspace.get(key, Value::as_string)?.cloned().unwrap_or_default();
+async fn run(db: &Database<impl RedisBackend>, key: &Bytes, steps: &[Step]) -> CommandResult {
+    let stored = read_string(db, key).await?.unwrap_or_default();
     let mut bits = Bits { stored, changed: BTreeMap::new() };
     let replies =
         steps.iter().map(|step| step.run(&mut bits).map_or(Response::Null, |number| Response::Integer(number as i64))).collect();
 
     if let Some((&first, &last)) = bits.changed.keys().next().zip(bits.changed.keys().next_back()) {
-        workspace.change(key, KeyChange::Patch { offset: first, bytes: (first..=last).map(|index| bits.byte(index)).collect() });
+        let changed = (first..=last).map(|index| bits.byte(index)).collect();
+        patch(db, key, bits.stored, first, changed).await?;
     }
     Ok(Response::Array(replies))
 }

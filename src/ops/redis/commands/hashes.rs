@@ -26,7 +26,7 @@ fn fields_of(found: Option<Found>) -> Result<Entries<Bytes>, Response> {
 }
 
 /// The fields that HGETALL returns. `None` for a value of the wrong type.
-pub(crate) fn fields_in(value: &Value) -> Option<Entries<Bytes>> {
+pub(super) fn fields_in(value: &Value) -> Option<Entries<Bytes>> {
     serde_json::Deserializer::from_slice(value.as_fields()?).deserialize_map(FieldVisitor).ok()
 }
 

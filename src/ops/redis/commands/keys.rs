@@ -4,12 +4,18 @@ use super::failures::Failures;
 use crate::concurrent::for_each_concurrent;
 use crate::limits::RESP_CONCURRENT_KEYS;
 use crate::message::operation::Operation;
+use crate::message::{Value, key_name};
+use crate::ops::redis::arguments::parse_integer;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::execution::database::Database;
-use crate::ops::redis::response::{CommandResult, Response, wrong_arity};
+use crate::ops::redis::response::{CommandResult, Response, syntax_error, wrong_arity};
+use crate::ops::redis::text::Text;
 use crate::vclock::{Contents, PageRequest};
 use bytes::Bytes;
 use std::collections::BTreeSet;
+
+/// The index of the first port takes about this much for a key, besides its name.
+pub(crate) const INDEX_BYTES_PER_KEY: usize = 48;
 
 /// `DEL key …` and `UNLINK key …`: returns the number of keys that existed.
 pub(crate) async fn del(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
@@ -53,6 +59,29 @@ pub(crate) async fn exists(db: &Database<impl RedisBackend>, args: &[Bytes]) -> 
     .await;
 
     failure.map_or(Ok(Response::count(existing)), Err)
+}
+
+/// `MEMORY USAGE key [SAMPLES count]`. A serial database reports the key's share of its limit, and the first port its data.
+pub(crate) async fn memory(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    let key = match &args[1..] {
+        [subcommand, ..] if !subcommand.eq_ignore_ascii_case(b"USAGE") => {
+            return Err(Response::error("only MEMORY USAGE is supported: see INFO memory and `henge status`"));
+        }
+        [_] => return Err(wrong_arity("memory|usage")),
+        [_, key] => key,
+        [_, key, option, count] if option.eq_ignore_ascii_case(b"SAMPLES") && parse_integer(count)? >= 0 => key,
+        _ => return Err(syntax_error()),
+    };
+
+    let name = key.slice_ref(key_name(key));
+    if let Some(mut workspace) = db.workspace() {
+        return Ok(workspace.item(key).map_or(Response::Null, |item| Response::count(item.memory_bytes(&name))));
+    }
+
+    let Some(found) = db.get(key).await? else { return Ok(Response::Null) };
+    let value_bytes =
+        if let Some(Value::Set(members)) = &found.value { members.as_packed().len() } else { Text::of(found)?.len() as usize };
+    Ok(Response::count(INDEX_BYTES_PER_KEY + name.len() + value_bytes))
 }
 
 /// `TYPE key`.

@@ -211,7 +211,7 @@ pub(crate) async fn getrange(db: &Database<impl RedisBackend>, args: &[Bytes]) -
 }
 
 /// The inclusive range from `start` to `end`. Negative offsets count from the end; -1 is the last byte.
-fn range(length: u64, start: i64, end: i64) -> Range<u64> {
+pub(super) fn range(length: u64, start: i64, end: i64) -> Range<u64> {
     if start < 0 && start > end {
         return 0..0;
     }

@@ -23,6 +23,9 @@ use std::cell::{RefCell, RefMut};
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
+/// A full pipeline of commands that take this much memory fits the buffers of its connection.
+pub(crate) const UNRESERVED_BYTES_MAX: usize = 128 << 10;
+
 /// The keys as one command sees them. It keeps the rights that it started with across a later `AUTH`.
 pub(crate) struct Database<B> {
     pub(crate) backend: Rc<B>,
@@ -152,6 +155,13 @@ impl<B: RedisBackend> Database<B> {
     /// True if no other Redis command writes between this one's requests.
     pub(super) fn is_exclusive(&self) -> bool {
         matches!(self.mode, Mode::Locked(_) | Mode::Staged(_) | Mode::Serial(_))
+    }
+
+    /// Waits until the connection has room for memory that a command takes besides its reads. On a copy, commands run one by one.
+    pub(crate) async fn reserve(&self, bytes: usize) {
+        if bytes > UNRESERVED_BYTES_MAX && !self.is_exclusive() {
+            Box::pin(self.backend.reserve_replies(bytes)).await;
+        }
     }
 
     /// The local Unix time in milliseconds. It stands still for the commands on a copy.

@@ -39,7 +39,7 @@ pub(crate) struct Listener {
     pub(crate) reads: Arc<Reads>,
 }
 
-/// The cursors and the read statistics of all threads.
+/// The cursors and the statistics of all threads.
 pub(crate) struct Reads {
     /// A client with a pool continues its scan on any connection.
     cursors: Mutex<Cursors>,
@@ -51,6 +51,8 @@ pub(crate) struct Reads {
     pub(crate) resolved: AtomicU64,
     /// Siblings hidden by those reads.
     pub(crate) hidden: AtomicU64,
+    /// Writes whose quorum has included a fallback node.
+    pub(crate) sloppy_writes: AtomicU64,
 }
 
 impl Listener {
@@ -68,6 +70,7 @@ impl Reads {
             misses: AtomicU64::new(0),
             resolved: AtomicU64::new(0),
             hidden: AtomicU64::new(0),
+            sloppy_writes: AtomicU64::new(0),
         }
     }
 

@@ -1,6 +1,6 @@
 //! Counts, pages and ranks of a collection, which its owners can compute without reading all members.
 
-use super::database::Database;
+use super::database::{Database, Mode};
 use crate::message::{Found, FoundMembers, Part, PlainRead, PlainReply, PlainRequest, Quorum, RequestError};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::response::Response;
@@ -35,7 +35,7 @@ impl<B: RedisBackend> Database<B> {
 
     /// Like [`Database::read`].
     pub(crate) async fn read_members(&self, key: &Bytes, query: MemberQuery) -> Result<Queried, Response> {
-        if !self.reads_plainly(key) {
+        if !self.reads_plainly(key) && !matches!(self.mode, Mode::Locked(_)) {
             return Ok(Queried::Whole(self.read(key, Part::Whole).await?));
         }
 

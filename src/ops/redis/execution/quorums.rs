@@ -57,6 +57,12 @@ impl<B: RedisBackend> Database<B> {
         }
     }
 
+    /// The fewest replicas that have acknowledged a write, whether it is plain or a transaction.
+    pub(crate) async fn acknowledging_replicas(&self) -> Option<usize> {
+        let majority = self.listener.replicas.get(&*self.backend).await? / 2 + 1;
+        Some(if let Quorum::Exactly(w) = self.quorums.w { majority.min(w.into()) } else { majority })
+    }
+
     pub(crate) fn with_quorums(&self, quorums: Quorums) -> Database<B> {
         Database { quorums, ..self.in_mode(Mode::Direct) }
     }

@@ -7,7 +7,8 @@ use crate::limits::{RESP_STAGED_MESSAGE_BYTES_MAX, RESP_STAGED_READ_BYTES_MAX, T
 use crate::message::channel::Published;
 use crate::message::operation::{Edit, Operation, OperationError, Outcome};
 use crate::message::{
-    Change, Detail, Expiry, FailureKind, Found, KeyStep, PlainReply, RequestError, StepWrite, TransactionRequest, TransactionResult,
+    Body, Change, Detail, Expiry, FailureKind, Found, KeyStep, PlainReply, RequestError, StepWrite, TransactionRequest,
+    TransactionResult,
 };
 use crate::ops::redis::response::Response;
 use crate::ops::{Lookup, Part, unexpected_reply};
@@ -31,6 +32,8 @@ pub(crate) struct Stage {
     values: Arc<[(Bytes, Option<Found>)]>,
     copy: RefCell<DryRun>,
     writes: RefCell<Vec<(Bytes, StepWrite)>>,
+    /// The number of writes at the last savepoint.
+    saved_writes: Cell<usize>,
     /// The messages of the current block.
     messages: RefCell<Vec<Published>>,
     /// The size of the messages of all blocks.
@@ -89,6 +92,7 @@ impl Stage {
             values,
             copy,
             writes: RefCell::default(),
+            saved_writes: Cell::new(0),
             messages: RefCell::default(),
             message_bytes: Cell::new(0),
             refusal: OnceCell::new(),
@@ -133,7 +137,8 @@ impl Stage {
     }
 
     pub(crate) fn savepoint(&self) -> Savepoint {
-        Savepoint { writes: self.writes.borrow().len(), messages: self.messages.borrow().len() }
+        self.saved_writes.set(self.writes.borrow().len());
+        Savepoint { writes: self.saved_writes.get(), messages: self.messages.borrow().len() }
     }
 
     /// Undoes the writes since a savepoint, by replaying the earlier writes on a new copy. Rollbacks are too rare for an undo log.
@@ -300,7 +305,13 @@ impl Stage {
 
         let outcome = self.copy.borrow_mut().run(&transaction)?;
         if outcome.succeeded() {
-            writes.extend(transaction.steps.into_iter().filter_map(|step| Some((step.key, step.write?))));
+            for (key, write) in transaction.steps.into_iter().filter_map(|step| Some((step.key, step.write?))) {
+                // A string that is changed bit by bit would otherwise be kept once for each change.
+                let unsaved = writes.get_mut(self.saved_writes.get()..).and_then(<[_]>::last_mut);
+                if !(puts_string(&write) && unsaved.is_some_and(|(last_key, last)| *last_key == key && absorb(last, &write))) {
+                    writes.push((key, write));
+                }
+            }
         }
 
         if writes.len() > TRANSACTION_OPERATIONS_MAX {
@@ -340,6 +351,10 @@ fn removes_members(change: &Change) -> bool {
     }
 }
 
+fn puts_string(write: &StepWrite) -> bool {
+    matches!(write, StepWrite::Edit(Edit { change: Change::Put(Body::Bytes(_)), .. }))
+}
+
 /// Makes `last` also have the effect of `next`, if one write can.
 fn absorb(last: &mut StepWrite, next: &StepWrite) -> bool {
     match (last, next) {
@@ -359,6 +374,7 @@ fn absorb(last: &mut StepWrite, next: &StepWrite) -> bool {
 /// Commands change only the members of the root.
 fn absorb_change(last: &mut Change, next: &Change) -> bool {
     match (last, next) {
+        (Change::Put(Body::Bytes(string)), Change::Put(Body::Bytes(newer))) => *string = newer.clone(),
         (Change::Members(members), Change::Members(more))
             if Change::members_bytes(members) + Change::members_bytes(more) <= MERGED_BYTES_MAX =>
         {

@@ -14,6 +14,7 @@ use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::response::{CommandResult, Response};
 use bytes::Bytes;
 use std::cell::Cell;
+use std::sync::atomic::Ordering;
 use twox_hash::XxHash3_64;
 
 /// The size of [`Updates::recent`], which then takes one page. Every write touches it, and a collision only delays a group.
@@ -120,8 +121,15 @@ impl<B: RedisBackend> Database<B> {
     async fn send_update(&self, key: &Bytes, operation: Operation, locking: Locking, Quorums { r, w }: Quorums) -> OperationResult {
         let updates = vec![KeyUpdate { key: key.clone(), operation }];
         let reply = self.backend.update_all(UpdateCall { updates, locking, r, w, stall_ms: 0 }).await.swap_remove(0);
+        self.finish_update(reply)
+    }
 
+    #[inline]
+    fn finish_update(&self, reply: UpdateReply) -> OperationResult {
         self.count_hidden(reply.hidden);
+        if reply.has_sloppy_write {
+            self.listener.reads.sloppy_writes.fetch_add(1, Ordering::Relaxed);
+        }
         reply.result
     }
 
@@ -174,9 +182,8 @@ impl<B: RedisBackend> Database<B> {
 
         if let Some(shared_call) = shared_call {
             let slots = responses.iter_mut().zip(&running).filter(|(_, running)| running.is_some());
-            for ((response, _), UpdateReply { result, hidden, .. }) in slots.zip(shared_call.await) {
-                self.count_hidden(hidden);
-                *response = reply(result).unwrap_or_else(|error| error);
+            for ((response, _), update_reply) in slots.zip(shared_call.await) {
+                *response = reply(self.finish_update(update_reply)).unwrap_or_else(|error| error);
             }
         }
         responses

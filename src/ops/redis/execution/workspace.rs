@@ -1,5 +1,6 @@
 //! The copy of a serial database on which a batch of commands runs. It records their effects, which are committed afterwards.
 
+use super::events::Event;
 use crate::broken::mutant;
 use crate::evaluate::{evaluate_serial, typed};
 use crate::limits::RESP_STAGED_MESSAGE_BYTES_MAX;
@@ -7,7 +8,7 @@ use crate::message::channel::Published;
 use crate::message::operation::{Operation, OperationError, Outcome};
 use crate::message::{self, Found, key_name};
 use crate::ops::redis::response::Response;
-use crate::serial::{Dataset, Effect, End, HoldId, Item, KeyChange, Record, Value};
+use crate::serial::{Class, Dataset, Effect, End, Hold, HoldId, Item, KeyChange, Popped, Record, Value};
 use crate::vclock::PageRequest;
 use bytes::Bytes;
 use std::time::Duration;
@@ -25,6 +26,10 @@ pub(crate) struct Workspace {
     /// If set, the next pop is held under this id.
     pub next_hold: Option<HoldId>,
     outputs: Outputs,
+    /// The usual event of the running command.
+    event: Event,
+    /// Its last notification. A command that makes several changes of one kind has only one.
+    notified: Option<(Event, Bytes)>,
 }
 
 /// The results of a request, besides its effects and its reply.
@@ -62,7 +67,16 @@ impl Workspace {
     pub(crate) fn new(mut dataset: Dataset, time_ms: u64) -> Workspace {
         dataset.time_ms = time_ms;
         let checkpoints = vec![(dataset.clone(), 0)];
-        Workspace { dataset, effects: Vec::new(), effect_bytes: 0, checkpoints, next_hold: None, outputs: Outputs::default() }
+        Workspace {
+            dataset,
+            effects: Vec::new(),
+            effect_bytes: 0,
+            checkpoints,
+            next_hold: None,
+            outputs: Outputs::default(),
+            event: Event::DELETED,
+            notified: None,
+        }
     }
 
     pub(crate) fn time_ms(&self) -> u64 {
@@ -91,7 +105,7 @@ impl Workspace {
     pub(crate) fn item(&mut self, key: &Bytes) -> Option<&Item> {
         let time_ms = self.time_ms();
         if self.dataset.has_expired_keys(time_ms) && self.dataset.get(key_name(key))?.has_expired(time_ms) {
-            self.change(key, KeyChange::Delete);
+            self.expire(key.slice_ref(key_name(key)));
             mutant!(ExpiryUnlogged, self.effects.pop());
         }
         self.dataset.get(key_name(key))
@@ -127,7 +141,7 @@ impl Workspace {
         let mut names = Vec::new();
         for (name, item) in keys.range(indexes).filter(|(name, _)| name.starts_with(prefix)) {
             if item.has_expired(self.time_ms()) {
-                self.apply(Effect::Key(name.clone(), KeyChange::Delete));
+                self.expire(name.clone());
             } else {
                 names.push(name.clone());
             }
@@ -140,29 +154,107 @@ impl Workspace {
         let time_ms = self.time_ms();
         let previous = if operation.returns_previous() { self.found(key) } else { None };
         let (outcome, changes) = evaluate_serial(operation, self.item(key), time_ms)?;
+
+        if matches!(operation, Operation::SetScoresIf(options, _) if options.increments) {
+            self.name_event("zincr");
+        }
         for change in changes {
             self.change(key, change);
         }
         Ok((outcome, previous))
     }
 
+    /// Begins a command whose changes usually have this event.
+    pub(crate) fn begin_command(&mut self, event: Event) {
+        self.event = event;
+        self.notified = None;
+    }
+
+    /// Gives the command's later changes another event of the same class.
+    pub(crate) fn name_event(&mut self, name: &'static str) {
+        self.event.name = name;
+    }
+
     /// Requires: the change fits the key, as [`Workspace::item`] has returned it.
     pub(crate) fn change(&mut self, key: &Bytes, change: KeyChange) {
-        let name = key_name(key);
-        let is_idle =
-            matches!(change, KeyChange::Delete) && self.dataset.get(name).is_none() && self.dataset.holds_of(name).is_empty();
-        if !is_idle {
-            self.apply(Effect::Key(key.slice_ref(name), change));
+        let name = key.slice_ref(key_name(key));
+        if matches!(change, KeyChange::Delete) && self.dataset.get(&name).is_none() && self.dataset.holds_of(&name).is_empty() {
+            return;
+        }
+
+        if self.dataset.notifications.is_enabled() {
+            self.change_and_notify(name, change);
+        } else {
+            self.apply(Effect::Key(name, change));
+        }
+    }
+
+    fn change_and_notify(&mut self, name: Bytes, change: KeyChange) {
+        let before = self.dataset.get(&name).map(|item| &item.value);
+        let existed = before.is_some();
+        let event = self.event.of_change(&change, before);
+        let target = if let KeyChange::Rename(target) = &change { Some(target.clone()) } else { None };
+        self.apply(Effect::Key(name.clone(), change));
+
+        let exists = self.dataset.get(&name).is_some();
+        if exists && !existed {
+            self.notify(Event::NEW, &name);
+        }
+        if let Some(event) = event {
+            self.notify(event, &name);
+        }
+        match target {
+            Some(target) => self.notify(Event::RENAMED_TO, &target),
+            None if existed && !exists => self.notify(Event::DELETED, &name),
+            None => {}
+        }
+    }
+
+    /// Deletes a key, and creates it again with these changes if there are any. That is one event.
+    pub(crate) fn replace(&mut self, key: &Bytes, changes: impl IntoIterator<Item = KeyChange>) {
+        let is_new = self.item(key).is_none();
+        let mut changes = changes.into_iter().peekable();
+        if changes.peek().is_none() {
+            return self.change(key, KeyChange::Delete);
+        }
+
+        let name = key.slice_ref(key_name(key));
+        for change in (!is_new).then_some(KeyChange::Delete).into_iter().chain(changes) {
+            self.apply(Effect::Key(name.clone(), change));
+        }
+        if is_new {
+            self.notify(Event::NEW, &name);
+        }
+        self.notify(self.event, &name);
+    }
+
+    fn expire(&mut self, name: Bytes) {
+        self.apply(Effect::Key(name.clone(), KeyChange::Delete));
+        self.notify(Event::EXPIRED, &name);
+    }
+
+    fn notify(&mut self, event: Event, name: &Bytes) {
+        let notifications = self.dataset.notifications;
+        if !notifications.is_enabled() || !notifications.has(event.class) {
+            return;
+        }
+
+        let notification = Some((event, name.clone()));
+        if self.notified != notification || event.class == Class::Expired {
+            self.notified = notification;
+            self.apply(Effect::Notify { event: event.name.into(), key: name.clone() });
         }
     }
 
     pub(crate) fn apply(&mut self, effect: Effect) {
+        if let Effect::Key(key, KeyChange::Patch { offset, bytes }) = &effect {
+            // Every peer copies a string that grows.
+            let length = self.dataset.get(key).and_then(|item| item.value.as_string()).map_or(0, Bytes::len);
+            self.effect_bytes += if offset + bytes.len() > length { offset + bytes.len() } else { 0 };
+        }
+
         self.dataset.apply(&effect).expect("the effect was computed on this dataset");
         self.effect_bytes += effect.bytes();
-        if let Effect::Key(key, KeyChange::Patch { .. }) = &effect {
-            // Every peer copies the whole string.
-            self.effect_bytes += self.dataset.get(key).and_then(|item| item.value.as_string()).map_or(0, Bytes::len);
-        }
         self.effects.push(effect);
     }
 
@@ -175,7 +267,7 @@ impl Workspace {
     /// Deletes the keys that have been expired for longest.
     pub(crate) fn sweep(&mut self) {
         for key in Vec::from_iter(self.dataset.expired_keys(self.time_ms()).take(SWEPT_KEYS_MAX).cloned()) {
-            self.apply(Effect::Key(key, KeyChange::Delete));
+            self.expire(key);
         }
     }
 
@@ -185,6 +277,18 @@ impl Workspace {
             let hold = self.next_hold.take();
             self.outputs.hold = self.outputs.hold.or(hold);
             self.change(key, KeyChange::Pop { end, count, hold });
+        }
+    }
+
+    /// Removes members from a set. Requires: it has them.
+    pub(crate) fn pop_members(&mut self, key: &Bytes, members: Vec<Bytes>) {
+        let Some(expiry_ms) = self.item(key).map(|item| item.expiry_ms).filter(|_| !members.is_empty()) else { return };
+        self.change(key, KeyChange::RemoveMembers(members.clone()));
+
+        if let Some(id) = self.next_hold.take() {
+            self.outputs.hold = Some(id);
+            let key = Bytes::copy_from_slice(key_name(key));
+            self.apply(Effect::Hold(id, Hold { key, expiry_ms, popped: Popped::SetMembers(members) }));
         }
     }
 

@@ -9,13 +9,12 @@ use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::commands::pop_arguments::popped_keys;
 use crate::ops::redis::commands::{sorted_sets, streams};
 use crate::ops::redis::execution::database::Database;
+use crate::ops::redis::execution::events::Event;
 use crate::ops::redis::feature::Feature;
 use crate::ops::redis::response::{CommandFuture, Response};
 use crate::ops::redis::unsupported;
 use bytes::Bytes;
 use smallvec::SmallVec;
-use std::iter::StepBy;
-use std::ops::Range;
 use std::rc::Rc;
 use std::sync::OnceLock;
 
@@ -44,6 +43,8 @@ pub(crate) struct Command<B> {
     /// `None` if the command may depend on its whole key.
     pub(super) members: Option<Members>,
     pub(super) type_guard: TypeGuard,
+    /// The name of its usual keyspace event.
+    pub(super) event: &'static str,
 }
 
 /// The arguments of a command that are keys.
@@ -57,6 +58,8 @@ pub(super) enum Keys {
     All,
     /// The same without the last, which is a timeout.
     AllButLast,
+    /// The same without the first, which is an operator.
+    AllButFirst,
     /// A source and a destination.
     FirstTwo,
     /// The argument after a subcommand.
@@ -69,6 +72,8 @@ pub(super) enum Keys {
     Counted,
     /// The same, with the number as the first argument.
     CountedFirst,
+    /// A destination, and then the same as `Counted`.
+    FirstAndCounted,
 }
 
 /// A command's category and handler.
@@ -139,6 +144,7 @@ pub enum Local {
     Subscribe,
     Time,
     Unsubscribe,
+    Wait,
 }
 
 /// The keys that `EVAL script numkeys key … arg …` declares.
@@ -206,6 +212,13 @@ impl<B: RedisBackend> Command<B> {
         }
     }
 
+    /// True if the first port has it only for keys that share a hash tag, or only as an option.
+    pub(crate) fn is_restricted_on_first_port(&self) -> bool {
+        let writes_atomically = self.has(Flag::AlwaysBlock) || self.has(Flag::OneTransaction);
+        let is_optional = self.runs_script() || matches!(self.handler, Handler::Flush(_));
+        is_optional || matches!(self.control(), Some(Control::Exec)) || (writes_atomically && !matches!(self.keys, Keys::First))
+    }
+
     pub(super) fn may_write(&self) -> bool {
         matches!(self.handler, Handler::Write(_) | Handler::Flush(_)) || (self.runs_script() && !self.has(Flag::ReadOnlyScript))
     }
@@ -221,6 +234,7 @@ impl<B: RedisBackend> Command<B> {
     fn accepts_large_arguments(&self, is_serial: bool) -> bool {
         matches!(self.group, Group::Strings | Group::Other)
             || self.has(Flag::SerialOnly)
+            || self.has(Flag::LargeValue)
             || (is_serial && !matches!(self.keys, Keys::None))
     }
 
@@ -249,7 +263,8 @@ impl<B: RedisBackend> Command<B> {
     pub(crate) fn key_positions(&self) -> (i64, i64, i64) {
         match self.keys {
             Keys::None | Keys::Counted | Keys::CountedFirst | Keys::Streams => (0, 0, 0),
-            Keys::First => (1, 1, 1),
+            Keys::First | Keys::FirstAndCounted => (1, 1, 1),
+            Keys::AllButFirst => (2, -1, 1),
             Keys::All => (1, -1, 1),
             Keys::AllButLast => (1, -2, 1),
             Keys::FirstTwo => (1, 2, 1),
@@ -260,11 +275,10 @@ impl<B: RedisBackend> Command<B> {
 
     /// The flags reported by `COMMAND INFO`.
     pub(crate) fn info_flags(&self) -> &'static [&'static str] {
+        let has_movable_keys = matches!(self.keys, Keys::Counted | Keys::CountedFirst | Keys::FirstAndCounted | Keys::Streams);
         match self.handler {
-            Handler::Write(_) if matches!(self.keys, Keys::Counted | Keys::CountedFirst | Keys::Streams) => {
-                &["write", "movablekeys"]
-            }
-            Handler::Read(_) if matches!(self.keys, Keys::Streams) => &["readonly", "movablekeys"],
+            Handler::Write(_) if has_movable_keys => &["write", "movablekeys"],
+            Handler::Read(_) if has_movable_keys => &["readonly", "movablekeys"],
             Handler::Write(_) | Handler::Flush(_) => &["write"],
             Handler::Read(_) | Handler::Scan(_) => &["readonly"],
             Handler::Channel(_) => &["pubsub"],
@@ -273,6 +287,10 @@ impl<B: RedisBackend> Command<B> {
             _ if !self.needs_authentication() => &["fast", "no_auth"],
             _ => &["fast"],
         }
+    }
+
+    pub(super) fn keyspace_event(&self) -> Event {
+        Event { class: self.group.event_class(), name: self.event }
     }
 
     /// The group reported by `COMMAND DOCS`.
@@ -339,19 +357,26 @@ impl<B: RedisBackend> Command<B> {
     }
 
     #[inline]
-    pub(super) fn key_indexes(&self, args: &[Bytes]) -> StepBy<Range<usize>> {
-        match self.keys {
+    pub(super) fn key_indexes(&self, args: &[Bytes]) -> impl ExactSizeIterator<Item = usize> + use<B> {
+        let counted = |args| popped_keys(args).map_or(0, <[Bytes]>::len);
+        let indexes = match self.keys {
             Keys::None => (0..0).step_by(1),
             Keys::First => (1..2).step_by(1),
             Keys::All => (1..args.len()).step_by(1),
             Keys::AllButLast => (1..args.len() - 1).step_by(1),
+            Keys::AllButFirst => (2..args.len()).step_by(1),
             Keys::FirstTwo => (1..3).step_by(1),
             Keys::Second => (2..args.len().min(3)).step_by(1),
             Keys::Streams => streams::read_keys(args).step_by(1),
             Keys::Pairs => (1..args.len()).step_by(2),
-            Keys::CountedFirst => (2..2 + popped_keys(&args[1..]).map_or(0, <[Bytes]>::len)).step_by(1),
+            Keys::CountedFirst => (2..2 + counted(&args[1..])).step_by(1),
             Keys::Counted => (3..3 + declared_keys(args).map_or(0, <[Bytes]>::len)).step_by(1),
-        }
+            Keys::FirstAndCounted => (2..3 + counted(&args[2..])).step_by(1),
+        };
+
+        // The destination takes the place of the count.
+        let has_destination = matches!(self.keys, Keys::FirstAndCounted);
+        indexes.map(move |index| if has_destination && index == 2 { 1 } else { index })
     }
 }
 

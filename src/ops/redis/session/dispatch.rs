@@ -18,8 +18,10 @@ use crate::ops::redis::execution::database::{Database, Mode};
 use crate::ops::redis::execution::quorums::Quorums;
 use crate::ops::redis::response::{CommandFuture, CommandResult, Response, wrong_arity};
 use bytes::Bytes;
+use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 /// The frontend's side of a client connection.
 pub trait Connection {
@@ -54,6 +56,8 @@ pub struct Session<B: RedisBackend> {
     pub(crate) multi: Multi<B>,
     /// That of the connection's queue.
     pub(crate) turn: Arc<Turn>,
+    /// The listener's count at the connection's start or its last WAIT.
+    pub(super) reported_sloppy_writes: Rc<Cell<u64>>,
     /// Pipelines tend to repeat a command, so this saves searches of the table.
     last_command: Option<&'static Command<B>>,
 }
@@ -77,6 +81,7 @@ impl<B: RedisBackend> Session<B> {
     pub fn new(backend: B, shared: Rc<Shared>) -> Session<B> {
         Session {
             db: Rc::new(Database::new(backend, shared.listener.clone())),
+            reported_sloppy_writes: Rc::new(shared.listener.reads.sloppy_writes.load(Ordering::Relaxed).into()),
             env: Environment { shared, script_host: None, serial: None },
             multi: Multi::default(),
             turn: Arc::default(),
@@ -123,6 +128,11 @@ impl<B: RedisBackend> Session<B> {
         if let Some(serial) = &self.env.serial {
             serial.stop_waiting();
         }
+    }
+
+    /// `CONFIG GET notify-keyspace-events`, or with a value `CONFIG SET`. `None` on the first port.
+    pub fn configure_notifications(&self, value: Option<Bytes>) -> Option<CommandFuture> {
+        Some(Box::pin(self.env.serial.clone()?.configure_notifications(self.db.clone(), value)))
     }
 
     /// `SELECT index`.

@@ -6,6 +6,8 @@
 mod access;
 pub(super) mod command;
 pub(super) mod dispatch;
+#[cfg(test)]
+mod manual;
 mod multi;
 pub(super) mod plain;
 mod property;
@@ -16,6 +18,7 @@ pub(super) mod serial;
 pub(super) mod shared;
 mod table;
 pub(super) mod turn;
+mod wait;
 
 #[cfg(test)]
 mod tests;

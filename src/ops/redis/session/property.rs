@@ -2,14 +2,17 @@
 
 use crate::message::operation::Operation;
 use crate::ops::redis::response::{ReadAs, Response};
+use crate::serial::Class;
 use bytes::Bytes;
 
 /// The group of a command, as in Redis's documentation.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Group {
+    Bitmaps,
     Connection,
     Generic,
     Hashes,
+    HyperLogLogs,
     Json,
     Lists,
     PubSub,
@@ -51,6 +54,8 @@ pub(super) enum Flag {
     Publishes,
     /// Exists only on the serial port.
     SerialOnly,
+    /// Takes a value that may be larger than an ordinary one, although it is not a command on strings.
+    LargeValue,
     /// May wait for one of its keys.
     Blocking,
 }
@@ -69,6 +74,8 @@ pub(super) enum PlainForm {
 pub(super) enum Members {
     /// The first argument after the key.
     First,
+    /// The argument after two keys.
+    Moved,
     /// All arguments after the key.
     All,
     /// Alternating fields and values.
@@ -89,11 +96,26 @@ pub(super) enum TypeGuard {
 }
 
 impl Group {
+    /// The class of its usual keyspace events.
+    pub(super) fn event_class(self) -> Class {
+        match self {
+            Group::Strings | Group::Bitmaps | Group::HyperLogLogs => Class::String,
+            Group::Hashes => Class::Hash,
+            Group::Lists => Class::List,
+            Group::Sets => Class::Set,
+            Group::SortedSets => Class::SortedSet,
+            Group::Streams => Class::Stream,
+            _ => Class::Generic,
+        }
+    }
+
     pub(super) fn name(self) -> &'static str {
         match self {
+            Group::Bitmaps => "bitmap",
             Group::Connection => "connection",
             Group::Generic => "generic",
             Group::Hashes => "hash",
+            Group::HyperLogLogs => "hyperloglog",
             Group::Json => "json",
             Group::Lists => "list",
             Group::PubSub => "pubsub",

@@ -4,20 +4,23 @@
 //! Other modules read these columns instead of comparing names.
 
 use super::command::Handler::{self, Channel, Flush, Read, Scan, Script, Transaction, Write};
-use super::command::Keys::{self, All, AllButLast, Counted, CountedFirst, First, FirstTwo, Pairs, Second};
+use super::command::Keys::{
+    self, All, AllButFirst, AllButLast, Counted, CountedFirst, First, FirstAndCounted, FirstTwo, Pairs, Second,
+};
 use super::command::{Args, Command, Control, Local};
 use super::property::Flag::{
-    self, AllDatabases, AlwaysBlock, Blocking, Introspection, NoAuth, NoBlock, NotQueued, OneTransaction, Publishes,
+    self, AllDatabases, AlwaysBlock, Blocking, Introspection, LargeValue, NoAuth, NoBlock, NotQueued, OneTransaction, Publishes,
     ReadOnlyScript, ScriptByDigest, SerialOnly, WhileSubscribed,
 };
 use super::property::Group::{
-    self, Connection, Generic, Hashes, Json, Lists, PubSub, Scripting, Server, Sets, SortedSets, Streams, Strings, Transactions,
+    self, Bitmaps, Connection, Generic, Hashes, HyperLogLogs, Json, Lists, PubSub, Scripting, Server, Sets, SortedSets, Streams,
+    Strings, Transactions,
 };
 use super::property::{Members, PlainForm, TypeGuard};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::commands::{
-    atomic, bitfield, channels, counters, expiry, flush, hashes, json, keys, lists, rename, scan, sets, sorted_sets as zsets,
-    streams, strings,
+    algebra, atomic, bitfield, bits, channels, counters, expiry, flush, hashes, hyperloglog, json, keys, lists, patch, payloads,
+    random, rename, scan, sets, sorted_sets as zsets, streams, strings,
 };
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::execution::workspace::Workspace;
@@ -72,7 +75,7 @@ const fn command<B>(
 ) -> Command<B> {
     // Guarding values is always safe, so a command that may write has to opt in to guarding only types.
     let type_guard = if matches!(handler, Handler::Write(_) | Handler::Script) { TypeGuard::Never } else { TypeGuard::Always };
-    Command { name, group, arity, keys, handler, summary, flags: &[], plain: None, members: None, type_guard }
+    Command { name, group, arity, keys, handler, summary, flags: &[], plain: None, members: None, type_guard, event: name }
 }
 
 const fn serial<B>(
@@ -115,6 +118,11 @@ impl<B> Command<B> {
         self
     }
 
+    const fn event(mut self, name: &'static str) -> Command<B> {
+        self.event = name;
+        self
+    }
+
     const fn type_guard(mut self, type_guard: TypeGuard) -> Command<B> {
         self.type_guard = type_guard;
         self
@@ -130,11 +138,15 @@ impl<B: RedisBackend> Command<B> {
         local("auth", Connection, -2, Local::Auth, "Authenticates with a token.").flags(&[NoAuth, NoBlock]),
         refuse("bgrewriteaof", unsupported::SERVER),
         refuse("bgsave", unsupported::SERVER),
-        refuse("bitcount", unsupported::BITS),
-        serial("bitfield", Strings, -2, First, Write(on_copy!(bitfield::bitfield)), "Reads and writes integers within a string."),
-        serial("bitfield_ro", Strings, -2, First, Read(on_copy!(bitfield::bitfield_ro)), "Reads integers within a string."),
-        refuse("bitop", unsupported::BITS),
-        refuse("bitpos", unsupported::BITS),
+        command("bitcount", Bitmaps, -2, First, Read(run!(bits::bitcount)), "Counts the set bits of a string."),
+        command("bitfield", Bitmaps, -2, First, Write(run!(bitfield::bitfield)), "Reads and writes integers within a string.")
+            .flags(&[AlwaysBlock])
+            .event("setbit"),
+        command("bitfield_ro", Bitmaps, -2, First, Read(run!(bitfield::bitfield_ro)), "Reads integers within a string."),
+        command("bitop", Bitmaps, -4, AllButFirst, Write(run!(bits::bitop)), "Combines strings bit by bit.")
+            .flags(&[AlwaysBlock])
+            .event("set"),
+        command("bitpos", Bitmaps, -3, First, Read(run!(bits::bitpos)), "Finds the first set or clear bit."),
         serial("blmove", Lists, 6, FirstTwo, Write(on_copy!(lists::blmove)), "LMOVE, waiting for an element.")
             .flags(&[SerialOnly, Blocking]),
         serial("blmpop", Lists, -5, Counted, Write(on_copy!(lists::blmpop)), "LMPOP, waiting for an element.")
@@ -156,15 +168,19 @@ impl<B: RedisBackend> Command<B> {
         local("command", Server, -1, Local::Command, "Describes the supported commands.").flags(&[Introspection]),
         local("config", Server, -2, Local::Config, "Returns the equivalents of some Redis options (CONFIG GET only).")
             .flags(&[Introspection]),
-        refuse("copy", unsupported::COPY),
+        command("copy", Generic, -3, FirstTwo, Write(run!(rename::copy)), "Copies a key with its expiry.")
+            .flags(&[AlwaysBlock])
+            .event("copy_to"),
         command("dbsize", Generic, 1, Keys::None, Scan(run!(scan::dbsize)), "Returns the number of keys."),
         refuse("debug", unsupported::SERVER),
         command("decr", Strings, 2, First, Write(operation!(counters::decr)), "Decrements a number by one.")
             .plain(PlainForm::Update(counters::decr))
-            .type_guard(TypeGuard::Always),
+            .type_guard(TypeGuard::Always)
+            .event("incrby"),
         command("decrby", Strings, 3, First, Write(operation!(counters::decrby)), "Decrements a number by an amount.")
             .plain(PlainForm::Update(counters::decrby))
-            .type_guard(TypeGuard::Always),
+            .type_guard(TypeGuard::Always)
+            .event("incrby"),
         command("del", Generic, -2, All, Write(run!(keys::del)), "Deletes keys, not atomically.")
             .plain(PlainForm::Update(keys::del_one))
             .type_guard(TypeGuard::Always),
@@ -172,7 +188,7 @@ impl<B: RedisBackend> Command<B> {
         command("delifeq", Strings, 3, First, Write(operation!(atomic::delifeq)), "Deletes a key if it has the given value."),
         refuse("digest", unsupported::DIGEST),
         command("discard", Transactions, 1, Keys::None, Transaction(Control::Discard), "Drops a block.").flags(&[NotQueued]),
-        refuse("dump", unsupported::DUMP),
+        command("dump", Generic, 2, First, Read(run!(payloads::dump)), "Returns a value in the format of Redis."),
         local("echo", Server, 2, Local::Echo, "Returns its argument."),
         command("eval", Scripting, -3, Counted, Script, "Runs a Lua script atomically."),
         command("eval_ro", Scripting, -3, Counted, Script, "Runs a Lua script that only reads.").flags(&[ReadOnlyScript]),
@@ -216,21 +232,22 @@ impl<B: RedisBackend> Command<B> {
             "Deletes the database's keys outside S3 buckets, not atomically; needs --resp-allow flush.",
         ),
         refuse("function", unsupported::FUNCTION),
-        refuse("geoadd", unsupported::KIND),
-        refuse("geodist", unsupported::KIND),
-        refuse("geohash", unsupported::KIND),
-        refuse("geopos", unsupported::KIND),
-        refuse("georadius", unsupported::KIND),
-        refuse("georadiusbymember", unsupported::KIND),
-        refuse("geosearch", unsupported::KIND),
-        refuse("geosearchstore", unsupported::KIND),
+        refuse("geoadd", unsupported::GEO),
+        refuse("geodist", unsupported::GEO),
+        refuse("geohash", unsupported::GEO),
+        refuse("geopos", unsupported::GEO),
+        refuse("georadius", unsupported::GEO),
+        refuse("georadiusbymember", unsupported::GEO),
+        refuse("geosearch", unsupported::GEO),
+        refuse("geosearchstore", unsupported::GEO),
         command("get", Strings, 2, First, Read(run!(strings::get)), "Returns the value of a key.")
             .plain(PlainForm::Get(ReadAs::Text)),
-        refuse("getbit", unsupported::BITS),
+        command("getbit", Bitmaps, 3, First, Read(run!(bits::getbit)), "Returns one bit of a string."),
         command("getdel", Strings, 2, First, Write(operation!(atomic::getdel)), "Deletes a key and returns its value."),
         command("getex", Strings, -2, First, Write(run!(atomic::getex)), "Returns a value and optionally changes its expiry."),
         command("getrange", Strings, 4, First, Read(run!(strings::getrange)), "Returns a byte range of a value."),
-        command("getset", Strings, 3, First, Write(operation!(atomic::getset)), "Sets a value and returns the previous one."),
+        command("getset", Strings, 3, First, Write(operation!(atomic::getset)), "Sets a value and returns the previous one.")
+            .event("set"),
         command("hdel", Hashes, -3, First, Write(operation!(hashes::hdel)), "Deletes fields of a hash.")
             .plain(PlainForm::Update(hashes::hdel))
             .members(Members::All),
@@ -258,13 +275,14 @@ impl<B: RedisBackend> Command<B> {
             .members(Members::All),
         command("hmset", Hashes, -4, First, Write(run!(hashes::hmset)), "Sets fields of a hash.")
             .members(Members::Pairs)
-            .type_guard(TypeGuard::Always),
+            .type_guard(TypeGuard::Always)
+            .event("hset"),
         refuse_in("hpersist", Hashes, unsupported::FIELD_EXPIRY),
         refuse_in("hpexpire", Hashes, unsupported::FIELD_EXPIRY),
         refuse_in("hpexpireat", Hashes, unsupported::FIELD_EXPIRY),
         refuse_in("hpexpiretime", Hashes, unsupported::FIELD_EXPIRY),
         refuse_in("hpttl", Hashes, unsupported::FIELD_EXPIRY),
-        refuse_in("hrandfield", Hashes, unsupported::RANDOM_FIELD),
+        command("hrandfield", Hashes, -2, First, Read(run!(random::hrandfield)), "Returns random fields of a hash."),
         command("hscan", Hashes, -3, First, Read(run!(hashes::hscan)), "Iterates over the fields and values of a hash."),
         command("hset", Hashes, -4, First, Write(operation!(hashes::hset)), "Sets fields of a hash, and counts the new ones.")
             .plain(PlainForm::Update(hashes::hset))
@@ -272,7 +290,8 @@ impl<B: RedisBackend> Command<B> {
             .type_guard(TypeGuard::Always),
         refuse_in("hsetex", Hashes, unsupported::HASH),
         command("hsetnx", Hashes, 4, First, Write(operation!(hashes::hsetnx)), "Sets a field if it does not exist.")
-            .members(Members::First),
+            .members(Members::First)
+            .event("hset"),
         command("hstrlen", Hashes, 3, First, Read(run!(hashes::hstrlen)), "Returns the length of a field's value in bytes.")
             .members(Members::First),
         refuse_in("httl", Hashes, unsupported::FIELD_EXPIRY),
@@ -280,7 +299,8 @@ impl<B: RedisBackend> Command<B> {
             .plain(PlainForm::Get(ReadAs::FieldValues)),
         command("incr", Strings, 2, First, Write(operation!(counters::incr)), "Increments a number by one.")
             .plain(PlainForm::Update(counters::incr))
-            .type_guard(TypeGuard::Always),
+            .type_guard(TypeGuard::Always)
+            .event("incrby"),
         command("incrby", Strings, 3, First, Write(operation!(counters::incrby)), "Increments a number by an amount.")
             .plain(PlainForm::Update(counters::incrby))
             .type_guard(TypeGuard::Always),
@@ -310,7 +330,7 @@ impl<B: RedisBackend> Command<B> {
         command("keys", Generic, 2, Keys::None, Scan(run!(scan::keys)), "Returns all keys that match a pattern."),
         refuse("lastsave", unsupported::SERVER),
         refuse("latency", unsupported::SERVER),
-        refuse("lcs", unsupported::BITS),
+        refuse("lcs", unsupported::LCS),
         serial("lindex", Lists, 3, First, Read(on_copy!(lists::lindex)), "Returns the element at an index."),
         serial("linsert", Lists, 5, First, Write(on_copy!(lists::linsert)), "Inserts an element beside another."),
         serial("llen", Lists, 2, First, Read(on_copy!(lists::llen)), "Returns the length of a list."),
@@ -319,12 +339,12 @@ impl<B: RedisBackend> Command<B> {
         serial("lpop", Lists, -2, First, Write(on_copy!(lists::lpop)), "Removes and returns the first elements."),
         serial("lpos", Lists, -3, First, Read(on_copy!(lists::lpos)), "Returns the indexes of an element."),
         serial("lpush", Lists, -3, First, Write(on_copy!(lists::lpush)), "Prepends elements."),
-        serial("lpushx", Lists, -3, First, Write(on_copy!(lists::lpushx)), "Prepends elements if the list exists."),
+        serial("lpushx", Lists, -3, First, Write(on_copy!(lists::lpushx)), "Prepends elements if the list exists.").event("lpush"),
         serial("lrange", Lists, 4, First, Read(on_copy!(lists::lrange)), "Returns a range of elements."),
         serial("lrem", Lists, 4, First, Write(on_copy!(lists::lrem)), "Removes elements by value."),
         serial("lset", Lists, 4, First, Write(on_copy!(lists::lset)), "Replaces the element at an index."),
         serial("ltrim", Lists, 4, First, Write(on_copy!(lists::ltrim)), "Keeps only a range of elements."),
-        refuse("memory", unsupported::SERVER),
+        command("memory", Server, -2, Second, Read(run!(keys::memory)), "Estimates the size of a key (MEMORY USAGE only)."),
         command(
             "mget",
             Strings,
@@ -333,12 +353,13 @@ impl<B: RedisBackend> Command<B> {
             Read(|db, args| Box::pin(strings::mget(db, args.into_vec()))),
             "Returns the values of several keys, read independently.",
         ),
-        refuse("migrate", unsupported::DUMP),
+        refuse("migrate", unsupported::MIGRATE),
         refuse("module", unsupported::SERVER),
         refuse("monitor", unsupported::MONITOR),
-        refuse("move", unsupported::COPY),
+        refuse("move", unsupported::MOVE),
         command("mset", Strings, -3, Pairs, Write(run!(strings::mset)), "Sets several keys, not atomically.")
-            .type_guard(TypeGuard::Always),
+            .type_guard(TypeGuard::Always)
+            .event("set"),
         refuse("msetex", unsupported::MSETEX),
         command(
             "msetnx",
@@ -348,7 +369,8 @@ impl<B: RedisBackend> Command<B> {
             Write(run!(atomic::msetnx)),
             "Sets keys that share a hash tag, if none of them exists.",
         )
-        .flags(&[OneTransaction]),
+        .flags(&[OneTransaction])
+        .event("set"),
         command("multi", Transactions, 1, Keys::None, Transaction(Control::Multi), "Starts a block of commands.")
             .flags(&[NotQueued]),
         refuse("object", unsupported::SERVER),
@@ -374,13 +396,17 @@ impl<B: RedisBackend> Command<B> {
             Read(run!(expiry::pexpiretime)),
             "Returns a key's expiry as a Unix time in milliseconds.",
         ),
-        refuse("pfadd", unsupported::KIND),
-        refuse("pfcount", unsupported::KIND),
-        refuse("pfmerge", unsupported::KIND),
+        command("pfadd", HyperLogLogs, -2, First, Write(run!(hyperloglog::pfadd)), "Adds elements to a HyperLogLog.")
+            .flags(&[AlwaysBlock]),
+        command("pfcount", HyperLogLogs, -2, All, Read(run!(hyperloglog::pfcount)), "Estimates the number of distinct elements."),
+        command("pfmerge", HyperLogLogs, -2, All, Write(run!(hyperloglog::pfmerge)), "Merges HyperLogLogs into the first.")
+            .flags(&[AlwaysBlock])
+            .event("pfadd"),
         local("ping", Server, -1, Local::Ping, "Tests the connection.").flags(&[WhileSubscribed]),
         command("psetex", Strings, 4, First, Write(operation!(strings::psetex)), "Sets a value with a TTL in milliseconds.")
             .plain(PlainForm::Update(strings::psetex))
-            .type_guard(TypeGuard::Always),
+            .type_guard(TypeGuard::Always)
+            .event("set"),
         local("psubscribe", PubSub, -2, Local::Psubscribe, "Subscribes to channels by pattern.").flags(&[NoBlock, WhileSubscribed]),
         refuse("psync", unsupported::SERVER),
         command("pttl", Generic, 2, First, Read(run!(expiry::pttl)), "Returns a key's remaining TTL in milliseconds."),
@@ -390,7 +416,7 @@ impl<B: RedisBackend> Command<B> {
         local("punsubscribe", PubSub, -1, Local::Punsubscribe, "Ends subscriptions to patterns.")
             .flags(&[NoBlock, WhileSubscribed]),
         local("quit", Connection, -1, Local::Quit, "Closes the connection.").flags(&[NoAuth, NotQueued, WhileSubscribed]),
-        refuse("randomkey", unsupported::RANDOM),
+        command("randomkey", Generic, 1, Keys::None, Scan(run!(random::randomkey)), "Returns a random key."),
         local("readonly", Server, 1, Local::Readonly, "Makes the connection's reads ask one replica."),
         local("readwrite", Server, 1, Local::Readwrite, "Restores the listener's read quorum."),
         command("rename", Generic, 3, All, Write(run!(rename::rename)), "Renames a key within its hash tag.").flags(&[AlwaysBlock]),
@@ -398,12 +424,16 @@ impl<B: RedisBackend> Command<B> {
             .flags(&[AlwaysBlock]),
         refuse("replicaof", unsupported::SERVER),
         local("reset", Connection, 1, Local::Reset, "Resets the connection state.").flags(&[NoAuth, NotQueued, WhileSubscribed]),
-        refuse("restore", unsupported::DUMP),
+        command("restore", Generic, -4, First, Write(run!(payloads::restore)), "Creates a key from the reply of DUMP.")
+            .flags(&[LargeValue]),
+        command("restore-asking", Generic, -4, First, Write(run!(payloads::restore)), "RESTORE, as Redis Cluster sends it.")
+            .flags(&[LargeValue])
+            .event("restore"),
         local("role", Server, 1, Local::Role, "Returns the role of every peer: master."),
         serial("rpop", Lists, -2, First, Write(on_copy!(lists::rpop)), "Removes and returns the last elements."),
         serial("rpoplpush", Lists, 3, FirstTwo, Write(on_copy!(lists::rpoplpush)), "LMOVE from the right to the left."),
         serial("rpush", Lists, -3, First, Write(on_copy!(lists::rpush)), "Appends elements."),
-        serial("rpushx", Lists, -3, First, Write(on_copy!(lists::rpushx)), "Appends elements if the list exists."),
+        serial("rpushx", Lists, -3, First, Write(on_copy!(lists::rpushx)), "Appends elements if the list exists.").event("rpush"),
         command("sadd", Sets, -3, First, Write(operation!(sets::sadd)), "Adds members to a set.")
             .plain(PlainForm::Update(sets::sadd))
             .members(Members::All)
@@ -412,24 +442,30 @@ impl<B: RedisBackend> Command<B> {
         command("scan", Generic, -2, Keys::None, Scan(run!(scan::scan)), "Iterates over keys."),
         command("scard", Sets, 2, First, Read(run!(sets::scard)), "Returns the size of a set."),
         command("script", Scripting, -2, Keys::None, Script, "Loads, tests or forgets this peer's cached scripts."),
-        refuse("sdiff", unsupported::SET),
-        refuse("sdiffstore", unsupported::SET),
+        command("sdiff", Sets, -2, All, Read(run!(algebra::sdiff)), "Returns the difference of sets."),
+        command("sdiffstore", Sets, -3, All, Write(run!(algebra::sdiffstore)), "Stores the difference of sets.")
+            .flags(&[AlwaysBlock]),
         local("select", Server, 2, Local::Select, "Selects a database, from 0 to 15."),
         local("sentinel", Server, -2, Local::Sentinel, "Names this peer as the master, if it is ready.").flags(&[NoBlock]),
         command("set", Strings, -3, First, Write(operation!(strings::set)), "Sets a value, with an optional condition and expiry.")
             .plain(PlainForm::Update(strings::set))
             .type_guard(TypeGuard::UnlessSetReads),
-        refuse("setbit", unsupported::BITS),
+        command("setbit", Bitmaps, 4, First, Write(run!(bits::setbit)), "Sets or clears one bit of a string.")
+            .flags(&[AlwaysBlock]),
         command("setex", Strings, 4, First, Write(operation!(strings::setex)), "Sets a value with a TTL in seconds.")
             .plain(PlainForm::Update(strings::setex))
-            .type_guard(TypeGuard::Always),
+            .type_guard(TypeGuard::Always)
+            .event("set"),
         command("setnx", Strings, 3, First, Write(operation!(atomic::setnx)), "Sets a value if the key does not exist.")
-            .type_guard(TypeGuard::Always),
-        refuse("setrange", unsupported::SETRANGE),
+            .type_guard(TypeGuard::Always)
+            .event("set"),
+        command("setrange", Strings, 4, First, Write(run!(patch::setrange)), "Overwrites a part of a string.")
+            .flags(&[AlwaysBlock]),
         refuse("shutdown", unsupported::SERVER),
-        refuse("sinter", unsupported::SET),
-        refuse("sintercard", unsupported::SET),
-        refuse("sinterstore", unsupported::SET),
+        command("sinter", Sets, -2, All, Read(run!(algebra::sinter)), "Returns the intersection of sets."),
+        command("sintercard", Sets, -3, CountedFirst, Read(run!(algebra::sintercard)), "Counts the members of an intersection."),
+        command("sinterstore", Sets, -3, All, Write(run!(algebra::sinterstore)), "Stores the intersection of sets.")
+            .flags(&[AlwaysBlock]),
         command("sismember", Sets, 3, First, Read(run!(sets::sismember)), "Tests whether a set contains a member.")
             .members(Members::All),
         refuse("slaveof", unsupported::SERVER),
@@ -445,12 +481,15 @@ impl<B: RedisBackend> Command<B> {
             "Tests whether a set contains each of several members.",
         )
         .members(Members::All),
-        refuse("smove", unsupported::SET),
+        command("smove", Sets, 4, FirstTwo, Write(run!(sets::smove)), "Moves a member to another set.")
+            .flags(&[AlwaysBlock])
+            .members(Members::Moved)
+            .event("srem"),
         refuse("sort", unsupported::SORT),
         refuse("sort_ro", unsupported::SORT),
-        refuse("spop", unsupported::SET),
+        command("spop", Sets, -2, First, Write(run!(sets::spop)), "Removes and returns random members."),
         refuse("spublish", unsupported::CHANNEL),
-        refuse("srandmember", unsupported::SET),
+        command("srandmember", Sets, -2, First, Read(run!(random::srandmember)), "Returns random members of a set."),
         command("srem", Sets, -3, First, Write(operation!(sets::srem)), "Removes members from a set.")
             .plain(PlainForm::Update(sets::srem))
             .members(Members::All),
@@ -459,8 +498,8 @@ impl<B: RedisBackend> Command<B> {
         command("strlen", Strings, 2, First, Read(run!(strings::strlen)), "Returns the length of a value in bytes."),
         local("subscribe", PubSub, -2, Local::Subscribe, "Subscribes to channels.").flags(&[NoBlock, WhileSubscribed]),
         command("substr", Strings, 4, First, Read(run!(strings::getrange)), "Alias of GETRANGE."),
-        refuse("sunion", unsupported::SET),
-        refuse("sunionstore", unsupported::SET),
+        command("sunion", Sets, -2, All, Read(run!(algebra::sunion)), "Returns the union of sets."),
+        command("sunionstore", Sets, -3, All, Write(run!(algebra::sunionstore)), "Stores the union of sets.").flags(&[AlwaysBlock]),
         refuse("sunsubscribe", unsupported::CHANNEL),
         refuse("swapdb", unsupported::DATABASE),
         refuse("sync", unsupported::SERVER),
@@ -473,8 +512,8 @@ impl<B: RedisBackend> Command<B> {
             .type_guard(TypeGuard::Always),
         local("unsubscribe", PubSub, -1, Local::Unsubscribe, "Ends subscriptions to channels.").flags(&[NoBlock, WhileSubscribed]),
         command("unwatch", Transactions, 1, Keys::None, Transaction(Control::Unwatch), "Forgets the watched keys."),
-        refuse("wait", unsupported::WAIT),
-        refuse("waitaof", unsupported::WAIT),
+        local("wait", Server, 3, Local::Wait, "Counts the other replicas that are known to have the earlier writes."),
+        refuse("waitaof", unsupported::WAITAOF),
         command("watch", Transactions, -2, All, Transaction(Control::Watch), "Makes the next EXEC depend on keys being unchanged.")
             .flags(&[NotQueued]),
         serial("xack", Streams, -4, First, Write(on_copy!(streams::xack)), "Acknowledges entries for a group."),
@@ -499,24 +538,48 @@ impl<B: RedisBackend> Command<B> {
             .members(Members::Scored),
         command("zcard", SortedSets, 2, First, Read(run!(zsets::zcard)), "Returns the size of a sorted set."),
         command("zcount", SortedSets, 4, First, Read(run!(zsets::zcount)), "Counts the members in a range of scores."),
-        refuse("zdiff", unsupported::SORTED),
-        refuse("zdiffstore", unsupported::SORTED),
+        command("zdiff", SortedSets, -3, CountedFirst, Read(run!(algebra::zdiff)), "Returns the difference of sorted sets."),
+        command(
+            "zdiffstore",
+            SortedSets,
+            -4,
+            FirstAndCounted,
+            Write(run!(algebra::zdiffstore)),
+            "Stores the difference of sorted sets.",
+        )
+        .flags(&[AlwaysBlock]),
         command("zincrby", SortedSets, 4, First, Write(operation!(zsets::zincrby)), "Adds to a score atomically.")
             .members(Members::Scored),
-        refuse("zinter", unsupported::SORTED),
-        refuse("zintercard", unsupported::SORTED),
-        refuse("zinterstore", unsupported::SORTED),
+        command("zinter", SortedSets, -3, CountedFirst, Read(run!(algebra::zinter)), "Returns the intersection of sorted sets."),
+        command(
+            "zintercard",
+            SortedSets,
+            -3,
+            CountedFirst,
+            Read(run!(algebra::zintercard)),
+            "Counts the members of an intersection.",
+        ),
+        command(
+            "zinterstore",
+            SortedSets,
+            -4,
+            FirstAndCounted,
+            Write(run!(algebra::zinterstore)),
+            "Stores the intersection of sorted sets.",
+        )
+        .flags(&[AlwaysBlock]),
         command("zlexcount", SortedSets, 4, First, Read(run!(zsets::zlexcount)), "Counts the members in a range of names."),
         command("zmpop", SortedSets, -4, CountedFirst, Write(run!(zsets::zmpop)), "Pops from the first key that has members."),
         command("zmscore", SortedSets, -3, First, Read(run!(zsets::zmscore)), "Returns the scores of several members.")
             .members(Members::All),
         command("zpopmax", SortedSets, -2, First, Write(run!(zsets::zpopmax)), "Removes and returns the highest members."),
         command("zpopmin", SortedSets, -2, First, Write(run!(zsets::zpopmin)), "Removes and returns the lowest members."),
-        refuse("zrandmember", unsupported::SORTED),
+        command("zrandmember", SortedSets, -2, First, Read(run!(random::zrandmember)), "Returns random members of a sorted set."),
         command("zrange", SortedSets, -4, First, Read(run!(zsets::zrange)), "Returns a range by rank, score or name."),
         command("zrangebylex", SortedSets, -4, First, Read(run!(zsets::zrangebylex)), "Returns a range of names."),
         command("zrangebyscore", SortedSets, -4, First, Read(run!(zsets::zrangebyscore)), "Returns a range of scores."),
-        refuse("zrangestore", unsupported::SORTED),
+        command("zrangestore", SortedSets, -5, FirstTwo, Write(run!(zsets::zrangestore)), "Stores a range of a sorted set.")
+            .flags(&[AlwaysBlock]),
         command("zrank", SortedSets, -3, First, Read(run!(zsets::zrank)), "Returns the rank of a member."),
         command("zrem", SortedSets, -3, First, Write(operation!(zsets::zrem)), "Removes members from a sorted set.")
             .plain(PlainForm::Update(zsets::zrem))
@@ -538,7 +601,15 @@ impl<B: RedisBackend> Command<B> {
         command("zscan", SortedSets, -3, First, Read(run!(zsets::zscan)), "Iterates over members and their scores."),
         command("zscore", SortedSets, 3, First, Read(run!(zsets::zscore)), "Returns the score of a member.")
             .members(Members::First),
-        refuse("zunion", unsupported::SORTED),
-        refuse("zunionstore", unsupported::SORTED),
+        command("zunion", SortedSets, -3, CountedFirst, Read(run!(algebra::zunion)), "Returns the union of sorted sets."),
+        command(
+            "zunionstore",
+            SortedSets,
+            -4,
+            FirstAndCounted,
+            Write(run!(algebra::zunionstore)),
+            "Stores the union of sorted sets.",
+        )
+        .flags(&[AlwaysBlock]),
     ];
 }

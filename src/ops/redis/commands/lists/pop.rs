@@ -59,8 +59,11 @@ fn move_element(workspace: &mut Workspace, source: &Bytes, target: &Bytes, from:
 
     // It is inserted first, so that the rotation of a single element keeps the key's expiry.
     let target_index = to.index(length(workspace, target)?);
+    workspace.name_event(if to == End::Left { "lpush" } else { "rpush" });
     workspace.change(target, KeyChange::Insert { index: target_index, elements: vec![element.clone()] });
+
     let shift = usize::from(source == target && to == End::Left);
+    workspace.name_event(if from == End::Left { "lpop" } else { "rpop" });
     workspace.change(source, KeyChange::Remove { index: index + shift, count: 1 });
     Ok(Response::Bulk(element))
 }

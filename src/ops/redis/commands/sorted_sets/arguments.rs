@@ -30,7 +30,7 @@ impl By {
 }
 
 /// A score to store. Digits that would round to infinity or to zero are refused.
-pub(super) fn parse_score(arg: &[u8]) -> Result<Score, Response> {
+pub(crate) fn parse_score(arg: &[u8]) -> Result<Score, Response> {
     let mut significand = arg.iter().take_while(|byte| !byte.eq_ignore_ascii_case(&b'e'));
     let has_nonzero_digit = significand.any(|byte| (b'1'..=b'9').contains(byte));
     let is_in_range = |score: &Score| !has_nonzero_digit || (score.get().is_finite() && score.get() != 0.0);

@@ -8,13 +8,15 @@ mod arguments;
 mod pop;
 mod ranges;
 mod read;
-mod take;
 
 pub(crate) use add::{zadd, zincrby, zrem};
+pub(super) use arguments::parse_score;
 pub(crate) use pop::{bzmpop, bzpopmax, bzpopmin, zmpop, zpopmax, zpopmin, zremrangebylex, zremrangebyrank, zremrangebyscore};
 pub(crate) use ranges::{
-    zcard, zcount, zlexcount, zrange, zrangebylex, zrangebyscore, zrank, zrevrange, zrevrangebylex, zrevrangebyscore, zrevrank,
+    zcard, zcount, zlexcount, zrange, zrangebylex, zrangebyscore, zrangestore, zrank, zrevrange, zrevrangebylex, zrevrangebyscore,
+    zrevrank,
 };
+pub(super) use read::{SCORES, members_reply};
 pub(crate) use read::{zmscore, zscan, zscore};
 
 use crate::broken::mutant;

@@ -1,16 +1,56 @@
 //! The commands that remove members by their position.
 
 use super::arguments::By;
-use super::read::{pairs_reply, read_ranks};
-use super::take::take;
+use super::read::{members_reply, ranked_in, read_ranks, scores_of};
+use crate::message::Found;
+use crate::message::operation::Operation;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::commands::pop_arguments::{MultiPop, parse_pop_count, parse_wait};
-use crate::ops::redis::error::ErrorCode;
+use crate::ops::redis::commands::take::{self, Removal};
 use crate::ops::redis::execution::database::Database;
+use crate::ops::redis::execution::members::Queried;
 use crate::ops::redis::response::{CommandResult, Response, name_reply, syntax_error};
 use crate::serial::{End, Value};
+use crate::vclock::MemberQuery;
 use crate::vclock::sorted::{RankQuery, Scored, Span};
 use bytes::Bytes;
+use std::collections::BTreeSet;
+
+impl Removal for RankQuery {
+    type Member = Scored;
+
+    fn name(member: &Scored) -> &Bytes {
+        &member.name
+    }
+
+    fn limit(&self) -> usize {
+        self.limit as usize
+    }
+
+    fn is_pop(&self) -> bool {
+        self.span == Span::ALL
+    }
+
+    async fn find(&self, db: &Database<impl RedisBackend>, key: &Bytes) -> Result<Option<Vec<Scored>>, Response> {
+        let queried = db.peek_members(key, MemberQuery::Ranks(Box::new(self.clone()))).await?;
+        let may_be_stale = matches!(&queried, Queried::Whole(Some(found)) if found.stood_in > 0);
+        let members = ranked_in(queried, self)?.members;
+        Ok((!may_be_stale).then_some(members))
+    }
+
+    async fn find_on_copy(&self, copy: &Database<impl RedisBackend>, key: &Bytes) -> Result<Vec<Scored>, Response> {
+        Ok(read_ranks(copy, key, self.clone()).await?.members)
+    }
+
+    fn unchanged(members: &[Scored], found: Option<Found>) -> Result<Vec<Scored>, Response> {
+        let scores = scores_of(found)?;
+        Ok(members.iter().filter(|member| scores.get(&member.name) == Some(&member.score)).cloned().collect())
+    }
+
+    fn operation(names: BTreeSet<Bytes>) -> Operation {
+        Operation::RemoveScores(names)
+    }
+}
 
 /// Removes and returns the members at one end, in order.
 async fn take_first(
@@ -24,15 +64,7 @@ async fn take_first(
         return take_serial(db, key, query).await;
     }
 
-    let mut removed = Vec::new();
-
-    match take(db, key, &query, &mut removed).await {
-        Err(error) if removed.is_empty() => return Err(error),
-        Err(error) if error.is_unknown() => return Err(interrupted()),
-        // A refused write has removed nothing, and its error would lose the members of the earlier ones.
-        Ok(()) | Err(_) => {}
-    }
-
+    let mut removed = take::pop(db, key, &query).await?;
     removed.sort();
     if is_reversed {
         removed.reverse();
@@ -49,10 +81,6 @@ async fn take_serial(db: &Database<impl RedisBackend>, key: &Bytes, query: RankQ
     Ok(members)
 }
 
-fn interrupted() -> Response {
-    ErrorCode::Unknown.reply("the command was interrupted after it had removed some of the members")
-}
-
 fn member_reply(member: Scored) -> Response {
     Response::Array(vec![Response::Bulk(member.name), Response::Double(member.score)])
 }
@@ -60,7 +88,7 @@ fn member_reply(member: Scored) -> Response {
 async fn pop(db: &Database<impl RedisBackend>, args: &[Bytes], is_reversed: bool) -> CommandResult {
     match &args[2..] {
         [] => Ok(take_first(db, &args[1], 1, is_reversed).await?.pop().map_or(Response::Array(Vec::new()), member_reply)),
-        [count] => Ok(pairs_reply(take_first(db, &args[1], parse_pop_count(count)?, is_reversed).await?)),
+        [count] => Ok(members_reply(take_first(db, &args[1], parse_pop_count(count)?, is_reversed).await?, true)),
         _ => Err(syntax_error()),
     }
 }
@@ -137,12 +165,7 @@ pub async fn bzpopmax(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Comma
 
 async fn remove_range(db: &Database<impl RedisBackend>, args: &[Bytes], by: By) -> CommandResult {
     let query = RankQuery::of(by.parse_span(&args[2], &args[3])?);
-    let mut removed = Vec::new();
-    match take(db, &args[1], &query, &mut removed).await {
-        Ok(()) => Ok(Response::count(removed.len())),
-        Err(error) if removed.is_empty() => Err(error),
-        Err(_) => Err(interrupted()),
-    }
+    take::remove_all(db, &args[1], &query).await.map(Response::count)
 }
 
 /// `ZREMRANGEBYRANK key start stop`.

@@ -1,11 +1,12 @@
 //! The commands that read counts, ranks and ranges.
 
 use super::arguments::{By, saturate};
-use super::read::{pairs_reply, read_ranks};
+use super::read::{members_reply, read_ranks};
 use crate::ops::redis::arguments::parse_integer;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::response::{CommandResult, Response, syntax_error};
+use crate::rdb::Contents;
 use crate::vclock::sorted::{RankQuery, Span};
 use bytes::Bytes;
 
@@ -67,11 +68,19 @@ impl RangeOptions {
 async fn range(db: &Database<impl RedisBackend>, args: &[Bytes], implied: RangeOptions) -> CommandResult {
     let options = implied.parse(&args[4..])?;
     let members = read_ranks(db, &args[1], options.query(&args[2], &args[3])?).await?.members;
+    Ok(members_reply(members, options.has_scores))
+}
 
+/// `ZRANGESTORE destination key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count]`.
+pub async fn zrangestore(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    let options = RangeOptions::default().parse(&args[5..])?;
     if options.has_scores {
-        return Ok(pairs_reply(members));
+        return Err(syntax_error());
     }
-    Ok(Response::Array(members.into_iter().map(|member| Response::Bulk(member.name)).collect()))
+
+    let members = read_ranks(db, &args[2], options.query(&args[3], &args[4])?).await?.members;
+    let count = Response::count(members.len());
+    db.store(&args[1], Contents::SortedSet(members)).await.map(|()| count)
 }
 
 /// `ZRANGE key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]`.

@@ -15,7 +15,7 @@ use crate::vclock::sorted::{RankQuery, Ranked, Ranking, Score, Scored};
 use crate::vclock::{MemberQuery, MemberReport};
 use bytes::Bytes;
 
-const SCORES: Collection<Score> = Collection { parse: scores_of, view: serial::Value::as_scores };
+pub(crate) const SCORES: Collection<Score> = Collection { parse: scores_of, view: serial::Value::as_scores };
 
 pub(super) fn scores_of(found: Option<Found>) -> Result<Entries<Score>, Response> {
     Ok(scores_in(found.and_then(|found| found.value).as_ref())?)
@@ -56,7 +56,10 @@ fn score_reply(score: Option<&Score>) -> Response {
     score.copied().map_or(Response::Null, Response::Double)
 }
 
-pub(super) fn pairs_reply(members: Vec<Scored>) -> Response {
+pub(crate) fn members_reply(members: Vec<Scored>, has_scores: bool) -> Response {
+    if !has_scores {
+        return Response::Array(members.into_iter().map(|member| Response::Bulk(member.name)).collect());
+    }
     Response::Pairs(members.into_iter().map(|member| (Response::Bulk(member.name), Response::Double(member.score))).collect())
 }
 

@@ -195,7 +195,9 @@ async fn commit_all<B: RedisBackend>(
     watched: &Watched<'_>,
     attempts_max: u32,
 ) -> Result<Vec<Response>, NotRun> {
-    let members = if keys.len() == 1 && watched.is_empty() { named_members::<B>(blocks) } else { None };
+    let is_move = |(command, _): (&Command<B>, _)| matches!(command.members, Some(Members::Moved));
+    let may_sample = keys.len() == 1 || blocks.iter().flat_map(Block::commands::<B>).all(is_move);
+    let members = if may_sample && watched.is_empty() { named_members::<B>(blocks) } else { None };
     let sample = members.unwrap_or_else(Part::whole_sample);
     let may_guard_types = watched.is_empty() && blocks.iter().all(Block::depends_only_on_types::<B>);
 
@@ -251,6 +253,7 @@ fn named_members<B: RedisBackend>(blocks: &[Block]) -> Option<Part> {
             // An option that is taken for a member only enlarges the sample.
             Members::Scored => members.extend(args[3..].iter().rev().step_by(2).cloned()),
             Members::First => members.push(args[2].clone()),
+            Members::Moved => members.push(args[3].clone()),
             Members::All => members.extend_from_slice(&args[2..]),
         }
 

@@ -6,11 +6,9 @@
 use super::job::Progress;
 use crate::limits::RESP_RESPONSE_BYTES_MAX;
 use crate::ops::redis::error::ErrorCode;
+use crate::ops::redis::execution::database::UNRESERVED_BYTES_MAX;
 use crate::ops::redis::execution::stage::Stage;
 use crate::ops::redis::response::Response;
-
-/// A block needs no room for replies up to this size (bytes). A full pipeline of them fits the buffers of its connection.
-const SMALL_BYTES_MAX: usize = 128 << 10;
 
 /// The replies of a block, up to the size limit.
 pub(super) struct Replies {
@@ -23,7 +21,7 @@ pub(super) struct Replies {
 impl Replies {
     /// `has_room` is true if they may be large.
     pub(super) fn new(has_room: bool) -> Replies {
-        Replies { items: Vec::new(), bytes: 0, room_bytes: if has_room { usize::MAX } else { SMALL_BYTES_MAX } }
+        Replies { items: Vec::new(), bytes: 0, room_bytes: if has_room { usize::MAX } else { UNRESERVED_BYTES_MAX } }
     }
 
     pub(super) fn push(&mut self, response: Response) {

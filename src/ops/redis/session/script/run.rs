@@ -85,7 +85,7 @@ impl Invocation {
             _ => return error("This Redis command is not allowed from script"),
         };
 
-        let Some(stage) = self.stage() else { return self.call_in_serial(run, args) };
+        let Some(stage) = self.stage() else { return self.call_in_serial(command, run, args) };
         if let Some(key) = command.keys(&args).find(|key| !self.keys.iter().any(|declared| declared == key)) {
             let name = key_name(key);
             return Err(Abort::UndeclaredKey(name[..name.len().min(64)].escape_ascii().to_string()));
@@ -100,7 +100,11 @@ impl Invocation {
         if let Mode::Staged(stage) = &self.db.mode { Some(stage) } else { None }
     }
 
-    fn call_in_serial(&self, run: Run<Detached>, args: Args) -> Result<CommandResult, Abort> {
+    fn call_in_serial(&self, command: &Command<Detached>, run: Run<Detached>, args: Args) -> Result<CommandResult, Abort> {
+        if let Some(mut workspace) = self.db.workspace() {
+            workspace.begin_command(command.keyspace_event());
+        }
+
         let result = Detached::complete(run(self.db.clone(), args));
         if self
             .db

@@ -3,6 +3,7 @@
 use super::SerialDatabases;
 use super::request::{Program, Reply, Request, Sender};
 use super::watches::Watch;
+use crate::auth::Action;
 use crate::limits::SERIAL_REPLY_BYTES_MAX;
 use crate::message::DatabaseId;
 use crate::message::channel::ChannelCall;
@@ -14,6 +15,8 @@ use crate::ops::redis::response::{CommandFuture, CommandResult, Response};
 use crate::ops::redis::session::command::{Args, Command};
 use crate::ops::redis::session::property::Flag;
 use crate::ops::redis::session::script::Script;
+use crate::serial::Notifications;
+use bytes::Bytes;
 use futures_channel::oneshot;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -69,6 +72,21 @@ impl SerialClient {
 
     pub fn watch<B: RedisBackend>(&self, db: Rc<Database<B>>, watch: Arc<Watch>) -> CommandFuture {
         self.run(db, Program::Watch(watch), false)
+    }
+
+    /// Returns the setting of the selected database. Redis has one for all, so a change goes to each that the user may write whole.
+    pub async fn configure_notifications<B: RedisBackend>(self, db: Rc<Database<B>>, value: Option<Bytes>) -> CommandResult {
+        let Some(letters) = value else { return self.submit(&*db.backend, db.selected, Program::Configure(None), false).await };
+        let invalid = || Response::error("Invalid event class character. Use 'Ag$lshzxeKEtdn'; there are no events for misses");
+        let wanted = Notifications::parse(&letters).ok_or_else(invalid)?;
+
+        db.backend.authorize(Action::Write(&db.selected.key(b"")))?;
+        for database in DatabaseId::all().filter(|database| db.backend.may(Action::Write(&database.key(b"")))) {
+            if let Err(Response::Error(error)) = self.submit(&*db.backend, database, Program::Configure(Some(wanted)), true).await {
+                return Err(ErrorCode::Unknown.reply(format!("not all databases may have the setting, so repeat it: {error}")));
+            }
+        }
+        Ok(Response::OK)
     }
 
     fn run<B: RedisBackend>(&self, db: Rc<Database<B>>, program: Program, may_write: bool) -> CommandFuture {

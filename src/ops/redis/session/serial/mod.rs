@@ -2,13 +2,15 @@
 //!
 //! A connection's `client` puts a `request` into the `inbox` of its database. That database's `sequencer` takes the requests that
 //! wait, runs them as a `batch` on its copy, and appends their effects to the journal. Between batches it keeps the blocked
-//! commands (`waiters`), the watched keys (`watches`) and the state of unconfirmed pops (`holds`).
+//! commands (`waiters`), the watched keys (`watches`) and the state of unconfirmed pops (`holds`). Its `notifier` passes the
+//! journal's keyspace events to subscribers.
 
 mod batch;
 pub(super) mod client;
 mod holds;
 mod inbox;
 mod notice;
+mod notifier;
 mod program;
 mod request;
 mod round;

@@ -77,6 +77,14 @@ impl Runner<'_> {
                 }
                 Response::OK
             }
+            Program::Configure(wanted) => {
+                let mut workspace = self.workspace.borrow_mut();
+                let current = workspace.dataset().notifications;
+                if let Some(wanted) = wanted.filter(|wanted| *wanted != current) {
+                    workspace.apply(Effect::SetNotifications(wanted));
+                }
+                Response::Bulk(current.to_string().into())
+            }
         };
 
         self.check_effects()?;
@@ -108,6 +116,7 @@ impl Runner<'_> {
     fn run_command(&self, args: &Args, script: Option<Arc<Script>>) -> Response {
         let command = Command::<Detached>::of(args);
         if let Some(run) = command.handler.function() {
+            self.workspace.borrow_mut().begin_command(command.keyspace_event());
             return Detached::complete(run(self.db.clone(), args.clone())).unwrap_or_else(|error| error);
         }
 

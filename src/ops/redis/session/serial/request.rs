@@ -10,6 +10,7 @@ use crate::ops::redis::commands::flush::check_options;
 use crate::ops::redis::response::Response;
 use crate::ops::redis::session::command::Args;
 use crate::ops::redis::session::script::Script;
+use crate::serial::Notifications;
 use futures_channel::oneshot;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -41,6 +42,8 @@ pub(super) enum Program {
     Script(Args, Arc<Script>),
     Block(Vec<Args>, Vec<Arc<Watch>>),
     Watch(Arc<Watch>),
+    /// Returns the database's setting, and changes it if there is another.
+    Configure(Option<Notifications>),
 }
 
 pub(super) struct Reply {

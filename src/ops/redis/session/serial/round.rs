@@ -130,6 +130,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         match result {
             Ok(Some(head)) => {
                 self.adopt(head, &batch);
+                self.notifier.on_commit(&self.copy, &batch.record.effects);
                 self.announce(fragments.first().filter(|_| fragments.len() == 1).cloned(), Vec::new());
                 Ok(self.finish(batch))
             }

@@ -3,6 +3,7 @@
 use super::holds::{Fate, Holds};
 use super::inbox::{Inbox, Mail};
 use super::notice::{Notice, Outbox};
+use super::notifier::{self, Notifier};
 use super::request::Request;
 use super::waiters::{Waiters, with_timeouts};
 use super::watches::Watches;
@@ -52,6 +53,7 @@ pub(super) struct Sequencer<'a, B> {
     pub waiters: Waiters,
     pub watches: Watches,
     pub holds: Holds,
+    pub notifier: Notifier,
     outbox: Outbox<'a>,
     /// True if keys are to be deleted or holds to be ended, even if no request writes.
     pub needs_upkeep: bool,
@@ -83,6 +85,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
             waiters: Waiters::default(),
             watches: Watches::default(),
             holds: Holds::default(),
+            notifier: Notifier::new(database, backend.runtime().wall_ms()),
             outbox: Outbox::default(),
             needs_upkeep: false,
             returned_pops: 0,
@@ -105,7 +108,10 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
 
         let journal = self.journal;
         let copies = Inbox::default();
-        select(pin!(self.serve(&copies)), pin!(compact(journal, &copies))).await;
+        let backlog = self.notifier.backlog.clone();
+        let compaction = pin!(compact(journal, &copies));
+        let notification = pin!(notifier::deliver(journal.backend, &backlog));
+        select(pin!(self.serve(&copies)), select(compaction, notification)).await;
     }
 
     async fn serve(&mut self, compactor: &Inbox<Replay>) {
@@ -257,6 +263,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
             vec![Effect::Flush]
         });
         observe(&mut self.waiters, &mut self.watches, &effects);
+        self.notifier.observe(&self.copy, &effects);
     }
 
     pub fn announce(&mut self, entry: Option<Bytes>, delivered: Vec<HoldId>) {
@@ -266,9 +273,13 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
 
     pub async fn catch_up(&mut self) -> Result<(), RequestError> {
         let waiters = RefCell::new(&mut self.waiters);
-        let mut observer = |effects: &[Effect]| observe(&mut waiters.borrow_mut(), &mut self.watches, effects);
+        let mut observer = |copy: &Replay, effects: &[Effect]| {
+            observe(&mut waiters.borrow_mut(), &mut self.watches, effects);
+            self.notifier.observe(copy, effects);
+        };
         with_timeouts(&waiters, self.journal.backend.runtime(), self.journal.catch_up(&mut self.copy, &mut observer)).await?;
 
+        self.notifier.on_caught_up(&self.copy);
         self.is_behind = false;
         self.confirmed_at = self.runtime().monotonic();
         Ok(())

@@ -1,0 +1,110 @@
+//! The cluster's side of a load or a verification, at either port.
+
+use super::first_port::FirstPort;
+use super::serial::SerialPort;
+use super::server::Server;
+use super::summary::Summary;
+use super::{Args, Batch, Exit, GlobalArgs, KeyName, Sink};
+use crate::cli::compatibility::Compatibility;
+use crate::cli::layout::plural;
+use crate::cli::load::requests_in_flight;
+use crate::cli::patience::Patience;
+use crate::message::journal_key::needs_upgrade;
+use crate::message::{DatabaseId, Failure};
+use crate::system::wall_ms;
+use bytes::Bytes;
+use indicatif::ProgressBar;
+
+pub(super) struct Destination {
+    port: Port,
+    progress: ProgressBar,
+    pub summary: Summary,
+    /// If set, a key that is missing or has expired is deleted, since henge may have an earlier version.
+    pub deletes: bool,
+    /// How far an expiry may be from that of the source, in milliseconds.
+    pub expiry_slack_ms: u64,
+}
+
+enum Port {
+    First(FirstPort),
+    Serial(Box<SerialPort>),
+}
+
+impl Destination {
+    pub async fn connect(args: &Args, global: &GlobalArgs, progress: &ProgressBar) -> Result<Destination, Exit> {
+        let client = global.connect().await?;
+        let compatibility = Compatibility::of_cluster(global).await;
+        let patience = Patience::new(args.patience, progress);
+        let mut summary = Summary::new(args.verify);
+
+        let port = if !args.redis.serial {
+            let in_flight = requests_in_flight(&client, args, global).await;
+            Port::First(FirstPort { client, compatibility, patience, in_flight, r: args.r, w: args.w })
+        } else if compatibility.may_have_serial_databases() {
+            summary.serial_memory_bytes = (!args.redis.follow).then_some(0);
+            Port::Serial(Box::new(SerialPort::new(client, patience)))
+        } else {
+            return Err(Failure::from(needs_upgrade()).into());
+        };
+        Ok(Destination { port, progress: progress.clone(), summary, deletes: false, expiry_slack_ms: 0 })
+    }
+
+    /// Reports the keys that henge has and the server lacks.
+    pub async fn find_extra_keys(&mut self, server: &mut Server) -> Result<(), Exit> {
+        for database in DatabaseId::all() {
+            let number = database.index() as u64;
+            if !server.covers(number) {
+                continue;
+            }
+
+            let mismatched = &mut self.summary.mismatched;
+            let check = async |names: Vec<Bytes>| {
+                for name in server.select_missing(number, names).await? {
+                    mismatched.add(&KeyName { database: number, name }, "only henge has it");
+                }
+                Ok(())
+            };
+            match &mut self.port {
+                Port::First(port) => port.list(database, check).await?,
+                Port::Serial(port) => port.list(database, check).await?,
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Sink for Destination {
+    async fn take(&mut self, Batch { mut entries, mut missing, .. }: Batch) -> Result<(), Exit> {
+        let summary = &mut self.summary;
+        for key in entries.iter().map(KeyName::of).chain(missing.iter().cloned()) {
+            summary.begin(&key);
+        }
+
+        let now_ms = wall_ms();
+        missing.extend(entries.extract_if(.., |entry| entry.has_expired(now_ms)).map(|entry| KeyName::of(&entry)));
+        if !self.deletes {
+            summary.expired += missing.drain(..).len() as u64;
+        }
+
+        let result = match &mut self.port {
+            Port::First(port) if summary.is_verification => port.verify(entries, self.expiry_slack_ms, summary).await,
+            Port::First(port) => port.write(entries, missing, summary).await,
+            Port::Serial(port) if summary.is_verification => port.verify(entries, self.expiry_slack_ms, summary).await,
+            Port::Serial(port) => port.write(entries, missing, summary).await,
+        };
+        if !self.deletes {
+            self.progress.set_message(plural(summary.keys, "key"));
+        }
+        Ok(result.map_err(|failure| Failure { message: format!("{failure}; not all keys were processed"), ..failure })?)
+    }
+}
+
+/// Fails unless two expiries agree. They are in Unix milliseconds.
+pub(super) fn compare_expiries(expected: Option<u64>, found: Option<u64>, slack_ms: u64) -> Result<(), String> {
+    let describe = |expiry: Option<u64>| expiry.map_or_else(|| "no expiry".into(), |at_ms| format!("expiry_ms {at_ms}"));
+    match (expected, found) {
+        (None, None) => Ok(()),
+        (Some(expected), Some(found)) if expected.abs_diff(found) <= slack_ms => Ok(()),
+        _ => Err(format!("expected {}, found {}", describe(expected), describe(found))),
+    }
+}

@@ -1,0 +1,165 @@
+//! `--dry-run`: says which port can take the keys and the commands of Redis, and how much memory it needs.
+
+use super::commands::MissingCommands;
+use super::record::{first_port_record, serial_item};
+use super::summary::{Findings, print_notes};
+use super::{Batch, Exit, KeyName, Sink};
+use crate::cli::layout::{plural, table};
+use crate::cli::output::{bytes_text, print_line};
+use crate::ops::redis::INDEX_BYTES_PER_KEY;
+use crate::rdb::{Contents, Entry};
+use crate::system::wall_ms;
+use crate::wire::escaped;
+use serde::Serialize;
+use serde_json::json;
+use std::collections::BTreeMap;
+
+/// The index of the first port takes this much more for a key with a TTL. Values are on disk.
+const INDEX_EXPIRY_BYTES: usize = 11;
+
+#[derive(Default)]
+pub(super) struct Survey {
+    /// By the name of their type. Those that neither port knows are left out.
+    types: BTreeMap<&'static str, Sizes>,
+    expired: u64,
+    first_port: Fit,
+    serial_port: Fit,
+    restricted_commands: BTreeMap<String, u64>,
+}
+
+/// Keys of one type, as a serial database would hold them.
+#[derive(Default, Serialize)]
+struct Sizes {
+    keys: u64,
+    memory_bytes: u64,
+    largest_bytes: u64,
+    largest_key: String,
+}
+
+#[derive(Default)]
+struct Fit {
+    misfits: Findings,
+    /// That of the other keys.
+    memory_bytes: u64,
+    /// Each with its number of calls.
+    missing_commands: BTreeMap<String, u64>,
+}
+
+impl Sink for Survey {
+    async fn take(&mut self, batch: Batch) -> Result<(), Exit> {
+        let now_ms = wall_ms();
+        for entry in batch.entries {
+            if entry.has_expired(now_ms) {
+                self.expired += 1;
+            } else {
+                self.add(entry, now_ms);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Survey {
+    pub fn of_commands(MissingCommands { first_port, serial_port, restricted }: MissingCommands) -> Survey {
+        Survey {
+            first_port: Fit { missing_commands: first_port, ..Fit::default() },
+            serial_port: Fit { missing_commands: serial_port, ..Fit::default() },
+            restricted_commands: restricted,
+            ..Survey::default()
+        }
+    }
+
+    fn add(&mut self, entry: Entry, now_ms: u64) {
+        let key = KeyName::of(&entry);
+        match first_port_record(&entry, now_ms) {
+            Ok(record) => {
+                let expiry_bytes = if entry.expiry_ms.is_some() { INDEX_EXPIRY_BYTES } else { 0 };
+                self.first_port.memory_bytes += (INDEX_BYTES_PER_KEY + record.key.len() + expiry_bytes) as u64;
+            }
+            Err(reason) => self.first_port.misfits.add(&key, &reason),
+        }
+
+        if let Ok(Contents::Document(json)) = &entry.contents {
+            self.types.entry("JSON").or_default().add(&key, json.len() as u64);
+        }
+        match serial_item(entry) {
+            Ok((_, item)) => {
+                let bytes = item.memory_bytes(&key.name) as u64;
+                self.serial_port.memory_bytes += bytes;
+                self.types.entry(item.value.type_name()).or_default().add(&key, bytes);
+            }
+            Err(reason) => self.serial_port.misfits.add(&key, &reason),
+        }
+    }
+
+    pub fn report(&self, notes: &[String], is_json: bool) -> Result<(), Exit> {
+        if is_json {
+            let describe = |fit: &Fit| json!({ "unsupported": fit.misfits.json(), "memory_bytes": fit.memory_bytes, "missing_commands": fit.missing_commands });
+            print_line(json!({
+                "types": self.types, "expired": self.expired, "first_port": describe(&self.first_port),
+                "serial_port": describe(&self.serial_port), "restricted_commands": self.restricted_commands, "notes": notes,
+            }))?;
+        } else {
+            print_notes(notes);
+            self.print()?;
+        }
+
+        if [&self.first_port, &self.serial_port].iter().all(|fit| fit.misfits.count() > 0 || !fit.missing_commands.is_empty()) {
+            return Err(Exit::new(Exit::REFUSED, "neither port can take all keys and commands"));
+        }
+        Ok(())
+    }
+
+    fn print(&self) -> Result<(), Exit> {
+        let mut types = table();
+        types.set_header(["Type", "Keys", "Size in memory", "Largest", "Its key"]);
+        for (name, sizes) in &self.types {
+            let [total, largest] = [sizes.memory_bytes, sizes.largest_bytes].map(bytes_text);
+            types.add_row([name, &*sizes.keys.to_string(), &total, &largest, &sizes.largest_key]);
+        }
+        print_line(types)?;
+
+        if self.expired > 0 {
+            print_line(format!("Already expired: {}.", plural(self.expired, "key")))?;
+        }
+        self.first_port.print("first port", "--memory")?;
+        print_commands("It has these only within a {hash tag}, or with --resp-allow", &self.restricted_commands)?;
+        self.serial_port.print("serial port", "--serial-memory")
+    }
+}
+
+impl Sizes {
+    fn add(&mut self, key: &KeyName, bytes: u64) {
+        self.keys += 1;
+        self.memory_bytes += bytes;
+        if bytes > self.largest_bytes {
+            self.largest_bytes = bytes;
+            self.largest_key = key.label();
+        }
+    }
+}
+
+impl Fit {
+    fn print(&self, port: &str, flag: &str) -> Result<(), Exit> {
+        let memory = format!("about {} of {flag}", bytes_text(self.memory_bytes));
+        let misfits = self.misfits.tally();
+        if misfits.count == 0 {
+            print_line(format!("The {port} takes all keys. They need {memory}."))?;
+        } else {
+            print_line(format!("The {port} cannot take {}, and the others need {memory}:", plural(misfits.count, "key")))?;
+        }
+
+        let unlisted = (misfits.count > misfits.first.len() as u64).then_some("…");
+        misfits.first.iter().map(String::as_str).chain(unlisted).try_for_each(|line| print_line(format!("  {}", escaped(line))))?;
+        print_commands("It lacks these commands, which the server has served", &self.missing_commands)
+    }
+}
+
+fn print_commands(introduction: &str, commands: &BTreeMap<String, u64>) -> Result<(), Exit> {
+    if commands.is_empty() {
+        return Ok(());
+    }
+    let describe =
+        |(name, calls): (&String, &u64)| format!("{} ({})", escaped(name.to_uppercase().replace('|', " ")), plural(*calls, "call"));
+    print_line(format!("  {introduction}: {}.", Vec::from_iter(commands.iter().map(describe)).join(", ")))
+}

@@ -1,0 +1,123 @@
+//! Writes, compares and lists the keys of the first port.
+
+use super::destination::compare_expiries;
+use super::record::{DISTANT_EXPIRY_MS, first_port_record};
+use super::summary::Summary;
+use super::{Exit, KeyName};
+use crate::auth::BucketKey;
+use crate::cli::compatibility::Compatibility;
+use crate::cli::load::{is_expired, verify, write};
+use crate::cli::load_input::Record;
+use crate::cli::patience::Patience;
+use crate::client::Client;
+use crate::message::{DatabaseId, Failure, Quorum, RequestError, key_name};
+use crate::ops::s3::bucket_exists;
+use crate::ops::{Change, Scan, Write, WriteOptions, is_transient};
+use crate::rdb::Entry;
+use crate::system::wall_ms;
+use bytes::Bytes;
+use futures_util::stream::{self, StreamExt};
+use std::collections::BTreeSet;
+
+pub(super) struct FirstPort {
+    pub client: Client,
+    pub compatibility: Compatibility,
+    pub patience: Patience,
+    pub in_flight: usize,
+    pub r: Quorum,
+    pub w: Quorum,
+}
+
+enum Update {
+    Put(Record),
+    Delete(Bytes),
+}
+
+/// The records of the keys that fit.
+fn convert(entries: Vec<Entry>, summary: &mut Summary) -> Vec<(KeyName, Record)> {
+    let now_ms = wall_ms();
+    let mut records = Vec::with_capacity(entries.len());
+    for entry in entries {
+        match first_port_record(&entry, now_ms) {
+            Ok(record) => {
+                summary.shortened_expiries += u64::from(record.expiry_ms == DISTANT_EXPIRY_MS);
+                records.push((KeyName::of(&entry), record));
+            }
+            Err(reason) => summary.unsupported.add(&KeyName::of(&entry), &reason),
+        }
+    }
+    records
+}
+
+impl FirstPort {
+    pub async fn write(&self, entries: Vec<Entry>, missing: Vec<KeyName>, summary: &mut Summary) -> Result<(), Failure> {
+        let puts = convert(entries, summary).into_iter().map(|(name, record)| (name, Update::Put(record)));
+        let deletes = missing.into_iter().filter_map(|name| name.first_port_key().ok().map(|key| (name, Update::Delete(key))));
+
+        let send = async |(name, update): (KeyName, Update)| {
+            let result = self.patience.retry(|| self.send(&update)).await;
+            (name, update, result)
+        };
+        let mut results = stream::iter(puts.chain(deletes)).map(send).buffer_unordered(self.in_flight);
+
+        while let Some((name, update, result)) = results.next().await {
+            match (result.map_err(RequestError::from), update) {
+                (Ok(()), Update::Put(_)) => summary.matching += 1,
+                (Ok(()), Update::Delete(_)) => summary.deleted += 1,
+                (Err(failure), _) if is_transient(&failure) => return Err(failure.into()),
+                (Err(failure), _) => summary.rejected.add(&name, &failure.message),
+            }
+        }
+        Ok(())
+    }
+
+    async fn send(&self, update: &Update) -> Result<(), RequestError> {
+        match update {
+            Update::Put(record) => write::put(&self.client, self.compatibility, record, self.w).await,
+            Update::Delete(key) => {
+                let options = WriteOptions { w: self.w, ..WriteOptions::default() };
+                Write { key: key.clone(), change: Change::DELETE_KEY, options }.send(&self.client).await.map(drop)
+            }
+        }
+    }
+
+    pub async fn verify(&self, entries: Vec<Entry>, slack_ms: u64, summary: &mut Summary) -> Result<(), Failure> {
+        let read = async |(name, record): (KeyName, Record)| {
+            let result = verify::compare(&self.client, self.r, &record.key, "", &verify::expected_value(&record.content)).await;
+            (name, record, result)
+        };
+        let mut results = stream::iter(convert(entries, summary)).map(read).buffer_unordered(self.in_flight);
+
+        let expiry = |at_ms: u64| (at_ms != 0).then_some(at_ms);
+        while let Some((name, record, result)) = results.next().await {
+            match result.and_then(|found_ms| compare_expiries(expiry(record.expiry_ms), expiry(found_ms), slack_ms)) {
+                Ok(()) => summary.matching += 1,
+                Err(_) if is_expired(&record) => summary.expired += 1,
+                Err(difference) => summary.mismatched.add(&name, &difference),
+            }
+        }
+        Ok(())
+    }
+
+    /// Passes the names of a database's keys to `visit`, without those of S3 buckets.
+    pub async fn list(&self, database: DatabaseId, mut visit: impl AsyncFnMut(Vec<Bytes>) -> Result<(), Exit>) -> Result<(), Exit> {
+        let mut next = Some(Scan { r: self.r, ..Scan::of(database.key(b"")) });
+        while let Some(scan) = next {
+            let page = match self.patience.retry(async || scan.page(&self.client).await.map_err(RequestError::from)).await {
+                // The token could not have loaded all of this database either.
+                Err(failure) if failure.is_permission_denied() => return Ok(()),
+                page => page?,
+            };
+
+            let mut buckets = BTreeSet::new();
+            for name in BTreeSet::from_iter(page.keys.iter().filter_map(|key| BucketKey::of(key)).map(|key| key.bucket)) {
+                buckets.extend(self.patience.retry(|| bucket_exists(&self.client, name)).await?.then_some(name));
+            }
+
+            let keys = page.keys.iter().filter(|key| BucketKey::of(key).is_none_or(|key| !buckets.contains(key.bucket)));
+            visit(keys.map(|key| key.slice_ref(key_name(key))).collect()).await?;
+            next = page.next;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,141 @@
+//! Writes, compares and lists the keys of the serial databases, through their journals.
+
+use super::destination::compare_expiries;
+use super::record::serial_item;
+use super::summary::Summary;
+use super::{Exit, KeyName};
+use crate::cli::patience::Patience;
+use crate::client::Client;
+use crate::limits::SCAN_PAGE_KEYS_MAX;
+use crate::message::{DatabaseId, Failure};
+use crate::ops::journal::{Journal, RECORD_BYTES};
+use crate::rdb::Entry;
+use crate::serial::{Dataset, Effect, Head, Item, KeyChange};
+use crate::system::wall_ms;
+use bytes::Bytes;
+
+pub(super) struct SerialPort {
+    client: Client,
+    patience: Patience,
+    /// Where each journal ended after the last write.
+    heads: [Head; DatabaseId::COUNT],
+    /// The database that was last compared.
+    copy: Option<(DatabaseId, Dataset)>,
+}
+
+/// The changes of some keys of one database, which are written together.
+#[derive(Default)]
+struct Pending {
+    effects: Vec<Effect>,
+    bytes: usize,
+    puts: u64,
+    deletes: u64,
+}
+
+impl Pending {
+    fn replace(&mut self, name: &Bytes, item: Option<&Item>) {
+        for change in [KeyChange::Delete].into_iter().chain(item.into_iter().flat_map(Item::changes)) {
+            let effect = Effect::Key(name.clone(), change);
+            self.bytes += effect.bytes();
+            self.effects.push(effect);
+        }
+        *if item.is_some() { &mut self.puts } else { &mut self.deletes } += 1;
+    }
+}
+
+/// `None` if the key does not fit.
+fn convert(entry: Entry, summary: &mut Summary) -> Option<(KeyName, DatabaseId, Item)> {
+    let key = KeyName::of(&entry);
+    let (database, item) = serial_item(entry).inspect_err(|reason| summary.unsupported.add(&key, reason)).ok()?;
+    if let Some(bytes) = &mut summary.serial_memory_bytes {
+        *bytes += item.memory_bytes(&key.name) as u64;
+    }
+    Some((key, database, item))
+}
+
+impl SerialPort {
+    pub fn new(client: Client, patience: Patience) -> SerialPort {
+        SerialPort { client, patience, heads: Default::default(), copy: None }
+    }
+
+    pub async fn write(&mut self, entries: Vec<Entry>, missing: Vec<KeyName>, summary: &mut Summary) -> Result<(), Failure> {
+        let mut entries = entries.into_iter();
+        let mut deletes = missing.into_iter().filter_map(|key| Some((key.serial_database().ok()?, key.name, None)));
+        let mut by_database: [Pending; DatabaseId::COUNT] = Default::default();
+
+        loop {
+            let put =
+                entries.find_map(|entry| convert(entry, summary)).map(|(key, database, item)| (database, key.name, Some(item)));
+            let Some((database, name, item)) = put.or_else(|| deletes.next()) else { break };
+
+            let pending = &mut by_database[database.index()];
+            pending.replace(&name, item.as_ref());
+            if pending.bytes >= RECORD_BYTES {
+                self.commit(database, std::mem::take(pending), summary).await?;
+            }
+        }
+
+        for (database, pending) in DatabaseId::all().zip(by_database).filter(|(_, pending)| pending.bytes > 0) {
+            self.commit(database, pending, summary).await?;
+        }
+        Ok(())
+    }
+
+    async fn commit(&mut self, database: DatabaseId, pending: Pending, summary: &mut Summary) -> Result<(), Failure> {
+        let journal = Journal::new(&self.client, database);
+        let head = self.heads[database.index()];
+        self.heads[database.index()] = self.patience.retry(|| journal.overwrite(head, pending.effects.clone())).await?;
+
+        summary.matching += pending.puts;
+        summary.deleted += pending.deletes;
+        Ok(())
+    }
+
+    pub async fn verify(&mut self, entries: Vec<Entry>, slack_ms: u64, summary: &mut Summary) -> Result<(), Failure> {
+        for entry in entries {
+            let Some((key, database, item)) = convert(entry, summary) else { continue };
+            let result = match self.read(database).await?.get(&key.name) {
+                Some(found) if found.value == item.value => compare_expiries(item.expiry_ms, found.expiry_ms, slack_ms),
+                Some(_) => Err("it has another value".into()),
+                None => Err("not found".into()),
+            };
+
+            match result {
+                Ok(()) => summary.matching += 1,
+                Err(_) if item.has_expired(wall_ms()) => summary.expired += 1,
+                Err(difference) => summary.mismatched.add(&key, &difference),
+            }
+        }
+        Ok(())
+    }
+
+    /// Passes the names of a database's keys to `visit`.
+    pub async fn list(
+        &mut self,
+        database: DatabaseId,
+        mut visit: impl AsyncFnMut(Vec<Bytes>) -> Result<(), Exit>,
+    ) -> Result<(), Exit> {
+        let keys = match self.read(database).await {
+            // The token could not have loaded this database either.
+            Err(failure) if failure.is_permission_denied() => return Ok(()),
+            dataset => dataset?.keys(),
+        };
+
+        for first in (0..keys.len()).step_by(SCAN_PAGE_KEYS_MAX) {
+            let now_ms = wall_ms();
+            let page = keys.range(first..keys.len()).take(SCAN_PAGE_KEYS_MAX);
+            visit(page.filter(|(_, item)| !item.has_expired(now_ms)).map(|(name, _)| name.clone()).collect()).await?;
+        }
+        Ok(())
+    }
+
+    /// Sources list one database after the other, so one copy is enough.
+    async fn read(&mut self, database: DatabaseId) -> Result<&Dataset, Failure> {
+        let journal = Journal::new(&self.client, database);
+        let dataset = match self.copy.take().filter(|(copied, _)| *copied == database) {
+            Some((_, dataset)) => dataset,
+            None => self.patience.retry(|| journal.load()).await?.dataset,
+        };
+        Ok(&self.copy.insert((database, dataset)).1)
+    }
+}

@@ -1,0 +1,63 @@
+//! Reads a snapshot file, on a thread of its own.
+
+use super::{Batch, Exit};
+use crate::rdb;
+use std::fs::File;
+use std::io::{self, Read};
+use std::os::unix::fs::FileExt;
+use tokio::sync::{mpsc, oneshot};
+
+/// The findings at the end of a snapshot, or at the place where it cannot be read any further.
+pub(super) struct End {
+    pub notes: Vec<String>,
+    pub error: Option<rdb::Error>,
+}
+
+/// Reads a snapshot once beforehand, so that a damaged one changes nothing. False for any other file.
+pub(in crate::cli::load) fn is_damaged(file: &File) -> io::Result<bool> {
+    let mut head = [0; rdb::HEADER_BYTES];
+    Ok(file.read_exact_at(&mut head, 0).is_ok() && rdb::is_snapshot(&head) && !rdb::has_valid_checksum(file)?)
+}
+
+pub(super) fn open<R: Read>(input: R, value_bytes_max: u64) -> Result<rdb::Reader<R>, Exit> {
+    rdb::Reader::open(input, value_bytes_max).map_err(|error| unreadable(&error, "--serial and --dry-run need one, uncompressed"))
+}
+
+pub(super) async fn read(mut reader: rdb::Reader<impl Read + Send + 'static>, sender: mpsc::Sender<Batch>) -> Result<End, Exit> {
+    let (finish, finished) = oneshot::channel();
+    std::thread::spawn(move || {
+        let mut batch = Batch::default();
+        let error = send_full_batches(&mut reader, &mut batch, &sender).err();
+
+        // The receivers have gone if the load has failed.
+        _ = sender.blocking_send(batch);
+        _ = finish.send(End { notes: reader.notes.iter().map(ToString::to_string).collect(), error });
+    });
+    finished.await.map_err(|_| Exit::new(Exit::USAGE, "the reading of the snapshot has failed"))
+}
+
+fn send_full_batches(
+    reader: &mut rdb::Reader<impl Read>,
+    batch: &mut Batch,
+    sender: &mpsc::Sender<Batch>,
+) -> Result<(), rdb::Error> {
+    while let Some(entry) = reader.read()? {
+        batch.push(entry);
+        if batch.is_full() && sender.blocking_send(std::mem::take(batch)).is_err() {
+            break;
+        }
+    }
+    Ok(())
+}
+
+impl End {
+    /// Fails with this outcome unless the whole snapshot has been read.
+    pub fn check(&self, outcome: &str) -> Result<(), Exit> {
+        self.error.as_ref().map_or(Ok(()), |error| Err(unreadable(error, outcome)))
+    }
+}
+
+fn unreadable(error: &rdb::Error, outcome: &str) -> Exit {
+    let code = if let rdb::Error::Io(_) = error { Exit::USAGE } else { Exit::REFUSED };
+    Exit::new(code, format!("cannot read the input: {error}; {outcome}"))
+}

@@ -1,0 +1,159 @@
+//! The results of a load or a verification.
+
+use super::{Exit, KeyName};
+use crate::cli::layout::{nonzero, plural};
+use crate::cli::output::{bytes_text, eprint_line, print_line};
+use crate::cli::tally::Tally;
+use crate::rdb;
+use serde_json::{Value as Json, json};
+use std::collections::BTreeMap;
+use std::time::Instant;
+use twox_hash::XxHash3_64;
+
+/// Beyond this many, the keys of [`Findings`] are only counted.
+const TRACKED_KEYS_MAX: usize = 1 << 16;
+
+pub(super) struct Summary {
+    pub is_verification: bool,
+    started: Instant,
+    /// With `--follow`, a key counts each time that it is read.
+    pub keys: u64,
+    /// Loaded, or found equal.
+    pub matching: u64,
+    pub deleted: u64,
+    pub expired: u64,
+    pub shortened_expiries: u64,
+    pub unsupported: Findings,
+    pub rejected: Findings,
+    pub mismatched: Findings,
+    /// The share of `--serial-memory` that the keys take, if it is known.
+    pub serial_memory_bytes: Option<u64>,
+}
+
+/// Keys that have a problem, each described once. A later copy of a key can end its problem.
+#[derive(Default)]
+pub(super) struct Findings {
+    by_hash: BTreeMap<u64, String>,
+    untracked: u64,
+}
+
+fn hash(key: &KeyName) -> u64 {
+    XxHash3_64::oneshot_with_seed(key.database, &key.name)
+}
+
+impl Findings {
+    pub fn add(&mut self, key: &KeyName, reason: &str) {
+        if self.by_hash.len() < TRACKED_KEYS_MAX {
+            self.by_hash.insert(hash(key), format!("key {}: {reason}", key.label()));
+        } else {
+            self.untracked += 1;
+        }
+    }
+
+    fn remove(&mut self, key: &KeyName) {
+        if !self.by_hash.is_empty() {
+            self.by_hash.remove(&hash(key));
+        }
+    }
+
+    pub fn count(&self) -> u64 {
+        self.by_hash.len() as u64 + self.untracked
+    }
+
+    pub fn tally(&self) -> Tally<String> {
+        let mut descriptions = Vec::from_iter(self.by_hash.values());
+        descriptions.sort();
+
+        let mut tally = Tally::default();
+        descriptions.into_iter().for_each(|description| tally.add(|| description.clone()));
+        Tally { count: self.count(), ..tally }
+    }
+
+    pub fn json(&self) -> Json {
+        json!({ "count": self.count(), "first": self.tally().first })
+    }
+}
+
+impl Summary {
+    pub fn new(is_verification: bool) -> Summary {
+        Summary {
+            is_verification,
+            started: Instant::now(),
+            keys: 0,
+            matching: 0,
+            deleted: 0,
+            expired: 0,
+            shortened_expiries: 0,
+            unsupported: Findings::default(),
+            rejected: Findings::default(),
+            mismatched: Findings::default(),
+            serial_memory_bytes: None,
+        }
+    }
+
+    /// Counts a key that has been read, and forgets the problems of its earlier versions.
+    pub fn begin(&mut self, key: &KeyName) {
+        self.keys += 1;
+        self.unsupported.remove(key);
+        self.rejected.remove(key);
+    }
+
+    pub fn not_loaded(&self) -> u64 {
+        self.unsupported.count() + self.rejected.count()
+    }
+
+    pub fn print_findings(&self) {
+        for findings in [&self.unsupported, &self.rejected, &self.mismatched] {
+            findings.tally().print("key", String::clone);
+        }
+    }
+
+    fn failures(&self) -> [(u64, &'static str); 3] {
+        [(self.mismatched.count(), "mismatched"), (self.rejected.count(), "rejected"), (self.unsupported.count(), "unsupported")]
+    }
+
+    pub fn print(&self, notes: &[String], input_error: Option<&rdb::Error>, is_json: bool) -> Result<(), Exit> {
+        let seconds = self.started.elapsed().as_secs_f64();
+        let mut notes = notes.to_vec();
+        if self.shortened_expiries > 0 {
+            notes.push(format!(
+                "{} with over 100 years to live will expire in 2120 instead",
+                plural(self.shortened_expiries, "key")
+            ));
+        }
+
+        if is_json {
+            return print_line(json!({
+                "records": self.keys, if self.is_verification { "equal" } else { "acked" }: self.matching,
+                "deleted": self.deleted, "expired": self.expired, "mismatched": self.mismatched.json(),
+                "rejected": self.rejected.json(), "unsupported": self.unsupported.json(),
+                "serial_memory_bytes": self.serial_memory_bytes, "notes": notes,
+                "input_error": input_error.map(ToString::to_string), "seconds": seconds,
+            }));
+        }
+
+        print_notes(&notes);
+        self.print_findings();
+
+        let verb = if self.is_verification { "matched" } else { "acknowledged" };
+        let successes = [(self.matching, verb), (self.deleted, "deleted"), (self.expired, "expired")];
+        let counts = nonzero(&[successes, self.failures()].concat()).unwrap_or_else(|| "no records".into());
+        let memory = self.serial_memory_bytes.map(|bytes| format!(". They take {} of --serial-memory", bytes_text(bytes)));
+        print_line(format!("{}: {counts}; {seconds:.1} s{}", plural(self.keys, "key"), memory.unwrap_or_default()))
+    }
+
+    /// Fails if any key has a problem.
+    pub fn check(&self) -> Result<(), Exit> {
+        match nonzero(&self.failures()) {
+            None => Ok(()),
+            Some(failures) if self.is_verification => Err(Exit::new(Exit::REFUSED, format!("verification failed: {failures}"))),
+            Some(_) => Err(Exit::new(Exit::REFUSED, format!("{} not loaded", plural(self.not_loaded(), "key")))),
+        }
+    }
+}
+
+pub(super) fn print_notes(notes: &[String]) {
+    for note in notes {
+        eprint_line(format!("note: {note}"));
+    }
+}

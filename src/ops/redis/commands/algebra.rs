@@ -1,0 +1,290 @@
+//! Unions, intersections and differences of sets and sorted sets. Outside a block, the first port reads their keys one by one.
+
+use super::pop_arguments::popped_keys;
+use super::sets::SET;
+use super::sorted_sets::{SCORES, members_reply, parse_score};
+use crate::limits::RESP_RESPONSE_BYTES_MAX;
+use crate::message;
+use crate::ops::redis::arguments::{parse_at_least, parse_integer};
+use crate::ops::redis::backend::RedisBackend;
+use crate::ops::redis::execution::collection::Entries;
+use crate::ops::redis::execution::database::Database;
+use crate::ops::redis::response::{CommandResult, Response, syntax_error, wrong_type};
+use crate::ops::redis::unsupported::SERIAL_ADVICE;
+use crate::rdb::Contents;
+use crate::serial::{Members, Value};
+use crate::vclock::sorted::{Score, Scored};
+use bytes::Bytes;
+
+/// The memory of a member that has been read, besides its name.
+const MEMBER_BYTES: usize = 64;
+/// The score of a member of a set.
+const SET_SCORE: f64 = 1.0;
+
+#[derive(Clone, Copy, PartialEq)]
+enum Operator {
+    Union,
+    Intersection,
+    Difference,
+}
+
+/// A command's use of the result.
+#[derive(Clone, Copy, PartialEq)]
+enum Output {
+    Reply,
+    Store,
+    Count,
+}
+
+struct Query<'a> {
+    operator: Operator,
+    /// Each key with its weight.
+    inputs: Vec<(&'a Bytes, f64)>,
+    accepts_sorted_sets: bool,
+    aggregate: fn(f64, f64) -> f64,
+    has_scores: bool,
+    /// The greatest count to report.
+    limit: Option<usize>,
+}
+
+/// The value of an input. That of a serial database is not copied.
+enum Input {
+    Set(Members<()>),
+    SortedSet(Members<Score>),
+    Read(Entries<f64>),
+}
+
+impl Input {
+    fn get(&self, name: &Bytes) -> Option<f64> {
+        match self {
+            Input::Set(members) => members.get(name).map(|()| SET_SCORE),
+            Input::SortedSet(scores) => scores.get(name).map(|score| score.get()),
+            Input::Read(scores) => scores.get(name).copied(),
+        }
+    }
+
+    fn iter(&self) -> Box<dyn Iterator<Item = (&Bytes, f64)> + '_> {
+        match self {
+            Input::Set(members) => Box::new(members.iter().map(|(name, ())| (name, SET_SCORE))),
+            Input::SortedSet(scores) => Box::new(scores.iter().map(|(name, score)| (name, score.get()))),
+            Input::Read(scores) => Box::new(scores.iter().map(|(name, score)| (name, *score))),
+        }
+    }
+}
+
+/// Redis counts the product of 0 and infinity as 0, and also the sum of opposite infinities.
+fn or_zero(number: f64) -> f64 {
+    if number.is_nan() { 0.0 } else { number }
+}
+
+impl<'a> Query<'a> {
+    fn of_sets(operator: Operator, keys: &'a [Bytes]) -> Query<'a> {
+        let inputs = keys.iter().map(|key| (key, 1.0)).collect();
+        Query { operator, inputs, accepts_sorted_sets: false, aggregate: |a, b| or_zero(a + b), has_scores: false, limit: None }
+    }
+
+    /// `numkeys key …`, and the options of the command. `args` start with its name.
+    fn of_sorted_sets(operator: Operator, output: Output, args: &'a [Bytes]) -> Result<Query<'a>, Response> {
+        let counted = &args[if output == Output::Store { 2 } else { 1 }..];
+        if parse_integer(&counted[0])? < 1 {
+            let name = String::from_utf8_lossy(&args[0]).to_lowercase();
+            return Err(Response::error(format!("at least 1 input key is needed for '{name}' command")));
+        }
+
+        let keys = popped_keys(counted)?;
+        Query { accepts_sorted_sets: true, ..Query::of_sets(operator, keys) }.with_options(output, &counted[1 + keys.len()..])
+    }
+
+    fn with_options(mut self, output: Output, mut args: &[Bytes]) -> Result<Query<'a>, Response> {
+        let combines_scores = self.operator != Operator::Difference && output != Output::Count;
+        while let Some(option) = args.split_off_first() {
+            let mut take = |count: usize| args.split_off(..count).ok_or_else(syntax_error);
+            match &option.to_ascii_uppercase()[..] {
+                b"WEIGHTS" if combines_scores => {
+                    for (text, (_, weight)) in take(self.inputs.len())?.iter().zip(&mut self.inputs) {
+                        *weight = parse_score(text).map_err(|_| Response::error("weight value is not a float"))?.get();
+                    }
+                }
+                b"AGGREGATE" if combines_scores => {
+                    self.aggregate = match &take(1)?[0].to_ascii_uppercase()[..] {
+                        b"SUM" => |a, b| or_zero(a + b),
+                        b"MIN" => f64::min,
+                        b"MAX" => f64::max,
+                        _ => return Err(syntax_error()),
+                    };
+                }
+                b"WITHSCORES" if output == Output::Reply => self.has_scores = true,
+                b"LIMIT" if output == Output::Count => {
+                    self.limit = Some(parse_at_least(0, &take(1)?[0], "LIMIT can't be negative")?).filter(|limit| *limit > 0);
+                }
+                _ => return Err(syntax_error()),
+            }
+        }
+        Ok(self)
+    }
+
+    async fn read(&self, db: &Database<impl RedisBackend>, key: &Bytes) -> Result<Input, Response> {
+        if let Some(mut workspace) = db.workspace() {
+            return match workspace.item(key).map(|item| &item.value) {
+                None => Ok(Input::Read(Entries::new())),
+                Some(Value::Set(members)) => Ok(Input::Set(members.clone())),
+                Some(Value::SortedSet(set)) if self.accepts_sorted_sets => Ok(Input::SortedSet(set.scores.clone())),
+                Some(_) => Err(wrong_type()),
+            };
+        }
+
+        let found = db.get(key).await?;
+        let is_set = matches!(found.as_ref().and_then(|found| found.value.as_ref()), Some(message::Value::Set(_)));
+        Ok(Input::Read(if is_set || !self.accepts_sorted_sets {
+            (SET.parse)(found)?.into_keys().map(|name| (name, SET_SCORE)).collect()
+        } else {
+            (SCORES.parse)(found)?.into_iter().map(|(name, score)| (name, score.get())).collect()
+        }))
+    }
+
+    async fn run(&mut self, db: &Database<impl RedisBackend>) -> Result<Entries<f64>, Response> {
+        // An intersection then costs only the members of its smallest input. Redis also adds the scores in this order.
+        if let Some(mut workspace) = db.workspace().filter(|_| self.operator != Operator::Difference) {
+            self.inputs.sort_by_cached_key(|(key, _)| match workspace.item(key).map(|item| &item.value) {
+                Some(Value::Set(members)) => members.len(),
+                Some(Value::SortedSet(set)) => set.scores.len(),
+                _ => 0,
+            });
+        }
+
+        let mut result = Entries::new();
+        let mut read_bytes = 0;
+        for (index, (key, weight)) in self.inputs.iter().enumerate() {
+            let input = self.read(db, key).await?;
+            if let Input::Read(members) = &input {
+                read_bytes += members.keys().map(|name| MEMBER_BYTES + name.len()).sum::<usize>();
+            }
+            if read_bytes > RESP_RESPONSE_BYTES_MAX {
+                return Err(Response::error(format!("the inputs exceed {RESP_RESPONSE_BYTES_MAX} bytes. {SERIAL_ADVICE}")));
+            }
+
+            let operator = if index == 0 { Operator::Union } else { self.operator };
+            self.combine(operator, &mut result, &input, *weight);
+        }
+        Ok(result)
+    }
+
+    fn combine(&self, operator: Operator, result: &mut Entries<f64>, input: &Input, weight: f64) {
+        let add = |total: &mut f64, score: f64| *total = (self.aggregate)(*total, or_zero(weight * score));
+        match operator {
+            Operator::Union => {
+                for (name, score) in input.iter() {
+                    result.entry(name.clone()).and_modify(|total| add(total, score)).or_insert(or_zero(weight * score));
+                }
+            }
+            Operator::Intersection => result.retain(|name, total| input.get(name).map(|score| add(total, score)).is_some()),
+            Operator::Difference => result.retain(|name, _| input.get(name).is_none()),
+        }
+    }
+
+    async fn count(mut self, db: &Database<impl RedisBackend>) -> CommandResult {
+        Ok(Response::count(self.run(db).await?.len().min(self.limit.unwrap_or(usize::MAX))))
+    }
+
+    async fn ranking(&mut self, db: &Database<impl RedisBackend>) -> Result<Vec<Scored>, Response> {
+        let members = self.run(db).await?.into_iter();
+        let mut ranking =
+            Vec::from_iter(members.map(|(name, score)| Scored { score: Score::new(score).unwrap_or_default(), name }));
+        ranking.sort();
+        Ok(ranking)
+    }
+}
+
+async fn reply_with_set(db: &Database<impl RedisBackend>, operator: Operator, args: &[Bytes]) -> CommandResult {
+    Ok(Response::Set(Query::of_sets(operator, &args[1..]).run(db).await?.into_keys().map(Response::Bulk).collect()))
+}
+
+async fn store_set(db: &Database<impl RedisBackend>, operator: Operator, args: &[Bytes]) -> CommandResult {
+    let members = Vec::from_iter(Query::of_sets(operator, &args[2..]).run(db).await?.into_keys());
+    let count = Response::count(members.len());
+    db.store(&args[1], Contents::Set(members)).await.map(|()| count)
+}
+
+async fn reply_with_ranking(db: &Database<impl RedisBackend>, operator: Operator, args: &[Bytes]) -> CommandResult {
+    let mut query = Query::of_sorted_sets(operator, Output::Reply, args)?;
+    Ok(members_reply(query.ranking(db).await?, query.has_scores))
+}
+
+async fn store_ranking(db: &Database<impl RedisBackend>, operator: Operator, args: &[Bytes]) -> CommandResult {
+    let members = Query::of_sorted_sets(operator, Output::Store, args)?.ranking(db).await?;
+    let count = Response::count(members.len());
+    db.store(&args[1], Contents::SortedSet(members)).await.map(|()| count)
+}
+
+/// `SUNION key …`.
+pub(crate) async fn sunion(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    reply_with_set(db, Operator::Union, args).await
+}
+
+/// `SINTER key …`.
+pub(crate) async fn sinter(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    reply_with_set(db, Operator::Intersection, args).await
+}
+
+/// `SDIFF key …`.
+pub(crate) async fn sdiff(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    reply_with_set(db, Operator::Difference, args).await
+}
+
+/// `SUNIONSTORE destination key …`.
+pub(crate) async fn sunionstore(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    store_set(db, Operator::Union, args).await
+}
+
+/// `SINTERSTORE destination key …`.
+pub(crate) async fn sinterstore(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    store_set(db, Operator::Intersection, args).await
+}
+
+/// `SDIFFSTORE destination key …`.
+pub(crate) async fn sdiffstore(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    store_set(db, Operator::Difference, args).await
+}
+
+/// `ZUNION numkeys key … [WEIGHTS weight …] [AGGREGATE SUM | MIN | MAX] [WITHSCORES]`.
+pub(crate) async fn zunion(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    reply_with_ranking(db, Operator::Union, args).await
+}
+
+/// `ZINTER numkeys key … [WEIGHTS weight …] [AGGREGATE SUM | MIN | MAX] [WITHSCORES]`.
+pub(crate) async fn zinter(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    reply_with_ranking(db, Operator::Intersection, args).await
+}
+
+/// `ZDIFF numkeys key … [WITHSCORES]`.
+pub(crate) async fn zdiff(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    reply_with_ranking(db, Operator::Difference, args).await
+}
+
+/// `ZUNIONSTORE destination numkeys key … [WEIGHTS weight …] [AGGREGATE SUM | MIN | MAX]`.
+pub(crate) async fn zunionstore(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    store_ranking(db, Operator::Union, args).await
+}
+
+/// `ZINTERSTORE destination numkeys key … [WEIGHTS weight …] [AGGREGATE SUM | MIN | MAX]`.
+pub(crate) async fn zinterstore(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    store_ranking(db, Operator::Intersection, args).await
+}
+
+/// `ZDIFFSTORE destination numkeys key …`.
+pub(crate) async fn zdiffstore(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    store_ranking(db, Operator::Difference, args).await
+}
+
+/// `SINTERCARD numkeys key … [LIMIT limit]`.
+pub(crate) async fn sintercard(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    let count = parse_at_least(1, &args[1], "numkeys should be greater than 0")?;
+    let too_many = || Response::error("Number of keys can't be greater than number of args");
+    let (keys, options) = args[2..].split_at_checked(count).ok_or_else(too_many)?;
+    Query::of_sets(Operator::Intersection, keys).with_options(Output::Count, options)?.count(db).await
+}
+
+/// `ZINTERCARD numkeys key … [LIMIT limit]`.
+pub(crate) async fn zintercard(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    Query::of_sorted_sets(Operator::Intersection, Output::Count, args)?.count(db).await
+}

@@ -1,0 +1,70 @@
+//! Generates the manual's list of commands from the table. Run the test with `HENGE_UPDATE_DOCS=1` to rewrite the page.
+
+use super::command::Command;
+use super::property::Group;
+use crate::ops::testing::MockBackend;
+
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/commands.md");
+const INTRODUCTION: &str = "\
+# Redis commands
+
+This list is generated from henge's table of commands. [Using henge as Redis](../use/redis.md#commands) has the exceptions among
+their options and subcommands, and [Job queues and large collections](../use/serial.md) compares the two ports.
+
+On the first port, a command with † needs keys that share a `{hash tag}`, or [`--resp-allow`](../use/redis.md#optional-commands).
+
+| Group | Both ports | Only the first port | Only the serial port |
+|---|---|---|---|
+";
+const GROUPS: [(Group, &str); 15] = [
+    (Group::Generic, "Keys"),
+    (Group::Strings, "Strings"),
+    (Group::Bitmaps, "Bitmaps"),
+    (Group::HyperLogLogs, "HyperLogLog"),
+    (Group::Hashes, "Hashes"),
+    (Group::Sets, "Sets"),
+    (Group::SortedSets, "Sorted sets"),
+    (Group::Lists, "Lists"),
+    (Group::Streams, "Streams"),
+    (Group::Json, "JSON"),
+    (Group::Transactions, "Transactions"),
+    (Group::Scripting, "Scripts"),
+    (Group::PubSub, "Pub/sub"),
+    (Group::Connection, "Connection"),
+    (Group::Server, "Server"),
+];
+
+/// The commands that work on exactly these ports: the first, and the serial one.
+fn on_ports(ports: [bool; 2]) -> impl Iterator<Item = &'static Command<MockBackend>> {
+    Command::ALL.iter().filter(move |command| [false, true].map(|is_serial| command.refusal(is_serial).is_none()) == ports)
+}
+
+fn list(commands: impl Iterator<Item = &'static Command<MockBackend>>) -> String {
+    let label = |command: &Command<_>| command.name.to_uppercase() + if command.is_restricted_on_first_port() { "†" } else { "" };
+    Vec::from_iter(commands.map(label)).join(" ")
+}
+
+fn render() -> String {
+    let mut page = INTRODUCTION.to_string();
+    for (group, title) in GROUPS {
+        let in_group = |ports| list(on_ports(ports).filter(|command| command.group == group));
+        page += &format!("| {title} | {} |\n", [[true, true], [true, false], [false, true]].map(in_group).join(" | "));
+    }
+
+    page += "\n## Not supported\n\nEach of these returns an error with the reason, which often suggests an alternative.\n\n";
+    page + &format!("| Neither port |\n|---|\n| {} |\n", list(on_ports([false, false])))
+}
+
+#[test]
+#[expect(clippy::disallowed_methods, reason = "the page is a file")]
+fn the_manual_lists_every_command_with_its_ports() {
+    let page = render();
+    for name in Command::<MockBackend>::names() {
+        assert!(page.split([' ', '†']).any(|word| word == name.to_uppercase()), "the group of {name} is missing");
+    }
+
+    if std::env::var_os("HENGE_UPDATE_DOCS").is_some() {
+        std::fs::write(PAGE, &page).unwrap();
+    }
+    assert!(std::fs::read_to_string(PAGE).unwrap() == page, "{PAGE} is out of date: run this test with HENGE_UPDATE_DOCS=1");
+}

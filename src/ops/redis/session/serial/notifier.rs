@@ -1,0 +1,107 @@
+//! Keyspace notifications. Each peer sends the events of the journal to its own subscribers, so all see one order, and none depends
+//! on the survival of the peer that has committed an event.
+
+use super::inbox::Inbox;
+use crate::broken::mutant;
+use crate::limits::SERIAL_EFFECT_BYTES_MAX;
+use crate::message::DatabaseId;
+use crate::message::channel::{ChannelCall, Published};
+use crate::message::reserved_channels::{EVENT_CHANNEL_PREFIX, KEY_CHANNEL_PREFIX};
+use crate::ops::redis::backend::RedisBackend;
+use crate::serial::{Class, Effect, Replay};
+use std::rc::Rc;
+
+/// A peer that is further behind with its subscribers disconnects them.
+const BACKLOG_BYTES_MAX: usize = SERIAL_EFFECT_BYTES_MAX / 2;
+
+pub(super) struct Notifier {
+    database: DatabaseId,
+    /// The last entry whose events have been handled. A reload goes over earlier ones again.
+    handled_position: u64,
+    /// That of the copy when it was last observed.
+    copy_position: u64,
+    /// The start of the process in Unix milliseconds, until the copy has first caught up. Earlier events have no subscribers here.
+    started_ms: Option<u64>,
+    pub backlog: Rc<Inbox<Backlog>>,
+}
+
+/// The messages that have yet to be passed to the peer.
+#[derive(Default)]
+pub(super) struct Backlog {
+    /// True if some are missing before them.
+    has_gap: bool,
+    messages: Vec<Published>,
+    bytes: usize,
+}
+
+impl Notifier {
+    pub fn new(database: DatabaseId, wall_ms: u64) -> Notifier {
+        Notifier { database, handled_position: 0, copy_position: 0, started_ms: Some(wall_ms), backlog: Rc::default() }
+    }
+
+    /// Handles a record that this peer has committed, which may have several entries.
+    pub fn on_commit(&mut self, copy: &Replay, effects: &[Effect]) {
+        self.copy_position = copy.position() - 1;
+        self.observe(copy, effects);
+    }
+
+    /// Handles a copy that has applied an entry with these effects, or has been replaced by a snapshot.
+    pub fn observe(&mut self, copy: &Replay, effects: &[Effect]) {
+        let has_skipped = std::mem::replace(&mut self.copy_position, copy.position()) + 1 != copy.position();
+        if copy.position() <= self.handled_position {
+            return;
+        }
+        self.handled_position = copy.position();
+
+        let notifications = copy.dataset.notifications;
+        if !notifications.is_enabled() || self.started_ms.is_some_and(|started_ms| copy.dataset.time_ms < started_ms) {
+            return;
+        }
+        if has_skipped {
+            mutant!(MissedEventsUnreported, return);
+            return self.backlog.update(Backlog::discard);
+        }
+
+        for effect in effects {
+            let Effect::Notify { event, key } = effect else { continue };
+            let channels =
+                [(Class::KeyChannels, KEY_CHANNEL_PREFIX, key, event), (Class::EventChannels, EVENT_CHANNEL_PREFIX, event, key)];
+            for (_, prefix, name, payload) in channels.into_iter().filter(|(class, ..)| notifications.has(*class)) {
+                let channel = [format!("{prefix}{}__:", self.database).as_bytes(), name].concat().into();
+                self.backlog.update(|backlog| backlog.push(Published { channel, payload: payload.to_vec().into() }));
+            }
+        }
+    }
+
+    /// The position may go back here, after the loss of a majority.
+    pub fn on_caught_up(&mut self, copy: &Replay) {
+        self.handled_position = copy.position();
+        self.started_ms = None;
+    }
+}
+
+impl Backlog {
+    fn push(&mut self, message: Published) {
+        if self.bytes > BACKLOG_BYTES_MAX {
+            self.discard();
+        }
+        self.bytes += message.bytes();
+        self.messages.push(message);
+    }
+
+    fn discard(&mut self) {
+        *self = Backlog { has_gap: true, ..Backlog::default() };
+    }
+}
+
+/// Passes a backlog to the peer, forever. Those calls fail only once it has stopped.
+pub(super) async fn deliver(backend: &impl RedisBackend, backlog: &Inbox<Backlog>) {
+    loop {
+        backlog.wait().await;
+        let Backlog { has_gap, messages, .. } = backlog.take();
+        if has_gap {
+            _ = backend.call_channels(ChannelCall::ReportMissedNotifications).await;
+        }
+        _ = backend.call_channels(ChannelCall::PublishLocally(messages)).await;
+    }
+}

@@ -1,0 +1,117 @@
+//! Copying a running Redis, and following its changes.
+
+use super::servers::Servers;
+use super::{assert_replies, last_reply};
+use crate::harness::process::Process;
+use crate::harness::{Frontend, assert_contains, free_ports, until};
+use rustix::process::Signal;
+
+const PORTS: [(Frontend, &str); 2] = [(Frontend::Resp, ""), (Frontend::Serial, "--serial")];
+
+/// Starts `load --follow`, and waits for the end of its first copy.
+async fn follow(servers: &Servers, name: &str, flag: &str) -> Process {
+    let command = format!("--peer {} load {} --follow {flag}", servers.cluster.peers[0].address, servers.url());
+    let follower =
+        Process::start(servers.cluster.folder.path(), name, &Vec::from_iter(command.split_whitespace().map(String::from)));
+    until("the first copy ends", async || follower.stderr().contains("s behind").then_some(())).await;
+    follower
+}
+
+#[tokio::test]
+async fn a_server_is_copied_and_compared_in_both_directions() {
+    let Some(mut servers) = Servers::start("live-copy").await else { return };
+    servers.shell("redis <$F/commands.txt", 0).await;
+    let original = servers.probe_redis().await;
+
+    let first_port = servers.shell("henge load $URL", 4).await;
+    assert_contains(&first_port.stdout, &["26 keys: 21 acknowledged, 5 unsupported"]);
+    let serial_port = servers.shell("henge load $URL --serial; henge load $URL --serial --verify", 0).await;
+    assert_contains(&serial_port.stdout, &["26 keys: 26 acknowledged", "26 keys: 26 matched"]);
+
+    servers.shell("redis FLUSHALL; henge export --serial --format resp | redis --pipe", 0).await;
+    assert_eq!(servers.probe_redis().await, original);
+
+    servers
+        .shell("redis DEL list list-long list-nodes stream stream-empty int8; redis HSET hash born 1; redis PERSIST zset", 0)
+        .await;
+    for (_, flag) in PORTS {
+        let differences = servers.shell(&format!("henge load $URL --verify {flag}"), 4).await;
+        assert_contains(&differences.stderr, &["key int8: only henge has it", "key hash: ", "key zset: expected no expiry"]);
+    }
+}
+
+#[tokio::test]
+async fn a_follower_ends_level_with_the_server_and_counts_no_increment_twice() {
+    let Some(mut servers) = Servers::start("live-follow").await else { return };
+    let changes = "DEL gone; RENAME old new; HDEL hash a; PERSIST kept; PEXPIRE brief 1; MOVE moved 2; SPOP set 9; \
+        EVAL redis.call('SET','undeclared',1) 0; ZUNIONSTORE union 1 ranks; SET type v";
+
+    for (port, flag) in PORTS {
+        let fill = "FLUSHALL; MSET gone 1 old 2 brief 3 moved 4; SET kept 5 EX 999; HSET hash a 1 b 2; SADD set m; ZADD ranks 1 m";
+        last_reply(&mut servers.redis, &format!("{fill}; SADD type m")).await;
+        let mut follower = follow(&servers, &format!("follower{flag}"), flag).await;
+
+        servers.redis.pipeline(&vec!["INCR count".to_string(); 500]).await;
+        assert_eq!(last_reply(&mut servers.redis, changes).await, "+OK");
+        assert_eq!(servers.redis.call("WAIT 1 50").await, ":0", "a follower is no replica");
+        follower.signal(Signal::INT);
+        assert_eq!(follower.wait().await.code(), Some(0), "{}", follower.stderr());
+
+        servers.shell(&format!("henge load $URL --verify {flag}"), 0).await;
+        let expected = [("MGET count gone new undeclared type", "[500 nil 2 1 v]"), ("SELECT 2", "+OK"), ("GET moved", "4")];
+        assert_replies(&mut servers.connect(port).await, &expected).await;
+    }
+}
+
+#[tokio::test]
+async fn a_follower_fails_at_a_flush_at_a_gap_and_while_clients_write() {
+    let Some(mut servers) = Servers::start("live-follow-errors").await else { return };
+    for (command, code, reason) in [("FLUSHDB", 4, "has run FLUSHDB"), ("CLIENT KILL TYPE replica", 3, "lacks changes")] {
+        servers.redis.call("SET a 1").await;
+        let mut follower = follow(&servers, &format!("follower-{code}"), "").await;
+        servers.redis.call(command).await;
+
+        assert_eq!(follower.wait().await.code(), Some(code), "{command}");
+        assert_contains(&follower.stderr(), &[reason]);
+    }
+
+    let mut follower = follow(&servers, "follower-busy", "").await;
+    follower.signal(Signal::INT);
+    while follower.exit_status().is_none() {
+        servers.redis.call("INCR a").await;
+    }
+    assert_eq!(follower.wait().await.code(), Some(4));
+    assert_contains(&follower.stderr(), &["clients still write"]);
+}
+
+#[tokio::test]
+async fn a_dry_run_names_the_served_commands_that_a_port_lacks() {
+    let Some(mut servers) = Servers::start("live-dry-run").await else { return };
+    last_reply(&mut servers.redis, "SET a 1; LPUSH jobs 1; RENAME a b; BGSAVE").await;
+    let report = servers.shell("henge load $URL --dry-run", 0).await.stdout;
+    let (first, serial) = report.split_once("The serial port").unwrap();
+    assert_contains(first, &["cannot take 1 key", "LPUSH (1 call)", "--resp-allow: RENAME (1 call)."]);
+    assert!(serial.contains("takes all keys") && !serial.contains("lacks"), "{serial}");
+
+    servers.redis.call("GEOADD places 0 0 here").await;
+    assert_contains(&servers.shell("henge load $URL --dry-run", 4).await.stdout, &["served: GEOADD (1 call)."]);
+}
+
+#[tokio::test]
+async fn a_server_may_require_a_password_and_tls() {
+    let Some(servers) = Servers::start("live-access").await else { return };
+    let port = free_ports(1);
+    let tls = format!("tls-cert-file tls/peer.pem tls-key-file tls/peer.key tls-ca-cert-file tls/ca.pem tls-port {port}");
+    servers.shell(&format!("henge tls init --dir tls peer; redis SET a 1; redis CONFIG SET {tls} requirepass p@ss/word"), 0).await;
+
+    let plain = format!("127.0.0.1:{}", servers.port);
+    assert_contains(&servers.shell("henge load $URL", 4).await.stderr, &["password"]);
+    let wrong = servers.shell(&format!("henge load redis://:secret@{plain}"), 4).await.stderr;
+    assert!(wrong.contains("WRONGPASS") && !wrong.contains("secret"), "{wrong}");
+    servers.shell(&format!("henge load redis://default:p%40ss%2Fword@{plain}"), 0).await;
+
+    let secure = format!("REDISCLI_AUTH=p@ss/word henge load rediss://127.0.0.1:{port} --verify");
+    assert_contains(&servers.shell(&secure, 3).await.stderr, &["certificate"]);
+    let files = "--redis-tls-ca tls/ca.pem --redis-tls-cert tls/peer.pem --redis-tls-key tls/peer.key";
+    assert_contains(&servers.shell(&format!("{secure} {files}"), 0).await.stdout, &["1 key: 1 matched"]);
+}
