@@ -20,7 +20,7 @@ fn subscribe(world: &mut World, peer: usize) {
     subscribe_to(world, peer, topic);
 }
 
-fn subscribe_to(world: &mut World, peer: usize, topic: Topic) {
+pub(super) fn subscribe_to(world: &mut World, peer: usize, topic: Topic) {
     let call = Call::Channels(ChannelCall::Subscribe(SubscriberId(peer as u64), vec![topic]));
     world.run_task(peer, async |task| task.call_locally(call).await);
 }
@@ -40,7 +40,7 @@ fn take_received(world: &mut World, peer: usize) -> Vec<String> {
     payloads.iter().map(|payload| String::from_utf8_lossy(payload).into_owned()).collect()
 }
 
-fn expect_received(world: &mut World, peer: usize, expected: &[&str]) {
+pub(super) fn expect_received(world: &mut World, peer: usize, expected: &[&str]) {
     wait(world, MOMENT);
     let received = take_received(world, peer);
     expect(world, "channels", received == expected, &format!("peer {peer} received {received:?} instead of {expected:?}"));

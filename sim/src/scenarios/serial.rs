@@ -1,5 +1,6 @@
 //! Directed runs for the rules of a serial database. Its journal has the owners a, b and c, and no notices arrive.
 
+use super::channels::{expect_received, subscribe_to};
 use super::directed::{SECOND, start, wait};
 use super::ring_changes::{expect, finish};
 use super::transactions::{hold, plan, release};
@@ -14,6 +15,7 @@ use crate::world::serial::{HOLD_TIMEOUT, journal_prefix};
 use crate::world::tasks::Promise;
 use henge::consensus::ConsensusMessage;
 use henge::unstable::redis::Response::{self, Integer};
+use henge::unstable::{SubscriberId, Topic};
 
 fn start_owners(seed: u64, print_trace: bool) -> (World, [usize; 3]) {
     let world = start(Plan { is_upgraded: true, redis: Some(RedisPlan::default()), ..plan(seed, 3) }, print_trace);
@@ -68,6 +70,38 @@ pub(super) fn copy_falls_behind_a_trim(seed: u64, print_trace: bool) -> Vec<Viol
     for node in [b, a, c] {
         check(&mut world, node, "SCARD members", Integer(16));
     }
+    finish(world)
+}
+
+/// The subscriber at b gets the events of all peers in one order, until a snapshot replaces some that b has not read.
+pub(super) fn events_are_trimmed(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [a, b, c]) = start_owners(seed, print_trace);
+    check(&mut world, b, "CONFIG SET notify-keyspace-events Es", OK);
+    subscribe_to(&mut world, b, Topic::Channel("__keyevent@0__:sadd".into()));
+    for (node, key) in [(c, "first"), (b, "second"), (a, "third")] {
+        check(&mut world, node, &format!("SADD {key} member"), Integer(1));
+    }
+    check(&mut world, b, "SADD first member", Integer(0));
+    expect_received(&mut world, b, &["first", "second", "third"]);
+
+    world.nodes[b].paused_until = world.time + 60 * SECOND;
+    for member in 0..14 {
+        check(&mut world, c, &format!("SADD members {member}"), Integer(1));
+    }
+    world.poll_until(3 * SECOND, "serial", "the journal is trimmed", |world| world.internal_keys_at(a) < 8);
+    world.resume(b);
+    wait(&mut world, 3 * SECOND / 2);
+
+    // The pause may have ended the subscription too, and a new one must also learn of the missing events.
+    let subscriber = SubscriberId(b as u64);
+    world.take_disconnection(subscriber);
+    subscribe_to(&mut world, b, Topic::Channel("__keyevent@0__:sadd".into()));
+    check(&mut world, b, "SCARD members", Integer(14));
+    wait(&mut world, SECOND / 10);
+
+    let has_all = world.deliveries.get(&subscriber).is_some_and(|keys| keys.len() == 14);
+    let is_told = world.take_disconnection(subscriber);
+    expect(&mut world, "serial", has_all || is_told, "a subscriber has missed events, and is still connected");
     finish(world)
 }
 

@@ -14,11 +14,11 @@ mod load_input;
 mod lua;
 mod msgpack;
 mod objects;
+mod redis_data;
 mod resp;
 mod ring_state;
 mod s3;
 mod score_escapes;
-mod snapshot;
 mod text_files;
 mod texts;
 mod tokens;
@@ -43,7 +43,7 @@ pub fn all() -> Vec<Target> {
         etag::targets(),
         hosts::targets(),
         journal::targets(),
-        snapshot::targets(),
+        redis_data::targets(),
         json_path::targets(),
         glob::targets(),
         load_input::targets(),

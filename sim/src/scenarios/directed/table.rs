@@ -854,6 +854,7 @@ pub const DIRECTED: &[Directed] = &[
         run: serial::copy_falls_behind_a_trim,
         detects: &[Rule::JournalGuardsEntry, Rule::MissingEntrySkipped, Rule::OlderSnapshotAdopted],
     },
+    Directed { name: "keyspace events are trimmed", run: serial::events_are_trimmed, detects: &[Rule::MissedEventsUnreported] },
     Directed {
         name: "the writers of a journal die halfway",
         run: serial::writers_die_halfway,

@@ -2,6 +2,7 @@
 
 pub mod atomic;
 pub mod expiry;
+pub mod payloads;
 pub mod races;
 pub mod scripts;
 
@@ -42,7 +43,11 @@ pub fn words(command: &str) -> Vec<&str> {
 pub fn keys_of<'a>(command: &[&'a str]) -> Vec<&'a str> {
     match command[0] {
         "MSET" | "MSETNX" => command[1..].iter().step_by(2).copied().collect(),
-        "DEL" | "UNLINK" | "EXISTS" | "MGET" | "RENAME" | "RENAMENX" => command[1..].to_vec(),
+        "DEL" | "UNLINK" | "EXISTS" | "MGET" | "RENAME" | "RENAMENX" | "PFMERGE" => command[1..].to_vec(),
+        "SUNIONSTORE" | "SINTERSTORE" | "SDIFFSTORE" => command[1..].to_vec(),
+        "ZUNIONSTORE" | "ZINTERSTORE" | "ZDIFFSTORE" => [&command[1..2], &command[3..]].concat(),
+        "COPY" | "SMOVE" | "ZRANGESTORE" => command[1..3].to_vec(),
+        "BITOP" => command[2..].to_vec(),
         "EVAL" => command[3..][..command[2].parse().expect("a number of keys")].to_vec(),
         "ZMPOP" => vec![command[2]],
         _ => vec![command[1]],
@@ -52,6 +57,6 @@ pub fn keys_of<'a>(command: &[&'a str]) -> Vec<&'a str> {
 /// Whether a command may change a key.
 pub fn is_write(command: &str) -> bool {
     let reads = "EXISTS EXPIRETIME GET HGET HGETALL HLEN JSON.GET MGET PEXPIRETIME PTTL SCARD SISMEMBER SMEMBERS STRLEN TTL TYPE WATCH \
-         ZCARD ZCOUNT ZRANGE ZRANK ZSCORE";
+         PFCOUNT ZCARD ZCOUNT ZRANGE ZRANK ZSCORE";
     !reads.split(' ').any(|read| command.split(' ').next() == Some(read))
 }

@@ -1,7 +1,7 @@
 //! Every write command, and reads, on a group of two keys with one hash tag. The keys change their types.
 
 use super::atomic::{Round, Watched};
-use super::{DAY_MS, Request, scripts};
+use super::{DAY_MS, Request, payloads, scripts};
 use crate::plan::EPOCH_MS;
 use crate::rng::SimRng;
 use henge::unstable::DatabaseId;
@@ -31,11 +31,12 @@ enum Family {
     Counter,
     Set,
     Hash,
+    HyperLogLog,
     SortedSet,
 }
 
 /// The last needs a cluster of protocol 6.
-const FAMILIES: [Family; 5] = [Family::String, Family::Counter, Family::Set, Family::Hash, Family::SortedSet];
+const FAMILIES: [Family; 6] = [Family::String, Family::Counter, Family::Set, Family::Hash, Family::HyperLogLog, Family::SortedSet];
 
 /// The generator that all clients share, for one kind of group.
 #[derive(Debug)]
@@ -178,7 +179,12 @@ impl Workload {
     }
 
     fn family(&self, choices: &mut SimRng) -> Family {
-        if choices.chance(0.8) { self.family } else { *choices.pick(self.families) }
+        let chosen = if choices.chance(0.8) { self.family } else { *choices.pick(self.families) };
+        match (self.family, chosen) {
+            // No reply is specified for a HyperLogLog of which another command has changed a part.
+            (Family::HyperLogLog, Family::String) | (_, Family::HyperLogLog) => self.family,
+            _ => chosen,
+        }
     }
 
     fn read(&self, choices: &mut SimRng) -> String {
@@ -190,6 +196,7 @@ impl Workload {
             Family::String | Family::Counter => &["GET $", "GET $", "STRLEN $"],
             Family::Set => &["SMEMBERS $", "SISMEMBER $ x", "SCARD $"],
             Family::Hash => &["HGETALL $", "HGET $ x", "HLEN $", "JSON.GET $"],
+            Family::HyperLogLog => &["PFCOUNT $", "GET $"],
             Family::SortedSet => &["ZRANGE $ 0 -1", "ZSCORE $ x", "ZCARD $", "ZRANK $ y", "ZCOUNT $ 2 5"],
         };
         choices.pick(templates).replace('$', &key)
@@ -199,7 +206,7 @@ impl Workload {
         self.value += 1_000;
         let (key, value) = (&self.key(choices), self.value);
         let members = *rng.pick(&["x", "x", "y", "x y", "y z"]);
-        match (choices.weighted(&[12, 2, 4, 2, 3]), self.family(choices)) {
+        match (choices.weighted(&[12, 2, 4, 2, 3, 2]), self.family(choices)) {
             (0, Family::String) => self.write_string(key, choices, rng),
             (0, Family::Counter) => match *choices.pick(&["INCR", "INCR", "INCRBY", "DECR", "DECRBY"]) {
                 name if name.ends_with("BY") => format!("{name} {key} {}", rng.between(2, 9)),
@@ -207,6 +214,7 @@ impl Workload {
             },
             (0, Family::Set) => format!("{} {key} {members}", choices.pick(&["SADD", "SADD", "SREM"])),
             (0, Family::Hash) => write_hash(key, members, value, choices),
+            (0, Family::HyperLogLog) => format!("PFADD {key} {}", rng.pick(&["x", "y", "x y"])),
             (0, Family::SortedSet) => write_sorted_set(key, members, rng.between(1, 8), choices),
             (1, _) => format!("{} {key}", choices.pick(&["DEL", "DEL", "UNLINK", "DELEX"])),
             (2, _) if choices.chance(0.25) => format!("PERSIST {key}"),
@@ -216,6 +224,7 @@ impl Workload {
                 format!("{name} {key} {time}{}", choices.pick(&["", "", "", "", " NX", " XX", " GT", " LT"]))
             }
             (4, _) => self.write_on_copy(key, choices),
+            (5, family) => self.write_from_read(key, family, choices),
             _ => {
                 let [a, b] = self.group.keys();
                 match *choices.pick(&["SET", "SET", "SET", "MSET", "MSETNX", "DEL"]) {
@@ -239,6 +248,28 @@ impl Workload {
             5 => format!("INCRBYFLOAT {key} 0.5"),
             _ => format!("HINCRBYFLOAT {key} x 0.5"),
         }
+    }
+
+    /// A command whose write depends on all of a value, or on both keys.
+    fn write_from_read(&self, key: &str, family: Family, choices: &mut SimRng) -> String {
+        let [a, b] = self.group.keys();
+        let other = if key == a { &b } else { &a };
+        if choices.chance(0.3) {
+            let option = choices.pick(&["", " REPLACE"]);
+            return match *choices.pick(&["COPY", "COPY", "RESTORE", "RESTORE-ASKING"]) {
+                "COPY" => format!("COPY {key} {other}{option}"),
+                name => format!("{name} {key} 0 {}{option}", choices.pick(&[payloads::STRING, payloads::SET])),
+            };
+        }
+
+        let templates: &[&str] = match family {
+            Family::String => &["SETRANGE $ 1 7", "SETBIT $ 7 0", "SETBIT $ 7 1", "BITFIELD $ INCRBY u1 7 1", "BITOP OR $ $ @"],
+            Family::Counter | Family::Hash => &["COPY $ @ REPLACE", "COPY @ $ REPLACE"],
+            Family::Set => &["SPOP $ 9", "SPOP $ 9", "SMOVE $ @ x", "SUNIONSTORE @ $ @", "SINTERSTORE $ $ @", "SDIFFSTORE $ $ @"],
+            Family::HyperLogLog => &["PFMERGE $ @", "PFMERGE @ $"],
+            Family::SortedSet => &["ZUNIONSTORE @ 2 $ @", "ZINTERSTORE $ 2 $ @", "ZDIFFSTORE $ 2 $ @", "ZRANGESTORE @ $ 0 0"],
+        };
+        choices.pick(templates).replace('$', key).replace('@', other)
     }
 
     fn write_string(&mut self, key: &str, choices: &mut SimRng, rng: &mut SimRng) -> String {
@@ -329,7 +360,10 @@ mod tests {
         let mut supported = BTreeSet::from_iter(writes.filter_map(|entry| Some(entry.split('"').nth(1)?.to_uppercase())));
         supported.insert("EVAL".into());
         let (mut workload, choices, rng) = (Workload::new(false, true), &mut SimRng::new(0, 0), &mut SimRng::new(0, 1));
-        let commands = (0..20_000).map(|_| workload.write(choices, rng));
+        let commands = FAMILIES.into_iter().cycle().take(20_000).map(|family| {
+            workload.family = family;
+            workload.write(choices, rng)
+        });
         let generated = BTreeSet::from_iter(commands.filter(|it| is_write(it)).map(|it| words(&it)[0].to_string()));
         assert_eq!(generated, supported);
     }

@@ -81,6 +81,10 @@ impl redis::Connection for Connection {
 
     fn run(&mut self, command: Local, args: Args) -> Step {
         match command {
+            Local::Config => {
+                let set = self.session.configure_notifications(args.last().cloned()).expect("only the serial port is configured");
+                return Step::Async(set, KeyAccess::All { writes: true });
+            }
             Local::Readonly => self.session.read_one_replica(),
             Local::Readwrite => self.session.reset_quorums(),
             Local::Select => return Step::Response(self.session.select(&args[1]).unwrap_or_else(|error| error)),

@@ -1,5 +1,6 @@
 //! The commands on one key. As `docs/use/redis.md` says, commands that only read a string see a hash or sorted set as JSON.
 
+mod bytes;
 mod sorted_set;
 
 use crate::oracle::redis::OK;
@@ -11,7 +12,7 @@ use std::collections::BTreeMap;
 const STRING: &str = "";
 
 /// A reply, or the code of an error.
-type Reply<T = Response> = Result<T, &'static str>;
+pub(super) type Reply<T = Response> = Result<T, &'static str>;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum KeyType {
@@ -32,6 +33,7 @@ pub(super) struct Key {
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Version {
+    /// Each character stands for one byte.
     value: String,
     /// The request that wrote it.
     writer: usize,
@@ -51,7 +53,8 @@ impl Key {
     pub fn run(&mut self, command: &[&str], writer: usize) -> Response {
         let (name, args) = (command[0], &command[2..]);
         let reply = match name {
-            "SADD" | "SREM" | "SISMEMBER" | "SMEMBERS" | "SCARD" => self.run_on_set(name, args, writer),
+            "SADD" | "SREM" | "SISMEMBER" | "SMEMBERS" | "SCARD" | "SPOP" => self.run_on_set(name, args, writer),
+            "SETRANGE" | "SETBIT" | "BITFIELD" | "PFADD" | "PFCOUNT" => self.run_on_bytes(name, args, writer),
             _ if name.starts_with('Z') => self.run_on_sorted_set(name, args, writer),
             _ if name.starts_with('H') || name.starts_with("JSON.") => self.run_on_hash(name, args, writer),
             _ if name.contains("EXPIRE") || name.ends_with("TTL") || name == "PERSIST" => Ok(self.run_on_expiry(name, args)),
@@ -61,6 +64,15 @@ impl Key {
             *self = Key::default();
         }
         reply.unwrap_or_else(Response::verbatim_error)
+    }
+
+    /// The members of a set, each with the score 1, or those of a sorted set.
+    pub fn scores(&self, accepts_sorted_set: bool) -> Reply<BTreeMap<String, i64>> {
+        if accepts_sorted_set && self.key_type == Some(KeyType::SortedSet) {
+            return Ok(self.members.iter().map(|(name, version)| (name.clone(), integer(&version.value))).collect());
+        }
+        self.require(KeyType::Set)?;
+        Ok(self.members.keys().map(|name| (name.clone(), 1)).collect())
     }
 
     fn require(&self, key_type: KeyType) -> Reply<()> {
@@ -166,7 +178,7 @@ impl Key {
             ("DELEX", options) => self.delete_if(self.allows(options).or(Err("ERR"))?),
             ("DELIFEQ", [expected]) => self.delete_if(self.allows(&["IFEQ", expected])?),
             ("GET", []) => nullable(self.text()?),
-            ("STRLEN", []) => count(self.text()?.map_or(0, |text| text.len())),
+            ("STRLEN", []) => count(self.text()?.map_or(0, |text| text.chars().count())),
             ("SET", [value, options @ ..]) => self.set(value, options, writer)?,
             ("SETEX", [time, value]) => self.set(value, &["EX", time], writer)?,
             ("PSETEX", [time, value]) => self.set(value, &["PX", time], writer)?,
@@ -235,6 +247,8 @@ impl Key {
             ("SCARD", []) => count(self.members.len()),
             ("SADD", members) => count(members.iter().filter(|member| self.insert(KeyType::Set, member, "", writer)).count()),
             ("SREM", members) => self.remove(members),
+            // No set has more members.
+            ("SPOP", ["9"]) => Response::Set(std::mem::take(&mut self.members).into_keys().map(bulk).collect()),
             _ => panic!("not in the specification: {name} {args:?}"),
         })
     }
@@ -289,15 +303,19 @@ fn expiry_ms(unit: &str, time: &str) -> u64 {
     if unit.ends_with("AT") { ms } else { EPOCH_MS + ms }
 }
 
+fn to_bytes(text: &str) -> Vec<u8> {
+    text.chars().map(|character| character as u8).collect()
+}
+
 fn bulk(text: impl Into<String>) -> Response {
-    Response::Bulk(text.into().into())
+    Response::Bulk(to_bytes(&text.into()).into())
 }
 
 fn nullable(text: Option<impl Into<String>>) -> Response {
     text.map_or(Response::Null, bulk)
 }
 
-fn count(count: usize) -> Response {
+pub(super) fn count(count: usize) -> Response {
     Response::Integer(count as i64)
 }
 

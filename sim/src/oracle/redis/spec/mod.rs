@@ -3,6 +3,7 @@
 //! Time stands still: an expiry is either before the run, or days after it. Documents are objects of strings, and so hashes.
 
 mod key;
+mod transfer;
 
 use super::OK;
 use crate::workload::redis::{DAY_MS, Request, keys_of, scripts, words};
@@ -147,8 +148,7 @@ impl State {
                 error => error,
             },
             "EVAL" => self.run_script(command[1], &command[3..], writer),
-            "RENAME" | "RENAMENX" => self.rename(command, writer),
-            _ => self.run_on_key(command, writer),
+            _ => self.transfer(command, writer).unwrap_or_else(|| self.run_on_key(command, writer)),
         }
     }
 
@@ -174,18 +174,6 @@ impl State {
             (scripts::TRESPASS, _) => Response::verbatim_error("ERR"),
             _ => panic!("not in the specification: {script} {args:?}"),
         }
-    }
-
-    fn rename(&mut self, command: &[&str], writer: usize) -> Response {
-        let (from, to, may_replace) = (command[1], command[2], command[0] == "RENAME");
-        let Some(key) = self.keys.get(from).cloned() else { return Response::verbatim_error("ERR") };
-        let moves = from != to && (may_replace || !self.keys.contains_key(to));
-        if moves {
-            self.run_on_key(&["DEL", from], writer);
-            self.keys.insert(to.into(), key.written_by(writer));
-            self.watches.values_mut().filter(|watch| watch.key == to).for_each(|watch| watch.was_changed = true);
-        }
-        if may_replace { OK } else { flag(moves) }
     }
 
     fn run_on_key(&mut self, command: &[&str], writer: usize) -> Response {
