@@ -1,10 +1,10 @@
-//! Generates the manual's list of commands from the table. Run the test with `HENGE_UPDATE_DOCS=1` to rewrite the page.
+//! Generates the manual's list of commands from the table.
 
 use super::command::Command;
 use super::property::Group;
 use crate::ops::testing::MockBackend;
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/commands.md");
+const PAGE: &str = include_str!("../../../../docs/reference/commands.md");
 const INTRODUCTION: &str = "\
 # Redis commands
 
@@ -56,15 +56,10 @@ fn render() -> String {
 }
 
 #[test]
-#[expect(clippy::disallowed_methods, reason = "the page is a file")]
 fn the_manual_lists_every_command_with_its_ports() {
     let page = render();
     for name in Command::<MockBackend>::names() {
         assert!(page.split([' ', '†']).any(|word| word == name.to_uppercase()), "the group of {name} is missing");
     }
-
-    if std::env::var_os("HENGE_UPDATE_DOCS").is_some() {
-        std::fs::write(PAGE, &page).unwrap();
-    }
-    assert!(std::fs::read_to_string(PAGE).unwrap() == page, "{PAGE} is out of date: run this test with HENGE_UPDATE_DOCS=1");
+    assert!(PAGE == page, "docs/reference/commands.md is out of date; replace it with:\n\n{page}");
 }
