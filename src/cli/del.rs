@@ -2,7 +2,7 @@
 
 use super::condition::ConditionFlags;
 use super::dotted_key::{self, Access};
-use super::key_path::KeyPath;
+use super::key_path::{Database, KeyPath};
 use super::request_flags::WriteFlags;
 use super::{Exit, GlobalArgs, output};
 use crate::client::Client;
@@ -26,6 +26,8 @@ pub struct Args {
     condition: ConditionFlags,
     #[command(flatten)]
     flags: WriteFlags,
+    #[command(flatten)]
+    db: Database,
 }
 
 /// Connects and deletes.
@@ -41,7 +43,7 @@ pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> 
 
 async fn write(delete: Write, args: &Args, client: &Client, json: bool) -> Result<(), Exit> {
     if args.path.is_none() {
-        dotted_key::check(&args.key, Access::Existing, client).await?;
+        dotted_key::check(args.db, &args.key, Access::Existing, client).await?;
     }
     let Some(receipt) = args.condition.write("deleted", delete, &args.flags, client, json).await? else { return Ok(()) };
 
@@ -59,6 +61,6 @@ async fn write(delete: Write, args: &Args, client: &Client, json: bool) -> Resul
 }
 
 fn request(args: &Args) -> Result<Write, Exit> {
-    let KeyPath { key, path } = KeyPath::parse(&args.key, args.path.as_deref())?;
+    let KeyPath { key, path } = KeyPath::parse(args.db, &args.key, args.path.as_deref())?;
     Ok(Write { key, change: Change::Delete { path }, options: args.flags.options(None)? })
 }

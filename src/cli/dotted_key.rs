@@ -1,10 +1,10 @@
 //! Keys that contain dots. `a@example.org` is one key to `put` and `get`, but key `a@example` and path `org` to the commands that
 //! take `KEY.path`. Stored data never changes how an argument is parsed; it only decides whether to stop or warn.
 
-use super::key_path::{KeyPath, parse_key};
+use super::key_path::{Database, KeyPath, parse_key};
 use super::{Exit, output};
 use crate::client::Client;
-use crate::message::Failure;
+use crate::message::{DatabaseId, Failure};
 use crate::ops::{Lookup, Part, Read};
 
 /// How long one lookup may delay the command that it guards.
@@ -23,8 +23,8 @@ pub(super) enum Access {
 
 /// Checks a `KEY.path` argument against stored keys that extend past its first dot. Fails with exit code 2 if only such a key
 /// exists; warns if the parsed target exists too.
-pub(super) async fn check(argument: &str, access: Access, client: &Client) -> Result<(), Exit> {
-    let parsed = KeyPath::parse(argument, None)?;
+pub(super) async fn check(db: Database, argument: &str, access: Access, client: &Client) -> Result<(), Exit> {
+    let parsed = KeyPath::parse(db, argument, None)?;
     let mut subscripts = parsed.path.split('[').skip(1).filter_map(|rest| rest.split_once(']'));
     if let Some((index, _)) = subscripts.find(|(index, _)| index.parse::<usize>().is_ok()) {
         output::eprint_line(format!("warning: [{index}] is part of a member name here; write .{index} for an array element"));
@@ -55,8 +55,8 @@ pub(super) async fn check(argument: &str, access: Access, client: &Client) -> Re
 }
 
 /// For commands that write a literal key: warns if the argument also names an existing path of another key.
-pub(super) async fn warn_if_path(argument: &str, client: &Client) {
-    if let Ok(parsed) = KeyPath::parse_with_path(argument, None)
+pub(super) async fn warn_if_path(db: Database, argument: &str, client: &Client) {
+    if let Ok(parsed) = KeyPath::parse_with_path(db, argument, None)
         && exists(&parsed.key, &parsed.path, client).await == Ok(true)
     {
         output::eprint_line(format!(
@@ -90,7 +90,9 @@ fn alternative_parses(argument: &str, parsed: &KeyPath) -> Vec<KeyPath> {
         splits.extend(argument.rmatch_indices('.').map(|(at, _)| (&argument[..at], &argument[at + 1..])));
     }
 
-    let parses = splits.into_iter().filter_map(|(key, path)| Some(KeyPath { key: parse_key(key).ok()?, path: path.to_owned() }));
+    let db = Database { id: DatabaseId::of(&parsed.key) };
+    let parses =
+        splits.into_iter().filter_map(|(key, path)| Some(KeyPath { key: parse_key(db, key).ok()?, path: path.to_owned() }));
     parses.filter(|candidate| candidate != parsed).collect()
 }
 

@@ -1,6 +1,6 @@
 //! `henge expire`: sets or clears a key's TTL.
 
-use super::key_path::parse_key;
+use super::key_path::{Database, parse_key};
 use super::request_flags::{WriteFlags, parse_ttl};
 use super::{Exit, GlobalArgs, output, receipt};
 use crate::client::Client;
@@ -20,6 +20,8 @@ pub struct Args {
     ttl: Ttl,
     #[command(flatten)]
     flags: WriteFlags,
+    #[command(flatten)]
+    db: Database,
 }
 
 /// A TTL in milliseconds; `None` clears the expiry.
@@ -38,13 +40,13 @@ fn parse_expiry(text: &str) -> Result<Ttl, String> {
 
 /// Connects and sets the expiry.
 pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
-    let key = parse_key(&args.key)?;
+    let key = parse_key(args.db, &args.key)?;
     send(key, &args, &global.connect().await?, global.json).await
 }
 
 /// Runs the command with an existing client.
 pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
-    send(parse_key(&args.key)?, &args, client, json).await
+    send(parse_key(args.db, &args.key)?, &args, client, json).await
 }
 
 async fn send(key: Bytes, args: &Args, client: &Client, json: bool) -> Result<(), Exit> {

@@ -1,6 +1,6 @@
 //! `henge get`: reads a whole value.
 
-use super::key_path::parse_key;
+use super::key_path::{Database, parse_key};
 use super::layout::plural;
 use super::output_file::{OutputFile, STDOUT};
 use super::request_flags::ReadFlags;
@@ -37,6 +37,8 @@ pub struct Args {
     linearizable: bool,
     #[command(flatten)]
     flags: ReadFlags,
+    #[command(flatten)]
+    db: Database,
 }
 
 /// The target and output options of a read.
@@ -65,7 +67,7 @@ pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> 
 }
 
 fn command(args: &Args) -> Result<ReadCommand<'_>, Exit> {
-    let key = parse_key(&args.key)?;
+    let key = parse_key(args.db, &args.key)?;
     Ok(ReadCommand {
         key,
         path: String::new(),

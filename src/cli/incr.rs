@@ -1,7 +1,7 @@
 //! `henge incr`: increments a counter and prints its value.
 
 use super::dotted_key::{self, Access};
-use super::key_path::KeyPath;
+use super::key_path::{Database, KeyPath};
 use super::request_flags::{WriteFlags, parse_ttl};
 use super::{Exit, GlobalArgs, output, receipt};
 use crate::client::Client;
@@ -35,17 +35,19 @@ pub struct Args {
     ttl: Option<u64>,
     #[command(flatten)]
     flags: WriteFlags,
+    #[command(flatten)]
+    db: Database,
 }
 
 /// Connects and increments the counter.
 pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
-    let target = KeyPath::parse(&args.key, args.path.as_deref())?;
+    let target = KeyPath::parse(args.db, &args.key, args.path.as_deref())?;
     increment(target, &args, &global.connect().await?, global.json).await
 }
 
 /// Runs the command with an existing client.
 pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
-    increment(KeyPath::parse(&args.key, args.path.as_deref())?, &args, client, json).await
+    increment(KeyPath::parse(args.db, &args.key, args.path.as_deref())?, &args, client, json).await
 }
 
 async fn increment(target: KeyPath, args: &Args, client: &Client, json: bool) -> Result<(), Exit> {
@@ -55,7 +57,7 @@ async fn increment(target: KeyPath, args: &Args, client: &Client, json: bool) ->
     let deadline_ms = options.deadline_ms;
 
     if args.path.is_none() {
-        dotted_key::check(&args.key, Access::Increment, client).await?;
+        dotted_key::check(args.db, &args.key, Access::Increment, client).await?;
     }
 
     let receipt = Write { key: target.key.clone(), change, options }.send(client).await?.into_receipt()?;

@@ -5,8 +5,17 @@
 
 use super::Exit;
 use crate::limits::KEY_BYTES_MAX;
+use crate::message::{DatabaseId, key_name};
 use crate::vclock::Path;
 use bytes::Bytes;
+
+/// The flag that selects the database of a command's key.
+#[derive(clap::Args, Clone, Copy, Default, Debug)]
+pub(super) struct Database {
+    /// The Redis database
+    #[arg(long = "db", id = "db", value_name = "NUMBER", default_value = "0")]
+    pub(super) id: DatabaseId,
+}
 
 /// A key and a document path.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -19,7 +28,7 @@ pub(super) struct KeyPath {
 
 impl KeyPath {
     /// Parses `KEY.path`, or a literal key and a separate path. Exit code 2 if either is invalid.
-    pub(super) fn parse(key: &str, path: Option<&str>) -> Result<KeyPath, Exit> {
+    pub(super) fn parse(db: Database, key: &str, path: Option<&str>) -> Result<KeyPath, Exit> {
         let (key, path) = match path {
             Some(path) => (key.to_string(), path),
             None => split(key).map_err(|reason| Exit::new(Exit::USAGE, format!("{key:?} is not KEY.path: {reason}")))?,
@@ -27,18 +36,18 @@ impl KeyPath {
         if let Err(error) = Path::parse(path) {
             return Err(Exit::new(Exit::USAGE, format!("invalid path {path:?}: {error}")));
         }
-        Ok(KeyPath { key: parse_key(&key)?, path: path.to_string() })
+        Ok(KeyPath { key: parse_key(db, &key)?, path: path.to_string() })
     }
 
     /// The `KEY.path` argument that parses to this key and path.
     pub(super) fn to_argument(&self) -> String {
-        let key = String::from_utf8_lossy(&self.key).replace('\\', r"\\").replace('.', r"\.");
+        let key = String::from_utf8_lossy(key_name(&self.key)).replace('\\', r"\\").replace('.', r"\.");
         if self.path.is_empty() { key } else { format!("{key}.{}", self.path) }
     }
 
     /// Like [`KeyPath::parse`], but requires a non-empty path.
-    pub(super) fn parse_with_path(key: &str, path: Option<&str>) -> Result<KeyPath, Exit> {
-        let parsed = KeyPath::parse(key, path)?;
+    pub(super) fn parse_with_path(db: Database, key: &str, path: Option<&str>) -> Result<KeyPath, Exit> {
+        let parsed = KeyPath::parse(db, key, path)?;
         if parsed.path.is_empty() {
             let message = format!("{key:?} has no path; use KEY.path, or pass the path as a separate argument");
             return Err(Exit::new(Exit::USAGE, message));
@@ -48,11 +57,13 @@ impl KeyPath {
 }
 
 /// Validates a literal key. Exit code 2 if it is empty or too long.
-pub(super) fn parse_key(key: &str) -> Result<Bytes, Exit> {
-    match key.len() {
+pub(super) fn parse_key(db: Database, name: &str) -> Result<Bytes, Exit> {
+    let key = db.id.key(name.as_bytes());
+    let bytes_max = KEY_BYTES_MAX - (key.len() - name.len());
+    match name.len() {
         0 => Err(Exit::new(Exit::USAGE, "a key must not be empty")),
-        1..=KEY_BYTES_MAX => Ok(Bytes::copy_from_slice(key.as_bytes())),
-        bytes => Err(Exit::new(Exit::USAGE, format!("the key has {bytes} bytes; at most {KEY_BYTES_MAX} are allowed"))),
+        bytes if bytes <= bytes_max => Ok(key),
+        bytes => Err(Exit::new(Exit::USAGE, format!("the key has {bytes} bytes; at most {bytes_max} are allowed"))),
     }
 }
 
@@ -83,8 +94,10 @@ fn split(text: &str) -> Result<(String, &str), String> {
 mod tests {
     use super::*;
 
+    const DB: Database = Database { id: DatabaseId::DEFAULT };
+
     fn parse(text: &str) -> Option<(String, String)> {
-        let parsed = KeyPath::parse(text, None).ok()?;
+        let parsed = KeyPath::parse(DB, text, None).ok()?;
         Some((String::from_utf8(parsed.key.to_vec()).unwrap(), parsed.path))
     }
 
@@ -101,7 +114,7 @@ mod tests {
             ("käse.größe", "käse", "größe"),
         ] {
             assert_eq!(parse(text), Some((key.to_string(), path.to_string())), "{text}");
-            assert_eq!(KeyPath::parse(text, None).unwrap().to_argument(), text);
+            assert_eq!(KeyPath::parse(DB, text, None).unwrap().to_argument(), text);
         }
     }
 
@@ -114,10 +127,10 @@ mod tests {
 
     #[test]
     fn key_is_literal_when_the_path_is_separate() {
-        let both = KeyPath::parse(r"a.b\c", Some("d.e")).unwrap();
+        let both = KeyPath::parse(DB, r"a.b\c", Some("d.e")).unwrap();
         assert_eq!((&both.key[..], both.path.as_str()), (&br"a.b\c"[..], "d.e"));
-        assert!(KeyPath::parse_with_path("a", None).is_err());
-        assert!(KeyPath::parse("k", Some("a..b")).is_err());
-        assert!(parse_key(&"x".repeat(KEY_BYTES_MAX)).is_ok() && parse_key(&"x".repeat(KEY_BYTES_MAX + 1)).is_err());
+        assert!(KeyPath::parse_with_path(DB, "a", None).is_err());
+        assert!(KeyPath::parse(DB, "k", Some("a..b")).is_err());
+        assert!(parse_key(DB, &"x".repeat(KEY_BYTES_MAX)).is_ok() && parse_key(DB, &"x".repeat(KEY_BYTES_MAX + 1)).is_err());
     }
 }

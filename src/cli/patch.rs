@@ -3,7 +3,7 @@
 use super::condition::ConditionFlags;
 use super::dotted_key::{self, Access};
 use super::input_value::{argument_json, strict_json};
-use super::key_path::{KeyPath, parse_key};
+use super::key_path::{Database, KeyPath, parse_key};
 use super::request_flags::{WriteFlags, parse_ttl};
 use super::{Exit, GlobalArgs, output};
 use crate::client::Client;
@@ -41,6 +41,8 @@ pub struct Args {
     condition: ConditionFlags,
     #[command(flatten)]
     flags: WriteFlags,
+    #[command(flatten)]
+    db: Database,
 }
 
 /// Connects and writes.
@@ -56,8 +58,8 @@ pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> 
 
 async fn write(mut update: Write, args: &Args, client: &Client, json: bool) -> Result<(), Exit> {
     match args.rest.len() {
-        0 => dotted_key::warn_if_path(&args.key, client).await,
-        1 => dotted_key::check(&args.key, Access::Set, client).await?,
+        0 => dotted_key::warn_if_path(args.db, &args.key, client).await,
+        1 => dotted_key::check(args.db, &args.key, Access::Set, client).await?,
         _ => {}
     }
 
@@ -81,9 +83,9 @@ fn holds_bytes(key: &[u8]) -> Exit {
 
 fn request(args: &Args) -> Result<Write, Exit> {
     let (key, change) = match (&args.merge, args.rest.as_slice()) {
-        (Some(json), _) => (parse_key(&args.key)?, Change::Merge(strict_json(json)?)),
-        (None, [value]) => set(KeyPath::parse_with_path(&args.key, None)?, value)?,
-        (None, [path, value]) => set(KeyPath::parse_with_path(&args.key, Some(path))?, value)?,
+        (Some(json), _) => (parse_key(args.db, &args.key)?, Change::Merge(strict_json(json)?)),
+        (None, [value]) => set(KeyPath::parse_with_path(args.db, &args.key, None)?, value)?,
+        (None, [path, value]) => set(KeyPath::parse_with_path(args.db, &args.key, Some(path))?, value)?,
         (None, _) => return Err(Exit::new(Exit::USAGE, "a patch needs a value, or --merge JSON; see henge patch --help")),
     };
     Ok(Write { key, change, options: args.flags.options_keeping(args.ttl, args.keep_ttl)? })

@@ -3,7 +3,7 @@
 use super::condition::{ConditionFlags, verdict_json};
 use super::input_file::InputFile;
 use super::input_value::{argument_json, looks_like_json, piped_body};
-use super::key_path::parse_key;
+use super::key_path::{Database, parse_key};
 use super::request_flags::{WriteFlags, parse_ttl};
 use super::{Exit, GlobalArgs, dotted_key, output, transfer};
 use crate::client::Client;
@@ -50,6 +50,8 @@ pub struct Args {
     condition: ConditionFlags,
     #[command(flatten)]
     flags: WriteFlags,
+    #[command(flatten)]
+    db: Database,
 }
 
 /// The value to write.
@@ -75,7 +77,7 @@ pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> 
 }
 
 async fn write(upload: Upload, contents: Contents, args: &Args, client: &Client, json: bool) -> Result<(), Exit> {
-    dotted_key::warn_if_path(&output::key_text(&upload.key), client).await;
+    dotted_key::warn_if_path(args.db, &output::key_text(&upload.key), client).await;
     match contents {
         Contents::Small(body) => args.condition.write("put", upload.into_write(body), &args.flags, client, json).await.map(drop),
         Contents::Large(input) => write_large(upload, *input, args, client, json).await,
@@ -114,7 +116,7 @@ async fn write_large(upload: Upload, input: InputFile, args: &Args, client: &Cli
 fn request(args: &Args) -> Result<(Upload, Contents), Exit> {
     let key = args.key.as_deref().or_else(|| args.file.as_ref()?.file_name()?.to_str());
     let mut upload = Upload {
-        key: parse_key(key.ok_or_else(|| Exit::new(Exit::USAGE, "the file has no name that can be a key; give a KEY"))?)?,
+        key: parse_key(args.db, key.ok_or_else(|| Exit::new(Exit::USAGE, "the file has no name that can be a key; give a KEY"))?)?,
         content_type: content_type(args).unwrap_or_default().into(),
         length: None,
         options: WriteOptions { guard: args.condition.guard(), ..args.flags.options_keeping(args.ttl, args.keep_ttl)? },

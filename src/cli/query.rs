@@ -2,7 +2,7 @@
 
 use super::dotted_key::{self, Access};
 use super::get::{self, ReadCommand};
-use super::key_path::KeyPath;
+use super::key_path::{Database, KeyPath};
 use super::request_flags::ReadFlags;
 use super::{Exit, GlobalArgs};
 use crate::client::Client;
@@ -27,6 +27,8 @@ pub struct Args {
     linearizable: bool,
     #[command(flatten)]
     flags: ReadFlags,
+    #[command(flatten)]
+    db: Database,
 }
 
 /// Connects and reads.
@@ -39,12 +41,12 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
 /// Runs the command with an existing client.
 pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
     if args.path.is_none() {
-        dotted_key::check(&args.key, Access::Existing, client).await?;
+        dotted_key::check(args.db, &args.key, Access::Existing, client).await?;
     }
     get::read(command(&args)?, client, json).await
 }
 
 fn command(args: &Args) -> Result<ReadCommand<'_>, Exit> {
-    let KeyPath { key, path } = KeyPath::parse(&args.key, args.path.as_deref())?;
+    let KeyPath { key, path } = KeyPath::parse(args.db, &args.key, args.path.as_deref())?;
     Ok(ReadCommand { key, path, output: args.output.clone(), etag: false, linearizable: args.linearizable, flags: &args.flags })
 }

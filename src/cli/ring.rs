@@ -1,6 +1,6 @@
 //! `henge ring`: shows members and partition ownership.
 
-use super::key_path::parse_key;
+use super::key_path::{Database, parse_key};
 use super::layout::plural;
 use super::{Exit, GlobalArgs, output};
 use crate::client::Client;
@@ -20,6 +20,8 @@ pub struct Args {
     /// Show the partition of this key and its owners
     #[arg(short, long)]
     key: Option<String>,
+    #[command(flatten)]
+    db: Database,
 }
 
 /// Connects and prints the ring.
@@ -34,7 +36,7 @@ pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> 
     let partitions = partitions.ok_or_else(|| Exit::new(Exit::REFUSED, "the peer's ring is malformed; check its version"))?;
 
     match (&args.key, args.partition) {
-        (Some(key), _) => show_owners(&table, partition_of(&parse_key(key)?, partitions).0, json),
+        (Some(key), _) => show_owners(&table, partition_of(&parse_key(args.db, key)?, partitions).0, json),
         (None, Some(partition)) if partition < partitions => show_owners(&table, partition, json),
         (None, Some(partition)) => {
             let message = format!("partition {partition} does not exist; expected 0 to {}", partitions - 1);

@@ -1,10 +1,11 @@
 //! `henge scan`: lists the keys that begin with a prefix, in order.
 
+use super::key_path::Database;
 use super::request_flags::ReadFlags;
 use super::{Exit, GlobalArgs, output};
 use crate::client::Client;
 use crate::limits::SCAN_PAGE_KEYS_MAX;
-use crate::message::{DatabaseId, Manifest, Value, key_name};
+use crate::message::{Manifest, Value, key_name};
 use crate::ops::{Lookup, Read, Retry, Scan};
 use crate::system::SystemRuntime;
 use crate::vclock::SignedContext;
@@ -27,9 +28,8 @@ pub struct Args {
     /// Key prefix; lists all keys if omitted
     #[arg(default_value = "")]
     prefix: String,
-    /// The Redis database
-    #[arg(long, value_name = "NUMBER", default_value = "0")]
-    db: DatabaseId,
+    #[command(flatten)]
+    db: Database,
     /// Stop after this many keys
     #[arg(short, long, value_name = "KEYS")]
     limit: Option<u64>,
@@ -52,8 +52,9 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
 pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
     let read = args.flags.read_of(Bytes::new())?;
     let mut remaining = args.limit.unwrap_or(u64::MAX);
-    let after = args.db.key(args.after.as_bytes());
-    let mut rest = Some(Scan { after, r: read.r, deadline_ms: read.deadline_ms, ..Scan::of(args.db.key(args.prefix.as_bytes())) });
+    let after = args.db.id.key(args.after.as_bytes());
+    let mut rest =
+        Some(Scan { after, r: read.r, deadline_ms: read.deadline_ms, ..Scan::of(args.db.id.key(args.prefix.as_bytes())) });
     let mut patience = Duration::ZERO;
 
     while remaining > 0

@@ -1,7 +1,7 @@
 //! `henge update`: filters a value through a command, with compare-and-swap.
 
 use super::input_value::argument_json;
-use super::key_path::parse_key;
+use super::key_path::{Database, parse_key};
 use super::layout::plural;
 use super::request_flags::{parse_deadline, parse_ttl};
 use super::{Exit, GlobalArgs, condition, dotted_key, output};
@@ -51,11 +51,13 @@ pub struct Args {
     /// Timeout of each request in milliseconds
     #[arg(long, value_name = "MS", value_parser = parse_deadline)]
     deadline: Option<u32>,
+    #[command(flatten)]
+    db: Database,
 }
 
 /// Updates the key, and prints the value written.
 pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
-    let key = parse_key(&args.key)?;
+    let key = parse_key(args.db, &args.key)?;
     let client = &global.connect().await?;
     let json = global.json;
     let default =
@@ -63,7 +65,7 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
     let expiry = if args.persist { Expiry::Never } else { args.ttl.map_or(Expiry::Keep, Expiry::After) };
     let swap =
         Swap { key, expiry, last_writer_wins: args.lww, attempts_max: args.attempts, deadline_ms: args.deadline.unwrap_or(0) };
-    dotted_key::warn_if_path(&args.key, client).await;
+    dotted_key::warn_if_path(args.db, &args.key, client).await;
 
     let args = &args;
     let default = default.as_ref();

@@ -1,12 +1,12 @@
 //! `henge why`: explains the result of a read from each replica's versions.
 
 use super::dotted_key::{self, Access};
-use super::key_path::KeyPath;
+use super::key_path::{Database, KeyPath};
 use super::layout::plural;
 use super::{Exit, GlobalArgs, layout, output};
 use crate::client::Client;
 use crate::gateway::json::{dot_text, kind_text, name_text, why_json};
-use crate::message::{Choice, Explained, Fate, Judged, Replica, Says, Would};
+use crate::message::{Choice, Explained, Fate, Judged, Replica, Says, Would, key_name};
 use crate::ops;
 use crate::ring::MemberId;
 use crate::vclock::Kind;
@@ -26,21 +26,23 @@ pub struct Args {
     /// Request timeout in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..=60))]
     deadline: u32,
+    #[command(flatten)]
+    db: Database,
 }
 
 /// Connects and prints the explanation.
 pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
     // Validate the argument before connecting.
-    KeyPath::parse(&args.key, args.path.as_deref())?;
+    KeyPath::parse(args.db, &args.key, args.path.as_deref())?;
     run_with_client(args, &global.connect().await?, global.json).await
 }
 
 /// Runs the command with an existing client.
 pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
     if args.path.is_none() {
-        dotted_key::check(&args.key, Access::Existing, client).await?;
+        dotted_key::check(args.db, &args.key, Access::Existing, client).await?;
     }
-    explain(KeyPath::parse(&args.key, args.path.as_deref())?, args.deadline, client, json).await
+    explain(KeyPath::parse(args.db, &args.key, args.path.as_deref())?, args.deadline, client, json).await
 }
 
 async fn explain(target: KeyPath, deadline_s: u32, client: &Client, json: bool) -> Result<(), Exit> {
@@ -76,8 +78,8 @@ fn render(explained: &Explained) -> String {
 
 /// Describes the key's partition and the hash that selects it.
 fn placement_text(explained: &Explained) -> String {
-    let key = escaped(&explained.key);
-    let hashed = match explained.group == explained.key {
+    let key = output::key_label(&explained.key);
+    let hashed = match key_name(&explained.group) == key_name(&explained.key) {
         true => "the key".to_string(),
         false => format!("its hash tag {:?}", output::key_text(&explained.group)),
     };

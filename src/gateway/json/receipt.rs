@@ -1,7 +1,7 @@
 //! Write receipts as JSON.
 
 use super::{KeyJson, sync_text};
-use crate::message::{Ack, Receipt, RingTable, StoodIn};
+use crate::message::{Ack, Receipt, RingTable, StoodIn, key_name};
 use crate::ring::MemberId;
 use crate::vclock::SignedContext;
 use serde_json::json;
@@ -31,7 +31,7 @@ pub fn receipt_json(key: &[u8], receipt: &Receipt, names: &Names) -> serde_json:
         json!({ "name": names.get(fallback.member), "for": targets })
     };
     json!({
-        "key": KeyJson::new(key),
+        "key": KeyJson::new(key_name(key)),
         "acks": receipt.acks.iter().map(ack).collect::<Vec<_>>(),
         "stood_in": receipt.stood_in.iter().map(fallback).collect::<Vec<_>>(),
         "coordinator": names.get(receipt.coordinator.member),

@@ -1,7 +1,7 @@
 //! Read explanations (`henge why`, `/why`) as JSON.
 
 use super::KeyJson;
-use crate::message::{Explained, Fate, Says};
+use crate::message::{Explained, Fate, Says, key_name};
 use crate::ring::MemberId;
 use crate::vclock::Dot;
 use serde_json::json;
@@ -49,7 +49,7 @@ pub fn why_json(explained: &Explained) -> serde_json::Value {
     });
 
     json!({
-        "key": KeyJson::new(&explained.key), "path": explained.path, "group": KeyJson::new(&explained.group),
+        "key": KeyJson::new(key_name(&explained.key)), "path": explained.path, "group": KeyJson::new(&explained.group),
         "hash": format!("{:016x}", explained.hash), "partition": explained.partition, "partitions": explained.partitions,
         "replicas": replicas.collect::<Vec<_>>(), "versions": versions.collect::<Vec<_>>(), "more": explained.more,
         "quorums": quorums.collect::<Vec<_>>(),

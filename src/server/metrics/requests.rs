@@ -5,7 +5,8 @@ use crate::message::operation::{OperationError, Outcome};
 use crate::message::update::UpdateReply;
 use crate::message::values::BriefReply;
 use crate::message::{
-    Change, Found, OperationId, PlainReply, PlainRequest, PlainWrite, RequestError, TransactionRequest, TransactionResult, Why,
+    Change, DatabaseId, Found, OperationId, PlainReply, PlainRequest, PlainWrite, RequestError, TransactionRequest,
+    TransactionResult, Why, key_name,
 };
 use crate::peer::{Call, Origin, Response};
 use crate::prefetch::prefetch;
@@ -80,7 +81,7 @@ pub(in crate::server) struct RequestMetrics {
     /// The cached clock reading. Times here are nanoseconds since `started`, which are cheap to subtract.
     now: u64,
     /// Threshold for the slow request log.
-    slow_threshold: Duration,
+    pub slow_threshold: Duration,
     log_limiter: LogLimiter,
 }
 
@@ -245,7 +246,7 @@ impl RequestMetrics {
 
         let id = RequestId { member: self.me, operation };
         if !matches!(call, Call::Locked(call) if call.request().is_none()) {
-            tracing::debug!(request = %id, door = frontend, kind, key = %display_key(&key), "request started");
+            tracing::debug!(request = %id, door = frontend, kind, db = database_of(&key), key = %display_key(&key), "request started");
         }
 
         let series = self.series_index(Labels { kind, door: frontend }) as u32;
@@ -351,8 +352,8 @@ impl RequestMetrics {
                 let took_ms = elapsed / 1_000_000;
                 let quorum_ms = quorum / 1_000_000;
                 tracing::warn!(
-                    request = %id, door = frontend, kind, key = %display_key(&key), outcome, took_ms, quorum_ms,
-                    batch = (count > 1).then_some(count),
+                    request = %id, door = frontend, kind, db = database_of(&key), key = %display_key(&key), outcome, took_ms,
+                    quorum_ms, batch = (count > 1).then_some(count),
                     "slow request"
                 );
             }
@@ -460,9 +461,15 @@ fn failure_outcome(failure: &RequestError) -> usize {
     3 + failure.kind as usize
 }
 
-/// A truncated, escaped key for logs.
+/// The name of a key for logs, truncated and escaped.
 pub(super) fn display_key(key: &[u8]) -> impl fmt::Display + '_ {
-    key[..key.len().min(LOGGED_KEY_BYTES_MAX)].escape_ascii()
+    let name = key_name(key);
+    name[..name.len().min(LOGGED_KEY_BYTES_MAX)].escape_ascii()
+}
+
+/// `None` for database 0, which logs leave out.
+pub(super) fn database_of(key: &[u8]) -> Option<usize> {
+    Some(DatabaseId::of(key).index()).filter(|index| *index > 0)
 }
 
 fn first_key(transaction: &TransactionRequest) -> Bytes {

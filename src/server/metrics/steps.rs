@@ -1,6 +1,6 @@
 //! The durations of the core's steps, each of which handles one batch of events. No request advances during another's step.
 
-use super::requests::{LatencyHistogram, display_key};
+use super::requests::{LatencyHistogram, database_of, display_key};
 use crate::limits::LONG_STEP_MS;
 use crate::message::values::ValueMessage;
 use crate::message::{Message, PlainRequest};
@@ -30,8 +30,9 @@ impl StepMetrics {
         self.durations.observe(duration.as_nanos() as u64);
         if duration >= Duration::from_millis(LONG_STEP_MS) && self.logged_at.is_none_or(|last| last.elapsed() >= LOG_INTERVAL) {
             self.logged_at = Some(Instant::now());
+            let db = key.and_then(database_of);
             let key = key.map(|key| tracing::field::display(display_key(key)));
-            tracing::warn!(took_ms = duration.as_millis() as u64, events = %self.describe(), key, "long step");
+            tracing::warn!(took_ms = duration.as_millis() as u64, events = %self.describe(), db, key, "long step");
         }
         self.causes.clear();
     }
