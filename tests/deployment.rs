@@ -6,6 +6,7 @@ mod health;
 #[cfg(target_os = "linux")]
 mod linux;
 mod lost_disk;
+mod operator;
 mod options;
 mod process;
 mod release;

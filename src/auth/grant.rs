@@ -158,7 +158,8 @@ impl<'a> Action<'a> {
     /// The action of a membership request.
     pub fn of_admin_request(request: &AdminRequest) -> Action<'static> {
         match request {
-            AdminRequest::Inspect | AdminRequest::RoundTrips => Action::Status,
+            AdminRequest::Inspect | AdminRequest::RoundTrips | AdminRequest::Options => Action::Status,
+            AdminRequest::BackupCompleted => Action::Unlimited(Rights::Read),
             AdminRequest::Propose(_) => Action::Admin,
             AdminRequest::Exchange(_) => Action::Peer,
         }

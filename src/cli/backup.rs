@@ -6,14 +6,20 @@ mod pace;
 mod sink;
 pub(super) mod summary;
 
-use super::key_filter::KeyFilterFlags;
+use super::key_filter::{KeyFilter, KeyFilterFlags};
 use super::output_file::STDOUT;
 use super::request_flags::parse_quorum;
 use super::{Exit, GlobalArgs, output};
+use crate::client::Admin;
+use crate::membership::{AdminRequest, PROTOCOL_OPERATOR_REQUESTS};
 use crate::message::Quorum;
+use crate::ring::Founder;
+use futures_util::future::join_all;
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+const ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The flags of `henge backup`.
 #[derive(clap::Args, Clone, Debug)]
@@ -58,10 +64,16 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
         return Err(Exit::new(Exit::USAGE, format!("{:?} exists; choose another name, or replace it with --overwrite", args.dest)));
     }
 
+    let is_of_whole_cluster = filter == KeyFilter::AllDatabases && args.from_dir.is_empty();
     let started = Instant::now();
     let (summary, bytes) =
         if args.from_dir.is_empty() { online::run(&args, filter, global).await? } else { offline::run(&args, filter).await? };
     let seconds = started.elapsed().as_secs_f64();
+
+    if is_of_whole_cluster && summary.losses().is_none() {
+        // The backup is whole, whichever peers hear of it.
+        _ = tokio::time::timeout(ANNOUNCEMENT_TIMEOUT, announce(global)).await;
+    }
 
     let line = match global.json {
         true => summary.json(serde_json::json!({ "bytes": bytes, "seconds": seconds })),
@@ -76,6 +88,17 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
         return Ok(());
     }
     output::print_line(line)
+}
+
+/// Tells the members, for their metrics, that a backup has been completed.
+async fn announce(global: &GlobalArgs) -> Result<(), Exit> {
+    let client = global.connect().await?;
+    let tell = async |member: &Founder| {
+        let admin = Admin::connect_with(&member.address, client.connector()).await.ok();
+        admin.filter(|admin| admin.protocol() >= PROTOCOL_OPERATOR_REQUESTS)?.request(AdminRequest::BackupCompleted).await.ok()
+    };
+    join_all(client.ring_table().await?.members.iter().map(tell)).await;
+    Ok(())
 }
 
 /// Also true for names such as `/dev/stdout`, where a summary would end up inside the backup.

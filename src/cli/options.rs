@@ -298,6 +298,16 @@ impl PeerOptions {
         Ok(self.map()?.values().filter(|value| !value.is_null()).count())
     }
 
+    /// The names of the options that have another value in `other`.
+    pub(super) fn differences(&self, other: &PeerOptions) -> Result<Vec<String>, Exit> {
+        let other = other.map()?;
+        Ok(self.map()?.into_iter().filter(|(name, value)| other[name] != *value).map(|(name, _)| name).collect())
+    }
+
+    pub(super) fn serial_memory_bytes(&self) -> u64 {
+        self.serial_memory.unwrap_or(self.memory.unwrap_or(limits::MEMORY_BYTES_DEFAULT) / 4)
+    }
+
     /// All options by name; unset ones are null.
     fn map(&self) -> Result<Map<String, Value>, Exit> {
         match serde_json::to_value(self) {

@@ -2,11 +2,12 @@
 
 use super::cluster::{auto_found, auto_join};
 use super::global::{Secrets, read_credential, read_token};
-use super::options::{EffectiveOptions, PeerOptions};
+use super::options::PeerOptions;
 use super::reexec::{Reexec, is_restart};
+use super::reload::{Reloader, Sources};
 use super::signals::{StartupGuard, ignored, on_reload_signals};
 use super::size::format_size;
-use super::{Exit, GlobalArgs, cgroup, logging, replace};
+use super::{Exit, GlobalArgs, cgroup, logging, replace, shared_options};
 use crate::auth::text_file;
 use crate::client::{Connector, Options};
 use crate::gateway::{Token, http, resp, s3};
@@ -22,8 +23,9 @@ use clap::ArgMatches;
 use std::collections::BTreeSet;
 use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
+use tokio::sync::watch;
 use tracing_subscriber::filter::Targets;
 
 /// The flags of `henge serve`.
@@ -56,15 +58,15 @@ pub async fn run(args: Args, matches: &ArgMatches, global: &GlobalArgs) -> Resul
     // The handler is installed first, since reading the options can block.
     let loaded = Arc::new(OnceLock::new());
     let reloadable = loaded.clone();
-    on_reload_signals(move |signal| reload(signal, reloadable.get()))?;
+    on_reload_signals(move |signal| on_signal(signal, reloadable.get()))?;
     let startup = StartupGuard::arm()?;
     let reexec = Reexec::prepare();
 
-    let EffectiveOptions { options, .. } = EffectiveOptions::resolve(args.options, global, matches, args.config.as_deref())?;
+    let sources = Sources { arguments: args.options, global: global.clone(), matches: matches.clone(), file: args.config };
+    let options = sources.resolve()?;
     let (mut config, mut serve_options, gateways) = prepare(&options)?;
     let join = join_addresses(&options)?;
     let others = other_peers(&options)?;
-    loaded.get_or_init(|| serve_options.clone());
 
     let connector = Connector {
         tls: serve_options.tls.as_ref().map(|tls| tls.dialler().clone()),
@@ -72,7 +74,12 @@ pub async fn run(args: Args, matches: &ArgMatches, global: &GlobalArgs) -> Resul
         ..Options { secret: config.secret.clone(), ..Options::default() }.into()
     };
 
-    logging::start(options.log, log_filter(&options)?);
+    let log_filter = logging::start(options.log, log_filter(&options)?);
+    let tuning = watch::Sender::new(None);
+    serve_options.tuning = Some(tuning.subscribe());
+    let ServeOptions { tls, frontend_tls, .. } = serve_options.clone();
+    loaded.get_or_init(|| Mutex::new(Reloader { sources, current: options, tls, frontend_tls, log_filter, tuning }));
+
     if let Some(limit) = cgroup::memory_limit().filter(|limit| *limit <= config.memory_bytes as u64) {
         tracing::warn!(
             limit,
@@ -182,6 +189,7 @@ pub(super) fn prepare(options: &PeerOptions) -> Result<(Config, ServeOptions, Ve
             exempt: prefixes(&options.resp_linearizable),
             lease_ms: options.object_lease.unwrap_or(limits::OBJECT_LEASE_MS),
         },
+        shared_options: shared_options::of_peer(options),
         upload_lifetime_ms: options.s3_upload_lifetime,
         http_advertise: http_advertise.transpose()?,
         frontend_threads: options.frontend_threads,
@@ -240,21 +248,11 @@ fn frontend_tls(options: &PeerOptions) -> Result<Option<FrontendTls>, Exit> {
     }
 }
 
-/// Reloads the TLS files on SIGHUP. `options` is `None` until they have been read.
-fn reload(signal: &str, options: Option<&ServeOptions>) {
-    let options = if signal == "SIGHUP" { options } else { None };
-    let peer = options.and_then(|options| options.tls.as_ref()).map(ServerTls::reload);
-    let frontend = options.and_then(|options| options.frontend_tls.as_ref()).map(FrontendTls::reload);
-    if peer.is_none() && frontend.is_none() {
-        tracing::info!("{}", ignored(signal));
-    }
-
-    for (files, outcome) in [("the TLS files", peer), ("the frontends' TLS files", frontend)] {
-        match outcome {
-            Some(Ok(())) => tracing::info!("SIGHUP: reloaded {files}"),
-            Some(Err(error)) => tracing::error!(%error, "SIGHUP: cannot reload {files}; the previous ones stay in use"),
-            None => {}
-        }
+/// `reloader` is `None` until the options have been read.
+fn on_signal(signal: &str, reloader: Option<&Mutex<Reloader>>) {
+    match reloader.filter(|_| signal == "SIGHUP") {
+        Some(reloader) => reloader.lock().unwrap_or_else(PoisonError::into_inner).reload(),
+        None => tracing::info!("{}", ignored(signal)),
     }
 }
 
@@ -334,7 +332,7 @@ fn gateways(options: &PeerOptions, token: Option<Token>) -> Result<Vec<Gateway>,
 
 fn serial_gateway(options: &PeerOptions, token: Option<Token>) -> Result<Option<Gateway>, Exit> {
     let memory = options.memory.unwrap_or(limits::MEMORY_BYTES_DEFAULT);
-    let bytes = options.serial_memory.unwrap_or(memory / 4);
+    let bytes = options.serial_memory_bytes();
     // The rest is for a snapshot in progress, and for the peer that stores the journal.
     if !(1 << 20..=memory / 2).contains(&bytes) {
         let message = format!("--serial-memory must be from 1MiB to half of --memory, which is {}", format_size(memory));
@@ -369,7 +367,7 @@ pub(super) fn exit_code(error: &ServeError) -> u8 {
     }
 }
 
-fn log_filter(options: &PeerOptions) -> Result<Targets, Exit> {
+pub(super) fn log_filter(options: &PeerOptions) -> Result<Targets, Exit> {
     let filter = options.log_filter.as_deref().unwrap_or("info");
     filter.parse().map_err(|error| Exit::new(Exit::USAGE, format!("invalid --log-filter {filter:?}: {error}")))
 }

@@ -22,7 +22,7 @@ pub(super) fn on_reload_signals(handle: impl Fn(&'static str) + Clone + Send + '
 
 /// The message for a signal that has no effect.
 pub(super) fn ignored(signal: &str) -> String {
-    format!("{signal} ignored: options are read only at startup; send SIGTERM to stop")
+    format!("{signal} ignored: there is nothing for it to reload; send SIGTERM to stop")
 }
 
 /// SIGTERM and SIGINT.

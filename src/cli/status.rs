@@ -5,19 +5,22 @@ mod render;
 mod security;
 #[cfg(test)]
 mod tests;
+pub(super) mod verdict;
 mod zones;
 
 use super::cluster::survey::inspect;
-use super::{Exit, GlobalArgs, output, round_trips};
+use super::{Exit, GlobalArgs, output, round_trips, shared_options};
 use crate::auth::SecurityReport;
 use crate::client::Client;
+use crate::gateway::health::{Health, Response};
 use crate::gateway::json::{RingChange, security_json, status_json};
 use crate::gateway::zones::Zones;
-use crate::membership::{RingReport, RoundTrips, Topology};
-use crate::message::{Failure, FailureKind, Status};
+use crate::membership::{RingReport, RoundTrips, SharedOptions, Topology};
+use crate::message::{Failure, FailureKind, MemberStatus, Status};
 use crate::object::ObjectUsage;
 use crate::ring::{Founder, MemberId};
 use crate::server::names::{DisplayNames, describe_stranger};
+use crate::system::wall_ms;
 use serde_json::json;
 use tokio::task::JoinSet;
 
@@ -40,11 +43,30 @@ struct Report {
     /// `None` if it is down or predates TLS.
     security: Option<SecurityReport>,
     round_trips: RoundTrips,
+    options: SharedOptions,
+    is_disk_full: bool,
+}
+
+impl Report {
+    fn new(member: MemberId, name: String, address: String, response: Result<Status, Failure>) -> Report {
+        Report {
+            member,
+            name,
+            address,
+            response,
+            objects: None,
+            security: None,
+            round_trips: RoundTrips::new(),
+            options: SharedOptions::new(),
+            is_disk_full: false,
+        }
+    }
 }
 
 /// What is known of the cluster as a whole.
 #[derive(Default)]
 struct Ring {
+    members: Vec<Founder>,
     change: Option<RingChange>,
     /// `None` unless there are several.
     zones: Option<Zones>,
@@ -76,18 +98,9 @@ async fn collect(client: &Client, json: bool) -> Result<(Vec<Report>, Ring), Exi
         // Before bootstrap there is no member list, so report only the connected peer.
         Err(_) => {
             let status = client.status().await?;
-            return Ok((
-                vec![Report {
-                    member: status.member.member,
-                    name: status.member.name.clone(),
-                    address: status.member.address.clone(),
-                    security: security::fetch(client, &status.member.address).await,
-                    response: Ok(status),
-                    objects: None,
-                    round_trips: RoundTrips::new(),
-                }],
-                Ring::default(),
-            ));
+            let MemberStatus { member, name, address, .. } = status.member.clone();
+            let security = security::fetch(client, &address).await;
+            return Ok((vec![Report { security, ..Report::new(member, name, address, Ok(status)) }], Ring::default()));
         }
     };
 
@@ -117,27 +130,45 @@ async fn collect(client: &Client, json: bool) -> Result<(Vec<Report>, Ring), Exi
 
     let topology = view.and_then(|view| view.ring).and_then(|ring| Topology::new(&ring.formed, ring.config, None).ok());
     let zones = topology.as_ref().and_then(|topology| zones::assess(topology, &reports));
-    Ok((reports, Ring { change, zones, topology }))
+    Ok((reports, Ring { members, change, zones, topology }))
 }
 
 /// Queries one member. It is down if another peer responds at its address.
 async fn ask(client: Client, expected: Founder) -> Report {
     let Founder { member, name, address, .. } = expected.clone();
-    let (response, objects, security, round_trips) = tokio::join!(
+    let (response, objects, security, round_trips, options, view) = tokio::join!(
         client.status_at(&address),
         client.object_usage_at(&address),
         security::fetch(&client, &address),
-        round_trips::fetch(&client, &address)
+        round_trips::fetch(&client, &address),
+        shared_options::fetch(&client, &address),
+        inspect(&address, client.connector())
     );
 
     match response {
         Ok(status) if status.member.member != member => {
             let message = describe_stranger(&expected, status.member.cluster);
             let response = Err(Failure { kind: FailureKind::Unavailable, message, retry_after_ms: 0 });
-            Report { member, name, address, response, objects: None, security: None, round_trips: RoundTrips::new() }
+            Report::new(member, name, address, response)
         }
-        response => Report { member, name, address, response, objects: objects.ok(), security, round_trips },
+        response => {
+            let is_disk_full = view.is_ok_and(|view| view.resources.disk_free == Some(0));
+            Report { member, name, address, response, objects: objects.ok(), security, round_trips, options, is_disk_full }
+        }
     }
+}
+
+fn responses(reports: &[Report]) -> Vec<Response<'_>> {
+    reports.iter().map(|report| (&*report.name, report.response.as_ref().map_err(|failure| &*failure.message))).collect()
+}
+
+fn health_of(reports: &[Report], ring: &Ring) -> Health {
+    let mut health = Health::of(&responses(reports), ring.topology.as_ref());
+    for (name, security) in security::known(reports) {
+        health.check_certificates(name, security, (wall_ms() / 1_000) as i64);
+    }
+    health.compare_options(reports.iter().map(|report| (&*report.name, &report.options)));
+    health
 }
 
 /// The membership according to the first member that responds. `None` if all predate ring changes.
@@ -159,7 +190,7 @@ async fn first_view(client: &Client, members: &[Founder]) -> Option<RingReport> 
 }
 
 fn report_json(report: &Report, Ring { change, zones, .. }: &Ring) -> serde_json::Value {
-    let Report { member, name, address, response, objects, security, round_trips } = report;
+    let Report { member, name, address, response, objects, security, round_trips, options, .. } = report;
     let mut line = match response {
         Err(failure) => json!({ "name": name, "address": address, "state": "down", "reason": failure.message }),
         Ok(status) => status_json(name, address, status),
@@ -175,5 +206,6 @@ fn report_json(report: &Report, Ring { change, zones, .. }: &Ring) -> serde_json
     line["ring_change"] = json!(change);
     line["security"] = json!(security.as_ref().map(security_json));
     line["objects"] = json!(objects);
+    line["options"] = json!(options);
     line
 }

@@ -101,7 +101,7 @@ impl Admin {
         let mut out = BytesMut::new();
         encode_admin_request(0, &request, &mut out).map_err(|error| self.violation(error))?;
 
-        let is_change = !matches!(request, AdminRequest::Inspect | AdminRequest::RoundTrips);
+        let is_change = matches!(request, AdminRequest::Propose(_) | AdminRequest::Exchange(_));
         self.run(&Exchange {
             kind: ExtensionKind::AdminRequest,
             feature: "ring changes",

@@ -4,7 +4,7 @@ use super::json::state_text;
 use super::text::{bytes_text, duration_text, plural};
 use crate::auth::{SecurityReport, Validity};
 use crate::limits::HINT_AGE_WARNING_MS;
-use crate::membership::Topology;
+use crate::membership::{SharedOptions, Topology};
 use crate::message::{DebtStatus, MemberStatus, Status, ViewState};
 use crate::ring::MemberId;
 use serde::Serialize;
@@ -75,6 +75,22 @@ impl Health {
         self.warnings.extend(advise(texts, "see Certificates in docs/operate/security.md"));
     }
 
+    /// Adds a warning for each option whose values differ. `peers` are names with their options.
+    pub(crate) fn compare_options<'a>(&mut self, peers: impl Iterator<Item = (&'a str, &'a SharedOptions)>) {
+        let mut by_option: BTreeMap<&str, BTreeMap<&str, Vec<&str>>> = BTreeMap::new();
+        for (peer, options) in peers {
+            for (option, value) in options {
+                by_option.entry(option).or_default().entry(value).or_default().push(peer);
+            }
+        }
+
+        let texts = by_option.iter().filter(|(_, values)| values.len() > 1).map(|(option, values)| {
+            let groups = Vec::from_iter(values.iter().map(|(value, peers)| format!("{value} at {}", peers.join(", "))));
+            format!("--{option} must be equal at all peers, but is {}", groups.join("; "))
+        });
+        self.warnings.extend(advise(texts, "give every peer the same value, and restart those that differ one at a time"));
+    }
+
     /// `ok`, `degraded` or `alarm`.
     pub(crate) fn level(&self) -> &'static str {
         match self.findings().next() {
@@ -139,7 +155,7 @@ fn lost_majorities(responses: &[Response], topology: &Topology) -> Option<String
 }
 
 /// As for the coordinator, reachable means linked and not declared dead: gossip alone presumes every member alive after a restart.
-pub(super) fn reachable_members(status: &Status) -> BTreeSet<MemberId> {
+pub(crate) fn reachable_members(status: &Status) -> BTreeSet<MemberId> {
     let dead: BTreeSet<MemberId> =
         status.gossip.others.iter().filter(|view| view.state == ViewState::Dead).map(|view| view.member).collect();
     let linked = status.links.iter().filter(|link| link.up && !dead.contains(&link.member)).map(|link| link.member);

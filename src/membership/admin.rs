@@ -3,6 +3,7 @@
 use super::{Command, Consent, PROTOCOL_REPLICAS, Progress, RingConfig};
 use crate::ring::{Change, Founder, MemberId};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// A request from an operator's tool, or from a peer that has no link.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -17,7 +18,15 @@ pub enum AdminRequest {
     Exchange(Option<Snapshot>),
     /// Returns [`AdminReply::RoundTrips`]. Needs protocol 5.
     RoundTrips,
+    /// Returns [`AdminReply::Options`]. Needs protocol 7.
+    Options,
+    /// Reports that a backup of all keys has just been completed. Returns [`AdminReply::Recorded`]. Needs protocol 7.
+    BackupCompleted,
 }
+
+/// The values of a peer's options that must be equal at all peers, by name. One that does not apply to the peer is left out.
+#[cfg(feature = "server")]
+pub(crate) type SharedOptions = BTreeMap<String, String>;
 
 /// A peer's round trip to each linked member that sends heartbeats, in milliseconds and without queueing.
 pub type RoundTrips = Vec<(MemberId, u64)>;
@@ -60,6 +69,10 @@ pub enum AdminReply {
     Unknown(String),
     /// The round trips of the peer's links.
     RoundTrips(RoundTrips),
+    /// The values of the options that must be equal at all peers, by name.
+    Options(BTreeMap<String, String>),
+    /// The peer has recorded the report.
+    Recorded,
 }
 
 impl AdminReply {

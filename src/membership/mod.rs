@@ -17,6 +17,8 @@ mod route;
 #[cfg(test)]
 mod tests;
 
+#[cfg(feature = "server")]
+pub(crate) use admin::SharedOptions;
 pub use admin::{AdminReply, AdminRequest, MemberReport, PartitionUsage, Proposal, Resources, RingReport, RoundTrips, Snapshot};
 pub use agent::{Agent, Control, Progress, RingState, Status};
 pub use command::{Command, Consent, PlanError};
@@ -29,5 +31,8 @@ pub const PROTOCOL: u16 = 7;
 pub const PROTOCOL_RING_CHANGES: u16 = 2;
 /// The protocol version that introduced [`AdminRequest::RoundTrips`].
 pub(crate) const PROTOCOL_ROUND_TRIPS: u16 = 5;
+/// The protocol version that introduced [`AdminRequest::Options`] and [`AdminRequest::BackupCompleted`].
+#[cfg(feature = "server")]
+pub(crate) const PROTOCOL_OPERATOR_REQUESTS: u16 = 7;
 /// The protocol version that introduced changes of N.
 pub(crate) const PROTOCOL_REPLICAS: u16 = 5;

@@ -4,7 +4,7 @@ use super::S3Credentials;
 use super::workers::{available_cores, default_frontend_threads};
 use crate::auth::Token;
 use crate::limits::{FRONTEND_THREADS_MAX, OBJECT_LEASE_MS, OBJECT_LEASE_MS_MAX, OBJECT_LEASE_MS_MIN};
-use crate::membership::Snapshot;
+use crate::membership::{SharedOptions, Snapshot};
 use crate::message::SyncMode;
 use crate::object::Settings;
 use crate::peer::EvictionPolicy;
@@ -17,6 +17,7 @@ use std::num::NonZeroU64;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use tokio::sync::watch;
 
 /// Server configuration.
 #[derive(Clone)]
@@ -88,12 +89,22 @@ pub struct ServeOptions {
     pub frontend_threads: Option<u8>,
     /// The bytes per second that a busy peer pulls from others.
     pub(crate) repair_rate: Option<NonZeroU64>,
+    /// Receives the settings that change while the peer runs.
+    pub(crate) tuning: Option<watch::Receiver<Option<Tuning>>>,
+    pub(crate) shared_options: SharedOptions,
     pub(crate) eviction: EvictionPolicy,
     /// For experiments: how long the frames on links from other zones are held back.
     pub(crate) zone_delay: Option<Duration>,
     pub(crate) replace_in: Option<Snapshot>,
     /// Receives the advertised address before `ready` is called. With port 0 it is not known in advance.
     pub(crate) advertised: Arc<OnceLock<String>>,
+}
+
+/// New values of [`Config::slow_request`] and [`ServeOptions::repair_rate`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Tuning {
+    pub slow_request: Duration,
+    pub repair_rate: Option<NonZeroU64>,
 }
 
 impl ServeOptions {

@@ -23,6 +23,7 @@ pub mod file_disk;
 pub(crate) mod file_sync;
 mod frontends;
 mod handshake;
+mod last_backup;
 mod lifecycle;
 mod link_input;
 mod links;
@@ -54,6 +55,8 @@ pub use address::{check_dial_address, check_http_address};
 pub(crate) use backlog::Backlog;
 #[allow(deprecated)]
 pub use compat::{Door, Seat};
+#[cfg(feature = "cli")]
+pub(crate) use config::Tuning;
 pub use config::{Config, Replacement, ServeError, ServeOptions};
 pub(crate) use local_client::SERIAL_FRONTEND;
 pub use local_client::{ConnectionGuard, Gateway, LocalClient, Serve, Usage};

@@ -3,13 +3,14 @@
 use super::access::{Access, NATIVE_FLAG, RenewalWatch, TokenReplica, store_tokens};
 use super::address::{advertised_http, is_local};
 use super::clock::Clock;
-use super::config::{Config, Replacement, ServeError, ServeOptions};
+use super::config::{Config, Replacement, ServeError, ServeOptions, Tuning};
 use super::disk::DiskThreads;
 use super::driver::{Driver, SharedDriver, Signals, buffer_limit};
 use super::fd_limit::connection_limits;
 use super::file_disk::{FileDisk, FileDiskError, is_full};
 use super::frontends::{Frontends, serve_ports};
 use super::handshake::Credentials;
+use super::last_backup::LastBackup;
 use super::lifecycle::Lifecycle;
 use super::links::maintain_links;
 use super::listener::{ReservedPort, accept_loop, reserve, reserve_frontend};
@@ -36,7 +37,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc::UnboundedReceiver;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tokio::task::{JoinHandle, LocalSet, spawn_local};
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -123,6 +124,8 @@ async fn serve_local(
     let request_metrics = RequestMetrics::new(identity.member, config.slow_request);
     let driver = Rc::new(RefCell::new(Driver::new(peer, clock, threads, signals.clone(), frontends, request_metrics, tokens)));
     driver.borrow_mut().http_address = http_address;
+    driver.borrow_mut().shared_options = options.shared_options.clone();
+    driver.borrow_mut().last_backup = LastBackup::load(&config.dir);
     driver.borrow_mut().zone_delay = options.zone_delay;
     if let Some(delay) = options.zone_delay {
         tracing::warn!(?delay, "--zone-delay slows all messages from other zones; use it only for experiments");
@@ -132,6 +135,9 @@ async fn serve_local(
     spawn_local(store_tokens(driver.clone(), Arc::downgrade(&marker_disk)));
     spawn_local(forward_disk_results(driver.clone(), results));
     spawn_local(run_flusher(driver.clone()));
+    if let Some(tuning) = options.tuning.clone() {
+        spawn_local(follow_tuning(driver.clone(), tuning));
+    }
     if config.found {
         bootstrap_single_member(&driver, &config);
     }
@@ -196,6 +202,15 @@ async fn serve_local(
     // The process is about to exit, and freeing a large store's tries node by node would take seconds.
     std::mem::forget(driver);
     stopped
+}
+
+async fn follow_tuning(driver: SharedDriver, mut tuning: watch::Receiver<Option<Tuning>>) {
+    while tuning.changed().await.is_ok() {
+        let Some(Tuning { slow_request, repair_rate }) = *tuning.borrow_and_update() else { continue };
+        let mut driver = driver.borrow_mut();
+        driver.request_metrics.slow_threshold = slow_request;
+        driver.peer.set_repair_rate(repair_rate);
+    }
 }
 
 /// Only a warning, since clients that come through a load balancer may never ask for a redirect.

@@ -29,11 +29,16 @@ pub struct Servers {
 impl Servers {
     /// Returns `None` if Redis 7.0 is not installed.
     pub async fn start(name: &str) -> Option<Servers> {
+        Servers::start_with(name, &[]).await
+    }
+
+    pub async fn start_with(name: &str, flags: &[&str]) -> Option<Servers> {
         if !tools::available("sh", &["-c", "redis-server --version | grep -F v=7.0."]) {
             return None;
         }
 
-        let cluster = Cluster::new(name, 1).serving(&[Frontend::Resp, Frontend::Serial]).flags(&["--resp-allow", "flush"]);
+        let cluster =
+            Cluster::new(name, 1).serving(&[Frontend::Resp, Frontend::Serial]).flags(&[&["--resp-allow", "flush"], flags].concat());
         let cluster = cluster.form_with(&["--replicas", "1", "--partitions", "16"]).await;
 
         let port = free_ports(1);

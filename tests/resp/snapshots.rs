@@ -78,6 +78,16 @@ async fn large_values_are_loaded_whole_or_named() {
 }
 
 #[tokio::test]
+async fn a_load_stops_at_the_memory_limit_of_the_serial_databases() {
+    let Some(servers) = Servers::start_with("snapshots-memory", &["--serial-memory", "6MiB"]).await else { return };
+    let output = servers.shell("redis DEBUG POPULATE 400 key 100000; redis SAVE; henge load dump.rdb --serial", 4).await;
+    assert_contains(&output.stderr, &["exceed the --serial-memory of 6MiB"]);
+
+    let keys: usize = servers.connect(Frontend::Serial).await.call("DBSIZE").await[1..].parse().unwrap();
+    assert!((60..120).contains(&keys), "{keys}");
+}
+
+#[tokio::test]
 async fn nothing_is_left_out_silently() {
     let Some(mut servers) = Servers::start("snapshots-unsupported").await else { return };
     let output = servers.shell("henge load $F/redis-8.8-unsupported.rdb --serial", 4).await;

@@ -291,6 +291,8 @@ fn native() -> Vec<Operation> {
         stream(Need::Write, StreamRequest::Upload(Box::new(UploadRequest::new("a:large")))),
         admin(Need::AnyToken, AdminRequest::Inspect),
         admin(Need::AnyToken, AdminRequest::RoundTrips),
+        admin(Need::AnyToken, AdminRequest::Options),
+        admin(Need::ReadAll, AdminRequest::BackupCompleted),
         admin(Need::Admin, AdminRequest::Propose(Proposal { epoch: 99, command: Command::Cancel, consent: Consent::default() })),
         admin(Need::Peer, AdminRequest::Exchange(None)),
         access(Need::AnyToken, AccessRequest::Report),

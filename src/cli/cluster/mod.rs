@@ -14,6 +14,7 @@ pub(super) mod survey;
 mod tests;
 mod wait;
 
+use super::status::verdict::{self, CanStopArgs, WaitArgs};
 use super::{Exit, GlobalArgs, output};
 use crate::client::Connector;
 use crate::gateway::json::membership_json;
@@ -101,6 +102,10 @@ enum Action {
         #[arg(long)]
         wait: bool,
     },
+    /// Wait until `henge status` would report the health as OK
+    Wait(WaitArgs),
+    /// Say whether a member can be stopped now without any key becoming unavailable; exit code 3 if not
+    CanStop(CanStopArgs),
 }
 
 #[derive(clap::Args, Clone, Copy, Debug)]
@@ -133,6 +138,8 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
         Action::Recover { members, flags, .. } => (Intent::Recover(members), flags),
         Action::Upgrade(flags) => (Intent::Upgrade, flags),
         Action::Status { wait } => return status(wait, global).await,
+        Action::Wait(args) => return verdict::wait(args, global).await,
+        Action::CanStop(args) => return verdict::can_stop(args, global).await,
     };
     change(&intent, flags, global).await
 }

@@ -1,9 +1,9 @@
 //! The text output of `henge status`: overall health, a table of peers, then each problem.
 
-use super::{Report, Ring, security};
+use super::{Report, Ring, health_of, responses, security};
 use crate::cli::layout;
 use crate::cli::options::format_sync;
-use crate::gateway::health::{Health, Response, responding, state};
+use crate::gateway::health::{responding, state};
 use crate::gateway::text::{bytes_text, change_text, duration_text};
 use crate::gateway::zones::{Zone, Zones};
 use crate::message::{MemberStatus, Status};
@@ -11,16 +11,11 @@ use crate::system::wall_ms;
 use comfy_table::{ContentArrangement, Table};
 
 /// Renders the reports without a trailing newline. Unless `wide`, every line fits [`layout::WIDTH`].
-pub(super) fn render(reports: &[Report], Ring { change, zones, topology }: &Ring, wide: bool) -> String {
-    let responses: Vec<Response> = reports
-        .iter()
-        .map(|Report { name, response, .. }| (name.as_str(), response.as_ref().map_err(|failure| failure.message.as_str())))
-        .collect();
-    let mut health = Health::of(&responses, topology.as_ref());
+pub(super) fn render(reports: &[Report], ring: &Ring, wide: bool) -> String {
+    let Ring { change, zones, .. } = ring;
+    let responses = responses(reports);
+    let health = health_of(reports, ring);
     let now = (wall_ms() / 1_000) as i64;
-    for (name, security) in security::known(reports) {
-        health.check_certificates(name, security, now);
-    }
 
     let verdict = format!("Health: {} ({})", health.level().to_uppercase(), health.summary());
     let mut lines = vec![verdict, table(reports, zones.as_ref(), wide).to_string()];

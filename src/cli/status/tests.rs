@@ -48,15 +48,7 @@ fn cluster(prefix: &str, host: &str) -> Vec<Report> {
             scrub_damage: 0,
         };
         let links = (1..=5).filter(|other| *other != id).map(link).collect();
-        Report {
-            member: member.member,
-            round_trips: Vec::new(),
-            name,
-            address,
-            objects: None,
-            security: None,
-            response: Ok(Status { member, links, comparisons: Vec::new(), gossip: Default::default() }),
-        }
+        Report::new(member.member, name, address, Ok(Status { member, links, comparisons: Vec::new(), gossip: Default::default() }))
     };
     (1..=5).map(report).collect()
 }

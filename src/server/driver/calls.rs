@@ -55,6 +55,12 @@ impl Driver {
             return self.refuse(from, &call, failure);
         }
 
+        if let Call::Admin(request) = &call
+            && let Some(reply) = self.answer_for_process(request)
+        {
+            return self.end_request(client, |out| wire::encode_admin_reply(id, &reply, out));
+        }
+
         if self.phase == Phase::Serving
             && let Some(cost) = self.peer.large_read_cost(&call)
             && let Some(state) = self.clients.get_mut(slot_key(client))

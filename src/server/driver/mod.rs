@@ -18,11 +18,13 @@ use super::clock::Clock;
 use super::connection::{BufferBudget, Connection};
 use super::disk::DiskThreads;
 use super::frontends::Frontends;
+use super::last_backup::LastBackup;
 use super::link_input::LinkInput;
 use super::local_client::Usage;
 use super::metrics::{self, Queues, RequestMetrics, StepMetrics, slot_key};
 use super::survey::SurveyRequests;
 use crate::limits;
+use crate::membership::SharedOptions;
 use crate::message::Recipients;
 use crate::object::ObjectUsage;
 use crate::peer::{DurabilityQueue, Effect, Event, HandshakeVerdict, NodeIdentity, Origin, Peer, PeerMessage, Response};
@@ -73,6 +75,8 @@ pub(super) struct Driver {
     redis: RedisDirectory,
     /// The artificial delay of frames from other zones.
     pub(super) zone_delay: Option<Duration>,
+    pub(super) shared_options: SharedOptions,
+    pub(super) last_backup: LastBackup,
     links: BTreeMap<MemberId, LinkState>,
     next_link: u64,
     /// False if no link has a large read.
@@ -182,6 +186,8 @@ impl Driver {
             http_address: None,
             redis: RedisDirectory::default(),
             zone_delay: None,
+            shared_options: SharedOptions::new(),
+            last_backup: LastBackup::default(),
             links: BTreeMap::new(),
             next_link: 0,
             has_forwarded_reads: false,
@@ -314,6 +320,7 @@ impl Driver {
             held_messages: self.held_messages.len(),
             unsent_bytes: self.unsent.bytes(),
             steps: &self.step_metrics,
+            last_backup_seconds: self.last_backup.unix_seconds,
             serial: self.frontends.serial_usage().map(AsRef::as_ref),
             links: self.links.iter().map(|(member, link)| (*member, link.connection.queued_bytes())).collect(),
         };

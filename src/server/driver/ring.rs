@@ -2,10 +2,11 @@
 
 use super::{Driver, Phase};
 use crate::auth::Action;
-use crate::membership::{AdminRequest, PROTOCOL_RING_CHANGES};
+use crate::membership::{AdminReply, AdminRequest, PROTOCOL_RING_CHANGES};
 use crate::message::{FailureKind, PlainRequest, RequestError};
 use crate::ring::MemberId;
 use crate::server::access::Principal;
+use crate::system::wall_ms;
 use crate::wire::printable;
 
 impl Driver {
@@ -25,6 +26,18 @@ impl Driver {
             tracing::info!(by = %principal.name(), %address, epoch = proposal.epoch, %command, "membership change requested");
         }
         Ok(())
+    }
+
+    /// Answers the admin requests that concern the process. `None` for those that the peer answers.
+    pub(super) fn answer_for_process(&mut self, request: &AdminRequest) -> Option<AdminReply> {
+        match request {
+            AdminRequest::Options => Some(AdminReply::Options(self.shared_options.clone())),
+            AdminRequest::BackupCompleted => {
+                self.last_backup.record(wall_ms() / 1_000);
+                Some(AdminReply::Recorded)
+            }
+            _ => None,
+        }
     }
 
     pub(super) fn is_running(&self) -> bool {

@@ -28,6 +28,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The driver's connection counts, queue depths and step times.
 pub(in crate::server) struct Queues<'a> {
+    /// In Unix seconds.
+    pub last_backup_seconds: Option<u64>,
     /// Open connections per frontend.
     pub connections: Vec<(&'static str, usize)>,
     /// Responses and messages waiting for local WAL durability.
@@ -142,6 +144,8 @@ pub(in crate::server) fn render(
     objects(&mut scrape, object_usage, queues);
     contents(&mut scrape, &status, peer.store().collections_near_limit());
     on_disk(&mut scrape, peer.store());
+    let help = "Unix time at which the last backup of all keys was completed, or 0";
+    scrape.gauge("last_backup_timestamp_seconds", help, queues.last_backup_seconds.unwrap_or(0));
     hints(&mut scrape, &status, peer);
     repair(&mut scrape, &status);
 
@@ -344,6 +348,9 @@ fn on_disk(scrape: &mut Scrape, store: &Store) {
     scrape.gauge("partitions_unloaded", help, store.unloaded() as u64);
 
     scrape.gauge("disk_full", "1 while the disk has no space for the WAL", u64::from(store.is_full()));
+    if let Some(bytes) = store.resources().disk_free {
+        scrape.bytes("disk_free", "Bytes that can be written before the disk counts as full", bytes);
+    }
     scrape.bytes("garbage", "Disk space used by obsolete records", store.garbage());
     scrape.counter("compacted_bytes", "Bytes copied by compaction", store.compacted_bytes());
 

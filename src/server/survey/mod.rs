@@ -12,7 +12,7 @@ use super::driver::SharedDriver;
 use super::handshake::Credentials;
 use crate::auth::SecurityReport;
 use crate::limits::{SURVEY_AGE_MS_MIN, SURVEY_AGE_MS_PER_MEMBER, SURVEY_IDLE_MS, SURVEY_WAIT_MS};
-use crate::membership::{RingReport, RoundTrips, Topology};
+use crate::membership::{RingReport, RoundTrips, SharedOptions, Topology};
 use crate::message::Status;
 use crate::ops::redis::SerialUsage;
 use crate::ring::MemberId;
@@ -40,6 +40,8 @@ pub(crate) struct Survey {
     pub(crate) statuses: BTreeMap<MemberId, Result<Status, String>>,
     /// The round trips of each member that has given its status.
     pub(crate) round_trips: BTreeMap<MemberId, RoundTrips>,
+    /// The options of the same members that must be equal.
+    pub(crate) options: BTreeMap<MemberId, SharedOptions>,
     /// This peer's request latencies since startup: each bucket's upper bound in seconds, and its count.
     pub(crate) latency: Vec<(f64, u64)>,
     /// This peer's security settings.
@@ -130,10 +132,12 @@ impl Surveyor<'_> {
         let deadline = Instant::now() + Duration::from_millis(SURVEY_WAIT_MS);
         let mut statuses = BTreeMap::new();
         let mut round_trips = BTreeMap::new();
+        let mut options = BTreeMap::new();
         for ((member, _), probe) in &mut self.probes {
             let response = probe.latest(deadline).await;
             if let Ok(response) = &response {
                 round_trips.insert(*member, response.round_trips.clone());
+                options.insert(*member, response.options.clone());
             }
             statuses.insert(*member, response.map(|response| response.status));
         }
@@ -141,6 +145,7 @@ impl Surveyor<'_> {
         let driver = self.driver.borrow();
         statuses.insert(report.me.member, Ok(driver.peer.status(driver.clock.now())));
         round_trips.insert(report.me.member, driver.peer.round_trips());
+        options.insert(report.me.member, driver.shared_options.clone());
         let latency = driver.request_metrics.data_latency();
         Survey {
             wall_ms: wall_ms(),
@@ -148,6 +153,7 @@ impl Surveyor<'_> {
             topology,
             statuses,
             round_trips,
+            options,
             latency,
             security: driver.access.report(),
             serial: driver.frontends.serial_usage().cloned(),

@@ -1,7 +1,7 @@
 //! Status requests to one member, over a client connection that is reused.
 
 use crate::limits::SURVEY_TIMEOUT_MS;
-use crate::membership::{AdminReply, AdminRequest, PROTOCOL_ROUND_TRIPS, RoundTrips};
+use crate::membership::{AdminReply, AdminRequest, PROTOCOL_OPERATOR_REQUESTS, PROTOCOL_ROUND_TRIPS, RoundTrips, SharedOptions};
 use crate::message::{Reply, Request, Status};
 use crate::ring::{ClusterId, MemberInfo};
 use crate::server::handshake::{ConnectError, Credentials, Established, dial_as_client};
@@ -18,6 +18,8 @@ pub(super) struct Response {
     pub(super) status: Status,
     /// Empty if it predates heartbeats.
     pub(super) round_trips: RoundTrips,
+    /// Empty if it is too old to report them.
+    pub(super) options: SharedOptions,
 }
 
 /// Why a member gave no status.
@@ -40,7 +42,9 @@ enum ProbeError {
 }
 
 const STATUS_ID: u64 = 0;
-const ROUND_TRIPS_ID: u64 = 1;
+/// The other requests, each with the protocol version that it needs.
+const ADMIN_REQUESTS: [(AdminRequest, u16); 2] =
+    [(AdminRequest::RoundTrips, PROTOCOL_ROUND_TRIPS), (AdminRequest::Options, PROTOCOL_OPERATOR_REQUESTS)];
 
 /// One member's connection and latest response. Dropping it cancels the request and closes the connection.
 #[derive(Default)]
@@ -115,31 +119,35 @@ async fn fetch_status(
     request_status(connection).await
 }
 
-/// Sends both requests at once, since the member may be far away.
+/// Sends all requests at once, since the member may be far away.
 async fn request_status(mut established: Established) -> Result<(Response, Established), ProbeError> {
-    let has_round_trips = established.protocol >= PROTOCOL_ROUND_TRIPS;
+    let requests = Vec::from_iter(ADMIN_REQUESTS.into_iter().filter(|(_, protocol)| established.protocol >= *protocol));
     let mut encoded = Ok(());
     established.connection.queue(|out| {
-        encoded = encode_request(STATUS_ID, &Request::Status, out);
-        if has_round_trips && encoded.is_ok() {
-            encoded = encode_admin_request(ROUND_TRIPS_ID, &AdminRequest::RoundTrips, out);
-        }
+        encoded = encode_request(STATUS_ID, &Request::Status, out).and_then(|()| {
+            (STATUS_ID + 1..).zip(&requests).try_for_each(|(id, (request, _))| encode_admin_request(id, request, out))
+        });
     });
     encoded?;
 
     let mut reply = None;
     let mut round_trips = RoundTrips::new();
-    for _ in 0..1 + usize::from(has_round_trips) {
+    let mut options = SharedOptions::new();
+    for _ in 0..=requests.len() {
         let frame = established.round_trip().await?;
         if frame.id() == STATUS_ID {
             reply = Some(decode_reply(&frame)?);
-        } else if let Ok(AdminReply::RoundTrips(measured)) = decode_admin_reply(&frame) {
-            round_trips = measured;
+            continue;
+        }
+        match decode_admin_reply(&frame) {
+            Ok(AdminReply::RoundTrips(measured)) => round_trips = measured,
+            Ok(AdminReply::Options(reported)) => options = reported,
+            _ => {}
         }
     }
 
     match reply {
-        Some(Reply::Status(status)) => Ok((Response { status: *status, round_trips }, established)),
+        Some(Reply::Status(status)) => Ok((Response { status: *status, round_trips, options }, established)),
         Some(Reply::Failed(failure)) => Err(ProbeError::Failed { message: failure.message }),
         _ => Err(ProbeError::UnexpectedResponse),
     }

@@ -13,8 +13,7 @@ use crate::message::key_group::Retirements;
 use crate::message::lock::{Acquire, Delegation, Grant, LockId, LockMessage, LockMode, LockName};
 use crate::message::values::{QueryResult, ValueAnswer, ValueMessage, ValueQuery};
 use crate::message::{Fetch, FetchMode, ObjectId, OperationId, PartialFetch, ScanAsk};
-use crate::ring::PartitionId;
-use crate::ring::{Change, ClusterId, Founder, MemberId};
+use crate::ring::{Change, ClusterId, Founder, MemberId, PartitionId};
 use crate::vclock::{Actor, Path, Selection, Timestamp};
 use crate::wire::{
     Kind, decode_channels, decode_folders, decode_lock, decode_partial_fetch, decode_retired, decode_values, encode_channels,
@@ -79,6 +78,8 @@ fn admin_requests_match_the_golden_file() {
         AdminRequest::Exchange(Some(snapshot())),
         AdminRequest::RoundTrips,
         propose(Command::Replicate(vec![founder(1)], 2)),
+        AdminRequest::Options,
+        AdminRequest::BackupCompleted,
     ];
     assert_golden(
         ExtensionKind::AdminRequest,
@@ -109,6 +110,8 @@ fn admin_replies_match_the_golden_file() {
         AdminReply::Unknown("late".into()),
         AdminReply::RoundTrips(vec![(MemberId(2), 60)]),
         with_databases.clone(),
+        AdminReply::Options([("evict".into(), "unset".into())].into()),
+        AdminReply::Recorded,
     ];
     assert_golden(ExtensionKind::AdminReply, &samples, |reply, out| encode_admin_reply(7, reply, out), decode_admin_reply);
 

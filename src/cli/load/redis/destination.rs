@@ -9,6 +9,8 @@ use crate::cli::compatibility::Compatibility;
 use crate::cli::layout::plural;
 use crate::cli::load::requests_in_flight;
 use crate::cli::patience::Patience;
+use crate::cli::shared_options;
+use crate::cli::size::format_size;
 use crate::message::journal_key::needs_upgrade;
 use crate::message::{DatabaseId, Failure};
 use crate::system::wall_ms;
@@ -23,6 +25,8 @@ pub(super) struct Destination {
     pub deletes: bool,
     /// How far an expiry may be from that of the source, in milliseconds.
     pub expiry_slack_ms: u64,
+    /// The `--serial-memory` of the peers, if this writes to serial databases and a peer has reported it.
+    memory_bytes_max: Option<u64>,
 }
 
 enum Port {
@@ -36,17 +40,21 @@ impl Destination {
         let compatibility = Compatibility::of_cluster(global).await;
         let patience = Patience::new(args.patience, progress);
         let mut summary = Summary::new(args.verify);
+        let mut memory_bytes_max = None;
 
         let port = if !args.redis.serial {
             let in_flight = requests_in_flight(&client, args, global).await;
             Port::First(FirstPort { client, compatibility, patience, in_flight, r: args.r, w: args.w })
         } else if compatibility.may_have_serial_databases() {
-            summary.serial_memory_bytes = (!args.redis.follow).then_some(0);
+            summary.serial_memory_bytes = Some(0);
+            if !args.verify {
+                memory_bytes_max = shared_options::serial_memory_bytes(&client).await;
+            }
             Port::Serial(Box::new(SerialPort::new(client, patience)))
         } else {
             return Err(Failure::from(needs_upgrade()).into());
         };
-        Ok(Destination { port, progress: progress.clone(), summary, deletes: false, expiry_slack_ms: 0 })
+        Ok(Destination { port, progress: progress.clone(), summary, deletes: false, expiry_slack_ms: 0, memory_bytes_max })
     }
 
     /// Reports the keys that henge has and the server lacks.
@@ -95,7 +103,17 @@ impl Sink for Destination {
         if !self.deletes {
             self.progress.set_message(plural(summary.keys, "key"));
         }
-        Ok(result.map_err(|failure| Failure { message: format!("{failure}; not all keys were processed"), ..failure })?)
+        result.map_err(|failure| Failure { message: format!("{failure}; not all keys were processed"), ..failure })?;
+
+        // No peer can refuse these writes, and each would have to hold the keys in its memory.
+        match summary.serial_memory_bytes.zip(self.memory_bytes_max) {
+            Some((bytes, bytes_max)) if bytes > bytes_max => {
+                let limit = format_size(bytes_max);
+                let advice = "raise it to fit the estimate of --dry-run, and repeat the load";
+                Err(Exit::new(Exit::REFUSED, format!("stopped, since the keys exceed the --serial-memory of {limit}: {advice}")))
+            }
+            _ => Ok(()),
+        }
     }
 }
 

@@ -80,6 +80,8 @@ impl Follower<'_> {
         progress.suspend(|| self.destination.summary.print_findings());
         progress.set_style(ProgressStyle::with_template("{spinner} {msg}").expect("the template is valid"));
         self.destination.deletes = true;
+        // From here on, a key would count each time that it is read.
+        self.destination.summary.serial_memory_bytes = None;
         Ok(())
     }
 

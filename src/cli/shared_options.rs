@@ -1,0 +1,57 @@
+//! The options that must be equal at all peers, since guarantees depend on them.
+
+use super::options::{PeerOptions, format_lease};
+use super::size::{format_size, parse_size};
+use crate::client::{Admin, Client};
+use crate::membership::{AdminReply, AdminRequest, PROTOCOL_OPERATOR_REQUESTS, SharedOptions};
+use futures_util::future::join_all;
+use std::collections::BTreeSet;
+
+const SERIAL_MEMORY: &str = "serial-memory";
+
+/// Those that apply to a peer. Values that mean the same have the same text.
+pub(super) fn of_peer(options: &PeerOptions) -> SharedOptions {
+    let has_resp = options.resp.is_some();
+    let values = [
+        ("evict", Some(prefixes(&options.evict))),
+        ("evict-db", Some(names(&options.evict_db))),
+        ("object-lease", options.object_lease.map(format_lease)),
+        ("resp-allow", has_resp.then(|| names(&options.resp_allow))),
+        ("resp-linearizable", has_resp.then(|| prefixes(&options.resp_linearizable))),
+        ("s3-upload-lifetime", options.s3_upload_lifetime.map(format_lease)),
+        (SERIAL_MEMORY, options.resp_serial.as_ref().map(|_| format_size(options.serial_memory_bytes()))),
+        ("zone-delay", Some(format_lease(options.zone_delay.unwrap_or(0)))),
+    ];
+    values.into_iter().filter_map(|(name, value)| Some((name.to_string(), value?))).collect()
+}
+
+/// Quoted, since the empty prefix covers all keys.
+fn prefixes(list: &Option<Vec<String>>) -> String {
+    sorted(list.iter().flatten().map(|prefix| format!("{prefix:?}")))
+}
+
+fn names(list: &Option<Vec<String>>) -> String {
+    sorted(list.iter().flatten().map(|name| name.trim().to_string()).filter(|name| !name.is_empty()))
+}
+
+fn sorted(items: impl Iterator<Item = String>) -> String {
+    let items = Vec::from_iter(BTreeSet::from_iter(items));
+    if items.is_empty() { "unset".into() } else { items.join(",") }
+}
+
+/// Empty if the peer is down, or too old to report them.
+pub(super) async fn fetch(client: &Client, address: &str) -> SharedOptions {
+    let admin = Admin::connect_with(address, client.connector()).await.ok();
+    let Some(admin) = admin.filter(|admin| admin.protocol() >= PROTOCOL_OPERATOR_REQUESTS) else { return SharedOptions::new() };
+    match admin.request(AdminRequest::Options).await {
+        Ok(AdminReply::Options(options)) => options,
+        _ => SharedOptions::new(),
+    }
+}
+
+/// The smallest `--serial-memory` of the members that respond and open the serial port.
+pub(super) async fn serial_memory_bytes(client: &Client) -> Option<u64> {
+    let table = client.ring_table().await.ok()?;
+    let reports = join_all(table.members.iter().map(|member| fetch(client, &member.address))).await;
+    reports.iter().filter_map(|options| parse_size(options.get(SERIAL_MEMORY)?).ok()).min()
+}

@@ -1,0 +1,142 @@
+//! `henge cluster wait` and `henge cluster can-stop`, which answer with their exit code.
+
+use super::{Report, Ring, collect, health_of};
+use crate::cli::cluster::survey::resolve;
+use crate::cli::layout::plural;
+use crate::cli::request_flags::parse_ttl;
+use crate::cli::{Exit, GlobalArgs, output};
+use crate::gateway::health::reachable_members;
+use crate::message::Status;
+use crate::ring::MemberId;
+use serde_json::json;
+use std::collections::BTreeSet;
+use std::io::IsTerminal;
+use std::time::{Duration, Instant};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The flags of `henge cluster wait`.
+#[derive(clap::Args, Debug)]
+pub(in crate::cli) struct WaitArgs {
+    /// Give up after this long, with exit code 3: 30s, 15m, 2h [default: never]
+    #[arg(long, value_name = "TIME", value_parser = parse_ttl)]
+    timeout: Option<u64>,
+}
+
+/// The flags of `henge cluster can-stop`.
+#[derive(clap::Args, Debug)]
+pub(in crate::cli) struct CanStopArgs {
+    /// The member, by name, address or id
+    #[arg(value_name = "NAME")]
+    member: String,
+    /// Wait until it can
+    #[arg(long)]
+    wait: bool,
+    /// With --wait, give up after this long: 30s, 15m, 2h [default: never]
+    #[arg(long, value_name = "TIME", value_parser = parse_ttl, requires = "wait")]
+    timeout: Option<u64>,
+}
+
+pub(in crate::cli) async fn wait(args: WaitArgs, global: &GlobalArgs) -> Result<(), Exit> {
+    let find_problems =
+        |reports: &[Report], ring: &Ring| Ok(health_of(reports, ring).findings().map(|finding| finding.text.clone()).collect());
+    let problems = poll(find_problems, args.timeout, global).await?;
+    answer(problems, "the cluster is healthy", "the cluster is not healthy", global.json)
+}
+
+pub(in crate::cli) async fn can_stop(args: CanStopArgs, global: &GlobalArgs) -> Result<(), Exit> {
+    let timeout_ms = if args.wait { args.timeout } else { Some(0) };
+    let problems = poll(|reports, ring| obstacles(&args.member, reports, ring), timeout_ms, global).await?;
+    answer(problems, &format!("{} can be stopped", args.member), &format!("{} cannot be stopped safely", args.member), global.json)
+}
+
+/// Returns as soon as there is no problem, or else the problems at the timeout.
+async fn poll(
+    find_problems: impl Fn(&[Report], &Ring) -> Result<Vec<String>, Exit>,
+    timeout_ms: Option<u64>,
+    global: &GlobalArgs,
+) -> Result<Vec<String>, Exit> {
+    let started = Instant::now();
+    let mut is_announced = false;
+    loop {
+        // A new connection also learns of new members and addresses.
+        let problems = match async { collect(&global.connect().await?, false).await }.await {
+            Ok((reports, ring)) => find_problems(&reports, &ring)?,
+            Err(exit) if exit.code == Exit::UNAVAILABLE => vec![exit.message.unwrap_or_default()],
+            Err(exit) => return Err(exit),
+        };
+        if problems.is_empty() || timeout_ms.is_some_and(|ms| started.elapsed() >= Duration::from_millis(ms)) {
+            return Ok(problems);
+        }
+
+        if !std::mem::replace(&mut is_announced, true) && std::io::stderr().is_terminal() {
+            output::eprint_line(format!("waiting: {}", problems[0]));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn answer(problems: Vec<String>, yes: &str, no: &str, is_json: bool) -> Result<(), Exit> {
+    if is_json {
+        output::print_line(json!({ "ok": problems.is_empty(), "problems": problems }))?;
+    } else if problems.is_empty() {
+        output::print_line(yes)?;
+    }
+    if problems.is_empty() { Ok(()) } else { Err(Exit::new(Exit::UNAVAILABLE, format!("{no}: {}", problems.join("; ")))) }
+}
+
+/// Empty if every partition keeps a majority of dependable owners without the member.
+fn obstacles(name: &str, reports: &[Report], ring: &Ring) -> Result<Vec<String>, Exit> {
+    let Some(topology) = &ring.topology else { return Ok(vec!["no member of a cluster responds".into()]) };
+    let stopped = resolve(&ring.members, name)?;
+    let statuses = Vec::from_iter(reports.iter().filter_map(|report| report.response.as_ref().ok()));
+    if statuses.iter().all(|status| !reachable_members(status).contains(&stopped)) {
+        // It is already down.
+        return Ok(Vec::new());
+    }
+
+    let mut problems = Vec::new();
+    let mut dependable = BTreeSet::new();
+    for report in reports.iter().filter(|report| report.member != stopped) {
+        match weakness(report, &statuses) {
+            Some(weakness) => problems.push(format!("{} {weakness}", report.name)),
+            None => _ = dependable.insert(report.member),
+        }
+    }
+
+    let count_among = |members: &BTreeSet<MemberId>| topology.partitions_without_majority(|member| members.contains(&member));
+    let mut count = count_among(&dependable);
+    for status in statuses.iter().filter(|status| dependable.contains(&status.member.member)) {
+        let linked = &reachable_members(status) & &dependable;
+        if linked != dependable {
+            problems.push(format!("{} lacks a link to another peer", status.member.name));
+            count = count.max(count_among(&linked));
+        }
+    }
+
+    if count == 0 {
+        return Ok(Vec::new());
+    }
+    problems.push(format!("{count} of {} would have no majority of their owners", plural(topology.routes().len(), "partition")));
+    Ok(problems)
+}
+
+/// Why a member may fail to take a write, or lack an acknowledged one.
+fn weakness(report: &Report, all: &[&Status]) -> Option<&'static str> {
+    let Ok(status) = &report.response else { return Some("is down") };
+    let mut backlogs = all.iter().flat_map(|other| &other.member.debts);
+
+    if status.member.cluster.is_none() {
+        Some("is in no cluster")
+    } else if status.member.incomplete_partitions > 0 {
+        Some("is repairing")
+    } else if report.is_disk_full {
+        Some("has a full disk")
+    } else if status.gossip.clock_trouble.is_some() {
+        Some("has a wrong clock")
+    } else if backlogs.any(|backlog| backlog.member == report.member && backlog.hints > 0) {
+        Some("has yet to receive hints")
+    } else {
+        None
+    }
+}

@@ -1,0 +1,32 @@
+//! The time of the cluster's last complete backup, as `henge backup` has reported it. Only the metrics use it.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+const FILE: &str = "LAST_BACKUP";
+
+#[derive(Default)]
+pub(super) struct LastBackup {
+    file: PathBuf,
+    /// `None` if no backup is known.
+    pub unix_seconds: Option<u64>,
+}
+
+impl LastBackup {
+    /// A file that is missing or damaged means that no backup is known.
+    pub fn load(dir: &Path) -> LastBackup {
+        let file = dir.join(FILE);
+        let unix_seconds = fs::read_to_string(&file).ok().and_then(|text| text.strip_suffix('\n')?.parse().ok());
+        LastBackup { file, unix_seconds }
+    }
+
+    pub fn record(&mut self, unix_seconds: u64) {
+        self.unix_seconds = Some(unix_seconds);
+        let file = self.file.clone();
+        tokio::task::spawn_blocking(move || {
+            if let Err(error) = fs::write(&file, format!("{unix_seconds}\n")) {
+                tracing::warn!(%error, "cannot store the time of the last backup; a restart will forget it");
+            }
+        });
+    }
+}
