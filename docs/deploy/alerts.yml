@@ -171,6 +171,23 @@ groups:
             The peer stores no more writes. Grow the volume or delete keys; it resumes by itself. Never delete files in its
             directory.
 
+      - alert: HengeDiskFilling
+        expr: henge_disk_free_bytes < henge_log_bytes / 4 or predict_linear(henge_disk_free_bytes[6h], 86400) < 0
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is over 80% full, or will be full within a day"
+          description: >-
+            Grow the volume, delete keys, or add peers. Other programs may use the same disk.
+
+      - alert: HengeBackupOld
+        expr: time() - (max by (job) (henge_last_backup_timestamp_seconds) > 0) > 36 * 3600
+        labels: { severity: warning }
+        annotations:
+          summary: "The last complete backup of {{ $labels.job }} is over 36 hours old"
+          description: >-
+            Read the log of the backup job. This rule is silent until the cluster has had its first backup.
+
       - alert: HengeDiskSlow
         expr: histogram_quantile(0.99, rate(henge_log_write_seconds_bucket[5m])) > 0.5
         for: 15m

@@ -70,7 +70,7 @@ spec:
   # With Parallel, a RollingUpdate stops a pod although another is down, and ignores the disruption budget. rollout.sh obeys it.
   # The null lets `kubectl apply` convert a StatefulSet that has had a RollingUpdate.
   updateStrategy: { type: OnDelete, rollingUpdate: null }
-  # Time for hints to reach a restarted pod before rollout.sh stops the next one.
+  # Time for a restarted pod to prove stable before rollout.sh stops the next one.
   minReadySeconds: 30
   selector:
     matchLabels: { app: henge }
@@ -87,12 +87,13 @@ spec:
         fsGroup: 7401
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
-      topologySpreadConstraints:
-        - maxSkew: 1
-          topologyKey: kubernetes.io/hostname
-          whenUnsatisfiable: ScheduleAnyway
-          labelSelector:
-            matchLabels: { app: henge }
+      # Two replicas on one node would fail together. The cluster needs a node for each pod.
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: { app: henge }
       containers:
         - name: henge
           image: registry.example.org/henge:0.5.0

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Replaces the outdated pods of the StatefulSet in kubernetes.yaml, one at a time. Arguments go to kubectl, as in `-n prod`.
 #
-# It evicts pods instead of deleting them, so the disruption budget applies: while one pod is down, no ready one is stopped. It
-# waits for as long as that takes, and can be interrupted and run again.
+# It evicts pods instead of deleting them, so the disruption budget applies: while one pod is down, no ready one is stopped. Nor is
+# one that the cluster cannot spare. The script waits for as long as that takes, and can be interrupted and run again.
 set -euo pipefail
 kubectl=(kubectl "$@")
 
@@ -14,6 +14,17 @@ evict() {
     echo "cannot evict $2: $error" >&2
     # Waiting helps if the budget has refused, but not if a permission is missing.
     [[ $error != *"(Forbidden)"* ]] || exit 1
+    return 1
+}
+
+# can_stop POD
+can_stop() {
+    local answer
+    answer=$("${kubectl[@]}" exec "$1" -- henge cluster can-stop "$1" 2>&1) && return
+    # Before release 0.5.0, the budget has to suffice.
+    [[ $answer != *"unrecognized subcommand"* ]] || return 0
+    echo "$answer" >&2
+    [[ $answer != *"(Forbidden)"* ]] || exit 1
     return 1
 }
 
@@ -43,7 +54,7 @@ while true; do
             IFS=, read -r name ready deleted <<<"$pod"
             [[ -z $deleted ]] || continue
             # Replacing a pod that is down costs nothing, and the new revision may be what repairs it.
-            if [[ $ready != True ]] || ((available >= replicas)); then
+            if [[ $ready != True ]] || { ((available >= replicas)) && can_stop "$name"; }; then
                 evict "$namespace" "$name" && echo "replacing $name" && break
             fi
         done

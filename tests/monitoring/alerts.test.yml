@@ -175,6 +175,35 @@ tests:
 
   - interval: 1m
     input_series:
+      - { series: 'henge_disk_free_bytes{job="henge", instance="a"}', values: 900x200 }
+      - { series: 'henge_disk_free_bytes{job="henge", instance="b"}', values: 900-1x200 }
+      - { series: 'henge_disk_free_bytes{job="henge", instance="c"}', values: 200x200 }
+      - { series: 'henge_log_bytes{job="henge", instance="a"}', values: 1000x200 }
+      - { series: 'henge_log_bytes{job="henge", instance="b"}', values: 1000x200 }
+      - { series: 'henge_log_bytes{job="henge", instance="c"}', values: 1000x200 }
+    promql_expr_test:
+      - expr: &HengeDiskFilling >-
+          sum without (alertname, alertstate, severity) (ALERTS{alertname="HengeDiskFilling", alertstate="firing"})
+        eval_time: 50m
+        exp_samples: []
+      - expr: *HengeDiskFilling
+        eval_time: 70m
+        exp_samples: [{ labels: '{job="henge", instance="b"}', value: 1 }, { labels: '{job="henge", instance="c"}', value: 1 }]
+
+  - interval: 4m
+    input_series:
+      - { series: 'henge_last_backup_timestamp_seconds{job="henge", instance="a"}', values: 3600x600 }
+      - { series: 'henge_last_backup_timestamp_seconds{job="henge", instance="b"}', values: 0x600 }
+      - { series: 'henge_last_backup_timestamp_seconds{job="henge-new", instance="c"}', values: 0x600 }
+    promql_expr_test:
+      - expr: &HengeBackupOld >-
+          sum without (alertname, alertstate, severity) (ALERTS{alertname="HengeBackupOld", alertstate="firing"})
+        eval_time: 36h30m
+        exp_samples: []
+      - { expr: *HengeBackupOld, eval_time: 38h, exp_samples: [{ labels: '{job="henge"}', value: 1 }] }
+
+  - interval: 1m
+    input_series:
       - { series: 'henge_log_write_seconds_bucket{job="henge", instance="a", le="0.5"}', values: 0+100x20 2000x40 }
       - { series: 'henge_log_write_seconds_bucket{job="henge", instance="a", le="1.0"}', values: 0+100x60 }
       - { series: 'henge_log_write_seconds_bucket{job="henge", instance="a", le="+Inf"}', values: 0+100x60 }

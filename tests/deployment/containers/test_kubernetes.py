@@ -29,9 +29,9 @@ POD = SET["template"]["spec"]
 (CONTAINER,) = POD["containers"]
 
 
-def environment(name: str) -> dict[str, str]:
+def environment(name: str, container: dict = CONTAINER) -> dict[str, str]:
     fields, variables = {"metadata.name": name, "metadata.namespace": NAMESPACE}, {}
-    for variable in CONTAINER["env"]:
+    for variable in container["env"]:
         value = variable.get("value") or fields[variable["valueFrom"]["fieldRef"]["fieldPath"]]
         variables[variable["name"]] = re.sub(r"\$\((\w+)\)", lambda reference: variables[reference[1]], value)
     return variables
@@ -64,6 +64,16 @@ def passes(pod: Container, probe: str) -> bool:
     )
 
 
+def back_up(pod: Container) -> None:
+    """Runs the command of the CronJob in a pod, which has its files, but without the credentials of a peer."""
+    *_, cron_job = yaml.safe_load_all((DEPLOY / "kubernetes-backup.yaml").read_text())
+    (job,) = cron_job["spec"]["jobTemplate"]["spec"]["template"]["spec"]["containers"]
+    variables = [f"--unset={name}" for name in pod.environment if name.startswith("HENGE_")]
+    variables += [f"{name}={value}" for name, value in environment("backup", job).items()]
+    succeeded(pod.execute("mkdir", "/data/backups"))
+    assert "is whole" in succeeded(pod.execute("env", "--chdir=/data/backups", *variables, *job["command"]))
+
+
 def test_the_pods_form_a_cluster_with_tls_and_return_from_a_full_stop(engine: Engine) -> None:
     directory, service = engine.directory, f"henge.{NAMESPACE}.svc"
     output("sh", "-ec", f"{documented(FILE, 'urandom')}\n{documented(FILE, 'tls init')}", cwd=directory)
@@ -85,6 +95,8 @@ def test_the_pods_form_a_cluster_with_tls_and_return_from_a_full_stop(engine: En
     assert output(*push) == "1"
     assert run("curl", "--fail", f"http://{service}:7501/healthz").returncode != 0
     make_bucket(FILE, first)
+    back_up(first)
+    succeeded(first.execute("henge", "cluster", "can-stop", "henge-0", "--wait"))
     assert [port["port"] for port in SPECS["Service"]["ports"]] == [port["containerPort"] for port in CONTAINER["ports"]]
 
     output("sh", "-c", f"{documented(FILE, 'tls init')} --renew", cwd=directory)
@@ -126,7 +138,9 @@ def test_only_evictions_replace_pods_and_the_budget_limits_them() -> None:
     assert POD["securityContext"]["seccompProfile"] == {"type": "RuntimeDefault"}
 
 
-def roll_out(directory: Path, observed: int, available: int | str, outdated: str, evict: str) -> CompletedProcess[str]:
+def roll_out(
+    directory: Path, observed: int, available: int | str, outdated: str, evict: str, can_stop: str = "true"
+) -> CompletedProcess[str]:
     """Runs one round against a stub of kubectl. If the script goes to sleep, it ends with code 9."""
     stubs = f"""
         kubectl() {{
@@ -134,6 +148,7 @@ def roll_out(directory: Path, observed: int, available: int | str, outdated: str
                 "-n prod get statefulset henge "*) echo prod,2,{observed},new,3,{available} ;;
                 "-n prod get pods -l app=henge,controller-revision-hash!=new "*) echo {outdated} ;;
                 "-n prod create --raw /api/v1/namespaces/prod/pods/"*/eviction*) {evict} ;;
+                "-n prod exec henge-0 -- henge cluster can-stop henge-0") {can_stop} ;;
                 *) exit 1 ;;
             esac
         }}
@@ -150,6 +165,15 @@ def test_the_rollout_waits_for_the_budget_but_not_for_a_permission(tmp_path: Pat
     error = f"Error from server ({reason})"
     result = roll_out(tmp_path, 2, 3, "henge-0,True,", f"cat; echo '{error}' >&2; false")
     assert (result.returncode, result.stderr) == (code, f"cannot evict henge-0: {error}\n")
+
+
+@pytest.mark.parametrize(
+    ("answer", "code", "is_evicted"),
+    [("cannot be stopped safely", 9, False), ("(Forbidden)", 1, False), ("error: unrecognized subcommand", 9, True)],
+)
+def test_the_rollout_asks_the_cluster_unless_the_pod_is_too_old(tmp_path: Path, answer: str, code: int, is_evicted: bool) -> None:
+    result = roll_out(tmp_path, 2, 3, "henge-0,True,", "cat >> evictions", f"echo '{answer}' >&2; false")
+    assert (result.returncode, "henge-0" in (tmp_path / "evictions").read_text()) == (code, is_evicted)
 
 
 @pytest.mark.parametrize(
