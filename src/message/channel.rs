@@ -55,8 +55,8 @@ pub enum ChannelCall {
     Publish(Vec<Published>),
     /// The same for this peer's subscribers alone.
     PublishLocally(Vec<Published>),
-    /// Disconnects this peer's subscribers of keyspace notifications, which have missed some. Returns nothing.
-    ReportMissedNotifications,
+    /// Disconnects this peer's subscribers that may have missed keyspace notifications of a database. Returns nothing.
+    ReportMissedNotifications(super::DatabaseId),
     /// Returns the receivers that a message to each of these channels would have.
     CountReceivers(Vec<Bytes>),
     /// The same, without subscriptions to patterns.
@@ -142,6 +142,17 @@ pub struct Fanout {
 }
 
 impl Topic {
+    /// False if no channel that starts with `prefix` can be one of its own.
+    #[cfg(feature = "server")]
+    pub(crate) fn may_match_under(&self, prefix: &[u8]) -> bool {
+        let start = match self {
+            Topic::Channel(channel) => return channel.starts_with(prefix),
+            Topic::Pattern(pattern) => super::glob::Pattern::prefix_of(pattern),
+            Topic::Within(narrowed) => &narrowed.prefix,
+        };
+        start.starts_with(prefix) || prefix.starts_with(start)
+    }
+
     pub(crate) fn is_pattern(&self) -> bool {
         !matches!(self, Topic::Channel(_))
     }

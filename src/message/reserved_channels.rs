@@ -80,6 +80,11 @@ pub(crate) fn is_notification_channel(channel: &[u8]) -> bool {
     NOTIFICATION_PREFIXES.iter().any(|prefix| channel.starts_with(prefix.as_bytes()))
 }
 
+/// The starts of a database's channels for keys and for events.
+pub(crate) fn keyspace_prefixes(database: DatabaseId) -> [String; 2] {
+    [KEY_CHANNEL_PREFIX, EVENT_CHANNEL_PREFIX].map(|prefix| format!("{prefix}{database}__:"))
+}
+
 /// True for a channel of keyspace notifications, or a pattern that is meant for them, such as `__key*__:*`.
 pub(crate) fn is_keyspace_topic(name: &[u8]) -> bool {
     let rest = name.strip_prefix(b"__key").unwrap_or_default();

@@ -193,8 +193,8 @@ impl Dataset {
     /// The keys with a prefix, after all held elements have returned to them. Holds mean nothing outside their journal.
     pub(crate) fn extract(mut self, prefix: &[u8]) -> Dataset {
         for (_, hold) in std::mem::take(&mut self.holds).iter().rev() {
-            for effect in hold.undo(&self) {
-                self.apply(&effect).expect("it was computed on this dataset");
+            for change in hold.undo(&self) {
+                self.apply(&Effect::Key(hold.key.clone(), change)).expect("it was computed on this dataset");
             }
         }
 

@@ -1,6 +1,6 @@
 //! Popped elements whose delivery has not been confirmed.
 
-use super::effect::{Effect, KeyChange, total_bytes};
+use super::effect::{KeyChange, total_bytes};
 use super::{Dataset, Value};
 use crate::sequence::HeapSize;
 use crate::vclock::sorted::Scored;
@@ -60,8 +60,8 @@ impl Hold {
             }
     }
 
-    /// The effects that put its elements back. A newer member stays, and so does a value of another type.
-    pub fn undo(&self, dataset: &Dataset) -> Vec<Effect> {
+    /// The changes that put its elements back. A newer member stays, and so does a value of another type.
+    pub fn undo(&self, dataset: &Dataset) -> Vec<KeyChange> {
         let value = dataset.get(&self.key).map(|item| &item.value);
         let change = match (self.popped.clone(), value) {
             (Popped::Elements(_, elements) | Popped::SetMembers(elements), _) if elements.is_empty() => return Vec::new(),
@@ -79,10 +79,10 @@ impl Hold {
             _ => return Vec::new(),
         };
 
-        let mut effects = vec![Effect::Key(self.key.clone(), change)];
+        let mut changes = vec![change];
         if value.is_none() && self.expiry_ms.is_some() {
-            effects.push(Effect::Key(self.key.clone(), KeyChange::Expire(self.expiry_ms)));
+            changes.push(KeyChange::Expire(self.expiry_ms));
         }
-        effects
+        changes
     }
 }

@@ -4,6 +4,8 @@ use super::servers::Servers;
 use super::{assert_replies, last_reply};
 use crate::harness::{Cluster, Frontend, assert_contains, henge};
 use crate::resp_client::Redis;
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
 
 /// Each kind of change, and some commands that change nothing.
 const COMMANDS: &str = "SET s 1; SET s 2 EX 999; SET s 3 NX; INCR s; INCRBYFLOAT s 0.5; APPEND s 0; SETRANGE s 0 9; SETBIT s 7 0; \
@@ -78,4 +80,27 @@ async fn each_peer_reports_an_expiry_once_and_only_to_those_who_may_read_the_key
 
     client.call("SET app:end 1").await;
     assert_eq!(messages_until(&mut all, "app:end").await, ["__keyevent@0__:set app:end"]);
+}
+
+#[tokio::test]
+async fn a_job_that_returns_and_a_request_with_many_changes_have_their_events() {
+    let Some(servers) = Servers::start("notifications-returns").await else { return };
+    let [mut client, mut subscriber] = [servers.connect(Frontend::Serial).await, servers.connect(Frontend::Serial).await];
+    last_reply(&mut client, "SADD jobs a; CONFIG SET notify-keyspace-events KEA").await;
+    subscriber.call("PSUBSCRIBE *:jobs").await;
+
+    let mut worker = TcpStream::connect(servers.cluster.peers[0].address_of(Frontend::Serial)).await.unwrap();
+    worker.write_all(b"SPOP jobs\r\n").await.unwrap();
+    worker.peek(&mut [0]).await.unwrap();
+    drop(worker);
+    assert_eq!(
+        messages_until(&mut subscriber, "sadd").await,
+        ["spop", "del", "sadd"].map(|name| format!("__keyspace@0__:jobs {name}"))
+    );
+
+    let pairs = Vec::from_iter((0..60_000).map(|number| format!("{number} v"))).join(" ");
+    last_reply(&mut client, &format!("MULTI; DEL jobs; MSET {pairs}; DEL {}; EXEC", pairs.replace(" v", ""))).await;
+    messages_until(&mut subscriber, "del").await;
+    client.call("SADD jobs b").await;
+    assert_eq!(messages_until(&mut subscriber, "sadd").await, ["__keyspace@0__:jobs sadd"]);
 }

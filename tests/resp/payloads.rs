@@ -42,6 +42,24 @@ async fn redis_migrates_its_keys_to_either_port_and_restores_their_dumps() {
 }
 
 #[tokio::test]
+async fn a_collection_near_the_limit_of_the_first_port_is_restored_and_stored() {
+    let Some(servers) = Servers::start("payloads-large").await else { return };
+    let mut henge = servers.connect(Frontend::Resp).await;
+    for part in 0..41 {
+        let numbers = || 1_000 * part..1_000 * (part + 1);
+        let scored = Vec::from_iter(numbers().map(|number| format!("1700000{number:06} m{number:07}"))).join(" ");
+        let fields = Vec::from_iter(numbers().map(|number| format!("f{number:09} v{number:09}"))).join(" ");
+        assert_eq!(henge.pipeline(&[format!("ZADD {{g}}z {scored}"), format!("HSET h {fields}")]).await, [":1000"; 2]);
+    }
+
+    let port = port_of(&servers, Frontend::Resp);
+    servers.shell(&format!("{COPY}; copy {port} {port} {{g}}z; copy {port} {port} h"), 0).await;
+    for command in ["HLEN h", "ZCARD {g}z", "ZUNIONSTORE {g}d 1 {g}z", "ZRANGESTORE {g}d {g}z 0 -1"] {
+        assert_eq!(henge.call(command).await, ":41000", "{command}");
+    }
+}
+
+#[tokio::test]
 async fn either_server_continues_the_hyperloglog_of_the_other() {
     let Some(mut servers) = Servers::start("payloads-hyperloglog").await else { return };
     for frontend in [Frontend::Resp, Frontend::Serial] {

@@ -2,7 +2,7 @@
 
 use super::metered::Metered;
 use super::{WRONG_TYPE, assert_replies, last_reply};
-use crate::harness::{Folder, Process, free_base_port, get, until};
+use crate::harness::{Cluster, Folder, Frontend, Process, free_base_port, get, until};
 use crate::resp_client::Redis;
 use henge::client::Read;
 use henge::message::{Get, Quorum};
@@ -208,4 +208,20 @@ async fn up_passes_the_quorums_to_its_peers() {
     assert_eq!(quorums(&mut Redis::connect(&format!("127.0.0.1:{}", base_port + 201)).await).await, "1 all");
     up.signal(Signal::TERM);
     up.wait().await;
+}
+
+#[tokio::test]
+async fn wait_counts_no_fallback_node_however_often_it_is_repeated() {
+    let mut cluster = Cluster::new("resp-wait", 5).serving(&[Frontend::Resp]).form().await;
+    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
+    assert_replies(&mut redis, &[("SET key 1", "+OK"), ("WAIT 1 0", ":1")]).await;
+
+    for peer in &mut cluster.peers[3..] {
+        peer.kill().await;
+    }
+    cluster.linked().await;
+
+    // Both peers own some of these keys.
+    redis.pipeline(&Vec::from_iter((0..200).map(|number| format!("SET key{number} 1")))).await;
+    assert_replies(&mut redis, &[("WAIT 1 0", ":0"), ("PING", "+PONG"), ("WAIT 1 0", ":0")]).await;
 }

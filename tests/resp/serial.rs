@@ -245,6 +245,9 @@ async fn a_short_request_cannot_take_unbounded_memory_or_time() {
         assert_contains(&last_reply(&mut redis, &request).await, &[error]);
     }
     assert_replies(&mut redis, &[("KEYS *", "[s]"), ("XPENDING s g - + 1", "[]")]).await;
+
+    let growth = String::from_iter((0..500).map(|step| format!("SETBIT bits {} 1; ", step * 8_000)));
+    assert_eq!(last_reply(&mut redis, &format!("MULTI; {growth}EXEC; BITCOUNT bits")).await, ":500");
 }
 
 #[tokio::test]

@@ -61,7 +61,9 @@ pub(super) fn config(session: &redis::Session<LocalClient>, shared: &Arc<Shared>
             let set = session.configure_notifications(Some(value.clone())).ok_or_else(refusal)?;
             Ok(Step::Async(set, KeyAccess::All { writes: true }))
         }
-        _ => Err(Response::error("only CONFIG GET is supported: options are set at startup, see `henge serve --help`")),
+        _ => Err(Response::error(
+            "only CONFIG GET and CONFIG SET notify-keyspace-events are supported: for options, see `henge serve --help`",
+        )),
     }
 }
 

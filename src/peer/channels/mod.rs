@@ -22,7 +22,7 @@ use crate::message::Lsn;
 use crate::message::channel::{
     ChannelCall, ChannelEnvelope, ChannelMessage, ChannelReport, Delivery, Missed, PROTOCOL_CHANNELS, SubscriberId, Topic,
 };
-use crate::message::reserved_channels::is_keyspace_topic;
+use crate::message::reserved_channels::keyspace_prefixes;
 use crate::ring::MemberId;
 use crate::vclock::Generation;
 use announcer::Announcer;
@@ -134,9 +134,11 @@ impl Channels {
             }
             ChannelCall::Publish(messages) => self.publishers.push_back(Publisher::new(origin, messages, Reach::Cluster)),
             ChannelCall::PublishLocally(messages) => self.publishers.push_back(Publisher::new(origin, messages, Reach::Peer)),
-            ChannelCall::ReportMissedNotifications => {
+            ChannelCall::ReportMissedNotifications(database) => {
                 let topics = self.topics.select(|audience| !audience.local.is_empty()).into_iter();
-                self.disconnect_subscribers(cx, &Vec::from_iter(topics.filter(|topic| is_keyspace_topic(topic.name()))));
+                let prefixes = keyspace_prefixes(database);
+                let affected = topics.filter(|topic| prefixes.iter().any(|prefix| topic.may_match_under(prefix.as_bytes())));
+                self.disconnect_subscribers(cx, &Vec::from_iter(affected));
                 respond(cx, origin, ChannelReport::default());
             }
             ChannelCall::CountReceivers(channels) => self.censuses.push_back(Census { origin, channels, counts: Vec::new() }),

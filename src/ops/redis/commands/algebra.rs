@@ -55,6 +55,14 @@ enum Input {
 }
 
 impl Input {
+    fn len(&self) -> usize {
+        match self {
+            Input::Set(members) => members.len(),
+            Input::SortedSet(scores) => scores.len(),
+            Input::Read(scores) => scores.len(),
+        }
+    }
+
     fn get(&self, name: &Bytes) -> Option<f64> {
         match self {
             Input::Set(members) => members.get(name).map(|()| SET_SCORE),
@@ -142,19 +150,12 @@ impl<'a> Query<'a> {
         }))
     }
 
-    async fn run(&mut self, db: &Database<impl RedisBackend>) -> Result<Entries<f64>, Response> {
-        // An intersection then costs only the members of its smallest input. Redis also adds the scores in this order.
-        if let Some(mut workspace) = db.workspace().filter(|_| self.operator != Operator::Difference) {
-            self.inputs.sort_by_cached_key(|(key, _)| match workspace.item(key).map(|item| &item.value) {
-                Some(Value::Set(members)) => members.len(),
-                Some(Value::SortedSet(set)) => set.scores.len(),
-                _ => 0,
-            });
-        }
-
-        let mut result = Entries::new();
+    /// The inputs with their weights. Unless their order matters, the smallest comes first: an intersection then costs only its
+    /// members, and Redis also adds the scores in this order.
+    async fn read_all(&self, db: &Database<impl RedisBackend>) -> Result<Vec<(Input, f64)>, Response> {
+        let mut inputs = Vec::with_capacity(self.inputs.len());
         let mut read_bytes = 0;
-        for (index, (key, weight)) in self.inputs.iter().enumerate() {
+        for (key, weight) in &self.inputs {
             let input = self.read(db, key).await?;
             if let Input::Read(members) = &input {
                 read_bytes += members.keys().map(|name| MEMBER_BYTES + name.len()).sum::<usize>();
@@ -162,9 +163,20 @@ impl<'a> Query<'a> {
             if read_bytes > RESP_RESPONSE_BYTES_MAX {
                 return Err(Response::error(format!("the inputs exceed {RESP_RESPONSE_BYTES_MAX} bytes. {SERIAL_ADVICE}")));
             }
+            inputs.push((input, *weight));
+        }
 
+        if self.operator != Operator::Difference {
+            inputs.sort_by_key(|(input, _)| input.len());
+        }
+        Ok(inputs)
+    }
+
+    async fn run(&self, db: &Database<impl RedisBackend>) -> Result<Entries<f64>, Response> {
+        let mut result = Entries::new();
+        for (index, (input, weight)) in self.read_all(db).await?.into_iter().enumerate() {
             let operator = if index == 0 { Operator::Union } else { self.operator };
-            self.combine(operator, &mut result, &input, *weight);
+            self.combine(operator, &mut result, &input, weight);
         }
         Ok(result)
     }
@@ -182,11 +194,18 @@ impl<'a> Query<'a> {
         }
     }
 
+    /// Counts the intersection, and stops at the limit.
     async fn count(mut self, db: &Database<impl RedisBackend>) -> CommandResult {
-        Ok(Response::count(self.run(db).await?.len().min(self.limit.unwrap_or(usize::MAX))))
+        self.inputs.sort_by_key(|(key, _)| *key);
+        self.inputs.dedup_by_key(|(key, _)| *key);
+        let inputs = self.read_all(db).await?;
+        let Some(((smallest, _), others)) = inputs.split_first() else { return Err(syntax_error()) };
+
+        let common = smallest.iter().filter(|(name, _)| others.iter().all(|(other, _)| other.get(name).is_some()));
+        Ok(Response::count(common.take(self.limit.unwrap_or(usize::MAX)).count()))
     }
 
-    async fn ranking(&mut self, db: &Database<impl RedisBackend>) -> Result<Vec<Scored>, Response> {
+    async fn ranking(&self, db: &Database<impl RedisBackend>) -> Result<Vec<Scored>, Response> {
         let members = self.run(db).await?.into_iter();
         let mut ranking =
             Vec::from_iter(members.map(|(name, score)| Scored { score: Score::new(score).unwrap_or_default(), name }));
@@ -206,7 +225,7 @@ async fn store_set(db: &Database<impl RedisBackend>, operator: Operator, args: &
 }
 
 async fn reply_with_ranking(db: &Database<impl RedisBackend>, operator: Operator, args: &[Bytes]) -> CommandResult {
-    let mut query = Query::of_sorted_sets(operator, Output::Reply, args)?;
+    let query = Query::of_sorted_sets(operator, Output::Reply, args)?;
     Ok(members_reply(query.ranking(db).await?, query.has_scores))
 }
 

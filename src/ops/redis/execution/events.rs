@@ -1,7 +1,7 @@
 //! The keyspace events of a change to a serial database, under the names that Redis gives them.
 
 use crate::serial::stream::{Stream, StreamChange};
-use crate::serial::{Class, End, KeyChange, Value};
+use crate::serial::{Class, End, KeyChange, Popped, Value};
 
 /// A kind of keyspace notification.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -18,6 +18,16 @@ impl Event {
 
     const fn generic(name: &'static str) -> Event {
         Event { class: Class::Generic, name }
+    }
+
+    /// The event of elements that return to their key.
+    pub(super) fn of_return(popped: &Popped) -> Event {
+        match popped {
+            Popped::Elements(End::Left, _) => Event { class: Class::List, name: "lpush" },
+            Popped::Elements(End::Right, _) => Event { class: Class::List, name: "rpush" },
+            Popped::Members(_) => Event { class: Class::SortedSet, name: "zadd" },
+            Popped::SetMembers(_) => Event { class: Class::Set, name: "sadd" },
+        }
     }
 
     /// The event of a change by a command whose usual event is this one. `before` is the key's value, if it has one.

@@ -2,6 +2,7 @@
 
 use super::database::{Database, Mode};
 use super::optimistic::run_on_copy;
+use crate::limits::DOCUMENT_BYTES_MAX;
 use crate::message::operation::{Action, Conditional, JsonWrite, Operation, Returns};
 use crate::message::{Condition, Expiry, Part};
 use crate::ops::redis::backend::RedisBackend;
@@ -12,6 +13,25 @@ use crate::serial::KeyChange;
 use crate::vclock::sorted::escape_scores;
 use crate::vclock::{ExpiresAt, Path};
 use bytes::Bytes;
+
+/// A collection within its limits can exceed those of one write, which counts the punctuation and the escapes of its JSON text.
+const PART_BYTES_MAX: usize = DOCUMENT_BYTES_MAX * 3 / 8;
+/// The most text of a member, besides its name and any string value.
+const MEMBER_TEXT_BYTES: usize = 32;
+
+/// Splits members into parts that each fit one write, unless a single member does not.
+fn parts<T>(members: Vec<T>, bytes_of: fn(&T) -> usize) -> impl Iterator<Item = Vec<T>> {
+    let mut rest = members.into_iter().peekable();
+    std::iter::from_fn(move || {
+        let mut part = vec![rest.next()?];
+        let mut bytes = bytes_of(&part[0]);
+        while let Some(member) = rest.next_if(|member| bytes + bytes_of(member) <= PART_BYTES_MAX) {
+            bytes += MEMBER_TEXT_BYTES + bytes_of(&member);
+            part.push(member);
+        }
+        Some(part)
+    })
+}
 
 impl<B: RedisBackend> Database<B> {
     /// Runs the steps of a command on a copy, and undoes its writes if it fails, as a step can at a limit of the first port.
@@ -51,30 +71,31 @@ impl<B: RedisBackend> Database<B> {
             return Ok(true);
         }
 
-        let operation = match contents {
+        let operations = match contents {
             // It is one write, and may be too large for a copy.
             Contents::String(bytes) => {
                 let put = Conditional::new((!may_replace).then_some(Condition::Absent), Action::Put(bytes, expiry), Returns::Flag);
                 return Ok(self.run(key, put.into()).await? == Response::Integer(1));
             }
             Contents::List(_) | Contents::Stream(_) => return Err(Response::error(unsupported::SERIAL_ONLY)),
-            _ if contents.is_empty_collection() => Operation::Delete,
-            Contents::Set(members) => Operation::AddMembers(members.into_iter().collect()),
-            Contents::Hash(fields) => Operation::SetFields(fields.into_iter().collect()),
-            Contents::SortedSet(members) => Operation::SetScores(members.into_iter().map(|it| (it.name, it.score)).collect()),
+            _ if contents.is_empty_collection() => Vec::new(),
+            Contents::Set(members) => vec![Operation::AddMembers(members.into_iter().collect())],
+            Contents::Hash(fields) => {
+                let parts = parts(fields, |(name, value)| name.len() + value.len());
+                parts.map(|fields| Operation::SetFields(fields.into_iter().collect())).collect()
+            }
+            Contents::SortedSet(members) => {
+                let parts = parts(members, |member| member.name.len());
+                parts.map(|members| Operation::SetScores(members.into_iter().map(|it| (it.name, it.score)).collect())).collect()
+            }
             Contents::Document(json) => {
                 let json = escape_scores(json);
-                Operation::SetJson(Box::new(JsonWrite {
-                    path: Path::ROOT,
-                    is_element: false,
-                    json,
-                    may_create: true,
-                    may_replace: true,
-                }))
+                let write = JsonWrite { path: Path::ROOT, is_element: false, json, may_create: true, may_replace: true };
+                vec![Operation::SetJson(Box::new(write))]
             }
         };
 
-        let write = async |copy: &Database<B>| copy.all_or_nothing(copy.recreate(key, &operation, expiry, may_replace)).await;
+        let write = async |copy: &Database<B>| copy.all_or_nothing(copy.recreate(key, &operations, expiry, may_replace)).await;
         if self.is_staged() {
             return write(self).await;
         }
@@ -82,13 +103,15 @@ impl<B: RedisBackend> Database<B> {
         Box::pin(run_on_copy(locked.as_deref().unwrap_or(self), key, Part::whole_sample(), write)).await
     }
 
-    async fn recreate(&self, key: &Bytes, creation: &Operation, expiry: Expiry, may_replace: bool) -> Result<bool, Response> {
+    async fn recreate(&self, key: &Bytes, creation: &[Operation], expiry: Expiry, may_replace: bool) -> Result<bool, Response> {
         if !may_replace && self.sample(key, &[]).await?.is_some() {
             return Ok(false);
         }
 
         self.run(key, Operation::Delete).await?;
-        self.run(key, creation.clone()).await?;
+        for operation in creation {
+            self.run(key, operation.clone()).await?;
+        }
         if expiry != Expiry::Never {
             self.run(key, Conditional::new([Condition::Present], Action::Expire(expiry), Returns::Flag).into()).await?;
         }

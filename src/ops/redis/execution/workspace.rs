@@ -197,8 +197,8 @@ impl Workspace {
         self.apply(Effect::Key(name.clone(), change));
 
         let exists = self.dataset.get(&name).is_some();
-        if exists && !existed {
-            self.notify(Event::NEW, &name);
+        if let Some(created) = target.as_ref().or((exists && !existed).then_some(&name)) {
+            self.notify(Event::NEW, created);
         }
         if let Some(event) = event {
             self.notify(event, &name);
@@ -248,9 +248,9 @@ impl Workspace {
 
     pub(crate) fn apply(&mut self, effect: Effect) {
         if let Effect::Key(key, KeyChange::Patch { offset, bytes }) = &effect {
-            // Every peer copies a string that grows.
+            // A short patch at a large offset makes every peer fill the gap.
             let length = self.dataset.get(key).and_then(|item| item.value.as_string()).map_or(0, Bytes::len);
-            self.effect_bytes += if offset + bytes.len() > length { offset + bytes.len() } else { 0 };
+            self.effect_bytes += (offset + bytes.len()).saturating_sub(length);
         }
 
         self.dataset.apply(&effect).expect("the effect was computed on this dataset");
@@ -289,6 +289,14 @@ impl Workspace {
             self.outputs.hold = Some(id);
             let key = Bytes::copy_from_slice(key_name(key));
             self.apply(Effect::Hold(id, Hold { key, expiry_ms, popped: Popped::SetMembers(members) }));
+        }
+    }
+
+    /// Puts the elements of a hold back, with the event of a command that would.
+    pub(crate) fn return_popped(&mut self, hold: &Hold) {
+        self.begin_command(Event::of_return(&hold.popped));
+        for change in hold.undo(&self.dataset) {
+            self.change(&hold.key, change);
         }
     }
 

@@ -11,6 +11,7 @@ use super::serial::SerialDatabases;
 use super::serial::client::SerialClient;
 use super::shared::{Environment, Shared};
 use super::turn::Turn;
+use super::wait::AwaitedWrites;
 use crate::message::{DatabaseId, Quorum};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::error::ErrorCode;
@@ -18,10 +19,8 @@ use crate::ops::redis::execution::database::{Database, Mode};
 use crate::ops::redis::execution::quorums::Quorums;
 use crate::ops::redis::response::{CommandFuture, CommandResult, Response, wrong_arity};
 use bytes::Bytes;
-use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 /// The frontend's side of a client connection.
 pub trait Connection {
@@ -56,8 +55,7 @@ pub struct Session<B: RedisBackend> {
     pub(crate) multi: Multi<B>,
     /// That of the connection's queue.
     pub(crate) turn: Arc<Turn>,
-    /// The listener's count at the connection's start or its last WAIT.
-    pub(super) reported_sloppy_writes: Rc<Cell<u64>>,
+    pub(super) awaited_writes: AwaitedWrites,
     /// Pipelines tend to repeat a command, so this saves searches of the table.
     last_command: Option<&'static Command<B>>,
 }
@@ -81,7 +79,7 @@ impl<B: RedisBackend> Session<B> {
     pub fn new(backend: B, shared: Rc<Shared>) -> Session<B> {
         Session {
             db: Rc::new(Database::new(backend, shared.listener.clone())),
-            reported_sloppy_writes: Rc::new(shared.listener.reads.sloppy_writes.load(Ordering::Relaxed).into()),
+            awaited_writes: AwaitedWrites::new(&shared.listener),
             env: Environment { shared, script_host: None, serial: None },
             multi: Multi::default(),
             turn: Arc::default(),
@@ -199,6 +197,7 @@ pub fn dispatch<C: Connection>(connection: &mut C, mut args: Args) -> Step {
         Err(error) => return Step::Response(connection.session().multi.refuse(found, error)),
     };
 
+    connection.session().note_for_wait(command);
     if connection.session().multi.is_open() && command.is_queued() {
         return Step::Response(multi::enqueue(connection, command, &args));
     }

@@ -166,7 +166,7 @@ impl<B: RedisBackend> Command<B> {
         local("client", Server, -2, Local::Client, "Inspects and configures client connections.").flags(&[Introspection]),
         refuse("cluster", unsupported::CLUSTER),
         local("command", Server, -1, Local::Command, "Describes the supported commands.").flags(&[Introspection]),
-        local("config", Server, -2, Local::Config, "Returns the equivalents of some Redis options (CONFIG GET only).")
+        local("config", Server, -2, Local::Config, "Returns some Redis options, or sets notify-keyspace-events.")
             .flags(&[Introspection]),
         command("copy", Generic, -3, FirstTwo, Write(run!(rename::copy)), "Copies a key with its expiry.")
             .flags(&[AlwaysBlock])

@@ -54,9 +54,7 @@ impl Holds {
             let Some(hold) = workspace.dataset().holds().get(id) else { continue };
             if *fate == Fate::Undelivered {
                 returned += 1;
-                for effect in hold.undo(workspace.dataset()) {
-                    workspace.apply(effect);
-                }
+                workspace.return_popped(&hold.clone());
                 mutant!(ReturnKeepsHold, continue);
             }
 

@@ -6,16 +6,18 @@ use crate::broken::mutant;
 use crate::limits::SERIAL_EFFECT_BYTES_MAX;
 use crate::message::DatabaseId;
 use crate::message::channel::{ChannelCall, Published};
-use crate::message::reserved_channels::{EVENT_CHANNEL_PREFIX, KEY_CHANNEL_PREFIX};
+use crate::message::reserved_channels::keyspace_prefixes;
 use crate::ops::redis::backend::RedisBackend;
-use crate::serial::{Class, Effect, Replay};
+use crate::serial::{Class, Effect, Notifications, Replay};
+use bytes::Bytes;
 use std::rc::Rc;
 
-/// A peer that is further behind with its subscribers disconnects them.
-const BACKLOG_BYTES_MAX: usize = SERIAL_EFFECT_BYTES_MAX / 2;
+/// A peer that is further behind with its subscribers disconnects them. The events of any one request fit.
+const BACKLOG_BYTES_MAX: usize = SERIAL_EFFECT_BYTES_MAX;
+/// Events become messages, which are larger, only this many at a time.
+const EVENTS_PER_CALL: usize = 1_024;
 
 pub(super) struct Notifier {
-    database: DatabaseId,
     /// The last entry whose events have been handled. A reload goes over earlier ones again.
     handled_position: u64,
     /// That of the copy when it was last observed.
@@ -25,18 +27,25 @@ pub(super) struct Notifier {
     pub backlog: Rc<Inbox<Backlog>>,
 }
 
-/// The messages that have yet to be passed to the peer.
+/// The events that have yet to be passed to the peer.
 #[derive(Default)]
 pub(super) struct Backlog {
     /// True if some are missing before them.
     has_gap: bool,
-    messages: Vec<Published>,
+    events: Vec<KeyEvent>,
     bytes: usize,
 }
 
+struct KeyEvent {
+    event: Bytes,
+    key: Bytes,
+    /// The setting when it happened.
+    notifications: Notifications,
+}
+
 impl Notifier {
-    pub fn new(database: DatabaseId, wall_ms: u64) -> Notifier {
-        Notifier { database, handled_position: 0, copy_position: 0, started_ms: Some(wall_ms), backlog: Rc::default() }
+    pub fn new(wall_ms: u64) -> Notifier {
+        Notifier { handled_position: 0, copy_position: 0, started_ms: Some(wall_ms), backlog: Rc::default() }
     }
 
     /// Handles a record that this peer has committed, which may have several entries.
@@ -64,12 +73,9 @@ impl Notifier {
 
         for effect in effects {
             let Effect::Notify { event, key } = effect else { continue };
-            let channels =
-                [(Class::KeyChannels, KEY_CHANNEL_PREFIX, key, event), (Class::EventChannels, EVENT_CHANNEL_PREFIX, event, key)];
-            for (_, prefix, name, payload) in channels.into_iter().filter(|(class, ..)| notifications.has(*class)) {
-                let channel = [format!("{prefix}{}__:", self.database).as_bytes(), name].concat().into();
-                self.backlog.update(|backlog| backlog.push(Published { channel, payload: payload.to_vec().into() }));
-            }
+            // Copies, since a slice would keep its whole entry in memory.
+            let event = KeyEvent { event: Bytes::copy_from_slice(event), key: Bytes::copy_from_slice(key), notifications };
+            self.backlog.update(|backlog| backlog.push(event, effect.bytes()));
         }
     }
 
@@ -81,12 +87,12 @@ impl Notifier {
 }
 
 impl Backlog {
-    fn push(&mut self, message: Published) {
+    fn push(&mut self, event: KeyEvent, bytes: usize) {
         if self.bytes > BACKLOG_BYTES_MAX {
             self.discard();
         }
-        self.bytes += message.bytes();
-        self.messages.push(message);
+        self.bytes += bytes;
+        self.events.push(event);
     }
 
     fn discard(&mut self) {
@@ -94,14 +100,31 @@ impl Backlog {
     }
 }
 
+impl KeyEvent {
+    fn messages(&self, database: DatabaseId) -> impl Iterator<Item = Published> {
+        let [key_prefix, event_prefix] = keyspace_prefixes(database);
+        let KeyEvent { event, key, notifications } = self;
+        let channels = [(Class::KeyChannels, key_prefix, key, event), (Class::EventChannels, event_prefix, event, key)];
+
+        channels.into_iter().filter(|(class, ..)| notifications.has(*class)).map(|(_, prefix, name, payload)| Published {
+            channel: [prefix.as_bytes(), name].concat().into(),
+            payload: payload.clone(),
+        })
+    }
+}
+
 /// Passes a backlog to the peer, forever. Those calls fail only once it has stopped.
-pub(super) async fn deliver(backend: &impl RedisBackend, backlog: &Inbox<Backlog>) {
+pub(super) async fn deliver(backend: &impl RedisBackend, database: DatabaseId, backlog: &Inbox<Backlog>) {
     loop {
         backlog.wait().await;
-        let Backlog { has_gap, messages, .. } = backlog.take();
+        let Backlog { has_gap, events, .. } = backlog.take();
         if has_gap {
-            _ = backend.call_channels(ChannelCall::ReportMissedNotifications).await;
+            _ = backend.call_channels(ChannelCall::ReportMissedNotifications(database)).await;
         }
-        _ = backend.call_channels(ChannelCall::PublishLocally(messages)).await;
+
+        for events in events.chunks(EVENTS_PER_CALL) {
+            let messages = events.iter().flat_map(|event| event.messages(database)).collect();
+            _ = backend.call_channels(ChannelCall::PublishLocally(messages)).await;
+        }
     }
 }

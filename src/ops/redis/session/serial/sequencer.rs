@@ -85,7 +85,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
             waiters: Waiters::default(),
             watches: Watches::default(),
             holds: Holds::default(),
-            notifier: Notifier::new(database, backend.runtime().wall_ms()),
+            notifier: Notifier::new(backend.runtime().wall_ms()),
             outbox: Outbox::default(),
             needs_upkeep: false,
             returned_pops: 0,
@@ -110,7 +110,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
         let copies = Inbox::default();
         let backlog = self.notifier.backlog.clone();
         let compaction = pin!(compact(journal, &copies));
-        let notification = pin!(notifier::deliver(journal.backend, &backlog));
+        let notification = pin!(notifier::deliver(journal.backend, journal.database, &backlog));
         select(pin!(self.serve(&copies)), select(compaction, notification)).await;
     }
 
