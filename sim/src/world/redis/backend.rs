@@ -11,8 +11,8 @@ use henge::object::{Download, Publication, Upload};
 use henge::unstable::redis::{Authorizer, Feature, Policy, Quorums, RedisBackend, Shared, Uploaded};
 use henge::unstable::s3::{Buckets, UploadId};
 use henge::unstable::{
-    Backend, BriefReply, Call, ChannelCall, ChannelReply, LockId, LockNeed, LockRequest, LockedCall, PlainReply, PlainRequest,
-    RequestError, Runtime, SharedRequester, TransactionRequest, TransactionResult, UpdateCall, UpdateReply,
+    Backend, BriefReply, Call, ChannelCall, ChannelReply, DatabaseId, LockId, LockNeed, LockRequest, LockedCall, PlainReply,
+    PlainRequest, RequestError, Runtime, SharedRequester, TransactionRequest, TransactionResult, UpdateCall, UpdateReply,
 };
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -30,6 +30,8 @@ pub(crate) struct Frontend {
     pub(super) fallbacks: Rc<Fallbacks>,
     /// The delay of each request that follows the first under a lock (microseconds).
     pub(super) stall: u64,
+    /// True at a serial port, which serves no other database here.
+    pub(super) writes_only_database_0: bool,
 }
 
 /// The state that the connections to one process share.
@@ -74,7 +76,7 @@ pub(super) struct Fallbacks {
 
 impl Frontend {
     pub fn new(task: Task) -> Frontend {
-        Frontend { task, fallbacks: Rc::default(), stall: 0 }
+        Frontend { task, fallbacks: Rc::default(), stall: 0, writes_only_database_0: false }
     }
 
     /// Delays the requests under a lock by this many microseconds.
@@ -172,6 +174,10 @@ impl Runtime for Frontend {
 impl RedisBackend for Frontend {
     fn authorize(&self, _: Action<'_>) -> Result<(), RequestError> {
         Ok(())
+    }
+
+    fn may(&self, action: Action<'_>) -> bool {
+        !self.writes_only_database_0 || !matches!(action, Action::Write(key) if !DatabaseId::of(key).is_default())
     }
 
     fn authorizer(&self) -> Authorizer {

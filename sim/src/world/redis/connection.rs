@@ -107,7 +107,8 @@ impl Connection {
     }
 
     pub fn to_serial_port(frontend: &Frontend, databases: Arc<SerialDatabases>) -> Connection {
-        let mut session = Session::new(frontend.clone(), Rc::new(Shared::new(Policy::serial(), 0)));
+        let backend = Frontend { writes_only_database_0: true, ..frontend.clone() };
+        let mut session = Session::new(backend, Rc::new(Shared::new(Policy::serial(), 0)));
         session.set_serial_databases(databases);
         Connection { frontend: frontend.clone(), session, has_watched: false }
     }
