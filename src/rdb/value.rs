@@ -221,7 +221,7 @@ fn module(input: &mut Input<impl Read>) -> Result<Result<Contents, Unsupported>,
     let name: String = (0..9).rev().map(|place| char::from(ALPHABET[(id >> (10 + 6 * place)) as usize % 64])).collect();
 
     Ok(match (name.as_str(), id % (1 << 10), module_fields(input)?) {
-        // RedisJSON 1 saved a tree instead of the text.
+        // The other versions are binary, and not the text.
         ("ReJSON-RL", 2 | 3, Some(json)) => Ok(Contents::Document(json)),
         _ => Err(Unsupported::Module(name)),
     })

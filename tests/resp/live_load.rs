@@ -5,6 +5,7 @@ use super::{assert_replies, last_reply};
 use crate::harness::process::Process;
 use crate::harness::{Frontend, assert_contains, free_ports, until};
 use rustix::process::Signal;
+use std::time::Duration;
 
 const PORTS: [(Frontend, &str); 2] = [(Frontend::Resp, ""), (Frontend::Serial, "--serial")];
 
@@ -75,13 +76,53 @@ async fn a_follower_fails_at_a_flush_at_a_gap_and_while_clients_write() {
         assert_contains(&follower.stderr(), &[reason]);
     }
 
-    let mut follower = follow(&servers, "follower-busy", "").await;
-    follower.signal(Signal::INT);
-    while follower.exit_status().is_none() {
-        servers.redis.call("INCR a").await;
+    servers.redis.call("DEBUG POPULATE 10000").await;
+    for (name, write) in [("increments", "INCR a"), ("deletions", "GETDEL key:#")] {
+        let mut follower = follow(&servers, name, "--serial --patience 3").await;
+        follower.signal(Signal::INT);
+        for number in 0.. {
+            if follower.exit_status().is_some() {
+                break;
+            }
+            servers.redis.call(&write.replace('#', &number.to_string())).await;
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        assert_eq!(follower.wait().await.code(), Some(4), "{name}");
+        assert_contains(&follower.stderr(), &["have not stopped writing", "flush it"]);
     }
+
+    let replica = format!("redis REPLICAOF 127.0.0.1 {}", free_ports(1));
+    assert_contains(&servers.shell(&format!("{replica}; henge load $URL --follow"), 4).await.stderr, &["needs the master"]);
+    assert_contains(&servers.shell("henge load $URL --serial", 0).await.stderr, &["has lost its master"]);
+}
+
+#[tokio::test]
+async fn a_follower_waits_for_the_writers_but_not_for_expiries_and_leaves_no_stale_value() {
+    let Some(mut servers) = Servers::start("live-follow-end").await else { return };
+    servers.redis.call("HSET grows a 1").await;
+    let mut follower = follow(&servers, "follower", "").await;
+    follower.signal(Signal::INT);
+
+    let mut count = 0;
+    while !follower.stderr().contains("clients still write") {
+        count += 1;
+        servers.redis.call("INCR count").await;
+    }
+    servers.redis.call(&format!("HSET grows b {}", "x".repeat(2 << 20))).await;
+    servers.redis.call_args(&["EVAL", "for i = 1, 3000 do redis.call('SET', 'brief' .. i, 1, 'PX', 50 * i) end", "0"]).await;
+
     assert_eq!(follower.wait().await.code(), Some(4));
-    assert_contains(&follower.stderr(), &["clients still write"]);
+    assert_contains(&follower.stderr(), &["key grows: ", "1 key not loaded"]);
+    assert_eq!(servers.connect(Frontend::Resp).await.call("MGET count grows").await, format!("[{count} nil]"));
+}
+
+#[tokio::test]
+async fn an_idle_worker_of_a_stream_is_no_difference() {
+    let Some(servers) = Servers::start("live-idle-worker").await else { return };
+    let read = "redis XREADGROUP GROUP g c STREAMS s '>'";
+    let load = format!("redis XADD s 1 f v; redis XGROUP CREATE s g 0; {read}; henge load $URL --serial");
+    servers.shell(&format!("{load}; {read}; redis XREADGROUP GROUP g c STREAMS s 0; henge load $URL --serial --verify"), 0).await;
+    servers.shell("redis XACK s g 1; henge load $URL --serial --verify", 4).await;
 }
 
 #[tokio::test]
@@ -104,11 +145,16 @@ async fn a_server_may_require_a_password_and_tls() {
     let tls = format!("tls-cert-file tls/peer.pem tls-key-file tls/peer.key tls-ca-cert-file tls/ca.pem tls-port {port}");
     servers.shell(&format!("henge tls init --dir tls peer; redis SET a 1; redis CONFIG SET {tls} requirepass p@ss/word"), 0).await;
 
+    let rights = "+@read +@connection +info +time +psync +replconf";
+    servers.shell(&format!("redis -a p@ss/word ACL SETUSER mover on '>word' '~*' {rights}"), 0).await;
+
     let plain = format!("127.0.0.1:{}", servers.port);
     assert_contains(&servers.shell("henge load $URL", 4).await.stderr, &["password"]);
     let wrong = servers.shell(&format!("henge load redis://:secret@{plain}"), 4).await.stderr;
     assert!(wrong.contains("WRONGPASS") && !wrong.contains("secret"), "{wrong}");
     servers.shell(&format!("henge load redis://default:p%40ss%2Fword@{plain}"), 0).await;
+    let limited = format!("REDISCLI_AUTH=word henge load redis://mover:@{plain}");
+    servers.shell(&format!("{limited} --dry-run; {limited} --verify"), 0).await;
 
     let secure = format!("REDISCLI_AUTH=p@ss/word henge load rediss://127.0.0.1:{port} --verify");
     assert_contains(&servers.shell(&secure, 3).await.stderr, &["certificate"]);

@@ -1,9 +1,10 @@
 //! Learns which keys change, by reading a server's replication stream. Its commands are never run.
 
 use super::commands::{Description, describe_all};
-use super::connection::{Command, Connection, Remote, command, send, with_advice};
-use super::endpoint::Endpoint;
+use super::connection::{Command, Connection, Info, Remote, command, number_in, send, with_advice};
+use super::endpoint::{Endpoint, Url};
 use super::reply::Reply;
+use super::server::Server;
 use super::{Exit, KeyName};
 use crate::transport::Writer;
 use bytes::Bytes;
@@ -18,7 +19,10 @@ const BACKLOG_BYTES_MAX: usize = 1 << 30;
 /// The memory of a key or an argument, besides its data.
 const OVERHEAD_BYTES: usize = 96;
 const ACKNOWLEDGEMENT_INTERVAL: Duration = Duration::from_millis(200);
-const RESTART_ADVICE: &str = "henge now lacks changes, so flush it and repeat the load";
+pub(super) const RESTART_ADVICE: &str = "henge now lacks changes, so flush it and repeat the load";
+/// A server sends these by itself when keys or fields expire, or are evicted.
+const DELETIONS: [&str; 3] = ["del", "unlink", "hdel"];
+const OWN_DELETION_COUNTERS: [&str; 3] = ["expired_keys", "expired_subkeys", "evicted_keys"];
 
 /// The state that the stream's reader shares with the copy.
 #[derive(Default)]
@@ -27,8 +31,14 @@ pub(super) struct Changes {
     /// The server's replication offset after the last command that has been read.
     offset: Cell<u64>,
     advanced: Notify,
-    /// The commands that only a client can have caused. The server deletes expired keys by itself.
-    client_writes: Cell<u64>,
+    writes: Cell<Writes>,
+}
+
+/// Counts of the commands in the stream.
+#[derive(Clone, Copy, Default)]
+struct Writes {
+    deletions: u64,
+    others: u64,
 }
 
 #[derive(Default)]
@@ -51,7 +61,7 @@ pub(super) struct ChangeStream<'a> {
 struct Interpreter<'a> {
     changes: &'a Changes,
     descriptions: &'a BTreeMap<String, Description>,
-    only_database: Option<u64>,
+    url: &'a Url,
     database: u64,
 }
 
@@ -63,13 +73,24 @@ fn stopped(reason: &str) -> Exit {
     with_advice(Exit::new(Exit::REFUSED, reason), RESTART_ADVICE)
 }
 
+/// Being level with a replica would say nothing about the writes that it has yet to get.
+fn require_master(info: &Info) -> Result<(), Exit> {
+    if info.get("role").is_some_and(|role| role != "master") {
+        return Err(Exit::new(Exit::REFUSED, "the server is a replica, which may lag behind; --follow needs the master"));
+    }
+    Ok(())
+}
+
 impl<'a> ChangeStream<'a> {
     /// Every change after this returns is in the stream.
     pub async fn open(endpoint: &'a Endpoint) -> Result<ChangeStream<'a>, Exit> {
         let mut connection = Connection::open(endpoint).await?;
+        require_master(&connection.info("replication").await?)?;
         let descriptions = describe_all(&mut connection).await?;
 
-        let advice = |exit| with_advice(exit, "--follow needs the rights of a replica");
+        let advice = |exit: Exit| {
+            if exit.code == Exit::REFUSED { with_advice(exit, "--follow needs the rights of a replica") } else { exit }
+        };
         connection.call("REPLCONF capa eof").await.map_err(advice)?;
         let reply = connection.call("PSYNC ? -1").await.map_err(advice)?;
         let offset = reply.text().and_then(|text| text.strip_prefix("FULLRESYNC ")?.split(' ').nth(1)?.parse().ok());
@@ -85,8 +106,7 @@ impl<'a> ChangeStream<'a> {
     pub async fn run(self, changes: &Changes) -> Result<Infallible, Exit> {
         let Connection { mut replies, mut writer, remote } = self.connection;
         let gap = |exit| with_advice(exit, RESTART_ADVICE);
-        let only_database = self.endpoint.url.database;
-        let mut interpreter = Interpreter { changes, descriptions: &self.descriptions, only_database, database: 0 };
+        let mut interpreter = Interpreter { changes, descriptions: &self.descriptions, url: &self.endpoint.url, database: 0 };
 
         let read = async {
             loop {
@@ -125,7 +145,7 @@ impl Interpreter<'_> {
                     args.get(1).and_then(|digits| parse_number(digits)).ok_or_else(|| stopped("a SELECT is invalid"))?;
                 return Ok(());
             }
-            "flushdb" if !self.covers(self.database) => return Ok(()),
+            "flushdb" if !self.url.covers(self.database) => return Ok(()),
             "flushdb" | "flushall" | "swapdb" => return Err(stopped(&format!("the server has run {}", name.to_uppercase()))),
             "eval" | "evalsha" => {
                 return Err(stopped("the server replicates scripts, and not their writes: see lua-replicate-commands"));
@@ -138,15 +158,13 @@ impl Interpreter<'_> {
             _ => {}
         }
 
-        for database in databases.into_iter().flatten().filter(|database| self.covers(*database)) {
-            self.changes.client_writes.update(|count| count + u64::from(!matches!(name.as_str(), "del" | "unlink")));
+        for database in databases.into_iter().flatten().filter(|database| self.url.covers(*database)) {
+            let mut writes = self.changes.writes.get();
+            *if DELETIONS.contains(&name.as_str()) { &mut writes.deletions } else { &mut writes.others } += 1;
+            self.changes.writes.set(writes);
             self.changes.backlog.borrow_mut().add_command(database, &args, self.descriptions.get(&name))?;
         }
         Ok(())
-    }
-
-    fn covers(&self, database: u64) -> bool {
-        self.only_database.is_none_or(|only| only == database)
     }
 }
 
@@ -170,15 +188,11 @@ impl Backlog {
 }
 
 impl Changes {
-    pub fn client_writes(&self) -> u64 {
-        self.client_writes.get()
-    }
-
-    /// Returns at least the keys that have changed between the last call and this one, sorted by database.
-    pub async fn take(&self, connection: &mut Connection) -> Result<Vec<KeyName>, Exit> {
-        let replication = connection.info("replication").await?;
-        let offset = replication.iter().find(|(name, _)| name == "master_repl_offset").and_then(|(_, digits)| digits.parse().ok());
-        let offset: u64 = offset.ok_or_else(|| connection.remote.refused("INFO", &Reply::Null))?;
+    /// Waits until the stream has every change so far. Returns the number of deletions that the server had then made by itself.
+    async fn catch_up(&self, connection: &mut Connection) -> Result<u64, Exit> {
+        let info = connection.info("default").await?;
+        require_master(&info)?;
+        let offset = number_in(&info, "master_repl_offset").ok_or_else(|| connection.remote.refused("INFO", &Reply::Null))?;
 
         let arrival = async {
             while self.offset.get() < offset {
@@ -187,6 +201,27 @@ impl Changes {
             Ok(())
         };
         connection.remote.wait(arrival).await?;
+        Ok(OWN_DELETION_COUNTERS.iter().filter_map(|name| number_in(&info, name)).sum())
+    }
+
+    /// Returns true if no client has written while `step` ran.
+    pub async fn is_quiet_during(
+        &self,
+        server: &mut Server,
+        step: impl AsyncFnOnce(&mut Server) -> Result<(), Exit>,
+    ) -> Result<bool, Exit> {
+        let own_before = self.catch_up(&mut server.connection).await?;
+        let before = self.writes.get();
+        step(server).await?;
+        let after = self.writes.get();
+        let own_after = self.catch_up(&mut server.connection).await?;
+
+        Ok(after.others == before.others && after.deletions - before.deletions <= own_after.saturating_sub(own_before))
+    }
+
+    /// Returns at least the keys that have changed between the last call and this one, sorted by database.
+    pub async fn take(&self, connection: &mut Connection) -> Result<Vec<KeyName>, Exit> {
+        self.catch_up(connection).await?;
 
         let mut backlog = self.backlog.take();
         let unresolved = std::mem::take(&mut backlog.unresolved);

@@ -6,6 +6,7 @@ use super::reply::{Reply, ReplyReader};
 use crate::gateway::resp::encode_command;
 use crate::transport::{self, Reader, Socket, TlsError, Writer, host_of};
 use bytes::Bytes;
+use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 use tokio::io::{AsyncWriteExt, BufReader};
@@ -13,6 +14,9 @@ use tokio::io::{AsyncWriteExt, BufReader};
 const BUFFER_BYTES: usize = 64 << 10;
 /// For the connection, its handshake and the first reply.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The fields of INFO, by name.
+pub(super) type Info = BTreeMap<String, String>;
 
 pub(super) type Command = Vec<Bytes>;
 
@@ -106,11 +110,16 @@ impl Connection {
     }
 
     /// The names and values in a section of INFO.
-    pub async fn info(&mut self, section: &str) -> Result<Vec<(String, String)>, Exit> {
+    pub async fn info(&mut self, section: &str) -> Result<Info, Exit> {
         let reply = self.call(&format!("INFO {section}")).await?;
         let text = String::from_utf8_lossy(reply.bytes().ok_or_else(|| self.remote.refused("INFO", &reply))?);
         Ok(text.lines().filter_map(|line| line.split_once(':')).map(|(name, value)| (name.into(), value.into())).collect())
     }
+}
+
+/// A field of INFO that is a number.
+pub(super) fn number_in(info: &Info, name: &str) -> Option<u64> {
+    info.get(name)?.parse().ok()
 }
 
 pub(super) fn with_advice(exit: Exit, advice: &str) -> Exit {

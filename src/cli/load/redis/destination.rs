@@ -13,6 +13,7 @@ use crate::cli::shared_options;
 use crate::cli::size::format_size;
 use crate::message::journal_key::needs_upgrade;
 use crate::message::{DatabaseId, Failure};
+use crate::rdb::Entry;
 use crate::system::wall_ms;
 use bytes::Bytes;
 use indicatif::ProgressBar;
@@ -32,6 +33,15 @@ pub(super) struct Destination {
 enum Port {
     First(FirstPort),
     Serial(Box<SerialPort>),
+}
+
+impl Port {
+    async fn write(&mut self, entries: Vec<Entry>, missing: Vec<KeyName>, summary: &mut Summary) -> Result<(), Failure> {
+        match self {
+            Port::First(port) => port.write(entries, missing, summary).await,
+            Port::Serial(port) => port.write(entries, missing, summary).await,
+        }
+    }
 }
 
 impl Destination {
@@ -59,9 +69,10 @@ impl Destination {
 
     /// Reports the keys that henge has and the server lacks.
     pub async fn find_extra_keys(&mut self, server: &mut Server) -> Result<(), Exit> {
+        let mut unlisted = Vec::new();
         for database in DatabaseId::all() {
             let number = database.index() as u64;
-            if !server.covers(number) {
+            if !server.url.covers(number) {
                 continue;
             }
 
@@ -72,10 +83,18 @@ impl Destination {
                 }
                 Ok(())
             };
-            match &mut self.port {
+            let is_listed = match &mut self.port {
                 Port::First(port) => port.list(database, check).await?,
                 Port::Serial(port) => port.list(database, check).await?,
-            }
+            };
+            unlisted.extend((!is_listed).then(|| database.to_string()));
+        }
+
+        if !unlisted.is_empty() {
+            let databases = unlisted.join(", ");
+            self.summary.notes.push(format!(
+                "keys that only henge has were not sought in the databases {databases}, which the token may not list"
+            ));
         }
         Ok(())
     }
@@ -94,12 +113,20 @@ impl Sink for Destination {
             summary.expired += missing.drain(..).len() as u64;
         }
 
-        let result = match &mut self.port {
+        let followed = if self.deletes { entries.iter().map(KeyName::of).collect() } else { Vec::new() };
+        let mut result = match &mut self.port {
             Port::First(port) if summary.is_verification => port.verify(entries, self.expiry_slack_ms, summary).await,
-            Port::First(port) => port.write(entries, missing, summary).await,
             Port::Serial(port) if summary.is_verification => port.verify(entries, self.expiry_slack_ms, summary).await,
-            Port::Serial(port) => port.write(entries, missing, summary).await,
+            port => port.write(entries, missing, summary).await,
         };
+
+        // A key that no longer fits must not keep its earlier value.
+        let stale =
+            Vec::from_iter(followed.into_iter().filter(|key| summary.unsupported.contains(key) || summary.rejected.contains(key)));
+        if result.is_ok() && !stale.is_empty() {
+            result = self.port.write(Vec::new(), stale, summary).await;
+        }
+
         if !self.deletes {
             self.progress.set_message(plural(summary.keys, "key"));
         }

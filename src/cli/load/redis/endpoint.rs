@@ -10,7 +10,7 @@ use std::time::Duration;
 
 const PORT_DEFAULT: u16 = 6379;
 /// Each scheme, and whether it has TLS.
-const SCHEMES: [(&str, bool); 4] = [("redis://", false), ("rediss://", true), ("valkey://", false), ("valkeys://", true)];
+const SCHEMES: [(&str, bool); 4] = [("redis", false), ("rediss", true), ("valkey", false), ("valkeys", true)];
 /// Where Debian, Fedora and macOS keep their CAs.
 const SYSTEM_CA_FILES: [&str; 3] = ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
 
@@ -21,7 +21,7 @@ pub(super) struct Endpoint {
     pub timeout: Duration,
 }
 
-#[derive(PartialEq, Debug)]
+#[derive(Clone, PartialEq, Debug)]
 pub(super) struct Url {
     has_tls: bool,
     /// `HOST:PORT`. Messages show only this part.
@@ -33,13 +33,23 @@ pub(super) struct Url {
 }
 
 pub(in crate::cli::load) fn is_url(text: &str) -> bool {
-    SCHEMES.iter().any(|(scheme, _)| text.starts_with(scheme))
+    strip_scheme(text).is_some()
+}
+
+/// The rest of a URL, and whether it has TLS.
+fn strip_scheme(text: &str) -> Option<(&str, bool)> {
+    let (scheme, rest) = text.split_once("://")?;
+    SCHEMES.iter().find(|(known, _)| scheme.eq_ignore_ascii_case(known)).map(|(_, has_tls)| (rest, *has_tls))
 }
 
 impl Url {
+    pub fn covers(&self, database: u64) -> bool {
+        self.database.is_none_or(|only| only == database)
+    }
+
     /// `SCHEME://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE]`. As for `redis-cli`, a single word before the `@` is the password.
     fn parse(text: &str) -> Option<Url> {
-        let (rest, has_tls) = SCHEMES.iter().find_map(|(scheme, has_tls)| Some((text.strip_prefix(scheme)?, *has_tls)))?;
+        let (rest, has_tls) = strip_scheme(text)?;
         let (credentials, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
         let (user, password) = credentials.split_once(':').unwrap_or(("", credentials));
         let decode = |part: &str| (!part.is_empty()).then(|| percent_decode_str(part).collect());
@@ -109,7 +119,7 @@ mod tests {
         let plain = || Url { has_tls: false, address: "host:6379".into(), user: None, password: None, database: None };
         for (text, expected) in [
             ("redis://host", plain()),
-            ("valkey://host/", plain()),
+            ("VALKEY://host/", plain()),
             ("redis://secret@host", Url { password: Some("secret".into()), ..plain() }),
             ("redis://:a:b@c/d%25@host/2", Url { password: Some("a:b@c/d%".into()), database: Some(2), ..plain() }),
             (

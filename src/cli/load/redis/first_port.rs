@@ -99,13 +99,16 @@ impl FirstPort {
         Ok(())
     }
 
-    /// Passes the names of a database's keys to `visit`, without those of S3 buckets.
-    pub async fn list(&self, database: DatabaseId, mut visit: impl AsyncFnMut(Vec<Bytes>) -> Result<(), Exit>) -> Result<(), Exit> {
+    /// Passes the names of a database's keys to `visit`, without those of S3 buckets. Returns false if the token may not list them.
+    pub async fn list(
+        &self,
+        database: DatabaseId,
+        mut visit: impl AsyncFnMut(Vec<Bytes>) -> Result<(), Exit>,
+    ) -> Result<bool, Exit> {
         let mut next = Some(Scan { r: self.r, ..Scan::of(database.key(b"")) });
         while let Some(scan) = next {
             let page = match self.patience.retry(async || scan.page(&self.client).await.map_err(RequestError::from)).await {
-                // The token could not have loaded all of this database either.
-                Err(failure) if failure.is_permission_denied() => return Ok(()),
+                Err(failure) if failure.is_permission_denied() => return Ok(false),
                 page => page?,
             };
 
@@ -118,6 +121,6 @@ impl FirstPort {
             visit(keys.map(|key| key.slice_ref(key_name(key))).collect()).await?;
             next = page.next;
         }
-        Ok(())
+        Ok(true)
     }
 }

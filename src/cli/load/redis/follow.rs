@@ -1,7 +1,7 @@
 //! `--follow`: copies all keys, and then in rounds those that have changed. A key is always read again whole, so copying one twice
 //! does no harm.
 
-use super::changes::{ChangeStream, Changes};
+use super::changes::{ChangeStream, Changes, RESTART_ADVICE};
 use super::connection::with_advice;
 use super::destination::Destination;
 use super::endpoint::Endpoint;
@@ -38,6 +38,8 @@ struct Follower<'a> {
     destination: &'a mut Destination,
     changes: &'a Changes,
     status: &'a Status,
+    /// How long the writers may go on after the first signal.
+    patience: Duration,
 }
 
 pub(super) async fn run(
@@ -58,18 +60,18 @@ pub(super) async fn run(
         Err(exit) = stream.run(changes) => Err(exit),
         exit = await_abort(signals, status, progress) => Err(exit),
         Err(exit) = report(status, progress, is_json) => Err(exit),
-        result = Follower { server, destination, changes, status }.copy(progress) => result,
+        result = Follower { server, destination, changes, status, patience: endpoint.timeout }.copy(progress) => result,
     }
 }
 
 impl Follower<'_> {
     async fn copy(mut self, progress: &ProgressBar) -> Result<(), Exit> {
-        let interrupted = |exit| with_advice(exit, "henge lacks changes, so flush it and repeat the load");
-        self.copy_all(progress).await.map_err(interrupted)?;
-        if self.copy_until_signal().await.map_err(interrupted)? {
-            return Ok(());
-        }
-        Err(Exit::new(Exit::REFUSED, "clients still write to the server, so henge is not level with it: stop them before Ctrl-C"))
+        let copy = async {
+            self.copy_all(progress).await?;
+            self.copy_until_signal().await?;
+            self.copy_until_quiet(progress).await
+        };
+        copy.await.map_err(|exit| with_advice(exit, RESTART_ADVICE))
     }
 
     async fn copy_all(&mut self, progress: &ProgressBar) -> Result<(), Exit> {
@@ -85,27 +87,39 @@ impl Follower<'_> {
         Ok(())
     }
 
-    /// Returns true if henge is then level with the server.
-    async fn copy_until_signal(&mut self) -> Result<bool, Exit> {
+    async fn copy_until_signal(&mut self) -> Result<(), Exit> {
         while !self.status.is_ending.get() {
             let pause = sleep(ROUND_INTERVAL);
-            self.run_round().await?;
+            let started = Instant::now();
+            run_round(self.server, self.changes, self.destination).await?;
+            self.record_level(started);
             pause.await;
         }
-
-        self.run_round().await?;
-        let earlier_writes = self.changes.client_writes();
-        sleep(QUIET_TIME).await;
-        self.run_round().await?;
-        Ok(self.changes.client_writes() == earlier_writes)
+        Ok(())
     }
 
-    async fn run_round(&mut self) -> Result<(), Exit> {
-        let started = Instant::now();
-        let keys = self.changes.take(&mut self.server.connection).await?;
-        pump(async |sender| self.server.read_named(keys, sender).await, self.destination).await?;
-        self.record_level(started);
-        Ok(())
+    /// Succeeds once henge is level with the server. To give up at once would lose the stream, and with it the whole copy.
+    async fn copy_until_quiet(&mut self, progress: &ProgressBar) -> Result<(), Exit> {
+        let deadline = Instant::now() + self.patience;
+        for attempt in 0.. {
+            let started = Instant::now();
+            let last_round = async |server: &mut Server| {
+                sleep(QUIET_TIME).await;
+                run_round(server, self.changes, self.destination).await
+            };
+            if self.changes.is_quiet_during(self.server, last_round).await? {
+                return Ok(());
+            }
+
+            self.record_level(started);
+            if Instant::now() >= deadline {
+                break;
+            } else if attempt == 0 {
+                progress
+                    .suspend(|| eprint_line(format!("clients still write; waiting up to {:?} for them to stop", self.patience)));
+            }
+        }
+        Err(Exit::new(Exit::REFUSED, "clients have not stopped writing to the server"))
     }
 
     fn record_level(&self, at: Instant) {
@@ -115,6 +129,11 @@ impl Follower<'_> {
     }
 }
 
+async fn run_round(server: &mut Server, changes: &Changes, destination: &mut Destination) -> Result<(), Exit> {
+    let keys = changes.take(&mut server.connection).await?;
+    pump(async |sender| server.read_named(keys, sender).await, destination).await
+}
+
 /// The first signal ends the copy once it has caught up. Returns at the second.
 async fn await_abort(mut signals: StopSignals, status: &Status, progress: &ProgressBar) -> Exit {
     signals.next().await;
@@ -122,7 +141,7 @@ async fn await_abort(mut signals: StopSignals, status: &Status, progress: &Progr
     progress.suspend(|| eprint_line("catching up; Ctrl-C again stops at once"));
 
     signals.next().await;
-    Exit::new(Exit::REFUSED, "stopped before henge was level with the server")
+    with_advice(Exit::new(Exit::REFUSED, "stopped before henge was level with the server"), RESTART_ADVICE)
 }
 
 async fn report(status: &Status, progress: &ProgressBar, is_json: bool) -> Result<Infallible, Exit> {

@@ -53,7 +53,7 @@ pub(super) struct Options {
     /// Only report which port can take the keys and the commands, and how much memory it needs. Needs no cluster
     #[arg(long, conflicts_with_all = ["verify", "serial"], help_heading = "Redis")]
     pub dry_run: bool,
-    /// Go on copying the keys that change. Ctrl-C catches up and ends, with exit code 0 only if the writers have stopped
+    /// Go on copying the keys that change. Ctrl-C catches up, and ends with exit code 0 once the writers have stopped
     #[arg(long, conflicts_with_all = ["verify", "dry_run"], help_heading = "Redis")]
     follow: bool,
     /// With rediss://, trust the CAs in this PEM file [default: those of the system]

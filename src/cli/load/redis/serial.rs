@@ -10,7 +10,8 @@ use crate::limits::SCAN_PAGE_KEYS_MAX;
 use crate::message::{DatabaseId, Failure};
 use crate::ops::journal::{Journal, RECORD_BYTES};
 use crate::rdb::Entry;
-use crate::serial::{Dataset, Effect, Head, Item, KeyChange};
+use crate::serial::stream::{Group, Stream};
+use crate::serial::{Dataset, Effect, Head, Item, KeyChange, Value};
 use crate::system::wall_ms;
 use bytes::Bytes;
 
@@ -51,6 +52,16 @@ fn convert(entry: Entry, summary: &mut Summary) -> Option<(KeyName, DatabaseId, 
         *bytes += item.memory_bytes(&key.name) as u64;
     }
     Some((key, database, item))
+}
+
+/// Redis does not replicate a read that delivers nothing new, although that creates its consumer, and changes times and counts.
+fn is_same(found: &Value, expected: &Value) -> bool {
+    let (Value::Stream(found), Value::Stream(expected)) = (found, expected) else { return found == expected };
+    let deliveries = |stream: &Stream| {
+        let owners = |group: &Group| Vec::from_iter(group.pending.iter().map(|(id, delivery)| (*id, delivery.consumer.clone())));
+        Vec::from_iter(stream.groups.iter().map(|(name, group)| (name.clone(), group.cursor.last_id, owners(group))))
+    };
+    found.entries == expected.entries && found.history == expected.history && deliveries(found) == deliveries(expected)
 }
 
 impl SerialPort {
@@ -95,7 +106,7 @@ impl SerialPort {
         for entry in entries {
             let Some((key, database, item)) = convert(entry, summary) else { continue };
             let result = match self.read(database).await?.get(&key.name) {
-                Some(found) if found.value == item.value => compare_expiries(item.expiry_ms, found.expiry_ms, slack_ms),
+                Some(found) if is_same(&found.value, &item.value) => compare_expiries(item.expiry_ms, found.expiry_ms, slack_ms),
                 Some(_) => Err("it has another value".into()),
                 None => Err("not found".into()),
             };
@@ -109,15 +120,14 @@ impl SerialPort {
         Ok(())
     }
 
-    /// Passes the names of a database's keys to `visit`.
+    /// Passes the names of a database's keys to `visit`. Returns false if the token may not list them.
     pub async fn list(
         &mut self,
         database: DatabaseId,
         mut visit: impl AsyncFnMut(Vec<Bytes>) -> Result<(), Exit>,
-    ) -> Result<(), Exit> {
+    ) -> Result<bool, Exit> {
         let keys = match self.read(database).await {
-            // The token could not have loaded this database either.
-            Err(failure) if failure.is_permission_denied() => return Ok(()),
+            Err(failure) if failure.is_permission_denied() => return Ok(false),
             dataset => dataset?.keys(),
         };
 
@@ -126,7 +136,7 @@ impl SerialPort {
             let page = keys.range(first..keys.len()).take(SCAN_PAGE_KEYS_MAX);
             visit(page.filter(|(_, item)| !item.has_expired(now_ms)).map(|(name, _)| name.clone()).collect()).await?;
         }
-        Ok(())
+        Ok(true)
     }
 
     /// Sources list one database after the other, so one copy is enough.

@@ -1,7 +1,7 @@
 //! Reads the keys of a running server with SCAN and DUMP, which need no fork and no rights of an administrator.
 
-use super::connection::{Command, Connection, command};
-use super::endpoint::Endpoint;
+use super::connection::{Command, Connection, command, number_in};
+use super::endpoint::{Endpoint, Url};
 use super::reply::Reply;
 use super::{Batch, Exit, KeyName};
 use crate::rdb::{Entry, payload};
@@ -12,17 +12,19 @@ use tokio::sync::mpsc;
 
 /// The server builds all replies of a pipeline in its memory, so the number of keys follows the size of their values.
 const PIPELINE_BYTES: usize = 1 << 20;
+/// A full cache evicts keys to make room for replies, unless they fit the buffer that every connection has.
+const FULL_SERVER_PIPELINE_BYTES: usize = 8 << 10;
 const PIPELINE_KEYS_MAX: usize = 1_000;
 /// Before Redis 7, an expiry is the sum of two replies.
 const RELATIVE_EXPIRY_SLACK_MS: u64 = 1_000;
 
 pub(super) struct Server {
     pub connection: Connection,
-    /// `None` for all.
-    only_database: Option<u64>,
+    pub url: Url,
     value_bytes_max: u64,
     /// True if it has PEXPIRETIME.
     has_absolute_expiries: bool,
+    pipeline_bytes: usize,
     pipeline_keys: usize,
 }
 
@@ -48,11 +50,18 @@ impl Server {
         // From Redis 7.2 on, the reads then leave the order of evictions alone.
         connection.try_call("CLIENT NO-TOUCH ON").await?;
         let has_absolute_expiries = connection.try_call("PEXPIRETIME henge").await?.integer().is_some();
-        Ok(Server { connection, only_database: endpoint.url.database, value_bytes_max, has_absolute_expiries, pipeline_keys: 1 })
-    }
 
-    pub fn covers(&self, database: u64) -> bool {
-        self.only_database.is_none_or(|only| only == database)
+        // Without this, a replica in a Redis Cluster refers every read to its master.
+        connection.try_call("READONLY").await?;
+
+        let memory = connection.info("memory").await?;
+        let limit = number_in(&memory, "maxmemory").filter(|limit| *limit > 0);
+        let is_full =
+            limit.zip(number_in(&memory, "used_memory")).is_some_and(|(limit, used)| used + 4 * PIPELINE_BYTES as u64 > limit);
+        let pipeline_bytes = if is_full { FULL_SERVER_PIPELINE_BYTES } else { PIPELINE_BYTES };
+
+        let url = endpoint.url.clone();
+        Ok(Server { connection, url, value_bytes_max, has_absolute_expiries, pipeline_bytes, pipeline_keys: 1 })
     }
 
     pub fn expiry_slack_ms(&self) -> u64 {
@@ -67,17 +76,23 @@ impl Server {
     }
 
     pub async fn count_keys(&mut self) -> Result<u64, Exit> {
-        Ok(self.databases().await?.into_iter().filter(|(database, _)| self.covers(*database)).map(|(_, keys)| keys).sum())
+        Ok(self.databases().await?.into_iter().filter(|(database, _)| self.url.covers(*database)).map(|(_, keys)| keys).sum())
     }
 
     /// The data and settings that a load leaves behind.
     pub async fn notes(&mut self) -> Result<Vec<String>, Exit> {
         let mut notes = Vec::new();
-        if self.databases().await?.into_keys().any(|database| !self.covers(database)) {
+        if self.databases().await?.into_keys().any(|database| !self.url.covers(database)) {
             notes.push("the server has keys in other databases than that of the URL, which are left out".into());
         }
-        if self.connection.info("cluster").await?.contains(&("cluster_enabled".into(), "1".into())) {
+        if self.connection.info("cluster").await?.get("cluster_enabled").is_some_and(|flag| flag == "1") {
             notes.push("this is one node of a Redis Cluster; load each of the other masters too".into());
+        }
+        if self.connection.info("replication").await?.get("master_link_status").is_some_and(|status| status != "up") {
+            notes.push("the server is a replica that has lost its master, and may lack recent writes".into());
+        }
+        if self.pipeline_bytes == FULL_SERVER_PIPELINE_BYTES {
+            notes.push("the server is near its maxmemory, so it was read slowly, and may have evicted some keys meanwhile".into());
         }
         if !self.connection.try_call("FUNCTION LIST").await?.elements().is_empty() {
             notes.push("the server has Redis functions, which henge does not run".into());
@@ -95,7 +110,7 @@ impl Server {
     /// Reads at least the keys that exist throughout.
     pub async fn read_all(&mut self, sender: mpsc::Sender<Batch>, progress: &ProgressBar) -> Result<(), Exit> {
         for database in self.databases().await?.into_keys() {
-            if self.covers(database) {
+            if self.url.covers(database) {
                 self.read_database(database, &sender, progress).await?;
             }
         }
@@ -152,7 +167,7 @@ impl Server {
             let (part, rest) = names.split_at(names.len().min(self.pipeline_keys));
             let bytes = self.fetch(database, part, batch).await?;
             self.pipeline_keys =
-                (part.len() * PIPELINE_BYTES / bytes.max(1)).clamp(1, PIPELINE_KEYS_MAX.min(2 * self.pipeline_keys));
+                (part.len() * self.pipeline_bytes / bytes.max(1)).clamp(1, PIPELINE_KEYS_MAX.min(2 * self.pipeline_keys));
 
             if batch.is_full() {
                 forward(batch, sender).await?;
@@ -183,7 +198,9 @@ impl Server {
                     batch.push(Entry { database, name, expiry_ms, contents: payload::decode(encoded, self.value_bytes_max) });
                 }
                 (Reply::Integer(_), other) => return Err(remote.refused("DUMP", other)),
-                (other, _) => return Err(remote.refused(expiry_command, other)),
+                (other, _) => {
+                    return Err(remote.refused(&format!("{expiry_command} of key {}", KeyName { database, name }.label()), other));
+                }
             }
         }
         Ok(bytes)
@@ -198,6 +215,10 @@ impl Server {
 
         let mut missing = Vec::new();
         for (name, reply) in names.iter().zip(self.connection.pipeline(on_each("EXISTS", &names)).await?) {
+            // Another node of a Redis Cluster is responsible for that key.
+            if matches!(&reply, Reply::Error(error) if error.starts_with("MOVED ")) {
+                continue;
+            }
             if reply.integer().ok_or_else(|| self.connection.remote.refused("EXISTS", &reply))? == 0 {
                 missing.push(name.clone());
             }

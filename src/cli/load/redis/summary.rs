@@ -23,6 +23,7 @@ pub(super) struct Summary {
     pub deleted: u64,
     pub expired: u64,
     pub shortened_expiries: u64,
+    pub notes: Vec<String>,
     pub unsupported: Findings,
     pub rejected: Findings,
     pub mismatched: Findings,
@@ -43,11 +44,15 @@ fn hash(key: &KeyName) -> u64 {
 
 impl Findings {
     pub fn add(&mut self, key: &KeyName, reason: &str) {
-        if self.by_hash.len() < TRACKED_KEYS_MAX {
+        if self.by_hash.len() < TRACKED_KEYS_MAX || self.contains(key) {
             self.by_hash.insert(hash(key), format!("key {}: {reason}", key.label()));
         } else {
             self.untracked += 1;
         }
+    }
+
+    pub fn contains(&self, key: &KeyName) -> bool {
+        !self.by_hash.is_empty() && self.by_hash.contains_key(&hash(key))
     }
 
     fn remove(&mut self, key: &KeyName) {
@@ -84,6 +89,7 @@ impl Summary {
             deleted: 0,
             expired: 0,
             shortened_expiries: 0,
+            notes: Vec::new(),
             unsupported: Findings::default(),
             rejected: Findings::default(),
             mismatched: Findings::default(),
@@ -114,7 +120,7 @@ impl Summary {
 
     pub fn print(&self, notes: &[String], input_error: Option<&rdb::Error>, is_json: bool) -> Result<(), Exit> {
         let seconds = self.started.elapsed().as_secs_f64();
-        let mut notes = notes.to_vec();
+        let mut notes = [notes, &self.notes].concat();
         if self.shortened_expiries > 0 {
             notes.push(format!(
                 "{} with over 100 years to live will expire in 2120 instead",
@@ -137,7 +143,7 @@ impl Summary {
 
         let verb = if self.is_verification { "matched" } else { "acknowledged" };
         let successes = [(self.matching, verb), (self.deleted, "deleted"), (self.expired, "expired")];
-        let counts = nonzero(&[successes, self.failures()].concat()).unwrap_or_else(|| "no records".into());
+        let counts = nonzero(&[successes, self.failures()].concat()).unwrap_or_else(|| "none processed".into());
         let memory = self.serial_memory_bytes.map(|bytes| format!(". They take {} of --serial-memory", bytes_text(bytes)));
         print_line(format!("{}: {counts}; {seconds:.1} s{}", plural(self.keys, "key"), memory.unwrap_or_default()))
     }
